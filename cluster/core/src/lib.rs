@@ -10,6 +10,7 @@ extern crate alloc;
 pub mod consensus;
 pub mod paxos;
 pub mod placement;
+pub mod primary_replica;
 
 pub mod ascending;
 pub mod bugs;

@@ -9,11 +9,12 @@
 //! | `health` | conditions that need an operator, reports between peers |
 //! | `cluster` | bootstrap, membership, admin commands |
 //! | `recovery` | log replay, lazy loading, log repair, export |
+//! | `primary_replica` | primary-replica keyspaces: routing, replication, refills, `FLUSHALL` on all nodes |
 //! | `router` | dispatch by shard, retries, forwarded requests |
 //! | `maintenance` | checkpoints, compaction, scrubbing |
 //! | `snapshot` | follower catch-up, sending and receiving snapshots, backups |
 //! | `replication` | consensus groups: driver, leader, follower reads, expiry |
-//! | `cache` | the node-local keyspace and its disk tier |
+//! | `cache` | stores of the in-memory keyspaces, and the disk tier of `cache` |
 //! | `placement` | the placement map and the known members |
 //! | `transport` | connections to peers, request forwarding |
 //! | `state_machine` | applying entries, client sessions, views of the keys |
@@ -40,6 +41,7 @@ mod health;
 mod maintenance;
 mod pipeline;
 mod placement;
+mod primary_replica;
 mod recovery;
 mod replication;
 mod router;

@@ -212,8 +212,9 @@ fn cluster_command<S: Service>(
 ) -> Outcome {
     let (shared, keyspace) = (ctx.shared, ctx.session.keyspace);
     let local_ip = ctx.client.local_address.ip();
-    let cached =
-        |view| Outcome::Encoded(shared.topology_reply(view, ctx.session.protocol, local_ip));
+    let cached = |view| {
+        Outcome::Encoded(shared.topology_reply(view, keyspace, ctx.session.protocol, local_ip))
+    };
     match command {
         ClusterCommand::Slots => cached(View::Slots),
         ClusterCommand::Shards => cached(View::Shards),
@@ -238,7 +239,7 @@ fn cluster_command<S: Service>(
             }
         }
         ClusterCommand::Replicas { node } => {
-            match cluster::replicas(&shared.service.topology(), node) {
+            match cluster::replicas(&shared.service.keyspace_topology(keyspace), node) {
                 Some(reply) => Outcome::Reply(reply),
                 None => {
                     Outcome::error(format!("ERR Unknown node {}", String::from_utf8_lossy(node)))

@@ -4,8 +4,8 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_node::api::{
-    Condition, Execution, Hint, KEYSPACE_CACHE, KEYSPACE_DEFAULT, MemoryUsage, NodeStatus,
-    Operation, PipelineOrder, Topology, Watched,
+    Condition, Execution, Hint, KEYSPACE_DEFAULT, MemoryUsage, NodeStatus, Operation,
+    PipelineOrder, Topology, Watched,
 };
 use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
@@ -48,8 +48,8 @@ impl Service for Node {
                     None => write_null(writer.protocol, writer.output),
                 })
                 .is_some(),
-            Command::Set { key, value, options } if keyspace == KEYSPACE_CACHE => {
-                let set = self.cache_set(key, value, *options, order);
+            Command::Set { key, value, options } => {
+                let set = self.fast_set(keyspace, key, value, *options, order);
                 if set {
                     writer.output.extend_from_slice(OK);
                 }
@@ -103,7 +103,7 @@ impl Service for Node {
     /// down. If no replica lags, all connected replicas are in sync.
     fn replicas_in_sync(&self, keyspace: u8) -> usize {
         if keyspace != KEYSPACE_DEFAULT {
-            return 0;
+            return self.in_sync_replicas(keyspace).unwrap_or(0);
         }
         let topology = Node::topology(self);
         let voters = topology.shards.iter().map(|shard| shard.voters.len()).min().unwrap_or(0);
@@ -118,6 +118,10 @@ impl Service for Node {
 
     fn topology(&self) -> Topology {
         Node::topology(self)
+    }
+
+    fn keyspace_topology(&self, keyspace: u8) -> Topology {
+        Node::keyspace_topology(self, keyspace)
     }
 
     fn status(&self) -> NodeStatus {

@@ -118,6 +118,12 @@ pub trait Service: 'static {
     /// Returns the members and the assignment of hash slots to them.
     fn topology(&self) -> Topology;
 
+    /// Like `topology`, with the shards of a keyspace.
+    fn keyspace_topology(&self, keyspace: u8) -> Topology {
+        let _unused = keyspace;
+        self.topology()
+    }
+
     /// Returns the node's status for `INFO`.
     fn status(&self) -> NodeStatus;
 

@@ -89,10 +89,20 @@ impl<S: Service> Shared<S> {
 
     /// Returns an encoded topology reply for a client that connected to `local_ip`. The reply is
     /// cached until the topology changes.
-    pub(crate) fn topology_reply(&self, view: View, protocol: Protocol, local_ip: IpAddr) -> Bytes {
+    pub(crate) fn topology_reply(
+        &self,
+        view: View,
+        keyspace: u8,
+        protocol: Protocol,
+        local_ip: IpAddr,
+    ) -> Bytes {
         let generation = self.service.topology_generation();
-        let topology = || -> Topology { self.service.topology() };
-        self.topology.borrow_mut().encoded((view, protocol, local_ip), generation, topology)
+        let topology = || -> Topology { self.service.keyspace_topology(keyspace) };
+        self.topology.borrow_mut().encoded(
+            (view, keyspace, protocol, local_ip),
+            generation,
+            topology,
+        )
     }
 
     /// Returns the text of `INFO`.

@@ -25,6 +25,7 @@ use crate::limits::FRAME_BODY_SIZE_MAX;
 
 pub mod consensus;
 pub mod messages;
+pub mod primary_replica;
 
 use consensus::ConsensusBatch;
 use messages::{
@@ -74,6 +75,16 @@ pub enum Message {
     StatusRequest(StatusRequest),
     /// The reply to a `StatusRequest`.
     StatusReply(StatusReply),
+}
+
+/// Any frame that this release knows.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub enum AnyMessage {
+    /// A frame that every release knows.
+    Base(Message),
+    /// A frame of primary-replica replication, which is sent only from cluster version 2 on.
+    PrimaryReplica(primary_replica::Message),
 }
 
 /// A frame could not be encoded or decoded. After a decoding error, the caller should log the error
@@ -155,6 +166,19 @@ pub fn encode(message: &Message, target: &mut BytesMut) -> Result<(), PeerError>
 ///
 /// See `PeerError`. Reading more bytes does not resolve any of these errors.
 pub fn decode(source: &mut BytesMut) -> Result<Option<Message>, PeerError> {
+    match decode_any(source)? {
+        None => Ok(None),
+        Some(AnyMessage::Base(message)) => Ok(Some(message)),
+        Some(AnyMessage::PrimaryReplica(message)) => Err(PeerError::Kind { found: message.kind() }),
+    }
+}
+
+/// Like `decode`, but also accepts the frame kinds that `Message` does not have.
+///
+/// # Errors
+///
+/// See `decode`.
+pub fn decode_any(source: &mut BytesMut) -> Result<Option<AnyMessage>, PeerError> {
     let Some(header) = source.first_chunk::<HEADER_SIZE>() else {
         return check_magic(source).map(|()| None);
     };
@@ -171,12 +195,15 @@ pub fn decode(source: &mut BytesMut) -> Result<Option<Message>, PeerError> {
     if kind == CONSENSUS {
         let batch = ConsensusBatch::decode(body);
         source.advance(size);
-        return Ok(Some(Message::Consensus(
-            batch.map_err(|source| PeerError::Body { kind, source })?,
-        )));
+        let batch = batch.map_err(|source| PeerError::Body { kind, source })?;
+        return Ok(Some(AnyMessage::Base(Message::Consensus(batch))));
     }
     source.advance(HEADER_SIZE);
-    decode_body(kind, source.split_to(body_size).freeze()).map(Some)
+    let body = source.split_to(body_size).freeze();
+    Ok(Some(match primary_replica::KINDS.contains(&kind) {
+        true => AnyMessage::PrimaryReplica(primary_replica::Message::decode(kind, body)?),
+        false => AnyMessage::Base(decode_body(kind, body)?),
+    }))
 }
 
 fn encode_body<M: prost::Message>(

@@ -33,6 +33,7 @@ const NODE_MODULES: &[&str] = &[
     "health",
     "cluster",
     "recovery",
+    "primary_replica",
     "router",
     "maintenance",
     "snapshot",

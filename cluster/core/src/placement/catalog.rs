@@ -92,6 +92,7 @@ pub struct Catalog {
     version: u32,
     /// The id of the latest keyspace that was created.
     last_id: KeyspaceId,
+    flush_count: u64,
     /// Sorted by id.
     keyspaces: Vec<KeyspaceEntry>,
 }
@@ -140,15 +141,25 @@ pub struct Shard {
 pub struct Primary {
     /// The node that serves the shard.
     pub node: ReplicaId,
-    /// Increases whenever another node or process becomes the primary.
+    /// The node's process, or 0 in a new keyspace, whose shards no process serves yet.
+    pub incarnation: u64,
+    /// The map epoch at which that process became the primary, or 1 in a new keyspace.
     pub epoch: u64,
+    /// The earlier epoch in which the primary was in sync and whose data it keeps, or 0 if it
+    /// starts empty.
+    pub inherited_epoch: u64,
     /// The other replicas that have every acknowledged write.
     pub in_sync: Configuration,
 }
 
 impl Default for Catalog {
     fn default() -> Catalog {
-        Catalog { version: VERSION_FIRST, last_id: KeyspaceId(0), keyspaces: Vec::new() }
+        Catalog {
+            version: VERSION_FIRST,
+            last_id: KeyspaceId(0),
+            flush_count: 0,
+            keyspaces: Vec::new(),
+        }
     }
 }
 
@@ -156,6 +167,12 @@ impl Catalog {
     /// Returns the cluster version. Every member supports it.
     pub fn version(&self) -> u32 {
         self.version
+    }
+
+    /// Returns the number of `FLUSHALL` commands so far. A node clears its local keyspaces whenever
+    /// it increases.
+    pub fn flush_count(&self) -> u64 {
+        self.flush_count
     }
 
     /// Returns the keyspaces, sorted by id.

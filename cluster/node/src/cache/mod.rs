@@ -1,4 +1,5 @@
-//! The keyspace `cache`: node-local and in memory, with no log and no replication.
+//! Keyspaces in memory, with no log: the built-in `cache`, and those of the catalog (`keyspaces`).
+//! A `LocalCache` knows nothing of other nodes; `primary_replica` uses one for its shards.
 //!
 //! Commands run synchronously, unless they need the optional disk tier (`disk_tier`), which keeps
 //! evicted values on SSD.
@@ -9,6 +10,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use evenkeel_core::placement::catalog::KeyspaceEntry;
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_engine::flash::KeyHash;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
@@ -19,17 +21,21 @@ use evenkeel_wire::reply::Reply;
 
 use self::disk_tier::fetched::FetchedValues;
 use self::disk_tier::{DiskTier, access};
-use crate::api::{KEYSPACE_CACHE, NodeStatus};
+use crate::api::{KEYSPACE_CACHE, KEYSPACE_NAMES, NodeStatus};
 use crate::command::{
     self, Access, Outcome, REPLY_SIZE_MAX, Seen, View, Write, check_transaction_reply_size,
 };
-use crate::context::NodeContext;
+use crate::context::{NodeContext, eviction_of};
+use crate::diagnostics::observe::digest;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 use crate::state_machine::{
     ABSENT, Fetched, is_expired, key_scan, no_ordered_index_error, read_range, touch_keys,
 };
 
+pub(crate) use self::keyspaces::MemoryKeyspaces;
+
 mod disk_tier;
+mod keyspaces;
 
 /// Maximum number of expired keys removed per call, a few milliseconds of work.
 const EXPIRED_COUNT_MAX: usize = 2000;
@@ -37,13 +43,26 @@ const EXPIRED_COUNT_MAX: usize = 2000;
 /// Maximum number of keys that `RANDOMKEY` draws to find one that has not expired.
 const RANDOM_TRIES_MAX: usize = 64;
 
-/// The keyspace `cache`.
+/// The keys of one in-memory keyspace on this node.
 pub(crate) struct LocalCache {
-    context: Rc<NodeContext>,
+    origin: Origin,
+    ttl_jitter_percent: u8,
+    default_ttl_ms: Cell<u64>,
     store: RefCell<Store>,
     /// The version of the latest write.
     last_version: Cell<u64>,
     disk_tier: Rc<DiskTier>,
+}
+
+/// Where a keyspace's settings come from.
+enum Origin {
+    /// The configuration of the node with this name. This is the keyspace `cache`.
+    Configuration {
+        node: String,
+    },
+    Catalog {
+        name: String,
+    },
 }
 
 struct CacheView<'a> {
@@ -51,9 +70,11 @@ struct CacheView<'a> {
     /// Values fetched from the disk tier for keys that are not in memory.
     fetched: &'a FetchedValues,
     ttl_jitter_percent: u8,
+    default_ttl_ms: u64,
 }
 
 impl LocalCache {
+    /// Creates the keyspace `cache`.
     pub(crate) fn new(context: &Rc<NodeContext>) -> Rc<LocalCache> {
         let config = context.config();
         let mut store = Store::new(StoreOptions {
@@ -65,12 +86,45 @@ impl LocalCache {
         if config.cache_ordered {
             store.enable_ordered_index();
         }
+        let origin = Origin::Configuration { node: config.name.clone() };
+        LocalCache::with_store(store, origin, config.cache_ttl_jitter_percent)
+    }
+
+    /// Creates the store of a keyspace of the catalog.
+    fn of_catalog(entry: &KeyspaceEntry) -> Rc<LocalCache> {
+        let store = Store::new(StoreOptions {
+            tier: Tier::MemoryOnly,
+            memory_bytes_max: entry.memory_bytes_max,
+            eviction: eviction_of(entry),
+            slot_of: slots::slot,
+        });
+        LocalCache::with_store(store, Origin::Catalog { name: entry.name.clone() }, 0)
+    }
+
+    fn with_store(store: Store, origin: Origin, ttl_jitter_percent: u8) -> Rc<LocalCache> {
         Rc::new(LocalCache {
-            context: Rc::clone(context),
+            origin,
+            ttl_jitter_percent,
+            default_ttl_ms: Cell::default(),
             store: RefCell::new(store),
             last_version: Cell::default(),
             disk_tier: Rc::default(),
         })
+    }
+
+    /// Applies the settings of a keyspace of the catalog.
+    fn alter(&self, entry: &KeyspaceEntry) {
+        self.default_ttl_ms.set(entry.default_ttl_ms);
+        if self.store().memory_bytes_max() != entry.memory_bytes_max {
+            self.store_mut().set_memory_bytes_max(entry.memory_bytes_max);
+        }
+    }
+
+    pub(crate) fn name(&self) -> &str {
+        match &self.origin {
+            Origin::Configuration { .. } => KEYSPACE_NAMES[usize::from(KEYSPACE_CACHE)],
+            Origin::Catalog { name } => name,
+        }
     }
 
     /// Fast path for `GET`: passes the value to `take` without building a `Reply`. Returns `None`
@@ -84,7 +138,7 @@ impl LocalCache {
         if self.disk_tier.blocks_read(order) {
             return None;
         }
-        match get_unexpired(&mut self.store_mut(), key) {
+        match get_unexpired(&mut self.store_mut(), slots::slot(key), key) {
             None if self.disk_tier.has(key) => None,
             value => Some(take(value)),
         }
@@ -99,17 +153,64 @@ impl LocalCache {
         options: SetOptions,
         order: &PipelineOrder,
     ) -> bool {
-        let store = &mut *self.store_mut();
-        let is_small = key.len() <= KEY_SIZE_MAX && value.len() <= VALUE_SIZE_MAX;
-        let is_accepted = is_plain(options)
-            && is_small
-            && store.fits(key.len(), value.len())
-            && !self.disk_tier.blocks_write(key, order);
+        let is_accepted =
+            self.accepts(key, value, options) && !self.disk_tier.blocks_write(key, order);
         if is_accepted {
             self.disk_tier.record_change(key);
-            store.put(slots::slot(key), key, value, self.next_version(), 0, None);
+            self.put(slots::slot(key), key, value, 0);
         }
         is_accepted
+    }
+
+    /// Like `cache_get`, for a keyspace without a disk tier.
+    #[inline]
+    pub(crate) fn get<T>(&self, slot: u16, key: &[u8], take: impl FnOnce(Option<&[u8]>) -> T) -> T {
+        take(get_unexpired(&mut self.store_mut(), slot, key))
+    }
+
+    /// Like `cache_set`, for a keyspace without a disk tier.
+    #[inline]
+    pub(crate) fn set(&self, slot: u16, key: &[u8], value: &[u8], options: SetOptions) -> bool {
+        let is_accepted = self.accepts(key, value, options);
+        if is_accepted {
+            self.put(slot, key, value, 0);
+        }
+        is_accepted
+    }
+
+    /// Stores a key in memory. If it does not fit, its old value is removed.
+    #[inline]
+    pub(crate) fn put(&self, slot: u16, key: &[u8], value: &[u8], expires_at_ms: u64) {
+        self.store_mut().put(slot, key, value, self.next_version(), expires_at_ms, None);
+    }
+
+    /// Executes a command in a keyspace without a disk tier.
+    pub(crate) fn execute_now(&self, command: &Command<'_>) -> Reply {
+        self.execute_in_memory(command, &FetchedValues::default())
+    }
+
+    /// Executes a transaction in a keyspace without a disk tier.
+    pub(crate) fn execute_transaction_now(
+        &self,
+        commands: &[OwnedCommand],
+        watches: &[(Bytes, u64)],
+    ) -> Reply {
+        self.run_transaction(commands, watches, &FetchedValues::default())
+    }
+
+    /// Returns the version of the latest write.
+    pub(crate) fn last_version(&self) -> u64 {
+        self.last_version.get()
+    }
+
+    /// Returns whether a `SET` can take the fast path.
+    #[inline]
+    fn accepts(&self, key: &[u8], value: &[u8], options: SetOptions) -> bool {
+        is_plain(options)
+            && self.default_ttl_ms.get() == 0
+            && key.len() <= KEY_SIZE_MAX
+            && value.len() <= VALUE_SIZE_MAX
+            && self.store().fits(key.len(), value.len())
     }
 
     /// Returns the token that `WATCH` stores for a key. For an existing key it is the version of
@@ -197,7 +298,7 @@ impl LocalCache {
         if let Command::Get { key } = *command
             && fetched.is_empty()
         {
-            return get_unexpired(store, key).map_or(Reply::Null, Reply::bulk);
+            return get_unexpired(store, slots::slot(key), key).map_or(Reply::Null, Reply::bulk);
         }
         self.evaluate(store, command, fetched, now_ms)
     }
@@ -212,8 +313,9 @@ impl LocalCache {
         if key_scan::covers_all_keys(command) {
             return self.evaluate_on_all_keys(store, command, now_ms);
         }
-        let ttl_jitter_percent = self.context.config().cache_ttl_jitter_percent;
-        let view = CacheView { store, fetched, ttl_jitter_percent };
+        let (ttl_jitter_percent, default_ttl_ms) =
+            (self.ttl_jitter_percent, self.default_ttl_ms.get());
+        let view = CacheView { store, fetched, ttl_jitter_percent, default_ttl_ms };
         match command::evaluate(command, &view, now_ms) {
             Outcome::NeedValues { .. } => {
                 Reply::error("ERR internal error: a cached value is not in memory")
@@ -226,7 +328,7 @@ impl LocalCache {
                 if let Some(size) = too_large(store, &writes) {
                     store.reclaim(memory_needed(&writes));
                     if too_large(store, &writes).is_some() {
-                        return out_of_memory(store, size);
+                        return self.out_of_memory(store, size);
                     }
                 }
                 let has_several = 1 < writes.len();
@@ -314,7 +416,7 @@ impl LocalCache {
         fetched: &FetchedValues,
     ) -> Option<Reply> {
         let store = &*self.store();
-        let view = CacheView { store, fetched, ttl_jitter_percent: 0 };
+        let view = CacheView { store, fetched, ttl_jitter_percent: 0, default_ttl_ms: 0 };
         check_transaction_reply_size(commands, |key| view.get(key).size())
     }
 
@@ -331,7 +433,7 @@ impl LocalCache {
             Some((version, false)) if token & ABSENT == 0 => {
                 let now = self.last_version.get();
                 let writes_since_version = (now as u32).wrapping_sub(version);
-                now - token <= u64::from(writes_since_version)
+                now.checked_sub(token).is_some_and(|since| since <= u64::from(writes_since_version))
             }
             _ => token & ABSENT != 0 && self.watch_token(key) == token,
         }
@@ -352,11 +454,36 @@ impl LocalCache {
     /// Returns the reply to `KEYRANGE`. All keys of `cache` are local.
     fn key_range(&self, store: &Store, range: &KeyRange<'_>, now_ms: u64) -> Reply {
         if !store.is_ordered() {
-            return no_ordered_index_error(KEYSPACE_CACHE, &self.context.config().name);
+            return match &self.origin {
+                Origin::Configuration { node } => no_ordered_index_error(KEYSPACE_CACHE, node),
+                Origin::Catalog { name } => no_key_range_error(name),
+            };
         }
         match read_range(store, range, usize::MAX, &Fetched::default(), |_| Some(now_ms)) {
             Ok(part) => part.reply(range),
             Err(_) => Reply::error("ERR internal error: a cached value is not in memory"),
+        }
+    }
+
+    fn out_of_memory(&self, store: &Store, size: usize) -> Reply {
+        let (name, memory_bytes_max) = (self.name(), store.memory_bytes_max());
+        let (budget, eviction) = match self.origin {
+            Origin::Configuration { .. } => {
+                ("keyspaces.cache.memory_max", "keyspaces.cache.eviction")
+            }
+            Origin::Catalog { .. } => ("--memory-max", "--eviction"),
+        };
+        match store.eviction() {
+            // The message starts with the Redis text, which clients match on.
+            Eviction::None => ErrorKind::OutOfMemory.reply(format_args!(
+                "command not allowed when used memory > 'maxmemory': the keyspace `{name}` is \
+                 limited to {memory_bytes_max} bytes (`{budget}`) and eviction is disabled \
+                 (`{eviction}`)"
+            )),
+            _ => ErrorKind::OutOfMemory.reply(format_args!(
+                "the key and value ({size} bytes) do not fit the keyspace `{name}`, which is \
+                 limited to {memory_bytes_max} bytes (`{budget}`)"
+            )),
         }
     }
 }
@@ -379,11 +506,26 @@ impl View for CacheView<'_> {
     fn ttl_jitter_percent(&self) -> u8 {
         self.ttl_jitter_percent
     }
+
+    fn default_ttl_ms(&self) -> u64 {
+        self.default_ttl_ms
+    }
+}
+
+/// Ties a `WATCH` token to `salt`, or unties it again. With another salt, the result is a random
+/// number and the key counts as changed.
+pub(crate) fn salt_token(token: u64, salt: u64) -> u64 {
+    token ^ (digest(0, &salt.to_le_bytes()) & !ABSENT)
+}
+
+/// Returns the reply to `KEYRANGE` in a keyspace of the catalog.
+pub(crate) fn no_key_range_error(name: &str) -> Reply {
+    Reply::error(format!("ERR the keyspace `{name}` does not keep its keys in order: use SCAN"))
 }
 
 /// Returns a key's value and records the access. Returns `None` if the key has expired.
-fn get_unexpired<'a>(store: &'a mut Store, key: &[u8]) -> Option<&'a [u8]> {
-    let found = store.get(slots::slot(key), key)?;
+fn get_unexpired<'a>(store: &'a mut Store, slot: u16, key: &[u8]) -> Option<&'a [u8]> {
+    let found = store.get(slot, key)?;
     // Most keys have no expiry, so avoid reading the clock for them.
     let is_expired =
         found.expires_at_ms != 0 && is_expired(found.expires_at_ms, runtime::clock::wall_ms());
@@ -435,22 +577,6 @@ fn puts(writes: &[Write<'_>]) -> impl Iterator<Item = (usize, usize)> + Clone {
         Write::Put { key, value, .. } => Some((key.len(), value.len())),
         Write::Delete { .. } => None,
     })
-}
-
-fn out_of_memory(store: &Store, size: usize) -> Reply {
-    let memory_bytes_max = store.memory_bytes_max();
-    match store.eviction() {
-        // The message starts with the Redis text, which clients match on.
-        Eviction::None => ErrorKind::OutOfMemory.reply(format_args!(
-            "command not allowed when used memory > 'maxmemory': the keyspace `cache` is limited \
-             to {memory_bytes_max} bytes (`keyspaces.cache.memory_max`) and eviction is disabled \
-             (`keyspaces.cache.eviction`)"
-        )),
-        _ => ErrorKind::OutOfMemory.reply(format_args!(
-            "the key and value ({size} bytes) do not fit the keyspace `cache`, which is limited \
-             to {memory_bytes_max} bytes (`keyspaces.cache.memory_max`)"
-        )),
-    }
 }
 
 fn is_plain(options: SetOptions) -> bool {

@@ -15,6 +15,7 @@ use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::messages::{MapReply, MapRequest};
 use evenkeel_wire::reply::Reply;
+use tokio::sync::Notify;
 
 use self::initial::first_voters;
 use self::route::Routes;
@@ -38,6 +39,7 @@ pub(crate) struct Placement {
     peers: Rc<Peers>,
     map: RefCell<PlacementMap>,
     routes: Routes,
+    changed: Notify,
     /// The map with which this node was bootstrapped.
     bootstrap_map: PlacementMap,
     /// Whether this node is an initial member of the cluster.
@@ -56,6 +58,7 @@ impl Placement {
             context: Rc::clone(context),
             peers: Rc::clone(peers),
             routes: Routes::new(&map),
+            changed: Notify::new(),
             map: RefCell::new(map),
             bootstrap_map,
             is_initial_member,
@@ -80,6 +83,7 @@ impl Placement {
             Ok(()) => {
                 self.peers.update(&map);
                 self.routes.update(&map);
+                self.changed.notify_one();
                 Reply::Integer(map.epoch() as i64)
             }
             Err(MapError::StaleEpoch { now, .. }) => stale_epoch_reply(now),
@@ -98,6 +102,7 @@ impl Placement {
             tracing::info!(epoch = newer.epoch(), "adopted a newer placement map");
             self.peers.update(&newer);
             self.routes.update(&newer);
+            self.changed.notify_one();
             *map = newer;
         }
     }
@@ -155,6 +160,11 @@ impl Placement {
             let reply = MapReply { epoch: map.epoch(), placement: map.encode().into() };
             self.peers.send_by_name(name, &Frame::MapReply(reply));
         }
+    }
+
+    /// Waits until the map has changed since this last returned. Only one task may wait.
+    pub(crate) async fn changed(&self) {
+        self.changed.notified().await;
     }
 
     /// Returns how the keyspace with this number is served, or `None` if there is none.

@@ -15,8 +15,10 @@ pub(crate) enum Route {
     Consensus(Shards),
     /// By the built-in node-local cache.
     Cache,
-    /// By a primary-replica or local keyspace of the catalog.
-    Memory(KeyspaceId),
+    /// By this node alone, in a `local` keyspace of the catalog.
+    Local(KeyspaceId),
+    /// By the primary of each shard.
+    PrimaryReplica(KeyspaceId),
 }
 
 /// The route of each keyspace number.
@@ -41,7 +43,8 @@ impl Routes {
         for entry in map.catalog().keyspaces() {
             match entry.mode {
                 Mode::Paxos => set(entry.number, Route::Consensus(Shards::of(entry))),
-                _ => set(entry.number, Route::Memory(entry.id)),
+                Mode::PrimaryReplica => set(entry.number, Route::PrimaryReplica(entry.id)),
+                _ => set(entry.number, Route::Local(entry.id)),
             }
         }
     }

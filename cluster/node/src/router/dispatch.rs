@@ -39,7 +39,7 @@ mod large_mget;
 mod range;
 
 /// The same text as in Redis. Cluster clients match on the error code in front of it.
-const CROSS_SLOT: &str = "Keys in request don't hash to the same slot";
+pub(crate) const CROSS_SLOT: &str = "Keys in request don't hash to the same slot";
 
 /// Dispatches the commands of clients by shard.
 pub(crate) struct Router {
@@ -383,7 +383,7 @@ fn stopping_error() -> Reply {
 
 /// Returns the hash slot of a transaction's keys, or `None` if it has no keys. Fails if the keys
 /// are in several slots or a command is not allowed in a transaction.
-pub(super) fn transaction_slot(
+pub(crate) fn transaction_slot(
     commands: &[OwnedCommand],
     watches: &[(Bytes, u64)],
 ) -> Result<Option<u16>, Reply> {

@@ -8,11 +8,11 @@
 //! | `forward_server` | serves the requests that other nodes forward to this one |
 //! | `reply_size` | estimates the size of a reply before the command runs |
 
-pub(crate) use self::dispatch::Router;
+pub(crate) use self::dispatch::{CROSS_SLOT, Router, transaction_slot};
 pub(crate) use self::forward_server::{ForwardServer, SERVED_COUNT_MAX};
 pub(crate) use self::group_client::GroupClient;
 pub(crate) use self::local::LocalExecutor;
-pub(crate) use self::reply_size::ReplySizes;
+pub(crate) use self::reply_size::{ReplySizes, values_size};
 
 mod dispatch;
 mod forward_server;

@@ -52,8 +52,7 @@ impl ReplySizes {
         if !returns_values(command) {
             return if route == Route::Cache { self.cache.disk_read_size(command) } else { 0 };
         }
-        let size = |key| self.value_size(route, key).unwrap_or(VALUE_SIZE_MAX);
-        command::keys(command).map(size).sum::<usize>().min(REPLY_SIZE_MAX)
+        values_size(command, |key| self.value_size(route, key))
     }
 
     /// Like `reply_size`, for an owned command in a consensus group.
@@ -69,7 +68,7 @@ impl ReplySizes {
         let shards = match route {
             Route::Consensus(shards) => shards,
             Route::Cache => return self.cache.value_size(key),
-            Route::Memory(_) => return None,
+            Route::Local(_) | Route::PrimaryReplica(_) => return None,
         };
         let slot = slots::slot(key);
         let store = self.storage.stores().get(shards.keyspace);
@@ -79,6 +78,16 @@ impl ReplySizes {
         let found = found.map(|size| size as usize);
         found.or_else(|| self.placement.is_voter(shards.group_of(slot)).then_some(0))
     }
+}
+
+/// Returns an upper bound on the size of a command's values in its reply. `size_of` returns `None`
+/// for a value of unknown size.
+pub(crate) fn values_size(
+    command: &Command<'_>,
+    size_of: impl Fn(&[u8]) -> Option<usize>,
+) -> usize {
+    let sizes = command::keys(command).map(|key| size_of(key).unwrap_or(VALUE_SIZE_MAX));
+    sizes.sum::<usize>().min(REPLY_SIZE_MAX)
 }
 
 #[cfg(test)]

@@ -29,6 +29,7 @@ impl Node {
         self.peers.start_resolvers(self.context.config());
         drop(runtime::spawn(Rc::clone(&self.groups).run_engine()));
         drop(runtime::spawn(Rc::clone(&self.groups).run_ticks()));
+        self.primary_replica.start_tasks();
         drop(runtime::spawn(Rc::clone(self).run_periodic_tasks()));
         drop(runtime::spawn(Rc::clone(self).run_maintenance(to_repair)));
     }
@@ -72,7 +73,7 @@ impl Node {
             if self.context.is_closing() {
                 return false; // Nothing may be appended to a log that is being closed.
             }
-            let more_in_cache = self.cache.expire_keys();
+            let more_in_cache = self.cache.expire_keys() | self.memory_keyspaces.expire_keys();
             let more_in_default = self.expiry.expire_keys(cursor);
             if !more_in_cache && !more_in_default {
                 return false;

@@ -3,14 +3,19 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::placement::slots;
+use evenkeel_engine::store;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{Execution, Hint, Watched};
-use crate::command::{is_write, unknown_keyspace};
+use crate::cache::{LocalCache, salt_token};
+use crate::command::{is_write, returns_values, unknown_keyspace};
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
+use crate::router::values_size;
 use crate::server::Node;
 
 impl Node {
@@ -31,7 +36,7 @@ impl Node {
         match route {
             // `FLUSHALL` covers all keyspaces, whichever one is selected.
             Some(_) if matches!(command, Command::FlushAll) => {
-                self.router.execute(self.context.default_shards(), arguments, command, order)
+                self.flush_all(arguments, command, order)
             }
             Some(Route::Consensus(shards)) => self
                 .router
@@ -40,13 +45,19 @@ impl Node {
             Some(Route::Cache) => {
                 self.cache.execute_command(command, || OwnedCommand::new(arguments), order)
             }
-            Some(Route::Memory(_)) | None => Execution::Done(unknown_keyspace(keyspace.into())),
+            Some(Route::Local(id)) => {
+                Execution::Done(self.memory_keyspace(id).execute_now(command))
+            }
+            Some(Route::PrimaryReplica(id)) => {
+                self.primary_replica.execute(id, arguments, command, order)
+            }
+            None => Execution::Done(unknown_keyspace(keyspace.into())),
         }
     }
 
     /// Starts a transaction, which applies all of its commands or none. The reply is an array, or
-    /// the null array if a watched key has changed. In a Paxos keyspace, all keys must be in
-    /// one hash slot.
+    /// the null array if a watched key has changed. In a keyspace with shards, all keys must be
+    /// in one hash slot.
     pub fn transaction(
         self: &Rc<Node>,
         keyspace: u8,
@@ -66,7 +77,19 @@ impl Node {
                 self.router.transaction(shards, commands, watches, order)
             }
             Some(Route::Cache) => self.cache.execute_transaction(commands, watches, order),
-            Some(Route::Memory(_)) | None => Execution::Done(unknown_keyspace(keyspace.into())),
+            Some(Route::Local(id)) => {
+                let watches: Vec<_> = watches
+                    .into_iter()
+                    .map(|(key, token)| (key, salt_token(token, id.0.into())))
+                    .collect();
+                Execution::Done(
+                    self.memory_keyspace(id).execute_transaction_now(&commands, &watches),
+                )
+            }
+            Some(Route::PrimaryReplica(id)) => {
+                self.primary_replica.transaction(id, commands, watches, order)
+            }
+            None => Execution::Done(unknown_keyspace(keyspace.into())),
         }
     }
 
@@ -80,7 +103,15 @@ impl Node {
         let versions = match self.placement.route(keyspace) {
             Some(Route::Consensus(shards)) => self.router.watch(shards, &keys, &order).await?,
             Some(Route::Cache) => self.cache.watch_keys(&keys, &order).await,
-            Some(Route::Memory(_)) | None => return Err(unknown_keyspace(keyspace.into())),
+            // The salt tells the keyspace from a later one with the same number.
+            Some(Route::Local(id)) => {
+                let cache = self.memory_keyspace(id);
+                keys.iter().map(|key| salt_token(cache.watch(key), id.0.into())).collect()
+            }
+            Some(Route::PrimaryReplica(id)) => {
+                self.primary_replica.watch(id, &keys, &order).await?
+            }
+            None => return Err(unknown_keyspace(keyspace.into())),
         };
         let watched = keys.into_iter().zip(versions);
         Ok(watched.map(|(key, version)| Watched { keyspace, key, version }).collect())
@@ -92,9 +123,16 @@ impl Node {
     /// be read from the disk tier count even if they are not returned. Costs one lookup per key for
     /// commands that return values.
     pub fn reply_size(&self, keyspace: u8, command: &Command<'_>) -> usize {
-        self.placement
-            .route(keyspace)
-            .map_or(0, |route| self.reply_sizes.reply_size(route, command))
+        let Some(route) = self.placement.route(keyspace) else { return 0 };
+        match route {
+            Route::Local(id) if returns_values(command) => {
+                values_size(command, |key| self.memory_keyspace(id).value_size(key))
+            }
+            Route::PrimaryReplica(id) if returns_values(command) => {
+                values_size(command, |key| self.primary_replica.value_size(id, key))
+            }
+            _ => self.reply_sizes.reply_size(route, command),
+        }
     }
 
     /// Starts an `MGET` in `default` whose values may be too large to fetch at once, and fetches
@@ -153,18 +191,77 @@ impl Node {
         match self.placement.route(keyspace)? {
             Route::Consensus(shards) => self.router.get_now(shards, key, order, take),
             Route::Cache => self.cache.cache_get(key, order, take),
-            Route::Memory(_) => None,
+            Route::Local(id) => Some(self.memory_keyspace(id).get(slots::slot(key), key, take)),
+            Route::PrimaryReplica(id) => self.primary_replica.fast_get(id, key, order, take),
+        }
+    }
+
+    /// Like `cache_set`, for any keyspace.
+    #[inline]
+    pub fn fast_set(
+        &self,
+        keyspace: u8,
+        key: &[u8],
+        value: &[u8],
+        options: SetOptions,
+        order: &PipelineOrder,
+    ) -> bool {
+        match self.placement.route(keyspace) {
+            Some(Route::Cache) => self.cache.cache_set(key, value, options, order),
+            Some(Route::Local(id)) => {
+                self.memory_keyspace(id).set(slots::slot(key), key, value, options)
+            }
+            Some(Route::PrimaryReplica(id)) => {
+                self.primary_replica.fast_set(id, key, value, options, order)
+            }
+            Some(Route::Consensus(_)) | None => false,
         }
     }
 
     /// Returns the prefetch hint for a key, or `None` if its commands will not run on this node.
     #[inline]
     pub fn hint(&self, keyspace: u8, key: &[u8]) -> Option<Hint> {
-        self.router.hint(keyspace, key)
+        match self.placement.route(keyspace)? {
+            Route::Consensus(_) | Route::Cache => self.router.hint(keyspace, key),
+            Route::Local(_) | Route::PrimaryReplica(_) => {
+                Some(Hint { keyspace, hint: store::Hint::new(slots::slot(key), key) })
+            }
+        }
     }
 
     /// Prefetches the data of these keys into the CPU caches. Changes no state.
     pub fn warm(&self, hints: &[Hint]) {
         self.router.warm(hints);
+        for run in hints.chunk_by(|a, b| a.keyspace == b.keyspace) {
+            if let Some(Route::Local(id) | Route::PrimaryReplica(id)) =
+                self.placement.route(run[0].keyspace)
+            {
+                self.memory_keyspace(id).store().prefetch(run.iter().map(|hint| hint.hint));
+            }
+        }
+    }
+
+    /// Returns the store of an in-memory keyspace that is in the placement map.
+    #[inline]
+    pub(super) fn memory_keyspace(&self, id: KeyspaceId) -> Rc<LocalCache> {
+        self.memory_keyspaces.get(id).expect("every in-memory keyspace of the map has a store")
+    }
+
+    /// Flushes the Paxos keyspaces, and then those in memory.
+    fn flush_all(
+        self: &Rc<Node>,
+        arguments: &Arguments<'_>,
+        command: &Command<'_>,
+        order: &PipelineOrder,
+    ) -> Execution {
+        let durable = self.router.execute(self.context.default_shards(), arguments, command, order);
+        let (primary_replica, order) = (Rc::clone(&self.primary_replica), order.clone());
+        Execution::Pending(Box::pin(async move {
+            let reply = match durable {
+                Execution::Done(reply) => reply,
+                Execution::Pending(reply) => reply.await,
+            };
+            if reply.is_error() { reply } else { primary_replica.flush_all(&order).await }
+        }))
     }
 }

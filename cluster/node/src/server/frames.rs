@@ -4,6 +4,7 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::consensus::ConsensusBatch;
 use evenkeel_wire::peer::messages::{Hello, Join, JoinReply};
+use evenkeel_wire::peer::primary_replica;
 
 use crate::health::SettingsReports;
 use crate::server::Node;
@@ -28,6 +29,15 @@ impl PeerHandler for Node {
 
     fn answer_join(&self, join: &Join) -> JoinReply {
         self.membership.answer_join(join)
+    }
+
+    fn receive_primary_replica(
+        &self,
+        from: ReplicaId,
+        name: &str,
+        message: primary_replica::Message,
+    ) {
+        self.primary_replica.receive(from, name, message);
     }
 
     fn receive(&self, from: ReplicaId, name: &str, frame: Frame) {

@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::VOTER_COUNT_WANTED;
 use evenkeel_core::placement::catalog::{KeyspaceEntry, Shard};
 use evenkeel_engine::store::Store;
@@ -99,8 +98,10 @@ impl Node {
     fn durable_shards(&self, keyspace: u8) -> Result<Shards, RequestError> {
         match self.placement.route(keyspace) {
             Some(Route::Consensus(shards)) => Ok(shards),
-            Some(Route::Cache | Route::Memory(_)) => Err(ErrorKind::Rejected
-                .error(format_args!("keyspace {keyspace} is in memory only and has no log"))),
+            Some(Route::Cache | Route::Local(_) | Route::PrimaryReplica(_)) => {
+                Err(ErrorKind::Rejected
+                    .error(format_args!("keyspace {keyspace} is in memory only and has no log")))
+            }
             None => Err(unknown_keyspace_error(keyspace.into())),
         }
     }
@@ -113,7 +114,7 @@ impl Node {
             ),
             _ => (
                 entry.shards.iter().map(|shard| self.primary_replica_shard(shard)).collect(),
-                KeyspaceStatus { name: entry.name.clone(), ..KeyspaceStatus::default() },
+                keyspace_status(&entry.name, &self.memory_keyspace(entry.id).store()),
             ),
         };
         // The store may not be open yet, or may not have the latest settings.
@@ -142,9 +143,8 @@ impl Node {
     }
 
     fn primary_replica_shard(&self, shard: &Shard) -> KeyspaceShard {
-        let is_reachable = |node: &ReplicaId| self.placement.is_responsive(*node);
         let primary = shard.primary.as_ref();
-        let leader = primary.map(|primary| primary.node).filter(is_reachable);
+        let leader = self.primary_replica.running_primary(shard);
         KeyspaceShard {
             leader: leader.map(|node| self.placement.name_of(node)),
             replicas: self.placement.names(&shard.replicas.voters),

@@ -10,12 +10,13 @@ use std::time::Duration;
 use evenkeel_core::consensus::Input;
 use evenkeel_runtime as runtime;
 
-use crate::cache::LocalCache;
+use crate::cache::{LocalCache, MemoryKeyspaces};
 use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc};
 use crate::context::NodeContext;
 use crate::health::{Health, LeaderReports, SettingsReports};
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::placement::{KnownMembers, Placement};
+use crate::primary_replica::PrimaryReplica;
 use crate::recovery::{Loader, LogRepair};
 use crate::replication::{Expiry, FollowerReads, Groups, Leader, PaxosKeyspaces, ValueFetcher};
 use crate::router::{ForwardServer, GroupClient, ReplySizes, Router};
@@ -47,6 +48,7 @@ pub struct Node {
     pub(crate) placement: Rc<Placement>,
     pub(crate) members: Rc<KnownMembers>,
     pub(crate) cache: Rc<LocalCache>,
+    pub(crate) memory_keyspaces: Rc<MemoryKeyspaces>,
     pub(crate) groups: Rc<Groups>,
     pub(crate) paxos_keyspaces: Rc<PaxosKeyspaces>,
     pub(crate) leader: Rc<Leader>,
@@ -69,6 +71,7 @@ pub struct Node {
     pub(crate) forward_server: Rc<ForwardServer>,
     pub(crate) client: Rc<GroupClient>,
     pub(crate) router: Rc<Router>,
+    pub(crate) primary_replica: Rc<PrimaryReplica>,
     pub(crate) loader: Rc<Loader>,
     pub(crate) log_repair: Rc<LogRepair>,
     pub(crate) admin: Rc<Admin>,
@@ -83,13 +86,14 @@ pub struct Node {
 }
 
 impl Node {
-    /// Begins shutdown and transfers this node's leaderships to other voters. Returns when it leads
-    /// no group, or after `limit`.
+    /// Begins shutdown and hands this node's leaderships and primaries to other nodes. Returns when
+    /// that is done, or after `limit`.
     pub async fn drain(self: &Rc<Node>, limit: Duration) {
         self.context.begin_stop();
         if self.placement.map().nodes().len() == 1 {
             return;
         }
+        self.primary_replica.begin_stop();
         let deadline = runtime::clock::monotonic_us() + limit.as_micros() as u64;
         while runtime::clock::monotonic_us() < deadline {
             let led: Vec<u32> = self
@@ -98,7 +102,7 @@ impl Node {
                 .filter(|group| group.is_leader())
                 .map(|group| group.number())
                 .collect();
-            if led.is_empty() {
+            if led.is_empty() && !self.primary_replica.is_needed() {
                 return;
             }
             for group in led {

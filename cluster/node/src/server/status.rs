@@ -1,6 +1,5 @@
 //! Reports the status of this node and the topology of its cluster.
 
-use std::cell::Ref;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{Configuration, ReplicaId};
@@ -14,6 +13,7 @@ use crate::api::{
     TopologyMember, TopologyShard,
 };
 use crate::config::ClusterMode;
+use crate::context::Shards;
 use crate::placement::{Route, initial_replica_id, placement_voters};
 use crate::server::Node;
 use crate::storage::Hold;
@@ -49,6 +49,42 @@ impl Node {
             shards: shards.collect(),
             members,
             redirect: self.context.config().mode == ClusterMode::Redirect,
+        }
+    }
+
+    /// Like `topology`, with the shards of a keyspace. A keyspace without shards has those of
+    /// `default`.
+    pub fn keyspace_topology(&self, keyspace: u8) -> Topology {
+        let (topology, map) = (self.topology(), self.placement.map());
+        let entry = map.catalog().numbered(keyspace).filter(|entry| !entry.shards.is_empty());
+        let Some(entry) = entry else { return topology };
+        let index_of = |replica| map.nodes().iter().position(|node| node.replica == replica);
+        let shards = (0..).zip(&entry.shards).map(|(number, shard)| {
+            let primary = shard.primary.as_ref().map(|primary| primary.node);
+            let leader = match primary {
+                Some(node) => self.placement.is_responsive(node).then_some(node),
+                None => {
+                    let group = Shards::of(entry).groups().start + u32::from(number);
+                    self.leader_reports.leader_of(group)
+                }
+            };
+            let unlisted = primary.filter(|node| !shard.replicas.contains(*node));
+            let voters = shard.replicas.voters.iter().copied().chain(unlisted);
+            TopologyShard {
+                slots: entry.slots_of(number),
+                leader: leader.and_then(index_of),
+                voters: voters.filter_map(index_of).collect(),
+            }
+        });
+        Topology { shards: shards.collect(), ..topology }
+    }
+
+    /// Returns how many replicas have each acknowledged write of a primary-replica keyspace, or
+    /// `None` for any other keyspace.
+    pub fn in_sync_replicas(&self, keyspace: u8) -> Option<usize> {
+        match self.placement.route(keyspace)? {
+            Route::PrimaryReplica(id) => Some(self.primary_replica.replicas_in_sync(id)),
+            _ => None,
         }
     }
 
@@ -97,6 +133,7 @@ impl Node {
         self.checkpointer.report(&mut status);
         self.compactor.report(&mut status);
         self.client.report(&mut status);
+        self.primary_replica.report(&mut status);
         self.replica_gc.report(&mut status);
         let has_leader = |number: &u32| self.leader_reports.leader_of(*number).is_some();
         status.shards_with_leader =
@@ -122,8 +159,9 @@ impl Node {
     /// Updates the peak memory usage and returns the current one. Called periodically, and before a
     /// command that may free memory.
     pub(super) fn record_memory_usage(&self) -> u64 {
-        let bytes =
-            self.storage.all_stores().sum(Store::bytes_used) + self.cache.store().bytes_used();
+        let bytes = self.storage.all_stores().sum(Store::bytes_used)
+            + self.cache.store().bytes_used()
+            + self.memory_keyspaces.bytes_used();
         self.memory_bytes_peak.update(|peak| peak.max(bytes));
         bytes
     }
@@ -139,11 +177,12 @@ impl Node {
         let list = move |store: &Store| {
             Reply::Array(store.keys_in(slot).take(limit).map(|(key, _)| Reply::bulk(key)).collect())
         };
-        let Some(store) = self.store_of(keyspace) else {
-            return Execution::Done(Reply::Array(Vec::new()));
-        };
-        if store.spilled_in_bucket(slot) == 0 {
-            return Execution::Done(list(&store));
+        let list_resident =
+            |store: &Store| (store.spilled_in_bucket(slot) == 0).then(|| list(store));
+        if let Some(reply) =
+            self.with_store(keyspace, list_resident).unwrap_or(Some(Reply::Array(Vec::new())))
+        {
+            return Execution::Done(reply);
         }
         let node = Rc::clone(self);
         Execution::Pending(Box::pin(async move {
@@ -156,7 +195,7 @@ impl Node {
 
     /// Returns the number of keys that this node has in a hash slot.
     pub fn count_keys_in_slot(&self, keyspace: u8, slot: u16) -> usize {
-        self.store_of(keyspace).map_or(0, |store| store.len_in(slot))
+        self.with_store(keyspace, |store| store.len_in(slot)).unwrap_or(0)
     }
 
     /// Sets the memory budget of a built-in keyspace, in bytes. Takes effect with the next write.
@@ -178,11 +217,12 @@ impl Node {
         format!("{id:016x}{second_id:016x}{:08x}", cluster as u32)
     }
 
-    fn store_of(&self, keyspace: u8) -> Option<Ref<'_, Store>> {
-        match self.placement.route(keyspace)? {
-            Route::Consensus(shards) => Some(self.storage.stores().get(shards.keyspace)),
-            Route::Cache => Some(self.cache.store()),
-            Route::Memory(_) => None,
-        }
+    /// Calls `read` with this node's store of a keyspace, if the keyspace exists.
+    pub(super) fn with_store<T>(&self, keyspace: u8, read: impl FnOnce(&Store) -> T) -> Option<T> {
+        Some(match self.placement.route(keyspace)? {
+            Route::Consensus(shards) => read(&self.storage.stores().get(shards.keyspace)),
+            Route::Cache => read(&self.cache.store()),
+            Route::Local(id) | Route::PrimaryReplica(id) => read(&self.memory_keyspace(id).store()),
+        })
     }
 }

@@ -8,7 +8,7 @@ use evenkeel_core::placement::PlacementMap;
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 
-use crate::cache::LocalCache;
+use crate::cache::{LocalCache, MemoryKeyspaces};
 use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc};
 use crate::config::NodeConfig;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
@@ -17,6 +17,7 @@ use crate::health::{
 };
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::placement::{KnownMembers, Placement};
+use crate::primary_replica::PrimaryReplica;
 use crate::recovery::{Loader, LogRepair, PendingShards, restore_groups};
 use crate::replication::{
     Evaluator, Expiry, FollowerReads, Groups, Leader, PaxosKeyspaces, ValueFetcher,
@@ -63,6 +64,7 @@ pub(super) fn assemble(
     let placement = Placement::new(&context, &peers, map, bootstrap_map, is_initial_member);
     let members = KnownMembers::new(&context, &storage, &peers, known_members);
     let cache = LocalCache::new(&context);
+    let memory_keyspaces = MemoryKeyspaces::new(&placement);
     let groups = restore_groups(&context, &storage, &placement, &mut recovered);
     let forwarder = Forwarder::new(&peers);
     let groups =
@@ -116,6 +118,15 @@ pub(super) fn assemble(
         &reply_sizes,
         &client,
     );
+    let primary_replica = PrimaryReplica::new(
+        &context,
+        &peers,
+        &placement,
+        &cache,
+        &memory_keyspaces,
+        &groups,
+        &client,
+    );
     let pending_shards = PendingShards::new(recovered, page_segments);
     let loader =
         Loader::new(&context, &storage, &quota, &spill, &placement, &groups, pending_shards);
@@ -152,6 +163,7 @@ pub(super) fn assemble(
         placement,
         members,
         cache,
+        memory_keyspaces,
         groups,
         paxos_keyspaces,
         leader,
@@ -169,6 +181,7 @@ pub(super) fn assemble(
         forward_server,
         client,
         router,
+        primary_replica,
         loader,
         log_repair,
         admin,

@@ -13,7 +13,7 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::{TcpListener, TcpReader, TcpStream, TcpWriter};
 use evenkeel_wire::peer::messages::{Forward, Hello, Join, JoinReply};
-use evenkeel_wire::peer::{self, Message as Frame};
+use evenkeel_wire::peer::{self, AnyMessage, Message as Frame, primary_replica};
 
 use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::observe::{Fact, observe};
@@ -119,6 +119,14 @@ pub(crate) trait PeerHandler: 'static {
     /// Answers a node that starts on an empty data directory.
     fn answer_join(&self, join: &Join) -> JoinReply;
 
+    /// Handles a frame of primary-replica replication.
+    fn receive_primary_replica(
+        &self,
+        from: ReplicaId,
+        name: &str,
+        message: primary_replica::Message,
+    );
+
     /// Handles any other frame.
     fn receive(&self, from: ReplicaId, name: &str, frame: Frame);
 }
@@ -195,6 +203,21 @@ impl<H: PeerHandler> ListenerState<H> {
         handler.peers().on_hello(hello);
         self.record_connection(ReplicaId(hello.node), connection);
         Ok(())
+    }
+
+    /// Passes a frame of an admitted connection to the handler.
+    fn dispatch(&self, handler: &H, hello: &Hello, connection: u64, frame: AnyMessage) {
+        let from = ReplicaId(hello.node);
+        match frame {
+            AnyMessage::Base(frame) => {
+                self.rollback_guard.record(from, connection, durable_in(&frame));
+                handler.receive(from, &hello.name, frame);
+            }
+            AnyMessage::PrimaryReplica(message) => {
+                handler.receive_primary_replica(from, &hello.name, message);
+            }
+            _ => tracing::debug!("ignored an unexpected frame"),
+        }
     }
 
     /// Records a refusal that needs an operator, and returns its reason.
@@ -287,7 +310,7 @@ async fn serve<H: PeerHandler>(
         if checked_generation != generation && state.is_superseded(from, number) {
             return Err("the peer has opened a newer connection".to_string());
         }
-        if let Frame::Forward(forward) = &frame
+        if let AnyMessage::Base(Frame::Forward(forward)) = &frame
             && duplicates.must_ignore(forward)
         {
             continue;
@@ -312,14 +335,14 @@ async fn serve<H: PeerHandler>(
         checked_generation = generation;
         recorder.inspect(|handler| handler.record_bootstrap_token(&hello));
         match (frame, phase) {
-            (Frame::Join(join), Phase::Running(handler)) => {
+            (AnyMessage::Base(Frame::Join(join)), Phase::Running(handler)) => {
                 let reply = handler.answer_join(&join);
                 if reply.refused != REFUSED_AS_KNOWN {
                     state.record_unknown(join.name, number);
                 }
                 send_join_reply(&mut writer, reply).await?;
             }
-            (Frame::Join(join), Phase::Forming(placement)) => {
+            (AnyMessage::Base(Frame::Join(join)), Phase::Forming(placement)) => {
                 state.record_unknown(join.name, number);
                 let reply = JoinReply { id: join.id, placement, ..JoinReply::default() };
                 send_join_reply(&mut writer, reply).await?;
@@ -327,8 +350,7 @@ async fn serve<H: PeerHandler>(
             (frame, Phase::Running(handler)) => {
                 link = link.or_else(|| handler.peers().link(&hello.name));
                 link.iter().for_each(|link| link.record_received());
-                state.rollback_guard.record(from, number, durable_in(&frame));
-                handler.receive(from, &hello.name, frame);
+                state.dispatch(&handler, &hello, number, frame);
             }
             (_, Phase::Forming(_) | Phase::Recovering) => {
                 return Err(NOT_READY.to_string());
@@ -356,7 +378,11 @@ pub(crate) async fn next_frame(
     reader: &mut TcpReader,
     buffer: &mut BytesMut,
 ) -> Result<Option<Frame>, String> {
-    read_frame(reader, buffer, || ()).await
+    match read_frame(reader, buffer, || ()).await? {
+        None => Ok(None),
+        Some(AnyMessage::Base(frame)) => Ok(Some(frame)),
+        Some(_) => Err("the peer sent an unexpected frame".to_string()),
+    }
 }
 
 /// Like `next_frame`, but calls `on_progress` for each part of an incomplete frame, because a large
@@ -365,9 +391,9 @@ async fn read_frame(
     reader: &mut TcpReader,
     buffer: &mut BytesMut,
     on_progress: impl Fn(),
-) -> Result<Option<Frame>, String> {
+) -> Result<Option<AnyMessage>, String> {
     loop {
-        if let Some(frame) = peer::decode(buffer).map_err(|error| error.to_string())? {
+        if let Some(frame) = peer::decode_any(buffer).map_err(|error| error.to_string())? {
             return Ok(Some(frame));
         }
         if !buffer.is_empty() {

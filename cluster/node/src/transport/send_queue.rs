@@ -107,7 +107,15 @@ impl SendQueue {
     /// # Errors
     /// The frame exceeds the maximum frame size and is not queued.
     pub(crate) fn frame(&mut self, frame: &Frame) -> Result<bool, PeerError> {
-        let (batch, size) = self.encode(frame)?;
+        self.frame_with(|target| peer::encode(frame, target))
+    }
+
+    /// Like `frame`, for the frame that `encode` appends.
+    pub(crate) fn frame_with(
+        &mut self,
+        encode: impl FnOnce(&mut BytesMut) -> Result<(), PeerError>,
+    ) -> Result<bool, PeerError> {
+        let (batch, size) = self.encode(encode)?;
         if QUEUE_BYTES_MAX < self.frame_bytes + size {
             let batch = &mut self.batches[batch].frames;
             batch.truncate(batch.len() - size);
@@ -123,7 +131,15 @@ impl SendQueue {
     /// # Errors
     /// The frame exceeds the maximum frame size and is not queued.
     pub(crate) fn reply(&mut self, reply: &Frame) -> Result<(), PeerError> {
-        let (batch, size) = self.encode(reply)?;
+        self.reply_with(|target| peer::encode(reply, target))
+    }
+
+    /// Like `reply`, for the frame that `encode` appends.
+    pub(crate) fn reply_with(
+        &mut self,
+        encode: impl FnOnce(&mut BytesMut) -> Result<(), PeerError>,
+    ) -> Result<(), PeerError> {
+        let (batch, size) = self.encode(encode)?;
         self.batches[batch].reply_bytes += size;
         self.reply_bytes += size;
         Ok(())
@@ -169,14 +185,17 @@ impl SendQueue {
 
     /// Appends a frame to the last batch, or to a new one if that is full. Returns the batch's
     /// index and the frame's size.
-    fn encode(&mut self, frame: &Frame) -> Result<(usize, usize), PeerError> {
+    fn encode(
+        &mut self,
+        encode: impl FnOnce(&mut BytesMut) -> Result<(), PeerError>,
+    ) -> Result<(usize, usize), PeerError> {
         if self.batches.back().is_none_or(|batch| BATCH_BYTES <= batch.frames.len()) {
             self.batches.push_back(FrameBatch::default());
         }
         let last = self.batches.len() - 1;
         let frames = &mut self.batches[last].frames;
         let size_before = frames.len();
-        peer::encode(frame, frames)?;
+        encode(frames)?;
         Ok((last, frames.len() - size_before))
     }
 }

@@ -232,8 +232,8 @@ pub(crate) struct Cache {
     entries: Vec<(CacheKey, Bytes)>,
 }
 
-/// The subcommand, the protocol, and the local address to which the client connected.
-type CacheKey = (View, Protocol, IpAddr);
+/// The subcommand, the keyspace, the protocol, and the local address to which the client connected.
+type CacheKey = (View, u8, Protocol, IpAddr);
 
 /// The subcommands whose replies are cached.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -259,7 +259,7 @@ impl Cache {
         if let Some((_, encoded)) = self.entries.iter().find(|(cached, _)| *cached == key) {
             return encoded.clone();
         }
-        let (view, protocol, local_ip) = key;
+        let (view, _, protocol, local_ip) = key;
         let mut topology = topology();
         make_dialable(&mut topology, local_ip);
         let reply = match view {

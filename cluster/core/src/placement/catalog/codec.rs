@@ -26,6 +26,8 @@ struct CatalogProto {
     last_id: u32,
     #[prost(message, repeated, tag = "3")]
     keyspaces: Vec<KeyspaceProto>,
+    #[prost(uint64, tag = "4")]
+    flush_count: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -70,13 +72,17 @@ struct PrimaryProto {
     epoch: u64,
     #[prost(fixed64, repeated, tag = "3")]
     in_sync: Vec<u64>,
+    #[prost(fixed64, tag = "4")]
+    incarnation: u64,
+    #[prost(uint64, tag = "5")]
+    inherited_epoch: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
 struct CommandProto {
     #[prost(uint64, tag = "1")]
     at_epoch: u64,
-    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7")]
+    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7, 8")]
     change: Option<ChangeProto>,
 }
 
@@ -94,6 +100,8 @@ enum ChangeProto {
     SetReplicas(UpdatesProto),
     #[prost(message, tag = "7")]
     SetPrimaries(UpdatesProto),
+    #[prost(message, tag = "8")]
+    CountFlush(()),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -118,15 +126,17 @@ struct UpdateProto {
 impl Catalog {
     pub(in crate::placement) fn encode(&self) -> Vec<u8> {
         let keyspaces = self.keyspaces.iter().map(KeyspaceProto::of).collect();
-        CatalogProto { version: self.version, last_id: self.last_id.0.into(), keyspaces }
+        let (version, flush_count) = (self.version, self.flush_count);
+        CatalogProto { version, last_id: self.last_id.0.into(), keyspaces, flush_count }
             .encode_to_vec()
     }
 
     /// Decodes a catalog. The caller validates it.
     pub(in crate::placement) fn decode(bytes: &[u8]) -> Option<Catalog> {
-        let CatalogProto { version, last_id, keyspaces } = CatalogProto::decode(bytes).ok()?;
+        let CatalogProto { version, last_id, keyspaces, flush_count } =
+            CatalogProto::decode(bytes).ok()?;
         let keyspaces = keyspaces.into_iter().map(KeyspaceProto::parse).collect::<Option<_>>()?;
-        let catalog = Catalog { version, last_id: keyspace_id(last_id)?, keyspaces };
+        let catalog = Catalog { version, last_id: keyspace_id(last_id)?, flush_count, keyspaces };
         (catalog.encode() == bytes).then_some(catalog)
     }
 }
@@ -143,6 +153,7 @@ impl CatalogCommand {
             Change::RaiseVersion(version) => ChangeProto::RaiseVersion(*version),
             Change::Create(keyspace) => ChangeProto::Create(KeyspaceProto::of(keyspace)),
             Change::Alter(keyspace) => ChangeProto::Alter(KeyspaceProto::of(keyspace)),
+            Change::CountFlush => ChangeProto::CountFlush(()),
             Change::Drop(id) => ChangeProto::Drop(id.0.into()),
             Change::SetReplicas(shards) => {
                 ChangeProto::SetReplicas(UpdatesProto::of(shards, |nodes| (ids(nodes), None)))
@@ -170,6 +181,7 @@ impl CommandProto {
             ChangeProto::RaiseVersion(version) => Change::RaiseVersion(version),
             ChangeProto::Create(keyspace) => Change::Create(keyspace.parse()?),
             ChangeProto::Alter(keyspace) => Change::Alter(keyspace.parse()?),
+            ChangeProto::CountFlush(()) => Change::CountFlush,
             ChangeProto::Drop(id) => Change::Drop(keyspace_id(id)?),
             ChangeProto::SetReplicas(updates) => {
                 Change::SetReplicas(updates.parse(|update| Some(nodes(update.replicas)))?)
@@ -252,11 +264,23 @@ impl KeyspaceProto {
 
 impl PrimaryProto {
     fn of(primary: &Primary) -> PrimaryProto {
-        PrimaryProto { node: primary.node.0, epoch: primary.epoch, in_sync: ids(&primary.in_sync) }
+        PrimaryProto {
+            node: primary.node.0,
+            incarnation: primary.incarnation,
+            epoch: primary.epoch,
+            inherited_epoch: primary.inherited_epoch,
+            in_sync: ids(&primary.in_sync),
+        }
     }
 
     fn parse(self) -> Primary {
-        Primary { node: ReplicaId(self.node), epoch: self.epoch, in_sync: nodes(self.in_sync) }
+        Primary {
+            node: ReplicaId(self.node),
+            incarnation: self.incarnation,
+            epoch: self.epoch,
+            inherited_epoch: self.inherited_epoch,
+            in_sync: nodes(self.in_sync),
+        }
     }
 }
 

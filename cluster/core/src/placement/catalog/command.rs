@@ -37,6 +37,8 @@ pub enum Change {
     SetReplicas(Vec<(ShardId, Configuration)>),
     /// Changes the primaries or the in-sync replicas of shards.
     SetPrimaries(Vec<(ShardId, Primary)>),
+    /// Increments `Catalog::flush_count`.
+    CountFlush,
 }
 
 impl PlacementMap {
@@ -79,6 +81,7 @@ impl Catalog {
                 }
                 *old = new.clone();
             }
+            Change::CountFlush => self.flush_count = self.flush_count.saturating_add(1),
             Change::Drop(id) => {
                 let index = self.index_of(*id).ok_or(CatalogError::UnknownKeyspace(*id))?;
                 self.keyspaces.remove(index);
@@ -92,7 +95,8 @@ impl Catalog {
                 for (id, new) in shards {
                     let old = self.shard_mut(*id)?.primary.replace(new.clone());
                     let is_fenced = |old: Primary| {
-                        old.epoch < new.epoch || (old.epoch, old.node) == (new.epoch, new.node)
+                        let term = |it: &Primary| (it.epoch, it.node, it.incarnation);
+                        old.epoch < new.epoch || term(&old) == term(new)
                     };
                     if !old.is_some_and(is_fenced) {
                         return Err(invalid("a new primary must have a higher epoch"));

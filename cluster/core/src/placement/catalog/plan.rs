@@ -223,7 +223,13 @@ fn place(map: &PlacementMap, keyspace: &KeyspaceEntry, shard: u16) -> Shard {
     match keyspace.mode {
         Mode::Paxos => Shard { initial_voters: replicas.clone(), replicas, primary: None },
         Mode::PrimaryReplica | Mode::Local => {
-            let primary = Primary { node: chosen[0], epoch: 1, in_sync: none.clone() };
+            let primary = Primary {
+                node: chosen[0],
+                incarnation: 0,
+                epoch: 1,
+                inherited_epoch: 0,
+                in_sync: none.clone(),
+            };
             Shard { replicas, initial_voters: none, primary: Some(primary) }
         }
     }

@@ -1,0 +1,401 @@
+//! Primary-replica replication of in-memory keyspaces: leases, replication streams, the in-sync
+//! set and failover. One `Replicator` handles all shards of a node.
+//!
+//! It never sees a key. The driver keeps the data, writes the entries of each batch, and holds a
+//! reply until the shard's `committed` round has reached the round of the write.
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `leases` | heartbeats, leases, fencing and failure detection |
+//! | `streams` | numbering and acknowledging the batches between two nodes |
+//! | `primary` | the state of a shard on its primary |
+//! | `review` | refills, and the map changes that a node proposes |
+//! | `succession` | which node should be a shard's primary |
+//!
+//! **Invariants.**
+//! - At most one process serves a shard at any time.
+//! - A replica that the map lists as in sync, or may come to list, holds no value that a committed
+//!   write has replaced. It may lack any key.
+//!
+//! The transport may lose, duplicate and reorder messages. It must not deliver a message of a
+//! process again after it has delivered one of that node's next process.
+
+use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::vec::Vec;
+
+use self::bugs::{Bug, planted};
+use self::leases::Leases;
+pub use self::leases::{Grant, Heartbeat};
+use self::primary::PrimaryShard;
+use self::review::Review;
+use self::streams::Streams;
+pub use self::streams::{Ack, Batch};
+use crate::consensus::{Micros, ReplicaId};
+use crate::paxos::timing::Timing;
+use crate::placement::PlacementMap;
+use crate::placement::catalog::{CatalogCommand, Primary, Shard, ShardId};
+
+pub mod bugs;
+mod leases;
+mod primary;
+mod review;
+mod streams;
+mod succession;
+
+/// Numbers the batches that a process sends. All entries between two `Input::Flush` have one round.
+pub type Round = u64;
+
+/// One run of a node. A restarted node has the same replica id but has lost its data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Process {
+    /// The node.
+    pub node: ReplicaId,
+    /// A random number other than 0, drawn when the process starts.
+    pub incarnation: u64,
+}
+
+/// An event for `Replicator::step`.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum Input<'a> {
+    /// Sent every `Timing::heartbeat`.
+    Tick,
+    /// The node has a newer placement map.
+    Map(&'a PlacementMap),
+    /// The last `Map` has every change that was committed before this process started. Until then
+    /// the process takes no part, because it may have known a newer map before a restart.
+    MapConfirmed,
+    /// A heartbeat has arrived.
+    Heartbeat(ReplicaId, Heartbeat),
+    /// A batch has arrived. The driver applies its entries if `Effect::Apply` follows.
+    Batch(ReplicaId, Batch),
+    /// The batch that is being applied starts a refill of a shard, at this epoch.
+    Refill(Process, ShardId, u64),
+    /// The batch that is being applied has an entry for a shard that `follows` rejects.
+    Unexpected(Process, ShardId),
+    /// An acknowledgement has arrived.
+    Ack(ReplicaId, Ack),
+    /// The driver has changed a shard and added the entries to the batches of its `followers`.
+    Wrote(ShardId),
+    /// The driver has added keys of a refill to the node's batch.
+    Copied(ReplicaId),
+    /// The driver has added the last key of a refill to the node's batch.
+    Refilled(ShardId, ReplicaId),
+    /// Ends the round, and sends its batches.
+    Flush,
+    /// The last proposal was applied or rejected by the map with this epoch. `None` if its outcome
+    /// is unknown.
+    ProposalEnded(Option<u64>),
+    /// The node has cleared its local keyspaces for this value of `Catalog::flush_count`.
+    LocalKeyspacesCleared(u64),
+    /// The node is shutting down and should hand over its shards.
+    Stop,
+}
+
+/// An action for the driver. Effects must be executed in order, before the next client command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Effect {
+    /// Send a heartbeat.
+    Heartbeat(ReplicaId, Heartbeat),
+    /// Send the node's batch with this header. It may have no entries.
+    Batch(ReplicaId, Batch),
+    /// Send an acknowledgement.
+    Ack(ReplicaId, Ack),
+    /// Apply the entries of the batch that has just arrived.
+    Apply,
+    /// Discard the node's unsent entries and its refills.
+    CloseStream(ReplicaId),
+    /// Add an entry that starts a refill at this epoch to the node's batch, then copy the keys.
+    Refill(ShardId, ReplicaId, u64),
+    /// Delete this node's keys of a shard.
+    Discard(ShardId),
+    /// The shard's writes up to this round are on all in-sync replicas.
+    Committed(ShardId, Round),
+    /// This node is no longer the primary. The outcome of its uncommitted writes is unknown.
+    Deposed(ShardId),
+    /// Propose a change of the map, and report `Input::ProposalEnded`.
+    Propose(CatalogCommand),
+}
+
+/// A shard that this node may serve now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Serving {
+    /// The shard's epoch.
+    pub epoch: u64,
+    /// The round of the latest write.
+    pub written: Round,
+    /// Writes up to this round are on all in-sync replicas.
+    pub committed: Round,
+    /// The shard has other replicas, so a write may not commit at once.
+    pub has_followers: bool,
+    /// False during a handover.
+    pub accepts_writes: bool,
+}
+
+/// The primary-replica state of one process.
+#[derive(Debug)]
+pub struct Replicator {
+    me: Process,
+    map: PlacementMap,
+    leases: Leases,
+    streams: Streams,
+    primaries: BTreeMap<ShardId, PrimaryShard>,
+    /// The shards of which this node is a replica, with the epoch of its copy.
+    copies: BTreeMap<ShardId, (Process, u64)>,
+    /// The shards in `primaries` that have uncommitted writes.
+    uncommitted: BTreeSet<ShardId>,
+    review: Review,
+}
+
+impl Replicator {
+    /// Creates the state of a process that has just started and has no data.
+    pub fn new(me: Process, timing: Timing, map: &PlacementMap, now: Micros) -> Replicator {
+        assert!(me.incarnation != 0, "0 stands for an unknown process");
+        let mut leases = Leases::new(me, timing, now);
+        leases.set_map(map, now);
+        Replicator {
+            me,
+            map: map.clone(),
+            streams: Streams::new(me, leases.failure_timeout()),
+            leases,
+            primaries: BTreeMap::new(),
+            copies: BTreeMap::new(),
+            uncommitted: BTreeSet::new(),
+            review: Review::default(),
+        }
+    }
+
+    /// Handles one input at time `now` on this node's monotonic clock, and appends its effects.
+    /// `Wrote`, `Copied` and `Refilled` do not use `now`.
+    pub fn step(&mut self, now: Micros, input: Input<'_>, effects: &mut Vec<Effect>) {
+        match input {
+            Input::Tick => self.on_tick(now, effects),
+            Input::Map(map) => self.on_map(map, now, effects),
+            Input::MapConfirmed => self.leases.start(now, effects),
+            Input::Heartbeat(from, heartbeat) => {
+                self.leases.on_heartbeat(from, heartbeat, now, effects);
+                if self.streams.leads_to_another_process(from, self.leases.incarnation_of(from)) {
+                    self.close_stream(from, effects);
+                }
+            }
+            Input::Batch(from, batch) => {
+                self.streams.on_batch(from, batch, self.map.epoch(), effects);
+            }
+            Input::Refill(from, id, epoch) => {
+                if self.primary_of(id).is_some_and(|it| from.is(it) && it.epoch == epoch) {
+                    self.copies.insert(id, (from, epoch));
+                    effects.push(Effect::Discard(id));
+                }
+            }
+            Input::Unexpected(from, id) => {
+                // The primary has skipped a map in which this node was not a replica.
+                let shard = self.map.catalog().shard(id);
+                if shard.is_some_and(|shard| shard.replicas.contains(self.me.node))
+                    && self.primary_of(id).is_some_and(|primary| from.is(primary))
+                {
+                    self.streams.reject_next_batch(from.node);
+                }
+            }
+            Input::Ack(from, ack) => self.on_ack(from, ack, now, effects),
+            Input::Wrote(id) => self.on_wrote(id),
+            Input::Copied(to) => self.streams.mark_pending(to),
+            Input::Refilled(id, to) => {
+                if let Some(shard) = self.primaries.get_mut(&id) {
+                    shard.on_refilled(to, self.streams.round());
+                    self.streams.mark_pending(to);
+                }
+            }
+            Input::Flush => self.streams.flush(now, effects),
+            Input::ProposalEnded(epoch) => {
+                self.review.on_proposal_ended(epoch, now.plus(self.leases.failure_timeout()));
+            }
+            Input::LocalKeyspacesCleared(count) => self.leases.set_flush_count(count, now, effects),
+            Input::Stop => self.leases.stop(now, effects),
+        }
+    }
+
+    /// Returns the map that the last `Input::Map` gave.
+    pub fn map(&self) -> &PlacementMap {
+        &self.map
+    }
+
+    /// Returns the round of the entries that are added now.
+    pub fn round(&self) -> Round {
+        self.streams.round()
+    }
+
+    /// Returns the state of a shard if this node is its primary and may serve it at `now`.
+    #[inline]
+    pub fn serving(&self, id: ShardId, now: Micros) -> Option<Serving> {
+        let serving = self.primaries.get(&id)?.serving();
+        let has_lease = self.leases.holds(now) || planted(Bug::OldPrimaryAnswers);
+        (has_lease && serving.epoch <= self.leases.fenced_epoch()).then_some(serving)
+    }
+
+    /// Returns the nodes to which this primary must send a shard's writes.
+    #[inline]
+    pub fn followers(&self, id: ShardId) -> impl Iterator<Item = ReplicaId> {
+        self.primaries.get(&id).into_iter().flat_map(PrimaryShard::streaming)
+    }
+
+    /// Returns whether this node applies a shard's entries from this process.
+    pub fn follows(&self, id: ShardId, from: Process) -> bool {
+        self.copies.get(&id).is_some_and(|(source, _)| *source == from)
+    }
+
+    /// Returns whether this node is the primary of a shard or has a copy of it.
+    pub fn holds(&self, id: ShardId) -> bool {
+        self.primaries.contains_key(&id) || self.copies.contains_key(&id)
+    }
+
+    /// Returns the last round that a node has acknowledged in its current stream.
+    pub fn acknowledged(&self, node: ReplicaId) -> Round {
+        self.streams.acknowledged(node)
+    }
+
+    /// Returns a shard's primary according to the map.
+    pub fn primary_of(&self, id: ShardId) -> Option<&Primary> {
+        self.map.catalog().shard(id)?.primary.as_ref()
+    }
+
+    /// Returns whether a process is this one or is sending heartbeats.
+    pub fn is_running(&self, process: Process, now: Micros) -> bool {
+        self.leases.is_heard(process.node, now)
+            && self.leases.incarnation_of(process.node) == process.incarnation
+    }
+
+    /// Returns whether a node is this one or is sending heartbeats.
+    pub fn is_heard(&self, node: ReplicaId, now: Micros) -> bool {
+        self.leases.is_heard(node, now)
+    }
+
+    /// Returns whether this node has a lease, and so is in contact with a majority.
+    pub fn has_lease(&self, now: Micros) -> bool {
+        self.leases.holds(now)
+    }
+
+    /// Returns the members that are not known to have failed and have not reported this value of
+    /// `Catalog::flush_count`.
+    pub fn behind_flush(&self, count: u64, now: Micros) -> Vec<ReplicaId> {
+        self.leases.behind_flush(count, now)
+    }
+
+    /// Returns whether a shutdown should wait, because another node can still take over a shard
+    /// with its data, or a primary would wait for this node's acknowledgements.
+    pub fn is_needed(&self, now: Micros) -> bool {
+        let is_up = |node| self.leases.status(node, now).is_available;
+        let is_awaited = |(id, (source, _)): (&ShardId, &(Process, u64))| {
+            let is_in_sync = |primary: &Primary| primary.in_sync.contains(self.me.node);
+            self.primary_of(*id).is_some_and(is_in_sync) && is_up(source.node)
+        };
+        let has_successor = |shard: &PrimaryShard| shard.followers().any(is_up);
+        self.leases.holds(now)
+            && (self.primaries.values().any(has_successor) || self.copies.iter().any(is_awaited))
+    }
+
+    fn on_tick(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+        self.leases.on_tick(now, effects);
+        for node in self.streams.failed(now, |node| self.leases.is_suspect(node, now)) {
+            self.close_stream(node, effects);
+        }
+        self.streams.probe();
+        self.review(now, effects);
+        self.streams.flush(now, effects);
+    }
+
+    fn on_map(&mut self, map: &PlacementMap, now: Micros, effects: &mut Vec<Effect>) {
+        if map.epoch() <= self.map.epoch() {
+            return;
+        }
+        self.map = map.clone();
+        let me = self.me;
+        self.primaries.retain(|id, shard| {
+            let primary = map.catalog().shard(*id).and_then(|shard| shard.primary.as_ref());
+            let stays = primary.is_some_and(|it| me.is(it) && it.epoch == shard.serving().epoch);
+            if !stays {
+                effects.extend([Effect::Deposed(*id), Effect::Discard(*id)]);
+            }
+            stays
+        });
+        for (id, _, shard) in map.catalog().shards() {
+            self.adopt_shard(id, shard, effects);
+        }
+        self.copies.retain(|id, _| map.catalog().shard(*id).is_some());
+        self.streams.on_map(map.epoch(), now);
+        self.commit(effects);
+        // Last, because the heartbeat promises that this node has stopped serving the lost shards.
+        self.leases.set_map(map, now);
+        self.leases.announce(now, effects);
+        self.review.request();
+    }
+
+    /// Takes the role that the map gives this node in a shard.
+    fn adopt_shard(&mut self, id: ShardId, shard: &Shard, effects: &mut Vec<Effect>) {
+        let Some(primary) = &shard.primary else { return };
+        let is_primary = self.me.is(primary);
+        if let Some((_, epoch)) = self.copies.get(&id).copied() {
+            let is_replica =
+                shard.replicas.contains(self.me.node) || primary.in_sync.contains(self.me.node);
+            if epoch != primary.epoch || !is_replica {
+                self.copies.remove(&id);
+                if !(is_primary && epoch == primary.inherited_epoch) {
+                    effects.push(Effect::Discard(id));
+                }
+            }
+        }
+        if is_primary {
+            let state = self.primaries.entry(id).or_insert(PrimaryShard::new(primary.epoch));
+            state.set_followers(self.me.node, &shard.replicas, &primary.in_sync);
+        }
+    }
+
+    fn on_ack(&mut self, from: ReplicaId, ack: Ack, now: Micros, effects: &mut Vec<Effect>) {
+        if self.streams.on_ack(from, ack, self.map.epoch(), now).is_err() {
+            self.close_stream(from, effects);
+        }
+        self.commit(effects);
+        if self.review.awaits_acks() {
+            self.review(now, effects);
+        }
+    }
+
+    #[inline]
+    fn on_wrote(&mut self, id: ShardId) {
+        let shard = self.primaries.get_mut(&id).expect("only a primary writes");
+        if shard.on_wrote(self.streams.round()) {
+            shard.commit(&self.streams);
+            if !shard.is_committed() {
+                self.uncommitted.insert(id);
+            }
+        }
+        shard.streaming().for_each(|node| self.streams.mark_pending(node));
+    }
+
+    fn commit(&mut self, effects: &mut Vec<Effect>) {
+        self.uncommitted.retain(|id| {
+            let Some(shard) = self.primaries.get_mut(id) else { return false };
+            effects.extend(shard.commit(&self.streams).map(|round| Effect::Committed(*id, round)));
+            !shard.is_committed()
+        });
+    }
+
+    fn close_stream(&mut self, node: ReplicaId, effects: &mut Vec<Effect>) {
+        self.streams.close(node);
+        self.primaries.values_mut().for_each(|shard| shard.on_stream_closed(node));
+        effects.push(Effect::CloseStream(node));
+        self.commit(effects);
+        self.review.request();
+    }
+}
+
+impl Process {
+    /// Returns the process that the map names as a primary.
+    pub fn of(primary: &Primary) -> Process {
+        Process { node: primary.node, incarnation: primary.incarnation }
+    }
+
+    fn is(self, primary: &Primary) -> bool {
+        self == Process::of(primary)
+    }
+}

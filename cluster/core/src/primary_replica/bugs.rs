@@ -1,0 +1,58 @@
+//! Planted bugs of primary-replica replication, which the model test and the simulator must find.
+//!
+//! Without the `planted-bugs` feature, no bug is ever active and the faulty branches are compiled
+//! out.
+
+use core::sync::atomic::{AtomicU32, Ordering};
+
+/// A bug that can be planted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Bug {
+    /// A primary serves without a lease, so it answers after another node has taken over.
+    OldPrimaryAnswers,
+    /// A replica that is not in sync keeps its data when it becomes the primary.
+    OutOfSyncReplicaPromoted,
+    /// A replica applies and acknowledges a batch although an earlier one is missing.
+    GapUnnoticed,
+}
+
+impl Bug {
+    /// All bugs.
+    pub const ALL: &'static [Bug] =
+        &[Bug::OldPrimaryAnswers, Bug::OutOfSyncReplicaPromoted, Bug::GapUnnoticed];
+
+    /// Returns the name used on command lines and in reports.
+    pub fn name(self) -> &'static str {
+        match self {
+            Bug::OldPrimaryAnswers => "old-primary-answers",
+            Bug::OutOfSyncReplicaPromoted => "out-of-sync-replica-promoted",
+            Bug::GapUnnoticed => "gap-unnoticed",
+        }
+    }
+
+    fn bit(self) -> u32 {
+        1 << self as u32
+    }
+}
+
+static PLANTED: AtomicU32 = AtomicU32::new(0);
+static REACHED: AtomicU32 = AtomicU32::new(0);
+
+/// Plants `bug` for the whole process, replacing any earlier one. `None` removes it.
+pub fn plant(bug: Option<Bug>) {
+    PLANTED.store(bug.map_or(0, Bug::bit), Ordering::Relaxed);
+}
+
+/// Returns whether this process has reached the code site of `bug`.
+pub fn was_passed(bug: Bug) -> bool {
+    REACHED.load(Ordering::Relaxed) & bug.bit() != 0
+}
+
+pub(super) fn planted(bug: Bug) -> bool {
+    if !cfg!(any(test, feature = "planted-bugs")) {
+        return false;
+    }
+    REACHED.fetch_or(bug.bit(), Ordering::Relaxed);
+    PLANTED.load(Ordering::Relaxed) == bug.bit()
+}

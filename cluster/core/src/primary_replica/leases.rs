@@ -1,0 +1,314 @@
+//! Heartbeats between all members: leases, fencing and failure detection.
+//!
+//! A node serves its shards only while a majority of the members grants it a lease. A member grants
+//! a lease only to a node whose map is at least as new as its own. Its *fence* is the oldest map
+//! epoch that it or any holder of its leases has.
+//!
+//! **Invariant.** Once the fences of a majority have reached an epoch, no node with an older map
+//! has a lease or can get one. A primary that was appointed at that epoch may then serve.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::{Effect, Process};
+use crate::consensus::{Micros, ReplicaId};
+use crate::paxos::timing::Timing;
+use crate::placement::PlacementMap;
+
+/// A heartbeat is sent at least once in this many ticks. A lease is as many times `Timing::lease`.
+const TICKS_PER_HEARTBEAT: u64 = 2;
+
+/// Requests a lease, grants one, and reports the sender's state.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct Heartbeat {
+    /// The sender's incarnation.
+    pub incarnation: u64,
+    /// The sender's clock.
+    pub sent_at: Micros,
+    /// The latest request of the receiver that the sender has granted.
+    pub grant: Option<Grant>,
+    /// The epoch of the sender's map.
+    pub map_epoch: u64,
+    /// No node with a map older than this epoch has a lease from the sender or will get one.
+    pub fence: u64,
+    /// The sender has a lease from a majority.
+    pub has_lease: bool,
+    /// The sender is shutting down.
+    pub is_stopping: bool,
+    /// The members that the sender suspects to have failed.
+    pub suspects: Vec<ReplicaId>,
+    /// The `Catalog::flush_count` for which the sender has cleared its local keyspaces.
+    pub flush_count: u64,
+}
+
+/// Identifies the heartbeat from whose sending a lease counts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Grant {
+    /// `Heartbeat::incarnation`.
+    pub incarnation: u64,
+    /// `Heartbeat::sent_at`.
+    pub sent_at: Micros,
+}
+
+/// What this node knows about a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(super) struct Status {
+    /// The member's process, or 0 if it has sent nothing.
+    pub(super) incarnation: u64,
+    pub(super) map_epoch: u64,
+    /// A majority suspects it, or it is not a member.
+    pub(super) has_failed: bool,
+    pub(super) is_stopping: bool,
+    /// It has a lease, grants this node one, and is not stopping.
+    pub(super) is_available: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct Leases {
+    me: Process,
+    timing: Timing,
+    /// Leases that the node's previous process granted have expired at this time.
+    old_grants_until: Micros,
+    is_started: bool,
+    members: Vec<ReplicaId>,
+    /// The other members, and former members that may still have a lease from this node.
+    peers: BTreeMap<ReplicaId, Peer>,
+    /// This node's state, without `sent_at` and `grant`.
+    own: Heartbeat,
+    /// The value of `own` that was last sent to all members.
+    announced: Heartbeat,
+    ticks: u64,
+    lease_until: Micros,
+    fenced_epoch: u64,
+}
+
+#[derive(Debug, Default)]
+struct Peer {
+    latest: Heartbeat,
+    heard_until: Micros,
+    /// When the peer last reported a lease, or when this node had none.
+    healthy_at: Micros,
+    /// The latest lease that this node granted, and its end.
+    grant: Option<Grant>,
+    granted_until: Micros,
+    /// The end of the lease that the peer granted.
+    lease_until: Micros,
+}
+
+impl Leases {
+    pub(super) fn new(me: Process, timing: Timing, now: Micros) -> Leases {
+        Leases {
+            me,
+            timing,
+            old_grants_until: now.plus(duration(&timing)),
+            is_started: false,
+            members: Vec::new(),
+            peers: BTreeMap::new(),
+            own: Heartbeat { incarnation: me.incarnation, ..Heartbeat::default() },
+            announced: Heartbeat::default(),
+            ticks: 0,
+            lease_until: Micros(0),
+            fenced_epoch: 0,
+        }
+    }
+
+    /// Returns the time without a sign of progress after which a peer counts as failed. Its leases
+    /// have expired by then.
+    pub(super) fn failure_timeout(&self) -> Micros {
+        let lease = duration(&self.timing).0;
+        Micros(lease + lease / 10)
+    }
+
+    #[inline]
+    pub(super) fn holds(&self, now: Micros) -> bool {
+        now < self.lease_until
+    }
+
+    /// Returns the highest epoch that the fences of a majority have reached.
+    #[inline]
+    pub(super) fn fenced_epoch(&self) -> u64 {
+        self.fenced_epoch
+    }
+
+    pub(super) fn set_map(&mut self, map: &PlacementMap, now: Micros) {
+        self.own.map_epoch = map.epoch();
+        self.members = map.nodes().iter().map(|node| node.replica).collect();
+        self.peers.retain(|node, peer| map.node(*node).is_some() || now < peer.granted_until);
+        for node in self.members.iter().filter(|node| **node != self.me.node) {
+            let granted_until = self.old_grants_until;
+            let new = || Peer { granted_until, healthy_at: now, ..Peer::default() };
+            self.peers.entry(*node).or_insert_with(new);
+        }
+    }
+
+    pub(super) fn start(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+        self.is_started = true;
+        self.announce(now, effects);
+    }
+
+    pub(super) fn stop(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+        self.own.is_stopping = true;
+        self.announce(now, effects);
+    }
+
+    pub(super) fn set_flush_count(&mut self, count: u64, now: Micros, effects: &mut Vec<Effect>) {
+        self.own.flush_count = count;
+        self.announce(now, effects);
+    }
+
+    pub(super) fn on_tick(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+        self.ticks += 1;
+        if self.ticks.is_multiple_of(TICKS_PER_HEARTBEAT) {
+            self.announced.incarnation = 0;
+        }
+        self.announce(now, effects);
+    }
+
+    pub(super) fn on_heartbeat(
+        &mut self,
+        from: ReplicaId,
+        heartbeat: Heartbeat,
+        now: Micros,
+        effects: &mut Vec<Effect>,
+    ) {
+        self.excuse_peers_without_lease(now);
+        let (lease, usable) = (duration(&self.timing), usable_duration(&self.timing));
+        let is_accepted = self.is_started && self.members.contains(&from);
+        let Some(peer) = self.peers.get_mut(&from).filter(|_| is_accepted) else { return };
+        let is_same_process = heartbeat.incarnation == peer.latest.incarnation;
+        let order = |it: &Heartbeat| (it.sent_at, it.map_epoch);
+        if is_same_process && order(&heartbeat) < order(&peer.latest) {
+            return;
+        }
+        if let Some(grant) = heartbeat.grant.filter(|it| it.incarnation == self.me.incarnation) {
+            peer.lease_until = peer.lease_until.max(grant.sent_at.min(now).plus(usable));
+        }
+        let mut is_awaited = false;
+        if self.own.map_epoch <= heartbeat.map_epoch {
+            is_awaited = peer.granted_until <= now
+                || peer.grant.is_none_or(|grant| grant.incarnation != heartbeat.incarnation);
+            let Heartbeat { incarnation, sent_at, .. } = heartbeat;
+            peer.grant = Some(Grant { incarnation, sent_at });
+            peer.granted_until = now.plus(lease);
+        }
+        if heartbeat.has_lease {
+            peer.healthy_at = now;
+        }
+        (peer.latest, peer.heard_until) = (heartbeat, now.plus(lease));
+        if !self.announce(now, effects) && is_awaited {
+            self.send(from, now, effects);
+        }
+    }
+
+    /// Updates this node's state, and sends it to all members if it has changed. Returns whether it
+    /// has.
+    pub(super) fn announce(&mut self, now: Micros, effects: &mut Vec<Effect>) -> bool {
+        if !self.is_started {
+            return false;
+        }
+        self.excuse_peers_without_lease(now);
+        let holders = self.peers.values().filter(|peer| now < peer.granted_until);
+        let fence = holders.map(|peer| peer.latest.map_epoch).fold(self.own.map_epoch, u64::min);
+        self.own.fence = self.own.fence.max(fence);
+        let fenced_epoch = self.of_majority(self.own.fence, |peer| peer.latest.fence);
+        self.fenced_epoch = self.fenced_epoch.max(fenced_epoch);
+        self.lease_until = Micros(self.of_majority(u64::MAX, |peer| peer.lease_until.0));
+        self.own.has_lease = self.holds(now);
+        self.own.suspects = self.others().filter(|node| self.is_suspect(*node, now)).collect();
+        if self.own == self.announced {
+            return false;
+        }
+        self.announced = self.own.clone();
+        self.others().for_each(|node| self.send(node, now, effects));
+        true
+    }
+
+    /// Returns a member's process, or 0 if it has sent nothing.
+    pub(super) fn incarnation_of(&self, node: ReplicaId) -> u64 {
+        self.latest(node).map_or(0, |latest| latest.incarnation)
+    }
+
+    pub(super) fn is_heard(&self, node: ReplicaId, now: Micros) -> bool {
+        node == self.me.node || self.peers.get(&node).is_some_and(|peer| now < peer.heard_until)
+    }
+
+    /// Returns whether a node has not reported a lease for `failure_timeout`.
+    pub(super) fn is_suspect(&self, node: ReplicaId, now: Micros) -> bool {
+        let is_silent = |peer: &Peer| self.failure_timeout() < now.since(peer.healthy_at);
+        node != self.me.node && self.peers.get(&node).is_none_or(is_silent)
+    }
+
+    pub(super) fn status(&self, node: ReplicaId, now: Micros) -> Status {
+        let Some(latest) = self.latest(node).filter(|_| self.members.contains(&node)) else {
+            return Status { has_failed: true, ..Status::default() };
+        };
+        // One node's suspicion is not enough. Two nodes that cannot reach each other would take
+        // each other's shards again and again.
+        let suspects =
+            |peer: &Peer| u64::from(now < peer.heard_until && peer.latest.suspects.contains(&node));
+        let is_reachable = self.peers.get(&node).is_none_or(|peer| now < peer.lease_until);
+        Status {
+            incarnation: latest.incarnation,
+            map_epoch: latest.map_epoch,
+            has_failed: self.is_suspect(node, now) && self.of_majority(1, suspects) == 1,
+            is_stopping: latest.is_stopping,
+            is_available: is_reachable && latest.has_lease && !latest.is_stopping,
+        }
+    }
+
+    pub(super) fn behind_flush(&self, count: u64, now: Micros) -> Vec<ReplicaId> {
+        let is_behind = |node: &ReplicaId| {
+            self.latest(*node).is_some_and(|latest| latest.flush_count < count)
+                && !self.status(*node, now).has_failed
+        };
+        self.members.iter().copied().filter(is_behind).collect()
+    }
+
+    /// Restarts the failure timeouts while this node has no lease, because it is then the one that
+    /// was paused or partitioned.
+    fn excuse_peers_without_lease(&mut self, now: Micros) {
+        if !self.holds(now) {
+            self.peers.values_mut().for_each(|peer| peer.healthy_at = now);
+        }
+    }
+
+    fn latest(&self, node: ReplicaId) -> Option<&Heartbeat> {
+        match node == self.me.node {
+            true => Some(&self.own),
+            false => self.peers.get(&node).map(|peer| &peer.latest),
+        }
+    }
+
+    fn others(&self) -> impl Iterator<Item = ReplicaId> {
+        self.members.iter().copied().filter(|node| *node != self.me.node)
+    }
+
+    /// Returns the highest value that a majority of the members has reached, or 0 if this node is
+    /// not a member.
+    fn of_majority(&self, own: u64, of_peer: impl Fn(&Peer) -> u64) -> u64 {
+        if !self.members.contains(&self.me.node) {
+            return 0;
+        }
+        let value = |node| self.peers.get(node).map_or(own, &of_peer);
+        let mut values: Vec<u64> = self.members.iter().map(value).collect();
+        values.sort_unstable();
+        values[(values.len() - 1) / 2]
+    }
+
+    fn send(&self, to: ReplicaId, now: Micros, effects: &mut Vec<Effect>) {
+        let grant = self.peers.get(&to).and_then(|peer| peer.grant);
+        effects.push(Effect::Heartbeat(to, Heartbeat { sent_at: now, grant, ..self.own.clone() }));
+    }
+}
+
+/// Returns how long a lease binds its grantor, from when the request arrives.
+fn duration(timing: &Timing) -> Micros {
+    Micros(TICKS_PER_HEARTBEAT * timing.lease.0)
+}
+
+/// Returns how long the holder may use a lease, from when it sent the request. The grantor's clock
+/// may be fast and the holder's slow.
+fn usable_duration(timing: &Timing) -> Micros {
+    let lease = duration(timing).0;
+    Micros(lease.saturating_sub((lease * 2 * u64::from(timing.drift_ppm)).div_ceil(1_000_000)))
+}

@@ -1,0 +1,161 @@
+//! Compares the map with the state of the members and replicas, starts refills, and proposes
+//! failovers, handovers and changes of the in-sync sets.
+//!
+//! A node has at most one proposal in flight, which covers all shards. A proposal names the map
+//! epoch for which it was planned, so the map rejects it if anything has changed.
+
+use alloc::collections::BTreeSet;
+use alloc::vec::Vec;
+
+use super::primary::{Follower, Progress};
+use super::succession::Members;
+use super::{Effect, Process, Replicator};
+use crate::consensus::{Configuration, Micros, ReplicaId};
+use crate::placement::catalog::{CatalogCommand, Change, Primary, ShardId};
+
+#[derive(Debug, Default)]
+pub(super) struct Review {
+    /// The members at the last review.
+    members: Members,
+    /// The last review found nothing to do, so the next one can be skipped unless `members` change.
+    is_settled: bool,
+    /// A handover waits until the successors have acknowledged the last writes.
+    awaits_acks: bool,
+    is_proposing: bool,
+    /// The next proposal needs a map with this epoch, and must wait until this time.
+    next_epoch: u64,
+    next_at: Micros,
+}
+
+impl Review {
+    pub(super) fn request(&mut self) {
+        self.is_settled = false;
+    }
+
+    pub(super) fn awaits_acks(&self) -> bool {
+        self.awaits_acks
+    }
+
+    pub(super) fn on_proposal_ended(&mut self, epoch: Option<u64>, retry_at: Micros) {
+        (self.is_proposing, self.is_settled) = (false, false);
+        match epoch {
+            Some(epoch) => self.next_epoch = epoch,
+            None => self.next_at = retry_at,
+        }
+    }
+}
+
+impl Replicator {
+    pub(super) fn review(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+        self.review.awaits_acks = false;
+        let members = Members::new(&self.map, |node| self.leases.status(node, now));
+        if !self.leases.holds(now) || self.review.is_settled && members == self.review.members {
+            return;
+        }
+        self.review.members = members;
+        let refilling = self.advance_followers(effects);
+        self.review.is_settled = false;
+        if self.review.is_proposing || self.map.epoch() < self.review.next_epoch {
+            return;
+        }
+        self.primaries.values_mut().for_each(|shard| shard.set_accepts_writes(true));
+        if now < self.review.next_at {
+            return;
+        }
+        let mut changes = self.plan_handovers();
+        let handed_over: BTreeSet<ShardId> = changes.iter().map(|(id, _)| *id).collect();
+        self.plan_in_sync_sets(&handed_over, &refilling, &mut changes);
+        self.plan_failovers(&mut changes);
+        self.review.is_settled =
+            changes.is_empty() && refilling.is_empty() && !self.review.awaits_acks;
+        if !changes.is_empty() {
+            self.review.is_proposing = true;
+            let change = Change::SetPrimaries(changes);
+            effects.push(Effect::Propose(CatalogCommand { at_epoch: self.map.epoch(), change }));
+        }
+    }
+
+    /// Starts the refills that are possible. Returns the nodes that have an unfinished one.
+    fn advance_followers(&mut self, effects: &mut Vec<Effect>) -> BTreeSet<ReplicaId> {
+        let mut refilling = BTreeSet::new();
+        for (id, shard) in &mut self.primaries {
+            let serving = shard.serving();
+            for follower in shard.followers_mut() {
+                let (node, status) = (follower.node, self.review.members.status(follower.node));
+                // The node accepts a refill only if its own map names this primary.
+                let is_ready = status.is_available && self.map.epoch() <= status.map_epoch;
+                if follower.progress == Progress::Idle && is_ready {
+                    self.streams.open(Process { node, incarnation: status.incarnation });
+                    follower.start_refill(self.streams.round());
+                    effects.push(Effect::Refill(*id, node, serving.epoch));
+                }
+                follower.advance(&self.streams, serving.written);
+                if !matches!(follower.progress, Progress::Idle | Progress::InSync) {
+                    refilling.insert(node);
+                }
+            }
+        }
+        refilling
+    }
+
+    /// Pauses the writes of the shards that should move to another node. Returns their new
+    /// primaries once these have every write, which matters with `acks async`.
+    fn plan_handovers(&mut self) -> Vec<(ShardId, Primary)> {
+        let (mut changes, members) = (Vec::new(), &self.review.members);
+        for (id, state) in &mut self.primaries {
+            let Some(shard) = self.map.catalog().shard(*id) else { continue };
+            let Some(old) = &shard.primary else { continue };
+            let followers = &*state.followers_mut();
+            let is_in_sync = |node| {
+                let is_ready = |it: &Follower| it.is_listed && it.progress == Progress::InSync;
+                followers.iter().any(|follower| follower.node == node && is_ready(follower))
+            };
+            if let Some(node) = members.handover(*id, &shard.replicas, old, is_in_sync) {
+                state.set_accepts_writes(false);
+                self.review.awaits_acks |= !state.is_committed();
+                changes.push((*id, members.appoint(node, old)));
+            }
+        }
+        if self.review.awaits_acks { Vec::new() } else { changes }
+    }
+
+    /// Removes the replicas that are no longer in sync at once. Adds a node to its shards when all
+    /// of its refills are complete, so that one change of the map suffices.
+    fn plan_in_sync_sets(
+        &mut self,
+        handed_over: &BTreeSet<ShardId>,
+        refilling: &BTreeSet<ReplicaId>,
+        changes: &mut Vec<(ShardId, Primary)>,
+    ) {
+        for (id, state) in self.primaries.iter_mut().filter(|(id, _)| !handed_over.contains(id)) {
+            let Some(shard) = self.map.catalog().shard(*id) else { continue };
+            let Some(old) = &shard.primary else { continue };
+            let (mut voters, mut has_changed) = (Vec::new(), false);
+            for follower in state.followers_mut() {
+                let node = follower.node;
+                if self.review.members.status(node).is_stopping {
+                    follower.progress = Progress::Idle;
+                }
+                let is_wanted = follower.progress == Progress::InSync
+                    && shard.replicas.contains(node)
+                    && (follower.is_listed || !refilling.contains(&node));
+                // Writes wait for a node of an undecided proposal until the map changes.
+                has_changed |= is_wanted != follower.is_listed || follower.is_proposed;
+                follower.is_proposed |= is_wanted && !follower.is_listed;
+                voters.extend(is_wanted.then_some(node));
+            }
+            if has_changed {
+                voters.sort_unstable();
+                changes.push((*id, Primary { in_sync: Configuration { voters }, ..old.clone() }));
+            }
+        }
+    }
+
+    fn plan_failovers(&self, changes: &mut Vec<(ShardId, Primary)>) {
+        for (id, _, shard) in self.map.catalog().shards() {
+            let Some(old) = &shard.primary else { continue };
+            let successor = self.review.members.failover(id, &shard.replicas, old);
+            changes.extend(successor.map(|new| (id, new)));
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Chooses the primary of a shard. Every node makes the same choice from the same facts.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use super::bugs::{Bug, planted};
+use super::leases::Status;
+use crate::consensus::{Configuration, ReplicaId};
+use crate::placement::PlacementMap;
+use crate::placement::catalog::{Primary, ShardId};
+
+/// The members of the cluster, as one node sees them.
+#[derive(Debug, PartialEq, Eq, Default)]
+pub(super) struct Members {
+    map_epoch: u64,
+    by_name: Vec<ReplicaId>,
+    statuses: BTreeMap<ReplicaId, Status>,
+}
+
+impl Members {
+    pub(super) fn new(map: &PlacementMap, status: impl Fn(ReplicaId) -> Status) -> Members {
+        let mut nodes: Vec<_> = map.nodes().iter().collect();
+        nodes.sort_unstable_by_key(|node| &node.name);
+        let by_name: Vec<ReplicaId> = nodes.iter().map(|node| node.replica).collect();
+        let statuses = by_name.iter().map(|node| (*node, status(*node))).collect();
+        Members { map_epoch: map.epoch(), by_name, statuses }
+    }
+
+    pub(super) fn status(&self, node: ReplicaId) -> Status {
+        let removed = Status { has_failed: true, ..Status::default() };
+        self.statuses.get(&node).copied().unwrap_or(removed)
+    }
+
+    /// Returns the successor of a primary whose process no longer runs. Returns `None` if it runs,
+    /// or if the state of the best candidates is not known yet.
+    pub(super) fn failover(
+        &self,
+        id: ShardId,
+        replicas: &Configuration,
+        old: &Primary,
+    ) -> Option<Primary> {
+        let status = self.status(old.node);
+        // A report from an older map may be that of the process before the primary.
+        let has_restarted = old.epoch <= status.map_epoch && status.incarnation != old.incarnation;
+        if !status.has_failed && !has_restarted {
+            return None;
+        }
+        let is_preferred: [&dyn Fn(ReplicaId) -> bool; 4] = [
+            &|node| old.in_sync.contains(node),
+            &|node| node == old.node && replicas.contains(node),
+            &|node| replicas.contains(node),
+            &|_| true,
+        ];
+        for is_preferred in is_preferred {
+            let mut candidates = self.in_turn(id).filter(|node| {
+                let status = self.status(*node);
+                is_preferred(*node) && !status.has_failed && !status.is_stopping
+            });
+            if let Some(first) = candidates.next() {
+                let is_available = |node: &ReplicaId| self.status(*node).is_available;
+                let node = [first].into_iter().chain(candidates).find(is_available)?;
+                return Some(self.appoint(node, old));
+            }
+        }
+        None
+    }
+
+    /// Returns the node to which a running primary should hand over a shard, if any. It must be one
+    /// for which `is_in_sync` is true.
+    pub(super) fn handover(
+        &self,
+        id: ShardId,
+        replicas: &Configuration,
+        old: &Primary,
+        is_in_sync: impl Fn(ReplicaId) -> bool,
+    ) -> Option<ReplicaId> {
+        let mut candidates = self.in_turn(id).filter(|node| replicas.contains(*node));
+        let is_ready = |node: &ReplicaId| is_in_sync(*node) && self.status(*node).is_available;
+        if self.status(old.node).is_stopping || !replicas.contains(old.node) {
+            candidates.find(is_ready)
+        } else {
+            candidates.next().filter(is_ready)
+        }
+    }
+
+    /// Returns the map entry that makes `node` the successor of `old`.
+    pub(super) fn appoint(&self, node: ReplicaId, old: &Primary) -> Primary {
+        let keeps_data = old.in_sync.contains(node) || planted(Bug::OutOfSyncReplicaPromoted);
+        Primary {
+            node,
+            incarnation: self.status(node).incarnation,
+            epoch: self.map_epoch + 1,
+            inherited_epoch: if keeps_data { old.epoch } else { 0 },
+            in_sync: Configuration { voters: Vec::new() },
+        }
+    }
+
+    /// Returns the members in a shard's order of preference. It starts with the node that a new
+    /// keyspace has as the shard's primary, which spreads the primaries evenly.
+    fn in_turn(&self, id: ShardId) -> impl Iterator<Item = ReplicaId> {
+        let count = self.by_name.len();
+        let turn = (usize::from(id.keyspace.0) + usize::from(id.shard)) % count;
+        self.by_name.iter().copied().cycle().skip(turn).take(count)
+    }
+}

@@ -1,0 +1,76 @@
+//! The stores of the catalog's in-memory keyspaces: the `local` ones, and this node's part of the
+//! `primary-replica` ones.
+//!
+//! **Invariant.** Every access first applies the current placement map, so a caller never sees a
+//! dropped keyspace, old settings, or a local key from before a `FLUSHALL` that the map records.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use evenkeel_core::placement::PlacementMap;
+use evenkeel_core::placement::catalog::{KeyspaceId, Mode};
+
+use crate::cache::LocalCache;
+use crate::placement::Placement;
+
+/// The in-memory keyspaces of the catalog.
+pub(crate) struct MemoryKeyspaces {
+    placement: Rc<Placement>,
+    /// The epoch and the flush count of the map that `stores` reflects.
+    map_epoch: Cell<u64>,
+    flush_count: Cell<u64>,
+    stores: RefCell<BTreeMap<KeyspaceId, Rc<LocalCache>>>,
+}
+
+impl MemoryKeyspaces {
+    pub(crate) fn new(placement: &Rc<Placement>) -> Rc<MemoryKeyspaces> {
+        Rc::new(MemoryKeyspaces {
+            placement: Rc::clone(placement),
+            map_epoch: Cell::default(),
+            flush_count: Cell::default(),
+            stores: RefCell::default(),
+        })
+    }
+
+    /// Returns the store of a keyspace, or `None` if the map has no such keyspace.
+    #[inline]
+    pub(crate) fn get(&self, id: KeyspaceId) -> Option<Rc<LocalCache>> {
+        self.refresh();
+        self.stores.borrow().get(&id).cloned()
+    }
+
+    /// Returns the memory that all stores use, in bytes.
+    pub(crate) fn bytes_used(&self) -> u64 {
+        self.stores.borrow().values().map(|cache| cache.store().bytes_used()).sum()
+    }
+
+    /// Removes a batch of expired keys from the first store that has many, and all expired keys
+    /// from those before it. Returns whether more may remain.
+    pub(crate) fn expire_keys(&self) -> bool {
+        self.refresh();
+        self.stores.borrow().values().any(|cache| cache.expire_keys())
+    }
+
+    /// Applies the placement map if it has changed.
+    #[inline]
+    pub(crate) fn refresh(&self) {
+        let map = self.placement.map();
+        if self.map_epoch.replace(map.epoch()) != map.epoch() {
+            self.apply(&map);
+        }
+    }
+
+    fn apply(&self, map: &PlacementMap) {
+        let (catalog, mut stores) = (map.catalog(), self.stores.borrow_mut());
+        let is_flushed = self.flush_count.replace(catalog.flush_count()) < catalog.flush_count();
+        stores.retain(|id, _| catalog.get(*id).is_some());
+        for entry in catalog.keyspaces().iter().filter(|entry| entry.mode != Mode::Paxos) {
+            let cache = stores.entry(entry.id).or_insert_with(|| LocalCache::of_catalog(entry));
+            cache.alter(entry);
+            if is_flushed && entry.mode == Mode::Local {
+                cache.clear_memory();
+            }
+        }
+    }
+}

@@ -1,0 +1,128 @@
+//! Commands over all shards of a keyspace: `DBSIZE`, `RANDOMKEY`, `FLUSHDB`, `KEYS` and `SCAN`.
+//! They are not atomic across shards.
+//!
+//! In redirect mode a client sends them to every node, so the reads skip the shards that have a
+//! running primary on another node. `FLUSHDB` always covers all shards.
+
+use std::rc::Rc;
+
+use evenkeel_core::placement::catalog::ShardId;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::command::{Command, OwnedCommand, parse};
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::reply::Reply;
+
+use super::PrimaryReplica;
+use super::dispatch::{Call, call_for_each_shard, caller, merge, permit};
+use super::keyspace::Keyspace;
+use crate::api::Execution;
+use crate::cache::no_key_range_error;
+use crate::command::scan::{self, Place};
+use crate::command::scatter::Plan;
+use crate::command::{REPLY_SIZE_MAX, value_size};
+use crate::pipeline::{Caller, Kind, PipelineOrder, Slots};
+use crate::state_machine::{SCANNED_COUNT_MAX, invalid_cursor, too_many_keys};
+
+impl PrimaryReplica {
+    pub(super) fn execute_on_all_keys(
+        self: &Rc<Self>,
+        keyspace: Rc<Keyspace>,
+        owned: OwnedCommand,
+        order: &PipelineOrder,
+    ) -> Execution {
+        let (this, caller) = (Rc::clone(self), caller(order));
+        let entry = order.enter(Kind::Exclusive, Slots::None);
+        Execution::Pending(Box::pin(async move {
+            let _permit = permit(entry).await;
+            match parse(&owned.arguments()) {
+                Ok(Command::DbSize) => {
+                    let mut calls = call_for_each_shard(&keyspace, &owned);
+                    calls.retain(|call| this.must_read(call.shard));
+                    merge(&Plan::Sum, this.call_all(calls, &caller).await, false)
+                }
+                Ok(Command::RandomKey) => this.random_key(&keyspace, &owned, &caller).await,
+                Ok(Command::Scan { cursor, .. }) => {
+                    this.scan(&keyspace, owned.clone(), cursor, &caller).await
+                }
+                Ok(Command::Keys { pattern }) => this.keys(&keyspace, pattern, &caller).await,
+                Ok(Command::FlushDb | Command::FlushAll) => this.flush(&keyspace, &caller).await,
+                _ => no_key_range_error(keyspace.cache().name()),
+            }
+        }))
+    }
+
+    /// Deletes all keys of a keyspace.
+    pub(super) async fn flush(self: &Rc<Self>, keyspace: &Keyspace, caller: &Caller) -> Reply {
+        let calls = call_for_each_shard(keyspace, &OwnedCommand::of(&[b"FLUSHDB"]));
+        let mut replies = self.call_all(calls, caller).await;
+        // A shard that did not answer may have been flushed.
+        replies.push(Reply::OK);
+        merge(&Plan::AllOk, replies, true)
+    }
+
+    async fn random_key(
+        self: &Rc<Self>,
+        keyspace: &Keyspace,
+        command: &OwnedCommand,
+        caller: &Caller,
+    ) -> Reply {
+        let mut calls = call_for_each_shard(keyspace, command);
+        let first = runtime::random_u64() as usize % calls.len();
+        calls.rotate_left(first);
+        for call in calls.into_iter().filter(|call| self.must_read(call.shard)) {
+            match Rc::clone(self).call(call, caller.clone(), None).await {
+                Reply::Null => (),
+                reply => return reply,
+            }
+        }
+        Reply::Null
+    }
+
+    /// Runs one `SCAN` call in the first shard, from that of the cursor on, that this node must read.
+    async fn scan(
+        self: &Rc<Self>,
+        keyspace: &Keyspace,
+        command: OwnedCommand,
+        cursor: u64,
+        caller: &Caller,
+    ) -> Reply {
+        let Some(place) = Place::of(cursor) else { return invalid_cursor() };
+        let first = keyspace.shard_of(place.slot);
+        let shard = keyspace.shards().find(|shard| first <= *shard && self.must_read(*shard));
+        let Some(shard) = shard else { return scan::reply(0, Vec::new()) };
+        Rc::clone(self).call(Call::on_all_keys(shard, command), caller.clone(), None).await
+    }
+
+    /// Runs `KEYS` as a series of `SCAN` calls, so that it does not block a primary for long.
+    async fn keys(self: &Rc<Self>, keyspace: &Keyspace, pattern: &[u8], caller: &Caller) -> Reply {
+        let (mut keys, mut size, mut cursor) = (Vec::new(), 0, 0);
+        loop {
+            let (from, count) = (cursor.to_string(), SCANNED_COUNT_MAX.to_string());
+            let arguments =
+                [b"SCAN", from.as_bytes(), b"MATCH", pattern, b"COUNT", count.as_bytes()];
+            let reply = self.scan(keyspace, OwnedCommand::of(&arguments), cursor, caller).await;
+            if reply.is_error() {
+                return reply;
+            }
+            let Some((next, page)) = scan::parts(reply) else {
+                return ErrorKind::InvalidPeerReply.reply("an invalid reply to SCAN");
+            };
+            size += page.iter().map(value_size).sum::<usize>();
+            if REPLY_SIZE_MAX < size {
+                return too_many_keys();
+            }
+            keys.extend(page);
+            if next == 0 {
+                return Reply::Array(keys);
+            }
+            cursor = next;
+            runtime::yield_now().await; // Nothing else here yields if every shard is local.
+        }
+    }
+
+    /// Returns whether this node's reply covers a shard. In redirect mode, every node covers a
+    /// shard without a running primary, because otherwise none might.
+    fn must_read(&self, shard: ShardId) -> bool {
+        !self.redirects() || self.remote_primary(shard).is_none()
+    }
+}

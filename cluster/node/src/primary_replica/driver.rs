@@ -1,0 +1,228 @@
+//! Drives the core: passes it ticks, maps and peer frames, and executes its effects.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use evenkeel_core::consensus::{Micros, ReplicaId};
+use evenkeel_core::placement::catalog::{CatalogCommand, Mode, ShardId, VERSION_KEYSPACES};
+use evenkeel_core::primary_replica::{Effect, Input, Round};
+use evenkeel_runtime as runtime;
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::peer::primary_replica::Message;
+use evenkeel_wire::reply::Reply;
+
+use super::keyspace::Keyspace;
+use super::{PrimaryReplica, messages};
+use crate::command::Task;
+use crate::context::{PLACEMENT_GROUP, now};
+use crate::replication::ReadIndex;
+
+impl PrimaryReplica {
+    /// Spawns the background tasks, which run until the log is closed.
+    pub(crate) fn start_tasks(self: &Rc<Self>) {
+        drop(runtime::spawn(Rc::clone(self).confirm_map()));
+        drop(runtime::spawn(Rc::clone(self).run_ticks()));
+        drop(runtime::spawn(Rc::clone(self).run_rounds()));
+    }
+
+    /// Handles a frame from the member `name`.
+    pub(crate) fn receive(&self, from: ReplicaId, name: &str, message: Message) {
+        self.refresh();
+        match message {
+            Message::Heartbeat(heartbeat) => {
+                self.placement.compare_maps(from, name, heartbeat.map_epoch);
+                self.step(Input::Heartbeat(from, messages::decode_heartbeat(heartbeat)));
+            }
+            Message::Batch(batch) => self.on_batch(from, batch),
+            Message::Ack(ack) => {
+                if self.map_epoch.get() < ack.map_epoch {
+                    self.placement.compare_maps(from, name, ack.map_epoch);
+                }
+                self.step(Input::Ack(from, messages::decode_ack(ack)));
+                let round = self.core.borrow().acknowledged(from);
+                self.outbox.borrow_mut().acknowledge(from, round);
+                if !self.refills.borrow().is_empty() {
+                    self.wake();
+                }
+            }
+            Message::Requests(requests) => self.on_requests(from, requests),
+            Message::Responses(responses) => self.on_responses(responses),
+            _ => tracing::debug!("ignored an unexpected frame"),
+        }
+    }
+
+    /// Applies the placement map if it has changed.
+    #[inline]
+    pub(super) fn refresh(&self) {
+        if self.map_epoch.get() < self.placement.map().epoch() {
+            self.apply_map();
+        }
+    }
+
+    /// Passes an input to the core and executes the effects. Returns whether `Effect::Apply` was
+    /// among them.
+    pub(super) fn step(&self, input: Input<'_>) -> bool {
+        self.step_at(now(), input)
+    }
+
+    #[inline]
+    pub(super) fn step_at(&self, now: Micros, input: Input<'_>) -> bool {
+        let mut effects = Vec::new();
+        self.core.borrow_mut().step(now, input, &mut effects);
+        let must_apply = effects.contains(&Effect::Apply);
+        // Sending a reply may end a round, whose batches must not overtake those among `effects`.
+        let mut for_replies = Vec::new();
+        for effect in effects {
+            self.execute_effect(effect, &mut for_replies);
+        }
+        for (id, committed) in for_replies {
+            match committed {
+                Some(round) => self.release_replies(id, round),
+                None => self.fail_replies(id, u64::MAX),
+            }
+        }
+        must_apply
+    }
+
+    /// Ends the round now if a frame is full, and otherwise once the running task yields.
+    #[inline]
+    pub(super) fn end_round_soon(&self) {
+        let is_full = self.outbox.borrow().is_full();
+        if is_full { self.end_round() } else { self.wake() }
+    }
+
+    /// Commits a change of the map. Returns the new epoch, or `Err` with the current one if the
+    /// command was for another. Returns `None` if the outcome is unknown.
+    pub(super) async fn change_map(&self, command: &CatalogCommand) -> Option<Result<u64, u64>> {
+        let task = Task::ChangePlacement(command.encode().into());
+        match self.client.try_call(PLACEMENT_GROUP, task).await {
+            Ok(Reply::Integer(epoch)) => Some(Ok(epoch as u64)),
+            Err(error) if error.kind() == ErrorKind::StaleEpoch => {
+                error.detail().parse().ok().map(Err)
+            }
+            reply => {
+                tracing::debug!(?reply, "cannot change the placement map");
+                None
+            }
+        }
+    }
+
+    #[cold]
+    fn apply_map(&self) {
+        let map = self.placement.map();
+        self.map_epoch.set(map.epoch());
+        self.stores.refresh();
+        let mut keyspaces = self.keyspaces.borrow_mut();
+        keyspaces.retain(|id, _| map.catalog().get(*id).is_some());
+        for entry in map.catalog().keyspaces().iter().filter(|it| it.mode == Mode::PrimaryReplica) {
+            let store = || self.stores.get(entry.id).expect("every in-memory keyspace has a store");
+            keyspaces.entry(entry.id).or_insert_with(|| Keyspace::new(entry, store())).alter(entry);
+        }
+        drop(keyspaces);
+        self.step(Input::Map(&map));
+        for node in map.nodes() {
+            let round = self.core.borrow().acknowledged(node.replica);
+            self.outbox.borrow_mut().acknowledge(node.replica, round);
+        }
+        self.abandon_forwards(now());
+    }
+
+    /// Executes an effect. For `Committed` and `Deposed`, only adds the shard to `for_replies`.
+    fn execute_effect(&self, effect: Effect, for_replies: &mut Vec<(ShardId, Option<Round>)>) {
+        let send = |to, message| self.peers.send_primary_replica(to, &message);
+        match effect {
+            Effect::Heartbeat(to, heartbeat) => _ = send(to, messages::encode_heartbeat(heartbeat)),
+            Effect::Ack(to, ack) => _ = send(to, messages::encode_ack(ack)),
+            Effect::Batch(to, batch) => {
+                // If the batch is not sent, the replica reports a gap at the next one.
+                if let Some(entries) = self.outbox.borrow_mut().take_batch(to, batch.round) {
+                    send(to, messages::encode_batch(batch, entries));
+                }
+            }
+            Effect::Apply => (),
+            Effect::CloseStream(to) => {
+                tracing::debug!(peer = self.placement.name_of(to), "closed a replication stream");
+                self.outbox.borrow_mut().close_stream(to);
+                self.refills.borrow_mut().retain(|(node, _), _| *node != to);
+            }
+            Effect::Refill(id, to, epoch) => self.start_refill(id, to, epoch),
+            Effect::Discard(id) => self.discard(id),
+            Effect::Committed(id, round) => for_replies.push((id, Some(round))),
+            Effect::Deposed(id) => for_replies.push((id, None)),
+            Effect::Propose(command) => {
+                self.proposal.set(Some(command));
+                self.wake();
+            }
+        }
+    }
+
+    fn end_round(&self) {
+        self.step(Input::Flush);
+        self.send_forwarded();
+    }
+
+    /// Starts the core once this node has every change of the map that was committed before this
+    /// process started, and the cluster version allows its frames.
+    async fn confirm_map(self: Rc<Self>) {
+        let mut commit = None;
+        while !self.context.is_closing() {
+            let is_enabled = VERSION_KEYSPACES <= self.placement.map().catalog().version();
+            if is_enabled && commit.is_none() {
+                let reply = self.client.call(PLACEMENT_GROUP, Task::ReadIndex).await;
+                commit = ReadIndex::decode(&reply).map(|read_index| read_index.commit);
+            }
+            if commit.is_some_and(|it| it <= self.groups.get(PLACEMENT_GROUP).machine().applied) {
+                self.refresh();
+                self.step(Input::MapConfirmed);
+                return;
+            }
+            runtime::next_tick(self.tick_interval()).await;
+        }
+    }
+
+    async fn run_ticks(self: Rc<Self>) {
+        while !self.context.is_closing() {
+            self.refresh();
+            let now = now();
+            self.step_at(now, Input::Tick);
+            self.abandon_forwards(now);
+            let shards = self.uncommitted.borrow_mut().shards();
+            shards.into_iter().for_each(|id| self.fail_replies(id, now.0));
+            runtime::next_tick(self.tick_interval()).await;
+        }
+        self.abandon_forwards(Micros(u64::MAX));
+        let shards = self.uncommitted.borrow_mut().shards();
+        shards.into_iter().for_each(|id| self.fail_replies(id, u64::MAX));
+        self.wake();
+    }
+
+    /// Ends a round whenever there is something to send, and does the background work in steps.
+    async fn run_rounds(self: Rc<Self>) {
+        while !self.context.is_closing() {
+            self.refresh();
+            self.follow_flush_count();
+            if let Some(command) = self.proposal.take() {
+                drop(runtime::spawn(Rc::clone(&self).propose(command)));
+            }
+            let has_keys_to_copy = self.continue_refills();
+            self.is_woken.set(false);
+            self.end_round();
+            let has_keys_to_delete =
+                self.keyspaces.borrow().values().any(|keyspace| keyspace.delete_discarded());
+            if has_keys_to_copy || has_keys_to_delete {
+                runtime::yield_now().await;
+            } else {
+                runtime::either(self.wakeup.notified(), self.placement.changed()).await;
+            }
+        }
+    }
+
+    async fn propose(self: Rc<Self>, command: CatalogCommand) {
+        let epoch = self.change_map(&command).await.map(|(Ok(epoch) | Err(epoch))| epoch);
+        self.step(Input::ProposalEnded(epoch));
+    }
+
+    fn tick_interval(&self) -> Duration {
+        Duration::from_micros(self.context.config().timing.heartbeat.0)
+    }
+}

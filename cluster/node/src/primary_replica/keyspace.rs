@@ -1,0 +1,111 @@
+//! This node's part of one primary-replica keyspace: a store for all shards that it holds.
+//!
+//! Deleting a whole shard at once could outlast the node's lease. Its hash slots are therefore only
+//! marked as discarded, and emptied in small steps.
+//!
+//! **Invariant.** A key in a discarded hash slot is never served or copied, and no key is added to
+//! such a slot.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::rc::Rc;
+
+use evenkeel_core::placement::catalog::{Acks, KeyspaceEntry, KeyspaceId, ShardId};
+use evenkeel_core::placement::slots::SLOT_COUNT;
+
+use crate::cache::LocalCache;
+
+/// `delete_discarded` returns after about this many keys, a millisecond of work.
+const DELETED_COUNT_MAX: usize = 4096;
+
+pub(super) struct Keyspace {
+    id: KeyspaceId,
+    shard_count: u16,
+    is_sync: Cell<bool>,
+    cache: Rc<LocalCache>,
+    /// The hash slots whose keys are yet to be deleted.
+    discarded: RefCell<BTreeSet<u16>>,
+}
+
+impl Keyspace {
+    pub(super) fn new(entry: &KeyspaceEntry, cache: Rc<LocalCache>) -> Rc<Keyspace> {
+        let (id, shard_count) = (entry.id, entry.shards.len() as u16);
+        let (is_sync, discarded) = (Cell::new(entry.acks == Acks::Sync), RefCell::default());
+        Rc::new(Keyspace { id, shard_count, is_sync, cache, discarded })
+    }
+
+    pub(super) fn alter(&self, entry: &KeyspaceEntry) {
+        self.is_sync.set(entry.acks == Acks::Sync);
+    }
+
+    pub(super) fn is_sync(&self) -> bool {
+        self.is_sync.get()
+    }
+
+    pub(super) fn cache(&self) -> &LocalCache {
+        &self.cache
+    }
+
+    pub(super) fn shard(&self, shard: u16) -> ShardId {
+        ShardId { keyspace: self.id, shard }
+    }
+
+    pub(super) fn shards(&self) -> impl Iterator<Item = ShardId> {
+        (0..self.shard_count).map(|shard| self.shard(shard))
+    }
+
+    /// Agrees with `KeyspaceEntry::shard_of`.
+    #[inline]
+    pub(super) fn shard_of(&self, slot: u16) -> ShardId {
+        self.shard((u32::from(slot) * u32::from(self.shard_count) / u32::from(SLOT_COUNT)) as u16)
+    }
+
+    /// Agrees with `KeyspaceEntry::slots_of`.
+    pub(super) fn slots_of(&self, shard: u16) -> Range<u16> {
+        let count = u32::from(self.shard_count);
+        let first = |shard: u32| (shard * u32::from(SLOT_COUNT)).div_ceil(count) as u16;
+        first(shard.into())..first(u32::from(shard) + 1)
+    }
+
+    /// Marks the keys of a shard for deletion. Returns whether it has any.
+    pub(super) fn discard(&self, shard: u16) -> bool {
+        let store = self.cache.store();
+        if !store.is_empty() {
+            let used = self.slots_of(shard).filter(|slot| store.len_in(*slot) != 0);
+            self.discarded.borrow_mut().extend(used);
+        }
+        self.has_discarded_keys(shard)
+    }
+
+    #[inline]
+    pub(super) fn has_discarded_keys(&self, shard: u16) -> bool {
+        let discarded = self.discarded.borrow();
+        !discarded.is_empty() && discarded.range(self.slots_of(shard)).next().is_some()
+    }
+
+    pub(super) fn is_discarded(&self, slot: u16) -> bool {
+        self.discarded.borrow().contains(&slot)
+    }
+
+    /// Deletes some of the discarded keys. Returns whether any remain.
+    pub(super) fn delete_discarded(&self) -> bool {
+        let (mut store, mut discarded) = (self.cache.store_mut(), self.discarded.borrow_mut());
+        let len_min = store.len().saturating_sub(DELETED_COUNT_MAX);
+        while let Some(&slot) = discarded.first().filter(|_| len_min <= store.len()) {
+            store.clear_some(&mut (slot..slot + 1));
+            if store.len_in(slot) == 0 {
+                discarded.remove(&slot);
+            }
+        }
+        !discarded.is_empty()
+    }
+
+    /// Stores a key that the primary sent. If it does not fit, the old value is deleted.
+    pub(super) fn put(&self, slot: u16, key: &[u8], value: &[u8], expires_at_ms: u64) {
+        if self.discarded.borrow_mut().remove(&slot) {
+            self.cache.store_mut().clear_slots(slot..slot + 1);
+        }
+        self.cache.put(slot, key, value, expires_at_ms);
+    }
+}

@@ -1,0 +1,189 @@
+//! The `primary-replica` keyspaces: drives `evenkeel_core::primary_replica`, holds the shards that
+//! it assigns to this node, and routes client commands to their primaries.
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `driver` | background tasks, peer frames, and the core's effects |
+//! | `dispatch`, `all_keys` | client commands: splitting by shard, pipeline order, retries |
+//! | `forward` | requests to other primaries, and from other nodes |
+//! | `primary` | executing a request on the primary |
+//! | `uncommitted` | replies that wait for the replicas |
+//! | `replica` | refills, and applying batches |
+//! | `flush_all` | `FLUSHALL` of the in-memory keyspaces of all nodes |
+//! | `keyspace` | this node's part of one keyspace |
+//! | `outbox` | what is sent to each peer at the end of a round |
+//! | `messages` | the core's messages to and from their wire form |
+//!
+//! **Invariant.** With `acks sync`, no reply shows a write, or acknowledges one, before every
+//! in-sync replica has applied it.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::catalog::{
+    Acks, CatalogCommand, KeyspaceId, Primary, Shard, ShardId,
+};
+use evenkeel_core::placement::slots;
+use evenkeel_core::primary_replica::{Input, Process, Replicator};
+use evenkeel_runtime as runtime;
+use tokio::sync::Notify;
+
+use self::forward::Forwards;
+use self::keyspace::Keyspace;
+use self::outbox::Outbox;
+use self::replica::Refills;
+use self::uncommitted::Uncommitted;
+use crate::api::NodeStatus;
+use crate::cache::{LocalCache, MemoryKeyspaces};
+use crate::context::{NodeContext, now};
+use crate::placement::Placement;
+use crate::replication::Groups;
+use crate::router::GroupClient;
+use crate::transport::Peers;
+
+mod all_keys;
+mod dispatch;
+mod driver;
+mod flush_all;
+mod forward;
+mod keyspace;
+mod messages;
+mod outbox;
+mod primary;
+mod replica;
+mod uncommitted;
+
+/// Serves the `primary-replica` keyspaces.
+pub(crate) struct PrimaryReplica {
+    context: Rc<NodeContext>,
+    peers: Rc<Peers>,
+    placement: Rc<Placement>,
+    cache: Rc<LocalCache>,
+    stores: Rc<MemoryKeyspaces>,
+    groups: Rc<Groups>,
+    client: Rc<GroupClient>,
+    me: Process,
+    core: RefCell<Replicator>,
+    /// The epoch of the map that `core` and `keyspaces` reflect.
+    map_epoch: Cell<u64>,
+    keyspaces: RefCell<BTreeMap<KeyspaceId, Rc<Keyspace>>>,
+    outbox: RefCell<Outbox>,
+    uncommitted: RefCell<Uncommitted>,
+    forwards: RefCell<Forwards>,
+    refills: RefCell<Refills>,
+    /// A change of the map that the background task is about to propose.
+    proposal: Cell<Option<CatalogCommand>>,
+    /// The flush count for which `cache` has been cleared or is being cleared.
+    flush_count: Cell<u64>,
+    /// Wakes the background task. The flag saves an atomic operation for each write.
+    wakeup: Notify,
+    is_woken: Cell<bool>,
+}
+
+impl PrimaryReplica {
+    pub(crate) fn new(
+        context: &Rc<NodeContext>,
+        peers: &Rc<Peers>,
+        placement: &Rc<Placement>,
+        cache: &Rc<LocalCache>,
+        stores: &Rc<MemoryKeyspaces>,
+        groups: &Rc<Groups>,
+        client: &Rc<GroupClient>,
+    ) -> Rc<PrimaryReplica> {
+        let me = Process { node: context.replica(), incarnation: runtime::random_u64().max(1) };
+        let map = placement.map();
+        let this = Rc::new(PrimaryReplica {
+            context: Rc::clone(context),
+            peers: Rc::clone(peers),
+            placement: Rc::clone(placement),
+            cache: Rc::clone(cache),
+            stores: Rc::clone(stores),
+            groups: Rc::clone(groups),
+            client: Rc::clone(client),
+            me,
+            core: RefCell::new(Replicator::new(me, context.config().timing, &map, now())),
+            map_epoch: Cell::default(),
+            keyspaces: RefCell::default(),
+            outbox: RefCell::default(),
+            uncommitted: RefCell::default(),
+            forwards: RefCell::default(),
+            refills: RefCell::default(),
+            proposal: Cell::default(),
+            flush_count: Cell::new(map.catalog().flush_count()),
+            wakeup: Notify::new(),
+            is_woken: Cell::default(),
+        });
+        this.step(Input::LocalKeyspacesCleared(map.catalog().flush_count()));
+        this
+    }
+
+    /// Starts to hand this node's shards over, for a shutdown.
+    pub(crate) fn begin_stop(&self) {
+        self.step(Input::Stop);
+    }
+
+    /// Returns whether a shutdown should wait for a handover.
+    pub(crate) fn is_needed(&self) -> bool {
+        self.core.borrow().is_needed(now())
+    }
+
+    /// Returns a shard's primary, if its process is running.
+    pub(crate) fn running_primary(&self, shard: &Shard) -> Option<ReplicaId> {
+        let is_running =
+            |primary: &&Primary| self.core.borrow().is_running(Process::of(primary), now());
+        shard.primary.as_ref().filter(is_running).map(|primary| primary.node)
+    }
+
+    /// Returns how many replicas of every shard have each acknowledged write, for `WAIT`.
+    pub(crate) fn replicas_in_sync(&self, id: KeyspaceId) -> usize {
+        self.refresh();
+        let (core, now) = (self.core.borrow(), now());
+        // A primary with a newer map may have acknowledged a write without a replica.
+        let is_current =
+            core.has_lease(now) && self.forwards.borrow().newest_map_epoch() <= core.map().epoch();
+        let entry = core.map().catalog().get(id).filter(|it| is_current && it.acks == Acks::Sync);
+        let count = |shard: &Shard| {
+            let primary = shard.primary.as_ref().filter(|it| core.is_running(Process::of(it), now));
+            let in_sync = primary.iter().flat_map(|primary| &primary.in_sync.voters);
+            in_sync.filter(|node| core.is_heard(**node, now)).count()
+        };
+        entry.and_then(|entry| entry.shards.iter().map(count).min()).unwrap_or(0)
+    }
+
+    /// Returns the size of a key's value, 0 if the key is absent, or `None` if this node has no
+    /// copy of its shard.
+    pub(crate) fn value_size(&self, id: KeyspaceId, key: &[u8]) -> Option<usize> {
+        let keyspace = self.keyspace(id)?;
+        let is_held = self.core.borrow().holds(keyspace.shard_of(slots::slot(key)));
+        keyspace.cache().value_size(key).filter(|_| is_held)
+    }
+
+    /// Adds this module's counters to the node's status.
+    pub(crate) fn report(&self, status: &mut NodeStatus) {
+        status.forwarded += self.forwards.borrow().sent_count();
+    }
+
+    /// Returns this node's part of a keyspace, or `None` if the keyspace was dropped.
+    #[inline]
+    fn keyspace(&self, id: KeyspaceId) -> Option<Rc<Keyspace>> {
+        self.refresh();
+        self.keyspaces.borrow().get(&id).cloned()
+    }
+
+    /// Marks this node's keys of a shard for deletion.
+    fn discard(&self, id: ShardId) {
+        if self.keyspaces.borrow().get(&id.keyspace).is_some_and(|it| it.discard(id.shard)) {
+            self.wake();
+        }
+    }
+
+    /// Makes the background task end the round.
+    #[inline]
+    fn wake(&self) {
+        if !self.is_woken.replace(true) {
+            self.wakeup.notify_one();
+        }
+    }
+}

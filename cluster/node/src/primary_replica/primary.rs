@@ -1,0 +1,320 @@
+//! Executes requests on a shard's primary, and adds their writes to the replicas' batches.
+//!
+//! **Invariant.** After a write command, each of its keys that is absent here is deleted on the
+//! replicas, even if the command changed nothing. The primary may have evicted a key that a replica
+//! still has, and a failover must not bring it back after `DEL` was acknowledged.
+
+use bytes::Bytes;
+use evenkeel_core::consensus::Micros;
+use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
+use evenkeel_core::placement::slots;
+use evenkeel_core::primary_replica::{Input, Round, Serving};
+use evenkeel_engine::store::Value;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::command::{Command, OwnedCommand, SetOptions, parse};
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::peer::primary_replica::Entry;
+use evenkeel_wire::reply::Reply;
+
+use super::PrimaryReplica;
+use super::keyspace::Keyspace;
+use super::uncommitted::{Held, Recipient};
+use crate::cache::salt_token;
+use crate::command::{self, is_write};
+use crate::context::now;
+use crate::pipeline::PipelineOrder;
+use crate::state_machine::{is_expired, key_scan};
+
+/// Writes wait while a replica has not acknowledged this many bytes.
+const BACKLOG_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+/// What a request asks of one shard.
+#[derive(Debug, Clone)]
+pub(super) enum Work {
+    /// A data command or `WATCH`. A command over all keys covers this shard only.
+    Command(OwnedCommand),
+    Transaction {
+        commands: Vec<OwnedCommand>,
+        watches: Vec<(Bytes, u64)>,
+    },
+}
+
+/// A request that the primary has executed.
+pub(super) struct Executed {
+    pub(super) reply: Reply,
+    /// The reply must be held until this round is committed.
+    pub(super) awaits: Option<Round>,
+    is_write: bool,
+}
+
+impl PrimaryReplica {
+    /// Fast path for `GET`. Returns `None` if the caller must use `execute`.
+    #[inline]
+    pub(crate) fn fast_get<T>(
+        &self,
+        id: KeyspaceId,
+        key: &[u8],
+        order: &PipelineOrder,
+        take: impl FnOnce(Option<&[u8]>) -> T,
+    ) -> Option<T> {
+        let (keyspace, slot) = (self.keyspace(id).filter(|_| order.is_idle())?, slots::slot(key));
+        let serving = self.serving(&keyspace, keyspace.shard_of(slot), false, now())?;
+        let is_committed = serving.committed == serving.written
+            || !keyspace.is_sync()
+            || self.uncommitted.borrow().last_write(slot, &serving) <= serving.committed;
+        is_committed.then(|| keyspace.cache().get(slot, key, take))
+    }
+
+    /// Fast path for a `SET` that is acknowledged at once. Returns `false` if nothing was written
+    /// and the caller must use `execute`.
+    #[inline]
+    pub(crate) fn fast_set(
+        &self,
+        id: KeyspaceId,
+        key: &[u8],
+        value: &[u8],
+        options: SetOptions,
+        order: &PipelineOrder,
+    ) -> bool {
+        let Some(keyspace) = self.keyspace(id).filter(|_| order.is_idle()) else { return false };
+        let (slot, now) = (slots::slot(key), now());
+        let id = keyspace.shard_of(slot);
+        let Some(serving) = self.serving(&keyspace, id, true, now) else { return false };
+        if serving.has_followers && keyspace.is_sync()
+            || !keyspace.cache().set(slot, key, value, options)
+        {
+            return false;
+        }
+        if serving.has_followers {
+            self.replicate(id, &Entry::Put { key, value, expires_at_ms: 0 });
+            self.end_write(id, now);
+        }
+        true
+    }
+
+    /// Executes a request. Returns `None`, and does nothing, if this node cannot serve it now.
+    pub(super) fn execute_work(
+        &self,
+        keyspace: &Keyspace,
+        id: ShardId,
+        work: &Work,
+    ) -> Option<Executed> {
+        match work {
+            Work::Command(owned) => match parse(&owned.arguments()) {
+                Ok(command) => self.execute_command(keyspace, id, &command),
+                Err(error) => Some(Executed::at_once(Reply::error(error.to_string()))),
+            },
+            Work::Transaction { commands, watches } => {
+                self.execute_transaction(keyspace, id, commands, watches)
+            }
+        }
+    }
+
+    /// Like `execute_work`, for a parsed command.
+    pub(super) fn execute_command(
+        &self,
+        keyspace: &Keyspace,
+        id: ShardId,
+        command: &Command<'_>,
+    ) -> Option<Executed> {
+        let (is_write, now, cache) = (is_write(command), now(), keyspace.cache());
+        let serving = self.serving(keyspace, id, is_write, now)?;
+        let version_before = cache.last_version();
+        let reply = match command {
+            Command::Watch { keys } => {
+                let token = |key| salt_token(cache.watch(key), serving.epoch) as i64;
+                let tokens = keys.iter().map(|key| Reply::Integer(token(key)));
+                return Some(Executed::at_once(Reply::Array(tokens.collect())));
+            }
+            Command::FlushDb | Command::FlushAll => {
+                self.discard(id);
+                self.replicate(id, &Entry::Clear { shard: id.shard });
+                Reply::OK
+            }
+            _ if key_scan::covers_all_keys(command) => {
+                let (slots, now_ms) = (keyspace.slots_of(id.shard), runtime::clock::wall_ms());
+                let evaluated = key_scan::evaluate(command, &cache.store(), slots, now_ms, None);
+                evaluated.expect("keys of an in-memory keyspace are never spilled").0
+            }
+            _ => cache.execute_now(command),
+        };
+        if !serving.has_followers {
+            return Some(Executed::at_once(reply));
+        }
+        if is_write {
+            self.replicate_keys(keyspace, id, command, version_before);
+            return Some(self.finish_write(keyspace, id, reply, now));
+        }
+        let uncommitted = self.uncommitted.borrow();
+        let rounds =
+            command::keys(command).map(|key| uncommitted.last_write(slots::slot(key), &serving));
+        let round = rounds.max().unwrap_or(serving.written);
+        let awaits = (keyspace.is_sync() && serving.committed < round).then_some(round);
+        Some(Executed { reply, awaits, is_write })
+    }
+
+    /// Holds a reply until its round is committed.
+    pub(super) fn hold(&self, id: ShardId, executed: Executed, recipient: Recipient) {
+        let Executed { reply, awaits, is_write } = executed;
+        let Some(round) = awaits else { return self.deliver(recipient, reply) };
+        let deadline_us = self.deadline_from(runtime::clock::monotonic_us());
+        let held = Held { reply, recipient, round, is_write, deadline_us };
+        self.uncommitted.borrow_mut().hold(id, held);
+    }
+
+    /// Sends the replies that waited for a shard's writes up to `round`.
+    pub(super) fn release_replies(&self, id: ShardId, round: Round) {
+        let next = || self.uncommitted.borrow_mut().pop_if(id, |held| held.round <= round);
+        while let Some(held) = next() {
+            self.deliver(held.recipient, held.reply);
+        }
+    }
+
+    /// Replaces a shard's held replies whose deadline is at or before `until_us` by errors.
+    pub(super) fn fail_replies(&self, id: ShardId, until_us: u64) {
+        let next = || self.uncommitted.borrow_mut().pop_if(id, |it| it.deadline_us <= until_us);
+        while let Some(held) = next() {
+            self.deliver(held.recipient, unanswered(held.is_write));
+        }
+    }
+
+    /// Returns the deadline of a request that starts at `start_us`.
+    pub(super) fn deadline_from(&self, start_us: u64) -> u64 {
+        start_us + self.context.config().request_timeout.as_micros() as u64
+    }
+
+    fn deliver(&self, recipient: Recipient, reply: Reply) {
+        match recipient {
+            Recipient::Client(sender) => drop(sender.send(reply)),
+            Recipient::Peer(to, id) => self.respond(to, id, Some(&reply)),
+        }
+    }
+
+    fn execute_transaction(
+        &self,
+        keyspace: &Keyspace,
+        id: ShardId,
+        commands: &[OwnedCommand],
+        watches: &[(Bytes, u64)],
+    ) -> Option<Executed> {
+        let (now, cache) = (now(), keyspace.cache());
+        let serving = self.serving(keyspace, id, true, now)?;
+        // A token of another epoch turns into a random number, which matches no key.
+        let unsalt = |(key, token): &(Bytes, u64)| (key.clone(), salt_token(*token, serving.epoch));
+        let watches: Vec<(Bytes, u64)> = watches.iter().map(unsalt).collect();
+        let version_before = cache.last_version();
+        let reply = cache.execute_transaction_now(commands, &watches);
+        if !serving.has_followers {
+            return Some(Executed::at_once(reply));
+        }
+        for owned in commands {
+            if let Ok(command) = parse(&owned.arguments())
+                && is_write(&command)
+            {
+                self.replicate_keys(keyspace, id, &command, version_before);
+            }
+        }
+        Some(self.finish_write(keyspace, id, reply, now))
+    }
+
+    /// Returns a shard's state if this node may execute a read or a write in it now.
+    #[inline]
+    fn serving(
+        &self,
+        keyspace: &Keyspace,
+        id: ShardId,
+        is_write: bool,
+        now: Micros,
+    ) -> Option<Serving> {
+        let core = self.core.borrow();
+        let serving = core.serving(id, now)?;
+        let is_congested = || {
+            let outbox = self.outbox.borrow();
+            core.followers(id).any(|node| BACKLOG_BYTES_MAX <= outbox.backlog(node))
+        };
+        let must_wait = keyspace.has_discarded_keys(id.shard)
+            || self.uncommitted.borrow().is_full()
+            || is_write && (!serving.accepts_writes || is_congested());
+        (!must_wait).then_some(serving)
+    }
+
+    /// Sends the replicas each key of a write command that is absent, or was written after
+    /// `version_before`.
+    fn replicate_keys(
+        &self,
+        keyspace: &Keyspace,
+        id: ShardId,
+        command: &Command<'_>,
+        version_before: u64,
+    ) {
+        let (store, round) = (keyspace.cache().store(), self.core.borrow().round());
+        let write_count = keyspace.cache().last_version() - version_before;
+        // The store keeps 32 bits of a version. Taking an old key for a new one does no harm.
+        let is_new = |version: u64| {
+            u64::from((version as u32).wrapping_sub(version_before as u32).wrapping_sub(1))
+                < write_count
+        };
+        let is_live = |at_ms: u64| at_ms == 0 || !is_expired(at_ms, runtime::clock::wall_ms());
+        for key in command::keys(command) {
+            let slot = slots::slot(key);
+            let entry = match store.peek(slot, key).filter(|found| is_live(found.expires_at_ms)) {
+                Some(found) if !is_new(found.version) => continue,
+                Some(found) => match found.value {
+                    Value::Memory(value) => {
+                        Entry::Put { key, value, expires_at_ms: found.expires_at_ms }
+                    }
+                    Value::Log(..) => unreachable!("an in-memory keyspace has no log"),
+                },
+                None => Entry::Delete { key },
+            };
+            self.replicate(id, &entry);
+            self.uncommitted.borrow_mut().record_write(slot, round);
+        }
+    }
+
+    #[inline]
+    fn replicate(&self, id: ShardId, entry: &Entry<'_>) {
+        let mut outbox = self.outbox.borrow_mut();
+        self.core.borrow().followers(id).for_each(|to| outbox.add_entry(to, id.keyspace, entry));
+    }
+
+    fn finish_write(
+        &self,
+        keyspace: &Keyspace,
+        id: ShardId,
+        reply: Reply,
+        now: Micros,
+    ) -> Executed {
+        self.end_write(id, now);
+        let serving = self.core.borrow().serving(id, now).expect("it served this write at `now`");
+        let must_wait = keyspace.is_sync() && serving.committed < serving.written;
+        Executed { reply, awaits: must_wait.then_some(serving.written), is_write: true }
+    }
+
+    /// Tells the core of a write. A round ends only here, so a replica applies all of a write or
+    /// nothing.
+    #[inline]
+    fn end_write(&self, id: ShardId, now: Micros) {
+        self.step_at(now, Input::Wrote(id));
+        self.end_round_soon();
+    }
+}
+
+impl Executed {
+    fn at_once(reply: Reply) -> Executed {
+        Executed { reply, awaits: None, is_write: false }
+    }
+}
+
+/// Returns the error for a request that got no result in time, or whose primary was replaced.
+pub(super) fn unanswered(may_be_applied: bool) -> Reply {
+    match may_be_applied {
+        true => ErrorKind::Timeout.reply(
+            "the primary or a replica did not answer; the outcome is unknown: the write may or may \
+             not happen",
+        ),
+        false => {
+            ErrorKind::NoLeader.reply("no primary answered in time; nothing was changed: try again")
+        }
+    }
+}

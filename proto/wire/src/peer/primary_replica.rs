@@ -1,0 +1,221 @@
+//! The frames of primary-replica replication. `evenkeel_core::primary_replica` explains the fields
+//! of `Heartbeat`, `Batch` and `Ack`.
+
+use alloc::vec::Vec;
+use core::ops::RangeInclusive;
+
+use bytes::{Bytes, BytesMut};
+use prost::Message as _;
+
+pub use self::entry::{Entries, Entry, MalformedEntry};
+use super::messages::Watch;
+use super::{PeerError, encode_body};
+
+mod entry;
+#[cfg(test)]
+mod tests;
+
+const HEARTBEAT: u8 = 15;
+const BATCH: u8 = 16;
+const ACK: u8 = 17;
+const REQUESTS: u8 = 18;
+const RESPONSES: u8 = 19;
+
+pub(super) const KINDS: RangeInclusive<u8> = HEARTBEAT..=RESPONSES;
+
+/// A message of primary-replica replication.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub enum Message {
+    /// Requests and grants a lease.
+    Heartbeat(Heartbeat),
+    /// Writes from a primary to a replica.
+    Batch(Batch),
+    /// The reply to a `Batch`.
+    Ack(Ack),
+    /// Client commands that are forwarded to their primary.
+    Requests(Requests),
+    /// The results of forwarded commands.
+    Responses(Responses),
+}
+
+/// Requests and grants a lease, and reports the sender's state.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Heartbeat {
+    /// The sender's incarnation.
+    #[prost(fixed64, tag = "1")]
+    pub incarnation: u64,
+    /// The sender's monotonic clock, in microseconds.
+    #[prost(uint64, tag = "2")]
+    pub sent_us: u64,
+    /// The `incarnation` of the receiver's latest heartbeat that got a lease, or 0 for none.
+    #[prost(fixed64, tag = "3")]
+    pub granted_incarnation: u64,
+    /// The `sent_us` of that heartbeat.
+    #[prost(uint64, tag = "4")]
+    pub granted_sent_us: u64,
+    /// The epoch of the sender's placement map.
+    #[prost(uint64, tag = "5")]
+    pub map_epoch: u64,
+    /// No node with a map older than this epoch has a lease from the sender.
+    #[prost(uint64, tag = "6")]
+    pub fence: u64,
+    /// The sender has a lease from a majority.
+    #[prost(bool, tag = "7")]
+    pub has_lease: bool,
+    /// The sender is shutting down.
+    #[prost(bool, tag = "8")]
+    pub is_stopping: bool,
+    /// The nodes that the sender suspects to have failed.
+    #[prost(fixed64, repeated, tag = "9")]
+    pub suspects: Vec<u64>,
+    /// The number of `FLUSHALL` commands that the sender has applied to its local keyspaces.
+    #[prost(uint64, tag = "10")]
+    pub flush_count: u64,
+}
+
+/// The next entries of the replication stream between two processes.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Batch {
+    /// The sender's incarnation.
+    #[prost(fixed64, tag = "1")]
+    pub sender: u64,
+    /// The receiver's incarnation.
+    #[prost(fixed64, tag = "2")]
+    pub receiver: u64,
+    /// The round of the previous batch, or 0 at the start of a stream.
+    #[prost(uint64, tag = "3")]
+    pub previous: u64,
+    /// The round of this batch.
+    #[prost(uint64, tag = "4")]
+    pub round: u64,
+    /// The encoded entries. See `Entry`.
+    #[prost(bytes = "bytes", tag = "5")]
+    pub entries: Bytes,
+}
+
+/// The reply to a `Batch`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Ack {
+    /// `Batch::sender`.
+    #[prost(fixed64, tag = "1")]
+    pub sender: u64,
+    /// `Batch::round`.
+    #[prost(uint64, tag = "2")]
+    pub round: u64,
+    /// The epoch of the replica's placement map.
+    #[prost(uint64, tag = "3")]
+    pub map_epoch: u64,
+    /// The batch was not applied, because an earlier one is missing.
+    #[prost(bool, tag = "4")]
+    pub is_gap: bool,
+}
+
+/// Requests for shards of which the receiver is the primary.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Requests {
+    /// The sender's incarnation.
+    #[prost(fixed64, tag = "1")]
+    pub incarnation: u64,
+    /// The requests, in the order of their ids.
+    #[prost(message, repeated, tag = "2")]
+    pub requests: Vec<Request>,
+}
+
+/// A command, a transaction or a `WATCH` for one shard.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Request {
+    /// Increases with every request of a process. The receiver ignores an id that does not.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The keyspace id.
+    #[prost(uint32, tag = "2")]
+    pub keyspace: u32,
+    /// The shard number.
+    #[prost(uint32, tag = "3")]
+    pub shard: u32,
+    /// The shard's epoch. The receiver refuses the request at any other.
+    #[prost(uint64, tag = "4")]
+    pub epoch: u64,
+    /// The arguments of a command, which may be `WATCH`. Empty for a transaction.
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub arguments: Vec<Bytes>,
+    /// The commands of a transaction.
+    #[prost(message, repeated, tag = "6")]
+    pub commands: Vec<QueuedCommand>,
+    /// The watched keys of a transaction.
+    #[prost(message, repeated, tag = "7")]
+    pub watches: Vec<Watch>,
+}
+
+/// One command of a transaction.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct QueuedCommand {
+    /// The arguments, starting with the command name.
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub arguments: Vec<Bytes>,
+}
+
+/// The results of requests, in any order.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Responses {
+    /// `Requests::incarnation`.
+    #[prost(fixed64, tag = "1")]
+    pub incarnation: u64,
+    /// The epoch of the primary's placement map.
+    #[prost(uint64, tag = "2")]
+    pub map_epoch: u64,
+    /// The results.
+    #[prost(message, repeated, tag = "3")]
+    pub responses: Vec<Response>,
+}
+
+/// The result of a `Request`.
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct Response {
+    /// `Request::id`.
+    #[prost(uint64, tag = "1")]
+    pub id: u64,
+    /// The reply in RESP3. Empty if the request was refused, and may be sent again.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub reply: Bytes,
+}
+
+impl Message {
+    /// Appends the message to `target` as one frame.
+    ///
+    /// # Errors
+    ///
+    /// `PeerError::Size` if the message is too large for a frame. Nothing is appended in that case.
+    pub fn encode(&self, target: &mut BytesMut) -> Result<(), PeerError> {
+        match self {
+            Message::Heartbeat(body) => encode_body(self.kind(), body, target),
+            Message::Batch(body) => encode_body(self.kind(), body, target),
+            Message::Ack(body) => encode_body(self.kind(), body, target),
+            Message::Requests(body) => encode_body(self.kind(), body, target),
+            Message::Responses(body) => encode_body(self.kind(), body, target),
+        }
+    }
+
+    pub(super) fn kind(&self) -> u8 {
+        match self {
+            Message::Heartbeat(_) => HEARTBEAT,
+            Message::Batch(_) => BATCH,
+            Message::Ack(_) => ACK,
+            Message::Requests(_) => REQUESTS,
+            Message::Responses(_) => RESPONSES,
+        }
+    }
+
+    pub(super) fn decode(kind: u8, body: Bytes) -> Result<Message, PeerError> {
+        match kind {
+            HEARTBEAT => Heartbeat::decode(body).map(Message::Heartbeat),
+            BATCH => Batch::decode(body).map(Message::Batch),
+            ACK => Ack::decode(body).map(Message::Ack),
+            REQUESTS => Requests::decode(body).map(Message::Requests),
+            RESPONSES => Responses::decode(body).map(Message::Responses),
+            found => return Err(PeerError::Kind { found }),
+        }
+        .map_err(|source| PeerError::Body { kind, source })
+    }
+}

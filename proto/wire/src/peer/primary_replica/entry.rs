@@ -1,0 +1,142 @@
+//! The entries of a `Batch`. They are not protobuf messages, so that a primary can append them to a
+//! buffer and a replica can apply them without allocating.
+//!
+//! | entry | tag | fields after the tag (1) and the keyspace id (2) |
+//! | --- | --- | --- |
+//! | `Put` without expiry | 1 | key size 2, key, value size 4, value |
+//! | `Put` with expiry | 2 | the same, then the expiry time 8 |
+//! | `Delete` | 3 | key size 2, key |
+//! | `Clear` | 4 | shard 2 |
+//! | `Refill` | 5 | shard 2, epoch 8 |
+//!
+//! Integers are little-endian.
+
+use bytes::{BufMut, BytesMut};
+
+const PUT: u8 = 1;
+const PUT_EXPIRING: u8 = 2;
+const DELETE: u8 = 3;
+const CLEAR: u8 = 4;
+const REFILL: u8 = 5;
+
+/// A change to a replica's copy of a keyspace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Entry<'a> {
+    /// Sets a key.
+    Put {
+        /// The key.
+        key: &'a [u8],
+        /// The value.
+        value: &'a [u8],
+        /// The expiry time in Unix milliseconds, or 0 for none.
+        expires_at_ms: u64,
+    },
+    /// Deletes a key.
+    Delete {
+        /// The key.
+        key: &'a [u8],
+    },
+    /// Deletes all keys of a shard.
+    Clear {
+        /// The shard number.
+        shard: u16,
+    },
+    /// Deletes all keys of a shard, and makes the receiver its replica.
+    Refill {
+        /// The shard number.
+        shard: u16,
+        /// The shard's epoch.
+        epoch: u64,
+    },
+}
+
+/// Iterates over encoded entries, each with its keyspace id. Ends after the first error.
+#[derive(Debug, Clone)]
+pub struct Entries<'a>(&'a [u8]);
+
+/// An entry is truncated or has an unknown tag.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[error("a replication entry is malformed")]
+pub struct MalformedEntry;
+
+impl Entry<'_> {
+    /// Appends the entry to `target`.
+    ///
+    /// # Panics
+    /// If the key has 64 KiB or more, or the value 4 GiB.
+    #[inline]
+    pub fn encode(&self, keyspace: u16, target: &mut BytesMut) {
+        let mut start = |tag: u8, first: usize| {
+            let first = u16::try_from(first).expect("the parser limits the size of a key");
+            let ([a, b], [c, d]) = (keyspace.to_le_bytes(), first.to_le_bytes());
+            target.extend_from_slice(&[tag, a, b, c, d]);
+        };
+        match *self {
+            Entry::Put { key, value, expires_at_ms } => {
+                start(if expires_at_ms == 0 { PUT } else { PUT_EXPIRING }, key.len());
+                target.extend_from_slice(key);
+                target.put_u32_le(value.len().try_into().expect("the size of a value is limited"));
+                target.extend_from_slice(value);
+                if expires_at_ms != 0 {
+                    target.put_u64_le(expires_at_ms);
+                }
+            }
+            Entry::Delete { key } => {
+                start(DELETE, key.len());
+                target.extend_from_slice(key);
+            }
+            Entry::Clear { shard } => start(CLEAR, shard.into()),
+            Entry::Refill { shard, epoch } => {
+                start(REFILL, shard.into());
+                target.put_u64_le(epoch);
+            }
+        }
+    }
+}
+
+impl<'a> Entries<'a> {
+    /// Starts at the first entry of `bytes`.
+    pub fn new(bytes: &'a [u8]) -> Entries<'a> {
+        Entries(bytes)
+    }
+
+    fn read(&mut self) -> Option<(u16, Entry<'a>)> {
+        let [tag, a, b, c, d] = self.array()?;
+        let (keyspace, first) = (u16::from_le_bytes([a, b]), u16::from_le_bytes([c, d]));
+        let entry = match tag {
+            PUT | PUT_EXPIRING => {
+                let key = self.0.split_off(..usize::from(first))?;
+                let size = u32::from_le_bytes(self.array()?);
+                let value = self.0.split_off(..size as usize)?;
+                let expires_at_ms = if tag == PUT { 0 } else { u64::from_le_bytes(self.array()?) };
+                Entry::Put { key, value, expires_at_ms }
+            }
+            DELETE => Entry::Delete { key: self.0.split_off(..usize::from(first))? },
+            CLEAR => Entry::Clear { shard: first },
+            REFILL => Entry::Refill { shard: first, epoch: u64::from_le_bytes(self.array()?) },
+            _ => return None,
+        };
+        Some((keyspace, entry))
+    }
+
+    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+        self.0.split_off(..N)?.try_into().ok()
+    }
+}
+
+impl<'a> Iterator for Entries<'a> {
+    type Item = Result<(u16, Entry<'a>), MalformedEntry>;
+
+    #[inline]
+    fn next(&mut self) -> Option<Self::Item> {
+        if self.0.is_empty() {
+            return None;
+        }
+        let entry = self.read();
+        if entry.is_none() {
+            self.0 = &[];
+        }
+        Some(entry.ok_or(MalformedEntry))
+    }
+}

@@ -1,0 +1,56 @@
+use alloc::vec;
+
+use super::*;
+use crate::peer::{AnyMessage, decode, decode_any};
+
+const ENTRIES: [Entry<'static>; 5] = [
+    Entry::Put { key: b"k", value: b"vv", expires_at_ms: 0 },
+    Entry::Put { key: b"", value: b"", expires_at_ms: 0x0102 },
+    Entry::Delete { key: b"k" },
+    Entry::Clear { shard: 3 },
+    Entry::Refill { shard: 3, epoch: 9 },
+];
+
+const ENCODED: [&[u8]; 5] = [
+    b"\x01\x07\0\x01\0k\x02\0\0\0vv",
+    b"\x02\x07\0\0\0\0\0\0\0\x02\x01\0\0\0\0\0\0",
+    b"\x03\x07\0\x01\0k",
+    b"\x04\x07\0\x03\0",
+    b"\x05\x07\0\x03\0\x09\0\0\0\0\0\0\0",
+];
+
+#[test]
+fn entries_have_the_documented_encoding() {
+    let mut bytes = BytesMut::new();
+    ENTRIES.iter().for_each(|entry| entry.encode(7, &mut bytes));
+    assert_eq!(bytes, ENCODED.concat());
+    let decoded: Vec<_> = Entries::new(&bytes).collect();
+    assert_eq!(decoded, ENTRIES.map(|entry| Ok((7, entry))));
+}
+
+#[test]
+fn a_truncated_or_unknown_entry_is_an_error() {
+    let truncated = ENCODED.iter().flat_map(|bytes| (1..bytes.len()).map(|size| &bytes[..size]));
+    for bytes in truncated.chain([&b"\x06\x07\0\x03\0"[..]]) {
+        assert_eq!(Entries::new(bytes).collect::<Vec<_>>(), [Err(MalformedEntry)], "{bytes:?}");
+    }
+}
+
+#[test]
+fn only_decode_any_accepts_these_frames() {
+    let request = Request { id: 1, arguments: vec![Bytes::from("GET")], ..Request::default() };
+    let response = Response { id: 1, reply: Bytes::from("+OK\r\n") };
+    let messages = [
+        Message::Heartbeat(Heartbeat { fence: 4, suspects: vec![8], ..Heartbeat::default() }),
+        Message::Batch(Batch { round: 2, entries: ENCODED[0].into(), ..Batch::default() }),
+        Message::Ack(Ack { round: 2, is_gap: true, ..Ack::default() }),
+        Message::Requests(Requests { incarnation: 5, requests: vec![request] }),
+        Message::Responses(Responses { incarnation: 5, map_epoch: 3, responses: vec![response] }),
+    ];
+    for (kind, message) in (15..).zip(messages) {
+        let mut bytes = BytesMut::new();
+        message.encode(&mut bytes).unwrap();
+        assert_eq!(decode(&mut bytes.clone()), Err(PeerError::Kind { found: kind }));
+        assert_eq!(decode_any(&mut bytes), Ok(Some(AnyMessage::PrimaryReplica(message))));
+    }
+}
