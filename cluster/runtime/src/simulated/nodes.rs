@@ -384,7 +384,7 @@ fn end_process(world: &World, id: NodeId, how: Kill) {
     } else if !was_dead {
         node.state.set(State::Killed);
     }
-    world.network.borrow_mut().node_died(world, &node, how);
+    world.network.borrow_mut().node_died(world, node, how);
     if was_dead {
         return;
     }
