@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_node::api::{Execution, KEYSPACE_NAMES, PendingReply, slots};
+use evenkeel_node::api::{Execution, PendingReply, slots};
 use evenkeel_node::command::REPLY_SIZE_MAX;
 use evenkeel_runtime::{clock, sleep};
 use evenkeel_wire::arguments::Arguments;
@@ -28,6 +28,7 @@ pub(crate) mod cluster;
 mod connect;
 mod extras;
 pub(crate) mod info;
+mod keyspaces;
 pub(crate) mod transaction;
 
 /// The result of a command that the gateway handles.
@@ -120,7 +121,7 @@ pub(crate) fn execute<S: Service>(
         }
         Command::Hello(hello) => connect::hello(ctx, hello),
         Command::Auth { user, .. } => connect::auth(user, ctx.arguments.count() == 2),
-        Command::Select { index } => connect::select(ctx.session, *index),
+        Command::Select { index } => connect::select(ctx, *index),
         Command::Quit => {
             ctx.session.closing = true;
             Outcome::Reply(Reply::OK)
@@ -163,7 +164,7 @@ pub(crate) fn execute<S: Service>(
 }
 
 /// Handles a command that the parser rejected. Executes it if it is one of the subcommands in
-/// `extras`, and otherwise replies with the parse error.
+/// `keyspaces` or `extras`, and otherwise replies with the parse error.
 pub(crate) fn execute_unparsed<S: Service>(
     ctx: &mut CommandContext<'_, S>,
     error: String,
@@ -174,7 +175,9 @@ pub(crate) fn execute_unparsed<S: Service>(
     {
         ctx.session.watches.was_rejected = true;
     }
-    extras::execute(ctx).unwrap_or_else(|| Outcome::error(error))
+    keyspaces::execute(ctx)
+        .or_else(|| extras::execute(ctx))
+        .unwrap_or_else(|| Outcome::error(error))
 }
 
 fn config<S: Service>(ctx: &CommandContext<'_, S>, command: &ConfigCommand<'_>) -> Outcome {
@@ -308,17 +311,4 @@ fn acl(command: &AclCommand<'_>) -> Outcome {
         }
         AclCommand::Cat { category } => Outcome::Reply(table::categories(*category)),
     }
-}
-
-/// Returns the error for `SELECT` with an unknown keyspace number.
-fn keyspace_error(index: i64) -> String {
-    let known: Vec<String> = KEYSPACE_NAMES
-        .iter()
-        .enumerate()
-        .map(|(number, name)| format!("{number} ({name})"))
-        .collect();
-    format!(
-        "ERR DB index is out of range: keyspace {index} does not exist, the keyspaces are {}",
-        known.join(" and ")
-    )
 }

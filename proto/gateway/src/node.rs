@@ -4,15 +4,15 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_node::api::{
-    Condition, Execution, Hint, KEYSPACE_DEFAULT, MemoryUsage, NodeStatus, Operation,
-    PipelineOrder, Topology, Watched,
+    Condition, Execution, Hint, KEYSPACE_DEFAULT, KeyspaceChange, KeyspaceInfo, MemoryUsage,
+    NodeStatus, Operation, PipelineOrder, ShardState, SnapshotBegun, Topology, Watched,
 };
 use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand};
 use evenkeel_wire::reply::{write_bulk, write_null};
 
-use crate::service::{PendingOperation, PendingWatch, ReplyWriter, Service};
+use crate::service::{PendingOperation, PendingResult, PendingWatch, ReplyWriter, Service};
 
 /// `Reply::OK` in wire format.
 const OK: &[u8] = b"+OK\r\n";
@@ -126,6 +126,34 @@ impl Service for Node {
 
     fn status(&self) -> NodeStatus {
         Node::status(self)
+    }
+
+    fn keyspaces(&self) -> Vec<KeyspaceInfo> {
+        Node::keyspaces(self)
+    }
+
+    fn has_keyspace(&self, number: u8) -> bool {
+        Node::has_keyspace(self, number)
+    }
+
+    fn keyspace_number(&self, name: &str) -> Option<u8> {
+        Node::keyspace_number(self, name)
+    }
+
+    fn cluster_version(&self) -> u32 {
+        Node::cluster_version(self)
+    }
+
+    fn change_keyspace(self: &Rc<Self>, change: KeyspaceChange) -> PendingResult<()> {
+        Box::pin(Node::change_keyspace(Rc::clone(self), change))
+    }
+
+    fn keyspace_shard_states(self: &Rc<Self>, keyspace: u8) -> PendingResult<Vec<ShardState>> {
+        Box::pin(Node::keyspace_shard_states(Rc::clone(self), keyspace))
+    }
+
+    fn begin_backup(self: &Rc<Self>, keyspace: u8, shard: u16) -> PendingResult<SnapshotBegun> {
+        Box::pin(Node::begin_backup(Rc::clone(self), keyspace, shard))
     }
 
     fn conditions(&self) -> Vec<Condition> {

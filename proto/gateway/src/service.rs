@@ -11,11 +11,13 @@ use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
 use evenkeel_node::api::{
-    Condition, Execution, Hint, MemoryUsage, NodeStatus, Operated, Operation, PipelineOrder,
+    Condition, Execution, Hint, KEYSPACE_DEFAULT, KEYSPACE_NAMES, KeyspaceChange, KeyspaceInfo,
+    MemoryUsage, Mode, NodeStatus, Operated, Operation, PipelineOrder, ShardState, SnapshotBegun,
     Topology, Watched,
 };
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand};
+use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::{Protocol, Reply};
 
 /// Resolves to the versions of the keys in a `WATCH`, or to an error reply.
@@ -23,6 +25,9 @@ pub type PendingWatch = Pin<Box<dyn Future<Output = Result<Vec<Watched>, Reply>>
 
 /// Resolves to the result of an admin command, or to the text of an error reply.
 pub type PendingOperation = Pin<Box<dyn Future<Output = Result<Operated, String>>>>;
+
+/// Resolves to the result of a request about a keyspace.
+pub type PendingResult<T> = Pin<Box<dyn Future<Output = Result<T, RequestError>>>>;
 
 /// Lets the service encode a reply directly, without building a `Reply`.
 #[derive(Debug)]
@@ -127,6 +132,43 @@ pub trait Service: 'static {
     /// Returns the node's status for `INFO`.
     fn status(&self) -> NodeStatus;
 
+    /// Returns all keyspaces, sorted by number.
+    fn keyspaces(&self) -> Vec<KeyspaceInfo> {
+        let mode = |number| if number == KEYSPACE_DEFAULT { Mode::Paxos } else { Mode::Local };
+        let built_in = (0..).zip(self.status().keyspaces);
+        built_in.map(|(number, status)| KeyspaceInfo::new(number, mode(number), status)).collect()
+    }
+
+    /// Returns whether a keyspace has this number.
+    fn has_keyspace(&self, number: u8) -> bool {
+        usize::from(number) < KEYSPACE_NAMES.len()
+    }
+
+    /// Returns the number of the keyspace with this name.
+    fn keyspace_number(&self, name: &str) -> Option<u8> {
+        (0..).zip(KEYSPACE_NAMES).find(|(_, known)| *known == name).map(|(number, _)| number)
+    }
+
+    /// Returns the cluster version.
+    fn cluster_version(&self) -> u32 {
+        1
+    }
+
+    /// Creates, alters or drops a keyspace.
+    fn change_keyspace(self: &Rc<Self>, _change: KeyspaceChange) -> PendingResult<()> {
+        only_built_in_keyspaces()
+    }
+
+    /// Returns the state of every shard of a Paxos keyspace.
+    fn keyspace_shard_states(self: &Rc<Self>, _keyspace: u8) -> PendingResult<Vec<ShardState>> {
+        only_built_in_keyspaces()
+    }
+
+    /// Takes a snapshot of a shard of a Paxos keyspace.
+    fn begin_backup(self: &Rc<Self>, _keyspace: u8, _shard: u16) -> PendingResult<SnapshotBegun> {
+        only_built_in_keyspaces()
+    }
+
     /// Returns the states that currently need an operator.
     fn conditions(&self) -> Vec<Condition> {
         Vec::new()
@@ -142,4 +184,10 @@ pub trait Service: 'static {
         let bytes = self.status().keyspaces.iter().map(|keyspace| keyspace.bytes_used).sum();
         MemoryUsage { bytes, bytes_peak: bytes }
     }
+}
+
+fn only_built_in_keyspaces<T>() -> PendingResult<T> {
+    Box::pin(async {
+        Err(ErrorKind::Rejected.error("this service has only the built-in keyspaces"))
+    })
 }

@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_node::api::{KEYSPACE_NAMES, Topology};
+use evenkeel_node::api::Topology;
 use evenkeel_runtime::clock;
 use evenkeel_wire::reply::Protocol;
 
@@ -72,13 +72,13 @@ impl<S: Service> Shared<S> {
 
     /// Collects the read-only values that `CONFIG GET` reports.
     pub(crate) fn environment(&self) -> Environment {
-        let status = self.service.status();
+        let (status, keyspaces) = (self.service.status(), self.service.keyspaces());
         Environment {
             listen: self.listen,
-            memory_max: status.keyspaces.iter().map(|keyspace| keyspace.bytes_max).sum(),
+            memory_max: keyspaces.iter().map(|it| it.status.bytes_max).fold(0, u64::saturating_add),
             policy_name: settings::policy_name(&status),
             redirect: self.service.topology().redirect,
-            keyspace_count: KEYSPACE_NAMES.len(),
+            keyspace_count: keyspaces.last().map_or(0, |last| usize::from(last.number) + 1),
         }
     }
 
@@ -117,6 +117,8 @@ impl<S: Service> Shared<S> {
         let data = InfoData {
             conditions: &self.service.conditions(),
             time_ahead_ms: self.service.time_ahead_ms(),
+            keyspaces: &self.service.keyspaces(),
+            cluster_version: self.service.cluster_version(),
             run: &self.run,
             status: &self.service.status(),
             topology: &self.service.topology(),

@@ -38,10 +38,7 @@ pub(crate) fn execute<S: Service>(
         match pending.await {
             Ok(Operated::Done) => Reply::OK,
             Ok(Operated::Decided(change)) => placement_change_reply(&change),
-            Ok(Operated::Shards(states)) => {
-                let count = states.len();
-                Reply::Array(states.iter().map(|state| shard_reply(state, count)).collect())
-            }
+            Ok(Operated::Shards(states)) => shards_reply(&states),
             Ok(Operated::Epoch(epoch)) => Reply::Integer(epoch as i64),
             Ok(Operated::Nodes(states)) => Reply::Array(states.iter().map(node_reply).collect()),
             Ok(Operated::Scrub(status)) => scrub_reply(&status),
@@ -86,7 +83,7 @@ pub(crate) fn scrub_fields(status: &ScrubStatus) -> [(&'static str, u64); 11] {
     ]
 }
 
-fn snapshot_begin_reply(snapshot: &SnapshotBegun) -> Reply {
+pub(super) fn snapshot_begin_reply(snapshot: &SnapshotBegun) -> Reply {
     let number = |number: u64| Reply::Integer(number as i64);
     Reply::Map(vec![
         (Reply::text("token"), Reply::bulk(&snapshot.token)),
@@ -132,6 +129,10 @@ fn node_reply(state: &NodeState) -> Reply {
     ])
 }
 
+pub(super) fn shards_reply(states: &[ShardState]) -> Reply {
+    Reply::Array(states.iter().map(|state| shard_reply(state, states.len())).collect())
+}
+
 /// `count` is the number of shards among which the hash slots are divided.
 fn shard_reply(state: &ShardState, count: usize) -> Reply {
     let first = |shard: usize| (shard * usize::from(slots::SLOT_COUNT)).div_ceil(count) as i64;
@@ -150,7 +151,7 @@ fn shard_reply(state: &ShardState, count: usize) -> Reply {
     ])
 }
 
-fn bulk_array(names: &[String]) -> Reply {
+pub(super) fn bulk_array(names: &[String]) -> Reply {
     Reply::Array(names.iter().map(Reply::bulk).collect())
 }
 

@@ -1,12 +1,11 @@
 //! Commands that set up a connection: `HELLO`, `AUTH`, `SELECT` and `RESET`.
 
-use evenkeel_node::api::KEYSPACE_NAMES;
+use evenkeel_node::requests::unknown_keyspace;
 use evenkeel_wire::command::Hello;
 use evenkeel_wire::reply::{Protocol, Reply};
 
-use super::{CommandContext, Outcome, client, info, keyspace_error};
+use super::{CommandContext, Outcome, client, info};
 use crate::service::Service;
-use crate::session::Session;
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const NO_PASSWORD_SET: &str = "ERR AUTH <password> called without any password configured for the \
@@ -58,13 +57,13 @@ fn check_user(user: &[u8]) -> Result<(), &'static str> {
     if user == b"default" { Ok(()) } else { Err(WRONG_PASSWORD) }
 }
 
-pub(super) fn select(session: &mut Session, index: i64) -> Outcome {
+pub(super) fn select<S: Service>(ctx: &mut CommandContext<'_, S>, index: i64) -> Outcome {
     match u8::try_from(index) {
-        Ok(number) if usize::from(number) < KEYSPACE_NAMES.len() => {
-            session.keyspace = number;
+        Ok(number) if ctx.shared.service.has_keyspace(number) => {
+            ctx.session.keyspace = number;
             Outcome::Reply(Reply::OK)
         }
-        Ok(_) | Err(_) => Outcome::error(keyspace_error(index)),
+        Ok(_) | Err(_) => Outcome::Reply(unknown_keyspace(index)),
     }
 }
 

@@ -8,7 +8,7 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 
 use evenkeel_node::api::{
-    Condition, ConditionKind, KeyspaceStatus, MemoryUsage, NodeStatus, Topology,
+    Condition, ConditionKind, KeyspaceInfo, KeyspaceStatus, MemoryUsage, NodeStatus, Topology,
 };
 use evenkeel_runtime::random_u64;
 
@@ -25,6 +25,8 @@ pub(crate) const EVENKEEL_VERSION: &str = env!("CARGO_PKG_VERSION");
 /// The inputs of `INFO`.
 pub(crate) struct InfoData<'a> {
     pub(crate) status: &'a NodeStatus,
+    pub(crate) keyspaces: &'a [KeyspaceInfo],
+    pub(crate) cluster_version: u32,
     pub(crate) topology: &'a Topology,
     pub(crate) conditions: &'a [Condition],
     pub(crate) time_ahead_ms: u64,
@@ -158,7 +160,9 @@ fn clients(text: &mut Text, data: &InfoData<'_>) {
 }
 
 fn memory(text: &mut Text, data: &InfoData<'_>) {
-    let sum = |field: fn(&KeyspaceStatus) -> u64| data.status.keyspaces.iter().map(field).sum();
+    let sum = |field: fn(&KeyspaceStatus) -> u64| {
+        data.keyspaces.iter().map(|it| field(&it.status)).fold(0, u64::saturating_add)
+    };
     let data_bytes: u64 = sum(|keyspace| keyspace.bytes_used);
     let data_bytes_max: u64 = sum(|keyspace| keyspace.bytes_max);
     let buffers = buffer_bytes(data.metrics);
@@ -216,7 +220,7 @@ fn persistence(text: &mut Text, data: &InfoData<'_>) {
 fn stats(text: &mut Text, data: &InfoData<'_>) {
     let metrics = data.metrics;
     let sum = |field: fn(&KeyspaceStatus) -> u64| -> u64 {
-        data.status.keyspaces.iter().map(field).sum()
+        data.keyspaces.iter().map(|it| field(&it.status)).fold(0, u64::saturating_add)
     };
     let (in_bytes_per_s, out_bytes_per_s) = metrics.bytes_per_s();
     let kib = |bytes: u64| format!("{:.2}", bytes as f64 / 1024.0);
@@ -289,7 +293,7 @@ fn cluster(text: &mut Text, data: &InfoData<'_>) {
 }
 
 fn keyspace(text: &mut Text, data: &InfoData<'_>) {
-    for (number, keyspace) in data.status.keyspaces.iter().enumerate() {
+    for KeyspaceInfo { number, status: keyspace, .. } in data.keyspaces {
         if keyspace.keys > 0 {
             text.line(
                 &format!("db{number}"),
@@ -305,6 +309,7 @@ fn evenkeel(text: &mut Text, data: &InfoData<'_>) {
     text.line("node_id", &status.id);
     text.line("cluster_mode", if data.topology.redirect { "redirect" } else { "proxy" });
     text.line("map_epoch", data.topology.epoch);
+    text.line("cluster_version", data.cluster_version);
     text.line("members", data.topology.members.len());
     let connected = data.topology.members.iter().filter(|member| member.connected).count();
     text.line("members_connected", connected);
@@ -338,14 +343,14 @@ fn evenkeel(text: &mut Text, data: &InfoData<'_>) {
     for (name, value) in status.cache_disk.iter().flat_map(|disk| disk.fields()) {
         text.line(&format!("cache_disk_{name}"), value);
     }
-    for (number, keyspace) in status.keyspaces.iter().enumerate() {
+    for KeyspaceInfo { number, status: keyspace, mode, .. } in data.keyspaces {
         let [p50, p99, max] = keyspace.expiry_lag_ms;
         text.line(
             &format!("keyspace{number}"),
             format_args!(
                 "name={},keys={},bytes_used={},bytes_max={},hits={},misses={},evicted={},\
                  expired={},eviction={},eviction_now={},expiry_lag_ms_p50={p50},\
-                 expiry_lag_ms_p99={p99},expiry_lag_ms_max={max}",
+                 expiry_lag_ms_p99={p99},expiry_lag_ms_max={max},replication={mode}",
                 keyspace.name,
                 keyspace.keys,
                 keyspace.bytes_used,

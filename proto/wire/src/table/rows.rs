@@ -73,7 +73,7 @@ pub static COMMANDS: [CommandInfo; 77] = [
     row("ping", Name::Ping, -1, LOADING | FAST, NONE, Group::Connection, "1.0.0", "Returns PONG, or its argument."),
     row("quit", Name::Quit, -1, LOADING | FAST | NO_AUTH, NONE, Group::Connection, "1.0.0", "Closes this connection."),
     row("reset", Name::Reset, 1, LOADING | FAST | NO_AUTH, NONE, Group::Connection, "6.2.0", "Restores this connection's initial state."),
-    row("select", Name::Select, 2, LOADING | FAST, NONE, Group::Connection, "1.0.0", "Selects the keyspace: 0 is `default`, 1 is `cache`."),
+    row("select", Name::Select, 2, LOADING | FAST, NONE, Group::Connection, "1.0.0", "Selects a keyspace by number or name."),
     row("asking", Name::Asking, 1, LOADING | FAST, NONE, Group::Cluster, "3.0.0", "Has no effect, because ASK redirects are not used."),
     row("cluster", Name::Cluster, -2, 0, NONE, Group::Cluster, "3.0.0", "Inspects the cluster topology.").with(&CLUSTER),
     row("evenkeel", Name::Evenkeel, -2, 0, NONE, Group::Cluster, "7.2.0", "Administers the cluster.").with(&EVENKEEL),

@@ -1,0 +1,200 @@
+//! `EVENKEEL KEYSPACE`, and `SELECT` with a keyspace name. The command parser does not know these
+//! forms, so they are read from the raw arguments.
+
+use std::rc::Rc;
+use std::str::FromStr;
+
+use evenkeel_node::api::{
+    KeyspaceChange, KeyspaceInfo, KeyspaceOptions, KeyspaceShard, Mode, printable,
+};
+use evenkeel_wire::arguments::Arguments;
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::reply::Reply;
+
+use super::{CommandContext, Outcome, admin};
+use crate::service::Service;
+
+const USAGE: &[&str] = &[
+    "EVENKEEL KEYSPACE <subcommand> [<arg> ...]. Subcommands are:",
+    "LIST",
+    "SHOW <name>",
+    "CREATE <name> REPLICATION paxos|primary-replica|local [<option> <value> ...]",
+    "ALTER <name> <option> <value> [<option> <value> ...]",
+    "DROP <name>",
+    "SHARDS <name>",
+    "SNAPSHOT <name> <shard>",
+    "The options are NUMBER, REPLICAS, SHARDS, MEMORY-MAX (bytes), EVICTION, DEFAULT-TTL-MS and ACKS.",
+];
+
+/// More arguments than any valid command has.
+const ARGUMENT_COUNT_MAX: usize = 32;
+
+/// Executes the command if it is one of this module's, and otherwise returns `None`.
+pub(super) fn execute<S: Service>(ctx: &mut CommandContext<'_, S>) -> Option<Outcome> {
+    let is = |index, word: &[u8]| {
+        ctx.arguments.get(index).is_some_and(|it| it.eq_ignore_ascii_case(word))
+    };
+    let result = if is(0, b"SELECT") && ctx.arguments.count() == 2 {
+        // Text that cannot be a name keeps the error that Redis gives.
+        let name =
+            words(ctx.arguments).pop().filter(|it| evenkeel_node::api::check_name(it).is_ok())?;
+        ctx.shared.service.keyspace_number(&name).map_or_else(
+            || Err(format!("value is not an integer or out of range, and {}", unknown_name(&name))),
+            |number| {
+                ctx.session.keyspace = number;
+                Ok(Outcome::Reply(Reply::OK))
+            },
+        )
+    } else if is(0, b"EVENKEEL") && is(1, b"KEYSPACE") {
+        subcommand(&ctx.shared.service, &words(ctx.arguments)[2..])
+    } else {
+        return None;
+    };
+    Some(result.unwrap_or_else(|problem| Outcome::Reply(ErrorKind::Rejected.reply(problem))))
+}
+
+fn subcommand<S: Service>(service: &Rc<S>, words: &[String]) -> Result<Outcome, String> {
+    let verb = words.first().map(|word| word.to_ascii_uppercase()).unwrap_or_default();
+    Ok(match (verb.as_str(), words.get(1..).unwrap_or_default()) {
+        ("HELP", []) => {
+            Outcome::Reply(Reply::Array(USAGE.iter().copied().map(Reply::simple).collect()))
+        }
+        ("LIST", []) => {
+            let all = service.keyspaces();
+            Outcome::Reply(Reply::Array(all.iter().map(|it| Reply::Map(fields(it))).collect()))
+        }
+        ("SHOW", [name]) => Outcome::Reply(show(&find(&**service, name)?)),
+        ("CREATE", [name, rest @ ..]) => {
+            let (mode, options) = options(rest)?;
+            let mode = mode.ok_or("REPLICATION is required: paxos, primary-replica or local")?;
+            change(service, KeyspaceChange::Create { name: name.clone(), mode, options })
+        }
+        ("ALTER", [name, rest @ ..]) if !rest.is_empty() => {
+            let (mode, options) = options(rest)?;
+            if mode.is_some() && mode != Some(find(&**service, name)?.mode) {
+                return Err("the replication mode of a keyspace cannot be changed".to_owned());
+            }
+            change(service, KeyspaceChange::Alter { name: name.clone(), options })
+        }
+        ("DROP", [name]) => change(service, KeyspaceChange::Drop { name: name.clone() }),
+        ("SHARDS", [name]) => {
+            let states = service.keyspace_shard_states(find(&**service, name)?.number);
+            Outcome::pending(async {
+                states.await.map_or_else(Reply::from, |it| admin::shards_reply(&it))
+            })
+        }
+        ("SNAPSHOT", [name, shard]) => {
+            let begun =
+                service.begin_backup(find(&**service, name)?.number, number("the shard", shard)?);
+            Outcome::pending(async {
+                begun.await.map_or_else(Reply::from, |it| admin::snapshot_begin_reply(&it))
+            })
+        }
+        _ => {
+            return Err(
+                "unknown subcommand or wrong number of arguments: try EVENKEEL KEYSPACE HELP"
+                    .to_owned(),
+            );
+        }
+    })
+}
+
+fn change<S: Service>(service: &Rc<S>, change: KeyspaceChange) -> Outcome {
+    let changed = service.change_keyspace(change);
+    Outcome::pending(async { changed.await.map_or_else(Reply::from, |()| Reply::OK) })
+}
+
+/// Returns the arguments as text that is safe to quote in an error. No valid argument is changed.
+fn words(arguments: &Arguments<'_>) -> Vec<String> {
+    let word = |bytes: &[u8]| printable(&String::from_utf8_lossy(&bytes[..bytes.len().min(256)]));
+    arguments.list(0).iter().take(ARGUMENT_COUNT_MAX).map(word).collect()
+}
+
+fn options(words: &[String]) -> Result<(Option<Mode>, KeyspaceOptions), String> {
+    let (mut mode, mut options) = (None, KeyspaceOptions::default());
+    for pair in words.chunks(2) {
+        let [option, value] = pair else { return Err(format!("`{}` needs a value", pair[0])) };
+        let option = option.to_ascii_uppercase();
+        let is_repeated = match option.as_str() {
+            "REPLICATION" => {
+                mode.replace(value.parse::<Mode>().map_err(|it| it.to_string())?).is_some()
+            }
+            "NUMBER" => options.number.replace(number("NUMBER (2 to 255)", value)?).is_some(),
+            "REPLICAS" => options.replicas.replace(number(&option, value)?).is_some(),
+            "SHARDS" => options.shards.replace(number(&option, value)?).is_some(),
+            "MEMORY-MAX" => {
+                options.memory_bytes_max.replace(size("MEMORY-MAX (bytes)", value)?).is_some()
+            }
+            "EVICTION" => options.eviction.replace(value.to_ascii_lowercase()).is_some(),
+            "DEFAULT-TTL-MS" => options.default_ttl_ms.replace(size(&option, value)?).is_some(),
+            "ACKS" => {
+                let acks = FromStr::from_str(value)
+                    .map_err(|it: evenkeel_node::api::CatalogError| it.to_string())?;
+                options.acks.replace(acks).is_some()
+            }
+            _ => return Err(format!("unknown option `{option}`: try EVENKEEL KEYSPACE HELP")),
+        };
+        if is_repeated {
+            return Err(format!("{option} is given twice"));
+        }
+    }
+    Ok((mode, options))
+}
+
+fn number<T: FromStr>(what: &str, text: &str) -> Result<T, String> {
+    text.parse().map_err(|_| format!("{what}: `{text}` is not an integer or is out of range"))
+}
+
+/// Parses a number that a RESP integer can hold.
+fn size(what: &str, text: &str) -> Result<u64, String> {
+    number::<i64>(what, text)?.try_into().map_err(|_| format!("{what} must not be negative"))
+}
+
+/// Finds a keyspace by its name or its number.
+fn find<S: Service>(service: &S, name: &str) -> Result<KeyspaceInfo, String> {
+    let is_meant = |it: &KeyspaceInfo| it.name == name || name.parse() == Ok(it.number);
+    service.keyspaces().into_iter().find(is_meant).ok_or_else(|| unknown_name(name))
+}
+
+fn unknown_name(name: &str) -> String {
+    format!(
+        "there is no keyspace `{name}`: see `evenkeel keyspace list` and `evenkeel keyspace create`"
+    )
+}
+
+fn fields(keyspace: &KeyspaceInfo) -> Vec<(Reply, Reply)> {
+    let number = |number: u64| Reply::Integer(number.try_into().unwrap_or(i64::MAX));
+    let with_leader = keyspace.shards.iter().filter(|shard| shard.leader.is_some()).count();
+    let fields = [
+        ("number", number(keyspace.number.into())),
+        ("name", Reply::bulk(&keyspace.name)),
+        ("built_in", number(keyspace.id.is_none().into())),
+        ("replication", Reply::bulk(keyspace.mode.name())),
+        ("replicas", number(keyspace.replicas.into())),
+        ("shards", number(keyspace.shards.len() as u64)),
+        ("shards_with_leader", number(with_leader as u64)),
+        ("memory_max", number(keyspace.status.bytes_max)),
+        ("eviction", Reply::bulk(keyspace.status.eviction)),
+        ("default_ttl_ms", number(keyspace.default_ttl_ms)),
+        ("acks", keyspace.acks.map_or(Reply::Null, |acks| Reply::bulk(acks.name()))),
+        ("keys_here", number(keyspace.status.keys)),
+        ("memory_used_here", number(keyspace.status.bytes_used)),
+    ];
+    fields.into_iter().map(|(name, value)| (Reply::text(name), value)).collect()
+}
+
+fn show(keyspace: &KeyspaceInfo) -> Reply {
+    let shard = |shard: &KeyspaceShard| {
+        Reply::Map(vec![
+            (Reply::text("leader"), shard.leader.as_ref().map_or(Reply::Null, Reply::bulk)),
+            (Reply::text("replicas"), admin::bulk_array(&shard.replicas)),
+            (Reply::text("in_sync"), admin::bulk_array(&shard.in_sync)),
+        ])
+    };
+    let mut fields = fields(keyspace);
+    fields.push((
+        Reply::text("placement"),
+        Reply::Array(keyspace.shards.iter().map(shard).collect()),
+    ));
+    Reply::Map(fields)
+}
