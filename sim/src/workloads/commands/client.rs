@@ -178,7 +178,7 @@ impl Exchange {
         let short = |text: String| text.chars().take(CHARACTER_COUNT_MAX).collect::<String>();
         let (start_s, end_s) = (self.span_ns.0 as f64 / 1e9, self.span_ns.1 as f64 / 1e9);
         let command = short(text::print_command(&self.command));
-        let (mark, reply) = (if is_wrong { '>' } else { ' ' }, short(self.reply.to_string()));
+        let (mark, reply) = (if is_wrong { '*' } else { ' ' }, short(self.reply.to_string()));
         format!("{mark} {start_s:>9.3}..{end_s:>9.3}s  {command}  ->  {reply}")
     }
 }
