@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_runtime::{clock, sleep};
+use evenkeel_wire::backup::Keyspace;
 use evenkeel_wire::reply::Reply;
 
 use crate::client::{Client, Options};
@@ -135,6 +136,53 @@ impl SnapshotClient {
             .ok_or_else(unexpected_reply)
     }
 
+    /// Like `begin`, for a shard of any Paxos keyspace. Release 0.1.0 rejects this request.
+    ///
+    /// # Errors
+    /// The same as for `begin`.
+    pub async fn begin_in(
+        &mut self,
+        keyspace: &str,
+        shard: u16,
+    ) -> Result<SnapshotInfo, ClientError> {
+        let number = shard.to_string();
+        let reply = self.keyspace_command(&["SNAPSHOT", keyspace, &number]).await?;
+        parse_snapshot_info(&reply)
+            .filter(|snapshot| snapshot.shard == shard)
+            .ok_or_else(unexpected_reply)
+    }
+
+    /// Returns the keyspaces other than the built-in ones, or `None` if the node runs a release
+    /// that has only those.
+    ///
+    /// # Errors
+    /// The same as for `begin`.
+    pub async fn keyspaces(&mut self) -> Result<Option<Vec<Keyspace>>, ClientError> {
+        match self.keyspace_command(&["LIST"]).await {
+            Ok(Reply::Array(all)) => {
+                let created =
+                    all.iter().filter(|it| field(it, "built_in") != Some(&Reply::Integer(1)));
+                let parsed: Option<Vec<Keyspace>> = created.map(parse_keyspace).collect();
+                parsed.map(Some).ok_or_else(unexpected_reply)
+            }
+            Ok(_) => Err(unexpected_reply()),
+            Err(ClientError::Server(text)) if text.starts_with("ERR unknown subcommand") => {
+                Ok(None)
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Sends a subcommand of `EVENKEEL KEYSPACE`. It may be sent more than once, so a `CREATE` can
+    /// fail because its own first attempt succeeded.
+    ///
+    /// # Errors
+    /// The same as for `begin`.
+    pub async fn keyspace_command(&mut self, words: &[&str]) -> Result<Reply, ClientError> {
+        let words = ["EVENKEEL", "KEYSPACE"].iter().chain(words).map(|word| word.as_bytes());
+        self.request(&words.collect::<Vec<_>>()).await
+    }
+
     /// Fetches a part. The first part has index 0.
     ///
     /// # Errors
@@ -236,6 +284,30 @@ fn parse_snapshot_info(reply: &Reply) -> Option<SnapshotInfo> {
         cluster: u64::from_str_radix(std::str::from_utf8(&cluster).ok()?, 16).ok()?,
         epoch: number("epoch")?,
         shard_count: u32::try_from(number("shards")?).ok()?,
+    })
+}
+
+fn parse_keyspace(reply: &Reply) -> Option<Keyspace> {
+    let number = |name| match field(reply, name)? {
+        Reply::Integer(number) => u64::try_from(*number).ok(),
+        _ => None,
+    };
+    let text = |name| match field(reply, name)? {
+        Reply::Bulk(text) if text.len() <= 255 => String::from_utf8(text.to_vec()).ok(),
+        Reply::Null => Some(String::new()),
+        _ => None,
+    };
+    Some(Keyspace {
+        name: text("name")?,
+        number: number("number")?.try_into().ok()?,
+        has_keys: text("replication")? == "paxos",
+        replication: text("replication")?,
+        replicas: number("replicas")?.try_into().ok()?,
+        shards: number("shards")?.try_into().ok()?,
+        memory_bytes_max: number("memory_max")?,
+        eviction: text("eviction")?,
+        default_ttl_ms: number("default_ttl_ms")?,
+        acks: text("acks")?,
     })
 }
 

@@ -25,7 +25,8 @@
 //!             4 CRC-32 of all bytes before this frame
 //! ```
 //!
-//! Integers are little-endian. Times are Unix milliseconds.
+//! Integers are little-endian. Times are Unix milliseconds. This is format 1, which holds one
+//! keyspace. Format 2 is a `Manifest` followed by several such streams, and `FileReader` reads both.
 //!
 //! **Invariant.** `Reader` reaches the end without a `Damage` error only for the complete,
 //! unmodified output of `Writer`. A frame's checksum is valid only at its own offset in its own
@@ -37,10 +38,12 @@ use alloc::string::String;
 use crc32fast::Hasher;
 
 mod entries;
+mod manifest;
 mod read;
 mod write;
 
 pub use entries::{ENTRY_OVERHEAD, Entries, Entry, PartBuilder, part};
+pub use manifest::{FileReader, Keyspace, MANIFEST_VERSION, Manifest};
 pub use read::{Damage, Fault, Frame, Reader};
 pub use write::{Progress, Writer};
 
@@ -55,7 +58,7 @@ pub const PART_SIZE: usize = 128 * 1024;
 pub const SHARD_COUNT_MAX: u32 = 16_384;
 /// Maximum size of `Header::software`, in bytes.
 pub const SOFTWARE_SIZE_MAX: usize = 256;
-/// The format version that this release writes, and the newest that it can read.
+/// The format version that `Writer` writes, and the newest that `Reader` can read.
 pub const VERSION: u8 = 1;
 
 const MAGIC: u32 = 0x4B42_4B45;
@@ -63,6 +66,7 @@ const KIND_HEADER: u8 = 1;
 const KIND_PART: u8 = 2;
 const KIND_SHARD_END: u8 = 3;
 const KIND_END: u8 = 4;
+const KIND_MANIFEST: u8 = 5;
 
 const _: () = {
     assert!(PART_SIZE <= BODY_SIZE_MAX);

@@ -8,6 +8,7 @@
 #![expect(clippy::disallowed_methods, reason = "these tests wait for real processes in real time")]
 
 mod backup;
+mod backup_keyspaces;
 mod binary;
 mod budgets;
 mod cluster;

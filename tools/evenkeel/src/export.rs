@@ -5,16 +5,18 @@
 use std::path::{Path, PathBuf};
 
 use clap::Args;
+use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
 use evenkeel_engine::EngineError;
 use evenkeel_engine::inspect::open_read_only;
 use evenkeel_node::export::{Export, ShardReport};
-use evenkeel_runtime::{block_on, clock, random_u64};
-use evenkeel_wire::backup::{Header, Writer};
+use evenkeel_runtime::{block_on, clock};
+use evenkeel_wire::backup::{Header, Keyspace, Writer};
 use serde::Serialize;
 
 use crate::arguments::{Output, path};
 use crate::failure::{Exit, Failure};
 use crate::progress::{Progress, mib};
+use crate::snapshot::keyspaces::{self, DEFAULT_NAME};
 use crate::snapshot::target::Target;
 use crate::snapshot::{show, show_on_stderr};
 use crate::{input, key};
@@ -47,6 +49,7 @@ struct Report {
     file_bytes: u64,
     node: String,
     keys: u64,
+    /// The shards of `default`, followed by those of the other Paxos keyspaces.
     shards: Vec<Shard>,
     /// Everything that may be missing or outdated, one sentence each.
     warnings: Vec<String>,
@@ -54,6 +57,7 @@ struct Report {
 
 #[derive(Debug, Serialize)]
 struct Shard {
+    keyspace: String,
     shard: u32,
     /// The last log index applied. Of two exports, the one with the higher index is more recent.
     position: u64,
@@ -85,31 +89,65 @@ pub(crate) fn run(arguments: &ExportArguments) -> Result<(), Failure> {
 
 async fn write_backup(mut export: Export, mut target: Target) -> Result<Report, Failure> {
     let log = export.report().clone();
-    let header = Header {
-        id: random_u64().max(1),
+    let entries = export.keyspaces().to_vec();
+    let manifest = keyspaces::manifest(entries.iter().map(definition).collect());
+    target.write(&manifest.encode())?;
+    let mut streams = vec![(DEFAULT_NAME, KeyspaceId(0), log.shard_count)];
+    for keyspace in manifest.with_keys() {
+        let entry = entries.iter().find(|entry| entry.name == keyspace.name);
+        let id = entry.expect("the manifest was made from the entries").id;
+        streams.push((&keyspace.name, id, keyspace.shards.into()));
+    }
+    let mut header = Header {
+        id: manifest.id,
         cluster: log.identity.cluster,
         epoch: log.epoch.unwrap_or(0),
         started_ms: clock::wall_ms(),
         shard_count: log.shard_count,
         software: concat!("evenkeel ", env!("CARGO_PKG_VERSION"), " export").to_owned(),
     };
+    let (mut shards, mut found) = (Vec::new(), Vec::new());
+    for (stream, (name, id, shard_count)) in streams.into_iter().enumerate() {
+        (header.id, header.shard_count) = (manifest.stream_id(stream), shard_count);
+        let reports =
+            write_stream(&mut export, (name, id), &header, &mut target, &mut shards).await?;
+        found.push((name, reports));
+    }
+    let (file, file_bytes) = (target.path().display().to_string(), target.size()?);
+    target.finish()?;
+    let keys = shards.iter().map(|shard| shard.keys).sum();
+    let warnings = warnings::list(&log, &found);
+    Ok(Report { file, file_bytes, node: log.identity.name, keys, shards, warnings })
+}
+
+/// Writes the keys of one keyspace, and appends a summary of each shard to `shards`.
+async fn write_stream(
+    export: &mut Export,
+    (name, id): (&str, KeyspaceId),
+    header: &Header,
+    target: &mut Target,
+    shards: &mut Vec<Shard>,
+) -> Result<Vec<ShardReport>, Failure> {
     let mut frames = Vec::new();
-    let mut writer = Writer::begin(&header, &mut frames);
+    let mut writer = Writer::begin(header, &mut frames);
     let mut progress = Progress::new();
-    let (mut shards, mut found) = (Vec::new(), Vec::<ShardReport>::new());
-    for shard in 0..log.shard_count {
+    let mut found = Vec::new();
+    for shard in 0..header.shard_count {
         let write_part = |part: &[u8]| {
             assert!(writer.part(part, &mut frames), "an export builds valid parts");
             let keys = writer.progress().size.key_count;
-            progress.at(|_| format!("{shard} of {} shards, {keys} keys", log.shard_count));
+            progress.at(|_| {
+                format!("{shard} of {} shards of `{name}`, {keys} keys", header.shard_count)
+            });
             target.write(&frames)?;
             frames.clear();
             target.commit()
         };
-        let report = export.shard(shard, write_part).await?;
+        let report = export.keyspace_shard(id, shard, write_part).await?;
         let taken_ms = if report.time_ms == 0 { header.started_ms } else { report.time_ms };
         let end = writer.end_shard(report.log_index, taken_ms, &mut frames);
         shards.push(Shard {
+            keyspace: name.to_owned(),
             shard,
             position: report.log_index,
             keys: end.size.key_count,
@@ -119,12 +157,25 @@ async fn write_backup(mut export: Export, mut target: Target) -> Result<Report, 
         });
         found.push(report);
     }
-    let keys = writer.end(clock::wall_ms(), &mut frames).size.key_count;
+    writer.end(clock::wall_ms(), &mut frames);
     target.write(&frames)?;
-    let (file, file_bytes) = (target.path().display().to_string(), target.size()?);
-    target.finish()?;
-    let warnings = warnings::list(&log, &found);
-    Ok(Report { file, file_bytes, node: log.identity.name, keys, shards, warnings })
+    Ok(found)
+}
+
+fn definition(entry: &KeyspaceEntry) -> Keyspace {
+    let acks = if entry.mode == Mode::PrimaryReplica { entry.acks.name() } else { "" };
+    Keyspace {
+        name: entry.name.clone(),
+        number: entry.number,
+        has_keys: entry.mode == Mode::Paxos,
+        replication: entry.mode.name().to_owned(),
+        replicas: entry.replicas,
+        shards: entry.shards.len() as u16,
+        memory_bytes_max: entry.memory_bytes_max,
+        eviction: entry.eviction.clone(),
+        default_ttl_ms: entry.default_ttl_ms,
+        acks: acks.to_owned(),
+    }
 }
 
 fn format_text(report: &Report) -> String {

@@ -19,6 +19,7 @@ use crate::write_out;
 
 mod contents;
 mod create;
+pub(crate) mod keyspaces;
 mod restore;
 mod source;
 mod spool;

@@ -29,7 +29,7 @@ pub enum Fault {
     NotABackup,
     /// The file has a newer format version. It is not corrupt, and a newer release can read it.
     #[error(
-        "the backup has format version {0}, but this release supports up to {VERSION}: \
+        "the backup has format version {0}, which this reader does not support: \
          use the release that wrote it"
     )]
     Newer(u8),

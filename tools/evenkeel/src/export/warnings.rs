@@ -4,23 +4,21 @@ use std::collections::BTreeSet;
 
 use evenkeel_node::export::{LogReport, ShardReport};
 
+use crate::snapshot::keyspaces::DEFAULT_NAME;
+
 /// Maximum number of corrupt ranges that are listed. `evenkeel inspect` lists all of them.
 const RANGE_COUNT_MAX: usize = 10;
 
 /// Returns one sentence for each reason why the backup may differ from what clients were told.
-/// `shards` is indexed by shard number.
-pub(super) fn list(log: &LogReport, shards: &[ShardReport]) -> Vec<String> {
+/// `keyspaces` has the name of each keyspace and its reports, indexed by shard number.
+pub(super) fn list(log: &LogReport, keyspaces: &[(&str, Vec<ShardReport>)]) -> Vec<String> {
     let mut warnings = about_log(log);
-    warnings.extend(about_shards(shards));
-    for (shard, report) in shards.iter().enumerate().filter(|(_, it)| it.unreadable_count != 0) {
-        let keys = report.unreadable_keys.iter().map(|key| format!("`{}`", key.escape_ascii()));
-        let (count, keys) = (report.unreadable_count, join(keys));
-        let more = if report.unreadable_keys.len() < count as usize { ", ..." } else { "" };
-        warnings.push(format!(
-            "shard {shard}: {count} key(s) are missing because their values are corrupt: {keys}{more}"
-        ));
+    for (name, shards) in keyspaces {
+        let prefix =
+            if *name == DEFAULT_NAME { String::new() } else { format!("keyspace `{name}`, ") };
+        warnings.extend(about_shards(shards).iter().map(|warning| format!("{prefix}{warning}")));
     }
-    let voters = shards.iter().flat_map(|shard| &shard.voters);
+    let voters = keyspaces.iter().flat_map(|(_, shards)| shards).flat_map(|shard| &shard.voters);
     let others: BTreeSet<&String> = voters.filter(|name| **name != log.identity.name).collect();
     if !others.is_empty() {
         warnings.push(format!(
@@ -51,8 +49,9 @@ fn about_log(log: &LogReport) -> Vec<String> {
     }
     if log.epoch.is_none() {
         warnings.push(format!(
-            "the placement map is lost: the shard count ({}) is inferred, and if the cluster had \
-             other nodes, they may have shards or later writes that this node lacks",
+            "the placement map is lost: the shard count ({}) is inferred, only the keyspace \
+             `default` is exported, and if the cluster had other nodes, they may have shards or \
+             later writes that this node lacks",
             log.shard_count
         ));
     }
@@ -93,6 +92,14 @@ fn about_shards(shards: &[ShardReport]) -> Vec<String> {
              clients may have been told that they succeeded"
         ),
     );
+    for (shard, report) in shards.iter().enumerate().filter(|(_, it)| it.unreadable_count != 0) {
+        let keys = report.unreadable_keys.iter().map(|key| format!("`{}`", key.escape_ascii()));
+        let (count, keys) = (report.unreadable_count, join(keys));
+        let more = if report.unreadable_keys.len() < count as usize { ", ..." } else { "" };
+        warnings.push(format!(
+            "shard {shard}: {count} key(s) are missing because their values are corrupt: {keys}{more}"
+        ));
+    }
     warnings
 }
 

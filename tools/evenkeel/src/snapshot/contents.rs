@@ -3,9 +3,10 @@
 use std::fmt::Write;
 
 use evenkeel_runtime::clock;
-use evenkeel_wire::backup::{End, Frame, Header, ShardEnd};
+use evenkeel_wire::backup::{End, Frame, Header, Keyspace, ShardEnd};
 use serde::Serialize;
 
+use super::keyspaces::DEFAULT_NAME;
 use super::source::Source;
 use super::time::utc;
 use crate::failure::{Exit, Failure};
@@ -29,11 +30,22 @@ pub(super) struct Contents {
     /// Number of keys that have already expired. A restore skips them.
     pub keys_expired: u64,
     pub entry_bytes: u64,
+    /// The shards of `default`, followed by those of the other Paxos keyspaces.
     pub shards: Vec<Shard>,
+    /// The keyspaces that the backup defines. Empty in format 1.
+    pub keyspaces: Vec<Definition>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+pub(super) struct Definition {
+    pub name: String,
+    pub number: u8,
+    pub replication: String,
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
 pub(super) struct Shard {
+    pub keyspace: String,
     pub shard: u32,
     /// Log index of the shard's snapshot: it includes all entries up to this index and no others.
     pub position: u64,
@@ -60,8 +72,17 @@ impl Contents {
         self.keys_expired += u64::from(expires_at_ms != 0 && expires_at_ms <= now_ms);
     }
 
-    pub(super) fn add_shard(&mut self, end: &ShardEnd) {
+    pub(super) fn define(&mut self, keyspaces: &[Keyspace]) {
+        self.keyspaces.extend(keyspaces.iter().map(|keyspace| Definition {
+            name: keyspace.name.clone(),
+            number: keyspace.number,
+            replication: keyspace.replication.clone(),
+        }));
+    }
+
+    pub(super) fn add_shard(&mut self, keyspace: &str, end: &ShardEnd) {
         self.shards.push(Shard {
+            keyspace: keyspace.to_owned(),
             shard: end.shard,
             position: end.position,
             taken_ms: end.taken_ms,
@@ -70,11 +91,11 @@ impl Contents {
         });
     }
 
-    pub(super) fn end(&mut self, end: &End, file_bytes: u64) {
+    /// Adds the totals of one keyspace.
+    pub(super) fn end(&mut self, end: &End) {
         self.finished_ms = end.finished_ms;
-        self.keys = end.size.key_count;
-        self.entry_bytes = end.size.entry_bytes;
-        self.file_bytes = file_bytes;
+        self.keys += end.size.key_count;
+        self.entry_bytes += end.size.entry_bytes;
     }
 
     pub(super) fn format_text(&self) -> String {
@@ -95,12 +116,23 @@ impl Contents {
             self.keys_expired,
             mib(self.file_bytes),
         );
+        if !self.keyspaces.is_empty() {
+            let mut table = vec![["keyspace", "number", "replication"].map(str::to_owned)];
+            let keyspaces = self.keyspaces.iter().cloned();
+            table.extend(keyspaces.map(|it| [it.name, it.number.to_string(), it.replication]));
+            write_table(&mut text, &table);
+            text.push('\n');
+        }
         let mut table =
             vec![["shard", "as of (UTC)", "log index", "keys", "bytes"].map(str::to_owned)];
         table.extend(self.shards.iter().map(|shard| {
-            let Shard { shard, position, taken_ms, keys, entry_bytes } = *shard;
+            let Shard { ref keyspace, shard, position, taken_ms, keys, entry_bytes } = *shard;
             [
-                shard.to_string(),
+                if keyspace == DEFAULT_NAME {
+                    shard.to_string()
+                } else {
+                    format!("{keyspace}/{shard}")
+                },
                 utc(taken_ms),
                 position.to_string(),
                 keys.to_string(),
@@ -119,22 +151,33 @@ pub(super) fn read(source: &mut Source) -> Result<Contents, Failure> {
     let mut contents = Contents::default();
     let mut progress = Progress::new();
     let now_ms = clock::wall_ms();
+    let mut stream = 0;
     loop {
         let offset = source.offset();
         progress.at(|seconds| {
             let rate = mib((offset as f64 / seconds) as u64);
             format!("verifying: {} read, {rate}/s", mib(offset))
         });
+        let keyspace =
+            source.manifest().and_then(|it| it.with_keys().nth(usize::checked_sub(stream, 1)?));
+        let keyspace = keyspace.map_or(DEFAULT_NAME, |it| &it.name).to_owned();
         let read = source.next(|frame| match frame {
-            Frame::Header(header) => contents = Contents::begin(file.clone(), &header),
+            Frame::Header(header) if stream == 0 => {
+                contents = Contents::begin(file.clone(), &header)
+            }
+            Frame::Header(_) => (),
             Frame::Part(_, entries) => {
                 entries.iter().for_each(|entry| contents.count_expiry(entry.expires_at_ms, now_ms));
             }
-            Frame::ShardEnd(end) => contents.add_shard(&end),
-            Frame::End(end) => contents.end(&end, 0),
+            Frame::ShardEnd(end) => contents.add_shard(&keyspace, &end),
+            Frame::End(end) => {
+                contents.end(&end);
+                stream += 1;
+            }
         })?;
         if read.is_none() {
             contents.file_bytes = source.offset();
+            contents.define(source.manifest().map_or(&[], |it| &it.keyspaces));
             if contents.shards.is_empty() {
                 return Err(Failure::new(Exit::Failed, format!("{file} contains no shards")));
             }

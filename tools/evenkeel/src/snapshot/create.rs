@@ -1,14 +1,15 @@
-//! `evenkeel snapshot create`: streams a snapshot of each shard in turn into a backup file.
+//! `evenkeel snapshot create`: streams a snapshot of each Paxos shard in turn into a backup file.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use evenkeel_client::Options;
 use evenkeel_client::snapshot::{SnapshotClient, SnapshotInfo, Step};
-use evenkeel_runtime::{block_on, clock, random_u64, sleep};
-use evenkeel_wire::backup::{Header, Writer};
+use evenkeel_runtime::{block_on, clock, sleep};
+use evenkeel_wire::backup::{Header, Manifest, Writer};
 
 use super::contents::Contents;
+use super::keyspaces::{self, DEFAULT_NAME};
 use super::target::Target;
 use super::time::stamp;
 use super::{show, show_on_stderr};
@@ -28,13 +29,16 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 struct Backup {
     client: SnapshotClient,
     target: Target,
+    manifest: Manifest,
+    /// The header, the keyspace and the file offset of the stream that is being written.
+    header: Header,
+    keyspace: String,
+    start: u64,
     writer: Writer,
     contents: Contents,
     progress: Progress,
     /// Encoded frames that have not been written to the file yet.
     frames: Vec<u8>,
-    shard_count: u32,
-    cluster: u64,
     /// Rate limit in bytes per second.
     rate: Option<u64>,
 }
@@ -49,7 +53,7 @@ pub(super) fn run(arguments: &CreateArguments) -> Result<(), Failure> {
     let target = Target::create(&path, arguments.force)?;
     let (contents, seconds) = block_on(async {
         let mut backup = Backup::begin(arguments, target, started_ms).await?;
-        backup.copy_shards().await?;
+        backup.copy_keyspaces().await?;
         backup.finish()
     })?;
     let rate = contents.entry_bytes as f64 / seconds.max(0.001);
@@ -71,7 +75,7 @@ pub(super) fn run(arguments: &CreateArguments) -> Result<(), Failure> {
 impl Backup {
     async fn begin(
         arguments: &CreateArguments,
-        target: Target,
+        mut target: Target,
         started_ms: u64,
     ) -> Result<Backup, Failure> {
         let cluster_args = &arguments.target;
@@ -83,8 +87,11 @@ impl Backup {
         client.discover_nodes().await.map_err(failure)?;
         let first = client.begin(0).await.map_err(failure)?;
         client.end(&first).await; // This snapshot was needed only for its cluster metadata.
+        let existing = client.keyspaces().await.map_err(failure)?;
+        let manifest = keyspaces::manifest(existing.unwrap_or_default());
+        target.write(&manifest.encode())?;
         let header = Header {
-            id: random_u64().max(1),
+            id: manifest.stream_id(0),
             cluster: first.cluster,
             epoch: first.epoch,
             started_ms,
@@ -93,53 +100,77 @@ impl Backup {
         };
         let mut frames = Vec::new();
         let writer = Writer::begin(&header, &mut frames);
-        let contents = Contents::begin(target.path().display().to_string(), &header);
-        let progress = Progress::new();
-        let (shard_count, cluster) = (header.shard_count, header.cluster);
-        let rate = arguments.rate.map(|rate| rate.0);
+        let mut contents = Contents::begin(target.path().display().to_string(), &header);
+        contents.define(&manifest.keyspaces);
         Ok(Backup {
             client,
+            start: target.size()?,
             target,
+            manifest,
+            header,
+            keyspace: DEFAULT_NAME.to_owned(),
             writer,
             contents,
-            progress,
+            progress: Progress::new(),
             frames,
-            shard_count,
-            cluster,
-            rate,
+            rate: arguments.rate.map(|rate| rate.0),
         })
     }
 
+    async fn copy_keyspaces(&mut self) -> Result<(), Failure> {
+        self.copy_shards().await?;
+        let manifest = self.manifest.clone();
+        for (stream, keyspace) in (1..).zip(manifest.with_keys()) {
+            self.header.id = manifest.stream_id(stream);
+            self.header.shard_count = keyspace.shards.into();
+            self.keyspace.clone_from(&keyspace.name);
+            self.start = self.target.size()?;
+            self.writer = Writer::begin(&self.header, &mut self.frames);
+            self.copy_shards().await?;
+        }
+        Ok(())
+    }
+
+    /// Writes the rest of the current stream.
     async fn copy_shards(&mut self) -> Result<(), Failure> {
         self.write()?;
-        for shard in 0..self.shard_count as u16 {
+        for shard in 0..self.header.shard_count as u16 {
             let (before, contents) = (self.writer.progress().clone(), self.contents.clone());
             let mut tries = 1;
             while let Some(reason) = self.copy_shard(shard).await? {
                 if TRIES_MAX <= tries {
-                    let message =
-                        format!("cannot fetch shard {shard} after {tries} attempts: {reason}");
+                    let message = format!(
+                        "cannot fetch shard {shard} of `{}` after {tries} attempts: {reason}",
+                        self.keyspace
+                    );
                     return Err(Failure::new(Exit::Unavailable, message)
                         .hint("Check `evenkeel status` and the nodes' log messages, then retry."));
                 }
                 tries += 1;
                 self.progress.note(&format!("retrying shard {shard}: {reason}"));
-                self.target.truncate(before.offset)?;
+                self.target.truncate(self.start + before.offset)?;
                 self.writer.rollback(before.clone());
                 self.contents = contents.clone();
                 sleep(RETRY_DELAY).await;
             }
             self.target.commit()?;
         }
-        Ok(())
+        let end = self.writer.clone().end(clock::wall_ms(), &mut self.frames);
+        self.contents.end(&end);
+        self.write()
     }
 
     /// Copies one shard into the file. Returns the reason if the snapshot was lost and the shard
     /// must be fetched again.
     async fn copy_shard(&mut self, shard: u16) -> Result<Option<String>, Failure> {
-        let begun = self.client.begin(shard).await.map_err(failure)?;
-        if (begun.cluster, begun.shard_count) != (self.cluster, self.shard_count) {
-            let message = "the responding node belongs to a different cluster";
+        let begun = match self.keyspace.as_str() {
+            DEFAULT_NAME => self.client.begin(shard).await,
+            keyspace => self.client.begin_in(keyspace, shard).await,
+        };
+        let begun = begun.map_err(failure)?;
+        if (begun.cluster, begun.shard_count) != (self.header.cluster, self.header.shard_count) {
+            let message =
+                "the responding node belongs to a different cluster, or the keyspace was replaced";
             return Err(Failure::new(Exit::Unavailable, message));
         }
         for index in 0.. {
@@ -161,7 +192,7 @@ impl Backup {
         self.client.end(&begun).await;
         let SnapshotInfo { position, taken_ms, .. } = begun;
         let end = self.writer.end_shard(position, taken_ms, &mut self.frames);
-        self.contents.add_shard(&end);
+        self.contents.add_shard(&self.keyspace, &end);
         self.write()?;
         self.report_progress(shard);
         Ok(None)
@@ -185,7 +216,7 @@ impl Backup {
     /// Sleeps until the bytes written so far are within the rate limit.
     async fn throttle(&self) {
         let Some(rate) = self.rate else { return };
-        let due = self.writer.progress().offset as f64 / rate as f64;
+        let due = (self.start + self.writer.progress().offset) as f64 / rate as f64;
         let early = due - self.progress.seconds();
         if 0.0 < early {
             sleep(Duration::from_secs_f64(early)).await;
@@ -199,22 +230,21 @@ impl Backup {
     }
 
     fn report_progress(&mut self, shard: u16) {
-        let (size, shard_count) = (self.writer.progress().size, self.shard_count);
+        let (size, shard_count) = (self.writer.progress().size, self.header.shard_count);
+        let keys = self.contents.keys + size.key_count;
+        let bytes = self.contents.entry_bytes + size.entry_bytes;
         self.progress.at(|seconds| {
             format!(
-                "{shard} of {shard_count} shards, {} keys, {}, {}/s",
-                size.key_count,
-                mib(size.entry_bytes),
-                mib((size.entry_bytes as f64 / seconds) as u64),
+                "{shard} of {shard_count} shards of `{}`, {keys} keys, {}, {}/s",
+                self.keyspace,
+                mib(bytes),
+                mib((bytes as f64 / seconds) as u64),
             )
         });
     }
 
     fn finish(mut self) -> Result<(Contents, f64), Failure> {
-        let end = self.writer.end(clock::wall_ms(), &mut self.frames);
-        self.target.write(&self.frames)?;
-        let file_bytes = self.target.size()?;
-        self.contents.end(&end, file_bytes);
+        self.contents.file_bytes = self.target.size()?;
         let seconds = self.progress.seconds();
         self.target.finish()?;
         Ok((self.contents, seconds))

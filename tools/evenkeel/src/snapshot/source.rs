@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal, Read, Seek};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use evenkeel_wire::backup::{Damage, Fault, Frame, Reader};
+use evenkeel_wire::backup::{Damage, Fault, FileReader, Frame, Manifest};
 
 use super::spool;
 use crate::failure::{Exit, Failure};
@@ -17,7 +17,7 @@ const READ_SIZE: usize = 256 * 1024;
 pub(super) struct Source {
     path: PathBuf,
     file: File,
-    reader: Reader,
+    reader: FileReader,
     buffer: Vec<u8>,
     /// Number of bytes of `buffer` already consumed.
     used: usize,
@@ -43,7 +43,7 @@ impl Source {
             let message = format!("{} is a directory, not a backup file", path.display());
             return Err(Failure::new(Exit::Usage, message));
         }
-        let (reader, buffer) = (Reader::new(), Vec::new());
+        let (reader, buffer) = (FileReader::default(), Vec::new());
         Ok(Source { path: path.to_owned(), file, reader, buffer, used: 0 })
     }
 
@@ -61,6 +61,11 @@ impl Source {
 
     pub(super) fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Returns the manifest, if the backup has one and its first frame has been read.
+    pub(super) fn manifest(&self) -> Option<&Manifest> {
+        self.reader.manifest()
     }
 
     /// Returns the number of bytes read and verified so far.
@@ -95,7 +100,7 @@ impl Source {
     /// Restarts at the beginning of the same open file.
     pub(super) fn rewind(&mut self) -> Result<(), Failure> {
         self.file.rewind().map_err(|error| self.unreadable(&error))?;
-        self.reader = Reader::new();
+        self.reader = FileReader::default();
         self.buffer.clear();
         self.used = 0;
         Ok(())

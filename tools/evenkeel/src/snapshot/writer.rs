@@ -12,10 +12,11 @@ use evenkeel_client::snapshot::{SnapshotClient, Step, is_retryable};
 use evenkeel_client::{Client, ClientError, Options};
 use evenkeel_node::api::slots;
 use evenkeel_runtime::{clock, sleep};
-use evenkeel_wire::backup::{self, Entry};
+use evenkeel_wire::backup::{self, Entry, Keyspace};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
+use super::keyspaces::DEFAULT_NAME;
 use crate::connection::failure;
 use crate::failure::{Exit, Failure};
 
@@ -23,6 +24,10 @@ use crate::failure::{Exit, Failure};
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Timeout for one pipeline.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
+/// The expiry time, in the year 2255, with which a key without a TTL is first written if the
+/// keyspace has a default TTL. `PERSIST` then removes it. It tells a retried or repeated `--merge`
+/// that an existing key is from the backup and still needs `PERSIST`.
+const PROVISIONAL_EXPIRY_MS: u64 = 9_000_000_000_001;
 
 /// A key to restore.
 pub(super) struct Item {
@@ -30,6 +35,19 @@ pub(super) struct Item {
     value: Vec<u8>,
     expires_at_ms: u64,
     deadline: String,
+    stage: Stage,
+}
+
+/// The next command for an item. The value decreases as the item makes progress.
+#[derive(Clone, Copy)]
+enum Stage {
+    /// `SET` with the key's own expiry time, if it has one.
+    Set = 4,
+    /// `SET` with `PROVISIONAL_EXPIRY_MS`.
+    SetProvisionally = 3,
+    /// The key existed: find out whether it has `PROVISIONAL_EXPIRY_MS`.
+    CheckExpiry = 2,
+    Persist = 1,
 }
 
 /// Result of restoring one key.
@@ -50,6 +68,7 @@ impl Item {
             value: entry.value.to_vec(),
             expires_at_ms: entry.expires_at_ms,
             deadline: entry.expires_at_ms.to_string(),
+            stage: Stage::Set,
         }
     }
 
@@ -58,14 +77,33 @@ impl Item {
     }
 
     fn command(&self, if_absent: bool) -> Vec<&[u8]> {
+        let has_deadline = match self.stage {
+            Stage::Set => self.expires_at_ms != 0,
+            Stage::SetProvisionally => true,
+            Stage::CheckExpiry => return vec![b"PEXPIRETIME", &self.key],
+            Stage::Persist => return vec![b"PERSIST", &self.key],
+        };
         let mut words: Vec<&[u8]> = vec![b"SET", &self.key, &self.value];
-        if self.expires_at_ms != 0 {
+        if has_deadline {
             words.extend([b"PXAT", self.deadline.as_bytes()]);
         }
         if if_absent {
             words.push(b"NX");
         }
         words
+    }
+
+    /// Takes a reply that is not an error. Returns `None` if the item needs another command.
+    fn advance(&mut self, reply: &Reply) -> Option<Outcome> {
+        let is_provisional = *reply == Reply::Integer(PROVISIONAL_EXPIRY_MS as i64);
+        self.stage = match (self.stage, reply) {
+            (Stage::Set, Reply::Null) => return Some(Outcome::Kept),
+            (Stage::Set | Stage::Persist, _) => return Some(Outcome::Restored),
+            (Stage::SetProvisionally, Reply::Null) => Stage::CheckExpiry,
+            (Stage::CheckExpiry, _) if !is_provisional => return Some(Outcome::Kept),
+            (Stage::SetProvisionally | Stage::CheckExpiry, _) => Stage::Persist,
+        };
+        None
     }
 }
 
@@ -77,6 +115,8 @@ pub(super) struct RestoreClient {
     routes: BTreeMap<u16, SocketAddr>,
     /// Index of the node that receives writes to hash slots without a known route.
     default_node: usize,
+    /// The keyspace that is written to, or `None` for `default`.
+    keyspace: Option<Keyspace>,
 }
 
 impl RestoreClient {
@@ -90,15 +130,30 @@ impl RestoreClient {
         let mut cluster = SnapshotClient::new(vec![address], options, timeout);
         cluster.discover_nodes().await.map_err(failure)?;
         let (clients, routes) = Default::default();
-        Ok(RestoreClient { cluster, timeout, clients, routes, default_node: 0 })
+        Ok(RestoreClient { cluster, timeout, clients, routes, default_node: 0, keyspace: None })
     }
 
-    /// Returns any key in the cluster, or `None` if every shard's leader reports an empty shard.
+    pub(super) fn cluster(&mut self) -> &mut SnapshotClient {
+        &mut self.cluster
+    }
+
+    /// Directs later writes to a keyspace of the cluster.
+    pub(super) fn select(&mut self, keyspace: &Keyspace) {
+        self.keyspace = Some(keyspace.clone());
+        self.clients.clear();
+        self.routes.clear();
+    }
+
+    /// Returns any key in a keyspace, or `None` if every shard's leader reports an empty shard.
     /// `DBSIZE` is not sufficient: in redirect mode it covers only the shards that one node leads.
-    pub(super) async fn any_key(&mut self) -> Result<Option<Vec<u8>>, Failure> {
+    pub(super) async fn any_key(&mut self, keyspace: &str) -> Result<Option<Vec<u8>>, Failure> {
         let (mut shard, mut shard_count) = (0, 1);
         while u32::from(shard) < shard_count {
-            let begun = self.cluster.begin(shard).await.map_err(failure)?;
+            let begun = match keyspace {
+                DEFAULT_NAME => self.cluster.begin(shard).await,
+                _ => self.cluster.begin_in(keyspace, shard).await,
+            };
+            let begun = begun.map_err(failure)?;
             let first = self.cluster.next(&begun, 0).await.map_err(failure)?;
             self.cluster.end(&begun).await;
             match first {
@@ -117,7 +172,7 @@ impl RestoreClient {
         Ok(None)
     }
 
-    /// Writes all items and returns their outcomes in unspecified order. Fails if no item completes
+    /// Writes all items and returns their outcomes in unspecified order. Fails if no command succeeds
     /// within the timeout.
     pub(super) async fn write(
         &mut self,
@@ -126,26 +181,32 @@ impl RestoreClient {
     ) -> Result<Vec<Outcome>, Failure> {
         let mut outcomes = Vec::with_capacity(items.len());
         let mut remaining = items;
+        if self.keyspace.as_ref().is_some_and(|keyspace| keyspace.default_ttl_ms != 0) {
+            for item in remaining.iter_mut().filter(|item| item.expires_at_ms == 0) {
+                item.stage = Stage::SetProvisionally;
+                item.deadline = PROVISIONAL_EXPIRY_MS.to_string();
+            }
+        }
+        let work = |items: &[Item]| items.iter().map(|item| item.stage as usize).sum::<usize>();
         let mut progress_us = clock::monotonic_us();
         let mut reason = String::new();
         while !remaining.is_empty() {
-            let before = remaining.len();
+            let before = work(&remaining);
             remaining = self.write_once(remaining, if_absent, &mut outcomes, &mut reason).await;
             let now_us = clock::monotonic_us();
-            if remaining.len() < before {
+            if work(&remaining) < before {
                 progress_us = now_us;
             } else if self.timeout.as_micros() as u64 <= now_us - progress_us {
                 let message = format!("no write succeeded for {:?}", self.timeout);
                 return Err(Failure::new(Exit::Unavailable, format!("{message}: {reason}")));
-            }
-            if !remaining.is_empty() {
+            } else {
                 sleep(RETRY_DELAY).await;
             }
         }
         Ok(outcomes)
     }
 
-    /// Sends each item to its node once. Returns the items that must be retried.
+    /// Sends each item to its node once. Returns the items that need another command.
     async fn write_once(
         &mut self,
         items: Vec<Item>,
@@ -171,8 +232,8 @@ impl RestoreClient {
             let commands: Vec<&[&[u8]]> = words.iter().map(Vec::as_slice).collect();
             match self.send_pipeline(address, &commands).await {
                 Ok(replies) => {
-                    for (item, reply) in items.into_iter().zip(replies) {
-                        match self.outcome(&item, reply, reason) {
+                    for (mut item, reply) in items.into_iter().zip(replies) {
+                        match self.outcome(&mut item, reply, reason) {
                             Some(outcome) => outcomes.push(outcome),
                             None => retries.push(item),
                         }
@@ -189,10 +250,9 @@ impl RestoreClient {
         retries
     }
 
-    /// Interprets the reply to one write. Returns `None` if the write must be retried.
-    fn outcome(&mut self, item: &Item, reply: Reply, reason: &mut String) -> Option<Outcome> {
+    /// Interprets the reply to one command. Returns `None` if the item needs another one.
+    fn outcome(&mut self, item: &mut Item, reply: Reply, reason: &mut String) -> Option<Outcome> {
         match reply {
-            Reply::Null => Some(Outcome::Kept),
             Reply::Error(text) => {
                 if let Some(address) = moved_to(&text) {
                     self.routes.insert(slots::slot(&item.key), address);
@@ -206,7 +266,7 @@ impl RestoreClient {
                 }
                 Some(Outcome::Refused(format!("`{}`: {error}", item.key.escape_ascii())))
             }
-            _ => Some(Outcome::Restored),
+            reply => item.advance(&reply),
         }
     }
 
@@ -217,7 +277,13 @@ impl RestoreClient {
     ) -> Result<Vec<Reply>, ClientError> {
         let mut client = match self.clients.remove(&address) {
             Some(client) => client,
-            None => self.cluster.connect(address).await?,
+            None => {
+                let mut client = self.cluster.connect(address).await?;
+                if let Some(keyspace) = &self.keyspace {
+                    client.ask(&[b"SELECT", keyspace.name.as_bytes()]).await?;
+                }
+                client
+            }
         };
         let replies = client.pipeline(commands).await?;
         self.clients.insert(address, client);

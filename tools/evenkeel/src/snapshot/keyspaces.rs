@@ -1,0 +1,172 @@
+//! Keyspace definitions: which ones a backup records, and how a restore creates them.
+
+use evenkeel_client::ClientError;
+use evenkeel_client::snapshot::{SnapshotClient, is_retryable};
+use evenkeel_core::placement::catalog::{Acks, Mode, NUMBER_MIN, SHARED_NAME, plan};
+use evenkeel_runtime::random_u64;
+use evenkeel_wire::backup::{Keyspace, Manifest};
+
+use crate::connection::failure;
+use crate::failure::{Exit, Failure};
+
+/// The name of the built-in keyspace whose keys come first in every backup.
+pub(crate) const DEFAULT_NAME: &str = "default";
+
+/// Returns the manifest of a new backup. It omits `shared` if that is the only keyspace and is
+/// unaltered, so that the backup has format 1.
+pub(crate) fn manifest(mut keyspaces: Vec<Keyspace>) -> Manifest {
+    if keyspaces == [initial_shared()] {
+        keyspaces.clear();
+    }
+    keyspaces.sort_by_key(|keyspace| keyspace.number);
+    Manifest { id: random_u64().max(1), keyspaces }
+}
+
+/// Returns `shared` as a new cluster has it.
+fn initial_shared() -> Keyspace {
+    Keyspace {
+        name: SHARED_NAME.to_owned(),
+        number: NUMBER_MIN,
+        has_keys: false,
+        replication: Mode::PrimaryReplica.name().to_owned(),
+        replicas: plan::PRIMARY_REPLICA_COPIES_DEFAULT,
+        shards: plan::PRIMARY_REPLICA_SHARD_COUNT_DEFAULT,
+        memory_bytes_max: plan::MEMORY_BYTES_DEFAULT,
+        eviction: plan::EVICTION_DEFAULT.to_owned(),
+        default_ttl_ms: 0,
+        acks: Acks::default().name().to_owned(),
+    }
+}
+
+pub(super) fn named<'a>(keyspaces: &'a [Keyspace], name: &str) -> Option<&'a Keyspace> {
+    keyspaces.iter().find(|keyspace| keyspace.name == name)
+}
+
+/// Returns the cluster's keyspaces, after checking that it can take the `wanted` ones.
+pub(super) async fn check_target(
+    cluster: &mut SnapshotClient,
+    wanted: &[Keyspace],
+) -> Result<Vec<Keyspace>, Failure> {
+    if wanted.is_empty() {
+        return Ok(Vec::new());
+    }
+    let existing = list(cluster).await?;
+    let refusal = |problem| Failure::new(Exit::Usage, format!("{problem}; nothing was written"));
+    for Keyspace { name, number, has_keys, replication, .. } in wanted {
+        let owner = existing.iter().find(|other| other.number == *number);
+        match (named(&existing, name), owner) {
+            (Some(found), _) if *has_keys && !found.has_keys => {
+                return Err(refusal(format!(
+                    "the keyspace `{name}` is {replication} in the backup but {} in the cluster",
+                    found.replication
+                ))
+                .hint(format!("Drop it with `evenkeel keyspace drop {name}`.")));
+            }
+            (None, Some(Keyspace { name: owner, .. })) => {
+                return Err(refusal(format!(
+                    "the backup's keyspace `{name}` has the number {number}, which belongs to \
+                     `{owner}` in the cluster"
+                ))
+                .hint(format!("Drop `{owner}`, or create `{name}` with another number.")));
+            }
+            _ => (),
+        }
+    }
+    Ok(existing)
+}
+
+/// Creates the `wanted` keyspaces that are not among the `existing` ones. If `may_alter`, an
+/// unaltered `shared` gets the wanted settings. Returns the cluster's keyspaces afterwards.
+pub(super) async fn create_missing(
+    cluster: &mut SnapshotClient,
+    wanted: &[Keyspace],
+    existing: &[Keyspace],
+    may_alter: bool,
+) -> Result<Vec<Keyspace>, Failure> {
+    if wanted.is_empty() {
+        return Ok(Vec::new());
+    }
+    for keyspace in wanted {
+        match named(existing, &keyspace.name) {
+            None => {
+                // A retried request fails if its first attempt created the keyspace.
+                if let Err(error) = define(cluster, "CREATE", keyspace).await
+                    && named(&list(cluster).await?, &keyspace.name).is_none()
+                {
+                    let name = &keyspace.name;
+                    return Err(failure(error).hint(format!(
+                        "The keyspace `{name}` could not be created, so no key was written."
+                    )));
+                }
+            }
+            Some(found) if may_alter && *found == initial_shared() => {
+                let Keyspace { number, shards, eviction, .. } = found.clone();
+                let altered = Keyspace { number, shards, eviction, ..keyspace.clone() };
+                if altered.replication == found.replication && altered != *found {
+                    define(cluster, "ALTER", &altered).await.map_err(failure)?;
+                }
+            }
+            Some(_) => (),
+        }
+    }
+    list(cluster).await
+}
+
+/// Returns one sentence for each setting that the cluster does not have as `wanted`.
+pub(super) fn differences(wanted: &[Keyspace], existing: &[Keyspace]) -> Vec<String> {
+    let mut sentences = Vec::new();
+    for keyspace in wanted {
+        let found = named(existing, &keyspace.name).into_iter().flat_map(settings);
+        for ((option, old), (_, new)) in settings(keyspace).into_iter().zip(found) {
+            if old != new && !old.is_empty() && !new.is_empty() {
+                let (name, option) = (&keyspace.name, option.to_lowercase());
+                sentences.push(format!(
+                    "keyspace `{name}`: {option} is {new} in the cluster but {old} in the backup"
+                ));
+            }
+        }
+    }
+    sentences
+}
+
+async fn list(cluster: &mut SnapshotClient) -> Result<Vec<Keyspace>, Failure> {
+    cluster.keyspaces().await.map_err(failure)?.ok_or_else(|| {
+        Failure::new(Exit::Usage, "the backup has keyspaces, which the node's release lacks")
+            .hint("Upgrade all nodes, then run the restore again.")
+    })
+}
+
+/// Sends `CREATE` or `ALTER`. If that is rejected, sends it without the number of replicas, which
+/// may not suit the size of this cluster.
+async fn define(
+    cluster: &mut SnapshotClient,
+    verb: &str,
+    keyspace: &Keyspace,
+) -> Result<(), ClientError> {
+    let settings = settings(keyspace);
+    let words = |omitted: &str| {
+        let given = settings.iter().filter(|(name, value)| *name != omitted && !value.is_empty());
+        let pairs = given.flat_map(|(name, value)| [*name, value.as_str()]);
+        [verb, keyspace.name.as_str()].into_iter().chain(pairs).collect::<Vec<_>>()
+    };
+    match cluster.keyspace_command(&words("")).await {
+        Err(error) if !is_retryable(&error) => cluster.keyspace_command(&words("REPLICAS")).await,
+        result => result,
+    }
+    .map(|_| ())
+}
+
+/// Returns the options of `EVENKEEL KEYSPACE CREATE`. A value is empty if the mode lacks the option.
+fn settings(keyspace: &Keyspace) -> [(&'static str, String); 8] {
+    let if_sharded = |value: String| if keyspace.shards == 0 { String::new() } else { value };
+    [
+        ("REPLICATION", keyspace.replication.clone()),
+        ("NUMBER", keyspace.number.to_string()),
+        ("REPLICAS", if_sharded(keyspace.replicas.to_string())),
+        ("SHARDS", if_sharded(keyspace.shards.to_string())),
+        ("MEMORY-MAX", keyspace.memory_bytes_max.to_string()),
+        ("EVICTION", keyspace.eviction.clone()),
+        ("DEFAULT-TTL-MS", keyspace.default_ttl_ms.to_string()),
+        ("ACKS", keyspace.acks.clone()),
+    ]
+}
