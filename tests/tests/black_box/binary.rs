@@ -3,7 +3,7 @@
 use std::ffi::OsStr;
 use std::io::Write;
 use std::ops::{Deref, DerefMut};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -92,7 +92,12 @@ pub(crate) fn run_with_input(arguments: &[impl AsRef<OsStr>], input: &[u8]) -> C
 
 /// Returns an `evenkeel` command with all `EVENKEEL_` variables removed from its environment.
 pub(crate) fn command() -> Command {
-    let mut command = Command::new(evenkeel());
+    command_of(evenkeel())
+}
+
+/// Like `command`, for another build of `evenkeel`.
+pub(crate) fn command_of(binary: &Path) -> Command {
+    let mut command = Command::new(binary);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("EVENKEEL_") {
             command.env_remove(name);
@@ -101,7 +106,7 @@ pub(crate) fn command() -> Command {
     command
 }
 
-fn to_result(output: Output) -> CommandResult {
+pub(crate) fn to_result(output: Output) -> CommandResult {
     let err = String::from_utf8(output.stderr).unwrap();
     CommandResult { code: output.status.code(), out: output.stdout, err }
 }

@@ -33,3 +33,4 @@ mod resp;
 mod scrub;
 mod serve;
 mod third_party_clients;
+mod upgrade;
