@@ -13,6 +13,7 @@ use clap::{Args, ValueEnum};
 
 use crate::error::BenchError;
 use crate::load::Place;
+use crate::talk::{Reply, Talk};
 use crate::{clock, cpu};
 
 /// Maximum startup time of a server.
@@ -32,6 +33,8 @@ pub(crate) enum Kind {
     ClusterEncrypted,
     /// Evenkeel, three nodes, keyspace `cache`.
     ClusterCache,
+    /// Evenkeel, three nodes, keyspace `shared`: in memory, with two copies.
+    ClusterShared,
     /// redis-server without persistence.
     Redis,
     /// redis-server with `appendfsync always`.
@@ -121,6 +124,11 @@ impl Target {
                 target.start_evenkeel(3, 0, port, &arguments)?;
             }
             Kind::ClusterCache => target.start_evenkeel(3, 1, port, arguments)?,
+            Kind::ClusterShared => {
+                let others = ServerArguments { memory_mib: None, ..arguments.clone() };
+                target.start_evenkeel(3, 2, port, &others)?;
+                prepare_shared(loopback(port), arguments.memory_mib)?;
+            }
             Kind::Redis => target.start_redis("no", port, arguments)?,
             Kind::RedisDurable => target.start_redis("yes", port, arguments)?,
             Kind::Etcd => target.start_etcd(port, arguments)?,
@@ -295,6 +303,24 @@ pub(crate) fn wait_until(
         clock::pause(POLL_INTERVAL);
     }
     Ok(())
+}
+
+/// Sets the budget of the keyspace `shared`, and waits until its replicas are in sync.
+fn prepare_shared(address: SocketAddr, memory_mib: Option<u64>) -> Result<(), BenchError> {
+    let failed =
+        |reason: String| BenchError::server("cannot prepare the keyspace `shared`", reason);
+    let mut talk = Talk::open(address, Duration::from_nanos(START_NS_MAX))
+        .map_err(|error| failed(error.to_string()))?;
+    let mut ask =
+        |command: &str| talk.ask(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
+    let alter = |mib: u64| format!("EVENKEEL KEYSPACE ALTER shared MEMORY-MAX {}", mib << 20);
+    for command in memory_mib.map(alter).into_iter().chain(["SELECT 2".to_owned()]) {
+        match ask(&command) {
+            Ok(Reply::Done) => (),
+            other => return Err(failed(format!("`{command}` returned {other:?}"))),
+        }
+    }
+    wait_until("`shared` has two copies", || matches!(ask("WAIT 1 0"), Ok(Reply::Number(1))))
 }
 
 fn speaks_resp(address: SocketAddr) -> bool {

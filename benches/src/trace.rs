@@ -20,6 +20,8 @@ use crate::resp::Outcome;
 use crate::target::{self, Kind, ServerArguments, Target};
 use crate::{clock, cpu, workload};
 
+mod verify;
+
 /// The format of a decompressed trace file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
@@ -50,6 +52,13 @@ pub struct TraceArguments {
     /// Value size in bytes.
     #[arg(long, default_value_t = 64)]
     pub(crate) value_size: usize,
+    /// Write versioned values, also after some hits, and fail if a read returns a replaced one.
+    /// Sends one request at a time per connection, and reports no latency.
+    #[arg(long, conflicts_with_all = ["report", "rate", "pipeline"])]
+    pub(crate) verify: bool,
+    /// With --verify, kill one node half-way and report the failover time.
+    #[arg(long, requires = "verify")]
+    pub(crate) kill: bool,
     /// Write FILE-TARGET.hgrm, FILE-TARGET.hlog and FILE.svg.
     #[arg(long, value_name = "FILE")]
     pub(crate) report: Option<PathBuf>,
@@ -69,6 +78,11 @@ pub(crate) fn run(arguments: &TraceArguments) -> Result<(), BenchError> {
         keys.len(),
         100.0 * (1.0 - distinct as f64 / keys.len() as f64)
     ));
+    if arguments.verify {
+        return (0..).zip(&arguments.targets).try_for_each(|(index, &kind)| {
+            verify::run(&Target::start(kind, index, &arguments.server)?, &keys, arguments)
+        });
+    }
     say(&report::HEADER);
     let mut reports = Vec::new();
     for (index, &kind) in (0..).zip(&arguments.targets) {
@@ -171,6 +185,11 @@ fn repeated(keys: Vec<u64>, times: u32) -> Vec<u64> {
     (0..u64::from(times)).flat_map(|time| keys.iter().map(move |key| key + time * stride)).collect()
 }
 
+/// Returns the connection that sends all requests for a key.
+fn connection_of(key: u64, connections: usize) -> usize {
+    ((key.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) % connections as u64) as usize
+}
+
 /// A trace partitioned across connections by key.
 struct Replay {
     queues: Vec<VecDeque<u64>>,
@@ -183,8 +202,7 @@ impl Replay {
     fn new(keys: &[u64], connections: usize, value_size: usize) -> Replay {
         let mut queues = vec![VecDeque::new(); connections];
         for &key in keys {
-            let spread = key.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-            queues[(spread % connections as u64) as usize].push_back(key);
+            queues[connection_of(key, connections)].push_back(key);
         }
         let missed = vec![VecDeque::new(); connections];
         Replay { queues, missed, value: workload::value(value_size) }
