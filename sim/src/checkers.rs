@@ -20,6 +20,8 @@ pub mod range_scan;
 pub(crate) mod replicas;
 #[cfg(madsim)]
 pub(crate) mod scrub;
+#[cfg(any(madsim, test))]
+pub(crate) mod stale_reads;
 pub mod synthetic;
 #[cfg(madsim)]
 pub(crate) mod topology;

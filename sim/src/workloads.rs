@@ -22,6 +22,8 @@ pub mod operation;
 #[cfg(madsim)]
 pub(crate) mod pipelines;
 #[cfg(madsim)]
+pub(crate) mod primary_replica;
+#[cfg(madsim)]
 pub(crate) mod ranges;
 #[cfg(madsim)]
 pub(crate) mod renewals;

@@ -51,7 +51,7 @@ pub struct Process {
     /// The node.
     pub node: ReplicaId,
     /// A random number other than 0, drawn when the process starts.
-    pub incarnation: u64,
+    pub run_id: u64,
 }
 
 /// An event for `Replicator::step`.
@@ -151,7 +151,7 @@ pub struct Replicator {
 impl Replicator {
     /// Creates the state of a process that has just started and has no data.
     pub fn new(me: Process, timing: Timing, map: &PlacementMap, now: Micros) -> Replicator {
-        assert!(me.incarnation != 0, "0 stands for an unknown process");
+        assert!(me.run_id != 0, "0 stands for an unknown process");
         let mut leases = Leases::new(me, timing, now);
         leases.set_map(map, now);
         Replicator {
@@ -175,7 +175,7 @@ impl Replicator {
             Input::MapConfirmed => self.leases.start(now, effects),
             Input::Heartbeat(from, heartbeat) => {
                 self.leases.on_heartbeat(from, heartbeat, now, effects);
-                if self.streams.leads_to_another_process(from, self.leases.incarnation_of(from)) {
+                if self.streams.leads_to_another_process(from, self.leases.run_id_of(from)) {
                     self.close_stream(from, effects);
                 }
             }
@@ -262,7 +262,7 @@ impl Replicator {
     /// Returns whether a process is this one or is sending heartbeats.
     pub fn is_running(&self, process: Process, now: Micros) -> bool {
         self.leases.is_heard(process.node, now)
-            && self.leases.incarnation_of(process.node) == process.incarnation
+            && self.leases.run_id_of(process.node) == process.run_id
     }
 
     /// Returns whether a node is this one or is sending heartbeats.
@@ -392,7 +392,7 @@ impl Replicator {
 impl Process {
     /// Returns the process that the map names as a primary.
     pub fn of(primary: &Primary) -> Process {
-        Process { node: primary.node, incarnation: primary.incarnation }
+        Process { node: primary.node, run_id: primary.run_id }
     }
 
     fn is(self, primary: &Primary) -> bool {

@@ -1,6 +1,7 @@
 //! The planted bugs of all crates, by name.
 
 use evenkeel_core::bugs::{self as core_bugs, Bug as CoreBug};
+use evenkeel_core::primary_replica::bugs::{self as replication_bugs, Bug as ReplicationBug};
 use evenkeel_engine::bugs::{self as engine_bugs, Bug as EngineBug};
 use evenkeel_node::bugs::{self as node_bugs, Bug as NodeBug};
 use evenkeel_node::command_bugs::{self, CommandBug};
@@ -9,7 +10,10 @@ use evenkeel_runtime::simulated::bugs::{self as runtime_bugs, Bug as RuntimeBug}
 /// Bugs that need a particular fault, each with a scenario that injects it. `cargo sim bugs` uses
 /// that scenario for every other seed.
 const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
+    ("core/gap-unnoticed", "lost-batches"),
     ("core/hung-leader-beats-on", "hung-disk"),
+    ("core/old-primary-answers", "primary-partitioned"),
+    ("core/out-of-sync-replica-promoted", "primary-partitioned"),
     ("core/pre-vote-deadlock", "constrained-election"),
     ("core/read-before-own-commit", "deposed"),
     ("core/snapshot-drops-newer", "half-a-state"),
@@ -93,7 +97,8 @@ pub fn names() -> Vec<String> {
     let node = NodeBug::ALL.iter().map(|bug| format!("node/{}", bug.name()));
     let runtime = RuntimeBug::ALL.iter().map(|bug| format!("runtime/{}", bug.name()));
     let command = CommandBug::ALL.iter().map(|(_, name)| (*name).to_owned());
-    core.chain(engine).chain(node).chain(runtime).chain(command).collect()
+    let replication = ReplicationBug::ALL.iter().map(|bug| format!("core/{}", bug.name()));
+    core.chain(replication).chain(engine).chain(node).chain(runtime).chain(command).collect()
 }
 
 fn command_bug(name: &str) -> Option<CommandBug> {
@@ -112,7 +117,14 @@ pub fn plant(name: &str) -> bool {
     runtime_bugs::plant(runtime.copied());
     let command = command_bug(name);
     command_bugs::plant(command);
-    core.is_some() || engine.is_some() || node.is_some() || runtime.is_some() || command.is_some()
+    let replication = ReplicationBug::ALL.iter().find(|bug| name == format!("core/{}", bug.name()));
+    replication_bugs::plant(replication.copied());
+    core.is_some()
+        || replication.is_some()
+        || engine.is_some()
+        || node.is_some()
+        || runtime.is_some()
+        || command.is_some()
 }
 
 /// Returns the bugs whose code sites this process has reached. No other bug could have changed the
@@ -128,5 +140,7 @@ pub fn passed() -> Vec<String> {
     let runtime = runtime.map(|bug| format!("runtime/{}", bug.name()));
     let command = CommandBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
     let command = command.map(|(_, name)| (*name).to_owned());
-    core.chain(engine).chain(node).chain(runtime).chain(command).collect()
+    let replication = ReplicationBug::ALL.iter().filter(|bug| replication_bugs::was_passed(**bug));
+    let replication = replication.map(|bug| format!("core/{}", bug.name()));
+    core.chain(replication).chain(engine).chain(node).chain(runtime).chain(command).collect()
 }

@@ -25,7 +25,7 @@ use serde_json::{Value, json};
 use crate::checkers::history_text::{parse_action, print_step};
 use crate::checkers::model::Step;
 use crate::environment::fault::{Fault, node_name};
-use crate::scenarios::plan::{NamedWorkload, Plan, Planned, named_workloads};
+use crate::scenarios::plan::{NamedWorkload, Plan, Planned};
 use crate::workloads::clients::{Choice, Decision};
 use crate::workloads::operation::{Role, WorkloadOp};
 use crate::workloads::requests::{Request, Shape};
@@ -124,7 +124,7 @@ impl DecisionRecord {
     /// Returns the auxiliary workload's checker and the object. Entries in different groups share
     /// no keys.
     pub fn key_group(&self) -> (Option<&'static str>, usize) {
-        let named = NamedWorkload::of(self).map(|_| named_workloads::ORACLE);
+        let named = NamedWorkload::of(self).map(NamedWorkload::oracle);
         (named.or(self.role().map(Role::oracle)), self.object)
     }
 

@@ -19,7 +19,7 @@ pub use self::named_workloads::NamedWorkload;
 mod dns;
 mod families;
 mod knobs;
-pub(crate) mod named_workloads;
+mod named_workloads;
 #[cfg(test)]
 mod tests;
 mod workloads;

@@ -14,7 +14,7 @@ use crate::checkers::invariants::names::ShardName;
 use crate::checkers::{full_device, log_reader, replicas, scrub, topology};
 use crate::environment::{injector, lost_flush, machine_faults, operator, readmission};
 use crate::workloads::requests::KEY_COUNT;
-use crate::workloads::{clients, flushdb, ranges};
+use crate::workloads::{clients, flushdb, primary_replica, ranges};
 
 /// Time that a healed cluster has to serve every object through every node.
 pub(crate) const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -77,6 +77,7 @@ pub(super) async fn finish(world: &Rc<World>) {
         return;
     }
     topology::check(world).await;
+    primary_replica::failover::check(world).await;
     check_bounds(world).await;
     check_log_format(world);
     verify(world);

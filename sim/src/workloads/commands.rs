@@ -36,13 +36,17 @@ const MANY_KEYS_PADDING: usize = 500;
 /// The state that the clients share with the simulation.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
-    /// The clients' part of the decision log.
+    /// The part of the decision log of all named workloads.
     decisions: Vec<DecisionRecord>,
     /// A log was too full to record an expiry, so an expired key may reappear from now on.
     pub(crate) has_unlogged_expiry: bool,
 }
 
 impl Shared {
+    pub(crate) fn record(&mut self, decision: DecisionRecord) {
+        self.decisions.push(decision);
+    }
+
     /// Adds the clients' entries to the rest of the decision log.
     pub(crate) fn merge_into(&self, mut log: Vec<DecisionRecord>) -> Vec<DecisionRecord> {
         if !self.decisions.is_empty() {
@@ -55,7 +59,7 @@ impl Shared {
 
 /// Starts the workloads that the plan enables or the replayed decision log has entries for.
 pub(crate) fn start_all(world: &World) {
-    for workload in NamedWorkload::ALL {
+    for workload in [NamedWorkload::Commands, NamedWorkload::ManyKeys] {
         let mut recorded = world.script.iter().flatten().map(NamedWorkload::of);
         if !world.plan.knobs.has_workload(workload) && !recorded.any(|it| it == Some(workload)) {
             continue;
@@ -94,8 +98,8 @@ fn generator_options(world: &World, workload: NamedWorkload, prefix: String) -> 
     let (tag_count, keys_per_tag, key_padding) = match workload {
         NamedWorkload::ManyKeys => (1, MANY_KEYS_COUNT, MANY_KEYS_PADDING),
         // In redirect mode, all keys of a command must be in one shard.
-        NamedWorkload::Commands if world.plan.knobs.redirect => (1, 6, 0),
-        NamedWorkload::Commands => (4, 3, 0),
+        _ if world.plan.knobs.redirect => (1, 6, 0),
+        _ => (4, 3, 0),
     };
     GeneratorOptions { prefix, tag_count, keys_per_tag, key_padding, database: 0 }
 }
@@ -112,7 +116,7 @@ async fn run_random(world: &World, client: &mut Client, workload: NamedWorkload,
         let decide = |node, commands: &[Command]| {
             let connect = DecisionRecord::connect(due_ns, number, node);
             let record = DecisionRecord { steps: text::print(commands), ..connect };
-            world.commands.borrow_mut().decisions.push(record);
+            world.commands.borrow_mut().record(record);
         };
         runtime::sleep(rest).await;
         if !world.asks.get() {

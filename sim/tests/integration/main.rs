@@ -3,6 +3,7 @@
 #![cfg(not(madsim))]
 
 mod commands;
+mod primary_replica;
 mod reports;
 mod seeds;
 mod simulator;

@@ -25,6 +25,7 @@ mod health;
 mod lifecycle;
 mod membership;
 mod memory;
+mod primary_replica;
 mod ranges;
 mod reference;
 mod refusals;

@@ -142,7 +142,7 @@ pub struct Primary {
     /// The node that serves the shard.
     pub node: ReplicaId,
     /// The node's process, or 0 in a new keyspace, whose shards no process serves yet.
-    pub incarnation: u64,
+    pub run_id: u64,
     /// The map epoch at which that process became the primary, or 1 in a new keyspace.
     pub epoch: u64,
     /// The earlier epoch in which the primary was in sync and whose data it keeps, or 0 if it

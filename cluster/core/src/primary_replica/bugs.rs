@@ -1,4 +1,4 @@
-//! Planted bugs of primary-replica replication, which the model test and the simulator must find.
+//! Planted bugs of primary-replica replication, which the simulator must find.
 //!
 //! Without the `planted-bugs` feature, no bug is ever active and the faulty branches are compiled
 //! out.
@@ -50,7 +50,7 @@ pub fn was_passed(bug: Bug) -> bool {
 }
 
 pub(super) fn planted(bug: Bug) -> bool {
-    if !cfg!(any(test, feature = "planted-bugs")) {
+    if !cfg!(feature = "planted-bugs") {
         return false;
     }
     REACHED.fetch_or(bug.bit(), Ordering::Relaxed);

@@ -21,8 +21,8 @@ const TICKS_PER_HEARTBEAT: u64 = 2;
 /// Requests a lease, grants one, and reports the sender's state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Heartbeat {
-    /// The sender's incarnation.
-    pub incarnation: u64,
+    /// The sender's run id.
+    pub run_id: u64,
     /// The sender's clock.
     pub sent_at: Micros,
     /// The latest request of the receiver that the sender has granted.
@@ -44,8 +44,8 @@ pub struct Heartbeat {
 /// Identifies the heartbeat from whose sending a lease counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Grant {
-    /// `Heartbeat::incarnation`.
-    pub incarnation: u64,
+    /// `Heartbeat::run_id`.
+    pub run_id: u64,
     /// `Heartbeat::sent_at`.
     pub sent_at: Micros,
 }
@@ -54,7 +54,7 @@ pub struct Grant {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Status {
     /// The member's process, or 0 if it has sent nothing.
-    pub(super) incarnation: u64,
+    pub(super) run_id: u64,
     pub(super) map_epoch: u64,
     /// A majority suspects it, or it is not a member.
     pub(super) has_failed: bool,
@@ -104,7 +104,7 @@ impl Leases {
             is_started: false,
             members: Vec::new(),
             peers: BTreeMap::new(),
-            own: Heartbeat { incarnation: me.incarnation, ..Heartbeat::default() },
+            own: Heartbeat { run_id: me.run_id, ..Heartbeat::default() },
             announced: Heartbeat::default(),
             ticks: 0,
             lease_until: Micros(0),
@@ -159,7 +159,7 @@ impl Leases {
     pub(super) fn on_tick(&mut self, now: Micros, effects: &mut Vec<Effect>) {
         self.ticks += 1;
         if self.ticks.is_multiple_of(TICKS_PER_HEARTBEAT) {
-            self.announced.incarnation = 0;
+            self.announced.run_id = 0;
         }
         self.announce(now, effects);
     }
@@ -175,20 +175,20 @@ impl Leases {
         let (lease, usable) = (duration(&self.timing), usable_duration(&self.timing));
         let is_accepted = self.is_started && self.members.contains(&from);
         let Some(peer) = self.peers.get_mut(&from).filter(|_| is_accepted) else { return };
-        let is_same_process = heartbeat.incarnation == peer.latest.incarnation;
+        let is_same_process = heartbeat.run_id == peer.latest.run_id;
         let order = |it: &Heartbeat| (it.sent_at, it.map_epoch);
         if is_same_process && order(&heartbeat) < order(&peer.latest) {
             return;
         }
-        if let Some(grant) = heartbeat.grant.filter(|it| it.incarnation == self.me.incarnation) {
+        if let Some(grant) = heartbeat.grant.filter(|it| it.run_id == self.me.run_id) {
             peer.lease_until = peer.lease_until.max(grant.sent_at.min(now).plus(usable));
         }
         let mut is_awaited = false;
         if self.own.map_epoch <= heartbeat.map_epoch {
             is_awaited = peer.granted_until <= now
-                || peer.grant.is_none_or(|grant| grant.incarnation != heartbeat.incarnation);
-            let Heartbeat { incarnation, sent_at, .. } = heartbeat;
-            peer.grant = Some(Grant { incarnation, sent_at });
+                || peer.grant.is_none_or(|grant| grant.run_id != heartbeat.run_id);
+            let Heartbeat { run_id, sent_at, .. } = heartbeat;
+            peer.grant = Some(Grant { run_id, sent_at });
             peer.granted_until = now.plus(lease);
         }
         if heartbeat.has_lease {
@@ -224,8 +224,8 @@ impl Leases {
     }
 
     /// Returns a member's process, or 0 if it has sent nothing.
-    pub(super) fn incarnation_of(&self, node: ReplicaId) -> u64 {
-        self.latest(node).map_or(0, |latest| latest.incarnation)
+    pub(super) fn run_id_of(&self, node: ReplicaId) -> u64 {
+        self.latest(node).map_or(0, |latest| latest.run_id)
     }
 
     pub(super) fn is_heard(&self, node: ReplicaId, now: Micros) -> bool {
@@ -248,7 +248,7 @@ impl Leases {
             |peer: &Peer| u64::from(now < peer.heard_until && peer.latest.suspects.contains(&node));
         let is_reachable = self.peers.get(&node).is_none_or(|peer| now < peer.lease_until);
         Status {
-            incarnation: latest.incarnation,
+            run_id: latest.run_id,
             map_epoch: latest.map_epoch,
             has_failed: self.is_suspect(node, now) && self.of_majority(1, suspects) == 1,
             is_stopping: latest.is_stopping,

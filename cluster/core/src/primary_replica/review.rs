@@ -85,7 +85,7 @@ impl Replicator {
                 // The node accepts a refill only if its own map names this primary.
                 let is_ready = status.is_available && self.map.epoch() <= status.map_epoch;
                 if follower.progress == Progress::Idle && is_ready {
-                    self.streams.open(Process { node, incarnation: status.incarnation });
+                    self.streams.open(Process { node, run_id: status.run_id });
                     follower.start_refill(self.streams.round());
                     effects.push(Effect::Refill(*id, node, serving.epoch));
                 }

@@ -16,9 +16,9 @@ use crate::consensus::{Micros, ReplicaId};
 /// The header of a batch of entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Batch {
-    /// The sender's incarnation.
+    /// The sender's run id.
     pub sender: u64,
-    /// The receiver's incarnation.
+    /// The receiver's run id.
     pub receiver: u64,
     /// The round of the stream's previous batch, or 0 if this batch opens a stream.
     pub previous: Round,
@@ -90,7 +90,7 @@ impl Streams {
 
     /// Opens a stream to a process, unless its node has one.
     pub(super) fn open(&mut self, to: Process) {
-        let new = Outbound { receiver: to.incarnation, first: self.round, ..Outbound::default() };
+        let new = Outbound { receiver: to.run_id, first: self.round, ..Outbound::default() };
         self.outbound.entry(to.node).or_insert(new).is_pending = true;
     }
 
@@ -98,9 +98,9 @@ impl Streams {
         self.outbound.remove(&node);
     }
 
-    /// Returns whether the stream to a node was opened for a process other than `incarnation`.
-    pub(super) fn leads_to_another_process(&self, node: ReplicaId, incarnation: u64) -> bool {
-        self.outbound.get(&node).is_some_and(|stream| stream.receiver != incarnation)
+    /// Returns whether the stream to a node was opened for a process other than `run_id`.
+    pub(super) fn leads_to_another_process(&self, node: ReplicaId, run_id: u64) -> bool {
+        self.outbound.get(&node).is_some_and(|stream| stream.receiver != run_id)
     }
 
     /// Returns the nodes that have a stream and are suspect or have stopped acknowledging.
@@ -129,7 +129,7 @@ impl Streams {
     }
 
     pub(super) fn flush(&mut self, now: Micros, effects: &mut Vec<Effect>) {
-        let (sender, round) = (self.me.incarnation, self.round);
+        let (sender, round) = (self.me.run_id, self.round);
         for (node, stream) in self.outbound.iter_mut().filter(|(_, stream)| stream.is_pending) {
             if !stream.is_waiting() {
                 stream.progress_at = now;
@@ -149,7 +149,7 @@ impl Streams {
         now: Micros,
     ) -> Result<(), Gap> {
         let Some(stream) = self.outbound.get_mut(&from) else { return Ok(()) };
-        if ack.sender != self.me.incarnation || !(stream.first..=stream.sent).contains(&ack.round) {
+        if ack.sender != self.me.run_id || !(stream.first..=stream.sent).contains(&ack.round) {
             return Ok(());
         }
         if ack.is_gap {
@@ -179,7 +179,7 @@ impl Streams {
         effects: &mut Vec<Effect>,
     ) {
         let Batch { sender, receiver, previous, round } = batch;
-        if receiver != self.me.incarnation {
+        if receiver != self.me.run_id {
             return;
         }
         let stream = self.inbound.entry(from).or_default();

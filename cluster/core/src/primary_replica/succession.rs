@@ -41,7 +41,7 @@ impl Members {
     ) -> Option<Primary> {
         let status = self.status(old.node);
         // A report from an older map may be that of the process before the primary.
-        let has_restarted = old.epoch <= status.map_epoch && status.incarnation != old.incarnation;
+        let has_restarted = old.epoch <= status.map_epoch && status.run_id != old.run_id;
         if !status.has_failed && !has_restarted {
             return None;
         }
@@ -88,7 +88,7 @@ impl Members {
         let keeps_data = old.in_sync.contains(node) || planted(Bug::OutOfSyncReplicaPromoted);
         Primary {
             node,
-            incarnation: self.status(node).incarnation,
+            run_id: self.status(node).run_id,
             epoch: self.map_epoch + 1,
             inherited_epoch: if keeps_data { old.epoch } else { 0 },
             in_sync: Configuration { voters: Vec::new() },

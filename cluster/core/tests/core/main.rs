@@ -7,4 +7,5 @@ mod common;
 mod data_driven;
 mod invalid_messages;
 mod model_check;
+mod primary_replica;
 mod random_simulation;

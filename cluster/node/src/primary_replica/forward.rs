@@ -49,7 +49,7 @@ pub(super) struct Forwards {
     in_flight: BTreeMap<u64, InFlight>,
     /// The highest map epoch that a response has reported.
     newest_map_epoch: u64,
-    /// The incarnation and the latest request id of each node that has sent requests.
+    /// The run id and the latest request id of each node that has sent requests.
     received: BTreeMap<ReplicaId, (u64, u64)>,
 }
 
@@ -79,9 +79,9 @@ impl Forwards {
     /// Records a request. Returns `false` for a duplicate.
     fn record_received(&mut self, from: Process, id: u64) -> bool {
         let latest = self.received.entry(from.node).or_default();
-        let is_new = latest.0 != from.incarnation || latest.1 < id;
+        let is_new = latest.0 != from.run_id || latest.1 < id;
         if is_new {
-            *latest = (from.incarnation, id);
+            *latest = (from.run_id, id);
         }
         is_new
     }
@@ -129,8 +129,7 @@ impl PrimaryReplica {
     pub(super) fn send_forwarded(&self) {
         let (requests, responses) = self.outbox.borrow_mut().end_round();
         for (to, requests) in requests {
-            let message =
-                Message::Requests(Requests { incarnation: self.me.incarnation, requests });
+            let message = Message::Requests(Requests { run_id: self.me.run_id, requests });
             if !self.peers.send_primary_replica(to, &message)
                 && let Message::Requests(Requests { requests, .. }) = message
             {
@@ -138,14 +137,14 @@ impl PrimaryReplica {
                 requests.iter().for_each(|request| forwards.finish(request.id, Forwarded::Refused));
             }
         }
-        for (Process { node, incarnation }, responses) in responses {
-            let responses = Responses { incarnation, map_epoch: self.map_epoch.get(), responses };
+        for (Process { node, run_id }, responses) in responses {
+            let responses = Responses { run_id, map_epoch: self.map_epoch.get(), responses };
             self.peers.send_primary_replica(node, &Message::Responses(responses));
         }
     }
 
     pub(super) fn on_responses(&self, responses: Responses) {
-        if responses.incarnation != self.me.incarnation {
+        if responses.run_id != self.me.run_id {
             return;
         }
         let mut forwards = self.forwards.borrow_mut();
@@ -160,7 +159,7 @@ impl PrimaryReplica {
     }
 
     pub(super) fn on_requests(&self, from: ReplicaId, requests: Requests) {
-        let from = Process { node: from, incarnation: requests.incarnation };
+        let from = Process { node: from, run_id: requests.run_id };
         for request in requests.requests {
             let id = request.id;
             if !self.forwards.borrow_mut().record_received(from, id) {

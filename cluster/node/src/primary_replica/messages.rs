@@ -7,9 +7,9 @@ use evenkeel_wire::peer::primary_replica::{self as wire, Message};
 
 pub(super) fn encode_heartbeat(heartbeat: Heartbeat) -> Message {
     Message::Heartbeat(wire::Heartbeat {
-        incarnation: heartbeat.incarnation,
+        run_id: heartbeat.run_id,
         sent_us: heartbeat.sent_at.0,
-        granted_incarnation: heartbeat.grant.map_or(0, |grant| grant.incarnation),
+        granted_run_id: heartbeat.grant.map_or(0, |grant| grant.run_id),
         granted_sent_us: heartbeat.grant.map_or(0, |grant| grant.sent_at.0),
         map_epoch: heartbeat.map_epoch,
         fence: heartbeat.fence,
@@ -21,11 +21,11 @@ pub(super) fn encode_heartbeat(heartbeat: Heartbeat) -> Message {
 }
 
 pub(super) fn decode_heartbeat(heartbeat: wire::Heartbeat) -> Heartbeat {
-    let (incarnation, sent_at) = (heartbeat.granted_incarnation, Micros(heartbeat.granted_sent_us));
+    let (run_id, sent_at) = (heartbeat.granted_run_id, Micros(heartbeat.granted_sent_us));
     Heartbeat {
-        incarnation: heartbeat.incarnation,
+        run_id: heartbeat.run_id,
         sent_at: Micros(heartbeat.sent_us),
-        grant: (incarnation != 0).then_some(Grant { incarnation, sent_at }),
+        grant: (run_id != 0).then_some(Grant { run_id, sent_at }),
         map_epoch: heartbeat.map_epoch,
         fence: heartbeat.fence,
         has_lease: heartbeat.has_lease,

@@ -92,7 +92,7 @@ impl PrimaryReplica {
         groups: &Rc<Groups>,
         client: &Rc<GroupClient>,
     ) -> Rc<PrimaryReplica> {
-        let me = Process { node: context.replica(), incarnation: runtime::random_u64().max(1) };
+        let me = Process { node: context.replica(), run_id: runtime::random_u64().max(1) };
         let map = placement.map();
         let this = Rc::new(PrimaryReplica {
             context: Rc::clone(context),

@@ -24,7 +24,7 @@ const OVERHEAD_BYTES: usize = 32;
 pub(super) struct Outbox {
     streams: BTreeMap<ReplicaId, Stream>,
     requests: BTreeMap<ReplicaId, Frame<Request>>,
-    /// By node and incarnation.
+    /// By node and run id.
     responses: BTreeMap<(ReplicaId, u64), Frame<Response>>,
     is_full: bool,
 }
@@ -96,7 +96,7 @@ impl Outbox {
 
     pub(super) fn add_response(&mut self, to: Process, response: Response) {
         let size = response.reply.len();
-        let frame = self.responses.entry((to.node, to.incarnation)).or_default();
+        let frame = self.responses.entry((to.node, to.run_id)).or_default();
         self.is_full |= frame.add(response, size);
     }
 
@@ -112,7 +112,7 @@ impl Outbox {
         let responses = std::mem::take(&mut self.responses).into_iter();
         (
             requests.map(|(to, frame)| (to, frame.items)),
-            responses.map(|((node, incarnation), it)| (Process { node, incarnation }, it.items)),
+            responses.map(|((node, run_id), it)| (Process { node, run_id }, it.items)),
         )
     }
 }

@@ -59,7 +59,7 @@ impl PrimaryReplica {
         if !self.step(Input::Batch(from, batch)) {
             return;
         }
-        let from = Process { node: from, incarnation: batch.sender };
+        let from = Process { node: from, run_id: batch.sender };
         let keyspaces = self.keyspaces.borrow();
         for (id, entry) in Entries::new(&entries).flatten() {
             if let Some(keyspace) = keyspaces.get(&KeyspaceId(id)) {

@@ -42,15 +42,15 @@ pub enum Message {
 /// Requests and grants a lease, and reports the sender's state.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Heartbeat {
-    /// The sender's incarnation.
+    /// The sender's run id.
     #[prost(fixed64, tag = "1")]
-    pub incarnation: u64,
+    pub run_id: u64,
     /// The sender's monotonic clock, in microseconds.
     #[prost(uint64, tag = "2")]
     pub sent_us: u64,
-    /// The `incarnation` of the receiver's latest heartbeat that got a lease, or 0 for none.
+    /// The `run_id` of the receiver's latest heartbeat that got a lease, or 0 for none.
     #[prost(fixed64, tag = "3")]
-    pub granted_incarnation: u64,
+    pub granted_run_id: u64,
     /// The `sent_us` of that heartbeat.
     #[prost(uint64, tag = "4")]
     pub granted_sent_us: u64,
@@ -77,10 +77,10 @@ pub struct Heartbeat {
 /// The next entries of the replication stream between two processes.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Batch {
-    /// The sender's incarnation.
+    /// The sender's run id.
     #[prost(fixed64, tag = "1")]
     pub sender: u64,
-    /// The receiver's incarnation.
+    /// The receiver's run id.
     #[prost(fixed64, tag = "2")]
     pub receiver: u64,
     /// The round of the previous batch, or 0 at the start of a stream.
@@ -114,9 +114,9 @@ pub struct Ack {
 /// Requests for shards of which the receiver is the primary.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Requests {
-    /// The sender's incarnation.
+    /// The sender's run id.
     #[prost(fixed64, tag = "1")]
-    pub incarnation: u64,
+    pub run_id: u64,
     /// The requests, in the order of their ids.
     #[prost(message, repeated, tag = "2")]
     pub requests: Vec<Request>,
@@ -159,9 +159,9 @@ pub struct QueuedCommand {
 /// The results of requests, in any order.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Responses {
-    /// `Requests::incarnation`.
+    /// `Requests::run_id`.
     #[prost(fixed64, tag = "1")]
-    pub incarnation: u64,
+    pub run_id: u64,
     /// The epoch of the primary's placement map.
     #[prost(uint64, tag = "2")]
     pub map_epoch: u64,

@@ -7,16 +7,13 @@ use super::{Knobs, Plan};
 use crate::random::Random;
 use crate::reports::repro::DecisionRecord;
 
-/// The checker of both workloads.
-pub(crate) const ORACLE: &str = "commands";
-
 const PREFIX: &str = "workload/";
 /// Memory budget in bytes that holds the keys of `Commands`, including replaced ones.
 const COMMANDS_BYTES_MIN: u64 = 64 << 10;
 /// Memory budget in bytes that holds the keys of `ManyKeys`, including replaced ones.
 const MANY_KEYS_BYTES_MIN: u64 = 16 << 20;
 
-/// A workload whose replies are checked against the reference model.
+/// A workload that a plan enables by name.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
@@ -25,16 +22,28 @@ pub enum NamedWorkload {
     Commands,
     /// So many long keys in one hash slot that a checkpoint writes their index pages in slices.
     ManyKeys,
+    /// Reads and writes in primary-replica keyspaces, which must return no stale value.
+    PrimaryReplica,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 2] = [NamedWorkload::Commands, NamedWorkload::ManyKeys];
+    pub(crate) const ALL: [NamedWorkload; 3] =
+        [NamedWorkload::Commands, NamedWorkload::ManyKeys, NamedWorkload::PrimaryReplica];
 
     /// Returns the workload's name in scenario files.
     pub fn name(self) -> &'static str {
         match self {
             NamedWorkload::Commands => "commands",
             NamedWorkload::ManyKeys => "many-keys",
+            NamedWorkload::PrimaryReplica => "primary-replica",
+        }
+    }
+
+    /// Returns the name of its checker.
+    pub(crate) fn oracle(self) -> &'static str {
+        match self {
+            NamedWorkload::Commands | NamedWorkload::ManyKeys => "commands",
+            NamedWorkload::PrimaryReplica => "stale-reads",
         }
     }
 
@@ -43,11 +52,12 @@ impl NamedWorkload {
         match self {
             NamedWorkload::Commands => 1_000..1_003,
             NamedWorkload::ManyKeys => 1_010..1_011,
+            NamedWorkload::PrimaryReplica => 1_020..1_025,
         }
     }
 
-    /// Returns the workload of an entry in a decision log. The entry's steps are then commands in
-    /// the format of `evenkeel_model::text`.
+    /// Returns the workload of an entry in a decision log. The entry's steps are then in that
+    /// workload's format.
     pub(crate) fn of(record: &DecisionRecord) -> Option<NamedWorkload> {
         NamedWorkload::ALL.into_iter().find(|workload| workload.clients().contains(&record.client))
     }
@@ -89,6 +99,9 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     if COMMANDS_BYTES_MIN <= knobs.memory_bytes && is_drawn(NamedWorkload::Commands, 2) {
         knobs.enable(NamedWorkload::Commands.entry());
     }
+    if is_drawn(NamedWorkload::PrimaryReplica, 2) {
+        knobs.enable(NamedWorkload::PrimaryReplica.entry());
+    }
     let has_space = MANY_KEYS_BYTES_MIN <= knobs.memory_bytes && knobs.log_size_max == 0;
     if has_space && is_drawn(NamedWorkload::ManyKeys, 2) {
         knobs.enable(NamedWorkload::ManyKeys.entry());
@@ -109,7 +122,7 @@ mod tests {
         let all: Vec<Knobs> = (0..1_000).map(|seed| plan(seed, Scenario::Swarm).knobs).collect();
         for workload in NamedWorkload::ALL {
             let with: Vec<_> = all.iter().filter(|knobs| knobs.has_workload(workload)).collect();
-            assert!((30..300).contains(&with.len()), "{workload:?}: {}", with.len());
+            assert!((30..400).contains(&with.len()), "{workload:?}: {}", with.len());
             assert!(with.iter().all(|knobs| !knobs.flushes));
             let mut entries = with.iter().flat_map(|knobs| knobs.buggify_points());
             let points = buggify::names();
@@ -122,7 +135,10 @@ mod tests {
         let head = "{ about: A test., nodes: 1, lasts: 1s, clients: 1, think: 1ms, objects: [text]";
         let parse = |rest| ScenarioFile::parse("test", &format!("{head}, {rest} }}"));
         let knobs = parse("workloads: [many-keys]").unwrap().plan(1).unwrap().knobs;
-        assert_eq!(NamedWorkload::ALL.map(|workload| knobs.has_workload(workload)), [false, true]);
+        assert_eq!(
+            NamedWorkload::ALL.map(|workload| knobs.has_workload(workload)),
+            [false, true, false]
+        );
         assert!(parse("workloads: [other]").unwrap_err().contains("many-keys"));
         let with_flushes = parse("workloads: [commands], knobs: { flushes: true }");
         assert!(with_flushes.unwrap_err().contains("flushes"));

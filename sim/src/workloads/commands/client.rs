@@ -11,8 +11,8 @@ use evenkeel_wire::reply::Reply;
 
 use crate::checkers::history::Outcome;
 use crate::environment::fault::{Fault, NodeIndex};
+use crate::scenarios::plan::NamedWorkload;
 use crate::scenarios::plan::Plan;
-use crate::scenarios::plan::named_workloads::ORACLE;
 use crate::simulation::World;
 use crate::workloads::clients::{Session, moved_to};
 use crate::workloads::requests;
@@ -98,7 +98,7 @@ impl Client {
                 self.remember(span_ns, command, reply);
                 if let Err(mismatch) = verdict {
                     let claim = format!("client {}: {mismatch}", self.number);
-                    world.fail(ORACLE, claim, self.related_commands());
+                    world.fail(NamedWorkload::Commands.oracle(), claim, self.related_commands());
                     return None;
                 }
             }

@@ -73,7 +73,7 @@ struct PrimaryProto {
     #[prost(fixed64, repeated, tag = "3")]
     in_sync: Vec<u64>,
     #[prost(fixed64, tag = "4")]
-    incarnation: u64,
+    run_id: u64,
     #[prost(uint64, tag = "5")]
     inherited_epoch: u64,
 }
@@ -266,7 +266,7 @@ impl PrimaryProto {
     fn of(primary: &Primary) -> PrimaryProto {
         PrimaryProto {
             node: primary.node.0,
-            incarnation: primary.incarnation,
+            run_id: primary.run_id,
             epoch: primary.epoch,
             inherited_epoch: primary.inherited_epoch,
             in_sync: ids(&primary.in_sync),
@@ -276,7 +276,7 @@ impl PrimaryProto {
     fn parse(self) -> Primary {
         Primary {
             node: ReplicaId(self.node),
-            incarnation: self.incarnation,
+            run_id: self.run_id,
             epoch: self.epoch,
             inherited_epoch: self.inherited_epoch,
             in_sync: nodes(self.in_sync),

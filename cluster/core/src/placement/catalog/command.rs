@@ -95,7 +95,7 @@ impl Catalog {
                 for (id, new) in shards {
                     let old = self.shard_mut(*id)?.primary.replace(new.clone());
                     let is_fenced = |old: Primary| {
-                        let term = |it: &Primary| (it.epoch, it.node, it.incarnation);
+                        let term = |it: &Primary| (it.epoch, it.node, it.run_id);
                         old.epoch < new.epoch || term(&old) == term(new)
                     };
                     if !old.is_some_and(is_fenced) {

@@ -225,7 +225,7 @@ fn place(map: &PlacementMap, keyspace: &KeyspaceEntry, shard: u16) -> Shard {
         Mode::PrimaryReplica | Mode::Local => {
             let primary = Primary {
                 node: chosen[0],
-                incarnation: 0,
+                run_id: 0,
                 epoch: 1,
                 inherited_epoch: 0,
                 in_sync: none.clone(),

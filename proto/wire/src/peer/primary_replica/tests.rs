@@ -44,8 +44,8 @@ fn only_decode_any_accepts_these_frames() {
         Message::Heartbeat(Heartbeat { fence: 4, suspects: vec![8], ..Heartbeat::default() }),
         Message::Batch(Batch { round: 2, entries: ENCODED[0].into(), ..Batch::default() }),
         Message::Ack(Ack { round: 2, is_gap: true, ..Ack::default() }),
-        Message::Requests(Requests { incarnation: 5, requests: vec![request] }),
-        Message::Responses(Responses { incarnation: 5, map_epoch: 3, responses: vec![response] }),
+        Message::Requests(Requests { run_id: 5, requests: vec![request] }),
+        Message::Responses(Responses { run_id: 5, map_epoch: 3, responses: vec![response] }),
     ];
     for (kind, message) in (15..).zip(messages) {
         let mut bytes = BytesMut::new();

@@ -1,0 +1,377 @@
+//! A seeded model test of primary-replica replication. Each shard is one register, and the
+//! placement map is a single value that nodes learn late and forget when they restart.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use evenkeel_core::consensus::{Micros, ReplicaId};
+use evenkeel_core::paxos::timing::Timing;
+use evenkeel_core::placement::catalog::{CatalogCommand, KeyspaceId, ShardId};
+use evenkeel_core::placement::{NodeInfo, PlacementMap};
+use evenkeel_core::primary_replica::{Ack, Batch, Effect, Heartbeat, Input, Process, Replicator};
+
+const STEP_US: u64 = 10_000;
+const STEPS_PER_TICK: u64 = 5;
+const STEPS_PER_SECOND: u64 = 100;
+/// The shards that get reads and writes.
+const USED_SHARD_COUNT: u64 = 6;
+
+#[derive(Clone)]
+enum Entry {
+    Refill(ShardId, u64),
+    Put(ShardId, u64),
+}
+
+#[derive(Clone)]
+enum Event {
+    Heartbeat(usize, Heartbeat),
+    Batch(usize, Batch, Vec<Entry>),
+    Ack(usize, Ack),
+    Commit(CatalogCommand),
+}
+
+struct Node {
+    process: Process,
+    core: Replicator,
+    values: BTreeMap<ShardId, u64>,
+    unsent: BTreeMap<ReplicaId, Vec<Entry>>,
+    /// The shard, round and value of each unacknowledged write.
+    uncommitted: Vec<(ShardId, u64, u64)>,
+    is_confirmed: bool,
+}
+
+struct Model {
+    random: u64,
+    step: u64,
+    map: PlacementMap,
+    initial_map: PlacementMap,
+    nodes: Vec<Node>,
+    /// The step at which each event is due, and its receiver.
+    events: Vec<(u64, usize, Event)>,
+    blocked: BTreeSet<(usize, usize)>,
+    paused: Option<usize>,
+    has_faults: bool,
+    /// Values increase, so a read must not return less than the last acknowledged one.
+    last_value: u64,
+    acknowledged: BTreeMap<ShardId, u64>,
+}
+
+fn shard(number: u64) -> ShardId {
+    ShardId { keyspace: KeyspaceId(1), shard: number as u16 }
+}
+
+impl Model {
+    fn new(seed: u64, node_count: u64) -> Model {
+        let address = "127.0.0.1:1".parse().unwrap();
+        let info = |id| NodeInfo {
+            replica: ReplicaId(id),
+            name: format!("n{id}"),
+            peer_address: address,
+            client_address: address,
+        };
+        let map = PlacementMap::initial((0..node_count).map(|it| info(it + 1)).collect(), 1);
+        let map = map.unwrap().with_shared_keyspace().unwrap();
+        let mut model = Model {
+            random: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1,
+            step: 0,
+            initial_map: map.clone(),
+            map,
+            nodes: Vec::new(),
+            events: Vec::new(),
+            blocked: BTreeSet::new(),
+            paused: None,
+            has_faults: false,
+            last_value: 0,
+            acknowledged: BTreeMap::new(),
+        };
+        model.nodes = (0..node_count as usize).map(|index| model.new_node(index)).collect();
+        model
+    }
+
+    fn below(&mut self, bound: u64) -> u64 {
+        self.random ^= self.random << 13;
+        self.random ^= self.random >> 7;
+        self.random ^= self.random << 17;
+        (self.random >> 16) % bound
+    }
+
+    /// Clocks run fast or slow by the most that `Timing` allows.
+    fn now(&self, index: usize) -> Micros {
+        let true_us = self.step * STEP_US;
+        let drift_us = true_us * u64::from(Timing::default().drift_ppm) / 1_000_000;
+        Micros(if index.is_multiple_of(2) { true_us + drift_us } else { true_us - drift_us })
+    }
+
+    fn new_node(&mut self, index: usize) -> Node {
+        let process =
+            Process { node: ReplicaId(index as u64 + 1), run_id: 1 + self.below(1 << 40) };
+        let core = Replicator::new(process, Timing::default(), &self.initial_map, self.now(index));
+        let (values, unsent) = (BTreeMap::new(), BTreeMap::new());
+        Node { process, core, values, unsent, uncommitted: Vec::new(), is_confirmed: false }
+    }
+
+    fn restart(&mut self, index: usize) {
+        self.nodes[index] = self.new_node(index);
+        // The transport delivers nothing of a process after a message of the next one.
+        self.events.retain(|(_, to, event)| match event {
+            Event::Heartbeat(from, _) | Event::Batch(from, ..) | Event::Ack(from, _) => {
+                *from != index
+            }
+            Event::Commit(_) => *to != index,
+        });
+    }
+
+    fn send(&mut self, from: usize, to: ReplicaId, event: Event) {
+        let to = to.0 as usize - 1;
+        let copy_count = match self.below(300) {
+            _ if self.blocked.contains(&(from, to)) => 0,
+            0 if self.has_faults => 0,
+            1..5 if self.has_faults => 2,
+            _ => 1,
+        };
+        for copy in 0..copy_count {
+            let delay = if copy == 0 { 1 } else { 1 + self.below(50) };
+            self.events.push((self.step + delay, to, event.clone()));
+        }
+    }
+
+    /// Returns whether a batch must be applied.
+    fn input(&mut self, index: usize, input: Input<'_>) -> bool {
+        let (now, mut effects) = (self.now(index), Vec::new());
+        self.nodes[index].core.step(now, input, &mut effects);
+        let (must_apply, mut refilled) = (effects.contains(&Effect::Apply), Vec::new());
+        for effect in effects {
+            let node = &mut self.nodes[index];
+            match effect {
+                Effect::Heartbeat(to, it) => self.send(index, to, Event::Heartbeat(index, it)),
+                Effect::Ack(to, ack) => self.send(index, to, Event::Ack(index, ack)),
+                Effect::Batch(to, batch) => {
+                    let entries = node.unsent.remove(&to).unwrap_or_default();
+                    self.send(index, to, Event::Batch(index, batch, entries));
+                }
+                Effect::Apply => (),
+                Effect::CloseStream(to) => _ = node.unsent.remove(&to),
+                Effect::Refill(id, to, epoch) => {
+                    let copy = node.values.get(&id).map(|value| Entry::Put(id, *value));
+                    let entries = [Entry::Refill(id, epoch)].into_iter().chain(copy);
+                    node.unsent.entry(to).or_default().extend(entries);
+                    refilled.push(Input::Refilled(id, to));
+                }
+                Effect::Discard(id) => _ = node.values.remove(&id),
+                Effect::Committed(id, round) => self.acknowledge(index, id, round),
+                Effect::Deposed(id) => node.uncommitted.retain(|write| write.0 != id),
+                Effect::Propose(command) => {
+                    let due = self.step + 1 + self.below(5);
+                    self.events.push((due, index, Event::Commit(command)));
+                }
+            }
+        }
+        refilled.into_iter().for_each(|input| _ = self.input(index, input));
+        must_apply
+    }
+
+    fn acknowledge(&mut self, index: usize, id: ShardId, round: u64) {
+        let writes = &mut self.nodes[index].uncommitted;
+        for (_, _, value) in writes.extract_if(.., |write| write.0 == id && write.1 <= round) {
+            let latest = self.acknowledged.entry(id).or_default();
+            *latest = value.max(*latest);
+        }
+    }
+
+    fn deliver(&mut self, to: usize, event: Event) {
+        let id = |index: usize| ReplicaId(index as u64 + 1);
+        match event {
+            Event::Heartbeat(from, it) => _ = self.input(to, Input::Heartbeat(id(from), it)),
+            Event::Ack(from, ack) => _ = self.input(to, Input::Ack(id(from), ack)),
+            Event::Batch(from, batch, entries) => {
+                let is_next = self.input(to, Input::Batch(id(from), batch));
+                let from = Process { node: id(from), run_id: batch.sender };
+                for entry in entries.into_iter().filter(|_| is_next) {
+                    match entry {
+                        Entry::Refill(id, epoch) => {
+                            _ = self.input(to, Input::Refill(from, id, epoch))
+                        }
+                        Entry::Put(id, value) if self.nodes[to].core.follows(id, from) => {
+                            self.nodes[to].values.insert(id, value);
+                        }
+                        Entry::Put(id, _) => _ = self.input(to, Input::Unexpected(from, id)),
+                    }
+                }
+            }
+            Event::Commit(command) => {
+                let is_current = command.at_epoch == self.map.epoch();
+                let has_quorum = self.has_quorum(to);
+                if has_quorum {
+                    assert_eq!(self.map.apply_to_catalog(&command).is_ok(), is_current);
+                }
+                let is_known = has_quorum && !(self.has_faults && self.below(10) == 0);
+                self.input(to, Input::ProposalEnded(is_known.then_some(self.map.epoch())));
+            }
+        }
+    }
+
+    fn has_quorum(&self, index: usize) -> bool {
+        let is_linked = |other: &usize| {
+            !self.blocked.contains(&(index, *other)) && !self.blocked.contains(&(*other, index))
+        };
+        self.nodes.len() / 2 < (0..self.nodes.len()).filter(is_linked).count()
+    }
+
+    fn inject_fault(&mut self) {
+        let count = self.nodes.len();
+        let [node, other] = [0; 2].map(|_| self.below(count as u64) as usize);
+        let others = (0..count).filter(|it| *it != node);
+        match self.below(8) {
+            0 => self.restart(node),
+            1 => self.paused = Some(node),
+            2 => self.blocked.extend(others.flat_map(|it| [(node, it), (it, node)])),
+            3 if node != other => _ = self.blocked.insert((node, other)),
+            _ => (self.blocked, self.paused) = (BTreeSet::new(), None),
+        }
+    }
+
+    /// Checks every node that serves a shard, and sometimes writes to it.
+    fn use_shard(&mut self, id: ShardId) {
+        let serves = |it: &usize| self.nodes[*it].core.serving(id, self.now(*it)).is_some();
+        let serving: Vec<usize> = (0..self.nodes.len()).filter(serves).collect();
+        assert!(serving.len() <= 1, "nodes {serving:?} both serve {id:?}");
+        let Some(&index) = serving.first().filter(|it| Some(**it) != self.paused) else { return };
+        let (value, latest) = (self.nodes[index].values.get(&id), self.acknowledged.get(&id));
+        assert!(value.is_none() || latest <= value, "{value:?} after {latest:?} in {id:?}");
+        let now = self.now(index);
+        let accepts_writes = self.nodes[index].core.serving(id, now).unwrap().accepts_writes;
+        if !self.has_faults || !accepts_writes || self.below(20) != 0 {
+            return;
+        }
+        self.write(index, id);
+    }
+
+    fn write(&mut self, index: usize, id: ShardId) {
+        self.last_value += 1;
+        let node = &mut self.nodes[index];
+        node.values.insert(id, self.last_value);
+        for to in node.core.followers(id) {
+            node.unsent.entry(to).or_default().push(Entry::Put(id, self.last_value));
+        }
+        node.uncommitted.push((id, node.core.round(), self.last_value));
+        self.input(index, Input::Wrote(id));
+        let committed = self.nodes[index].core.serving(id, self.now(index)).unwrap().committed;
+        self.acknowledge(index, id, committed);
+    }
+
+    fn run(&mut self, step_count: u64) {
+        for _ in 0..step_count {
+            self.step += 1;
+            if self.has_faults && self.below(40) == 0 {
+                self.inject_fault();
+            }
+            let (step, paused) = (self.step, self.paused);
+            let is_due = |it: &mut (u64, usize, Event)| it.0 <= step && Some(it.1) != paused;
+            let due: Vec<_> = self.events.extract_if(.., is_due).collect();
+            due.into_iter().for_each(|(_, to, event)| self.deliver(to, event));
+            (0..USED_SHARD_COUNT).for_each(|number| self.use_shard(shard(number)));
+            (0..self.nodes.len()).filter(|it| Some(*it) != paused).for_each(|it| self.poll(it));
+        }
+    }
+
+    fn poll(&mut self, index: usize) {
+        let node = &self.nodes[index];
+        let is_behind = !node.is_confirmed || node.core.map().epoch() < self.map.epoch();
+        if is_behind && self.has_quorum(index) && (!self.has_faults || self.below(4) == 0) {
+            self.input(index, Input::Map(&self.map.clone()));
+            if !std::mem::replace(&mut self.nodes[index].is_confirmed, true) {
+                self.input(index, Input::MapConfirmed);
+            }
+        }
+        let is_tick = (self.step + index as u64).is_multiple_of(STEPS_PER_TICK);
+        self.input(index, if is_tick { Input::Tick } else { Input::Flush });
+    }
+
+    fn server(&self, id: ShardId) -> Option<usize> {
+        (0..self.nodes.len()).find(|it| self.nodes[*it].core.serving(id, self.now(*it)).is_some())
+    }
+
+    fn write_all(&mut self) {
+        for id in (0..USED_SHARD_COUNT).map(shard) {
+            self.write(self.server(id).unwrap(), id);
+        }
+        self.run(5);
+    }
+
+    fn assert_all_values_are_served(&self) {
+        for id in (0..USED_SHARD_COUNT).map(shard) {
+            let value = self.server(id).and_then(|index| self.nodes[index].values.get(&id));
+            assert_eq!(value, Some(&self.acknowledged[&id]), "{id:?}");
+        }
+    }
+
+    /// Checks that every shard has its first primary and a replica in sync.
+    fn assert_is_settled(&self) {
+        let shards = self.map.catalog().shards().zip(self.initial_map.catalog().shards());
+        for ((id, _, now), (_, _, first)) in shards {
+            let primary = now.primary.as_ref().unwrap();
+            assert_eq!(primary.node, first.primary.as_ref().unwrap().node, "{id:?}");
+            assert_eq!(Process::of(primary), self.nodes[self.server(id).unwrap()].process);
+            assert_eq!(primary.in_sync.voters.len(), 1, "{id:?}");
+        }
+    }
+}
+
+#[test]
+fn no_fault_makes_a_primary_serve_a_replaced_value() {
+    let chosen = std::env::var("SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
+    for seed in chosen.map_or(0..60, |seed| seed..seed + 1) {
+        #[expect(clippy::print_stdout, reason = "shown only if the test fails")]
+        {
+            println!("replay with: SEED={seed} cargo test -p evenkeel-core primary_replica");
+        }
+        let mut model = Model::new(seed, 3 + seed % 2 * 2);
+        model.has_faults = true;
+        model.run(20 * STEPS_PER_SECOND);
+        (model.has_faults, model.blocked, model.paused) = (false, BTreeSet::new(), None);
+        model.run(4 * STEPS_PER_SECOND);
+        model.assert_is_settled();
+        let epoch = model.map.epoch();
+        model.write_all();
+        model.run(STEPS_PER_SECOND);
+        assert_eq!(model.map.epoch(), epoch, "a healthy cluster does not change the map");
+    }
+}
+
+#[test]
+fn failover_keeps_the_data_and_takes_less_than_700_ms() {
+    let mut model = Model::new(1, 3);
+    model.run(2 * STEPS_PER_SECOND);
+    model.write_all();
+    model.blocked.extend([(0, 1), (0, 2), (1, 0), (2, 0)]);
+    model.run(STEPS_PER_SECOND * 7 / 10);
+    model.assert_all_values_are_served();
+    model.blocked.clear();
+    model.restart(0);
+    model.run(2 * STEPS_PER_SECOND);
+    model.assert_is_settled();
+    model.assert_all_values_are_served();
+}
+
+#[test]
+fn one_broken_link_moves_no_primary() {
+    let mut model = Model::new(1, 3);
+    model.run(2 * STEPS_PER_SECOND);
+    let servers = |model: &Model| (0..32).map(|it| model.server(shard(it))).collect::<Vec<_>>();
+    let before = servers(&model);
+    model.blocked.extend([(0, 1), (1, 0)]);
+    model.run(3 * STEPS_PER_SECOND);
+    assert_eq!(servers(&model), before);
+}
+
+#[test]
+fn a_stopping_node_hands_over_its_shards_before_its_lease_would_end() {
+    let mut model = Model::new(1, 3);
+    model.run(2 * STEPS_PER_SECOND);
+    model.write_all();
+    model.input(0, Input::Stop);
+    assert!(model.nodes[0].core.is_needed(model.now(0)));
+    model.run(STEPS_PER_SECOND * 35 / 100);
+    assert!(!model.nodes[0].core.is_needed(model.now(0)));
+    assert!((0..32).all(|number| model.server(shard(number)).is_some_and(|index| index != 0)));
+    model.assert_all_values_are_served();
+}

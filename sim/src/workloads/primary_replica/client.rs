@@ -1,0 +1,156 @@
+//! Sends one step of the workload, and passes its commands and replies to the checker.
+
+use evenkeel_wire::error::Outcome;
+use evenkeel_wire::reply::Reply;
+
+use super::{SHARED, SHARED_KEY_COUNT, fail, words};
+use crate::checkers::stale_reads::{Key, Sent, StaleReadChecker, WriteId};
+use crate::simulation::World;
+use crate::workloads::clients::Session;
+
+/// The padding of a value in a small keyspace, whose budget then holds about ten values.
+const PADDING_BYTES: usize = 6_000;
+
+/// A session and its selected keyspace.
+pub(super) type Connection = (Session, u8);
+
+#[derive(Default)]
+pub(super) struct Client {
+    pub(super) hits: u64,
+    pub(super) misses: u64,
+}
+
+/// A command that has been sent.
+struct Request<'a> {
+    verb: &'a str,
+    keys: Vec<Key>,
+    sent: Sent,
+    writes: Vec<WriteId>,
+}
+
+impl Client {
+    /// Runs a step. Returns the connection unless it has ended.
+    pub(super) async fn send(
+        &mut self,
+        world: &World,
+        (mut session, selected): Connection,
+        steps: &str,
+    ) -> Option<Connection> {
+        let parsed = steps.split_once(' ').and_then(|(it, rest)| Some((it.parse().ok()?, rest)));
+        let Some((keyspace, pipeline)) = parsed else {
+            // An admin command. The checks hold whether or not it takes effect.
+            return session.exchange(&[words(steps)]).await.ok().map(|_| (session, selected));
+        };
+        if keyspace != selected
+            && session.exchange(&[words(&format!("SELECT {keyspace}"))]).await.ok()? != [Reply::OK]
+        {
+            return Some((session, selected));
+        }
+        let requests: Vec<Request<'_>> = {
+            let checker = &mut world.primary_replica.borrow_mut().checker;
+            let time = checker.tick();
+            let commands = pipeline.split(';').enumerate();
+            let begin =
+                |(position, it)| Request::begin(checker, keyspace, it, Sent { time, position });
+            commands.map(begin).collect()
+        };
+        let commands: Vec<_> = requests.iter().map(|request| words(&request.text())).collect();
+        let replies = session.exchange(&commands).await.ok()?;
+        for (request, reply) in requests.iter().zip(&replies) {
+            let result =
+                self.record(&mut world.primary_replica.borrow_mut().checker, request, reply);
+            if let Err(claim) = result {
+                fail(world, format!("{claim} (`{}` in `{steps}`)", request.verb));
+            }
+        }
+        Some((session, keyspace))
+    }
+
+    fn record(
+        &mut self,
+        checker: &mut StaleReadChecker,
+        request: &Request<'_>,
+        reply: &Reply,
+    ) -> Result<(), String> {
+        let Request { verb, keys, sent, writes } = request;
+        let is_applied = match (*verb, reply) {
+            (_, Reply::Error(_)) => match reply.error_kind().map(|kind| kind.outcome()) {
+                Some(Outcome::NotApplied) => false,
+                _ => return Ok(()),
+            },
+            ("SETNX", Reply::Integer(0)) => false,
+            ("SETXX", Reply::Null) => {
+                // The client was told that the key is absent, so no older value may return.
+                let delete = checker.begin_write(keys[0], true, *sent);
+                checker.acknowledge(delete);
+                false
+            }
+            _ => true,
+        };
+        let values = match (*verb, reply) {
+            (_, Reply::Error(_)) => &[],
+            ("MGET", Reply::Array(values)) if values.len() == keys.len() => &values[..],
+            ("GET" | "MGET" | "GETSET" | "GETDEL", _) => std::slice::from_ref(reply),
+            _ => &[],
+        };
+        for (key, value) in keys.iter().zip(values) {
+            if *value == Reply::Null {
+                self.misses += 1;
+                continue;
+            }
+            self.hits += 1;
+            let id = write_id(value).ok_or_else(|| format!("unexpected reply {value:?}"))?;
+            checker.read(*key, *sent, id)?;
+        }
+        for id in writes {
+            match is_applied {
+                true => checker.acknowledge(*id),
+                false => checker.refuse(*id)?,
+            }
+        }
+        Ok(())
+    }
+}
+
+impl<'a> Request<'a> {
+    fn begin(
+        checker: &mut StaleReadChecker,
+        keyspace: u8,
+        text: &'a str,
+        sent: Sent,
+    ) -> Request<'a> {
+        let mut parts = text.split(' ');
+        let verb = parts.next().unwrap_or_default();
+        let keys: Vec<Key> = match verb {
+            "FLUSHDB" => (0..SHARED_KEY_COUNT as u32).map(|key| (keyspace, key)).collect(),
+            _ => parts.filter_map(|key| Some((keyspace, key.parse().ok()?))).collect(),
+        };
+        let is_delete = matches!(verb, "DEL" | "GETDEL" | "FLUSHDB");
+        let written = keys.iter().filter(|_| !matches!(verb, "GET" | "MGET"));
+        let writes = written.map(|key| checker.begin_write(*key, is_delete, sent)).collect();
+        Request { verb, keys, sent, writes }
+    }
+
+    /// Returns the command as words that are separated by spaces.
+    fn text(&self) -> String {
+        let names: Vec<String> = self.keys.iter().map(|(_, key)| format!("key:{key}")).collect();
+        let value = |index: usize| {
+            let padding = if self.keys[index].0 == SHARED { 0 } else { PADDING_BYTES };
+            format!("{}{}", self.writes[index], ".".repeat(padding))
+        };
+        let pair = |index: usize| format!("{} {}", names[index], value(index));
+        match self.verb {
+            "FLUSHDB" => "FLUSHDB".to_owned(),
+            "SET" | "SETNX" | "GETSET" => format!("{} {}", self.verb, pair(0)),
+            "SETXX" => format!("SET {} XX", pair(0)),
+            "PSETEX" => format!("SET {} PX 100", pair(0)),
+            "MSET" => format!("MSET {} {}", pair(0), pair(1)),
+            verb => format!("{verb} {}", names.join(" ")),
+        }
+    }
+}
+
+fn write_id(value: &Reply) -> Option<WriteId> {
+    let Reply::Bulk(bytes) = value else { return None };
+    std::str::from_utf8(bytes).ok()?.trim_end_matches('.').parse().ok()
+}

@@ -1,0 +1,179 @@
+//! The in-memory keyspaces of a cluster: failover, refill, routing and `FLUSHALL`.
+
+use std::process::Stdio;
+
+use crate::binary::{Process, TempDir, command, signal};
+use crate::cluster::{Cluster, wait_until};
+use crate::resp::{Reply, Resp};
+
+const KEY_COUNT: usize = 300;
+
+fn ok() -> Reply {
+    Reply::Simple("OK".to_owned())
+}
+
+fn bulk(text: &str) -> Reply {
+    Reply::Bulk(text.as_bytes().to_vec())
+}
+
+fn select(cluster: &Cluster, node: u16, keyspace: &str) -> Resp {
+    let mut client = cluster.connect(node);
+    assert_eq!(client.ask(&format!("SELECT {keyspace}")), ok());
+    client
+}
+
+/// Sends one command for each key, with the key in place of `{}`.
+fn for_all_keys(client: &mut Resp, pattern: &str) -> Vec<Reply> {
+    let command = |key| {
+        let text = pattern.replace("{}", &format!("key:{key}"));
+        text.split(' ').map(|word| word.as_bytes().to_vec()).collect()
+    };
+    client.pipeline(&(0..KEY_COUNT).map(command).collect::<Vec<_>>()).unwrap()
+}
+
+fn write_all(client: &mut Resp, value: &str) {
+    wait_until("all keys are written", || {
+        for_all_keys(client, &format!("SET {{}} {value}")).iter().all(|reply| *reply == ok())
+    });
+}
+
+/// Waits until no read fails, and checks that each one is a hit.
+fn assert_all_keys_have(client: &mut Resp, value: &str) {
+    let mut replies = Vec::new();
+    wait_until("all keys can be read", || {
+        replies = for_all_keys(client, "GET {}");
+        !replies.iter().any(|reply| matches!(reply, Reply::Error(_)))
+    });
+    assert_eq!(replies, vec![bulk(value); KEY_COUNT]);
+}
+
+/// Waits until each node is a primary and each shard has a replica in sync.
+fn wait_until_settled(client: &mut Resp) {
+    wait_until("the primaries are spread and their replicas are in sync", || {
+        let Reply::Bulk(nodes) = client.ask("CLUSTER NODES") else { return false };
+        let has_slots = |line: &str| 8 < line.split(' ').count();
+        String::from_utf8_lossy(&nodes).lines().all(has_slots)
+            && client.ask("WAIT 1 0") == Reply::Integer(1)
+    });
+}
+
+fn restart(cluster: &Cluster, node: u16) -> Process {
+    let mut serve = command();
+    serve.arg("serve").arg("--config").arg(cluster.config_of(node));
+    let process = Process::spawn(serve.stdin(Stdio::null()).stderr(Stdio::null()));
+    wait_until("the node serves", || {
+        let reply =
+            Resp::connect(cluster.port_of(node)).and_then(|mut it| it.call(&[b"GET", b"k"]));
+        matches!(reply, Ok(Reply::Null))
+    });
+    process
+}
+
+fn create(cluster: &Cluster, definition: &str) {
+    assert_eq!(cluster.connect(1).ask(&format!("EVENKEEL KEYSPACE CREATE {definition}")), ok());
+}
+
+#[test]
+fn failover_keeps_the_data_and_a_restarted_node_is_refilled() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start(&dir.path, 3);
+    let mut client = select(&cluster, 3, "shared");
+    wait_until_settled(&mut client);
+    write_all(&mut client, "first");
+    cluster.kill_node(1);
+    assert_all_keys_have(&mut client, "first");
+    write_all(&mut client, "second");
+    assert_eq!(client.ask("WAIT 1 0"), Reply::Integer(0), "some shards have one copy");
+
+    let _restarted = restart(&cluster, 1);
+    wait_until_settled(&mut client);
+    cluster.kill_node(2);
+    assert_all_keys_have(&mut select(&cluster, 1, "shared"), "second");
+}
+
+#[test]
+fn a_watch_does_not_survive_a_change_of_the_primary() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start(&dir.path, 3);
+    let mut client = select(&cluster, 3, "shared");
+    wait_until_settled(&mut client);
+    write_all(&mut client, "value");
+    let watch = |key| {
+        let mut client = select(&cluster, 3, "shared");
+        assert_eq!(client.ask(&format!("WATCH key:{key}")), ok());
+        (key, client)
+    };
+    let watchers: Vec<_> = (0..24).map(watch).collect();
+    signal(cluster.node_process_id(1).unwrap(), "TERM");
+    wait_until("the node has exited", || cluster.node_process_id(1).is_none());
+    assert_all_keys_have(&mut client, "value");
+    let is_aborted = |(key, mut client): (usize, Resp)| {
+        client.ask("MULTI");
+        client.ask(&format!("SET key:{key} new"));
+        client.ask("EXEC") == Reply::Null
+    };
+    let aborted = watchers.into_iter().map(is_aborted).filter(|it| *it).count();
+    assert!((1..24).contains(&aborted), "only the shards of node 1 have moved: {aborted}");
+}
+
+#[test]
+fn every_node_answers_commands_over_many_shards() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start(&dir.path, 3);
+    create(&cluster, "fast REPLICATION primary-replica ACKS async DEFAULT-TTL-MS 500000");
+    let [mut first, mut second] = [1, 2].map(|node| select(&cluster, node, "fast"));
+    write_all(&mut first, "1");
+    assert_eq!(for_all_keys(&mut second, "INCR {}"), vec![Reply::Integer(2); KEY_COUNT]);
+    assert!(matches!(second.ask("TTL key:1"), Reply::Integer(400..=500)));
+    assert_eq!(second.ask("WAIT 1 0"), Reply::Integer(0));
+    assert_eq!(first.ask("MSET key:1 a key:2 b"), ok());
+    assert_eq!(
+        second.ask("MGET key:1 x key:2"),
+        Reply::Array(vec![bulk("a"), Reply::Null, bulk("b")])
+    );
+    assert_eq!(first.ask("DEL key:1 key:2 x"), Reply::Integer(2));
+    assert_eq!(second.ask("DBSIZE"), Reply::Integer(KEY_COUNT as i64 - 2));
+    assert!(matches!(second.ask("KEYS key:?"), Reply::Array(keys) if keys.len() == 8));
+    assert!(matches!(second.ask("RANDOMKEY"), Reply::Bulk(_)));
+    assert_eq!(first.ask("FLUSHDB"), ok());
+    assert_eq!(second.ask("DBSIZE"), Reply::Integer(0));
+}
+
+#[test]
+fn in_redirect_mode_only_the_primary_answers() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start_with(&dir.path, 3, &["--mode", "redirect"]);
+    let mut clients = [1, 2, 3].map(|node| select(&cluster, node, "shared"));
+    clients.iter_mut().for_each(wait_until_settled);
+    assert!(matches!(clients[0].ask("CLUSTER SLOTS"), Reply::Array(shards) if shards.len() == 32));
+    let replies = clients.each_mut().map(|client| for_all_keys(client, "SET {} value"));
+    for key in 0..KEY_COUNT {
+        let primary = (1..=3).find(|node| replies[usize::from(*node) - 1][key] == ok()).unwrap();
+        let suffix = format!(":{}", cluster.port_of(primary));
+        let is_moved = |it: &&Vec<Reply>| matches!(&it[key], Reply::Error(text) if text.starts_with("MOVED") && text.ends_with(&suffix));
+        assert_eq!(replies.iter().filter(is_moved).count(), 2, "key {key}");
+    }
+}
+
+#[test]
+fn flushall_reaches_every_node_even_one_that_is_paused() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start(&dir.path, 3);
+    create(&cluster, "own REPLICATION local");
+    let keyspaces = ["cache", "own", "shared"];
+    for (node, keyspace) in (1..=3).flat_map(|node| keyspaces.map(|keyspace| (node, keyspace))) {
+        let mut client = select(&cluster, node, keyspace);
+        assert!(keyspace == "shared" || client.ask("GET key:0") == Reply::Null);
+        write_all(&mut client, "value");
+    }
+    let is_empty = |node| {
+        keyspaces.iter().all(|it| select(&cluster, node, it).ask("DBSIZE") == Reply::Integer(0))
+    };
+    let paused = cluster.node_process_id(3).unwrap();
+    signal(paused, "STOP");
+    let reply = cluster.connect(1).call(&[b"FLUSHALL"]);
+    let are_empty = [1, 2].map(is_empty);
+    signal(paused, "CONT");
+    assert_eq!((reply.unwrap(), are_empty), (ok(), [true; 2]));
+    wait_until("the paused node has cleared its keyspaces", || is_empty(3));
+}
