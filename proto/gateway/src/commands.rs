@@ -158,7 +158,9 @@ pub(crate) fn execute<S: Service>(
                 Reply::OK
             })
         }
-        Command::Help { command } => Outcome::Reply(table::help(command)),
+        Command::Help { command } => {
+            Outcome::Reply(keyspaces::extend_help(command, table::help(command)))
+        }
         _ => unreachable!("data commands go to the service"),
     }
 }

@@ -80,6 +80,11 @@ impl<S: Service> Gateway<S> {
         self.shared.run.set_allocator(name);
     }
 
+    /// Sets the memory limit of the process, in bytes, that `INFO` reports. The default is 0.
+    pub fn report_memory_limit(&self, bytes: u64) {
+        self.shared.run.set_memory_limit(bytes);
+    }
+
     /// Shuts down gracefully: stops accepting connections, waits up to `Limits::stop_wait_max` for
     /// the commands in flight to be answered, and closes every connection.
     pub async fn stop(&self) {

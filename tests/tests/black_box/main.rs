@@ -22,6 +22,7 @@ mod disk_tier;
 mod encryption;
 mod export;
 mod health;
+mod keyspaces;
 mod lifecycle;
 mod membership;
 mod memory;

@@ -13,7 +13,7 @@ use crate::config::Mode;
 use crate::input::{self, ByteSize, MILLISECONDS, SECONDS, TimeUnit};
 
 /// Upper bound for timeouts (one year), so that deadline arithmetic cannot overflow.
-const TIMEOUT_S_MAX: u64 = 365 * 24 * 3_600;
+pub(crate) const TIMEOUT_S_MAX: u64 = 365 * 24 * 3_600;
 
 /// A distributed cache and storage engine that speaks the Redis protocol.
 #[derive(Debug, Parser)]
@@ -46,12 +46,15 @@ pub(crate) enum Command {
     Ttl(TtlArguments),
     /// List keys, one per line: all keys in unspecified order, or a range in byte order.
     Scan(ScanArguments),
-    /// Show the nodes, their resource usage, and the shard leaders.
+    /// Show the nodes, their resource usage, the keyspaces, and the shard leaders.
     Status(StatusArguments),
     /// Manage cluster membership, shard leaders and replica placement.
     #[command(subcommand)]
     Cluster(ClusterCommand),
-    /// Create, verify or restore a backup of the `default` keyspace.
+    /// List, create, alter or drop keyspaces.
+    #[command(subcommand)]
+    Keyspace(crate::keyspace::KeyspaceCommand),
+    /// Create, verify or restore a backup of the Paxos keyspaces.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
     /// Write the keys in a stopped node's data directory into a backup, even if its log is corrupt
@@ -154,27 +157,9 @@ impl Target {
 pub(crate) struct KeyspaceTarget {
     #[command(flatten)]
     pub target: Target,
-    /// Keyspace to use.
-    #[arg(long, value_enum, ignore_case = true, default_value_t = KeyspaceName::Default)]
-    pub keyspace: KeyspaceName,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub(crate) enum KeyspaceName {
-    /// Replicated, strongly consistent and durable.
-    Default,
-    /// Local to the node that receives the request; not replicated.
-    Cache,
-}
-
-impl KeyspaceName {
-    /// Returns the database number for `SELECT`.
-    pub(crate) fn number(self) -> u8 {
-        match self {
-            KeyspaceName::Default => 0,
-            KeyspaceName::Cache => 1,
-        }
-    }
+    /// Keyspace to use; see `evenkeel keyspace list`.
+    #[arg(long, default_value = "default", value_name = "NAME|NUMBER")]
+    pub keyspace: String,
 }
 
 #[derive(Debug, Args)]
@@ -358,12 +343,12 @@ pub(crate) struct ScrubArguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Take an online backup of a running cluster.
+    /// Take an online backup of all Paxos keyspaces and of all keyspace definitions.
     Create(CreateArguments),
     /// Verify a backup and summarize its contents. Exits 1 and reports the byte offset if it is
     /// corrupt.
     Verify(VerifyArguments),
-    /// Verify a backup, then restore it into an empty cluster.
+    /// Verify a backup, then restore it into an empty cluster. Creates missing keyspaces.
     Restore(RestoreArguments),
 }
 
@@ -484,7 +469,7 @@ pub(crate) fn path() -> impl TypedValueParser<Value = PathBuf> {
 }
 
 /// Returns a parser for a duration of 1 to `max` times `unit`.
-fn duration(unit: TimeUnit, max: u64) -> impl TypedValueParser<Value = u64> {
+pub(crate) fn duration(unit: TimeUnit, max: u64) -> impl TypedValueParser<Value = u64> {
     move |text: &str| match input::duration(text, unit)? {
         count if (1..=max).contains(&count) => Ok(count),
         count => Err(format!("{count} is not in 1..={max}")),

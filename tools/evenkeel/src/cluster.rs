@@ -6,13 +6,16 @@
 
 use std::time::{Duration, Instant};
 
+use evenkeel_node::api::{KEYSPACE_DEFAULT, Mode};
 use evenkeel_runtime::{block_on, sleep};
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
 use crate::arguments::{ClusterCommand, ClusterTarget, Output};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
+use crate::keyspace::{Keyspace, listing};
 use crate::status::write_table;
 use crate::{print_notice, write_out};
 
@@ -32,7 +35,23 @@ struct Report {
     lower_bound: i64,
     /// Shards that needed a change that was not possible.
     stuck: Vec<i64>,
+    /// The shards of `default`.
     shards: Vec<Shard>,
+    /// The other Paxos keyspaces. Empty for a command that concerns one shard of `default`.
+    keyspaces: Vec<KeyspaceShards>,
+}
+
+#[derive(Debug, Serialize)]
+struct KeyspaceShards {
+    name: String,
+    shards: Vec<Shard>,
+}
+
+/// The shards that a command waits for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    Default,
+    AllKeyspaces,
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
@@ -51,8 +70,9 @@ pub(crate) struct Shard {
 pub(crate) fn run(command: &ClusterCommand) -> Result<(), Failure> {
     match command {
         ClusterCommand::Status { target } => {
-            let shards = block_on(async { shards(&mut open(target).await?).await })?;
-            let report = Report { shards, ..Report::default() }.with_settled();
+            let report = block_on(async {
+                Report::default().refreshed(&mut open(target).await?, Scope::AllKeyspaces).await
+            })?;
             show(target, &report)?;
             report.check_settled()
         }
@@ -71,7 +91,7 @@ pub(crate) fn run(command: &ClusterCommand) -> Result<(), Failure> {
             run_admin_command(target, args)
         }
         ClusterCommand::Drain { node, target } => {
-            let report = block_on(send_and_wait(target, &["DRAIN".to_owned(), node.clone()]))?;
+            let report = block_on(drain(target, node))?;
             show(target, &report)?;
             report.check_settled().and_then(|()| report.check_drained(node))
         }
@@ -81,12 +101,13 @@ pub(crate) fn run(command: &ClusterCommand) -> Result<(), Failure> {
                 args.push("WITHOUT".to_owned());
                 args.extend(without.iter().cloned());
             }
-            let mut report = block_on(send_and_wait(target, &args))?;
-            if report.settled && report.votes_moved != 0 {
+            let mut report = block_on(send_and_wait(target, &args, Scope::AllKeyspaces))?;
+            if report.settled && (report.votes_moved != 0 || !report.keyspaces.is_empty()) {
                 // `BALANCE` balances leaders only when it has no replicas to move, so send it
                 // again.
-                report.shards = block_on(send_and_wait(target, &args))?.shards;
-                report = report.with_settled();
+                let Report { settled, shards, keyspaces, .. } =
+                    block_on(send_and_wait(target, &args, Scope::AllKeyspaces))?;
+                report = Report { settled, shards, keyspaces, ..report };
             }
             show(target, &report)?;
             report.check_settled()
@@ -95,9 +116,13 @@ pub(crate) fn run(command: &ClusterCommand) -> Result<(), Failure> {
 }
 
 fn run_admin_command(target: &ClusterTarget, args: Vec<String>) -> Result<(), Failure> {
-    let report = block_on(send_and_wait(target, &args))?;
+    let report = block_on(send_and_wait(target, &args, Scope::Default))?;
     show(target, &report)?;
     report.check_settled()
+}
+
+async fn drain(target: &ClusterTarget, node: &str) -> Result<Report, Failure> {
+    send_and_wait(target, &["DRAIN".to_owned(), node.to_owned()], Scope::AllKeyspaces).await
 }
 
 async fn open(target: &ClusterTarget) -> Result<Connection, Failure> {
@@ -106,7 +131,11 @@ async fn open(target: &ClusterTarget) -> Result<Connection, Failure> {
 
 #[expect(clippy::disallowed_methods, reason = "a CLI timeout uses real time")]
 /// Sends an admin command, then polls until all shards are settled or the timeout expires.
-async fn send_and_wait(target: &ClusterTarget, args: &[String]) -> Result<Report, Failure> {
+async fn send_and_wait(
+    target: &ClusterTarget,
+    args: &[String],
+    scope: Scope,
+) -> Result<Report, Failure> {
     let deadline = Instant::now() + Duration::from_secs(target.timeout_s);
     let mut connection = open(target).await?;
     let command: Vec<&[u8]> = std::iter::once("EVENKEEL")
@@ -122,13 +151,14 @@ async fn send_and_wait(target: &ClusterTarget, args: &[String]) -> Result<Report
     };
     let mut previous_count = usize::MAX;
     loop {
-        report.shards = shards(&mut connection).await?;
-        let unsettled = report.shards.iter().filter(|shard| !shard.settled).count();
+        report = report.refreshed(&mut connection, scope).await?;
+        let unsettled = report.all_shards().filter(|shard| !shard.settled).count();
         if unsettled == 0 || deadline <= Instant::now() {
-            return Ok(report.with_settled());
+            return Ok(report);
         }
         if unsettled != previous_count {
-            print_notice(&format!("waiting for {unsettled} of {} shards", report.shards.len()));
+            let count = report.all_shards().count();
+            print_notice(&format!("waiting for {unsettled} of {count} shards"));
             previous_count = unsettled;
         }
         sleep(POLL_INTERVAL).await;
@@ -145,6 +175,32 @@ pub(crate) async fn shards(connection: &mut Connection) -> Result<Vec<Shard>, Fa
             .hint("Check that the server is a compatible Evenkeel release."));
     }
     Ok(shards)
+}
+
+/// Like `shards`, for any Paxos keyspace.
+pub(crate) async fn keyspace_shards(
+    connection: &mut Connection,
+    keyspace: &Keyspace,
+) -> Result<Vec<Shard>, Failure> {
+    if keyspace.number == KEYSPACE_DEFAULT {
+        return shards(connection).await;
+    }
+    let command = [&b"EVENKEEL"[..], b"KEYSPACE", b"SHARDS", keyspace.name.as_bytes()];
+    Ok(list(&connection.call(&command).await?, shard))
+}
+
+/// Returns the shards of every Paxos keyspace except `default`.
+async fn other_keyspaces(connection: &mut Connection) -> Result<Vec<KeyspaceShards>, Failure> {
+    let mut all = Vec::new();
+    let keyspaces = listing::fetch(connection).await?;
+    for keyspace in keyspaces.into_iter().filter(|it| it.id.is_some() && it.is(Mode::Paxos)) {
+        match keyspace_shards(connection, &keyspace).await {
+            Ok(shards) => all.push(KeyspaceShards { name: keyspace.name, shards }),
+            Err(failure) if failure.kind == Some(ErrorKind::Rejected) => (), // It was just dropped.
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(all)
 }
 
 fn shard(reply: &Reply) -> Shard {
@@ -178,7 +234,7 @@ pub(crate) fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
     }
 }
 
-fn list<T>(reply: &Reply, read: impl Fn(&Reply) -> T) -> Vec<T> {
+pub(crate) fn list<T>(reply: &Reply, read: impl Fn(&Reply) -> T) -> Vec<T> {
     match reply {
         Reply::Array(parts) => parts.iter().map(read).collect(),
         _ => Vec::new(),
@@ -192,7 +248,7 @@ pub(crate) fn integer(reply: &Reply) -> i64 {
     }
 }
 
-fn string(reply: &Reply) -> String {
+pub(crate) fn string(reply: &Reply) -> String {
     match reply {
         Reply::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
         _ => String::new(),
@@ -200,8 +256,26 @@ fn string(reply: &Reply) -> String {
 }
 
 impl Report {
+    /// Replaces the shards with their current state.
+    async fn refreshed(
+        mut self,
+        connection: &mut Connection,
+        scope: Scope,
+    ) -> Result<Report, Failure> {
+        self.shards = shards(connection).await?;
+        if scope == Scope::AllKeyspaces {
+            self.keyspaces = other_keyspaces(connection).await?;
+        }
+        Ok(self.with_settled())
+    }
+
     fn with_settled(self) -> Report {
-        Report { settled: self.shards.iter().all(|shard| shard.settled), ..self }
+        let settled = self.all_shards().all(|shard| shard.settled);
+        Report { settled, ..self }
+    }
+
+    fn all_shards(&self) -> impl Iterator<Item = &Shard> {
+        self.shards.iter().chain(self.keyspaces.iter().flat_map(|keyspace| &keyspace.shards))
     }
 
     /// Fails if a shard is stuck or not settled, so that scripts can rely on the exit code.
@@ -215,11 +289,12 @@ impl Report {
                 Failure::new(Exit::Failed, message).hint("Add a node, or restart a stopped one.")
             );
         }
-        let unsettled = self.shards.iter().filter(|shard| !shard.settled).count();
+        let unsettled = self.all_shards().filter(|shard| !shard.settled).count();
         if unsettled == 0 {
             return Ok(());
         }
-        let message = format!("{unsettled} of {} shards are not settled", self.shards.len());
+        let message =
+            format!("{unsettled} of {} shards are not settled", self.all_shards().count());
         Err(Failure::new(Exit::Unavailable, message)
             .hint("Changes continue in the background; check with `evenkeel cluster status`."))
     }
@@ -228,7 +303,7 @@ impl Report {
     /// command may have assigned replicas to it again.
     fn check_drained(&self, node: &str) -> Result<(), Failure> {
         let is_voter = |shard: &&Shard| shard.voters.iter().any(|voter| voter == node);
-        let Some(Shard { shard, .. }) = self.shards.iter().find(is_voter) else { return Ok(()) };
+        let Some(Shard { shard, .. }) = self.all_shards().find(is_voter) else { return Ok(()) };
         Err(Failure::new(Exit::Failed, format!("`{node}` is a voter of shard {shard} again"))
             .hint("Another command is moving replicas; drain the node again when it is done."))
     }
@@ -246,9 +321,23 @@ fn show(target: &ClusterTarget, report: &Report) -> Result<(), Failure> {
 }
 
 fn format_text(report: &Report) -> String {
+    let mut text = String::new();
+    if report.votes_moved != 0 {
+        text =
+            format!("{} replicas moved (minimum: {})\n\n", report.votes_moved, report.lower_bound);
+    }
+    write_shards(&mut text, &report.shards);
+    for KeyspaceShards { name, shards } in &report.keyspaces {
+        text.push_str(&format!("\nkeyspace {name}\n"));
+        write_shards(&mut text, shards);
+    }
+    text
+}
+
+fn write_shards(text: &mut String, shards: &[Shard]) {
     let mut table =
         vec![["shard", "slots", "leader", "voters", "lag", "pending"].map(str::to_owned)];
-    for shard in &report.shards {
+    for shard in shards {
         let pending = match (&shard.learner, shard.settled) {
             (Some(learner), _) => format!("{learner} is catching up"),
             (None, false) => format!("moving to {}", shard.voters_wanted.join(", ")),
@@ -263,13 +352,7 @@ fn format_text(report: &Report) -> String {
             pending,
         ]);
     }
-    let mut text = String::new();
-    if report.votes_moved != 0 {
-        text =
-            format!("{} replicas moved (minimum: {})\n\n", report.votes_moved, report.lower_bound);
-    }
-    write_table(&mut text, &table);
-    text
+    write_table(text, &table);
 }
 
 #[cfg(test)]
@@ -312,6 +395,10 @@ mod tests {
         assert!(failure.to_string().starts_with("1 of 2 shards are not settled"));
         let stuck = Report { stuck: vec![1], ..report(true) };
         assert_eq!(stuck.check_settled().unwrap_err().exit, Exit::Failed);
+        let moving = KeyspaceShards { name: "orders".to_owned(), shards: report(false).shards };
+        let other = Report { keyspaces: vec![moving], ..report(true) }.with_settled();
+        assert!(!other.settled);
+        assert!(other.check_settled().unwrap_err().to_string().starts_with("1 of 4 shards"));
         assert!(report(true).check_drained("c").is_ok());
         assert_eq!(report(true).check_drained("b").unwrap_err().exit, Exit::Failed);
     }

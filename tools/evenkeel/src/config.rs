@@ -14,11 +14,13 @@ use evenkeel_node::config::{Endpoint, NODE_COUNT_MAX, SHARD_COUNT_MAX};
 use serde::{Deserialize, Serialize};
 use yaml_serde::Value;
 
+pub(crate) use self::declared::Declared;
 pub(crate) use self::keys::{Environment, Override};
 pub(crate) use self::sources::Sources;
 use self::value::Lenient;
 pub(crate) use crate::input::ByteSize;
 
+mod declared;
 mod file;
 mod keys;
 mod sources;
@@ -126,10 +128,11 @@ pub(crate) enum Mode {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
 pub(crate) struct Keyspaces {
     pub default: Keyspace,
     pub cache: CacheKeyspace,
+    #[serde(flatten, skip_deserializing)]
+    pub declared: Declared,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
@@ -184,6 +187,13 @@ impl From<Eviction> for store::Eviction {
             Eviction::Auto => store::Eviction::Auto,
         }
     }
+}
+
+/// Returns the name that the nodes use for an eviction policy, which may have any spelling that the
+/// configuration file accepts.
+pub(crate) fn eviction_policy(text: &str) -> Result<String, String> {
+    let policy = Eviction::deserialize(Lenient(text.into())).map_err(|error| error.to_string())?;
+    Ok(store::Eviction::from(policy).name().to_owned())
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
@@ -286,10 +296,12 @@ impl Config {
 
     /// Returns the keys whose values differ between two configurations.
     pub(crate) fn keys_differing_from(&self, other: &Config) -> Vec<String> {
+        let declared = self.keyspaces.declared.keys_differing_from(&other.keyspaces.declared);
         let [own, other] =
             [self, other].map(|config| yaml_serde::to_value(config).unwrap_or_default());
         let mut paths = keys::paths();
         paths.retain(|path| keys::get(&own, path) != keys::get(&other, path));
+        paths.extend(declared);
         paths
     }
 
@@ -302,7 +314,11 @@ impl Config {
 
         let defaults = keys::defaults();
         let mut merged = defaults.clone();
+        let mut declared = Declared::default();
         for setting in &settings {
+            if declared.apply(setting)? {
+                continue;
+            }
             // Deserialize each setting on its own, so that an error can name the offending key.
             let mut single = defaults.clone();
             keys::set(&mut single, setting)?;
@@ -310,8 +326,10 @@ impl Config {
             keys::set(&mut merged, setting)?;
         }
         // This fails only if a host name has stopped resolving in the meantime.
-        Config::deserialize(Lenient(merged))
-            .map_err(|error| ConfigError::Invalid(error.to_string()))
+        let mut config = Config::deserialize(Lenient(merged))
+            .map_err(|error| ConfigError::Invalid(error.to_string()))?;
+        config.keyspaces.declared = declared;
+        Ok(config)
     }
 
     /// Fills in the values that depend on others, and validates the result.
@@ -336,6 +354,7 @@ impl Config {
             "`node.dir` is empty, must be the path of the data directory".to_owned()
         })?;
         self.check_numbers()?;
+        self.keyspaces.declared.check()?;
         self.check_log_level()?;
         self.check_nodes()?;
         self.check_addresses()
@@ -357,7 +376,7 @@ impl Config {
                  {STALENESS_MS_MAX}"
             )
         })?;
-        let Keyspaces { default, cache } = &self.keyspaces;
+        let Keyspaces { default, cache, .. } = &self.keyspaces;
         let keyspaces = [
             ("default", default.memory_max, default.ttl_jitter_percent),
             ("cache", cache.memory_max, cache.ttl_jitter_percent),

@@ -31,6 +31,16 @@ impl Connection {
         Connection::open_with(address, options, keyspace).await
     }
 
+    /// Selects another keyspace.
+    pub(crate) async fn select(&mut self, keyspace: u8) -> Result<(), Failure> {
+        if keyspace != self.keyspace {
+            let number = keyspace.to_string();
+            self.client.ask(&[b"SELECT", number.as_bytes()]).await.map_err(failure)?;
+            self.keyspace = keyspace;
+        }
+        Ok(())
+    }
+
     /// Sends a command and returns the reply, following `MOVED`. Any other error reply is a
     /// failure.
     pub(crate) async fn call(&mut self, arguments: &[&[u8]]) -> Result<Reply, Failure> {
@@ -57,12 +67,10 @@ impl Connection {
         options: Options,
         keyspace: u8,
     ) -> Result<Connection, Failure> {
-        let mut client = Client::connect_with(address, options).await.map_err(failure)?;
-        if keyspace != 0 {
-            let number = keyspace.to_string();
-            client.ask(&[b"SELECT", number.as_bytes()]).await.map_err(failure)?;
-        }
-        Ok(Connection { client, keyspace, options })
+        let client = Client::connect_with(address, options).await.map_err(failure)?;
+        let mut connection = Connection { client, keyspace: 0, options };
+        connection.select(keyspace).await?;
+        Ok(connection)
     }
 }
 

@@ -6,17 +6,18 @@ use std::net::SocketAddr;
 use std::os::unix::ffi::OsStrExt;
 
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
-use evenkeel_node::api::{KEYSPACE_DEFAULT, slots};
+use evenkeel_node::api::{Mode, slots};
 use evenkeel_runtime::block_on;
 use evenkeel_wire::reply::Reply;
 
 use crate::arguments::{
     DelArguments, GetArguments, KeyspaceTarget, ScanArguments, SetArguments, Target, TtlArguments,
 };
+use crate::cluster::keyspace_shards;
 use crate::cluster::members::{Node, list_nodes};
-use crate::cluster::{Shard, shards};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
+use crate::keyspace::{Keyspace, listing};
 use crate::status::Info;
 use crate::write_out;
 
@@ -83,13 +84,10 @@ pub(crate) fn del(arguments: &DelArguments) -> Result<(), Failure> {
 
 /// Deletes the keys and returns how many existed.
 async fn delete(arguments: &DelArguments) -> Result<i64, Failure> {
-    let KeyspaceTarget { target, keyspace } = &arguments.destination;
-    let number = keyspace.number();
-    let mut connection = Connection::open(target.address, target.timeout(), number).await?;
+    let (mut connection, keyspace) = open(&arguments.destination).await?;
     // In redirect mode, all keys of a command must be in the same hash slot.
-    let is_by_slot = 1 < arguments.keys.len()
-        && number == KEYSPACE_DEFAULT
-        && redirects(&mut connection).await?;
+    let is_by_slot =
+        1 < arguments.keys.len() && !keyspace.is(Mode::Local) && redirects(&mut connection).await?;
     let mut commands: BTreeMap<u16, Vec<&[u8]>> = BTreeMap::new();
     for key in arguments.keys.iter().map(|key| key.as_bytes()) {
         let slot = if is_by_slot { slots::slot(key) } else { 0 };
@@ -116,24 +114,23 @@ pub(crate) fn scan(arguments: &ScanArguments) -> Result<(), Failure> {
 }
 
 async fn scan_all(arguments: &ScanArguments) -> Result<(), Failure> {
-    let KeyspaceTarget { target, keyspace } = &arguments.destination;
-    let number = keyspace.number();
-    let mut connection = Connection::open(target.address, target.timeout(), number).await?;
+    let target = &arguments.destination.target;
+    let (mut connection, keyspace) = open(&arguments.destination).await?;
     let mut remaining = arguments.limit.unwrap_or(u64::MAX);
     if let Some(range) = range(arguments) {
         return scan_range(&mut connection, range, arguments, remaining).await;
     }
-    if number != KEYSPACE_DEFAULT || !redirects(&mut connection).await? {
+    if keyspace.is(Mode::Local) || !redirects(&mut connection).await? {
         return scan_node(&mut connection, arguments, &mut remaining).await;
     }
     // In redirect mode a node silently skips the shards that it does not currently lead, so check
     // that no leader changes during the scan.
-    let before = leaders(&mut connection, target).await?;
+    let before = leaders(&mut connection, &keyspace, target).await?;
     for &leader in before.changes.keys() {
-        let mut connection = Connection::open(leader, target.timeout(), number).await?;
+        let mut connection = Connection::open(leader, target.timeout(), keyspace.number).await?;
         scan_node(&mut connection, arguments, &mut remaining).await?;
     }
-    if remaining != 0 && leaders(&mut connection, target).await? != before {
+    if remaining != 0 && leaders(&mut connection, &keyspace, target).await? != before {
         let message = "shard leaders changed during the scan, so keys may be missing";
         return Err(Failure::new(Exit::Unavailable, message).hint("Scan again."));
     }
@@ -153,26 +150,38 @@ async fn redirects(connection: &mut Connection) -> Result<bool, Failure> {
 #[derive(PartialEq, Eq)]
 struct Leaders {
     by_shard: Vec<SocketAddr>,
-    /// Number of times each leader has gained or lost the leadership of a shard.
+    /// Number of times each leader has gained or lost the leadership of a shard, or in a
+    /// primary-replica keyspace the epoch of its placement map.
     changes: BTreeMap<SocketAddr, u64>,
 }
 
-async fn leaders(connection: &mut Connection, target: &Target) -> Result<Leaders, Failure> {
+async fn leaders(
+    connection: &mut Connection,
+    keyspace: &Keyspace,
+    target: &Target,
+) -> Result<Leaders, Failure> {
     let nodes = list_nodes(connection).await?;
-    let leader = |Shard { shard, leader, .. }| {
+    let leader = |(shard, leader): (usize, Option<String>)| {
         let node = nodes.iter().find(|node| Some(&node.name) == leader.as_ref());
         node.and_then(Node::address).ok_or_else(|| {
             Failure::new(Exit::Unavailable, format!("shard {shard} has no leader"))
                 .hint("Run `evenkeel status` to see which nodes are down.")
         })
     };
-    let by_shard = shards(connection).await?.into_iter().map(leader);
+    let (names, counter): (Vec<_>, _) = if keyspace.is(Mode::Paxos) {
+        let shards = keyspace_shards(connection, keyspace).await?;
+        (shards.into_iter().map(|shard| shard.leader).collect(), "leader_changes")
+    } else {
+        let shards = listing::placement(connection, &keyspace.name).await?;
+        (shards.into_iter().map(|shard| shard.leader).collect(), "map_epoch")
+    };
+    let by_shard = names.into_iter().enumerate().map(leader);
     let by_shard: Vec<SocketAddr> = by_shard.collect::<Result<_, _>>()?;
     let mut changes = BTreeMap::new();
     for &address in BTreeSet::from_iter(&by_shard) {
         let mut leader = Connection::open(address, target.timeout(), 0).await?;
         let info = Info::of(leader.call(&[b"INFO", b"evenkeel"]).await?)?;
-        changes.insert(address, info.number("leader_changes"));
+        changes.insert(address, info.number(counter));
     }
     Ok(Leaders { by_shard, changes })
 }
@@ -271,12 +280,16 @@ fn keys(reply: &Reply) -> Result<Vec<Vec<u8>>, Failure> {
 }
 
 fn call_once(destination: &KeyspaceTarget, command: &[&[u8]]) -> Result<Reply, Failure> {
+    block_on(async { open(destination).await?.0.call(command).await })
+}
+
+/// Connects to the node and selects the keyspace.
+async fn open(destination: &KeyspaceTarget) -> Result<(Connection, Keyspace), Failure> {
     let KeyspaceTarget { target, keyspace } = destination;
-    block_on(async {
-        let number = keyspace.number();
-        let mut connection = Connection::open(target.address, target.timeout(), number).await?;
-        connection.call(command).await
-    })
+    let mut connection = Connection::open(target.address, target.timeout(), 0).await?;
+    let keyspace = listing::resolve(&mut connection, keyspace).await?;
+    connection.select(keyspace.number).await?;
+    Ok((connection, keyspace))
 }
 
 fn integer(reply: &Reply) -> Result<i64, Failure> {

@@ -248,8 +248,11 @@ impl Summary {
     }
 
     fn stream_table(&self) -> String {
-        let mut table = String::from(
-            "group      entries  states   items     payload  as stored  committed  log indexes\n",
+        let width =
+            self.streams.keys().map(|number| stream_name(*number).len()).fold(10, usize::max);
+        let mut table = format!(
+            "{:<width$} entries  states   items     payload  as stored  committed  log indexes\n",
+            "group"
         );
         for (number, stream) in &self.streams {
             let Stream { entries, states, items, payload_bytes, plain_bytes, positions, commit } =
@@ -257,7 +260,7 @@ impl Summary {
             let (name, indexes) = (stream_name(*number), format_range(*positions));
             writeln!(
                 table,
-                "{name:<10}{entries:>8}  {states:>6}  {items:>6}  {plain_bytes:>10}  \
+                "{name:<width$}{entries:>8}  {states:>6}  {items:>6}  {plain_bytes:>10}  \
                  {payload_bytes:>9}  {commit:>9}  {indexes}"
             )
             .expect("writing to a String cannot fail");
@@ -266,11 +269,14 @@ impl Summary {
     }
 }
 
-/// Group 0 holds the placement map. Group `n + 1` holds shard `n`.
+/// Group 0 holds the placement map. Any other group has a keyspace's id in its upper 16 bits, and
+/// its shard's number plus 1 in the lower 16. `default` has the id 0.
 fn stream_name(number: u32) -> String {
-    match number.checked_sub(1) {
-        Some(shard) => format!("shard {shard}"),
-        None => "map".to_owned(),
+    match (number >> 16, (number & 0xffff).checked_sub(1)) {
+        (0, None) => "map".to_owned(),
+        (0, Some(shard)) => format!("shard {shard}"),
+        (id, Some(shard)) => format!("keyspace id {id} shard {shard}"),
+        (_, None) => format!("stream {number}"),
     }
 }
 

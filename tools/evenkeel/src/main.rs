@@ -24,6 +24,7 @@ mod failure;
 mod input;
 mod inspect;
 mod key;
+mod keyspace;
 mod memory;
 mod progress;
 mod scrub;
@@ -73,6 +74,7 @@ fn run(command: &Command) -> Result<(), Failure> {
         Command::Scan(arguments) => data::scan(arguments),
         Command::Status(arguments) => status::run(arguments),
         Command::Cluster(command) => cluster::run(command),
+        Command::Keyspace(command) => keyspace::run(command),
         Command::Snapshot(command) => snapshot::run(command),
         Command::Export(arguments) => export::run(arguments),
         Command::Scrub(arguments) => scrub::run(arguments),

@@ -12,6 +12,9 @@ use crate::progress::mib;
 /// cover, such as peer buffers and allocator overhead.
 const BUDGET_PERCENT_MAX: u64 = 90;
 
+const OTHER_BUDGETS: &str =
+    "a keyspace's budget (`evenkeel keyspace alter NAME --memory-max SIZE`)";
+
 /// The most memory that this process can use.
 #[derive(Debug, PartialEq, Eq)]
 struct Limit {
@@ -19,28 +22,46 @@ struct Limit {
     owner: &'static str,
 }
 
-/// Returns a warning if the budgets of `node_count` nodes do not fit in the available memory.
-pub(crate) fn shortage(config: &Config, node_count: u64) -> Option<String> {
-    compare(config, node_count, &limit(Path::new("/"))?)
+/// Returns the most memory that this process can use, in bytes, or 0 if that is unknown.
+pub(crate) fn limit_bytes() -> u64 {
+    limit(Path::new("/")).map_or(0, |limit| limit.bytes)
 }
 
-fn compare(config: &Config, node_count: u64, limit: &Limit) -> Option<String> {
+/// Returns a warning if the budgets of `node_count` nodes do not fit in the available memory.
+/// `others` is the total budget of the keyspaces that are not built in, in bytes.
+pub(crate) fn shortage(config: &Config, others: u64, node_count: u64) -> Option<String> {
+    compare(config, others, node_count, &limit(Path::new("/"))?)
+}
+
+/// Like `shortage`, for the keyspace budgets and the limit that a node reports.
+pub(crate) fn node_shortage(budgets: u64, limit_bytes: u64) -> Option<String> {
+    let limit = Limit { bytes: limit_bytes, owner: "the node's memory" };
+    let excess = excess(budgets, &limit).filter(|_| limit_bytes != 0)?;
+    Some(format!("warning: the memory budgets of all keyspaces {excess}; lower {OTHER_BUDGETS}"))
+}
+
+fn compare(config: &Config, others: u64, node_count: u64, limit: &Limit) -> Option<String> {
     let budgets = [
         ("`keyspaces.default.memory_max`", config.keyspaces.default.memory_max),
         ("`keyspaces.cache.memory_max`", config.keyspaces.cache.memory_max),
         ("`limits.client_memory_max`", config.limits.client_memory_max),
     ];
-    let total = budgets.iter().map(|(_, size)| size.0).fold(0, u64::saturating_add);
-    let total = total.saturating_mul(node_count);
+    let total = budgets.iter().map(|(_, size)| size.0).fold(others, u64::saturating_add);
+    let excess = excess(total.saturating_mul(node_count), limit)?;
+    let nodes = if node_count == 1 { String::new() } else { format!(" of {node_count} nodes") };
+    let mut remedies = budgets.map(|(key, _)| key).to_vec();
+    remedies.extend((others != 0).then_some(OTHER_BUDGETS));
+    Some(format!("the memory budgets{nodes} {excess}; lower {}", remedies.join(" or ")))
+}
+
+fn excess(total: u64, limit: &Limit) -> Option<String> {
     (limit.bytes / 100 * BUDGET_PERCENT_MAX < total).then(|| {
-        let nodes = if node_count == 1 { String::new() } else { format!(" of {node_count} nodes") };
         format!(
-            "the memory budgets{nodes} total {}, more than {BUDGET_PERCENT_MAX}% of {} ({}), so the \
-             kernel may kill a node as its data grows; lower {}",
+            "total {}, more than {BUDGET_PERCENT_MAX}% of {} ({}), so the kernel may kill a node as \
+             its data grows",
             mib(total),
             limit.owner,
             mib(limit.bytes),
-            budgets.map(|(key, _)| key).join(" or "),
         )
     })
 }

@@ -1,5 +1,6 @@
 //! `evenkeel serve`: configures, starts and shuts down one node.
 
+use std::convert::Infallible;
 use std::fs;
 use std::os::linux::net::SocketAddrExt;
 use std::os::unix::ffi::OsStrExt;
@@ -24,15 +25,17 @@ use evenkeel_runtime::{Either, block_on, either, process, random_u64};
 use tracing::{info, warn};
 
 use self::blocking::on_thread;
+pub(crate) use self::keyspaces::difference_warning;
 use self::logging::Logger;
 pub(crate) use self::preflight::check;
 use self::reload::Reloader;
 use crate::arguments::ServeArguments;
 use crate::config::{ByteSize, Compression, Config, DiskIo, Mode, Sources};
-use crate::descriptors;
 use crate::failure::{Exit, Failure};
+use crate::{descriptors, memory};
 
 mod blocking;
+mod keyspaces;
 mod logging;
 mod preflight;
 mod reload;
@@ -85,7 +88,13 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
     );
     notify("READY=1");
 
-    let Either::Left(stop) = either(stop_requested, reloader.run(&running.gateway)).await;
+    let create_declared = async {
+        keyspaces::create_declared(&running.node, &config.keyspaces.declared).await;
+        std::future::pending::<Infallible>().await
+    };
+    let keyspaces = either(create_declared, keyspaces::watch_budgets(&running.node, config));
+    let background = either(reloader.run(&running.gateway), keyspaces);
+    let Either::Left(stop) = either(stop_requested, background).await;
     notify("STOPPING=1");
     let ended = either(process::terminated(), running.shut_down(stop)).await;
     match ended {
@@ -142,6 +151,7 @@ async fn start(config: &Config, encryption: Option<Encryption>) -> Result<Runnin
     })?;
     gateway.report_process(evenkeel_gateway::process::usage);
     gateway.report_allocator("mimalloc");
+    gateway.report_memory_limit(memory::limit_bytes());
     Ok(Running { node, gateway })
 }
 

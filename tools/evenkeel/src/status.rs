@@ -1,8 +1,8 @@
 //! `evenkeel status`: collects and prints the state of the cluster.
 //!
 //! It gets the member list from one node (`CLUSTER NODES` and `EVENKEEL NODES`), each node's state
-//! and conditions from that node (`INFO`), and the shards from their leaders (`EVENKEEL SHARDS`).
-//! Any client can run these commands.
+//! and conditions from that node (`INFO`), the keyspaces from the first node, and the shards of
+//! `default` from their leaders (`EVENKEEL SHARDS`). Any client can run these commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
@@ -18,18 +18,23 @@ use crate::cluster::members::{Node, list_nodes};
 use crate::cluster::{self, Shard};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
+use crate::keyspace::{Keyspace, if_sharded, listing};
 use crate::write_out;
 
 /// Schema of `--output json`. Fields may be added but never renamed or removed.
 #[derive(Debug, Serialize)]
 struct ClusterStatus {
     map_epoch: u64,
+    cluster_version: u64,
+    /// The shards of `default`.
     shard_count: u64,
     shards_with_leader: u64,
     nodes: Vec<NodeStatus>,
     /// Adjacent shards with the same leader and replicas are merged into one entry. Empty unless
     /// every shard has a leader.
     ranges: Vec<RangeStatus>,
+    /// Empty if the node runs a release that cannot list them.
+    keyspaces: Vec<Keyspace>,
 }
 
 #[derive(Debug, Serialize)]
@@ -60,6 +65,15 @@ struct NodeDetails {
     log_segments: u64,
     disk_backend: String,
     conditions: Vec<Condition>,
+    keyspaces: Vec<KeyspaceUsage>,
+}
+
+/// What one node holds of a keyspace.
+#[derive(Debug, PartialEq, Eq, Serialize)]
+struct KeyspaceUsage {
+    name: String,
+    keys: u64,
+    memory_bytes: u64,
 }
 
 /// A state that needs an operator, as one node reports it.
@@ -113,6 +127,13 @@ fn check_health(status: &ClusterStatus) -> Result<(), Failure> {
         let count = shard_count - shards_with_leader;
         problems.push(format!("{count} of {shard_count} shards have no leader"));
     }
+    for keyspace in status.keyspaces.iter().filter(|keyspace| keyspace.id.is_some()) {
+        let Keyspace { name, shards, shards_with_leader, .. } = keyspace;
+        if shards_with_leader < shards {
+            let count = shards - shards_with_leader;
+            problems.push(format!("{count} of {shards} shards of `{name}` have no leader"));
+        }
+    }
     for node in nodes.iter().filter(|node| !node.conditions().is_empty()) {
         let kinds: BTreeSet<&str> = node.conditions().iter().map(|it| &*it.kind).collect();
         problems.push(format!("{} reports {}", node.name, Vec::from_iter(kinds).join(", ")));
@@ -135,8 +156,11 @@ async fn fetch_status(address: SocketAddr, timeout: Duration) -> Result<ClusterS
     }
     name_unreachable_nodes(&mut nodes, list_nodes(&mut first).await?);
     let shard_count = info.number("shards");
-    // A node of release 0.1.0 knows the leader only for shards of which it is a voter.
-    let led = nodes.iter().filter_map(|node| Some(node.details.as_ref()?.shards_led));
+    let keyspaces = listing::fetch(&mut first).await?;
+    // A node of release 0.1.0 knows the leader only for shards of which it is a voter. Its cluster
+    // has no other keyspace with shards.
+    let led = nodes.iter().filter(|_| info.number("cluster_version") < 2);
+    let led = led.filter_map(|node| Some(node.details.as_ref()?.shards_led));
     let shards_with_leader =
         led.sum::<u64>().max(info.number("shards_with_leader")).min(shard_count);
     let ranges = match shards_with_leader == shard_count {
@@ -144,7 +168,16 @@ async fn fetch_status(address: SocketAddr, timeout: Duration) -> Result<ClusterS
         false => Vec::new(), // The request would block for seconds on leaderless shards.
     };
     let map_epoch = info.number("map_epoch");
-    Ok(ClusterStatus { map_epoch, shard_count, shards_with_leader, nodes, ranges })
+    let cluster_version = info.number("cluster_version").max(1);
+    Ok(ClusterStatus {
+        map_epoch,
+        cluster_version,
+        shard_count,
+        shards_with_leader,
+        nodes,
+        ranges,
+        keyspaces,
+    })
 }
 
 /// Asks a member for its state. The name of an unreachable member is left empty.
@@ -198,6 +231,7 @@ fn details(info: &Info) -> NodeDetails {
         log_segments: info.number("log_segments"),
         disk_backend: info.word("disk_backend"),
         conditions: info.conditions(),
+        keyspaces: info.keyspaces(),
     }
 }
 
@@ -223,11 +257,28 @@ impl Info {
         self.0.get(name).and_then(|value| value.parse().ok()).unwrap_or_default()
     }
 
+    /// Returns the parts of a field such as `name=a,keys=3`.
+    fn pairs(&self, name: &str) -> Option<BTreeMap<&str, &str>> {
+        Some(self.0.get(name)?.split(',').filter_map(|pair| pair.split_once('=')).collect())
+    }
+
+    /// Returns the usage of each keyspace, from lines such as `keyspace2:name=a,keys=3`.
+    fn keyspaces(&self) -> Vec<KeyspaceUsage> {
+        let usage = |number: u8| {
+            let pairs = self.pairs(&format!("keyspace{number}"))?;
+            Some(KeyspaceUsage {
+                name: (*pairs.get("name")?).to_owned(),
+                keys: pairs.get("keys")?.parse().ok()?,
+                memory_bytes: pairs.get("bytes_used")?.parse().ok()?,
+            })
+        };
+        (0..=u8::MAX).filter_map(usage).collect()
+    }
+
     /// Returns the conditions, from lines such as `condition0:kind=peer_down,peer=a,duration_s=4`.
     fn conditions(&self) -> Vec<Condition> {
         let condition = |number: u64| {
-            let pairs = self.0.get(&format!("condition{number}"))?.split(',');
-            let pairs: BTreeMap<_, _> = pairs.filter_map(|pair| pair.split_once('=')).collect();
+            let pairs = self.pairs(&format!("condition{number}"))?;
             let field = |name| pairs.get(name).copied().unwrap_or_default();
             Some(Condition {
                 kind: field("kind").to_owned(),
@@ -291,7 +342,7 @@ fn text(reply: Reply) -> Result<String, Failure> {
 }
 
 fn format_text(status: &ClusterStatus) -> String {
-    let ClusterStatus { map_epoch, shard_count, shards_with_leader, nodes, ranges } = status;
+    let ClusterStatus { map_epoch, shard_count, shards_with_leader, nodes, ranges, .. } = status;
     let mut table = vec![
         ["node", "address", "leads", "lag", "keys", "memory", "log", "disk"].map(str::to_owned),
     ];
@@ -329,6 +380,7 @@ fn format_text(status: &ClusterStatus) -> String {
     write_table(&mut text, &table);
     text.push('\n');
     write_conditions(&mut text, nodes);
+    write_keyspaces(&mut text, status);
     if ranges.is_empty() {
         return text + "Run `evenkeel cluster status` to see the leader of each shard.\n";
     }
@@ -339,6 +391,36 @@ fn format_text(status: &ClusterStatus) -> String {
     }));
     write_table(&mut text, &table);
     text
+}
+
+/// Appends a table of the keyspaces, with the totals of the reachable nodes.
+fn write_keyspaces(text: &mut String, status: &ClusterStatus) {
+    if status.keyspaces.is_empty() {
+        return;
+    }
+    let titles = [
+        "keyspace",
+        "number",
+        "replication",
+        "shards with a leader",
+        "keys (all copies)",
+        "memory",
+    ];
+    let mut table = vec![titles.map(str::to_owned)];
+    for keyspace in &status.keyspaces {
+        let nodes = status.nodes.iter().filter_map(|node| node.details.as_ref());
+        let usage = nodes.flat_map(|node| &node.keyspaces).filter(|it| it.name == keyspace.name);
+        table.push([
+            keyspace.name.clone(),
+            keyspace.number.to_string(),
+            keyspace.replication.clone(),
+            if_sharded(keyspace, format!("{} of {}", keyspace.shards_with_leader, keyspace.shards)),
+            usage.clone().map(|it| it.keys).sum::<u64>().to_string(),
+            mib(usage.map(|it| it.memory_bytes).sum()),
+        ]);
+    }
+    write_table(text, &table);
+    text.push('\n');
 }
 
 /// Appends a table of all conditions and unreachable nodes, if there are any.

@@ -19,10 +19,12 @@ use crate::arguments::UpArguments;
 use crate::config::{self, Config, ConfigError, Environment, Mode, Override};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::{memory, print_line, print_notice};
+use crate::keyspace::Keyspace;
+use crate::{print_line, print_notice};
 
 mod child;
 mod cluster_dir;
+mod keyspaces;
 
 /// A node's peer port is its client port plus this offset.
 pub(crate) const PEER_PORT_OFFSET: u16 = 10_000;
@@ -48,8 +50,8 @@ async fn up(arguments: &UpArguments) -> Result<(), Failure> {
     let plans = plan(arguments, &cluster_dir)?;
     check_ports(&plans)?;
     cluster_dir.claim()?;
-    let shortage = memory::shortage(&plans[0].config, arguments.nodes.into());
-    Environment::warning().iter().chain(&shortage).for_each(|warning| print_notice(warning));
+    let declared = plans[0].config.keyspaces.declared.warnings(plans.len());
+    Environment::warning().into_iter().chain(declared).for_each(|warning| print_notice(&warning));
     let mut nodes = start(&plans, &cluster_dir)?;
 
     let work = serve(&plans, &cluster_dir, &mut nodes, hangups);
@@ -178,7 +180,9 @@ async fn serve(
     if let Err(failure) = until_ready(plans, nodes).await {
         return failure;
     }
-    print_line(&ready_line(plans, cluster_dir));
+    let keyspaces = keyspaces::until_usable(plans).await;
+    keyspaces::print_warnings(plans, &keyspaces);
+    print_line(&ready_line(plans, cluster_dir, &keyspaces));
     while nodes.iter().any(|node| !node.has_exited()) {
         for node in nodes.iter_mut() {
             if let Some(status) = node.poll_exit() {
@@ -197,7 +201,7 @@ async fn serve(
         .hint(format!("Their logs are in `{}`.", cluster_dir.dir().display()))
 }
 
-fn ready_line(plans: &[NodePlan], cluster_dir: &ClusterDir) -> String {
+fn ready_line(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Keyspace]) -> String {
     let first = plans[0].client.port();
     let ports = match plans.last().map(|plan| plan.client.port()) {
         Some(last) if last != first => format!(" (any port from {first} to {last})"),
@@ -205,9 +209,10 @@ fn ready_line(plans: &[NodePlan], cluster_dir: &ClusterDir) -> String {
     };
     let nodes = if plans.len() == 1 { "node" } else { "nodes" };
     format!(
-        "ready: {} {nodes}; connect with `redis-cli -p {first}`{ports}; data in {}; stop with Ctrl-C \
-         or `kill {}`",
+        "ready: {} {nodes}; connect with `redis-cli -p {first}`{ports}; keyspaces {}; data in {}; \
+         stop with Ctrl-C or `kill {}`",
         plans.len(),
+        keyspaces::summary(keyspaces),
         cluster_dir.dir().display(),
         std::process::id()
     )

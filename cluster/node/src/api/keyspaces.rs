@@ -7,6 +7,18 @@ pub use evenkeel_core::placement::catalog::{
 
 use crate::api::KeyspaceStatus;
 
+/// The limits and the defaults of a keyspace's settings.
+pub mod keyspace_limits {
+    pub use evenkeel_core::placement::catalog::plan::{
+        EVICTION_DEFAULT, MEMORY_BYTES_DEFAULT, PRIMARY_REPLICA_COPIES_DEFAULT,
+        PRIMARY_REPLICA_SHARD_COUNT_DEFAULT,
+    };
+    pub use evenkeel_core::placement::catalog::{
+        DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, SHARD_COUNT_MAX, VERSION_KEYSPACES,
+    };
+    pub use evenkeel_core::placement::{VOTER_COUNT_MAX, VOTER_COUNT_WANTED};
+}
+
 /// A change to the keyspaces of a cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]

@@ -52,16 +52,27 @@ pub(crate) struct RunInfo {
     allocator: Cell<&'static str>,
     /// The highest `used_memory` so far, in bytes.
     memory_peak: Cell<u64>,
+    /// The most memory that the process can use, in bytes, or 0 if that is unknown.
+    memory_limit: Cell<u64>,
 }
 
 impl RunInfo {
     pub(crate) fn new() -> RunInfo {
         let id = format!("{:016x}{:016x}{:08x}", random_u64(), random_u64(), random_u64() as u32);
-        RunInfo { id, allocator: Cell::new("system"), memory_peak: Cell::default() }
+        RunInfo {
+            id,
+            allocator: Cell::new("system"),
+            memory_peak: Cell::default(),
+            memory_limit: Cell::default(),
+        }
     }
 
     pub(crate) fn set_allocator(&self, name: &'static str) {
         self.allocator.set(name);
+    }
+
+    pub(crate) fn set_memory_limit(&self, bytes: u64) {
+        self.memory_limit.set(bytes);
     }
 
     /// Updates the peak with the keyspaces' usage and the current client buffers.
@@ -177,6 +188,7 @@ fn memory(text: &mut Text, data: &InfoData<'_>) {
     text.line("used_memory_peak_human", human(peak));
     text.line("used_memory_dataset", data_bytes);
     text.line("used_memory_overhead", buffers);
+    text.line("total_system_memory", data.run.memory_limit.get());
     text.line("used_memory_lua", 0);
     text.line("used_memory_scripts", 0);
     text.line("maxmemory", data_bytes_max);

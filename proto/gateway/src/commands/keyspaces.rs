@@ -11,18 +11,26 @@ use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
+use super::transaction::NOT_ALLOWED_IN_MULTI;
 use super::{CommandContext, Outcome, admin};
 use crate::service::Service;
 
 const USAGE: &[&str] = &[
     "EVENKEEL KEYSPACE <subcommand> [<arg> ...]. Subcommands are:",
     "LIST",
+    "    Lists the keyspaces with their settings.",
     "SHOW <name>",
+    "    Returns a keyspace's settings and the nodes of each of its shards.",
     "CREATE <name> REPLICATION paxos|primary-replica|local [<option> <value> ...]",
+    "    Creates a keyspace.",
     "ALTER <name> <option> <value> [<option> <value> ...]",
+    "    Changes REPLICAS, MEMORY-MAX, DEFAULT-TTL-MS or ACKS.",
     "DROP <name>",
+    "    Deletes a keyspace with all of its keys.",
     "SHARDS <name>",
+    "    Like EVENKEEL SHARDS, for a Paxos keyspace.",
     "SNAPSHOT <name> <shard>",
+    "    Like EVENKEEL SNAPSHOT BEGIN, for a Paxos keyspace.",
     "The options are NUMBER, REPLICAS, SHARDS, MEMORY-MAX (bytes), EVICTION, DEFAULT-TTL-MS and ACKS.",
 ];
 
@@ -34,10 +42,14 @@ pub(super) fn execute<S: Service>(ctx: &mut CommandContext<'_, S>) -> Option<Out
     let is = |index, word: &[u8]| {
         ctx.arguments.get(index).is_some_and(|it| it.eq_ignore_ascii_case(word))
     };
+    let is_in_transaction = ctx.session.transaction.is_some();
     let result = if is(0, b"SELECT") && ctx.arguments.count() == 2 {
         // Text that cannot be a name keeps the error that Redis gives.
         let name =
             words(ctx.arguments).pop().filter(|it| evenkeel_node::api::check_name(it).is_ok())?;
+        if is_in_transaction {
+            return Some(Outcome::error(NOT_ALLOWED_IN_MULTI));
+        }
         ctx.shared.service.keyspace_number(&name).map_or_else(
             || Err(format!("value is not an integer or out of range, and {}", unknown_name(&name))),
             |number| {
@@ -46,11 +58,25 @@ pub(super) fn execute<S: Service>(ctx: &mut CommandContext<'_, S>) -> Option<Out
             },
         )
     } else if is(0, b"EVENKEEL") && is(1, b"KEYSPACE") {
+        if is_in_transaction {
+            return Some(Outcome::error(NOT_ALLOWED_IN_MULTI));
+        }
         subcommand(&ctx.shared.service, &words(ctx.arguments)[2..])
     } else {
         return None;
     };
     Some(result.unwrap_or_else(|problem| Outcome::Reply(ErrorKind::Rejected.reply(problem))))
+}
+
+/// Adds `KEYSPACE` to the help of `EVENKEEL`, which is built from the command table.
+pub(super) fn extend_help(command: &str, mut help: Reply) -> Reply {
+    if let Reply::Array(lines) = &mut help
+        && command.eq_ignore_ascii_case("evenkeel")
+    {
+        let summary = "    Lists, creates, alters and drops keyspaces; see EVENKEEL KEYSPACE HELP.";
+        lines.extend(["KEYSPACE", summary].map(Reply::simple));
+    }
+    help
 }
 
 fn subcommand<S: Service>(service: &Rc<S>, words: &[String]) -> Result<Outcome, String> {
@@ -168,6 +194,7 @@ fn fields(keyspace: &KeyspaceInfo) -> Vec<(Reply, Reply)> {
     let fields = [
         ("number", number(keyspace.number.into())),
         ("name", Reply::bulk(&keyspace.name)),
+        ("id", keyspace.id.map_or(Reply::Null, |id| number(id.into()))),
         ("built_in", number(keyspace.id.is_none().into())),
         ("replication", Reply::bulk(keyspace.mode.name())),
         ("replicas", number(keyspace.replicas.into())),

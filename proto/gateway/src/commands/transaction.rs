@@ -26,7 +26,7 @@ use crate::limits::{Limits, RETAINED_BUFFER_SIZE};
 use crate::service::Service;
 use crate::session::{Queued, Session, Transaction, Watches};
 
-const NOT_ALLOWED_IN_MULTI: &str = "ERR Command not allowed inside a transaction";
+pub(super) const NOT_ALLOWED_IN_MULTI: &str = "ERR Command not allowed inside a transaction";
 
 pub(super) fn multi(session: &mut Session) -> Outcome {
     if session.transaction.is_some() {

@@ -11,7 +11,7 @@ use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
 use super::{
-    POLL_INTERVAL, REPLY_TIMEOUT, Report, field, integer, list, open, send_and_wait, show, string,
+    POLL_INTERVAL, REPLY_TIMEOUT, Report, drain, field, integer, list, open, show, string,
 };
 use crate::arguments::{ClusterTarget, Output};
 use crate::connection::Connection;
@@ -111,7 +111,7 @@ pub(super) fn replace(target: &ClusterTarget, old: &str, new: &str) -> Result<()
             admit_and_wait(target, &mut connection, new).await?;
         }
         print_notice(&format!("draining `{old}`"));
-        let report = send_and_wait(target, &["DRAIN".to_owned(), old.to_owned()]).await?;
+        let report = drain(target, old).await?;
         if report.settled && report.stuck.is_empty() {
             call(&mut connect_to_other_node(connection, old).await?, "REMOVE", old).await?;
             print_notice(&format!(

@@ -77,6 +77,18 @@ keyspaces:
     disk_max: 0
     # Maximum bytes written to the disk tier per second, to limit SSD wear. 0 means no limit.
     disk_write_rate_max: 16 MiB
+  # Any other name declares a keyspace. At startup the node creates it if the cluster lacks it, and
+  # logs a warning if it exists with other settings. The keys are the options of `evenkeel keyspace
+  # create`. Only `replication` is required, and no environment variable sets them.
+  # sessions:
+  #   replication: primary-replica
+  #   number: 3
+  #   replicas: 2
+  #   shards: 32
+  #   memory_max: 256 MiB
+  #   eviction: s3-fifo
+  #   default_ttl: 12h
+  #   acks: sync
 
 limits:
   # Maximum number of client connections. The open file limit (`ulimit -Hn`) can reduce it.

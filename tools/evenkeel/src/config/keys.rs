@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_node::api::KEYSPACE_NAMES;
 use yaml_serde::Value;
 
 use super::{ConfigError, DEFAULT_TEXT, file, one_line};
@@ -102,6 +103,15 @@ impl Override {
         &self.key
     }
 
+    pub(super) fn value(&self) -> &Value {
+        &self.value
+    }
+
+    /// Returns the error that reports this setting's key as unknown.
+    pub(super) fn unknown(&self, suggestion: String) -> ConfigError {
+        ConfigError::UnknownKey { origin: self.origin.clone(), key: self.key.clone(), suggestion }
+    }
+
     /// Returns the error that reports this setting's value as invalid.
     pub(crate) fn bad_value(&self, reason: impl ToString) -> ConfigError {
         ConfigError::BadValue {
@@ -117,13 +127,24 @@ impl Override {
         let text = text.trim();
         let unquoted = text.starts_with(['"', '\'']).then(|| yaml_serde::from_str(text).ok());
         let value = Value::String(unquoted.flatten().unwrap_or_else(|| text.to_owned()));
-        Override { origin, key: canonical(key), value }
+        Override { origin, key: canonical_path(key), value }
     }
 }
 
 /// Returns a key's name in lower case, with underscores for hyphens.
 pub(super) fn canonical(name: &str) -> String {
     name.trim().to_lowercase().replace('-', "_")
+}
+
+/// Applies `canonical` to each part of a dotted key, except to the name of a declared keyspace.
+fn canonical_path(path: &str) -> String {
+    let mut parts: Vec<String> = Vec::new();
+    for part in path.split('.') {
+        let name = canonical(part);
+        let is_declared = parts == ["keyspaces"] && !KEYSPACE_NAMES.contains(&name.as_str());
+        parts.push(if is_declared { part.trim().to_owned() } else { name });
+    }
+    parts.join(".")
 }
 
 /// Returns the value of a key or section.
@@ -181,9 +202,13 @@ fn flatten(origin: &str, prefix: &str, value: &Value, settings: &mut Vec<Overrid
         let (origin, key) = (origin.to_owned(), prefix.to_owned());
         return settings.push(Override { origin, key, value: value.clone() });
     };
+    if mapping.is_empty() && prefix.starts_with("keyspaces.") && !is_section(prefix) {
+        return flatten(origin, prefix, &Value::Null, settings); // A keyspace without settings.
+    }
     for (name, value) in mapping {
-        let name = canonical(&one_line(name));
-        let path = if prefix.is_empty() { name } else { format!("{prefix}.{name}") };
+        let name = one_line(name);
+        let path =
+            canonical_path(&if prefix.is_empty() { name } else { format!("{prefix}.{name}") });
         // An empty section sets nothing.
         if !matches!(value, Value::Null) || !is_section(&path) {
             flatten(origin, &path, value, settings);
@@ -201,13 +226,12 @@ fn unknown(setting: &Override) -> ConfigError {
         Some(near) => format!("; did you mean `{near}`?"),
         None => "; `evenkeel config default` prints every key".to_owned(),
     };
-    let (origin, key) = (setting.origin.clone(), setting.key.clone());
-    ConfigError::UnknownKey { origin, key, suggestion }
+    setting.unknown(suggestion)
 }
 
 /// Returns the name with the smallest edit distance, if it is within `TYPO_DISTANCE_MAX`. A correct
 /// key in the wrong section has distance 1.
-fn nearest<'a>(wrong: &str, names: impl Iterator<Item = &'a String>) -> Option<&'a str> {
+pub(super) fn nearest<'a>(wrong: &str, names: impl Iterator<Item = &'a String>) -> Option<&'a str> {
     let last = |path: &str| path.rsplit('.').next().unwrap_or(path).to_owned();
     names
         .map(|name| {

@@ -346,3 +346,40 @@ fn a_rendered_configuration_loads_unchanged() {
     let rendered = super::render(Some(("node.yaml", text)), &[]).unwrap();
     assert_eq!(load(&rendered, &[]).unwrap(), load(text, &[]).unwrap());
 }
+
+#[test]
+fn a_declared_keyspace_keeps_its_name_and_is_rendered() {
+    let text = "keyspaces:\n  User-Sessions:\n    Replication: Primary_Replica\n    number: '7'\n    \
+                memory-max: 1gb\n    eviction: allkeys-lru\n    default_ttl: 5400\n    acks: ASYNC";
+    let config = load(text, &["keyspaces.User-Sessions.shards=4"]).unwrap();
+    let expected = "REPLICATION primary-replica NUMBER 7 SHARDS 4 MEMORY-MAX 1073741824 \
+                    EVICTION lru DEFAULT-TTL-MS 5400000 ACKS async";
+    assert_eq!(config.keyspaces.declared.0["User-Sessions"].arguments().join(" "), expected);
+    let original = load(text, &[]).unwrap();
+    assert_eq!(config.keys_differing_from(&original), ["keyspaces.User-Sessions"]);
+    let rendered = super::render(Some(("node.yaml", text)), &[]).unwrap();
+    assert!(rendered.contains("    default_ttl: 1h 30m\n"), "{rendered}");
+    assert_eq!(load(&rendered, &[]).unwrap(), original);
+}
+
+#[test]
+fn an_invalid_declared_keyspace_is_refused_with_its_cause() {
+    for (keyspaces, cause) in [
+        ("a: { replication: raft }", "use one of paxos, primary-replica, local"),
+        ("a: {}", "`keyspaces.a.replication` is missing"),
+        ("cahce: { memory_max: 1gb }", "did you mean `keyspaces.cache`?"),
+        ("1st: { replication: local }", "invalid keyspace name `1st`"),
+        ("a: paxos", "a declared keyspace has the keys replication"),
+        ("a: { replication: paxos, ordered: true }", "unknown key `keyspaces.a.ordered`"),
+        ("a: { replication: paxos, number: 1 }", "from 2 to 255"),
+        ("a: { replication: paxos, shards: 0 }", "from 1 to 256"),
+        ("a: { replication: paxos, memory_max: 512 }", "minimum of 64 KiB"),
+        ("a: { replication: paxos, default_ttl: -1 }", "expected whole seconds"),
+        ("a: { replication: paxos, acks: sync }", "does not apply to a paxos keyspace"),
+        ("a: { replication: local, replicas: 2 }", "does not apply to a local keyspace"),
+        ("a: { replication: local, number: 5 }, b: { replication: local, number: 5 }", "same"),
+    ] {
+        let error = load(&format!("keyspaces: {{ {keyspaces} }}"), &[]).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+}

@@ -6,7 +6,7 @@ use evenkeel_engine::inspect::inspect;
 use evenkeel_engine::{Engine, Identity, Options, Record, RecordKind};
 use evenkeel_runtime::block_on;
 
-use super::{Summary, identity};
+use super::{Summary, identity, stream_name};
 
 /// Creates a cleanly closed data directory whose log has five entries.
 fn data_dir(name: &str) -> PathBuf {
@@ -68,4 +68,10 @@ fn the_identity_is_read_from_the_intact_superblock_copy() {
     );
     fs::remove_dir_all(&dir).unwrap();
     assert_eq!(found().unwrap(), None);
+}
+
+#[test]
+fn a_stream_is_named_after_its_keyspace_and_shard() {
+    let names = [0, 1, 3 << 16 | 8].map(stream_name);
+    assert_eq!(names, ["map", "shard 0", "keyspace id 3 shard 7"]);
 }

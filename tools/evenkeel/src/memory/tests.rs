@@ -37,7 +37,8 @@ fn the_budgets_of_all_keyspaces_and_nodes_are_added() {
     let text = "keyspaces: { default: { memory_max: 2 GiB }, cache: { memory_max: 1 GiB } }";
     let config = Config::load(Some(("node.yaml", text)), &[]).unwrap();
     let limit = |gib: u64| Limit { bytes: gib << 30, owner: "the machine's memory" };
-    assert_eq!(compare(&config, 1, &limit(8)), None);
-    assert!(compare(&config, 1, &limit(3)).unwrap().contains("machine's memory (3072.0 MiB)"));
-    assert!(compare(&config, 3, &limit(8)).unwrap().contains("of 3 nodes"));
+    assert_eq!(compare(&config, 0, 1, &limit(8)), None);
+    assert!(compare(&config, 5 << 30, 1, &limit(8)).unwrap().contains("keyspace alter"));
+    assert!(compare(&config, 0, 1, &limit(3)).unwrap().contains("machine's memory (3072.0 MiB)"));
+    assert!(compare(&config, 0, 3, &limit(8)).unwrap().contains("of 3 nodes"));
 }

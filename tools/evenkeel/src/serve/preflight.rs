@@ -53,9 +53,10 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
             dir.display()
         )
     });
-    let all =
-        [Environment::warning(), descriptors::shortage(config), memory::shortage(config, 1), tilde];
-    all.into_iter().flatten().collect()
+    let declared = &config.keyspaces.declared;
+    let memory = memory::shortage(config, declared.memory_bytes(), 1);
+    let all = [Environment::warning(), descriptors::shortage(config), memory, tilde];
+    all.into_iter().flatten().chain(declared.warnings(config.cluster.nodes.len())).collect()
 }
 
 /// Loads the root key, if one is configured. Fails if the key file is inside the data directory.

@@ -5,6 +5,7 @@ use super::{
     ranges,
 };
 use crate::cluster::Shard;
+use crate::keyspace::Keyspace;
 
 fn node(name: &str) -> NodeStatus {
     let details = NodeDetails {
@@ -20,6 +21,7 @@ fn node(name: &str) -> NodeStatus {
         log_segments: 1,
         disk_backend: "io_uring".to_owned(),
         conditions: Vec::new(),
+        keyspaces: Vec::new(),
     };
     let (id, address) = (format!("{name}id"), "127.0.0.1:7001".to_owned());
     NodeStatus {
@@ -47,6 +49,8 @@ fn cluster(nodes: Vec<NodeStatus>) -> ClusterStatus {
     };
     ClusterStatus {
         map_epoch: 1,
+        cluster_version: 2,
+        keyspaces: Vec::new(),
         shard_count: 64,
         shards_with_leader: 64,
         nodes,
@@ -130,4 +134,27 @@ fn adjacent_shards_with_the_same_replicas_are_merged() {
         found.iter().map(|range| (range.slot_last, &range.leader[..], range.replicas.concat()));
     assert!(found.eq([(19, "a", "b".to_owned()), (29, "b", "a".to_owned())]));
     assert!(ranges(shards([Some("a"), None, Some("b")])).is_none());
+}
+
+#[test]
+fn a_keyspace_shows_the_totals_of_all_nodes_and_fails_without_a_leader() {
+    let info =
+        Info::of(Reply::bulk("keyspace7:name=orders,keys=5,bytes_used=1048576\r\n")).unwrap();
+    let mut status = cluster(vec![node("a"), node("b")]);
+    for node in &mut status.nodes {
+        node.details.as_mut().unwrap().keyspaces = info.keyspaces();
+    }
+    status.keyspaces.push(Keyspace {
+        number: 7,
+        name: "orders".to_owned(),
+        id: Some(1),
+        replication: "paxos".to_owned(),
+        shards: 8,
+        shards_with_leader: 6,
+        ..Keyspace::default()
+    });
+    let text = format_text(&status).split_whitespace().collect::<Vec<_>>().join(" ");
+    assert!(text.contains("orders 7 paxos 6 of 8 10 2.0 MiB"), "{text}");
+    let failure = check_health(&status).unwrap_err().to_string();
+    assert!(failure.starts_with("2 of 8 shards of `orders` have no leader"), "{failure}");
 }

@@ -120,7 +120,7 @@ fn reply_is_built_once_per_generation_view_and_protocol() {
     let mut build_count = 0;
     let local_ip = "127.0.0.1".parse().expect("an address");
     let mut request = |view, protocol, generation| {
-        cache.encoded((view, protocol, local_ip), generation, || {
+        cache.encoded((view, 0, protocol, local_ip), generation, || {
             build_count += 1;
             topology()
         })
@@ -143,7 +143,7 @@ fn wildcard_listener_reports_the_address_the_client_used() {
             topology.members[0].client_address = "0.0.0.0:7001".parse().expect("an address");
             topology
         };
-        let key = (View::Slots, Protocol::Resp2, local_ip.parse().expect("an address"));
+        let key = (View::Slots, 0, Protocol::Resp2, local_ip.parse().expect("an address"));
         let slots = cache.encoded(key, 1, topology);
         let slots = String::from_utf8_lossy(&slots);
         assert!(slots.contains(&format!("\r\n{local_ip}\r\n:7001\r\n")), "{slots}");

@@ -1,5 +1,7 @@
 use std::collections::BTreeMap;
 
+use evenkeel_node::api::Mode;
+
 use super::*;
 
 fn show(sections: &[&str]) -> String {
@@ -36,10 +38,20 @@ fn show_with(sections: &[&str], conditions: &[Condition]) -> String {
     metrics.count_error("WRONGTYPE text");
     let data = InfoData {
         status: &status,
+        keyspaces: &[
+            KeyspaceInfo::new(0, Mode::Paxos, keyspace("default", 7)),
+            KeyspaceInfo::new(1, Mode::Local, keyspace("cache", 0)),
+        ],
+        cluster_version: 2,
         topology: &topology,
         conditions,
         time_ahead_ms: 0,
-        run: &RunInfo { id: "b".repeat(40), allocator: "libc".into(), memory_peak: 5000.into() },
+        run: &RunInfo {
+            id: "b".repeat(40),
+            allocator: "libc".into(),
+            memory_peak: 5000.into(),
+            memory_limit: 0.into(),
+        },
         metrics: &metrics,
         command_names: &["get", "client|setname"],
         usage: Usage { cpu_user_us: 1_500_000, ..Usage::default() },

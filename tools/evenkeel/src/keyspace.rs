@@ -1,0 +1,254 @@
+//! `evenkeel keyspace`: lists, creates, alters and drops keyspaces through `EVENKEEL KEYSPACE`.
+
+use std::io::{IsTerminal, Write};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use clap::{Args, Subcommand};
+use evenkeel_node::api::{Mode, check_name};
+use evenkeel_runtime::block_on;
+use serde::Serialize;
+
+pub(crate) use self::listing::Keyspace;
+use self::listing::Placement;
+use self::settings::{Alterable, Settings, Ttl};
+use crate::arguments::{Output, TIMEOUT_S_MAX, duration};
+use crate::connection::Connection;
+use crate::failure::{Exit, Failure};
+use crate::input::{self, ByteSize, SECONDS};
+use crate::snapshot::show;
+use crate::status::{Info, write_table};
+use crate::{memory, print_notice};
+
+pub(crate) mod listing;
+pub(crate) mod settings;
+
+#[derive(Debug, Subcommand)]
+pub(crate) enum KeyspaceCommand {
+    /// List the keyspaces with their settings.
+    List {
+        #[command(flatten)]
+        target: KeyspaceAdminTarget,
+    },
+    /// Show a keyspace's settings and the nodes of each of its shards.
+    Show {
+        /// Name or number of the keyspace.
+        keyspace: String,
+        #[command(flatten)]
+        target: KeyspaceAdminTarget,
+    },
+    /// Create a keyspace. In an upgraded cluster, the first one rules out a return to the old
+    /// release.
+    Create {
+        /// Name of the keyspace: up to 64 letters, digits, `-` and `_`, starting with a letter.
+        #[arg(value_parser = name)]
+        name: String,
+        #[command(flatten)]
+        settings: Settings,
+        #[command(flatten)]
+        target: KeyspaceAdminTarget,
+    },
+    /// Change the settings that are given. The mode, number, shards and eviction policy are fixed.
+    Alter {
+        /// Name or number of the keyspace.
+        keyspace: String,
+        #[command(flatten)]
+        settings: Alterable,
+        #[command(flatten)]
+        target: KeyspaceAdminTarget,
+    },
+    /// Delete a keyspace with all of its keys. Asks for confirmation.
+    Drop {
+        /// Name or number of the keyspace.
+        keyspace: String,
+        /// Do not ask for confirmation. Required if stdin is not a terminal.
+        #[arg(long, visible_alias = "yes")]
+        force: bool,
+        #[command(flatten)]
+        target: KeyspaceAdminTarget,
+    },
+}
+
+/// Options shared by all `keyspace` subcommands.
+#[derive(Debug, Args)]
+pub(crate) struct KeyspaceAdminTarget {
+    /// Client address of any node.
+    #[arg(long, default_value = "127.0.0.1:7001", value_name = "HOST:PORT", value_parser = input::address)]
+    address: SocketAddr,
+    /// How long to wait for each reply, in seconds.
+    #[arg(long, default_value_t = 60, value_parser = duration(SECONDS, TIMEOUT_S_MAX), value_name = "SECONDS")]
+    timeout_s: u64,
+    /// Output format.
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Output::Text)]
+    output: Output,
+}
+
+/// Schema of `show --output json`. Fields may be added but never renamed or removed.
+#[derive(Debug, Serialize)]
+struct Details<'a> {
+    #[serde(flatten)]
+    keyspace: &'a Keyspace,
+    placement: Vec<Placement>,
+}
+
+pub(crate) fn run(command: &KeyspaceCommand) -> Result<(), Failure> {
+    block_on(execute(command))
+}
+
+async fn execute(command: &KeyspaceCommand) -> Result<(), Failure> {
+    match command {
+        KeyspaceCommand::List { target } => {
+            let (_, keyspaces) = open(target).await?;
+            show(target.output, &keyspaces, &format_list(&keyspaces))
+        }
+        KeyspaceCommand::Show { keyspace, target } => {
+            let (mut connection, keyspaces) = open(target).await?;
+            let keyspace = listing::find(&keyspaces, keyspace)?;
+            let placement = listing::placement(&mut connection, &keyspace.name).await?;
+            let details = Details { keyspace, placement };
+            show(target.output, &details, &format_details(&details))
+        }
+        KeyspaceCommand::Create { name, settings, target } => {
+            let (mut connection, _) = open(target).await?;
+            change(&mut connection, "CREATE", name, settings).await?;
+            report_change(&mut connection, name, target).await
+        }
+        KeyspaceCommand::Alter { keyspace, settings, target } => {
+            if *settings == Alterable::default() {
+                return Err(Failure::new(Exit::Usage, "no setting to change was given")
+                    .hint("Use --replicas, --memory-max, --default-ttl or --acks."));
+            }
+            let (mut connection, keyspaces) = open(target).await?;
+            let name = &listing::find(&keyspaces, keyspace)?.name;
+            let settings = Settings { alterable: settings.clone(), ..Settings::default() };
+            change(&mut connection, "ALTER", name, &settings).await?;
+            report_change(&mut connection, name, target).await
+        }
+        KeyspaceCommand::Drop { keyspace, force, target } => {
+            let (mut connection, keyspaces) = open(target).await?;
+            let keyspace = listing::find(&keyspaces, keyspace)?;
+            // The node refuses to drop a built-in keyspace, so there is nothing to confirm.
+            if !force && keyspace.id.is_some() {
+                confirm_drop(&keyspace.name)?;
+            }
+            change(&mut connection, "DROP", &keyspace.name, &Settings::default()).await?;
+            show(target.output, keyspace, &format!("dropped the keyspace `{}`\n", keyspace.name))
+        }
+    }
+}
+
+fn name(text: &str) -> Result<String, String> {
+    check_name(text).map(|()| text.to_owned()).map_err(|error| error.to_string())
+}
+
+/// Connects to the node and returns the keyspaces that it knows.
+async fn open(target: &KeyspaceAdminTarget) -> Result<(Connection, Vec<Keyspace>), Failure> {
+    let timeout = Duration::from_secs(target.timeout_s);
+    let mut connection = Connection::open(target.address, timeout, 0).await?;
+    let keyspaces = listing::fetch(&mut connection).await?;
+    if keyspaces.is_empty() {
+        let message =
+            format!("{} runs an older release that cannot manage keyspaces", target.address);
+        return Err(Failure::new(Exit::Failed, message).hint("Upgrade every node first."));
+    }
+    Ok((connection, keyspaces))
+}
+
+async fn change(
+    connection: &mut Connection,
+    verb: &str,
+    name: &str,
+    settings: &Settings,
+) -> Result<(), Failure> {
+    let options = settings.arguments();
+    let words = ["EVENKEEL", "KEYSPACE", verb, name].into_iter();
+    let words = words.chain(options.iter().map(String::as_str));
+    connection.call(&words.map(str::as_bytes).collect::<Vec<_>>()).await.map(drop)
+}
+
+/// Prints a keyspace that was created or altered, and warns if the budgets exceed the memory.
+async fn report_change(
+    connection: &mut Connection,
+    name: &str,
+    target: &KeyspaceAdminTarget,
+) -> Result<(), Failure> {
+    let info = Info::of(connection.call(&[b"INFO", b"memory"]).await?)?;
+    let (budgets, limit) = (info.number("maxmemory"), info.number("total_system_memory"));
+    if let Some(warning) = memory::node_shortage(budgets, limit) {
+        print_notice(&warning);
+    }
+    let keyspaces = listing::fetch(connection).await?;
+    let keyspace = listing::find(&keyspaces, name)?;
+    show(target.output, keyspace, &format_list(std::slice::from_ref(keyspace)))
+}
+
+fn confirm_drop(name: &str) -> Result<(), Failure> {
+    let consequence =
+        format!("this deletes the keyspace `{name}` and all of its keys on every node");
+    if !std::io::stdin().is_terminal() {
+        return Err(Failure::new(Exit::Usage, consequence).hint("Confirm it with --force."));
+    }
+    write!(std::io::stderr(), "evenkeel: {consequence}. Type its name to confirm: ").ok();
+    let mut answer = String::new();
+    match std::io::stdin().read_line(&mut answer) {
+        Ok(_) if answer.trim() == name => Ok(()),
+        _ => Err(Failure::new(Exit::Failed, "not confirmed; nothing was dropped")),
+    }
+}
+
+/// Returns a cell that applies only to a keyspace with shards.
+pub(crate) fn if_sharded(keyspace: &Keyspace, value: impl ToString) -> String {
+    if keyspace.shards == 0 { "-".to_owned() } else { value.to_string() }
+}
+
+fn format_list(keyspaces: &[Keyspace]) -> String {
+    let titles = [
+        "number",
+        "name",
+        "replication",
+        "replicas",
+        "shards",
+        "memory per node",
+        "eviction",
+        "default TTL",
+        "acks",
+    ];
+    let mut table = vec![titles.map(str::to_owned)];
+    table.extend(keyspaces.iter().map(|keyspace| {
+        [
+            keyspace.number.to_string(),
+            keyspace.name.clone(),
+            keyspace.replication.clone(),
+            if_sharded(keyspace, keyspace.replicas),
+            if_sharded(keyspace, keyspace.shards),
+            ByteSize(keyspace.memory_bytes_max).to_string(),
+            keyspace.eviction.clone(),
+            Ttl(keyspace.default_ttl_ms).to_string(),
+            keyspace.acks.clone().unwrap_or_else(|| "-".to_owned()),
+        ]
+    }));
+    let mut text = String::new();
+    write_table(&mut text, &table);
+    text
+}
+
+fn format_details(Details { keyspace, placement }: &Details<'_>) -> String {
+    let mut text = format_list(std::slice::from_ref(keyspace));
+    text.push_str(&match keyspace.id {
+        Some(id) => format!("\nid {id}\n"),
+        None => format!("\nbuilt in; configured under `keyspaces.{}`\n", keyspace.name),
+    });
+    if placement.is_empty() {
+        return text;
+    }
+    let (leader, in_sync) =
+        if keyspace.is(Mode::Paxos) { ("leader", "") } else { ("primary", "in sync") };
+    let mut table = vec![["shard", leader, "replicas", in_sync].map(str::to_owned)];
+    table.extend(placement.iter().enumerate().map(|(number, shard)| {
+        let leader = shard.leader.clone().unwrap_or_else(|| "none".to_owned());
+        [number.to_string(), leader, shard.replicas.join(", "), shard.in_sync.join(", ")]
+    }));
+    text.push('\n');
+    write_table(&mut text, &table);
+    text
+}

@@ -1,0 +1,149 @@
+//! Reads the keyspaces of a cluster from a node.
+
+use evenkeel_node::api::{KEYSPACE_NAMES, Mode, printable};
+use evenkeel_wire::reply::Reply;
+use serde::Serialize;
+
+use super::settings::{Alterable, Settings, Ttl};
+use crate::cluster::{field, integer, list, string};
+use crate::connection::Connection;
+use crate::failure::{Exit, Failure};
+use crate::input::ByteSize;
+use crate::status::Info;
+
+/// The command that lists the keyspaces.
+pub(crate) const LIST: [&[u8]; 3] = [b"EVENKEEL", b"KEYSPACE", b"LIST"];
+
+/// A keyspace in `--output json`. Fields may be added but never renamed or removed.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
+pub(crate) struct Keyspace {
+    pub number: u8,
+    pub name: String,
+    /// Names the keyspace in the log. `None` for the built-in keyspaces.
+    pub id: Option<u16>,
+    pub replication: String,
+    pub replicas: u8,
+    pub shards: u16,
+    pub shards_with_leader: u16,
+    /// The budget on each node.
+    pub memory_bytes_max: u64,
+    pub eviction: String,
+    pub default_ttl_ms: u64,
+    pub acks: Option<String>,
+}
+
+/// The nodes of one shard.
+#[derive(Debug, Serialize)]
+pub(crate) struct Placement {
+    /// The leader or the primary.
+    pub leader: Option<String>,
+    pub replicas: Vec<String>,
+    /// In a primary-replica keyspace, the other replicas that have every acknowledged write.
+    pub in_sync: Vec<String>,
+}
+
+impl Keyspace {
+    /// Returns whether the keyspace has this replication mode.
+    pub(crate) fn is(&self, mode: Mode) -> bool {
+        self.replication == mode.name()
+    }
+
+    /// Returns the settings that would create this keyspace. A mode that this release does not know
+    /// is left out.
+    pub(crate) fn settings(&self) -> Settings {
+        let has_shards = self.shards != 0;
+        Settings {
+            replication: self.replication.parse().ok(),
+            number: Some(self.number),
+            shards: has_shards.then_some(self.shards),
+            eviction: Some(self.eviction.clone()),
+            alterable: Alterable {
+                replicas: has_shards.then_some(self.replicas),
+                memory_max: Some(ByteSize(self.memory_bytes_max)),
+                default_ttl: Some(Ttl(self.default_ttl_ms)),
+                acks: self.acks.as_ref().and_then(|acks| acks.parse().ok()),
+            },
+        }
+    }
+
+    /// Returns a built-in keyspace with only its name, number and mode, which every release has.
+    fn built_in(is_meant: impl Fn(u8, &str) -> bool) -> Option<Keyspace> {
+        let mut all = (0..).zip(KEYSPACE_NAMES).zip([Mode::Paxos, Mode::Local]);
+        let ((number, name), mode) = all.find(|((number, name), _)| is_meant(*number, name))?;
+        let (name, replication) = (name.to_owned(), mode.name().to_owned());
+        Some(Keyspace { number, name, replication, ..Keyspace::default() })
+    }
+}
+
+/// Returns all keyspaces, or none if the node runs a release that cannot list them.
+pub(crate) async fn fetch(connection: &mut Connection) -> Result<Vec<Keyspace>, Failure> {
+    let info = Info::of(connection.call(&[b"INFO", b"evenkeel"]).await?)?;
+    if info.number("cluster_version") == 0 {
+        return Ok(Vec::new());
+    }
+    Ok(parse(&connection.call(&LIST).await?))
+}
+
+/// Finds a keyspace by its name or number. The names of the built-in keyspaces may be in any
+/// letter case, unless another keyspace has exactly that name.
+pub(crate) async fn resolve(
+    connection: &mut Connection,
+    wanted: &str,
+) -> Result<Keyspace, Failure> {
+    let is_meant = |number, name: &str| name == wanted || wanted.parse() == Ok(number);
+    if let Some(built_in) = Keyspace::built_in(is_meant) {
+        return Ok(built_in);
+    }
+    find(&fetch(connection).await?, wanted).cloned().or_else(|failure| {
+        let built_in = Keyspace::built_in(|_, name| name.eq_ignore_ascii_case(wanted));
+        built_in.ok_or(failure)
+    })
+}
+
+/// Finds a keyspace by its exact name or its number.
+pub(crate) fn find<'a>(keyspaces: &'a [Keyspace], wanted: &str) -> Result<&'a Keyspace, Failure> {
+    let found = keyspaces.iter().find(|it| it.name == wanted || wanted.parse() == Ok(it.number));
+    found.ok_or_else(|| {
+        Failure::new(Exit::Usage, format!("there is no keyspace `{}`", printable(wanted)))
+            .hint("See `evenkeel keyspace list`, or add it with `evenkeel keyspace create`.")
+    })
+}
+
+/// Returns the nodes of each shard of a keyspace, in shard order.
+pub(crate) async fn placement(
+    connection: &mut Connection,
+    name: &str,
+) -> Result<Vec<Placement>, Failure> {
+    let reply = connection.call(&[b"EVENKEEL", b"KEYSPACE", b"SHOW", name.as_bytes()]).await?;
+    let shard = |shard: &Reply| {
+        let names = |name| field(shard, name).map_or_else(Vec::new, |names| list(names, string));
+        let leader = optional(shard, "leader");
+        Placement { leader, replicas: names("replicas"), in_sync: names("in_sync") }
+    };
+    Ok(field(&reply, "placement").map_or_else(Vec::new, |shards| list(shards, shard)))
+}
+
+/// Parses the reply to `LIST`.
+pub(crate) fn parse(reply: &Reply) -> Vec<Keyspace> {
+    list(reply, |reply| Keyspace {
+        number: number(reply, "number"),
+        name: optional(reply, "name").unwrap_or_default(),
+        id: Some(number(reply, "id")).filter(|id| *id != 0),
+        replication: optional(reply, "replication").unwrap_or_default(),
+        replicas: number(reply, "replicas"),
+        shards: number(reply, "shards"),
+        shards_with_leader: number(reply, "shards_with_leader"),
+        memory_bytes_max: number(reply, "memory_max"),
+        eviction: optional(reply, "eviction").unwrap_or_default(),
+        default_ttl_ms: number(reply, "default_ttl_ms"),
+        acks: optional(reply, "acks"),
+    })
+}
+
+fn number<T: TryFrom<i64> + Default>(reply: &Reply, name: &str) -> T {
+    T::try_from(field(reply, name).map_or(0, integer)).unwrap_or_default()
+}
+
+fn optional(reply: &Reply, name: &str) -> Option<String> {
+    field(reply, name).map(string).filter(|text| !text.is_empty())
+}

@@ -1,0 +1,226 @@
+//! The settings of a keyspace, as the command line and the configuration file give them.
+
+use std::fmt;
+use std::time::Duration;
+
+use clap::Args;
+use evenkeel_node::api::keyspace_limits::{
+    DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, SHARD_COUNT_MAX, VOTER_COUNT_MAX,
+};
+use evenkeel_node::api::{Acks, CatalogError, KeyspaceInfo, KeyspaceOptions, Mode};
+
+use crate::config::eviction_policy;
+use crate::input::{self, ByteSize, MILLISECONDS};
+
+/// The names of the settings in the configuration file.
+pub(crate) const KEYS: [&str; 8] = [
+    "replication",
+    "number",
+    "replicas",
+    "shards",
+    "memory_max",
+    "eviction",
+    "default_ttl",
+    "acks",
+];
+
+/// The settings that are given. The others have their default, or keep their value.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
+pub(crate) struct Settings {
+    /// Replication mode: paxos (durable and linearizable), primary-replica (a distributed cache in
+    /// memory) or local (a separate cache on each node).
+    #[arg(long, required = true, value_name = "MODE", value_parser = mode)]
+    pub replication: Option<Mode>,
+    /// Number for SELECT, 2 to 255. Defaults to the lowest free one.
+    #[arg(long, value_name = "N", value_parser = number)]
+    pub number: Option<u8>,
+    /// Number of shards, 1 to 256. Defaults to 8 for paxos and 32 for primary-replica.
+    #[arg(long, value_name = "N", value_parser = shards)]
+    pub shards: Option<u16>,
+    /// Eviction policy: fifo, lru, lfu, s3-fifo, auto or none. Defaults to s3-fifo.
+    #[arg(long, value_name = "POLICY", value_parser = eviction_policy)]
+    pub eviction: Option<String>,
+    #[command(flatten)]
+    pub alterable: Alterable,
+}
+
+/// The settings that can change after a keyspace is created.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
+pub(crate) struct Alterable {
+    /// Number of copies of each key, including the primary's. A new keyspace has 3 for paxos and 2
+    /// for primary-replica.
+    #[arg(long, value_name = "N", value_parser = replicas)]
+    pub replicas: Option<u8>,
+    /// Memory budget on each node, such as 1GiB. A new keyspace has 256 MiB.
+    #[arg(long, value_name = "SIZE", value_parser = memory_max)]
+    pub memory_max: Option<ByteSize>,
+    /// TTL of keys that are written without one: seconds, or a duration such as 12h. A new keyspace
+    /// has 0, which means no TTL.
+    #[arg(long, value_name = "DURATION", value_parser = default_ttl)]
+    pub default_ttl: Option<Ttl>,
+    /// When a primary acknowledges a write: sync (once the in-sync replicas have it) or async (at
+    /// once, so a failover can bring back an older value). A new keyspace has sync.
+    #[arg(long, value_name = "sync|async", value_parser = acks)]
+    pub acks: Option<Acks>,
+}
+
+/// A default TTL in milliseconds, or 0 for none.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Ttl(pub u64);
+
+impl fmt::Display for Ttl {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self.0 {
+            0 => formatter.write_str("none"),
+            ms => humantime::format_duration(Duration::from_millis(ms)).fmt(formatter),
+        }
+    }
+}
+
+impl Settings {
+    /// Returns the settings of an existing keyspace.
+    pub(crate) fn of(keyspace: &KeyspaceInfo) -> Settings {
+        let has_shards = !keyspace.shards.is_empty();
+        Settings {
+            replication: Some(keyspace.mode),
+            number: Some(keyspace.number),
+            shards: has_shards.then_some(keyspace.shards.len() as u16),
+            eviction: Some(keyspace.status.eviction.to_owned()),
+            alterable: Alterable {
+                replicas: has_shards.then_some(keyspace.replicas),
+                memory_max: Some(ByteSize(keyspace.status.bytes_max)),
+                default_ttl: Some(Ttl(keyspace.default_ttl_ms)),
+                acks: keyspace.acks,
+            },
+        }
+    }
+
+    /// Sets one of `KEYS`, or clears it if `text` is `None`.
+    pub(crate) fn set(&mut self, key: &str, text: Option<&str>) -> Result<(), String> {
+        let Settings { alterable, .. } = self;
+        match key {
+            "replication" => self.replication = text.map(mode).transpose()?,
+            "number" => self.number = text.map(number).transpose()?,
+            "shards" => self.shards = text.map(shards).transpose()?,
+            "eviction" => self.eviction = text.map(eviction_policy).transpose()?,
+            "replicas" => alterable.replicas = text.map(replicas).transpose()?,
+            "memory_max" => alterable.memory_max = text.map(memory_max).transpose()?,
+            "default_ttl" => alterable.default_ttl = text.map(default_ttl).transpose()?,
+            "acks" => alterable.acks = text.map(acks).transpose()?,
+            _ => return Err(format!("a keyspace has only the keys {}", KEYS.join(", "))),
+        }
+        Ok(())
+    }
+
+    /// Returns the settings that are given, in the form that `set` reads.
+    pub(crate) fn entries(&self) -> Vec<(&'static str, String)> {
+        let Alterable { replicas, memory_max, default_ttl, acks } = self.alterable;
+        let values = [
+            text(self.replication),
+            text(self.number),
+            text(replicas),
+            text(self.shards),
+            text(memory_max),
+            self.eviction.clone(),
+            text(default_ttl),
+            text(acks.map(Acks::name)),
+        ];
+        KEYS.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?))).collect()
+    }
+
+    /// Describes how `actual` differs from the settings that are given here, if it does.
+    pub(crate) fn differences(&self, actual: &Settings) -> Option<String> {
+        let actual = actual.entries();
+        let differences = self.entries().into_iter().filter_map(|(key, wanted)| {
+            let (_, found) = actual.iter().find(|(other, _)| *other == key)?;
+            (*found != wanted).then(|| format!("{key} is {found} instead of {wanted}"))
+        });
+        Some(differences.collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
+    }
+
+    /// Returns the options of `EVENKEEL KEYSPACE CREATE` or `ALTER`.
+    pub(crate) fn arguments(&self) -> Vec<String> {
+        let Alterable { replicas, memory_max, default_ttl, acks } = self.alterable;
+        let options = [
+            ("REPLICATION", text(self.replication)),
+            ("NUMBER", text(self.number)),
+            ("REPLICAS", text(replicas)),
+            ("SHARDS", text(self.shards)),
+            ("MEMORY-MAX", text(memory_max.map(|size| size.0))),
+            ("EVICTION", self.eviction.clone()),
+            ("DEFAULT-TTL-MS", text(default_ttl.map(|ttl| ttl.0))),
+            ("ACKS", text(acks.map(Acks::name))),
+        ];
+        let given = options.into_iter().filter_map(|(name, value)| Some([name.to_owned(), value?]));
+        given.flatten().collect()
+    }
+
+    /// Returns the options for a node in this process.
+    pub(crate) fn options(&self) -> KeyspaceOptions {
+        let mut options = KeyspaceOptions::default();
+        options.number = self.number;
+        options.replicas = self.alterable.replicas;
+        options.shards = self.shards;
+        options.memory_bytes_max = self.alterable.memory_max.map(|size| size.0);
+        options.eviction.clone_from(&self.eviction);
+        options.default_ttl_ms = self.alterable.default_ttl.map(|ttl| ttl.0);
+        options.acks = self.alterable.acks;
+        options
+    }
+}
+
+fn text(value: Option<impl ToString>) -> Option<String> {
+    value.map(|value| value.to_string())
+}
+
+fn mode(text: &str) -> Result<Mode, String> {
+    text.trim().replace(['_', ' '], "-").parse().map_err(|error: CatalogError| error.to_string())
+}
+
+fn acks(text: &str) -> Result<Acks, String> {
+    text.trim().parse().map_err(|error: CatalogError| error.to_string())
+}
+
+fn number(text: &str) -> Result<u8, String> {
+    in_range(text, NUMBER_MIN, u8::MAX)
+}
+
+fn shards(text: &str) -> Result<u16, String> {
+    in_range(text, 1, SHARD_COUNT_MAX)
+}
+
+fn replicas(text: &str) -> Result<u8, String> {
+    in_range(text, 1, VOTER_COUNT_MAX as u8)
+}
+
+fn in_range<T>(text: &str, min: T, max: T) -> Result<T, String>
+where
+    T: TryFrom<u64> + PartialOrd + fmt::Display,
+{
+    let number = input::integer(text).and_then(|number| T::try_from(number).ok());
+    let number = number.filter(|number| min <= *number && *number <= max);
+    number.ok_or_else(|| format!("expected a whole number from {min} to {max}"))
+}
+
+fn memory_max(text: &str) -> Result<ByteSize, String> {
+    let size = ByteSize::parse(text).filter(|size| i64::try_from(size.0).is_ok());
+    match size.ok_or("expected a size such as 256 MiB, 1.5 GiB or 1048576")? {
+        size if size.0 < MEMORY_BYTES_MIN => {
+            Err(format!("{size} is less than the minimum of {}", ByteSize(MEMORY_BYTES_MIN)))
+        }
+        size => Ok(size),
+    }
+}
+
+fn default_ttl(text: &str) -> Result<Ttl, String> {
+    let ms = match input::integer(text) {
+        Some(seconds) => seconds.saturating_mul(1_000),
+        None if text.trim().eq_ignore_ascii_case("none") => 0,
+        None => input::duration(text, MILLISECONDS)
+            .map_err(|_| "expected whole seconds, a duration such as 500ms or 12h, or none")?,
+    };
+    if DEFAULT_TTL_MS_MAX < ms {
+        return Err("the maximum is 36500 days".to_owned());
+    }
+    Ok(Ttl(ms))
+}

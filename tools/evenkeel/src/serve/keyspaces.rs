@@ -1,0 +1,102 @@
+//! Background work of a running node: creates the declared keyspaces, and warns when the budgets of
+//! all keyspaces exceed the memory.
+//!
+//! **Invariant.** An existing keyspace is never altered or dropped, so nodes with different files
+//! cannot undo each other's changes.
+
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::rc::Rc;
+use std::time::Duration;
+
+use evenkeel_node::api::keyspace_limits::NUMBER_MIN;
+use evenkeel_node::api::{KeyspaceChange, KeyspaceInfo};
+use evenkeel_node::node::Node;
+use evenkeel_runtime::sleep;
+use tracing::{info, warn};
+
+use crate::config::{Config, Declared};
+use crate::keyspace::settings::Settings;
+use crate::memory;
+
+/// The first delay before a keyspace is tried again. It doubles up to `RETRY_DELAY_MAX`.
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(3);
+const BUDGET_CHECK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Creates the declared keyspaces that are missing. Returns once each has been seen to exist.
+pub(super) async fn create_declared(node: &Rc<Node>, declared: &Declared) {
+    let mut pending: Vec<_> = declared.0.iter().collect();
+    let mut reported = BTreeMap::new();
+    let mut delay = RETRY_DELAY_MIN;
+    while !pending.is_empty() {
+        let mut failed = Vec::new();
+        for (name, settings) in pending {
+            let Err(reason) = ensure_exists(node, declared, name, settings).await else { continue };
+            // Early failures are normal: the peers are starting, or another node was faster.
+            if delay == RETRY_DELAY_MAX && reported.get(name) != Some(&reason) {
+                warn!("cannot create the declared keyspace `{name}`, and will retry: {reason}");
+                reported.insert(name, reason);
+            }
+            failed.push((name, settings));
+        }
+        pending = failed;
+        sleep(delay).await;
+        delay = RETRY_DELAY_MAX.min(2 * delay);
+    }
+}
+
+async fn ensure_exists(
+    node: &Rc<Node>,
+    declared: &Declared,
+    name: &str,
+    settings: &Settings,
+) -> Result<(), String> {
+    let existing = node.keyspaces();
+    if let Some(keyspace) = existing.iter().find(|keyspace| keyspace.name == name) {
+        if let Some(differences) = settings.differences(&Settings::of(keyspace)) {
+            warn!("{}", difference_warning(name, &differences));
+        }
+        return Ok(());
+    }
+    let mut options = settings.options();
+    options.number = options.number.or_else(|| free_number(&existing, declared));
+    let mode = settings.replication.expect("a valid configuration has the mode");
+    let change = KeyspaceChange::Create { name: name.to_owned(), mode, options };
+    Rc::clone(node).change_keyspace(change).await.map_err(|error| error.to_string())?;
+    info!("created the declared keyspace `{name}`");
+    Ok(())
+}
+
+/// Returns the warning for an existing keyspace that differs from its declaration.
+pub(crate) fn difference_warning(name: &str, differences: &str) -> String {
+    format!(
+        "the keyspace `{name}` exists and keeps its settings, which differ from `keyspaces.{name}`: \
+         {differences}; use `evenkeel keyspace alter`, or update the configuration"
+    )
+}
+
+/// Returns the lowest number that is neither in use nor declared for another keyspace.
+fn free_number(existing: &[KeyspaceInfo], declared: &Declared) -> Option<u8> {
+    (NUMBER_MIN..=u8::MAX).find(|number| {
+        existing.iter().all(|keyspace| keyspace.number != *number)
+            && declared.0.values().all(|settings| settings.number != Some(*number))
+    })
+}
+
+/// Warns whenever the total of the budgets changes and does not fit in the memory. Every node checks
+/// for itself, because a keyspace can be created through any node, and their memory may differ.
+pub(super) async fn watch_budgets(node: &Node, config: &Config) -> Infallible {
+    // The checks before the start covered this total.
+    let mut checked = config.keyspaces.declared.memory_bytes();
+    loop {
+        let others = node.keyspaces().into_iter().filter(|keyspace| keyspace.id.is_some());
+        let total = others.map(|keyspace| keyspace.status.bytes_max).fold(0, u64::saturating_add);
+        if std::mem::replace(&mut checked, total) != total
+            && let Some(warning) = memory::shortage(config, total, 1)
+        {
+            warn!("{warning}");
+        }
+        sleep(BUDGET_CHECK_INTERVAL).await;
+    }
+}

@@ -1,0 +1,72 @@
+//! Tells the user of `evenkeel up` which keyspaces the cluster has.
+
+use evenkeel_runtime::{clock, sleep};
+
+use super::{NodePlan, PROBE_TIMEOUT, READY_POLL_INTERVAL};
+use crate::connection::Connection;
+use crate::failure::Failure;
+use crate::keyspace::{Keyspace, listing};
+use crate::serve::difference_warning;
+use crate::{memory, print_notice};
+
+/// How long to wait for declared keyspaces and for leaders. The nodes keep trying afterwards.
+const WAIT_US_MAX: u64 = 15_000_000;
+/// Maximum number of keyspaces that the `ready:` line names.
+const NAMED_COUNT_MAX: usize = 8;
+
+/// Waits until every node knows the declared keyspaces and a leader for each shard. Returns the
+/// keyspaces, even if that takes too long.
+pub(super) async fn until_usable(plans: &[NodePlan]) -> Vec<Keyspace> {
+    let deadline = clock::monotonic_us() + WAIT_US_MAX;
+    let mut keyspaces = Vec::new();
+    for plan in plans {
+        loop {
+            keyspaces = fetch(plan).await.unwrap_or(keyspaces);
+            let mut declared = plan.config.keyspaces.declared.0.keys();
+            let is_usable = !keyspaces.is_empty()
+                && declared.all(|name| keyspaces.iter().any(|it| it.name == *name))
+                && keyspaces.iter().all(|it| it.shards_with_leader == it.shards);
+            if is_usable || deadline <= clock::monotonic_us() {
+                break;
+            }
+            sleep(READY_POLL_INTERVAL).await;
+        }
+    }
+    keyspaces
+}
+
+async fn fetch(plan: &NodePlan) -> Result<Vec<Keyspace>, Failure> {
+    listing::fetch(&mut Connection::open(plan.client, PROBE_TIMEOUT, 0).await?).await
+}
+
+/// Prints what the nodes would only write to their log files.
+pub(super) fn print_warnings(plans: &[NodePlan], keyspaces: &[Keyspace]) {
+    let config = &plans[0].config;
+    for (name, settings) in &config.keyspaces.declared.0 {
+        let Some(keyspace) = keyspaces.iter().find(|it| it.name == *name) else {
+            print_notice(&format!(
+                "the declared keyspace `{name}` does not exist yet; the nodes' logs say why"
+            ));
+            continue;
+        };
+        if let Some(differences) = settings.differences(&keyspace.settings()) {
+            print_notice(&difference_warning(name, &differences));
+        }
+    }
+    let others = keyspaces.iter().filter(|keyspace| keyspace.id.is_some());
+    let others = others.map(|keyspace| keyspace.memory_bytes_max).fold(0, u64::saturating_add);
+    if let Some(warning) = memory::shortage(config, others, plans.len() as u64) {
+        print_notice(&warning);
+    }
+}
+
+/// Returns the keyspaces for the `ready:` line.
+pub(super) fn summary(keyspaces: &[Keyspace]) -> String {
+    let named = keyspaces.iter().take(NAMED_COUNT_MAX);
+    let mut names: Vec<String> =
+        named.map(|it| format!("{} {} ({})", it.number, it.name, it.replication)).collect();
+    if NAMED_COUNT_MAX < keyspaces.len() {
+        names.push(format!("and {} more", keyspaces.len() - NAMED_COUNT_MAX));
+    }
+    names.join(", ")
+}
