@@ -37,7 +37,7 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/caught-up-taken-for-new", "replica-tallies"),
     ("node/conditions-ignored", "late-copies"),
     ("node/damaged-entry-nacked", "damaged-witness"),
-    ("node/end-not-kept", "clocks-set-right"),
+    ("node/end-not-kept", "expiry-on-a-hung-disk"),
     ("node/evaluated-too-early", "impatient-pipelines"),
     ("node/expired-key-served", "short-lives"),
     ("node/first-answer-counts", "asked-twice"),

@@ -155,6 +155,18 @@ fn keys_that_outlive_their_ttl_are_detected() {
     assert!((1..=8).any(is_detected));
 }
 
+/// With the bug, a node reports a key as expired although its log cannot record the time.
+#[test]
+fn keys_that_reappear_after_their_expiry_are_detected() {
+    let scenario = ["--scenario", "expiry-on-a-hung-disk"];
+    let is_detected = |seed: u32| {
+        let bug = ["--planted", "node/end-not-kept"];
+        let (is_ok, text) = run(&[&seed.to_string(), scenario[0], scenario[1], bug[0], bug[1]]);
+        !is_ok && value(&text, "oracle") == "deadlines"
+    };
+    assert!((1..=4).any(is_detected));
+}
+
 /// Covers bugs that clients can hardly observe, each in its preferred scenario.
 #[test]
 fn nonce_reuse_memory_leaks_and_late_expiry_are_detected() {
