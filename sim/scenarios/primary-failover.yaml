@@ -1,4 +1,4 @@
-about: The primaries of in-memory keyspaces are killed, paused and stopped, while keyspaces are created and dropped.
+about: Primaries are killed, paused and stopped while keyspaces are created and dropped.
 nodes: 3
 lasts: 14s
 clients: 1

@@ -1,4 +1,4 @@
-about: A primary is cut off from all nodes while it has clients; later it loses its replica and then crashes.
+about: A primary with clients is partitioned; later it loses its replica and then crashes.
 nodes: 3
 lasts: 14s
 clients: 1

@@ -45,7 +45,8 @@ fn definitions(resp: &mut Resp) -> String {
         other => panic!("{other:?}"),
     });
     let words = fields.map(|field| format!("{}={} ", text(&field[0]), text(&field[1])));
-    words.filter(|word| !word.contains("_here=") && !word.contains("_leader=")).collect()
+    let is_state = |word: &String| word.contains("_here=") || word.contains("_leader=");
+    words.filter(|word| !is_state(word) && !word.starts_with("id=")).collect()
 }
 
 fn fill(resp: &mut Resp) {

@@ -132,14 +132,16 @@ fn evenkeel_and_redis_reply_as_the_model_does() {
     let (data, temp) = (TempDir::new(), TempDir::new());
     let cluster = Cluster::start_with(&data.path, 3, ORDERED);
     let references = start_references(&temp);
-    for database in [0, 1] {
+    for database in [0, 1, 2] {
         let mut targets = connect_all(&cluster, &references, database);
         let prefix = String::new();
         let options =
             GeneratorOptions { prefix, tag_count: 4, keys_per_tag: 3, key_padding: 0, database };
         let mut generator = Generator::new(seed ^ u64::from(database) << 32, options);
         for number in 0..count {
-            let commands = generator.draw();
+            let mut commands = generator.draw();
+            // `shared` has no ordered index.
+            commands.retain(|it| database != 2 || !it[0].eq_ignore_ascii_case(b"KEYRANGE"));
             // Every other sequence is one pipeline.
             let length = if number % 2 == 0 { commands.len().max(1) } else { 1 };
             for pipeline in commands.chunks(length) {

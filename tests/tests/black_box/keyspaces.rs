@@ -1,74 +1,255 @@
-//! Tests of `evenkeel keyspace`, `--keyspace` and keyspaces in the configuration.
+//! Tests of keyspaces that are created at run time: through the CLI, RESP and the configuration.
 
-use crate::backup_keyspaces::{exits_with, ok};
+use std::collections::BTreeSet;
+use std::fs;
+
+use serde_json::Value;
+
 use crate::binary::{CommandResult, TempDir, run};
 use crate::cluster::{Cluster, wait_until};
-use crate::resp::Reply;
+use crate::resp::{Reply, Resp};
 
-fn cli(cluster: &Cluster, line: &str) -> CommandResult {
-    let line = format!("{line} --address 127.0.0.1:{}", cluster.port);
-    run(&line.split(' ').collect::<Vec<_>>())
+/// Runs `evenkeel` with space-separated arguments against the node at `port`.
+fn cli(port: u16, line: &str) -> CommandResult {
+    let address = format!("127.0.0.1:{port}");
+    run(&line.split(' ').chain(["--address", &address]).collect::<Vec<_>>())
 }
 
-#[test]
-fn a_keyspace_is_created_used_altered_and_dropped() {
-    let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
-    for mode in ["paxos", "primary-replica", "local"] {
-        let create = format!("keyspace create app --number 7 --replication {mode}");
-        exits_with(0, cli(&cluster, &create));
-        wait_until("the keyspace takes writes", || {
-            cli(&cluster, "set a 1 --if-absent --keyspace app").code == Some(0)
-        });
-        assert_eq!(exits_with(0, cli(&cluster, "get a --keyspace 7")), "1");
-        exits_with(1, cli(&cluster, "get a"));
+/// Returns the output of a command that must succeed.
+#[track_caller]
+fn succeed(port: u16, line: &str) -> String {
+    let result = cli(port, line);
+    assert_eq!(result.code, Some(0), "`{line}`: {}", result.err);
+    String::from_utf8(result.out).unwrap()
+}
 
-        exits_with(0, cli(&cluster, "keyspace alter app --default-ttl 1h"));
-        exits_with(0, cli(&cluster, "set b 2 --keyspace app"));
-        let shown = exits_with(0, cli(&cluster, "keyspace show app"));
-        assert!(shown.contains(mode) && shown.contains("1h"), "{shown}");
-        assert!(exits_with(0, cli(&cluster, "status")).contains("app"));
+#[track_caller]
+fn fail(port: u16, line: &str, code: i32, words: &str) {
+    let result = cli(port, line);
+    assert!(result.code == Some(code) && result.err.contains(words), "`{line}`: {result:?}");
+}
 
-        exits_with(2, cli(&cluster, "keyspace drop app"));
-        exits_with(0, cli(&cluster, "keyspace drop app --force"));
-        exits_with(2, cli(&cluster, "get a --keyspace app"));
+#[track_caller]
+fn json(port: u16, line: &str) -> Value {
+    serde_json::from_str(&succeed(port, &format!("{line} --output json"))).unwrap()
+}
+
+/// Returns the keyspaces with their settings, without what changes by itself.
+fn definitions(port: u16) -> Vec<Value> {
+    let Value::Array(mut keyspaces) = json(port, "keyspace list") else { panic!("not a list") };
+    for keyspace in &mut keyspaces {
+        keyspace["shards_with_leader"].take();
+        keyspace["id"].take();
     }
+    keyspaces
+}
+
+fn ok() -> Reply {
+    Reply::Simple("OK".to_owned())
+}
+
+fn bulk(text: &str) -> Reply {
+    Reply::Bulk(text.into())
+}
+
+#[track_caller]
+fn select(port: u16, keyspace: &str) -> Resp {
+    let mut resp = Resp::connect(port).unwrap();
+    assert_eq!(resp.ask(&format!("SELECT {keyspace}")), ok());
+    resp
+}
+
+fn info(port: u16) -> String {
+    let reply = Resp::connect(port).unwrap().ask("INFO");
+    let Reply::Bulk(text) = reply else { panic!("{reply:?}") };
+    String::from_utf8(text).unwrap()
+}
+
+#[track_caller]
+fn refuse(resp: &mut Resp, command: &str, words: &str) {
+    let reply = resp.ask(command);
+    assert!(matches!(&reply, Reply::Error(text) if text.contains(words)), "{command}: {reply:?}");
+}
+
+fn log(cluster: &Cluster, node: u16) -> String {
+    fs::read_to_string(cluster.dir.join(format!("node-{node}/log"))).unwrap()
 }
 
 #[test]
-fn bad_definitions_change_nothing() {
-    let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
-    let before = exits_with(0, cli(&cluster, "keyspace list"));
-    for (line, code, cause) in [
-        ("create a --replication chain", 2, "chain"),
-        ("create shared --replication local", 1, "shared"),
-        ("create a --replication local --number 2", 1, "2"),
-        ("create a --replication primary-replica --replicas 5", 1, "5"),
-        ("drop default --force", 1, "default"),
+fn a_keyspace_of_each_mode_is_created_used_altered_and_dropped() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
+    assert!(cluster.ready.contains("2 shared (primary-replica)"), "{}", cluster.ready);
+    let (first, last) = (cluster.port_of(1), cluster.port_of(3));
+    succeed(first, "keyspace create orders --replication paxos --number 9 --default-ttl 1h");
+    succeed(first, "keyspace create pages --replication primary-replica --eviction allkeys-lru");
+    succeed(first, "keyspace create near --replication local --memory-max 8MiB");
+    for name in ["shared", "orders", "pages", "near"] {
+        succeed(first, &format!("set key in-{name} --keyspace {name}"));
+    }
+    for (keyspace, value) in [("2", "in-shared"), ("9", "in-orders"), ("pages", "in-pages")] {
+        assert_eq!(succeed(last, &format!("get key --keyspace {keyspace}")), value);
+    }
+    assert_eq!(succeed(first, "get key --keyspace near"), "in-near");
+    fail(last, "get key --keyspace near", 1, "no such key");
+    fail(last, "get key", 1, "no such key");
+    let ttl: u64 = succeed(last, "ttl key --keyspace orders").trim().parse().unwrap();
+    assert!((3000..=3600).contains(&ttl), "{ttl}");
+    assert!(info(first).contains("db4:keys=1,") && info(first).contains("cluster_version:2\r\n"));
+    let databases = cluster.connect(1).ask("CONFIG GET databases");
+    assert_eq!(databases, Reply::Array(vec![bulk("databases"), bulk("10")]));
+
+    succeed(last, "keyspace alter pages --replicas 3 --acks async --memory-max 1GiB");
+    let pages = json(first, "keyspace show pages");
+    assert!(pages["number"] == 3 && pages["eviction"] == "lru" && pages["acks"] == "async");
+    assert_eq!(pages["memory_bytes_max"], 1 << 30);
+    assert_eq!(pages["placement"][31]["replicas"].as_array().unwrap().len(), 3);
+    wait_until("the cluster is healthy", || cli(first, "status").code == Some(0));
+    assert_eq!(json(first, "status")["keyspaces"][5]["name"], "orders");
+
+    let mut connected = select(last, "orders");
+    fail(first, "keyspace drop orders", 2, "--force");
+    assert_eq!(connected.ask("GET key"), bulk("in-orders"));
+    succeed(first, "keyspace drop orders --force");
+    refuse(&mut connected, "GET key", "there is no keyspace 9");
+    succeed(first, "keyspace create orders --replication paxos --number 9");
+    fail(last, "get key --keyspace orders", 1, "no such key");
+}
+
+#[test]
+fn bad_input_gets_a_clear_error_and_changes_nothing() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 1);
+    let (port, before) = (cluster.port, definitions(cluster.port));
+    for (arguments, code, words) in [
+        ("create a --replication raft", 2, "use one of paxos, primary-replica, local"),
+        ("create a", 2, "--replication"),
+        ("create 1st --replication local", 2, "start with a letter"),
+        ("create a --replication local --memory-max lots", 2, "expected a size"),
+        ("create shared --replication local", 1, "`shared` already exists"),
+        ("create a --replication local --number 2", 1, "already has the number 2"),
+        ("create a --replication primary-replica --replicas 2", 1, "the cluster has 1"),
+        ("create a --replication paxos --acks async", 1, "applies only to a primary-replica"),
+        ("alter shared", 2, "no setting to change"),
+        ("alter cache --memory-max 1GiB", 1, "is built in"),
+        ("drop default", 1, "is built in"),
+        ("show absent", 2, "there is no keyspace `absent`"),
     ] {
-        let error = exits_with(code, cli(&cluster, &format!("keyspace {line}")));
-        assert!(error.contains(cause), "{line}: {error}");
+        fail(port, &format!("keyspace {arguments}"), code, words);
     }
-    let mut client = cluster.connect(1);
-    let reply = client.ask("SELECT 9");
-    assert!(matches!(&reply, Reply::Error(text) if text.contains("keyspace create")), "{reply:?}");
-    ok(&mut client, "MULTI");
-    let reply = client.ask("EVENKEEL KEYSPACE DROP shared");
-    assert!(matches!(reply, Reply::Error(_)), "{reply:?}");
-    assert_eq!(exits_with(0, cli(&cluster, "keyspace list")), before);
-
-    let huge = "keyspace create huge --replication local --memory-max 100000GiB";
-    let warning = exits_with(0, cli(&cluster, huge));
-    assert!(warning.contains("budgets"), "{warning}");
+    let mut resp = cluster.connect(1);
+    for (command, words) in [
+        ("SELECT 7", "evenkeel keyspace create NAME --number 7"),
+        ("SELECT absent", "there is no keyspace `absent`"),
+        ("EVENKEEL KEYSPACE CREATE a REPLICATION raft", "unknown replication mode"),
+        ("EVENKEEL KEYSPACE CREATE a\r\n+OK REPLICATION local", "invalid keyspace name"),
+        ("EVENKEEL KEYSPACE CREATE a REPLICATION local MEMORY-MAX -1", "must not be negative"),
+        ("EVENKEEL KEYSPACE CREATE a REPLICATION local EVICTION random", "unknown eviction"),
+        ("EVENKEEL KEYSPACE ALTER shared SHARDS 4", "cannot be changed"),
+        ("EVENKEEL KEYSPACE", "EVENKEEL KEYSPACE HELP"),
+    ] {
+        refuse(&mut resp, command, words);
+    }
+    assert_eq!([resp.ask("SET key in-default"), resp.ask("MULTI")], [ok(), ok()]);
+    refuse(&mut resp, "SELECT cache", "not allowed inside a transaction");
+    refuse(&mut resp, "EVENKEEL KEYSPACE DROP shared", "not allowed inside a transaction");
+    refuse(&mut resp, "EXEC", "EXECABORT");
+    assert_eq!(resp.ask("GET key"), bulk("in-default"));
+    assert_eq!(definitions(port), before);
 }
 
 #[test]
-fn a_declared_keyspace_is_created_at_startup() {
-    let dir = TempDir::new();
-    let settings = ["--set", "keyspaces.sessions.replication=primary-replica"];
-    let cluster = Cluster::start_with(&dir.path, 3, &settings);
-    wait_until("the keyspace takes writes", || {
-        cli(&cluster, "set a 1 --keyspace sessions").code == Some(0)
-    });
+fn a_budget_beyond_the_machine_is_accepted_with_a_warning() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 1);
+    let result = cli(cluster.port, "keyspace create huge --replication local --memory-max 100TiB");
+    assert!(result.code == Some(0) && result.err.contains("memory budgets"), "{result:?}");
+    wait_until("the node warns too", || log(&cluster, 1).contains("memory budgets total 1048"));
+    assert_eq!(cli(cluster.port, "keyspace alter huge --memory-max 1MiB").err, "");
+}
+
+#[test]
+fn sixty_four_paxos_keyspaces_keep_their_data_through_kill_9() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
+    let mut resp = cluster.connect(1);
+    for number in 0..64 {
+        let options = "REPLICATION paxos SHARDS 1 MEMORY-MAX 4194304";
+        assert_eq!(resp.ask(&format!("EVENKEEL KEYSPACE CREATE k{number} {options}")), ok());
+        assert_eq!(resp.ask(&format!("SELECT k{number}")), ok());
+        assert_eq!(resp.ask(&format!("MSET key {number} only-{number} x")), ok());
+    }
+    (1..=3).for_each(|node| cluster.kill_node(node));
+    drop(cluster);
+    let cluster = Cluster::start(&temp.path, 3);
+    for number in 0..64 {
+        let mut resp = select(cluster.port_of(2), &format!("k{number}"));
+        assert_eq!(resp.ask("GET key"), bulk(&number.to_string()));
+        assert_eq!(resp.ask("DBSIZE"), Reply::Integer(2));
+    }
+}
+
+#[test]
+fn declared_keyspaces_are_created_once_and_never_altered() {
+    let temp = TempDir::new();
+    let start = |budget: &str| {
+        let budget = format!("keyspaces.user-sessions.memory_max={budget}");
+        let settings = [
+            "keyspaces.accounts.replication=paxos",
+            "keyspaces.user-sessions.replication=primary-replica",
+            "keyspaces.user-sessions.number=3",
+            &budget,
+        ];
+        Cluster::start_with(&temp.path, 3, &settings.map(|it| ["--set", it]).concat())
+    };
+    let cluster = start("16MiB");
+    wait_until("both keyspaces exist", || definitions(cluster.port).len() == 5);
+    let created = definitions(cluster.port);
+    assert!(created[3]["name"] == "user-sessions" && created[3]["memory_bytes_max"] == 16 << 20);
+    assert!(created[4]["name"] == "accounts" && created[4]["replication"] == "paxos");
+    succeed(cluster.port, "set key value --keyspace accounts");
+    assert!(cluster.stop().success());
+
+    let cluster = start("32MiB");
+    let warning = "memory_max is 16 MiB instead of 32 MiB";
+    wait_until("the node warns", || log(&cluster, 2).contains(warning));
+    assert!(cluster.stderr().contains(warning), "{}", cluster.stderr());
+    assert_eq!(definitions(cluster.port), created);
+    assert_eq!(succeed(cluster.port, "get key --keyspace accounts"), "value");
+}
+
+#[test]
+fn in_redirect_mode_scan_and_del_cover_all_shards_of_a_keyspace() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_with(&temp.path, 3, &["--mode", "redirect"]);
+    succeed(cluster.port, "keyspace create orders --replication paxos");
+    let keys: BTreeSet<String> = (0..12).map(|number| format!("key-{number}")).collect();
+    for keyspace in ["orders", "shared"] {
+        for key in &keys {
+            succeed(cluster.port, &format!("set {key} value --keyspace {keyspace}"));
+        }
+        let mut listed = BTreeSet::new();
+        wait_until("a scan sees no change of a leader", || {
+            let result = cli(cluster.port, &format!("scan --keyspace {keyspace}"));
+            listed = String::from_utf8(result.out).unwrap().lines().map(str::to_owned).collect();
+            result.code == Some(0)
+        });
+        assert_eq!(listed, keys);
+        let all = Vec::from_iter(listed).join(" ");
+        assert_eq!(succeed(cluster.port, &format!("del {all} --keyspace {keyspace}")), "12\n");
+    }
+}
+
+#[test]
+fn drain_waits_for_the_shards_of_every_paxos_keyspace() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_with(&temp.path, 4, &["--set", "cluster.shards=4"]);
+    succeed(cluster.port, "keyspace create orders --replication paxos");
+    let vote_count = |report: Value| {
+        let shards = report["keyspaces"][0]["shards"].as_array().unwrap().iter();
+        let voters = shards.flat_map(|shard| shard["voters"].as_array().unwrap());
+        voters.filter(|voter| *voter == "node-4").count()
+    };
+    assert_eq!(vote_count(json(cluster.port, "cluster drain node-4")), 0);
+    assert_eq!(vote_count(json(cluster.port, "cluster balance")), 6);
 }

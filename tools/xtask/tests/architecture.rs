@@ -19,7 +19,10 @@ const CRATES: &[(&str, &[&str])] = &[
     ("tests/model", &["wire"]),
     ("benches", &["client", "core", "engine", "runtime", "wire"]),
     ("fuzz", &["core", "engine", "node", "runtime", "wire"]),
-    ("tools/evenkeel", &["bench", "client", "engine", "gateway", "node", "runtime", "wire"]),
+    (
+        "tools/evenkeel",
+        &["bench", "client", "core", "engine", "gateway", "node", "runtime", "wire"],
+    ),
     ("tools/xtask", &[]),
 ];
 
