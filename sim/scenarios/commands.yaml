@@ -1,4 +1,4 @@
-about: Every data command and option is checked against the reference model, while nodes crash and leaders change.
+about: Every data command is checked against the model while nodes crash and leaders change.
 nodes: 3
 lasts: 10s
 clients: 1

@@ -320,10 +320,7 @@ impl Model {
 fn no_fault_makes_a_primary_serve_a_replaced_value() {
     let chosen = std::env::var("SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
     for seed in chosen.map_or(0..60, |seed| seed..seed + 1) {
-        #[expect(clippy::print_stdout, reason = "shown only if the test fails")]
-        {
-            println!("replay with: SEED={seed} cargo test -p evenkeel-core primary_replica");
-        }
+        println!("replay with: SEED={seed} cargo test -p evenkeel-core primary_replica");
         let mut model = Model::new(seed, 3 + seed % 2 * 2);
         model.has_faults = true;
         model.run(20 * STEPS_PER_SECOND);

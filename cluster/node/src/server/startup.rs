@@ -191,8 +191,7 @@ async fn recover(
         "the log has been read"
     );
     recovery.discard_dropped();
-    let replica = ReplicaId(opened.identity.node);
-    let damaged = opened.damaged;
+    let (replica, damaged) = (ReplicaId(opened.identity.node), opened.damaged);
     if !damaged.is_empty() {
         observe(replica, PLACEMENT_GROUP, || Fact::LogDamaged);
         let assess_damage = if recovery.repair_from_peers {

@@ -316,10 +316,9 @@ async fn serve<H: PeerHandler>(
             continue;
         }
         let phase = state.phase.borrow().clone();
-        let recorder = if let (Phase::Running(handler), false) = (&phase, is_recorded) {
-            Some(handler)
-        } else {
-            None
+        let recorder = match &phase {
+            Phase::Running(handler) if !is_recorded => Some(handler),
+            _ => None,
         };
         if let Some(handler) = recorder {
             handler.record_member(&hello.name, from).await;
@@ -352,9 +351,7 @@ async fn serve<H: PeerHandler>(
                 link.iter().for_each(|link| link.record_received());
                 state.dispatch(&handler, &hello, number, frame);
             }
-            (_, Phase::Forming(_) | Phase::Recovering) => {
-                return Err(NOT_READY.to_string());
-            }
+            (_, Phase::Forming(_) | Phase::Recovering) => return Err(NOT_READY.to_string()),
         }
     }
 }

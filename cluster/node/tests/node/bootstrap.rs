@@ -249,7 +249,8 @@ fn a_late_initial_member_needs_the_same_shard_count() {
         drop(runtime::spawn(run_fake_peer(common::peer(&cluster.members[2]))));
         let early = start_all(&cluster, 0..2).await;
         Rc::clone(&early[0]).operate(Operation::Join { node: "later".to_owned() }).await.unwrap();
-        while early.iter().any(|node| node.placement().0 == 1) {
+        let epoch = early[0].placement().0.max(2);
+        while early.iter().any(|node| node.placement().0 < epoch) {
             runtime::sleep(Duration::from_millis(5)).await;
         }
         (cluster.members[2].peer, cluster.shard_count) =
@@ -292,7 +293,8 @@ async fn bootstrap_with_late_members(early_count: usize, late_count: usize) {
     }
     let early = start_all(&cluster, 0..early_count).await;
     Rc::clone(&early[0]).operate(Operation::Join { node: "later".to_owned() }).await.unwrap();
-    while early.iter().any(|node| node.placement().0 == 1) {
+    let epoch = early[0].placement().0.max(2);
+    while early.iter().any(|node| node.placement().0 < epoch) {
         runtime::sleep(Duration::from_millis(5)).await;
     }
 

@@ -121,7 +121,10 @@ fn keyspaces_survive_compaction_and_restarts() {
         let old = export.keyspaces().iter().find(|entry| entry.name == "old").unwrap().id;
         let mut bytes = Vec::new();
         for shard in 0..3 {
-            let write = |part: &[u8]| Ok::<(), ()>(bytes.extend_from_slice(part));
+            let write = |part: &[u8]| {
+                bytes.extend_from_slice(part);
+                Ok::<(), ()>(())
+            };
             export.keyspace_shard(old, shard, write).await.unwrap();
         }
         let count = |text: &[u8]| bytes.windows(text.len()).filter(|it| *it == text).count();

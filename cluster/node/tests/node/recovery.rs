@@ -94,8 +94,9 @@ fn a_corrupt_log_is_repaired_from_peers() {
         runtime::block_on(async {
             let nodes = start_all(&cluster, &disks).await;
             assert!(0 < nodes[0].status().shards_in_repair);
+            let voters = nodes[1].placement().1;
             wait_repaired(&nodes[0]).await;
-            assert_eq!(nodes[0].placement().0, 1, "the placement map must not change");
+            assert_eq!(nodes[0].placement().1, voters, "no voter is replaced");
             assert_eq!(nodes[0].keys_of(1).1.len() + nodes[0].keys_of(2).1.len(), 60);
         });
         runtime::block_on(async {

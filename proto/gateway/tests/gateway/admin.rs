@@ -43,8 +43,8 @@ fn simple_commands_reply_like_redis() {
             ("AUTH me any", "-WRONGPASS invalid username-password pair or user is disabled.|"),
             (
                 "SELECT 7",
-                "-ERR DB index is out of range: keyspace 7 does not exist, the keyspaces \
-                 are 0 (default) and 1 (cache)|",
+                "-ERR DB index is out of range: there is no keyspace 7; create it with \
+                 `evenkeel keyspace create NAME --number 7 --replication MODE`|",
             ),
             ("LPUSH a b", "-ERR unknown command 'LPUSH', with args beginning with: 'a' 'b' |"),
             ("CLIENT NONSENSE", "-ERR unknown subcommand 'NONSENSE'. Try CLIENT HELP.|"),

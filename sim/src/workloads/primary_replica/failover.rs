@@ -63,7 +63,7 @@ pub(crate) async fn check(world: &Rc<World>) {
 /// Runs a stage on a new client host, and returns whether it succeeded in time.
 async fn run_stage(world: &World, stage: Stage, number: u8) -> bool {
     world.primary_replica.borrow_mut().has_passed = false;
-    let (name, address) = (format!("cache-probe-{number}"), IpAddr::from([10, 3, 0, number + 1]));
+    let (name, address) = (format!("cache-probe-{number}"), IpAddr::from([10, 4, 0, number + 1]));
     let client = simulated::create_node(&name, address, move || run_client(stage, number / 2));
     while simulated::is_running(client) {
         simulated::sleep_true(Duration::from_millis(5)).await;
@@ -121,6 +121,8 @@ impl Probe<'_> {
             self.session = auxiliary::connect(self.world, self.node).await;
         }
         let commands = [words(&format!("SELECT {SHARED}")), words(command)];
-        self.session.as_mut()?.exchange(&commands).await.ok()?.pop()
+        let mut replies = self.session.as_mut()?.exchange(&commands).await.ok()?;
+        // After a failed `SELECT`, the command has run in another keyspace.
+        replies.pop().filter(|_| replies.first().is_some_and(|select| !select.is_error()))
     }
 }

@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 
 use crate::command::{Request, Task, Unserved, VALUE_LOST_ERROR, is_capacity_error, key_slots};
 use crate::config::ClusterMode;
+use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
@@ -377,7 +378,10 @@ impl RetryLoop {
 
     /// Forwards the request to the presumed leader.
     async fn forward(&mut self, leader: ReplicaId, deadline: u64) -> ForwardResult {
-        count(&self.client.forwarded);
+        // The node itself changes the placement map after a failover, which is no client's command.
+        if self.request.group != PLACEMENT_GROUP {
+            count(&self.client.forwarded);
+        }
         self.restart_interval(); // The local attempt may have taken a while to fail.
         let forwarded = self.client.forwarder.forward_in_order(leader, &self.request, deadline);
         let answer = match forwarded.await {
