@@ -14,13 +14,28 @@ use crate::recovery::replay::Recovery;
 /// which every key in the log belongs to the group that wrote it.
 pub(super) async fn find(log: &mut ReadOnlyLog) -> Result<u32, EngineError> {
     let mut store = super::new_store(1);
-    let placement = Recovery::new(&mut store, 1, 0);
-    let mut survey = Survey { placement, group_max: 1, slots: BTreeMap::new() };
-    log.replay(&mut survey).await?;
-    Ok(match &survey.placement.map {
-        Some(map) => map.shards().len() as u32,
-        None => infer(survey.group_max, &survey.slots),
-    })
+    let mut placement = PlacementReplay(Recovery::new(&mut store, 1, 0));
+    log.replay(&mut placement).await?;
+    if let Some(map) = &placement.0.map {
+        return Ok(map.shards().len() as u32);
+    }
+    // Replay starts at the checkpoint, after which a shard may have no intact record.
+    let (mut group_max, mut slots) = (1, BTreeMap::new());
+    let mut on_record = |record: &Record<'_>, _: Location| {
+        if record.stream == PLACEMENT_GROUP || keyspace_of(record.stream) != DEFAULT_ID {
+            return;
+        }
+        group_max = group_max.max(record.stream.min(SHARD_COUNT_MAX));
+        if !matches!(record.kind, RecordKind::State | RecordKind::Page)
+            && let Ok(batch) = Batch::decode(record.payload)
+        {
+            for Operation::Put { key, .. } | Operation::Delete { key } in batch.operations() {
+                slots.insert(slots::slot(key), record.stream);
+            }
+        }
+    };
+    log.scan(&mut on_record).await;
+    Ok(infer(group_max, &slots))
 }
 
 fn infer(group_max: u32, slots: &BTreeMap<u16, u32>) -> u32 {
@@ -30,33 +45,17 @@ fn infer(group_max: u32, slots: &BTreeMap<u16, u32>) -> u32 {
     (group_max..=SHARD_COUNT_MAX).find(fits).unwrap_or(group_max)
 }
 
-/// Replays the placement group, and only takes notes on the shards.
-struct Survey<'a> {
-    placement: Recovery<'a>,
-    group_max: u32,
-    /// The group of each hash slot that was written to.
-    slots: BTreeMap<u16, u32>,
-}
+/// Replays only the placement group.
+struct PlacementReplay<'a>(Recovery<'a>);
 
-impl Replay for Survey<'_> {
+impl Replay for PlacementReplay<'_> {
     fn checkpoint(&mut self) {
-        self.placement.checkpoint();
+        self.0.checkpoint();
     }
 
     fn record(&mut self, record: &Record<'_>, location: Location) {
         if record.stream == PLACEMENT_GROUP {
-            return self.placement.record(record, location);
-        }
-        if self.placement.map.is_some() || keyspace_of(record.stream) != DEFAULT_ID {
-            return;
-        }
-        self.group_max = self.group_max.max(record.stream.min(SHARD_COUNT_MAX));
-        if record.kind != RecordKind::State
-            && let Ok(batch) = Batch::decode(record.payload)
-        {
-            for Operation::Put { key, .. } | Operation::Delete { key } in batch.operations() {
-                self.slots.insert(slots::slot(key), record.stream);
-            }
+            self.0.record(record, location);
         }
     }
 }
