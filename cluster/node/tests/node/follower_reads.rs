@@ -25,7 +25,23 @@ async fn nodes(mode: ClusterMode, replica_staleness_max: Duration) -> Vec<Rc<Nod
         nodes.push(task.await.unwrap().unwrap());
     }
     serving(&[&nodes[0], &nodes[1], &nodes[2]]).await;
+    let settled = wait_until_the_map_is_stable(&nodes);
+    runtime::timeout(Duration::from_secs(60), settled).await.expect("`shared` settles");
     nodes
+}
+
+/// A follower with an old map sends its reads to the leader, and the map changes until `shared` has
+/// its primaries and replicas.
+async fn wait_until_the_map_is_stable(nodes: &[Rc<Node>]) {
+    let epochs = || nodes.iter().map(|node| node.placement().0).collect::<Vec<_>>();
+    loop {
+        let before = epochs();
+        runtime::sleep(Duration::from_millis(700)).await;
+        let is_replicated = nodes[0].keyspaces()[2].shards.iter().all(|it| !it.in_sync.is_empty());
+        if is_replicated && before == epochs() && before.iter().all(|it| *it == before[0]) {
+            return;
+        }
+    }
 }
 
 fn begin(node: &Rc<Node>, order: &PipelineOrder, words: &[&str]) -> Execution {
