@@ -8,10 +8,14 @@ use std::process::{Child, Command, Output, Stdio};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Builds `evenkeel` once per test run and returns its path.
+/// Builds `evenkeel` once per test run and returns its path. `EVENKEEL_TEST_BINARY` names another
+/// build to test instead.
 pub(crate) fn evenkeel() -> &'static PathBuf {
     static BINARY: OnceLock<PathBuf> = OnceLock::new();
     BINARY.get_or_init(|| {
+        if let Some(path) = std::env::var_os("EVENKEEL_TEST_BINARY") {
+            return path.into();
+        }
         let output = Command::new(env!("CARGO"))
             .args(["build", "--quiet", "--bin", "evenkeel", "--message-format=json"])
             // Including a test target gives dependencies the same features as `cargo test`, which
