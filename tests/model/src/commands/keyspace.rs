@@ -25,6 +25,10 @@ const FLUSH_OPTIONS: &[&str] = &["ASYNC", "SYNC"];
 const KEYRANGE_OPTIONS: &[&str] = &["REV", "COUNT count", "WITHVALUES"];
 const SCAN_OPTIONS: &[&str] = &["MATCH pattern", "COUNT count", "TYPE type"];
 
+/// A Paxos keyspace may list a key for this long after its expiry time, unless a command has already
+/// found it absent.
+const LISTING_DELAY_MS: i64 = 50;
+
 const KEYRANGE_COUNT_DEFAULT: i64 = 1_000;
 const KEYRANGE_COUNT_MAX: i64 = 10_000;
 
@@ -37,6 +41,7 @@ fn present(it: &mut Evaluation<'_>, listed: &[Reply], step: usize) -> BTreeMap<V
             present.insert(key.to_vec(), item[step - 1].as_bulk().unwrap_or_default().to_vec());
         }
     }
+    it.time.now.earliest_ms -= LISTING_DELAY_MS;
     for key in it.state.keys.keys().cloned().collect::<Vec<_>>() {
         present.extend(it.value(&key).map(|value| (key.to_vec(), value)));
     }
