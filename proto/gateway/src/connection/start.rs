@@ -8,6 +8,7 @@ use evenkeel_runtime::clock;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self, ClientCommand, Command, CommandError, ReplyMode};
 use evenkeel_wire::reply::{Reply, write_error};
+use evenkeel_wire::table::Name;
 
 use super::Connection;
 use crate::commands::{self, CommandContext, Outcome, transaction};
@@ -43,14 +44,16 @@ impl<S: Service> Connection<S> {
         size: usize,
         limits: &Limits,
     ) -> bool {
-        if transaction::must_wait(session) || session.flushall_pending {
+        let info = command::recognise(arguments);
+        // `WAIT` counts the replicas that have the earlier writes, so those must have completed.
+        let is_wait = info.as_ref().is_ok_and(|info| info.id == Name::Wait);
+        if is_wait || transaction::must_wait(session) || session.flushall_pending {
             if self.replies.borrow().pending_count() > 0 {
                 return false;
             }
             session.flushall_pending = false;
         }
         let names = &self.shared.command_names;
-        let info = command::recognise(arguments);
         let number = match info {
             Ok(info) => table::number_of(info),
             Err(_) => table::number(arguments).unwrap_or(names.len() - 1),

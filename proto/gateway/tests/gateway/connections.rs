@@ -17,6 +17,15 @@ fn replies_keep_pipeline_order_when_the_first_command_is_slow() {
     });
 }
 
+#[test]
+fn wait_counts_replicas_after_the_earlier_writes_of_its_pipeline() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
+        client.send(&["WAIT 2 0", "SET slow:a 1", "WAIT 2 0"].map(encode).concat()).await;
+        client.expect_reply(":2|+OK|:1|").await;
+    });
+}
+
 /// Splits a pipeline into two writes at every possible offset.
 #[test]
 fn pipeline_can_be_split_at_any_offset() {

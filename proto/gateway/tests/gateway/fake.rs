@@ -276,7 +276,9 @@ impl Service for Fake {
     }
 
     fn replicas_in_sync(&self, keyspace: u8) -> usize {
-        if keyspace == 0 { 2 } else { 0 }
+        // A replica drops out of sync during each slow command.
+        let has_failed = self.running_max.get() != 0 && self.running.get() == 0;
+        if keyspace == 0 { 2 - usize::from(has_failed) } else { 0 }
     }
 
     fn topology_generation(&self) -> u64 {
