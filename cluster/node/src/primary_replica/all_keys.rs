@@ -9,7 +9,6 @@ use std::rc::Rc;
 use evenkeel_core::placement::catalog::ShardId;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{Command, OwnedCommand, parse};
-use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::PrimaryReplica;
@@ -19,9 +18,9 @@ use crate::api::Execution;
 use crate::cache::no_key_range_error;
 use crate::command::scan::{self, Place};
 use crate::command::scatter::Plan;
-use crate::command::{REPLY_SIZE_MAX, value_size};
 use crate::pipeline::{Caller, Kind, PipelineOrder, Slots};
-use crate::state_machine::{SCANNED_COUNT_MAX, invalid_cursor, too_many_keys};
+use crate::router::keys::scan_all;
+use crate::state_machine::invalid_cursor;
 
 impl PrimaryReplica {
     pub(super) fn execute_on_all_keys(
@@ -44,7 +43,12 @@ impl PrimaryReplica {
                 Ok(Command::Scan { cursor, .. }) => {
                     this.scan(&keyspace, owned.clone(), cursor, &caller).await
                 }
-                Ok(Command::Keys { pattern }) => this.keys(&keyspace, pattern, &caller).await,
+                Ok(Command::Keys { pattern }) => {
+                    let scan = async |command, cursor| {
+                        this.scan(&keyspace, command, cursor, &caller).await
+                    };
+                    scan_all(pattern, scan).await
+                }
                 Ok(Command::FlushDb | Command::FlushAll) => this.flush(&keyspace, &caller).await,
                 _ => no_key_range_error(keyspace.cache().name()),
             }
@@ -91,33 +95,6 @@ impl PrimaryReplica {
         let shard = keyspace.shards().find(|shard| first <= *shard && self.must_read(*shard));
         let Some(shard) = shard else { return scan::reply(0, Vec::new()) };
         Rc::clone(self).call(Call::on_all_keys(shard, command), caller.clone(), None).await
-    }
-
-    /// Runs `KEYS` as a series of `SCAN` calls, so that it does not block a primary for long.
-    async fn keys(self: &Rc<Self>, keyspace: &Keyspace, pattern: &[u8], caller: &Caller) -> Reply {
-        let (mut keys, mut size, mut cursor) = (Vec::new(), 0, 0);
-        loop {
-            let (from, count) = (cursor.to_string(), SCANNED_COUNT_MAX.to_string());
-            let arguments =
-                [b"SCAN", from.as_bytes(), b"MATCH", pattern, b"COUNT", count.as_bytes()];
-            let reply = self.scan(keyspace, OwnedCommand::of(&arguments), cursor, caller).await;
-            if reply.is_error() {
-                return reply;
-            }
-            let Some((next, page)) = scan::parts(reply) else {
-                return ErrorKind::InvalidPeerReply.reply("an invalid reply to SCAN");
-            };
-            size += page.iter().map(value_size).sum::<usize>();
-            if REPLY_SIZE_MAX < size {
-                return too_many_keys();
-            }
-            keys.extend(page);
-            if next == 0 {
-                return Reply::Array(keys);
-            }
-            cursor = next;
-            runtime::yield_now().await; // Nothing else here yields if every shard is local.
-        }
     }
 
     /// Returns whether this node's reply covers a shard. In redirect mode, every node covers a

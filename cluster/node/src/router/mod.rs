@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `dispatch` | turns a client command into one request for each group, and merges the replies |
 //! | `group_client` | finds a group's leader, assigns request ids, retries until the timeout |
+//! | `keys` | runs `KEYS` as a series of `SCAN` calls |
 //! | `local` | runs a request on this node |
 //! | `forward_server` | serves the requests that other nodes forward to this one |
 //! | `reply_size` | estimates the size of a reply before the command runs |
@@ -17,5 +18,6 @@ pub(crate) use self::reply_size::{ReplySizes, values_size};
 mod dispatch;
 mod forward_server;
 mod group_client;
+pub(crate) mod keys;
 mod local;
 mod reply_size;

@@ -17,14 +17,15 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::scan::{self, Place};
-use crate::command::{REPLY_SIZE_MAX, Request, Task, value_size};
+use crate::command::{Request, Task};
 use crate::config::ClusterMode;
 use crate::context::Shards;
 use crate::pipeline::Caller;
 use crate::replication::ReadIndex;
 use crate::router::dispatch::{Router, combine_outcome};
 use crate::router::group_client::retry::RetryLoop;
-use crate::state_machine::{SCANNED_COUNT_MAX, invalid_cursor, too_many_keys};
+use crate::router::keys::scan_all;
+use crate::state_machine::invalid_cursor;
 
 /// How a command that visits every shard combines their replies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,35 +89,13 @@ impl Router {
         Reply::OK
     }
 
-    /// Runs `KEYS` as a series of `SCAN` calls, so that it does not block a node for the whole
-    /// keyspace.
+    /// Runs `KEYS`.
     pub(super) async fn keys(&self, shards: Shards, pattern: &[u8], caller: &Caller) -> Reply {
-        let (mut keys, mut size, mut cursor) = (Vec::new(), 0, 0);
-        loop {
-            let Some(place) = Place::of(cursor) else { return invalid_cursor() };
-
-            let (from, count) = (cursor.to_string(), SCANNED_COUNT_MAX.to_string());
-            let arguments =
-                [b"SCAN", from.as_bytes(), b"MATCH", pattern, b"COUNT", count.as_bytes()];
-            let reply = self.scan(shards, OwnedCommand::of(&arguments), place.slot, caller).await;
-            if let Reply::Error(_) = reply {
-                return reply;
-            }
-            let Some((next, page)) = scan::parts(reply) else {
-                return ErrorKind::InvalidPeerReply.reply("an invalid reply to SCAN");
-            };
-            size += page.iter().map(value_size).sum::<usize>();
-            if REPLY_SIZE_MAX < size {
-                return too_many_keys();
-            }
-            keys.extend(page);
-            cursor = next;
-            if cursor == 0 {
-                break;
-            }
-            runtime::yield_now().await; // If this node leads every shard, nothing else here yields.
-        }
-        Reply::Array(keys)
+        let scan = async |command, cursor| match Place::of(cursor) {
+            Some(place) => self.scan(shards, command, place.slot, caller).await,
+            None => invalid_cursor(),
+        };
+        scan_all(pattern, scan).await
     }
 
     /// Runs one `SCAN` call in the first shard, from that of `slot` on, that this node must read.
