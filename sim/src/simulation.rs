@@ -46,7 +46,7 @@ use crate::reports::repro::DecisionRecord;
 use crate::scenarios::plan::Plan;
 use crate::workloads::clients::Decision;
 use crate::workloads::{
-    cache, client_hosts, commands, counters, expiry, flushdb, pipelines, primary_replica, ranges,
+    cache, client_hosts, commands, counters, expiry, flushdb, keyspaces, pipelines, ranges,
     renewals,
 };
 
@@ -152,7 +152,7 @@ pub(crate) struct World {
     pub(crate) increments: RefCell<Vec<counters::AttemptCount>>,
     pub(crate) flush_checker: RefCell<FlushChecker>,
     pub(crate) commands: RefCell<commands::Shared>,
-    pub(crate) primary_replica: RefCell<primary_replica::Shared>,
+    pub(crate) keyspaces: RefCell<keyspaces::Shared>,
     /// The decision log of this run.
     pub(crate) decision_log: RefCell<Vec<Decision>>,
     /// Number of active faults.
@@ -247,7 +247,7 @@ async fn run_phases(world: &Rc<World>) {
     renewals::start_all(world);
     flushdb::start_all(world);
     commands::start_all(world);
-    primary_replica::start_all(world);
+    keyspaces::start_all(world);
     injector::start(world);
     simulated::sleep_true(world.plan.duration).await;
     check_phase::finish(world).await;
@@ -310,7 +310,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         increments: RefCell::default(),
         flush_checker: RefCell::default(),
         commands: RefCell::default(),
-        primary_replica: RefCell::default(),
+        keyspaces: RefCell::default(),
         decision_log: RefCell::new(Vec::with_capacity(OPERATION_COUNT_USUAL)),
         active: Cell::new(0),
         silence: Cell::new(None),

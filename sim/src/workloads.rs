@@ -18,11 +18,11 @@ pub(crate) mod counters;
 pub(crate) mod expiry;
 #[cfg(madsim)]
 pub(crate) mod flushdb;
+#[cfg(madsim)]
+pub(crate) mod keyspaces;
 pub mod operation;
 #[cfg(madsim)]
 pub(crate) mod pipelines;
-#[cfg(madsim)]
-pub(crate) mod primary_replica;
 #[cfg(madsim)]
 pub(crate) mod ranges;
 #[cfg(madsim)]

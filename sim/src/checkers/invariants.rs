@@ -323,23 +323,26 @@ impl Invariants {
     /// # Errors
     /// A voter lags, or a shard's voters are unknown.
     pub fn converged(&self) -> Result<(), String> {
-        for (&number, shard) in &self.shards {
-            let Some(voters) = shard.configurations.last_key_value() else {
-                return Err(format!("shard {}: the voters are unknown", ShardName(number)));
-            };
-            let last = shard.committed.last().map(LogIndex).unwrap_or_default();
-            for voter in &voters.1.voters {
-                let applied =
-                    shard.replicas.get(voter).map_or(LogIndex(0), |replica| replica.applied);
-                if applied < last {
-                    return Err(format!(
-                        "shard {}: replica {} has applied {} of {}",
-                        ShardName(number),
-                        voter.0,
-                        applied.0,
-                        last.0
-                    ));
-                }
+        self.shards.keys().try_for_each(|number| self.has_converged(*number))
+    }
+
+    /// Like `converged`, for one shard.
+    pub(crate) fn has_converged(&self, number: u32) -> Result<(), String> {
+        let name = ShardName(number);
+        let shard = self.shards.get(&number);
+        let Some((shard, (_, voters))) =
+            shard.and_then(|shard| Some((shard, shard.configurations.last_key_value()?)))
+        else {
+            return Err(format!("shard {name}: the voters are unknown"));
+        };
+        let last = shard.committed.last().unwrap_or_default();
+        for voter in &voters.voters {
+            let applied = shard.replicas.get(voter).map_or(0, |replica| replica.applied.0);
+            if applied < last {
+                let voter = voter.0;
+                return Err(format!(
+                    "shard {name}: replica {voter} has applied {applied} of {last}"
+                ));
             }
         }
         Ok(())

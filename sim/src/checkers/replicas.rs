@@ -8,6 +8,7 @@ use std::time::Duration;
 use evenkeel_node::observe::KeysAtRank;
 use evenkeel_runtime::simulated;
 
+use crate::checkers::invariants::names::ShardName;
 use crate::environment::fault::NodeIndex;
 use crate::environment::operator;
 use crate::simulation::check_phase::{SERVE_TIMEOUT, is_done_within};
@@ -32,7 +33,9 @@ pub(crate) async fn check(world: &Rc<World>) {
 
 /// Checks that voters at the same applied index have the same keys, versions and expiry times.
 fn compare(world: &World) -> Result<(), String> {
-    for group in 1..=world.plan.knobs.shard_count {
+    let first_node = world.hosts[0].node.borrow().upgrade();
+    let catalog = first_node.map_or(Vec::new(), |node| node.catalog_groups());
+    for group in (1..=world.plan.knobs.shard_count).chain(catalog.into_iter().map(|(it, _)| it)) {
         let mut first = None;
         for node in world.invariants.borrow().voters(group) {
             let Some(running) = world.hosts[node].node.borrow().upgrade() else { continue };
@@ -42,7 +45,7 @@ fn compare(world: &World) -> Result<(), String> {
             let both = |place| [&keys, &*known].map(|all| all.get(place).unwrap_or(&none));
             let differs = places.find(|place| !may_be_same(both(place)));
             if let Some([here, there]) = differs.filter(|_| applied == *wanted).map(both) {
-                let (shard, index) = (group - 1, applied.0);
+                let (shard, index) = (ShardName(group), applied.0);
                 let (node, other) = (host_name(node), host_name(*other));
                 return Err(format!(
                     "shard {shard}, index {index}: {node} has {here:?}, but {other} has {there:?}"

@@ -1,4 +1,5 @@
-//! Checks the guarantee of a primary-replica keyspace with `acks sync`.
+//! Checks that no read returns a replaced value, which is the guarantee of a primary-replica
+//! keyspace with `acks sync`. For durable keyspaces, it also checks misses.
 //!
 //! **Invariant.** A read may miss. If it returns a value, that value was written to its key by a
 //! command that was not refused, and no other write of the key began after that one was known and
@@ -94,16 +95,44 @@ impl StaleReadChecker {
         if write.sent.time == sent.time && sent.position <= write.sent.position {
             return Err(format!("{what}, which comes later in its pipeline"));
         }
-        let has_replaced = |other: &&WriteId| {
-            write.precedes(self.writes[**other].sent) && self.writes[**other].precedes(sent)
-        };
-        if let Some(other) = self.by_key[&key].iter().rev().find(has_replaced) {
-            let verb = if self.writes[*other].is_delete { "deleted" } else { "overwritten" };
+        if let Some(other) = self.replacement_of(write, sent) {
+            let verb = if self.writes[other].is_delete { "deleted" } else { "overwritten" };
             return Err(format!("{what}, which write {other} had {verb}"));
         }
         let time = self.tick();
         self.writes[id].known_at.get_or_insert(time);
         Ok(())
+    }
+
+    /// Checks a command that found a key absent, in a keyspace that must not lose keys. Either no
+    /// value was known before the command, or some delete may have been the last write.
+    pub(crate) fn miss(&self, key: Key, sent: Sent) -> Result<(), String> {
+        let ids = self.by_key.get(&key).map_or(&[][..], Vec::as_slice);
+        let mut writes = ids.iter().rev().map(|id| (id, &self.writes[*id]));
+        let Some((id, _)) = writes.clone().find(|(_, it)| !it.is_delete && it.precedes(sent))
+        else {
+            return Ok(());
+        };
+        let may_be_last = |write: &Write| {
+            let is_own_or_later =
+                write.sent.time == sent.time && sent.position <= write.sent.position;
+            !write.is_refused && !is_own_or_later && self.replacement_of(write, sent).is_none()
+        };
+        match writes.any(|(_, write)| write.is_delete && may_be_last(write)) {
+            true => Ok(()),
+            false => Err(format!(
+                "key {} in keyspace {} is absent, but nothing has deleted it since write {id}",
+                key.1, key.0
+            )),
+        }
+    }
+
+    /// Returns a write that took effect after `write` and before a command.
+    fn replacement_of(&self, write: &Write, sent: Sent) -> Option<WriteId> {
+        let has_replaced = |other: &WriteId| {
+            write.precedes(self.writes[*other].sent) && self.writes[*other].precedes(sent)
+        };
+        self.by_key[&write.key].iter().rev().copied().find(has_replaced)
     }
 }
 

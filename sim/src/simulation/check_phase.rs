@@ -14,7 +14,7 @@ use crate::checkers::invariants::names::ShardName;
 use crate::checkers::{full_device, log_reader, replicas, scrub, topology};
 use crate::environment::{injector, lost_flush, machine_faults, operator, readmission};
 use crate::workloads::requests::KEY_COUNT;
-use crate::workloads::{clients, flushdb, primary_replica, ranges};
+use crate::workloads::{clients, flushdb, keyspaces, ranges};
 
 /// Time that a healed cluster has to serve every object through every node.
 pub(crate) const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -66,6 +66,7 @@ pub(super) async fn finish(world: &Rc<World>) {
     }
     world.note("the cluster has converged");
     replicas::check(world).await;
+    keyspaces::paxos::check(world).await;
     // In a two-node cluster, neither node can lead without the other.
     if world.plan.node_count > 2 {
         check_rejoin_deposes_nobody(world).await;
@@ -77,7 +78,7 @@ pub(super) async fn finish(world: &Rc<World>) {
         return;
     }
     topology::check(world).await;
-    primary_replica::failover::check(world).await;
+    keyspaces::failover::check(world).await;
     check_bounds(world).await;
     check_log_format(world);
     verify(world);
@@ -174,16 +175,15 @@ pub(crate) async fn converge(world: &World) {
 }
 
 /// Checks that all nodes have the same placement map, and that each shard's voters match it and
-/// have applied the same entries.
+/// have applied the same entries. The shards of dropped keyspaces are not in the map.
 fn lag(world: &World) -> Result<(), String> {
-    world.invariants.borrow().converged()?;
-    let mut newest: Option<(u64, Vec<Configuration>)> = None;
+    let mut newest: Option<(u64, Vec<(u32, Configuration)>)> = None;
     for (index, host) in world.hosts.iter().enumerate() {
         let Some(node) = host.node.borrow().upgrade() else {
             return Err(format!("{} is down", super::host_name(index)));
         };
         let (epoch, voters) = node.placement();
-        let here = (epoch, voters);
+        let here = (epoch, (0..).zip(voters).chain(node.catalog_groups()).collect());
         if newest.as_ref().is_some_and(|known| *known != here) {
             return Err(format!(
                 "{} has a different placement map, of epoch {epoch}",
@@ -202,8 +202,10 @@ fn lag(world: &World) -> Result<(), String> {
         newest = Some(here);
     }
     let (_, voters) = newest.unwrap_or_default();
-    for (number, wanted) in (0..).zip(&voters) {
-        world.invariants.borrow().settled(number, wanted)?;
+    let invariants = world.invariants.borrow();
+    for (number, wanted) in &voters {
+        invariants.has_converged(*number)?;
+        invariants.settled(*number, wanted)?;
     }
     Ok(())
 }

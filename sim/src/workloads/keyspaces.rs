@@ -1,8 +1,10 @@
-//! The `primary-replica` workload. Several clients read and write the same keys, in `shared` and in
-//! a small keyspace that another client keeps creating, altering and dropping.
+//! The workloads for keyspaces that are created at run time. In each, one client keeps creating,
+//! altering and dropping keyspaces of one replication mode, while several others use the same keys.
 //!
 //! A step in the decision log is a keyspace number and a pipeline, such as `2 SET 7;MGET 7 9`, or
 //! an admin command. Values are chosen when a step runs, so any subset of a log is a valid run.
+//! No keyspace number is used twice, because a node with an old map may still serve a dropped
+//! keyspace.
 
 use std::net::IpAddr;
 use std::time::Duration;
@@ -21,15 +23,12 @@ use crate::simulation::{World, world};
 
 mod client;
 pub(crate) mod failover;
+pub(crate) mod paxos;
+mod primary_replica;
+mod probe;
 
-const WORKLOAD: NamedWorkload = NamedWorkload::PrimaryReplica;
-/// The number of the keyspace `shared`.
-const SHARED: u8 = 2;
-/// The small keyspaces are numbered from here on. No number is used twice.
-const FIRST_SMALL: u8 = 100;
-const SHARED_KEY_COUNT: u64 = 48;
-/// The values of these keys take more than a small keyspace's budget.
-const SMALL_KEY_COUNT: u64 = 20;
+/// No keyspace has more keys.
+const KEY_COUNT_MAX: u64 = 48;
 /// Maximum pause between two pipelines, and between two admin commands.
 const THINK_US: u64 = 20_000;
 const ADMIN_THINK_US: u64 = 2_000_000;
@@ -40,28 +39,29 @@ const PIPELINES_PER_CONNECTION: u64 = 30;
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     checker: StaleReadChecker,
-    /// Number of small keyspaces whose creation was requested.
-    created_count: u8,
-    /// Whether the last of them is meant to exist.
-    has_small: bool,
-    /// The result of the latest stage of the failover check.
+    primary_replica: primary_replica::Keyspaces,
+    paxos: paxos::Keyspaces,
+    /// The result of the latest probe.
     has_passed: bool,
 }
 
-/// Starts the clients if the plan enables the workload or the replayed log has entries for it.
+/// Starts the clients of each workload that the plan enables or the replayed log has entries for.
 pub(crate) fn start_all(world: &World) {
-    let mut recorded = world.script.iter().flatten().map(NamedWorkload::of);
-    if world.plan.knobs.has_workload(WORKLOAD) || recorded.any(|it| it == Some(WORKLOAD)) {
-        for number in WORKLOAD.clients() {
-            let address = IpAddr::from([10, 2, (number >> 8) as u8, number as u8]);
-            simulated::create_node(&format!("client-{number}"), address, move || run(number));
+    for workload in [NamedWorkload::PrimaryReplica, NamedWorkload::PaxosKeyspaces] {
+        let mut recorded = world.script.iter().flatten().map(NamedWorkload::of);
+        if world.plan.knobs.has_workload(workload) || recorded.any(|it| it == Some(workload)) {
+            for number in workload.clients() {
+                let address = IpAddr::from([10, 2, (number >> 8) as u8, number as u8]);
+                let name = format!("client-{number}");
+                simulated::create_node(&name, address, move || run(workload, number));
+            }
         }
     }
 }
 
-async fn run(number: u32) {
+async fn run(workload: NamedWorkload, number: u32) {
     let world = &*world();
-    let mut client = Client::default();
+    let mut client = Client::new(workload);
     if world.script.is_some() {
         let is_own = |record: &DecisionRecord| record.client == number;
         let connect = async |node| Some((auxiliary::connect(world, node).await?, 0));
@@ -75,8 +75,9 @@ async fn run(number: u32) {
 }
 
 async fn run_random(world: &World, client: &mut Client, number: u32) {
-    let is_admin = number == WORKLOAD.clients().start;
-    let mut random = Random::new(world.plan.seed, &format!("{} {number}", WORKLOAD.name()));
+    let workload = client.workload;
+    let is_admin = number == workload.clients().start;
+    let mut random = Random::new(world.plan.seed, &format!("{} {number}", workload.name()));
     let (mut node, mut connection) = (0, None);
     loop {
         let think_us = if is_admin && connection.is_some() { ADMIN_THINK_US } else { THINK_US };
@@ -100,20 +101,31 @@ async fn run_random(world: &World, client: &mut Client, number: u32) {
             connection = auxiliary::connect(world, node).await.map(|session| (session, 0));
             continue;
         };
-        let steps = match is_admin {
-            true => draw_admin_command(world, &mut random),
-            false => draw_pipeline(&world.primary_replica.borrow(), &mut random),
-        };
+        let steps = draw_step(world, workload, is_admin, &mut random);
         decide(node, &steps);
         connection = client.send(world, open, &steps).await;
     }
 }
 
-fn draw_pipeline(shared: &Shared, random: &mut Random) -> String {
-    let (keyspace, key_count) = match shared.has_small && random.below(3) == 0 {
-        true => (FIRST_SMALL + shared.created_count - 1, SMALL_KEY_COUNT),
-        false => (SHARED, SHARED_KEY_COUNT),
-    };
+fn draw_step(
+    world: &World,
+    workload: NamedWorkload,
+    is_admin: bool,
+    random: &mut Random,
+) -> String {
+    let shared = &mut *world.keyspaces.borrow_mut();
+    let admin = |command: String| format!("EVENKEEL KEYSPACE {command}");
+    match (workload, is_admin) {
+        (NamedWorkload::PaxosKeyspaces, true) => admin(shared.paxos.draw_change(random)),
+        (NamedWorkload::PaxosKeyspaces, false) => {
+            draw_pipeline(shared.paxos.draw_keyspace(random), random)
+        }
+        (_, true) => admin(shared.primary_replica.draw_change(world.hosts.len(), random)),
+        (_, false) => draw_pipeline(shared.primary_replica.draw_keyspace(random), random),
+    }
+}
+
+fn draw_pipeline((keyspace, key_count): (u8, u64), random: &mut Random) -> String {
     let (key, length) = (random.below(key_count), *random.pick(&[1, 1, 1, 2, 4]));
     let command = |_| {
         let [second, third] = [1, 2].map(|step| (key + step * 7) % key_count);
@@ -123,7 +135,8 @@ fn draw_pipeline(shared: &Shared, random: &mut Random) -> String {
             70..80 => format!("SETNX {key}"),
             80..90 => format!("SETXX {key}"),
             90..100 => format!("GETSET {key}"),
-            100..110 => format!("PSETEX {key}"),
+            // The checker of durable keyspaces would take an expired key for a lost one.
+            100..110 if !paxos::is_paxos(keyspace) => format!("PSETEX {key}"),
             110..120 => format!("MSET {key} {second}"),
             120..135 => format!("DEL {key}"),
             135..140 => format!("GETDEL {key}"),
@@ -132,33 +145,6 @@ fn draw_pipeline(shared: &Shared, random: &mut Random) -> String {
         }
     };
     format!("{keyspace} {}", (0..length).map(command).collect::<Vec<_>>().join(";"))
-}
-
-fn draw_admin_command(world: &World, random: &mut Random) -> String {
-    let shared = &mut *world.primary_replica.borrow_mut();
-    let replicas = 1 + random.below(world.hosts.len().min(3) as u64);
-    let command = if !shared.has_small && shared.created_count < u8::MAX - FIRST_SMALL {
-        let number = FIRST_SMALL + shared.created_count;
-        (shared.created_count, shared.has_small) = (shared.created_count + 1, true);
-        format!(
-            "CREATE small-{number} REPLICATION primary-replica NUMBER {number} REPLICAS {replicas} \
-             SHARDS {} MEMORY-MAX 65536 EVICTION {}",
-            random.pick(&[1, 3, 8]),
-            random.pick(&["fifo", "lru", "lfu", "s3-fifo", "auto", "none"]),
-        )
-    } else {
-        let number = FIRST_SMALL + shared.created_count - 1;
-        shared.has_small &= random.below(3) != 0;
-        match shared.has_small {
-            true => format!("ALTER small-{number} REPLICAS {replicas}"),
-            false => format!("DROP small-{number}"),
-        }
-    };
-    format!("EVENKEEL KEYSPACE {command}")
-}
-
-fn fail(world: &World, claim: String) {
-    world.fail(WORKLOAD.oracle(), claim, Vec::new());
 }
 
 fn words(text: &str) -> Vec<Vec<u8>> {

@@ -8,14 +8,16 @@ use evenkeel_core::consensus::ReplicaId;
 
 use crate::environment::fault::{NodeIndex, node_name};
 
-/// Displays a consensus group number as a shard. Group 0 holds the placement map.
+/// Displays a consensus group number as a shard. Group 0 holds the placement map. A shard of a
+/// keyspace other than `default` is shown with the keyspace's id, as in `3/0`.
 pub(crate) struct ShardName(pub(crate) u32);
 
 impl fmt::Display for ShardName {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.0 {
-            0 => write!(formatter, "placement"),
-            number => write!(formatter, "{}", number - 1),
+        match (self.0 >> 16, self.0 & 0xffff) {
+            (_, 0) => write!(formatter, "placement"),
+            (0, number) => write!(formatter, "{}", number - 1),
+            (keyspace, number) => write!(formatter, "{keyspace}/{}", number - 1),
         }
     }
 }

@@ -79,3 +79,21 @@ fn a_pipeline_out_of_order_is_rejected() {
     assert!(checker.read(KEY, at(1), ids[1]).is_err());
     assert!(checker.read(KEY, at(3), ids[0]).is_err());
 }
+
+#[test]
+fn a_miss_needs_a_delete_after_the_last_known_value() {
+    let miss = |checker: &mut StaleReadChecker| {
+        let sent = now(checker);
+        checker.miss(KEY, sent)
+    };
+    let checker = &mut StaleReadChecker::default();
+    begin(checker, false);
+    assert_eq!(miss(checker), Ok(()), "the write may not have taken effect");
+    write(checker, true);
+    write(checker, false);
+    assert!(miss(checker).unwrap_err().ends_with("since write 2"));
+    let delete = begin(checker, true);
+    assert_eq!(miss(checker), Ok(()), "the delete may have taken effect");
+    checker.refuse(delete).unwrap();
+    assert!(miss(checker).is_err());
+}

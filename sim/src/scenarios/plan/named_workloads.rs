@@ -24,11 +24,17 @@ pub enum NamedWorkload {
     ManyKeys,
     /// Reads and writes in primary-replica keyspaces, which must return no stale value.
     PrimaryReplica,
+    /// Reads and writes in Paxos keyspaces that are created and dropped, which must lose no key.
+    PaxosKeyspaces,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 3] =
-        [NamedWorkload::Commands, NamedWorkload::ManyKeys, NamedWorkload::PrimaryReplica];
+    pub(crate) const ALL: [NamedWorkload; 4] = [
+        NamedWorkload::Commands,
+        NamedWorkload::ManyKeys,
+        NamedWorkload::PrimaryReplica,
+        NamedWorkload::PaxosKeyspaces,
+    ];
 
     /// Returns the workload's name in scenario files.
     pub fn name(self) -> &'static str {
@@ -36,6 +42,7 @@ impl NamedWorkload {
             NamedWorkload::Commands => "commands",
             NamedWorkload::ManyKeys => "many-keys",
             NamedWorkload::PrimaryReplica => "primary-replica",
+            NamedWorkload::PaxosKeyspaces => "paxos-keyspaces",
         }
     }
 
@@ -44,6 +51,7 @@ impl NamedWorkload {
         match self {
             NamedWorkload::Commands | NamedWorkload::ManyKeys => "commands",
             NamedWorkload::PrimaryReplica => "stale-reads",
+            NamedWorkload::PaxosKeyspaces => "keyspaces",
         }
     }
 
@@ -53,6 +61,7 @@ impl NamedWorkload {
             NamedWorkload::Commands => 1_000..1_003,
             NamedWorkload::ManyKeys => 1_010..1_011,
             NamedWorkload::PrimaryReplica => 1_020..1_025,
+            NamedWorkload::PaxosKeyspaces => 1_030..1_033,
         }
     }
 
@@ -102,6 +111,9 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     if is_drawn(NamedWorkload::PrimaryReplica, 2) {
         knobs.enable(NamedWorkload::PrimaryReplica.entry());
     }
+    if knobs.log_size_max == 0 && is_drawn(NamedWorkload::PaxosKeyspaces, 2) {
+        knobs.enable(NamedWorkload::PaxosKeyspaces.entry());
+    }
     let has_space = MANY_KEYS_BYTES_MIN <= knobs.memory_bytes && knobs.log_size_max == 0;
     if has_space && is_drawn(NamedWorkload::ManyKeys, 2) {
         knobs.enable(NamedWorkload::ManyKeys.entry());
@@ -137,7 +149,7 @@ mod tests {
         let knobs = parse("workloads: [many-keys]").unwrap().plan(1).unwrap().knobs;
         assert_eq!(
             NamedWorkload::ALL.map(|workload| knobs.has_workload(workload)),
-            [false, true, false]
+            [false, true, false, false]
         );
         assert!(parse("workloads: [other]").unwrap_err().contains("many-keys"));
         let with_flushes = parse("workloads: [commands], knobs: { flushes: true }");

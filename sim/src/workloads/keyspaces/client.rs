@@ -3,19 +3,23 @@
 use evenkeel_wire::error::Outcome;
 use evenkeel_wire::reply::Reply;
 
-use super::{SHARED, SHARED_KEY_COUNT, fail, words};
+use super::paxos::is_paxos;
+use super::primary_replica::FIRST_SMALL;
+use super::probe::Probe;
+use super::{KEY_COUNT_MAX, words};
 use crate::checkers::stale_reads::{Key, Sent, StaleReadChecker, WriteId};
+use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
 use crate::workloads::clients::Session;
 
-/// The padding of a value in a small keyspace, whose budget then holds about ten values.
+/// The padding of a value in a small primary-replica keyspace, whose budget then holds about ten values.
 const PADDING_BYTES: usize = 6_000;
 
 /// A session and its selected keyspace.
 pub(super) type Connection = (Session, u8);
 
-#[derive(Default)]
 pub(super) struct Client {
+    pub(super) workload: NamedWorkload,
     pub(super) hits: u64,
     pub(super) misses: u64,
 }
@@ -29,6 +33,18 @@ struct Request<'a> {
 }
 
 impl Client {
+    pub(super) fn new(workload: NamedWorkload) -> Client {
+        Client { workload, hits: 0, misses: 0 }
+    }
+
+    /// Reads a key through `probe`, and checks the reply.
+    pub(super) async fn read_with(&mut self, world: &World, probe: &mut Probe<'_>, key: u32) {
+        let steps = format!("GET {key}");
+        let requests = begin_all(world, probe.keyspace, &steps);
+        let reply = probe.ask(&requests[0].text()).await;
+        self.record_all(world, &requests, &[reply], &steps);
+    }
+
     /// Runs a step. Returns the connection unless it has ended.
     pub(super) async fn send(
         &mut self,
@@ -46,24 +62,27 @@ impl Client {
         {
             return Some((session, selected));
         }
-        let requests: Vec<Request<'_>> = {
-            let checker = &mut world.primary_replica.borrow_mut().checker;
-            let time = checker.tick();
-            let commands = pipeline.split(';').enumerate();
-            let begin =
-                |(position, it)| Request::begin(checker, keyspace, it, Sent { time, position });
-            commands.map(begin).collect()
-        };
+        let requests = begin_all(world, keyspace, pipeline);
         let commands: Vec<_> = requests.iter().map(|request| words(&request.text())).collect();
         let replies = session.exchange(&commands).await.ok()?;
-        for (request, reply) in requests.iter().zip(&replies) {
-            let result =
-                self.record(&mut world.primary_replica.borrow_mut().checker, request, reply);
+        self.record_all(world, &requests, &replies, steps);
+        Some((session, keyspace))
+    }
+
+    fn record_all(
+        &mut self,
+        world: &World,
+        requests: &[Request<'_>],
+        replies: &[Reply],
+        steps: &str,
+    ) {
+        for (request, reply) in requests.iter().zip(replies) {
+            let result = self.record(&mut world.keyspaces.borrow_mut().checker, request, reply);
             if let Err(claim) = result {
-                fail(world, format!("{claim} (`{}` in `{steps}`)", request.verb));
+                let claim = format!("{claim} (`{}` in `{steps}`)", request.verb);
+                world.fail(self.workload.oracle(), claim, Vec::new());
             }
         }
-        Some((session, keyspace))
     }
 
     fn record(
@@ -79,6 +98,10 @@ impl Client {
                 _ => return Ok(()),
             },
             ("SETNX", Reply::Integer(0)) => false,
+            ("SETXX", Reply::Null) if is_paxos(keys[0].0) => {
+                checker.miss(keys[0], *sent)?;
+                false
+            }
             ("SETXX", Reply::Null) => {
                 // The client was told that the key is absent, so no older value may return.
                 let delete = checker.begin_write(keys[0], true, *sent);
@@ -96,6 +119,9 @@ impl Client {
         for (key, value) in keys.iter().zip(values) {
             if *value == Reply::Null {
                 self.misses += 1;
+                if is_paxos(key.0) {
+                    checker.miss(*key, *sent)?;
+                }
                 continue;
             }
             self.hits += 1;
@@ -122,7 +148,7 @@ impl<'a> Request<'a> {
         let mut parts = text.split(' ');
         let verb = parts.next().unwrap_or_default();
         let keys: Vec<Key> = match verb {
-            "FLUSHDB" => (0..SHARED_KEY_COUNT as u32).map(|key| (keyspace, key)).collect(),
+            "FLUSHDB" => (0..KEY_COUNT_MAX as u32).map(|key| (keyspace, key)).collect(),
             _ => parts.filter_map(|key| Some((keyspace, key.parse().ok()?))).collect(),
         };
         let is_delete = matches!(verb, "DEL" | "GETDEL" | "FLUSHDB");
@@ -135,7 +161,7 @@ impl<'a> Request<'a> {
     fn text(&self) -> String {
         let names: Vec<String> = self.keys.iter().map(|(_, key)| format!("key:{key}")).collect();
         let value = |index: usize| {
-            let padding = if self.keys[index].0 == SHARED { 0 } else { PADDING_BYTES };
+            let padding = if self.keys[index].0 < FIRST_SMALL { 0 } else { PADDING_BYTES };
             format!("{}{}", self.writes[index], ".".repeat(padding))
         };
         let pair = |index: usize| format!("{} {}", names[index], value(index));
@@ -148,6 +174,14 @@ impl<'a> Request<'a> {
             verb => format!("{verb} {}", names.join(" ")),
         }
     }
+}
+
+/// Tells the checker that the commands of a pipeline are being sent.
+fn begin_all<'a>(world: &World, keyspace: u8, pipeline: &'a str) -> Vec<Request<'a>> {
+    let checker = &mut world.keyspaces.borrow_mut().checker;
+    let time = checker.tick();
+    let begin = |(position, it)| Request::begin(checker, keyspace, it, Sent { time, position });
+    pipeline.split(';').enumerate().map(begin).collect()
 }
 
 fn write_id(value: &Reply) -> Option<WriteId> {

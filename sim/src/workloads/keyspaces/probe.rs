@@ -1,0 +1,76 @@
+//! A client for the checks after healing. It follows redirections and retries until it gets a reply
+//! that is not an error.
+
+use std::time::Duration;
+
+use evenkeel_runtime as runtime;
+use evenkeel_runtime::simulated;
+use evenkeel_wire::reply::Reply;
+
+use super::words;
+use crate::checkers::history::Outcome;
+use crate::environment::fault::NodeIndex;
+use crate::environment::operator;
+use crate::simulation::check_phase::SERVE_TIMEOUT;
+use crate::simulation::{World, world};
+use crate::workloads::auxiliary;
+use crate::workloads::clients::{Session, moved_to};
+
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
+
+/// Runs `work` on a new client host, and returns whether it returned true within `SERVE_TIMEOUT`.
+pub(super) async fn run<F>(simulation: &World, work: impl Fn() -> F + Send + Sync + 'static) -> bool
+where
+    F: Future<Output = bool> + 'static,
+{
+    simulation.keyspaces.borrow_mut().has_passed = false;
+    let number = operator::next_number(simulation);
+    let start = move || {
+        let work = work();
+        async {
+            let has_passed = runtime::timeout(SERVE_TIMEOUT, work).await == Ok(true);
+            world().keyspaces.borrow_mut().has_passed = has_passed;
+        }
+    };
+    let host = simulated::create_node(&format!("probe-{number}"), operator::address(number), start);
+    while simulated::is_running(host) {
+        simulated::sleep_true(Duration::from_millis(5)).await;
+    }
+    simulation.keyspaces.borrow().has_passed
+}
+
+pub(super) struct Probe<'a> {
+    world: &'a World,
+    pub(super) keyspace: u8,
+    node: NodeIndex,
+    session: Option<Session>,
+}
+
+impl<'a> Probe<'a> {
+    pub(super) fn new(world: &'a World, keyspace: u8) -> Probe<'a> {
+        Probe { world, keyspace, node: 0, session: None }
+    }
+
+    pub(super) async fn ask(&mut self, command: &str) -> Reply {
+        loop {
+            let moved = match self.try_once(command).await {
+                Some(Reply::Error(text)) => moved_to(self.world, &Outcome::Refused(text)),
+                Some(reply) => return reply,
+                None => None,
+            };
+            self.session = None;
+            self.node = moved.unwrap_or((self.node + 1) % self.world.hosts.len());
+            runtime::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    async fn try_once(&mut self, command: &str) -> Option<Reply> {
+        if self.session.is_none() {
+            self.session = auxiliary::connect(self.world, self.node).await;
+        }
+        let commands = [words(&format!("SELECT {}", self.keyspace)), words(command)];
+        let mut replies = self.session.as_mut()?.exchange(&commands).await.ok()?;
+        // After a failed `SELECT`, the command has run in another keyspace.
+        replies.pop().filter(|_| replies.first().is_some_and(|select| !select.is_error()))
+    }
+}
