@@ -38,6 +38,13 @@ impl Node {
         groups.map(|it| (it, Configuration { voters: self.placement.wanted_voters(it) })).collect()
     }
 
+    /// Returns whether the map assigns a shard of this keyspace to fewer nodes than its `replicas`.
+    pub fn is_under_replicated(&self, keyspace: u8) -> bool {
+        self.placement.map().catalog().numbered(keyspace).is_some_and(|entry| {
+            entry.shards.iter().any(|shard| shard.replicas.voters.len() < entry.replicas.into())
+        })
+    }
+
     /// Returns the epoch of this node's placement map.
     pub fn map_epoch(&self) -> u64 {
         self.placement.map().epoch()

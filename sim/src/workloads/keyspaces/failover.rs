@@ -37,6 +37,16 @@ pub(crate) async fn check(world: &Rc<World>) {
     let away = host_name(world.plan.victim);
     // Longer than a failover, which includes the election of a leader for the placement map.
     let isolation = Duration::from_micros(60 * world.plan.knobs.heartbeat_us);
+    // A drain removes a copy if no connected node can take it, and only a balance restores it.
+    if is_under_replicated(world) {
+        world.note("the operator balances the cluster, because `shared` lacks copies");
+        if !probe::run(world, balance).await {
+            return fail(format!(
+                "balancing does not give `shared` two copies in {SERVE_TIMEOUT:?}"
+            ));
+        }
+        is_done_within(SERVE_TIMEOUT, converge(world)).await;
+    }
     for attempt in 0..ATTEMPT_COUNT {
         if !probe::run(world, move || run_stage(Stage::Write, attempt)).await {
             return fail(format!("`shared` has no second copy after {SERVE_TIMEOUT:?}"));
@@ -51,6 +61,21 @@ pub(crate) async fn check(world: &Rc<World>) {
         }
     }
     fail(format!("`shared` lost keys each of {ATTEMPT_COUNT} times that {away} was isolated"));
+}
+
+fn is_under_replicated(world: &World) -> bool {
+    let mut nodes = world.hosts.iter().filter_map(|host| host.node.borrow().upgrade());
+    nodes.any(|node| node.is_under_replicated(SHARED))
+}
+
+async fn balance() -> bool {
+    let world = &*world();
+    let mut probe = Probe::new(world, SHARED);
+    while is_under_replicated(world) {
+        probe.ask("EVENKEEL BALANCE").await;
+        runtime::sleep(RETRY_PAUSE).await;
+    }
+    true
 }
 
 async fn run_stage(stage: Stage, attempt: u8) -> bool {
