@@ -90,8 +90,9 @@ fn an_intact_log_is_not_suspect() {
 #[test]
 fn any_flipped_bit_is_harmless_or_reported() {
     for encoding in Encoding::ALL {
-        let (_, reported) = check_every_bit(encoding, 5).unwrap_or_else(|error| panic!("{error}"));
-        assert!(2_000 < reported, "only {reported} flipped bits were reported");
+        // Every seventh bit covers each byte and each position within a byte.
+        let (_, reported) = check_bits(encoding, 5, 7).unwrap_or_else(|error| panic!("{error}"));
+        assert!(280 < reported, "only {reported} flipped bits were reported");
     }
 }
 
@@ -157,15 +158,15 @@ fn garbage_is_found_in_a_log_of_compressed_values() {
     seeds(4, |_, seed| at_rest::check_compressed_live_bytes(seed));
 }
 
-/// Checks that every single flipped bit is harmless or reported. Returns the number of bits and the
-/// number reported.
-fn check_every_bit(encoding: Encoding, seed: u64) -> Result<(u64, u64), String> {
+/// Flips every `step`th bit, one at a time, and checks that each flip is harmless or reported.
+/// Returns the number of flips and the number reported.
+fn check_bits(encoding: Encoding, seed: u64, step: usize) -> Result<(u64, u64), String> {
     let (disk, history) = intact_log(encoding, &mut Random::new(seed), 1, 3);
     let area = Area::Segment(1);
     let bytes = disk.bytes(area);
     let used = bytes.iter().rposition(|&byte| byte != 0).map_or(0, |last| last + 1);
     let mut reported = 0;
-    for bit in 0..used * 8 {
+    for bit in (0..used * 8).step_by(step) {
         let flipped = bytes[bit / 8] ^ (1 << (bit % 8));
         disk.overwrite(area, bit / 8, &[flipped]);
         let mut replayed = Replayed::default();
@@ -180,7 +181,7 @@ fn check_every_bit(encoding: Encoding, seed: u64) -> Result<(u64, u64), String> 
         reported += u64::from(!opened.damaged.is_empty());
         disk.overwrite(area, bit / 8, &[bytes[bit / 8]]);
     }
-    Ok((used as u64 * 8, reported))
+    Ok(((used * 8).div_ceil(step) as u64, reported))
 }
 
 /// Checks more than 100,000 fault points against the model. The other tests run a sample of them.
@@ -190,7 +191,7 @@ fn a_hundred_thousand_fault_points() {
     let compaction = |encoding, seed| {
         kv::check_every_compaction_power_loss(encoding, seed).map(|work| work.points)
     };
-    let flips = |encoding, seed| check_every_bit(encoding, seed).map(|(bits, _)| bits);
+    let flips = |encoding, seed| check_bits(encoding, seed, 1).map(|(bits, _)| bits);
     let damage =
         |encoding, seed| damage::check_random_damage(encoding, seed).map(|ranges| ranges as u64);
     let kinds = [
