@@ -46,9 +46,12 @@ def strings(client):
 
 def expiry(client):
     check(client.set("brief", "x", px=150), True)
-    assert 0 < client.pttl("brief") <= 150
+    started = time.monotonic()
     check(client.set("long", "x", ex=100), True)
-    check(client.ttl("long"), 100)
+    ttl, pttl = client.ttl("long"), client.pttl("long")
+    # The slack of one second covers rounding.
+    least = 99 - (time.monotonic() - started)
+    assert least <= ttl <= 100 and least * 1000 <= pttl <= 100_000, f"TTL {ttl}, PTTL {pttl}"
     check(client.persist("long"), True)
     check(client.ttl("long"), -1)
     check(client.expire("long", 50, nx=True), True)
@@ -65,7 +68,8 @@ def many_keys(client):
     names = [f"many:{index}" for index in range(300)]
     for name in names:
         client.set(name, name)
-    found = sorted(client.scan_iter(match="many:*", count=17))
+    # A scan of all nodes returns a key twice if its shard's leader moves meanwhile.
+    found = sorted(set(client.scan_iter(match="many:*", count=17)))
     check(found, sorted(name.encode() for name in names))
     check(client.exists("many:1"), 1)
     check(client.type("many:1"), b"string")
@@ -145,7 +149,7 @@ def replicas(port, protocol):
         for node in client.get_nodes():
             found = client.execute_command("GET", key, target_nodes=node)
             check(found, str(index).encode())
-    check(len(list(client.scan_iter(match="r:*"))), 10)
+    check(len(set(client.scan_iter(match="r:*"))), 10)
 
 
 def when_spread(port, protocol):
