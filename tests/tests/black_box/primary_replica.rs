@@ -2,7 +2,7 @@
 
 use std::process::Stdio;
 
-use crate::binary::{Process, TempDir, command, signal};
+use crate::binary::{Process, TempDir, command, run, signal};
 use crate::cluster::{Cluster, wait_until};
 use crate::resp::{Reply, Resp};
 
@@ -89,6 +89,33 @@ fn failover_keeps_the_data_and_a_restarted_node_is_refilled() {
     wait_until_settled(&mut client);
     cluster.kill_node(2);
     assert_all_keys_have(&mut select(&cluster, 1, "shared"), "second");
+}
+
+#[test]
+fn keys_survive_drain_and_balance() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start(&dir.path, 4);
+    let address = format!("127.0.0.1:{}", cluster.port);
+    let administer = |arguments: &[&str]| {
+        let result = run(&[&["cluster"], arguments, &["--address", &address]].concat());
+        assert_eq!(result.code, Some(0), "{}", result.err);
+    };
+    // With one copy, a key survives only if it is moved.
+    create(&cluster, "single REPLICATION primary-replica REPLICAS 1");
+    let mut clients = ["shared", "single"].map(|keyspace| select(&cluster, 1, keyspace));
+    wait_until_settled(&mut clients[0]);
+    clients.iter_mut().for_each(|client| write_all(client, "value"));
+    let primary_count = |client: &mut Resp| {
+        let Reply::Bulk(nodes) = client.ask("CLUSTER NODES") else { return 0 };
+        String::from_utf8_lossy(&nodes).lines().filter(|line| 8 < line.split(' ').count()).count()
+    };
+    for (arguments, count) in [(&["drain", "node-4"][..], 3), (&["balance"], 4)] {
+        administer(arguments);
+        for client in &mut clients {
+            wait_until("the primaries have moved", || primary_count(client) == count);
+            assert_all_keys_have(client, "value");
+        }
+    }
 }
 
 #[test]
