@@ -408,6 +408,7 @@ impl PlacementMap {
                 }
             }
         }
+        next.catalog.begin_moves(&self.catalog);
         next.epoch = next.epoch.saturating_add(1);
         *self = next.validated()?;
         Ok(())

@@ -10,6 +10,9 @@ use bytes::Bytes;
 use evenkeel_wire::reply::Reply;
 
 pub use self::keyspaces::*;
+pub use self::multi_master::{
+    Conflicts, Consistency, MultiMasterStatus, RepairReport, VersionedCommand, VersionedExpiry,
+};
 pub use crate::compat::api::*;
 pub use crate::diagnostics::conditions::{Condition, ConditionKind};
 pub use crate::diagnostics::status::{
@@ -19,6 +22,7 @@ pub use crate::pipeline::PipelineOrder;
 pub use evenkeel_core::placement::slots;
 
 mod keyspaces;
+mod multi_master;
 
 /// The keyspace of `SELECT 0`: replicated, linearizable and durable.
 pub const KEYSPACE_DEFAULT: u8 = 0;

@@ -52,7 +52,7 @@ mod storage;
 mod transport;
 
 pub use self::compat::root::*;
-pub use self::diagnostics::{buggify, bugs, command_bugs, observe};
+pub use self::diagnostics::{buggify, bugs, command_bugs, multi_master_bugs, observe};
 
 /// Reading the keys of a stopped node.
 pub mod export {

@@ -55,6 +55,8 @@ pub enum ErrorKind {
     ReplyTooLarge,
     /// Another node's reply could not be decoded.
     InvalidPeerReply,
+    /// Too few replicas of a multi-master keyspace answered.
+    NoReplicas,
 }
 
 /// What a failed request did to the data.
@@ -78,7 +80,8 @@ pub struct RequestError {
 
 impl ErrorKind {
     /// Every kind but `Rejected`, which is the default.
-    const DECODABLE: [ErrorKind; 18] = [
+    const DECODABLE: [ErrorKind; 19] = [
+        ErrorKind::NoReplicas,
         ErrorKind::TransactionAborted,
         ErrorKind::CrossSlot,
         ErrorKind::Moved,
@@ -115,6 +118,7 @@ impl ErrorKind {
             ErrorKind::Moved => "MOVED ",
             ErrorKind::StaleEpoch => "STALE ",
             ErrorKind::NoLeader => "CLUSTERDOWN ",
+            ErrorKind::NoReplicas => "NOREPLICAS ",
             ErrorKind::Timeout => "TIMEOUT ",
             ErrorKind::DiskFull => "DISKFULL ",
             ErrorKind::OutOfMemory => "OOM ",
@@ -148,6 +152,7 @@ impl ErrorKind {
             | ErrorKind::Moved
             | ErrorKind::StaleEpoch
             | ErrorKind::NoLeader
+            | ErrorKind::NoReplicas
             | ErrorKind::DiskFull
             | ErrorKind::OutOfMemory
             | ErrorKind::Busy
@@ -168,6 +173,7 @@ impl ErrorKind {
         matches!(
             self,
             ErrorKind::NoLeader
+                | ErrorKind::NoReplicas
                 | ErrorKind::Timeout
                 | ErrorKind::Busy
                 | ErrorKind::Loading

@@ -17,6 +17,7 @@ use core::str::FromStr;
 
 pub use self::command::{CatalogCommand, Change};
 pub use self::error::CatalogError;
+pub use self::multi_master::{Conflicts, Consistency};
 pub use self::options::KeyspaceOptions;
 use super::slots::SLOT_COUNT;
 use super::{MapError, NAME_SIZE_MAX, NodeInfo, PlacementMap, VOTER_COUNT_MAX};
@@ -25,6 +26,7 @@ use crate::consensus::{Configuration, ReplicaId};
 mod codec;
 mod command;
 mod error;
+mod multi_master;
 mod options;
 pub mod plan;
 #[cfg(test)]
@@ -73,6 +75,8 @@ pub enum Mode {
     PrimaryReplica,
     /// In memory and private to each node.
     Local,
+    /// Durable and available: every replica takes writes, and version vectors track conflicts.
+    MultiMaster,
 }
 
 /// When a primary acknowledges a write.
@@ -119,6 +123,10 @@ pub struct KeyspaceEntry {
     pub default_ttl_ms: u64,
     /// When a write is acknowledged, in a primary-replica keyspace.
     pub acks: Acks,
+    /// What a client sees of concurrent writes, in a multi-master keyspace.
+    pub conflicts: Conflicts,
+    /// The default consistency level, in a multi-master keyspace.
+    pub consistency: Consistency,
     /// The shards, in hash slot order. A local keyspace has none.
     pub shards: Vec<Shard>,
 }
@@ -134,6 +142,11 @@ pub struct Shard {
     pub initial_voters: Configuration,
     /// In a primary-replica keyspace, the node that serves the shard.
     pub primary: Option<Primary>,
+    /// While a multi-master shard moves, the nodes that had its data before. They may have left the
+    /// map since. Empty otherwise.
+    pub previous_replicas: Configuration,
+    /// In a multi-master keyspace, the number of changes to `replicas` and `previous_replicas`.
+    pub generation: u64,
 }
 
 /// The primary of a shard. It and the in-sync replicas may have left the map since.
@@ -209,9 +222,9 @@ impl Catalog {
         })
     }
 
-    /// Returns the number of Paxos shards that `node` should be a voter of.
+    /// Returns the number of durable shards of which `node` should hold a copy.
     pub fn vote_count(&self, node: ReplicaId) -> usize {
-        self.paxos_shards().filter(|shard| shard.replicas.contains(node)).count()
+        self.durable_shards().filter(|shard| shard.replicas.contains(node)).count()
     }
 
     /// Iterates over the shards of the Paxos keyspaces.
@@ -219,9 +232,13 @@ impl Catalog {
         self.keyspaces.iter().filter(|it| it.mode == Mode::Paxos).flat_map(|it| &it.shards)
     }
 
-    /// Returns the number of Paxos shards whose only voter is `node`.
+    fn durable_shards(&self) -> impl Iterator<Item = &Shard> {
+        self.keyspaces.iter().filter(|it| it.mode.is_durable()).flat_map(|it| &it.shards)
+    }
+
+    /// Returns the number of durable shards whose only copy is on `node`.
     pub(super) fn only_copies(&self, node: ReplicaId) -> usize {
-        self.paxos_shards().filter(|shard| shard.replicas.voters == [node]).count()
+        self.durable_shards().filter(|shard| shard.replicas.voters == [node]).count()
     }
 
     /// Takes the cache shards away from a removed node. One that has no other replica goes to one
@@ -325,11 +342,12 @@ impl Shard {
         let is_set = |nodes: &Configuration| {
             nodes.voters.len() <= 2 * VOTER_COUNT_MAX && nodes.voters.is_sorted_by(|a, b| a < b)
         };
-        let is_valid = [&self.replicas, &self.initial_voters]
+        let is_valid = [&self.replicas, &self.initial_voters, &self.previous_replicas]
             .into_iter()
             .chain(in_sync)
             .all(is_set)
             && self.initial_voters.voters.is_empty() != (mode == Mode::Paxos)
+            && (mode == Mode::MultiMaster || !self.is_moving() && self.generation == 0)
             && self.primary.is_some() == (mode == Mode::PrimaryReplica)
             && self.primary.as_ref().is_none_or(|primary| !primary.in_sync.contains(primary.node));
         if is_valid { Ok(()) } else { Err(invalid("invalid placement of a shard")) }
@@ -338,7 +356,7 @@ impl Shard {
 
 impl Mode {
     /// All modes.
-    pub const ALL: &[Mode] = &[Mode::Paxos, Mode::PrimaryReplica, Mode::Local];
+    pub const ALL: &[Mode] = &[Mode::Paxos, Mode::MultiMaster, Mode::PrimaryReplica, Mode::Local];
 
     /// Returns the mode's name in commands and in the configuration.
     pub fn name(self) -> &'static str {
@@ -346,7 +364,13 @@ impl Mode {
             Mode::Paxos => "paxos",
             Mode::PrimaryReplica => "primary-replica",
             Mode::Local => "local",
+            Mode::MultiMaster => "multi-master",
         }
+    }
+
+    /// Returns whether the keys are stored in each node's log.
+    pub fn is_durable(self) -> bool {
+        matches!(self, Mode::Paxos | Mode::MultiMaster)
     }
 }
 

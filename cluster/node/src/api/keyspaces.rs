@@ -5,13 +5,13 @@ pub use evenkeel_core::placement::catalog::{
     printable,
 };
 
-use crate::api::KeyspaceStatus;
+use crate::api::{Conflicts, Consistency, KeyspaceStatus};
 
 /// The limits and the defaults of a keyspace's settings.
 pub mod keyspace_limits {
     pub use evenkeel_core::placement::catalog::plan::{
-        EVICTION_DEFAULT, MEMORY_BYTES_DEFAULT, PRIMARY_REPLICA_COPIES_DEFAULT,
-        PRIMARY_REPLICA_SHARD_COUNT_DEFAULT,
+        EVICTION_DEFAULT, MEMORY_BYTES_DEFAULT, MULTI_MASTER_SHARD_COUNT_DEFAULT,
+        PRIMARY_REPLICA_COPIES_DEFAULT, PRIMARY_REPLICA_SHARD_COUNT_DEFAULT,
     };
     pub use evenkeel_core::placement::catalog::{
         DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, SHARD_COUNT_MAX, VERSION_KEYSPACES,
@@ -66,6 +66,10 @@ pub struct KeyspaceInfo {
     pub default_ttl_ms: u64,
     /// When a write is acknowledged, if the mode has that setting.
     pub acks: Option<Acks>,
+    /// What a client sees of concurrent writes, if the mode has that setting.
+    pub conflicts: Option<Conflicts>,
+    /// The default consistency level, if the mode has that setting.
+    pub consistency: Option<Consistency>,
     /// The shards, in hash slot order. A local keyspace has none.
     pub shards: Vec<KeyspaceShard>,
     /// The memory budget, the eviction policy, and the keys and counters of this node.
@@ -80,7 +84,8 @@ pub struct KeyspaceShard {
     pub leader: Option<String>,
     /// The nodes that should hold a copy.
     pub replicas: Vec<String>,
-    /// In a primary-replica keyspace, the other replicas that have every acknowledged write.
+    /// In a primary-replica keyspace, the other replicas that have every acknowledged write. In a
+    /// multi-master keyspace, the nodes that have the data, which differ from `replicas` during a move.
     pub in_sync: Vec<String>,
 }
 
@@ -95,6 +100,8 @@ impl KeyspaceInfo {
             replicas: 1,
             default_ttl_ms: 0,
             acks: None,
+            conflicts: None,
+            consistency: None,
             shards: Vec::new(),
             status,
         }

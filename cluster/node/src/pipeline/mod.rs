@@ -25,6 +25,7 @@ use evenkeel_runtime as runtime;
 use tokio::sync::oneshot;
 
 use self::read_order::FinishedReads;
+use crate::api::Consistency;
 use crate::diagnostics::bugs::{Bug, planted};
 
 pub(crate) use self::read_order::{LogicalTime, ReadInterval};
@@ -59,6 +60,7 @@ struct State {
     /// The id of the latest permit.
     last_permit_id: u64,
     reads_replicas: bool,
+    consistency: Option<Consistency>,
     /// When a remote leader last replied to this connection, on this node's monotonic clock.
     last_remote_reply_us: u64,
     /// The logical time of that reply.
@@ -182,6 +184,16 @@ impl PipelineOrder {
     /// Returns the value last given to `set_reads_replicas`; initially `false`.
     pub fn reads_replicas(&self) -> bool {
         self.state.borrow().reads_replicas
+    }
+
+    /// Overrides the consistency level of multi-master keyspaces for the connection's later commands.
+    pub fn set_consistency(&self, level: Option<Consistency>) {
+        self.state.borrow_mut().consistency = level;
+    }
+
+    /// Returns the value last given to `set_consistency`; initially `None`.
+    pub fn consistency(&self) -> Option<Consistency> {
+        self.state.borrow().consistency
     }
 
     /// Grants a permit if the command may run now and none is queued. Otherwise queues the command.

@@ -52,6 +52,10 @@ struct KeyspaceProto {
     acks: String,
     #[prost(message, repeated, tag = "10")]
     shards: Vec<ShardProto>,
+    #[prost(string, tag = "11")]
+    conflicts: String,
+    #[prost(string, tag = "12")]
+    consistency: String,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -62,6 +66,10 @@ struct ShardProto {
     initial_voters: Vec<u64>,
     #[prost(message, optional, tag = "3")]
     primary: Option<PrimaryProto>,
+    #[prost(fixed64, repeated, tag = "4")]
+    previous_replicas: Vec<u64>,
+    #[prost(uint64, tag = "5")]
+    generation: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -82,7 +90,7 @@ struct PrimaryProto {
 struct CommandProto {
     #[prost(uint64, tag = "1")]
     at_epoch: u64,
-    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7, 8, 9")]
     change: Option<ChangeProto>,
 }
 
@@ -102,6 +110,8 @@ enum ChangeProto {
     SetPrimaries(UpdatesProto),
     #[prost(message, tag = "8")]
     CountFlush(()),
+    #[prost(message, tag = "9")]
+    FinishMoves(UpdatesProto),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -158,6 +168,10 @@ impl CatalogCommand {
             Change::SetReplicas(shards) => {
                 ChangeProto::SetReplicas(UpdatesProto::of(shards, |nodes| (ids(nodes), None)))
             }
+            Change::FinishMoves(shards) => {
+                let shards: Vec<_> = shards.iter().map(|id| (*id, ())).collect();
+                ChangeProto::FinishMoves(UpdatesProto::of(&shards, |()| (Vec::new(), None)))
+            }
             Change::SetPrimaries(shards) => {
                 let fields = |primary: &Primary| (Vec::new(), Some(PrimaryProto::of(primary)));
                 ChangeProto::SetPrimaries(UpdatesProto::of(shards, fields))
@@ -185,6 +199,9 @@ impl CommandProto {
             ChangeProto::Drop(id) => Change::Drop(keyspace_id(id)?),
             ChangeProto::SetReplicas(updates) => {
                 Change::SetReplicas(updates.parse(|update| Some(nodes(update.replicas)))?)
+            }
+            ChangeProto::FinishMoves(updates) => {
+                Change::FinishMoves(updates.parse(|_| Some(()))?.iter().map(|it| it.0).collect())
             }
             ChangeProto::SetPrimaries(updates) => {
                 Change::SetPrimaries(updates.parse(|update| Some(update.primary?.parse()))?)
@@ -226,6 +243,8 @@ impl KeyspaceProto {
             replicas: ids(&shard.replicas),
             initial_voters: ids(&shard.initial_voters),
             primary: shard.primary.as_ref().map(PrimaryProto::of),
+            previous_replicas: ids(&shard.previous_replicas),
+            generation: shard.generation,
         };
         KeyspaceProto {
             id: keyspace.id.0.into(),
@@ -237,6 +256,8 @@ impl KeyspaceProto {
             eviction: keyspace.eviction.clone(),
             default_ttl_ms: keyspace.default_ttl_ms,
             acks: keyspace.acks.name().into(),
+            conflicts: keyspace.conflicts.name().into(),
+            consistency: keyspace.consistency.name().into(),
             shards: keyspace.shards.iter().map(shard).collect(),
         }
     }
@@ -246,6 +267,8 @@ impl KeyspaceProto {
             replicas: nodes(shard.replicas),
             initial_voters: nodes(shard.initial_voters),
             primary: shard.primary.map(PrimaryProto::parse),
+            previous_replicas: nodes(shard.previous_replicas),
+            generation: shard.generation,
         };
         Some(KeyspaceEntry {
             id: keyspace_id(self.id)?,
@@ -257,6 +280,8 @@ impl KeyspaceProto {
             eviction: self.eviction,
             default_ttl_ms: self.default_ttl_ms,
             acks: self.acks.parse().ok()?,
+            conflicts: self.conflicts.parse().ok()?,
+            consistency: self.consistency.parse().ok()?,
             shards: self.shards.into_iter().map(shard).collect(),
         })
     }

@@ -39,6 +39,8 @@ pub enum Change {
     SetPrimaries(Vec<(ShardId, Primary)>),
     /// Increments `Catalog::flush_count`.
     CountFlush,
+    /// Records that the new replicas of these multi-master shards have their data.
+    FinishMoves(Vec<ShardId>),
 }
 
 impl PlacementMap {
@@ -52,6 +54,7 @@ impl PlacementMap {
         self.check_epoch(command.at_epoch)?;
         let mut next = self.clone();
         next.catalog.apply(&command.change)?;
+        next.catalog.begin_moves(&self.catalog);
         next.epoch = next.epoch.saturating_add(1);
         *self = next.validated()?;
         Ok(())
@@ -89,6 +92,11 @@ impl Catalog {
             Change::SetReplicas(shards) => {
                 for (id, replicas) in shards {
                     self.shard_mut(*id)?.replicas = replicas.clone();
+                }
+            }
+            Change::FinishMoves(shards) => {
+                for id in shards {
+                    self.shard_mut(*id)?.finish_move();
                 }
             }
             Change::SetPrimaries(shards) => {

@@ -2,7 +2,7 @@
 
 use alloc::string::String;
 
-use super::Acks;
+use super::{Acks, Conflicts, Consistency};
 
 /// The optional settings of a keyspace. `None` selects the default when a keyspace is created, and
 /// keeps the current value when it is altered.
@@ -23,4 +23,8 @@ pub struct KeyspaceOptions {
     pub default_ttl_ms: Option<u64>,
     /// When a write to a primary-replica keyspace is acknowledged.
     pub acks: Option<Acks>,
+    /// What a client of a multi-master keyspace sees of concurrent writes.
+    pub conflicts: Option<Conflicts>,
+    /// The default consistency level of a multi-master keyspace.
+    pub consistency: Option<Consistency>,
 }

@@ -24,6 +24,8 @@ pub const PAXOS_SHARD_COUNT_DEFAULT: u16 = 8;
 pub const PRIMARY_REPLICA_SHARD_COUNT_DEFAULT: u16 = 32;
 /// The default number of copies in a primary-replica keyspace.
 pub const PRIMARY_REPLICA_COPIES_DEFAULT: u8 = 2;
+/// The default number of shards of a multi-master keyspace.
+pub const MULTI_MASTER_SHARD_COUNT_DEFAULT: u16 = 16;
 
 /// New assignments of shards to nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -61,6 +63,7 @@ pub fn create(
             (PRIMARY_REPLICA_COPIES_DEFAULT, PRIMARY_REPLICA_SHARD_COUNT_DEFAULT)
         }
         Mode::Local => (1, 0),
+        Mode::MultiMaster => (VOTER_COUNT_WANTED as u8, MULTI_MASTER_SHARD_COUNT_DEFAULT),
     };
     let mut keyspace = KeyspaceEntry {
         id: KeyspaceId(id),
@@ -72,6 +75,8 @@ pub fn create(
         eviction: options.eviction.as_deref().unwrap_or(EVICTION_DEFAULT).to_owned(),
         default_ttl_ms: options.default_ttl_ms.unwrap_or(0),
         acks: options.acks.unwrap_or_default(),
+        conflicts: options.conflicts.unwrap_or_default(),
+        consistency: options.consistency.unwrap_or_default(),
         shards: Vec::new(),
     };
     let shards = 0..options.shards.unwrap_or(shard_count);
@@ -94,6 +99,7 @@ pub fn alter(
         ("number", options.number.is_some_and(|number| number != old.number)),
         ("shard count", options.shards.is_some_and(|count| usize::from(count) != old.shards.len())),
         ("eviction policy", options.eviction.as_ref().is_some_and(|name| *name != old.eviction)),
+        ("conflicts setting", options.conflicts.is_some_and(|it| it != old.conflicts)),
     ];
     if let Some((what, _)) = fixed.into_iter().find(|(_, differs)| *differs) {
         return Err(invalid(format!(
@@ -105,6 +111,7 @@ pub fn alter(
     new.memory_bytes_max = options.memory_bytes_max.unwrap_or(old.memory_bytes_max);
     new.default_ttl_ms = options.default_ttl_ms.unwrap_or(old.default_ttl_ms);
     new.acks = options.acks.unwrap_or(old.acks);
+    new.consistency = options.consistency.unwrap_or(old.consistency);
     if new.replicas != old.replicas {
         resize(map, &mut new, &mut Load::of(map, old, |_| true));
     }
@@ -128,7 +135,7 @@ pub fn drain(
                 continue;
             }
             // A cache may have fewer copies than its target, so it does not block the drain.
-            let may_shrink = keyspace.mode != Mode::Paxos && 1 < replicas.voters.len();
+            let may_shrink = !keyspace.mode.is_durable() && 1 < replicas.voters.len();
             if load.add_replica(map, shard, &mut replicas) || may_shrink {
                 load.remove_replica(node, &mut replicas);
                 moves.shards.push((id, replicas));
@@ -189,6 +196,9 @@ fn check_options(
     if mode != Mode::PrimaryReplica && options.acks.is_some() {
         return Err(invalid("`acks` applies only to a primary-replica keyspace"));
     }
+    if mode != Mode::MultiMaster && (options.conflicts.is_some() || options.consistency.is_some()) {
+        return Err(invalid("`conflicts` and `consistency` apply only to a multi-master keyspace"));
+    }
     if let Some(count) = options.shards.filter(|count| !(1..=SHARD_COUNT_MAX).contains(count)) {
         return Err(invalid(format!("a keyspace has 1 to {SHARD_COUNT_MAX} shards, not {count}")));
     }
@@ -220,18 +230,14 @@ fn place(map: &PlacementMap, keyspace: &KeyspaceEntry, shard: u16) -> Shard {
     let chosen: Vec<ReplicaId> = chosen.collect();
     let replicas = Configuration::new(chosen.clone());
     let none = Configuration { voters: Vec::new() };
-    match keyspace.mode {
-        Mode::Paxos => Shard { initial_voters: replicas.clone(), replicas, primary: None },
-        Mode::PrimaryReplica | Mode::Local => {
-            let primary = Primary {
-                node: chosen[0],
-                run_id: 0,
-                epoch: 1,
-                inherited_epoch: 0,
-                in_sync: none.clone(),
-            };
-            Shard { replicas, initial_voters: none, primary: Some(primary) }
-        }
+    let primary =
+        Primary { node: chosen[0], run_id: 0, epoch: 1, inherited_epoch: 0, in_sync: none.clone() };
+    Shard {
+        initial_voters: if keyspace.mode == Mode::Paxos { replicas.clone() } else { none.clone() },
+        replicas,
+        primary: (!keyspace.mode.is_durable()).then_some(primary),
+        previous_replicas: none,
+        generation: 0,
     }
 }
 

@@ -1,0 +1,63 @@
+//! Planted bugs in multi-master replication. Like those in `bugs`, they exist only with the feature
+//! `planted-bugs`, and the simulator must find each of them.
+
+use std::sync::atomic::{AtomicU32, Ordering};
+
+/// A planted bug.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+#[repr(u32)]
+pub enum MultiMasterBug {
+    /// A write has no effect if a version with a later timestamp exists.
+    AheadClockWins = 1,
+    /// A tombstone is dropped before the other replicas have it.
+    TombstonePurgedEarly = 1 << 1,
+    /// The counter of a shard's versions starts again after a restart.
+    DotReused = 1 << 2,
+    /// A replica that gets a hint counts as having acknowledged the write.
+    HintCountsTowardQuorum = 1 << 3,
+    /// A quorum read answers before a quorum has its result.
+    NoWriteBack = 1 << 4,
+    /// Anti-entropy skips some hash slots.
+    MerkleLeafMissed = 1 << 5,
+    /// During a move only the new replicas count, and the move ends without copying.
+    NewLayoutOnly = 1 << 6,
+}
+
+impl MultiMasterBug {
+    /// All bugs, with their names on the command line.
+    pub const ALL: &[(MultiMasterBug, &str)] = &[
+        (MultiMasterBug::AheadClockWins, "node/ahead-clock-wins"),
+        (MultiMasterBug::TombstonePurgedEarly, "node/tombstone-purged-early"),
+        (MultiMasterBug::DotReused, "node/dot-reused"),
+        (MultiMasterBug::HintCountsTowardQuorum, "node/hint-counts-toward-quorum"),
+        (MultiMasterBug::NoWriteBack, "node/no-write-back"),
+        (MultiMasterBug::MerkleLeafMissed, "node/merkle-leaf-missed"),
+        (MultiMasterBug::NewLayoutOnly, "node/new-layout-only"),
+    ];
+
+    /// Returns whether this bug is active. Compiles to `false` without the feature `planted-bugs`.
+    #[inline]
+    pub fn is_planted(self) -> bool {
+        if !cfg!(feature = "planted-bugs") {
+            return false;
+        }
+        REACHED.fetch_or(self as u32, Ordering::Relaxed);
+        PLANTED.load(Ordering::Relaxed) == self as u32
+    }
+
+    /// Returns whether this process has reached the bug's site.
+    pub fn was_reached(self) -> bool {
+        REACHED.load(Ordering::Relaxed) & self as u32 != 0
+    }
+}
+
+static PLANTED: AtomicU32 = AtomicU32::new(0);
+
+static REACHED: AtomicU32 = AtomicU32::new(0);
+
+/// Selects the active bug of this process, or none. Has no effect without the feature
+/// `planted-bugs`.
+pub fn plant(bug: Option<MultiMasterBug>) {
+    PLANTED.store(bug.map_or(0, |bug| bug as u32), Ordering::Relaxed);
+}
