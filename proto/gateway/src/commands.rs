@@ -29,6 +29,7 @@ mod connect;
 mod extras;
 pub(crate) mod info;
 mod keyspaces;
+pub(crate) mod multi_master;
 pub(crate) mod transaction;
 
 /// The result of a command that the gateway handles.
@@ -165,8 +166,8 @@ pub(crate) fn execute<S: Service>(
     }
 }
 
-/// Handles a command that the parser rejected. Executes it if it is one of the subcommands in
-/// `keyspaces` or `extras`, and otherwise replies with the parse error.
+/// Handles a command that the parser rejected. Executes it if it is one of the commands in
+/// `multi_master`, `keyspaces` or `extras`, and otherwise replies with the parse error.
 pub(crate) fn execute_unparsed<S: Service>(
     ctx: &mut CommandContext<'_, S>,
     error: String,
@@ -177,7 +178,8 @@ pub(crate) fn execute_unparsed<S: Service>(
     {
         ctx.session.watches.was_rejected = true;
     }
-    keyspaces::execute(ctx)
+    multi_master::execute(ctx)
+        .or_else(|| keyspaces::execute(ctx))
         .or_else(|| extras::execute(ctx))
         .unwrap_or_else(|| Outcome::error(error))
 }

@@ -12,8 +12,8 @@ use std::rc::Rc;
 use bytes::{Bytes, BytesMut};
 use evenkeel_node::api::{
     Condition, Execution, Hint, KEYSPACE_DEFAULT, KEYSPACE_NAMES, KeyspaceChange, KeyspaceInfo,
-    MemoryUsage, Mode, NodeStatus, Operated, Operation, PipelineOrder, ShardState, SnapshotBegun,
-    Topology, Watched,
+    MemoryUsage, Mode, MultiMasterStatus, NodeStatus, Operated, Operation, PipelineOrder,
+    RepairReport, ShardState, SnapshotBegun, Topology, VersionedCommand, Watched,
 };
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand};
@@ -169,6 +169,27 @@ pub trait Service: 'static {
         only_built_in_keyspaces()
     }
 
+    /// Executes or starts `VGET`, `VSET` or `VDEL`. Replies with an error unless the keyspace is
+    /// multi-master.
+    fn execute_versioned(
+        self: &Rc<Self>,
+        _keyspace: u8,
+        _command: VersionedCommand,
+        _order: &PipelineOrder,
+    ) -> Execution {
+        Execution::Done(ErrorKind::Rejected.reply(ONLY_BUILT_IN_KEYSPACES))
+    }
+
+    /// Synchronizes the replicas of a shard of a multi-master keyspace.
+    fn repair_shard(self: &Rc<Self>, _keyspace: u8, _shard: u16) -> PendingResult<RepairReport> {
+        only_built_in_keyspaces()
+    }
+
+    /// Returns this node's counters for all multi-master keyspaces together.
+    fn multi_master_status(&self) -> MultiMasterStatus {
+        MultiMasterStatus::default()
+    }
+
     /// Returns the states that currently need an operator.
     fn conditions(&self) -> Vec<Condition> {
         Vec::new()
@@ -186,8 +207,8 @@ pub trait Service: 'static {
     }
 }
 
+const ONLY_BUILT_IN_KEYSPACES: &str = "this service has only the built-in keyspaces";
+
 fn only_built_in_keyspaces<T>() -> PendingResult<T> {
-    Box::pin(async {
-        Err(ErrorKind::Rejected.error("this service has only the built-in keyspaces"))
-    })
+    Box::pin(async { Err(ErrorKind::Rejected.error(ONLY_BUILT_IN_KEYSPACES)) })
 }

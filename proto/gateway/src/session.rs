@@ -87,6 +87,7 @@ impl Session {
     pub(crate) fn reset(&mut self) {
         self.keyspace = KEYSPACE_DEFAULT;
         self.protocol = Protocol::Resp2;
+        self.order.set_consistency(None);
         self.mute = Mute::Off;
         self.transaction = None;
         self.watches = Watches::default();

@@ -119,6 +119,7 @@ impl<S: Service> Shared<S> {
             time_ahead_ms: self.service.time_ahead_ms(),
             keyspaces: &self.service.keyspaces(),
             cluster_version: self.service.cluster_version(),
+            multi_master: &self.service.multi_master_status(),
             run: &self.run,
             status: &self.service.status(),
             topology: &self.service.topology(),

@@ -3,15 +3,18 @@
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::table::{COMMANDS, CommandInfo, lookup};
 
+use crate::commands::multi_master::Kind;
+
 /// The name under which unknown commands are counted.
 const UNKNOWN: &str = "unknown";
 
-/// Returns the names of all commands and subcommands, indexed by number. The last entry is
-/// `UNKNOWN`.
+/// Returns the names of all commands and subcommands, indexed by number. The multi-master commands
+/// come first, then those of the command table. The last entry is `UNKNOWN`.
 pub(crate) fn names() -> Vec<&'static str> {
     let infos = || COMMANDS.iter().flat_map(|info| std::iter::once(info).chain(info.subcommands));
     let count = infos().map(|info| number_of(info) + 1).max().unwrap_or(0);
     let mut names = vec![UNKNOWN; count + 1];
+    Kind::ALL.into_iter().for_each(|kind| names[kind as usize] = kind.name());
     infos().for_each(|info| names[number_of(info)] = info.name);
     names
 }
@@ -19,6 +22,9 @@ pub(crate) fn names() -> Vec<&'static str> {
 /// Returns the number of the command in `arguments`, or `None` if the command is unknown. An
 /// unknown subcommand gets the number of its parent.
 pub(crate) fn number(arguments: &Arguments<'_>) -> Option<usize> {
+    if let Some(kind) = Kind::of(arguments) {
+        return Some(kind as usize);
+    }
     let info = lookup(arguments.get(0)?)?;
     if info.subcommands.is_empty() {
         return Some(number_of(info));
@@ -30,7 +36,7 @@ pub(crate) fn number(arguments: &Arguments<'_>) -> Option<usize> {
 /// Returns the number of a command.
 #[inline]
 pub(crate) fn number_of(info: &CommandInfo) -> usize {
-    info.id as usize
+    Kind::ALL.len() + info.id as usize
 }
 
 #[cfg(test)]
@@ -42,7 +48,7 @@ mod tests {
         let names = names();
         let named: Vec<&&str> = names.iter().filter(|name| **name != UNKNOWN).collect();
         let count: usize = COMMANDS.iter().map(|info| 1 + info.subcommands.len()).sum();
-        assert_eq!(named.len(), count);
+        assert_eq!(named.len(), Kind::ALL.len() + count);
         assert_eq!(names.last(), Some(&UNKNOWN));
     }
 
@@ -54,6 +60,8 @@ mod tests {
         assert_eq!(name(&[b"gEt", b"key"]), Some("get"));
         assert_eq!(name(&[b"CLIENT", b"setname", b"x"]), Some("client|setname"));
         assert_eq!(name(&[b"CLIENT", b"MAINT_NOTIFICATIONS"]), Some("client"));
+        assert_eq!(name(&[b"vGet", b"key"]), Some("vget"));
+        assert_eq!(name(&[b"EVENKEEL", b"REPAIR"]), Some("evenkeel|repair"));
         assert_eq!(name(&[b"LPUSH", b"a", b"b"]), None);
         assert_eq!(name(&[]), None);
     }

@@ -8,7 +8,8 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 
 use evenkeel_node::api::{
-    Condition, ConditionKind, KeyspaceInfo, KeyspaceStatus, MemoryUsage, NodeStatus, Topology,
+    Condition, ConditionKind, KeyspaceInfo, KeyspaceStatus, MemoryUsage, MultiMasterStatus,
+    NodeStatus, Topology,
 };
 use evenkeel_runtime::random_u64;
 
@@ -27,6 +28,7 @@ pub(crate) struct InfoData<'a> {
     pub(crate) status: &'a NodeStatus,
     pub(crate) keyspaces: &'a [KeyspaceInfo],
     pub(crate) cluster_version: u32,
+    pub(crate) multi_master: &'a MultiMasterStatus,
     pub(crate) topology: &'a Topology,
     pub(crate) conditions: &'a [Condition],
     pub(crate) time_ahead_ms: u64,
@@ -347,6 +349,7 @@ fn evenkeel(text: &mut Text, data: &InfoData<'_>) {
     text.line("snapshots_installed", status.snapshots_installed);
     text.line("snapshots_arriving", status.snapshots_arriving);
     text.line("snapshots_arrived_bytes", status.snapshots_arrived_bytes);
+    multi_master(text, data.multi_master);
     log(text, status);
     text.line("damaged_reads", status.damaged_reads);
     for (name, value) in admin::scrub_fields(&status.scrub) {
@@ -391,6 +394,18 @@ fn conditions(text: &mut Text, conditions: &[Condition]) {
         );
         text.line(&format!("condition{number}_message"), condition.message.replace('=', " "));
     }
+}
+
+fn multi_master(text: &mut Text, status: &MultiMasterStatus) {
+    text.line("multi_master_read_repairs", status.read_repairs);
+    text.line("multi_master_hints", status.hints);
+    text.line("multi_master_hint_bytes", status.hint_bytes);
+    text.line("multi_master_hints_delivered", status.hints_delivered);
+    text.line("multi_master_hints_dropped", status.hints_dropped);
+    text.line("multi_master_repair_rounds", status.repair_rounds);
+    text.line("multi_master_keys_repaired", status.keys_repaired);
+    text.line("multi_master_tombstones", status.tombstones);
+    text.line("multi_master_tombstones_purged", status.tombstones_purged);
 }
 
 /// Appends the fields about the on-disk log and storage.

@@ -21,17 +21,18 @@ const USAGE: &[&str] = &[
     "    Lists the keyspaces with their settings.",
     "SHOW <name>",
     "    Returns a keyspace's settings and the nodes of each of its shards.",
-    "CREATE <name> REPLICATION paxos|primary-replica|local [<option> <value> ...]",
+    "CREATE <name> REPLICATION paxos|primary-replica|multi-master|local [<option> <value> ...]",
     "    Creates a keyspace.",
     "ALTER <name> <option> <value> [<option> <value> ...]",
-    "    Changes REPLICAS, MEMORY-MAX, DEFAULT-TTL-MS or ACKS.",
+    "    Changes REPLICAS, MEMORY-MAX, DEFAULT-TTL-MS, ACKS or CONSISTENCY.",
     "DROP <name>",
     "    Deletes a keyspace with all of its keys.",
     "SHARDS <name>",
     "    Like EVENKEEL SHARDS, for a Paxos keyspace.",
     "SNAPSHOT <name> <shard>",
     "    Like EVENKEEL SNAPSHOT BEGIN, for a Paxos keyspace.",
-    "The options are NUMBER, REPLICAS, SHARDS, MEMORY-MAX (bytes), EVICTION, DEFAULT-TTL-MS and ACKS.",
+    "The options are NUMBER, REPLICAS, SHARDS, MEMORY-MAX (bytes), EVICTION, DEFAULT-TTL-MS, ACKS,",
+    "CONFLICTS and CONSISTENCY.",
 ];
 
 /// More arguments than any valid command has.
@@ -68,13 +69,15 @@ pub(super) fn execute<S: Service>(ctx: &mut CommandContext<'_, S>) -> Option<Out
     Some(result.unwrap_or_else(|problem| Outcome::Reply(ErrorKind::Rejected.reply(problem))))
 }
 
-/// Adds `KEYSPACE` to the help of `EVENKEEL`, which is built from the command table.
+/// Adds `KEYSPACE` and `REPAIR` to the help of `EVENKEEL`, which is built from the command table.
 pub(super) fn extend_help(command: &str, mut help: Reply) -> Reply {
     if let Reply::Array(lines) = &mut help
         && command.eq_ignore_ascii_case("evenkeel")
     {
         let summary = "    Lists, creates, alters and drops keyspaces; see EVENKEEL KEYSPACE HELP.";
         lines.extend(["KEYSPACE", summary].map(Reply::simple));
+        let summary = "    Synchronizes the replicas of a shard of a multi-master keyspace.";
+        lines.extend(["REPAIR", summary].map(Reply::simple));
     }
     help
 }
@@ -92,7 +95,8 @@ fn subcommand<S: Service>(service: &Rc<S>, words: &[String]) -> Result<Outcome, 
         ("SHOW", [name]) => Outcome::Reply(show(&find(&**service, name)?)),
         ("CREATE", [name, rest @ ..]) => {
             let (mode, options) = options(rest)?;
-            let mode = mode.ok_or("REPLICATION is required: paxos, primary-replica or local")?;
+            let mode = mode
+                .ok_or("REPLICATION is required: paxos, primary-replica, multi-master or local")?;
             change(service, KeyspaceChange::Create { name: name.clone(), mode, options })
         }
         ("ALTER", [name, rest @ ..]) if !rest.is_empty() => {
@@ -131,7 +135,7 @@ fn change<S: Service>(service: &Rc<S>, change: KeyspaceChange) -> Outcome {
 }
 
 /// Returns the arguments as text that is safe to quote in an error. No valid argument is changed.
-fn words(arguments: &Arguments<'_>) -> Vec<String> {
+pub(super) fn words(arguments: &Arguments<'_>) -> Vec<String> {
     let word = |bytes: &[u8]| printable(&String::from_utf8_lossy(&bytes[..bytes.len().min(256)]));
     arguments.list(0).iter().take(ARGUMENT_COUNT_MAX).map(word).collect()
 }
@@ -142,9 +146,7 @@ fn options(words: &[String]) -> Result<(Option<Mode>, KeyspaceOptions), String> 
         let [option, value] = pair else { return Err(format!("`{}` needs a value", pair[0])) };
         let option = option.to_ascii_uppercase();
         let is_repeated = match option.as_str() {
-            "REPLICATION" => {
-                mode.replace(value.parse::<Mode>().map_err(|it| it.to_string())?).is_some()
-            }
+            "REPLICATION" => mode.replace(choice(value)?).is_some(),
             "NUMBER" => options.number.replace(number("NUMBER (2 to 255)", value)?).is_some(),
             "REPLICAS" => options.replicas.replace(number(&option, value)?).is_some(),
             "SHARDS" => options.shards.replace(number(&option, value)?).is_some(),
@@ -153,11 +155,9 @@ fn options(words: &[String]) -> Result<(Option<Mode>, KeyspaceOptions), String> 
             }
             "EVICTION" => options.eviction.replace(value.to_ascii_lowercase()).is_some(),
             "DEFAULT-TTL-MS" => options.default_ttl_ms.replace(size(&option, value)?).is_some(),
-            "ACKS" => {
-                let acks = FromStr::from_str(value)
-                    .map_err(|it: evenkeel_node::api::CatalogError| it.to_string())?;
-                options.acks.replace(acks).is_some()
-            }
+            "ACKS" => options.acks.replace(choice(value)?).is_some(),
+            "CONFLICTS" => options.conflicts.replace(choice(value)?).is_some(),
+            "CONSISTENCY" => options.consistency.replace(choice(value)?).is_some(),
             _ => return Err(format!("unknown option `{option}`: try EVENKEEL KEYSPACE HELP")),
         };
         if is_repeated {
@@ -167,7 +167,12 @@ fn options(words: &[String]) -> Result<(Option<Mode>, KeyspaceOptions), String> 
     Ok((mode, options))
 }
 
-fn number<T: FromStr>(what: &str, text: &str) -> Result<T, String> {
+/// Parses the name of a mode or of another setting with a fixed set of values.
+fn choice<T: FromStr<Err: ToString>>(text: &str) -> Result<T, String> {
+    text.parse().map_err(|error: T::Err| error.to_string())
+}
+
+pub(super) fn number<T: FromStr>(what: &str, text: &str) -> Result<T, String> {
     text.parse().map_err(|_| format!("{what}: `{text}` is not an integer or is out of range"))
 }
 
@@ -177,7 +182,7 @@ fn size(what: &str, text: &str) -> Result<u64, String> {
 }
 
 /// Finds a keyspace by its name or its number.
-fn find<S: Service>(service: &S, name: &str) -> Result<KeyspaceInfo, String> {
+pub(super) fn find<S: Service>(service: &S, name: &str) -> Result<KeyspaceInfo, String> {
     let is_meant = |it: &KeyspaceInfo| it.name == name || name.parse() == Ok(it.number);
     service.keyspaces().into_iter().find(is_meant).ok_or_else(|| unknown_name(name))
 }
@@ -204,6 +209,8 @@ fn fields(keyspace: &KeyspaceInfo) -> Vec<(Reply, Reply)> {
         ("eviction", Reply::bulk(keyspace.status.eviction)),
         ("default_ttl_ms", number(keyspace.default_ttl_ms)),
         ("acks", keyspace.acks.map_or(Reply::Null, |acks| Reply::bulk(acks.name()))),
+        ("conflicts", keyspace.conflicts.map_or(Reply::Null, |it| Reply::bulk(it.name()))),
+        ("consistency", keyspace.consistency.map_or(Reply::Null, |it| Reply::bulk(it.name()))),
         ("keys_here", number(keyspace.status.keys)),
         ("memory_used_here", number(keyspace.status.bytes_used)),
     ];

@@ -7,7 +7,7 @@ use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self, Command};
 
 use super::Connection;
-use crate::commands;
+use crate::commands::{self, multi_master};
 use crate::limits::{LARGE_READ_SIZE_MAX, Limits, RETAINED_BUFFER_SIZE};
 use crate::memory::QueueEntry;
 use crate::metrics::Counter;
@@ -126,7 +126,10 @@ impl<S: Service> Connection<S> {
             (Ok(command), None) if commands::is_data(&command) => {
                 size + self.shared.service.reply_size(session.keyspace, &command)
             }
-            (_, None) => size,
+            (Ok(_), None) => size,
+            (Err(_), None) => {
+                size + multi_master::Kind::of(arguments).map_or(0, multi_master::Kind::reply_size)
+            }
         }
     }
 }

@@ -15,7 +15,7 @@ use evenkeel_gateway::service::{PendingOperation, PendingWatch, ReplyWriter, Ser
 use evenkeel_node::api::{
     Decided, Execution, Hint, KeyspaceStatus, NodePlace, NodeState, NodeStatus, Operated,
     Operation, PipelineOrder, ScrubStatus, ShardState, SnapshotBegun, Topology, TopologyMember,
-    TopologyShard, Watched,
+    TopologyShard, VersionedCommand, Watched,
 };
 use evenkeel_runtime::sleep;
 use evenkeel_wire::arguments::Arguments;
@@ -261,6 +261,26 @@ impl Service for Fake {
                 }])),
             }
         })
+    }
+
+    /// Replies with a description of the command and the connection's consistency level.
+    fn execute_versioned(
+        self: &Rc<Self>,
+        _keyspace: u8,
+        command: VersionedCommand,
+        order: &PipelineOrder,
+    ) -> Execution {
+        let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
+        let (key, rest) = match &command {
+            VersionedCommand::Get { key, details } => (key, format!("get {details}")),
+            VersionedCommand::Set { key, value, context, expiry } => {
+                (key, format!("set {} {} {expiry:?}", text(value), text(context)))
+            }
+            VersionedCommand::Delete { key, context } => (key, format!("delete {}", text(context))),
+            other => panic!("the gateway does not send {other:?}"),
+        };
+        let level = order.consistency().map_or("default", |level| level.name());
+        self.reply_later(key, Reply::bulk(format!("{}: {rest} at {level}", text(key))))
     }
 
     fn keys_in_slot(self: &Rc<Self>, keyspace: u8, slot: u16, count_max: usize) -> Execution {

@@ -6,4 +6,5 @@ mod fake;
 mod harness;
 mod limits;
 mod memory;
+mod multi_master;
 mod transactions;

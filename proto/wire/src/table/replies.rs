@@ -6,6 +6,7 @@ use alloc::string::{String, ToString};
 use alloc::vec;
 use alloc::vec::Vec;
 
+use super::rows::MULTI_MASTER_COMMANDS;
 use super::{
     COMMANDS, CommandInfo, FLAG_ADMIN, FLAG_BLOCKING, FLAG_DANGEROUS, FLAG_DENYOOM, FLAG_FAST,
     FLAG_LOADING, FLAG_NO_AUTH, FLAG_NO_MULTI, FLAG_READONLY, FLAG_WRITE, Group, find, lookup,
@@ -56,14 +57,14 @@ pub fn command_reply(query: &CommandQuery<'_>) -> Reply {
         {
             Reply::error(format!("ERR at most {NAME_COUNT_MAX} command names are allowed"))
         }
-        CommandQuery::All => Reply::Array(COMMANDS.iter().map(entry).collect()),
-        CommandQuery::Count => Reply::Integer(COMMANDS.len() as i64),
+        CommandQuery::All => Reply::Array(commands().map(entry).collect()),
+        CommandQuery::Count => Reply::Integer(commands().count() as i64),
         CommandQuery::Info { names } if names.is_empty() => command_reply(&CommandQuery::All),
         CommandQuery::Info { names } => Reply::Array(
             names.iter().map(|name| by_name(name).map_or(Reply::Null, entry)).collect(),
         ),
         CommandQuery::Docs { names } if names.is_empty() => {
-            Reply::Map(COMMANDS.iter().map(documentation).collect())
+            Reply::Map(commands().map(documentation).collect())
         }
         CommandQuery::Docs { names } => {
             Reply::Map(names.iter().filter_map(by_name).map(documentation).collect())
@@ -96,11 +97,20 @@ pub fn help(command: &str) -> Reply {
     Reply::Array(lines.map(|line| Reply::Simple(line.into())).collect())
 }
 
+/// Iterates over all top-level commands.
+fn commands() -> impl Iterator<Item = &'static CommandInfo> {
+    COMMANDS.iter().chain(&MULTI_MASTER_COMMANDS)
+}
+
+fn multi_master_command(name: &[u8]) -> Option<&'static CommandInfo> {
+    MULTI_MASTER_COMMANDS.iter().find(|info| info.name.as_bytes().eq_ignore_ascii_case(name))
+}
+
 /// Looks up a name such as `get` or `client|id`.
 fn by_name(name: &[u8]) -> Option<&'static CommandInfo> {
     match name.iter().position(|&byte| byte == b'|') {
         Some(at) => lookup(&name[..at])?.subcommand(&name[at + 1..]),
-        None => lookup(name),
+        None => lookup(name).or_else(|| multi_master_command(name)),
     }
 }
 
@@ -186,12 +196,13 @@ fn list(filter: Option<ListFilter<'_>>) -> Reply {
 
 /// Returns the names of the commands that satisfy `predicate`. Subcommands follow their parent.
 fn names_where(predicate: &dyn Fn(&CommandInfo) -> bool) -> Vec<Reply> {
-    let all = COMMANDS.iter().flat_map(|info| core::iter::once(info).chain(info.subcommands));
+    let all = commands().flat_map(|info| core::iter::once(info).chain(info.subcommands));
     all.filter(|info| predicate(info)).map(|info| Reply::text(info.name)).collect()
 }
 
 fn keys(command: List<'_>) -> Reply {
-    let Some(info) = find(command) else { return Reply::error("ERR Invalid command specified") };
+    let info = find(command).or_else(|| multi_master_command(command.get(0)?));
+    let Some(info) = info else { return Reply::error("ERR Invalid command specified") };
     if info.keys.first == 0 {
         return Reply::error("ERR The command has no key arguments");
     }

@@ -96,6 +96,16 @@ pub static COMMANDS: [CommandInfo; 77] = [
     row("time", Name::Time, 1, LOADING | FAST, NONE, Group::Server, "2.6.0", "Returns the server's current time."),
 ];
 
+/// The commands of multi-master keyspaces, as `COMMAND` describes them. The gateway parses them, so
+/// they have no `Name` of their own: `id` is that of the closest Redis command and is not used.
+#[rustfmt::skip] // One entry per line.
+pub(super) static MULTI_MASTER_COMMANDS: [CommandInfo; 4] = [
+    row("vdel", Name::Del, 3, WRITE | NO_MULTI, ONE, Group::String, "7.2.0", "Deletes the siblings that a causal context covers."),
+    row("vget", Name::Get, -2, READONLY | NO_MULTI, ONE, Group::String, "7.2.0", "Returns a key's causal context and siblings."),
+    row("vset", Name::Set, -4, WRITE | DENYOOM | NO_MULTI, ONE, Group::String, "7.2.0", "Replaces the siblings that a causal context covers."),
+    row("consistency", Name::ReadOnly, -1, LOADING | FAST | NO_MULTI, NONE, Group::Connection, "7.2.0", "Sets or returns this connection's consistency level in multi-master keyspaces."),
+];
+
 #[rustfmt::skip] // One entry per line.
 const OBJECT: [CommandInfo; 5] = [
     row("object|encoding", Name::ObjectEncoding, 3, READONLY, SECOND, Group::Generic, "2.2.3", "Returns the encoding of a value."),
