@@ -54,12 +54,14 @@ pub(crate) enum Command {
     /// List, create, alter or drop keyspaces.
     #[command(subcommand)]
     Keyspace(crate::keyspace::KeyspaceCommand),
-    /// Create, verify or restore a backup of the Paxos keyspaces.
+    /// Create, verify or restore a backup of the Paxos and multi-master keyspaces.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
     /// Write the keys in a stopped node's data directory into a backup, even if its log is corrupt
     /// or the other nodes are lost.
     Export(crate::export::ExportArguments),
+    /// Synchronize the replicas of multi-master keyspaces. Exits 69 if a replica cannot be reached.
+    Repair(crate::repair::RepairArguments),
     /// Verify all data on every node's disk and repair corrupt values from other replicas. Exits 1
     /// if a corrupt value cannot be repaired.
     Scrub(ScrubArguments),
@@ -343,7 +345,8 @@ pub(crate) struct ScrubArguments {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Take an online backup of all Paxos keyspaces and of all keyspace definitions.
+    /// Take an online backup of all Paxos and multi-master keyspaces and of all keyspace
+    /// definitions.
     Create(CreateArguments),
     /// Verify a backup and summarize its contents. Exits 1 and reports the byte offset if it is
     /// corrupt.

@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use evenkeel_node::api::{KEYSPACE_DEFAULT, Mode};
+use evenkeel_node::api::{KEYSPACE_DEFAULT, Mode, slots};
 use evenkeel_runtime::{block_on, sleep};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -15,7 +15,7 @@ use serde::Serialize;
 use crate::arguments::{ClusterCommand, ClusterTarget, Output};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::keyspace::{Keyspace, listing};
+use crate::keyspace::listing::{self, Keyspace, Placement};
 use crate::status::write_table;
 use crate::{print_notice, write_out};
 
@@ -37,13 +37,15 @@ struct Report {
     stuck: Vec<i64>,
     /// The shards of `default`.
     shards: Vec<Shard>,
-    /// The other Paxos keyspaces. Empty for a command that concerns one shard of `default`.
+    /// The other Paxos keyspaces and the multi-master keyspaces. Empty for a command that concerns
+    /// one shard of `default`.
     keyspaces: Vec<KeyspaceShards>,
 }
 
 #[derive(Debug, Serialize)]
 struct KeyspaceShards {
     name: String,
+    replication: String,
     shards: Vec<Shard>,
 }
 
@@ -189,18 +191,43 @@ pub(crate) async fn keyspace_shards(
     Ok(list(&connection.call(&command).await?, shard))
 }
 
-/// Returns the shards of every Paxos keyspace except `default`.
+/// Returns the shards of every Paxos or multi-master keyspace except `default`.
 async fn other_keyspaces(connection: &mut Connection) -> Result<Vec<KeyspaceShards>, Failure> {
     let mut all = Vec::new();
     let keyspaces = listing::fetch(connection).await?;
-    for keyspace in keyspaces.into_iter().filter(|it| it.id.is_some() && it.is(Mode::Paxos)) {
-        match keyspace_shards(connection, &keyspace).await {
-            Ok(shards) => all.push(KeyspaceShards { name: keyspace.name, shards }),
+    for keyspace in keyspaces.into_iter().filter(|it| it.id.is_some()) {
+        let shards = if keyspace.is(Mode::Paxos) {
+            keyspace_shards(connection, &keyspace).await
+        } else if keyspace.is(Mode::MultiMaster) {
+            listing::placement(connection, &keyspace.name).await.map(multi_master_shards)
+        } else {
+            continue;
+        };
+        let Keyspace { name, replication, .. } = keyspace;
+        match shards {
+            Ok(shards) => all.push(KeyspaceShards { name, replication, shards }),
             Err(failure) if failure.kind == Some(ErrorKind::Rejected) => (), // It was just dropped.
             Err(failure) => return Err(failure),
         }
     }
     Ok(all)
+}
+
+/// Describes multi-master shards in the terms of Paxos shards: the voters are the nodes that hold
+/// the data.
+fn multi_master_shards(placement: Vec<Placement>) -> Vec<Shard> {
+    let count = placement.len();
+    let first_slot = |shard: usize| (shard * usize::from(slots::SLOT_COUNT)).div_ceil(count) as i64;
+    let shard = |(number, nodes): (usize, Placement)| Shard {
+        shard: number as i64,
+        slot_first: first_slot(number),
+        slot_last: first_slot(number + 1) - 1,
+        settled: !nodes.is_moving(),
+        voters: nodes.in_sync,
+        voters_wanted: nodes.replicas,
+        ..Shard::default()
+    };
+    placement.into_iter().enumerate().map(shard).collect()
 }
 
 fn shard(reply: &Reply) -> Shard {
@@ -327,32 +354,48 @@ fn format_text(report: &Report) -> String {
             format!("{} replicas moved (minimum: {})\n\n", report.votes_moved, report.lower_bound);
     }
     write_shards(&mut text, &report.shards);
-    for KeyspaceShards { name, shards } in &report.keyspaces {
+    for KeyspaceShards { name, replication, shards } in &report.keyspaces {
         text.push_str(&format!("\nkeyspace {name}\n"));
-        write_shards(&mut text, shards);
+        if replication == Mode::MultiMaster.name() {
+            write_multi_master_shards(&mut text, shards);
+        } else {
+            write_shards(&mut text, shards);
+        }
     }
     text
+}
+
+fn write_multi_master_shards(text: &mut String, shards: &[Shard]) {
+    let mut table = vec![["shard", "slots", "replicas", "pending"].map(str::to_owned)];
+    table.extend(shards.iter().map(|shard| {
+        let slots = format!("{}-{}", shard.slot_first, shard.slot_last);
+        [shard.shard.to_string(), slots, shard.voters.join(", "), pending_change(shard)]
+    }));
+    write_table(text, &table);
 }
 
 fn write_shards(text: &mut String, shards: &[Shard]) {
     let mut table =
         vec![["shard", "slots", "leader", "voters", "lag", "pending"].map(str::to_owned)];
     for shard in shards {
-        let pending = match (&shard.learner, shard.settled) {
-            (Some(learner), _) => format!("{learner} is catching up"),
-            (None, false) => format!("moving to {}", shard.voters_wanted.join(", ")),
-            (None, true) => String::new(),
-        };
         table.push([
             shard.shard.to_string(),
             format!("{}-{}", shard.slot_first, shard.slot_last),
             shard.leader.clone().unwrap_or_else(|| "none".to_owned()),
             shard.voters.join(", "),
             shard.lag_max.to_string(),
-            pending,
+            pending_change(shard),
         ]);
     }
     write_table(text, &table);
+}
+
+fn pending_change(shard: &Shard) -> String {
+    match (&shard.learner, shard.settled) {
+        (Some(learner), _) => format!("{learner} is catching up"),
+        (None, false) => format!("moving to {}", shard.voters_wanted.join(", ")),
+        (None, true) => String::new(),
+    }
 }
 
 #[cfg(test)]
@@ -395,7 +438,11 @@ mod tests {
         assert!(failure.to_string().starts_with("1 of 2 shards are not settled"));
         let stuck = Report { stuck: vec![1], ..report(true) };
         assert_eq!(stuck.check_settled().unwrap_err().exit, Exit::Failed);
-        let moving = KeyspaceShards { name: "orders".to_owned(), shards: report(false).shards };
+        let moving = KeyspaceShards {
+            name: "orders".to_owned(),
+            replication: "paxos".to_owned(),
+            shards: report(false).shards,
+        };
         let other = Report { keyspaces: vec![moving], ..report(true) }.with_settled();
         assert!(!other.settled);
         assert!(other.check_settled().unwrap_err().to_string().starts_with("1 of 4 shards"));

@@ -86,8 +86,7 @@ pub(crate) fn del(arguments: &DelArguments) -> Result<(), Failure> {
 async fn delete(arguments: &DelArguments) -> Result<i64, Failure> {
     let (mut connection, keyspace) = open(&arguments.destination).await?;
     // In redirect mode, all keys of a command must be in the same hash slot.
-    let is_by_slot =
-        1 < arguments.keys.len() && !keyspace.is(Mode::Local) && redirects(&mut connection).await?;
+    let is_by_slot = 1 < arguments.keys.len() && redirects(&mut connection, &keyspace).await?;
     let mut commands: BTreeMap<u16, Vec<&[u8]>> = BTreeMap::new();
     for key in arguments.keys.iter().map(|key| key.as_bytes()) {
         let slot = if is_by_slot { slots::slot(key) } else { 0 };
@@ -120,7 +119,7 @@ async fn scan_all(arguments: &ScanArguments) -> Result<(), Failure> {
     if let Some(range) = range(arguments) {
         return scan_range(&mut connection, range, arguments, remaining).await;
     }
-    if keyspace.is(Mode::Local) || !redirects(&mut connection).await? {
+    if !redirects(&mut connection, &keyspace).await? {
         return scan_node(&mut connection, arguments, &mut remaining).await;
     }
     // In redirect mode a node silently skips the shards that it does not currently lead, so check
@@ -137,8 +136,11 @@ async fn scan_all(arguments: &ScanArguments) -> Result<(), Failure> {
     Ok(())
 }
 
-/// Returns whether the cluster is in redirect mode, where a node serves only the shards it leads.
-async fn redirects(connection: &mut Connection) -> Result<bool, Failure> {
+/// Returns whether a node serves only those shards of the keyspace that it leads.
+async fn redirects(connection: &mut Connection, keyspace: &Keyspace) -> Result<bool, Failure> {
+    if keyspace.is(Mode::Local) || keyspace.is(Mode::MultiMaster) {
+        return Ok(false);
+    }
     match connection.call(&[b"INFO", b"cluster"]).await? {
         Reply::Bulk(text) => Ok(String::from_utf8_lossy(&text).contains("cluster_enabled:1")),
         other => Err(unexpected(&other)),

@@ -48,7 +48,8 @@ pub(crate) enum KeyspaceCommand {
         #[command(flatten)]
         target: KeyspaceAdminTarget,
     },
-    /// Change the settings that are given. The mode, number, shards and eviction policy are fixed.
+    /// Change the settings that are given. The mode, number, shards, eviction policy and conflict
+    /// handling are fixed.
     Alter {
         /// Name or number of the keyspace.
         keyspace: String,
@@ -115,8 +116,9 @@ async fn execute(command: &KeyspaceCommand) -> Result<(), Failure> {
         }
         KeyspaceCommand::Alter { keyspace, settings, target } => {
             if *settings == Alterable::default() {
-                return Err(Failure::new(Exit::Usage, "no setting to change was given")
-                    .hint("Use --replicas, --memory-max, --default-ttl or --acks."));
+                return Err(Failure::new(Exit::Usage, "no setting to change was given").hint(
+                    "Use --replicas, --memory-max, --default-ttl, --acks or --consistency.",
+                ));
             }
             let (mut connection, keyspaces) = open(target).await?;
             let name = &listing::find(&keyspaces, keyspace)?.name;
@@ -212,7 +214,10 @@ fn format_list(keyspaces: &[Keyspace]) -> String {
         "eviction",
         "default TTL",
         "acks",
+        "conflicts",
+        "consistency",
     ];
+    let optional = |setting: &Option<String>| setting.as_deref().unwrap_or("-").to_owned();
     let mut table = vec![titles.map(str::to_owned)];
     table.extend(keyspaces.iter().map(|keyspace| {
         [
@@ -224,7 +229,9 @@ fn format_list(keyspaces: &[Keyspace]) -> String {
             ByteSize(keyspace.memory_bytes_max).to_string(),
             keyspace.eviction.clone(),
             Ttl(keyspace.default_ttl_ms).to_string(),
-            keyspace.acks.clone().unwrap_or_else(|| "-".to_owned()),
+            optional(&keyspace.acks),
+            optional(&keyspace.conflicts),
+            optional(&keyspace.consistency),
         ]
     }));
     let mut text = String::new();
@@ -241,6 +248,11 @@ fn format_details(Details { keyspace, placement }: &Details<'_>) -> String {
     if placement.is_empty() {
         return text;
     }
+    text.push('\n');
+    if keyspace.is(Mode::MultiMaster) {
+        write_multi_master_shards(&mut text, placement);
+        return text;
+    }
     let (leader, in_sync) =
         if keyspace.is(Mode::Paxos) { ("leader", "") } else { ("primary", "in sync") };
     let mut table = vec![["shard", leader, "replicas", in_sync].map(str::to_owned)];
@@ -248,7 +260,15 @@ fn format_details(Details { keyspace, placement }: &Details<'_>) -> String {
         let leader = shard.leader.clone().unwrap_or_else(|| "none".to_owned());
         [number.to_string(), leader, shard.replicas.join(", "), shard.in_sync.join(", ")]
     }));
-    text.push('\n');
     write_table(&mut text, &table);
     text
+}
+
+fn write_multi_master_shards(text: &mut String, placement: &[Placement]) {
+    let mut table = vec![["shard", "replicas", "moving from"].map(str::to_owned)];
+    table.extend(placement.iter().enumerate().map(|(number, shard)| {
+        let previous = if shard.is_moving() { shard.in_sync.join(", ") } else { String::new() };
+        [number.to_string(), shard.replicas.join(", "), previous]
+    }));
+    write_table(text, &table);
 }

@@ -27,6 +27,7 @@ mod key;
 mod keyspace;
 mod memory;
 mod progress;
+mod repair;
 mod scrub;
 mod serve;
 mod snapshot;
@@ -77,6 +78,7 @@ fn run(command: &Command) -> Result<(), Failure> {
         Command::Keyspace(command) => keyspace::run(command),
         Command::Snapshot(command) => snapshot::run(command),
         Command::Export(arguments) => export::run(arguments),
+        Command::Repair(arguments) => repair::run(arguments),
         Command::Scrub(arguments) => scrub::run(arguments),
         Command::Inspect(arguments) => inspect::run(arguments),
         Command::Key(command) => key::run(command),

@@ -9,6 +9,7 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use evenkeel_node::api::Mode;
 use evenkeel_runtime::block_on;
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
@@ -128,9 +129,8 @@ fn check_health(status: &ClusterStatus) -> Result<(), Failure> {
         problems.push(format!("{count} of {shard_count} shards have no leader"));
     }
     for keyspace in status.keyspaces.iter().filter(|keyspace| keyspace.id.is_some()) {
-        let Keyspace { name, shards, shards_with_leader, .. } = keyspace;
-        if shards_with_leader < shards {
-            let count = shards - shards_with_leader;
+        let (Keyspace { name, shards, .. }, count) = (keyspace, keyspace.shards_without_leader());
+        if count != 0 {
             problems.push(format!("{count} of {shards} shards of `{name}` have no leader"));
         }
     }
@@ -410,11 +410,15 @@ fn write_keyspaces(text: &mut String, status: &ClusterStatus) {
     for keyspace in &status.keyspaces {
         let nodes = status.nodes.iter().filter_map(|node| node.details.as_ref());
         let usage = nodes.flat_map(|node| &node.keyspaces).filter(|it| it.name == keyspace.name);
+        let with_leader = match keyspace.is(Mode::MultiMaster) {
+            true => "-".to_owned(),
+            false => format!("{} of {}", keyspace.shards_with_leader, keyspace.shards),
+        };
         table.push([
             keyspace.name.clone(),
             keyspace.number.to_string(),
             keyspace.replication.clone(),
-            if_sharded(keyspace, format!("{} of {}", keyspace.shards_with_leader, keyspace.shards)),
+            if_sharded(keyspace, with_leader),
             usage.clone().map(|it| it.keys).sum::<u64>().to_string(),
             mib(usage.map(|it| it.memory_bytes).sum()),
         ]);

@@ -47,10 +47,13 @@ impl Declared {
         let mut numbers = BTreeMap::new();
         for (name, settings) in &self.0 {
             let mode = settings.replication.ok_or_else(|| missing_mode(name))?;
+            let is_multi_master = mode == Mode::MultiMaster;
             let inapplicable = [
                 ("replicas", mode == Mode::Local && settings.alterable.replicas.is_some()),
                 ("shards", mode == Mode::Local && settings.shards.is_some()),
                 ("acks", mode != Mode::PrimaryReplica && settings.alterable.acks.is_some()),
+                ("conflicts", !is_multi_master && settings.conflicts.is_some()),
+                ("consistency", !is_multi_master && settings.alterable.consistency.is_some()),
             ];
             for (key, is_given) in inapplicable {
                 ensure(!is_given, || {
@@ -115,7 +118,7 @@ fn missing_mode(name: &str) -> ConfigError {
         .map(|near| format!("; or did you mean `keyspaces.{near}`?"))
         .unwrap_or_default();
     ConfigError::Invalid(format!(
-        "`keyspaces.{name}.replication` is missing: set it to paxos, primary-replica or \
-         local{suggestion}"
+        "`keyspaces.{name}.replication` is missing: set it to paxos, primary-replica, \
+         multi-master or local{suggestion}"
     ))
 }

@@ -89,6 +89,10 @@ keyspaces:
   #   eviction: s3-fifo
   #   default_ttl: 12h
   #   acks: sync
+  # carts:
+  #   replication: multi-master
+  #   conflicts: siblings
+  #   consistency: quorum
 
 limits:
   # Maximum number of client connections. The open file limit (`ulimit -Hn`) can reduce it.

@@ -1,5 +1,7 @@
 //! Reads the keyspaces of a cluster from a node.
 
+use std::collections::BTreeSet;
+
 use evenkeel_node::api::{KEYSPACE_NAMES, Mode, printable};
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
@@ -30,6 +32,8 @@ pub(crate) struct Keyspace {
     pub eviction: String,
     pub default_ttl_ms: u64,
     pub acks: Option<String>,
+    pub conflicts: Option<String>,
+    pub consistency: Option<String>,
 }
 
 /// The nodes of one shard.
@@ -38,14 +42,30 @@ pub(crate) struct Placement {
     /// The leader or the primary.
     pub leader: Option<String>,
     pub replicas: Vec<String>,
-    /// In a primary-replica keyspace, the other replicas that have every acknowledged write.
+    /// In a primary-replica keyspace, the other replicas that have every acknowledged write. In a
+    /// multi-master keyspace, the nodes that hold the data, which are `replicas` unless it is moving.
     pub in_sync: Vec<String>,
+}
+
+impl Placement {
+    /// Returns whether a shard of a multi-master keyspace is being copied to other replicas.
+    pub(crate) fn is_moving(&self) -> bool {
+        BTreeSet::from_iter(&self.replicas) != BTreeSet::from_iter(&self.in_sync)
+    }
 }
 
 impl Keyspace {
     /// Returns whether the keyspace has this replication mode.
     pub(crate) fn is(&self, mode: Mode) -> bool {
         self.replication == mode.name()
+    }
+
+    /// Returns the number of shards that need a leader or a primary and have none.
+    pub(crate) fn shards_without_leader(&self) -> u16 {
+        if self.is(Mode::MultiMaster) {
+            return 0;
+        }
+        self.shards.saturating_sub(self.shards_with_leader)
     }
 
     /// Returns the settings that would create this keyspace. A mode that this release does not know
@@ -57,11 +77,13 @@ impl Keyspace {
             number: Some(self.number),
             shards: has_shards.then_some(self.shards),
             eviction: Some(self.eviction.clone()),
+            conflicts: self.conflicts.as_ref().and_then(|name| name.parse().ok()),
             alterable: Alterable {
                 replicas: has_shards.then_some(self.replicas),
                 memory_max: Some(ByteSize(self.memory_bytes_max)),
                 default_ttl: Some(Ttl(self.default_ttl_ms)),
                 acks: self.acks.as_ref().and_then(|acks| acks.parse().ok()),
+                consistency: self.consistency.as_ref().and_then(|name| name.parse().ok()),
             },
         }
     }
@@ -137,6 +159,8 @@ pub(crate) fn parse(reply: &Reply) -> Vec<Keyspace> {
         eviction: optional(reply, "eviction").unwrap_or_default(),
         default_ttl_ms: number(reply, "default_ttl_ms"),
         acks: optional(reply, "acks"),
+        conflicts: optional(reply, "conflicts"),
+        consistency: optional(reply, "consistency"),
     })
 }
 

@@ -1,19 +1,22 @@
 //! The settings of a keyspace, as the command line and the configuration file give them.
 
 use std::fmt;
+use std::str::FromStr;
 use std::time::Duration;
 
 use clap::Args;
 use evenkeel_node::api::keyspace_limits::{
     DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, SHARD_COUNT_MAX, VOTER_COUNT_MAX,
 };
-use evenkeel_node::api::{Acks, CatalogError, KeyspaceInfo, KeyspaceOptions, Mode};
+use evenkeel_node::api::{
+    Acks, CatalogError, Conflicts, Consistency, KeyspaceInfo, KeyspaceOptions, Mode,
+};
 
 use crate::config::eviction_policy;
 use crate::input::{self, ByteSize, MILLISECONDS};
 
 /// The names of the settings in the configuration file.
-pub(crate) const KEYS: [&str; 8] = [
+pub(crate) const KEYS: [&str; 10] = [
     "replication",
     "number",
     "replicas",
@@ -22,24 +25,32 @@ pub(crate) const KEYS: [&str; 8] = [
     "eviction",
     "default_ttl",
     "acks",
+    "conflicts",
+    "consistency",
 ];
 
 /// The settings that are given. The others have their default, or keep their value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(crate) struct Settings {
     /// Replication mode: paxos (durable and linearizable), primary-replica (a distributed cache in
-    /// memory) or local (a separate cache on each node).
+    /// memory), multi-master (durable, and writable on every replica) or local (a separate cache on
+    /// each node).
     #[arg(long, required = true, value_name = "MODE", value_parser = mode)]
     pub replication: Option<Mode>,
     /// Number for SELECT, 2 to 255. Defaults to the lowest free one.
     #[arg(long, value_name = "N", value_parser = number)]
     pub number: Option<u8>,
-    /// Number of shards, 1 to 256. Defaults to 8 for paxos and 32 for primary-replica.
+    /// Number of shards, 1 to 256. Defaults to 8 for paxos, 32 for primary-replica and 16 for
+    /// multi-master.
     #[arg(long, value_name = "N", value_parser = shards)]
     pub shards: Option<u16>,
     /// Eviction policy: fifo, lru, lfu, s3-fifo, auto or none. Defaults to s3-fifo.
     #[arg(long, value_name = "POLICY", value_parser = eviction_policy)]
     pub eviction: Option<String>,
+    /// What a multi-master keyspace returns after concurrent writes: siblings (all of them, with
+    /// VGET) or lww (the one with the latest timestamp). Defaults to siblings.
+    #[arg(long, value_name = "siblings|lww", value_parser = choice::<Conflicts>)]
+    pub conflicts: Option<Conflicts>,
     #[command(flatten)]
     pub alterable: Alterable,
 }
@@ -47,8 +58,8 @@ pub(crate) struct Settings {
 /// The settings that can change after a keyspace is created.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(crate) struct Alterable {
-    /// Number of copies of each key, including the primary's. A new keyspace has 3 for paxos and 2
-    /// for primary-replica.
+    /// Number of copies of each key, including the primary's. A new keyspace has 3 for paxos and
+    /// multi-master, and 2 for primary-replica.
     #[arg(long, value_name = "N", value_parser = replicas)]
     pub replicas: Option<u8>,
     /// Memory budget on each node, such as 1GiB. A new keyspace has 256 MiB.
@@ -60,8 +71,12 @@ pub(crate) struct Alterable {
     pub default_ttl: Option<Ttl>,
     /// When a primary acknowledges a write: sync (once the in-sync replicas have it) or async (at
     /// once, so a failover can bring back an older value). A new keyspace has sync.
-    #[arg(long, value_name = "sync|async", value_parser = acks)]
+    #[arg(long, value_name = "sync|async", value_parser = choice::<Acks>)]
     pub acks: Option<Acks>,
+    /// How many replicas of a multi-master keyspace must answer a request, unless the connection
+    /// sends CONSISTENCY. A new keyspace has quorum.
+    #[arg(long, value_name = "one|quorum|all", value_parser = choice::<Consistency>)]
+    pub consistency: Option<Consistency>,
 }
 
 /// A default TTL in milliseconds, or 0 for none.
@@ -86,11 +101,13 @@ impl Settings {
             number: Some(keyspace.number),
             shards: has_shards.then_some(keyspace.shards.len() as u16),
             eviction: Some(keyspace.status.eviction.to_owned()),
+            conflicts: keyspace.conflicts,
             alterable: Alterable {
                 replicas: has_shards.then_some(keyspace.replicas),
                 memory_max: Some(ByteSize(keyspace.status.bytes_max)),
                 default_ttl: Some(Ttl(keyspace.default_ttl_ms)),
                 acks: keyspace.acks,
+                consistency: keyspace.consistency,
             },
         }
     }
@@ -106,7 +123,9 @@ impl Settings {
             "replicas" => alterable.replicas = text.map(replicas).transpose()?,
             "memory_max" => alterable.memory_max = text.map(memory_max).transpose()?,
             "default_ttl" => alterable.default_ttl = text.map(default_ttl).transpose()?,
-            "acks" => alterable.acks = text.map(acks).transpose()?,
+            "acks" => alterable.acks = text.map(choice).transpose()?,
+            "conflicts" => self.conflicts = text.map(choice).transpose()?,
+            "consistency" => alterable.consistency = text.map(choice).transpose()?,
             _ => return Err(format!("a keyspace has only the keys {}", KEYS.join(", "))),
         }
         Ok(())
@@ -114,7 +133,7 @@ impl Settings {
 
     /// Returns the settings that are given, in the form that `set` reads.
     pub(crate) fn entries(&self) -> Vec<(&'static str, String)> {
-        let Alterable { replicas, memory_max, default_ttl, acks } = self.alterable;
+        let Alterable { replicas, memory_max, default_ttl, acks, consistency } = self.alterable;
         let values = [
             text(self.replication),
             text(self.number),
@@ -124,6 +143,8 @@ impl Settings {
             self.eviction.clone(),
             text(default_ttl),
             text(acks.map(Acks::name)),
+            text(self.conflicts.map(Conflicts::name)),
+            text(consistency.map(Consistency::name)),
         ];
         KEYS.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?))).collect()
     }
@@ -140,7 +161,7 @@ impl Settings {
 
     /// Returns the options of `EVENKEEL KEYSPACE CREATE` or `ALTER`.
     pub(crate) fn arguments(&self) -> Vec<String> {
-        let Alterable { replicas, memory_max, default_ttl, acks } = self.alterable;
+        let Alterable { replicas, memory_max, default_ttl, acks, consistency } = self.alterable;
         let options = [
             ("REPLICATION", text(self.replication)),
             ("NUMBER", text(self.number)),
@@ -150,6 +171,8 @@ impl Settings {
             ("EVICTION", self.eviction.clone()),
             ("DEFAULT-TTL-MS", text(default_ttl.map(|ttl| ttl.0))),
             ("ACKS", text(acks.map(Acks::name))),
+            ("CONFLICTS", text(self.conflicts.map(Conflicts::name))),
+            ("CONSISTENCY", text(consistency.map(Consistency::name))),
         ];
         let given = options.into_iter().filter_map(|(name, value)| Some([name.to_owned(), value?]));
         given.flatten().collect()
@@ -165,6 +188,8 @@ impl Settings {
         options.eviction.clone_from(&self.eviction);
         options.default_ttl_ms = self.alterable.default_ttl.map(|ttl| ttl.0);
         options.acks = self.alterable.acks;
+        options.conflicts = self.conflicts;
+        options.consistency = self.alterable.consistency;
         options
     }
 }
@@ -174,10 +199,10 @@ fn text(value: Option<impl ToString>) -> Option<String> {
 }
 
 fn mode(text: &str) -> Result<Mode, String> {
-    text.trim().replace(['_', ' '], "-").parse().map_err(|error: CatalogError| error.to_string())
+    choice(&text.trim().replace(['_', ' '], "-"))
 }
 
-fn acks(text: &str) -> Result<Acks, String> {
+fn choice<T: FromStr<Err = CatalogError>>(text: &str) -> Result<T, String> {
     text.trim().parse().map_err(|error: CatalogError| error.to_string())
 }
 

@@ -25,7 +25,7 @@ pub(super) async fn until_usable(plans: &[NodePlan]) -> Vec<Keyspace> {
             let mut declared = plan.config.keyspaces.declared.0.keys();
             let is_usable = !keyspaces.is_empty()
                 && declared.all(|name| keyspaces.iter().any(|it| it.name == *name))
-                && keyspaces.iter().all(|it| it.shards_with_leader == it.shards);
+                && keyspaces.iter().all(|it| it.shards_without_leader() == 0);
             if is_usable || deadline <= clock::monotonic_us() {
                 break;
             }
