@@ -300,7 +300,7 @@ fn parse_keyspace(reply: &Reply) -> Option<Keyspace> {
     Some(Keyspace {
         name: text("name")?,
         number: number("number")?.try_into().ok()?,
-        has_keys: text("replication")? == "paxos",
+        has_keys: matches!(text("replication")?.as_str(), "paxos" | "multi-master"),
         replication: text("replication")?,
         replicas: number("replicas")?.try_into().ok()?,
         shards: number("shards")?.try_into().ok()?,
@@ -308,6 +308,8 @@ fn parse_keyspace(reply: &Reply) -> Option<Keyspace> {
         eviction: text("eviction")?,
         default_ttl_ms: number("default_ttl_ms")?,
         acks: text("acks")?,
+        conflicts: text("conflicts").unwrap_or_default(),
+        consistency: text("consistency").unwrap_or_default(),
     })
 }
 

@@ -40,11 +40,13 @@ use crc32fast::Hasher;
 mod entries;
 mod manifest;
 mod read;
+mod siblings;
 mod write;
 
 pub use entries::{ENTRY_OVERHEAD, Entries, Entry, PartBuilder, part};
 pub use manifest::{FileReader, Keyspace, MANIFEST_VERSION, Manifest};
 pub use read::{Damage, Fault, Frame, Reader};
+pub use siblings::Sibling;
 pub use write::{Progress, Writer};
 
 /// Size of the fixed fields before a frame's body, in bytes.

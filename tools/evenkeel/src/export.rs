@@ -116,7 +116,8 @@ async fn write_backup(mut export: Export, mut target: Target) -> Result<Report, 
     let (file, file_bytes) = (target.path().display().to_string(), target.size()?);
     target.finish()?;
     let keys = shards.iter().map(|shard| shard.keys).sum();
-    let warnings = warnings::list(&log, &found);
+    let mut warnings = warnings::list(&log, &found);
+    warnings.extend(warnings::skipped_keyspaces(&entries));
     Ok(Report { file, file_bytes, node: log.identity.name, keys, shards, warnings })
 }
 
@@ -163,7 +164,7 @@ async fn write_stream(
 }
 
 fn definition(entry: &KeyspaceEntry) -> Keyspace {
-    let acks = if entry.mode == Mode::PrimaryReplica { entry.acks.name() } else { "" };
+    let if_mode = |mode, setting: &str| if entry.mode == mode { setting } else { "" }.to_owned();
     Keyspace {
         name: entry.name.clone(),
         number: entry.number,
@@ -174,7 +175,9 @@ fn definition(entry: &KeyspaceEntry) -> Keyspace {
         memory_bytes_max: entry.memory_bytes_max,
         eviction: entry.eviction.clone(),
         default_ttl_ms: entry.default_ttl_ms,
-        acks: acks.to_owned(),
+        acks: if_mode(Mode::PrimaryReplica, entry.acks.name()),
+        conflicts: if_mode(Mode::MultiMaster, entry.conflicts.name()),
+        consistency: if_mode(Mode::MultiMaster, entry.consistency.name()),
     }
 }
 

@@ -104,7 +104,7 @@ impl PartBuilder {
     /// # Panics
     /// If `has_space` returns false for the entry, or the part would exceed `BODY_SIZE_MAX`.
     pub fn push(&mut self, entry: &Entry<'_>) {
-        let Entry { key, value, expires_at_ms } = *entry;
+        let Entry { key, value, .. } = *entry;
         assert!(self.has_space(key.len(), value.len()), "the entry must fit in the part");
         let size = self.bytes.len() + ENTRY_OVERHEAD + key.len() + value.len();
         assert!(
@@ -112,11 +112,7 @@ impl PartBuilder {
             "oversized keys and values are rejected when they are written"
         );
         self.bytes.reserve(size - self.bytes.len());
-        self.bytes.extend_from_slice(&(key.len() as u32).to_le_bytes());
-        self.bytes.extend_from_slice(&(value.len() as u32).to_le_bytes());
-        self.bytes.extend_from_slice(&expires_at_ms.to_le_bytes());
-        self.bytes.extend_from_slice(key);
-        self.bytes.extend_from_slice(value);
+        write_entry(entry, &mut self.bytes);
         self.count += 1;
     }
 
@@ -132,7 +128,16 @@ impl PartBuilder {
     }
 }
 
-fn read_entry(bytes: &[u8]) -> Option<(Entry<'_>, &[u8])> {
+pub(super) fn write_entry(entry: &Entry<'_>, bytes: &mut Vec<u8>) {
+    let Entry { key, value, expires_at_ms } = *entry;
+    bytes.extend_from_slice(&(key.len() as u32).to_le_bytes());
+    bytes.extend_from_slice(&(value.len() as u32).to_le_bytes());
+    bytes.extend_from_slice(&expires_at_ms.to_le_bytes());
+    bytes.extend_from_slice(key);
+    bytes.extend_from_slice(value);
+}
+
+pub(super) fn read_entry(bytes: &[u8]) -> Option<(Entry<'_>, &[u8])> {
     let (key_size, rest) = read_u32(bytes)?;
     let (value_size, rest) = read_u32(rest)?;
     let (expires_at_ms, rest) = rest.split_first_chunk()?;

@@ -7,11 +7,13 @@
 //! manifest:  a frame with version 2, kind 5 and index 0, checksummed like a header frame
 //! body:      8 id, never 0; 4 keyspace_count; that many keyspaces
 //! keyspace:  1 number; 1 has_keys; 1 replicas; 2 shards; 8 memory_bytes_max; 8 default_ttl_ms;
-//!            name, replication, eviction and acks, each as 1 length and printable ASCII
+//!            name, replication, eviction, acks, conflicts and consistency, each as 1 length and
+//!            printable ASCII
 //! ```
 //!
 //! Offsets and frame numbers restart at 0 in each stream. A stream's id is derived from the
-//! manifest's, so a stream that was moved or taken from another backup is invalid.
+//! manifest's, so a stream that was moved or taken from another backup is invalid. The stream of a
+//! multi-master keyspace has one shard, and each of its values is a list of `Sibling`s.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -30,7 +32,7 @@ pub struct Keyspace {
     pub name: String,
     /// The number passed to `SELECT`.
     pub number: u8,
-    /// Whether the keyspace is durable, so that a backup holds its keys.
+    /// Whether a backup holds the keyspace's keys. Only a durable keyspace has them there.
     pub has_keys: bool,
     /// The replication mode.
     pub replication: String,
@@ -46,6 +48,10 @@ pub struct Keyspace {
     pub default_ttl_ms: u64,
     /// When a write is acknowledged. Empty if the mode has no such setting.
     pub acks: String,
+    /// How concurrent writes are resolved. Empty if the mode has no such setting.
+    pub conflicts: String,
+    /// The default consistency level. Empty if the mode has no such setting.
+    pub consistency: String,
 }
 
 /// The list of a backup's keyspaces, without the built-in ones.
@@ -83,8 +89,9 @@ impl Manifest {
             body.extend(keyspace.shards.to_le_bytes());
             body.extend(keyspace.memory_bytes_max.to_le_bytes());
             body.extend(keyspace.default_ttl_ms.to_le_bytes());
-            for text in [&keyspace.name, &keyspace.replication, &keyspace.eviction, &keyspace.acks]
-            {
+            let Keyspace { name, replication, eviction, acks, conflicts, consistency, .. } =
+                keyspace;
+            for text in [name, replication, eviction, acks, conflicts, consistency] {
                 body.push(text.len().try_into().expect("a text has at most 255 bytes"));
                 body.extend(text.bytes());
             }
@@ -142,6 +149,8 @@ impl Fields<'_> {
             replication: self.text()?,
             eviction: self.text()?,
             acks: self.text()?,
+            conflicts: self.text()?,
+            consistency: self.text()?,
         })
     }
 

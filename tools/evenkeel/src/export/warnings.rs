@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel_core::placement::catalog::{KeyspaceEntry, Mode};
 use evenkeel_node::export::{LogReport, ShardReport};
 
 use crate::snapshot::keyspaces::DEFAULT_NAME;
@@ -28,6 +29,17 @@ pub(super) fn list(log: &LogReport, keyspaces: &[(&str, Vec<ShardReport>)]) -> V
         ));
     }
     warnings
+}
+
+/// Returns one sentence for each durable keyspace whose keys an export does not read.
+pub(super) fn skipped_keyspaces(keyspaces: &[KeyspaceEntry]) -> impl Iterator<Item = String> {
+    keyspaces.iter().filter(|keyspace| keyspace.mode == Mode::MultiMaster).map(|keyspace| {
+        format!(
+            "the keys of the multi-master keyspace `{}` are not exported; back them up from a \
+             running cluster with `evenkeel snapshot create`",
+            keyspace.name
+        )
+    })
 }
 
 fn about_log(log: &LogReport) -> Vec<String> {

@@ -30,7 +30,8 @@ pub(super) struct Contents {
     /// Number of keys that have already expired. A restore skips them.
     pub keys_expired: u64,
     pub entry_bytes: u64,
-    /// The shards of `default`, followed by those of the other Paxos keyspaces.
+    /// The shards of `default`, followed by those of the other keyspaces. A multi-master keyspace
+    /// has one entry for all of its shards, with the log index 0.
     pub shards: Vec<Shard>,
     /// The keyspaces that the backup defines. Empty in format 1.
     pub keyspaces: Vec<Definition>,

@@ -1,15 +1,17 @@
-//! `evenkeel snapshot create`: streams a snapshot of each Paxos shard in turn into a backup file.
+//! `evenkeel snapshot create`: streams a snapshot of each Paxos shard in turn into a backup file,
+//! and scans the multi-master keyspaces.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
-use evenkeel_client::Options;
-use evenkeel_client::snapshot::{SnapshotClient, SnapshotInfo, Step};
+use evenkeel_client::snapshot::{SnapshotClient, SnapshotInfo, Step, is_retryable};
+use evenkeel_client::{ClientError, Options};
 use evenkeel_runtime::{block_on, clock, sleep};
 use evenkeel_wire::backup::{Header, Manifest, Writer};
 
 use super::contents::Contents;
 use super::keyspaces::{self, DEFAULT_NAME};
+use super::multi_master::{Scan, is_multi_master};
 use super::target::Target;
 use super::time::stamp;
 use super::{show, show_on_stderr};
@@ -41,6 +43,15 @@ struct Backup {
     frames: Vec<u8>,
     /// Rate limit in bytes per second.
     rate: Option<u64>,
+}
+
+/// How the keys of a keyspace are read.
+#[derive(Clone, Copy)]
+enum Method {
+    /// From a snapshot of each shard.
+    Snapshot,
+    /// With one scan, which becomes shard 0 of the stream.
+    Scan,
 }
 
 pub(super) fn run(arguments: &CreateArguments) -> Result<(), Failure> {
@@ -118,26 +129,33 @@ impl Backup {
     }
 
     async fn copy_keyspaces(&mut self) -> Result<(), Failure> {
-        self.copy_shards().await?;
+        self.copy_shards(Method::Snapshot).await?;
         let manifest = self.manifest.clone();
         for (stream, keyspace) in (1..).zip(manifest.with_keys()) {
             self.header.id = manifest.stream_id(stream);
-            self.header.shard_count = keyspace.shards.into();
+            let (method, shard_count) = match is_multi_master(keyspace) {
+                true => (Method::Scan, 1),
+                false => (Method::Snapshot, keyspace.shards.into()),
+            };
+            self.header.shard_count = shard_count;
             self.keyspace.clone_from(&keyspace.name);
             self.start = self.target.size()?;
             self.writer = Writer::begin(&self.header, &mut self.frames);
-            self.copy_shards().await?;
+            self.copy_shards(method).await?;
         }
         Ok(())
     }
 
     /// Writes the rest of the current stream.
-    async fn copy_shards(&mut self) -> Result<(), Failure> {
+    async fn copy_shards(&mut self, method: Method) -> Result<(), Failure> {
         self.write()?;
         for shard in 0..self.header.shard_count as u16 {
             let (before, contents) = (self.writer.progress().clone(), self.contents.clone());
             let mut tries = 1;
-            while let Some(reason) = self.copy_shard(shard).await? {
+            while let Some(reason) = match method {
+                Method::Snapshot => self.copy_shard(shard).await?,
+                Method::Scan => self.copy_by_scan(tries as usize - 1).await?,
+            } {
                 if TRIES_MAX <= tries {
                     let message = format!(
                         "cannot fetch shard {shard} of `{}` after {tries} attempts: {reason}",
@@ -176,7 +194,7 @@ impl Backup {
         for index in 0.. {
             match self.client.next(&begun, index).await.map_err(failure)? {
                 Step::Part(part) => {
-                    self.append_part(&begun, &part)?;
+                    self.append_part(&part, shard, begun.taken_ms)?;
                     self.write()?;
                     self.throttle().await;
                 }
@@ -191,24 +209,54 @@ impl Backup {
         }
         self.client.end(&begun).await;
         let SnapshotInfo { position, taken_ms, .. } = begun;
-        let end = self.writer.end_shard(position, taken_ms, &mut self.frames);
-        self.contents.add_shard(&self.keyspace, &end);
-        self.write()?;
+        self.end_shard(position, taken_ms)?;
         self.report_progress(shard);
         Ok(None)
     }
 
-    fn append_part(&mut self, begun: &SnapshotInfo, part: &[u8]) -> Result<(), Failure> {
+    /// Copies a multi-master keyspace into the file. Returns the reason if the scan failed and must
+    /// be repeated.
+    async fn copy_by_scan(&mut self, attempt: usize) -> Result<Option<String>, Failure> {
+        let retry_or_fail = |error: ClientError| match is_retryable(&error) {
+            true => Ok(Some(error.to_string())),
+            false => Err(failure(error)),
+        };
+        let taken_ms = clock::wall_ms();
+        let mut scan = match Scan::begin(&self.client, &self.keyspace, attempt).await {
+            Ok(scan) => scan,
+            Err(error) => return retry_or_fail(error),
+        };
+        loop {
+            let parts = match scan.next_parts(taken_ms).await {
+                Ok(Some(parts)) => parts,
+                Ok(None) => return self.end_shard(0, taken_ms).map(|()| None),
+                Err(error) => return retry_or_fail(error),
+            };
+            for part in parts {
+                self.append_part(&part.finish(), 0, taken_ms)?;
+            }
+            self.write()?;
+            self.throttle().await;
+            self.report_progress(0);
+        }
+    }
+
+    fn end_shard(&mut self, position: u64, taken_ms: u64) -> Result<(), Failure> {
+        let end = self.writer.end_shard(position, taken_ms, &mut self.frames);
+        self.contents.add_shard(&self.keyspace, &end);
+        self.write()
+    }
+
+    fn append_part(&mut self, part: &[u8], shard: u16, taken_ms: u64) -> Result<(), Failure> {
         if !self.writer.part(part, &mut self.frames) {
-            let message =
-                format!("the node sent an invalid snapshot part for shard {}", begun.shard);
+            let message = format!("the node sent an invalid snapshot part for shard {shard}");
             return Err(Failure::new(Exit::Failed, message)
                 .hint("Check that it runs a compatible release."));
         }
         let (_, entries) =
             evenkeel_wire::backup::part(part).expect("the writer validated this part");
         for entry in entries.iter() {
-            self.contents.count_expiry(entry.expires_at_ms, begun.taken_ms);
+            self.contents.count_expiry(entry.expires_at_ms, taken_ms);
         }
         Ok(())
     }

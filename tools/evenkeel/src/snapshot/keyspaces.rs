@@ -35,6 +35,7 @@ fn initial_shared() -> Keyspace {
         eviction: plan::EVICTION_DEFAULT.to_owned(),
         default_ttl_ms: 0,
         acks: Acks::default().name().to_owned(),
+        ..Keyspace::default()
     }
 }
 
@@ -55,7 +56,7 @@ pub(super) async fn check_target(
     for Keyspace { name, number, has_keys, replication, .. } in wanted {
         let owner = existing.iter().find(|other| other.number == *number);
         match (named(&existing, name), owner) {
-            (Some(found), _) if *has_keys && !found.has_keys => {
+            (Some(found), _) if *has_keys && found.replication != *replication => {
                 return Err(refusal(format!(
                     "the keyspace `{name}` is {replication} in the backup but {} in the cluster",
                     found.replication
@@ -157,7 +158,7 @@ async fn define(
 }
 
 /// Returns the options of `EVENKEEL KEYSPACE CREATE`. A value is empty if the mode lacks the option.
-fn settings(keyspace: &Keyspace) -> [(&'static str, String); 8] {
+fn settings(keyspace: &Keyspace) -> [(&'static str, String); 10] {
     let if_sharded = |value: String| if keyspace.shards == 0 { String::new() } else { value };
     [
         ("REPLICATION", keyspace.replication.clone()),
@@ -168,5 +169,7 @@ fn settings(keyspace: &Keyspace) -> [(&'static str, String); 8] {
         ("EVICTION", keyspace.eviction.clone()),
         ("DEFAULT-TTL-MS", keyspace.default_ttl_ms.to_string()),
         ("ACKS", keyspace.acks.clone()),
+        ("CONFLICTS", keyspace.conflicts.clone()),
+        ("CONSISTENCY", keyspace.consistency.clone()),
     ]
 }

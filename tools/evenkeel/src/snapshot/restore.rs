@@ -4,14 +4,16 @@
 //! a majority of its replicas. An interrupted restore can be run again.
 
 use evenkeel_runtime::{block_on, clock};
-use evenkeel_wire::backup::{Frame, Keyspace};
+use evenkeel_wire::backup::{Entry, Frame, Keyspace};
 use serde::Serialize;
 
 use super::contents::{self, Contents};
 use super::keyspaces::{self, DEFAULT_NAME};
+use super::multi_master::is_multi_master;
 use super::show;
+use super::siblings::SiblingsItem;
 use super::source::Source;
-use super::writer::{Item, Outcome, RestoreClient};
+use super::writer::{Item, Outcome, Restorable, RestoreClient};
 use crate::arguments::RestoreArguments;
 use crate::failure::{Exit, Failure};
 use crate::progress::Progress;
@@ -72,7 +74,7 @@ async fn restore(
     let existed = |name: &&str| keyspaces::named(&before, name).is_some();
     if !arguments.merge && !arguments.replace {
         for name in [DEFAULT_NAME].into_iter().chain(with_keys().filter(existed)) {
-            refuse_unless_empty(&mut client, name, target.address).await?;
+            refuse_unless_empty(&mut client, name, &before, target.address).await?;
         }
     }
     let after =
@@ -85,12 +87,18 @@ async fn restore(
         warnings: keyspaces::differences(wanted, &after),
         ..Report::default()
     };
-    let mut remaining = with_keys();
+    let (mut remaining, mut current) = (with_keys(), None);
     loop {
-        let batch = read_batch(source)?;
-        report.keys += batch.keys;
-        report.expired += batch.keys - batch.items.len() as u64;
-        let outcomes = client.write(batch.items, arguments.merge).await.map_err(|failure| {
+        let has_default_ttl = current.is_some_and(|it: &Keyspace| it.default_ttl_ms != 0);
+        let (outcomes, is_last) = if current.is_some_and(is_multi_master) {
+            let batch =
+                read_batch(source, &mut report, |it| SiblingsItem::of(it, has_default_ttl))?;
+            (client.write(batch.items, arguments.merge).await, batch.is_last)
+        } else {
+            let batch = read_batch(source, &mut report, |it| Some(Item::of(it, has_default_ttl)))?;
+            (client.write(batch.items, arguments.merge).await, batch.is_last)
+        };
+        let outcomes = outcomes.map_err(|failure| {
             failure.hint(format!(
                 "{} of {} keys have been restored: rerun with {} to continue",
                 report.restored,
@@ -103,19 +111,21 @@ async fn restore(
             let rate = (report.keys as f64 / seconds) as u64;
             format!("{} of {} keys, {rate} keys/s", report.keys, contents.keys)
         });
-        if batch.is_last {
+        if is_last {
             let Some(name) = remaining.next() else { break };
-            client.select(keyspaces::named(&after, name).ok_or_else(|| {
-                Failure::new(
-                    Exit::Unavailable,
-                    format!("the node does not list the keyspace `{name}`"),
-                )
-                .hint(format!("Rerun with {} to continue.", rerun_flag(arguments)))
-            })?);
+            let keyspace =
+                keyspaces::named(&after, name).ok_or_else(|| unlisted(name, arguments))?;
+            client.select(keyspace);
+            current = Some(keyspace);
         }
     }
     report.seconds = progress.seconds();
     Ok(report)
+}
+
+fn unlisted(name: &str, arguments: &RestoreArguments) -> Failure {
+    Failure::new(Exit::Unavailable, format!("the node does not list the keyspace `{name}`"))
+        .hint(format!("Rerun with {} to continue.", rerun_flag(arguments)))
 }
 
 /// Returns the flag to suggest for a rerun. After `--merge`, `--replace` would overwrite the keys
@@ -125,26 +135,36 @@ fn rerun_flag(arguments: &RestoreArguments) -> &'static str {
 }
 
 /// Keys that are written together.
-#[derive(Default)]
-struct Batch {
-    items: Vec<Item>,
-    /// Number of keys read, including expired keys, which are not in `items`.
-    keys: u64,
+struct Batch<T> {
+    items: Vec<T>,
     /// The keyspace has no further keys.
     is_last: bool,
 }
 
-/// Reads frames until the batch is full or the keyspace ends.
-fn read_batch(source: &mut Source) -> Result<Batch, Failure> {
-    let (mut batch, mut bytes, now_ms) = (Batch::default(), 0, clock::wall_ms());
+/// Reads frames until the batch is full or the keyspace ends. Counts the keys in `report`, and
+/// leaves out those that have expired or that `decode` rejects.
+fn read_batch<T: Restorable>(
+    source: &mut Source,
+    report: &mut Report,
+    decode: impl Fn(&Entry<'_>) -> Option<T>,
+) -> Result<Batch<T>, Failure> {
+    let mut batch = Batch { items: Vec::new(), is_last: false };
+    let (mut bytes, now_ms) = (0, clock::wall_ms());
     while bytes < BATCH_BYTES && batch.items.len() < BATCH_COUNT {
         let read = source.next(|frame| {
             batch.is_last = matches!(frame, Frame::End(_));
-            if let Frame::Part(_, entries) = frame {
-                bytes += entries.size();
-                batch.keys += u64::from(entries.count());
-                let items = entries.iter().map(|entry| Item::of(&entry));
-                batch.items.extend(items.filter(|item| !item.is_expired(now_ms)));
+            let Frame::Part(_, entries) = frame else { return };
+            bytes += entries.size();
+            report.keys += u64::from(entries.count());
+            for entry in entries.iter() {
+                match decode(&entry) {
+                    Some(item) if item.is_expired(now_ms) => report.record(Outcome::Expired),
+                    Some(item) => batch.items.push(item),
+                    None => report.record(Outcome::Refused(format!(
+                        "`{}`: the value in the backup is malformed",
+                        entry.key.escape_ascii()
+                    ))),
+                }
             }
         })?;
         if read.is_none() || batch.is_last {
@@ -158,9 +178,14 @@ fn read_batch(source: &mut Source) -> Result<Batch, Failure> {
 async fn refuse_unless_empty(
     client: &mut RestoreClient,
     keyspace: &str,
+    existing: &[Keyspace],
     address: std::net::SocketAddr,
 ) -> Result<(), Failure> {
-    let Some(key) = client.any_key(keyspace).await? else { return Ok(()) };
+    let key = match keyspaces::named(existing, keyspace).is_some_and(is_multi_master) {
+        true => client.any_scanned_key(keyspace).await?,
+        false => client.any_key(keyspace).await?,
+    };
+    let Some(key) = key else { return Ok(()) };
     let key = key.escape_ascii();
     let place = if keyspace == DEFAULT_NAME { String::new() } else { format!(" in `{keyspace}`") };
     let message = format!(

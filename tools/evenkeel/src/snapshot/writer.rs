@@ -1,7 +1,7 @@
 //! The client that writes a backup's keys into a cluster, with pipelining, redirects and retries.
 //!
 //! **Invariant.** Each item gets exactly one outcome, and is `Restored` only if a node acknowledged
-//! it. A write with an unknown outcome is retried, which is safe because the writes are idempotent.
+//! it. A write with an unknown outcome is retried, after `Restorable::restart`.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -17,6 +17,7 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::keyspaces::DEFAULT_NAME;
+use super::multi_master::{self, Scan, is_multi_master};
 use crate::connection::failure;
 use crate::failure::{Exit, Failure};
 
@@ -27,9 +28,39 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 /// The expiry time, in the year 2255, with which a key without a TTL is first written if the
 /// keyspace has a default TTL. `PERSIST` then removes it. It tells a retried or repeated `--merge`
 /// that an existing key is from the backup and still needs `PERSIST`.
-const PROVISIONAL_EXPIRY_MS: u64 = 9_000_000_000_001;
+pub(super) const PROVISIONAL_EXPIRY_MS: u64 = 9_000_000_000_001;
 
-/// A key to restore.
+/// A key whose restore takes one or more commands.
+pub(super) trait Restorable {
+    fn key(&self) -> &[u8];
+
+    fn is_expired(&self, now_ms: u64) -> bool;
+
+    /// Returns a number that decreases as the item makes progress.
+    fn work(&self) -> usize;
+
+    /// Returns the next command. With `if_absent`, an existing key must keep its value.
+    fn command(&self, if_absent: bool) -> Vec<&[u8]>;
+
+    /// Takes a reply that is not an error. Returns `None` if the item needs another command.
+    fn advance(&mut self, reply: &Reply, if_absent: bool) -> Option<Outcome>;
+
+    /// Prepares a retry after a command that failed or has an unknown outcome. The default suits
+    /// idempotent commands.
+    fn restart(&mut self) {}
+
+    /// Takes a refusal. Returns whether another of the cluster's nodes may accept the command.
+    fn try_next_node(&mut self, _node_count: usize) -> bool {
+        false
+    }
+
+    /// Returns how many nodes to skip when the next command is sent.
+    fn node_offset(&self) -> usize {
+        0
+    }
+}
+
+/// A key of a Paxos keyspace.
 pub(super) struct Item {
     key: Vec<u8>,
     value: Vec<u8>,
@@ -62,17 +93,31 @@ pub(super) enum Outcome {
 }
 
 impl Item {
-    pub(super) fn of(entry: &Entry<'_>) -> Item {
+    pub(super) fn of(entry: &Entry<'_>, has_default_ttl: bool) -> Item {
+        let (stage, deadline) = match has_default_ttl && entry.expires_at_ms == 0 {
+            true => (Stage::SetProvisionally, PROVISIONAL_EXPIRY_MS),
+            false => (Stage::Set, entry.expires_at_ms),
+        };
         Item {
             key: entry.key.to_vec(),
             value: entry.value.to_vec(),
             expires_at_ms: entry.expires_at_ms,
-            deadline: entry.expires_at_ms.to_string(),
-            stage: Stage::Set,
+            deadline: deadline.to_string(),
+            stage,
         }
     }
+}
 
-    pub(super) fn is_expired(&self, now_ms: u64) -> bool {
+impl Restorable for Item {
+    fn key(&self) -> &[u8] {
+        &self.key
+    }
+
+    fn work(&self) -> usize {
+        self.stage as usize
+    }
+
+    fn is_expired(&self, now_ms: u64) -> bool {
         self.expires_at_ms != 0 && self.expires_at_ms <= now_ms
     }
 
@@ -93,8 +138,7 @@ impl Item {
         words
     }
 
-    /// Takes a reply that is not an error. Returns `None` if the item needs another command.
-    fn advance(&mut self, reply: &Reply) -> Option<Outcome> {
+    fn advance(&mut self, reply: &Reply, _if_absent: bool) -> Option<Outcome> {
         let is_provisional = *reply == Reply::Integer(PROVISIONAL_EXPIRY_MS as i64);
         self.stage = match (self.stage, reply) {
             (Stage::Set, Reply::Null) => return Some(Outcome::Kept),
@@ -144,8 +188,15 @@ impl RestoreClient {
         self.routes.clear();
     }
 
-    /// Returns any key in a keyspace, or `None` if every shard's leader reports an empty shard.
-    /// `DBSIZE` is not sufficient: in redirect mode it covers only the shards that one node leads.
+    /// Returns any key in a multi-master keyspace.
+    pub(super) async fn any_scanned_key(&self, keyspace: &str) -> Result<Option<Vec<u8>>, Failure> {
+        let mut scan = Scan::begin(&self.cluster, keyspace, 0).await.map_err(failure)?;
+        Ok(scan.next_keys().await.map_err(failure)?.and_then(|mut keys| keys.pop()))
+    }
+
+    /// Returns any key in a Paxos keyspace, or `None` if every shard's leader reports an empty
+    /// shard. `DBSIZE` is not sufficient: in redirect mode it covers only the shards that one node
+    /// leads.
     pub(super) async fn any_key(&mut self, keyspace: &str) -> Result<Option<Vec<u8>>, Failure> {
         let (mut shard, mut shard_count) = (0, 1);
         while u32::from(shard) < shard_count {
@@ -174,28 +225,22 @@ impl RestoreClient {
 
     /// Writes all items and returns their outcomes in unspecified order. Fails if no command succeeds
     /// within the timeout.
-    pub(super) async fn write(
+    pub(super) async fn write<T: Restorable>(
         &mut self,
-        items: Vec<Item>,
+        items: Vec<T>,
         if_absent: bool,
     ) -> Result<Vec<Outcome>, Failure> {
         let mut outcomes = Vec::with_capacity(items.len());
         let mut remaining = items;
-        if self.keyspace.as_ref().is_some_and(|keyspace| keyspace.default_ttl_ms != 0) {
-            for item in remaining.iter_mut().filter(|item| item.expires_at_ms == 0) {
-                item.stage = Stage::SetProvisionally;
-                item.deadline = PROVISIONAL_EXPIRY_MS.to_string();
-            }
-        }
-        let work = |items: &[Item]| items.iter().map(|item| item.stage as usize).sum::<usize>();
+        let work = |items: &[T]| items.iter().map(T::work).sum::<usize>();
+        let mut work_min = work(&remaining);
         let mut progress_us = clock::monotonic_us();
         let mut reason = String::new();
         while !remaining.is_empty() {
-            let before = work(&remaining);
             remaining = self.write_once(remaining, if_absent, &mut outcomes, &mut reason).await;
             let now_us = clock::monotonic_us();
-            if work(&remaining) < before {
-                progress_us = now_us;
+            if work(&remaining) < work_min {
+                (work_min, progress_us) = (work(&remaining), now_us);
             } else if self.timeout.as_micros() as u64 <= now_us - progress_us {
                 let message = format!("no write succeeded for {:?}", self.timeout);
                 return Err(Failure::new(Exit::Unavailable, format!("{message}: {reason}")));
@@ -207,14 +252,14 @@ impl RestoreClient {
     }
 
     /// Sends each item to its node once. Returns the items that need another command.
-    async fn write_once(
+    async fn write_once<T: Restorable>(
         &mut self,
-        items: Vec<Item>,
+        items: Vec<T>,
         if_absent: bool,
         outcomes: &mut Vec<Outcome>,
         reason: &mut String,
-    ) -> Vec<Item> {
-        let mut by_node: BTreeMap<SocketAddr, Vec<Item>> = BTreeMap::new();
+    ) -> Vec<T> {
+        let mut by_node: BTreeMap<SocketAddr, Vec<T>> = BTreeMap::new();
         // A `SET` with an expiry in the past would delete the key's current value.
         let now_ms = clock::wall_ms();
         for item in items {
@@ -222,18 +267,20 @@ impl RestoreClient {
                 outcomes.push(Outcome::Expired);
                 continue;
             }
-            let default_node = self.cluster.nodes()[self.default_node];
-            let address = self.routes.get(&slots::slot(&item.key)).copied().unwrap_or(default_node);
+            let nodes = self.cluster.nodes();
+            let default_node = nodes[(self.default_node + item.node_offset()) % nodes.len()];
+            let address =
+                self.routes.get(&slots::slot(item.key())).copied().unwrap_or(default_node);
             by_node.entry(address).or_default().push(item);
         }
         let mut retries = Vec::new();
-        for (address, items) in by_node {
+        for (address, mut items) in by_node {
             let words: Vec<Vec<&[u8]>> = items.iter().map(|item| item.command(if_absent)).collect();
             let commands: Vec<&[&[u8]]> = words.iter().map(Vec::as_slice).collect();
             match self.send_pipeline(address, &commands).await {
                 Ok(replies) => {
                     for (mut item, reply) in items.into_iter().zip(replies) {
-                        match self.outcome(&mut item, reply, reason) {
+                        match self.outcome(&mut item, reply, if_absent, reason) {
                             Some(outcome) => outcomes.push(outcome),
                             None => retries.push(item),
                         }
@@ -243,6 +290,7 @@ impl RestoreClient {
                     *reason = error.to_string();
                     self.routes.retain(|_, route| *route != address);
                     self.default_node = (self.default_node + 1) % self.cluster.nodes().len();
+                    items.iter_mut().for_each(T::restart);
                     retries.extend(items);
                 }
             }
@@ -251,22 +299,30 @@ impl RestoreClient {
     }
 
     /// Interprets the reply to one command. Returns `None` if the item needs another one.
-    fn outcome(&mut self, item: &mut Item, reply: Reply, reason: &mut String) -> Option<Outcome> {
+    fn outcome(
+        &mut self,
+        item: &mut impl Restorable,
+        reply: Reply,
+        if_absent: bool,
+        reason: &mut String,
+    ) -> Option<Outcome> {
         match reply {
             Reply::Error(text) => {
                 if let Some(address) = moved_to(&text) {
-                    self.routes.insert(slots::slot(&item.key), address);
+                    self.routes.insert(slots::slot(item.key()), address);
                     return None;
                 }
                 reason.clone_from(&text);
                 let is_full = ErrorKind::of(&text) == ErrorKind::DiskFull; // Compaction may free space.
                 let error = ClientError::Server(text);
-                if is_full || is_retryable(&error) {
+                if is_full || is_retryable(&error) || item.try_next_node(self.cluster.nodes().len())
+                {
+                    item.restart();
                     return None;
                 }
-                Some(Outcome::Refused(format!("`{}`: {error}", item.key.escape_ascii())))
+                Some(Outcome::Refused(format!("`{}`: {error}", item.key().escape_ascii())))
             }
-            reply => item.advance(&reply),
+            reply => item.advance(&reply, if_absent),
         }
     }
 
@@ -279,8 +335,14 @@ impl RestoreClient {
             Some(client) => client,
             None => {
                 let mut client = self.cluster.connect(address).await?;
-                if let Some(keyspace) = &self.keyspace {
-                    client.ask(&[b"SELECT", keyspace.name.as_bytes()]).await?;
+                match &self.keyspace {
+                    Some(keyspace) if is_multi_master(keyspace) => {
+                        multi_master::select(&mut client, &keyspace.name).await?;
+                    }
+                    Some(keyspace) => {
+                        client.ask(&[b"SELECT", keyspace.name.as_bytes()]).await?;
+                    }
+                    None => (),
                 }
                 client
             }

@@ -15,6 +15,8 @@ fn manifest() -> Manifest {
         eviction: "lru".into(),
         default_ttl_ms: 5,
         acks: "sync".into(),
+        conflicts: "lww".into(),
+        consistency: "one".into(),
     };
     let keyspaces = vec![keyspace("a", true), keyspace("b", false), keyspace("c", true)];
     Manifest { id: 40, keyspaces }
