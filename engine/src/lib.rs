@@ -24,6 +24,7 @@ mod log;
 mod record;
 pub mod scrub;
 pub mod store;
+pub mod version;
 
 pub use self::compat::root::*;
 pub use self::error::{AreaName, EngineError, ReadError};

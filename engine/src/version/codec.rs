@@ -1,0 +1,101 @@
+//! The encoding of version vectors and version sets. `v` is an unsigned LEB128 number.
+//!
+//! ```text
+//! dot      8 actor, v counter
+//! vector   v count, dots
+//! sibling  dot, 8 timestamp, v expiry time, v value size + 1 (0 for a delete), value
+//! set      1 format (1), vector, siblings to the end
+//! ```
+
+use bytes::{Buf, BufMut, Bytes};
+
+use super::{Dot, Sibling, Timestamp, VersionSet, VersionVector};
+
+const FORMAT: u8 = 1;
+
+impl VersionVector {
+    /// Appends the vector to `target`.
+    pub fn encode(&self, target: &mut Vec<u8>) {
+        put_number(self.dots().count() as u64, target);
+        self.dots().for_each(|dot| put_dot(dot, target));
+    }
+
+    /// Takes a vector from the start of `source`. Returns `None` if it is malformed.
+    pub fn decode(source: &mut impl Buf) -> Option<VersionVector> {
+        let (mut vector, mut previous) = (VersionVector::default(), None);
+        for _ in 0..take_number(source)? {
+            let dot = take_dot(source).filter(|dot| previous < Some(dot.actor))?;
+            previous = Some(dot.actor);
+            vector.insert(dot);
+        }
+        Some(vector)
+    }
+}
+
+impl VersionSet {
+    /// Encodes the set. It omits the part of the context that the siblings or `known` imply.
+    pub fn encode(&self, known: &VersionVector) -> Vec<u8> {
+        let own: VersionVector = self.siblings.iter().map(|sibling| sibling.dot).collect();
+        let rest = self.context.dots().filter(|dot| !known.contains(*dot) && !own.contains(*dot));
+        let mut target = vec![FORMAT];
+        rest.collect::<VersionVector>().encode(&mut target);
+        for sibling in &self.siblings {
+            put_dot(sibling.dot, &mut target);
+            target.put_u64_le(sibling.timestamp.0);
+            put_number(sibling.expires_at_ms, &mut target);
+            put_number(sibling.value.as_ref().map_or(0, |it| it.len() as u64 + 1), &mut target);
+            target.extend_from_slice(sibling.value.as_deref().unwrap_or_default());
+        }
+        target
+    }
+
+    /// Decodes a set and adds `known` to its context. Returns `None` if it is malformed.
+    pub fn decode(mut source: Bytes, known: &VersionVector) -> Option<VersionSet> {
+        source.try_get_u8().ok().filter(|format| *format == FORMAT)?;
+        let mut set = VersionSet::empty(VersionVector::decode(&mut source)?);
+        set.context.join(known);
+        while !source.is_empty() {
+            let previous = set.siblings.last().map(|sibling| sibling.dot);
+            let dot = take_dot(&mut source).filter(|dot| previous < Some(*dot))?;
+            let timestamp = Timestamp(source.try_get_u64_le().ok()?);
+            let expires_at_ms = take_number(&mut source)?;
+            let value = match take_number(&mut source)?.checked_sub(1) {
+                Some(size) if (source.len() as u64) < size => return None,
+                size => size.map(|size| source.split_to(size as usize)),
+            };
+            set.context.insert(dot);
+            set.siblings.push(Sibling { dot, timestamp, value, expires_at_ms });
+        }
+        Some(set)
+    }
+}
+
+fn put_dot(dot: Dot, target: &mut Vec<u8>) {
+    target.put_u64_le(dot.actor);
+    put_number(dot.counter, target);
+}
+
+fn take_dot(source: &mut impl Buf) -> Option<Dot> {
+    let actor = source.try_get_u64_le().ok()?;
+    Some(Dot { actor, counter: take_number(source).filter(|counter| *counter != 0)? })
+}
+
+fn put_number(mut number: u64, target: &mut Vec<u8>) {
+    while 0x80 <= number {
+        target.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    target.push(number as u8);
+}
+
+fn take_number(source: &mut impl Buf) -> Option<u64> {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = source.try_get_u8().ok()?;
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            return Some(number);
+        }
+    }
+    None
+}
