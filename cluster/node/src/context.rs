@@ -6,13 +6,14 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
-use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId};
+use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
 use evenkeel_engine::store::Eviction;
 use evenkeel_runtime as runtime;
 
 pub(crate) use self::shards::{DEFAULT_ID, PLACEMENT_GROUP, Shards, keyspace_of, shard_of};
 pub(crate) use self::tables::{CellMap, PerGroup};
 use crate::config::NodeConfig;
+use crate::diagnostics::observe;
 
 mod shards;
 mod tables;
@@ -100,9 +101,14 @@ impl NodeContext {
     /// Records that a keyspace is open, or updates its settings.
     pub(crate) fn set_keyspace(&self, entry: &KeyspaceEntry) {
         self.remove_keyspace(entry.id);
-        let (name, default_ttl_ms) = (entry.name.clone(), entry.default_ttl_ms);
-        let keyspace = OpenKeyspace { shards: Shards::of(entry), name, default_ttl_ms };
-        self.catalog_group_count.update(|count| count + entry.shards.len());
+        let (name, shards, mut default_ttl_ms) =
+            (entry.name.clone(), Shards::of(entry), entry.default_ttl_ms);
+        if entry.mode == Mode::MultiMaster {
+            default_ttl_ms = 0; // Each sibling has its own expiry time.
+            observe::ignore_group(shards.groups().start);
+        }
+        let keyspace = OpenKeyspace { shards, name, default_ttl_ms };
+        self.catalog_group_count.update(|count| count + shards.count as usize);
         self.keyspaces.borrow_mut().insert(entry.id, keyspace);
     }
 

@@ -39,6 +39,7 @@ pub mod error;
 pub mod fuzzing;
 mod health;
 mod maintenance;
+mod multi_master;
 mod pipeline;
 mod placement;
 mod primary_replica;

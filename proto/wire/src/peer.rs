@@ -25,6 +25,7 @@ use crate::limits::FRAME_BODY_SIZE_MAX;
 
 pub mod consensus;
 pub mod messages;
+pub mod multi_master;
 pub mod primary_replica;
 
 use consensus::ConsensusBatch;
@@ -85,6 +86,8 @@ pub enum AnyMessage {
     Base(Message),
     /// A frame of primary-replica replication, which is sent only from cluster version 2 on.
     PrimaryReplica(primary_replica::Message),
+    /// A frame of multi-master replication, which is sent only from cluster version 2 on.
+    MultiMaster(multi_master::Message),
 }
 
 /// A frame could not be encoded or decoded. After a decoding error, the caller should log the error
@@ -169,6 +172,7 @@ pub fn decode(source: &mut BytesMut) -> Result<Option<Message>, PeerError> {
     match decode_any(source)? {
         None => Ok(None),
         Some(AnyMessage::Base(message)) => Ok(Some(message)),
+        Some(AnyMessage::MultiMaster(message)) => Err(PeerError::Kind { found: message.kind() }),
         Some(AnyMessage::PrimaryReplica(message)) => Err(PeerError::Kind { found: message.kind() }),
     }
 }
@@ -202,6 +206,9 @@ pub fn decode_any(source: &mut BytesMut) -> Result<Option<AnyMessage>, PeerError
     let body = source.split_to(body_size).freeze();
     Ok(Some(match primary_replica::KINDS.contains(&kind) {
         true => AnyMessage::PrimaryReplica(primary_replica::Message::decode(kind, body)?),
+        false if multi_master::KINDS.contains(&kind) => {
+            AnyMessage::MultiMaster(multi_master::Message::decode(kind, body)?)
+        }
         false => AnyMessage::Base(decode_body(kind, body)?),
     }))
 }

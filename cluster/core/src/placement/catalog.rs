@@ -222,9 +222,12 @@ impl Catalog {
         })
     }
 
-    /// Returns the number of durable shards of which `node` should hold a copy.
+    /// Returns the number of durable shards of which `node` should hold a copy, or has held
+    /// one before an unfinished move.
     pub fn vote_count(&self, node: ReplicaId) -> usize {
-        self.durable_shards().filter(|shard| shard.replicas.contains(node)).count()
+        let has_copy =
+            |it: &&Shard| it.replicas.contains(node) || it.previous_replicas.contains(node);
+        self.durable_shards().filter(has_copy).count()
     }
 
     /// Iterates over the shards of the Paxos keyspaces.

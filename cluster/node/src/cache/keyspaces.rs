@@ -65,7 +65,7 @@ impl MemoryKeyspaces {
         let (catalog, mut stores) = (map.catalog(), self.stores.borrow_mut());
         let is_flushed = self.flush_count.replace(catalog.flush_count()) < catalog.flush_count();
         stores.retain(|id, _| catalog.get(*id).is_some());
-        for entry in catalog.keyspaces().iter().filter(|entry| entry.mode != Mode::Paxos) {
+        for entry in catalog.keyspaces().iter().filter(|entry| !entry.mode.is_durable()) {
             let cache = stores.entry(entry.id).or_insert_with(|| LocalCache::of_catalog(entry));
             cache.alter(entry);
             if is_flushed && entry.mode == Mode::Local {

@@ -172,7 +172,7 @@ impl Admin {
             let moves = catalog::plan::drain(map, self.placement.replica_named(name)?, is_connected_replica);
             let mut stuck = moves.stuck.iter().filter_map(|id| map.catalog().get(id.keyspace));
             // If `default` is stuck too, the cluster lacks nodes, and the result says so.
-            match stuck.find(|it| it.mode == catalog::Mode::Paxos && decided.stuck.is_empty()) {
+            match stuck.find(|it| it.mode.is_durable() && decided.stuck.is_empty()) {
                 None => Ok(moves),
                 Some(keyspace) => Err(ErrorKind::Incomplete.error(format_args!(
                     "no other node can take the replicas of the keyspace `{}`: lower its `--replicas` \

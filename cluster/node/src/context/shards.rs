@@ -6,7 +6,7 @@
 
 use std::ops::Range;
 
-use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, ShardId};
+use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode, ShardId};
 use evenkeel_core::placement::slots::SLOT_COUNT;
 
 /// The consensus group that stores the placement map.
@@ -27,8 +27,10 @@ impl Shards {
         Shards { keyspace: DEFAULT_ID, count }
     }
 
+    /// A node keeps its whole copy of a multi-master keyspace in one private group.
     pub(crate) fn of(entry: &KeyspaceEntry) -> Shards {
-        Shards { keyspace: entry.id, count: entry.shards.len() as u32 }
+        let count = if entry.mode == Mode::MultiMaster { 1 } else { entry.shards.len() as u32 };
+        Shards { keyspace: entry.id, count }
     }
 
     /// Returns the numbers of the shards' groups.

@@ -179,10 +179,24 @@ pub(crate) fn observed() -> bool {
 /// Reports an event to the observer, if one is installed.
 pub(crate) fn observe(replica: ReplicaId, shard: u32, fact: impl FnOnce() -> Fact) {
     OBSERVER.with(|cell| {
-        if let Some(observer) = cell.borrow_mut().as_mut() {
+        if let Some(observer) = cell.borrow_mut().as_mut()
+            && !IGNORED.with_borrow(|groups| groups.contains(&shard))
+        {
             observer(Observation { replica, shard, fact: fact() });
         }
     });
+}
+
+thread_local! {
+    static IGNORED: RefCell<std::collections::BTreeSet<u32>> = RefCell::default();
+}
+
+/// Stops reporting the events of a private group. Every node has its own with that number, so the
+/// invariants of consensus do not hold among them.
+pub(crate) fn ignore_group(number: u32) {
+    if observed() {
+        IGNORED.with_borrow_mut(|groups| groups.insert(number));
+    }
 }
 
 /// Mixes `bytes` into the 64-bit digest `state`. The digest is not cryptographic. It is the same on

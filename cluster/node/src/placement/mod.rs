@@ -185,6 +185,11 @@ impl Placement {
         keyspace_of(number) != DEFAULT_ID && self.map().catalog().get(keyspace_of(number)).is_none()
     }
 
+    /// Returns whether a group only stores this node's copy of a multi-master keyspace.
+    pub(crate) fn is_private(&self, number: u32) -> bool {
+        is_private(&self.map(), number)
+    }
+
     /// Names a group in a message.
     pub(crate) fn describe_group(&self, number: u32) -> String {
         let Some(id) = shard_of(number) else { return "the placement group".to_owned() };
@@ -199,6 +204,7 @@ impl Placement {
     pub(crate) fn wanted_voters(&self, number: u32) -> Vec<ReplicaId> {
         let map = self.map();
         match shard_voters(&map, number) {
+            _ if self.is_private(number) => vec![self.context.replica()],
             Some(voters) => voters.voters.clone(),
             None if shard_of(number).is_none() => placement_voters(&map).voters,
             None => Vec::new(),
@@ -241,7 +247,9 @@ impl Placement {
     pub(crate) fn is_voter(&self, number: u32) -> bool {
         let map = self.map();
         let is_listed = |voters: &Configuration| voters.contains(self.context.replica());
-        shard_of(number).is_none() || shard_voters(&map, number).is_some_and(is_listed)
+        shard_of(number).is_none()
+            || self.is_private(number)
+            || shard_voters(&map, number).is_some_and(is_listed)
     }
 
     /// Returns a responsive peer that may know a group's leader, a different one for each value of
@@ -251,6 +259,9 @@ impl Placement {
     /// because a voter in the map may still be waiting to become a learner and know no leader.
     pub(crate) fn node_to_ask(&self, number: u32, tries: usize) -> Option<ReplicaId> {
         let map = self.map();
+        if self.is_private(number) {
+            return None;
+        }
         let listed = shard_voters(&map, number);
         let is_voter = |replica: &ReplicaId| listed.is_none_or(|voters| voters.contains(*replica));
         let members = map.nodes().iter().map(|node| node.replica);
@@ -282,11 +293,19 @@ impl Placement {
             let replica = self.context.replica();
             return first_voters(&self.bootstrap_map, self.is_initial_member, replica, number);
         }
+        if self.is_private(number) {
+            return Configuration::new(vec![self.context.replica()]);
+        }
         // A dropped keyspace is about to be closed. No node has the id 0, so none becomes its leader.
         let map = self.map();
         let shard = shard_of(number).and_then(|id| map.catalog().shard(id));
         shard.map_or(Configuration::new(vec![ReplicaId(0)]), |shard| shard.initial_voters.clone())
     }
+}
+
+/// Like `Placement::is_private`, for any map.
+pub(crate) fn is_private(map: &PlacementMap, number: u32) -> bool {
+    map.catalog().get(keyspace_of(number)).is_some_and(|entry| entry.mode == Mode::MultiMaster)
 }
 
 /// Returns the group number of a shard. Fails if the shard does not exist.

@@ -19,6 +19,8 @@ pub(crate) enum Route {
     Local(KeyspaceId),
     /// By the primary of each shard.
     PrimaryReplica(KeyspaceId),
+    /// By any replica of each shard.
+    MultiMaster(KeyspaceId),
 }
 
 /// The route of each keyspace number.
@@ -44,6 +46,7 @@ impl Routes {
             match entry.mode {
                 Mode::Paxos => set(entry.number, Route::Consensus(Shards::of(entry))),
                 Mode::PrimaryReplica => set(entry.number, Route::PrimaryReplica(entry.id)),
+                Mode::MultiMaster => set(entry.number, Route::MultiMaster(entry.id)),
                 _ => set(entry.number, Route::Local(entry.id)),
             }
         }

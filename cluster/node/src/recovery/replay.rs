@@ -14,7 +14,6 @@ use evenkeel_core::consensus::{
     Ballot, Configuration, Entry, HardState, LogIndex, Recovered, ReplicaId, SnapshotMark,
 };
 use evenkeel_core::placement::PlacementMap;
-use evenkeel_core::placement::catalog::Mode;
 use evenkeel_engine::store::Store;
 use evenkeel_engine::{DamagedRange, Location, Record, RecordKind, Replay, StoredPayload};
 
@@ -216,17 +215,22 @@ impl<'a> Recovery<'a> {
             return true;
         }
         let entry = self.map.as_ref().and_then(|map| map.catalog().get(keyspace_of(stream)));
-        if let Some(entry) = entry.filter(|entry| entry.mode == Mode::Paxos) {
+        if let Some(entry) = entry.filter(|entry| entry.mode.is_durable()) {
             self.open_keyspace(&OpenedKeyspace::of(entry, Start::Checkpoint));
         }
         self.groups.contains_key(&stream)
     }
 
     /// Marks every group as having lost an unknown amount of state. A group with a corrupt index
-    /// page keeps only its promise.
+    /// page keeps only its promise. A private group starts again empty.
     pub(crate) fn mark_unknown_loss(&mut self, damaged: &[DamagedRange]) {
         self.has_incomplete_index = self.groups_without_checkpoint().count() != 0;
         for (&number, group) in &mut self.groups {
+            if self.map.as_ref().is_some_and(|map| placement::is_private(map, number)) {
+                self.stores.clear(number);
+                *group = RecoveredGroup::default();
+                continue;
+            }
             if group.has_damaged_page(damaged) {
                 self.stores.clear(number);
                 self.has_incomplete_index = true;

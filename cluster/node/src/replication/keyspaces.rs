@@ -104,11 +104,13 @@ impl PaxosKeyspaces {
     fn open_new(&self) -> bool {
         let map = self.placement.map();
         let is_new =
-            |entry: &&KeyspaceEntry| entry.mode == Mode::Paxos && !self.context.is_open(entry.id);
+            |entry: &&KeyspaceEntry| entry.mode.is_durable() && !self.context.is_open(entry.id);
         let is_lost = self.may_have_lost.get() && !planted(Bug::LeaderDespiteCorruption);
-        let start = if is_lost { Start::Lost } else { Start::Empty };
         let mut encoded_map = Some(|| map.encode());
         for entry in map.catalog().keyspaces().iter().filter(is_new) {
+            // No other node can repair a private group. Anti-entropy refills it.
+            let start =
+                if is_lost && entry.mode == Mode::Paxos { Start::Lost } else { Start::Empty };
             let opened = OpenedKeyspace::of(entry, start);
             // The first record carries the map for all keyspaces that are opened with it.
             let map = encoded_map.take().map_or(Vec::new(), |encode| encode());

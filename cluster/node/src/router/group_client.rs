@@ -67,6 +67,11 @@ impl GroupClient {
         RetryLoop::new(self, Request::new(number, task), false).run().await
     }
 
+    /// Like `call`, for a write, which is applied at most once.
+    pub(crate) async fn write(self: &Rc<Self>, number: u32, task: Task) -> Reply {
+        RetryLoop::new(self, Request::new(number, task), true).run().await
+    }
+
     /// Like `call`, but returns an error reply as `Err`.
     pub(crate) async fn try_call(
         self: &Rc<Self>,

@@ -68,7 +68,7 @@ impl ReplySizes {
         let shards = match route {
             Route::Consensus(shards) => shards,
             Route::Cache => return self.cache.value_size(key),
-            Route::Local(_) | Route::PrimaryReplica(_) => return None,
+            Route::Local(_) | Route::PrimaryReplica(_) | Route::MultiMaster(_) => return None,
         };
         let slot = slots::slot(key);
         let store = self.storage.stores().get(shards.keyspace);

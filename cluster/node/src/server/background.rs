@@ -51,6 +51,7 @@ impl Node {
             has_more = self.expire(&mut cursor).await;
             if !self.context.is_stopping() {
                 self.paxos_keyspaces.reconcile();
+                self.multi_master.reconcile();
                 self.client.forget_dropped();
                 self.context.groups().for_each(|group| self.membership.reconcile(group));
                 self.groups.transfer_if_reads_stall();

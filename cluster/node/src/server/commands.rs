@@ -13,6 +13,7 @@ use evenkeel_wire::reply::Reply;
 use crate::api::{Execution, Hint, Watched};
 use crate::cache::{LocalCache, salt_token};
 use crate::command::{is_write, returns_values, unknown_keyspace};
+use crate::multi_master::needs_consensus;
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
 use crate::router::values_size;
@@ -50,6 +51,9 @@ impl Node {
             }
             Some(Route::PrimaryReplica(id)) => {
                 self.primary_replica.execute(id, arguments, command, order)
+            }
+            Some(Route::MultiMaster(id)) => {
+                self.multi_master.execute(id, arguments, command, order)
             }
             None => Execution::Done(unknown_keyspace(keyspace.into())),
         }
@@ -89,6 +93,7 @@ impl Node {
             Some(Route::PrimaryReplica(id)) => {
                 self.primary_replica.transaction(id, commands, watches, order)
             }
+            Some(Route::MultiMaster(_)) => Execution::Done(needs_consensus("a transaction")),
             None => Execution::Done(unknown_keyspace(keyspace.into())),
         }
     }
@@ -111,6 +116,7 @@ impl Node {
             Some(Route::PrimaryReplica(id)) => {
                 self.primary_replica.watch(id, &keys, &order).await?
             }
+            Some(Route::MultiMaster(_)) => return Err(needs_consensus("WATCH")),
             None => return Err(unknown_keyspace(keyspace.into())),
         };
         let watched = keys.into_iter().zip(versions);
@@ -130,6 +136,9 @@ impl Node {
             }
             Route::PrimaryReplica(id) if returns_values(command) => {
                 values_size(command, |key| self.primary_replica.value_size(id, key))
+            }
+            Route::MultiMaster(id) if returns_values(command) => {
+                values_size(command, |key| Some(self.multi_master.value_size(id, key)))
             }
             _ => self.reply_sizes.reply_size(route, command),
         }
@@ -193,6 +202,7 @@ impl Node {
             Route::Cache => self.cache.cache_get(key, order, take),
             Route::Local(id) => Some(self.memory_keyspace(id).get(slots::slot(key), key, take)),
             Route::PrimaryReplica(id) => self.primary_replica.fast_get(id, key, order, take),
+            Route::MultiMaster(_) => None,
         }
     }
 
@@ -214,7 +224,7 @@ impl Node {
             Some(Route::PrimaryReplica(id)) => {
                 self.primary_replica.fast_set(id, key, value, options, order)
             }
-            Some(Route::Consensus(_)) | None => false,
+            Some(Route::Consensus(_) | Route::MultiMaster(_)) | None => false,
         }
     }
 
@@ -222,6 +232,7 @@ impl Node {
     #[inline]
     pub fn hint(&self, keyspace: u8, key: &[u8]) -> Option<Hint> {
         match self.placement.route(keyspace)? {
+            Route::MultiMaster(_) => None,
             Route::Consensus(_) | Route::Cache => self.router.hint(keyspace, key),
             Route::Local(_) | Route::PrimaryReplica(_) => {
                 Some(Hint { keyspace, hint: store::Hint::new(slots::slot(key), key) })
@@ -247,7 +258,7 @@ impl Node {
         self.memory_keyspaces.get(id).expect("every in-memory keyspace of the map has a store")
     }
 
-    /// Flushes the Paxos keyspaces, and then those in memory.
+    /// Flushes the durable keyspaces, and then those in memory.
     fn flush_all(
         self: &Rc<Node>,
         arguments: &Arguments<'_>,
@@ -255,13 +266,15 @@ impl Node {
         order: &PipelineOrder,
     ) -> Execution {
         let durable = self.router.execute(self.context.default_shards(), arguments, command, order);
-        let (primary_replica, order) = (Rc::clone(&self.primary_replica), order.clone());
+        let (this, order) = (Rc::clone(self), order.clone());
         Execution::Pending(Box::pin(async move {
             let reply = match durable {
                 Execution::Done(reply) => reply,
                 Execution::Pending(reply) => reply.await,
             };
-            if reply.is_error() { reply } else { primary_replica.flush_all(&order).await }
+            let reply =
+                if reply.is_error() { reply } else { this.multi_master.flush_all(&order).await };
+            if reply.is_error() { reply } else { this.primary_replica.flush_all(&order).await }
         }))
     }
 }

@@ -4,7 +4,7 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::consensus::ConsensusBatch;
 use evenkeel_wire::peer::messages::{Hello, Join, JoinReply};
-use evenkeel_wire::peer::primary_replica;
+use evenkeel_wire::peer::{multi_master, primary_replica};
 
 use crate::health::SettingsReports;
 use crate::server::Node;
@@ -38,6 +38,10 @@ impl PeerHandler for Node {
         message: primary_replica::Message,
     ) {
         self.primary_replica.receive(from, name, message);
+    }
+
+    fn receive_multi_master(&self, from: ReplicaId, name: &str, message: multi_master::Message) {
+        self.multi_master.receive(from, name, message);
     }
 
     fn receive(&self, from: ReplicaId, name: &str, frame: Frame) {

@@ -102,6 +102,8 @@ impl Node {
                 Err(ErrorKind::Rejected
                     .error(format_args!("keyspace {keyspace} is in memory only and has no log")))
             }
+            Some(Route::MultiMaster(_)) => Err(ErrorKind::Rejected
+                .error(format_args!("keyspace {keyspace} is multi-master and has no leaders"))),
             None => Err(unknown_keyspace_error(keyspace.into())),
         }
     }
@@ -110,6 +112,10 @@ impl Node {
         let (shards, status) = match entry.mode {
             Mode::Paxos => (
                 self.consensus_shards(Shards::of(entry)),
+                keyspace_status(&entry.name, &self.storage.stores().get(entry.id)),
+            ),
+            Mode::MultiMaster => (
+                entry.shards.iter().map(|shard| self.multi_master_shard(shard)).collect(),
                 keyspace_status(&entry.name, &self.storage.stores().get(entry.id)),
             ),
             _ => (
@@ -124,6 +130,8 @@ impl Node {
             replicas: entry.replicas,
             default_ttl_ms: entry.default_ttl_ms,
             acks: (entry.mode == Mode::PrimaryReplica).then_some(entry.acks),
+            conflicts: (entry.mode == Mode::MultiMaster).then_some(entry.conflicts),
+            consistency: (entry.mode == Mode::MultiMaster).then_some(entry.consistency),
             shards,
             ..KeyspaceInfo::new(
                 entry.number,
@@ -140,6 +148,15 @@ impl Node {
             in_sync: Vec::new(),
         };
         shards.groups().map(describe).collect()
+    }
+
+    fn multi_master_shard(&self, shard: &Shard) -> KeyspaceShard {
+        let holders = if shard.is_moving() { &shard.previous_replicas } else { &shard.replicas };
+        KeyspaceShard {
+            leader: None,
+            replicas: self.placement.names(&shard.replicas.voters),
+            in_sync: self.placement.names(&holders.voters),
+        }
     }
 
     fn primary_replica_shard(&self, shard: &Shard) -> KeyspaceShard {

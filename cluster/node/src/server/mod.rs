@@ -15,6 +15,7 @@ use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc};
 use crate::context::NodeContext;
 use crate::health::{Health, LeaderReports, SettingsReports};
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
+use crate::multi_master::MultiMaster;
 use crate::placement::{KnownMembers, Placement};
 use crate::primary_replica::PrimaryReplica;
 use crate::recovery::{Loader, LogRepair};
@@ -30,6 +31,7 @@ mod commands;
 mod frames;
 mod inspect;
 mod keyspaces;
+mod multi_master;
 mod startup;
 mod status;
 mod wiring;
@@ -72,6 +74,7 @@ pub struct Node {
     pub(crate) client: Rc<GroupClient>,
     pub(crate) router: Rc<Router>,
     pub(crate) primary_replica: Rc<PrimaryReplica>,
+    pub(crate) multi_master: Rc<MultiMaster>,
     pub(crate) loader: Rc<Loader>,
     pub(crate) log_repair: Rc<LogRepair>,
     pub(crate) admin: Rc<Admin>,

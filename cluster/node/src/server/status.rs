@@ -222,6 +222,7 @@ impl Node {
         Some(match self.placement.route(keyspace)? {
             Route::Consensus(shards) => read(&self.storage.stores().get(shards.keyspace)),
             Route::Cache => read(&self.cache.store()),
+            Route::MultiMaster(id) => read(&self.storage.stores().get(id)),
             Route::Local(id) | Route::PrimaryReplica(id) => read(&self.memory_keyspace(id).store()),
         })
     }

@@ -16,6 +16,7 @@ use crate::health::{
     ClockChecks, ClusterChecks, Health, LeaderReports, SettingsReports, StorageChecks,
 };
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
+use crate::multi_master::MultiMaster;
 use crate::placement::{KnownMembers, Placement};
 use crate::primary_replica::PrimaryReplica;
 use crate::recovery::{Loader, LogRepair, PendingShards, restore_groups};
@@ -127,6 +128,7 @@ pub(super) fn assemble(
         &groups,
         &client,
     );
+    let multi_master = MultiMaster::new(&context, &storage, &peers, &placement, &groups, &client);
     let pending_shards = PendingShards::new(recovered, page_segments);
     let loader =
         Loader::new(&context, &storage, &quota, &spill, &placement, &groups, pending_shards);
@@ -182,6 +184,7 @@ pub(super) fn assemble(
         client,
         router,
         primary_replica,
+        multi_master,
         loader,
         log_repair,
         admin,

@@ -40,6 +40,7 @@ use crate::transport::codec;
 use crate::transport::send_queue::{Outgoing, SendQueue};
 
 mod addresses;
+mod multi_master;
 mod primary_replica;
 pub(super) mod resolver;
 mod versions;

@@ -13,7 +13,7 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::{TcpListener, TcpReader, TcpStream, TcpWriter};
 use evenkeel_wire::peer::messages::{Forward, Hello, Join, JoinReply};
-use evenkeel_wire::peer::{self, AnyMessage, Message as Frame, primary_replica};
+use evenkeel_wire::peer::{self, AnyMessage, Message as Frame, multi_master, primary_replica};
 
 use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::observe::{Fact, observe};
@@ -127,6 +127,9 @@ pub(crate) trait PeerHandler: 'static {
         message: primary_replica::Message,
     );
 
+    /// Handles a frame of multi-master replication.
+    fn receive_multi_master(&self, from: ReplicaId, name: &str, message: multi_master::Message);
+
     /// Handles any other frame.
     fn receive(&self, from: ReplicaId, name: &str, frame: Frame);
 }
@@ -212,6 +215,9 @@ impl<H: PeerHandler> ListenerState<H> {
             AnyMessage::Base(frame) => {
                 self.rollback_guard.record(from, connection, durable_in(&frame));
                 handler.receive(from, &hello.name, frame);
+            }
+            AnyMessage::MultiMaster(message) => {
+                handler.receive_multi_master(from, &hello.name, message)
             }
             AnyMessage::PrimaryReplica(message) => {
                 handler.receive_primary_replica(from, &hello.name, message);

@@ -1,0 +1,190 @@
+//! Commands over all keys: `SCAN`, and `KEYS`, `DBSIZE`, `RANDOMKEY` and `FLUSHDB`, which scan.
+//!
+//! A page merges the listings of as many replicas as the consistency level needs. A cursor is a key
+//! position, which is the same on every replica.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_core::placement::catalog::Mode;
+use evenkeel_core::placement::slots::SLOT_COUNT;
+use evenkeel_engine::version::VersionSet;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::command::Command;
+use evenkeel_wire::peer::multi_master::{List, Operation, Write};
+use evenkeel_wire::reply::Reply;
+
+use super::anti_entropy::listed;
+use super::commands::partial;
+use super::coordinator::Call;
+use super::replica::{HASH_BITS, position, yield_at};
+use super::serve::LISTED_COUNT_MAX;
+use super::{MultiMaster, Result, decode_vector, encode_vector, malformed};
+use crate::cache::no_key_range_error;
+use crate::command::scan::{self, Filter};
+use crate::pipeline::PipelineOrder;
+use crate::router::keys::scan_all;
+use crate::state_machine::invalid_cursor;
+
+/// The position after the last key.
+const END: u64 = (SLOT_COUNT as u64) << HASH_BITS;
+
+/// Some keys with their versions, and the position at which they end.
+type Page = (BTreeMap<Bytes, VersionSet>, u64);
+
+impl MultiMaster {
+    /// Deletes the keys of every multi-master keyspace.
+    pub(crate) async fn flush_all(self: &Rc<Self>, order: &PipelineOrder) -> Reply {
+        let keyspaces: Vec<_> = {
+            let map = self.placement.map();
+            let all = map.catalog().keyspaces().iter().filter(|it| it.mode == Mode::MultiMaster);
+            all.map(|it| (it.id, order.consistency().unwrap_or(it.consistency))).collect()
+        };
+        for (keyspace, level) in keyspaces {
+            let result = self.flush(Call { keyspace, level, deadline_us: 0 }).await;
+            if let Err(error) = result
+                && self.placement.map().catalog().get(keyspace).is_some()
+            {
+                return partial(error).into();
+            }
+        }
+        Reply::OK
+    }
+
+    pub(super) async fn run_on_all_keys(
+        self: &Rc<Self>,
+        call: Call,
+        command: &Command<'_>,
+    ) -> Result<Reply> {
+        match *command {
+            Command::Scan { cursor, .. } if END <= cursor => Ok(invalid_cursor()),
+            Command::Scan { cursor, pattern, count, kind } => {
+                self.scan(call, cursor, count, Filter::new(pattern, kind)).await
+            }
+            Command::Keys { pattern } => {
+                let filter = Filter::new(Some(pattern), None);
+                let scan = async |_, cursor| {
+                    self.scan(call, cursor, u64::MAX, filter).await.unwrap_or_else(Reply::from)
+                };
+                Ok(scan_all(pattern, scan).await)
+            }
+            Command::DbSize => {
+                let (mut count, mut start) = (0, 0);
+                while start < END {
+                    let keys;
+                    (keys, start) = self.live_keys(call, start..END, u64::MAX).await?;
+                    count += keys.len();
+                }
+                Ok(Reply::Integer(count as i64))
+            }
+            Command::RandomKey => self.random_key(call).await,
+            Command::FlushDb => self.flush(call).await.map(|()| Reply::OK),
+            _ => {
+                let name = self.context.keyspace_name(call.keyspace);
+                Ok(no_key_range_error(&name))
+            }
+        }
+    }
+
+    async fn scan(
+        self: &Rc<Self>,
+        call: Call,
+        cursor: u64,
+        count: u64,
+        filter: Filter<'_>,
+    ) -> Result<Reply> {
+        let (keys, end) = self.live_keys(call, cursor..END, count).await?;
+        let mut shown = Vec::new();
+        for (index, key) in keys.into_iter().enumerate() {
+            shown.extend(filter.shows(&key).then_some(key));
+            yield_at(index + 1).await;
+        }
+        Ok(scan::reply(end % END, shown))
+    }
+
+    async fn random_key(self: &Rc<Self>, call: Call) -> Result<Reply> {
+        let middle = runtime::random_u64() % END;
+        for Range { mut start, end } in [middle..END, 0..middle] {
+            while start < end {
+                let mut keys;
+                (keys, start) = self.live_keys(call, start..end, 16).await?;
+                if let Some(key) = keys.pop() {
+                    return Ok(Reply::Bulk(key));
+                }
+            }
+        }
+        Ok(Reply::Null)
+    }
+
+    async fn flush(self: &Rc<Self>, call: Call) -> Result<()> {
+        let (mut start, mut has_written) = (0, false);
+        while start < END {
+            let failed = |error| if has_written { partial(error) } else { error };
+            let page;
+            (page, start) = self.page(call, start..END, u64::MAX).await.map_err(failed)?;
+            let has_value = |it: &VersionSet| it.siblings().iter().any(|it| it.value.is_some());
+            let delete = |(key, versions): (Bytes, VersionSet)| Write {
+                key,
+                context: encode_vector(versions.context()),
+                replaces_all: true,
+                after: versions.latest().map_or(0, |sibling| sibling.timestamp.0),
+                ..Write::default()
+            };
+            let writes: Vec<Write> =
+                page.into_iter().filter(|it| has_value(&it.1)).map(delete).collect();
+            let is_empty = writes.is_empty();
+            self.write_all(call, writes).await.map_err(failed)?;
+            has_written |= !is_empty;
+        }
+        Ok(())
+    }
+
+    /// Returns the keys of a page that have a sibling which `VGET` would show.
+    async fn live_keys(
+        self: &Rc<Self>,
+        call: Call,
+        range: Range<u64>,
+        count: u64,
+    ) -> Result<(Vec<Bytes>, u64)> {
+        let (page, end) = self.page(call, range, count).await?;
+        let now_ms = self.now_ms();
+        let is_lww = {
+            let map = self.placement.map();
+            map.catalog()
+                .get(call.keyspace)
+                .is_some_and(|it| it.conflicts == crate::api::Conflicts::Lww)
+        };
+        let is_live = |versions: &VersionSet| match is_lww {
+            true => versions.latest().is_some_and(|it| it.value_at(now_ms).is_some()),
+            false => versions.siblings().iter().any(|it| it.value_at(now_ms).is_some()),
+        };
+        Ok((page.into_iter().filter(|it| is_live(&it.1)).map(|it| it.0).collect(), end))
+    }
+
+    /// Lists keys at the start of a range, within one shard.
+    async fn page(
+        self: &Rc<Self>,
+        call: Call,
+        Range { start, end }: Range<u64>,
+        count: u64,
+    ) -> Result<Page> {
+        let call = Call { deadline_us: self.deadline_us(), ..call };
+        let list = List { start, end, count: count.min(LISTED_COUNT_MAX.into()) as u32 };
+        let (_, answers) =
+            self.query(call, (start >> HASH_BITS) as u16, Operation::List(list)).await?;
+        let end = answers.iter().map(|(_, list)| list.end).min().filter(|end| start < *end);
+        let end = end.ok_or_else(malformed)?;
+        let all_keys =
+            answers.iter().flat_map(|(_, list)| &list.keys).filter(|key| position(key) < end);
+        let mut page: BTreeMap<_, _> =
+            all_keys.map(|key| (key.clone(), VersionSet::default())).collect();
+        for (_, list) in &answers {
+            let absent = VersionSet::empty(decode_vector(&list.versions)?);
+            let sets: BTreeMap<&Bytes, VersionSet> = listed(list)?.collect();
+            page.iter_mut().for_each(|(key, it)| it.merge(sets.get(key).unwrap_or(&absent)));
+        }
+        Ok((page, end))
+    }
+}

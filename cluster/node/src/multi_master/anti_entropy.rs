@@ -1,0 +1,193 @@
+//! Makes this node's copy of a shard and that of another replica equal.
+//!
+//! The exchange compares their Merkle trees, lists the keys below the leaves that differ, and merges
+//! the keys whose siblings differ in both directions.
+//!
+//! **Invariant.** A replica adopts the floor that the other had at the start, and only after the whole
+//! exchange has succeeded and neither has lost data in the meantime.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_engine::version::{VersionSet, VersionVector};
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::peer::multi_master::{
+    Advance, Hashes, List, Merge, Operation, Request, Response,
+};
+
+use super::layout::Layout;
+use super::replica::{position, positions};
+use super::serve::LISTED_COUNT_MAX;
+use super::{MultiMaster, Result, decode_vector, digest, join_all, malformed};
+use crate::api::RepairReport;
+use crate::multi_master_bugs::MultiMasterBug;
+
+/// Number of leaves below an inner node of the Merkle tree.
+const FANOUT: u16 = 128;
+/// Number of keys that are merged at one time. Their values must fit in a peer's send queue.
+const WINDOW: usize = 32;
+
+/// The result of a complete exchange.
+pub(super) struct Exchanged {
+    pub(super) report: RepairReport,
+    /// The peer's floor at the start.
+    pub(super) floor: VersionVector,
+    /// Whether the peer has every write that it has acknowledged.
+    pub(super) is_complete: bool,
+}
+
+struct Exchange {
+    node: Rc<MultiMaster>,
+    layout: Layout,
+    /// This node and the peer.
+    sides: [ReplicaId; 2],
+    actors: [Cell<Option<u64>>; 2],
+    report: Cell<RepairReport>,
+}
+
+const OWN: usize = 0;
+const PEER: usize = 1;
+
+impl MultiMaster {
+    pub(super) async fn exchange(
+        self: &Rc<Self>,
+        layout: &Layout,
+        peer: ReplicaId,
+    ) -> Result<Exchanged> {
+        let exchange = Rc::new(Exchange {
+            node: Rc::clone(self),
+            layout: layout.clone(),
+            sides: [self.context.replica(), peer],
+            actors: Default::default(),
+            report: Cell::default(),
+        });
+        let [own, theirs] = exchange.ask_both(hashes(&layout.slots, FANOUT)).await?;
+        for inner in differing(&layout.slots, FANOUT, &own, &theirs)? {
+            let [own, theirs] = exchange.ask_both(hashes(&inner, 1)).await?;
+            for slots in differing(&inner, 1, &own, &theirs)? {
+                if !(slots.start % 4 == 0 && MultiMasterBug::MerkleLeafMissed.is_planted()) {
+                    exchange.merge_range(positions(&slots)).await?;
+                }
+            }
+        }
+        let floor = decode_vector(&theirs.versions)?;
+        if own.versions != theirs.versions {
+            // Each response also shows that its sender has lost no data since the start.
+            exchange.ask_both(hashes(&layout.slots, u16::MAX)).await?;
+            let advance = |to: &Response, from: &Response| {
+                Operation::Advance(Advance { floor: from.versions.clone(), actor: to.actor })
+            };
+            exchange.ask(PEER, advance(&theirs, &own)).await?;
+            exchange.ask(OWN, advance(&own, &theirs)).await?;
+        }
+        let report = exchange.report.get();
+        self.count(|counters| {
+            counters.repair_rounds += 1;
+            counters.keys_repaired += report.keys_sent + report.keys_received;
+        });
+        Ok(Exchanged { report, floor, is_complete: !theirs.is_incomplete })
+    }
+}
+
+impl Exchange {
+    async fn ask(&self, side: usize, operation: Operation) -> Result<Response> {
+        let size = Request { operation: Some(operation.clone()), ..Request::default() }.size();
+        let deadline_us = self.node.deadline_us();
+        let response =
+            self.node.call(self.sides[side], &self.layout, operation, deadline_us).await?;
+        if self.actors[side].replace(Some(response.actor)).is_some_and(|it| it != response.actor) {
+            return Err(ErrorKind::TryAgain.error("a replica has lost data during the repair"));
+        }
+        if side == PEER {
+            self.count(|report| report.bytes += (size + response.size()) as u64);
+        }
+        Ok(response)
+    }
+
+    async fn ask_both(&self, operation: Operation) -> Result<[Response; 2]> {
+        let theirs = self.ask(PEER, operation.clone()).await?;
+        Ok([self.ask(OWN, operation).await?, theirs])
+    }
+
+    async fn merge_range(self: &Rc<Self>, Range { mut start, end }: Range<u64>) -> Result<()> {
+        while start < end {
+            let list = Operation::List(List { start, end, count: LISTED_COUNT_MAX });
+            let lists = self.ask_both(list).await?;
+            start = Some(lists[OWN].end.min(lists[PEER].end))
+                .filter(|it| start < *it)
+                .ok_or_else(malformed)?;
+            let mut digests: BTreeMap<Bytes, u64> = BTreeMap::new();
+            for list in &lists {
+                for (key, versions) in listed(list)?.filter(|(key, _)| position(key) < start) {
+                    *digests.entry(key.clone()).or_default() ^= digest(key, &versions);
+                }
+            }
+            let keys: Vec<Bytes> =
+                digests.into_iter().filter(|it| it.1 != 0).map(|it| it.0).collect();
+            for keys in keys.chunks(WINDOW) {
+                let merges = keys.iter().map(|key| Rc::clone(self).merge_key(key.clone()));
+                join_all(merges).await.into_iter().collect::<Result<()>>()?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn merge_key(self: Rc<Self>, key: Bytes) -> Result<()> {
+        let merge = |versions, returns_newer| {
+            Operation::Merge(Merge { key: key.clone(), versions, returns_newer })
+        };
+        let own = self.ask(OWN, Operation::Read(key.clone())).await?.versions;
+        let newer = self.ask(PEER, merge(own, true)).await?.versions;
+        if newer.is_empty() {
+            self.count(|report| report.keys_sent += 1);
+        } else {
+            self.ask(OWN, merge(newer, false)).await?;
+            self.count(|report| report.keys_received += 1);
+        }
+        Ok(())
+    }
+
+    fn count(&self, change: impl FnOnce(&mut RepairReport)) {
+        let mut report = self.report.get();
+        change(&mut report);
+        self.report.set(report);
+    }
+}
+
+/// Returns the keys and the versions in the response to `List`.
+pub(super) fn listed(list: &Response) -> Result<impl Iterator<Item = (&Bytes, VersionSet)>> {
+    let floor = decode_vector(&list.versions)?;
+    let sets = list.sets.iter().map(|set| VersionSet::decode(set.clone(), &floor));
+    Ok(list.keys.iter().zip(sets.collect::<Option<Vec<_>>>().ok_or_else(malformed)?))
+}
+
+fn hashes(slots: &Range<u16>, width: u16) -> Operation {
+    let (start, end, width) = (slots.start.into(), slots.end.into(), width.into());
+    Operation::Hashes(Hashes { start, end, width })
+}
+
+/// Returns the ranges of hash slots whose hashes differ. Adjacent ranges are joined.
+fn differing(
+    slots: &Range<u16>,
+    width: u16,
+    own: &Response,
+    theirs: &Response,
+) -> Result<Vec<Range<u16>>> {
+    if own.numbers.len() != theirs.numbers.len() {
+        return Err(malformed());
+    }
+    let mut ranges: Vec<Range<u16>> = Vec::new();
+    let pairs = slots.clone().step_by(width.into()).zip(own.numbers.iter().zip(&theirs.numbers));
+    for (start, _) in pairs.filter(|(_, (own, theirs))| own != theirs) {
+        let end = slots.end.min(start + width);
+        match ranges.last_mut().filter(|last| last.end == start) {
+            Some(last) => last.end = end,
+            None => ranges.push(start..end),
+        }
+    }
+    Ok(ranges)
+}

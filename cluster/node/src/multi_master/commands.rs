@@ -1,0 +1,267 @@
+//! Runs the ordinary data commands: reads their keys, evaluates the command on the latest sibling of
+//! each, and writes new versions that replace what was read. Keys are independent of each other.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_core::placement::catalog::{Consistency, KeyspaceId};
+use evenkeel_core::placement::slots;
+use evenkeel_engine::version::VersionSet;
+use evenkeel_wire::arguments::Arguments;
+use evenkeel_wire::command::{Command, Expiry, OwnedCommand, SetOptions, parse};
+use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
+use evenkeel_wire::peer::multi_master::Write;
+use evenkeel_wire::reply::Reply;
+
+use super::coordinator::Call;
+use super::{
+    MultiMaster, RESERVED_PREFIX, Result, WRITTEN_BYTES_MAX, dropped, encode_vector, join_all,
+};
+use crate::api::Execution;
+use crate::command::{self, Access, REPLY_SIZE_MAX, Seen, View};
+use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
+
+/// Number of keys of one command that are read or written at one time.
+const WINDOW: usize = 128;
+
+/// The versions of a command's keys.
+struct Versions {
+    by_key: BTreeMap<Bytes, VersionSet>,
+    default_ttl_ms: u64,
+}
+
+impl View for Versions {
+    fn get(&self, key: &[u8]) -> Seen<'_> {
+        let latest = self.by_key.get(key).and_then(VersionSet::latest);
+        match latest.and_then(|it| Some((it.value.as_ref()?, it.expires_at_ms))) {
+            Some((value, expires_at_ms)) => Seen::Present { version: 1, expires_at_ms, value },
+            None => Seen::Absent,
+        }
+    }
+
+    fn default_ttl_ms(&self) -> u64 {
+        self.default_ttl_ms
+    }
+}
+
+/// Returns the error for a command whose result depends on a single current value.
+pub(crate) fn needs_consensus(what: &str) -> Reply {
+    ErrorKind::Rejected.reply(format_args!(
+        "{what} needs consensus, because every replica of a multi-master keyspace takes writes on \
+         its own: use a `paxos` keyspace"
+    ))
+}
+
+/// Checks a key, and the value that is written to it.
+pub(super) fn check(key: &[u8], value_size: usize) -> Result<()> {
+    if key.starts_with(RESERVED_PREFIX) {
+        return Err(ErrorKind::Rejected.error("keys that start with \\0evenkeel\\0 are reserved"));
+    } else if WRITTEN_BYTES_MAX < value_size {
+        return Err(ErrorKind::Rejected.error(format_args!(
+            "value is {value_size} bytes, at most {WRITTEN_BYTES_MAX} are allowed in a \
+             multi-master keyspace"
+        )));
+    }
+    Ok(())
+}
+
+impl MultiMaster {
+    pub(crate) fn execute(
+        self: &Rc<Self>,
+        keyspace: KeyspaceId,
+        arguments: &Arguments<'_>,
+        command: &Command<'_>,
+        order: &PipelineOrder,
+    ) -> Execution {
+        let mut written = Slots::None;
+        let kind = match command::access(command) {
+            Access::Read => Kind::Read,
+            Access::Elsewhere => Kind::Exclusive,
+            Access::Write if is_supported(command) => {
+                command::keys(command).for_each(|key| written.add(slots::slot(key)));
+                Kind::Write
+            }
+            Access::Write => {
+                let name = String::from_utf8_lossy(arguments.get(0).unwrap_or_default());
+                let name = name.to_ascii_uppercase();
+                return Execution::Done(match command {
+                    Command::Set { .. } | Command::Expire { .. } => {
+                        needs_consensus(&format!("{name} with a condition or GET"))
+                    }
+                    _ => needs_consensus(&name),
+                });
+            }
+        };
+        let (this, owned) = (Rc::clone(self), OwnedCommand::new(arguments));
+        self.start(keyspace, order, order.enter(kind, written), async move |call| {
+            let arguments = owned.arguments();
+            let command = parse(&arguments).map_err(|it| RequestError::decode(it.to_string()))?;
+            match kind {
+                Kind::Exclusive => this.run_on_all_keys(call, &command).await,
+                _ => this.run(call, &command).await,
+            }
+        })
+    }
+
+    /// Estimates the size of a key's value in a reply.
+    pub(crate) fn value_size(&self, keyspace: KeyspaceId, key: &[u8]) -> usize {
+        let replicas = self.replicas.borrow();
+        let size = replicas.get(&keyspace).and_then(|it| it.store.size_of(slots::slot(key), key));
+        size.unwrap_or(WRITTEN_BYTES_MAX)
+    }
+
+    /// Runs `work` at the connection's consistency level, once earlier commands allow it.
+    pub(super) fn start(
+        self: &Rc<Self>,
+        keyspace: KeyspaceId,
+        order: &PipelineOrder,
+        entry: Entry,
+        work: impl AsyncFnOnce(Call) -> Result<Reply> + 'static,
+    ) -> Execution {
+        let default = self.placement.map().catalog().get(keyspace).map(|it| it.consistency);
+        let Some(default) = default else { return Execution::Done(dropped().into()) };
+        let (this, level) = (Rc::clone(self), order.consistency().unwrap_or(default));
+        Execution::Pending(Box::pin(async move {
+            let _permit = match entry {
+                Entry::Now(permit) => Some(permit),
+                Entry::Later(receiver) => receiver.await.ok(),
+            };
+            let call = Call { keyspace, level, deadline_us: this.deadline_us() };
+            work(call).await.unwrap_or_else(Reply::from)
+        }))
+    }
+
+    pub(super) fn default_ttl_ms(&self, keyspace: KeyspaceId) -> u64 {
+        self.placement.map().catalog().get(keyspace).map_or(0, |it| it.default_ttl_ms)
+    }
+
+    pub(super) async fn run(self: &Rc<Self>, call: Call, command: &Command<'_>) -> Result<Reply> {
+        command::keys(command).try_for_each(|key| check(key, 0))?;
+        let is_blind = match command {
+            Command::Set { options, .. } => options.expiry != Expiry::Keep,
+            _ => matches!(command, Command::MSet { .. }),
+        };
+        let default_ttl_ms = self.default_ttl_ms(call.keyspace);
+        let mut view = Versions { by_key: BTreeMap::new(), default_ttl_ms };
+        if !(is_blind && call.level == Consistency::One) {
+            let keeps_values =
+                command::returns_values(command) || command::keys(command).count() == 1;
+            view.by_key = self.read_all(call, command, !is_blind, keeps_values).await?;
+        }
+        let now_ms = self.now_ms();
+        let command::Outcome::Done { reply, writes, .. } =
+            command::evaluate(command, &view, now_ms)
+        else {
+            unreachable!("the view has all values");
+        };
+        let mut changes: BTreeMap<&[u8], (Option<Bytes>, u64)> = BTreeMap::new();
+        for write in writes {
+            match write {
+                command::Write::Put { key, value, expires_at_ms } => {
+                    check(key, value.len())?;
+                    changes.insert(key, (Some(Bytes::copy_from_slice(&value)), expires_at_ms))
+                }
+                command::Write::Delete { key } => changes.insert(key, (None, 0)),
+            };
+        }
+        // `DEL` also covers values that a later delete hides, and `SET` with a past expiry time
+        // replaces a value that it has not read.
+        let has_value = |key: &[u8]| {
+            view.by_key
+                .get(key)
+                .is_none_or(|it| it.siblings().iter().any(|it| it.value_at(now_ms).is_some()))
+        };
+        let is_delete = matches!(command, Command::Del { .. });
+        for key in command::keys(command).filter(|_| (is_delete || is_blind) && !reply.is_error()) {
+            if has_value(key) {
+                changes.entry(key).or_insert((None, 0));
+            }
+        }
+        let write = |(key, (value, expires_at_ms)): (&[u8], _)| {
+            let read = view.by_key.get(key).cloned().unwrap_or_default();
+            Write {
+                key: Bytes::copy_from_slice(key),
+                value,
+                expires_at_ms,
+                context: encode_vector(read.context()),
+                replaces_all: is_blind || is_delete,
+                after: read.latest().map_or(0, |sibling| sibling.timestamp.0),
+            }
+        };
+        self.write_all(call, changes.into_iter().map(write).collect()).await?;
+        Ok(reply)
+    }
+
+    async fn read_all(
+        self: &Rc<Self>,
+        call: Call,
+        command: &Command<'_>,
+        writes_back: bool,
+        keeps_values: bool,
+    ) -> Result<BTreeMap<Bytes, VersionSet>> {
+        let keys: Vec<Bytes> = command::keys(command).map(Bytes::copy_from_slice).collect();
+        let (mut by_key, mut size) = (BTreeMap::new(), 0);
+        for keys in keys.chunks(WINDOW) {
+            let call = Call { deadline_us: self.deadline_us(), ..call };
+            let reads = keys.iter().map(|key| Rc::clone(self).read(call, key.clone(), writes_back));
+            for (key, versions) in keys.iter().zip(join_all(reads).await) {
+                let versions = if keeps_values { versions? } else { versions?.without_values() };
+                size += versions
+                    .siblings()
+                    .iter()
+                    .flat_map(|it| &it.value)
+                    .map(Bytes::len)
+                    .sum::<usize>();
+                by_key.insert(key.clone(), versions);
+            }
+            if REPLY_SIZE_MAX < size {
+                return Err(ErrorKind::Rejected.error(format_args!(
+                    "the reply would be more than {REPLY_SIZE_MAX} bytes: ask for fewer keys"
+                )));
+            }
+        }
+        Ok(by_key)
+    }
+
+    /// Fails with an unknown outcome if only some of the writes have taken effect.
+    pub(super) async fn write_all(self: &Rc<Self>, call: Call, writes: Vec<Write>) -> Result<()> {
+        for (index, window) in writes.chunks(WINDOW).enumerate() {
+            let call = Call { deadline_us: self.deadline_us(), ..call };
+            let started = window.iter().map(|it| Rc::clone(self).write_version(call, it.clone()));
+            let results = join_all(started).await;
+            let is_refused = |it: &Result<()>| {
+                it.as_ref().is_err_and(|it| it.kind().outcome() == Outcome::NotApplied)
+            };
+            let is_partial = index != 0 || !results.iter().all(is_refused);
+            match results.into_iter().find_map(Result::err) {
+                Some(error) if is_partial => return Err(partial(error)),
+                Some(error) => return Err(error),
+                None => (),
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns the error for a command that has failed after some of its writes.
+pub(super) fn partial(error: RequestError) -> RequestError {
+    if error.kind().outcome() != Outcome::NotApplied {
+        return error;
+    }
+    let detail = error.detail().trim_end_matches("; nothing was changed");
+    ErrorKind::Incomplete.error(format_args!("only some keys may have been written: {detail}"))
+}
+
+/// Returns whether a write has a meaning without consensus.
+fn is_supported(command: &Command<'_>) -> bool {
+    matches!(
+        command,
+        Command::Set { options: SetOptions { condition: None, get: false, .. }, .. }
+            | Command::MSet { .. }
+            | Command::Del { .. }
+            | Command::Expire { condition: None, .. }
+            | Command::Persist { .. }
+            | Command::GetEx { .. }
+    )
+}

@@ -1,0 +1,216 @@
+//! Reads and writes one key at a consistency level. Any node can coordinate.
+//!
+//! **Invariant.** A read above `one` answers only when enough replicas have its result, so a later
+//! read cannot return an earlier one. A hint never counts as an acknowledgement.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::catalog::{Consistency, KeyspaceId, ShardId};
+use evenkeel_core::placement::slots;
+use evenkeel_engine::version::VersionSet;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
+use evenkeel_wire::peer::multi_master::{Merge, Operation, Response, Write};
+use tokio::sync::mpsc;
+
+use super::layout::Layout;
+use super::{MultiMaster, Result, decode_set, digest, dropped, encode_set};
+use crate::context::now;
+use crate::multi_master_bugs::MultiMasterBug;
+
+/// The keyspace, the consistency level and the deadline of a client's command.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Call {
+    pub(super) keyspace: KeyspaceId,
+    pub(super) level: Consistency,
+    pub(super) deadline_us: u64,
+}
+
+type Answers = Vec<(ReplicaId, Response)>;
+
+impl MultiMaster {
+    pub(super) fn layout_of(&self, keyspace: KeyspaceId, slot: u16) -> Result<Layout> {
+        let map = self.placement.map();
+        let shard = map.catalog().get(keyspace).ok_or_else(dropped)?.shard_of(slot);
+        Layout::of(&map, ShardId { keyspace, shard }).ok_or_else(dropped)
+    }
+
+    /// Returns the merged versions of a key. `writes_back` may be false if a write replaces them.
+    pub(super) async fn read(
+        self: Rc<Self>,
+        call: Call,
+        key: Bytes,
+        writes_back: bool,
+    ) -> Result<VersionSet> {
+        let slot = slots::slot(&key);
+        let (layout, answers) = self.query(call, slot, Operation::Read(key.clone())).await?;
+        let (mut merged, mut digests) = (VersionSet::default(), Vec::new());
+        for (node, response) in answers {
+            let versions = decode_set(&response.versions)?;
+            digests.push((node, digest(&key, &versions)));
+            merged.merge(&versions);
+        }
+        let (wanted, count) = (digest(&key, &merged), digests.len());
+        let current: Vec<_> =
+            digests.into_iter().filter(|it| it.1 == wanted).map(|it| it.0).collect();
+        if current.len() < count && writes_back && !MultiMasterBug::NoWriteBack.is_planted() {
+            self.count(|counters| counters.read_repairs += 1);
+            let merge = Merge { key, versions: encode_set(&merged), returns_newer: false };
+            let written = self.replicate(call, layout, merge, current).await;
+            written.map_err(|shortage| ErrorKind::NoReplicas.error(shortage))?;
+        }
+        Ok(merged)
+    }
+
+    /// Has one replica store a new version, and sends the result to the others.
+    pub(super) async fn write_version(self: Rc<Self>, call: Call, write: Write) -> Result<()> {
+        let (key, operation) = (write.key.clone(), Operation::Write(write));
+        let (layout, writer, response) = loop {
+            let layout = self.layout_of(call.keyspace, slots::slot(&key))?;
+            let reachable = self.by_preference(&layout);
+            if !layout.is_satisfied(call.level, &reachable) {
+                return Err(not_applied(&layout, call.level, reachable.len()));
+            }
+            match self.call_any(&layout, &operation, call.deadline_us).await {
+                Ok((writer, response)) => break (layout, writer, response),
+                Err(error) if error.kind().outcome() != Outcome::NotApplied => {
+                    return Err(unknown(&layout.describe_shortage(call.level, 0)));
+                }
+                Err(error) if !error.kind().is_transient() => return Err(error),
+                Err(_) if self.may_retry(call, &layout) => (),
+                Err(_) => return Err(not_applied(&layout, call.level, 0)),
+            }
+        };
+        let merge = Merge { key, versions: response.versions, returns_newer: false };
+        self.replicate(call, layout, merge, vec![writer]).await.map_err(|it| unknown(&it))
+    }
+
+    /// Sends a read-only operation to enough replicas of a hash slot, and returns their responses.
+    pub(super) async fn query(
+        self: &Rc<Self>,
+        call: Call,
+        slot: u16,
+        operation: Operation,
+    ) -> Result<(Layout, Answers)> {
+        loop {
+            let layout = self.layout_of(call.keyspace, slot)?;
+            let answers = match call.level {
+                Consistency::One => {
+                    self.call_any(&layout, &operation, call.deadline_us).await.into_iter().collect()
+                }
+                _ => self.call_all(call, &layout, &operation, &mut Vec::new()).await,
+            };
+            let nodes: Vec<ReplicaId> = answers.iter().map(|(node, _)| *node).collect();
+            if layout.is_satisfied(call.level, &nodes) {
+                return Ok((layout, answers));
+            } else if !self.may_retry(call, &layout) {
+                return Err(not_applied(&layout, call.level, nodes.len()));
+            }
+        }
+    }
+
+    /// Tries the replicas in turn until one has served the operation, or may have.
+    pub(super) async fn call_any(
+        self: &Rc<Self>,
+        layout: &Layout,
+        operation: &Operation,
+        deadline_us: u64,
+    ) -> Result<(ReplicaId, Response)> {
+        let mut last_error = ErrorKind::NoReplicas.error("no replica of the shard is reachable");
+        for node in self.by_preference(layout) {
+            match self.call(node, layout, operation.clone(), deadline_us).await {
+                Ok(response) => return Ok((node, response)),
+                Err(error) if error.kind().outcome() != Outcome::NotApplied => return Err(error),
+                Err(error) if error.kind() == ErrorKind::Rejected => return Err(error),
+                Err(error) => last_error = error,
+            }
+        }
+        Err(last_error)
+    }
+
+    /// Sends versions to the replicas that are not in `done`, and waits until enough have them. An
+    /// error describes how many answered.
+    async fn replicate(
+        self: &Rc<Self>,
+        call: Call,
+        mut layout: Layout,
+        merge: Merge,
+        mut done: Vec<ReplicaId>,
+    ) -> std::result::Result<(), String> {
+        let (slot, operation) = (slots::slot(&merge.key), Operation::Merge(merge));
+        loop {
+            self.call_all(call, &layout, &operation, &mut done).await;
+            if layout.is_satisfied(call.level, &done) {
+                return Ok(());
+            }
+            let shortage = layout.describe_shortage(call.level, done.len());
+            if !self.may_retry(call, &layout) {
+                return Err(shortage);
+            }
+            (layout, done) =
+                (self.layout_of(call.keyspace, slot).map_err(|_| shortage)?, Vec::new());
+        }
+    }
+
+    /// Sends an operation to all replicas that are not in `done`, and adds those that answer until the
+    /// level is met. The other requests continue, and a merge that fails becomes a hint.
+    async fn call_all(
+        self: &Rc<Self>,
+        call: Call,
+        layout: &Layout,
+        operation: &Operation,
+        done: &mut Vec<ReplicaId>,
+    ) -> Answers {
+        let (sender, mut receiver) = mpsc::unbounded_channel();
+        for node in layout.members().into_iter().filter(|node| !done.contains(node)) {
+            let (this, layout, sender) = (Rc::clone(self), layout.clone(), sender.clone());
+            let operation = operation.clone();
+            drop(runtime::spawn(async move {
+                let result = this.call(node, &layout, operation.clone(), call.deadline_us).await;
+                let response = match (result, operation) {
+                    (Ok(response), Operation::Merge(_)) => Some(response),
+                    (Err(_), Operation::Merge(merge)) => {
+                        this.add_hint(node, layout.shard, merge);
+                        MultiMasterBug::HintCountsTowardQuorum.is_planted().then(Response::default)
+                    }
+                    (result, _) => result.ok().filter(|response| !response.is_incomplete),
+                };
+                let _gone = response.map(|response| sender.send((node, response)));
+            }));
+        }
+        drop(sender);
+        let mut answers = Vec::new();
+        while !layout.is_satisfied(call.level, done)
+            && let Some(answer) = receiver.recv().await
+        {
+            done.push(answer.0);
+            answers.push(answer);
+        }
+        answers
+    }
+
+    /// Returns the reachable replicas. This node is the first, unless a move has yet to fill it.
+    fn by_preference(&self, layout: &Layout) -> Vec<ReplicaId> {
+        let mut nodes = layout.members();
+        nodes.retain(|node| self.is_reachable(*node));
+        let turn = usize::from(layout.shard.shard) % nodes.len().max(1);
+        nodes.rotate_left(turn);
+        nodes.sort_by_key(|node| (!layout.has_data(*node), !self.context.is_self(*node)));
+        nodes
+    }
+
+    fn may_retry(&self, call: Call, layout: &Layout) -> bool {
+        now().0 < call.deadline_us && !self.is_current(layout)
+    }
+}
+
+fn not_applied(layout: &Layout, level: Consistency, answered: usize) -> RequestError {
+    let shortage = layout.describe_shortage(level, answered);
+    ErrorKind::NoReplicas.error(format_args!("{shortage}; nothing was changed"))
+}
+
+fn unknown(shortage: &str) -> RequestError {
+    ErrorKind::Timeout.error(format_args!("{shortage}; the write may have taken effect"))
+}

@@ -1,0 +1,91 @@
+//! Stores this node's copy of a keyspace in a private consensus group, whose only voter is this node.
+//! That gives it the log's group commit, compaction, encryption and recovery.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::error::{ErrorKind, Outcome};
+use evenkeel_wire::reply::Reply;
+
+use super::{RESERVED_PREFIX, Result};
+use crate::command::Task;
+use crate::context::{NodeContext, Shards};
+use crate::router::GroupClient;
+use crate::storage::Storage;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(20);
+
+pub(super) struct LocalStore {
+    context: Rc<NodeContext>,
+    storage: Rc<Storage>,
+    client: Rc<GroupClient>,
+    group: u32,
+}
+
+impl LocalStore {
+    pub(super) fn new(
+        context: &Rc<NodeContext>,
+        storage: &Rc<Storage>,
+        client: &Rc<GroupClient>,
+        keyspace: KeyspaceId,
+    ) -> LocalStore {
+        LocalStore {
+            context: Rc::clone(context),
+            storage: Rc::clone(storage),
+            client: Rc::clone(client),
+            group: Shards { keyspace, count: 1 }.groups().start,
+        }
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        !self.context.is_stopping() && self.context.has_group(self.group)
+    }
+
+    pub(super) async fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        let task = Task::Command(OwnedCommand::of(&[b"GET", key]));
+        match self.client.try_call(self.group, task).await? {
+            Reply::Bulk(value) => Ok(Some(value)),
+            _ => Ok(None),
+        }
+    }
+
+    /// Sets or deletes a key durably. After an error the key is unchanged, unless the store has been
+    /// closed: an attempt with an unknown outcome is repeated until one succeeds.
+    pub(super) async fn put(&self, key: &[u8], value: Option<&[u8]>) -> Result<()> {
+        let command = match value {
+            Some(value) => OwnedCommand::of(&[b"SET", key, value]),
+            None => OwnedCommand::of(&[b"DEL", key]),
+        };
+        let mut is_in_doubt = false;
+        loop {
+            let task = Task::Command(command.clone());
+            let Err(error) = self.client.write(self.group, task).await.into_result() else {
+                return Ok(());
+            };
+            is_in_doubt |= error.kind().outcome() != Outcome::NotApplied;
+            if !is_in_doubt {
+                return Err(error);
+            } else if !self.is_open() {
+                return Err(ErrorKind::Stopping.error(""));
+            }
+            runtime::sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Returns the clients' keys in a hash slot. A `get` must have succeeded before, which shows that
+    /// the store is loaded.
+    pub(super) fn keys_in(&self, slot: u16) -> Vec<Bytes> {
+        let store = self.storage.store_of(self.group);
+        let keys = store.keys_in(slot).filter(|(key, _)| !key.starts_with(RESERVED_PREFIX));
+        keys.map(|(key, _)| Bytes::copy_from_slice(key)).collect()
+    }
+
+    /// Returns the size of a key's versions, if this node has them.
+    pub(super) fn size_of(&self, slot: u16, key: &[u8]) -> Option<usize> {
+        Some(self.storage.store_of(self.group).peek(slot, key)?.size as usize)
+    }
+}

@@ -1,0 +1,195 @@
+//! Multi-master keyspaces. See docs/design/multi-master.md.
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `commands`, `versioned`, `all_keys` | turn client commands into reads and writes |
+//! | `coordinator` | reads and writes a key at a consistency level |
+//! | `layout` | the replicas of a shard, and which sets of them are quorums |
+//! | `rpc` | sends requests to replicas, on this node or another |
+//! | `serve` | handles those requests |
+//! | `replica`, `shard` | this node's copy of a keyspace, and its state for each shard |
+//! | `local_store` | keeps that copy in the log |
+//! | `hints` | writes that wait for a replica to return |
+//! | `anti_entropy` | makes two replicas equal |
+//! | `maintenance` | schedules anti-entropy, finishes moves and purges tombstones |
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_core::placement::catalog::{KeyspaceId, Mode};
+use evenkeel_engine::version::{HybridClock, VersionSet, VersionVector};
+use evenkeel_runtime as runtime;
+use evenkeel_wire::error::{ErrorKind, RequestError};
+
+use self::hints::Hints;
+use self::local_store::LocalStore;
+use self::replica::Replica;
+use self::rpc::Calls;
+use crate::api::MultiMasterStatus;
+use crate::context::{NodeContext, PLACEMENT_GROUP};
+use crate::placement::Placement;
+use crate::replication::Groups;
+use crate::router::GroupClient;
+use crate::state_machine::Moment;
+use crate::storage::Storage;
+use crate::transport::Peers;
+
+pub(crate) use self::commands::needs_consensus;
+
+mod all_keys;
+mod anti_entropy;
+mod commands;
+mod coordinator;
+mod hints;
+mod layout;
+mod local_store;
+mod maintenance;
+mod replica;
+mod rpc;
+mod serve;
+mod shard;
+mod versioned;
+
+/// Keys with this prefix hold a replica's own state.
+const RESERVED_PREFIX: &[u8] = b"\0evenkeel\0";
+/// Maximum total size and number of the siblings that one replica has written to a key. The siblings
+/// of all replicas together then fit in one value.
+const WRITTEN_BYTES_MAX: usize = 120 * 1024;
+const WRITTEN_COUNT_MAX: usize = 16;
+
+type Result<T> = std::result::Result<T, RequestError>;
+
+/// Serves all multi-master keyspaces of a node.
+pub(crate) struct MultiMaster {
+    context: Rc<NodeContext>,
+    storage: Rc<Storage>,
+    peers: Rc<Peers>,
+    placement: Rc<Placement>,
+    client: Rc<GroupClient>,
+    /// Whether this node's log has ever been corrupt.
+    was_damaged: bool,
+    replicas: RefCell<BTreeMap<KeyspaceId, Rc<Replica>>>,
+    clock: RefCell<HybridClock>,
+    calls: Calls,
+    hints: RefCell<Hints>,
+    counters: Cell<MultiMasterStatus>,
+}
+
+impl MultiMaster {
+    pub(crate) fn new(
+        context: &Rc<NodeContext>,
+        storage: &Rc<Storage>,
+        peers: &Rc<Peers>,
+        placement: &Rc<Placement>,
+        groups: &Groups,
+        client: &Rc<GroupClient>,
+    ) -> Rc<MultiMaster> {
+        Rc::new(MultiMaster {
+            context: Rc::clone(context),
+            storage: Rc::clone(storage),
+            peers: Rc::clone(peers),
+            placement: Rc::clone(placement),
+            client: Rc::clone(client),
+            was_damaged: groups.get(PLACEMENT_GROUP).machine().discarded_upto.0 != 0,
+            replicas: RefCell::default(),
+            clock: RefCell::default(),
+            calls: Calls::default(),
+            hints: RefCell::default(),
+            counters: Cell::default(),
+        })
+    }
+
+    /// Follows the keyspaces that this node has opened or closed.
+    pub(crate) fn reconcile(self: &Rc<Self>) {
+        let (map, mut replicas) = (self.placement.map(), self.replicas.borrow_mut());
+        replicas.retain(|id, _| self.context.is_open(*id));
+        for entry in map.catalog().keyspaces().iter().filter(|it| it.mode == Mode::MultiMaster) {
+            if self.context.is_open(entry.id) && !replicas.contains_key(&entry.id) {
+                let store = LocalStore::new(&self.context, &self.storage, &self.client, entry.id);
+                let replica = Rc::new(Replica::new(entry, store, self.was_damaged));
+                replicas.insert(entry.id, Rc::clone(&replica));
+                drop(runtime::spawn(Rc::clone(self).maintain(replica)));
+            }
+        }
+    }
+
+    pub(crate) fn status(&self) -> MultiMasterStatus {
+        let mut status = self.counters.get();
+        (status.hints, status.hint_bytes) = self.hints.borrow().totals();
+        let now_ms = self.now_ms();
+        status.tombstones = self.replicas.borrow().values().map(|it| it.dead_count(now_ms)).sum();
+        status
+    }
+
+    fn count(&self, change: impl FnOnce(&mut MultiMasterStatus)) {
+        let mut counters = self.counters.get();
+        change(&mut counters);
+        self.counters.set(counters);
+    }
+
+    /// Returns the wall time, or that of the majority if this node's clock is wrong.
+    fn now_ms(&self) -> u64 {
+        self.peers.majority_clock().correct(Moment::now()).wall_ms
+    }
+}
+
+/// Returns a hash of a key and its siblings' dots, or 0 if it has none. It is sent to other nodes.
+fn digest(key: &[u8], versions: &VersionSet) -> u64 {
+    if versions.siblings().is_empty() {
+        return 0;
+    }
+    let numbers = versions.siblings().iter().flat_map(|it| [it.dot.actor, it.dot.counter]);
+    stable_hash(key.iter().copied().chain(numbers.flat_map(u64::to_le_bytes)))
+}
+
+/// FNV-1a, followed by the finalizer of SplitMix64. It must be the same in every release.
+fn stable_hash(bytes: impl Iterator<Item = u8>) -> u64 {
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
+    let hash = bytes.fold(0xcbf2_9ce4_8422_2325, step);
+    let hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+    let hash = (hash ^ hash >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
+    hash ^ hash >> 31
+}
+
+fn encode_set(versions: &VersionSet) -> Bytes {
+    versions.encode(&VersionVector::default()).into()
+}
+
+fn decode_set(bytes: &Bytes) -> Result<VersionSet> {
+    VersionSet::decode(bytes.clone(), &VersionVector::default()).ok_or_else(malformed)
+}
+
+fn encode_vector(vector: &VersionVector) -> Bytes {
+    let mut bytes = Vec::new();
+    vector.encode(&mut bytes);
+    bytes.into()
+}
+
+fn decode_vector(mut bytes: &[u8]) -> Result<VersionVector> {
+    VersionVector::decode(&mut bytes).ok_or_else(malformed)
+}
+
+fn malformed() -> RequestError {
+    ErrorKind::InvalidPeerReply.error("malformed versions")
+}
+
+fn dropped() -> RequestError {
+    ErrorKind::Rejected.error("the keyspace has been dropped")
+}
+
+/// Runs futures concurrently, and returns their results in order.
+async fn join_all<T: 'static>(
+    futures: impl IntoIterator<Item = impl Future<Output = Result<T>> + 'static>,
+) -> Vec<Result<T>> {
+    let mut futures: Vec<_> = futures.into_iter().collect();
+    let Some(last) = futures.pop() else { return Vec::new() };
+    let tasks: Vec<_> = futures.into_iter().map(runtime::spawn).collect();
+    let (last, mut results) = (last.await, Vec::new());
+    for task in tasks {
+        results.push(task.await.unwrap_or_else(|| Err(ErrorKind::Stopping.error(""))));
+    }
+    results.push(last);
+    results
+}

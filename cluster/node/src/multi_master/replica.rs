@@ -1,0 +1,210 @@
+//! This node's copy of one keyspace: the versions of its keys, and a Merkle tree over them.
+//!
+//! The tree has one leaf for each hash slot, which is the XOR of its keys' digests. Inner nodes are
+//! computed on request. The leaves are rebuilt from the store after a restart.
+//!
+//! **Invariant.** A key is read or changed only under the lock of its hash slot. A future that changes
+//! a key must not be dropped before it completes.
+
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
+
+use bytes::Bytes;
+use evenkeel_core::placement::catalog::{Conflicts, KeyspaceEntry, KeyspaceId};
+use evenkeel_core::placement::slots::{self, SLOT_COUNT};
+use evenkeel_engine::version::{Sibling, VersionSet, VersionVector};
+use evenkeel_runtime as runtime;
+use tokio::sync::{Mutex, MutexGuard};
+
+use super::local_store::LocalStore;
+use super::shard::Shard;
+use super::{Result, digest, stable_hash};
+use crate::command::VALUE_LOST_ERROR;
+
+/// Hash slots share this many locks.
+const LOCK_COUNT: usize = 1024;
+/// Number of bits of a key's position that order the keys of a hash slot.
+pub(super) const HASH_BITS: u32 = 39;
+/// Number of keys that a scan reads before it lets other tasks run.
+const KEYS_PER_STEP: usize = 64;
+
+pub(super) struct Replica {
+    pub(super) id: KeyspaceId,
+    pub(super) store: LocalStore,
+    pub(super) shards: Vec<Shard>,
+    conflicts: Conflicts,
+    locks: Vec<Mutex<()>>,
+    leaves: RefCell<Vec<u64>>,
+    /// Whether the shards' states have been read, so that keys can be served.
+    pub(super) is_loaded: Cell<bool>,
+    pub(super) has_tree: Cell<bool>,
+}
+
+/// A locked key and its versions.
+pub(super) struct Locked<'a> {
+    replica: &'a Replica,
+    key: &'a Bytes,
+    slot: u16,
+    pub(super) versions: VersionSet,
+    _guard: MutexGuard<'a, ()>,
+}
+
+/// Returns the position by which keys are ordered in listings.
+pub(super) fn position(key: &[u8]) -> u64 {
+    let hash = stable_hash(key.iter().copied()) >> (u64::BITS - HASH_BITS);
+    u64::from(slots::slot(key)) << HASH_BITS | hash
+}
+
+pub(super) fn positions(slots: &Range<u16>) -> Range<u64> {
+    u64::from(slots.start) << HASH_BITS..u64::from(slots.end) << HASH_BITS
+}
+
+impl Replica {
+    pub(super) fn new(entry: &KeyspaceEntry, store: LocalStore, was_damaged: bool) -> Replica {
+        Replica {
+            id: entry.id,
+            store,
+            shards: (0..entry.shards.len() as u16).map(|it| Shard::new(it, was_damaged)).collect(),
+            conflicts: entry.conflicts,
+            locks: (0..LOCK_COUNT).map(|_| Mutex::new(())).collect(),
+            leaves: RefCell::new(vec![0; SLOT_COUNT.into()]),
+            is_loaded: Cell::default(),
+            has_tree: Cell::default(),
+        }
+    }
+
+    /// Reads the shards' states and builds the Merkle tree. May be repeated after an error.
+    pub(super) async fn load(&self) -> Result<()> {
+        for shard in self.shards.iter().take_while(|_| !self.is_loaded.get()) {
+            shard.load(&self.store).await?;
+        }
+        self.is_loaded.set(true);
+        for slot in (0..SLOT_COUNT).filter(|slot| !self.store.keys_in(*slot).is_empty()) {
+            let _guard = self.guard(slot).await;
+            let mut leaf = 0;
+            for (index, key) in self.store.keys_in(slot).into_iter().enumerate() {
+                let versions = self.read(slot, &key).await?;
+                leaf ^= digest(&key, &versions);
+                self.track_death(slot, &key, &VersionSet::default(), &versions);
+                yield_at(index).await;
+            }
+            self.leaves.borrow_mut()[usize::from(slot)] = leaf;
+        }
+        self.has_tree.set(true);
+        Ok(())
+    }
+
+    pub(super) async fn lock<'a>(&'a self, key: &'a Bytes) -> Result<Locked<'a>> {
+        let slot = slots::slot(key);
+        let _guard = self.guard(slot).await;
+        let versions = self.read(slot, key).await?;
+        Ok(Locked { replica: self, key, slot, versions, _guard })
+    }
+
+    /// Returns one hash for each `width` hash slots.
+    pub(super) fn hashes(&self, slots: Range<u16>, width: usize) -> Vec<u64> {
+        let leaves = &self.leaves.borrow()[slots.start.into()..slots.end.into()];
+        leaves.chunks(width).map(|chunk| chunk.iter().fold(0, |hash, leaf| hash ^ leaf)).collect()
+    }
+
+    /// Returns about `count` keys at the start of a range of positions, and where they end.
+    pub(super) fn keys(&self, range: Range<u64>, count: usize) -> (Vec<Bytes>, u64) {
+        let (mut keys, mut last) = (Vec::new(), None);
+        for slot in range.start >> HASH_BITS..range.end.div_ceil(1 << HASH_BITS) {
+            let in_slot = self.store.keys_in(slot as u16).into_iter().map(|it| (position(&it), it));
+            let mut in_slot: Vec<_> = in_slot.filter(|(at, _)| range.contains(at)).collect();
+            in_slot.sort_unstable();
+            for (at, key) in in_slot {
+                if count <= keys.len() && last != Some(at) {
+                    return (keys, at);
+                }
+                last = Some(at);
+                keys.push(key);
+            }
+        }
+        (keys, range.end)
+    }
+
+    pub(super) fn dead_count(&self, now_ms: u64) -> u64 {
+        let count = |shard: &Shard| shard.dead.borrow().range(..(now_ms + 1, Bytes::new())).count();
+        self.shards.iter().map(count).sum::<usize>() as u64
+    }
+
+    /// Returns the time from which a key has no value, if that time comes.
+    pub(super) fn dead_from_ms(&self, versions: &VersionSet) -> Option<u64> {
+        let end_ms = |sibling: &Sibling| match sibling.value {
+            Some(_) => Some(sibling.expires_at_ms).filter(|ms| *ms != 0),
+            None => Some(0),
+        };
+        let latest = end_ms(versions.latest()?)?;
+        match self.conflicts {
+            Conflicts::Lww => Some(latest),
+            _ => versions.siblings().iter().try_fold(0, |ms, it| Some(end_ms(it)?.max(ms))),
+        }
+    }
+
+    fn shard_of(&self, slot: u16) -> &Shard {
+        &self.shards[usize::from(slot) * self.shards.len() / usize::from(SLOT_COUNT)]
+    }
+
+    async fn guard(&self, slot: u16) -> MutexGuard<'_, ()> {
+        self.locks[usize::from(slot) % LOCK_COUNT].lock().await
+    }
+
+    /// Reads a key whose slot is locked. A corrupt key is discarded, and anti-entropy restores it.
+    async fn read(&self, slot: u16, key: &Bytes) -> Result<VersionSet> {
+        let shard = self.shard_of(slot);
+        let versions = match self.store.get(key).await {
+            Ok(Some(bytes)) => VersionSet::decode(bytes, &shard.floor()),
+            Ok(None) => Some(VersionSet::empty(shard.floor())),
+            Err(error) if error.to_string() == VALUE_LOST_ERROR => None,
+            Err(error) => return Err(error),
+        };
+        if let Some(versions) = versions {
+            return Ok(versions);
+        }
+        tracing::warn!(
+            slot,
+            "a multi-master key is corrupt and will be copied from other replicas"
+        );
+        shard.reset(&self.store, true).await?;
+        self.store.put(key, None).await?;
+        shard.dead.borrow_mut().retain(|(_, dead), _| dead != key);
+        self.has_tree.set(false); // The key's digest is unknown.
+        Ok(VersionSet::default())
+    }
+
+    fn track_death(&self, slot: u16, key: &Bytes, old: &VersionSet, new: &VersionSet) {
+        let mut dead = self.shard_of(slot).dead.borrow_mut();
+        if let Some(ms) = self.dead_from_ms(old) {
+            dead.remove(&(ms, key.clone()));
+        }
+        if let Some(ms) = self.dead_from_ms(new) {
+            let dots: VersionVector = new.siblings().iter().map(|sibling| sibling.dot).collect();
+            dead.insert((ms, Bytes::copy_from_slice(key)), dots);
+        }
+    }
+}
+
+impl Locked<'_> {
+    /// Replaces the key's versions durably. A set without siblings removes the key.
+    pub(super) async fn store(&mut self, new: VersionSet) -> Result<()> {
+        let Locked { replica, key, slot, .. } = *self;
+        let change = digest(key, &self.versions) ^ digest(key, &new);
+        if change != 0 {
+            let encoded = new.encode(&replica.shard_of(slot).floor());
+            replica.store.put(key, (!new.siblings().is_empty()).then_some(&encoded)).await?;
+            replica.leaves.borrow_mut()[usize::from(slot)] ^= change;
+            replica.track_death(slot, key, &self.versions, &new);
+        }
+        self.versions = new;
+        Ok(())
+    }
+}
+
+/// Lets other tasks run at some steps of a loop over keys.
+pub(super) async fn yield_at(index: usize) {
+    if index.is_multiple_of(KEYS_PER_STEP) {
+        runtime::yield_now().await;
+    }
+}

@@ -1,0 +1,148 @@
+//! Sends a request to a replica, on this node or another, and waits for the response.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::error::{ErrorKind, RequestError};
+use evenkeel_wire::peer::multi_master::{Message, Operation, Request, Response};
+use tokio::sync::oneshot;
+
+use super::layout::Layout;
+use super::{MultiMaster, Result};
+use crate::context::now;
+
+/// Maximum number of requests that a node serves at one time. It refuses further ones.
+const SERVED_COUNT_MAX: usize = 8_192;
+const RETRY_PAUSE: Duration = Duration::from_millis(10);
+
+/// The requests in flight.
+pub(super) struct Calls {
+    /// Starts at a random number, so that a response to an earlier process matches no request.
+    last_id: Cell<u64>,
+    waiting: RefCell<BTreeMap<u64, oneshot::Sender<Response>>>,
+    served_count: Cell<usize>,
+}
+
+impl Default for Calls {
+    fn default() -> Calls {
+        let last_id = Cell::new(runtime::random_u64() >> 1);
+        Calls { last_id, waiting: RefCell::default(), served_count: Cell::default() }
+    }
+}
+
+impl MultiMaster {
+    pub(crate) fn receive(self: &Rc<Self>, from: ReplicaId, name: &str, message: Message) {
+        match message {
+            Message::Request(request) => {
+                self.placement.compare_maps(from, name, request.map_epoch);
+                let this = Rc::clone(self);
+                drop(runtime::spawn(async move {
+                    let response = this.respond(request, true).await;
+                    this.peers.send_multi_master(from, &Message::Response(response));
+                }));
+            }
+            Message::Response(response) => {
+                self.placement.compare_maps(from, name, response.map_epoch);
+                self.complete(response);
+            }
+            _ => (),
+        }
+    }
+
+    /// Returns the time at which a request that starts now times out.
+    pub(super) fn deadline_us(&self) -> u64 {
+        now().0 + self.context.config().request_timeout.as_micros() as u64
+    }
+
+    pub(super) fn is_reachable(&self, node: ReplicaId) -> bool {
+        self.context.is_self(node) || self.peers.is_responsive(node)
+    }
+
+    /// Sends a request, and repeats it while the replica is not ready and the layout is current.
+    pub(super) async fn call(
+        self: &Rc<Self>,
+        node: ReplicaId,
+        layout: &Layout,
+        operation: Operation,
+        deadline_us: u64,
+    ) -> Result<Response> {
+        let mut request = Request {
+            keyspace: layout.shard.keyspace.0.into(),
+            shard: layout.shard.shard.into(),
+            generation: layout.generation,
+            operation: Some(operation),
+            ..Request::default()
+        };
+        loop {
+            self.calls.last_id.update(|id| id + 1);
+            (request.id, request.map_epoch) = (self.calls.last_id.get(), self.peers.map_epoch());
+            match self.call_once(node, request.clone(), deadline_us).await {
+                Err(error)
+                    if error.kind() == ErrorKind::TryAgain
+                        && now().0 + (RETRY_PAUSE.as_micros() as u64) < deadline_us
+                        && self.is_current(layout) =>
+                {
+                    runtime::sleep(RETRY_PAUSE).await;
+                }
+                result => return result,
+            }
+        }
+    }
+
+    pub(super) fn is_current(&self, layout: &Layout) -> bool {
+        let map = self.placement.map();
+        map.catalog().shard(layout.shard).is_some_and(|it| it.generation == layout.generation)
+    }
+
+    async fn call_once(
+        self: &Rc<Self>,
+        node: ReplicaId,
+        request: Request,
+        deadline_us: u64,
+    ) -> Result<Response> {
+        let id = request.id;
+        if self.context.is_self(node) {
+            // In its own task, so that a timeout does not interrupt a write.
+            let this = Rc::clone(self);
+            drop(runtime::spawn(async move { this.complete(this.respond(request, false).await) }));
+        } else if !self.peers.send_multi_master(node, &Message::Request(request)) {
+            let name = self.placement.name_of(node);
+            return Err(ErrorKind::NoReplicas.error(format_args!("`{name}` is not reachable")));
+        }
+        let (sender, receiver) = oneshot::channel();
+        self.calls.waiting.borrow_mut().insert(id, sender);
+        let left = Duration::from_micros(deadline_us.saturating_sub(now().0));
+        match runtime::timeout(left, receiver).await {
+            Ok(Ok(response)) if response.error.is_empty() => Ok(response),
+            Ok(Ok(response)) => Err(RequestError::decode(response.error)),
+            _ => {
+                self.calls.waiting.borrow_mut().remove(&id);
+                let name = self.placement.name_of(node);
+                Err(ErrorKind::Timeout.error(format_args!("`{name}` did not answer in time")))
+            }
+        }
+    }
+
+    fn complete(&self, response: Response) {
+        if let Some(sender) = self.calls.waiting.borrow_mut().remove(&response.id) {
+            let _gone = sender.send(response);
+        }
+    }
+
+    async fn respond(self: &Rc<Self>, request: Request, is_remote: bool) -> Response {
+        let (id, served_count) = (request.id, &self.calls.served_count);
+        served_count.update(|count| count + 1);
+        let result = match served_count.get() <= SERVED_COUNT_MAX {
+            true => self.serve(request, is_remote).await,
+            false => Err(ErrorKind::Busy.error("a replica has too many requests in progress")),
+        };
+        served_count.update(|count| count - 1);
+        let failed =
+            |error: RequestError| Response { error: error.to_string(), ..Response::default() };
+        Response { id, map_epoch: self.peers.map_epoch(), ..result.unwrap_or_else(failed) }
+    }
+}

@@ -1,0 +1,186 @@
+//! Handles the requests to this node's replicas.
+
+use std::ops::Range;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
+use evenkeel_engine::version::{Sibling, Timestamp, VersionSet};
+use evenkeel_wire::error::{ErrorKind, Outcome};
+use evenkeel_wire::peer::multi_master::{Hashes, List, Merge, Operation, Request, Response, Write};
+
+use super::layout::Layout;
+use super::replica::{Replica, positions, yield_at};
+use super::shard::Shard;
+use super::{
+    MultiMaster, Result, WRITTEN_BYTES_MAX, WRITTEN_COUNT_MAX, decode_set, decode_vector, digest,
+    encode_set, encode_vector, malformed,
+};
+use crate::multi_master_bugs::MultiMasterBug;
+
+/// Maximum number of keys in one listing.
+pub(super) const LISTED_COUNT_MAX: u32 = 512;
+
+impl MultiMaster {
+    /// A node that is no longer a replica still serves its own requests, to hand its data over.
+    pub(super) async fn serve(
+        self: &Rc<Self>,
+        request: Request,
+        is_remote: bool,
+    ) -> Result<Response> {
+        let keyspace = KeyspaceId(request.keyspace as u16);
+        let id = ShardId { keyspace, shard: request.shard as u16 };
+        let layout = Layout::of(&self.placement.map(), id).filter(|layout| {
+            layout.generation == request.generation
+                && (!is_remote || layout.is_member(self.context.replica()))
+        });
+        let replica = self.replicas.borrow().get(&keyspace).cloned();
+        let Some((layout, replica)) = layout.zip(replica.filter(|it| it.is_loaded.get())) else {
+            return Err(ErrorKind::TryAgain.error("a replica of the shard is not ready"));
+        };
+        let shard = &replica.shards[usize::from(id.shard)];
+        let (actor, was_incomplete) = (shard.stored().actor, shard.stored().is_incomplete);
+        let versions = |versions| Response { versions, ..Response::default() };
+        let response = match request.operation.ok_or_else(malformed)? {
+            Operation::Read(key) => {
+                let locked = replica.lock(&key).await?;
+                let _is_current = shard.begin_write(layout.generation)?;
+                Ok(versions(encode_set(&locked.versions)))
+            }
+            Operation::Write(write) => {
+                self.write(&replica, shard, &layout, write).await.map(versions)
+            }
+            Operation::Merge(merge) => {
+                self.merge(&replica, shard, &layout, merge).await.map(versions)
+            }
+            Operation::List(range) => list(&replica, shard, &layout, range).await,
+            Operation::Hashes(range) => hashes(&replica, shard, &layout, range).await,
+            Operation::Advance(advance) => {
+                let floor = decode_vector(&advance.floor)?;
+                let extend = shard.update(&replica.store, |stored| {
+                    if stored.actor == advance.actor {
+                        stored.floor.join(&floor);
+                    }
+                });
+                extend.await.map(|()| Response::default())
+            }
+            Operation::Repair(()) => Box::pin(self.repair(&replica, &layout)).await,
+        };
+        // The caller repeats a request that the local store was not ready for.
+        let response = response.map_err(|error| match error.kind() {
+            kind if kind.is_transient() && kind.outcome() == Outcome::NotApplied => {
+                ErrorKind::TryAgain.error(error.detail())
+            }
+            _ => error,
+        })?;
+        let is_incomplete = was_incomplete || shard.stored().is_incomplete;
+        Ok(Response { actor, is_incomplete, ..response })
+    }
+
+    /// Stores a new version, and returns all versions of its key.
+    async fn write(
+        &self,
+        replica: &Replica,
+        shard: &Shard,
+        layout: &Layout,
+        write: Write,
+    ) -> Result<Bytes> {
+        let Write { key, value, expires_at_ms, context, replaces_all, after } = write;
+        let mut replaced = decode_vector(&context)?;
+        let mut locked = replica.lock(&key).await?;
+        let ticket = shard.begin_write(layout.generation)?;
+        let mut versions = locked.versions.clone();
+        if replaces_all {
+            replaced.join(versions.context());
+        }
+        let dot = shard.next_dot(&replica.store, &ticket).await?;
+        let latest = versions.latest().map(|sibling| sibling.timestamp).unwrap_or_default();
+        let (now_ms, after) = (self.now_ms(), latest.max(Timestamp(after)));
+        if now_ms < latest.ms() && MultiMasterBug::AheadClockWins.is_planted() {
+            return Ok(encode_set(&versions));
+        }
+        let timestamp = self.clock.borrow_mut().tick(now_ms, after);
+        versions.write(&replaced, Sibling { dot, timestamp, value, expires_at_ms });
+        check_written(&versions, dot.actor)?;
+        locked.store(versions).await?;
+        let encoded = encode_set(&locked.versions);
+        if replica.dead_from_ms(&locked.versions) == Some(0)
+            && MultiMasterBug::TombstonePurgedEarly.is_planted()
+        {
+            locked.store(VersionSet::default()).await?;
+        }
+        Ok(encoded)
+    }
+
+    async fn merge(
+        &self,
+        replica: &Replica,
+        shard: &Shard,
+        layout: &Layout,
+        merge: Merge,
+    ) -> Result<Bytes> {
+        let mut versions = decode_set(&merge.versions)?;
+        let received = digest(&merge.key, &versions);
+        if let Some(latest) = versions.latest() {
+            self.clock.borrow_mut().observe(self.now_ms(), latest.timestamp);
+        }
+        let mut locked = replica.lock(&merge.key).await?;
+        let _ticket = shard.begin_write(layout.generation)?;
+        versions.merge(&locked.versions);
+        if replica.dead_from_ms(&versions) == Some(0)
+            && MultiMasterBug::TombstonePurgedEarly.is_planted()
+        {
+            versions = VersionSet::default();
+        }
+        locked.store(versions).await?;
+        let is_newer = merge.returns_newer && digest(&merge.key, &locked.versions) != received;
+        Ok(if is_newer { encode_set(&locked.versions) } else { Bytes::new() })
+    }
+}
+
+/// Checks the limits on the siblings that one actor has written.
+fn check_written(versions: &VersionSet, actor: u64) -> Result<()> {
+    let own = || versions.siblings().iter().filter(|sibling| sibling.dot.actor == actor);
+    let size: usize = own().filter_map(|sibling| sibling.value.as_ref()).map(Bytes::len).sum();
+    if WRITTEN_COUNT_MAX < own().count() || WRITTEN_BYTES_MAX < size {
+        return Err(ErrorKind::Rejected.error(format_args!(
+            "the siblings that one node has written to a key are limited to {WRITTEN_COUNT_MAX} \
+             versions and {WRITTEN_BYTES_MAX} bytes: replace them, with the context from VGET"
+        )));
+    }
+    Ok(())
+}
+
+async fn list(replica: &Replica, shard: &Shard, layout: &Layout, list: List) -> Result<Response> {
+    let all = positions(&layout.slots);
+    let range = list.start.max(all.start)..list.end.min(all.end);
+    // The floor must not be later than the list of keys.
+    let floor = shard.floor();
+    let (keys, end) = replica.keys(range, list.count.clamp(1, LISTED_COUNT_MAX) as usize);
+    let mut sets = Vec::new();
+    for (index, key) in keys.iter().enumerate() {
+        let versions = replica.lock(key).await?.versions;
+        sets.push(versions.without_values().encode(&floor).into());
+        yield_at(index + 1).await;
+    }
+    Ok(Response { versions: encode_vector(&floor), keys, sets, end, ..Response::default() })
+}
+
+async fn hashes(
+    replica: &Replica,
+    shard: &Shard,
+    layout: &Layout,
+    hashes: Hashes,
+) -> Result<Response> {
+    let slots: Range<u16> = hashes.start as u16..hashes.end as u16;
+    let is_inside = layout.slots.start <= slots.start && slots.end <= layout.slots.end;
+    if slots.is_empty() || !is_inside || hashes.width == 0 {
+        return Err(malformed());
+    }
+    shard.fence(&replica.store, layout.generation).await?;
+    if !replica.has_tree.get() {
+        return Err(ErrorKind::TryAgain.error("a replica is still reading its keys"));
+    }
+    let (floor, numbers) = (shard.floor(), replica.hashes(slots, hashes.width as usize));
+    Ok(Response { versions: encode_vector(&floor), numbers, ..Response::default() })
+}

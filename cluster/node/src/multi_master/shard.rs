@@ -1,0 +1,193 @@
+//! A replica's state for one shard: its actor, its counter and its floor.
+//!
+//! The *floor* is a version vector that applies to every key of the shard: the replica has seen each
+//! version in it, and has either stored it or knows that it was replaced.
+//!
+//! **Invariant.** No dot is used twice. Counters are reserved durably before their use, and a replica
+//! that has lost data takes a new actor.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::{Buf, BufMut, Bytes};
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_engine::version::{Dot, VersionVector};
+use evenkeel_runtime as runtime;
+use evenkeel_wire::error::ErrorKind;
+use tokio::sync::Mutex;
+
+use super::local_store::LocalStore;
+use super::{RESERVED_PREFIX, Result};
+use crate::command::VALUE_LOST_ERROR;
+use crate::multi_master_bugs::MultiMasterBug;
+
+/// Number of counters that one write of the state reserves.
+const RESERVED_COUNT: u64 = 1 << 16;
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The durable state: 8 actor, 8 reserved, 8 generation, 1 is_incomplete, floor.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct Stored {
+    pub(super) actor: u64,
+    /// No dot of the actor has a higher counter.
+    reserved: u64,
+    /// Requests of an earlier generation are refused, even after a restart with an older map.
+    pub(super) generation: u64,
+    /// The replica may have lost acknowledged writes, so it does not count for reads.
+    pub(super) is_incomplete: bool,
+    /// The floor, apart from the actor's own dots.
+    pub(super) floor: VersionVector,
+}
+
+pub(super) struct Shard {
+    key: Vec<u8>,
+    stored: RefCell<Stored>,
+    /// Held while the state is being written.
+    writing: Mutex<()>,
+    last_counter: Cell<u64>,
+    /// The writes in progress, by ticket, each with `last_counter` at its start.
+    writes: RefCell<BTreeMap<u64, u64>>,
+    next_ticket: Cell<u64>,
+    /// The floor of each other replica at the latest complete exchange with it.
+    pub(super) peer_floors: RefCell<BTreeMap<ReplicaId, VersionVector>>,
+    /// The keys that will have no value from some time on, with their siblings' dots.
+    pub(super) dead: RefCell<BTreeMap<(u64, Bytes), VersionVector>>,
+}
+
+/// Marks a write as in progress until it is dropped.
+pub(super) struct Ticket<'a>(&'a Shard, u64);
+
+impl Stored {
+    /// Returns the state of a replica that has seen nothing.
+    fn new(generation: u64, is_incomplete: bool) -> Stored {
+        let (actor, floor) = (runtime::random_u64(), VersionVector::default());
+        Stored { actor, reserved: 0, generation, is_incomplete, floor }
+    }
+
+    fn encode(&self) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        [self.actor, self.reserved, self.generation]
+            .into_iter()
+            .for_each(|it| bytes.put_u64_le(it));
+        bytes.push(self.is_incomplete.into());
+        self.floor.encode(&mut bytes);
+        bytes
+    }
+
+    fn decode(mut bytes: Bytes) -> Option<Stored> {
+        let mut number = || bytes.try_get_u64_le().ok();
+        let (actor, reserved, generation) = (number()?, number()?, number()?);
+        let is_incomplete = bytes.try_get_u8().ok()? != 0;
+        let floor = VersionVector::decode(&mut bytes)?;
+        Some(Stored { actor, reserved, generation, is_incomplete, floor })
+    }
+}
+
+impl Shard {
+    /// `was_damaged` says whether corruption may have erased a stored state.
+    pub(super) fn new(number: u16, was_damaged: bool) -> Shard {
+        Shard {
+            key: [RESERVED_PREFIX, number.to_string().as_bytes()].concat(),
+            stored: RefCell::new(Stored::new(0, was_damaged)),
+            writing: Mutex::new(()),
+            last_counter: Cell::default(),
+            writes: RefCell::default(),
+            next_ticket: Cell::default(),
+            peer_floors: RefCell::default(),
+            dead: RefCell::default(),
+        }
+    }
+
+    /// Reads the stored state, if there is one.
+    pub(super) async fn load(&self, store: &LocalStore) -> Result<()> {
+        let stored = match store.get(&self.key).await {
+            Ok(None) => return Ok(()),
+            Ok(Some(bytes)) => Stored::decode(bytes),
+            Err(error) if error.to_string() == VALUE_LOST_ERROR => None,
+            Err(error) => return Err(error),
+        };
+        let Some(stored) = stored else { return self.reset(store, true).await };
+        if !MultiMasterBug::DotReused.is_planted() {
+            self.last_counter.set(stored.reserved);
+        }
+        self.stored.replace(stored);
+        Ok(())
+    }
+
+    pub(super) fn stored(&self) -> std::cell::Ref<'_, Stored> {
+        self.stored.borrow()
+    }
+
+    pub(super) fn floor(&self) -> VersionVector {
+        let (stored, writes) = (self.stored(), self.writes.borrow());
+        let counter = writes.values().next().copied().unwrap_or(self.last_counter.get());
+        let mut floor = stored.floor.clone();
+        floor.insert(Dot { actor: stored.actor, counter });
+        floor
+    }
+
+    /// Changes the state durably.
+    pub(super) async fn update(
+        &self,
+        store: &LocalStore,
+        change: impl FnOnce(&mut Stored),
+    ) -> Result<()> {
+        let _writing = self.writing.lock().await;
+        let mut stored = self.stored().clone();
+        change(&mut stored);
+        if stored != *self.stored() {
+            store.put(&self.key, Some(&stored.encode())).await?;
+            self.stored.replace(stored);
+        }
+        Ok(())
+    }
+
+    /// Forgets the floor and takes a new actor. This must precede the loss of any key, which would
+    /// otherwise look like a delete.
+    pub(super) async fn reset(&self, store: &LocalStore, is_incomplete: bool) -> Result<()> {
+        self.peer_floors.borrow_mut().clear();
+        let reset = |stored: &mut Stored| {
+            // The counter keeps running, so the floor may claim its earlier values for the new actor.
+            let reserved = stored.reserved;
+            *stored = Stored { reserved, ..Stored::new(stored.generation, is_incomplete) };
+        };
+        self.update(store, reset).await
+    }
+
+    /// Begins a write. Fails if the replica knows a later generation.
+    pub(super) fn begin_write(&self, generation: u64) -> Result<Ticket<'_>> {
+        if generation < self.stored().generation {
+            return Err(ErrorKind::TryAgain.error("the shard has moved"));
+        }
+        let ticket = self.next_ticket.replace(self.next_ticket.get() + 1);
+        self.writes.borrow_mut().insert(ticket, self.last_counter.get());
+        Ok(Ticket(self, ticket))
+    }
+
+    /// Returns the dot for a write in progress.
+    pub(super) async fn next_dot(&self, store: &LocalStore, _: &Ticket<'_>) -> Result<Dot> {
+        while self.stored().reserved <= self.last_counter.get() {
+            let reserved = self.last_counter.get() + RESERVED_COUNT;
+            self.update(store, |stored| stored.reserved = stored.reserved.max(reserved)).await?;
+        }
+        self.last_counter.update(|counter| counter + 1);
+        Ok(Dot { actor: self.stored().actor, counter: self.last_counter.get() })
+    }
+
+    /// Refuses the writes of earlier generations from now on, and waits for those in progress.
+    pub(super) async fn fence(&self, store: &LocalStore, generation: u64) -> Result<()> {
+        self.update(store, |stored| stored.generation = stored.generation.max(generation)).await?;
+        let end = self.next_ticket.get();
+        while self.writes.borrow().range(..end).next().is_some() {
+            runtime::sleep(POLL_INTERVAL).await;
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Ticket<'_> {
+    fn drop(&mut self) {
+        self.0.writes.borrow_mut().remove(&self.1);
+    }
+}

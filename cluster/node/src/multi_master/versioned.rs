@@ -1,0 +1,115 @@
+//! `VGET`, `VSET` and `VDEL`, which show and resolve siblings.
+//!
+//! A client's context is hexadecimal: 8 latest timestamp, version vector, 8 checksum. The checksum also
+//! covers the keyspace and the key, because the context of another key could discard unseen writes.
+
+use std::rc::Rc;
+
+use bytes::{Buf, Bytes};
+use evenkeel_core::placement::catalog::{Conflicts, KeyspaceId};
+use evenkeel_core::placement::slots;
+use evenkeel_engine::version::{Sibling, VersionSet, VersionVector};
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::peer::multi_master::Write;
+use evenkeel_wire::reply::Reply;
+
+use super::commands::check;
+use super::coordinator::Call;
+use super::{MultiMaster, Result, encode_vector, stable_hash};
+use crate::api::{Execution, VersionedCommand, VersionedExpiry};
+use crate::pipeline::{Kind, PipelineOrder, Slots};
+
+/// The context of a client that has read nothing.
+const EMPTY_CONTEXT: &[u8] = b"-";
+
+impl MultiMaster {
+    pub(crate) fn execute_versioned(
+        self: &Rc<Self>,
+        keyspace: KeyspaceId,
+        command: VersionedCommand,
+        order: &PipelineOrder,
+    ) -> Execution {
+        let this = Rc::clone(self);
+        let (key, value, context, expiry) = match command {
+            VersionedCommand::Get { key, details } => {
+                let entry = order.enter(Kind::Read, Slots::None);
+                return self.start(keyspace, order, entry, async move |call| {
+                    this.get(call, key, details).await
+                });
+            }
+            VersionedCommand::Set { key, value, context, expiry } => {
+                (key, Some(value), context, expiry)
+            }
+            VersionedCommand::Delete { key, context } => (key, None, context, None),
+        };
+        let entry = order.enter(Kind::Write, Slots::One(slots::slot(&key)));
+        self.start(keyspace, order, entry, async move |call| {
+            check(&key, value.as_ref().map_or(0, Bytes::len))?;
+            let (after, replaced) = parse_context(keyspace, &key, &context).ok_or_else(|| {
+                ErrorKind::Rejected
+                    .error("invalid context: use one that VGET returned for this key, or `-`")
+            })?;
+            let expires_at_ms = match (expiry, this.default_ttl_ms(keyspace)) {
+                (Some(VersionedExpiry::AtMs(ms)), _) => ms.max(1),
+                (None, 0) => 0,
+                (Some(VersionedExpiry::InMs(ms)), _) | (None, ms) => {
+                    this.now_ms().saturating_add(ms)
+                }
+            };
+            let expires_at_ms = if value.is_some() { expires_at_ms } else { 0 };
+            let context = encode_vector(&replaced);
+            let write = Write { key, value, expires_at_ms, context, replaces_all: false, after };
+            this.write_version(call, write).await.map(|()| Reply::OK)
+        })
+    }
+
+    async fn get(self: Rc<Self>, call: Call, key: Bytes, details: bool) -> Result<Reply> {
+        check(&key, 0)?;
+        let versions = Rc::clone(&self).read(call, key.clone(), true).await?;
+        let mut siblings: Vec<&Sibling> = versions.siblings().iter().collect();
+        siblings.sort_by_key(|sibling| std::cmp::Reverse((sibling.timestamp, sibling.dot)));
+        let conflicts = self.placement.map().catalog().get(call.keyspace).map(|it| it.conflicts);
+        if conflicts == Some(Conflicts::Lww) {
+            siblings.truncate(1);
+        }
+        let now_ms = self.now_ms();
+        let describe = |sibling: &Sibling| {
+            let value = sibling.value_at(now_ms).cloned().map(Reply::Bulk);
+            if !details {
+                return value;
+            }
+            let expiry =
+                Some(sibling.expires_at_ms).filter(|ms| *ms != 0).map_or(-1, |ms| ms as i64);
+            let times = [sibling.timestamp.ms() as i64, expiry].map(Reply::Integer);
+            Some(Reply::Array([value.unwrap_or(Reply::Null)].into_iter().chain(times).collect()))
+        };
+        let context = Reply::bulk(print_context(call.keyspace, &key, &versions));
+        Ok(Reply::Array(vec![
+            context,
+            Reply::Array(siblings.into_iter().filter_map(describe).collect()),
+        ]))
+    }
+}
+
+fn checksum(keyspace: KeyspaceId, key: &[u8], body: &[u8]) -> [u8; 8] {
+    let all = body.iter().chain(key).copied().chain(keyspace.0.to_le_bytes());
+    stable_hash(all).to_le_bytes()
+}
+
+fn print_context(keyspace: KeyspaceId, key: &[u8], versions: &VersionSet) -> String {
+    let mut bytes = versions.latest().map_or(0, |it| it.timestamp.0).to_le_bytes().to_vec();
+    versions.context().encode(&mut bytes);
+    bytes.extend(checksum(keyspace, key, &bytes));
+    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+fn parse_context(keyspace: KeyspaceId, key: &[u8], text: &[u8]) -> Option<(u64, VersionVector)> {
+    if text == EMPTY_CONTEXT {
+        return Some((0, VersionVector::default()));
+    }
+    let byte = |pair: &[u8]| u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok();
+    let bytes: Vec<u8> = text.chunks(2).map(byte).collect::<Option<_>>()?;
+    let (mut body, found) = bytes.split_last_chunk::<8>()?;
+    (*found == checksum(keyspace, key, body)).then_some(())?;
+    Some((body.try_get_u64_le().ok()?, VersionVector::decode(&mut body)?))
+}

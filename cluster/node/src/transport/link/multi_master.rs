@@ -1,0 +1,19 @@
+//! Sends the frames of multi-master replication.
+
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_wire::peer::multi_master::Message;
+
+use super::Peers;
+
+impl Peers {
+    /// Queues a frame. Returns `false` if the peer is not connected or its queue is full.
+    pub(crate) fn send_multi_master(&self, to: ReplicaId, message: &Message) -> bool {
+        let by_replica = self.by_replica.borrow();
+        let Some(link) = by_replica.get(&to).filter(|link| link.connected.get()) else {
+            return false;
+        };
+        let queued = link.send_queue.borrow_mut().frame_with(|to| message.encode(to));
+        link.wakeup.notify();
+        queued.unwrap_or(false)
+    }
+}
