@@ -13,7 +13,7 @@ use crate::binary::{command, signal};
 use crate::resp::Resp;
 
 /// Held by every `Cluster`, so that only one runs at a time.
-static CLUSTER_LOCK: Mutex<()> = Mutex::new(());
+pub(crate) static CLUSTER_LOCK: Mutex<()> = Mutex::new(());
 
 /// A node's peer port is its client port plus this offset.
 const PEER_PORT_OFFSET: u16 = 10_000;

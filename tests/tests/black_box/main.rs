@@ -26,6 +26,8 @@ mod keyspaces;
 mod lifecycle;
 mod membership;
 mod memory;
+mod multi_master;
+mod partition;
 mod primary_replica;
 mod ranges;
 mod reference;
