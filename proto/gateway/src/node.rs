@@ -5,7 +5,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_node::api::{
     Condition, Execution, Hint, KEYSPACE_DEFAULT, KeyspaceChange, KeyspaceInfo, MemoryUsage,
-    NodeStatus, Operation, PipelineOrder, ShardState, SnapshotBegun, Topology, Watched,
+    MultiMasterStatus, NodeStatus, Operation, PipelineOrder, RepairReport, ShardState,
+    SnapshotBegun, Topology, VersionedCommand, Watched,
 };
 use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
@@ -154,6 +155,23 @@ impl Service for Node {
 
     fn begin_backup(self: &Rc<Self>, keyspace: u8, shard: u16) -> PendingResult<SnapshotBegun> {
         Box::pin(Node::begin_backup(Rc::clone(self), keyspace, shard))
+    }
+
+    fn execute_versioned(
+        self: &Rc<Self>,
+        keyspace: u8,
+        command: VersionedCommand,
+        order: &PipelineOrder,
+    ) -> Execution {
+        Node::execute_versioned(self, keyspace, command, order)
+    }
+
+    fn repair_shard(self: &Rc<Self>, keyspace: u8, shard: u16) -> PendingResult<RepairReport> {
+        Box::pin(Node::repair_shard(Rc::clone(self), keyspace, shard))
+    }
+
+    fn multi_master_status(&self) -> MultiMasterStatus {
+        Node::multi_master_status(self)
     }
 
     fn conditions(&self) -> Vec<Condition> {
