@@ -122,7 +122,11 @@ fn bad_input_gets_a_clear_error_and_changes_nothing() {
     let cluster = Cluster::start(&temp.path, 1);
     let (port, before) = (cluster.port, definitions(cluster.port));
     for (arguments, code, words) in [
-        ("create a --replication raft", 2, "use one of paxos, primary-replica, local"),
+        (
+            "create a --replication raft",
+            2,
+            "use one of paxos, multi-master, primary-replica, local",
+        ),
         ("create a", 2, "--replication"),
         ("create 1st --replication local", 2, "start with a letter"),
         ("create a --replication local --memory-max lots", 2, "expected a size"),
