@@ -1,6 +1,8 @@
 //! Checkers (oracles): the properties that every run must satisfy, and the models and histories
 //! they are checked against.
 
+#[cfg(any(madsim, test))]
+pub(crate) mod causality;
 pub mod flushdb;
 #[cfg(madsim)]
 pub(crate) mod full_device;

@@ -5,6 +5,7 @@ use evenkeel_core::primary_replica::bugs::{self as replication_bugs, Bug as Repl
 use evenkeel_engine::bugs::{self as engine_bugs, Bug as EngineBug};
 use evenkeel_node::bugs::{self as node_bugs, Bug as NodeBug};
 use evenkeel_node::command_bugs::{self, CommandBug};
+use evenkeel_node::multi_master_bugs::{self, MultiMasterBug};
 use evenkeel_runtime::simulated::bugs::{self as runtime_bugs, Bug as RuntimeBug};
 
 /// Bugs that need a particular fault, each with a scenario that injects it. `cargo sim bugs` uses
@@ -28,6 +29,7 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("engine/stale-name-unshelved", "shelves-flushed"),
     ("engine/victim-freed-early", "killed-again"),
     ("engine/wrong-tail-decision", "rot"),
+    ("node/ahead-clock-wins", "multi-master-clock-skew"),
     ("node/another-version-given", "stale-witness"),
     ("node/applied-holds-segments", "killed-in-a-small-log"),
     ("node/arrivals-crowd", "crowded-return"),
@@ -37,6 +39,7 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/caught-up-taken-for-new", "replica-tallies"),
     ("node/conditions-ignored", "late-copies"),
     ("node/damaged-entry-nacked", "damaged-witness"),
+    ("node/dot-reused", "multi-master-long-absence"),
     ("node/end-not-kept", "expiry-on-a-hung-disk"),
     ("node/evaluated-too-early", "impatient-pipelines"),
     ("node/expired-key-served", "short-lives"),
@@ -44,14 +47,18 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/gains-unseen", "compaction-behind"),
     ("node/ghost-chain-applied", "ghost-chain"),
     ("node/gone-client-awaited", "lonely-start"),
+    ("node/hint-counts-toward-quorum", "multi-master-split-brain"),
     ("node/late-taken-for-new", "late-tallies"),
     ("node/leader-despite-holes", "damaged-witness"),
     ("node/lease-by-wall-clock", "set-back-and-cut-off"),
     ("node/lost-promise-broken", "damaged-promise"),
     ("node/mend-not-kept", "rot"),
+    ("node/merkle-leaf-missed", "multi-master-long-absence"),
     ("node/moves-crowd-out-puts", "compaction-ahead"),
     ("node/name-resolved-once", "stale-names"),
+    ("node/new-layout-only", "multi-master-moves"),
     ("node/no-op-overtakes", "transacted-tallies"),
+    ("node/no-write-back", "multi-master-split-brain"),
     ("node/old-map-adopted", "new-addresses"),
     ("node/own-time-unheard", "twitching-clock"),
     ("node/read-unsays-read", "tallies"),
@@ -73,6 +80,7 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/strangers-folder-opened", "swapped-disks"),
     ("node/tail-kept-for-ever", "read-while-replaced"),
     ("node/time-stands-still", "clocks-set-right"),
+    ("node/tombstone-purged-early", "multi-master-long-absence"),
     ("node/unapplied-not-reserved", "hung-followers"),
     ("node/unsure-place-counts", "renewals"),
     ("node/victim-not-asked-again", "backlog"),
@@ -98,6 +106,7 @@ pub fn names() -> Vec<String> {
     let runtime = RuntimeBug::ALL.iter().map(|bug| format!("runtime/{}", bug.name()));
     let command = CommandBug::ALL.iter().map(|(_, name)| (*name).to_owned());
     let replication = ReplicationBug::ALL.iter().map(|bug| format!("core/{}", bug.name()));
+    let node = node.chain(MultiMasterBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     core.chain(replication).chain(engine).chain(node).chain(runtime).chain(command).collect()
 }
 
@@ -119,7 +128,10 @@ pub fn plant(name: &str) -> bool {
     command_bugs::plant(command);
     let replication = ReplicationBug::ALL.iter().find(|bug| name == format!("core/{}", bug.name()));
     replication_bugs::plant(replication.copied());
+    let multi_master = MultiMasterBug::ALL.iter().find(|(_, known)| *known == name);
+    multi_master_bugs::plant(multi_master.map(|(bug, _)| *bug));
     core.is_some()
+        || multi_master.is_some()
         || replication.is_some()
         || engine.is_some()
         || node.is_some()
@@ -142,5 +154,7 @@ pub fn passed() -> Vec<String> {
     let command = command.map(|(_, name)| (*name).to_owned());
     let replication = ReplicationBug::ALL.iter().filter(|bug| replication_bugs::was_passed(**bug));
     let replication = replication.map(|bug| format!("core/{}", bug.name()));
+    let multi_master = MultiMasterBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
+    let node = node.chain(multi_master.map(|(_, name)| (*name).to_owned()));
     core.chain(replication).chain(engine).chain(node).chain(runtime).chain(command).collect()
 }

@@ -67,6 +67,7 @@ pub(super) async fn finish(world: &Rc<World>) {
     world.note("the cluster has converged");
     replicas::check(world).await;
     keyspaces::paxos::check(world).await;
+    keyspaces::multi_master::convergence::check(world).await;
     // In a two-node cluster, neither node can lead without the other.
     if world.plan.node_count > 2 {
         check_rejoin_deposes_nobody(world).await;

@@ -23,6 +23,7 @@ use crate::simulation::{World, world};
 
 mod client;
 pub(crate) mod failover;
+pub(crate) mod multi_master;
 pub(crate) mod paxos;
 mod primary_replica;
 mod probe;
@@ -41,13 +42,16 @@ pub(crate) struct Shared {
     checker: StaleReadChecker,
     primary_replica: primary_replica::Keyspaces,
     paxos: paxos::Keyspaces,
+    multi_master: multi_master::Shared,
     /// The result of the latest probe.
     has_passed: bool,
 }
 
 /// Starts the clients of each workload that the plan enables or the replayed log has entries for.
 pub(crate) fn start_all(world: &World) {
-    for workload in [NamedWorkload::PrimaryReplica, NamedWorkload::PaxosKeyspaces] {
+    for workload in
+        [NamedWorkload::PrimaryReplica, NamedWorkload::PaxosKeyspaces, NamedWorkload::MultiMaster]
+    {
         let mut recorded = world.script.iter().flatten().map(NamedWorkload::of);
         if world.plan.knobs.has_workload(workload) || recorded.any(|it| it == Some(workload)) {
             for number in workload.clients() {
@@ -71,7 +75,12 @@ async fn run(workload: NamedWorkload, number: u32) {
     } else {
         run_random(world, &mut client, number).await;
     }
-    world.note(&format!("client {number} had {} hits and {} misses", client.hits, client.misses));
+    if workload != NamedWorkload::MultiMaster {
+        world.note(&format!(
+            "client {number} had {} hits and {} misses",
+            client.hits, client.misses
+        ));
+    }
 }
 
 async fn run_random(world: &World, client: &mut Client, number: u32) {
@@ -80,7 +89,12 @@ async fn run_random(world: &World, client: &mut Client, number: u32) {
     let mut random = Random::new(world.plan.seed, &format!("{} {number}", workload.name()));
     let (mut node, mut connection) = (0, None);
     loop {
-        let think_us = if is_admin && connection.is_some() { ADMIN_THINK_US } else { THINK_US };
+        let is_creating = || {
+            workload == NamedWorkload::MultiMaster
+                && multi_master::missing_keyspace(world).is_some()
+        };
+        let waits_long = is_admin && connection.is_some() && !is_creating();
+        let think_us = if waits_long { ADMIN_THINK_US } else { THINK_US };
         let rest = Duration::from_micros(1 + random.below(think_us));
         let due_ns = simulated::now_ns() + rest.as_nanos() as u64;
         let decide = |node, steps: &str| {
@@ -101,21 +115,18 @@ async fn run_random(world: &World, client: &mut Client, number: u32) {
             connection = auxiliary::connect(world, node).await.map(|session| (session, 0));
             continue;
         };
-        let steps = draw_step(world, workload, is_admin, &mut random);
+        let steps = draw_step(world, workload, number, &mut random);
         decide(node, &steps);
         connection = client.send(world, open, &steps).await;
     }
 }
 
-fn draw_step(
-    world: &World,
-    workload: NamedWorkload,
-    is_admin: bool,
-    random: &mut Random,
-) -> String {
+fn draw_step(world: &World, workload: NamedWorkload, number: u32, random: &mut Random) -> String {
     let shared = &mut *world.keyspaces.borrow_mut();
     let admin = |command: String| format!("EVENKEEL KEYSPACE {command}");
-    match (workload, is_admin) {
+    match (workload, number == workload.clients().start) {
+        (NamedWorkload::MultiMaster, true) => admin(multi_master::draw_change(world, random)),
+        (NamedWorkload::MultiMaster, false) => multi_master::draw_step(number, random),
         (NamedWorkload::PaxosKeyspaces, true) => admin(shared.paxos.draw_change(random)),
         (NamedWorkload::PaxosKeyspaces, false) => {
             draw_pipeline(shared.paxos.draw_keyspace(random), random)

@@ -3,6 +3,7 @@
 #![cfg(not(madsim))]
 
 mod commands;
+mod multi_master;
 mod primary_replica;
 mod reports;
 mod seeds;

@@ -4,6 +4,7 @@
 //! list of buggify points, under the prefix `workload/`.
 
 use super::{Knobs, Plan};
+use crate::environment::fault::Fault;
 use crate::random::Random;
 use crate::reports::repro::DecisionRecord;
 
@@ -26,14 +27,17 @@ pub enum NamedWorkload {
     PrimaryReplica,
     /// Reads and writes in Paxos keyspaces that are created and dropped, which must lose no key.
     PaxosKeyspaces,
+    /// Conflicting writes in multi-master keyspaces, which must converge and lose no write.
+    MultiMaster,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 4] = [
+    pub(crate) const ALL: [NamedWorkload; 5] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
         NamedWorkload::PaxosKeyspaces,
+        NamedWorkload::MultiMaster,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -43,6 +47,7 @@ impl NamedWorkload {
             NamedWorkload::ManyKeys => "many-keys",
             NamedWorkload::PrimaryReplica => "primary-replica",
             NamedWorkload::PaxosKeyspaces => "paxos-keyspaces",
+            NamedWorkload::MultiMaster => "multi-master",
         }
     }
 
@@ -52,6 +57,7 @@ impl NamedWorkload {
             NamedWorkload::Commands | NamedWorkload::ManyKeys => "commands",
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
+            NamedWorkload::MultiMaster => "multi-master",
         }
     }
 
@@ -62,6 +68,7 @@ impl NamedWorkload {
             NamedWorkload::ManyKeys => 1_010..1_011,
             NamedWorkload::PrimaryReplica => 1_020..1_025,
             NamedWorkload::PaxosKeyspaces => 1_030..1_033,
+            NamedWorkload::MultiMaster => 1_040..1_047,
         }
     }
 
@@ -114,6 +121,11 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     if knobs.log_size_max == 0 && is_drawn(NamedWorkload::PaxosKeyspaces, 2) {
         knobs.enable(NamedWorkload::PaxosKeyspaces.entry());
     }
+    // After a lost flush, a node may use a version number for a second write.
+    let loses_flushes = plan.faults.iter().any(|it| matches!(it.fault, Fault::FlushLies { .. }));
+    if knobs.log_size_max == 0 && !loses_flushes && is_drawn(NamedWorkload::MultiMaster, 3) {
+        knobs.enable(NamedWorkload::MultiMaster.entry());
+    }
     let has_space = MANY_KEYS_BYTES_MIN <= knobs.memory_bytes && knobs.log_size_max == 0;
     if has_space && is_drawn(NamedWorkload::ManyKeys, 2) {
         knobs.enable(NamedWorkload::ManyKeys.entry());
@@ -149,7 +161,7 @@ mod tests {
         let knobs = parse("workloads: [many-keys]").unwrap().plan(1).unwrap().knobs;
         assert_eq!(
             NamedWorkload::ALL.map(|workload| knobs.has_workload(workload)),
-            [false, true, false, false]
+            [false, true, false, false, false]
         );
         assert!(parse("workloads: [other]").unwrap_err().contains("many-keys"));
         let with_flushes = parse("workloads: [commands], knobs: { flushes: true }");

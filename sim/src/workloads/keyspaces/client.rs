@@ -6,7 +6,7 @@ use evenkeel_wire::reply::Reply;
 use super::paxos::is_paxos;
 use super::primary_replica::FIRST_SMALL;
 use super::probe::Probe;
-use super::{KEY_COUNT_MAX, words};
+use super::{KEY_COUNT_MAX, multi_master, words};
 use crate::checkers::stale_reads::{Key, Sent, StaleReadChecker, WriteId};
 use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
@@ -22,6 +22,7 @@ pub(super) struct Client {
     pub(super) workload: NamedWorkload,
     pub(super) hits: u64,
     pub(super) misses: u64,
+    multi_master: multi_master::client::Client,
 }
 
 /// A command that has been sent.
@@ -34,7 +35,12 @@ struct Request<'a> {
 
 impl Client {
     pub(super) fn new(workload: NamedWorkload) -> Client {
-        Client { workload, hits: 0, misses: 0 }
+        Client {
+            workload,
+            hits: 0,
+            misses: 0,
+            multi_master: multi_master::client::Client::default(),
+        }
     }
 
     /// Reads a key through `probe`, and checks the reply.
@@ -61,6 +67,10 @@ impl Client {
             && session.exchange(&[words(&format!("SELECT {keyspace}"))]).await.ok()? != [Reply::OK]
         {
             return Some((session, selected));
+        }
+        if self.workload == NamedWorkload::MultiMaster {
+            self.multi_master.send(world, &mut session, keyspace, pipeline).await?;
+            return Some((session, keyspace));
         }
         let requests = begin_all(world, keyspace, pipeline);
         let commands: Vec<_> = requests.iter().map(|request| words(&request.text())).collect();
@@ -184,7 +194,7 @@ fn begin_all<'a>(world: &World, keyspace: u8, pipeline: &'a str) -> Vec<Request<
     pipeline.split(';').enumerate().map(begin).collect()
 }
 
-fn write_id(value: &Reply) -> Option<WriteId> {
+pub(super) fn write_id(value: &Reply) -> Option<WriteId> {
     let Reply::Bulk(bytes) = value else { return None };
     std::str::from_utf8(bytes).ok()?.trim_end_matches('.').parse().ok()
 }

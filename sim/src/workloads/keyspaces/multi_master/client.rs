@@ -1,0 +1,160 @@
+//! Sends one step of the `multi-master` workload, and passes the replies to the checkers.
+
+use std::collections::BTreeMap;
+
+use evenkeel_wire::error::Outcome;
+use evenkeel_wire::reply::Reply;
+
+use super::{REGISTERS, WORKLOAD};
+use crate::checkers::stale_reads::{Key, Sent, WriteId};
+use crate::simulation::World;
+use crate::workloads::clients::Session;
+use crate::workloads::keyspaces::client::write_id;
+use crate::workloads::keyspaces::words;
+
+#[derive(Debug, Default)]
+pub(in crate::workloads::keyspaces) struct Client {
+    /// The latest context of each key, and the values that were returned with it.
+    contexts: BTreeMap<Key, (Vec<u8>, Vec<WriteId>)>,
+}
+
+/// One command of a step.
+#[derive(Debug, Clone, Copy)]
+struct Request<'a> {
+    verb: &'a str,
+    key: Key,
+    is_quorum: bool,
+}
+
+/// The checker's verdict on a reply, or `None` if the connection has ended.
+type Checked = Option<Result<(), String>>;
+
+impl Client {
+    /// Runs a step, without its keyspace number. Returns `None` if the connection has ended.
+    pub(in crate::workloads::keyspaces) async fn send(
+        &mut self,
+        world: &World,
+        session: &mut Session,
+        keyspace: u8,
+        step: &str,
+    ) -> Option<()> {
+        let mut parts = step.split(' ');
+        let (level, key) = (parts.next()?, (keyspace, parts.next()?.parse().ok()?));
+        if ask(session, words(&format!("CONSISTENCY {level}"))).await? != Reply::OK {
+            return None;
+        }
+        for verb in parts {
+            let request = Request { verb, key, is_quorum: level != "one" };
+            let checked = match verb {
+                "VGET" => self.read_siblings(world, session, request).await?,
+                "VSET" | "VDEL" => self.write_siblings(world, session, request).await?,
+                _ => send_plain(world, session, request).await?,
+            };
+            if let Err(claim) = checked {
+                let claim = format!("{claim} (`{verb}` in `{keyspace} {step}`)");
+                world.fail(WORKLOAD.oracle(), claim, Vec::new());
+            }
+        }
+        Some(())
+    }
+
+    async fn read_siblings(
+        &mut self,
+        world: &World,
+        session: &mut Session,
+        Request { key, is_quorum, .. }: Request<'_>,
+    ) -> Checked {
+        let began = world.keyspaces.borrow_mut().multi_master.checker.tick();
+        let reply = ask(session, words(&format!("VGET key:{}", key.1))).await?;
+        if reply.is_error() {
+            return Some(Ok(()));
+        }
+        let parsed = split_siblings(&reply).and_then(|(context, siblings)| {
+            Some((context, siblings.iter().map(write_id).collect::<Option<Vec<_>>>()?))
+        });
+        let Some((context, values)) = parsed else {
+            return Some(Err(format!("unexpected reply {reply:?}")));
+        };
+        let shared = &mut world.keyspaces.borrow_mut().multi_master;
+        shared.conflict_count += u64::from(1 < values.len());
+        let checked = match is_quorum {
+            true => shared.checker.quorum_read(key, began, &values),
+            false => shared.checker.read(key, &values),
+        };
+        self.contexts.insert(key, (context.to_vec(), values));
+        Some(checked)
+    }
+
+    async fn write_siblings(
+        &self,
+        world: &World,
+        session: &mut Session,
+        Request { verb, key, is_quorum }: Request<'_>,
+    ) -> Checked {
+        let (context, seen) = self.contexts.get(&key).cloned().unwrap_or((b"-".to_vec(), vec![]));
+        let is_delete = verb == "VDEL";
+        let id =
+            world.keyspaces.borrow_mut().multi_master.checker.begin_write(key, is_delete, &seen);
+        let mut command = words(&format!("{verb} key:{}", key.1));
+        command.extend((!is_delete).then(|| id.to_string().into_bytes()));
+        command.push(context);
+        let reply = ask(session, command).await?;
+        let shared = &mut world.keyspaces.borrow_mut().multi_master;
+        Some(match reply {
+            _ if reply == Reply::OK => {
+                shared.acknowledged_count += 1;
+                shared.checker.acknowledge(id, is_quorum);
+                Ok(())
+            }
+            _ if is_refusal(&reply) => shared.checker.refuse(id),
+            Reply::Error(_) => Ok(()),
+            _ => Err(format!("unexpected reply {reply:?}")),
+        })
+    }
+}
+
+/// Returns the context and the siblings of a reply to `VGET`.
+pub(super) fn split_siblings(reply: &Reply) -> Option<(&[u8], &[Reply])> {
+    let Reply::Array(parts) = reply else { return None };
+    let [Reply::Bulk(context), Reply::Array(siblings)] = &parts[..] else { return None };
+    Some((context, siblings))
+}
+
+/// Sends `GET`, `SET` or `DEL`.
+async fn send_plain(
+    world: &World,
+    session: &mut Session,
+    Request { verb, key, .. }: Request<'_>,
+) -> Checked {
+    let sent = Sent { time: world.keyspaces.borrow_mut().checker.tick(), position: 0 };
+    let begin = || world.keyspaces.borrow_mut().checker.begin_write(key, verb == "DEL", sent);
+    let write = (verb != "GET").then(begin);
+    let mut command = words(&format!("{verb} key:{}", key.1));
+    command.extend(write.filter(|_| verb == "SET").map(|id| id.to_string().into_bytes()));
+    let reply = ask(session, command).await?;
+    if !REGISTERS.contains(&key.1) {
+        return Some(Ok(()));
+    }
+    let checker = &mut world.keyspaces.borrow_mut().checker;
+    Some(match (write, &reply, write_id(&reply)) {
+        (Some(id), ..) if is_refusal(&reply) => checker.refuse(id),
+        (_, Reply::Error(_), _) => Ok(()),
+        // The write's outcome stays unknown: `DEL` writes only if a delete hides another sibling.
+        (Some(_), Reply::Integer(0), _) => checker.miss(key, sent),
+        (Some(id), ..) => {
+            checker.acknowledge(id);
+            Ok(())
+        }
+        (None, Reply::Null, _) => checker.miss(key, sent),
+        (None, _, Some(id)) => checker.read(key, sent, id),
+        (None, _, None) => Err(format!("unexpected reply {reply:?}")),
+    })
+}
+
+async fn ask(session: &mut Session, command: Vec<Vec<u8>>) -> Option<Reply> {
+    session.exchange(&[command]).await.ok()?.pop()
+}
+
+fn is_refusal(reply: &Reply) -> bool {
+    reply.error_kind().is_some_and(|kind| kind.outcome() == Outcome::NotApplied)
+}
