@@ -10,6 +10,7 @@
 //! | `cluster` | bootstrap, membership, admin commands |
 //! | `recovery` | log replay, lazy loading, log repair, export |
 //! | `primary_replica` | primary-replica keyspaces: routing, replication, refills, `FLUSHALL` on all nodes |
+//! | `multi_master` | multi-master keyspaces: quorum reads and writes, hints, anti-entropy, moves |
 //! | `router` | dispatch by shard, retries, forwarded requests |
 //! | `maintenance` | checkpoints, compaction, scrubbing |
 //! | `snapshot` | follower catch-up, sending and receiving snapshots, backups |

@@ -175,3 +175,23 @@ fn unknown_fields_are_rejected() {
     assert!(CatalogCommand::decode(&[&command.encode()[..], &unknown_field].concat()).is_err());
     assert!(PlacementMap::decode(&[&upgraded(3).encode()[..], &unknown_field].concat()).is_err());
 }
+
+#[test]
+fn a_multi_master_shard_keeps_its_previous_replicas_until_the_move_is_finished() {
+    let mut map = upgraded(5);
+    let keyspace = create(&mut map, "a", Mode::MultiMaster);
+    let (id, first) = (ShardId { keyspace: keyspace.id, shard: 0 }, &keyspace.shards[0].replicas);
+    let nodes = |ids: [u64; 2]| Configuration::new(ids.map(ReplicaId).to_vec());
+    for replicas in [nodes([1, 2]), nodes([4, 5])] {
+        apply(&mut map, Change::SetReplicas(alloc::vec![(id, replicas)])).expect("valid");
+    }
+    let shard = map.catalog().shard(id).expect("exists");
+    assert_eq!((&shard.previous_replicas, shard.generation), (first, 2));
+    let leaver = *first.voters.iter().find(|node| !shard.replicas.contains(**node)).expect("one");
+    let copy_count = map.catalog().vote_count(leaver);
+
+    apply(&mut map, Change::FinishMoves(alloc::vec![id])).expect("valid");
+    let shard = map.catalog().shard(id).expect("exists");
+    assert_eq!((shard.is_moving(), shard.generation), (false, 3));
+    assert_eq!(map.catalog().vote_count(leaver), copy_count - 1);
+}

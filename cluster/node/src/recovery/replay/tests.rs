@@ -9,6 +9,8 @@ use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_engine::store::{Eviction, StoreOptions, Tier};
 
+use evenkeel_core::placement::catalog::Mode;
+
 use super::*;
 use crate::encoding::entry::{Conditions, RequestId};
 use crate::state_machine::KeyspacesRecord;
