@@ -79,7 +79,10 @@ impl Replica {
             shard.load(&self.store).await?;
         }
         self.is_loaded.set(true);
-        for slot in (0..SLOT_COUNT).filter(|slot| !self.store.keys_in(*slot).is_empty()) {
+        let is_used = |slot: &u16| {
+            self.leaves.borrow()[usize::from(*slot)] != 0 || !self.store.keys_in(*slot).is_empty()
+        };
+        for slot in (0..SLOT_COUNT).filter(is_used) {
             let _guard = self.guard(slot).await;
             let mut leaf = 0;
             for (index, key) in self.store.keys_in(slot).into_iter().enumerate() {
