@@ -113,6 +113,11 @@ impl Restorable for SiblingsItem {
             return Some(Outcome::Refused("cannot parse the reply to VGET".to_owned()));
         };
         let found = visible(found, clock::wall_ms());
+        let is_persisted =
+            |it: &Sibling| it.expires_at_ms == 0 && it.value == self.siblings[0].value;
+        if self.needs_persist && matches!(&found[..], [only] if is_persisted(only)) {
+            return Some(Outcome::Restored);
+        }
         if !found.is_empty() && self.siblings.starts_with(&found) {
             return self.continue_after(found.len());
         }
