@@ -177,7 +177,7 @@ impl MultiMaster {
                     }
                     (result, _) => result.ok().filter(|response| !response.is_incomplete),
                 };
-                let _gone = response.map(|response| sender.send((node, response)));
+                let _is_awaited = response.is_some_and(|it| sender.send((node, it)).is_ok());
             }));
         }
         drop(sender);
