@@ -2,7 +2,7 @@
 //! moved away, and the purge of tombstones.
 //!
 //! **Invariant.** A deleted or expired key is removed only when the floor of every replica contains its
-//! siblings. The floors then reject any older version that arrives late.
+//! causal context. The floors then reject any replaced version that arrives late.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -207,7 +207,9 @@ impl MultiMaster {
         let keys: Vec<Bytes> = {
             let dead = shard.dead.borrow();
             let due = dead.range(..(self.now_ms() + 1, Bytes::new())).take(EXAMINED_COUNT_MAX);
-            due.filter(|(_, dots)| stable.covers(dots)).map(|((_, key), _)| key.clone()).collect()
+            due.filter(|(_, context)| stable.covers(context))
+                .map(|((_, key), _)| key.clone())
+                .collect()
         };
         for keys in keys.chunks(WINDOW) {
             self.remove(replica, layout, keys.to_vec(), Some(stable.clone())).await?;
@@ -216,7 +218,7 @@ impl MultiMaster {
     }
 
     /// Removes keys while the layout is current. With `stable`, removes only those that are dead and
-    /// whose siblings it contains.
+    /// whose causal context it contains.
     async fn remove(
         self: &Rc<Self>,
         replica: &Rc<Replica>,
@@ -231,8 +233,12 @@ impl MultiMaster {
                 let (this, replica, layout, stable) = &*shared;
                 let mut locked = replica.lock(&key).await?;
                 let is_purged = stable.as_ref().map(|stable| {
-                    replica.dead_from_ms(&locked.versions).is_some_and(|ms| ms <= this.now_ms())
-                        && locked.versions.siblings().iter().all(|it| stable.contains(it.dot))
+                    // The context of `locked` also contains the current floor, which keeps growing.
+                    let dead = replica.shards[usize::from(layout.shard.shard)].dead.borrow();
+                    let due =
+                        replica.dead_from_ms(&locked.versions).filter(|ms| *ms <= this.now_ms());
+                    due.and_then(|ms| dead.get(&(ms, key.clone())))
+                        .is_some_and(|it| stable.covers(it))
                 });
                 if is_purged != Some(false) && this.is_current(layout) {
                     locked.store(VersionSet::default()).await?;

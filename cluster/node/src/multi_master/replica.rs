@@ -12,7 +12,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::{Conflicts, KeyspaceEntry, KeyspaceId};
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
-use evenkeel_engine::version::{Sibling, VersionSet, VersionVector};
+use evenkeel_engine::version::{Sibling, VersionSet};
 use evenkeel_runtime as runtime;
 use tokio::sync::{Mutex, MutexGuard};
 
@@ -183,8 +183,7 @@ impl Replica {
             dead.remove(&(ms, key.clone()));
         }
         if let Some(ms) = self.dead_from_ms(new) {
-            let dots: VersionVector = new.siblings().iter().map(|sibling| sibling.dot).collect();
-            dead.insert((ms, Bytes::copy_from_slice(key)), dots);
+            dead.insert((ms, Bytes::copy_from_slice(key)), new.context().clone());
         }
     }
 }

@@ -51,7 +51,7 @@ pub(super) struct Shard {
     next_ticket: Cell<u64>,
     /// The floor of each other replica at the latest complete exchange with it.
     pub(super) peer_floors: RefCell<BTreeMap<ReplicaId, VersionVector>>,
-    /// The keys that will have no value from some time on, with their siblings' dots.
+    /// The keys that will have no value from some time on, with their causal contexts.
     pub(super) dead: RefCell<BTreeMap<(u64, Bytes), VersionVector>>,
 }
 
