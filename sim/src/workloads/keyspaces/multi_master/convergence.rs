@@ -104,7 +104,8 @@ async fn converged_state(world: &World) -> Result<State, String> {
             ));
         }
     }
-    for (index, host) in world.hosts.iter().enumerate() {
+    // A tombstone is kept if it depends on the last writes of a replica that has lost its data.
+    for (index, host) in world.hosts.iter().enumerate().filter(|_| !may_lose_data(&world.plan)) {
         let count = host.node.borrow().upgrade().map(|node| node.multi_master_status().tombstones);
         if let Some(count @ 1..) = count {
             return Err(format!("{} still has {count} tombstones", host_name(index)));
