@@ -12,12 +12,14 @@ use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::reply::Reply;
 
 use super::{RESERVED_PREFIX, Result};
-use crate::command::Task;
+use crate::command::{Task, VALUE_LOST_ERROR};
 use crate::context::{NodeContext, Shards};
 use crate::router::GroupClient;
 use crate::storage::Storage;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
+/// A read error may be transient, so a value counts as lost only after this many attempts.
+const READ_ATTEMPT_COUNT: u32 = 8;
 
 pub(super) struct LocalStore {
     context: Rc<NodeContext>,
@@ -46,10 +48,21 @@ impl LocalStore {
     }
 
     pub(super) async fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
-        let task = Task::Command(OwnedCommand::of(&[b"GET", key]));
-        match self.client.try_call(self.group, task).await? {
-            Reply::Bulk(value) => Ok(Some(value)),
-            _ => Ok(None),
+        let mut attempt_count = 0;
+        loop {
+            attempt_count += 1;
+            let task = Task::Command(OwnedCommand::of(&[b"GET", key]));
+            match self.client.try_call(self.group, task).await {
+                Ok(Reply::Bulk(value)) => return Ok(Some(value)),
+                Ok(_) => return Ok(None),
+                Err(error)
+                    if attempt_count < READ_ATTEMPT_COUNT
+                        && error.to_string() == VALUE_LOST_ERROR =>
+                {
+                    runtime::sleep(RETRY_PAUSE).await
+                }
+                Err(error) => return Err(error),
+            }
         }
     }
 

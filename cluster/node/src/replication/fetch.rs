@@ -253,7 +253,9 @@ impl ValueFetcher {
     async fn fetch_corrupt_value(&self, number: u32, lost: Lost) -> Result<Bytes, Unserved> {
         match self.fetch_from_replicas(number, lost).await {
             PeerValue::Value(value) => Ok(value),
-            PeerValue::AllCorrupt if self.placement.map().nodes().len() == 1 => {
+            PeerValue::AllCorrupt
+                if self.placement.map().nodes().len() == 1 || self.placement.is_private(number) =>
+            {
                 Err(Unserved::ValueLost)
             }
             // Read errors can be transient even on several disks, so allow a retry.
