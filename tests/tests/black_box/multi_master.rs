@@ -127,10 +127,7 @@ fn a_wiped_replica_is_rebuilt_and_serves_alone_after_a_restart() {
     assert!(report.contains("shard 3 (4 of 4)") && report.contains("carts     4 of 4"), "{report}");
     cli(0, third, "status");
 
-    // A node that is killed can lose the latest change of the placement map until a peer returns.
-    // That change must not be the end of the move.
-    cli(0, third, "keyspace alter carts --memory-max 100MiB");
-    cli(0, third, "keyspace alter carts --memory-max 200MiB");
+    // The node may restart with a placement map in which the move is not finished.
     (1..=3).for_each(|node| cluster.kill_node(node));
     cluster.start_node(3);
     let mut alone = connect(third, "carts", "one");

@@ -36,6 +36,7 @@ const NODE_MODULES: &[&str] = &[
     "health",
     "cluster",
     "recovery",
+    "multi_master",
     "primary_replica",
     "router",
     "maintenance",

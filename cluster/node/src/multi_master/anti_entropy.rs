@@ -24,7 +24,7 @@ use super::replica::{position, positions};
 use super::serve::LISTED_COUNT_MAX;
 use super::{MultiMaster, Result, decode_vector, digest, join_all, malformed};
 use crate::api::RepairReport;
-use crate::multi_master_bugs::MultiMasterBug;
+use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 
 /// Number of leaves below an inner node of the Merkle tree.
 const FANOUT: u16 = 128;

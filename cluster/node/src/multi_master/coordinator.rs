@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use super::layout::Layout;
 use super::{MultiMaster, Result, decode_set, digest, dropped, encode_set};
 use crate::context::now;
-use crate::multi_master_bugs::MultiMasterBug;
+use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 
 /// The keyspace, the consistency level and the deadline of a client's command.
 #[derive(Debug, Clone, Copy)]
@@ -31,10 +31,11 @@ pub(super) struct Call {
 type Answers = Vec<(ReplicaId, Response)>;
 
 impl MultiMaster {
-    pub(super) fn layout_of(&self, keyspace: KeyspaceId, slot: u16) -> Result<Layout> {
+    fn layout_of(&self, Call { keyspace, level, .. }: Call, slot: u16) -> Result<Layout> {
         let map = self.placement.map();
         let shard = map.catalog().get(keyspace).ok_or_else(dropped)?.shard_of(slot);
-        Layout::of(&map, ShardId { keyspace, shard }).ok_or_else(dropped)
+        let layout = Layout::of(&map, ShardId { keyspace, shard }).ok_or_else(dropped)?;
+        Ok(Layout { is_unfenced: level == Consistency::One, ..layout })
     }
 
     /// Returns the merged versions of a key. `writes_back` may be false if a write replaces them.
@@ -68,7 +69,7 @@ impl MultiMaster {
     pub(super) async fn write_version(self: Rc<Self>, call: Call, write: Write) -> Result<()> {
         let (key, operation) = (write.key.clone(), Operation::Write(write));
         let (layout, writer, response) = loop {
-            let layout = self.layout_of(call.keyspace, slots::slot(&key))?;
+            let layout = self.layout_of(call, slots::slot(&key))?;
             let reachable = self.by_preference(&layout);
             if !layout.is_satisfied(call.level, &reachable) {
                 return Err(not_applied(&layout, call.level, reachable.len()));
@@ -95,7 +96,7 @@ impl MultiMaster {
         operation: Operation,
     ) -> Result<(Layout, Answers)> {
         loop {
-            let layout = self.layout_of(call.keyspace, slot)?;
+            let layout = self.layout_of(call, slot)?;
             let answers = match call.level {
                 Consistency::One => {
                     self.call_any(&layout, &operation, call.deadline_us).await.into_iter().collect()
@@ -149,8 +150,7 @@ impl MultiMaster {
             if !self.may_retry(call, &layout) {
                 return Err(shortage);
             }
-            (layout, done) =
-                (self.layout_of(call.keyspace, slot).map_err(|_| shortage)?, Vec::new());
+            (layout, done) = (self.layout_of(call, slot).map_err(|_| shortage)?, Vec::new());
         }
     }
 

@@ -9,7 +9,7 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_core::placement::catalog::{Consistency, Mode, ShardId};
 
-use crate::multi_master_bugs::MultiMasterBug;
+use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 
 /// A shard's placement in one version of the map.
 #[derive(Debug, Clone)]
@@ -17,6 +17,8 @@ pub(super) struct Layout {
     pub(super) shard: ShardId,
     pub(super) slots: Range<u16>,
     pub(super) generation: u64,
+    /// Requests with this layout need no quorum, so an earlier generation does no harm.
+    pub(super) is_unfenced: bool,
     pub(super) is_moving: bool,
     pub(super) replicas: Vec<ReplicaId>,
     /// The previous replicas that are still members of the cluster.
@@ -37,6 +39,7 @@ impl Layout {
             shard: id,
             slots: entry.slots_of(id.shard),
             generation: shard.generation,
+            is_unfenced: false,
             is_moving: shard.is_moving(),
             replicas: shard.replicas.voters.clone(),
             previous: previous.iter().copied().filter(|it| map.node(*it).is_some()).collect(),

@@ -74,6 +74,7 @@ impl MultiMaster {
             keyspace: layout.shard.keyspace.0.into(),
             shard: layout.shard.shard.into(),
             generation: layout.generation,
+            is_unfenced: layout.is_unfenced,
             operation: Some(operation),
             ..Request::default()
         };

@@ -16,7 +16,7 @@ use super::{
     MultiMaster, Result, WRITTEN_BYTES_MAX, WRITTEN_COUNT_MAX, decode_set, decode_vector, digest,
     encode_set, encode_vector, malformed,
 };
-use crate::multi_master_bugs::MultiMasterBug;
+use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 
 /// Maximum number of keys in one listing.
 pub(super) const LISTED_COUNT_MAX: u32 = 512;
@@ -38,13 +38,14 @@ impl MultiMaster {
         let Some((layout, replica)) = layout.zip(replica.filter(|it| it.is_loaded.get())) else {
             return Err(ErrorKind::TryAgain.error("a replica of the shard is not ready"));
         };
+        let layout = Layout { is_unfenced: request.is_unfenced, ..layout };
         let shard = &replica.shards[usize::from(id.shard)];
         let (actor, was_incomplete) = (shard.stored().actor, shard.stored().is_incomplete);
         let versions = |versions| Response { versions, ..Response::default() };
         let response = match request.operation.ok_or_else(malformed)? {
             Operation::Read(key) => {
                 let locked = replica.lock(&key).await?;
-                let _is_current = shard.begin_write(layout.generation)?;
+                let _is_current = shard.begin_write(&layout)?;
                 Ok(versions(encode_set(&locked.versions)))
             }
             Operation::Write(write) => {
@@ -88,7 +89,7 @@ impl MultiMaster {
         let Write { key, value, expires_at_ms, context, replaces_all, after } = write;
         let mut replaced = decode_vector(&context)?;
         let mut locked = replica.lock(&key).await?;
-        let ticket = shard.begin_write(layout.generation)?;
+        let ticket = shard.begin_write(layout)?;
         let mut versions = locked.versions.clone();
         if replaces_all {
             replaced.join(versions.context());
@@ -125,7 +126,7 @@ impl MultiMaster {
             self.clock.borrow_mut().observe(self.now_ms(), latest.timestamp);
         }
         let mut locked = replica.lock(&merge.key).await?;
-        let _ticket = shard.begin_write(layout.generation)?;
+        let _ticket = shard.begin_write(layout)?;
         versions.merge(&locked.versions);
         if replica.dead_from_ms(&versions) == Some(0)
             && MultiMasterBug::TombstonePurgedEarly.is_planted()

@@ -17,10 +17,11 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use tokio::sync::Mutex;
 
+use super::layout::Layout;
 use super::local_store::LocalStore;
 use super::{RESERVED_PREFIX, Result};
 use crate::command::VALUE_LOST_ERROR;
-use crate::multi_master_bugs::MultiMasterBug;
+use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 
 /// Number of counters that one write of the state reserves.
 const RESERVED_COUNT: u64 = 1 << 16;
@@ -156,8 +157,8 @@ impl Shard {
     }
 
     /// Begins a write. Fails if the replica knows a later generation.
-    pub(super) fn begin_write(&self, generation: u64) -> Result<Ticket<'_>> {
-        if generation < self.stored().generation {
+    pub(super) fn begin_write(&self, layout: &Layout) -> Result<Ticket<'_>> {
+        if layout.generation < self.stored().generation && !layout.is_unfenced {
             return Err(ErrorKind::TryAgain.error("the shard has moved"));
         }
         let ticket = self.next_ticket.replace(self.next_ticket.get() + 1);

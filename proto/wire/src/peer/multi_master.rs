@@ -43,6 +43,10 @@ pub struct Request {
     /// The shard's generation in the sender's map. A replica with another refuses the request.
     #[prost(uint64, tag = "5")]
     pub generation: u64,
+    /// The request is at the level `one`. A replica that has restarted with an older map serves it,
+    /// although it has stored a later generation.
+    #[prost(bool, tag = "13")]
+    pub is_unfenced: bool,
     /// What to do.
     #[prost(oneof = "Operation", tags = "6, 7, 8, 9, 10, 11, 12")]
     pub operation: Option<Operation>,
