@@ -35,7 +35,7 @@ impl MultiMaster {
         let map = self.placement.map();
         let shard = map.catalog().get(keyspace).ok_or_else(dropped)?.shard_of(slot);
         let layout = Layout::of(&map, ShardId { keyspace, shard }).ok_or_else(dropped)?;
-        Ok(Layout { is_unfenced: level == Consistency::One, ..layout })
+        Ok(layout.unfenced_if(level == Consistency::One))
     }
 
     /// Returns the merged versions of a key. `writes_back` may be false if a write replaces them.

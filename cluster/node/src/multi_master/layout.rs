@@ -47,6 +47,10 @@ impl Layout {
         })
     }
 
+    pub(super) fn unfenced_if(self, is_unfenced: bool) -> Layout {
+        Layout { is_unfenced, ..self }
+    }
+
     /// Returns all replicas. Those that had the data before a move come first.
     pub(super) fn members(&self) -> Vec<ReplicaId> {
         let new = self.replicas.iter().filter(|node| !self.previous.contains(node));

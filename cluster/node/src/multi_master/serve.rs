@@ -38,7 +38,7 @@ impl MultiMaster {
         let Some((layout, replica)) = layout.zip(replica.filter(|it| it.is_loaded.get())) else {
             return Err(ErrorKind::TryAgain.error("a replica of the shard is not ready"));
         };
-        let layout = Layout { is_unfenced: request.is_unfenced, ..layout };
+        let layout = layout.unfenced_if(request.is_unfenced);
         let shard = &replica.shards[usize::from(id.shard)];
         let (actor, was_incomplete) = (shard.stored().actor, shard.stored().is_incomplete);
         let versions = |versions| Response { versions, ..Response::default() };
