@@ -1,7 +1,7 @@
 //! Sends a request to a replica, on this node or another, and waits for the response.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -18,6 +18,8 @@ use crate::context::now;
 /// Maximum number of requests that a node serves at one time. It refuses further ones.
 const SERVED_COUNT_MAX: usize = 8_192;
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
+/// Number of received writes that are remembered in order to ignore a duplicated frame.
+const RECENT_WRITE_COUNT: usize = 256;
 
 /// The requests in flight.
 pub(super) struct Calls {
@@ -25,19 +27,42 @@ pub(super) struct Calls {
     last_id: Cell<u64>,
     waiting: RefCell<BTreeMap<u64, oneshot::Sender<Response>>>,
     served_count: Cell<usize>,
+    /// The senders and ids of the latest `Write` requests, which are not idempotent.
+    recent_writes: RefCell<VecDeque<(ReplicaId, u64)>>,
 }
 
 impl Default for Calls {
     fn default() -> Calls {
         let last_id = Cell::new(runtime::random_u64() >> 1);
-        Calls { last_id, waiting: RefCell::default(), served_count: Cell::default() }
+        Calls {
+            last_id,
+            waiting: RefCell::default(),
+            served_count: Cell::default(),
+            recent_writes: RefCell::default(),
+        }
+    }
+}
+
+impl Calls {
+    /// Records a received request, and returns whether it is a write that was received before.
+    fn is_duplicate_write(&self, from: ReplicaId, request: &Request) -> bool {
+        if !matches!(request.operation, Some(Operation::Write(_))) {
+            return false;
+        }
+        let mut recent = self.recent_writes.borrow_mut();
+        if recent.contains(&(from, request.id)) {
+            return true;
+        }
+        recent.truncate(RECENT_WRITE_COUNT - 1);
+        recent.push_front((from, request.id));
+        false
     }
 }
 
 impl MultiMaster {
     pub(crate) fn receive(self: &Rc<Self>, from: ReplicaId, name: &str, message: Message) {
         match message {
-            Message::Request(request) => {
+            Message::Request(request) if !self.calls.is_duplicate_write(from, &request) => {
                 self.placement.compare_maps(from, name, request.map_epoch);
                 let this = Rc::clone(self);
                 drop(runtime::spawn(async move {
