@@ -21,11 +21,11 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 
+use evenkeel_core::placement::catalog::Consistency;
 use evenkeel_runtime as runtime;
 use tokio::sync::oneshot;
 
 use self::read_order::FinishedReads;
-use crate::api::Consistency;
 use crate::diagnostics::bugs::{Bug, planted};
 
 pub(crate) use self::read_order::{LogicalTime, ReadInterval};
