@@ -13,6 +13,7 @@ use super::fault::{Fault, NodeIndex};
 use super::hosts::kill_and_replace_disk;
 use super::{injector, operator};
 use crate::reports::coverage::Kind;
+use crate::simulation::check_phase::{SERVE_TIMEOUT, is_done_within};
 use crate::simulation::{World, host_name};
 
 /// How often the operator tries to remove a node that is still a voter.
@@ -50,13 +51,19 @@ pub(crate) async fn readmit(world: &Rc<World>, node: NodeIndex, away: Duration) 
     }
 }
 
-/// Call after healing. Adds the node again, however far the replacement got.
-pub(crate) async fn finish(world: &Rc<World>) {
+/// Call after healing. Adds the node again, however far the replacement got. Returns whether that
+/// succeeded in time.
+pub(crate) async fn finish(world: &Rc<World>) -> bool {
     let mut planned = world.plan.faults.iter().map(|planned| &planned.fault);
     if !planned.any(|fault| matches!(fault, Fault::Readmit { .. })) {
-        return;
+        return true;
     }
+    // This has no time limit, because dozens of backups may still be queued.
     operator::wait_until_idle(world).await;
+    is_done_within(SERVE_TIMEOUT, rejoin(world)).await
+}
+
+async fn rejoin(world: &Rc<World>) {
     let node = world.plan.victim;
     while !is_member(world, node) {
         if !operator::join(world, node).await {

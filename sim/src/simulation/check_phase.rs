@@ -38,7 +38,7 @@ pub(super) async fn finish(world: &Rc<World>) {
     check_guarantees(world);
     let answered = world.history.borrow().answered();
     lost_flush::finish(world).await;
-    if !is_done_within(SERVE_TIMEOUT, readmission::finish(world)).await {
+    if !readmission::finish(world).await {
         let claim = format!(
             "{} is not a member of the healed cluster after {SERVE_TIMEOUT:?}",
             super::host_name(world.plan.victim)
