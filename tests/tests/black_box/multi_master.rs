@@ -127,15 +127,16 @@ fn a_wiped_replica_is_rebuilt_and_serves_alone_after_a_restart() {
     assert!(report.contains("shard 3 (4 of 4)") && report.contains("carts     4 of 4"), "{report}");
     cli(0, third, "status");
 
-    // The node may restart with a placement map in which the move is not finished.
+    // The node may restart with a placement map in which the move is not finished. It then does not
+    // count itself towards a quorum.
     (1..=3).for_each(|node| cluster.kill_node(node));
     cluster.start_node(3);
     let mut alone = connect(third, "carts", "one");
     assert_has_all_keys(&mut alone);
     ok(&mut alone, "SET new value");
     ok(&mut alone, "CONSISTENCY default");
-    assert_error(&mut alone, "GET new", &["NOREPLICAS", "1 of"]);
-    assert_error(&mut alone, "SET new other", &["NOREPLICAS", "1 of"]);
+    assert_error(&mut alone, "GET new", &["NOREPLICAS", "of 3 replicas answered"]);
+    assert_error(&mut alone, "SET new other", &["NOREPLICAS", "of 3 replicas answered"]);
     ok(&mut alone, "CONSISTENCY one");
     assert_eq!(alone.ask("GET new"), bulk("value"));
 }
