@@ -45,6 +45,7 @@ impl MultiMaster {
         let response = match request.operation.ok_or_else(malformed)? {
             Operation::Read(key) => {
                 let locked = replica.lock(&key).await?;
+                // A read of an earlier generation is refused like a write.
                 let _is_current = shard.begin_write(&layout)?;
                 Ok(versions(encode_set(&locked.versions)))
             }

@@ -1,4 +1,4 @@
-//! Opens and closes the store and the groups of each Paxos keyspace as the placement map changes.
+//! Opens and closes the store and the groups of each durable keyspace as the placement map changes.
 //!
 //! **Invariant.** A group's first record follows a `KeyspacesRecord` that announces its keyspace, so
 //! a restart finds every group in which this node has voted. If the log was corrupt, that record may
@@ -24,7 +24,7 @@ use crate::replication::{Group, Groups, UNKNOWN_LOSS, Unapplied, build_core};
 use crate::state_machine::{KeyspacesRecord, MetaRecord, OpenedKeyspace, Start, StateMachine};
 use crate::storage::{Quota, Storage};
 
-/// Keeps this node's Paxos keyspaces in line with the catalog.
+/// Keeps this node's Paxos and multi-master keyspaces in line with the catalog.
 pub(crate) struct PaxosKeyspaces {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
@@ -100,7 +100,7 @@ impl PaxosKeyspaces {
             && !self.storage.engine().device_lacks_space_for([size as u32].into_iter())
     }
 
-    /// Returns whether all Paxos keyspaces of the map are open afterwards.
+    /// Returns whether all durable keyspaces of the map are open afterwards.
     fn open_new(&self) -> bool {
         let map = self.placement.map();
         let is_new =

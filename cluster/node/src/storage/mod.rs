@@ -1,4 +1,4 @@
-//! Local storage of the Paxos keyspaces: the log, their in-memory stores, and async access to both.
+//! Local storage of the durable keyspaces: the log, their in-memory stores, and async access to both.
 //!
 //! | module | responsibility |
 //! | --- | --- |
