@@ -77,13 +77,15 @@ fn a_late_member_keeps_its_initial_id_after_another_was_removed() {
 fn a_late_member_at_another_address_starts_with_the_map_of_the_others() {
     runtime::block_on(async {
         let mut cluster = common::cluster(3, 1);
-        let nodes = start_all_but_the_last(&cluster).await;
+        let _nodes = start_all_but_the_last(&cluster).await;
+        // The running nodes change their map as soon as they assign the primaries of `shared`.
+        let first_map = initial_map(&cluster).unwrap();
         let moved = common::cluster(1, 1).members.remove(0);
         cluster.members[2].peer = moved.peer;
         let listener = listen_as(&cluster, 2).await;
         let late = bootstrap_node(&common::config(&cluster, 2), listener.refusals()).await.unwrap();
         assert!(late.is_initial_member);
-        assert_eq!(late.map, *nodes[0].placement.map());
+        assert_eq!(late.map, first_map);
     });
 }
 
