@@ -9,6 +9,7 @@ use std::pin::Pin;
 use bytes::Bytes;
 use evenkeel_wire::reply::Reply;
 
+pub use self::items::{ItemCommand, ItemCondition, ItemReply};
 pub use self::keyspaces::*;
 pub use self::multi_master::{
     Conflicts, Consistency, MultiMasterStatus, RepairReport, VersionedCommand, VersionedExpiry,
@@ -20,7 +21,9 @@ pub use crate::diagnostics::status::{
 };
 pub use crate::pipeline::PipelineOrder;
 pub use evenkeel_core::placement::slots;
+pub use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
+mod items;
 mod keyspaces;
 mod multi_master;
 
@@ -43,6 +46,16 @@ pub enum Execution {
     Done(Reply),
     /// The request is in flight. Later commands of the same connection may start meanwhile.
     Pending(PendingReply),
+}
+
+impl Execution {
+    /// Waits for the reply.
+    pub async fn reply(self) -> Reply {
+        match self {
+            Execution::Done(reply) => reply,
+            Execution::Pending(reply) => reply.await,
+        }
+    }
 }
 
 /// A prefetch hint for a key that a command is about to access. See `Node::warm`.

@@ -213,15 +213,22 @@ impl LocalCache {
             && self.store().fits(key.len(), value.len())
     }
 
-    /// Returns the token that `WATCH` stores for a key. For an existing key it is the version of
-    /// the latest write to the keyspace. For an absent key it is the removal counter of its hash
-    /// slot, so that a key which is created and deleted in between counts as changed.
+    /// Returns the token that `WATCH` stores for a key. For an existing key it is the key's
+    /// version. For an absent key it is the removal counter of its hash slot, so that a key which is
+    /// created and deleted in between counts as changed.
+    ///
+    /// The store keeps only 32 bits of a version, so a key's token also changes after every 2^32
+    /// writes to the keyspace. A changed key never gets an earlier token again.
     fn watch_token(&self, key: &[u8]) -> u64 {
         let now_ms = runtime::clock::wall_ms();
         let (store, slot) = (self.store(), slots::slot(key));
         match store.peek(slot, key) {
             Some(found) if is_expired(found.expires_at_ms, now_ms) => ABSENT | found.version,
-            Some(_) => self.last_version.get(),
+            Some(found) => {
+                let latest = self.last_version.get();
+                let writes_since = (latest as u32).wrapping_sub(found.version as u32);
+                latest.wrapping_sub(writes_since.into()) & !ABSENT
+            }
             None => ABSENT | store.removal_counter(slot),
         }
     }
@@ -395,7 +402,7 @@ impl LocalCache {
         watches: &[(Bytes, u64)],
         fetched: &FetchedValues,
     ) -> Reply {
-        if watches.iter().any(|(key, token)| !self.is_unchanged(key, *token)) {
+        if watches.iter().any(|(key, token)| self.watch_token(key) != *token) {
             return Reply::NullArray;
         }
         // There is no rollback, so check the reply size before executing the first command.
@@ -403,6 +410,9 @@ impl LocalCache {
             return refusal;
         }
         let run = |owned: &OwnedCommand| match parse(&owned.arguments()) {
+            Ok(_) if command::is_token_query(owned) => {
+                Reply::Integer(self.watch_token(&owned.arguments[1]) as i64)
+            }
             Ok(command) => self.execute_in_memory(&command, fetched),
             Err(error) => Reply::error(error.to_string()),
         };
@@ -418,25 +428,6 @@ impl LocalCache {
         let store = &*self.store();
         let view = CacheView { store, fetched, ttl_jitter_percent: 0, default_ttl_ms: 0 };
         check_transaction_reply_size(commands, |key| view.get(key).size())
-    }
-
-    /// Returns whether a key is unchanged since `token` was taken. The store keeps only 32 bits of
-    /// a version, so a key written more than 2^32 writes ago may appear changed. A changed key
-    /// never appears unchanged.
-    fn is_unchanged(&self, key: &[u8], token: u64) -> bool {
-        let now_ms = runtime::clock::wall_ms();
-        let found = self
-            .store()
-            .peek(slots::slot(key), key)
-            .map(|found| (found.version as u32, is_expired(found.expires_at_ms, now_ms)));
-        match found {
-            Some((version, false)) if token & ABSENT == 0 => {
-                let now = self.last_version.get();
-                let writes_since_version = (now as u32).wrapping_sub(version);
-                now.checked_sub(token).is_some_and(|since| since <= u64::from(writes_since_version))
-            }
-            _ => token & ABSENT != 0 && self.watch_token(key) == token,
-        }
     }
 
     /// Removes all keys from memory. The caller clears the disk tier.

@@ -37,7 +37,7 @@ pub(crate) enum Task {
     /// Execute one command and return its reply.
     Command(OwnedCommand),
     /// Execute commands atomically. The reply is an array, or the null array if a watched key has
-    /// changed.
+    /// changed. A transaction that starts with a token query (see `is_token_query`) only reads.
     Transaction { commands: Vec<OwnedCommand>, watches: Vec<(Bytes, u64)> },
     /// One step of `FLUSHDB`: delete the keys last written at or before `upto`, then all keys from
     /// the cursor `from` on. See `state_machine::flushdb`.
@@ -107,7 +107,8 @@ impl Request {
                 let arguments = owned.arguments();
                 evenkeel_wire::command::parse(&arguments).is_ok_and(|command| is_write(&command))
             }
-            Task::Transaction { .. } | Task::FlushDb { .. } => true,
+            Task::Transaction { commands, .. } => !commands.first().is_some_and(is_token_query),
+            Task::FlushDb { .. } => true,
             Task::Range { .. }
             | Task::Versions(_)
             | Task::OpenSession { .. }
@@ -153,6 +154,12 @@ impl Task {
             Task::BackupNext { .. } | Task::BackupEnd { .. } | Task::Value { .. } => false,
         }
     }
+}
+
+/// Returns whether a command of a transaction is `WATCH key`. Its reply is the key's watch token at
+/// that point of the transaction. Only the node itself puts it there.
+pub(crate) fn is_token_query(command: &OwnedCommand) -> bool {
+    matches!(&command.arguments[..], [name, _key] if name == "WATCH")
 }
 
 /// Returns whether a reply rejects a write for lack of disk space or memory.

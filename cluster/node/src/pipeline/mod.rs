@@ -60,6 +60,7 @@ struct State {
     /// The id of the latest permit.
     last_permit_id: u64,
     reads_replicas: bool,
+    never_redirects: bool,
     consistency: Option<Consistency>,
     /// When a remote leader last replied to this connection, on this node's monotonic clock.
     last_remote_reply_us: u64,
@@ -194,6 +195,16 @@ impl PipelineOrder {
     /// Returns the value last given to `set_consistency`; initially `None`.
     pub fn consistency(&self) -> Option<Consistency> {
         self.state.borrow().consistency
+    }
+
+    /// Makes the node forward the connection's single-key commands and scans even in redirect mode.
+    /// Only RESP has `MOVED`.
+    pub fn set_never_redirects(&self) {
+        self.state.borrow_mut().never_redirects = true;
+    }
+
+    pub(crate) fn never_redirects(&self) -> bool {
+        self.state.borrow().never_redirects
     }
 
     /// Grants a permit if the command may run now and none is queued. Otherwise queues the command.

@@ -36,7 +36,7 @@ impl PrimaryReplica {
             match parse(&owned.arguments()) {
                 Ok(Command::DbSize) => {
                     let mut calls = call_for_each_shard(&keyspace, &owned);
-                    calls.retain(|call| this.must_read(call.shard));
+                    calls.retain(|call| this.must_read(call.shard, &caller));
                     merge(&Plan::Sum, this.call_all(calls, &caller).await, false)
                 }
                 Ok(Command::RandomKey) => this.random_key(&keyspace, &owned, &caller).await,
@@ -73,7 +73,7 @@ impl PrimaryReplica {
         let mut calls = call_for_each_shard(keyspace, command);
         let first = runtime::random_u64() as usize % calls.len();
         calls.rotate_left(first);
-        for call in calls.into_iter().filter(|call| self.must_read(call.shard)) {
+        for call in calls.into_iter().filter(|call| self.must_read(call.shard, caller)) {
             match Rc::clone(self).call(call, caller.clone(), None).await {
                 Reply::Null => (),
                 reply => return reply,
@@ -92,14 +92,15 @@ impl PrimaryReplica {
     ) -> Reply {
         let Some(place) = Place::of(cursor) else { return invalid_cursor() };
         let first = keyspace.shard_of(place.slot);
-        let shard = keyspace.shards().find(|shard| first <= *shard && self.must_read(*shard));
+        let shard =
+            keyspace.shards().find(|shard| first <= *shard && self.must_read(*shard, caller));
         let Some(shard) = shard else { return scan::reply(0, Vec::new()) };
         Rc::clone(self).call(Call::on_all_keys(shard, command), caller.clone(), None).await
     }
 
     /// Returns whether this node's reply covers a shard. In redirect mode, every node covers a
     /// shard without a running primary, because otherwise none might.
-    fn must_read(&self, shard: ShardId) -> bool {
-        !self.redirects() || self.remote_primary(shard).is_none()
+    fn must_read(&self, shard: ShardId, caller: &Caller) -> bool {
+        !self.redirects() || caller.order.never_redirects() || self.remote_primary(shard).is_none()
     }
 }

@@ -189,7 +189,7 @@ impl PrimaryReplica {
                 };
             }
             drop(keyspace);
-            if let Some(moved) = self.moved(&call) {
+            if let Some(moved) = self.moved(&call, &caller.order) {
                 return moved;
             }
             let until_us = match call.is_repeatable {
@@ -226,7 +226,7 @@ impl PrimaryReplica {
     }
 
     fn start(self: &Rc<Self>, call: Call, entry: Entry, order: &PipelineOrder) -> Execution {
-        if let (Entry::Now(_), Some(moved)) = (&entry, self.moved(&call)) {
+        if let (Entry::Now(_), Some(moved)) = (&entry, self.moved(&call, order)) {
             return Execution::Done(moved);
         }
         let (this, caller) = (Rc::clone(self), caller(order));
@@ -248,8 +248,8 @@ impl PrimaryReplica {
     }
 
     /// Returns the `MOVED` reply for a call, if clients are redirected to its primary.
-    fn moved(&self, call: &Call) -> Option<Reply> {
-        let slot = call.slot.filter(|_| self.redirects())?;
+    fn moved(&self, call: &Call, order: &PipelineOrder) -> Option<Reply> {
+        let slot = call.slot.filter(|_| self.redirects() && !order.never_redirects())?;
         let address = self.placement.client_address(self.remote_primary(call.shard)?.0.node)?;
         // No brackets around an IPv6 address: clients split at the last colon.
         Some(ErrorKind::Moved.reply(format_args!("{slot} {}:{}", address.ip(), address.port())))

@@ -203,7 +203,14 @@ impl PrimaryReplica {
         let unsalt = |(key, token): &(Bytes, u64)| (key.clone(), salt_token(*token, serving.epoch));
         let watches: Vec<(Bytes, u64)> = watches.iter().map(unsalt).collect();
         let version_before = cache.last_version();
-        let reply = cache.execute_transaction_now(commands, &watches);
+        let mut reply = cache.execute_transaction_now(commands, &watches);
+        if let Reply::Array(replies) = &mut reply {
+            for (owned, reply) in commands.iter().zip(replies) {
+                if let (true, Reply::Integer(token)) = (command::is_token_query(owned), reply) {
+                    *token = salt_token(*token as u64, serving.epoch) as i64;
+                }
+            }
+        }
         if !serving.has_followers {
             return Some(Executed::at_once(reply));
         }

@@ -9,6 +9,7 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use evenkeel_core::consensus::Consensus;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::batch::{BatchBuilder, operation_size_max};
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
@@ -18,6 +19,7 @@ use evenkeel_wire::reply::Reply;
 
 use crate::command::{
     self, Outcome as Evaluation, REPLY_SIZE_MAX, Request, Task, View, check_transaction_reply_size,
+    is_token_query,
 };
 use crate::context::{DEFAULT_ID, NodeContext, keyspace_of};
 use crate::diagnostics::bugs::{Bug, planted};
@@ -27,7 +29,7 @@ use crate::encoding::reply;
 use crate::replication::group::Group;
 use crate::replication::leader::Proposal;
 use crate::state_machine::{
-    Fetched, GroupView, Missing, SAVED_REPLY_SIZE_MAX, Write, flushdb, key_scan, touch_keys,
+    ABSENT, Fetched, GroupView, Missing, SAVED_REPLY_SIZE_MAX, Write, flushdb, key_scan, touch_keys,
 };
 use crate::storage::{Quota, Storage};
 
@@ -215,7 +217,15 @@ impl Evaluator {
 
     /// Records the accesses of an answered read for the eviction policy.
     pub(crate) fn record_access(&self, request: &Request, fetched: &Fetched) {
-        let Task::Command(owned) = &request.task else { return };
+        let owned = match &request.task {
+            Task::Command(owned) => owned,
+            Task::Transaction { commands, .. }
+                if !request.needs_session() && 1 < commands.len() =>
+            {
+                &commands[1]
+            }
+            _ => return,
+        };
         // Fetched values were counted when they were loaded into memory.
         if fetched.values.is_empty()
             && let Ok(command) = parse(&owned.arguments())
@@ -257,7 +267,7 @@ impl Draft<'_> {
                     return Ok(refusal);
                 }
                 self.conditions.extend(watches.iter().rev().cloned());
-                self.run_all(commands, view)
+                self.run_all(group, commands, view)
             }
             Task::OpenSession { .. }
             | Task::Range { .. }
@@ -276,12 +286,17 @@ impl Draft<'_> {
     /// can write a megabyte, so the size limits are checked after each.
     fn run_all(
         &mut self,
+        group: &Group,
         commands: &[OwnedCommand],
         view: &mut GroupView<'_>,
     ) -> Result<Reply, Missing> {
         let mut replies = Vec::with_capacity(commands.len());
         let (mut size_tracker, mut missing) = (TransactionSize::default(), BTreeSet::new());
         for owned in commands {
+            if is_token_query(owned) {
+                replies.push(Reply::Integer(self.token(group, &owned.arguments[1], view) as i64));
+                continue;
+            }
             let earlier = self.writes.len();
             match self.run(owned, view) {
                 Ok(reply) => replies.push(reply),
@@ -309,6 +324,16 @@ impl Draft<'_> {
             ))));
         }
         Err(Missing::Values(missing.into_iter().collect()))
+    }
+
+    /// Answers a token query in a transaction on one key. A put takes the index of the entry that is
+    /// proposed next as its version.
+    fn token(&self, group: &Group, key: &[u8], view: &GroupView<'_>) -> u64 {
+        match self.writes.last() {
+            Some(Write::Put { .. }) => group.core.status().last.next().0,
+            Some(Write::Delete { .. }) => ABSENT,
+            None => view.token(&group.machine.delete_watermarks, key, self.now_ms),
+        }
     }
 
     /// Discards all writes and conditions, and returns `refusal`.

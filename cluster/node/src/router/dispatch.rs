@@ -145,8 +145,12 @@ impl Router {
             }
             Ok(Some(slot)) => {
                 let task = Task::Transaction { commands, watches };
-                let job = Job::One(Request::new(shards.group_of(slot), task));
-                self.begin(job, Kind::Write, Slots::One(slot), leader_only_caller(order))
+                let request = Request::new(shards.group_of(slot), task);
+                let (kind, slots) = match request.needs_session() {
+                    true => (Kind::Write, Slots::One(slot)),
+                    false => (Kind::Read, Slots::None),
+                };
+                self.begin(Job::One(request), kind, slots, leader_only_caller(order))
             }
         }
     }

@@ -28,6 +28,23 @@ impl Node {
         self.placement.route(number).is_some()
     }
 
+    /// Returns how a keyspace is replicated.
+    pub fn keyspace_mode(&self, number: u8) -> Option<Mode> {
+        Some(match self.placement.route(number)? {
+            Route::Consensus(_) => Mode::Paxos,
+            Route::Cache | Route::Local(_) => Mode::Local,
+            Route::PrimaryReplica(_) => Mode::PrimaryReplica,
+            Route::MultiMaster(_) => Mode::MultiMaster,
+        })
+    }
+
+    /// Returns whether a keyspace has an ordered index on this node, which `KEYRANGE` needs.
+    pub fn is_ordered(&self, number: u8) -> bool {
+        let config = self.context.config();
+        (number == KEYSPACE_DEFAULT && config.default_ordered)
+            || (number == KEYSPACE_CACHE && config.cache_ordered)
+    }
+
     /// Returns the number of the keyspace with this name.
     pub fn keyspace_number(&self, name: &str) -> Option<u8> {
         let map = self.placement.map();

@@ -30,6 +30,7 @@ mod background;
 mod commands;
 mod frames;
 mod inspect;
+mod items;
 mod keyspaces;
 mod multi_master;
 mod startup;
@@ -86,6 +87,8 @@ pub struct Node {
     health: Rc<Health>,
     memory_bytes_peak: Cell<u64>,
     started_us: u64,
+    /// Masks the versions of local keyspaces. It is drawn at its first use.
+    version_salt: std::cell::OnceCell<u64>,
 }
 
 impl Node {

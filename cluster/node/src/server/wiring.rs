@@ -156,6 +156,7 @@ pub(super) fn assemble(
     );
     connect_callbacks(&spill, &groups, &catch_up);
     Rc::new(Node {
+        version_salt: Default::default(),
         context,
         storage,
         quota,

@@ -123,7 +123,9 @@ impl Router {
 
     /// Like `is_covered`, but waits until the group has a leader. Fails if it gets none in time.
     async fn must_read(&self, group: u32, caller: &Caller) -> Result<bool, Reply> {
-        if !self.is_covered(group) {
+        if caller.order.never_redirects() {
+            return Ok(true);
+        } else if !self.is_covered(group) {
             self.read_index(group, caller).await?;
         }
         Ok(self.is_covered(group))

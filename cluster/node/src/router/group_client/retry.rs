@@ -266,6 +266,7 @@ impl RetryLoop {
         let may_be_applied = self.is_write && self.may_be_logged;
         let may_bounce_back = is_guess || self.client.groups.get(self.request.group).is_leader();
         if self.client.context.config().mode == ClusterMode::Redirect
+            && !self.caller.as_ref().is_some_and(|caller| caller.order.never_redirects())
             && !may_be_applied
             && !may_bounce_back
             && let Some(moved) = self.moved(leader)

@@ -4,9 +4,12 @@
 use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::BytesMut;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use crate::simulated::network::{End, Request};
 use crate::simulated::nodes::Node;
@@ -148,6 +151,46 @@ impl TcpStream {
 
     fn new(end: End, local: SocketAddr, peer: SocketAddr) -> TcpStream {
         TcpStream { reader: TcpReader { end }, writer: TcpWriter { end }, local, peer }
+    }
+}
+
+impl AsyncRead for TcpStream {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if buffer.remaining() == 0 {
+            return Poll::Ready(Ok(()));
+        }
+        let (world, mut received) = (world(), BytesMut::with_capacity(buffer.remaining()));
+        let read =
+            world.network.borrow_mut().poll_read(world, self.reader.end, &mut received, context);
+        read.map_ok(|_| buffer.put_slice(&received))
+    }
+}
+
+impl AsyncWrite for TcpStream {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if bytes.is_empty() {
+            return Poll::Ready(Ok(0));
+        }
+        let world = world();
+        world.network.borrow_mut().poll_write(world, self.writer.end, bytes, context)
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let world = world();
+        world.network.borrow_mut().finish(world, self.writer.end);
+        Poll::Ready(Ok(()))
     }
 }
 

@@ -1,0 +1,142 @@
+//! Reads and writes one key together with its version, as one transaction.
+//!
+//! Clients cannot queue `WATCH` in a transaction, so the node uses it there to ask for a key's
+//! watch token. A version is that token, masked so that a keyspace never repeats the versions of an
+//! earlier one with the same name. A condition on the version is a watch.
+
+use std::pin::Pin;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_runtime::random_u64;
+use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::error::{ErrorKind, RequestError};
+use evenkeel_wire::reply::Reply;
+
+use crate::api::{ItemCommand, ItemCondition, ItemReply, Watched};
+use crate::cache::salt_token;
+use crate::command::unknown_keyspace_error;
+use crate::pipeline::PipelineOrder;
+use crate::placement::Route;
+use crate::server::Node;
+use crate::state_machine::ABSENT;
+
+/// The bits of a Paxos keyspace's version that hold the log index. The keyspace id is above them.
+const INDEX_BITS: u32 = 47;
+
+type PendingItem = Pin<Box<dyn Future<Output = Result<ItemReply, RequestError>>>>;
+
+impl Node {
+    /// Starts an operation on one key. Dropping the future does not cancel it.
+    pub fn execute_item(
+        self: &Rc<Node>,
+        keyspace: u8,
+        command: ItemCommand,
+        order: &PipelineOrder,
+    ) -> PendingItem {
+        let Some(route) = self.placement.route(keyspace) else {
+            return Box::pin(async move { Err(unknown_keyspace_error(keyspace.into())) });
+        };
+        let (key, condition, commands) = transaction_of(&command);
+        let mask = self.version_mask(route);
+        let watch = match condition {
+            ItemCondition::Version(version) if version & ABSENT != 0 => {
+                return Box::pin(async { Ok(ItemReply::ConditionFailed) });
+            }
+            ItemCondition::Version(version) => {
+                let token = match route {
+                    Route::Local(id) => salt_token(version ^ mask, id.0.into()),
+                    _ => version ^ mask,
+                };
+                Some(Watched { keyspace, key: key.clone(), version: token })
+            }
+            _ => None,
+        };
+        let execution = self.transaction(keyspace, commands, watch.as_slice(), order);
+        let (this, key) = (Rc::clone(self), key.clone());
+        Box::pin(async move {
+            let reply = interpret(&command, execution.reply().await, mask)?;
+            if !matches!((route, &reply), (Route::Cache, ItemReply::Found { version: None, .. })) {
+                return Ok(reply);
+            }
+            // A key in the disk tier gets a version when a watch loads it into memory.
+            let order = PipelineOrder::default();
+            this.cache.watch_keys(&[key], &order).await;
+            let again = this.transaction(keyspace, transaction_of(&command).2, &[], &order);
+            interpret(&command, again.reply().await, mask)
+        })
+    }
+
+    fn version_mask(&self, route: Route) -> u64 {
+        // The counter of a local keyspace starts again with each process.
+        let process = || *self.version_salt.get_or_init(random_u64);
+        match route {
+            Route::Consensus(shards) => u64::from(shards.keyspace.0) << INDEX_BITS,
+            Route::Cache => salt_token(0, process()),
+            Route::Local(id) => salt_token(0, process() ^ u64::from(id.0)),
+            Route::PrimaryReplica(_) | Route::MultiMaster(_) => 0, // The primary adds its epoch.
+        }
+    }
+}
+
+/// Returns the key, the condition and the commands of an operation.
+fn transaction_of(command: &ItemCommand) -> (&Bytes, ItemCondition, Vec<OwnedCommand>) {
+    let word = |word: &'static str| Bytes::from_static(word.as_bytes());
+    let on = |name, key: &Bytes| OwnedCommand { arguments: vec![word(name), key.clone()] };
+    match command {
+        ItemCommand::Get { key } => (
+            key,
+            ItemCondition::Always,
+            ["WATCH", "GET", "PEXPIRETIME"].map(|it| on(it, key)).into(),
+        ),
+        ItemCommand::Put { key, value, ttl_ms, condition } => {
+            let mut set = on("SET", key);
+            set.arguments.push(value.clone());
+            set.arguments.extend(ttl_ms.iter().flat_map(|ms| [word("PX"), ms.to_string().into()]));
+            set.arguments.extend(match condition {
+                ItemCondition::Absent => Some(word("NX")),
+                ItemCondition::Present => Some(word("XX")),
+                ItemCondition::Always | ItemCondition::Version(_) => None,
+            });
+            (key, *condition, vec![set, on("WATCH", key)])
+        }
+        ItemCommand::Delete { key, condition } => {
+            let name = if *condition == ItemCondition::Absent { "EXISTS" } else { "DEL" };
+            (key, *condition, vec![on(name, key)])
+        }
+    }
+}
+
+fn interpret(command: &ItemCommand, reply: Reply, mask: u64) -> Result<ItemReply, RequestError> {
+    let replies = match reply.into_result()? {
+        Reply::NullArray => return Ok(ItemReply::ConditionFailed),
+        Reply::Array(replies) => replies,
+        _ => Vec::new(),
+    };
+    let version = |token: &Reply| match token {
+        Reply::Integer(token) => u64::try_from(*token).ok().map(|token| token ^ mask),
+        _ => None,
+    };
+    Ok(match (command, &replies[..]) {
+        (ItemCommand::Get { .. }, [_, Reply::Error(text), ..])
+        | (ItemCommand::Put { .. } | ItemCommand::Delete { .. }, [Reply::Error(text), ..]) => {
+            return Err(RequestError::decode(text));
+        }
+        (ItemCommand::Get { .. }, [_, Reply::Null, _]) => ItemReply::NotFound,
+        (ItemCommand::Get { .. }, [token, Reply::Bulk(value), Reply::Integer(expiry)]) => {
+            let expires_at_ms = u64::try_from(*expiry).ok();
+            ItemReply::Found { value: value.clone(), version: version(token), expires_at_ms }
+        }
+        (ItemCommand::Put { .. }, [Reply::Null, _]) => ItemReply::ConditionFailed,
+        (ItemCommand::Put { .. }, [_, token]) => ItemReply::Written { version: version(token) },
+        (ItemCommand::Delete { condition, .. }, [Reply::Integer(count)]) => {
+            match (condition, count) {
+                (ItemCondition::Absent, 1..) | (ItemCondition::Present, 0) => {
+                    ItemReply::ConditionFailed
+                }
+                _ => ItemReply::Deleted { existed: *count != 0 },
+            }
+        }
+        _ => return Err(ErrorKind::InvalidPeerReply.error("an unexpected reply to a transaction")),
+    })
+}
