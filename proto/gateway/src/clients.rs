@@ -6,7 +6,10 @@ use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::rc::Rc;
-use std::task::{Context, Waker};
+use std::task::{Context, Poll, Waker};
+
+use crate::protocol::Listener;
+use crate::security::{Identity, audit};
 
 /// Counts up from 1 and is never reused within a process.
 pub(crate) type ClientId = u64;
@@ -26,6 +29,8 @@ pub(crate) struct Client {
     pub(crate) id: ClientId,
     pub(crate) address: SocketAddr,
     pub(crate) local_address: SocketAddr,
+    pub(crate) listener: Listener,
+    pub(crate) identity: Identity,
     pub(crate) connected_us: u64,
     /// Time of the last activity: input processed or output written.
     pub(crate) active_us: Cell<u64>,
@@ -49,10 +54,18 @@ pub(crate) struct Client {
     pub(crate) output_bytes: Cell<usize>,
     /// The memory that the unsent `output_bytes` occupy.
     pub(crate) output_allocated_bytes: Cell<usize>,
+    /// The memory that is reserved for the responses to typed requests in flight.
+    pub(crate) reserved_bytes: Cell<usize>,
     pub(crate) pending_count: Cell<usize>,
     pub(crate) in_bytes: Cell<u64>,
     pub(crate) out_bytes: Cell<u64>,
     pub(crate) command_count: Cell<u64>,
+    pub(crate) signal: Signal,
+}
+
+/// How other tasks reach a connection's task.
+#[derive(Debug, Default)]
+pub(crate) struct Signal {
     close_reason: Cell<Option<CloseReason>>,
     waker: RefCell<Option<Waker>>,
 }
@@ -68,6 +81,8 @@ impl Client {
             id,
             address,
             local_address,
+            listener: Listener::Resp,
+            identity: Identity::default(),
             connected_us: now_us,
             active_us: Cell::new(now_us),
             stalled_us: Cell::new(0),
@@ -86,38 +101,47 @@ impl Client {
             query_bytes: Cell::new(0),
             output_bytes: Cell::new(0),
             output_allocated_bytes: Cell::new(0),
+            reserved_bytes: Cell::new(0),
             pending_count: Cell::new(0),
             in_bytes: Cell::new(0),
             out_bytes: Cell::new(0),
             command_count: Cell::new(0),
-            close_reason: Cell::new(None),
-            waker: RefCell::new(None),
+            signal: Signal::default(),
         }
     }
 
     /// Asks the connection's task to close. An earlier `Killed` is never overridden.
     pub(crate) fn close(&self, close_reason: CloseReason) {
-        if self.close_reason.get() != Some(CloseReason::Killed) {
-            self.close_reason.set(Some(close_reason));
+        if self.signal.close_reason.get() != Some(CloseReason::Killed) {
+            self.signal.close_reason.set(Some(close_reason));
         }
         self.wake();
     }
 
     /// Wakes the connection's task.
     pub(crate) fn wake(&self) {
-        if let Some(waker) = self.waker.borrow().as_ref() {
+        if let Some(waker) = self.signal.waker.borrow().as_ref() {
             waker.wake_by_ref();
         }
     }
 
     /// Returns the reason passed to `close`, if it has been called.
     pub(crate) fn close_reason(&self) -> Option<CloseReason> {
-        self.close_reason.get()
+        self.signal.close_reason.get()
+    }
+
+    /// Waits until `close` is called. Only the connection's own task may wait for this.
+    pub(crate) async fn closed(&self) -> CloseReason {
+        std::future::poll_fn(|context| {
+            self.register(context);
+            self.close_reason().map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
     }
 
     /// Registers the waker that `wake` and `close` use.
     pub(crate) fn register(&self, context: &Context<'_>) {
-        let mut waker = self.waker.borrow_mut();
+        let mut waker = self.signal.waker.borrow_mut();
         if !waker.as_ref().is_some_and(|waker| waker.will_wake(context.waker())) {
             *waker = Some(context.waker().clone());
         }
@@ -131,7 +155,7 @@ impl Client {
             line,
             "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={} sub=0 psub=0 \
              ssub=0 multi={} watch={} qbuf={} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 \
-             obl={} oll={} omem={} tot-mem={} events=r cmd={} user=default redir=-1 resp={} \
+             obl={} oll={} omem={} tot-mem={} events=r cmd={} user={} redir=-1 resp={} \
              lib-name={} lib-ver={} tot-net-in={} tot-net-out={} tot-cmds={}",
             self.id,
             self.address,
@@ -149,6 +173,7 @@ impl Client {
             self.output_bytes.get(),
             self.query_bytes.get() + self.output_bytes.get(),
             self.last_command.get(),
+            audit::quote(self.identity.user_name().as_bytes()).replace(' ', "\\x20"),
             self.protocol_version.get(),
             self.library_name.borrow(),
             self.library_version.borrow(),
@@ -165,7 +190,7 @@ impl Client {
             (self.no_evict.get(), 'e'),
             (self.no_touch.get(), 'T'),
             (self.read_only.get(), 'r'),
-            (self.close_reason.get().is_some(), 'c'),
+            (self.signal.close_reason.get().is_some(), 'c'),
         ]
         .into_iter()
         .filter_map(|(set, flag)| set.then_some(flag))
@@ -183,15 +208,10 @@ pub(crate) struct Clients {
 
 impl Clients {
     /// Registers a new connection.
-    pub(crate) fn insert(
-        &self,
-        address: SocketAddr,
-        local_address: SocketAddr,
-        now_us: u64,
-    ) -> Rc<Client> {
+    pub(crate) fn insert(&self, create: impl FnOnce(ClientId) -> Client) -> Rc<Client> {
         let id = self.id_last.get() + 1;
         self.id_last.set(id);
-        let client = Rc::new(Client::new(id, address, local_address, now_us));
+        let client = Rc::new(create(id));
         self.by_id.borrow_mut().insert(id, Rc::clone(&client));
         client
     }

@@ -10,7 +10,7 @@ use evenkeel_node::command::REPLY_SIZE_MAX;
 use evenkeel_runtime::{clock, sleep};
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{
-    AclCommand, ClusterCommand, Command, ConfigCommand, LatencyCommand, SlowLogCommand,
+    ClusterCommand, Command, ConfigCommand, LatencyCommand, SlowLogCommand,
 };
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table;
@@ -23,6 +23,7 @@ use crate::settings;
 use crate::shared::Shared;
 
 mod admin;
+mod auth;
 mod client;
 pub(crate) mod cluster;
 mod connect;
@@ -121,7 +122,7 @@ pub(crate) fn execute<S: Service>(
             Outcome::Reply(Reply::bulk(message))
         }
         Command::Hello(hello) => connect::hello(ctx, hello),
-        Command::Auth { user, .. } => connect::auth(user, ctx.arguments.count() == 2),
+        Command::Auth { user, password } => connect::auth(ctx, user, password),
         Command::Select { index } => connect::select(ctx, *index),
         Command::Quit => {
             ctx.session.closing = true;
@@ -150,7 +151,7 @@ pub(crate) fn execute<S: Service>(
         }
         Command::SlowLog(command) => slow_log(ctx.shared, command),
         Command::Latency(command) => Outcome::Reply(latency(command)),
-        Command::Acl(command) => acl(command),
+        Command::Acl(command) => auth::acl(ctx, command),
         Command::ModuleList => Outcome::Reply(Reply::Array(Vec::new())),
         Command::DebugSleep { ms } => {
             let pause = Duration::from_millis(*ms);
@@ -167,7 +168,7 @@ pub(crate) fn execute<S: Service>(
 }
 
 /// Handles a command that the parser rejected. Executes it if it is one of the commands in
-/// `multi_master`, `keyspaces` or `extras`, and otherwise replies with the parse error.
+/// `multi_master`, `keyspaces`, `auth` or `extras`, and otherwise replies with the parse error.
 pub(crate) fn execute_unparsed<S: Service>(
     ctx: &mut CommandContext<'_, S>,
     error: String,
@@ -180,6 +181,7 @@ pub(crate) fn execute_unparsed<S: Service>(
     }
     multi_master::execute(ctx)
         .or_else(|| keyspaces::execute(ctx))
+        .or_else(|| auth::execute(ctx))
         .or_else(|| extras::execute(ctx))
         .unwrap_or_else(|| Outcome::error(error))
 }
@@ -302,17 +304,5 @@ fn latency(command: &LatencyCommand<'_>) -> Reply {
         LatencyCommand::Latest | LatencyCommand::History { .. } => Reply::Array(Vec::new()),
         LatencyCommand::Reset { .. } => Reply::Integer(0),
         LatencyCommand::Histogram { .. } => Reply::Map(Vec::new()),
-    }
-}
-
-/// The server has no accounts. There is one user, `default`, with all permissions.
-fn acl(command: &AclCommand<'_>) -> Outcome {
-    match command {
-        AclCommand::WhoAmI => Outcome::Reply(Reply::text("default")),
-        AclCommand::Users => Outcome::Reply(Reply::Array(vec![Reply::text("default")])),
-        AclCommand::List => {
-            Outcome::Reply(Reply::Array(vec![Reply::text("user default on nopass ~* &* +@all")]))
-        }
-        AclCommand::Cat { category } => Outcome::Reply(table::categories(*category)),
     }
 }

@@ -206,7 +206,7 @@ impl<S: Service> Connection<S> {
             match stop {
                 Stop::Ended => return,
                 Stop::Backpressure => {
-                    self.wait_until(|| self.can_start(&self.shared.limits())).await;
+                    self.wait_until(|| self.can_start(&self.shared.limits_of(&self.client))).await;
                     continue;
                 }
                 Stop::NeedsDrain => {
@@ -261,7 +261,7 @@ impl<S: Service> Connection<S> {
         input.started = 0;
         let busy_since_us = self.busy_since_us.get().unwrap_or(now_us);
         self.busy_since_us.set(Some(busy_since_us));
-        let mut limits = self.shared.limits();
+        let mut limits = self.shared.limits_of(&self.client);
         let mut is_admitted = std::mem::take(&mut input.is_admitted);
         let mut taken = 0;
         let stop = loop {
@@ -301,7 +301,8 @@ impl<S: Service> Connection<S> {
                         break Stop::Ended;
                     }
                     if stopwatch.interrupted() {
-                        limits = self.shared.limits(); // `CONFIG SET` may have changed them.
+                        // `CONFIG SET` or `AUTH` may have changed them.
+                        limits = self.shared.limits_of(&self.client);
                     }
                 }
                 Parse::Error(error) => {

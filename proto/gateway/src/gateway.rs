@@ -9,11 +9,14 @@ use evenkeel_node::node::Node;
 use evenkeel_runtime::Task;
 use evenkeel_runtime::net::TcpListener;
 
+use crate::http::{self, HttpOptions};
 use crate::limits::Limits;
-use crate::listener;
 use crate::process::Usage;
+use crate::protocol::Listener;
+use crate::security::{FirewallOptions, SecurityOptions};
 use crate::service::Service;
 use crate::shared::Shared;
+use crate::{connection, listener, thrift};
 
 /// The configuration of a gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,8 +37,8 @@ impl GatewayConfig {
 /// A running gateway. Dropping it closes all connections immediately. Use `stop` for a graceful
 /// shutdown.
 pub struct Gateway<S: Service = Node> {
-    shared: Rc<Shared<S>>,
-    tasks: RefCell<Vec<Task<()>>>,
+    pub(crate) shared: Rc<Shared<S>>,
+    pub(crate) tasks: RefCell<Vec<Task<()>>>,
 }
 
 impl<S: Service> Gateway<S> {
@@ -44,11 +47,25 @@ impl<S: Service> Gateway<S> {
     /// # Errors
     /// The address cannot be bound. No tasks are started in that case.
     pub async fn start(service: Rc<S>, config: GatewayConfig) -> io::Result<Gateway<S>> {
+        Gateway::start_with(service, config, SecurityOptions::default()).await
+    }
+
+    /// Like `start`, with security settings. They also apply to the listeners that are added later.
+    ///
+    /// # Errors
+    /// See `start`.
+    pub async fn start_with(
+        service: Rc<S>,
+        config: GatewayConfig,
+        security: SecurityOptions,
+    ) -> io::Result<Gateway<S>> {
         let listener = TcpListener::bind(config.listen).await?;
         let listen = listener.local_addr()?;
-        let shared = Rc::new(Shared::new(service, listen, config.limits));
+        let shared = Rc::new(Shared::new(service, listen, config.limits, security));
+        let state = Rc::clone(&shared);
+        let serve = move |client, stream| connection::serve(Rc::clone(&state), client, stream);
         let tasks = vec![
-            listener::listen(Rc::clone(&shared), listener),
+            listener::listen(Rc::clone(&shared), (Listener::Resp, listener), serve),
             listener::spawn_client_checks(Rc::clone(&shared)),
         ];
         Ok(Gateway { shared, tasks: RefCell::new(tasks) })
@@ -75,6 +92,17 @@ impl<S: Service> Gateway<S> {
         update(&mut self.shared.settings.borrow_mut().limits);
     }
 
+    /// Replaces the firewall's settings, and closes the connections from addresses that they exclude.
+    pub fn update_firewall(&self, options: FirewallOptions) {
+        let firewall = &self.shared.security.firewall;
+        firewall.set_options(options);
+        self.shared.clients.for_each(|client| {
+            if !firewall.allows(client.listener, client.address.ip()) {
+                client.close(crate::clients::CloseReason::Killed);
+            }
+        });
+    }
+
     /// Sets the name of the global allocator that `INFO` reports. The default is `system`.
     pub fn report_allocator(&self, name: &'static str) {
         self.shared.run.set_allocator(name);
@@ -97,6 +125,38 @@ impl<S: Service> Gateway<S> {
         for task in tasks {
             let _aborted = task.await;
         }
+    }
+}
+
+impl Gateway<Node> {
+    /// Adds the listener for REST, gRPC, the metrics and the console. Returns its address.
+    ///
+    /// # Errors
+    /// The address cannot be bound.
+    pub async fn listen_http(
+        &self,
+        address: SocketAddr,
+        options: HttpOptions,
+    ) -> io::Result<SocketAddr> {
+        let listener = TcpListener::bind(address).await?;
+        let (address, server) = (listener.local_addr()?, http::Server::new(&self.shared, options));
+        let serve = move |client, stream| Rc::clone(&server).serve(client, stream);
+        let task = listener::listen(Rc::clone(&self.shared), (Listener::Http, listener), serve);
+        self.tasks.borrow_mut().push(task);
+        Ok(address)
+    }
+
+    /// Adds the listener for Thrift. Returns its address.
+    ///
+    /// # Errors
+    /// The address cannot be bound.
+    pub async fn listen_thrift(&self, address: SocketAddr) -> io::Result<SocketAddr> {
+        let listener = TcpListener::bind(address).await?;
+        let (address, shared) = (listener.local_addr()?, Rc::clone(&self.shared));
+        let serve = move |client, stream| thrift::serve(Rc::clone(&shared), client, stream);
+        let task = listener::listen(Rc::clone(&self.shared), (Listener::Thrift, listener), serve);
+        self.tasks.borrow_mut().push(task);
+        Ok(address)
     }
 }
 

@@ -1,16 +1,26 @@
-//! The RESP front end of a node: the listener, client connections, limits and non-data commands.
+//! The front ends of a node: RESP, REST, gRPC and Thrift, with their limits, security and metrics.
 //!
-//! - `gateway` starts and stops the front end.
-//! - `connection` reads, dispatches and replies to the commands of one connection.
-//! - `commands` implements the commands that the gateway handles itself.
-//! - `service` is the node's interface as the gateway sees it.
+//! | module | responsibility |
+//! | --- | --- |
+//! | `gateway`, `listener` | start and stop the listeners, and admit connections |
+//! | `connection`, `commands` | RESP: one connection, and the commands that the gateway handles itself |
+//! | `http`, `rest`, `grpc`, `console` | the HTTP listener and what it serves |
+//! | `thrift` | the Thrift listener |
+//! | `api` | the typed operations under REST, gRPC and Thrift |
+//! | `security` | TLS, the firewall, authentication, authorization and the audit log |
+//! | `telemetry` | the metrics and the probes |
+//! | `service` | the node's interface as the RESP front end sees it |
 //!
 //! Client connections are not visible to any layer below this crate.
 
+mod api;
 mod clients;
 mod commands;
 mod connection;
+mod console;
 pub mod gateway;
+mod grpc;
+pub mod http;
 pub mod limits;
 mod listener;
 mod memory;
@@ -18,7 +28,10 @@ mod metrics;
 mod node;
 mod prefetch;
 pub mod process;
+mod protocol;
 mod replies;
+mod rest;
+pub mod security;
 pub mod service;
 mod session;
 mod settings;
@@ -26,3 +39,5 @@ mod shared;
 mod slowlog;
 mod stopwatch;
 mod table;
+pub mod telemetry;
+mod thrift;

@@ -37,6 +37,12 @@ pub(crate) const PREFETCH_BATCH_COUNT_MAX: usize = 128;
 pub(crate) const CLIENT_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// Delay after a failed `accept`, so that the listener does not spin when file descriptors run out.
 pub(crate) const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+/// Time within which a new connection must complete its TLS handshake and log in, in microseconds.
+pub(crate) const LOGIN_TIME_MAX_US: u64 = 10_000_000;
+/// Maximum size of a request from a client that has not logged in, in bytes. It holds a large token.
+pub(crate) const UNAUTHENTICATED_SIZE_MAX: usize = 16 * 1024;
+/// Maximum number of arguments of such a request.
+const UNAUTHENTICATED_ARGUMENT_COUNT_MAX: usize = 10;
 /// Maximum size of a client name, library name or library version, in bytes.
 pub(crate) const CLIENT_NAME_SIZE_MAX: usize = 256;
 /// Maximum number of arguments in a slow log entry, as in Redis.
@@ -177,6 +183,18 @@ impl Limits {
     /// because it could disconnect even a client that reads promptly.
     pub(crate) fn reply_size_max(&self) -> usize {
         self.output_size_max / 2
+    }
+
+    /// Returns the limits for a client that has to log in first.
+    pub(crate) fn before_login(self) -> Limits {
+        Limits {
+            argument_count_max: self.argument_count_max.min(UNAUTHENTICATED_ARGUMENT_COUNT_MAX),
+            bulk_size_max: self.bulk_size_max.min(UNAUTHENTICATED_SIZE_MAX),
+            inline_size_max: self.inline_size_max.min(UNAUTHENTICATED_SIZE_MAX),
+            query_size_max: self.query_size_max.min(UNAUTHENTICATED_SIZE_MAX),
+            output_size_high: self.output_size_high.min(UNAUTHENTICATED_SIZE_MAX),
+            ..self
+        }
     }
 
     /// Returns the limits for a connection's RESP parser.

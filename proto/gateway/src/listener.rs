@@ -1,29 +1,49 @@
-//! Accepts connections, enforces the connection limit, and drains connections at shutdown.
+//! Accepts connections, applies the firewall and the connection limit, and drains connections at
+//! shutdown.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_runtime::net::{TcpListener, TcpStream};
-use evenkeel_runtime::{Task, clock, next_tick, sleep, spawn};
+use evenkeel_runtime::{Either, Task, clock, either, next_tick, sleep, spawn, timeout};
 
 use crate::clients::{Client, CloseReason};
-use crate::connection;
-use crate::limits::{ACCEPT_PAUSE, CLIENT_CHECK_INTERVAL};
+use crate::limits::{ACCEPT_PAUSE, CLIENT_CHECK_INTERVAL, LOGIN_TIME_MAX_US};
+use crate::protocol::Listener;
 use crate::service::Service;
 use crate::shared::Shared;
 
 /// The error for a client over the connection limit, as in Redis.
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
+/// The same error for HTTP.
+const TOO_MANY_HTTP_CLIENTS: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\n\
+    content-type: application/problem+json\r\nretry-after: 1\r\nconnection: close\r\n\r\n\
+    {\"title\":\"Service Unavailable\",\"status\":503,\"code\":\"unavailable\",\
+    \"outcome\":\"not_applied\",\"detail\":\"max number of clients reached\"}";
 /// Interval at which a shutdown checks whether all connections have closed.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// Spawns the accept loop, which runs until it is aborted.
-pub(crate) fn listen<S: Service>(shared: Rc<Shared<S>>, listener: TcpListener) -> Task<()> {
+/// Spawns the accept loop, which runs until it is aborted. `serve` gets each admitted connection
+/// after its TLS handshake.
+pub(crate) fn listen<S: Service, F: Future<Output = ()> + 'static>(
+    shared: Rc<Shared<S>>,
+    (kind, listener): (Listener, TcpListener),
+    serve: impl Fn(Rc<Client>, TcpStream) -> F + Clone + 'static,
+) -> Task<()> {
     spawn(async move {
         loop {
             match listener.accept().await {
-                Ok((stream, address)) => admit(&shared, stream, address),
+                Ok((stream, address)) => {
+                    if let Some((guard, stream)) = admit(&shared, kind, stream, address) {
+                        let serve = serve.clone();
+                        spawn(async move {
+                            if let Some(stream) = guard.handshake(stream).await {
+                                serve(Rc::clone(&guard.client), stream).await;
+                            }
+                        });
+                    }
+                }
                 Err(error) => {
                     tracing::warn!(%error, "cannot accept a connection");
                     sleep(ACCEPT_PAUSE).await;
@@ -60,35 +80,69 @@ pub(crate) async fn drain<S: Service>(shared: &Shared<S>) {
     }
 }
 
-fn admit<S: Service>(shared: &Rc<Shared<S>>, stream: TcpStream, address: SocketAddr) {
+fn admit<S: Service>(
+    shared: &Rc<Shared<S>>,
+    kind: Listener,
+    stream: TcpStream,
+    address: SocketAddr,
+) -> Option<(ConnectionGuard<S>, TcpStream)> {
+    let identity = shared.security.accept(kind, address)?;
     if shared.limits().connection_count_max <= shared.clients.len() {
         shared.metrics.connections_rejected.add(1);
-        // The error fits in a new socket's send buffer. If the write blocks anyway, give up after a
-        // second.
-        spawn(async move {
-            let (_reader, mut writer) = stream.into_split();
-            let reject = async {
-                let _ignored = writer.write_all(TOO_MANY_CLIENTS).await;
-                let _ignored = writer.shutdown().await;
-            };
-            let _timed_out = evenkeel_runtime::timeout(Duration::from_secs(1), reject).await;
-        });
-        return;
+        match kind {
+            _ if shared.security.tls.is_enabled(kind) => (),
+            Listener::Resp => reject(stream, TOO_MANY_CLIENTS),
+            Listener::Http => reject(stream, TOO_MANY_HTTP_CLIENTS),
+            Listener::Thrift => (),
+        }
+        return None;
     }
     let local_address = stream.local_addr().unwrap_or(shared.listen);
-    let client = shared.clients.insert(address, local_address, clock::monotonic_us());
+    let client = shared.clients.insert(|id| Client {
+        listener: kind,
+        identity,
+        ..Client::new(id, address, local_address, clock::monotonic_us())
+    });
     shared.metrics.connections_accepted.add(1);
     shared.metrics.connections_open.add(1);
-    let guard = ConnectionGuard { shared: Rc::clone(shared), client };
-    spawn(async move {
-        connection::serve(Rc::clone(&guard.shared), Rc::clone(&guard.client), stream).await;
-    });
+    Some((ConnectionGuard { shared: Rc::clone(shared), client }, stream))
+}
+
+/// Sends an error and closes the connection. The error fits in a new socket's send buffer. If the
+/// write blocks anyway, it is given up after a second.
+fn reject(stream: TcpStream, error: &'static [u8]) {
+    spawn(timeout(Duration::from_secs(1), async move {
+        let (_reader, mut writer) = stream.into_split();
+        let _ignored = writer.write_all(error).await;
+        let _ignored = writer.shutdown().await;
+    }));
 }
 
 /// Removes the client from the registry when its task ends, for whatever reason.
 struct ConnectionGuard<S: Service> {
     shared: Rc<Shared<S>>,
     client: Rc<Client>,
+}
+
+impl<S: Service> ConnectionGuard<S> {
+    /// Performs the TLS handshake, if the listener has TLS.
+    async fn handshake(&self, stream: TcpStream) -> Option<TcpStream> {
+        let (tls, client) = (&self.shared.security.tls, &self.client);
+        if !tls.is_enabled(client.listener) {
+            return Some(stream);
+        }
+        let handshake =
+            timeout(Duration::from_micros(LOGIN_TIME_MAX_US), tls.accept(client.listener, stream));
+        // Boxed, because the state of a handshake is larger than that of a connection.
+        match Box::pin(either(handshake, client.closed())).await {
+            Either::Left(Ok(Ok(stream))) => Some(stream),
+            Either::Left(Ok(Err(error))) => {
+                self.shared.security.record_failed_handshake(client, &error);
+                None
+            }
+            Either::Left(Err(_)) | Either::Right(_) => None,
+        }
+    }
 }
 
 impl<S: Service> Drop for ConnectionGuard<S> {

@@ -12,7 +12,7 @@
 //!
 //! **Invariant.** The first connection in a queue is woken whenever it may be able to continue.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -30,6 +30,8 @@ pub(crate) struct MemoryQueues {
     /// The times of the latest calls of `evict`, newest first. Stalls are measured in these calls,
     /// so that a pause of the node itself does not count against its clients.
     checked_us: RefCell<VecDeque<u64>>,
+    /// Whether typed requests have waited for input and for reply memory since the last `evict`.
+    shortage: Cell<(bool, bool)>,
 }
 
 /// Connections in arrival order. Each appears at most once.
@@ -44,6 +46,12 @@ pub(crate) struct QueueEntry<'a> {
 }
 
 impl MemoryQueues {
+    /// Records that a request which is in no queue waits for memory.
+    pub(crate) fn record_shortage(&self, of_input: bool) {
+        let (input, replies) = self.shortage.get();
+        self.shortage.set((input || of_input, replies || !of_input));
+    }
+
     /// Disconnects the clients that hold memory which others need, and are not making progress.
     pub(crate) fn evict(&self, clients: &Clients, metrics: &Metrics, limits: &Limits, now_us: u64) {
         let mut checked_us = self.checked_us.borrow_mut();
@@ -53,7 +61,9 @@ impl MemoryQueues {
         // Small replies and replies without an estimate do not wait, so they can exceed the total.
         let mut excess = used.saturating_sub(limits.total_max());
         // The first connection in the input queue does not wait.
-        let (needs_input, needs_replies) = (1 < self.input.len(), !self.replies.is_empty());
+        let (needs_input, needs_replies) = self.shortage.take();
+        let needs_input = needs_input || 1 < self.input.len();
+        let needs_replies = needs_replies || !self.replies.is_empty();
         if excess == 0 && !needs_input && !needs_replies {
             return;
         }

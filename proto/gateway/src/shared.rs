@@ -18,16 +18,20 @@ use crate::metrics::Metrics;
 use crate::prefetch::PrefetchBatch;
 use crate::process::Usage;
 use crate::replies::CommandRecord;
+use crate::security::{Security, SecurityOptions};
 use crate::service::Service;
 use crate::settings::{self, Environment, Settings};
 use crate::slowlog::{SlowCommand, SlowLog};
 use crate::table;
+use crate::telemetry::requests::RequestMetrics;
 
 /// The service, settings, metrics and client registry of a gateway.
 pub(crate) struct Shared<S> {
     pub(crate) service: Rc<S>,
     pub(crate) settings: RefCell<Settings>,
+    pub(crate) security: Security,
     pub(crate) metrics: Metrics,
+    pub(crate) requests: RequestMetrics,
     /// The name of each entry in `metrics.commands`. The last entry counts unknown commands.
     pub(crate) command_names: Vec<&'static str>,
     pub(crate) clients: Clients,
@@ -43,7 +47,12 @@ pub(crate) struct Shared<S> {
 }
 
 impl<S: Service> Shared<S> {
-    pub(crate) fn new(service: Rc<S>, listen: SocketAddr, limits: Limits) -> Shared<S> {
+    pub(crate) fn new(
+        service: Rc<S>,
+        listen: SocketAddr,
+        limits: Limits,
+        security: SecurityOptions,
+    ) -> Shared<S> {
         let settings = Settings::new(limits);
         let slowlog = SlowLog::new(settings.slowlog_count_max);
         let command_names = table::names();
@@ -51,6 +60,8 @@ impl<S: Service> Shared<S> {
             service,
             settings: RefCell::new(settings),
             metrics: Metrics::new(command_names.len()),
+            security: Security::new(security),
+            requests: RequestMetrics::default(),
             command_names,
             clients: Clients::default(),
             memory: MemoryQueues::default(),
@@ -68,6 +79,14 @@ impl<S: Service> Shared<S> {
     /// Returns the current limits. `CONFIG SET` can change them between any two commands.
     pub(crate) fn limits(&self) -> Limits {
         self.settings.borrow().limits
+    }
+
+    /// Returns the limits of a connection that logs in once, which are lower until it has.
+    pub(crate) fn limits_of(&self, client: &crate::clients::Client) -> Limits {
+        match self.security.must_log_in(client) {
+            true => self.limits().before_login(),
+            false => self.limits(),
+        }
     }
 
     /// Collects the read-only values that `CONFIG GET` reports.
@@ -211,7 +230,10 @@ impl<S: Service> Shared<S> {
         let limits = self.limits();
         let stall_us = limits.output_stall_max.as_micros() as u64;
         let idle_us = limits.idle_max.map(|idle| idle.as_micros() as u64);
+        let wall_ms = clock::wall_ms();
+        self.security.firewall.prune(now_us);
         self.clients.for_each(|client| {
+            self.security.review(client, now_us, wall_ms);
             let stalled_us = client.stalled_us.get();
             if stalled_us != 0 && stall_us < now_us.saturating_sub(stalled_us) {
                 let unread_bytes = client.output_bytes.get();

@@ -6,7 +6,7 @@ use evenkeel_wire::table::{COMMANDS, CommandInfo, lookup};
 use crate::commands::multi_master::Kind;
 
 /// The name under which unknown commands are counted.
-const UNKNOWN: &str = "unknown";
+pub(crate) const UNKNOWN: &str = "unknown";
 
 /// Returns the names of all commands and subcommands, indexed by number. The multi-master commands
 /// come first, then those of the command table. The last entry is `UNKNOWN`.

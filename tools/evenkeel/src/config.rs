@@ -1,9 +1,8 @@
 //! Node configuration. In increasing precedence: defaults, file, environment, `--set` flags.
 //!
-//! `default.yaml` defines which keys exist and their defaults, and is what
+//! The YAML files in `config/` define which keys exist and their defaults, and are what
 //! `evenkeel config default` prints. A `Config` returned by `Config::load` is valid.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use evenkeel_engine::disk::Backend;
@@ -16,18 +15,31 @@ use yaml_serde::Value;
 
 pub(crate) use self::declared::Declared;
 pub(crate) use self::keys::{Environment, Override};
+pub(crate) use self::listen::Listen;
+pub(crate) use self::log::{Log, LogFormat};
 pub(crate) use self::sources::Sources;
 use self::value::Lenient;
 pub(crate) use crate::input::ByteSize;
 
+pub(crate) mod auth;
 mod declared;
 mod file;
+mod firewall;
 mod keys;
+mod listen;
+pub(crate) mod log;
 mod sources;
+pub(crate) mod tls;
 mod value;
 
 /// The commented file that `evenkeel config default` prints.
-pub(crate) const DEFAULT_TEXT: &str = include_str!("config/default.yaml");
+pub(crate) const DEFAULT_TEXT: &str = concat!(
+    include_str!("config/default.yaml"),
+    include_str!("config/tls.yaml"),
+    include_str!("config/auth.yaml"),
+    include_str!("config/firewall.yaml"),
+    include_str!("config/log.yaml"),
+);
 
 /// Size in bytes of the node name field in the superblock.
 const NAME_SIZE_MAX: usize = 64;
@@ -43,9 +55,6 @@ const TTL_JITTER_MAX: u8 = 50;
 const STALENESS_MS_MAX: u64 = 3_600_000;
 /// One year.
 const SCRUB_HOURS_MAX: u64 = 24 * 366;
-
-/// Valid log levels, from least to most verbose.
-const LOG_LEVELS: [&str; 6] = ["off", "error", "warn", "info", "debug", "trace"];
 
 /// A configuration error, including the source of the offending setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -74,6 +83,9 @@ pub(crate) struct Config {
     pub keyspaces: Keyspaces,
     pub limits: ClientLimits,
     pub storage: Storage,
+    pub tls: tls::Tls,
+    pub auth: auth::Auth,
+    pub firewall: firewall::Firewall,
     pub log: Log,
 }
 
@@ -83,16 +95,6 @@ pub(crate) struct Node {
     pub name: String,
     #[serde(deserialize_with = "value::path")]
     pub dir: PathBuf,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Listen {
-    #[serde(deserialize_with = "value::address")]
-    pub resp: SocketAddr,
-    #[serde(deserialize_with = "value::address")]
-    pub peer: SocketAddr,
-    pub exposed: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
@@ -253,20 +255,6 @@ impl From<DiskIo> for Backend {
     }
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct Log {
-    pub level: String,
-    pub format: LogFormat,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum LogFormat {
-    Text,
-    Json,
-}
-
 /// Validates the configuration as `Config::load` does, and renders it as a complete file.
 pub(crate) fn render(
     file: Option<(&str, &str)>,
@@ -355,9 +343,13 @@ impl Config {
         })?;
         self.check_numbers()?;
         self.keyspaces.declared.check()?;
-        self.check_log_level()?;
+        self.log.check()?;
         self.check_nodes()?;
-        self.check_addresses()
+        self.listen.check()?;
+        self.firewall.options()?;
+        self.firewall.peer_filter()?;
+        tls::check(self)?;
+        auth::check(self)
     }
 
     fn check_numbers(&self) -> Result<(), ConfigError> {
@@ -448,28 +440,6 @@ impl Config {
         })
     }
 
-    /// `tracing` would treat a misspelled level as a module name and then log nothing.
-    fn check_log_level(&self) -> Result<(), ConfigError> {
-        let is_level = |word: &str| LOG_LEVELS.iter().any(|level| level.eq_ignore_ascii_case(word));
-        let is_module = |name: &str| {
-            let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"_:-".contains(&byte);
-            !name.is_empty() && name.bytes().all(is_name_byte)
-        };
-        for part in self.log.level.split(',') {
-            let is_known = match part.split_once('=') {
-                Some((module, level)) => is_module(module) && is_level(level),
-                None => is_level(part),
-            };
-            ensure(is_known, || {
-                format!(
-                    "`{part}` in `log.level` must be a level (off, error, warn, info, debug, trace) \
-                     or module=level"
-                )
-            })?;
-        }
-        Ok(())
-    }
-
     /// Rejects wildcard addresses in `cluster.nodes`, since they are advertised to peers and
     /// clients.
     fn check_advertised_addresses(&self) -> Result<(), ConfigError> {
@@ -515,20 +485,6 @@ impl Config {
             let names: Vec<_> = nodes.iter().map(|member| member.name.as_str()).collect();
             format!("`node.name` is `{own}`, not one of `cluster.nodes`: {}", names.join(", "))
         })
-    }
-
-    fn check_addresses(&self) -> Result<(), ConfigError> {
-        let Listen { resp, peer, exposed } = self.listen;
-        for (key, address) in [("listen.resp", resp), ("listen.peer", peer)] {
-            ensure(exposed || address.ip().is_loopback(), || {
-                format!(
-                    "`{key}` is {address}, which other machines can reach, and Evenkeel has no \
-                     authentication: bind to 127.0.0.1, or set `listen.exposed` to true if a firewall \
-                     protects the port"
-                )
-            })?;
-        }
-        ensure(resp != peer, || format!("`listen.resp` and `listen.peer` are both {resp}"))
     }
 }
 

@@ -34,11 +34,14 @@ use crate::config::{ByteSize, Compression, Config, DiskIo, Mode, Sources};
 use crate::failure::{Exit, Failure};
 use crate::{descriptors, memory};
 
+mod auth;
 mod blocking;
 mod keyspaces;
+mod listeners;
 mod logging;
 mod preflight;
 mod reload;
+mod tls;
 
 /// How long a stopping node waits for other nodes to take over the shards it leads.
 const DRAIN_MAX: Duration = Duration::from_secs(10);
@@ -61,7 +64,7 @@ pub(crate) fn run(arguments: &ServeArguments) -> Result<(), Failure> {
         // Install the handler first, because SIGHUP ends a process that has none.
         let hangups = process::Hangups::listen();
         let config = sources.load()?;
-        let logger = Logger::start(&config.log)?;
+        let logger = Logger::start(&config)?;
         descriptors::raise();
         let reloader = Reloader::new(sources, logger, hangups, &config);
         serve(&config, reloader, arguments.until_stdin_ends).await
@@ -84,6 +87,7 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
     let Config { node, listen, cluster, .. } = config;
     info!(
         node = node.name, cluster = cluster.id, resp = %listen.resp, peer = %listen.peer,
+        http = listen.http.map(tracing::field::display), thrift = listen.thrift.map(tracing::field::display),
         "ready to serve requests"
     );
     notify("READY=1");
@@ -94,6 +98,7 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
     };
     let keyspaces = either(create_declared, keyspaces::watch_budgets(&running.node, config));
     let background = either(reloader.run(&running.gateway), keyspaces);
+    let background = either(background, auth::run(config, &running.node, &running.gateway));
     let Either::Left(stop) = either(stop_requested, background).await;
     notify("STOPPING=1");
     let ended = either(process::terminated(), running.shut_down(stop)).await;
@@ -133,6 +138,7 @@ struct Running {
 async fn start(config: &Config, encryption: Option<Encryption>) -> Result<Running, Failure> {
     // The connection limit depends on the number of log files, so take it before the node adds any.
     let gateway_config = gateway_config(config);
+    let security = listeners::security_options(config)?;
     let disk = open_disk_with(&config.node.dir, config.storage.io.into())
         .map_err(|error| disk_failure(config, &error))?;
     let cache_disk = cache_disk(config, encryption.as_ref())?;
@@ -144,11 +150,7 @@ async fn start(config: &Config, encryption: Option<Encryption>) -> Result<Runnin
     if config.keyspaces.cache.disk_max.0 == 0 {
         discard_cache(&config.node.dir).await?;
     }
-    let gateway = Gateway::start(Rc::clone(&node), gateway_config).await;
-    let gateway = gateway.map_err(|error| {
-        let message = format!("cannot listen for clients on {}", config.listen.resp);
-        Failure::new(Exit::Unavailable, message).because(&error)
-    })?;
+    let gateway = listeners::start(config, &node, gateway_config, security).await?;
     gateway.report_process(evenkeel_gateway::process::usage);
     gateway.report_allocator("mimalloc");
     gateway.report_memory_limit(memory::limit_bytes());

@@ -20,16 +20,16 @@ fn address(port: u16) -> SocketAddr {
 #[test]
 fn ids_are_never_reused() {
     let clients = Clients::default();
-    let first = clients.insert(address(1), address(9), 0);
+    let first = clients.insert(|id| Client::new(id, address(1), address(9), 0));
     clients.remove(first.id);
-    let second = clients.insert(address(2), address(9), 0);
+    let second = clients.insert(|id| Client::new(id, address(2), address(9), 0));
     assert_eq!((first.id, second.id, clients.len()), (1, 2, 1));
 }
 
 #[test]
 fn close_wakes_the_task_and_killed_is_final() {
     let clients = Clients::default();
-    let client = clients.insert(address(1), address(9), 0);
+    let client = clients.insert(|id| Client::new(id, address(1), address(9), 0));
     let wakes = Arc::new(CountWakes::default());
     let waker = Waker::from(Arc::clone(&wakes));
     client.register(&Context::from_waker(&waker));

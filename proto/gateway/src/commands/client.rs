@@ -131,7 +131,7 @@ fn matches(filter: &KillFilter<'_>, client: &Client, own_id: u64) -> bool {
             id.is_none_or(|id| id == client.id)
                 && address.is_none_or(|wanted| is(client.address, wanted))
                 && local_address.is_none_or(|wanted| is(client.local_address, wanted))
-                && user.is_none_or(|user| user == b"default")
+                && user.is_none_or(|user| user == client.identity.user_name().as_bytes())
                 && !(*skip_me && client.id == own_id)
         }
     }

@@ -5,19 +5,26 @@ use evenkeel_wire::command::Hello;
 use evenkeel_wire::reply::{Protocol, Reply};
 
 use super::{CommandContext, Outcome, client, info};
+use crate::protocol::FrontEnd;
+use crate::security::resp::error_text;
 use crate::service::Service;
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
+const HELLO_NEEDS_LOGIN: &str = "NOAUTH HELLO must be called with the client already authenticated, \
+                                 otherwise use HELLO <proto> AUTH <user> <API key or token>";
 const NO_PASSWORD_SET: &str = "ERR AUTH <password> called without any password configured for the \
                                default user. Are you sure your configuration is correct?";
 
 /// Executes `HELLO` atomically: if an option is rejected, neither the protocol nor the name
 /// changes.
 pub(super) fn hello<S: Service>(ctx: &mut CommandContext<'_, S>, hello: &Hello<'_>) -> Outcome {
-    if let Some((user, _)) = hello.auth
-        && let Err(text) = check_user(user)
+    if let Some((user, secret)) = hello.auth
+        && let Err(text) = log_in(ctx, user, secret)
     {
         return Outcome::error(text);
+    }
+    if ctx.shared.security.must_log_in(ctx.client) {
+        return Outcome::error(HELLO_NEEDS_LOGIN);
     }
     if let Some(name) = hello.name
         && let Err(text) = client::set_name(ctx.client, name)
@@ -40,21 +47,27 @@ pub(super) fn hello<S: Service>(ctx: &mut CommandContext<'_, S>, hello: &Hello<'
     ]))
 }
 
-/// Executes `AUTH`. The only user is `default`, which has no password. As in Redis, any password is
-/// accepted with that user name, and a password without a user name is rejected as a likely
-/// misconfiguration.
-pub(super) fn auth(user: &[u8], password_only: bool) -> Outcome {
-    if password_only {
+/// Executes `AUTH`.
+pub(super) fn auth<S: Service>(ctx: &CommandContext<'_, S>, user: &[u8], secret: &[u8]) -> Outcome {
+    // As in Redis, a password without a user name is rejected as a likely misconfiguration.
+    if ctx.arguments.count() == 2 && !ctx.shared.security.authenticator.is_enabled() {
         return Outcome::error(NO_PASSWORD_SET);
     }
-    match check_user(user) {
-        Ok(()) => Outcome::Reply(Reply::OK),
-        Err(text) => Outcome::error(text),
-    }
+    log_in(ctx, user, secret).map_or_else(Outcome::error, |()| Outcome::Reply(Reply::OK))
 }
 
-fn check_user(user: &[u8]) -> Result<(), &'static str> {
-    if user == b"default" { Ok(()) } else { Err(WRONG_PASSWORD) }
+/// Without authentication the only user is `default`, which accepts any password.
+fn log_in<S: Service>(
+    ctx: &CommandContext<'_, S>,
+    user: &[u8],
+    secret: &[u8],
+) -> Result<(), String> {
+    let security = &ctx.shared.security;
+    if !security.authenticator.is_enabled() {
+        return if user == b"default" { Ok(()) } else { Err(WRONG_PASSWORD.to_owned()) };
+    }
+    let login = security.log_in(ctx.client, FrontEnd::Resp, Some(user), secret);
+    login.map(drop).map_err(|denial| error_text(&denial))
 }
 
 pub(super) fn select<S: Service>(ctx: &mut CommandContext<'_, S>, index: i64) -> Outcome {
@@ -69,6 +82,7 @@ pub(super) fn select<S: Service>(ctx: &mut CommandContext<'_, S>, index: i64) ->
 
 pub(super) fn reset<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     ctx.session.reset();
+    ctx.shared.security.log_out(ctx.client);
     let client = ctx.client;
     client.name.borrow_mut().clear();
     client.protocol_version.set(version(Protocol::Resp2));

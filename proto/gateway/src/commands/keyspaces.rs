@@ -13,6 +13,7 @@ use evenkeel_wire::reply::Reply;
 
 use super::transaction::NOT_ALLOWED_IN_MULTI;
 use super::{CommandContext, Outcome, admin};
+use crate::security::Access;
 use crate::service::Service;
 
 const USAGE: &[&str] = &[
@@ -62,7 +63,7 @@ pub(super) fn execute<S: Service>(ctx: &mut CommandContext<'_, S>) -> Option<Out
         if is_in_transaction {
             return Some(Outcome::error(NOT_ALLOWED_IN_MULTI));
         }
-        subcommand(&ctx.shared.service, &words(ctx.arguments)[2..])
+        subcommand(ctx, &words(ctx.arguments)[2..])
     } else {
         return None;
     };
@@ -82,14 +83,21 @@ pub(super) fn extend_help(command: &str, mut help: Reply) -> Reply {
     help
 }
 
-fn subcommand<S: Service>(service: &Rc<S>, words: &[String]) -> Result<Outcome, String> {
+fn subcommand<S: Service>(
+    ctx: &CommandContext<'_, S>,
+    words: &[String],
+) -> Result<Outcome, String> {
+    let (service, security) = (&ctx.shared.service, &ctx.shared.security);
     let verb = words.first().map(|word| word.to_ascii_uppercase()).unwrap_or_default();
     Ok(match (verb.as_str(), words.get(1..).unwrap_or_default()) {
         ("HELP", []) => {
             Outcome::Reply(Reply::Array(USAGE.iter().copied().map(Reply::simple).collect()))
         }
         ("LIST", []) => {
-            let all = service.keyspaces();
+            let (mut all, login) = (service.keyspaces(), ctx.client.identity.login());
+            all.retain(|it| {
+                security.allows(&**service, login.as_deref(), Access::Visible(it.number))
+            });
             Outcome::Reply(Reply::Array(all.iter().map(|it| Reply::Map(fields(it))).collect()))
         }
         ("SHOW", [name]) => Outcome::Reply(show(&find(&**service, name)?)),

@@ -14,6 +14,7 @@ use super::Connection;
 use crate::commands::{self, CommandContext, Outcome, transaction};
 use crate::limits::{ARGUMENT_OVERHEAD, Limits, SLOWLOG_ARGUMENT_SIZE_MAX, WATCH_OVERHEAD};
 use crate::replies::{CommandRecord, encode};
+use crate::security::{self, Denial};
 use crate::service::{ReplyWriter, Service};
 use crate::session::{Mute, Session};
 use crate::stopwatch::Stopwatch;
@@ -67,7 +68,21 @@ impl<S: Service> Connection<S> {
         }
         let request =
             Request { number, arguments, size, started_us: stopwatch.since_us(), suppressed };
-        match info.and_then(|info| command::parse_as(info, arguments)) {
+        let parsed = info.and_then(|info| command::parse_as(info, arguments));
+        // Admin commands are checked in any case, for the audit log.
+        if (self.shared.security.checks_requests() || !parsed.as_ref().is_ok_and(is_fast))
+            && let Err(denial) = security::resp::check(
+                &self.shared,
+                &self.client,
+                (names[number], session.keyspace),
+                parsed.as_ref().ok(),
+                arguments,
+            )
+        {
+            self.deny(session, &request, &denial);
+            return true;
+        }
+        match parsed {
             Ok(Command::Copy { keyspace: Some(other), .. })
                 if other != i64::from(session.keyspace) =>
             {
@@ -95,6 +110,25 @@ impl<S: Service> Connection<S> {
         true
     }
 
+    /// Replies to a command that the client may not run.
+    #[cold]
+    fn deny(&self, session: &mut Session, request: &Request<'_>, denial: &Denial) {
+        match self.shared.command_names[request.number] {
+            "watch" => session.watches.was_rejected = true,
+            // As after any other `EXEC`, the following commands are not queued.
+            "exec" | "discard" => (session.transaction, session.watches) = Default::default(),
+            _ => (),
+        }
+        session.record_rejection();
+        self.publish(session);
+        let text = security::resp::error_text(denial);
+        self.shared.metrics.commands[request.number].rejected.add(1);
+        self.shared.metrics.count_error(&text);
+        if !request.suppressed {
+            self.replies.borrow_mut().write(|output| write_error(&text, output));
+        }
+    }
+
     /// Runs a potentially slow command and times it individually. `run` returns true if the command
     /// has completed.
     fn run_timed(
@@ -114,7 +148,9 @@ impl<S: Service> Connection<S> {
             counters.calls.add(1);
             counters.duration_us.add(duration_us);
             if self.shared.is_slow(duration_us) {
-                let arguments = slowlog::shorten(request.arguments.iter());
+                let name = self.shared.command_names[request.number];
+                let count = if matches!(name, "auth" | "hello") { 1 } else { usize::MAX };
+                let arguments = slowlog::shorten(request.arguments.iter().take(count));
                 self.shared.record_slow(duration_us, arguments, &self.client);
             }
         }
@@ -134,7 +170,16 @@ impl<S: Service> Connection<S> {
             let size_before = output.len();
             let writer = ReplyWriter { output, protocol };
             if !service.execute_into(keyspace, request.arguments, command, order, writer) {
-                match service.execute(keyspace, request.arguments, command, order) {
+                let mut execution = service.execute(keyspace, request.arguments, command, order);
+                if matches!(command, Command::Scan { .. } | Command::Keys { .. }) {
+                    execution = security::resp::filter_keys(
+                        &self.shared,
+                        &self.client,
+                        keyspace,
+                        execution,
+                    );
+                }
+                match execution {
                     Execution::Done(reply) => encode(&reply, protocol, size_max, output),
                     Execution::Pending(pending) => return Some(pending),
                 }

@@ -16,10 +16,18 @@ node:
 listen:
   # Address to listen on for clients (Redis protocol).
   resp: 127.0.0.1:7001
+  # Address to listen on for REST, gRPC, the metrics and the console. null turns them off.
+  http: null
+  # Host names under which clients reach `http`, besides IP addresses and localhost, for example
+  # [db.example.org, "*.db.svc"]. Other names are refused, so that a web page cannot point its own
+  # name at this node. With authentication, an empty list accepts every name.
+  http_hosts: []
+  # Address to listen on for Thrift clients. null turns it off.
+  thrift: null
   # Address to listen on for other nodes.
   peer: 127.0.0.1:17001
-  # Allow non-loopback listen addresses. Evenkeel has no authentication, so protect the ports with
-  # a firewall before you enable this.
+  # Allow non-loopback listen addresses. Enable `auth` and `tls` first, or protect the ports in
+  # another way: see docs/operations/hardening.md.
   exposed: false
 
 cluster:
@@ -131,10 +139,3 @@ storage:
   # Root key file for encryption at rest, created by `evenkeel key new FILE`. null disables
   # encryption. Encryption cannot be enabled or disabled after the node first starts.
   encryption_key_file: null
-
-log:
-  # Log level: off, error, warn, info, debug or trace. Can be set per module, for example
-  # "info,evenkeel_node=debug".
-  level: info
-  # Format of log messages on stderr, one per line: text or json.
-  format: text

@@ -186,6 +186,27 @@ pub(super) fn address<'de, D: Deserializer<'de>>(value: D) -> Result<SocketAddr,
     input::address(&String::deserialize(value)?).map_err(D::Error::custom)
 }
 
+pub(super) fn optional_address<'de, D: Deserializer<'de>>(
+    value: D,
+) -> Result<Option<SocketAddr>, D::Error> {
+    let text = Option::<String>::deserialize(value)?;
+    text.map(|text| input::address(&text)).transpose().map_err(D::Error::custom)
+}
+
+/// Reads a list of texts. In a variable or a flag it may also be written as `a, b` without brackets.
+pub(super) fn texts<'de, D: Deserializer<'de>>(value: D) -> Result<Vec<String>, D::Error> {
+    match Value::deserialize(value)? {
+        Value::Null => Ok(Vec::new()),
+        Value::Sequence(items) => Ok(items.iter().map(one_line).collect()),
+        Value::Mapping(_) => Err(D::Error::custom("expected a list")),
+        text => {
+            let text = one_line(&text);
+            let items = text.trim().trim_start_matches('[').trim_end_matches(']').split(',');
+            Ok(items.map(str::trim).filter(|item| !item.is_empty()).map(str::to_owned).collect())
+        }
+    }
+}
+
 pub(super) fn path<'de, D: Deserializer<'de>>(value: D) -> Result<PathBuf, D::Error> {
     input::path(PathBuf::deserialize(value)?).map_err(D::Error::custom)
 }

@@ -6,7 +6,7 @@ use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{EnvFilter, Registry, reload};
 
-use crate::config::{Log, LogFormat};
+use crate::config::{Config, Log, LogFormat};
 use crate::failure::{Exit, Failure};
 
 /// A handle to the process's logger.
@@ -16,7 +16,8 @@ pub(super) struct Logger {
 
 impl Logger {
     /// Installs the logger. Call it once per process.
-    pub(super) fn start(log: &Log) -> Result<Logger, Failure> {
+    pub(super) fn start(config: &Config) -> Result<Logger, Failure> {
+        let log = &config.log;
         let (filter, handle) = reload::Layer::new(filter(log)?);
         let registry = tracing_subscriber::registry().with(filter);
         let output = tracing_subscriber::fmt::layer()

@@ -22,6 +22,7 @@ pub(crate) fn check(file: &Path, settings: &[String]) -> Result<(), Failure> {
     let config = Sources { file: Some(file.to_owned()), settings: settings.to_vec() }.load()?;
     logging::filter(&config.log)?;
     let encryption = prepare(&config)?;
+    super::listeners::security_options(&config)?;
     // `serve` finds these problems when it opens the directory and binds the addresses.
     check_access(&config.node.dir)?;
     check_key(&config, encryption.as_ref())?;
@@ -55,8 +56,24 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
     });
     let declared = &config.keyspaces.declared;
     let memory = memory::shortage(config, declared.memory_bytes(), 1);
-    let all = [Environment::warning(), descriptors::shortage(config), memory, tilde];
+    let all =
+        [Environment::warning(), descriptors::shortage(config), memory, tilde, exposure(config)];
     all.into_iter().flatten().chain(declared.warnings(config.cluster.nodes.len())).collect()
+}
+
+/// Returns a warning if other machines can use a client listener without authentication.
+fn exposure(config: &Config) -> Option<String> {
+    let mut open = config.listen.addresses();
+    open.retain(|(name, address)| *name != "peer" && !address.ip().is_loopback());
+    let names: Vec<String> =
+        open.iter().map(|(name, address)| format!("`listen.{name}` ({address})")).collect();
+    (!config.auth.enabled && !names.is_empty()).then(|| {
+        format!(
+            "NO AUTHENTICATION: anyone who can reach {} can read, change and delete all data; \
+             enable `auth`, see docs/operations/hardening.md",
+            names.join(" or ")
+        )
+    })
 }
 
 /// Loads the root key, if one is configured. Fails if the key file is inside the data directory.
@@ -140,14 +157,15 @@ fn check_identity(config: &Config) -> Result<(), Failure> {
 /// Checks that the listen addresses belong to this machine. The ports are not checked, because the
 /// node may be running.
 fn check_addresses(config: &Config) -> Result<(), Failure> {
-    for (key, mut address) in
-        [("listen.resp", config.listen.resp), ("listen.peer", config.listen.peer)]
-    {
+    for (name, mut address) in config.listen.addresses() {
         address.set_port(0);
         TcpListener::bind(address).map_err(|error| {
-            Failure::new(Exit::Usage, format!("cannot listen on {} (`{key}`)", address.ip()))
-                .because(&error)
-                .hint("Use an address of this machine.")
+            Failure::new(
+                Exit::Usage,
+                format!("cannot listen on {} (`listen.{name}`)", address.ip()),
+            )
+            .because(&error)
+            .hint("Use an address of this machine.")
         })?;
     }
     Ok(())

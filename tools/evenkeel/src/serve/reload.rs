@@ -10,8 +10,8 @@ use evenkeel_runtime::process::Hangups;
 use tracing::{error, info, warn};
 
 use super::blocking::on_thread;
-use super::gateway_config;
 use super::logging::Logger;
+use super::{gateway_config, listeners};
 use crate::config::{Config, Sources};
 use crate::failure::{Exit, Failure};
 
@@ -76,6 +76,7 @@ impl Reloader {
         for (_, copy) in LIMITS.iter().filter(|(key, _)| changed.iter().any(|name| name == key)) {
             gateway.update_limits(|current| copy(current, &limits));
         }
+        gateway.update_firewall(listeners::firewall_options(&config));
         let mut pending = config.keys_differing_from(&self.initial);
         pending.retain(|key| !is_reloadable(key));
         if !pending.is_empty() {
@@ -98,5 +99,7 @@ fn load(sources: &Sources) -> Result<(Config, Limits), Failure> {
 }
 
 fn is_reloadable(key: &str) -> bool {
-    key == "log.level" || LIMITS.iter().any(|(name, _)| *name == key)
+    key == "log.level"
+        || key.starts_with("firewall.")
+        || LIMITS.iter().any(|(name, _)| *name == key)
 }

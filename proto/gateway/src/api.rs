@@ -1,0 +1,302 @@
+//! The typed API under REST, gRPC and Thrift. Those modules only decode requests and encode
+//! results.
+//!
+//! A protocol gets a [`Caller`] for each request and calls one of its methods. Every method goes
+//! through [`Caller::call`], which applies the firewall and the deadline and records the request.
+//!
+//! **Invariant.** An operation gets the node only from [`Call::authorize`].
+//!
+//! tonic and axum need handlers that are `Send`, and the node is not. Everything runs on one
+//! thread, which `SendWrapper` checks at run time.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_node::api::{Consistency, PipelineOrder};
+use evenkeel_node::node::Node;
+use evenkeel_runtime::{clock, timeout};
+use send_wrapper::SendWrapper;
+
+pub(crate) use self::error::{ApiError, Code};
+use crate::clients::Client;
+use crate::protocol::FrontEnd;
+use crate::security::{Access, Denial, Login, Permission, Subject, audit};
+use crate::shared::Shared;
+use crate::slowlog;
+use crate::telemetry::requests::{Class, RequestRecord};
+
+pub(crate) mod admin;
+pub(crate) mod auth;
+pub(crate) mod backup;
+mod error;
+pub(crate) mod keyspaces;
+pub(crate) mod kv;
+pub(crate) mod logs;
+pub(crate) mod memory;
+pub(crate) mod scan;
+
+/// The result of an operation.
+pub(crate) type Result<T> = std::result::Result<T, ApiError>;
+
+/// The sender and the options of one request.
+#[derive(Clone)]
+pub(crate) struct Caller {
+    origin: SendWrapper<Rc<Origin>>,
+    /// When the client stops waiting, on the monotonic clock.
+    deadline_us: Option<u64>,
+    consistency: Option<Consistency>,
+}
+
+struct Origin {
+    shared: Rc<Shared<Node>>,
+    client: Rc<Client>,
+    front_end: FrontEnd,
+    /// The login, or the reason why the request's credential was refused.
+    login: std::result::Result<Option<Rc<Login>>, Denial>,
+}
+
+/// The description of an operation for the firewall, the audit log and the metrics.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Operation {
+    /// The name of the equivalent RESP command, such as `set` or `evenkeel|drain`.
+    pub(crate) name: &'static str,
+    pub(crate) class: Class,
+}
+
+/// A running operation.
+pub(crate) struct Call {
+    origin: Rc<Origin>,
+    operation: Operation,
+    consistency: Option<Consistency>,
+    /// The number of the keyspace that the operation has looked up.
+    keyspace: Cell<Option<u8>>,
+    /// The key or the argument that the slow log shows.
+    argument: Cell<Bytes>,
+}
+
+impl Caller {
+    /// Creates the caller of a request that carries its own credential, or none.
+    pub(crate) fn with_credential(
+        shared: &Rc<Shared<Node>>,
+        client: &Rc<Client>,
+        front_end: FrontEnd,
+        credential: Option<&[u8]>,
+    ) -> Caller {
+        let security = &shared.security;
+        let credential = credential.filter(|_| security.authenticator.is_enabled());
+        let login = credential.map(|secret| security.resume_or_log_in(client, front_end, secret));
+        Caller::new(shared, client, front_end, login.transpose())
+    }
+
+    /// Creates the caller of a request that runs under its connection's login.
+    pub(crate) fn of_connection(
+        shared: &Rc<Shared<Node>>,
+        client: &Rc<Client>,
+        front_end: FrontEnd,
+    ) -> Caller {
+        Caller::new(shared, client, front_end, Ok(client.identity.login()))
+    }
+
+    /// Fails the request if it has not finished after `duration`.
+    pub(crate) fn with_timeout(self, duration: Duration) -> Caller {
+        let us = u64::try_from(duration.as_micros()).unwrap_or(u64::MAX);
+        Caller { deadline_us: Some(clock::monotonic_us().saturating_add(us)), ..self }
+    }
+
+    /// Overrides the consistency level of a multi-master keyspace. Other keyspaces ignore it.
+    pub(crate) fn with_consistency(self, consistency: Option<Consistency>) -> Caller {
+        Caller { consistency, ..self }
+    }
+
+    /// Succeeds if the caller has logged in or authentication is off. Use it to refuse a request
+    /// before its input is read or validated.
+    pub(crate) fn check_login(&self) -> Result<()> {
+        let Origin { shared, login, .. } = &**self.origin;
+        login.clone()?;
+        let subject = self.origin.subject();
+        Ok(shared.security.authorize(
+            &*shared.service,
+            subject,
+            "request",
+            Access::Authenticated,
+        )?)
+    }
+
+    /// Returns whether `check_login` would succeed, without counting a denial.
+    pub(crate) fn is_authenticated(&self) -> bool {
+        self.origin.allows(Access::Authenticated)
+    }
+
+    /// Returns the gateway's state without any check. Only the probes, which are public, use it.
+    pub(crate) fn shared(&self) -> &Rc<Shared<Node>> {
+        &self.origin.shared
+    }
+
+    /// Runs an operation for this caller.
+    pub(crate) fn call<T, F>(
+        &self,
+        operation: Operation,
+        work: F,
+    ) -> impl Future<Output = Result<T>> + Send + use<T, F>
+    where
+        F: AsyncFnOnce(&Call) -> Result<T>,
+    {
+        let call = Call {
+            origin: Rc::clone(&self.origin),
+            operation,
+            consistency: self.consistency,
+            keyspace: Cell::new(None),
+            argument: Cell::default(),
+        };
+        let deadline_us = self.deadline_us;
+        SendWrapper::new(async move {
+            let started_us = clock::monotonic_us();
+            let result = match call.admit() {
+                Ok(()) => call.run(deadline_us, started_us, work).await,
+                Err(error) => Err(error),
+            };
+            let result = result.map_err(|it| if call.changes_state() { it } else { it.for_read() });
+            call.record(clock::monotonic_us().saturating_sub(started_us), result.as_ref().err());
+            result
+        })
+    }
+
+    fn new(
+        shared: &Rc<Shared<Node>>,
+        client: &Rc<Client>,
+        front_end: FrontEnd,
+        login: std::result::Result<Option<Rc<Login>>, Denial>,
+    ) -> Caller {
+        let (shared, client) = (Rc::clone(shared), Rc::clone(client));
+        let origin = SendWrapper::new(Rc::new(Origin { shared, client, front_end, login }));
+        Caller { origin, deadline_us: None, consistency: None }
+    }
+}
+
+impl Call {
+    /// Checks an access, and returns the node if the caller has it.
+    pub(crate) fn authorize(&self, access: Access<'_>) -> Result<&Rc<Node>> {
+        let Shared { security, service, .. } = &*self.origin.shared;
+        security.authorize(&**service, self.origin.subject(), self.operation.name, access)?;
+        Ok(service)
+    }
+
+    /// Checks that the caller is an admin of the cluster or of one keyspace, and writes the action
+    /// and its arguments to the audit log.
+    pub(crate) fn authorize_admin(
+        &self,
+        keyspace: Option<u8>,
+        arguments: &[&str],
+    ) -> Result<&Rc<Node>> {
+        let node = self.authorize(match keyspace {
+            Some(keyspace) => Access::Keyspace(Permission::Admin, keyspace),
+            None => Access::Cluster(Permission::Admin),
+        })?;
+        let arguments = arguments.iter().map(|argument| argument.as_bytes());
+        audit::admin_action(self.origin.subject(), self.operation.name, arguments);
+        Ok(node)
+    }
+
+    /// Returns whether the caller has an access. Use it to filter results.
+    pub(crate) fn allows(&self, access: Access<'_>) -> bool {
+        self.origin.allows(access)
+    }
+
+    /// Returns the caller's login, or `None` if authentication is off.
+    pub(crate) fn login(&self) -> Option<&Login> {
+        self.origin.subject().login
+    }
+
+    /// Returns the gateway's state. Call `authorize` first.
+    pub(crate) fn shared(&self) -> &Rc<Shared<Node>> {
+        &self.origin.shared
+    }
+
+    /// Looks up a keyspace by its name or number. The empty name means `default`.
+    pub(crate) fn keyspace(&self, name: &str) -> Result<u8> {
+        let node = &self.origin.shared.service;
+        let number = match name {
+            "" => Some(evenkeel_node::api::KEYSPACE_DEFAULT),
+            _ => node.keyspace_number(name).or_else(|| name.parse().ok()),
+        };
+        self.keyspace.set(number.filter(|number| node.has_keyspace(*number)));
+        self.keyspace.get().ok_or_else(|| {
+            Code::KeyspaceNotFound.error(format!(
+                "there is no keyspace `{}`: see `evenkeel keyspace list`",
+                audit::quote(name.as_bytes())
+            ))
+        })
+    }
+
+    /// Returns a new pipeline order. Commands that share it execute in the order of their start.
+    fn order(&self) -> PipelineOrder {
+        let order = PipelineOrder::default();
+        order.set_consistency(self.consistency);
+        order.set_never_redirects();
+        order
+    }
+
+    fn admit(&self) -> Result<()> {
+        let Origin { shared, client, login, .. } = &*self.origin;
+        shared.metrics.commands_processed.add(1);
+        client.command_count.set(client.command_count.get() + 1);
+        client.last_command.set(self.operation.name);
+        login.clone()?;
+        shared.security.admit(self.origin.subject(), self.operation.name)?;
+        self.authorize(Access::Authenticated).map(drop)
+    }
+
+    async fn run<T>(
+        &self,
+        deadline_us: Option<u64>,
+        now_us: u64,
+        work: impl AsyncFnOnce(&Call) -> Result<T>,
+    ) -> Result<T> {
+        let Some(deadline_us) = deadline_us else { return work(self).await };
+        if deadline_us <= now_us {
+            return Err(
+                Code::DeadlineExceeded.error("the deadline passed before the request started")
+            );
+        }
+        let result = timeout(Duration::from_micros(deadline_us - now_us), work(self)).await;
+        result.unwrap_or_else(|_| Err(ApiError::deadline_passed()))
+    }
+
+    fn changes_state(&self) -> bool {
+        matches!(self.operation.class, Class::Write | Class::Admin)
+    }
+
+    fn record(&self, duration_us: u64, error: Option<&ApiError>) {
+        let Origin { shared, client, front_end, .. } = &*self.origin;
+        shared.requests.record(&RequestRecord {
+            front_end: *front_end,
+            class: self.operation.class,
+            keyspace: self.keyspace.get(),
+            duration_us,
+            error: error.map(|error| error.code),
+        });
+        if shared.is_slow(duration_us) {
+            let argument = self.argument.take();
+            let words = [self.operation.name.as_bytes(), &argument];
+            let count = if argument.is_empty() { 1 } else { 2 };
+            shared.record_slow(
+                duration_us,
+                slowlog::shorten(words.into_iter().take(count)),
+                client,
+            );
+        }
+    }
+}
+
+impl Origin {
+    fn subject(&self) -> Subject<'_> {
+        let login = self.login.as_ref().ok().and_then(Option::as_deref);
+        Subject { client: &self.client, front_end: self.front_end, login }
+    }
+
+    fn allows(&self, access: Access<'_>) -> bool {
+        self.shared.security.allows(&*self.shared.service, self.subject().login, access)
+    }
+}

@@ -1,0 +1,147 @@
+//! The errors of the typed API. `docs/reference/errors.md` lists their form in each protocol.
+
+use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
+
+use crate::security::Denial;
+
+/// The reason why a request failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Code {
+    /// The request is malformed, or the keyspace does not support it.
+    InvalidArgument,
+    /// The key, user, role or other object does not exist.
+    NotFound,
+    KeyspaceNotFound,
+    AlreadyExists,
+    /// The key does not have the expected version or state.
+    ConditionFailed,
+    /// The cluster's state does not allow an admin action.
+    FailedPrecondition,
+    Unauthenticated,
+    PermissionDenied,
+    /// The request or its response is past a size limit.
+    TooLarge,
+    RateLimited,
+    /// The disk or a memory budget is full.
+    OutOfCapacity,
+    /// The request cannot be served now. Sending it again is safe.
+    Unavailable,
+    /// A write got no answer from the other nodes in time, and may still take effect.
+    OutcomeUnknown,
+    /// The client's deadline has passed.
+    DeadlineExceeded,
+    Internal,
+}
+
+/// A failed request.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ApiError {
+    pub(crate) code: Code,
+    /// The cause, for people.
+    pub(crate) message: String,
+    /// What the request did to the data.
+    pub(crate) outcome: Outcome,
+}
+
+impl Code {
+    /// Returns an error of a request that changed nothing.
+    pub(crate) fn error(self, message: impl Into<String>) -> ApiError {
+        ApiError { code: self, message: message.into(), outcome: Outcome::NotApplied }
+    }
+
+    /// Returns the name that clients see.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Code::InvalidArgument => "invalid_argument",
+            Code::NotFound => "not_found",
+            Code::KeyspaceNotFound => "keyspace_not_found",
+            Code::AlreadyExists => "already_exists",
+            Code::ConditionFailed => "condition_failed",
+            Code::FailedPrecondition => "failed_precondition",
+            Code::Unauthenticated => "unauthenticated",
+            Code::PermissionDenied => "permission_denied",
+            Code::TooLarge => "too_large",
+            Code::RateLimited => "rate_limited",
+            Code::OutOfCapacity => "out_of_capacity",
+            Code::Unavailable => "unavailable",
+            Code::OutcomeUnknown => "outcome_unknown",
+            Code::DeadlineExceeded => "deadline_exceeded",
+            Code::Internal => "internal",
+        }
+    }
+}
+
+impl ApiError {
+    /// Returns the name of the outcome that clients see.
+    pub(crate) fn outcome_name(&self) -> &'static str {
+        match self.outcome {
+            Outcome::NotApplied => "not_applied",
+            Outcome::Unknown => "unknown",
+            Outcome::Applied => "applied",
+        }
+    }
+
+    /// Returns the error for a request that was still running at its deadline.
+    pub(super) fn deadline_passed() -> ApiError {
+        let error =
+            Code::DeadlineExceeded.error("the deadline passed while the request was running");
+        ApiError { outcome: Outcome::Unknown, ..error }
+    }
+
+    /// Returns the error for a reply of the node that does not have the expected form.
+    pub(super) fn unexpected_reply() -> ApiError {
+        let message = "another node sent an unexpected reply: upgrade all nodes to use this API";
+        ApiError { outcome: Outcome::Unknown, ..Code::Internal.error(message) }
+    }
+
+    /// Adapts the error to a request that cannot have changed anything.
+    pub(super) fn for_read(self) -> ApiError {
+        let code = if self.code == Code::OutcomeUnknown { Code::Unavailable } else { self.code };
+        code.error(self.message)
+    }
+}
+
+impl From<RequestError> for ApiError {
+    fn from(error: RequestError) -> ApiError {
+        let (kind, outcome) = (error.kind(), error.outcome());
+        let code = match kind {
+            ErrorKind::Rejected | ErrorKind::CrossSlot => Code::InvalidArgument,
+            ErrorKind::FailedPrecondition | ErrorKind::StaleEpoch => Code::FailedPrecondition,
+            ErrorKind::SnapshotGone => Code::NotFound,
+            _ if kind.is_out_of_capacity() => Code::OutOfCapacity,
+            _ if outcome == Outcome::NotApplied => Code::Unavailable,
+            _ if outcome == Outcome::Unknown => Code::OutcomeUnknown,
+            _ => Code::Internal,
+        };
+        // The first word is the RESP error code.
+        let text = error.to_string();
+        let message = text.split_once(' ').map_or(text.as_str(), |(_, rest)| rest).to_owned();
+        ApiError { code, message, outcome }
+    }
+}
+
+impl From<Denial> for ApiError {
+    fn from(denial: Denial) -> ApiError {
+        let code = match denial {
+            Denial::NotAuthenticated | Denial::WrongCredential(_) => Code::Unauthenticated,
+            Denial::Unavailable(_) => Code::Unavailable,
+            Denial::Forbidden(_) => Code::PermissionDenied,
+            Denial::RateLimited(_) => Code::RateLimited,
+        };
+        code.error(denial.reason())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_write_can_have_an_unknown_outcome() {
+        let timeout = ApiError::from(ErrorKind::Timeout.error("no quorum answered"));
+        assert_eq!((timeout.code, timeout.outcome), (Code::OutcomeUnknown, Outcome::Unknown));
+        assert_eq!(timeout.for_read(), Code::Unavailable.error("no quorum answered"));
+        let no_leader = ApiError::from(ErrorKind::NoLeader.error("no leader answered"));
+        assert_eq!(no_leader, Code::Unavailable.error("no leader answered"));
+    }
+}

@@ -1,0 +1,224 @@
+//! Lists, creates, alters and drops keyspaces. The types are also the JSON bodies of the REST API.
+
+use std::str::FromStr;
+
+use evenkeel_node::api::{KeyspaceChange, KeyspaceInfo, KeyspaceOptions};
+use evenkeel_node::node::Node;
+use serde::{Deserialize, Serialize};
+use utoipa::ToSchema;
+
+use super::{Call, Caller, Code, Operation, Result};
+use crate::security::{Access, audit};
+use crate::telemetry::requests::Class;
+
+/// A keyspace and its settings.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
+pub(crate) struct Keyspace {
+    /// The name.
+    pub(crate) name: String,
+    /// The number that `SELECT` takes.
+    pub(crate) number: u8,
+    /// True for `default` and `cache`, which cannot be altered or dropped.
+    pub(crate) built_in: bool,
+    /// `paxos`, `primary-replica`, `multi-master` or `local`.
+    pub(crate) replication: &'static str,
+    /// The number of copies of each shard.
+    pub(crate) replicas: u8,
+    /// The number of shards. A local keyspace has none.
+    pub(crate) shards: usize,
+    /// The memory budget on each node.
+    pub(crate) memory_max_bytes: u64,
+    /// The eviction policy.
+    pub(crate) eviction: &'static str,
+    /// The TTL of a key that is written without one, or 0 for none.
+    pub(crate) default_ttl_ms: u64,
+    /// `sync` or `async`, in a primary-replica keyspace.
+    pub(crate) acks: Option<&'static str>,
+    /// `siblings` or `lww`, in a multi-master keyspace.
+    pub(crate) conflicts: Option<&'static str>,
+    /// `one`, `quorum` or `all`, in a multi-master keyspace.
+    pub(crate) consistency: Option<&'static str>,
+    /// The number of keys on the node that answers.
+    pub(crate) node_keys: u64,
+    /// The memory that they use.
+    pub(crate) node_memory_bytes: u64,
+}
+
+/// The settings of a keyspace. An omitted one gets its default, or keeps its value in an update.
+#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct KeyspaceSettings {
+    /// `paxos`, `primary-replica`, `multi-master` or `local`. Required at creation, and fixed.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) replication: Option<String>,
+    /// The number that `SELECT` takes, from 2 to 255. Fixed at creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) number: Option<u8>,
+    /// The number of copies of each shard.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) replicas: Option<u8>,
+    /// The number of shards. Fixed at creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) shards: Option<u16>,
+    /// The memory budget on each node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) memory_max_bytes: Option<u64>,
+    /// `fifo`, `lru`, `lfu`, `s3-fifo`, `auto` or `none`. Fixed at creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) eviction: Option<String>,
+    /// The TTL of a key that is written without one, or 0 for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) default_ttl_ms: Option<u64>,
+    /// `sync` or `async`, in a primary-replica keyspace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) acks: Option<String>,
+    /// `siblings` or `lww`, in a multi-master keyspace. Fixed at creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) conflicts: Option<String>,
+    /// `one`, `quorum` or `all`, in a multi-master keyspace.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) consistency: Option<String>,
+}
+
+impl Caller {
+    /// Returns the keyspaces in which the caller has a permission.
+    pub(crate) fn keyspaces(&self) -> impl Future<Output = Result<Vec<Keyspace>>> + Send {
+        self.call(
+            Operation { name: "evenkeel|keyspace|list", class: Class::Monitor },
+            async |call| {
+                let all = call.authorize(Access::Authenticated)?.keyspaces();
+                Ok(all
+                    .iter()
+                    .filter(|it| call.allows(Access::Visible(it.number)))
+                    .map(describe)
+                    .collect())
+            },
+        )
+    }
+
+    pub(crate) fn keyspace(&self, name: &str) -> impl Future<Output = Result<Keyspace>> + Send {
+        let operation = Operation { name: "evenkeel|keyspace|show", class: Class::Monitor };
+        self.call(operation, async move |call| {
+            let node = call.authorize(Access::Visible(call.keyspace(name)?))?;
+            Ok(describe(&call.keyspace_info(node, name)?))
+        })
+    }
+
+    pub(crate) fn create_keyspace(
+        &self,
+        name: &str,
+        settings: KeyspaceSettings,
+    ) -> impl Future<Output = Result<Keyspace>> + Send {
+        let operation = Operation { name: "evenkeel|keyspace|create", class: Class::Admin };
+        self.call(operation, async move |call| {
+            let node = call.authorize_admin(None, &[name, &settings.text()])?;
+            if node.keyspace_number(name).is_some() {
+                return Err(
+                    Code::AlreadyExists.error(format!("the keyspace `{name}` already exists"))
+                );
+            }
+            let mode = choice(settings.replication.as_deref())?.ok_or_else(|| {
+                Code::InvalidArgument.error(
+                    "`replication` is required: paxos, primary-replica, multi-master or local",
+                )
+            })?;
+            let change = KeyspaceChange::Create {
+                name: name.to_owned(),
+                mode,
+                options: settings.options()?,
+            };
+            node.clone().change_keyspace(change).await?;
+            Ok(describe(&call.keyspace_info(node, name)?))
+        })
+    }
+
+    pub(crate) fn alter_keyspace(
+        &self,
+        name: &str,
+        settings: KeyspaceSettings,
+    ) -> impl Future<Output = Result<Keyspace>> + Send {
+        let operation = Operation { name: "evenkeel|keyspace|alter", class: Class::Admin };
+        self.call(operation, async move |call| {
+            let node =
+                call.authorize_admin(Some(call.keyspace(name)?), &[name, &settings.text()])?;
+            let KeyspaceInfo { name, mode, .. } = call.keyspace_info(node, name)?;
+            if choice(settings.replication.as_deref())?.is_some_and(|wanted| mode != wanted) {
+                let message = "the replication mode of a keyspace cannot be changed";
+                return Err(Code::InvalidArgument.error(message));
+            }
+            let change = KeyspaceChange::Alter { name: name.clone(), options: settings.options()? };
+            node.clone().change_keyspace(change).await?;
+            Ok(describe(&call.keyspace_info(node, &name)?))
+        })
+    }
+
+    /// Deletes a keyspace with all of its keys.
+    pub(crate) fn drop_keyspace(&self, name: &str) -> impl Future<Output = Result<()>> + Send {
+        let operation = Operation { name: "evenkeel|keyspace|drop", class: Class::Admin };
+        self.call(operation, async move |call| {
+            let node = call.authorize_admin(Some(call.keyspace(name)?), &[name])?;
+            let name = call.keyspace_info(node, name)?.name;
+            Ok(node.clone().change_keyspace(KeyspaceChange::Drop { name }).await?)
+        })
+    }
+}
+
+impl Call {
+    /// Like `keyspace`, with the keyspace's settings and shards.
+    pub(crate) fn keyspace_info(&self, node: &Node, name: &str) -> Result<KeyspaceInfo> {
+        let number = self.keyspace(name)?;
+        let found = node.keyspaces().into_iter().find(|keyspace| keyspace.number == number);
+        Ok(found.expect("the keyspace was just looked up"))
+    }
+}
+
+impl KeyspaceSettings {
+    fn options(&self) -> Result<KeyspaceOptions> {
+        let mut options = KeyspaceOptions::default();
+        (options.number, options.replicas, options.shards) =
+            (self.number, self.replicas, self.shards);
+        (options.memory_bytes_max, options.default_ttl_ms) =
+            (self.memory_max_bytes, self.default_ttl_ms);
+        options.eviction =
+            self.eviction.as_ref().map(|name| audit::quote(name.as_bytes()).to_lowercase());
+        options.acks = choice(self.acks.as_deref())?;
+        options.conflicts = choice(self.conflicts.as_deref())?;
+        options.consistency = choice(self.consistency.as_deref())?;
+        if i64::try_from(self.memory_max_bytes.unwrap_or(0)).is_err() {
+            return Err(Code::InvalidArgument.error("`memory_max_bytes` is out of range"));
+        }
+        Ok(options)
+    }
+
+    /// Returns the settings for the audit log.
+    fn text(&self) -> String {
+        serde_json::to_string(self).unwrap_or_default().replace('"', "")
+    }
+}
+
+/// Parses a setting with a fixed set of values, such as a consistency level.
+pub(crate) fn choice<T: FromStr<Err: ToString>>(text: Option<&str>) -> Result<Option<T>> {
+    let parse = |text: &str| audit::quote(text.as_bytes()).parse();
+    text.map(parse)
+        .transpose()
+        .map_err(|error: T::Err| Code::InvalidArgument.error(error.to_string()))
+}
+
+fn describe(info: &KeyspaceInfo) -> Keyspace {
+    Keyspace {
+        name: info.name.clone(),
+        number: info.number,
+        built_in: info.id.is_none(),
+        replication: info.mode.name(),
+        replicas: info.replicas,
+        shards: info.shards.len(),
+        memory_max_bytes: info.status.bytes_max,
+        eviction: info.status.eviction,
+        default_ttl_ms: info.default_ttl_ms,
+        acks: info.acks.map(|acks| acks.name()),
+        conflicts: info.conflicts.map(|conflicts| conflicts.name()),
+        consistency: info.consistency.map(|consistency| consistency.name()),
+        node_keys: info.status.keys,
+        node_memory_bytes: info.status.bytes_used,
+    }
+}

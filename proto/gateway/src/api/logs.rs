@@ -1,0 +1,1 @@
+//! The recent events and the log level.

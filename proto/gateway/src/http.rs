@@ -1,0 +1,186 @@
+//! The HTTP listener. It serves HTTP/1.1 and HTTP/2, and passes each request to gRPC, the metrics,
+//! the console or REST.
+//!
+//! A handler finds the request's [`Caller`] in its extensions. Its body is already in memory and
+//! within the limits, except for gRPC reflection, which is a stream.
+
+use std::convert::Infallible;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::Poll;
+
+use axum::Router;
+use axum::body::Body;
+use evenkeel_node::node::Node;
+use evenkeel_runtime::net::TcpStream;
+use evenkeel_runtime::{clock, spawn};
+use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::{HeaderMap, Request, Response};
+use hyper::body::Incoming;
+use hyper::service::service_fn;
+use hyper_util::rt::TokioIo;
+use hyper_util::server::conn::auto::Builder;
+use tower_service::Service;
+
+use self::socket::Socket;
+use crate::api::memory::{Reservation, Use};
+use crate::api::{ApiError, Caller};
+use crate::clients::{Client, CloseReason};
+use crate::protocol::FrontEnd;
+use crate::shared::Shared;
+use crate::{console, grpc, rest, telemetry};
+
+mod body;
+pub(crate) mod origin;
+mod socket;
+
+/// Maximum size of a request's line and headers, in bytes. It holds the longest key in a URL.
+const HEAD_SIZE_MAX: usize = 48 * 1024;
+/// Maximum number of concurrent requests on an HTTP/2 connection.
+const STREAM_COUNT_MAX: u32 = 256;
+
+/// The settings of the HTTP listener.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HttpOptions {
+    /// The host names under which clients may reach the listener, besides IP addresses and
+    /// `localhost`. `*.example.org` covers all names below it, and `*` all names.
+    pub hosts: Vec<String>,
+}
+
+/// The handlers of an HTTP listener.
+pub(crate) struct Server {
+    shared: Rc<Shared<Node>>,
+    options: HttpOptions,
+    grpc: Router,
+    web: Router,
+}
+
+/// Runs the tasks of HTTP/2 streams on the node's thread.
+#[derive(Clone, Copy)]
+struct Executor;
+
+/// Counts a request as in flight until it is dropped.
+struct InFlight(Rc<Shared<Node>>, Rc<Client>);
+
+impl Server {
+    pub(crate) fn new(shared: &Rc<Shared<Node>>, options: HttpOptions) -> Rc<Server> {
+        let web = rest::router().merge(telemetry::router()).merge(console::router());
+        Rc::new(Server { shared: Rc::clone(shared), options, grpc: grpc::router(), web })
+    }
+
+    /// Serves a client until either side closes the connection.
+    pub(crate) async fn serve(self: Rc<Self>, client: Rc<Client>, stream: TcpStream) {
+        let mut builder = Builder::new(Executor);
+        // The `Date` header would come from a clock that the simulator does not control.
+        builder.http1().max_buf_size(HEAD_SIZE_MAX).auto_date_header(false);
+        builder
+            .http2()
+            .max_header_list_size(HEAD_SIZE_MAX as u32)
+            .max_concurrent_streams(STREAM_COUNT_MAX)
+            .auto_date_header(false);
+        let socket = TokioIo::new(Socket::new(&self.shared, &client, stream));
+        let handler = Rc::clone(&client);
+        let service = service_fn(move |request| {
+            let (this, client) = (Rc::clone(&self), Rc::clone(&handler));
+            async move { Ok::<_, Infallible>(this.handle(&client, request).await) }
+        });
+        let mut connection = pin!(builder.serve_connection(socket, service));
+        let mut is_stopping = false;
+        poll_fn(|context| {
+            client.register(context);
+            match client.close_reason() {
+                Some(CloseReason::Killed) => return Poll::Ready(()),
+                Some(CloseReason::Stopping) if !std::mem::replace(&mut is_stopping, true) => {
+                    connection.as_mut().graceful_shutdown();
+                }
+                _ => (),
+            }
+            connection.as_mut().poll(context).map(|result| {
+                if let Err(error) = result {
+                    tracing::debug!(id = client.id, %error, "an HTTP connection failed");
+                }
+            })
+        })
+        .await;
+    }
+
+    async fn handle(&self, client: &Rc<Client>, request: Request<Incoming>) -> Response<Body> {
+        let _in_flight = InFlight::new(&self.shared, client);
+        let (mut head, incoming) = request.into_parts();
+        let front_end = if is_grpc(&head.headers) { FrontEnd::Grpc } else { FrontEnd::Rest };
+        let refuse = |error: &ApiError| match front_end {
+            FrontEnd::Grpc => grpc::error_response(error),
+            _ => rest::error_response(error),
+        };
+        let has_authentication = self.shared.security.authenticator.is_enabled();
+        if front_end == FrontEnd::Rest
+            && let Err(error) = origin::check(&head, &self.options.hosts, has_authentication)
+        {
+            return refuse(&error);
+        }
+        let caller =
+            Caller::with_credential(&self.shared, client, front_end, bearer(&head.headers));
+        match caller.is_authenticated() {
+            true => client.identity.clear_deadline(),
+            false => client.identity.restart_deadline(),
+        }
+        let mut input = Reservation::new(&self.shared, client, Use::Input);
+        let body =
+            if front_end == FrontEnd::Grpc && head.uri.path().starts_with("/grpc.reflection.") {
+                Body::new(incoming)
+            } else {
+                match body::read(incoming, &caller, client, &mut input).await {
+                    Ok(bytes) => Body::from(bytes),
+                    Err(error) => return refuse(&error),
+                }
+            };
+        head.extensions.insert(caller);
+        let router = if front_end == FrontEnd::Grpc { &self.grpc } else { &self.web };
+        let Ok(response) = router.clone().call(Request::from_parts(head, body)).await;
+        response.map(|body| body::count_output(body, &self.shared, client))
+    }
+}
+
+impl<F: Future + 'static> hyper::rt::Executor<F> for Executor {
+    fn execute(&self, future: F) {
+        spawn(future);
+    }
+}
+
+impl InFlight {
+    fn new(shared: &Rc<Shared<Node>>, client: &Rc<Client>) -> InFlight {
+        client.active_us.set(clock::monotonic_us());
+        client.pending_count.set(client.pending_count.get() + 1);
+        shared.metrics.commands_pending.add(1);
+        InFlight(Rc::clone(shared), Rc::clone(client))
+    }
+}
+
+impl Drop for InFlight {
+    fn drop(&mut self) {
+        let InFlight(shared, client) = self;
+        client.pending_count.set(client.pending_count.get() - 1);
+        shared.metrics.commands_pending.subtract(1);
+    }
+}
+
+/// gRPC clients send no `Origin`. A browser does with every POST, so its requests always pass the
+/// checks of REST.
+fn is_grpc(headers: &HeaderMap) -> bool {
+    let content_type = headers.get(CONTENT_TYPE).map(|value| value.as_bytes());
+    content_type.is_some_and(|it| it == b"application/grpc" || it.starts_with(b"application/grpc+"))
+        && !headers.contains_key(http::header::ORIGIN)
+}
+
+/// Returns the credential of `Authorization: Bearer`. Another scheme counts as a wrong credential.
+fn bearer(headers: &HeaderMap) -> Option<&[u8]> {
+    let value = headers.get(AUTHORIZATION)?.as_bytes();
+    match value.split_at_checked(7) {
+        Some((scheme, secret)) if scheme.eq_ignore_ascii_case(b"bearer ") => {
+            Some(secret.trim_ascii())
+        }
+        _ => Some(value),
+    }
+}

@@ -1,0 +1,386 @@
+//! Decides who may connect, who a client is, and what it may do.
+//!
+//! **Invariant.** Every request of every protocol passes [`Security::admit`] and
+//! [`Security::authorize`] before it reaches the node. Without a matching grant, it is denied.
+
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_runtime::clock;
+
+pub use self::credentials::AuthOptions;
+use self::credentials::Authenticator;
+use self::firewall::{Address, Bucket, Firewall};
+pub use self::firewall::{AddressFilter, FirewallOptions};
+pub(crate) use self::roles::{Access, Permission, Principal};
+use self::tls::Acceptors;
+pub use self::tls::TlsOptions;
+use crate::clients::{Client, CloseReason};
+use crate::limits::LOGIN_TIME_MAX_US;
+use crate::metrics::Counter;
+use crate::protocol::{FrontEnd, Listener};
+use crate::service::Service;
+
+pub(crate) mod audit;
+pub(crate) mod credentials;
+pub(crate) mod firewall;
+pub(crate) mod resp;
+pub(crate) mod roles;
+pub(crate) mod tls;
+
+/// The security settings of a gateway. The default lets every client do everything, in plain text.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct SecurityOptions {
+    /// TLS on the client listeners.
+    pub tls: TlsOptions,
+    /// Authentication.
+    pub auth: AuthOptions,
+    /// Address filters, rate limits and disabled commands.
+    pub firewall: FirewallOptions,
+}
+
+/// The reason why a request is refused. The text never has a secret.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Denial {
+    /// The client has presented no credential, or its credential is no longer valid.
+    NotAuthenticated,
+    /// The credential is not valid.
+    WrongCredential(String),
+    /// The credential cannot be checked yet.
+    Unavailable(String),
+    /// The principal lacks a permission, or the command is disabled.
+    Forbidden(String),
+    /// A rate limit is exceeded.
+    RateLimited(String),
+}
+
+/// The number of refused connections and requests, by reason.
+#[derive(Debug, Default)]
+pub(crate) struct DenialCounters {
+    /// Connections from an address that a filter excludes or that is over a limit.
+    pub(crate) connection: Counter,
+    pub(crate) unauthenticated: Counter,
+    pub(crate) login_failed: Counter,
+    pub(crate) forbidden: Counter,
+    pub(crate) rate_limited: Counter,
+}
+
+/// The security state of one connection.
+#[derive(Debug, Default)]
+pub(crate) struct Identity {
+    /// The firewall's record of the client's IP address.
+    address: RefCell<Option<Rc<Address>>>,
+    login: RefCell<Option<Rc<Login>>>,
+    /// Until when the connection may stay without a login, on the monotonic clock.
+    deadline_us: std::cell::Cell<Option<u64>>,
+}
+
+/// A successful login.
+pub(crate) struct Login {
+    pub(crate) principal: Principal,
+    /// Kept so that the login can be checked again when the credentials change.
+    secret: Bytes,
+    /// The value of `Authenticator::generation` at the last check.
+    generation: u64,
+    requests: Rc<Bucket>,
+}
+
+/// The sender of a request.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Subject<'a> {
+    pub(crate) client: &'a Client,
+    pub(crate) front_end: FrontEnd,
+    /// `None` if the client has not logged in.
+    pub(crate) login: Option<&'a Login>,
+}
+
+/// The TLS settings, the firewall and the credentials of a gateway.
+pub(crate) struct Security {
+    pub(crate) tls: Acceptors,
+    pub(crate) firewall: Firewall,
+    pub(crate) authenticator: Authenticator,
+    pub(crate) denials: DenialCounters,
+}
+
+impl Security {
+    pub(crate) fn new(options: SecurityOptions) -> Security {
+        Security {
+            tls: Acceptors::new(options.tls),
+            firewall: Firewall::new(options.firewall),
+            authenticator: Authenticator::new(options.auth),
+            denials: DenialCounters::default(),
+        }
+    }
+
+    /// Returns false if no request can be refused.
+    #[inline]
+    pub(crate) fn checks_requests(&self) -> bool {
+        self.authenticator.is_enabled() || self.firewall.checks_requests()
+    }
+
+    /// Applies the firewall to a new connection. Returns its identity, or `None` to refuse it.
+    pub(crate) fn accept(&self, listener: Listener, address: SocketAddr) -> Option<Identity> {
+        let now_us = clock::monotonic_us();
+        match self.firewall.accept(listener, address.ip(), now_us) {
+            Ok(record) => {
+                let has_deadline = self.authenticator.is_enabled() || listener == Listener::Http;
+                Some(Identity {
+                    address: RefCell::new(Some(record)),
+                    login: RefCell::default(),
+                    deadline_us: has_deadline.then_some(now_us + LOGIN_TIME_MAX_US).into(),
+                })
+            }
+            Err(reason) => {
+                self.denials.connection.add(1);
+                if self.firewall.may_log_denial(now_us) {
+                    audit::connection_refused(listener, address, reason);
+                }
+                None
+            }
+        }
+    }
+
+    /// Checks an API key or a token, and makes it the connection's login. If the client names a
+    /// user other than `default`, the credential must be that user's. A failure keeps the previous
+    /// login.
+    pub(crate) fn log_in(
+        &self,
+        client: &Client,
+        front_end: FrontEnd,
+        user: Option<&[u8]>,
+        secret: &[u8],
+    ) -> Result<Rc<Login>, Denial> {
+        let subject = Subject { client, front_end, login: None };
+        let (address, now_us) = (client.identity.address.borrow().clone(), clock::monotonic_us());
+        let address = address.unwrap_or_default();
+        if !self.firewall.may_try_login(&address, secret, now_us) {
+            let reason = "too many failed logins from this address: try again later";
+            return Err(self.deny(subject, "auth", Denial::RateLimited(reason.to_owned())));
+        }
+        let login = self.check(Bytes::copy_from_slice(secret)).and_then(|login| match user {
+            Some(user) if user != b"default" && user != login.principal.name.as_bytes() => {
+                Err(Denial::WrongCredential("the credential belongs to another user".to_owned()))
+            }
+            _ if client
+                .identity
+                .login()
+                .is_some_and(|it| it.principal.name == login.principal.name) =>
+            {
+                Ok(login)
+            }
+            _ => self.firewall.check_user_connections(&login.requests).map(|()| login),
+        });
+        match login {
+            Ok(login) => {
+                self.firewall.record_login(&address, secret);
+                audit::login(Subject { login: Some(&login), ..subject });
+                client.identity.login.replace(Some(Rc::clone(&login)));
+                client.identity.deadline_us.set(None);
+                Ok(login)
+            }
+            Err(denial) => {
+                if matches!(denial, Denial::WrongCredential(_)) {
+                    self.firewall.record_failed_login(&address, secret, now_us);
+                }
+                Err(self.deny(subject, "auth", denial))
+            }
+        }
+    }
+
+    /// Like `log_in`, for protocols that send the credential with every request.
+    pub(crate) fn resume_or_log_in(
+        &self,
+        client: &Client,
+        front_end: FrontEnd,
+        secret: &[u8],
+    ) -> Result<Rc<Login>, Denial> {
+        // A proxy may send the requests of several users on one connection.
+        let is_same = |login: &Rc<Login>| {
+            aws_lc_rs::constant_time::verify_slices_are_equal(&login.secret, secret).is_ok()
+        };
+        match client.identity.login().filter(is_same) {
+            Some(login) => Ok(login),
+            None => self.log_in(client, front_end, None, secret),
+        }
+    }
+
+    /// Returns whether the connection has no login and needs one.
+    #[inline]
+    pub(crate) fn must_log_in(&self, client: &Client) -> bool {
+        self.authenticator.is_enabled() && client.identity.login.borrow().is_none()
+    }
+
+    /// Counts and logs a connection that ended in its TLS handshake.
+    pub(crate) fn record_failed_handshake(&self, client: &Client, error: &std::io::Error) {
+        // Load balancers check a port by connecting and closing.
+        if error.kind() == std::io::ErrorKind::InvalidData {
+            self.denials.connection.add(1);
+            if self.firewall.may_log_denial(clock::monotonic_us()) {
+                let reason = format!("the TLS handshake failed: {error}");
+                audit::connection_refused(client.listener, client.address, &reason);
+            }
+        }
+    }
+
+    /// Ends the connection's login.
+    pub(crate) fn log_out(&self, client: &Client) {
+        if client.identity.login.take().is_some() {
+            client.identity.restart_deadline();
+        }
+    }
+
+    /// Ends a login that was revoked or has expired, applies changed roles, and closes a
+    /// connection that has not logged in in time.
+    pub(crate) fn review(&self, client: &Client, now_us: u64, wall_ms: u64) {
+        let identity = &client.identity;
+        if identity.deadline_us.get().is_some_and(|deadline_us| deadline_us < now_us) {
+            client.close(CloseReason::Killed);
+        }
+        let Some(login) = identity.login() else { return };
+        let has_expired = login.principal.expires_at_ms.is_some_and(|at_ms| at_ms <= wall_ms);
+        if !has_expired && login.generation == self.authenticator.generation() {
+            return;
+        }
+        match self.check(login.secret.clone()) {
+            Ok(renewed) => drop(identity.login.replace(Some(renewed))),
+            Err(denial) => {
+                audit::login_ended(client, &login.principal, denial.reason());
+                self.log_out(client);
+            }
+        }
+    }
+
+    /// Applies the rate limits and the list of disabled commands to a request. `command` is a name
+    /// from the command table.
+    #[inline]
+    pub(crate) fn admit(&self, subject: Subject<'_>, command: &str) -> Result<(), Denial> {
+        if !self.firewall.checks_requests() {
+            return Ok(());
+        }
+        let address = subject.client.identity.address.borrow();
+        let principal = subject.login.map(|login| &*login.requests);
+        self.firewall
+            .admit(address.as_deref(), principal, command, clock::monotonic_us())
+            .map_err(|denial| self.deny(subject, command, denial))
+    }
+
+    /// Decides whether the sender of `command` has an access. This is the only place that does.
+    #[inline]
+    pub(crate) fn authorize(
+        &self,
+        service: &impl Service,
+        subject: Subject<'_>,
+        command: &str,
+        access: Access<'_>,
+    ) -> Result<(), Denial> {
+        if self.allows(service, subject.login, access) {
+            return Ok(());
+        }
+        Err(self.deny_access(service, subject, command, access))
+    }
+
+    /// Like `authorize`, without counting or logging a denial. Use it to filter results.
+    #[inline]
+    pub(crate) fn allows(
+        &self,
+        service: &impl Service,
+        login: Option<&Login>,
+        access: Access<'_>,
+    ) -> bool {
+        match login {
+            Some(login) => login.principal.allows(access, |name| service.keyspace_number(name)),
+            None => !self.authenticator.is_enabled() || access == Access::Public,
+        }
+    }
+
+    #[cold]
+    fn deny_access(
+        &self,
+        service: &impl Service,
+        subject: Subject<'_>,
+        command: &str,
+        access: Access<'_>,
+    ) -> Denial {
+        let name_of = |number: u8| {
+            let found = service.keyspaces().into_iter().find(|it| it.number == number);
+            found.map_or_else(|| number.to_string(), |keyspace| keyspace.name)
+        };
+        let denial = match subject.login {
+            None => Denial::NotAuthenticated,
+            Some(login) => Denial::Forbidden(format!(
+                "user `{}` lacks {}",
+                audit::quote(login.principal.name.as_bytes()),
+                access.describe(name_of)
+            )),
+        };
+        self.deny(subject, command, denial)
+    }
+
+    /// Counts and logs a denial.
+    #[cold]
+    fn deny(&self, subject: Subject<'_>, command: &str, denial: Denial) -> Denial {
+        let counter = match denial {
+            Denial::NotAuthenticated => &self.denials.unauthenticated,
+            Denial::WrongCredential(_) | Denial::Unavailable(_) => &self.denials.login_failed,
+            Denial::Forbidden(_) => &self.denials.forbidden,
+            Denial::RateLimited(_) => &self.denials.rate_limited,
+        };
+        counter.add(1);
+        if self.firewall.may_log_denial(clock::monotonic_us()) {
+            audit::denial(subject, command, &denial);
+        }
+        denial
+    }
+
+    fn check(&self, secret: Bytes) -> Result<Rc<Login>, Denial> {
+        let generation = self.authenticator.generation();
+        let principal = self.authenticator.authenticate(&secret, clock::wall_ms())?;
+        let requests = self.firewall.principal_bucket(&principal.name);
+        Ok(Rc::new(Login { principal, secret, generation, requests }))
+    }
+}
+
+impl Identity {
+    /// Returns the connection's current login.
+    #[inline]
+    pub(crate) fn login(&self) -> Option<Rc<Login>> {
+        self.login.borrow().clone()
+    }
+
+    /// Returns the name under which Redis commands show the connection's user.
+    pub(crate) fn user_name(&self) -> String {
+        self.login().map_or_else(|| "default".to_owned(), |login| login.principal.name.clone())
+    }
+
+    /// Gives the connection the full time to log in.
+    pub(crate) fn restart_deadline(&self) {
+        self.deadline_us.set(Some(clock::monotonic_us() + LOGIN_TIME_MAX_US));
+    }
+
+    /// Lets the connection stay without a login.
+    pub(crate) fn clear_deadline(&self) {
+        self.deadline_us.set(None);
+    }
+}
+
+impl Denial {
+    /// Returns the message for the client and the audit log.
+    pub(crate) fn reason(&self) -> &str {
+        match self {
+            Denial::NotAuthenticated => "authentication is required: send an API key or a token",
+            Denial::WrongCredential(reason)
+            | Denial::Unavailable(reason)
+            | Denial::Forbidden(reason)
+            | Denial::RateLimited(reason) => reason,
+        }
+    }
+}
+
+impl std::fmt::Debug for Login {
+    fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        formatter.debug_struct("Login").field("principal", &self.principal).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,344 @@
+//! The access that each RESP command needs, and the filtering of its reply.
+
+use std::ops::Bound;
+use std::rc::Rc;
+
+use evenkeel_node::api::Execution;
+use evenkeel_wire::arguments::Arguments;
+use evenkeel_wire::command::{
+    AclCommand, ClientCommand, ClusterCommand, Command, ConfigCommand, EvenkeelCommand, KeyRange,
+    LatencyCommand, SlowLogCommand, SnapshotCommand,
+};
+use evenkeel_wire::reply::Reply;
+
+use super::Permission::{Admin, Delete, Monitor, Read, Scan, Write};
+use super::{Access, Denial, Login, Permission, Subject, audit};
+use crate::clients::Client;
+use crate::commands::multi_master::Kind;
+use crate::protocol::FrontEnd;
+use crate::service::Service;
+use crate::shared::Shared;
+use crate::table;
+
+/// The subcommands of `EVENKEEL` that the command table lacks.
+const EXTRA_NAMES: [&str; 10] = [
+    "evenkeel|auth",
+    "evenkeel|keyspace",
+    "evenkeel|keyspace|alter",
+    "evenkeel|keyspace|create",
+    "evenkeel|keyspace|drop",
+    "evenkeel|keyspace|help",
+    "evenkeel|keyspace|list",
+    "evenkeel|keyspace|shards",
+    "evenkeel|keyspace|show",
+    "evenkeel|keyspace|snapshot",
+];
+
+/// Checks one access.
+type Need<'a> = &'a mut dyn FnMut(Access<'_>) -> Result<(), Denial>;
+
+/// Returns the names of all commands and subcommands.
+pub(super) fn command_names() -> impl Iterator<Item = &'static str> {
+    table::names().into_iter().filter(|name| *name != table::UNKNOWN).chain(EXTRA_NAMES)
+}
+
+/// Decides whether a client may run a command in a keyspace, and logs it if it is an admin action.
+/// `command` is `None` if the parser rejected the arguments.
+pub(crate) fn check<S: Service>(
+    shared: &Shared<S>,
+    client: &Client,
+    (name, keyspace): (&'static str, u8),
+    command: Option<&Command<'_>>,
+    arguments: &Arguments<'_>,
+) -> Result<(), Denial> {
+    let (security, service) = (&shared.security, &*shared.service);
+    let login = client.identity.login.borrow();
+    let subject = Subject { client, front_end: FrontEnd::Resp, login: login.as_deref() };
+    let name = if command.is_none() { extra_name(arguments).unwrap_or(name) } else { name };
+    security.admit(subject, name)?;
+    let mut is_admin_action = matches!(command, Some(Command::FlushDb));
+    let mut need = |access: Access<'_>| {
+        is_admin_action |= matches!(access, Access::Cluster(Admin) | Access::Keyspace(Admin, _));
+        security.authorize(service, subject, name, access)
+    };
+    match command {
+        Some(command) => check_parsed(command, keyspace, &mut need)?,
+        None => check_unparsed(service, name, arguments, keyspace, &mut need)?,
+    }
+    if is_admin_action && !command.is_some_and(is_routine) {
+        // The arguments of an unknown subcommand may have a password, as in `ACL SETUSER`.
+        let is_known = command.is_some() || name.starts_with("evenkeel|");
+        let count = if is_known { arguments.count() } else { 2 };
+        audit::admin_action(subject, name, arguments.iter().take(count));
+    }
+    Ok(())
+}
+
+/// Returns the error reply for a denial. Clients react to the error code.
+pub(crate) fn error_text(denial: &Denial) -> String {
+    match denial {
+        Denial::NotAuthenticated => "NOAUTH Authentication required.".to_owned(),
+        Denial::WrongCredential(reason) => format!("WRONGPASS {reason}"),
+        Denial::Unavailable(reason) => format!("LOADING {reason}"),
+        Denial::Forbidden(reason) => format!("NOPERM {reason}"),
+        Denial::RateLimited(reason) => format!("RATELIMIT {reason}"),
+    }
+}
+
+/// Removes the keys that the client may not list from the reply to `SCAN` or `KEYS`.
+pub(crate) fn filter_keys<S: Service>(
+    shared: &Rc<Shared<S>>,
+    client: &Client,
+    keyspace: u8,
+    execution: Execution,
+) -> Execution {
+    let login = client.identity.login();
+    if shared.security.allows(&*shared.service, login.as_deref(), Access::Keyspace(Scan, keyspace))
+    {
+        return execution;
+    }
+    match execution {
+        Execution::Done(reply) => {
+            Execution::Done(retain(shared, login.as_deref(), keyspace, reply))
+        }
+        Execution::Pending(reply) => {
+            let shared = Rc::clone(shared);
+            Execution::Pending(Box::pin(async move {
+                retain(&shared, login.as_deref(), keyspace, reply.await)
+            }))
+        }
+    }
+}
+
+fn retain<S: Service>(
+    shared: &Shared<S>,
+    login: Option<&Login>,
+    keyspace: u8,
+    mut reply: Reply,
+) -> Reply {
+    let keys = match &mut reply {
+        Reply::Array(parts) => match parts.as_mut_slice() {
+            [_cursor, Reply::Array(keys)] => keys,
+            _ => parts,
+        },
+        _ => return reply,
+    };
+    keys.retain(|key| {
+        let Reply::Bulk(key) = key else { return false };
+        shared.security.allows(&*shared.service, login, Access::Key(Scan, keyspace, key))
+    });
+    reply
+}
+
+/// Returns true for admin commands that change nothing and that tools repeat often.
+fn is_routine(command: &Command<'_>) -> bool {
+    matches!(
+        command,
+        Command::SlowLog(SlowLogCommand::Get { .. })
+            | Command::Evenkeel(EvenkeelCommand::Snapshot(
+                SnapshotCommand::Next { .. } | SnapshotCommand::End { .. }
+            ))
+    )
+}
+
+/// Checks every key of a command.
+#[inline]
+fn check_parsed(command: &Command<'_>, keyspace: u8, need: Need<'_>) -> Result<(), Denial> {
+    let permissions: &[Permission] = match *command {
+        Command::Get { key } => return need(Access::Key(Read, keyspace, key)),
+        Command::StrLen { .. }
+        | Command::GetRange { .. }
+        | Command::MGet { .. }
+        | Command::Exists { .. }
+        | Command::Touch { .. }
+        | Command::Ttl { .. }
+        | Command::PTtl { .. }
+        | Command::ExpireTime { .. }
+        | Command::PExpireTime { .. }
+        | Command::Type { .. }
+        | Command::Object { .. }
+        | Command::MemoryUsage { .. } => &[Read],
+        Command::Set { options, .. } if options.get => &[Read, Write],
+        Command::GetEx { .. } | Command::IncrBy { .. } | Command::IncrByFloat { .. } => {
+            &[Read, Write]
+        }
+        Command::Set { .. }
+        | Command::SetNx { .. }
+        | Command::Append { .. }
+        | Command::SetRange { .. }
+        | Command::MSet { .. }
+        | Command::MSetNx { .. }
+        | Command::Expire { .. }
+        | Command::Persist { .. } => &[Write],
+        Command::GetDel { .. } => &[Read, Delete],
+        Command::Del { .. } => &[Delete],
+        Command::Watch { keys } => {
+            return keys.iter().try_for_each(|key| need(Access::Key(Read, keyspace, key)));
+        }
+        Command::Rename { from, to } | Command::RenameNx { from, to } => {
+            need(Access::Key(Read, keyspace, from))?;
+            need(Access::Key(Delete, keyspace, from))?;
+            return need(Access::Key(Write, keyspace, to));
+        }
+        Command::Copy { from, to, .. } => {
+            need(Access::Key(Read, keyspace, from))?;
+            return need(Access::Key(Write, keyspace, to));
+        }
+        Command::KeyRange(range) => {
+            let prefix = common_prefix(&range);
+            need(Access::Key(Scan, keyspace, prefix))?;
+            return if range.with_values {
+                need(Access::Key(Read, keyspace, prefix))
+            } else {
+                Ok(())
+            };
+        }
+        _ => return need(keyless_access(command, keyspace)),
+    };
+    for key in evenkeel_node::command::keys(command) {
+        permissions.iter().try_for_each(|it| need(Access::Key(*it, keyspace, key)))?;
+    }
+    Ok(())
+}
+
+/// Returns the access of a command that names no key. A command that is not listed needs `admin`.
+fn keyless_access(command: &Command<'_>, keyspace: u8) -> Access<'static> {
+    match command {
+        Command::Auth { .. } | Command::Hello(_) | Command::Quit | Command::Reset => Access::Public,
+        Command::Scan { .. } | Command::Keys { .. } => Access::SomeKeys(Scan, keyspace),
+        Command::RandomKey
+        | Command::DbSize
+        | Command::Cluster(
+            ClusterCommand::CountKeysInSlot { .. } | ClusterCommand::GetKeysInSlot { .. },
+        ) => Access::Keyspace(Scan, keyspace),
+        Command::FlushDb => Access::Keyspace(Delete, keyspace),
+        Command::Info { .. }
+        | Command::LastSave
+        | Command::ModuleList
+        | Command::Client(ClientCommand::List)
+        | Command::Cluster(ClusterCommand::Links)
+        | Command::Config(ConfigCommand::Get { .. })
+        | Command::SlowLog(SlowLogCommand::Len)
+        | Command::Latency(
+            LatencyCommand::Latest
+            | LatencyCommand::History { .. }
+            | LatencyCommand::Histogram { .. },
+        )
+        | Command::Evenkeel(
+            EvenkeelCommand::Shards
+            | EvenkeelCommand::Nodes
+            | EvenkeelCommand::Scrub { begin: false },
+        ) => Access::Cluster(Monitor),
+        Command::Client(ClientCommand::Kill { .. }) => Access::Cluster(Admin),
+        Command::Multi
+        | Command::Exec
+        | Command::Discard
+        | Command::Unwatch
+        | Command::Ping { .. }
+        | Command::Echo { .. }
+        | Command::Select { .. }
+        | Command::Client(_)
+        | Command::ReadOnly
+        | Command::ReadWrite
+        | Command::Asking
+        | Command::Command(_)
+        | Command::Cluster(_)
+        | Command::Time
+        | Command::Role
+        | Command::Wait { .. }
+        | Command::Acl(AclCommand::WhoAmI | AclCommand::Cat { .. })
+        | Command::Help { .. } => Access::Authenticated,
+        _ => Access::Cluster(Admin),
+    }
+}
+
+/// Checks a command that is read from its raw arguments. This includes invalid commands, which need
+/// only a login to get their error.
+fn check_unparsed(
+    service: &impl Service,
+    name: &str,
+    arguments: &Arguments<'_>,
+    keyspace: u8,
+    need: Need<'_>,
+) -> Result<(), Denial> {
+    let key = arguments.get(1).unwrap_or_default();
+    // A name that is no keyspace's needs the permission on all keyspaces.
+    let on_named = |index: usize, access: fn(u8) -> Access<'static>, permission| {
+        let text =
+            std::str::from_utf8(arguments.get(index).unwrap_or_default()).unwrap_or_default();
+        let number = service.keyspace_number(text).or_else(|| text.parse().ok());
+        number.map_or(Access::Cluster(permission), access)
+    };
+    let admin_of = |number| Access::Keyspace(Admin, number);
+    let is = |index, word: &str| {
+        arguments.get(index).is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()))
+    };
+    need(match (Kind::of(arguments), name) {
+        (Some(Kind::Get), _) => Access::Key(Read, keyspace, key),
+        (Some(Kind::Set), _) => Access::Key(Write, keyspace, key),
+        (Some(Kind::Delete), _) => Access::Key(Delete, keyspace, key),
+        (Some(Kind::Consistency), _) => Access::Authenticated,
+        (Some(Kind::Repair), _) => on_named(2, admin_of, Admin),
+        (_, "auth" | "hello") => Access::Public,
+        // `LIST` filters its reply.
+        (_, "evenkeel|keyspace" | "evenkeel|keyspace|help" | "evenkeel|keyspace|list") => {
+            Access::Authenticated
+        }
+        (_, "evenkeel|keyspace|show") => on_named(3, Access::Visible, Monitor),
+        (_, "evenkeel|keyspace|shards") => Access::Cluster(Monitor),
+        (_, "evenkeel|keyspace|alter" | "evenkeel|keyspace|drop") => on_named(3, admin_of, Admin),
+        (_, "acl") if is(1, "genpass") => Access::Authenticated,
+        (_, "client") if !is(1, "pause") && !is(1, "unpause") && !is(1, "unblock") => {
+            Access::Authenticated
+        }
+        (_, "latency" | "memory") if !is(1, "purge") => Access::Cluster(Monitor),
+        (_, "acl" | "client" | "config" | "debug" | "memory") => Access::Cluster(Admin),
+        _ if is(0, "evenkeel") || is(0, "function") || is(0, "script") => Access::Cluster(Admin),
+        _ => Access::Authenticated,
+    })
+}
+
+/// Returns the longest of `EXTRA_NAMES` that the arguments start with.
+fn extra_name(arguments: &Arguments<'_>) -> Option<&'static str> {
+    let matches = |name: &&str| {
+        name.split('|').enumerate().all(|(index, word)| {
+            arguments.get(index).is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()))
+        })
+    };
+    EXTRA_NAMES.into_iter().filter(matches).max_by_key(|name| name.len())
+}
+
+/// Returns a prefix that all keys of a range have. Filtering the reply instead could leave a page
+/// empty, which means the end of the range.
+fn common_prefix<'a>(range: &KeyRange<'a>) -> &'a [u8] {
+    let (Bound::Included(min) | Bound::Excluded(min), Bound::Included(max) | Bound::Excluded(max)) =
+        (range.min, range.max)
+    else {
+        return &[];
+    };
+    let common = min.iter().zip(max).take_while(|(a, b)| a == b).count();
+    // All keys from `user:` up to but excluding `user;` start with `user:`.
+    let is_successor = matches!(range.max, Bound::Excluded(_))
+        && max.len() == common + 1
+        && min.get(common).and_then(|byte| byte.checked_add(1)) == Some(max[common]);
+    &min[..common + usize::from(is_successor)]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_prefix_of_a_range_covers_all_of_its_keys() {
+        use Bound::{Excluded, Included, Unbounded};
+        let prefix = |min: Bound<&'static str>, max: Bound<&'static str>| {
+            let (min, max) = (min.map(str::as_bytes), max.map(str::as_bytes));
+            common_prefix(&KeyRange { min, max, reverse: false, count: 1, with_values: false })
+        };
+        assert_eq!(prefix(Excluded("user:7"), Excluded("user;")), b"user:");
+        assert_eq!(prefix(Included("user:1"), Included("user:5")), b"user:");
+        assert_eq!(prefix(Included("user:"), Included("user;")), b"user");
+        assert_eq!(prefix(Included("user:"), Excluded("user;a")), b"user");
+        assert_eq!(prefix(Included("user:"), Unbounded), b"");
+    }
+}

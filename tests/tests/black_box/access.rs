@@ -1,0 +1,1 @@
+//! Checks that every command and route needs its permission, and the firewall.

@@ -1,0 +1,1 @@
+//! The options that all client commands share, and the listeners of `up`.

@@ -1,0 +1,1 @@
+//! API keys, tokens, users and roles.

@@ -1,0 +1,1 @@
+//! The metrics, the probes, the dashboards and the alert rules.

@@ -1,0 +1,1 @@
+//! The REST API, with third-party clients.

@@ -1,0 +1,68 @@
+//! Runs a single `evenkeel serve` with all listeners. It is light enough to run beside a cluster.
+
+use std::fs;
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::Stdio;
+
+use crate::binary::{Process, TempDir, command};
+use crate::cluster::{LONG_REQUEST_TIMEOUT, free_ports, wait_until};
+use crate::resp::Resp;
+
+/// A running node with four shards. Dropping it kills the node.
+pub(crate) struct Standalone {
+    pub resp_port: u16,
+    pub http_port: u16,
+    pub thrift_port: u16,
+    pub process: Process,
+    pub temp: TempDir,
+}
+
+impl Standalone {
+    /// Starts a node with settings such as `log.format=json`, and waits until it listens.
+    pub(crate) fn start(settings: &[&str]) -> Standalone {
+        Standalone::start_in(TempDir::new(), settings)
+    }
+
+    /// Like `start`, in a directory that may already have files that the settings name.
+    pub(crate) fn start_in(temp: TempDir, settings: &[&str]) -> Standalone {
+        let port = free_ports(4);
+        let listeners = ["resp", "http", "thrift", "peer"].into_iter().zip(port..);
+        let own = listeners.map(|(name, port)| format!("listen.{name}=127.0.0.1:{port}")).chain([
+            format!("node.dir={}", temp.path.join("data").display()),
+            "cluster.shards=4".to_owned(),
+        ]);
+        let mut command = command();
+        command.arg("serve").envs([LONG_REQUEST_TIMEOUT]);
+        for setting in own.chain(settings.iter().map(|setting| (*setting).to_owned())) {
+            command.args(["--set", &setting]);
+        }
+        command.stdin(Stdio::null()).stderr(fs::File::create(temp.path.join("log")).unwrap());
+        let process = Process::spawn(&mut command);
+        let mut node = Standalone {
+            resp_port: port,
+            http_port: port + 1,
+            thrift_port: port + 2,
+            process,
+            temp,
+        };
+        wait_until("the node listens", || {
+            assert!(node.process.try_wait().unwrap().is_none(), "the node exited: {}", node.log());
+            TcpStream::connect(("127.0.0.1", node.thrift_port)).is_ok()
+        });
+        node
+    }
+
+    pub(crate) fn connect(&self) -> Resp {
+        Resp::connect(self.resp_port).unwrap()
+    }
+
+    pub(crate) fn path(&self, name: &str) -> PathBuf {
+        self.temp.path.join(name)
+    }
+
+    /// Returns what the node has written to stderr so far.
+    pub(crate) fn log(&self) -> String {
+        fs::read_to_string(self.path("log")).unwrap_or_default()
+    }
+}

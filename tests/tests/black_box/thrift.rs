@@ -1,0 +1,1 @@
+//! The Thrift API, with a third-party client.

@@ -1,0 +1,1 @@
+//! TLS for clients and between nodes.

@@ -1,0 +1,4 @@
+
+auth:
+  # Require an API key or a token from every client.
+  enabled: false

@@ -1,0 +1,65 @@
+//! The `listen` section.
+
+use std::net::SocketAddr;
+
+use serde::{Deserialize, Serialize};
+
+use super::{ConfigError, ensure, value};
+
+#[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Listen {
+    #[serde(deserialize_with = "value::address")]
+    pub resp: SocketAddr,
+    #[serde(deserialize_with = "value::optional_address")]
+    pub http: Option<SocketAddr>,
+    #[serde(deserialize_with = "value::texts")]
+    pub http_hosts: Vec<String>,
+    #[serde(deserialize_with = "value::optional_address")]
+    pub thrift: Option<SocketAddr>,
+    #[serde(deserialize_with = "value::address")]
+    pub peer: SocketAddr,
+    pub exposed: bool,
+}
+
+impl Listen {
+    /// Returns the name and the address of each listener that is on.
+    pub(crate) fn addresses(&self) -> Vec<(&'static str, SocketAddr)> {
+        let all = [
+            ("resp", Some(self.resp)),
+            ("http", self.http),
+            ("thrift", self.thrift),
+            ("peer", Some(self.peer)),
+        ];
+        all.into_iter().filter_map(|(name, address)| Some((name, address?))).collect()
+    }
+
+    pub(super) fn check(&self) -> Result<(), ConfigError> {
+        let addresses = self.addresses();
+        for (index, (name, address)) in addresses.iter().enumerate() {
+            ensure(self.exposed || address.ip().is_loopback(), || {
+                format!(
+                    "`listen.{name}` is {address}, which other machines can reach: bind to 127.0.0.1, \
+                     or set `listen.exposed` to true once authentication and TLS or a firewall protect \
+                     the port"
+                )
+            })?;
+            if let Some((other, _)) = addresses[..index].iter().find(|(_, other)| other == address)
+            {
+                let message = format!("`listen.{other}` and `listen.{name}` are both {address}");
+                return Err(ConfigError::Invalid(message));
+            }
+        }
+        for host in &self.http_hosts {
+            let name = host.strip_prefix("*.").unwrap_or(host);
+            let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);
+            ensure(host == "*" || !name.is_empty() && name.bytes().all(is_name_byte), || {
+                format!(
+                    "`{host}` in `listen.http_hosts` must be a host name without a scheme or a port, \
+                     such as db.example.org or *.example.org"
+                )
+            })?;
+        }
+        Ok(())
+    }
+}

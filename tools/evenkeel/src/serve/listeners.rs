@@ -1,0 +1,54 @@
+//! Starts the listeners for clients.
+
+use std::io;
+use std::net::SocketAddr;
+use std::rc::Rc;
+
+use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
+use evenkeel_gateway::http::HttpOptions;
+use evenkeel_gateway::security::{FirewallOptions, SecurityOptions};
+use evenkeel_node::node::Node;
+
+use super::{auth, tls};
+use crate::config::Config;
+use crate::failure::{Exit, Failure};
+
+/// Reads the files that the security settings name.
+pub(super) fn security_options(config: &Config) -> Result<SecurityOptions, Failure> {
+    let mut options = SecurityOptions::default();
+    options.tls = tls::options(config)?;
+    options.auth = auth::options(config)?;
+    options.firewall = firewall_options(config);
+    Ok(options)
+}
+
+pub(super) fn firewall_options(config: &Config) -> FirewallOptions {
+    config.firewall.options().expect("a loaded configuration is valid")
+}
+
+pub(super) async fn start(
+    config: &Config,
+    node: &Rc<Node>,
+    gateway_config: GatewayConfig,
+    security: SecurityOptions,
+) -> Result<Gateway, Failure> {
+    let listen = &config.listen;
+    let gateway = Gateway::start_with(Rc::clone(node), gateway_config, security).await;
+    let gateway = gateway.map_err(|error| failure("clients", listen.resp, &error))?;
+    if let Some(address) = listen.http {
+        let mut options = HttpOptions::default();
+        options.hosts = listen.http_hosts.clone();
+        let bound = gateway.listen_http(address, options).await;
+        bound.map_err(|error| failure("HTTP clients (`listen.http`)", address, &error))?;
+    }
+    if let Some(address) = listen.thrift {
+        let bound = gateway.listen_thrift(address).await;
+        bound.map_err(|error| failure("Thrift clients (`listen.thrift`)", address, &error))?;
+    }
+    Ok(gateway)
+}
+
+fn failure(clients: &str, address: SocketAddr, error: &io::Error) -> Failure {
+    Failure::new(Exit::Unavailable, format!("cannot listen for {clients} on {address}"))
+        .because(error)
+}
