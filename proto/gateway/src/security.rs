@@ -24,7 +24,7 @@ use crate::protocol::{FrontEnd, Listener};
 use crate::service::Service;
 
 pub(crate) mod audit;
-pub(crate) mod credentials;
+pub mod credentials;
 pub(crate) mod firewall;
 pub(crate) mod resp;
 pub(crate) mod roles;

@@ -54,6 +54,9 @@ pub(crate) enum Command {
     /// List, create, alter or drop keyspaces.
     #[command(subcommand)]
     Keyspace(crate::keyspace::KeyspaceCommand),
+    /// Manage users, roles and API keys.
+    #[command(subcommand)]
+    Auth(crate::auth::AuthCommand),
     /// Create, verify or restore a backup of the Paxos and multi-master keyspaces.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),

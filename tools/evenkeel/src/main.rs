@@ -14,6 +14,7 @@ use crate::config::Sources;
 use crate::failure::{Exit, Failure};
 
 mod arguments;
+mod auth;
 mod cluster;
 mod config;
 mod connection;
@@ -76,6 +77,7 @@ fn run(command: &Command) -> Result<(), Failure> {
         Command::Status(arguments) => status::run(arguments),
         Command::Cluster(command) => cluster::run(command),
         Command::Keyspace(command) => keyspace::run(command),
+        Command::Auth(command) => auth::run(command),
         Command::Snapshot(command) => snapshot::run(command),
         Command::Export(arguments) => export::run(arguments),
         Command::Repair(arguments) => repair::run(arguments),
