@@ -1,1 +1,41 @@
-//! The options that all client commands share, and the listeners of `up`.
+//! Tests of the listeners of `evenkeel up`, of shell completions, and of the client options.
+
+use std::net::{Ipv4Addr, TcpListener, TcpStream};
+
+use crate::binary::{TempDir, run};
+use crate::cluster::{Cluster, free_ports};
+
+#[test]
+fn up_opens_http_and_thrift_ports_and_replaces_a_busy_one() {
+    let (temp, port) = (TempDir::new(), free_ports(3));
+    let _busy = TcpListener::bind((Ipv4Addr::LOCALHOST, port + 1_000)).unwrap();
+    let cluster = Cluster::start_on(port, &temp.path, 2, &["--set", "cluster.shards=4"]);
+    let http = [1, 2].map(|node| cluster.http_port_of(node));
+    let thrift = [1, 2].map(|node| cluster.thrift_port_of(node));
+    assert_eq!(http, [port + 1_002, port + 1_001], "node 1 leaves node 2 its port");
+    assert_eq!(thrift, [port + 2_000, port + 2_001]);
+    for port in http.into_iter().chain(thrift) {
+        assert!(cluster.instructions.contains(&format!(":{port}")), "{}", cluster.instructions);
+        TcpStream::connect((Ipv4Addr::LOCALHOST, port)).unwrap();
+    }
+    assert!(cluster.instructions.contains(&format!("http://127.0.0.1:{}/", http[0])));
+    assert_eq!(cluster.stop().code(), Some(0));
+}
+
+#[test]
+fn up_turns_a_listener_off_or_moves_it_as_told() {
+    let (temp, port) = (TempDir::new(), free_ports(4));
+    let thrift = format!("listen.thrift=127.0.0.1:{}", port + 2);
+    let settings = ["--set", "listen.http=null", "--set", &thrift, "--set", "cluster.shards=4"];
+    let cluster = Cluster::start_on(port, &temp.path, 2, &settings);
+    assert_eq!(cluster.listen_port_of(1, "http"), None);
+    assert!(!cluster.instructions.contains("console"), "{}", cluster.instructions);
+    assert_eq!([1, 2].map(|node| cluster.thrift_port_of(node)), [port + 2, port + 3]);
+    drop(cluster);
+
+    // With three nodes, the first Thrift port is node 3's client port.
+    let (dir, port) = (temp.path.join("three"), port.to_string());
+    let result = run(&["up", "--dir", dir.to_str().unwrap(), "--port", &port, "--set", &thrift]);
+    assert_eq!(result.code, Some(2), "{}", result.err);
+    assert!(result.err.contains("`listen.thrift`") && !dir.exists(), "{}", result.err);
+}

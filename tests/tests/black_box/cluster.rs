@@ -1,8 +1,10 @@
 //! Runs `evenkeel up` as a child process of a test.
 
+use std::cell::RefCell;
+use std::collections::VecDeque;
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -15,8 +17,8 @@ use crate::resp::Resp;
 /// Held by every `Cluster`, so that only one runs at a time.
 pub(crate) static CLUSTER_LOCK: Mutex<()> = Mutex::new(());
 
-/// A node's peer port is its client port plus this offset.
-const PEER_PORT_OFFSET: u16 = 10_000;
+/// Offsets of a node's RESP, HTTP, Thrift and peer ports from its client port.
+const PORT_OFFSETS: [u16; 4] = [0, 1_000, 2_000, 10_000];
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A variable that raises the request timeout, so that requests succeed on a loaded machine. A
@@ -31,6 +33,8 @@ pub(crate) struct Cluster {
     pub nodes: u16,
     /// The `ready:` line that `up` printed.
     pub ready: String,
+    /// The lines that followed it, which say how to connect.
+    pub instructions: String,
     process: Child,
     _guard: MutexGuard<'static, ()>,
 }
@@ -83,14 +87,34 @@ impl Cluster {
             let status = process.wait().unwrap();
             panic!("`up` printed {:?} and exited with {status}; {}", stderr(dir), logs(dir));
         }
+        // `up` prints all lines with one write, so they have arrived.
+        let instructions = String::from_utf8_lossy(output.buffer()).into_owned();
         let dir = dir.to_owned();
-        Cluster { dir, port, nodes, ready, process, _guard: guard }
+        Cluster { dir, port, nodes, ready, instructions, process, _guard: guard }
     }
 
     /// Returns the client port of a node. Nodes are numbered from 1.
     pub(crate) fn port_of(&self, node: u16) -> u16 {
         assert!((1..=self.nodes).contains(&node));
         self.port + node - 1
+    }
+
+    /// Returns the port of a node's REST, gRPC, metrics and console listener.
+    pub(crate) fn http_port_of(&self, node: u16) -> u16 {
+        self.listen_port_of(node, "http").expect("the node listens for HTTP")
+    }
+
+    pub(crate) fn thrift_port_of(&self, node: u16) -> u16 {
+        self.listen_port_of(node, "thrift").expect("the node listens for Thrift")
+    }
+
+    /// Returns the port of a key of the `listen` section in the node's configuration file.
+    pub(crate) fn listen_port_of(&self, node: u16, listener: &str) -> Option<u16> {
+        let config = fs::read_to_string(self.config_of(node)).unwrap();
+        let prefix = format!("  {listener}: ");
+        let mut lines = config.lines().skip_while(|line| *line != "listen:");
+        let address = lines.find_map(|line| line.strip_prefix(&prefix))?;
+        address.trim_matches(['\'', '"']).rsplit(':').next()?.parse().ok()
     }
 
     pub(crate) fn connect(&self, node: u16) -> Resp {
@@ -153,23 +177,35 @@ pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Returns the first of `count` consecutive client ports that are free, together with their peer
-/// ports. Each call in a test run returns a different range.
+/// Returns the first of `count` consecutive client ports that are free, together with the HTTP,
+/// Thrift and peer ports that `up` derives from them. Until the calling thread ends, no other test
+/// gets any of these ports, even in another process.
 pub(crate) fn free_ports(count: u16) -> u16 {
-    // Client and peer ports stay below the kernel's ephemeral range, which starts at 32768.
-    const PORTS: std::ops::Range<u16> = 12_000..22_000;
-    const STEP: u16 = 10;
+    // HTTP and Thrift ports stay below the peer ports, and those below the kernel's ephemeral range,
+    // which starts at 32768.
+    const PORTS: std::ops::Range<u16> = 12_000..20_000;
+    const BLOCK_SIZE: u16 = 10;
+    // The offsets 0, 1000 and 2000 are 0, 10 and 20 modulo 30, so no two blocks share a port.
+    const STEP: u16 = 3 * BLOCK_SIZE;
+    // With `--test-threads 1`, all tests run on one thread, which must not keep every block.
+    const RESERVED_COUNT_MAX: usize = 32;
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    assert!(count < STEP);
+    thread_local!(static RESERVED: RefCell<VecDeque<UdpSocket>> = RefCell::default());
+    assert!(count < BLOCK_SIZE);
     let is_free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
     let block_count = (PORTS.end - PORTS.start) / STEP;
-    // Start at an offset that depends on the process, to avoid concurrent test runs.
     let start = (std::process::id() % u32::from(block_count)) as u16;
     for _ in 0..block_count {
-        let block = (start + NEXT.fetch_add(1, Ordering::Relaxed)) % block_count;
+        let block = start.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed)) % block_count;
         let first = PORTS.start + block * STEP;
-        let mut ports = first..first + count;
-        if ports.all(|port| is_free(port) && is_free(port + PEER_PORT_OFFSET)) {
+        // The UDP port with the same number is the block's lock. It is free again if the test dies.
+        let Ok(lock) = UdpSocket::bind((Ipv4Addr::LOCALHOST, first)) else { continue };
+        let mut ports = (first..first + count).flat_map(|port| PORT_OFFSETS.map(|it| port + it));
+        if ports.all(is_free) {
+            RESERVED.with_borrow_mut(|reserved| {
+                reserved.push_front(lock);
+                reserved.truncate(RESERVED_COUNT_MAX);
+            });
             return first;
         }
     }

@@ -89,7 +89,8 @@ pub(crate) struct UpArguments {
     #[arg(long, default_value = "./evenkeel-data", value_parser = path())]
     pub dir: PathBuf,
     /// Client port of the first node; further nodes use consecutive ports. Each node's peer port is
-    /// its client port plus 10000.
+    /// its client port plus 10000. Its HTTP and Thrift ports are its client port plus 1000 and plus
+    /// 2000, or other ports if those are busy; `--set listen.http=null` turns a listener off.
     #[arg(long, default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=55_528))]
     pub port: u16,
     /// How a node handles a key whose shard is led by another node.

@@ -293,7 +293,11 @@ impl Config {
         paths
     }
 
-    fn merge(file: Option<(&str, &str)>, overrides: &[Override]) -> Result<Config, ConfigError> {
+    /// Like `load`, but checks only the type of each value.
+    pub(crate) fn merge(
+        file: Option<(&str, &str)>,
+        overrides: &[Override],
+    ) -> Result<Config, ConfigError> {
         let mut settings = Vec::new();
         if let Some((name, text)) = file {
             keys::read_file(name, text, &mut settings)?;

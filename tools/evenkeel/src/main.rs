@@ -105,13 +105,6 @@ fn bench(experiment: &Experiment) -> Result<(), Failure> {
     })
 }
 
-/// Prints a line to stdout and flushes it.
-fn print_line(line: &str) {
-    let mut output = std::io::stdout().lock();
-    // A closed stdout is no reason to stop the cluster.
-    writeln!(output, "{line}").and_then(|()| output.flush()).ok();
-}
-
 /// Prints a diagnostic message to stderr.
 fn print_notice(text: &str) {
     writeln!(std::io::stderr(), "evenkeel: {text}").ok();

@@ -6,7 +6,7 @@
 //! happens before anything is created.
 
 use std::fs;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use evenkeel_runtime::process::{self, Hangups};
@@ -15,16 +15,18 @@ use evenkeel_wire::error::ErrorKind;
 
 use self::child::NodeProcess;
 use self::cluster_dir::ClusterDir;
+use self::ports::{Addresses, Choice};
 use crate::arguments::UpArguments;
 use crate::config::{self, Config, ConfigError, Environment, Mode, Override};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::keyspace::Keyspace;
-use crate::{print_line, print_notice};
+use crate::{print_notice, write_out};
 
 mod child;
 mod cluster_dir;
+mod instructions;
 mod keyspaces;
+mod ports;
 
 /// A node's peer port is its client port plus this offset.
 pub(crate) const PEER_PORT_OFFSET: u16 = 10_000;
@@ -48,7 +50,6 @@ async fn up(arguments: &UpArguments) -> Result<(), Failure> {
     let mut cluster_dir =
         ClusterDir::examine(&arguments.dir, arguments.nodes, arguments.port, new_cluster_id())?;
     let plans = plan(arguments, &cluster_dir)?;
-    check_ports(&plans)?;
     cluster_dir.claim()?;
     let declared = plans[0].config.keyspaces.declared.warnings(plans.len());
     Environment::warning().into_iter().chain(declared).for_each(|warning| print_notice(&warning));
@@ -70,7 +71,6 @@ async fn up(arguments: &UpArguments) -> Result<(), Failure> {
 #[derive(Debug)]
 struct NodePlan {
     name: String,
-    peer: SocketAddr,
     client: SocketAddr,
     config: Config,
     /// Contents of the node's configuration file.
@@ -83,15 +83,16 @@ fn new_cluster_id() -> u64 {
 }
 
 fn plan(arguments: &UpArguments, cluster_dir: &ClusterDir) -> Result<Vec<NodePlan>, Failure> {
-    let members = (0..arguments.nodes).map(|index| {
-        let client = arguments.port + index;
-        let [peer, client] = [client + PEER_PORT_OFFSET, client]
-            .map(|port| SocketAddr::from((Ipv4Addr::LOCALHOST, port)));
-        (format!("node-{}", index + 1), peer, client)
-    });
+    let invalid = |error: ConfigError| {
+        Failure::new(Exit::Usage, "cannot configure the nodes").because(&error)
+    };
+    let chosen = user_settings(&arguments.settings).map_err(invalid)?;
+    let [http, thrift] = choices(&chosen).map_err(invalid)?;
+    let addresses = ports::choose(arguments.port, arguments.nodes, http, thrift)?;
+    let members = addresses.iter().zip(1..).map(|(it, number)| (format!("node-{number}"), *it));
     let nodes: Vec<String> = members
         .clone()
-        .map(|(name, peer, client)| {
+        .map(|(name, Addresses { peer, client, .. })| {
             format!("{{ name: {name}, peer: \"{peer}\", client: \"{client}\" }}")
         })
         .collect();
@@ -99,8 +100,8 @@ fn plan(arguments: &UpArguments, cluster_dir: &ClusterDir) -> Result<Vec<NodePla
         Mode::Proxy => "proxy",
         Mode::Redirect => "redirect",
     };
-    let plans = members.map(|(name, peer, client)| {
-        let own = [
+    let plans = members.map(|(name, Addresses { client, peer, http, thrift })| {
+        let mut own = vec![
             format!("node.name={name}"),
             format!("node.dir={}", cluster_dir.node_dir(&name).join("data").display()),
             format!("listen.resp={client}"),
@@ -109,48 +110,46 @@ fn plan(arguments: &UpArguments, cluster_dir: &ClusterDir) -> Result<Vec<NodePla
             format!("cluster.mode={mode}"),
             format!("cluster.nodes=[{}]", nodes.join(", ")),
         ];
-        let settings = settings(&arguments.settings, &own)?;
+        refuse_own_keys(&arguments.settings, &own)?;
+        own.extend(http.map(|address| format!("listen.http={address}")));
+        own.extend(thrift.map(|address| format!("listen.thrift={address}")));
+        let settings = [chosen.clone(), parse(&own)?].concat();
         let text = format!("{CONFIG_HEADER}{}", config::render(None, &settings)?);
-        Ok(NodePlan { name, peer, client, config: Config::load(None, &settings)?, text })
+        Ok(NodePlan { name, client, config: Config::load(None, &settings)?, text })
     });
-    plans
-        .collect::<Result<_, ConfigError>>()
-        .map_err(|error| Failure::new(Exit::Usage, "cannot configure the nodes").because(&error))
+    plans.collect::<Result<_, ConfigError>>().map_err(invalid)
 }
 
-/// Returns a node's settings in order of precedence. Fails if one of `flags` names a key in `own`,
-/// which `up` controls.
-fn settings(flags: &[String], own: &[String]) -> Result<Vec<Override>, ConfigError> {
-    let own = own.iter().map(|text| Override::from_flag(text)).collect::<Result<Vec<_>, _>>()?;
-    // Merge the environment into the file here, because the nodes do not inherit these variables.
-    let mut settings = Environment::of_process()?.overrides;
-    for text in flags {
-        let flag = Override::from_flag(text)?;
-        if own.iter().any(|own| own.key() == flag.key()) {
-            return Err(
-                flag.bad_value("this key is set by `evenkeel up`; see `evenkeel up --help`")
-            );
-        }
-        settings.push(flag);
-    }
-    settings.extend(own);
-    Ok(settings)
+fn parse(settings: &[String]) -> Result<Vec<Override>, ConfigError> {
+    settings.iter().map(|text| Override::from_flag(text)).collect()
 }
 
-/// Checks that all ports are free. Another process can still bind one before the node does, in
-/// which case the node reports the error.
-fn check_ports(plans: &[NodePlan]) -> Result<(), Failure> {
-    for plan in plans {
-        for (address, role) in [(plan.client, "clients"), (plan.peer, "peers")] {
-            TcpListener::bind(address).map_err(|error| {
-                let message =
-                    format!("cannot use port {} for {}'s {role}", address.port(), plan.name);
-                let hint = "Stop the process that uses it, or choose another --port.";
-                Failure::new(Exit::Unavailable, message).because(&error).hint(hint)
-            })?;
+/// Returns the settings of the environment and of `flags`, in order of precedence. Both go into the
+/// nodes' files, because the nodes do not inherit the variables.
+fn user_settings(flags: &[String]) -> Result<Vec<Override>, ConfigError> {
+    Ok([Environment::of_process()?.overrides, parse(flags)?].concat())
+}
+
+/// Fails if one of `flags` names a key in `own`, which `up` controls.
+fn refuse_own_keys(flags: &[String], own: &[String]) -> Result<(), ConfigError> {
+    let own = parse(own)?;
+    match parse(flags)?.iter().find(|flag| own.iter().any(|own| own.key() == flag.key())) {
+        Some(flag) => {
+            Err(flag.bad_value("this key is set by `evenkeel up`; see `evenkeel up --help`"))
         }
+        None => Ok(()),
     }
-    Ok(())
+}
+
+/// Returns what `settings` say about `listen.http` and `listen.thrift`.
+fn choices(settings: &[Override]) -> Result<[Choice; 2], ConfigError> {
+    let listen = Config::merge(None, settings)?.listen;
+    let listeners = [("listen.http", listen.http), ("listen.thrift", listen.thrift)];
+    Ok(listeners.map(|(key, address)| match address {
+        Some(address) => Choice::From(address),
+        None if settings.iter().any(|setting| setting.key() == key) => Choice::Off,
+        None => Choice::Automatic,
+    }))
 }
 
 fn start(plans: &[NodePlan], cluster_dir: &ClusterDir) -> Result<Vec<NodeProcess>, Failure> {
@@ -182,7 +181,9 @@ async fn serve(
     }
     let keyspaces = keyspaces::until_usable(plans).await;
     keyspaces::print_warnings(plans, &keyspaces);
-    print_line(&ready_line(plans, cluster_dir, &keyspaces));
+    // One write, so that a reader gets all lines with the first. A closed stdout is no reason to
+    // stop the cluster.
+    write_out(instructions::text(plans, cluster_dir, &keyspaces).as_bytes()).ok();
     while nodes.iter().any(|node| !node.has_exited()) {
         for node in nodes.iter_mut() {
             if let Some(status) = node.poll_exit() {
@@ -199,23 +200,6 @@ async fn serve(
     }
     Failure::new(Exit::Internal, "all nodes have exited")
         .hint(format!("Their logs are in `{}`.", cluster_dir.dir().display()))
-}
-
-fn ready_line(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Keyspace]) -> String {
-    let first = plans[0].client.port();
-    let ports = match plans.last().map(|plan| plan.client.port()) {
-        Some(last) if last != first => format!(" (any port from {first} to {last})"),
-        _ => String::new(),
-    };
-    let nodes = if plans.len() == 1 { "node" } else { "nodes" };
-    format!(
-        "ready: {} {nodes}; connect with `redis-cli -p {first}`{ports}; keyspaces {}; data in {}; \
-         stop with Ctrl-C or `kill {}`",
-        plans.len(),
-        keyspaces::summary(keyspaces),
-        cluster_dir.dir().display(),
-        std::process::id()
-    )
 }
 
 async fn until_ready(plans: &[NodePlan], nodes: &mut [NodeProcess]) -> Result<(), Failure> {
