@@ -16,8 +16,10 @@ pub use self::multi_master::{
 };
 pub use crate::compat::api::*;
 pub use crate::diagnostics::conditions::{Condition, ConditionKind};
+pub use crate::diagnostics::latency::LatencyHistogram;
 pub use crate::diagnostics::status::{
-    KeySpillStatus, KeyspaceStatus, MemoryUsage, NodeStatus, ScrubStatus,
+    KeySpillStatus, KeyspaceStatus, MemoryUsage, NodeMetrics, NodeStatus, PeerSummary, ScrubStatus,
+    SummarySource,
 };
 pub use crate::pipeline::PipelineOrder;
 pub use evenkeel_core::placement::slots;

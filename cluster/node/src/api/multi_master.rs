@@ -61,6 +61,8 @@ pub struct RepairReport {
 pub struct MultiMasterStatus {
     /// Number of times that a read has updated a replica.
     pub read_repairs: u64,
+    /// Number of reads that have found more than one sibling.
+    pub sibling_reads: u64,
     /// Number of writes that wait for a replica to return.
     pub hints: u64,
     /// Their size in bytes.

@@ -5,6 +5,7 @@ pub mod bugs;
 pub mod command_bugs;
 pub(crate) mod conditions;
 pub(crate) mod counters;
+pub(crate) mod latency;
 pub mod multi_master_bugs;
 pub mod observe;
 pub(crate) mod recent;

@@ -1,5 +1,7 @@
 //! The counters and gauges that a node reports. `INFO` and `evenkeel status` are made from them.
 
+use crate::diagnostics::latency::LatencyHistogram;
+
 /// The status of a node. Sizes are in bytes, and counters start at zero when the process starts.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct NodeStatus {
@@ -104,6 +106,37 @@ pub struct NodeStatus {
     pub damaged_reads: u64,
     /// Scrub progress and results.
     pub scrub: ScrubStatus,
+}
+
+/// The counters and histograms of a node that `NodeStatus` does not have.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[non_exhaustive]
+pub struct NodeMetrics {
+    /// Times that a replica on this node became a candidate.
+    pub elections_started: u64,
+    /// Times that a replica on this node became a leader.
+    pub elections_won: u64,
+    /// The time to write and flush one group commit.
+    pub flush_latency: LatencyHistogram,
+    /// The time from an append until it is durable.
+    pub commit_latency: LatencyHistogram,
+    /// The time of a disk read, including the time in the queue.
+    pub read_latency: LatencyHistogram,
+}
+
+/// Returns the text that a node sends its peers as a summary of its load, if there is one.
+pub type SummarySource = Box<dyn Fn() -> Option<String>>;
+
+/// The latest text from the `SummarySource` of another member.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PeerSummary {
+    /// The member's name.
+    pub name: String,
+    /// The time since the summary arrived, in microseconds.
+    pub age_us: u64,
+    /// The summary.
+    pub text: String,
 }
 
 /// The memory that all keyspaces of a node use, in bytes.

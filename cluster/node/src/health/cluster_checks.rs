@@ -54,6 +54,23 @@ impl ClusterChecks {
         findings
     }
 
+    /// Checks the quorum and the leaders of the placement group and of `default`. The reason names no
+    /// node, because clients see it without a login.
+    pub(super) fn check_availability(&self) -> Result<(), String> {
+        let map = self.placement.map();
+        let reachable = map.nodes().iter().filter(|it| self.placement.is_responsive(it.replica));
+        let (reachable, count) = (reachable.count(), map.nodes().len());
+        if reachable <= count / 2 {
+            return Err(format!("no quorum: the node reaches {reachable} of {count} members"));
+        }
+        let groups = PLACEMENT_GROUP..self.context.default_shards().groups().end;
+        let leaderless: Vec<u32> = groups.filter(|number| self.is_leaderless(*number)).collect();
+        if leaderless.is_empty() {
+            return Ok(());
+        }
+        Err(format!("no leader for {}", describe_groups(&leaderless)))
+    }
+
     /// Finds the members that send nothing, and whether the others are a majority.
     fn check_members(&self) -> Vec<Finding> {
         let map = self.placement.map();
@@ -88,20 +105,25 @@ impl ClusterChecks {
         Finding::new(ConditionKind::PeerDown, message).about(name)
     }
 
+    fn is_leaderless(&self, number: u32) -> bool {
+        if self.leaders.leader_of(number).is_some() || self.placement.is_dropped(number) {
+            return false;
+        }
+        // A node of release 0.1.0 does not report its leaderships, so it may be the leader.
+        let may_lead = |voter: &ReplicaId| {
+            self.peers.is_responsive(*voter) && !self.leaders.has_report_from(*voter)
+        };
+        self.placement.is_voter(number)
+            || !self.placement.wanted_voters(number).iter().any(may_lead)
+    }
+
     /// Finds the groups that have no leader.
     fn check_leaders(&self) -> Option<Finding> {
         let (mut leaderless, mut down) = (Vec::new(), BTreeSet::new());
         for number in self.context.groups() {
-            if self.leaders.leader_of(number).is_some() || self.placement.is_dropped(number) {
-                continue;
-            }
-            let voters = self.placement.wanted_voters(number);
-            // A node of release 0.1.0 does not report its leaderships, so it may be the leader.
-            let may_lead = |voter: &ReplicaId| {
-                self.peers.is_responsive(*voter) && !self.leaders.has_report_from(*voter)
-            };
-            if self.placement.is_voter(number) || !voters.iter().any(may_lead) {
+            if self.is_leaderless(number) {
                 leaderless.push(number);
+                let voters = self.placement.wanted_voters(number);
                 let silent = voters.into_iter().filter(|it| !self.placement.is_responsive(*it));
                 down.extend(silent);
             }

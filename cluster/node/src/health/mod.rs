@@ -7,6 +7,7 @@
 //! | `storage_checks` | this node's disk and memory |
 //! | `leaders` | the exchange of leaderships, so that every node knows the leader of every shard |
 //! | `settings` | the exchange and comparison of settings |
+//! | `summaries` | the latest summary of each peer's load |
 //!
 //! **Invariant.** This module only observes. Neither consensus nor request routing depends on it.
 
@@ -22,12 +23,14 @@ pub(crate) use self::cluster_checks::ClusterChecks;
 pub(crate) use self::leaders::LeaderReports;
 pub(crate) use self::settings::SettingsReports;
 pub(crate) use self::storage_checks::StorageChecks;
+pub(crate) use self::summaries::Summaries;
 
 mod clock_checks;
 mod cluster_checks;
 mod leaders;
 mod settings;
 mod storage_checks;
+mod summaries;
 
 /// The interval between two periodic checks.
 const CHECK_INTERVAL_US: u64 = 250_000;
@@ -78,6 +81,11 @@ impl Health {
         let now_us = runtime::clock::monotonic_us();
         self.check(now_us);
         self.tracker.borrow().active(now_us)
+    }
+
+    /// Returns the reason why the cluster cannot serve this node's clients, if there is one.
+    pub(crate) fn check_availability(&self) -> Result<(), String> {
+        self.cluster.check_availability()
     }
 
     fn check(&self, now_us: u64) {

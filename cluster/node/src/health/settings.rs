@@ -2,7 +2,8 @@
 //!
 //! Once a second, each node sends its peers the command `SETTINGS name value ...` in a `Forward`
 //! frame for the placement group. The command has no reply. It goes only to peers that report their
-//! leaderships, because release 0.1.0 would reject it as an invalid request.
+//! leaderships, because release 0.1.0 would reject it as an invalid request. The name `summary`
+//! carries the summary of the node's load, and is not compared.
 //!
 //! **Invariant.** Only names that both nodes know are compared, so a later release can add names.
 
@@ -18,12 +19,15 @@ use crate::config::ClusterMode;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::diagnostics::conditions::{ConditionKind, Finding};
 use crate::diagnostics::recent::RecentEvents;
-use crate::health::{LeaderReports, REPORT_AGE_US_MAX, next_report_us};
+use crate::health::{LeaderReports, REPORT_AGE_US_MAX, Summaries, next_report_us};
 use crate::storage::Storage;
 use crate::transport::Peers;
 
 /// The name of the command. Part of the wire format.
 const COMMAND: &[u8] = b"SETTINGS";
+
+/// The name of the pair that carries the summary. Part of the wire format.
+const SUMMARY: &str = "summary";
 
 /// Maximum length of a peer's value in a message, in bytes.
 const VALUE_SIZE_MAX: usize = 64;
@@ -37,6 +41,7 @@ pub(crate) struct SettingsReports {
     storage: Rc<Storage>,
     peers: Rc<Peers>,
     leaders: Rc<LeaderReports>,
+    summaries: Rc<Summaries>,
     /// For each peer, a description of each setting that differed in its latest report.
     differences: RecentEvents<Vec<String>>,
     next_report_us: Cell<u64>,
@@ -48,12 +53,14 @@ impl SettingsReports {
         storage: &Rc<Storage>,
         peers: &Rc<Peers>,
         leaders: &Rc<LeaderReports>,
+        summaries: &Rc<Summaries>,
     ) -> Rc<SettingsReports> {
         Rc::new(SettingsReports {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
             peers: Rc::clone(peers),
             leaders: Rc::clone(leaders),
+            summaries: Rc::clone(summaries),
             differences: RecentEvents::new(REPORT_AGE_US_MAX),
             next_report_us: Cell::default(),
         })
@@ -69,6 +76,9 @@ impl SettingsReports {
         let theirs = reported_pairs(report).unwrap_or_default();
         let found = differences((&self.context.config().name, &self.settings()), (peer, theirs));
         self.differences.record(runtime::clock::monotonic_us(), peer, found);
+        if let Some(pair) = theirs.chunks_exact(2).find(|pair| pair[0] == SUMMARY.as_bytes()) {
+            self.summaries.record(peer, &pair[1]);
+        }
     }
 
     /// Sends this node's report if it is due.
@@ -76,9 +86,12 @@ impl SettingsReports {
         let now_us = runtime::clock::monotonic_us();
         if self.next_report_us.get() <= now_us {
             self.next_report_us.set(next_report_us(now_us));
-            let report = encode_report(self.settings(), self.peers.map_epoch());
-            let report = Frame::Forward(Box::new(report));
-            for peer in self.leaders.reporting_peers() {
+            let (peers, mut pairs) = (self.leaders.reporting_peers(), self.settings());
+            if !peers.is_empty() {
+                pairs.extend(self.summaries.own().map(|summary| (SUMMARY, summary)));
+            }
+            let report = Frame::Forward(Box::new(encode_report(pairs, self.peers.map_epoch())));
+            for peer in peers {
                 self.peers.send(peer, &report);
             }
         }

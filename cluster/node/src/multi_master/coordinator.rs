@@ -53,6 +53,9 @@ impl MultiMaster {
             digests.push((node, digest(&key, &versions)));
             merged.merge(&versions);
         }
+        if 1 < merged.siblings().len() {
+            self.count(|counters| counters.sibling_reads += 1);
+        }
         let (wanted, count) = (digest(&key, &merged), digests.len());
         let current: Vec<_> =
             digests.into_iter().filter(|it| it.1 == wanted).map(|it| it.0).collect();

@@ -19,7 +19,7 @@ use evenkeel_runtime as runtime;
 use tokio::sync::Notify;
 
 use self::driver::Unflushed;
-use crate::api::NodeStatus;
+use crate::api::{NodeMetrics, NodeStatus};
 use crate::context::{CellMap, DEFAULT_ID, NodeContext, Shards, keyspace_of};
 use crate::diagnostics::counters::quantiles;
 use crate::diagnostics::observe::Fact;
@@ -72,6 +72,9 @@ pub(crate) struct Groups {
     stalls: Cell<u64>,
     /// Time from an append until it is durable.
     commit_us: RefCell<Histogram>,
+    /// When the engine last reported records durable.
+    durable_at: Cell<Micros>,
+    metrics: RefCell<NodeMetrics>,
 }
 
 impl Groups {
@@ -114,6 +117,8 @@ impl Groups {
             role_changes: Cell::default(),
             stalls: Cell::default(),
             commit_us: RefCell::default(),
+            durable_at: Cell::new(Micros(0)),
+            metrics: RefCell::default(),
         })
     }
 
@@ -277,6 +282,11 @@ impl Groups {
     /// Returns a counter that grows whenever the role or the known leader of any group changes.
     pub(crate) fn role_changes(&self) -> u64 {
         self.role_changes.get()
+    }
+
+    /// Returns the election counters and the latencies of writes to the log.
+    pub(crate) fn metrics(&self) -> NodeMetrics {
+        self.metrics.borrow().clone()
     }
 
     /// Fills in this module's fields of the node's status.

@@ -13,7 +13,7 @@ use evenkeel_runtime as runtime;
 use crate::cache::{LocalCache, MemoryKeyspaces};
 use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc};
 use crate::context::NodeContext;
-use crate::health::{Health, LeaderReports, SettingsReports};
+use crate::health::{Health, LeaderReports, SettingsReports, Summaries};
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::multi_master::MultiMaster;
 use crate::placement::{KnownMembers, Placement};
@@ -84,6 +84,7 @@ pub struct Node {
     pub(crate) backup_client: Rc<BackupClient>,
     leader_reports: Rc<LeaderReports>,
     settings_reports: Rc<SettingsReports>,
+    summaries: Rc<Summaries>,
     health: Rc<Health>,
     memory_bytes_peak: Cell<u64>,
     started_us: u64,

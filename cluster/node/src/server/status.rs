@@ -9,8 +9,8 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{
-    Condition, Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, MemoryUsage, NodeStatus, Topology,
-    TopologyMember, TopologyShard,
+    Condition, Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, MemoryUsage, NodeMetrics, NodeStatus,
+    PeerSummary, SummarySource, Topology, TopologyMember, TopologyShard,
 };
 use crate::config::ClusterMode;
 use crate::context::Shards;
@@ -139,6 +139,36 @@ impl Node {
         status.shards_with_leader =
             self.context.default_shards().groups().filter(has_leader).count();
         status
+    }
+
+    /// Returns the counters and histograms that `status` does not have.
+    pub fn metrics(&self) -> NodeMetrics {
+        NodeMetrics { read_latency: self.storage.read_latency(), ..self.groups.metrics() }
+    }
+
+    /// Checks that this node should get requests. Takes time linear in the number of shards.
+    ///
+    /// # Errors
+    /// The node is stopping or loading, it reaches no majority of the members, or it knows no leader
+    /// for the placement group or a shard of `default`. The text says which.
+    pub fn readiness(&self) -> Result<(), String> {
+        if self.context.is_stopping() {
+            return Err("the node is stopping".to_owned());
+        }
+        match self.storage.loading().count() {
+            0 => self.health.check_availability(),
+            count => Err(format!("the node is loading its data (shards left: {count})")),
+        }
+    }
+
+    /// Sets the source of the summary that this node sends its peers once a second.
+    pub fn set_summary_source(&self, source: SummarySource) {
+        self.summaries.set_source(source);
+    }
+
+    /// Returns the latest summary of each other member that has sent one, sorted by name.
+    pub fn peer_summaries(&self) -> Vec<PeerSummary> {
+        self.summaries.of_peers()
     }
 
     /// Returns the states of this node and its cluster that currently need an operator.

@@ -13,7 +13,7 @@ use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc};
 use crate::config::NodeConfig;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::health::{
-    ClockChecks, ClusterChecks, Health, LeaderReports, SettingsReports, StorageChecks,
+    ClockChecks, ClusterChecks, Health, LeaderReports, SettingsReports, StorageChecks, Summaries,
 };
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::multi_master::MultiMaster;
@@ -147,7 +147,9 @@ pub(super) fn assemble(
     let replica_gc = ReplicaGc::new(&context, &placement, &groups, &snapshot_receiver, &admin);
     let backup_client = BackupClient::new(&context, &forwarder, &placement, &local, &client);
     let leader_reports = LeaderReports::new(&context, &peers, &placement, &groups);
-    let settings_reports = SettingsReports::new(&context, &storage, &peers, &leader_reports);
+    let summaries = Summaries::new(&placement);
+    let settings_reports =
+        SettingsReports::new(&context, &storage, &peers, &leader_reports, &summaries);
     let health = Health::new(
         ClusterChecks::new(&context, &peers, refusals, &placement, &membership, &leader_reports),
         ClockChecks::new(&context, &peers, &groups),
@@ -194,6 +196,7 @@ pub(super) fn assemble(
         backup_client,
         leader_reports,
         settings_reports,
+        summaries,
         health,
         memory_bytes_peak: Cell::default(),
         started_us: runtime::clock::monotonic_us(),

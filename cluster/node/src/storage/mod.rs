@@ -33,7 +33,7 @@ use self::checkpoint::CheckpointFlags;
 use self::damage::Damage;
 use self::read::ReadSender;
 use self::uncommitted::Uncommitted;
-use crate::api::NodeStatus;
+use crate::api::{LatencyHistogram, NodeStatus};
 use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, now};
 use crate::diagnostics::counters::{Throttle, quantiles};
 
@@ -83,6 +83,8 @@ pub(crate) struct Storage {
     read_errors: Throttle,
     /// Read latency, including the time in the queue.
     device_read_us: RefCell<Histogram>,
+    /// The same, in the buckets that are exported.
+    read_latency: RefCell<LatencyHistogram>,
 }
 
 impl Storage {
@@ -109,6 +111,7 @@ impl Storage {
             closed: RefCell::default(),
             read_errors: Throttle::default(),
             device_read_us: RefCell::default(),
+            read_latency: RefCell::default(),
         })
     }
 
@@ -303,6 +306,10 @@ impl Storage {
         status.log_compressed_in_vain = engine.compressed_in_vain;
         status.log_encryption_key = engine.key.map(|key| key.to_string()).unwrap_or_default();
         status.disk_backend = engine.disk.to_string();
+    }
+
+    pub(crate) fn read_latency(&self) -> LatencyHistogram {
+        self.read_latency.borrow().clone()
     }
 
     fn wake_durable(&self, sequence: Sequence) {

@@ -64,7 +64,9 @@ impl Storage {
             tracing::error!(%error, suppressed, "a record on disk is damaged");
         }
         let (sender, started) = self.pending_reads.borrow_mut().remove(&ticket)?;
-        self.device_read_us.borrow_mut().record(now().since(started).0);
+        let duration_us = now().since(started).0;
+        self.device_read_us.borrow_mut().record(duration_us);
+        self.read_latency.borrow_mut().record(1, duration_us);
         Some(sender)
     }
 

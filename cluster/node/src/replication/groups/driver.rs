@@ -175,9 +175,16 @@ impl Groups {
     /// scratch buffer for group numbers.
     fn on_flushed(self: &Rc<Self>, sequence: Sequence, flushed: &mut Vec<u32>) {
         let now = now();
-
+        // A group commit starts with its first append, or when the previous one has ended.
+        let previous_end = self.durable_at.replace(now);
+        if let Some(first) = self.unflushed.borrow().front().filter(|it| it.sequence <= sequence) {
+            let flush_us = now.since(first.since.max(previous_end)).0;
+            self.metrics.borrow_mut().flush_latency.record(1, flush_us);
+        }
         while let Some(done) = self.next_flushed(sequence) {
-            self.commit_us.borrow_mut().record(now.since(done.since).0);
+            let commit_us = now.since(done.since).0;
+            self.commit_us.borrow_mut().record(commit_us);
+            self.metrics.borrow_mut().commit_latency.record(1, commit_us);
             for fact in self.unflushed_facts.borrow_mut().drain(..done.fact_count) {
                 observe(self.context.replica(), done.group, || fact);
             }
@@ -326,6 +333,12 @@ impl Groups {
 
     fn role_changed(&self, group: &mut Group, role: Role) {
         let was_leader = group.is_leader();
+        match role {
+            _ if role == group.role => (),
+            Role::Candidate => self.metrics.borrow_mut().elections_started += 1,
+            Role::Leader => self.metrics.borrow_mut().elections_won += 1,
+            Role::Follower { .. } => (),
+        }
         group.role = role;
         if role == Role::Leader {
             let status = group.core.status();
