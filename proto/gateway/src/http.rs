@@ -67,6 +67,7 @@ struct InFlight(Rc<Shared<Node>>, Rc<Client>);
 impl Server {
     pub(crate) fn new(shared: &Rc<Shared<Node>>, options: HttpOptions) -> Rc<Server> {
         let web = rest::router().merge(telemetry::router()).merge(console::router());
+        let web = rest::with_fallbacks(web);
         Rc::new(Server { shared: Rc::clone(shared), options, grpc: grpc::router(), web })
     }
 

@@ -143,12 +143,7 @@ impl Caller {
         let reads_only = operations.iter().all(|it| matches!(it, BatchOperation::Get { .. }));
         let class = if reads_only { Class::Read } else { Class::Write };
         self.call(Operation { name: "batch", class }, async move |call| {
-            if BATCH_COUNT_MAX < operations.len() {
-                return Err(Code::TooLarge.error(format!(
-                    "the batch has {} operations, but the limit is {BATCH_COUNT_MAX}: split it",
-                    operations.len()
-                )));
-            }
+            check_batch_count(operations.len())?;
             let keyspace = call.keyspace(keyspace)?;
             call.authorize(Access::Visible(keyspace))?;
             let Call { origin, .. } = call;
@@ -261,7 +256,7 @@ impl BatchOperation {
         }
     }
 
-    fn key(&self) -> &Bytes {
+    pub(crate) fn key(&self) -> &Bytes {
         match self {
             BatchOperation::Get { key }
             | BatchOperation::Put(Put { key, .. })
@@ -326,6 +321,16 @@ impl BatchResult {
         let siblings = siblings.iter().filter_map(|sibling| sibling.value.as_ref());
         item.iter().map(|item| &item.value).chain(siblings).map(Bytes::len).sum()
     }
+}
+
+/// Refuses a batch with too many operations.
+pub(crate) fn check_batch_count(count: usize) -> Result<()> {
+    if BATCH_COUNT_MAX < count {
+        return Err(Code::TooLarge.error(format!(
+            "the batch has {count} operations, but the limit is {BATCH_COUNT_MAX}: split it"
+        )));
+    }
+    Ok(())
 }
 
 fn item_result(reply: ItemReply) -> Result<BatchResult> {
