@@ -31,3 +31,4 @@ mod digest;
 mod production;
 #[cfg(madsim)]
 pub mod simulated;
+pub mod tls;

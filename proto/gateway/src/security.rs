@@ -16,7 +16,7 @@ use self::firewall::{Address, Bucket, Firewall};
 pub use self::firewall::{AddressFilter, FirewallOptions};
 pub(crate) use self::roles::{Access, Permission, Principal};
 use self::tls::Acceptors;
-pub use self::tls::TlsOptions;
+pub use self::tls::{ListenerTls, TlsOptions};
 use crate::clients::{Client, CloseReason};
 use crate::limits::LOGIN_TIME_MAX_US;
 use crate::metrics::Counter;

@@ -73,6 +73,9 @@ pub(crate) enum Command {
     /// Create, identify or rotate the root keys used for encryption at rest.
     #[command(subcommand)]
     Key(KeyCommand),
+    /// Create a CA and the TLS certificates of nodes and clients, or show a certificate.
+    #[command(subcommand)]
+    Certs(crate::certs::CertsCommand),
     /// Run benchmarks: load generation, comparisons with other systems, failover, trace replay.
     #[command(subcommand)]
     Bench(Experiment),

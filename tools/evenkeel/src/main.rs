@@ -15,6 +15,7 @@ use crate::failure::{Exit, Failure};
 
 mod arguments;
 mod auth;
+mod certs;
 mod cluster;
 mod config;
 mod connection;
@@ -84,6 +85,7 @@ fn run(command: &Command) -> Result<(), Failure> {
         Command::Scrub(arguments) => scrub::run(arguments),
         Command::Inspect(arguments) => inspect::run(arguments),
         Command::Key(command) => key::run(command),
+        Command::Certs(command) => certs::run(command),
         Command::Bench(experiment) => bench(experiment),
         Command::Sim => write_out(format!("{SIM_HELP}\n").as_bytes()),
     }

@@ -29,6 +29,7 @@ pub(crate) use self::keyspaces::difference_warning;
 use self::logging::Logger;
 pub(crate) use self::preflight::check;
 use self::reload::Reloader;
+use self::tls::Certificates;
 use crate::arguments::ServeArguments;
 use crate::config::{ByteSize, Compression, Config, DiskIo, Mode, Sources};
 use crate::failure::{Exit, Failure};
@@ -75,15 +76,18 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
     // Run these checks first. An already closed stdin would otherwise stop the node before they
     // report anything.
     let encryption = preflight::prepare(config)?;
+    let certificates = Certificates::load(config)?;
+    certificates.watch();
     for warning in preflight::warnings(config) {
         warn!("{warning}");
     }
     let mut stop_requested = pin!(wait_for_stop_request(until_stdin_ends));
-    let running = match either(stop_requested.as_mut(), start(config, encryption)).await {
-        // No request was served yet, so there is nothing to transfer or flush.
-        Either::Left(_) => return Ok(()),
-        Either::Right(running) => running?,
-    };
+    let running =
+        match either(stop_requested.as_mut(), start(config, encryption, &certificates)).await {
+            // No request was served yet, so there is nothing to transfer or flush.
+            Either::Left(_) => return Ok(()),
+            Either::Right(running) => running?,
+        };
     let Config { node, listen, cluster, .. } = config;
     info!(
         node = node.name, cluster = cluster.id, resp = %listen.resp, peer = %listen.peer,
@@ -97,7 +101,7 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
         std::future::pending::<Infallible>().await
     };
     let keyspaces = either(create_declared, keyspaces::watch_budgets(&running.node, config));
-    let background = either(reloader.run(&running.gateway), keyspaces);
+    let background = either(reloader.run(&running.gateway, &certificates), keyspaces);
     let background = either(background, auth::run(config, &running.node, &running.gateway));
     let Either::Left(stop) = either(stop_requested, background).await;
     notify("STOPPING=1");
@@ -135,10 +139,15 @@ struct Running {
     gateway: Gateway<Node>,
 }
 
-async fn start(config: &Config, encryption: Option<Encryption>) -> Result<Running, Failure> {
+async fn start(
+    config: &Config,
+    encryption: Option<Encryption>,
+    certificates: &Certificates,
+) -> Result<Running, Failure> {
     // The connection limit depends on the number of log files, so take it before the node adds any.
     let gateway_config = gateway_config(config);
-    let security = listeners::security_options(config)?;
+    let mut security = listeners::security_options(config)?;
+    security.tls = certificates.listeners();
     let disk = open_disk_with(&config.node.dir, config.storage.io.into())
         .map_err(|error| disk_failure(config, &error))?;
     let cache_disk = cache_disk(config, encryption.as_ref())?;

@@ -1,4 +1,5 @@
-//! TCP sockets. Every stream has `TCP_NODELAY` set.
+//! TCP sockets. Every stream has `TCP_NODELAY` set. A stream that a handshake of `tls` returns has
+//! the same API and semantics as a plain one.
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
@@ -10,6 +11,7 @@ use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
+use super::tls::stream::{TlsReader, TlsStream, TlsWriter};
 use crate::KEEPALIVE;
 
 /// The listen backlog: the number of established connections that may wait for `accept`.
@@ -73,10 +75,17 @@ impl TcpListener {
     }
 }
 
-/// A TCP connection.
+/// A connection, or a half of one, without or with TLS.
+#[derive(Debug)]
+enum Transport<P, T> {
+    Plain(P),
+    Tls(T),
+}
+
+/// A TCP connection. With TLS, a write through `AsyncWrite` may be buffered until it is flushed.
 #[derive(Debug)]
 pub struct TcpStream {
-    stream: tokio::net::TcpStream,
+    stream: Transport<tokio::net::TcpStream, Box<TlsStream>>,
     peer: SocketAddr,
 }
 
@@ -102,18 +111,52 @@ impl TcpStream {
     /// # Errors
     /// Any error from the kernel. None is expected.
     pub fn local_addr(&self) -> io::Result<SocketAddr> {
-        self.stream.local_addr()
+        match &self.stream {
+            Transport::Plain(stream) => stream.local_addr(),
+            Transport::Tls(stream) => stream.socket().local_addr(),
+        }
     }
 
     /// Splits the stream into a read half and a write half, which different tasks can own.
     pub fn into_split(self) -> (TcpReader, TcpWriter) {
-        let (reader, writer) = self.stream.into_split();
+        let (reader, writer) = match self.stream {
+            Transport::Plain(stream) => {
+                let (reader, writer) = stream.into_split();
+                (Transport::Plain(reader), Transport::Plain(writer))
+            }
+            Transport::Tls(stream) => {
+                let (reader, writer) = stream.into_split();
+                (Transport::Tls(reader), Transport::Tls(writer))
+            }
+        };
         (TcpReader { reader }, TcpWriter { writer })
     }
 
     fn new(stream: tokio::net::TcpStream, peer: SocketAddr) -> io::Result<TcpStream> {
         stream.set_nodelay(true)?;
-        Ok(TcpStream { stream, peer })
+        Ok(TcpStream::from_plain(stream, peer))
+    }
+
+    pub(super) fn from_plain(stream: tokio::net::TcpStream, peer: SocketAddr) -> TcpStream {
+        TcpStream { stream: Transport::Plain(stream), peer }
+    }
+
+    pub(super) fn from_tls(stream: TlsStream, peer: SocketAddr) -> TcpStream {
+        TcpStream { stream: Transport::Tls(Box::new(stream)), peer }
+    }
+
+    pub(super) fn into_plain(self) -> io::Result<(tokio::net::TcpStream, SocketAddr)> {
+        match self.stream {
+            Transport::Plain(stream) => Ok((stream, self.peer)),
+            Transport::Tls(_) => Err(io::Error::other("the connection already uses TLS")),
+        }
+    }
+
+    pub(super) fn tls(&self) -> Option<&TlsStream> {
+        match &self.stream {
+            Transport::Plain(_) => None,
+            Transport::Tls(stream) => Some(stream),
+        }
     }
 }
 
@@ -123,7 +166,10 @@ impl AsyncRead for TcpStream {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_read(context, buffer)
+        match &mut self.stream {
+            Transport::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
+            Transport::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
+        }
     }
 }
 
@@ -133,7 +179,10 @@ impl AsyncWrite for TcpStream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
+        match &mut self.stream {
+            Transport::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
+            Transport::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
+        }
     }
 
     fn poll_write_vectored(
@@ -141,7 +190,10 @@ impl AsyncWrite for TcpStream {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
+        match &mut self.stream {
+            Transport::Plain(stream) => Pin::new(stream).poll_write_vectored(context, slices),
+            Transport::Tls(stream) => Pin::new(stream).poll_write_vectored(context, slices),
+        }
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -149,18 +201,24 @@ impl AsyncWrite for TcpStream {
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
+        match &mut self.stream {
+            Transport::Plain(stream) => Pin::new(stream).poll_flush(context),
+            Transport::Tls(stream) => Pin::new(stream).poll_flush(context),
+        }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
+        match &mut self.stream {
+            Transport::Plain(stream) => Pin::new(stream).poll_shutdown(context),
+            Transport::Tls(stream) => Pin::new(stream).poll_shutdown(context),
+        }
     }
 }
 
 /// The read half of a connection.
 #[derive(Debug)]
 pub struct TcpReader {
-    reader: OwnedReadHalf,
+    reader: Transport<OwnedReadHalf, TlsReader>,
 }
 
 impl TcpReader {
@@ -168,23 +226,27 @@ impl TcpReader {
     /// of the stream.
     ///
     /// It reads at most the buffer's spare capacity, so reserve space first. A full buffer grows by
-    /// 4 KiB. It makes one system call, because tokio treats a short read as a drained socket. It
-    /// is cancel safe.
+    /// 4 KiB. Without TLS it makes one system call, because tokio treats a short read as a drained
+    /// socket. It is cancel safe.
     ///
     /// # Errors
-    /// Any error from the kernel, usually `ConnectionReset`. The stream is then unusable.
+    /// Any error from the kernel, usually `ConnectionReset`, or `InvalidData` from TLS. The stream
+    /// is then unusable.
     pub async fn read(&mut self, buffer: &mut BytesMut) -> io::Result<usize> {
         if buffer.len() == buffer.capacity() {
             buffer.reserve(READ_SIZE_MIN);
         }
-        self.reader.read_buf(buffer).await
+        match &mut self.reader {
+            Transport::Plain(reader) => reader.read_buf(buffer).await,
+            Transport::Tls(reader) => reader.read(buffer).await,
+        }
     }
 }
 
 /// The write half of a connection. Dropping it shuts down the stream in this direction.
 #[derive(Debug)]
 pub struct TcpWriter {
-    writer: OwnedWriteHalf,
+    writer: Transport<OwnedWriteHalf, TlsWriter>,
 }
 
 impl TcpWriter {
@@ -195,7 +257,10 @@ impl TcpWriter {
     /// # Errors
     /// Any error from the kernel. The stream is then unusable.
     pub async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        self.writer.write_all(bytes).await
+        match &mut self.writer {
+            Transport::Plain(writer) => writer.write_all(bytes).await,
+            Transport::Tls(writer) => writer.write_all(bytes).await,
+        }
     }
 
     /// Shuts down the write half. The peer reads the remaining data and then the end of the stream.
@@ -203,6 +268,9 @@ impl TcpWriter {
     /// # Errors
     /// The connection is already closed.
     pub async fn shutdown(&mut self) -> io::Result<()> {
-        self.writer.shutdown().await
+        match &mut self.writer {
+            Transport::Plain(writer) => writer.shutdown().await,
+            Transport::Tls(writer) => writer.shutdown(),
+        }
     }
 }

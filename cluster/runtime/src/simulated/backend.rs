@@ -11,3 +11,4 @@ pub mod process;
 mod random;
 mod task;
 mod time;
+pub(crate) mod tls;

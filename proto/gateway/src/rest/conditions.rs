@@ -59,7 +59,9 @@ impl Preconditions {
             (Some(Tags::Versions(versions)), None, None) => versions,
             (None, Some(_), None) => return invalid("a write accepts only `*` in If-None-Match"),
             _ => {
-                return invalid("a write accepts only one of If-Match, If-None-Match and `context`");
+                return invalid(
+                    "a write accepts only one of If-Match, If-None-Match and `context`",
+                );
             }
         };
         for version in versions {

@@ -9,14 +9,13 @@ use evenkeel_gateway::http::HttpOptions;
 use evenkeel_gateway::security::{FirewallOptions, SecurityOptions};
 use evenkeel_node::node::Node;
 
-use super::{auth, tls};
+use super::auth;
 use crate::config::Config;
 use crate::failure::{Exit, Failure};
 
 /// Reads the files that the security settings name.
 pub(super) fn security_options(config: &Config) -> Result<SecurityOptions, Failure> {
     let mut options = SecurityOptions::default();
-    options.tls = tls::options(config)?;
     options.auth = auth::options(config)?;
     options.firewall = firewall_options(config);
     Ok(options)

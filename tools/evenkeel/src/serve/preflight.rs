@@ -12,7 +12,7 @@ use evenkeel_engine::inspect::superblocks;
 use evenkeel_engine::keys::Encryption;
 use rustix::fs::{Access, access};
 
-use super::{CACHE_DIR, disk_failure, logging};
+use super::{CACHE_DIR, disk_failure, logging, tls};
 use crate::config::{Config, Environment, Sources};
 use crate::failure::{Exit, Failure};
 use crate::{descriptors, inspect, key, memory, print_notice, write_out};
@@ -23,12 +23,14 @@ pub(crate) fn check(file: &Path, settings: &[String]) -> Result<(), Failure> {
     logging::filter(&config.log)?;
     let encryption = prepare(&config)?;
     super::listeners::security_options(&config)?;
+    let certificates = tls::Certificates::load(&config)?;
     // `serve` finds these problems when it opens the directory and binds the addresses.
     check_access(&config.node.dir)?;
     check_key(&config, encryption.as_ref())?;
     check_identity(&config)?;
     check_addresses(&config)?;
     warnings(&config).iter().for_each(|warning| print_notice(warning));
+    certificates.expiry_warnings().iter().for_each(|warning| print_notice(warning));
     write_out(format!("{}: ok\n", file.display()).as_bytes())
 }
 
@@ -58,7 +60,11 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
     let memory = memory::shortage(config, declared.memory_bytes(), 1);
     let all =
         [Environment::warning(), descriptors::shortage(config), memory, tilde, exposure(config)];
-    all.into_iter().flatten().chain(declared.warnings(config.cluster.nodes.len())).collect()
+    all.into_iter()
+        .flatten()
+        .chain(tls::warnings(config))
+        .chain(declared.warnings(config.cluster.nodes.len()))
+        .collect()
 }
 
 /// Returns a warning if other machines can use a client listener without authentication.

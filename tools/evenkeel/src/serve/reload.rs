@@ -11,6 +11,7 @@ use tracing::{error, info, warn};
 
 use super::blocking::on_thread;
 use super::logging::Logger;
+use super::tls::Certificates;
 use super::{gateway_config, listeners};
 use crate::config::{Config, Sources};
 use crate::failure::{Exit, Failure};
@@ -57,19 +58,29 @@ impl Reloader {
     }
 
     /// Reloads after each SIGHUP, including one that arrived during startup.
-    pub(super) async fn run(mut self, gateway: &Gateway) -> Infallible {
+    pub(super) async fn run(
+        mut self,
+        gateway: &Gateway,
+        certificates: &Certificates,
+    ) -> Infallible {
         loop {
             self.hangups.next().await;
-            if let Err(failure) = self.reload(gateway).await {
+            if let Err(failure) = self.reload(gateway, certificates).await {
                 error!("the configuration was not reloaded: {failure}");
             }
         }
     }
 
-    async fn reload(&mut self, gateway: &Gateway) -> Result<(), Failure> {
+    async fn reload(
+        &mut self,
+        gateway: &Gateway,
+        certificates: &Certificates,
+    ) -> Result<(), Failure> {
         let sources = self.sources.clone();
         let (config, limits) = on_thread(move || load(&sources)).await?;
+        let tls = certificates.prepare(&config).await?;
         self.logger.set_level(&config.log)?;
+        certificates.apply(&config, tls);
         // Only changed keys are applied, so that a reload does not undo `CONFIG SET`.
         let mut changed = config.keys_differing_from(&self.latest);
         changed.retain(|key| is_reloadable(key));
@@ -101,5 +112,6 @@ fn load(sources: &Sources) -> Result<(Config, Limits), Failure> {
 fn is_reloadable(key: &str) -> bool {
     key == "log.level"
         || key.starts_with("firewall.")
+        || key.starts_with("tls.")
         || LIMITS.iter().any(|(name, _)| *name == key)
 }

@@ -1,0 +1,108 @@
+//! TLS 1.2 and 1.3, only with AEAD cipher suites and forward secrecy.
+//!
+//! A handshake turns a [`TcpStream`] into another `TcpStream`, which encrypts. Simulated nodes use
+//! plain text: the simulated backend has [`Acceptor`], [`Connector`] and [`NodeTls`], but no values
+//! of them.
+//!
+//! **Invariant.** No error and no `Debug` output contains a private key or a part of its file.
+
+use std::fmt::{self, Write};
+
+use bytes::BytesMut;
+
+pub use crate::backend::tls::*;
+use crate::net::TcpStream;
+
+/// A certificate is a node's if it has a subject alternative name of the type URI that consists of
+/// this prefix and the percent-encoded node name.
+pub const NODE_URI_PREFIX: &str = "urn:evenkeel:node:";
+
+/// A connection that was accepted on a port that expects TLS.
+#[derive(Debug)]
+pub enum Accepted {
+    /// The handshake succeeded.
+    Tls(TcpStream),
+    /// The other side does not use TLS. The bytes have already been read from the stream.
+    Plain(TcpStream, BytesMut),
+}
+
+/// The reason why certificates or a private key cannot be used. The text is about the PEM data,
+/// which it calls "it", so that the caller can name the file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum TlsError {
+    /// The certificate chain is missing or invalid.
+    Certificate(String),
+    /// The private key is missing, invalid or encrypted.
+    Key(String),
+    /// The private key belongs to none of the certificates.
+    KeyMismatch,
+    /// The CA certificates are missing or invalid.
+    Roots(String),
+}
+
+impl fmt::Display for TlsError {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            TlsError::Certificate(reason) | TlsError::Key(reason) | TlsError::Roots(reason) => {
+                formatter.write_str(reason)
+            }
+            TlsError::KeyMismatch => {
+                formatter.write_str("the private key does not match the certificate")
+            }
+        }
+    }
+}
+
+impl std::error::Error for TlsError {}
+
+/// Returns the URI that identifies a node in its certificate.
+pub fn node_uri(name: &str) -> String {
+    let mut uri = NODE_URI_PREFIX.to_owned();
+    for byte in name.bytes() {
+        if byte.is_ascii_alphanumeric() || b"-._~".contains(&byte) {
+            uri.push(char::from(byte));
+        } else {
+            write!(uri, "%{byte:02X}").expect("writing to a string does not fail");
+        }
+    }
+    uri
+}
+
+/// Returns the node name in a URI, or `None` if the URI is not a node's.
+pub fn node_name(uri: &str) -> Option<String> {
+    let mut encoded = uri.strip_prefix(NODE_URI_PREFIX)?.bytes();
+    let mut name = Vec::new();
+    while let Some(byte) = encoded.next() {
+        let mut digit = || char::from(encoded.next()?).to_digit(16);
+        name.push(if byte == b'%' { (digit()? << 4 | digit()?) as u8 } else { byte });
+    }
+    String::from_utf8(name).ok().filter(|name| !name.is_empty())
+}
+
+/// Returns whether `bytes` start with the header of a TLS handshake record.
+pub fn is_handshake(bytes: &[u8]) -> bool {
+    matches!(bytes, [0x16, 3, 0..=4, ..])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_node_name_survives_its_uri() {
+        assert_eq!(node_uri("db-0.eu"), "urn:evenkeel:node:db-0.eu");
+        assert_eq!(node_uri("a/ü%"), "urn:evenkeel:node:a%2F%C3%BC%25");
+        for name in ["n1", "a b", "%41", "节点", "a\0b", "a:b?c#d"] {
+            assert_eq!(node_name(&node_uri(name)).as_deref(), Some(name));
+        }
+    }
+
+    #[test]
+    fn other_uris_have_no_node_name() {
+        for rest in ["", "%", "%4", "%zz", "%ff"] {
+            assert_eq!(node_name(&format!("{NODE_URI_PREFIX}{rest}")), None, "{rest}");
+        }
+        assert_eq!(node_name("urn:evenkeel:client:n1"), None);
+    }
+}
