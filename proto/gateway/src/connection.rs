@@ -315,7 +315,7 @@ impl<S: Service> Connection<S> {
                 }
             }
         };
-        input.stopwatch.stop(clock::monotonic_us(), &self.shared.metrics);
+        self.end_batch(&mut input.stopwatch, input.session.keyspace, clock::monotonic_us());
         self.consume(&mut input.query, taken);
         stop
     }

@@ -62,6 +62,7 @@ impl<S: Service> Gateway<S> {
         let listener = TcpListener::bind(config.listen).await?;
         let listen = listener.local_addr()?;
         let shared = Rc::new(Shared::new(service, listen, config.limits, security));
+        crate::telemetry::stats::report_to_peers(&shared);
         let state = Rc::clone(&shared);
         let serve = move |client, stream| connection::serve(Rc::clone(&state), client, stream);
         let tasks = vec![

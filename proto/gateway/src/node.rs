@@ -6,7 +6,7 @@ use bytes::Bytes;
 use evenkeel_node::api::{
     Condition, Execution, Hint, KEYSPACE_DEFAULT, KeyspaceChange, KeyspaceInfo, MemoryUsage,
     MultiMasterStatus, NodeStatus, Operation, PipelineOrder, RepairReport, ShardState,
-    SnapshotBegun, Topology, VersionedCommand, Watched,
+    SnapshotBegun, SummarySource, Topology, VersionedCommand, Watched,
 };
 use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
@@ -176,6 +176,10 @@ impl Service for Node {
 
     fn conditions(&self) -> Vec<Condition> {
         Node::conditions(self)
+    }
+
+    fn set_summary_source(&self, source: SummarySource) {
+        Node::set_summary_source(self, source);
     }
 
     fn time_ahead_ms(&self) -> u64 {

@@ -33,6 +33,8 @@ const FRAMING_SIZE_MAX: usize = 16;
 pub(crate) struct CommandRecord {
     /// The command's index in `Metrics::commands`.
     pub(crate) command: usize,
+    /// The keyspace that was selected when the command started.
+    pub(crate) keyspace: u8,
     /// Start time on the monotonic clock, in microseconds.
     pub(crate) started_us: u64,
     /// Bytes accounted to the command while it is pending: its request size plus the estimated

@@ -13,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use evenkeel_node::api::{
     Condition, Execution, Hint, KEYSPACE_DEFAULT, KEYSPACE_NAMES, KeyspaceChange, KeyspaceInfo,
     MemoryUsage, Mode, MultiMasterStatus, NodeStatus, Operated, Operation, PipelineOrder,
-    RepairReport, ShardState, SnapshotBegun, Topology, VersionedCommand, Watched,
+    RepairReport, ShardState, SnapshotBegun, SummarySource, Topology, VersionedCommand, Watched,
 };
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand};
@@ -194,6 +194,9 @@ pub trait Service: 'static {
     fn conditions(&self) -> Vec<Condition> {
         Vec::new()
     }
+
+    /// Sets the source of the summary of this node's load that the other nodes receive.
+    fn set_summary_source(&self, _source: SummarySource) {}
 
     /// Returns how far the time of any shard is ahead of the wall clock, in milliseconds.
     fn time_ahead_ms(&self) -> u64 {

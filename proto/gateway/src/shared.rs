@@ -17,13 +17,15 @@ use crate::memory::MemoryQueues;
 use crate::metrics::Metrics;
 use crate::prefetch::PrefetchBatch;
 use crate::process::Usage;
+use crate::protocol::FrontEnd;
 use crate::replies::CommandRecord;
 use crate::security::{Security, SecurityOptions};
 use crate::service::Service;
 use crate::settings::{self, Environment, Settings};
 use crate::slowlog::{SlowCommand, SlowLog};
 use crate::table;
-use crate::telemetry::requests::RequestMetrics;
+use crate::telemetry::requests::{Class, RequestMetrics, SeriesKey};
+use crate::telemetry::resp;
 
 /// The service, settings, metrics and client registry of a gateway.
 pub(crate) struct Shared<S> {
@@ -34,6 +36,8 @@ pub(crate) struct Shared<S> {
     pub(crate) requests: RequestMetrics,
     /// The name of each entry in `metrics.commands`. The last entry counts unknown commands.
     pub(crate) command_names: Vec<&'static str>,
+    /// The class of each entry in `metrics.commands`.
+    command_classes: Vec<Class>,
     pub(crate) clients: Clients,
     pub(crate) memory: MemoryQueues,
     pub(crate) slowlog: RefCell<SlowLog>,
@@ -62,6 +66,7 @@ impl<S: Service> Shared<S> {
             metrics: Metrics::new(command_names.len()),
             security: Security::new(security),
             requests: RequestMetrics::default(),
+            command_classes: command_names.iter().map(|name| resp::class_of(name)).collect(),
             command_names,
             clients: Clients::default(),
             memory: MemoryQueues::default(),
@@ -126,6 +131,11 @@ impl<S: Service> Shared<S> {
 
     /// Returns the text of `INFO`.
     pub(crate) fn info<'a>(&self, sections: impl Iterator<Item = &'a [u8]> + Clone) -> String {
+        self.with_info_data(|data| info::info(data, sections))
+    }
+
+    /// Collects the inputs of `INFO` and `/metrics`, and passes them to `format`.
+    pub(crate) fn with_info_data<T>(&self, format: impl FnOnce(&InfoData<'_>) -> T) -> T {
         let now_us = clock::monotonic_us();
         let (mut client_output_max, mut client_query_max) = (0, 0);
         self.clients.for_each(|client| {
@@ -152,24 +162,48 @@ impl<S: Service> Shared<S> {
             client_output_max,
             client_query_max,
         };
-        info::info(&data, sections)
+        format(&data)
     }
 
-    /// Records the statistics of a completed command.
-    pub(crate) fn record_command(&self, command: usize, duration_us: u64, encoded: &[u8]) {
+    /// Records `count` executions of a RESP command that took `total_us` together.
+    #[inline]
+    pub(crate) fn record_calls(&self, command: usize, keyspace: u8, count: u64, total_us: u64) {
         let counters = &self.metrics.commands[command];
-        counters.calls.add(1);
-        counters.duration_us.add(duration_us);
-        self.count_if_error(command, encoded);
+        counters.calls.add(count);
+        counters.duration_us.add(total_us);
+        self.requests.record_batch(self.series_of(command, keyspace), count, total_us);
+    }
+
+    /// Records a RESP command that was rejected with this error before its execution.
+    pub(crate) fn record_rejection(&self, command: usize, keyspace: u8, text: &str) {
+        self.metrics.commands[command].rejected.add(1);
+        self.requests.record_batch(self.series_of(command, keyspace), 1, 0);
+        self.count_error(command, keyspace, text);
     }
 
     /// Updates the error counters if the encoded reply is an error.
     #[inline]
-    pub(crate) fn count_if_error(&self, command: usize, encoded: &[u8]) {
+    pub(crate) fn count_if_error(&self, command: usize, keyspace: u8, encoded: &[u8]) {
         if encoded.first() == Some(&b'-') {
             self.metrics.commands[command].failed.add(1);
-            self.metrics.count_error(&String::from_utf8_lossy(&encoded[1..encoded.len() - 2]));
+            let text = String::from_utf8_lossy(&encoded[1..encoded.len() - 2]);
+            self.count_error(command, keyspace, &text);
         }
+    }
+
+    #[cold]
+    fn count_error(&self, command: usize, keyspace: u8, text: &str) {
+        self.metrics.count_error(text);
+        let key = self.series_of(command, keyspace);
+        if let Some(code) = resp::code_of(key.class, text) {
+            self.requests.record_error(key, code.name());
+        }
+    }
+
+    #[inline]
+    fn series_of(&self, command: usize, keyspace: u8) -> SeriesKey {
+        let class = self.command_classes[command];
+        SeriesKey { front_end: FrontEnd::Resp, class, keyspace: Some(keyspace) }
     }
 
     /// Returns true if a command of this duration belongs in the slow log.
@@ -206,7 +240,8 @@ impl<S: Service> Shared<S> {
         client: &crate::clients::Client,
     ) {
         let duration_us = now_us.saturating_sub(record.started_us);
-        self.record_command(record.command, duration_us, encoded);
+        self.record_calls(record.command, record.keyspace, 1, duration_us);
+        self.count_if_error(record.command, record.keyspace, encoded);
         self.metrics.commands_pending.subtract(1);
         self.metrics.pending_bytes.subtract(record.size as u64);
         if self.is_slow(duration_us) {
@@ -226,6 +261,7 @@ impl<S: Service> Shared<S> {
     pub(crate) fn check_clients(&self) {
         let now_us = clock::monotonic_us();
         self.metrics.sample(now_us);
+        self.requests.tick(now_us, |number| self.service.has_keyspace(number));
         self.run.record_memory(self.service.memory_usage(), &self.metrics);
         let limits = self.limits();
         let stall_us = limits.output_stall_max.as_micros() as u64;

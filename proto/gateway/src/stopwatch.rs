@@ -3,8 +3,6 @@
 //! Fast commands of similar cost, such as `GET` and `SET`, are timed as a batch, and the batch's
 //! duration is divided evenly among them. A command that can be slow is timed individually.
 
-use crate::metrics::Metrics;
-
 /// Maximum number of distinct commands in a batch.
 const KIND_COUNT_MAX: usize = 8;
 
@@ -49,14 +47,15 @@ impl Stopwatch {
         true
     }
 
-    /// Ends the batch and divides its duration among its commands.
-    pub(crate) fn stop(&mut self, now_us: u64, metrics: &Metrics) {
+    /// Ends the batch and divides its duration among its commands. `record` gets each command with
+    /// its number of executions and their total duration in microseconds.
+    #[inline]
+    pub(crate) fn stop(&mut self, now_us: u64, mut record: impl FnMut(usize, u64, u64)) {
         let kinds = &self.kinds[..self.kind_count];
         let total: u64 = kinds.iter().map(|kind| kind.1).sum();
         let elapsed_us = now_us.saturating_sub(self.since_us);
         for &(command, count) in kinds {
-            metrics.commands[command].calls.add(count);
-            metrics.commands[command].duration_us.add(elapsed_us * count / total);
+            record(command, count, elapsed_us * count / total);
         }
         self.kind_count = 0;
         self.since_us = now_us;
@@ -77,30 +76,28 @@ impl Stopwatch {
 mod tests {
     use super::*;
 
+    fn stop(stopwatch: &mut Stopwatch, now_us: u64) -> Vec<(usize, u64, u64)> {
+        let mut shares = Vec::new();
+        stopwatch.stop(now_us, |command, count, total_us| shares.push((command, count, total_us)));
+        shares
+    }
+
     #[test]
     fn batch_time_is_divided_among_its_commands() {
-        let metrics = Metrics::new(2);
         let mut stopwatch = Stopwatch::default();
         stopwatch.start(1000);
         assert!((0..3).all(|_| stopwatch.tick(0)));
         assert!(stopwatch.tick(1));
-        stopwatch.stop(1040, &metrics);
-        let cost = |command: usize| {
-            let counters = &metrics.commands[command];
-            (counters.calls.get(), counters.duration_us.get())
-        };
-        assert_eq!((cost(0), cost(1)), ((3, 30), (1, 10)));
-        stopwatch.stop(9999, &metrics);
-        assert_eq!(cost(0), (3, 30), "an empty batch adds no time");
+        assert_eq!(stop(&mut stopwatch, 1040), [(0, 3, 30), (1, 1, 10)]);
+        assert_eq!(stop(&mut stopwatch, 9999), [], "an empty batch adds no time");
     }
 
     #[test]
     fn tick_fails_when_batch_has_too_many_distinct_commands() {
-        let metrics = Metrics::new(KIND_COUNT_MAX + 1);
         let mut stopwatch = Stopwatch::default();
         assert!((0..KIND_COUNT_MAX).all(|command| stopwatch.tick(command)));
         assert!(!stopwatch.tick(KIND_COUNT_MAX));
-        stopwatch.stop(1, &metrics);
+        stop(&mut stopwatch, 1);
         assert!(stopwatch.tick(KIND_COUNT_MAX));
     }
 }

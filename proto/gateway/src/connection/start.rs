@@ -25,6 +25,8 @@ use crate::{slowlog, table};
 struct Request<'a> {
     /// The command's number; see `table`.
     number: usize,
+    /// The keyspace that is selected when the command starts.
+    keyspace: u8,
     arguments: &'a Arguments<'a>,
     /// Size of the encoded request, in bytes.
     size: usize,
@@ -66,8 +68,8 @@ impl<S: Service> Connection<S> {
         if session.mute == Mute::Next {
             session.mute = Mute::Off;
         }
-        let request =
-            Request { number, arguments, size, started_us: stopwatch.since_us(), suppressed };
+        let (keyspace, started_us) = (session.keyspace, stopwatch.since_us());
+        let request = Request { number, keyspace, arguments, size, started_us, suppressed };
         let parsed = info.and_then(|info| command::parse_as(info, arguments));
         // Admin commands are checked in any case, for the audit log.
         if (self.shared.security.checks_requests() || !parsed.as_ref().is_ok_and(is_fast))
@@ -99,7 +101,7 @@ impl<S: Service> Connection<S> {
                         self.execute(session, &command, request)
                     });
                 } else if self.execute(session, &command, &request) && !stopwatch.tick(number) {
-                    stopwatch.stop(clock::monotonic_us(), &self.shared.metrics);
+                    self.end_batch(stopwatch, keyspace, clock::monotonic_us());
                     stopwatch.tick(number);
                 }
             }
@@ -108,6 +110,14 @@ impl<S: Service> Connection<S> {
             }),
         }
         true
+    }
+
+    /// Records the batch of fast commands. They share one keyspace, because `SELECT` ends a batch.
+    #[inline]
+    pub(super) fn end_batch(&self, stopwatch: &mut Stopwatch, keyspace: u8, now_us: u64) {
+        stopwatch.stop(now_us, |command, count, total_us| {
+            self.shared.record_calls(command, keyspace, count, total_us);
+        });
     }
 
     /// Replies to a command that the client may not run.
@@ -122,8 +132,7 @@ impl<S: Service> Connection<S> {
         session.record_rejection();
         self.publish(session);
         let text = security::resp::error_text(denial);
-        self.shared.metrics.commands[request.number].rejected.add(1);
-        self.shared.metrics.count_error(&text);
+        self.shared.record_rejection(request.number, request.keyspace, &text);
         if !request.suppressed {
             self.replies.borrow_mut().write(|output| write_error(&text, output));
         }
@@ -138,15 +147,13 @@ impl<S: Service> Connection<S> {
         run: impl FnOnce(&Request<'_>) -> bool,
     ) {
         let begin_us = clock::monotonic_us();
-        stopwatch.stop(begin_us, &self.shared.metrics);
+        self.end_batch(stopwatch, request.keyspace, begin_us);
         request.started_us = begin_us;
         let completed = run(&request);
         let end_us = clock::monotonic_us();
         if completed {
             let duration_us = end_us.saturating_sub(begin_us);
-            let counters = &self.shared.metrics.commands[request.number];
-            counters.calls.add(1);
-            counters.duration_us.add(duration_us);
+            self.shared.record_calls(request.number, request.keyspace, 1, duration_us);
             if self.shared.is_slow(duration_us) {
                 let name = self.shared.command_names[request.number];
                 let count = if matches!(name, "auth" | "hello") { 1 } else { usize::MAX };
@@ -199,7 +206,7 @@ impl<S: Service> Connection<S> {
     /// Counts the reply just written if it is an error, and removes it if replies are suppressed.
     #[inline]
     fn finish_reply(&self, request: &Request<'_>, size_before: usize, output: &mut BytesMut) {
-        self.shared.count_if_error(request.number, &output[size_before..]);
+        self.shared.count_if_error(request.number, request.keyspace, &output[size_before..]);
         if request.suppressed {
             output.truncate(size_before);
         }
@@ -218,6 +225,7 @@ impl<S: Service> Connection<S> {
         let size = request.size + reply_size;
         let record = CommandRecord {
             command: request.number,
+            keyspace: request.keyspace,
             started_us: request.started_us,
             size,
             argument_count: request.arguments.count(),
@@ -257,7 +265,6 @@ impl<S: Service> Connection<S> {
                 if matches!(outcome, Outcome::Reply(Reply::Error(_))) {
                     session.record_rejection();
                     is_rejected = true;
-                    self.shared.metrics.commands[request.number].rejected.add(1);
                     outcome
                 } else if session.transaction.is_some() {
                     self.queue(session, None, request, limits) // `EXEC` evaluates it again.
@@ -282,7 +289,7 @@ impl<S: Service> Connection<S> {
                 match &reply {
                     Reply::Error(text) if is_rejected => {
                         // A rejected command does not count as a failed call.
-                        self.shared.metrics.count_error(text);
+                        self.shared.record_rejection(request.number, request.keyspace, text);
                         output.truncate(if request.suppressed {
                             size_before
                         } else {

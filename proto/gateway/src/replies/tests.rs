@@ -11,6 +11,7 @@ fn push_pending(replies: &mut Replies, suppressed: bool) -> oneshot::Sender<Repl
     let future = Box::pin(async move { receiver.await.expect("the test sends a reply") });
     let record = CommandRecord {
         command: 0,
+        keyspace: 0,
         started_us: 0,
         size: 10,
         argument_count: 1,

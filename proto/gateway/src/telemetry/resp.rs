@@ -1,0 +1,73 @@
+//! Gives RESP commands and errors the classes and the codes that the other protocols have.
+
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::table::{COMMANDS, FLAG_ADMIN, FLAG_READONLY, FLAG_WRITE, Group};
+
+use super::requests::Class;
+use crate::api::{ApiError, Code};
+
+/// Returns the class of a command or subcommand, such as `get` or `client|kill`.
+pub(crate) fn class_of(name: &str) -> Class {
+    let mut infos = COMMANDS.iter().flat_map(|info| std::iter::once(info).chain(info.subcommands));
+    match (name, infos.find(|info| info.name == name)) {
+        ("scan" | "keys" | "keyrange", _) => Class::Scan,
+        ("vget" | "watch", _) => Class::Read,
+        ("vset" | "vdel" | "exec", _) => Class::Write,
+        ("evenkeel" | "evenkeel|repair" | "client|kill" | "slowlog|reset", _) => Class::Admin,
+        ("config|set" | "config|resetstat", _) => Class::Admin,
+        ("client|list", _) => Class::Monitor,
+        ("asking" | "readonly" | "readwrite", _) | (_, None) => Class::Other,
+        (_, Some(info)) if info.has(FLAG_WRITE) => Class::Write,
+        (_, Some(info)) if info.has(FLAG_READONLY) => Class::Read,
+        (_, Some(info)) if info.has(FLAG_ADMIN) && name.starts_with("evenkeel|") => Class::Admin,
+        (_, Some(info)) if matches!(info.group, Group::Server | Group::Cluster) => Class::Monitor,
+        _ => Class::Other,
+    }
+}
+
+/// Returns the code under which an error reply counts, or `None` for a redirection.
+pub(crate) fn code_of(class: Class, text: &str) -> Option<Code> {
+    Some(match text.split(' ').next().unwrap_or_default() {
+        "MOVED" => return None,
+        "NOAUTH" | "WRONGPASS" => Code::Unauthenticated,
+        "NOPERM" => Code::PermissionDenied,
+        "RATELIMIT" => Code::RateLimited,
+        "EXECABORT" => Code::InvalidArgument,
+        "NOREPLICAS" => Code::Unavailable,
+        _ => match ApiError::from(ErrorKind::of(text).error("")).code {
+            Code::OutcomeUnknown if !matches!(class, Class::Write | Class::Admin) => {
+                Code::Unavailable
+            }
+            code => code,
+        },
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn commands_have_the_class_of_what_they_do() {
+        for (class, names) in [
+            (Class::Read, ["get", "vget", "memory|usage"]),
+            (Class::Write, ["set", "exec", "flushdb"]),
+            (Class::Scan, ["scan", "keys", "keyrange"]),
+            (Class::Monitor, ["info", "evenkeel|nodes", "config|get"]),
+            (Class::Admin, ["evenkeel|drain", "config|set", "evenkeel|repair"]),
+            (Class::Other, ["ping", "select", "unknown"]),
+        ] {
+            assert_eq!(names.map(class_of), [class; 3], "{names:?}");
+        }
+    }
+
+    #[test]
+    fn errors_have_the_code_of_the_typed_api() {
+        let timeout = ErrorKind::Timeout.error("no quorum answered").to_string();
+        assert_eq!(code_of(Class::Write, &timeout), Some(Code::OutcomeUnknown));
+        assert_eq!(code_of(Class::Read, &timeout), Some(Code::Unavailable));
+        assert_eq!(code_of(Class::Write, "OOM no memory"), Some(Code::OutOfCapacity));
+        assert_eq!(code_of(Class::Read, "ERR syntax error"), Some(Code::InvalidArgument));
+        assert_eq!(code_of(Class::Read, "MOVED 1 127.0.0.1:7002"), None);
+    }
+}
