@@ -15,7 +15,8 @@ use crate::protocol::FrontEnd;
 const RECENT_SECOND_COUNT: usize = 5;
 
 /// The protocols and the classes, in the order of their discriminants.
-const FRONT_ENDS: [FrontEnd; 4] = [FrontEnd::Resp, FrontEnd::Rest, FrontEnd::Grpc, FrontEnd::Thrift];
+const FRONT_ENDS: [FrontEnd; 4] =
+    [FrontEnd::Resp, FrontEnd::Rest, FrontEnd::Grpc, FrontEnd::Thrift];
 const CLASSES: [Class; 6] =
     [Class::Read, Class::Write, Class::Scan, Class::Monitor, Class::Admin, Class::Other];
 
