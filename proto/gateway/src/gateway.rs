@@ -9,6 +9,7 @@ use evenkeel_node::node::Node;
 use evenkeel_runtime::Task;
 use evenkeel_runtime::net::TcpListener;
 
+pub use crate::api::logs::{Event, LogControl};
 use crate::http::{self, HttpOptions};
 use crate::limits::Limits;
 use crate::process::Usage;

@@ -62,7 +62,7 @@ pub(crate) struct Server {
 struct Executor;
 
 /// Counts a request as in flight until it is dropped.
-struct InFlight(Rc<Shared<Node>>, Rc<Client>);
+pub(crate) struct InFlight(Rc<Shared<Node>>, Rc<Client>);
 
 impl Server {
     pub(crate) fn new(shared: &Rc<Shared<Node>>, options: HttpOptions) -> Rc<Server> {
@@ -151,7 +151,7 @@ impl<F: Future + 'static> hyper::rt::Executor<F> for Executor {
 }
 
 impl InFlight {
-    fn new(shared: &Rc<Shared<Node>>, client: &Rc<Client>) -> InFlight {
+    pub(crate) fn new(shared: &Rc<Shared<Node>>, client: &Rc<Client>) -> InFlight {
         client.active_us.set(clock::monotonic_us());
         client.pending_count.set(client.pending_count.get() + 1);
         shared.metrics.commands_pending.add(1);

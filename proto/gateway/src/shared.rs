@@ -9,6 +9,7 @@ use evenkeel_node::api::Topology;
 use evenkeel_runtime::clock;
 use evenkeel_wire::reply::Protocol;
 
+use crate::api::logs::Logs;
 use crate::clients::{Clients, CloseReason};
 use crate::commands::cluster::{Cache, View};
 use crate::commands::info::{self, InfoData, RunInfo};
@@ -41,6 +42,7 @@ pub(crate) struct Shared<S> {
     pub(crate) clients: Clients,
     pub(crate) memory: MemoryQueues,
     pub(crate) slowlog: RefCell<SlowLog>,
+    pub(crate) logs: Logs,
     pub(crate) listen: SocketAddr,
     pub(crate) started_us: u64,
     pub(crate) started_ms: u64,
@@ -71,6 +73,7 @@ impl<S: Service> Shared<S> {
             clients: Clients::default(),
             memory: MemoryQueues::default(),
             slowlog: RefCell::new(slowlog),
+            logs: Logs::default(),
             listen,
             started_us: clock::monotonic_us(),
             started_ms: clock::wall_ms(),
