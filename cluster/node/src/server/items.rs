@@ -56,14 +56,21 @@ impl Node {
         let (this, key) = (Rc::clone(self), key.clone());
         Box::pin(async move {
             let reply = interpret(&command, execution.reply().await, mask)?;
-            if !matches!((route, &reply), (Route::Cache, ItemReply::Found { version: None, .. })) {
+            let (Route::Cache, ItemReply::Found { version: None, value, .. }) = (route, &reply)
+            else {
                 return Ok(reply);
-            }
+            };
             // A key in the disk tier gets a version when a watch loads it into memory.
             let order = PipelineOrder::default();
             this.cache.watch_keys(&[key], &order).await;
             let again = this.transaction(keyspace, transaction_of(&command).2, &[], &order);
-            interpret(&command, again.reply().await, mask)
+            // A later command of the same pipeline may have changed the key meanwhile.
+            Ok(match interpret(&command, again.reply().await, mask) {
+                Ok(ItemReply::Found { value: same, version, expires_at_ms }) if same == *value => {
+                    ItemReply::Found { value: same, version, expires_at_ms }
+                }
+                _ => reply,
+            })
         })
     }
 
@@ -114,7 +121,8 @@ fn interpret(command: &ItemCommand, reply: Reply, mask: u64) -> Result<ItemReply
         _ => Vec::new(),
     };
     let version = |token: &Reply| match token {
-        Reply::Integer(token) => u64::try_from(*token).ok().map(|token| token ^ mask),
+        // A salted token uses all 64 bits. A key that is not in memory has the token of an absent one.
+        Reply::Integer(token) if *token as u64 & ABSENT == 0 => Some(*token as u64 ^ mask),
         _ => None,
     };
     Ok(match (command, &replies[..]) {
