@@ -16,7 +16,8 @@ use evenkeel_node::node::Node;
 use evenkeel_runtime::net::TcpStream;
 use evenkeel_runtime::{clock, spawn};
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use http::{HeaderMap, Request, Response};
+use http::request::Parts;
+use http::{HeaderMap, Method, Request, Response};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -110,7 +111,7 @@ impl Server {
     async fn handle(&self, client: &Rc<Client>, request: Request<Incoming>) -> Response<Body> {
         let _in_flight = InFlight::new(&self.shared, client);
         let (mut head, incoming) = request.into_parts();
-        let front_end = if is_grpc(&head.headers) { FrontEnd::Grpc } else { FrontEnd::Rest };
+        let front_end = if is_grpc(&head) { FrontEnd::Grpc } else { FrontEnd::Rest };
         let refuse = |error: &ApiError| match front_end {
             FrontEnd::Grpc => grpc::error_response(error),
             _ => rest::error_response(error),
@@ -119,6 +120,7 @@ impl Server {
         if front_end == FrontEnd::Rest
             && let Err(error) = origin::check(&head, &self.options.hosts, has_authentication)
         {
+            body::discard(incoming);
             return refuse(&error);
         }
         let caller =
@@ -169,9 +171,10 @@ impl Drop for InFlight {
 
 /// gRPC clients send no `Origin`. A browser does with every POST, so its requests always pass the
 /// checks of REST.
-fn is_grpc(headers: &HeaderMap) -> bool {
+fn is_grpc(Parts { method, headers, .. }: &Parts) -> bool {
     let content_type = headers.get(CONTENT_TYPE).map(|value| value.as_bytes());
     content_type.is_some_and(|it| it == b"application/grpc" || it.starts_with(b"application/grpc+"))
+        && method == Method::POST
         && !headers.contains_key(http::header::ORIGIN)
 }
 

@@ -32,6 +32,8 @@ pub(crate) struct MemoryQueues {
     checked_us: RefCell<VecDeque<u64>>,
     /// Whether typed requests have waited for input and for reply memory since the last `evict`.
     shortage: Cell<(bool, bool)>,
+    /// Whether a typed request is completing its input beyond the share. Only one may at a time.
+    pub(crate) is_input_exceeded: Cell<bool>,
 }
 
 /// Connections in arrival order. Each appears at most once.

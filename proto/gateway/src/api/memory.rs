@@ -34,18 +34,21 @@ pub(crate) struct Reservation {
     client: Rc<Client>,
     usage: Use,
     size: usize,
+    /// Whether this is the one input that may exceed the limit.
+    exceeds: bool,
 }
 
 impl Reservation {
     /// Creates an empty reservation.
     pub(crate) fn new(shared: &Rc<Shared<Node>>, client: &Rc<Client>, usage: Use) -> Reservation {
-        Reservation { shared: Rc::clone(shared), client: Rc::clone(client), usage, size: 0 }
+        let (shared, client) = (Rc::clone(shared), Rc::clone(client));
+        Reservation { shared, client, usage, size: 0, exceeds: false }
     }
 
     /// Adds `size` bytes once they are free. A client that holds at most 16 KiB never waits.
     pub(crate) async fn grow(&mut self, size: usize) -> Result<()> {
         let mut deadline_us = None;
-        while !self.fits(size) {
+        while !self.fits(size) && !self.may_exceed() {
             let now_us = clock::monotonic_us();
             if *deadline_us.get_or_insert(now_us + WAIT_US_MAX) < now_us {
                 return Err(Code::Unavailable.error(
@@ -80,6 +83,16 @@ impl Reservation {
         } else if has_progressed || client.stalled_us.get() == 0 {
             client.stalled_us.set(clock::monotonic_us().max(1));
         }
+    }
+
+    /// Lets one request at a time complete its input beyond the limit. Otherwise partly received
+    /// requests could fill the limit and all wait for each other.
+    fn may_exceed(&mut self) -> bool {
+        if self.usage == Use::Input && !self.exceeds {
+            self.shared.memory.record_shortage(true);
+            self.exceeds = !self.shared.memory.is_input_exceeded.replace(true);
+        }
+        self.exceeds
     }
 
     fn fits(&self, size: usize) -> bool {
@@ -124,6 +137,9 @@ impl Drop for Reservation {
         self.held().set(self.held().get() - self.size);
         self.publish_output(RETAINED_BUFFER_SIZE <= self.size);
         let queues = &self.shared.memory;
+        if self.exceeds {
+            queues.is_input_exceeded.set(false);
+        }
         let queue = if self.usage == Use::Input { &queues.input } else { &queues.replies };
         queue.wake_first(&self.client);
     }

@@ -39,13 +39,19 @@ pub(super) async fn read(
     let result = collect(&mut incoming, caller, client, reservation).await;
     client.input_stalled_us.set(0);
     if result.is_err() {
-        // Closing the connection at once would reset it, and the client could lose the error.
-        evenkeel_runtime::spawn(timeout(LINGER_MAX, async move {
-            evenkeel_runtime::sleep(std::time::Duration::from_millis(1)).await;
-            while let Some(Ok(_discarded)) = incoming.frame().await {}
-        }));
+        discard(incoming);
     }
     result
+}
+
+/// Reads the rest of a refused request in the background. Closing the connection at once would
+/// reset it, and the client could lose the error.
+pub(super) fn discard(mut incoming: Incoming) {
+    evenkeel_runtime::spawn(timeout(LINGER_MAX, async move {
+        // Reading before the error is sent would answer `Expect: 100-continue`.
+        evenkeel_runtime::sleep(std::time::Duration::from_millis(1)).await;
+        while let Some(Ok(_discarded)) = incoming.frame().await {}
+    }));
 }
 
 /// Counts the chunks of a response as unsent output.
