@@ -20,11 +20,12 @@ use utoipa_axum::router::OpenApiRouter;
 pub(crate) use self::extract::{Authenticated, JsonBody, PathOf, QueryOf};
 use self::openapi::QueryNames;
 pub(crate) use self::problem::Problem;
-use crate::api::{ApiError, Caller, Code, Result};
+use crate::api::{ApiError, Code, Result};
 use crate::security::audit::quote;
 
 mod admin;
 mod auth;
+mod backup;
 mod batch;
 mod conditions;
 mod extract;
@@ -50,6 +51,7 @@ pub(crate) fn router() -> Router {
         .merge(batch::routes())
         .merge(keyspaces::routes())
         .merge(admin::routes())
+        .merge(backup::routes())
         .merge(auth::routes())
         .merge(logs::routes())
         .merge(stats::routes())
@@ -114,7 +116,7 @@ fn prepare(names: &QueryNames, request: &mut Request) -> Result<()> {
         return Err(Code::InvalidArgument.error(message));
     };
     drop(timeouts);
-    let caller: Caller = caller.clone().with_timeout(Duration::from_millis(ms));
+    let caller = caller.clone().with_timeout(Duration::from_millis(ms));
     request.extensions_mut().insert(caller);
     Ok(())
 }

@@ -46,7 +46,7 @@ mod write;
 pub use entries::{ENTRY_OVERHEAD, Entries, Entry, PartBuilder, part};
 pub use manifest::{FileReader, Keyspace, MANIFEST_VERSION, Manifest};
 pub use read::{Damage, Fault, Frame, Reader};
-pub use siblings::Sibling;
+pub use siblings::{SIBLINGS_SIZE_MAX, Sibling};
 pub use write::{Progress, Writer};
 
 /// Size of the fixed fields before a frame's body, in bytes.

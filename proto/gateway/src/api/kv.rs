@@ -134,7 +134,7 @@ impl Caller {
     }
 
     /// Runs operations in order, each with its own result. The batch is not atomic. Once the values
-    /// in the results exceed 15 MiB, the remaining gets fail with `TooLarge`.
+    /// in the results exceed 11 MiB, the remaining gets fail with `TooLarge`.
     pub(crate) fn batch(
         &self,
         keyspace: &str,
@@ -183,10 +183,17 @@ impl Call {
         let mut results = Vec::with_capacity(operations.len());
         let (mut operations, mut total_size) = (operations.into_iter().peekable(), 0);
         while operations.peek().is_some() {
-            let (mut window, mut estimate) = (Vec::new(), 0);
+            let (mut window, mut estimate, mut largest_put) = (Vec::new(), 0, 0);
             while let Some(operation) = operations.next_if(|_| estimate < WINDOW_SIZE_MAX) {
                 let operation = operation.and_then(|it| it.check_room(total_size));
-                estimate += operation.as_ref().map_or(0, |it| self.result_size(keyspace, it));
+                match &operation {
+                    Ok(BatchOperation::Put(put)) => largest_put = put.value.len().max(largest_put),
+                    // The node's estimate does not include the puts that have yet to run.
+                    Ok(get @ BatchOperation::Get { .. }) => {
+                        estimate += self.result_size(keyspace, get).max(largest_put);
+                    }
+                    _ => (),
+                }
                 window.push(operation);
             }
             let mut reservation = self.reservation();
@@ -205,7 +212,7 @@ impl Call {
         results
     }
 
-    fn reservation(&self) -> Reservation {
+    pub(super) fn reservation(&self) -> Reservation {
         Reservation::new(&self.origin.shared, &self.origin.client, Use::Pending)
     }
 

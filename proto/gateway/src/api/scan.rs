@@ -24,7 +24,7 @@ use crate::telemetry::requests::Class;
 pub(crate) const LIMIT_DEFAULT: usize = 100;
 /// Maximum number of keys in a page.
 pub(crate) const LIMIT_MAX: usize = 1_000;
-/// Maximum number of `SCAN` calls for one page.
+/// Maximum number of `SCAN` or `KEYRANGE` calls for one page.
 const CALL_COUNT_MAX: usize = 128;
 /// Time after which a page ends although it is not full, in microseconds.
 const DURATION_US_MAX: u64 = 250_000;
@@ -90,6 +90,8 @@ impl Caller {
                 "" => Position::Cursor { cursor: 0, after: None },
                 token => Position::decode(token).ok_or_else(invalid_token)?,
             };
+            let mut reservation = call.reservation();
+            reservation.grow(limit * KEY_SIZE_MAX).await?;
             let (keys, next) = match position {
                 Position::Ordered { .. } if !sees_all => return Err(invalid_token()),
                 Position::Ordered { after } => {
@@ -99,6 +101,7 @@ impl Caller {
                     call.list_by_cursor(keyspace, &scan.prefix, limit, (cursor, after)).await?
                 }
             };
+            drop(reservation);
             if scan.with_values {
                 return call.add_values(keyspace, (keys, next)).await;
             }
@@ -117,23 +120,27 @@ impl Call {
         after: Option<Bytes>,
     ) -> Result<Listed> {
         let node = self.authorize(Access::Key(Permission::Scan, keyspace, prefix))?;
-        let min = match after.filter(|key| prefix <= &key[..]) {
-            Some(key) => [b"(", &key[..]].concat(),
-            None => [b"[", prefix].concat(),
-        };
         let max = successor(prefix).map_or(b"+".to_vec(), |key| [b"(", &key[..]].concat());
-        let count = limit.to_string();
-        let words: [&[u8]; 5] = [b"KEYRANGE", &min, &max, b"COUNT", count.as_bytes()];
-        let Reply::Array(keys) = finish(execute(node, keyspace, &words, &self.order())).await?
-        else {
-            return Err(ApiError::unexpected_reply());
-        };
-        let keys: Vec<Bytes> = bulk_strings(keys).collect();
-        // The node cuts a reply only when it is large.
-        let is_cut =
-            keys.len() == limit || 256 * KEY_SIZE_MAX / 2 < keys.iter().map(Bytes::len).sum();
+        let (mut keys, mut after) = (Vec::new(), after.filter(|key| prefix <= &key[..]));
+        // A reply may be short, and only an empty one marks the end of the range.
+        for _ in 0..CALL_COUNT_MAX {
+            let min = match &after {
+                Some(key) => [b"(", &key[..]].concat(),
+                None => [b"[", prefix].concat(),
+            };
+            let count = (limit - keys.len()).to_string();
+            let words: [&[u8]; 5] = [b"KEYRANGE", &min, &max, b"COUNT", count.as_bytes()];
+            let reply = finish(execute(node, keyspace, &words, &self.order())).await?;
+            let Reply::Array(found) = reply else { return Err(ApiError::unexpected_reply()) };
+            let start = keys.len();
+            keys.extend(bulk_strings(found));
+            after = keys[start..].last().cloned();
+            if after.is_none() || limit <= keys.len() {
+                break;
+            }
+        }
         let position = |key: &Bytes| Position::Ordered { after: Some(key.clone()) };
-        let next = keys.last().filter(|_| is_cut).map(position);
+        let next = after.as_ref().map(position);
         Ok((keys.iter().map(|key| (key.clone(), position(key))).collect(), next))
     }
 
@@ -257,7 +264,7 @@ fn invalid_token() -> ApiError {
     Code::InvalidArgument.error("the page token is not valid: use the one from the previous page")
 }
 
-fn bulk_strings(replies: Vec<Reply>) -> impl Iterator<Item = Bytes> {
+pub(super) fn bulk_strings(replies: Vec<Reply>) -> impl Iterator<Item = Bytes> {
     replies
         .into_iter()
         .filter_map(|reply| if let Reply::Bulk(key) = reply { Some(key) } else { None })

@@ -20,7 +20,7 @@ pub(super) struct Preconditions {
 enum Tags {
     /// `*`.
     Any,
-    /// The listed tags that can match a version, in ascending order.
+    /// The listed tags that can match a version.
     Versions(Vec<u64>),
 }
 
@@ -43,8 +43,8 @@ impl Preconditions {
 
     /// Runs a write under the headers or a causal context.
     ///
-    /// A list of versions is tried in ascending order. A key's version only grows, so if all
-    /// attempts fail, there was a moment at which the key had none of them.
+    /// A list of versions is tried in turn. The client has seen them all, and a key never returns to
+    /// an earlier version, so it cannot change from one of them to another meanwhile.
     pub(super) async fn write<T, F: Future<Output = Result<T>>>(
         self,
         context: Option<String>,
@@ -107,7 +107,6 @@ impl Tags {
         if !(1..=TAG_COUNT_MAX).contains(&count) {
             return Err(invalid());
         }
-        versions.sort_unstable();
         Ok(Some(Tags::Versions(versions)))
     }
 

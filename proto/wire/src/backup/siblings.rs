@@ -5,7 +5,11 @@
 
 use alloc::vec::Vec;
 
-use super::entries::{Entry, read_entry, write_entry};
+use super::BODY_SIZE_MAX;
+use super::entries::{ENTRY_OVERHEAD, Entry, PartBuilder, read_entry, write_entry};
+
+/// Maximum size of a key with its encoded siblings, in bytes. The margin is for the part's fields.
+pub const SIBLINGS_SIZE_MAX: usize = BODY_SIZE_MAX - 2 * ENTRY_OVERHEAD;
 
 /// The expiry time that marks a delete, in Unix milliseconds.
 const DELETED_AT_MS: u64 = 1;
@@ -26,6 +30,37 @@ impl Sibling {
     /// Returns whether the sibling is neither a delete nor expired.
     pub fn is_live(&self, now_ms: u64) -> bool {
         self.expires_at_ms == 0 || now_ms < self.expires_at_ms
+    }
+
+    /// Returns the siblings that determine the replies to `GET` and `VGET`: the live ones, followed
+    /// by a delete if the latest sibling is not live. Returns none if no sibling is live.
+    pub fn visible(mut siblings: Vec<Sibling>, now_ms: u64) -> Vec<Sibling> {
+        let is_hidden = siblings.last().is_some_and(|latest| !latest.is_live(now_ms));
+        siblings.retain(|sibling| sibling.is_live(now_ms));
+        if is_hidden && !siblings.is_empty() {
+            siblings.push(Sibling::DELETED);
+        }
+        siblings
+    }
+
+    /// Appends a key to the last part, or to a new one of shard 0 if that is full. The entry expires
+    /// with the last of its siblings, and a key without any is left out. Returns false if the key
+    /// with its siblings exceeds `SIBLINGS_SIZE_MAX`.
+    #[must_use]
+    pub fn append_key(parts: &mut Vec<PartBuilder>, key: &[u8], siblings: &[Sibling]) -> bool {
+        let expiries = siblings.iter().map(|sibling| sibling.expires_at_ms);
+        let Some(expires_at_ms) = expiries.max_by_key(|&at_ms| (at_ms == 0, at_ms)) else {
+            return true;
+        };
+        let value = Sibling::encode_all(siblings);
+        if SIBLINGS_SIZE_MAX < key.len() + value.len() {
+            return false;
+        }
+        let last = parts.pop_if(|part| part.has_space(key.len(), value.len()));
+        let mut part = last.unwrap_or_else(|| PartBuilder::new(0));
+        part.push(&Entry { key, value: &value, expires_at_ms });
+        parts.push(part);
+        true
     }
 
     /// Encodes the siblings of a key.
