@@ -1,9 +1,12 @@
 //! Tests of the listeners of `evenkeel up`, of shell completions, and of the client options.
 
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::process::Command;
 
-use crate::binary::{TempDir, run};
+use crate::backup_keyspaces::exits_with;
+use crate::binary::{TempDir, evenkeel, run};
 use crate::cluster::{Cluster, free_ports};
+use crate::programs::{output_of, program};
 
 #[test]
 fn up_opens_http_and_thrift_ports_and_replaces_a_busy_one() {
@@ -38,4 +41,19 @@ fn up_turns_a_listener_off_or_moves_it_as_told() {
     let result = run(&["up", "--dir", dir.to_str().unwrap(), "--port", &port, "--set", &thrift]);
     assert_eq!(result.code, Some(2), "{}", result.err);
     assert!(result.err.contains("`listen.thrift`") && !dir.exists(), "{}", result.err);
+}
+
+#[test]
+fn completions_are_printed_for_each_shell_and_work_in_bash() {
+    for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
+        assert!(exits_with(0, run(&["completions", shell])).contains("backup-key-file"), "{shell}");
+    }
+    assert!(exits_with(2, run(&["completions", "csh"])).contains("bash"));
+
+    let Some(bash) = program("bash") else { return };
+    let script = r#"eval "$("$0" completions bash)"
+        COMP_WORDS=(evenkeel snapshot re) COMP_CWORD=2
+        _evenkeel evenkeel re snapshot
+        echo "${COMPREPLY[@]}""#;
+    assert_eq!(output_of(Command::new(bash).args(["-c", script]).arg(evenkeel())), "restore\n");
 }

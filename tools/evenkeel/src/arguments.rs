@@ -70,7 +70,7 @@ pub(crate) enum Command {
     Scrub(ScrubArguments),
     /// Describe the contents of a data directory without modifying it.
     Inspect(InspectArguments),
-    /// Create, identify or rotate the root keys used for encryption at rest.
+    /// Create, identify or rotate the root keys that encrypt data directories and backups.
     #[command(subcommand)]
     Key(KeyCommand),
     /// Create a CA and the TLS certificates of nodes and clients, or show a certificate.
@@ -79,6 +79,8 @@ pub(crate) enum Command {
     /// Run benchmarks: load generation, comparisons with other systems, failover, trace replay.
     #[command(subcommand)]
     Bench(Experiment),
+    /// Print a script that completes commands and options in a shell.
+    Completions(crate::completions::CompletionsArguments),
     /// Show how to run the deterministic simulator.
     Sim,
 }
@@ -387,6 +389,9 @@ pub(crate) struct CreateArguments {
     /// Overwrite the output file if it exists.
     #[arg(long)]
     pub force: bool,
+    /// Encrypt the backup with the root key in this file; see `evenkeel key new`.
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    pub backup_key_file: Option<PathBuf>,
     /// Limit the transfer rate, to reduce the impact on clients: MiB per second, or a size such as
     /// 500KiB.
     #[arg(long, value_name = "MIB", value_parser = rate)]
@@ -403,6 +408,9 @@ pub(crate) struct VerifyArguments {
     /// Backup file to verify, or - for stdin.
     #[arg(value_parser = path())]
     pub file: PathBuf,
+    /// Root key of an encrypted backup.
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    pub backup_key_file: Option<PathBuf>,
     /// Output format.
     #[arg(long, value_enum, ignore_case = true, default_value_t = Output::Text)]
     pub output: Output,
@@ -413,6 +421,9 @@ pub(crate) struct RestoreArguments {
     /// Backup file to restore, or - for stdin.
     #[arg(value_parser = path())]
     pub file: PathBuf,
+    /// Root key of an encrypted backup.
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    pub backup_key_file: Option<PathBuf>,
     /// Allow a non-empty cluster. Existing keys keep their values.
     #[arg(long, conflicts_with = "replace")]
     pub merge: bool,

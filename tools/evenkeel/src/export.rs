@@ -16,9 +16,10 @@ use serde::Serialize;
 use crate::arguments::{Output, path};
 use crate::failure::{Exit, Failure};
 use crate::progress::{Progress, mib};
+use crate::snapshot::encryption::BackupKey;
 use crate::snapshot::keyspaces::{self, DEFAULT_NAME};
 use crate::snapshot::target::Target;
-use crate::snapshot::{show, show_on_stderr};
+use crate::snapshot::{encryption_note, show, show_on_stderr, warn_of_plaintext};
 use crate::{input, key};
 
 mod warnings;
@@ -28,7 +29,7 @@ pub(crate) struct ExportArguments {
     /// Data directory of a stopped node (`node.dir`). It is not modified.
     #[arg(value_parser = path())]
     pub dir: PathBuf,
-    /// Backup file to write, or `-` for standard output. It is not encrypted.
+    /// Backup file to write, or `-` for standard output.
     #[arg(long, value_name = "FILE", value_parser = path())]
     pub to: PathBuf,
     /// Overwrite the backup file if it exists.
@@ -37,6 +38,9 @@ pub(crate) struct ExportArguments {
     /// Root key of an encrypted directory (`storage.encryption_key_file`).
     #[arg(long, value_name = "FILE", value_parser = path())]
     pub key_file: Option<PathBuf>,
+    /// Encrypt the backup with the root key in this file; see `evenkeel key new`.
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    pub backup_key_file: Option<PathBuf>,
     /// Output format.
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub output: Output,
@@ -53,6 +57,8 @@ struct Report {
     shards: Vec<Shard>,
     /// Everything that may be missing or outdated, one sentence each.
     warnings: Vec<String>,
+    /// The ID of the root key, if the backup is encrypted.
+    encryption_key: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -75,10 +81,15 @@ pub(crate) fn run(arguments: &ExportArguments) -> Result<(), Failure> {
     if !is_streamed {
         check_outside(&arguments.to, dir)?;
     }
-    let target = Target::create(&arguments.to, arguments.force)?;
+    let key = BackupKey::read(arguments.backup_key_file.as_deref())?;
+    let target = Target::create(&arguments.to, arguments.force, key.as_ref())?;
     let report = block_on(async {
         let export = Export::open(disk, encryption).await;
-        write_backup(export.map_err(|error| open_failure(dir, &error))?, target).await
+        let export = export.map_err(|error| open_failure(dir, &error))?;
+        if arguments.key_file.is_some() && key.is_none() {
+            warn_of_plaintext();
+        }
+        write_backup(export, target, key.map(|key| key.id().to_string())).await
     })?;
     if is_streamed {
         show_on_stderr(arguments.output, &report, &format_text(&report));
@@ -87,7 +98,11 @@ pub(crate) fn run(arguments: &ExportArguments) -> Result<(), Failure> {
     show(arguments.output, &report, &format_text(&report))
 }
 
-async fn write_backup(mut export: Export, mut target: Target) -> Result<Report, Failure> {
+async fn write_backup(
+    mut export: Export,
+    mut target: Target,
+    encryption_key: Option<String>,
+) -> Result<Report, Failure> {
     let log = export.report().clone();
     let entries = export.keyspaces().to_vec();
     let manifest = keyspaces::manifest(entries.iter().map(definition).collect());
@@ -113,12 +128,11 @@ async fn write_backup(mut export: Export, mut target: Target) -> Result<Report, 
             write_stream(&mut export, (name, id), &header, &mut target, &mut shards).await?;
         found.push((name, reports));
     }
-    let (file, file_bytes) = (target.path().display().to_string(), target.size()?);
-    target.finish()?;
+    let (file, file_bytes) = (target.path().display().to_string(), target.finish()?);
     let keys = shards.iter().map(|shard| shard.keys).sum();
     let mut warnings = warnings::list(&log, &found);
     warnings.extend(warnings::skipped_keyspaces(&entries));
-    Ok(Report { file, file_bytes, node: log.identity.name, keys, shards, warnings })
+    Ok(Report { file, file_bytes, node: log.identity.name, keys, shards, warnings, encryption_key })
 }
 
 /// Writes the keys of one keyspace, and appends a summary of each shard to `shards`.
@@ -182,9 +196,11 @@ fn definition(entry: &KeyspaceEntry) -> Keyspace {
 }
 
 fn format_text(report: &Report) -> String {
-    let Report { file, file_bytes, node, keys, shards, warnings } = report;
+    let Report { file, file_bytes, node, keys, shards, warnings, encryption_key } = report;
     let (count, size) = (shards.len(), mib(*file_bytes));
-    let mut text = format!("{file}: {keys} keys in {count} shards from node `{node}`, {size}\n");
+    let note = encryption_note(encryption_key.as_deref());
+    let mut text =
+        format!("{file}: {keys} keys in {count} shards from node `{node}`, {size}{note}\n");
     text.extend(warnings.iter().map(|warning| format!("warning: {warning}\n")));
     text
 }

@@ -35,7 +35,7 @@ pub(crate) fn encryption(file: &Path) -> Result<Encryption, Failure> {
 }
 
 /// Returns one key's worth of random bytes from the operating system.
-fn random_bytes() -> Zeroizing<[u8; KEY_SIZE]> {
+pub(crate) fn random_bytes() -> Zeroizing<[u8; KEY_SIZE]> {
     let mut bytes = Zeroizing::new([0; KEY_SIZE]);
     bytes.chunks_exact_mut(8).for_each(|part| part.copy_from_slice(&random_u64().to_le_bytes()));
     bytes

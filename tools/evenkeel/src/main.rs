@@ -17,6 +17,7 @@ mod arguments;
 mod auth;
 mod certs;
 mod cluster;
+mod completions;
 mod config;
 mod connection;
 mod data;
@@ -87,6 +88,7 @@ fn run(command: &Command) -> Result<(), Failure> {
         Command::Key(command) => key::run(command),
         Command::Certs(command) => certs::run(command),
         Command::Bench(experiment) => bench(experiment),
+        Command::Completions(arguments) => completions::run(arguments),
         Command::Sim => write_out(format!("{SIM_HELP}\n").as_bytes()),
     }
 }

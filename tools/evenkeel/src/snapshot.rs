@@ -6,19 +6,21 @@
 //! restore   FILE ── verify ──▶ ordinary writes ──▶ cluster
 //! ```
 //!
-//! `evenkeel_wire::backup` defines the file format. `docs/operations/backup.md` states the consistency
-//! guarantees.
+//! `evenkeel_wire::backup` defines the file format, and `encryption` the optional layer around it.
+//! `docs/operations/backup.md` states the consistency guarantees.
 
 use std::io::Write;
 
 use serde::Serialize;
 
+use self::encryption::BackupKey;
 use crate::arguments::{Output, SnapshotCommand};
 use crate::failure::Failure;
-use crate::write_out;
+use crate::{print_notice, write_out};
 
 mod contents;
 mod create;
+pub(crate) mod encryption;
 pub(crate) mod keyspaces;
 mod multi_master;
 mod restore;
@@ -34,11 +36,25 @@ pub(crate) fn run(command: &SnapshotCommand) -> Result<(), Failure> {
     match command {
         SnapshotCommand::Create(arguments) => create::run(arguments),
         SnapshotCommand::Verify(arguments) => {
-            let contents = contents::read(&mut source::Source::open(&arguments.file)?)?;
+            let key = BackupKey::read(arguments.backup_key_file.as_deref())?;
+            let contents = contents::read(&mut source::Source::open(&arguments.file, key)?)?;
             show(arguments.output, &contents, &contents.format_text())
         }
         SnapshotCommand::Restore(arguments) => restore::run(arguments),
     }
+}
+
+/// Warns that data which a node keeps encrypted is written without encryption.
+pub(crate) fn warn_of_plaintext() {
+    print_notice(
+        "warning: the data is encrypted on the node, but this backup is not; \
+         encrypt it with --backup-key-file",
+    );
+}
+
+/// Returns the end of a backup's summary line: the ID of its root key, if it has one.
+pub(crate) fn encryption_note(key_id: Option<&str>) -> String {
+    key_id.map_or_else(String::new, |id| format!(", encrypted with root key {id}"))
 }
 
 /// Prints a result in the requested output format.

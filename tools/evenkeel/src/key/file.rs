@@ -25,6 +25,11 @@ const FORBIDDEN_MODE_BITS: u32 = 0o027;
 /// # Errors
 /// Fails if the file is missing, is accessible to other users, or does not contain a valid key.
 pub(crate) fn read(path: &Path) -> Result<RootKey, Failure> {
+    read_bytes(path).map(|key| RootKey::new(*key))
+}
+
+/// Like `read`, for a caller that derives its own keys.
+pub(crate) fn read_bytes(path: &Path) -> Result<Zeroizing<[u8; KEY_SIZE]>, Failure> {
     let name = path.display();
     let to_failure = |error: io::Error| {
         let failure = Failure::new(Exit::Usage, format!("cannot read the key file `{name}`"));
@@ -94,7 +99,7 @@ pub(crate) fn create(path: &Path, key: &[u8; KEY_SIZE]) -> Result<RootKey, Failu
     Ok(RootKey::new(*key))
 }
 
-fn parse(text: &[u8]) -> Result<RootKey, String> {
+fn parse(text: &[u8]) -> Result<Zeroizing<[u8; KEY_SIZE]>, String> {
     if FILE_SIZE_MAX < text.len() {
         return Err(format!("it is larger than {FILE_SIZE_MAX} bytes"));
     }
@@ -112,7 +117,7 @@ fn parse(text: &[u8]) -> Result<RootKey, String> {
     if key.iter().all(|byte| *byte == key[0]) {
         return Err("all its bytes are the same, so it is not random".to_owned());
     }
-    Ok(RootKey::new(*key))
+    Ok(key)
 }
 
 fn read_hex(text: &[u8], key: &mut [u8; KEY_SIZE]) -> bool {

@@ -6,6 +6,7 @@ use evenkeel_runtime::clock;
 use evenkeel_wire::backup::{End, Frame, Header, Keyspace, ShardEnd};
 use serde::Serialize;
 
+use super::encryption_note;
 use super::keyspaces::DEFAULT_NAME;
 use super::source::Source;
 use super::time::utc;
@@ -35,6 +36,8 @@ pub(super) struct Contents {
     pub shards: Vec<Shard>,
     /// The keyspaces that the backup defines. Empty in format 1.
     pub keyspaces: Vec<Definition>,
+    /// The ID of the root key, if the backup is encrypted.
+    pub encryption_key: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -103,7 +106,7 @@ impl Contents {
         let mut text = format!(
             "{}: backup {} of cluster {}, map epoch {}, written by {}\n\
              taken from {} to {} UTC, {} shards, {} keys ({} with a TTL, {} of them expired), \
-             {}\n\n",
+             {}{}\n\n",
             self.file,
             self.id,
             self.cluster,
@@ -116,6 +119,7 @@ impl Contents {
             self.keys_volatile,
             self.keys_expired,
             mib(self.file_bytes),
+            encryption_note(self.encryption_key.as_deref()),
         );
         if !self.keyspaces.is_empty() {
             let mut table = vec![["keyspace", "number", "replication"].map(str::to_owned)];
@@ -178,6 +182,7 @@ pub(super) fn read(source: &mut Source) -> Result<Contents, Failure> {
         })?;
         if read.is_none() {
             contents.file_bytes = source.offset();
+            contents.encryption_key = source.key_id().map(|id| id.to_string());
             contents.define(source.manifest().map_or(&[], |it| &it.keyspaces));
             if contents.shards.is_empty() {
                 return Err(Failure::new(Exit::Failed, format!("{file} contains no shards")));

@@ -10,16 +10,18 @@ use evenkeel_runtime::{block_on, clock, sleep};
 use evenkeel_wire::backup::{Header, Manifest, Writer};
 
 use super::contents::Contents;
+use super::encryption::BackupKey;
 use super::keyspaces::{self, DEFAULT_NAME};
 use super::multi_master::{Scan, is_multi_master};
 use super::target::Target;
 use super::time::stamp;
-use super::{show, show_on_stderr};
+use super::{encryption_note, show, show_on_stderr, warn_of_plaintext};
 use crate::arguments::CreateArguments;
 use crate::connection::failure;
 use crate::failure::{Exit, Failure};
 use crate::input;
 use crate::progress::{Progress, mib};
+use crate::status::Info;
 
 /// Maximum number of attempts to fetch one shard's snapshot.
 const TRIES_MAX: u32 = 10;
@@ -61,20 +63,26 @@ pub(super) fn run(arguments: &CreateArguments) -> Result<(), Failure> {
         .clone()
         .unwrap_or_else(|| PathBuf::from(format!("evenkeel-{}.backup", stamp(started_ms))));
     // Create the file first, so that a bad path fails before the backup is taken.
-    let target = Target::create(&path, arguments.force)?;
+    let key = BackupKey::read(arguments.backup_key_file.as_deref())?;
+    let target = Target::create(&path, arguments.force, key.as_ref())?;
     let (contents, seconds) = block_on(async {
         let mut backup = Backup::begin(arguments, target, started_ms).await?;
+        backup.contents.encryption_key = key.as_ref().map(|key| key.id().to_string());
+        if key.is_none() && backup.is_node_encrypted().await {
+            warn_of_plaintext();
+        }
         backup.copy_keyspaces().await?;
         backup.finish()
     })?;
     let rate = contents.entry_bytes as f64 / seconds.max(0.001);
     let text = format!(
-        "{}: {} keys in {} shards, {}, in {seconds:.1} s ({}/s)\n",
+        "{}: {} keys in {} shards, {}, in {seconds:.1} s ({}/s){}\n",
         contents.file,
         contents.keys,
         contents.shards.len(),
         mib(contents.file_bytes),
         mib(rate as u64),
+        encryption_note(contents.encryption_key.as_deref()),
     );
     if input::is_standard_stream(&path) {
         show_on_stderr(arguments.output, &contents, &text);
@@ -128,6 +136,13 @@ impl Backup {
         })
     }
 
+    /// Returns whether the node given by `--address` reports that it encrypts its data.
+    async fn is_node_encrypted(&self) -> bool {
+        let Ok(mut node) = self.client.connect(self.client.nodes()[0]).await else { return false };
+        let info = node.ask(&[b"INFO", b"all"]).await.ok().and_then(|reply| Info::of(reply).ok());
+        info.is_some_and(|info| info.number("log_encrypted") == 1)
+    }
+
     async fn copy_keyspaces(&mut self) -> Result<(), Failure> {
         self.copy_shards(Method::Snapshot).await?;
         let manifest = self.manifest.clone();
@@ -149,6 +164,7 @@ impl Backup {
     /// Writes the rest of the current stream.
     async fn copy_shards(&mut self, method: Method) -> Result<(), Failure> {
         self.write()?;
+        self.target.commit()?;
         for shard in 0..self.header.shard_count as u16 {
             let (before, contents) = (self.writer.progress().clone(), self.contents.clone());
             let mut tries = 1;
@@ -166,7 +182,7 @@ impl Backup {
                 }
                 tries += 1;
                 self.progress.note(&format!("retrying shard {shard}: {reason}"));
-                self.target.truncate(self.start + before.offset)?;
+                self.target.roll_back()?;
                 self.writer.rollback(before.clone());
                 self.contents = contents.clone();
                 sleep(RETRY_DELAY).await;
@@ -292,9 +308,8 @@ impl Backup {
     }
 
     fn finish(mut self) -> Result<(Contents, f64), Failure> {
-        self.contents.file_bytes = self.target.size()?;
         let seconds = self.progress.seconds();
-        self.target.finish()?;
+        self.contents.file_bytes = self.target.finish()?;
         Ok((self.contents, seconds))
     }
 }

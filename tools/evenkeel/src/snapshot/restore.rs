@@ -8,6 +8,7 @@ use evenkeel_wire::backup::{Entry, Frame, Keyspace};
 use serde::Serialize;
 
 use super::contents::{self, Contents};
+use super::encryption::BackupKey;
 use super::keyspaces::{self, DEFAULT_NAME};
 use super::multi_master::is_multi_master;
 use super::show;
@@ -45,7 +46,8 @@ struct Report {
 }
 
 pub(super) fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
-    let mut source = Source::open_rewindable(&arguments.file)?;
+    let key = BackupKey::read(arguments.backup_key_file.as_deref())?;
+    let mut source = Source::open_rewindable(&arguments.file, key)?;
     let contents = contents::read(&mut source)?;
     let wanted = source.manifest().map_or(Vec::new(), |manifest| manifest.keyspaces.clone());
     source.rewind()?;

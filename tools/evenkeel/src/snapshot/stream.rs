@@ -11,7 +11,7 @@ use super::spool;
 use crate::failure::{Exit, Failure};
 
 /// A backup being written to `output`.
-pub(crate) struct Stream {
+pub(super) struct Stream {
     output: File,
     /// The data that follows the first `sent` bytes.
     pending: File,

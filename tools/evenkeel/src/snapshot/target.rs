@@ -2,7 +2,7 @@
 //!
 //! **Invariant.** A partial backup never appears under the final name. The data is written to a
 //! temporary file in the same directory, which is fsynced and renamed. The directory is then
-//! fsynced.
+//! fsynced. With a key, only ciphertext reaches a file, even a temporary one.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Seek, SeekFrom, Write};
@@ -11,6 +11,7 @@ use std::path::{Path, PathBuf};
 
 use evenkeel_runtime::random_u64;
 
+use super::encryption::{BackupKey, Encryptor};
 use super::stream::Stream;
 use crate::failure::{Exit, Failure};
 use crate::input;
@@ -19,68 +20,103 @@ use crate::input;
 const MODE: u32 = 0o600;
 
 /// A backup being written.
-pub(crate) enum Target {
+pub(crate) struct Target {
+    sink: Sink,
+    encryptor: Option<Encryptor>,
+    /// Size of the output at the last `commit`, in bytes.
+    committed: u64,
+}
+
+enum Sink {
     File(AtomicFile),
     Stdout(Stream),
 }
 
 impl Target {
     /// Opens `path`, or stdout if it is `-`.
-    pub(crate) fn create(path: &Path, may_replace: bool) -> Result<Target, Failure> {
-        match input::is_standard_stream(path) {
-            true => Stream::to_stdout().map(Target::Stdout),
-            false => AtomicFile::create(path, may_replace).map(Target::File),
-        }
+    pub(crate) fn create(
+        path: &Path,
+        may_replace: bool,
+        key: Option<&BackupKey>,
+    ) -> Result<Target, Failure> {
+        let mut sink = match input::is_standard_stream(path) {
+            true => Sink::Stdout(Stream::to_stdout()?),
+            false => Sink::File(AtomicFile::create(path, may_replace)?),
+        };
+        let mut header = Vec::new();
+        let encryptor = key.map(|key| Encryptor::begin(key, &mut header));
+        sink.write(&header)?;
+        Ok(Target { sink, encryptor, committed: header.len() as u64 })
     }
 
     pub(crate) fn path(&self) -> &Path {
-        match self {
-            Target::File(file) => &file.path,
-            Target::Stdout(_) => Path::new("-"),
+        match &self.sink {
+            Sink::File(file) => &file.path,
+            Sink::Stdout(_) => Path::new("-"),
         }
     }
 
     pub(crate) fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        match self {
-            Target::File(file) => file.write(bytes),
-            Target::Stdout(stream) => stream.write(bytes),
-        }
+        let Some(encryptor) = &mut self.encryptor else { return self.sink.write(bytes) };
+        let mut chunks = Vec::new();
+        encryptor.write(bytes, &mut chunks);
+        self.sink.write(&chunks)
     }
 
-    /// Returns the number of bytes written.
+    /// Returns the size of the output so far, in bytes.
     pub(crate) fn size(&self) -> Result<u64, Failure> {
-        match self {
-            Target::File(file) => file.size(),
-            Target::Stdout(stream) => stream.size(),
+        match &self.sink {
+            Sink::File(file) => file.size(),
+            Sink::Stdout(stream) => stream.size(),
         }
     }
 
-    /// Discards the data after the first `size` bytes. Committed data cannot be discarded.
-    pub(crate) fn truncate(&mut self, size: u64) -> Result<(), Failure> {
-        match self {
-            Target::File(file) => file.truncate(size),
-            Target::Stdout(stream) => stream.truncate(size),
-        }
-    }
-
-    /// Declares that the data written so far will not be truncated.
+    /// Declares that the data written so far will not be discarded.
     pub(crate) fn commit(&mut self) -> Result<(), Failure> {
-        match self {
-            Target::File(_) => Ok(()),
-            Target::Stdout(stream) => stream.commit(),
+        self.committed = self.size()?;
+        self.encryptor.iter_mut().for_each(Encryptor::commit);
+        match &mut self.sink {
+            Sink::File(_) => Ok(()),
+            Sink::Stdout(stream) => stream.commit(),
         }
     }
 
-    pub(crate) fn finish(self) -> Result<(), Failure> {
+    /// Discards the data written since the last `commit`.
+    pub(crate) fn roll_back(&mut self) -> Result<(), Failure> {
+        self.encryptor.iter_mut().for_each(Encryptor::roll_back);
+        match &mut self.sink {
+            Sink::File(file) => file.truncate(self.committed),
+            Sink::Stdout(stream) => stream.truncate(self.committed),
+        }
+    }
+
+    /// Completes the backup and returns its size in bytes.
+    pub(crate) fn finish(mut self) -> Result<u64, Failure> {
+        if let Some(encryptor) = self.encryptor.take() {
+            let mut last = Vec::new();
+            encryptor.finish(&mut last);
+            self.sink.write(&last)?;
+        }
+        let size = self.size()?;
+        match self.sink {
+            Sink::File(file) => file.finish()?,
+            Sink::Stdout(stream) => stream.finish()?,
+        }
+        Ok(size)
+    }
+}
+
+impl Sink {
+    fn write(&mut self, bytes: &[u8]) -> Result<(), Failure> {
         match self {
-            Target::File(file) => file.finish(),
-            Target::Stdout(stream) => stream.finish(),
+            Sink::File(file) => file.write(bytes),
+            Sink::Stdout(stream) => stream.write(bytes),
         }
     }
 }
 
 /// A backup file being written. The temporary file is removed on drop unless `finish` renamed it.
-pub(crate) struct AtomicFile {
+struct AtomicFile {
     path: PathBuf,
     part: PathBuf,
     file: File,

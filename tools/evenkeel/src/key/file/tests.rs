@@ -36,7 +36,7 @@ fn hexadecimal_and_base64_decode_to_the_same_key() {
     let key = RootKey::new(std::array::from_fn(|index| index as u8));
     for text in [HEX, &format!(" {HEX}\r\n\n"), BASE64, BASE64.trim_end_matches('='), "\t"] {
         match parse(text.as_bytes()) {
-            Ok(read) => assert_eq!(read, key, "{text}"),
+            Ok(read) => assert_eq!(RootKey::new(*read), key, "{text}"),
             Err(reason) => {
                 assert_eq!((text, &*reason), ("\t", "it has 0 characters, not 64 or 44"))
             }
