@@ -1,0 +1,159 @@
+// One key: its metadata, its value or its siblings, and the actions that the user may take.
+
+/** @import { Keyspace } from "../types.js" */
+/** @import { Bytes } from "../lib/bytes.js" */
+/** @import { Item, Sibling } from "../lib/keys.js" */
+import { escapeKey } from "../lib/bytes.js";
+import { now } from "../lib/clock.js";
+import { h, replace } from "../lib/dom.js";
+import { count, dateTime, duration, size } from "../lib/format.js";
+import { readItem } from "../lib/keys.js";
+import { allowsKey } from "../lib/session.js";
+import { deleteKey, editKey, editTtl, keepSibling } from "./key-forms.js";
+import { valueView } from "./value-view.js";
+import { button, empty, errorNotice, loading, notice } from "./widgets.js";
+
+/** @typedef {(change: Promise<boolean>) => Promise<void>} After Reloads the key after a dialog. */
+
+/**
+ * @param {AbortSignal} signal
+ * @param {Keyspace} keyspace
+ * @param {(key: Bytes) => void} onAbsent Called when a key turns out not to exist.
+ */
+export function keyDetail(signal, keyspace, onAbsent) {
+  const element = h("section", { class: "card key-detail", "aria-label": "Selected key" });
+  let stop = new AbortController();
+  /** @type {(key: Bytes | null, takesFocus: boolean) => Promise<void>} */
+  const show = async (key, takesFocus) => {
+    stop.abort();
+    stop = new AbortController();
+    const current = AbortSignal.any([signal, stop.signal]);
+    if (!key)
+      return replace(
+        element,
+        empty("No key is selected", "Choose a key, or enter its name and open it."),
+      );
+    const title = h(
+      "h2",
+      { class: "mono", tabindex: -1 },
+      escapeKey(key) || h("em", {}, "empty key"),
+    );
+    const [actions, body] = [h("div", { class: "actions" }), h("div", {}, loading())];
+    replace(element, h("header", {}, title, actions), body);
+    if (takesFocus) title.focus();
+    if (!allowsKey("read", keyspace.name, key))
+      return replace(body, empty("Your roles do not allow reading this key"));
+    const reload = button("Reload", () => show(key, true), { kind: "small" });
+    /** @type {After} */
+    const after = async (change) => {
+      if ((await change) && !current.aborted) await show(key, true);
+    };
+    try {
+      const item = await readItem(keyspace.name, key, current);
+      replace(actions, reload, itemActions(keyspace, item, after));
+      replace(body, content(keyspace, item, after));
+      if (!item.value && !item.siblings.some((sibling) => sibling.value)) onAbsent(key);
+    } catch (error) {
+      replace(actions, reload);
+      replace(body, errorNotice(error));
+    }
+  };
+  return { element, show };
+}
+
+/**
+ * @param {Keyspace} keyspace
+ * @param {Item} item
+ * @param {After} after
+ */
+function itemActions(keyspace, item, after) {
+  const hasConflict = isInConflict(item);
+  const canWrite = allowsKey("write", keyspace.name, item.key);
+  if (!item.value && !hasConflict) return [];
+  return [
+    canWrite &&
+      button(hasConflict ? "Merge" : "Edit", () => after(editKey(keyspace, item)), {
+        kind: "small",
+      }),
+    canWrite &&
+      !hasConflict &&
+      button("Set TTL", () => after(editTtl(keyspace, item)), { kind: "small" }),
+    allowsKey("delete", keyspace.name, item.key) &&
+      button("Delete", () => after(deleteKey(item)), { kind: "small destructive" }),
+  ];
+}
+
+/** @param {Item} item */
+function isInConflict({ siblings }) {
+  return siblings.length > 1 && siblings.some((sibling) => sibling.value);
+}
+
+/**
+ * @param {Keyspace} keyspace
+ * @param {Item} item
+ * @param {After} after
+ */
+function content(keyspace, item, after) {
+  const { value, version, expiresAtMs, siblings } = item;
+  if (isInConflict(item)) {
+    const title = h("strong", {}, `This key has ${count(siblings.length, "sibling")}. `);
+    const text = "They were written concurrently, and all are kept until one write replaces them.";
+    return [
+      notice("warn", title, text),
+      siblings.map((sibling, index) => siblingView(keyspace, item, sibling, index + 1, after)),
+    ];
+  }
+  if (!value) return empty("This key does not exist", "It may have expired or been deleted.");
+  const written = siblings.at(0)?.writtenAtMs;
+  const facts = {
+    Size: size(value.length),
+    Expires: expiry(expiresAtMs),
+    Version: version,
+    Written: written && dateTime(written),
+  };
+  return [factList(facts), valueView(value)];
+}
+
+/**
+ * @param {Keyspace} keyspace
+ * @param {Item} item
+ * @param {Sibling} sibling
+ * @param {number} number
+ * @param {After} after
+ */
+function siblingView(keyspace, item, sibling, number, after) {
+  const { value, writtenAtMs, expiresAtMs } = sibling;
+  const keep = () => after(value ? keepSibling(item, value, expiresAtMs, number) : deleteKey(item));
+  const canKeep = allowsKey(value ? "write" : "delete", keyspace.name, item.key);
+  return h(
+    "section",
+    { class: "sibling", "aria-label": `Sibling ${number}` },
+    h(
+      "div",
+      { class: "actions spread" },
+      h("h3", {}, `Sibling ${number}`),
+      canKeep && button("Keep this one", keep, { kind: "small" }),
+    ),
+    factList({
+      Written: dateTime(writtenAtMs),
+      Size: value && size(value.length),
+      Expires: value && expiry(expiresAtMs),
+    }),
+    value
+      ? valueView(value)
+      : h("p", { class: "muted" }, "This sibling is a delete, or has expired."),
+  );
+}
+
+/** @param {Record<string, string | 0 | null | undefined>} facts */
+function factList(facts) {
+  const entries = Object.entries(facts).map(([name, text]) =>
+    text ? h("div", {}, h("dt", {}, name), h("dd", {}, text)) : null,
+  );
+  return h("dl", { class: "facts" }, entries);
+}
+
+/** @param {number | null} atMs */
+function expiry(atMs) {
+  return atMs === null ? "Never" : `${dateTime(atMs)} (in ${duration(atMs - now())})`;
+}

@@ -1,0 +1,203 @@
+// The dialogs that create, alter and drop a keyspace.
+
+/** @import { Keyspace } from "../types.js" */
+import { path, request } from "../lib/api.js";
+import { h, replace } from "../lib/dom.js";
+import { formDialog } from "./dialog.js";
+import { SIZE_UNITS, TIME_UNITS, field, input, quantity, select, uniqueId } from "./fields.js";
+import { notice, toast } from "./widgets.js";
+
+const MODES = {
+  paxos: "Durable and linearizable. For data that must not be lost.",
+  "primary-replica": "In memory and replicated. For a cache that all nodes share.",
+  "multi-master": "Durable, and writable during a partition. Writes can conflict.",
+  local: "In memory and separate on each node. For values that never change.",
+};
+const EVICTION_POLICIES = ["s3-fifo", "lru", "lfu", "fifo", "auto", "none"];
+const SHARDED = ["paxos", "primary-replica", "multi-master"];
+
+/**
+ * @typedef {object} Setting
+ * @property {keyof Keyspace} name
+ * @property {HTMLElement} element
+ * @property {() => string | number | null} read Null leaves the choice to the node.
+ * @property {string[]} [modes] The modes that have the setting, if not all do.
+ * @property {boolean} [isFixed] Whether it can be set only at creation.
+ */
+
+export async function createKeyspace() {
+  const name = input({ required: true, maxlength: 64, pattern: "[A-Za-z][A-Za-z0-9_\\-]*" });
+  const [all, grid, group] = [settings(), h("div", { class: "field-grid" }), uniqueId()];
+  let replication = "paxos";
+  const current = () => all.filter(({ modes }) => modes?.includes(replication) ?? true);
+  const showSettings = () =>
+    replace(
+      grid,
+      current().map((setting) => setting.element),
+    );
+  const options = Object.entries(MODES).map(([mode, text]) => {
+    const radio = h("input", { type: "radio", name: group, checked: mode === replication });
+    radio.onchange = () => {
+      replication = mode;
+      showSettings();
+    };
+    return h("label", {}, radio, h("strong", {}, mode), h("span", { class: "hint" }, text));
+  });
+  showSettings();
+  const content = [
+    field("Name", name, "Up to 64 letters, digits, - and _, starting with a letter."),
+    h("fieldset", { class: "choices" }, h("legend", {}, "Replication"), options),
+    grid,
+  ];
+  const submit = () =>
+    request("POST", "/keyspaces", {
+      json: { name: name.value, replication, ...valuesOf(current()) },
+    });
+  if (
+    await formDialog({
+      title: "Create a keyspace",
+      content,
+      action: "Create",
+      submit,
+      isWide: true,
+    })
+  ) {
+    toast(`The keyspace \`${name.value}\` was created.`);
+  }
+}
+
+/** @param {Keyspace} keyspace */
+export async function alterKeyspace(keyspace) {
+  const { name, replication } = keyspace;
+  const shown = settings(keyspace).filter(
+    ({ modes, isFixed }) => !isFixed && (modes?.includes(replication) ?? true),
+  );
+  const content = [
+    h(
+      "p",
+      { class: "muted" },
+      "The replication mode, the shards and the eviction policy are fixed.",
+    ),
+    h(
+      "div",
+      { class: "field-grid" },
+      shown.map((setting) => setting.element),
+    ),
+  ];
+  const submit = async () => {
+    const json = valuesOf(shown.filter((setting) => setting.read() !== keyspace[setting.name]));
+    if (Object.keys(json).length > 0) await request("PATCH", path`/keyspaces/${name}`, { json });
+  };
+  if (await formDialog({ title: `Alter ${name}`, content, action: "Save", submit, isWide: true })) {
+    toast(`The settings of \`${name}\` were saved.`);
+  }
+}
+
+/** @param {Keyspace} keyspace */
+export async function dropKeyspace({ name }) {
+  const typed = input({ required: true });
+  const content = [
+    notice(
+      "bad",
+      "This deletes the keyspace and all of its keys on every node. It cannot be undone.",
+    ),
+    field(`Type ${name} to confirm`, typed),
+  ];
+  const submit = async () => {
+    if (typed.value !== name)
+      throw new Error(`the text is not \`${name}\`, so nothing was dropped`);
+    await request("DELETE", path`/keyspaces/${name}`);
+  };
+  if (
+    await formDialog({
+      title: `Drop ${name}?`,
+      content,
+      action: "Drop keyspace",
+      submit,
+      isDangerous: true,
+    })
+  ) {
+    toast(`The keyspace \`${name}\` was dropped.`);
+  }
+}
+
+/** @param {Setting[]} shown */
+function valuesOf(shown) {
+  return Object.fromEntries(
+    shown.map(({ name, read }) => [name, read()]).filter(([, value]) => value !== null),
+  );
+}
+
+/**
+ * @param {Keyspace} [keyspace] Supplies the initial values.
+ * @returns {Setting[]}
+ */
+function settings(keyspace) {
+  /** @type {(name: "replicas" | "shards", label: string, max: number, hint: string) => Setting} */
+  const number = (name, label, max, hint) => {
+    const control = input({
+      type: "number",
+      min: 1,
+      max,
+      placeholder: "Default",
+      value: keyspace?.[name],
+    });
+    const read = () => (control.value === "" ? null : control.valueAsNumber);
+    return { name, element: field(label, control, hint), read, modes: SHARDED };
+  };
+  /** @type {(name: keyof Keyspace, label: string, options: string[], hint: string) => Setting} */
+  const choice = (name, label, options, hint) => {
+    const control = select(options, keyspace && String(keyspace[name]));
+    return { name, element: field(label, control, hint), read: () => control.value };
+  };
+  const budget = keyspace?.memory_max_bytes ?? 256 * 2 ** 20;
+  const memory = quantity("the memory budget", SIZE_UNITS, budget, "MiB");
+  const ttl = quantity("the default TTL", TIME_UNITS, keyspace?.default_ttl_ms ?? null, "minutes");
+  ttl.amount.placeholder = "None";
+  return [
+    number("replicas", "Replicas", 7, "Copies of each key, at most one per node."),
+    { ...number("shards", "Shards", 256, "Fixed at creation."), isFixed: true },
+    {
+      name: "memory_max_bytes",
+      element: field("Memory budget", memory.element, "On each node."),
+      read: memory.read,
+    },
+    {
+      name: "default_ttl_ms",
+      element: field("Default TTL", ttl.element, "For keys that are written without one."),
+      read: () => ttl.read() ?? 0,
+    },
+    {
+      ...choice("eviction", "Eviction policy", EVICTION_POLICIES, "Fixed at creation."),
+      isFixed: true,
+    },
+    {
+      ...choice(
+        "acks",
+        "Acknowledgements",
+        ["sync", "async"],
+        "With async, a failover can bring back an older value.",
+      ),
+      modes: ["primary-replica"],
+    },
+    {
+      ...choice(
+        "consistency",
+        "Consistency",
+        ["quorum", "one", "all"],
+        "How many replicas must answer a request.",
+      ),
+      modes: ["multi-master"],
+    },
+    {
+      ...choice(
+        "conflicts",
+        "Conflicts",
+        ["siblings", "lww"],
+        "Keep all concurrent writes, or only the last.",
+      ),
+      modes: ["multi-master"],
+      isFixed: true,
+    },
+  ];
+}

@@ -1,0 +1,101 @@
+// The list of keyspaces.
+
+/** @import { Keyspace, View } from "../types.js" */
+/** @import { Region } from "../components/live.js" */
+import { alterKeyspace, createKeyspace, dropKeyspace } from "../components/keyspace-forms.js";
+import { live } from "../components/live.js";
+import { table } from "../components/table.js";
+import { badge, createButton, empty, pageHeader, rowButton, usage } from "../components/widgets.js";
+import { request } from "../lib/api.js";
+import { h } from "../lib/dom.js";
+import { NONE, duration, integer, size } from "../lib/format.js";
+import { link } from "../lib/route.js";
+import { allows, allowsBrowsing } from "../lib/session.js";
+
+/**
+ * @param {AbortSignal} signal
+ * @returns {View}
+ */
+export function keyspacesPage(signal) {
+  const load = () => request("GET", "/keyspaces", { signal });
+  /** @type {Region} */
+  const region = live(signal, load, (body) => keyspaceTable(body.keyspaces, region.refresh));
+  const header = pageHeader(
+    "Keyspaces",
+    "Each keyspace has its own replication mode and memory budget. Keys and memory are those of this node.",
+    allows("admin") && createButton("Create keyspace", () => createKeyspace().then(region.refresh)),
+  );
+  return {
+    element: h("div", { class: "page" }, header, h("div", { class: "card" }, region.element)),
+  };
+}
+
+/**
+ * @param {Keyspace[]} keyspaces
+ * @param {() => void} refresh
+ * @returns {HTMLElement}
+ */
+function keyspaceTable(keyspaces, refresh) {
+  if (keyspaces.length === 0)
+    return empty("No keyspaces", "Your roles have no grant on an existing keyspace.");
+  const actions = (/** @type {Keyspace} */ it) =>
+    it.built_in
+      ? h(
+          "span",
+          { class: "muted", title: "Its settings are in each node's configuration." },
+          "Built in",
+        )
+      : allows("admin", it.name) && [
+          rowButton("Alter", it.name, () => alterKeyspace(it).then(refresh)),
+          rowButton("Drop", it.name, () => dropKeyspace(it).then(refresh)),
+        ];
+  const memory = (/** @type {Keyspace} */ { node_memory_bytes: used, memory_max_bytes: max }) =>
+    usage(used, max, `${size(used)} of ${size(max)}`);
+  return table(
+    keyspaces,
+    [
+      { title: "Name", cell: nameCell },
+      { title: "Replication", cell: replicationCell },
+      { title: "Replicas", kind: "number", cell: (it) => (it.shards ? String(it.replicas) : NONE) },
+      { title: "Shards", kind: "number", cell: shardsCell },
+      { title: "Keys", kind: "number", cell: (it) => integer(it.node_keys) },
+      { title: "Memory", cell: memory },
+      { title: "Eviction", kind: "nowrap", cell: (it) => it.eviction },
+      {
+        title: "Default TTL",
+        kind: "nowrap",
+        cell: (it) => (it.default_ttl_ms ? duration(it.default_ttl_ms) : "None"),
+      },
+      keyspaces.some((it) => allows("admin", it.name)) && {
+        title: "Actions",
+        kind: "buttons",
+        cell: actions,
+      },
+    ],
+    ({ name }) => ({ key: name }),
+  );
+}
+
+/** @param {Keyspace} keyspace */
+function nameCell({ name, number }) {
+  const title = allowsBrowsing(name)
+    ? h("a", { href: link("keys", { keyspace: name }) }, name)
+    : name;
+  return [h("strong", {}, title), h("div", { class: "muted detail" }, `Database ${number}`)];
+}
+
+/** @param {Keyspace} keyspace */
+function replicationCell({ replication, acks, conflicts, consistency }) {
+  const options = [acks && `${acks} acks`, conflicts, consistency].filter(Boolean).join(", ");
+  return [badge("plain", replication), h("div", { class: "muted detail" }, options)];
+}
+
+/** @param {Keyspace} keyspace */
+function shardsCell({ name, shards }) {
+  if (shards === 0) return NONE;
+  const attributes = {
+    href: link("nodes", { keyspace: name }),
+    "aria-label": `${shards} shards of ${name}`,
+  };
+  return allows("monitor") ? h("a", attributes, integer(shards)) : integer(shards);
+}

@@ -1,0 +1,120 @@
+// The JSON bodies of the REST API that the console reads, and the interface of a page.
+
+/**
+ * @typedef {"read" | "write" | "delete" | "scan" | "monitor" | "admin"} Permission
+ * @typedef {{permissions: Permission[], keyspace: string, prefix: string}} Grant
+ * @typedef {{authentication: boolean, user: string, roles: string[], grants: Grant[]}} Identity
+ * @typedef {{name: string, roles: string[]}} User
+ * @typedef {{name: string, built_in: boolean, grants: Grant[]}} Role
+ */
+
+/**
+ * @typedef {object} ApiKey
+ * @property {string} id
+ * @property {string} user
+ * @property {string | null} [description]
+ * @property {number} created_at_ms
+ * @property {number | null} [expires_at_ms]
+ */
+
+/**
+ * @typedef {object} Status
+ * @property {string} node
+ * @property {string} version
+ * @property {boolean} healthy
+ * @property {{kind: string, peer?: string | null, message: string, duration_ms: number}[]} conditions
+ * @property {number} nodes
+ * @property {number} nodes_connected
+ * @property {number} shards
+ * @property {number} shards_with_leader
+ */
+
+/**
+ * @typedef {object} Member
+ * @property {string} name
+ * @property {"up" | "down" | "pending"} state
+ * @property {string | null} [client_address]
+ * @property {number} replicas
+ * @property {number} leaders
+ */
+
+/**
+ * @typedef {object} NodeStats
+ * @property {string} name
+ * @property {number} age_ms
+ * @property {number} uptime_ms
+ * @property {number} requests_total
+ * @property {number} errors_total
+ * @property {number} hits_total
+ * @property {number} misses_total
+ * @property {number | null} [latency_p50_us]
+ * @property {number | null} [latency_p99_us]
+ * @property {number} keys
+ * @property {number} memory_used_bytes
+ * @property {number} memory_max_bytes
+ * @property {number} disk_used_bytes
+ * @property {number | null} [disk_free_bytes]
+ */
+
+/**
+ * @typedef {object} Shard
+ * @property {number} shard
+ * @property {number} first_slot
+ * @property {number} last_slot
+ * @property {string | null} [leader]
+ * @property {string[]} replicas
+ * @property {string[]} current_replicas
+ * @property {number} lag
+ * @property {boolean} settled
+ */
+
+/** @typedef {{replicas_moved: number, stuck_shards: number[]}} Placement */
+
+/**
+ * @typedef {object} Keyspace
+ * @property {string} name
+ * @property {number} number
+ * @property {boolean} built_in
+ * @property {string} replication
+ * @property {number} replicas
+ * @property {number} shards
+ * @property {number} memory_max_bytes
+ * @property {string} eviction
+ * @property {number} default_ttl_ms
+ * @property {string | null} [acks]
+ * @property {string | null} [conflicts]
+ * @property {string | null} [consistency]
+ * @property {number} node_keys
+ * @property {number} node_memory_bytes
+ */
+
+/**
+ * @typedef {object} SlowRequest
+ * @property {number} id
+ * @property {number} ended_at_ms
+ * @property {number} duration_us
+ * @property {string} command
+ * @property {string[]} arguments
+ * @property {string} client
+ */
+
+/**
+ * @typedef {object} ClusterEvent
+ * @property {number} id
+ * @property {number} time_ms
+ * @property {string} level
+ * @property {string} message
+ * @property {Record<string, unknown>} fields
+ */
+
+/**
+ * The parts of `#/page?query`.
+ * @typedef {{page: string, query: URLSearchParams}} Route
+ */
+
+/**
+ * A page's content. If it has `update`, a change of the route's query does not rebuild it.
+ * @typedef {{element: HTMLElement, update?: (route: Route) => void}} View
+ */
+
+export {};
