@@ -129,6 +129,11 @@ impl Caller {
         self.origin.allows(Access::Authenticated)
     }
 
+    /// Returns whether the caller's connection is being closed, as at shutdown. Streams end then.
+    pub(crate) fn is_closing(&self) -> bool {
+        self.origin.client.close_reason().is_some()
+    }
+
     /// Returns the gateway's state without any check. Only the probes, which are public, use it.
     pub(crate) fn shared(&self) -> &Rc<Shared<Node>> {
         &self.origin.shared

@@ -1,17 +1,195 @@
-//! The gRPC services.
+//! The gRPC services. This module checks a request and passes it to tonic's generated server.
+//!
+//! **Invariant.** A request to `Kv` or `Admin` is decoded only after its caller has logged in, and
+//! only if its decoded size is bounded. Every error of those services has both trailers.
+
+use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
-use http::Response;
+use bytes::Bytes;
+use evenkeel_grpc::v1::admin_server::AdminServer;
+use evenkeel_grpc::v1::kv_server::KvServer;
+use http::request::Parts;
+use http::{Extensions, HeaderMap, Request, Response};
+use send_wrapper::SendWrapper;
+use tonic_health::pb::health_server::HealthServer;
+use tower_service::Service;
 
-use crate::api::ApiError;
+use crate::api::{ApiError, Caller, Code, Result};
+use crate::security::audit::quote;
+
+mod admin;
+mod health;
+mod kv;
+mod reflection;
+mod status;
+
+/// Maximum size of a request to any service but `Kv`, in bytes.
+const SMALL_MESSAGE_SIZE_MAX: usize = 16 * 1024;
+/// The size of the compression flag and the length that precede a message, in bytes.
+const PREFIX_SIZE: usize = 5;
+/// Interval at which an idle stream checks the node's state.
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
+
+/// The result of a method.
+type Answer<T> = std::result::Result<tonic::Response<T>, tonic::Status>;
 
 /// Returns the routes of all services.
 pub(crate) fn router() -> Router {
-    Router::new()
+    // Without `with_state`, axum would build the route again for each request.
+    Router::new().fallback(dispatch).with_state(())
 }
 
-/// Returns the response for an error.
+/// Returns the response for a request that is refused before it is decoded.
 pub(crate) fn error_response(error: &ApiError) -> Response<Body> {
-    tonic::Status::internal(&error.message).into_http()
+    match error.code {
+        // gRPC libraries report an oversized message with this code.
+        Code::TooLarge => status::with_code(tonic::Code::ResourceExhausted, error).into_http(),
+        _ => tonic::Status::from(error.clone()).into_http(),
+    }
+}
+
+async fn dispatch(request: Request<Body>) -> Response<Body> {
+    let path = request.uri().path();
+    let service = path.strip_prefix('/').and_then(|it| it.split_once('/')).map(|(name, _)| name);
+    let result = match service.unwrap_or_default() {
+        evenkeel_grpc::v1::kv_server::SERVICE_NAME => call_kv(request).await,
+        evenkeel_grpc::v1::admin_server::SERVICE_NAME => call_admin(request).await,
+        tonic_health::pb::health_server::SERVICE_NAME => call_health(request).await,
+        name if name.starts_with("grpc.reflection.") => return reflection::call(request).await,
+        _ => return status::unknown_method(path).into_http(),
+    };
+    result.unwrap_or_else(|error| error_response(&error))
+}
+
+async fn call_kv(request: Request<Body>) -> Result<Response<Body>> {
+    caller_of(request.extensions()).check_login()?;
+    // The HTTP listener has applied the size limit.
+    let (head, body) = read(request, usize::MAX).await?;
+    if head.uri.path().ends_with("/Batch")
+        && let Err(error) = kv::check_batch(body.slice(PREFIX_SIZE..))
+    {
+        return Ok(tonic::Status::from(error).into_http());
+    }
+    Ok(call(KvServer::new(kv::KvService).max_decoding_message_size(usize::MAX), head, body).await)
+}
+
+async fn call_admin(request: Request<Body>) -> Result<Response<Body>> {
+    caller_of(request.extensions()).check_login()?;
+    let (head, body) = read(request, SMALL_MESSAGE_SIZE_MAX).await?;
+    Ok(call(AdminServer::new(admin::AdminService), head, body).await)
+}
+
+async fn call_health(request: Request<Body>) -> Result<Response<Body>> {
+    let (head, body) = read(request, SMALL_MESSAGE_SIZE_MAX).await?;
+    Ok(call(HealthServer::new(health::HealthService), head, body).await)
+}
+
+/// Gives the caller its deadline, and returns the body if it is exactly one message.
+async fn read(request: Request<Body>, size_max: usize) -> Result<(Parts, Bytes)> {
+    let (mut head, body) = request.into_parts();
+    if let Some(timeout) = timeout_of(&head.headers)? {
+        let caller = caller_of(&head.extensions).clone().with_timeout(timeout);
+        head.extensions.insert(caller);
+    }
+    let body = axum::body::to_bytes(body, usize::MAX).await.unwrap_or_default();
+    let Some((&[_, ref length @ ..], message)) = body.split_first_chunk::<PREFIX_SIZE>() else {
+        return Err(Code::InvalidArgument.error("the request has no gRPC message"));
+    };
+    #[expect(clippy::big_endian_bytes, reason = "gRPC defines the byte order")]
+    let size = u32::from_be_bytes(*length) as usize;
+    if size != message.len() {
+        return Err(Code::InvalidArgument.error(format!(
+            "the request must be one gRPC message, but its length prefix is {size} and {} bytes \
+             follow",
+            message.len()
+        )));
+    }
+    if size_max < size {
+        let message = format!("the message is {size} bytes, but the limit is {size_max}");
+        return Err(Code::TooLarge.error(message));
+    }
+    Ok((head, body))
+}
+
+/// Calls a generated server, and adds the trailers to the errors that tonic itself returns.
+async fn call<S>(mut server: S, head: Parts, body: Bytes) -> Response<Body>
+where
+    S: Service<
+            Request<Body>,
+            Response = Response<tonic::body::Body>,
+            Error = std::convert::Infallible,
+        >,
+{
+    let uri = head.uri.clone();
+    let Ok(response) = server.call(Request::from_parts(head, Body::from(body))).await;
+    match status::of_undecoded_request(response.headers(), uri.path()) {
+        Some(status) => status.into_http(),
+        None => response.map(Body::new),
+    }
+}
+
+fn caller_of(extensions: &Extensions) -> &Caller {
+    extensions.get().expect("the HTTP listener adds the caller")
+}
+
+/// Splits a decoded request into its caller and its message.
+fn split<T>(request: tonic::Request<T>) -> (Caller, T) {
+    let (_, mut extensions, message) = request.into_parts();
+    (extensions.remove().expect("the HTTP listener adds the caller"), message)
+}
+
+/// Waits for one `POLL_INTERVAL`. The simulator's timers are not `Send`.
+fn pause() -> impl Future<Output = ()> + Send {
+    SendWrapper::new(evenkeel_runtime::sleep(POLL_INTERVAL))
+}
+
+/// Parses `grpc-timeout`: up to eight digits and a unit.
+fn timeout_of(headers: &HeaderMap) -> Result<Option<Duration>> {
+    let Some(value) = headers.get("grpc-timeout") else { return Ok(None) };
+    let parse = |value: &[u8]| {
+        let (unit, digits) = value.split_last()?;
+        if !(1..=8).contains(&digits.len()) || !digits.iter().all(u8::is_ascii_digit) {
+            return None;
+        }
+        let count = digits.iter().fold(0, |count, digit| 10 * count + u32::from(digit - b'0'));
+        let unit = match unit {
+            b'H' => Duration::from_secs(3600),
+            b'M' => Duration::from_secs(60),
+            b'S' => Duration::from_secs(1),
+            b'm' => Duration::from_millis(1),
+            b'u' => Duration::from_micros(1),
+            b'n' => Duration::from_nanos(1),
+            _ => return None,
+        };
+        Some(unit * count)
+    };
+    parse(value.as_bytes()).map(Some).ok_or_else(|| {
+        Code::InvalidArgument.error(format!(
+            "`grpc-timeout` is `{}`, but must be up to 8 digits and one of H, M, S, m, u and n",
+            quote(value.as_bytes())
+        ))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn timeout(text: &'static str) -> Option<Duration> {
+        let header = ("grpc-timeout".try_into().unwrap(), http::HeaderValue::from_static(text));
+        timeout_of(&HeaderMap::from_iter([header])).ok().flatten()
+    }
+
+    #[test]
+    fn a_timeout_is_up_to_eight_digits_and_a_unit() {
+        assert_eq!(timeout("250m"), Some(Duration::from_millis(250)));
+        assert_eq!(timeout("2M"), Some(Duration::from_secs(120)));
+        assert_eq!(timeout("0n"), Some(Duration::ZERO));
+        assert_eq!(timeout("99999999H"), Some(Duration::from_secs(99_999_999 * 3600)));
+        for text in ["", "S", "5", "5s", "+5S", "1.5S", "123456789S"] {
+            assert_eq!(timeout(text), None, "{text}");
+        }
+    }
 }
