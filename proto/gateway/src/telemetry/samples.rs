@@ -109,6 +109,12 @@ pub(super) fn certificate_expiries(family: &mut Family<'_>, scrape: &Scrape<'_>)
     }
 }
 
+pub(super) fn dropped_log_lines(family: &mut Family<'_>, scrape: &Scrape<'_>) {
+    for (sink, count) in scrape.shared.logs.dropped_lines() {
+        family.sample(&[("sink", sink)], count);
+    }
+}
+
 /// Visits the request series with their labels, except those of dropped keyspaces.
 fn for_each_series(scrape: &Scrape<'_>, mut visit: impl FnMut([(&str, &str); 3], &Series)) {
     scrape.shared.requests.for_each(|key, series| {

@@ -154,6 +154,8 @@ pub(super) const GATEWAY: &[Figure] = &[
         .counter("evenkeel_denials_total", "Connections and requests refused by the firewall or by access control."),
     unnamed(Samples(samples::certificate_expiries))
         .gauge("evenkeel_certificate_expiry_timestamp_seconds", "When a TLS certificate expires, in Unix seconds."),
+    unnamed(Samples(samples::dropped_log_lines))
+        .counter("evenkeel_logging_dropped_lines_total", "Log lines dropped because their sink was slow or had failed."),
 ];
 
 /// Counts shards of a keyspace, if its shards have leaders or primaries.
