@@ -1,0 +1,455 @@
+# Unit tests of the alert rules: `promtool test rules alerts.test.yml`.
+# Each test has series that fire the alert after its delay, and series that must not fire it.
+rule_files: [alerts.yml]
+evaluation_interval: 1m
+tests:
+  - name: EvenkeelNodeDown
+    interval: 1m
+    input_series:
+      - {series: 'up{job="evenkeel", instance="a"}', values: 0x60}
+      - {series: 'up{job="evenkeel", instance="b"}', values: 1 0 1x58}
+      - {series: 'up{job="other", instance="c"}', values: 0x60}
+    alert_rule_test:
+      - {alertname: EvenkeelNodeDown, eval_time: 1m, exp_alerts: []}
+      - alertname: EvenkeelNodeDown
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: Prometheus cannot scrape a.
+              runbook_url: docs/operations/runbook.md#evenkeelnodedown
+
+  - name: EvenkeelMemberUnreachable
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_member_up{job="evenkeel", instance="a", member="n3"}', values: 0x60}
+      - {series: 'evenkeel_member_up{job="evenkeel", instance="b", member="n3"}', values: 0x60}
+      - {series: 'evenkeel_member_up{job="evenkeel", instance="a", member="n2"}', values: 1 0 1x58}
+    alert_rule_test:
+      - {alertname: EvenkeelMemberUnreachable, eval_time: 1m, exp_alerts: []}
+      - alertname: EvenkeelMemberUnreachable
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, member: n3}
+            exp_annotations:
+              summary: At least one node cannot reach the member n3.
+              runbook_url: docs/operations/runbook.md#evenkeelmemberunreachable
+
+  - name: EvenkeelNoQuorum
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", kind="no_quorum"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="no_quorum"}', values: 0x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="peer_down"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: EvenkeelNoQuorum, eval_time: 0m, exp_alerts: []}
+      - alertname: EvenkeelNoQuorum
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: evenkeel, instance: a, kind: no_quorum}
+            exp_annotations:
+              summary: a cannot reach a majority of the members.
+              runbook_url: docs/operations/runbook.md#evenkeelnoquorum
+
+  - name: EvenkeelShardWithoutLeader
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_keyspace_shards_leaderless{job="evenkeel", instance="a", keyspace="default"}', values: 2x60}
+      - {series: 'evenkeel_keyspace_shards_leaderless{job="evenkeel", instance="b", keyspace="default"}', values: 2x60}
+      - {series: 'evenkeel_keyspace_shards_leaderless{job="evenkeel", instance="a", keyspace="shared"}', values: 32x60}
+      - {series: 'evenkeel_keyspace_shards_leaderless{job="evenkeel", instance="b", keyspace="shared"}', values: 0x60}
+    alert_rule_test:
+      - {alertname: EvenkeelShardWithoutLeader, eval_time: 0m, exp_alerts: []}
+      - alertname: EvenkeelShardWithoutLeader
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: evenkeel, keyspace: default}
+            exp_annotations:
+              summary: Shards of the keyspace default have no leader.
+              runbook_url: docs/operations/runbook.md#evenkeelshardwithoutleader
+
+  - name: EvenkeelNodeNotReady
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_ready{job="evenkeel", instance="a"}', values: 0x60}
+      - {series: 'evenkeel_ready{job="evenkeel", instance="b"}', values: 0x5 1x54}
+    alert_rule_test:
+      - {alertname: EvenkeelNodeNotReady, eval_time: 9m, exp_alerts: []}
+      - alertname: EvenkeelNodeNotReady
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: a has not been ready for 10 minutes.
+              runbook_url: docs/operations/runbook.md#evenkeelnodenotready
+
+  - name: EvenkeelNodeRestarting
+    interval: 1m
+    input_series:
+      - {series: 'process_start_time_seconds{job="evenkeel", instance="a"}', values: 1x4 2x4 3x4 4x45}
+      - {series: 'process_start_time_seconds{job="evenkeel", instance="b"}', values: 1x4 2x55}
+      - {series: 'process_start_time_seconds{job="evenkeel", instance="other-program"}', values: 1+1x60}
+      - {series: 'evenkeel_build_info{job="evenkeel", instance="a"}', values: 1x60}
+      - {series: 'evenkeel_build_info{job="evenkeel", instance="b"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: EvenkeelNodeRestarting, eval_time: 14m, exp_alerts: []}
+      - alertname: EvenkeelNodeRestarting
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: a has restarted more than twice in 30 minutes.
+              runbook_url: docs/operations/runbook.md#evenkeelnoderestarting
+
+  - name: EvenkeelHighErrorRate
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_requests_total{job="evenkeel", instance="a", class="write"}', values: 0+600x60}
+      - {series: 'evenkeel_request_errors_total{job="evenkeel", instance="a", class="write", code="unavailable"}', values: 0+60x60}
+      - {series: 'evenkeel_requests_total{job="evenkeel", instance="b", class="write"}', values: 0+600x60}
+      - {series: 'evenkeel_request_errors_total{job="evenkeel", instance="b", class="write", code="unavailable"}', values: 0+6x60}
+      - {series: 'evenkeel_request_errors_total{job="evenkeel", instance="b", class="write", code="invalid_argument"}', values: 0+300x60}
+    alert_rule_test:
+      - {alertname: EvenkeelHighErrorRate, eval_time: 4m, exp_alerts: []}
+      - alertname: EvenkeelHighErrorRate
+        eval_time: 10m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: More than 5 % of the requests to a fail because of the cluster.
+              runbook_url: docs/operations/runbook.md#evenkeelhigherrorrate
+
+  - name: EvenkeelHighLatency
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_request_duration_seconds_bucket{job="evenkeel", instance="a", class="write", le="0.5"}', values: 0+90x60}
+      - {series: 'evenkeel_request_duration_seconds_bucket{job="evenkeel", instance="a", class="write", le="1"}', values: 0+100x60}
+      - {series: 'evenkeel_request_duration_seconds_bucket{job="evenkeel", instance="a", class="write", le="+Inf"}', values: 0+100x60}
+      - {series: 'evenkeel_request_duration_seconds_bucket{job="evenkeel", instance="b", class="write", le="0.5"}', values: 0+999x60}
+      - {series: 'evenkeel_request_duration_seconds_bucket{job="evenkeel", instance="b", class="write", le="1"}', values: 0+1000x60}
+      - {series: 'evenkeel_request_duration_seconds_bucket{job="evenkeel", instance="b", class="write", le="+Inf"}', values: 0+1000x60}
+    alert_rule_test:
+      - {alertname: EvenkeelHighLatency, eval_time: 9m, exp_alerts: []}
+      - alertname: EvenkeelHighLatency
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a, class: write}
+            exp_annotations:
+              summary: The 99th percentile of the write latency on a is above 500 ms.
+              runbook_url: docs/operations/runbook.md#evenkeelhighlatency
+
+  - name: EvenkeelConnectionsNearLimit
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_connections{job="evenkeel", instance="a"}', values: 95x60}
+      - {series: 'evenkeel_connections{job="evenkeel", instance="b"}', values: 85x60}
+      - {series: 'evenkeel_connections_limit{job="evenkeel", instance="a"}', values: 100x60}
+      - {series: 'evenkeel_connections_limit{job="evenkeel", instance="b"}', values: 100x60}
+    alert_rule_test:
+      - {alertname: EvenkeelConnectionsNearLimit, eval_time: 4m, exp_alerts: []}
+      - alertname: EvenkeelConnectionsNearLimit
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: a uses more than 90 % of its client connections.
+              runbook_url: docs/operations/runbook.md#evenkeelconnectionsnearlimit
+
+  - name: EvenkeelFrequentElections
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_elections_won_total{job="evenkeel", instance="a"}', values: 0+2x60}
+      - {series: 'evenkeel_elections_won_total{job="evenkeel", instance="b"}', values: 0x4 64x55}
+    alert_rule_test:
+      - {alertname: EvenkeelFrequentElections, eval_time: 12m, exp_alerts: []}
+      - alertname: EvenkeelFrequentElections
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: a keeps winning elections, so leaders are not stable.
+              runbook_url: docs/operations/runbook.md#evenkeelfrequentelections
+
+  - name: EvenkeelReplicationLag
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_replication_lag_entries{job="evenkeel", instance="a"}', values: 20000x60}
+      - {series: 'evenkeel_members_connected{job="evenkeel", instance="a"}', values: 3x60}
+      - {series: 'evenkeel_members{job="evenkeel", instance="a"}', values: 3x60}
+      - {series: 'evenkeel_replication_lag_entries{job="evenkeel", instance="b"}', values: 500x60}
+      - {series: 'evenkeel_members_connected{job="evenkeel", instance="b"}', values: 3x60}
+      - {series: 'evenkeel_members{job="evenkeel", instance="b"}', values: 3x60}
+      - {series: 'evenkeel_replication_lag_entries{job="evenkeel", instance="c"}', values: 20000x60}
+      - {series: 'evenkeel_members_connected{job="evenkeel", instance="c"}', values: 2x60}
+      - {series: 'evenkeel_members{job="evenkeel", instance="c"}', values: 3x60}
+    alert_rule_test:
+      - {alertname: EvenkeelReplicationLag, eval_time: 9m, exp_alerts: []}
+      - alertname: EvenkeelReplicationLag
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: A follower of a is more than 10,000 entries behind.
+              runbook_url: docs/operations/runbook.md#evenkeelreplicationlag
+
+  - name: EvenkeelHintsDropped
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_multi_master_hints_dropped_total{job="evenkeel", instance="a"}', values: 0+10x60}
+      - {series: 'evenkeel_multi_master_hints_dropped_total{job="evenkeel", instance="b"}', values: 0 0 50x58}
+    alert_rule_test:
+      - {alertname: EvenkeelHintsDropped, eval_time: 14m, exp_alerts: []}
+      - alertname: EvenkeelHintsDropped
+        eval_time: 20m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: a is dropping hints for a multi-master replica.
+              runbook_url: docs/operations/runbook.md#evenkeelhintsdropped
+
+  - name: EvenkeelClockSkew
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", kind="clock_skew"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="clock_skew"}', values: 0x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="peer_down"}', values: 1x60}
+      - {series: 'evenkeel_clock_alarms_total{job="evenkeel", instance="b"}', values: 3x60}
+      - {series: 'evenkeel_clock_alarms_total{job="evenkeel", instance="c"}', values: 0 1x59}
+    alert_rule_test:
+      - {alertname: EvenkeelClockSkew, eval_time: 4m, exp_alerts: []}
+      - alertname: EvenkeelClockSkew
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: The clock of a disagrees with that of a member.
+              runbook_url: docs/operations/runbook.md#evenkeelclockskew
+          - exp_labels: {severity: warning, job: evenkeel, instance: c}
+            exp_annotations:
+              summary: The clock of c disagrees with that of a member.
+              runbook_url: docs/operations/runbook.md#evenkeelclockskew
+
+  - name: EvenkeelMembershipOrSettings
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", kind="settings_differ"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="settings_differ"}', values: 0x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="peer_down"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: EvenkeelMembershipOrSettings, eval_time: 29m, exp_alerts: []}
+      - alertname: EvenkeelMembershipOrSettings
+        eval_time: 31m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a, kind: settings_differ}
+            exp_annotations:
+              summary: a has had the condition settings_differ for 30 minutes.
+              runbook_url: docs/operations/runbook.md#evenkeelmembershiporsettings
+
+  - name: EvenkeelDiskNearlyFull
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="a"}', values: 85x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="a"}', values: 90x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="a"}', values: 10x60}
+      - {series: 'evenkeel_log_live_bytes{job="evenkeel", instance="b"}', values: 40x60}
+      - {series: 'evenkeel_log_size_bytes{job="evenkeel", instance="b"}', values: 90x60}
+      - {series: 'evenkeel_log_free_bytes{job="evenkeel", instance="b"}', values: 10x60}
+    alert_rule_test:
+      - {alertname: EvenkeelDiskNearlyFull, eval_time: 9m, exp_alerts: []}
+      - alertname: EvenkeelDiskNearlyFull
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: Live data fills more than 80 % of the log of a.
+              runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+
+  - name: EvenkeelDiskFull
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", kind="disk_full"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="disk_full"}', values: 0x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="peer_down"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: EvenkeelDiskFull, eval_time: 0m, exp_alerts: []}
+      - alertname: EvenkeelDiskFull
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: evenkeel, instance: a, kind: disk_full}
+            exp_annotations:
+              summary: The disk of a is full and writes are refused.
+              runbook_url: docs/operations/runbook.md#evenkeeldiskfull
+
+  - name: EvenkeelDiskStalled
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", kind="disk_stalled"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="disk_stalled"}', values: 0x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="peer_down"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: EvenkeelDiskStalled, eval_time: 0m, exp_alerts: []}
+      - alertname: EvenkeelDiskStalled
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: evenkeel, instance: a, kind: disk_stalled}
+            exp_annotations:
+              summary: The disk of a does not complete writes.
+              runbook_url: docs/operations/runbook.md#evenkeeldiskstalled
+
+  - name: EvenkeelSlowFsync
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_fsync_duration_seconds_bucket{job="evenkeel", instance="a", le="0.1"}', values: 0+90x60}
+      - {series: 'evenkeel_fsync_duration_seconds_bucket{job="evenkeel", instance="a", le="0.25"}', values: 0+100x60}
+      - {series: 'evenkeel_fsync_duration_seconds_bucket{job="evenkeel", instance="a", le="+Inf"}', values: 0+100x60}
+      - {series: 'evenkeel_fsync_duration_seconds_bucket{job="evenkeel", instance="b", le="0.1"}', values: 0+999x60}
+      - {series: 'evenkeel_fsync_duration_seconds_bucket{job="evenkeel", instance="b", le="0.25"}', values: 0+1000x60}
+      - {series: 'evenkeel_fsync_duration_seconds_bucket{job="evenkeel", instance="b", le="+Inf"}', values: 0+1000x60}
+    alert_rule_test:
+      - {alertname: EvenkeelSlowFsync, eval_time: 9m, exp_alerts: []}
+      - alertname: EvenkeelSlowFsync
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: The 99th percentile of the fsync latency on a is above 100 ms.
+              runbook_url: docs/operations/runbook.md#evenkeelslowfsync
+
+  - name: EvenkeelMemoryFull
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", kind="memory_full"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="memory_full"}', values: 0x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="peer_down"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: EvenkeelMemoryFull, eval_time: 0m, exp_alerts: []}
+      - alertname: EvenkeelMemoryFull
+        eval_time: 2m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: evenkeel, instance: a, kind: memory_full}
+            exp_annotations:
+              summary: A keyspace on a exceeds its memory budget and writes are refused.
+              runbook_url: docs/operations/runbook.md#evenkeelmemoryfull
+
+  - name: EvenkeelProcessMemoryHigh
+    interval: 1m
+    input_series:
+      - {series: 'process_resident_memory_bytes{job="evenkeel", instance="a"}', values: 95x60}
+      - {series: 'evenkeel_system_memory_bytes{job="evenkeel", instance="a"}', values: 100x60}
+      - {series: 'process_resident_memory_bytes{job="evenkeel", instance="b"}', values: 80x60}
+      - {series: 'evenkeel_system_memory_bytes{job="evenkeel", instance="b"}', values: 100x60}
+      - {series: 'process_resident_memory_bytes{job="evenkeel", instance="c"}', values: 80x60}
+      - {series: 'evenkeel_system_memory_bytes{job="evenkeel", instance="c"}', values: 0x60}
+    alert_rule_test:
+      - {alertname: EvenkeelProcessMemoryHigh, eval_time: 9m, exp_alerts: []}
+      - alertname: EvenkeelProcessMemoryHigh
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: a uses more than 90 % of the memory of its machine or cgroup.
+              runbook_url: docs/operations/runbook.md#evenkeelprocessmemoryhigh
+
+  - name: EvenkeelCorruptionFound
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_corrupt_reads_total{job="evenkeel", instance="a"}', values: 0x4 1x55}
+      - {series: 'evenkeel_scrub_corrupt_values_total{job="evenkeel", instance="c"}', values: 0x4 1x55}
+      - {series: 'evenkeel_cache_disk_corrupt_reads_total{job="evenkeel", instance="d"}', values: 0x4 1x55}
+      - {series: 'evenkeel_corrupt_reads_total{job="evenkeel", instance="b"}', values: 0x60}
+      - {series: 'evenkeel_scrub_corrupt_values_total{job="evenkeel", instance="b"}', values: 0x60}
+      - {series: 'evenkeel_cache_disk_corrupt_reads_total{job="evenkeel", instance="b"}', values: 0x60}
+    alert_rule_test:
+      - {alertname: EvenkeelCorruptionFound, eval_time: 4m, exp_alerts: []}
+      - alertname: EvenkeelCorruptionFound
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: a has found corrupt data on its disk.
+              runbook_url: docs/operations/runbook.md#evenkeelcorruptionfound
+          - exp_labels: {severity: warning, job: evenkeel, instance: c}
+            exp_annotations:
+              summary: c has found corrupt data on its disk.
+              runbook_url: docs/operations/runbook.md#evenkeelcorruptionfound
+          - exp_labels: {severity: warning, job: evenkeel, instance: d}
+            exp_annotations:
+              summary: d has found corrupt data on its disk.
+              runbook_url: docs/operations/runbook.md#evenkeelcorruptionfound
+
+  - name: EvenkeelDataNotRepaired
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", kind="data_damaged"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="data_damaged"}', values: 0x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="peer_down"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: EvenkeelDataNotRepaired, eval_time: 14m, exp_alerts: []}
+      - alertname: EvenkeelDataNotRepaired
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: evenkeel, instance: a, kind: data_damaged}
+            exp_annotations:
+              summary: a has been waiting for intact copies of its data for 15 minutes.
+              runbook_url: docs/operations/runbook.md#evenkeeldatanotrepaired
+
+  - name: EvenkeelCacheDiskDisabled
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_cache_disk_enabled{job="evenkeel", instance="a"}', values: 0x60}
+      - {series: 'evenkeel_cache_disk_enabled{job="evenkeel", instance="b"}', values: 0x3 1x56}
+    alert_rule_test:
+      - {alertname: EvenkeelCacheDiskDisabled, eval_time: 14m, exp_alerts: []}
+      - alertname: EvenkeelCacheDiskDisabled
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a}
+            exp_annotations:
+              summary: The cache disk tier of a is not in use.
+              runbook_url: docs/operations/runbook.md#evenkeelcachediskdisabled
+
+  - name: EvenkeelCertificateExpiring
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_certificate_expiry_timestamp_seconds{job="evenkeel", instance="a", certificate="node"}', values: 1000000x60}
+      - {series: 'evenkeel_certificate_expiry_timestamp_seconds{job="evenkeel", instance="b", certificate="node"}', values: 2000000x60}
+    alert_rule_test:
+      - {alertname: EvenkeelCertificateExpiring, eval_time: 9m, exp_alerts: []}
+      - alertname: EvenkeelCertificateExpiring
+        eval_time: 11m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a, certificate: node}
+            exp_annotations:
+              summary: The certificate node of a expires in less than 14 days.
+              runbook_url: docs/operations/runbook.md#evenkeelcertificateexpiring
+
+  - name: EvenkeelLoginFailures
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_denials_total{job="evenkeel", instance="a", reason="login_failed"}', values: 0+20x60}
+      - {series: 'evenkeel_denials_total{job="evenkeel", instance="b", reason="login_failed"}', values: 0+1x60}
+      - {series: 'evenkeel_denials_total{job="evenkeel", instance="b", reason="forbidden"}', values: 0+100x60}
+    alert_rule_test:
+      - {alertname: EvenkeelLoginFailures, eval_time: 9m, exp_alerts: []}
+      - alertname: EvenkeelLoginFailures
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a, reason: login_failed}
+            exp_annotations:
+              summary: a refuses more than six logins a minute.
+              runbook_url: docs/operations/runbook.md#evenkeelloginfailures
+
+  - name: EvenkeelLogLinesDropped
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_logging_dropped_lines_total{job="evenkeel", instance="a", sink="syslog"}', values: 0+10x60}
+      - {series: 'evenkeel_logging_dropped_lines_total{job="evenkeel", instance="b", sink="syslog"}', values: 0 0 50x58}
+    alert_rule_test:
+      - {alertname: EvenkeelLogLinesDropped, eval_time: 9m, exp_alerts: []}
+      - alertname: EvenkeelLogLinesDropped
+        eval_time: 15m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel, instance: a, sink: syslog}
+            exp_annotations:
+              summary: a is dropping log lines for the sink syslog.
+              runbook_url: docs/operations/runbook.md#evenkeelloglinesdropped

@@ -1,0 +1,203 @@
+# Prometheus alert rules. docs/operations/runbook.md has an entry for each alert.
+groups:
+  - name: evenkeel-availability
+    rules:
+      - alert: EvenkeelNodeDown
+        expr: up{job=~"evenkeel.*"} == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "Prometheus cannot scrape {{ $labels.instance }}."
+          runbook_url: docs/operations/runbook.md#evenkeelnodedown
+      - alert: EvenkeelMemberUnreachable
+        expr: min by (job, member) (evenkeel_member_up) == 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "At least one node cannot reach the member {{ $labels.member }}."
+          runbook_url: docs/operations/runbook.md#evenkeelmemberunreachable
+      - alert: EvenkeelNoQuorum
+        expr: evenkeel_conditions{kind="no_quorum"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot reach a majority of the members."
+          runbook_url: docs/operations/runbook.md#evenkeelnoquorum
+      - alert: EvenkeelShardWithoutLeader
+        expr: min by (job, keyspace) (evenkeel_keyspace_shards_leaderless) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Shards of the keyspace {{ $labels.keyspace }} have no leader."
+          runbook_url: docs/operations/runbook.md#evenkeelshardwithoutleader
+      - alert: EvenkeelNodeNotReady
+        expr: evenkeel_ready == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has not been ready for 10 minutes."
+          runbook_url: docs/operations/runbook.md#evenkeelnodenotready
+      - alert: EvenkeelNodeRestarting
+        expr: changes(process_start_time_seconds[30m]) > 2 and on (job, instance) evenkeel_build_info
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has restarted more than twice in 30 minutes."
+          runbook_url: docs/operations/runbook.md#evenkeelnoderestarting
+
+  - name: evenkeel-requests
+    rules:
+      - alert: EvenkeelHighErrorRate
+        expr: |-
+          sum by (job, instance) (rate(evenkeel_request_errors_total{class=~"read|write|scan", code=~"unavailable|outcome_unknown|out_of_capacity|internal"}[5m]))
+          / sum by (job, instance) (rate(evenkeel_requests_total{class=~"read|write|scan"}[5m])) > 0.05
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "More than 5 % of the requests to {{ $labels.instance }} fail because of the cluster."
+          runbook_url: docs/operations/runbook.md#evenkeelhigherrorrate
+      - alert: EvenkeelHighLatency
+        expr: histogram_quantile(0.99, sum by (job, instance, class, le) (rate(evenkeel_request_duration_seconds_bucket{class=~"read|write"}[5m]))) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The 99th percentile of the {{ $labels.class }} latency on {{ $labels.instance }} is above 500 ms."
+          runbook_url: docs/operations/runbook.md#evenkeelhighlatency
+      - alert: EvenkeelConnectionsNearLimit
+        expr: evenkeel_connections / evenkeel_connections_limit > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses more than 90 % of its client connections."
+          runbook_url: docs/operations/runbook.md#evenkeelconnectionsnearlimit
+
+  - name: evenkeel-replication
+    rules:
+      - alert: EvenkeelFrequentElections
+        expr: changes(evenkeel_elections_won_total[15m]) > 5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps winning elections, so leaders are not stable."
+          runbook_url: docs/operations/runbook.md#evenkeelfrequentelections
+      - alert: EvenkeelReplicationLag
+        expr: evenkeel_replication_lag_entries > 10000 and evenkeel_members_connected == evenkeel_members
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "A follower of {{ $labels.instance }} is more than 10,000 entries behind."
+          runbook_url: docs/operations/runbook.md#evenkeelreplicationlag
+      - alert: EvenkeelHintsDropped
+        expr: rate(evenkeel_multi_master_hints_dropped_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is dropping hints for a multi-master replica."
+          runbook_url: docs/operations/runbook.md#evenkeelhintsdropped
+      - alert: EvenkeelClockSkew
+        expr: |-
+          sum by (job, instance) (evenkeel_conditions{kind="clock_skew"}) > 0
+          or sum by (job, instance) (increase(evenkeel_clock_alarms_total[15m])) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The clock of {{ $labels.instance }} disagrees with that of a member."
+          runbook_url: docs/operations/runbook.md#evenkeelclockskew
+      - alert: EvenkeelMembershipOrSettings
+        expr: evenkeel_conditions{kind=~"settings_differ|peer_refused|waiting_for_member|join_blocked"} > 0
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has had the condition {{ $labels.kind }} for 30 minutes."
+          runbook_url: docs/operations/runbook.md#evenkeelmembershiporsettings
+
+  - name: evenkeel-storage
+    rules:
+      - alert: EvenkeelDiskNearlyFull
+        expr: evenkeel_log_live_bytes / (evenkeel_log_size_bytes + evenkeel_log_free_bytes) > 0.8
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Live data fills more than 80 % of the log of {{ $labels.instance }}."
+          runbook_url: docs/operations/runbook.md#evenkeeldisknearlyfull
+      - alert: EvenkeelDiskFull
+        expr: evenkeel_conditions{kind="disk_full"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is full and writes are refused."
+          runbook_url: docs/operations/runbook.md#evenkeeldiskfull
+      - alert: EvenkeelDiskStalled
+        expr: evenkeel_conditions{kind="disk_stalled"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} does not complete writes."
+          runbook_url: docs/operations/runbook.md#evenkeeldiskstalled
+      - alert: EvenkeelSlowFsync
+        expr: histogram_quantile(0.99, rate(evenkeel_fsync_duration_seconds_bucket[5m])) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The 99th percentile of the fsync latency on {{ $labels.instance }} is above 100 ms."
+          runbook_url: docs/operations/runbook.md#evenkeelslowfsync
+      - alert: EvenkeelMemoryFull
+        expr: evenkeel_conditions{kind="memory_full"} > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A keyspace on {{ $labels.instance }} exceeds its memory budget and writes are refused."
+          runbook_url: docs/operations/runbook.md#evenkeelmemoryfull
+      - alert: EvenkeelProcessMemoryHigh
+        expr: process_resident_memory_bytes / (evenkeel_system_memory_bytes > 0) > 0.9
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses more than 90 % of the memory of its machine or cgroup."
+          runbook_url: docs/operations/runbook.md#evenkeelprocessmemoryhigh
+      - alert: EvenkeelCorruptionFound
+        expr: |-
+          increase(evenkeel_corrupt_reads_total[1h]) > 0
+          or increase(evenkeel_scrub_corrupt_values_total[1h]) > 0
+          or increase(evenkeel_cache_disk_corrupt_reads_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has found corrupt data on its disk."
+          runbook_url: docs/operations/runbook.md#evenkeelcorruptionfound
+      - alert: EvenkeelDataNotRepaired
+        expr: evenkeel_conditions{kind="data_damaged"} > 0
+        for: 15m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} has been waiting for intact copies of its data for 15 minutes."
+          runbook_url: docs/operations/runbook.md#evenkeeldatanotrepaired
+      - alert: EvenkeelCacheDiskDisabled
+        expr: evenkeel_cache_disk_enabled == 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cache disk tier of {{ $labels.instance }} is not in use."
+          runbook_url: docs/operations/runbook.md#evenkeelcachediskdisabled
+
+  - name: evenkeel-security
+    rules:
+      - alert: EvenkeelCertificateExpiring
+        expr: evenkeel_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate {{ $labels.certificate }} of {{ $labels.instance }} expires in less than 14 days."
+          runbook_url: docs/operations/runbook.md#evenkeelcertificateexpiring
+      - alert: EvenkeelLoginFailures
+        expr: rate(evenkeel_denials_total{reason="login_failed"}[5m]) > 0.1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} refuses more than six logins a minute."
+          runbook_url: docs/operations/runbook.md#evenkeelloginfailures
+      - alert: EvenkeelLogLinesDropped
+        expr: rate(evenkeel_logging_dropped_lines_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is dropping log lines for the sink {{ $labels.sink }}."
+          runbook_url: docs/operations/runbook.md#evenkeelloglinesdropped
