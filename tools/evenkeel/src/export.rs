@@ -104,7 +104,7 @@ async fn write_backup(
     encryption_key: Option<String>,
 ) -> Result<Report, Failure> {
     let log = export.report().clone();
-    let entries = export.keyspaces().to_vec();
+    let entries = export.keyspaces();
     let manifest = keyspaces::manifest(entries.iter().map(definition).collect());
     target.write(&manifest.encode())?;
     let mut streams = vec![(DEFAULT_NAME, KeyspaceId(0), log.shard_count)];

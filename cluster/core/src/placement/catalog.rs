@@ -51,6 +51,9 @@ pub const MEMORY_BYTES_MIN: u64 = 64 * 1024;
 pub const DEFAULT_TTL_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
 /// The name of the primary-replica keyspace that a new cluster starts with.
 pub const SHARED_NAME: &str = "shared";
+/// The name of the system keyspace, which holds the cluster's own data. `check_name` rejects it, so
+/// no other keyspace can have it.
+pub const SYSTEM_NAME: &str = "_system";
 
 /// Identifies a keyspace for the lifetime of the cluster. 0 is the keyspace `default`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
@@ -107,9 +110,9 @@ pub struct Catalog {
 pub struct KeyspaceEntry {
     /// The keyspace's id.
     pub id: KeyspaceId,
-    /// The number passed to `SELECT`.
+    /// The number passed to `SELECT`. The system keyspace has none, and stores 0.
     pub number: u8,
-    /// The name, which starts with a letter.
+    /// The name, which starts with a letter or is `SYSTEM_NAME`.
     pub name: String,
     /// How the keyspace is replicated.
     pub mode: Mode,
@@ -188,9 +191,19 @@ impl Catalog {
         self.flush_count
     }
 
-    /// Returns the keyspaces, sorted by id.
+    /// Returns all keyspaces, including the system keyspace, sorted by id.
     pub fn keyspaces(&self) -> &[KeyspaceEntry] {
         &self.keyspaces
+    }
+
+    /// Iterates over the keyspaces that clients can use, sorted by id.
+    pub fn client_keyspaces(&self) -> impl Iterator<Item = &KeyspaceEntry> {
+        self.keyspaces.iter().filter(|keyspace| !keyspace.is_system())
+    }
+
+    /// Returns the system keyspace, once it has been created.
+    pub fn system(&self) -> Option<&KeyspaceEntry> {
+        self.keyspaces.iter().find(|keyspace| keyspace.is_system())
     }
 
     /// Returns the keyspace with this id.
@@ -198,14 +211,14 @@ impl Catalog {
         self.index_of(id).map(|index| &self.keyspaces[index])
     }
 
-    /// Returns the keyspace with this name.
+    /// Returns the keyspace that clients know by this name.
     pub fn named(&self, name: &str) -> Option<&KeyspaceEntry> {
-        self.keyspaces.iter().find(|keyspace| keyspace.name == name)
+        self.client_keyspaces().find(|keyspace| keyspace.name == name)
     }
 
     /// Returns the keyspace with this `SELECT` number.
     pub fn numbered(&self, number: u8) -> Option<&KeyspaceEntry> {
-        self.keyspaces.iter().find(|keyspace| keyspace.number == number)
+        self.client_keyspaces().find(|keyspace| keyspace.number == number)
     }
 
     /// Returns a shard's placement.
@@ -279,7 +292,15 @@ impl Catalog {
                 return Err(invalid("keyspace ids must increase"));
             }
             previous = keyspace.id;
-            check_unused(map, &self.keyspaces[..index], &keyspace.name, keyspace.number)?;
+            let earlier = &self.keyspaces[..index];
+            if !keyspace.is_system() {
+                check_name(&keyspace.name)?;
+                check_unused(map, earlier, &keyspace.name, keyspace.number)?;
+            } else if earlier.iter().any(KeyspaceEntry::is_system) {
+                return Err(CatalogError::NameInUse(SYSTEM_NAME.to_owned()).into());
+            } else if (keyspace.number, keyspace.mode) != (0, Mode::Paxos) {
+                return Err(invalid("the system keyspace is a Paxos keyspace without a number"));
+            }
             keyspace.validate(map)?;
         }
         match self.shards().count() {
@@ -297,6 +318,11 @@ impl Catalog {
 }
 
 impl KeyspaceEntry {
+    /// Returns whether this is the system keyspace, which no client can use.
+    pub fn is_system(&self) -> bool {
+        self.name == SYSTEM_NAME
+    }
+
     /// Returns the shard that owns a hash slot. Returns 0 in a local keyspace.
     pub fn shard_of(&self, slot: u16) -> u16 {
         (usize::from(slot) * self.shards.len() / usize::from(SLOT_COUNT)) as u16
@@ -311,7 +337,6 @@ impl KeyspaceEntry {
     }
 
     fn validate(&self, map: &PlacementMap) -> Result<(), MapError> {
-        check_name(&self.name)?;
         if self.memory_bytes_max < MEMORY_BYTES_MIN {
             return Err(invalid(format!(
                 "a memory budget of {} bytes is too small: the minimum is 64 KiB",

@@ -27,6 +27,7 @@ use crate::transport::Peers;
 
 mod keyspaces;
 mod nodes;
+mod system;
 
 /// How long to wait for a leader transfer, or for a newer map to reach this node.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
@@ -182,6 +183,7 @@ impl Admin {
             }
         })
         .await?;
+        self.wait_for_system_voters().await;
         for state in self.shard_states().await {
             if state.leader.as_deref() == Some(name) {
                 // If no voter can take over now, leadership moves when this node stops being a
@@ -218,6 +220,7 @@ impl Admin {
             Ok(catalog::plan::balance(map, &named().collect::<Result<Vec<_>, _>>()?))
         })
         .await?;
+        self.wait_for_system_voters().await;
         if decided.shards.is_empty() {
             for shards in self.placement.consensus_keyspaces() {
                 self.spread_leaders(shards, without).await?;

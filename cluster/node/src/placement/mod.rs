@@ -180,6 +180,11 @@ impl Placement {
         std::iter::once(self.context.default_shards()).chain(others.map(Shards::of)).collect()
     }
 
+    /// Returns the shards of the system keyspace, once it has been created.
+    pub(crate) fn system_shards(&self) -> Option<Shards> {
+        self.map().catalog().system().map(Shards::of)
+    }
+
     /// Returns whether a group's keyspace is missing from the map.
     pub(crate) fn is_dropped(&self, number: u32) -> bool {
         keyspace_of(number) != DEFAULT_ID && self.map().catalog().get(keyspace_of(number)).is_none()

@@ -42,7 +42,7 @@ impl Routes {
         self.0.iter().for_each(|route| route.set(None));
         set(KEYSPACE_DEFAULT, Route::Consensus(Shards::of_default(map.shards().len() as u32)));
         set(KEYSPACE_CACHE, Route::Cache);
-        for entry in map.catalog().keyspaces() {
+        for entry in map.catalog().client_keyspaces() {
             match entry.mode {
                 Mode::Paxos => set(entry.number, Route::Consensus(Shards::of(entry))),
                 Mode::PrimaryReplica => set(entry.number, Route::PrimaryReplica(entry.id)),

@@ -131,10 +131,10 @@ impl Export {
         &self.report
     }
 
-    /// Returns the keyspaces of the placement map's catalog. Only a Paxos keyspace has keys in the
-    /// log.
-    pub fn keyspaces(&self) -> &[KeyspaceEntry] {
-        self.map.as_ref().map_or(&[], |map| map.catalog().keyspaces())
+    /// Returns the keyspaces of the placement map's catalog, without the system keyspace. Only a
+    /// Paxos keyspace has keys in the log.
+    pub fn keyspaces(&self) -> Vec<KeyspaceEntry> {
+        self.map.iter().flat_map(|map| map.catalog().client_keyspaces()).cloned().collect()
     }
 
     /// Passes the keys of a shard of `default` to `write`, as parts of a backup.

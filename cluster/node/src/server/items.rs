@@ -87,7 +87,7 @@ impl Node {
 }
 
 /// Returns the key, the condition and the commands of an operation.
-fn transaction_of(command: &ItemCommand) -> (&Bytes, ItemCondition, Vec<OwnedCommand>) {
+pub(super) fn transaction_of(command: &ItemCommand) -> (&Bytes, ItemCondition, Vec<OwnedCommand>) {
     let word = |word: &'static str| Bytes::from_static(word.as_bytes());
     let on = |name, key: &Bytes| OwnedCommand { arguments: vec![word(name), key.clone()] };
     match command {
@@ -114,7 +114,11 @@ fn transaction_of(command: &ItemCommand) -> (&Bytes, ItemCondition, Vec<OwnedCom
     }
 }
 
-fn interpret(command: &ItemCommand, reply: Reply, mask: u64) -> Result<ItemReply, RequestError> {
+pub(super) fn interpret(
+    command: &ItemCommand,
+    reply: Reply,
+    mask: u64,
+) -> Result<ItemReply, RequestError> {
     let replies = match reply.into_result()? {
         Reply::NullArray => return Ok(ItemReply::ConditionFailed),
         Reply::Array(replies) => replies,

@@ -52,7 +52,8 @@ impl Node {
         built_in.map(|it| it.number).or_else(|| Some(map.catalog().named(name)?.number))
     }
 
-    /// Returns all keyspaces, sorted by number. Takes time linear in the number of shards.
+    /// Returns the keyspaces that clients can use, sorted by number. Takes time linear in the
+    /// number of shards.
     pub fn keyspaces(&self) -> Vec<KeyspaceInfo> {
         let [default, cache] = self.built_in_statuses();
         let default = KeyspaceInfo {
@@ -63,7 +64,7 @@ impl Node {
         let mut keyspaces = vec![default, KeyspaceInfo::new(KEYSPACE_CACHE, Mode::Local, cache)];
         let map = self.placement.map();
         keyspaces
-            .extend(map.catalog().keyspaces().iter().map(|entry| self.describe_keyspace(entry)));
+            .extend(map.catalog().client_keyspaces().map(|entry| self.describe_keyspace(entry)));
         keyspaces.sort_by_key(|keyspace| keyspace.number);
         keyspaces
     }

@@ -35,6 +35,7 @@ mod keyspaces;
 mod multi_master;
 mod startup;
 mod status;
+mod system;
 mod wiring;
 
 /// A running member of a cluster.

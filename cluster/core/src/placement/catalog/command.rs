@@ -87,7 +87,9 @@ impl Catalog {
             Change::CountFlush => self.flush_count = self.flush_count.saturating_add(1),
             Change::Drop(id) => {
                 let index = self.index_of(*id).ok_or(CatalogError::UnknownKeyspace(*id))?;
-                self.keyspaces.remove(index);
+                if self.keyspaces.remove(index).is_system() {
+                    return Err(invalid("the system keyspace cannot be dropped"));
+                }
             }
             Change::SetReplicas(shards) => {
                 for (id, replicas) in shards {

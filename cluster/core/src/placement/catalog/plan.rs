@@ -8,8 +8,8 @@ use alloc::vec::Vec;
 
 use super::{
     CatalogError, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, Mode, NUMBER_MIN, Primary,
-    SHARD_COUNT_MAX, SHARED_NAME, Shard, ShardId, VERSION_KEYSPACES, check_name, check_unused,
-    invalid,
+    SHARD_COUNT_MAX, SHARED_NAME, SYSTEM_NAME, Shard, ShardId, VERSION_KEYSPACES, check_name,
+    check_unused, invalid,
 };
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::{MapError, PlacementMap, VOTER_COUNT_MAX, VOTER_COUNT_WANTED, score};
@@ -26,6 +26,8 @@ pub const PRIMARY_REPLICA_SHARD_COUNT_DEFAULT: u16 = 32;
 pub const PRIMARY_REPLICA_COPIES_DEFAULT: u8 = 2;
 /// The default number of shards of a multi-master keyspace.
 pub const MULTI_MASTER_SHARD_COUNT_DEFAULT: u16 = 16;
+/// The memory budget of the system keyspace on each node, in bytes.
+const SYSTEM_MEMORY_BYTES: u64 = 16 * 1024 * 1024;
 
 /// New assignments of shards to nodes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -55,7 +57,26 @@ pub fn create(
     let number = options.number.or(free);
     let number = number.ok_or_else(|| invalid("all 256 keyspace numbers are in use: drop one"))?;
     check_unused(map, catalog.keyspaces(), name, number)?;
-    let id = catalog.last_id.0.checked_add(1);
+    new_entry(map, (name, number), mode, options)
+}
+
+/// Plans the system keyspace, which has one Paxos shard.
+///
+/// # Errors
+/// No keyspace id is left.
+pub fn create_system(map: &PlacementMap) -> Result<KeyspaceEntry, MapError> {
+    let (shards, memory_bytes_max) = (Some(1), Some(SYSTEM_MEMORY_BYTES));
+    let options = KeyspaceOptions { shards, memory_bytes_max, ..KeyspaceOptions::default() };
+    new_entry(map, (SYSTEM_NAME, 0), Mode::Paxos, &options)
+}
+
+fn new_entry(
+    map: &PlacementMap,
+    (name, number): (&str, u8),
+    mode: Mode,
+    options: &KeyspaceOptions,
+) -> Result<KeyspaceEntry, MapError> {
+    let id = map.catalog().last_id.0.checked_add(1);
     let id = id.ok_or_else(|| invalid("the cluster has used all of its 65535 keyspace ids"))?;
     let (replicas, shard_count) = match mode {
         Mode::Paxos => (VOTER_COUNT_WANTED as u8, PAXOS_SHARD_COUNT_DEFAULT),

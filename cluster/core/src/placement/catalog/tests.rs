@@ -195,3 +195,22 @@ fn a_multi_master_shard_keeps_its_previous_replicas_until_the_move_is_finished()
     assert_eq!((shard.is_moving(), shard.generation), (false, 3));
     assert_eq!(map.catalog().vote_count(leaver), copy_count - 1);
 }
+
+#[test]
+fn the_system_keyspace_has_no_name_or_number_for_clients_and_is_permanent() {
+    let mut map = upgraded(4);
+    let system = plan::create_system(&map).expect("valid");
+    apply(&mut map, Change::Create(system.clone())).expect("valid");
+    let catalog = map.catalog();
+    assert_eq!(catalog.system(), Some(&system));
+    assert_eq!((catalog.named(SYSTEM_NAME), catalog.numbered(system.number)), (None, None));
+    assert_eq!(create(&mut map, "first", Mode::Paxos).number, NUMBER_MIN);
+
+    assert!(plan::create(&map, SYSTEM_NAME, Mode::Paxos, &KeyspaceOptions::default()).is_err());
+    let second = plan::create_system(&map).expect("valid");
+    assert!(apply(&mut map, Change::Create(second)).is_err());
+    assert!(apply(&mut map, Change::Drop(system.id)).is_err());
+
+    let moves = plan::drain(&map, system.shards[0].replicas.voters[0], |_| true);
+    assert!(moves.shards.iter().any(|(shard, _)| shard.keyspace == system.id));
+}

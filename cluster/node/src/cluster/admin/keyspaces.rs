@@ -50,6 +50,12 @@ impl Admin {
                     .await?;
             }
         }
+        self.wait_for_spread().await;
+        Ok(())
+    }
+
+    /// Waits for the connected members to have this node's map, up to `SPREAD_TIMEOUT`.
+    pub(super) async fn wait_for_spread(&self) {
         let epoch = self.placement.map().epoch();
         let spread = async {
             while !self.peers.have_map_epoch(epoch) {
@@ -57,7 +63,6 @@ impl Admin {
             }
         };
         let _others_follow_later = runtime::timeout(SPREAD_TIMEOUT, spread).await;
-        Ok(())
     }
 
     /// Commits the new assignments of shards that `build` plans.
@@ -100,7 +105,7 @@ impl Admin {
     }
 
     /// Plans to raise the cluster version. Fails unless every member is known to support it.
-    fn plan_version(
+    pub(super) fn plan_version(
         &self,
         map: &PlacementMap,
         version: u32,
@@ -125,7 +130,7 @@ impl Admin {
 
     /// Plans a change and commits it. Plans again if the map has changed meanwhile. `build` returns
     /// `None` if the map needs no change.
-    async fn change_catalog(
+    pub(super) async fn change_catalog(
         &self,
         mut build: impl FnMut(&PlacementMap) -> Result<Option<Change>, RequestError>,
     ) -> Result<(), RequestError> {
@@ -185,6 +190,6 @@ fn check_eviction(options: &KeyspaceOptions) -> Result<(), RequestError> {
     }
 }
 
-fn rejected(refusal: MapError) -> RequestError {
+pub(super) fn rejected(refusal: MapError) -> RequestError {
     ErrorKind::Rejected.error(refusal)
 }

@@ -137,6 +137,7 @@ impl Admin {
     /// Checks that a node can be removed safely.
     async fn check_removal(self: &Rc<Self>, name: &str) -> Result<(), RequestError> {
         self.check_majority_without(name)?;
+        self.wait_for_system_voters().await;
         let mut states = Vec::new();
         for shards in self.placement.consensus_keyspaces() {
             states.extend(shards.groups().zip(self.shard_states_of(shards).await));

@@ -76,10 +76,13 @@ impl Router {
         }
     }
 
-    /// Runs `FLUSHALL`: deletes the keys of every Paxos keyspace, and then those in memory.
+    /// Runs `FLUSHALL`: deletes the keys of every Paxos keyspace but the system keyspace, and then
+    /// those in memory.
     pub(super) async fn flush_all(&self, caller: &Caller) -> Reply {
         let mut has_deleted = false;
-        for group in self.placement.consensus_keyspaces().into_iter().flat_map(Shards::groups) {
+        let mut keyspaces = self.placement.consensus_keyspaces();
+        keyspaces.retain(|shards| Some(*shards) != self.placement.system_shards());
+        for group in keyspaces.into_iter().flat_map(Shards::groups) {
             let reply = self.flush_group(group, caller, &mut has_deleted).await;
             if matches!(reply, Reply::Error(_)) && !self.placement.is_dropped(group) {
                 return combine_outcome(reply, has_deleted);

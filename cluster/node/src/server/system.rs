@@ -1,0 +1,76 @@
+//! The node's interface to the system keyspace, which holds the cluster's own data.
+//!
+//! **Invariant.** The system keyspace has no number, so no other method can read or write its keys.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_wire::error::{ErrorKind, RequestError};
+
+use crate::api::{ItemCommand, ItemCondition, ItemReply};
+use crate::context::{PLACEMENT_GROUP, Shards};
+use crate::pipeline::PipelineOrder;
+use crate::server::Node;
+use crate::server::items::{interpret, transaction_of};
+use crate::state_machine::ABSENT;
+
+impl Node {
+    /// Returns whether this node's placement map has the system keyspace.
+    pub fn has_system_keyspace(&self) -> bool {
+        self.placement.system_shards().is_some()
+    }
+
+    /// Like `execute_item`, in the system keyspace. The first write creates that keyspace.
+    ///
+    /// # Errors
+    /// The error says whether a write was not applied or its outcome is unknown.
+    pub async fn execute_system_item(
+        self: &Rc<Node>,
+        command: ItemCommand,
+    ) -> Result<ItemReply, RequestError> {
+        if !matches!(command, ItemCommand::Get { .. }) {
+            self.admin.create_system_keyspace().await?;
+        }
+        let Some(shards) = self.system_shards()? else { return Ok(ItemReply::NotFound) };
+        let (key, condition, commands) = transaction_of(&command);
+        let watches = match condition {
+            ItemCondition::Version(version) => vec![(key.clone(), version)],
+            _ => Vec::new(),
+        };
+        let execution = self.router.transaction(shards, commands, watches, &order());
+        interpret(&command, execution.reply().await, 0)
+    }
+
+    /// Returns the version of a key of the system keyspace without transferring its value, or `None`
+    /// if the key does not exist.
+    ///
+    /// # Errors
+    /// No leader answers.
+    pub async fn system_item_version(&self, key: Bytes) -> Result<Option<u64>, RequestError> {
+        let Some(shards) = self.system_shards()? else { return Ok(None) };
+        match self.router.watch(shards, &[key], &order()).await {
+            Ok(tokens) => Ok(tokens.first().copied().filter(|token| token & ABSENT == 0)),
+            Err(reply) => reply
+                .into_result()
+                .and_then(|_| Err(ErrorKind::InvalidPeerReply.error("an invalid key version"))),
+        }
+    }
+
+    /// Fails if the map lacks the system keyspace and may be outdated.
+    fn system_shards(&self) -> Result<Option<Shards>, RequestError> {
+        let shards = self.placement.system_shards();
+        let is_known = shards.is_some()
+            || self.placement.map().nodes().len() == 1
+            || self.leader_reports.leader_of(PLACEMENT_GROUP).is_some();
+        if is_known {
+            return Ok(shards);
+        }
+        Err(ErrorKind::NoLeader.error("the placement group has no leader"))
+    }
+}
+
+fn order() -> PipelineOrder {
+    let order = PipelineOrder::default();
+    order.set_never_redirects();
+    order
+}
