@@ -141,6 +141,10 @@ impl Service for Node {
         Node::keyspace_number(self, name)
     }
 
+    fn node(self: &Rc<Self>) -> Option<Rc<Node>> {
+        Some(Rc::clone(self))
+    }
+
     fn cluster_version(&self) -> u32 {
         Node::cluster_version(self)
     }

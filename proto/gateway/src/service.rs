@@ -15,6 +15,7 @@ use evenkeel_node::api::{
     MemoryUsage, Mode, MultiMasterStatus, NodeStatus, Operated, Operation, PipelineOrder,
     RepairReport, ShardState, SnapshotBegun, SummarySource, Topology, VersionedCommand, Watched,
 };
+use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand};
 use evenkeel_wire::error::{ErrorKind, RequestError};
@@ -147,6 +148,11 @@ pub trait Service: 'static {
     /// Returns the number of the keyspace with this name.
     fn keyspace_number(&self, name: &str) -> Option<u8> {
         (0..).zip(KEYSPACE_NAMES).find(|(_, known)| *known == name).map(|(number, _)| number)
+    }
+
+    /// Returns the node behind this service, which stores the users, roles and API keys.
+    fn node(self: &Rc<Self>) -> Option<Rc<Node>> {
+        None
     }
 
     /// Returns the cluster version.

@@ -111,6 +111,7 @@ fn rotate(dir: &Path, old: &Path, new: &Path) -> Result<(), Failure> {
     rotated.map_err(|error| to_failure(&error))?;
     // The disk tier has its own data key, which the old root key can decrypt.
     block_on(serve::discard_cache(dir))?;
+    crate::auth::local_copy::rotate_key(dir, old, new)?;
     let text = format!(
         "{}: now encrypted with root key {new_id}; root key {old_id} is no longer valid\n\
          Before starting the node, set `storage.encryption_key_file` to `{}`.\n",

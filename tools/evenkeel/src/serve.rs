@@ -102,7 +102,7 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
     };
     let keyspaces = either(create_declared, keyspaces::watch_budgets(&running.node, config));
     let background = either(reloader.run(&running.gateway, &certificates), keyspaces);
-    let background = either(background, auth::run(config, &running.node, &running.gateway));
+    let background = either(background, auth::run(config, &running.gateway));
     let Either::Left(stop) = either(stop_requested, background).await;
     notify("STOPPING=1");
     let ended = either(process::terminated(), running.shut_down(stop)).await;

@@ -95,7 +95,7 @@ impl ApiError {
     }
 
     /// Adapts the error to a request that cannot have changed anything.
-    pub(super) fn for_read(self) -> ApiError {
+    pub(crate) fn for_read(self) -> ApiError {
         let code = if self.code == Code::OutcomeUnknown { Code::Unavailable } else { self.code };
         code.error(self.message)
     }

@@ -70,7 +70,7 @@ pub(super) fn execute<S: Service>(ctx: &mut CommandContext<'_, S>) -> Option<Out
     Some(result.unwrap_or_else(|problem| Outcome::Reply(ErrorKind::Rejected.reply(problem))))
 }
 
-/// Adds `KEYSPACE` and `REPAIR` to the help of `EVENKEEL`, which is built from the command table.
+/// Adds the subcommands that the command table lacks to the help of `EVENKEEL`.
 pub(super) fn extend_help(command: &str, mut help: Reply) -> Reply {
     if let Reply::Array(lines) = &mut help
         && command.eq_ignore_ascii_case("evenkeel")
@@ -79,6 +79,8 @@ pub(super) fn extend_help(command: &str, mut help: Reply) -> Reply {
         lines.extend(["KEYSPACE", summary].map(Reply::simple));
         let summary = "    Synchronizes the replicas of a shard of a multi-master keyspace.";
         lines.extend(["REPAIR", summary].map(Reply::simple));
+        let summary = "    Manages users, roles and API keys; see EVENKEEL AUTH HELP.";
+        lines.extend(["AUTH", summary].map(Reply::simple));
     }
     help
 }

@@ -4,6 +4,7 @@
 
 use std::net::SocketAddr;
 
+use super::credentials::api_key::without_secret;
 use super::{Denial, Principal, Subject};
 use crate::clients::Client;
 use crate::protocol::Listener;
@@ -13,9 +14,9 @@ const QUOTE_SIZE_MAX: usize = 128;
 /// Maximum number of arguments of an admin action in its event.
 const ARGUMENT_COUNT_MAX: usize = 32;
 
-/// Returns a client's bytes as short printable ASCII.
+/// Returns a client's bytes as short printable ASCII, without the secret of an API key.
 pub(crate) fn quote(bytes: &[u8]) -> String {
-    let kept = &bytes[..bytes.len().min(QUOTE_SIZE_MAX)];
+    let kept = without_secret(&bytes[..bytes.len().min(QUOTE_SIZE_MAX)]);
     format!("{}{}", kept.escape_ascii(), if kept.len() < bytes.len() { "..." } else { "" })
 }
 

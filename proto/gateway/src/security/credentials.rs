@@ -1,16 +1,36 @@
 //! Checks API keys and tokens.
+//!
+//! | module | responsibility |
+//! | --- | --- |
+//! | `api_key` | the form of an API key, and its hash |
+//! | `accounts` | the users, roles and API keys, and the rules for changing them |
+//! | `store` | keeps them in the system keyspace, and follows their changes |
+//! | `token`, `token_keys` | JSON Web Tokens and the keys that verify them |
 
 use std::cell::Cell;
+use std::convert::Infallible;
+use std::rc::Rc;
 
-pub use self::api_key::{KeyHash, generate_key};
+use evenkeel_runtime::{Either, either};
+
+use self::accounts::Accounts;
+pub use self::api_key::{KeyHash, generate_key, key_id};
+use self::store::Store;
+pub use self::token::TokenOptions;
+use self::token::Verifier;
+pub use self::token_keys::TokenKeys;
 use super::roles::Grant;
 use super::{Denial, Principal};
 use crate::gateway::Gateway;
 
-mod api_key;
+pub(crate) mod accounts;
+pub(super) mod api_key;
+pub(crate) mod store;
+mod token;
+mod token_keys;
 
 /// The user of the admin key, and its role.
-const ADMIN: &str = "admin";
+pub(crate) const ADMIN: &str = "admin";
 
 /// The authentication settings.
 #[derive(Debug, Default)]
@@ -20,19 +40,29 @@ pub struct AuthOptions {
     pub enabled: bool,
     /// The key that this node accepts as the user `admin` with the role `admin`.
     pub admin_key: Option<KeyHash>,
+    /// The settings for JSON Web Tokens. Without them, no token is accepted.
+    pub tokens: Option<TokenOptions>,
 }
 
 /// Maps credentials to principals.
 pub(crate) struct Authenticator {
     is_enabled: bool,
-    generation: Cell<u64>,
+    /// The number of changes of the admin key and of the keys that verify tokens.
+    key_changes: Cell<u64>,
     admin_key: Cell<Option<KeyHash>>,
+    tokens: Option<Verifier>,
+    pub(crate) store: Rc<Store>,
 }
 
 impl Authenticator {
     pub(super) fn new(options: AuthOptions) -> Authenticator {
-        let AuthOptions { enabled, admin_key } = options;
-        Authenticator { is_enabled: enabled, generation: Cell::new(0), admin_key: admin_key.into() }
+        Authenticator {
+            is_enabled: options.enabled,
+            key_changes: Cell::new(0),
+            admin_key: Cell::new(options.admin_key),
+            tokens: options.tokens.map(Verifier::new),
+            store: Rc::default(),
+        }
     }
 
     #[inline]
@@ -40,32 +70,116 @@ impl Authenticator {
         self.is_enabled
     }
 
+    /// Returns the user of the admin key, if this node has one.
+    pub(crate) fn admin(&self) -> Option<Principal> {
+        self.admin_key.get().map(|_| Accounts::default().principal(ADMIN, &[ADMIN.to_owned()]))
+    }
+
+    /// Returns this node's last known accounts.
+    pub(crate) fn accounts(&self) -> Result<Rc<Accounts>, Denial> {
+        self.store.last_known().ok_or_else(|| {
+            let reason = "this node has not loaded the users, roles and API keys yet: try again, \
+                          or use another node";
+            Denial::Unavailable(reason.to_owned())
+        })
+    }
+
     /// Returns a number that changes whenever `authenticate` may give another result for some
     /// credential, other than through its expiry.
     pub(super) fn generation(&self) -> u64 {
-        self.generation.get()
+        self.key_changes.get() + self.store.generation()
     }
 
     /// Returns the principal of an API key or a token. It does no I/O.
-    pub(super) fn authenticate(&self, secret: &[u8], _now_ms: u64) -> Result<Principal, Denial> {
-        if self.admin_key.get().is_some_and(|key| key.matches(&KeyHash::of(secret))) {
-            return Ok(Principal {
-                name: ADMIN.to_owned(),
-                roles: vec![ADMIN.to_owned()],
-                grants: Grant::of_built_in_role(ADMIN).into_iter().collect(),
-                expires_at_ms: None,
-            });
+    pub(super) fn authenticate(&self, secret: &[u8], now_ms: u64) -> Result<Principal, Denial> {
+        let hash = KeyHash::of(secret);
+        let is_admin_key = self.admin_key.get().is_some_and(|key| key.matches(&hash));
+        if is_admin_key && let Some(admin) = self.admin() {
+            return Ok(admin);
         }
-        Err(Denial::WrongCredential("the credential is not known".to_owned()))
+        if let Some(id) = key_id(secret) {
+            return self.check_api_key(id, hash, now_ms);
+        }
+        let Some(tokens) = self.tokens.as_ref().filter(|_| secret.contains(&b'.')) else {
+            return Err(Denial::WrongCredential("the credential is not known".to_owned()));
+        };
+        let claims = tokens.verify(secret, hash, now_ms)?;
+        let is_built_in = |role: &String| Grant::of_built_in_role(role).is_some();
+        let accounts =
+            if claims.roles.iter().all(is_built_in) { Rc::default() } else { self.accounts()? };
+        let principal = accounts.principal(&claims.user, &claims.roles);
+        Ok(Principal { expires_at_ms: Some(claims.expires_at_ms), ..principal })
+    }
+
+    fn check_api_key(&self, id: &str, hash: KeyHash, now_ms: u64) -> Result<Principal, Denial> {
+        let wrong = |reason: &str| Denial::WrongCredential(reason.to_owned());
+        let accounts = self.accounts()?;
+        let key = accounts.keys.get(id).filter(|key| key.hash.matches(&hash));
+        let key = key.ok_or_else(|| wrong("the API key is not known, or was revoked"))?;
+        if key.has_expired(now_ms) {
+            return Err(wrong("the API key has expired"));
+        }
+        let roles = accounts.users.get(&key.user).map_or(&[][..], |user| &user.roles);
+        Ok(Principal { expires_at_ms: key.expires_at_ms, ..accounts.principal(&key.user, roles) })
+    }
+
+    fn count_key_change(&self, has_changed: bool) -> bool {
+        self.key_changes.update(|count| count + u64::from(has_changed));
+        has_changed
     }
 }
 
 impl Gateway {
     /// Replaces the admin key, which ends the logins with the old one. Returns whether it changed.
     pub fn set_admin_key(&self, key: Option<KeyHash>) -> bool {
-        let authenticator = &self.shared.security.authenticator;
-        let has_changed = authenticator.admin_key.replace(key) != key;
-        authenticator.generation.update(|generation| generation + u64::from(has_changed));
-        has_changed
+        let authenticator = self.authenticator();
+        authenticator.count_key_change(authenticator.admin_key.replace(key) != key)
+    }
+
+    /// Replaces the keys that verify tokens, which ends the logins that a removed key has verified.
+    /// `None` reports a failed fetch, and keeps the keys. Returns whether they changed.
+    pub fn set_token_keys(&self, keys: Option<TokenKeys>) -> bool {
+        let authenticator = self.authenticator();
+        let tokens = authenticator.tokens.as_ref();
+        authenticator.count_key_change(tokens.is_some_and(|tokens| tokens.set_keys(keys)))
+    }
+
+    /// Waits for a token that names an unknown key. The caller must fetch the keys next: until it
+    /// calls `set_token_keys`, clients with such tokens are told to try again.
+    pub async fn wait_for_unknown_token_key(&self) {
+        match &self.authenticator().tokens {
+            Some(tokens) => tokens.wait_for_unknown_key().await,
+            None => std::future::pending().await,
+        }
+    }
+
+    /// Keeps this node's users, roles and API keys current. No API key works unless it runs.
+    ///
+    /// `save` gets each new state for `restore_accounts`, and returns whether it has stored it.
+    pub async fn follow_accounts(&self, save: impl AsyncFnMut(Vec<u8>) -> bool) -> Infallible {
+        let (store, node) = (&self.authenticator().store, &self.shared.service);
+        let (Either::Left(never) | Either::Right(never)) =
+            either(store.poll(node), store.save_changes(node, save)).await;
+        never
+    }
+
+    /// Authenticates from a saved state until the cluster answers.
+    ///
+    /// # Errors
+    /// Returns why the state cannot be used.
+    pub fn restore_accounts(&self, saved: &[u8]) -> Result<(), String> {
+        if !self.shared.service.has_system_keyspace() {
+            return Err("this cluster has stored no users, roles or API keys".to_owned());
+        }
+        Accounts::decode(saved).map(|accounts| self.authenticator().store.restore(accounts))
+    }
+
+    /// Returns the number of API keys, or `None` until this node has loaded them.
+    pub fn api_key_count(&self) -> Option<usize> {
+        self.authenticator().store.last_known().map(|accounts| accounts.keys.len())
+    }
+
+    fn authenticator(&self) -> &Authenticator {
+        &self.shared.security.authenticator
     }
 }

@@ -287,6 +287,7 @@ fn check_unparsed(
         (_, "evenkeel|keyspace|show") => on_named(3, Access::Visible, Monitor),
         (_, "evenkeel|keyspace|shards") => Access::Cluster(Monitor),
         (_, "evenkeel|keyspace|alter" | "evenkeel|keyspace|drop") => on_named(3, admin_of, Admin),
+        (_, "evenkeel|auth") if is(2, "whoami") || is(2, "help") => Access::Authenticated,
         (_, "acl") if is(1, "genpass") => Access::Authenticated,
         (_, "client") if !is(1, "pause") && !is(1, "unpause") && !is(1, "unblock") => {
             Access::Authenticated

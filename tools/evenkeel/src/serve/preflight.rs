@@ -13,6 +13,7 @@ use evenkeel_engine::keys::Encryption;
 use rustix::fs::{Access, access};
 
 use super::{CACHE_DIR, disk_failure, logging, tls};
+use crate::auth::local_copy;
 use crate::config::{Config, Environment, Sources};
 use crate::failure::{Exit, Failure};
 use crate::{descriptors, inspect, key, memory, print_notice, write_out};
@@ -103,8 +104,8 @@ fn encryption(config: &Config) -> Result<Option<Encryption>, Failure> {
 fn check_data_dir(config: &Config) -> Result<(), Failure> {
     let dir = &config.node.dir;
     // If the directory cannot be listed, opening it reports the error later.
-    let is_foreign =
-        directory_state(dir, &[CACHE_DIR]).is_ok_and(|state| state == DirectoryState::Foreign);
+    let is_foreign = directory_state(dir, &[CACHE_DIR, local_copy::DIR])
+        .is_ok_and(|state| state == DirectoryState::Foreign);
     let message = if holds_log(&dir.join(CACHE_DIR)) {
         format!(
             "contains a node's data in `{CACHE_DIR}`, which this node would use as its disk tier"

@@ -21,7 +21,7 @@ const ADMIN_KEY_LENGTH_MIN: usize = 32;
 const ADMIN_KEY_LENGTH_MAX: usize = 512;
 
 /// The SHA-256 hash of a key. Its text form is `sha256:` and 64 hexadecimal digits.
-#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct KeyHash([u8; digest::SHA256_OUTPUT_LEN]);
 
@@ -30,6 +30,22 @@ pub fn generate_key() -> String {
     let mut bytes = [0; ID_SIZE + SECRET_SIZE];
     rand::fill(&mut bytes).expect("the library aborts if it has no entropy");
     format!("{PREFIX}{}_{}", hex(&bytes[..ID_SIZE]), hex(&bytes[ID_SIZE..]))
+}
+
+/// Returns the id of an API key, which is not secret, or `None` if `key` does not start like one.
+pub fn key_id(key: &[u8]) -> Option<&str> {
+    let (id, rest) = key.strip_prefix(PREFIX.as_bytes())?.split_at_checked(2 * ID_SIZE)?;
+    std::str::from_utf8(id).ok().filter(|id| is_id(id) && rest.starts_with(b"_"))
+}
+
+/// Cuts off a client's text before the secret of the first API key in it.
+pub(crate) fn without_secret(text: &[u8]) -> &[u8] {
+    let start = (0..text.len()).find(|start| key_id(&text[*start..]).is_some());
+    start.map_or(text, |start| &text[..=start + PREFIX.len() + 2 * ID_SIZE])
+}
+
+pub(super) fn is_id(text: &str) -> bool {
+    text.len() == 2 * ID_SIZE && text.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
 impl KeyHash {
