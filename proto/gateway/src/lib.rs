@@ -41,3 +41,6 @@ mod stopwatch;
 mod table;
 pub mod telemetry;
 mod thrift;
+
+#[cfg(fuzzing)]
+pub use crate::thrift::fuzzing;
