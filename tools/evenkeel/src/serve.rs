@@ -68,7 +68,9 @@ pub(crate) fn run(arguments: &ServeArguments) -> Result<(), Failure> {
         let logger = Logger::start(&config)?;
         descriptors::raise();
         let reloader = Reloader::new(sources, logger, hangups, &config);
-        serve(&config, reloader, arguments.until_stdin_ends).await
+        let result = serve(&config, reloader, arguments.until_stdin_ends).await;
+        logger.finish(result.as_ref().err());
+        result
     })
 }
 
@@ -114,6 +116,7 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
         }
     }
     // Returning would block on the disk. As after a crash, all acknowledged writes are durable.
+    logging::flush();
     std::process::exit(0)
 }
 

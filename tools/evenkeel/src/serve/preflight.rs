@@ -21,7 +21,7 @@ use crate::{descriptors, inspect, key, memory, print_notice, write_out};
 /// Implements `evenkeel config check`.
 pub(crate) fn check(file: &Path, settings: &[String]) -> Result<(), Failure> {
     let config = Sources { file: Some(file.to_owned()), settings: settings.to_vec() }.load()?;
-    logging::filter(&config.log)?;
+    logging::check(&config)?;
     let encryption = prepare(&config)?;
     super::listeners::security_options(&config)?;
     let certificates = tls::Certificates::load(&config)?;

@@ -63,8 +63,10 @@ impl Reloader {
         gateway: &Gateway,
         certificates: &Certificates,
     ) -> Infallible {
+        self.logger.attach(gateway);
         loop {
             self.hangups.next().await;
+            self.logger.reopen();
             if let Err(failure) = self.reload(gateway, certificates).await {
                 error!("the configuration was not reloaded: {failure}");
             }
@@ -79,7 +81,7 @@ impl Reloader {
         let sources = self.sources.clone();
         let (config, limits) = on_thread(move || load(&sources)).await?;
         let tls = certificates.prepare(&config).await?;
-        self.logger.set_level(&config.log)?;
+        self.logger.reload_level(&config.log, &self.latest.log)?;
         certificates.apply(&config, tls);
         // Only changed keys are applied, so that a reload does not undo `CONFIG SET`.
         let mut changed = config.keys_differing_from(&self.latest);

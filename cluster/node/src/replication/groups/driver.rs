@@ -361,7 +361,8 @@ impl Groups {
         if was_leader != group.is_leader() {
             group.follower_state.note_leadership_change();
             group.expiry_index = LogIndex(0); // That entry may never be applied.
-            tracing::debug!(group = group.number, leads = !was_leader, "leadership changed");
+            // The list of recent events selects this event by its name.
+            tracing::debug!(name: "leadership", group = group.number, leads = !was_leader, "leadership changed");
             count(&self.leader_changes);
         }
         observe(self.context.replica(), group.number, || Fact::Role {
