@@ -1,0 +1,236 @@
+//! Requests that are refused: foreign, unauthenticated, malformed or past a limit.
+
+use std::fs;
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::thread;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::{Api, MIB, info, key_path};
+use crate::binary::TempDir;
+use crate::cluster::wait_until;
+use crate::http::request;
+use crate::resp::Reply;
+use crate::standalone::Standalone;
+
+const KEY: &str = "/v1/keyspaces/cache/keys/k";
+const BATCH: &str = "/v1/keyspaces/cache/batch";
+const SMALL_MEMORY: &str = "limits.client_memory_max=64MiB";
+
+#[test]
+fn a_foreign_page_cannot_use_a_browser() {
+    let node = Standalone::start(&["listen.http_hosts=[db.example.org]"]);
+    let api = Api(node.http_port);
+    let own = format!("http://127.0.0.1:{}", node.http_port);
+    for headers in [
+        &[("host", "rebound.example.org")][..],
+        &[("host", "rebound.example.org"), ("content-type", "application/grpc")],
+        &[("origin", "http://other.example.org")],
+        &[("origin", "http://127.0.0.1:1")],
+        &[("origin", "null")],
+        &[("sec-fetch-site", "cross-site"), ("sec-fetch-mode", "navigate")],
+    ] {
+        for (method, size) in [("PUT", MIB), ("GET", 0), ("OPTIONS", 0)] {
+            let response = api.send(method, KEY, headers, &vec![0; size]);
+            assert_eq!(response.header("access-control-allow-origin"), None);
+            response.problem(403, "permission_denied");
+        }
+    }
+    api.get(KEY).problem(404, "not_found");
+    for header in [("host", "db.example.org:8001"), ("host", "localhost"), ("origin", &own)] {
+        api.send("PUT", KEY, &[header], b"v").expect(204);
+    }
+}
+
+#[test]
+fn the_login_is_checked_before_the_input() {
+    let (temp, secret) = (TempDir::new(), "a-key-with-at-least-32-characters");
+    let file = temp.path.join("admin.key");
+    fs::write(&file, secret).unwrap();
+    let setting = format!("auth.admin_key_file={}", file.display());
+    let node = Standalone::start_in(temp, &["auth.enabled=true", &setting]);
+    let api = Api(node.http_port);
+    let document = api.get_json("/openapi.json");
+    let large = vec![b' '; MIB];
+    for (route, item) in document["paths"].as_object().unwrap() {
+        let path = format!("{}?unknown=1", route.replace(['{', '}'], "%"));
+        for method in item.as_object().unwrap().keys().map(|method| method.to_uppercase()) {
+            for body in [b"[", &large[..]] {
+                let response = api.send(&method, &path, &[], body);
+                assert!(response.header("www-authenticate").unwrap().starts_with("Bearer"));
+                response.problem(401, "unauthenticated");
+            }
+        }
+    }
+    api.send("GET", KEY, &[("authorization", "Bearer wrong")], b"").problem(401, "unauthenticated");
+    api.send("PUT", KEY, &[("authorization", &format!("Bearer {secret}"))], &large).expect(204);
+}
+
+#[test]
+fn a_malformed_request_gets_a_problem_that_names_the_cause() {
+    let node = Standalone::start(&[]);
+    let api = Api(node.http_port);
+    let nested = format!(r#"{{"name": {}"#, "[".repeat(100_000));
+    let long_field = format!(r#"{{"{}": 1}}"#, "x".repeat(MIB));
+    for (method, path, body, cause) in [
+        ("GET", "/v1/status?verbose", "", "unknown query parameter `verbose`"),
+        ("GET", "/v1/status?timeout_ms=0", "", "timeout_ms"),
+        ("GET", "/v1/keyspaces/0/keys/k?ttl_ms=5", "", "unknown query parameter `ttl_ms`"),
+        ("PUT", "/v1/keyspaces/0/keys/k?ttl_ms=soon&timeout_ms=9000", "", "ttl_ms"),
+        ("PUT", "/v1/keyspaces/0/keys/k?ttl_ms=1&ttl_ms=2", "", "duplicate"),
+        ("PUT", "/v1/keyspaces/0/keys/k?ttl_ms=18446744073709551615", "", "TTL"),
+        ("GET", "/v1/keyspaces/0/keys/100%", "", "%25"),
+        ("GET", "/v1/keyspaces/0/keys/aw?key_encoding=base64url", "", "`~`"),
+        ("GET", "/v1/keyspaces/0/keys?limit=1001", "", "limit"),
+        ("GET", "/v1/keyspaces/0/keys?page_token=eA", "", "page token"),
+        ("GET", "/v1/keyspaces/0/keys?page_token=Y___________", "", "cursor"),
+        ("GET", "/v1/keyspaces/%FF", "", "UTF-8"),
+        ("POST", "/v1/keyspaces/0/shards/first/transfer", "", "shard"),
+        ("POST", BATCH, "[]", "JSON object"),
+        ("POST", BATCH, r#"{"operations": []} x"#, "trailing characters"),
+        ("POST", BATCH, &long_field, "xxx"),
+        ("POST", "/v1/keyspaces", &nested, "not valid"),
+    ] {
+        let detail = api.send(method, path, &[], body.as_bytes()).problem(400, "invalid_argument");
+        assert!(detail.contains(cause) && detail.len() < 1000, "{path}: {detail}");
+    }
+    api.get("/v2/status").problem(404, "not_found");
+    let response = api.send("POST", KEY, &[], b"");
+    assert_eq!(response.header("allow"), Some("GET,HEAD,PUT,DELETE"));
+    response.problem(405, "invalid_argument");
+    assert!(status_line(node.http_port, "NOT HTTP\r\n\r\n").contains("400"));
+}
+
+#[test]
+fn an_oversized_request_is_refused_in_bounded_memory() {
+    let node = Standalone::start(&[]);
+    let api = Api(node.http_port);
+    api.put(KEY, vec![b'v'; MIB]);
+    api.send("PUT", KEY, &[], &vec![0; MIB + 1]).problem(413, "too_large");
+    api.get(&key_path("cache", &"k".repeat(4097))).problem(413, "too_large");
+    api.post("/v1/rebalance", &json!({"without": vec![""; 200_000]})).problem(413, "too_large");
+    assert_eq!(api.get(&key_path("cache", &"k".repeat(60_000))).status, 431);
+    // The node answers without waiting for the body.
+    let head = format!("PUT {KEY} HTTP/1.1\r\ncontent-length: 99999999999\r\n\r\n");
+    assert!(status_line(node.http_port, &head).contains("413"));
+
+    let before = peak_memory(&node);
+    let tiny = format!(r#"{{"operations":[{}{{}}]}}"#, r#"{"op":"get"},"#.repeat(12 * MIB / 14));
+    let detail = api.send("POST", BATCH, &[], tiny.as_bytes()).problem(413, "too_large");
+    assert!(detail.contains("the limit is 1000"), "{detail}");
+    let put = json!({"op": "put", "key": "new", "value": "v".repeat(MIB)});
+    let gets = vec![json!({"op": "get", "key": "new"}); 999];
+    let results = api.batch("cache", [put].into_iter().chain(gets));
+    assert_eq!(results[1]["found"], true);
+    assert_eq!(results[999]["error"]["code"], "too_large");
+    let growth = peak_memory(&node) - before;
+    assert!(growth < 100 * MIB, "the node has grown by {growth} bytes");
+}
+
+#[test]
+fn http_and_resp_share_the_connection_limit() {
+    let node = Standalone::start(&[]);
+    let mut resp = node.connect();
+    resp.ask("CONFIG SET maxclients 2");
+    wait_until("earlier connections are closed", || info(&mut resp, "connected_clients") == 1);
+    let idle = TcpStream::connect(("127.0.0.1", node.http_port)).unwrap();
+    wait_until("the connection is counted", || info(&mut resp, "connected_clients") == 2);
+    // A refused connection can be reset before its error is read.
+    wait_until("a client gets the error", || {
+        let response = request(node.http_port, "GET", "/v1/status", &[], b"");
+        response.is_ok_and(|it| it.problem(503, "unavailable").contains("max number of clients"))
+    });
+    drop(idle);
+    Api(node.http_port).get("/v1/status").expect(200);
+}
+
+#[test]
+fn uploads_that_fill_the_memory_limit_do_not_wait_for_each_other() {
+    let node = Standalone::start(&[SMALL_MEMORY]);
+    let mut resp = node.connect();
+    // The first halves together use all of the 16 MiB for input.
+    let half = vec![0; MIB / 2];
+    let mut uploads: Vec<TcpStream> = (0..32).map(|_| start_upload(&node, &half)).collect();
+    wait_until("the input is counted", || 16 * MIB <= info(&mut resp, "mem_clients_normal"));
+    thread::scope(|scope| {
+        for stream in &mut uploads {
+            scope.spawn(|| {
+                stream.write_all(&half).unwrap();
+                let mut status = [0; 12];
+                stream.read_exact(&mut status).unwrap();
+                assert_eq!(String::from_utf8_lossy(&status), "HTTP/1.1 204");
+            });
+        }
+    });
+    wait_until("the input is released", || info(&mut resp, "mem_clients_normal") < MIB);
+}
+
+#[test]
+fn stalled_clients_do_not_hold_the_memory_that_others_need() {
+    let node = Standalone::start(&[SMALL_MEMORY]);
+    let (api, mut resp) = (Api(node.http_port), node.connect());
+    let value = vec![b'v'; MIB];
+    let uploads: Vec<TcpStream> = (0..20).map(|_| start_upload(&node, &value[1..])).collect();
+    api.put(KEY, &value);
+    assert_eq!(resp.call(&[b"SET", b"k", &value]).unwrap(), Reply::Simple("OK".to_owned()));
+    drop(uploads);
+
+    let body = json!({"operations": vec![json!({"op": "get", "key": "k"}); 11]}).to_string();
+    let start_download = |_| {
+        let mut stream = TcpStream::connect(("127.0.0.1", node.http_port)).unwrap();
+        let size = body.len();
+        write!(stream, "POST {BATCH} HTTP/1.1\r\ncontent-length: {size}\r\n\r\n{body}").unwrap();
+        stream
+    };
+    let _downloads: Vec<TcpStream> = (0..8).map(start_download).collect();
+    wait_until("a client that reads nothing is disconnected", || {
+        assert!(info(&mut resp, "mem_clients_normal") <= 64 * MIB);
+        assert!(api.get(KEY).body == value);
+        info(&mut resp, "client_output_buffer_limit_disconnections") != 0
+    });
+}
+
+#[test]
+fn a_timeout_ends_a_write_with_an_unknown_outcome() {
+    let node = Standalone::start(&[]);
+    let api = Api(node.http_port);
+    api.put(&key_path("default", "k?timeout_ms=60000"), "v");
+    // Each write waits for the disk, and for the one before it.
+    let put = json!({"op": "put", "key": "k", "value": "v".repeat(4000)});
+    let operations = [put, json!({"op": "get", "key": "k"})].into_iter().cycle().take(1000);
+    let body = json!({"operations": Vec::from_iter(operations)});
+    wait_until("the timeout passes while the batch runs", || {
+        let problem = api.post("/v1/keyspaces/0/batch?timeout_ms=100", &body).json();
+        let early = api.post("/v1/keyspaces/0/batch?timeout_ms=1", &body).expect(504).json();
+        assert_eq!(early["code"], "deadline_exceeded");
+        [problem, early].iter().any(|it| it["outcome"] == "unknown")
+    });
+}
+
+/// Sends the head of a put of 1 MiB, and the start of its body.
+fn start_upload(node: &Standalone, start: &[u8]) -> TcpStream {
+    let mut stream = TcpStream::connect(("127.0.0.1", node.http_port)).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(60))).unwrap();
+    write!(stream, "PUT {KEY} HTTP/1.1\r\ncontent-length: {MIB}\r\n\r\n").unwrap();
+    // The node may disconnect a stalled client.
+    stream.write_all(start).ok();
+    stream
+}
+
+fn status_line(port: u16, request: &str) -> String {
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    stream.write_all(request.as_bytes()).unwrap();
+    let mut line = [0; 12];
+    stream.read_exact(&mut line).unwrap();
+    String::from_utf8_lossy(&line).into_owned()
+}
+
+/// Returns the highest resident size that the node's process has had, in bytes.
+fn peak_memory(node: &Standalone) -> usize {
+    let status = fs::read_to_string(format!("/proc/{}/status", node.process.id())).unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+    line.trim().trim_end_matches(" kB").parse::<usize>().unwrap() * 1024
+}
