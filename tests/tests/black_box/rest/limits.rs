@@ -192,23 +192,6 @@ fn stalled_clients_do_not_hold_the_memory_that_others_need() {
     });
 }
 
-#[test]
-fn a_timeout_ends_a_write_with_an_unknown_outcome() {
-    let node = Standalone::start(&[]);
-    let api = Api(node.http_port);
-    api.put(&key_path("default", "k?timeout_ms=60000"), "v");
-    // Each write waits for the disk, and for the one before it.
-    let put = json!({"op": "put", "key": "k", "value": "v".repeat(4000)});
-    let operations = [put, json!({"op": "get", "key": "k"})].into_iter().cycle().take(1000);
-    let body = json!({"operations": Vec::from_iter(operations)});
-    wait_until("the timeout passes while the batch runs", || {
-        let problem = api.post("/v1/keyspaces/0/batch?timeout_ms=100", &body).json();
-        let early = api.post("/v1/keyspaces/0/batch?timeout_ms=1", &body).expect(504).json();
-        assert_eq!(early["code"], "deadline_exceeded");
-        [problem, early].iter().any(|it| it["outcome"] == "unknown")
-    });
-}
-
 /// Sends the head of a put of 1 MiB, and the start of its body.
 fn start_upload(node: &Standalone, start: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", node.http_port)).unwrap();

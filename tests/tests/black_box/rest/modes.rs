@@ -6,8 +6,9 @@ use std::thread;
 use serde_json::{Value, json};
 
 use super::{Api, info, key_path, keys_of, numbered, sorted};
-use crate::binary::TempDir;
+use crate::binary::{TempDir, signal};
 use crate::cluster::{Cluster, wait_until};
+use crate::http::request;
 use crate::resp::Reply;
 use crate::standalone::Standalone;
 
@@ -146,8 +147,32 @@ fn any_node_of_a_redirecting_cluster_serves_any_key() {
         }
         check_counter(&nodes, keyspace);
     }
+    let put = |number: u32| json!({"op": "put", "key": keys[0], "value": number.to_string()});
+    let pairs = (0..10).flat_map(|number| [put(number), json!({"op": "get", "key": keys[0]})]);
+    for (number, pair) in nodes[1].batch("multi-master", pairs).chunks(2).enumerate() {
+        assert_eq!(pair[1]["value"], number.to_string(), "{pair:?}");
+    }
     super::admin::check_leader_transfer(nodes[1]);
     super::backup::check_key_count(nodes[2], &temp, 3 * keys.len() + 1);
+    check_timeouts(&cluster);
+}
+
+/// Pauses two of three nodes, and checks the outcome of a write and of a read that time out.
+fn check_timeouts(cluster: &Cluster) {
+    let (port, path) = (cluster.http_port_of(1), key_path("multi-master", "k?timeout_ms=300"));
+    let others = [2, 3].map(|node| cluster.node_process_id(node).unwrap());
+    let signal_others = |name| others.iter().for_each(|id| signal(*id, name));
+    wait_until("the requests time out before the pause is detected", || {
+        signal_others("STOP");
+        let responses = ["PUT", "GET"].map(|method| request(port, method, &path, &[], b""));
+        signal_others("CONT");
+        let [write, read] = responses.map(Result::unwrap);
+        if (write.status, read.status) != (504, 504) {
+            return false;
+        }
+        assert_eq!(write.json()["outcome"], "unknown");
+        read.json()["code"] == "deadline_exceeded" && read.json()["outcome"] == "not_applied"
+    });
 }
 
 /// Checks the versions of a key that does not exist, and deletes it again. The nodes take turns.
