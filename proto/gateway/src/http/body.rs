@@ -29,6 +29,10 @@ struct CountedChunk {
     _reservation: SendWrapper<Reservation>,
 }
 
+/// Marks a client that holds input memory as stalled, until its next frame arrives or its request is
+/// cancelled.
+struct InputWait<'a>(&'a Client);
+
 /// Reads a whole request body, and counts it in `reservation`.
 pub(super) async fn read(
     mut incoming: Incoming,
@@ -37,7 +41,6 @@ pub(super) async fn read(
     reservation: &mut Reservation,
 ) -> Result<Bytes> {
     let result = collect(&mut incoming, caller, client, reservation).await;
-    client.input_stalled_us.set(0);
     if result.is_err() {
         discard(incoming);
     }
@@ -79,9 +82,7 @@ async fn collect(
     check_size(incoming.size_hint().lower())?;
     let mut bytes = BytesMut::new();
     while !incoming.is_end_stream() {
-        if RETAINED_BUFFER_SIZE <= client.query_bytes.get() {
-            client.input_stalled_us.set(clock::monotonic_us().max(1));
-        }
+        let waiting = InputWait::new(client);
         let frame = match timeout(limits.output_stall_max, incoming.frame()).await {
             Ok(None) => break,
             Ok(Some(Ok(frame))) => frame,
@@ -89,7 +90,7 @@ async fn collect(
                 return Err(Code::InvalidArgument.error("the request's body is incomplete"));
             }
         };
-        client.input_stalled_us.set(0);
+        drop(waiting);
         if let Ok(chunk) = frame.into_data() {
             check_size((bytes.len() + chunk.len()) as u64)?;
             reservation.grow(chunk.len()).await?;
@@ -97,6 +98,21 @@ async fn collect(
         }
     }
     Ok(bytes.freeze())
+}
+
+impl InputWait<'_> {
+    fn new(client: &Client) -> InputWait<'_> {
+        if RETAINED_BUFFER_SIZE <= client.query_bytes.get() {
+            client.input_stalled_us.set(clock::monotonic_us().max(1));
+        }
+        InputWait(client)
+    }
+}
+
+impl Drop for InputWait<'_> {
+    fn drop(&mut self) {
+        self.0.input_stalled_us.set(0);
+    }
 }
 
 impl http_body::Body for CountedBody {
