@@ -29,7 +29,10 @@ fn a_keyspace_is_created_altered_and_dropped() {
     }
 
     let patch = |body: &str| api.send("PATCH", "/v1/keyspaces/keys", &[], body.as_bytes());
-    assert_eq!(patch(r#"{"default_ttl_ms": 600000}"#).expect(200).json()["default_ttl_ms"], 600_000);
+    assert_eq!(
+        patch(r#"{"default_ttl_ms": 600000}"#).expect(200).json()["default_ttl_ms"],
+        600_000
+    );
     patch(r#"{"replication": "local"}"#).problem(400, "invalid_argument");
     wait_until("the new default applies", || {
         api.put(&key_path("keys", "k"), "v");

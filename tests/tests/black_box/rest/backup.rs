@@ -48,7 +48,8 @@ fn a_downloaded_backup_restores_keyspaces_keys_and_siblings() {
 fn an_interrupted_backup_releases_its_snapshot_and_never_looks_complete() {
     let node = Standalone::start(&[]);
     let (api, mut resp) = (Api(node.http_port), node.connect());
-    api.post("/v1/keyspaces", &json!({"name": "a", "replication": "paxos", "shards": 1})).expect(201);
+    api.post("/v1/keyspaces", &json!({"name": "a", "replication": "paxos", "shards": 1}))
+        .expect(201);
     // More than the sockets hold, all in one shard.
     for number in 0..24 {
         api.put(&key_path("default", &format!("%7Btag%7D{number}")), incompressible(number, MIB));

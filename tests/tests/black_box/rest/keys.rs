@@ -114,7 +114,8 @@ fn conditional_headers_follow_http() {
         for tags in [&old, &format!("W/{new}"), "\"a,b\""] {
             send(method, "if-match", tags).problem(412, "condition_failed");
         }
-        let detail = send(method, "if-match", new.trim_matches('"')).problem(400, "invalid_argument");
+        let detail =
+            send(method, "if-match", new.trim_matches('"')).problem(400, "invalid_argument");
         assert!(detail.contains("double quotes"), "{detail}");
     }
     send("PUT", "if-none-match", &old).problem(400, "invalid_argument");

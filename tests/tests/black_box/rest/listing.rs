@@ -73,7 +73,8 @@ fn a_key_that_stays_is_listed_while_others_come_and_go() {
         api.fill(keyspace, &keys, "v");
         let (mut listed, mut token) = (BTreeSet::new(), String::new());
         for round in 0.. {
-            let path = format!("/v1/keyspaces/{keyspace}/keys?prefix=k&limit=20&page_token={token}");
+            let path =
+                format!("/v1/keyspaces/{keyspace}/keys?prefix=k&limit=20&page_token={token}");
             let page = api.get_json(&path);
             let found = keys_of(&[page["keys"].as_array().unwrap().clone()]);
             // Every other round deletes the key at which the page ends.
