@@ -18,6 +18,7 @@ use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
 use evenkeel_gateway::limits::Limits;
 use evenkeel_node::config::{
     CacheDisk, ClusterConfig, ClusterMode, HISTORY_MAX, Member, NodeConfig, RETAINED_MAX,
+    StartOptions,
 };
 use evenkeel_node::error::NodeError;
 use evenkeel_node::node::Node;
@@ -153,8 +154,11 @@ async fn start(
     security.tls = certificates.listeners();
     let disk = open_disk_with(&config.node.dir, config.storage.io.into())
         .map_err(|error| disk_failure(config, &error))?;
-    let cache_disk = cache_disk(config, encryption.as_ref())?;
-    let node = Node::start_with(node_config(config, encryption), disk, cache_disk).await;
+    let mut options = StartOptions::default();
+    options.cache_disk = cache_disk(config, encryption.as_ref())?;
+    options.peer_security = certificates.peer_security();
+    options.peer_security.set_address_filter(listeners::peer_filter(config));
+    let node = Node::start_with_options(node_config(config, encryption), disk, options).await;
     let node = node.map_err(|error| start_failure(config, &error))?;
     // If the disk tier is disabled, discard what an earlier run left there: it would be stale if
     // the tier were enabled again. This must happen after the node has verified that the directory

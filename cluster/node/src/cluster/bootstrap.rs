@@ -26,7 +26,7 @@ use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::conditions::{ConditionKind, ConditionTracker, Finding, quoted};
 use crate::error::NodeError;
 use crate::placement::{bootstrap_token, initial_map, initial_map_at, initial_replica_id};
-use crate::transport::{NodeIdentity, REFUSED_AS_KNOWN, Refusals, encode, next_frame};
+use crate::transport::{NodeIdentity, READ_BYTES, REFUSED_AS_KNOWN, Security, encode, next_frame};
 
 /// Timeout of a request to one member.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
@@ -61,13 +61,23 @@ struct OtherMember {
     responder: String,
     member: Member,
     lookup: Lookup,
+    security: Security,
     /// Whether the member answered the latest request.
     has_answered: bool,
 }
 
+/// The node to which a `Join` is sent.
+struct Recipient<'a> {
+    /// The name that its certificate must have, if the connection uses TLS.
+    name: &'a str,
+    /// Unless this is empty, only the member with this name answers.
+    responder: &'a str,
+    address: SocketAddr,
+}
+
 /// Logs why an empty node waits. The node serves no clients yet, so only its log can show that.
 struct WaitLog<'a> {
-    refusals: &'a Refusals,
+    security: &'a Security,
     tracker: ConditionTracker,
 }
 
@@ -90,9 +100,9 @@ enum Verdict {
 /// limit. Fails if the configuration conflicts with the cluster's.
 pub(crate) async fn bootstrap_node(
     config: &NodeConfig,
-    refusals: &Refusals,
+    security: &Security,
 ) -> Result<Bootstrap, NodeError> {
-    let mut log = WaitLog { refusals, tracker: ConditionTracker::default() };
+    let mut log = WaitLog { security, tracker: ConditionTracker::default() };
     let bootstrap = determine_identity(config, &mut log).await?;
     log.tracker.update(runtime::clock::monotonic_us(), []);
     Ok(bootstrap)
@@ -109,6 +119,7 @@ async fn determine_identity(
         responder: if has_host_names { member.name.clone() } else { String::new() },
         member: member.clone(),
         lookup: Lookup::new(&member.peer),
+        security: log.security.clone(),
         has_answered: false,
     };
     let mut others: Vec<OtherMember> = others.map(other).collect();
@@ -148,7 +159,7 @@ async fn determine_identity(
         runtime::sleep(RETRY_PAUSE).await;
     }
     let addresses = resolve_own_addresses(config).await;
-    check_name_is_unused(config, addresses).await?;
+    check_name_is_unused(config, log.security, addresses).await?;
     join(config, addresses, &mut others, log).await
 }
 
@@ -186,12 +197,13 @@ async fn resolve_own_addresses(config: &NodeConfig) -> OwnAddresses {
 /// Joining would replace that node and make it exit.
 async fn check_name_is_unused(
     config: &NodeConfig,
+    security: &Security,
     addresses: OwnAddresses,
 ) -> Result<(), NodeError> {
     let name = &config.name;
+    let recipient = Recipient { name, responder: "", address: addresses.peer };
     let answer =
-        send_join(config, ("", addresses.peer), join_request(config, ReplicaId(0), addresses))
-            .await;
+        send_join(config, security, recipient, join_request(config, ReplicaId(0), addresses)).await;
     // A responder lists itself last. This node has no replica id yet, so its own listener returns
     // an empty list.
     if answer.is_some_and(|answer| answer.met.last().is_some_and(|member| member.name == *name)) {
@@ -375,7 +387,9 @@ impl OtherMember {
     async fn send_join(&mut self, config: &NodeConfig, join: Join) -> Option<JoinReply> {
         self.has_answered = false;
         for address in self.lookup.addresses().await {
-            if let Some(reply) = send_join(config, (&self.responder, address), join.clone()).await {
+            let recipient =
+                Recipient { name: &self.member.name, responder: &self.responder, address };
+            if let Some(reply) = send_join(config, &self.security, recipient, join.clone()).await {
                 self.has_answered = true;
                 return Some(reply);
             }
@@ -399,19 +413,21 @@ impl WaitLog<'_> {
     /// Records why the latest round of requests did not succeed.
     fn update(&mut self, findings: impl IntoIterator<Item = Finding>) {
         let now_us = runtime::clock::monotonic_us();
-        self.tracker.update(now_us, findings.into_iter().chain(self.refusals.findings(now_us)));
+        self.tracker
+            .update(now_us, findings.into_iter().chain(self.security.refusals().findings(now_us)));
     }
 }
 
-/// Sends `join` to `address` and returns the reply, or `None` after an error or timeout. Unless
-/// `name` is empty, only the member with that name answers.
+/// Sends `join` and returns the reply, or `None` after an error or timeout.
 async fn send_join(
     config: &NodeConfig,
-    (name, address): (&str, SocketAddr),
+    security: &Security,
+    Recipient { name, responder, address }: Recipient<'_>,
     join: Join,
 ) -> Option<JoinReply> {
     let exchange = async {
         let stream = TcpStream::connect(address).await.ok()?;
+        let (stream, channel) = security.connect(name, stream).await.ok()?;
         let (mut reader, mut writer) = stream.into_split();
         let me = NodeIdentity {
             cluster: config.cluster.id,
@@ -419,10 +435,15 @@ async fn send_join(
             name: config.name.clone(),
         };
         let mut bytes = BytesMut::new();
-        encode(&Frame::Hello(me.hello(name, 0)), &mut bytes);
+        encode(&Frame::Hello(me.hello(responder, 0)), &mut bytes);
         encode(&Frame::Join(join), &mut bytes);
         writer.write_all(&bytes).await.ok()?;
-        let mut buffer = BytesMut::new();
+        // With TLS 1.3, the first read reports that the recipient has rejected the certificate.
+        let mut buffer = BytesMut::with_capacity(READ_BYTES);
+        let first = reader.read(&mut buffer).await;
+        let first =
+            first.inspect_err(|error| security.record_outbound_error(name, &channel, error));
+        first.ok().filter(|size| 0 < *size)?;
         loop {
             match next_frame(&mut reader, &mut buffer).await.ok()?? {
                 Frame::JoinReply(reply) => return Some(reply),
@@ -430,7 +451,7 @@ async fn send_join(
             }
         }
     };
-    runtime::timeout(REQUEST_TIMEOUT, exchange).await.ok().flatten()
+    runtime::timeout(REQUEST_TIMEOUT + security.connect_time_max(), exchange).await.ok().flatten()
 }
 
 #[cfg(test)]

@@ -7,8 +7,10 @@ use evenkeel_engine::store::Eviction;
 
 pub use self::endpoint::Endpoint;
 pub(crate) use self::endpoint::Lookup;
+pub use self::peer_security::{PeerSecurity, PeerTls};
 
 mod endpoint;
+mod peer_security;
 
 /// Default number of shards.
 pub const SHARD_COUNT_DEFAULT: u32 = 64;
@@ -71,6 +73,16 @@ pub struct NodeConfig {
     /// Maximum number of applied entries per shard that stay in memory for slightly lagging
     /// followers.
     pub retained_max: u64,
+}
+
+/// The optional parts of a node, for `Node::start_with_options`.
+#[derive(Default)]
+#[non_exhaustive]
+pub struct StartOptions {
+    /// The disk tier of the `cache` keyspace.
+    pub cache_disk: Option<CacheDisk>,
+    /// TLS and the address filter for connections between nodes.
+    pub peer_security: PeerSecurity,
 }
 
 /// The disk tier of the `cache` keyspace.

@@ -15,7 +15,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::TcpListener;
 
 use crate::cluster::{Bootstrap, bootstrap_node};
-use crate::config::{CacheDisk, NodeConfig};
+use crate::config::{CacheDisk, NodeConfig, StartOptions};
 use crate::context::{PLACEMENT_GROUP, Shards};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
@@ -27,7 +27,7 @@ use crate::server::Node;
 use crate::server::wiring::assemble;
 use crate::state_machine::{MetaRecord, meta_record};
 use crate::storage::{new_store, to_log_record};
-use crate::transport::{ListenerState, NodeIdentity, Phase, run_listener};
+use crate::transport::{ListenerState, NodeIdentity, Phase, Security, run_listener};
 
 /// The opened engine and the state from which a node is built.
 pub(super) struct StartupState {
@@ -62,8 +62,21 @@ impl Node {
     /// See [`NodeError`].
     pub async fn start_with(
         config: NodeConfig,
-        mut disk: Box<dyn Disk>,
+        disk: Box<dyn Disk>,
         cache_disk: Option<CacheDisk>,
+    ) -> Result<Rc<Node>, NodeError> {
+        let options = StartOptions { cache_disk, ..StartOptions::default() };
+        Node::start_with_options(config, disk, options).await
+    }
+
+    /// Like [`Node::start`], with the optional parts of a node.
+    ///
+    /// # Errors
+    /// See [`NodeError`].
+    pub async fn start_with_options(
+        config: NodeConfig,
+        mut disk: Box<dyn Disk>,
+        options: StartOptions,
     ) -> Result<Rc<Node>, NodeError> {
         validate_config(&config)?;
         let listener = TcpListener::bind(config.listen_peer)
@@ -71,7 +84,8 @@ impl Node {
             .map_err(|source| NodeError::Listen { address: config.listen_peer, source })?;
         let cluster = config.cluster.id;
         let me = NodeIdentity { cluster, replica: ReplicaId(0), name: config.name.clone() };
-        let listener_state = Rc::new(ListenerState::new(me));
+        let security = Security::new(options.peer_security);
+        let listener_state = Rc::new(ListenerState::new(me, security.clone()));
         drop(runtime::spawn(run_listener(Rc::clone(&listener_state), listener)));
 
         let mut store = new_store(
@@ -88,13 +102,13 @@ impl Node {
         let mut startup_state = if areas.is_empty() {
             let encoded_map = initial_map(&config.cluster)?.encode().into();
             listener_state.set_phase(Phase::Forming(encoded_map));
-            let bootstrap = bootstrap_node(&config, listener_state.refusals()).await?;
+            let bootstrap = bootstrap_node(&config, &security).await?;
             initialize(&config, disk, bootstrap).await?
         } else {
             recover(&config, disk, &mut store).await?
         };
         let damaged = std::mem::take(&mut startup_state.damaged);
-        let node = assemble(config, startup_state, store, listener_state.refusals());
+        let node = assemble(config, startup_state, store, &security);
         if node.storage.engine().free_space() != u64::MAX {
             // The usable free space is unknown until all shards are loaded.
             node.loader.load_all_before_start().await;
@@ -102,7 +116,7 @@ impl Node {
                 node.compactor.reclaim_before_start().await;
             }
         }
-        if let Some(cache_disk) = cache_disk {
+        if let Some(cache_disk) = options.cache_disk {
             node.cache.open_disk_tier(cache_disk).await.map_err(NodeError::CacheDisk)?;
         }
         listener_state.set_phase(Phase::Running(Rc::clone(&node)));

@@ -28,7 +28,7 @@ use crate::server::Node;
 use crate::server::startup::StartupState;
 use crate::snapshot::{Backups, CatchUp, SnapshotReceiver, SnapshotSender};
 use crate::storage::{KeySpill, Loading, Quota, Storage};
-use crate::transport::{Forwarder, NodeIdentity, Peers, Refusals};
+use crate::transport::{Forwarder, NodeIdentity, Peers, Security};
 
 /// Builds a node from what its data directory holds. Nothing runs yet.
 #[expect(clippy::too_many_lines, reason = "one statement for each module")]
@@ -36,7 +36,7 @@ pub(super) fn assemble(
     config: NodeConfig,
     startup_state: StartupState,
     store: Store,
-    refusals: &Rc<Refusals>,
+    security: &Security,
 ) -> Rc<Node> {
     let StartupState {
         engine,
@@ -60,7 +60,7 @@ pub(super) fn assemble(
     }
     let quota = Quota::new(&context, &storage);
     let spill = KeySpill::new(&context, &storage);
-    let peers = peers(context.config(), replica, &map);
+    let peers = peers(context.config(), replica, &map, security);
     peers.set_durable(storage.engine().durable().0);
     let placement = Placement::new(&context, &peers, map, bootstrap_map, is_initial_member);
     let members = KnownMembers::new(&context, &storage, &peers, known_members);
@@ -151,7 +151,14 @@ pub(super) fn assemble(
     let settings_reports =
         SettingsReports::new(&context, &storage, &peers, &leader_reports, &summaries);
     let health = Health::new(
-        ClusterChecks::new(&context, &peers, refusals, &placement, &membership, &leader_reports),
+        ClusterChecks::new(
+            &context,
+            &peers,
+            security.refusals(),
+            &placement,
+            &membership,
+            &leader_reports,
+        ),
         ClockChecks::new(&context, &peers, &groups),
         StorageChecks::new(&context, &storage, &quota, &groups, &scrubber, &log_repair),
         &settings_reports,
@@ -220,9 +227,14 @@ fn connect_callbacks(spill: &KeySpill, groups: &Rc<Groups>, catch_up: &Rc<CatchU
     });
 }
 
-fn peers(config: &NodeConfig, replica: ReplicaId, map: &PlacementMap) -> Rc<Peers> {
+fn peers(
+    config: &NodeConfig,
+    replica: ReplicaId,
+    map: &PlacementMap,
+    security: &Security,
+) -> Rc<Peers> {
     let me = NodeIdentity { cluster: config.cluster.id, replica, name: config.name.clone() };
-    let peers = Rc::new(Peers::new(me, &config.cluster.members));
+    let peers = Rc::new(Peers::new(me, &config.cluster.members).with_security(security.clone()));
     peers.update(map);
     peers
 }

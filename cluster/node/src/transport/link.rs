@@ -37,6 +37,7 @@ use crate::config::Member;
 use crate::diagnostics::counters::count;
 use crate::transport::clock_drift::{ClockDrift, REPORT_INTERVAL_US, Reading};
 use crate::transport::codec;
+use crate::transport::security::{Channel, Security};
 use crate::transport::send_queue::{Outgoing, SendQueue};
 
 mod addresses;
@@ -163,6 +164,7 @@ pub(crate) struct Peers {
     /// Number of times that a peer's clock was found to drift more than leases allow.
     clock_alarms: Cell<u64>,
     majority_clock: Rc<MajorityClock>,
+    security: Security,
 }
 
 impl Link {
@@ -267,7 +269,12 @@ impl Peers {
             stopped: Cell::new(false),
             clock_alarms: Cell::new(0),
             majority_clock: Rc::default(),
+            security: Security::default(),
         }
+    }
+
+    pub(crate) fn with_security(self, security: Security) -> Peers {
+        Peers { security, ..self }
     }
 
     /// Applies a new placement map: each member's current replica id and address.
@@ -301,6 +308,12 @@ impl Peers {
 
     pub(super) fn link(&self, name: &str) -> Option<Rc<Link>> {
         self.links.borrow().iter().find(|link| link.name == name).cloned()
+    }
+
+    /// Returns the name of the node that has this replica id.
+    pub(super) fn name_of(&self, replica: ReplicaId) -> Option<String> {
+        let other = self.by_replica.borrow().get(&replica).map(|link| link.name.clone());
+        other.or_else(|| (replica == self.me.replica).then(|| self.me.name.clone()))
     }
 
     /// Queues a consensus message. A message to an unknown replica is dropped, like a lost packet.
@@ -554,10 +567,14 @@ async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
         };
         let dialled = runtime::either(runtime::timeout(CONNECT_TIMEOUT, stream), redial).await;
         let Either::Left(dialled) = dialled else { continue };
-        let dialled = dialled.unwrap_or_else(|_| Err(std::io::ErrorKind::TimedOut.into()));
+        let dialled = match dialled {
+            Ok(Ok(stream)) => peers.security.connect(&link.name, stream).await,
+            Ok(Err(error)) => Err(error),
+            Err(_) => Err(std::io::ErrorKind::TimedOut.into()),
+        };
         link.dial_error.set(dialled.as_ref().err().map(|error| (address, error.kind())));
         let mut dial = Dial::Failed;
-        if let Ok(stream) = dialled
+        if let Ok((stream, channel)) = dialled
             && !link.is_fenced.get()
         {
             link.connected.set(true);
@@ -565,11 +582,19 @@ async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
             let (mut reader, mut writer) = stream.into_split();
             let since_us = runtime::clock::monotonic_us();
             link.connected_at_us.set(since_us);
-            let writing = pin!(write_link(&peers, &link, &mut writer));
+            let writing = pin!(write_link(&peers, &link, &channel, &mut writer));
             let ended = runtime::either(writing, wait_for_refusal(&mut reader)).await;
             link.connected.set(false);
             link.connected_at_us.set(0);
             tracing::debug!(peer = link.name, ?ended, "disconnected");
+            match ended {
+                // A pause after a change of the settings could cause an election.
+                Either::Left(Ok(())) => continue,
+                Either::Right(Some(error)) => {
+                    peers.security.record_outbound_error(&link.name, &channel, &error);
+                }
+                Either::Left(Err(_)) | Either::Right(None) => (),
+            }
             let lasted = since_us + PROVEN_US < runtime::clock::monotonic_us();
             dial = if lasted { Dial::Proven } else { Dial::Brief };
         }
@@ -581,17 +606,25 @@ async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
 }
 
 /// Completes if the peer closes the connection right away, as a node that is not ready does. A side
-/// that only writes would notice this only after losing frames.
-async fn wait_for_refusal(reader: &mut TcpReader) {
+/// that only writes would notice this only after losing frames. Returns the error of the read, which
+/// is how TLS 1.3 reports a rejected certificate.
+async fn wait_for_refusal(reader: &mut TcpReader) -> Option<std::io::Error> {
     let mut bytes = BytesMut::new(); // The peer never writes on this connection.
     let refused = reader.read(&mut bytes);
-    if runtime::timeout(Duration::from_micros(SILENCE_US_MAX), refused).await.is_err() {
-        std::future::pending::<()>().await;
+    match runtime::timeout(Duration::from_micros(SILENCE_US_MAX), refused).await {
+        Ok(read) => read.err(),
+        Err(_) => std::future::pending().await,
     }
 }
 
 /// Sends the handshake and then queued frames, until the connection fails or appears half-open.
-async fn write_link(peers: &Peers, link: &Link, writer: &mut TcpWriter) -> std::io::Result<()> {
+/// Returns `Ok` if the node stops or the security settings need another connection.
+async fn write_link(
+    peers: &Peers,
+    link: &Link,
+    channel: &Channel,
+    writer: &mut TcpWriter,
+) -> std::io::Result<()> {
     let mut bytes = BytesMut::new();
     let bootstrap_tokens = peers.bootstrap_tokens.borrow().clone();
     encode(
@@ -611,6 +644,9 @@ async fn write_link(peers: &Peers, link: &Link, writer: &mut TcpWriter) -> std::
                 link.idle_ticks.set(0);
             }
             link.check_connected()?;
+            if peers.security.is_outdated(channel) {
+                return Ok(());
+            }
             fill(peers, link, &mut bytes);
             has_traffic = !bytes.is_empty();
             fill_probes(peers, link, &mut bytes);

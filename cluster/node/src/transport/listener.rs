@@ -19,6 +19,7 @@ use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::observe::{Fact, observe};
 use crate::transport::link::{Link, NodeIdentity, Peers, encode};
 use crate::transport::rollback_guard::RollbackGuard;
+use crate::transport::security::{Channel, Security};
 
 pub(crate) use self::refusals::Refusals;
 
@@ -45,7 +46,7 @@ const LOG_ROLLED_BACK: &str = "its log is shorter than it reported before, so it
     flushed data; start it on its current data directory or on an empty one";
 
 /// Size of a newly allocated read buffer, in bytes.
-const READ_BYTES: usize = 64 * 1024;
+pub(crate) const READ_BYTES: usize = 64 * 1024;
 
 /// Minimum free space in the buffer before a read, in bytes.
 const READ_BYTES_MIN: usize = 8 * 1024;
@@ -80,7 +81,7 @@ pub(crate) struct ListenerState<H> {
     /// then.
     generation: Cell<u64>,
     rollback_guard: RollbackGuard,
-    refusals: Rc<Refusals>,
+    security: Security,
 }
 
 /// The startup phase of this node, which determines how the listener responds.
@@ -166,7 +167,7 @@ impl DuplicateFilter {
 }
 
 impl<H: PeerHandler> ListenerState<H> {
-    pub(crate) fn new(me: NodeIdentity) -> ListenerState<H> {
+    pub(crate) fn new(me: NodeIdentity, security: Security) -> ListenerState<H> {
         ListenerState {
             me,
             phase: RefCell::new(Phase::Recovering),
@@ -176,7 +177,7 @@ impl<H: PeerHandler> ListenerState<H> {
             newest: RefCell::default(),
             generation: Cell::default(),
             rollback_guard: RollbackGuard::default(),
-            refusals: Rc::new(Refusals::new()),
+            security,
         }
     }
 
@@ -184,8 +185,29 @@ impl<H: PeerHandler> ListenerState<H> {
         *self.phase.borrow_mut() = phase;
     }
 
-    pub(crate) fn refusals(&self) -> &Rc<Refusals> {
-        &self.refusals
+    /// Reads the `Hello` of a new connection, and checks that its sender may talk to this node.
+    async fn read_hello(
+        &self,
+        channel: &Channel,
+        reader: &mut TcpReader,
+        buffer: &mut BytesMut,
+    ) -> Result<Hello, String> {
+        let first = runtime::timeout(HELLO_TIMEOUT, next_frame(reader, buffer)).await;
+        let Ok(Ok(Some(Frame::Hello(hello)))) = first else {
+            self.security.check_unexpected_tls(channel, buffer);
+            return Err("the peer sent no Hello".to_string());
+        };
+        self.security.check_inbound(channel)?;
+        self.security.check_name(channel, &hello.name)?;
+        check_hello(&hello, &self.me).map_err(|reason| self.refuse(&hello, &reason))?;
+        if let Phase::Running(handler) = &*self.phase.borrow() {
+            handler.peers().check_version(&hello).map_err(|reason| self.refuse(&hello, &reason))?;
+            // Frames are attributed to the replica id, so it must not be another member's.
+            if let Some(owner) = handler.peers().name_of(ReplicaId(hello.node)) {
+                self.security.check_name(channel, &owner)?;
+            }
+        }
+        Ok(hello)
     }
 
     /// Checks the `Hello` of a new connection from a node that has a replica id.
@@ -228,8 +250,7 @@ impl<H: PeerHandler> ListenerState<H> {
 
     /// Records a refusal that needs an operator, and returns its reason.
     fn refuse(&self, hello: &Hello, reason: &str) -> String {
-        self.refusals.record(runtime::clock::monotonic_us(), &hello.name, reason);
-        reason.to_string()
+        self.security.refuse(&hello.name, reason)
     }
 
     /// Records a replica's connection, which supersedes its older ones.
@@ -264,6 +285,7 @@ pub(crate) async fn run_listener<H: PeerHandler>(
 ) {
     loop {
         match listener.accept().await {
+            Ok((_, address)) if !state.security.admits(address.ip()) => (),
             Ok((stream, _)) if state.connections.get() < CONNECTION_COUNT_MAX => {
                 state.connections.set(state.connections.get() + 1);
                 let number = state.accepted.get() + 1;
@@ -291,16 +313,10 @@ async fn serve<H: PeerHandler>(
     stream: TcpStream,
     number: u64,
 ) -> Result<(), String> {
-    let (mut reader, mut writer) = stream.into_split();
     let mut buffer = BytesMut::new();
-    let first = runtime::timeout(HELLO_TIMEOUT, next_frame(&mut reader, &mut buffer)).await;
-    let Ok(Some(Frame::Hello(hello))) = first.map_err(|_| "the peer sent no Hello")? else {
-        return Err("the peer sent no Hello".to_string());
-    };
-    check_hello(&hello, &state.me).map_err(|reason| state.refuse(&hello, &reason))?;
-    if let Phase::Running(handler) = &*state.phase.borrow() {
-        handler.peers().check_version(&hello).map_err(|reason| state.refuse(&hello, &reason))?;
-    }
+    let (stream, channel) = state.security.accept(stream, &mut buffer).await?;
+    let (mut reader, mut writer) = stream.into_split();
+    let hello = state.read_hello(&channel, &mut reader, &mut buffer).await?;
     let from = ReplicaId(hello.node);
     if hello.node != 0 {
         state.admit(&hello, number)?;
@@ -312,6 +328,10 @@ async fn serve<H: PeerHandler>(
         let Some(frame) = read_frame(&mut reader, &mut buffer, on_progress).await? else {
             return Ok(());
         };
+        state.security.check_inbound(&channel)?;
+        if let AnyMessage::Base(Frame::Join(join)) = &frame {
+            state.security.check_name(&channel, &join.name)?;
+        }
         let generation = Some(state.generation.get());
         if checked_generation != generation && state.is_superseded(from, number) {
             return Err("the peer has opened a newer connection".to_string());

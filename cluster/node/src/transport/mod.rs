@@ -9,6 +9,7 @@
 //! | `link` | outbound connections, address selection, DNS |
 //! | `send_queue` | the bounded queue of each link |
 //! | `listener` | inbound connections and their handshake |
+//! | `security` | mutual TLS and the address filter |
 //! | `forward` | requests to other nodes and their replies |
 //! | `codec` | consensus messages to and from their wire form |
 //! | `rollback_guard` | detection of peers that lost durable records |
@@ -22,9 +23,11 @@ pub(crate) use self::forward::{ForwardResult, Forwarder};
 pub(crate) use self::link::resolver::AdvertisedAddresses;
 pub(crate) use self::link::{NodeIdentity, Peers, ReplyReservation, encode};
 pub(crate) use self::listener::{
-    ListenerState, PeerHandler, Phase, REFUSED_AS_KNOWN, Refusals, next_frame, run_listener,
+    ListenerState, PeerHandler, Phase, READ_BYTES, REFUSED_AS_KNOWN, Refusals, next_frame,
+    run_listener,
 };
 pub(crate) use self::majority_clock::MajorityClock;
+pub(crate) use self::security::Security;
 pub(crate) use self::send_queue::{SendQueue, payload_size};
 
 mod clock_drift;
@@ -35,4 +38,5 @@ mod link;
 mod listener;
 mod majority_clock;
 mod rollback_guard;
+mod security;
 mod send_queue;

@@ -1,7 +1,7 @@
 //! Starts the listeners for clients.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
@@ -23,6 +23,12 @@ pub(super) fn security_options(config: &Config) -> Result<SecurityOptions, Failu
 
 pub(super) fn firewall_options(config: &Config) -> FirewallOptions {
     config.firewall.options().expect("a loaded configuration is valid")
+}
+
+/// Returns the function that decides from which addresses other nodes may connect.
+pub(super) fn peer_filter(config: &Config) -> impl Fn(IpAddr) -> bool + use<> {
+    let filter = config.firewall.peer_filter().expect("a loaded configuration is valid");
+    move |address| filter.allows(address)
 }
 
 pub(super) async fn start(

@@ -90,6 +90,7 @@ impl Reloader {
             gateway.update_limits(|current| copy(current, &limits));
         }
         gateway.update_firewall(listeners::firewall_options(&config));
+        certificates.peer_security().set_address_filter(listeners::peer_filter(&config));
         let mut pending = config.keys_differing_from(&self.initial);
         pending.retain(|key| !is_reloadable(key));
         if !pending.is_empty() {

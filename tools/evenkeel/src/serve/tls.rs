@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_gateway::security::TlsOptions;
+use evenkeel_node::config::PeerSecurity;
 use evenkeel_runtime::{clock, next_tick, spawn};
 use tracing::{error, info, warn};
 
@@ -33,6 +34,7 @@ pub(super) struct Certificates(Rc<Shared>);
 struct Shared {
     node: String,
     listeners: TlsOptions,
+    peer_security: PeerSecurity,
     state: RefCell<State>,
 }
 
@@ -49,7 +51,12 @@ impl Certificates {
         let (settings, node) = (config.tls.clone(), config.node.name.clone());
         let loaded = load(&settings, &node, None)?.unwrap_or_default();
         let state = State { settings: settings.clone(), loaded: Loaded::default(), generation: 0 };
-        let shared = Shared { node, listeners: TlsOptions::default(), state: RefCell::new(state) };
+        let shared = Shared {
+            node,
+            listeners: TlsOptions::default(),
+            peer_security: PeerSecurity::default(),
+            state: RefCell::new(state),
+        };
         let certificates = Certificates(Rc::new(shared));
         certificates.install(settings, loaded);
         Ok(certificates)
@@ -58,6 +65,11 @@ impl Certificates {
     /// Returns the settings of the client listeners, which follow each reload.
     pub(super) fn listeners(&self) -> TlsOptions {
         self.0.listeners.clone()
+    }
+
+    /// Returns the settings for connections between nodes, which follow each reload.
+    pub(super) fn peer_security(&self) -> PeerSecurity {
+        self.0.peer_security.clone()
     }
 
     /// Starts the task that polls the files. It also runs while the node waits for other members.
@@ -150,6 +162,7 @@ impl Certificates {
 
     fn install(&self, settings: Tls, loaded: Loaded) {
         self.0.listeners.set(loaded.listeners.clone());
+        self.0.peer_security.set_tls(loaded.peer.clone());
         let mut state = self.0.state.borrow_mut();
         *state = State { settings, loaded, generation: state.generation + 1 };
     }

@@ -16,7 +16,7 @@ const LIMIT: Duration = Duration::from_secs(20);
 async fn listen_as(cluster: &ClusterConfig, index: usize) -> Rc<ListenerState<Node>> {
     let member = &cluster.members[index];
     let me = NodeIdentity { cluster: cluster.id, replica: ReplicaId(0), name: member.name.clone() };
-    let state = Rc::new(ListenerState::new(me));
+    let state = Rc::new(ListenerState::new(me, Security::default()));
     let listener = TcpListener::bind(common::peer(member)).await.unwrap();
     drop(runtime::spawn(run_listener(Rc::clone(&state), listener)));
     state
@@ -82,8 +82,9 @@ fn a_late_member_at_another_address_starts_with_the_map_of_the_others() {
         let first_map = initial_map(&cluster).unwrap();
         let moved = common::cluster(1, 1).members.remove(0);
         cluster.members[2].peer = moved.peer;
-        let listener = listen_as(&cluster, 2).await;
-        let late = bootstrap_node(&common::config(&cluster, 2), listener.refusals()).await.unwrap();
+        let _listener = listen_as(&cluster, 2).await;
+        let late =
+            bootstrap_node(&common::config(&cluster, 2), &Security::default()).await.unwrap();
         assert!(late.is_initial_member);
         assert_eq!(late.map, first_map);
     });

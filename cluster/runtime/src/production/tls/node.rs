@@ -92,9 +92,9 @@ impl NodeTls {
         info.map(|info| info.node_names).unwrap_or_default()
     }
 
-    /// Returns whether both trust the same CAs.
-    pub fn has_same_roots(&self, other: &NodeTls) -> bool {
-        self.roots.roots == other.roots.roots
+    /// Returns whether this trusts every CA that `other` trusts.
+    pub fn trusts_all_roots_of(&self, other: &NodeTls) -> bool {
+        other.roots.roots.iter().all(|root| self.roots.roots.contains(root))
     }
 }
 

@@ -57,7 +57,7 @@ impl NodeTls {
     }
 
     /// Cannot be called.
-    pub fn has_same_roots(&self, _other: &NodeTls) -> bool {
+    pub fn trusts_all_roots_of(&self, _other: &NodeTls) -> bool {
         match *self {}
     }
 }

@@ -5,6 +5,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::Path;
 
 use evenkeel_gateway::security::ListenerTls;
+use evenkeel_node::config::PeerTls;
 use evenkeel_runtime::tls::{
     Acceptor, CertificateInfo, ClientAuth, Identity, NodeTls, Roots, TlsError, node_uri,
 };
@@ -20,8 +21,7 @@ pub(in crate::serve) struct Loaded {
     /// A hash of the contents of the files.
     pub(super) fingerprint: u64,
     pub(super) listeners: ListenerTls,
-    /// `None` if `tls.peer` is off.
-    pub(super) peer: Option<NodeTls>,
+    pub(super) peer: PeerTls,
     /// The node's certificate.
     pub(super) certificate: Option<CertificateInfo>,
     /// The CA certificate whose expiry matters most.
@@ -66,15 +66,18 @@ pub(super) fn load(tls: &Tls, node: &str, known: Option<u64>) -> Result<Option<L
     }
     let identity = identity(&chain, key.as_ref())?;
     let roots = ca.as_ref().map(roots).transpose()?;
-    let peer = match &roots {
-        Some(roots) if tls.peer != PeerMode::Off => Some(node_tls(&chain, &identity, roots, node)?),
-        _ => None,
+    let trusted = || roots.as_ref().expect("`config::tls::check` requires `tls.ca_file`");
+    let node_tls = || node_tls(&chain, &identity, trusted(), node);
+    let peer = match tls.peer {
+        PeerMode::Off => PeerTls::Off,
+        PeerMode::Accept => PeerTls::Accept(node_tls()?),
+        PeerMode::Prefer => PeerTls::Prefer(node_tls()?),
+        PeerMode::Require => PeerTls::Require(node_tls()?),
     };
-    let clients = match (tls.client_certificates, &roots) {
-        (ClientCertificates::Off, _) => ClientAuth::Off,
-        (ClientCertificates::Optional, Some(roots)) => ClientAuth::Optional(roots),
-        (ClientCertificates::Required, Some(roots)) => ClientAuth::Required(roots),
-        (_, None) => unreachable!("`config::tls::check` requires `tls.ca_file`"),
+    let clients = match tls.client_certificates {
+        ClientCertificates::Off => ClientAuth::Off,
+        ClientCertificates::Optional => ClientAuth::Optional(trusted()),
+        ClientCertificates::Required => ClientAuth::Required(trusted()),
     };
     let acceptor = |name, protocols: &[&str]| {
         tls.covers(name).then(|| Acceptor::new(&identity, clients, protocols))
