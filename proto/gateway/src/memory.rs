@@ -32,8 +32,9 @@ pub(crate) struct MemoryQueues {
     checked_us: RefCell<VecDeque<u64>>,
     /// Whether typed requests have waited for input and for reply memory since the last `evict`.
     shortage: Cell<(bool, bool)>,
-    /// Whether a typed request is completing its input beyond the share. Only one may at a time.
-    pub(crate) is_input_exceeded: Cell<bool>,
+    /// Whether a typed request is in the input queue. Only one may be, because the requests of an
+    /// HTTP/2 connection would share a position.
+    pub(crate) has_typed_input: Cell<bool>,
 }
 
 /// Connections in arrival order. Each appears at most once.
@@ -103,8 +104,25 @@ impl MemoryQueues {
 impl WaitQueue {
     /// Adds a connection at the end.
     pub(crate) fn join<'a>(&'a self, client: &'a Rc<Client>) -> QueueEntry<'a> {
-        self.0.borrow_mut().push_back(Rc::clone(client));
+        self.enter(client);
         QueueEntry { queue: self, client }
+    }
+
+    /// Like `join`, for a caller that cannot keep a borrow and calls `leave` itself.
+    pub(crate) fn enter(&self, client: &Rc<Client>) {
+        self.0.borrow_mut().push_back(Rc::clone(client));
+    }
+
+    pub(crate) fn leave(&self, client: &Client) {
+        let mut waiting = self.0.borrow_mut();
+        let position = waiting.iter().position(|other| other.id == client.id);
+        waiting.remove(position.expect("the client has entered the queue"));
+        drop(waiting);
+        self.wake_first(client);
+    }
+
+    pub(crate) fn is_first(&self, client: &Client) -> bool {
+        self.0.borrow().front().is_some_and(|first| first.id == client.id)
     }
 
     #[inline]
@@ -128,16 +146,12 @@ impl WaitQueue {
 
 impl QueueEntry<'_> {
     pub(crate) fn is_first(&self) -> bool {
-        self.queue.0.borrow().front().is_some_and(|first| first.id == self.client.id)
+        self.queue.is_first(self.client)
     }
 }
 
 impl Drop for QueueEntry<'_> {
     fn drop(&mut self) {
-        let mut waiting = self.queue.0.borrow_mut();
-        let position = waiting.iter().position(|client| client.id == self.client.id);
-        waiting.remove(position.expect("an entry is in its queue"));
-        drop(waiting);
-        self.queue.wake_first(self.client);
+        self.queue.leave(self.client);
     }
 }

@@ -34,21 +34,21 @@ pub(crate) struct Reservation {
     client: Rc<Client>,
     usage: Use,
     size: usize,
-    /// Whether this is the one input that may exceed the limit.
-    exceeds: bool,
+    /// Whether the request is in the input queue.
+    is_queued: bool,
 }
 
 impl Reservation {
     /// Creates an empty reservation.
     pub(crate) fn new(shared: &Rc<Shared<Node>>, client: &Rc<Client>, usage: Use) -> Reservation {
         let (shared, client) = (Rc::clone(shared), Rc::clone(client));
-        Reservation { shared, client, usage, size: 0, exceeds: false }
+        Reservation { shared, client, usage, size: 0, is_queued: false }
     }
 
     /// Adds `size` bytes once they are free. A client that holds at most 16 KiB never waits.
     pub(crate) async fn grow(&mut self, size: usize) -> Result<()> {
         let mut deadline_us = None;
-        while !self.fits(size) && !self.may_exceed() {
+        while !self.fits(size) && !self.take_turn() {
             let now_us = clock::monotonic_us();
             if *deadline_us.get_or_insert(now_us + WAIT_US_MAX) < now_us {
                 return Err(Code::Unavailable.error(
@@ -85,14 +85,16 @@ impl Reservation {
         }
     }
 
-    /// Lets one request at a time complete its input beyond the limit. Otherwise partly received
-    /// requests could fill the limit and all wait for each other.
-    fn may_exceed(&mut self) -> bool {
-        if self.usage == Use::Input && !self.exceeds {
-            self.shared.memory.record_shortage(true);
-            self.exceeds = !self.shared.memory.is_input_exceeded.replace(true);
+    /// Joins the input queue if no other typed request has, and returns whether this one is first.
+    /// The first may complete its input in the last quarter of the limit, as a RESP command does.
+    /// Otherwise partly received requests could fill the limit and all wait for each other.
+    fn take_turn(&mut self) -> bool {
+        let queues = &self.shared.memory;
+        if self.usage == Use::Input && !self.is_queued && !queues.has_typed_input.replace(true) {
+            self.is_queued = true;
+            queues.input.enter(&self.client);
         }
-        self.exceeds
+        self.is_queued && queues.input.is_first(&self.client)
     }
 
     fn fits(&self, size: usize) -> bool {
@@ -100,7 +102,7 @@ impl Reservation {
         match self.usage {
             Use::Input => {
                 held + size <= RETAINED_BUFFER_SIZE
-                    || self.total().get() as usize + size <= limits.query_size_total_max
+                    || self.total().get() as usize + size <= limits.query_size_total_max / 4 * 3
             }
             Use::Pending | Use::Output => {
                 let unsent = self.client.output_allocated_bytes.get();
@@ -137,8 +139,9 @@ impl Drop for Reservation {
         self.held().set(self.held().get() - self.size);
         self.publish_output(RETAINED_BUFFER_SIZE <= self.size);
         let queues = &self.shared.memory;
-        if self.exceeds {
-            queues.is_input_exceeded.set(false);
+        if self.is_queued {
+            queues.has_typed_input.set(false);
+            queues.input.leave(&self.client);
         }
         let queue = if self.usage == Use::Input { &queues.input } else { &queues.replies };
         queue.wake_first(&self.client);
