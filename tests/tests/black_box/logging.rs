@@ -213,7 +213,8 @@ fn start_rsyslog(program: &Path, dir: &Path, socket: &Path, port: u16) -> Proces
 #[test]
 fn rsyslog_parses_the_lines_on_each_transport_and_the_sink_reconnects() {
     let Some(rsyslogd) = program("rsyslogd") else { return };
-    let (temp, port) = (TempDir::new(), free_ports(1));
+    // `free_ports` reserves a range by binding its first port for UDP.
+    let (temp, port) = (TempDir::new(), free_ports(2) + 1);
     // The path of a socket must be short.
     let socket = std::env::temp_dir().join(format!("evenkeel-syslog-{port}"));
     let received = temp.path.join("received");
@@ -357,7 +358,7 @@ fn events_summarize_changes_at_every_log_level_without_audit_events() {
         "the keyspace is created",
         || !matches!(node.connect().ask("EVENKEEL KEYSPACE CREATE orders REPLICATION local"), Reply::Error(text) if !text.contains("exists")),
     );
-    let events = wait_for_event(node.http_port, &["opened a keyspace", "orders"]);
+    let events = wait_for_event(node.http_port, &["a keyspace was created", "orders"]);
     assert!(events.len() < 30, "{events:#?}");
     assert!(events.is_sorted_by(|a, b| a["id"].as_u64() > b["id"].as_u64()));
     assert!(events.iter().all(|event| event["target"] != "audit"));

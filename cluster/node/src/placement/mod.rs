@@ -26,11 +26,13 @@ use crate::transport::Peers;
 
 pub(crate) use self::initial::{initial_map, initial_map_at, initial_replica_id, placement_voters};
 pub(crate) use self::members::KnownMembers;
+use self::names::Names;
 pub(crate) use self::route::Route;
 
 pub(crate) mod bootstrap_token;
 mod initial;
 mod members;
+mod names;
 mod route;
 
 /// This node's copy of the placement map.
@@ -79,8 +81,10 @@ impl Placement {
             runtime::process::give_up_with(FatalError::UnsupportedMapCommand);
         }
         let mut map = self.map.borrow_mut();
+        let before = Names::of(&map);
         match apply(&mut map, command) {
             Ok(()) => {
+                before.log_changes(&map);
                 self.peers.update(&map);
                 self.routes.update(&map);
                 self.changed.notify_one();
@@ -100,6 +104,7 @@ impl Placement {
         if map.epoch() < newer.epoch() || newer.epoch() < map.epoch() && planted(Bug::OldMapAdopted)
         {
             tracing::info!(epoch = newer.epoch(), "adopted a newer placement map");
+            Names::of(&map).log_changes(&newer);
             self.peers.update(&newer);
             self.routes.update(&newer);
             self.changed.notify_one();
