@@ -15,10 +15,12 @@ log:
     size_max: 64 MiB
     # Number of renamed files to keep.
     count_max: 5
-  # Like `file`, with only the audit events. It gets all of them, whatever `level` is.
   audit_file:
+    # Like `file.path`, for a file with only the audit events. It gets them whatever `level` is.
     path: null
+    # Like `file.size_max`.
     size_max: 64 MiB
+    # Like `file.count_max`.
     count_max: 5
   syslog:
     # A syslog server that accepts RFC 5424: udp://HOST:PORT, tcp://HOST:PORT or unix:///PATH.

@@ -14,7 +14,7 @@ use super::record::{Record, Value, escape};
 pub(super) const LEVEL_MAX: LevelFilter = LevelFilter::DEBUG;
 /// Maximum number of events that are kept.
 pub(super) const COUNT_MAX: usize = 500;
-/// Time for which an event absorbs similar ones, in milliseconds.
+/// Similar events that are closer than this are merged, in milliseconds.
 const MERGE_TIME_MS: u64 = 5_000;
 /// The crates whose events concern the node or the cluster.
 const CRATES: [&str; 4] = ["evenkeel", "evenkeel_engine", "evenkeel_node", "evenkeel_runtime"];
@@ -41,21 +41,21 @@ pub(super) fn includes(metadata: &Metadata<'_>) -> bool {
 impl Events {
     pub(super) fn add(&mut self, record: &Record) {
         let mut event = convert(record);
-        let time_ms = event.time_ms;
-        let recent = self.ring.iter_mut().rev();
-        let mut recent = recent.take_while(|(it, _)| it.time_ms.abs_diff(time_ms) < MERGE_TIME_MS);
-        if let Some((earlier, count)) = recent.find(|(it, _)| is_similar(it, &event)) {
-            *count += 1;
+        let is_recent =
+            |(it, _): &&(Event, u64)| it.time_ms.abs_diff(event.time_ms) < MERGE_TIME_MS;
+        let mut recent = self.ring.iter().rev().take_while(is_recent);
+        // The new event replaces the earlier one, so that the order shows the latest state.
+        let age = recent.position(|(it, _)| is_similar(it, &event));
+        let earlier = age.and_then(|age| self.ring.remove(self.ring.len() - 1 - age));
+        if earlier.is_some() {
             event.fields.retain(|name, _| !PER_SHARD_FIELDS.contains(&name.as_str()));
-            earlier.fields = event.fields;
-            return;
         }
         self.id_last += 1;
         event.id = self.id_last;
         if self.ring.len() == COUNT_MAX {
             self.ring.pop_front();
         }
-        self.ring.push_back((event, 1));
+        self.ring.push_back((event, earlier.map_or(1, |(_, count)| count + 1)));
     }
 
     pub(super) fn newest_first(&self) -> Vec<Event> {

@@ -40,6 +40,12 @@ pub(super) fn check(config: &Config) -> Result<(), Failure> {
         if data_dir.as_ref().is_some_and(|dir| full.starts_with(dir)) {
             return Err(failure(name, path).hint("It must be outside `node.dir`."));
         }
+        let is_read_only = |dir: &Path| access(dir, Access::WRITE_OK).is_err();
+        if settings.size_max.0 > 0 && full.parent().is_some_and(is_read_only) {
+            return Err(failure(name, path).hint(format!(
+                "Rotation needs a writable directory, or set `log.{name}.size_max` to 0."
+            )));
+        }
         if paths.contains(&full) {
             return Err(failure(name, path).hint("It must differ from `log.file.path`."));
         }

@@ -61,12 +61,12 @@ fn events_are_merged_across_shards_and_have_no_key() {
         events.add(&record("sent", &[("group", Value::Integer(group)), peer(name), key]));
     }
     let fields: Vec<_> = events.newest_first().into_iter().map(|event| event.fields).collect();
-    let expected = serde_json::json!([{"group": "2", "peer": "n3"}, {"count": "2", "peer": "n2"}]);
+    let expected = serde_json::json!([{"count": "2", "peer": "n2"}, {"group": "2", "peer": "n3"}]);
     assert_eq!(serde_json::json!(fields), expected);
 
     (0..events::COUNT_MAX).for_each(|number| events.add(&record(&number.to_string(), &[])));
     let list = events.newest_first();
-    assert_eq!((list.len(), list.last().unwrap().id), (events::COUNT_MAX, 3));
+    assert_eq!((list.len(), list.last().unwrap().id), (events::COUNT_MAX, 4));
 }
 
 /// Runs itself as a child process, which logs many lines and then ends abruptly.
