@@ -25,8 +25,7 @@ use crate::api::{self, Caller};
 use crate::clients::{Client, CloseReason};
 use crate::http::InFlight;
 use crate::limits::{
-    LARGE_READ_SIZE_MAX, LINGER_MAX, READ_SIZE_MAX, READ_SIZE_MIN, RETAINED_BUFFER_SIZE,
-    WRITE_SIZE_MAX,
+    LINGER_MAX, READ_SIZE_MAX, READ_SIZE_MIN, RETAINED_BUFFER_SIZE, WRITE_SIZE_MAX,
 };
 use crate::protocol::FrontEnd;
 use crate::shared::Shared;
@@ -153,16 +152,24 @@ impl Connection {
                 self.read(READ_SIZE_MIN).await?;
                 continue;
             }
-            let step = missing.min(received.clamp(READ_SIZE_MIN, LARGE_READ_SIZE_MAX));
-            let growth = (received + step).saturating_sub(reserved);
+            // A full buffer doubles, but not past the frame's end, so that it is all counted.
+            let capacity = match self.input.capacity() {
+                capacity if received < capacity => capacity,
+                _ => (received + missing.min(received)).max(READ_SIZE_MIN),
+            };
+            let growth = capacity.saturating_sub(reserved);
             if let Err(error) = reservation.grow(growth).await {
                 return Err(self.refusal(Failure::Request(error)).await);
             }
             reserved += growth;
+            if self.input.capacity() < capacity {
+                let full = std::mem::replace(&mut self.input, BytesMut::with_capacity(capacity));
+                self.input.extend_from_slice(&full);
+            }
             if RETAINED_BUFFER_SIZE <= reserved {
                 self.client.input_stalled_us.set(clock::monotonic_us().max(1));
             }
-            let read = timeout(limits.output_stall_max, self.read(step)).await;
+            let read = timeout(limits.output_stall_max, self.read(1)).await;
             self.client.input_stalled_us.set(0);
             let Ok(read) = read else {
                 let reason = "the rest of the frame did not arrive in time".to_owned();
