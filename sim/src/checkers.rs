@@ -27,3 +27,5 @@ pub(crate) mod stale_reads;
 pub mod synthetic;
 #[cfg(madsim)]
 pub(crate) mod topology;
+#[cfg(any(madsim, test))]
+pub(crate) mod versions;

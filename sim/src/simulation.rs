@@ -31,6 +31,7 @@ use crate::checkers::invariants::Invariants;
 use crate::checkers::monitor::{self, Monitor};
 use crate::checkers::nonces;
 use crate::checkers::range_scan::RangeChecker;
+use crate::checkers::versions::VersionChecker;
 use crate::environment::active_faults::LinkFaultWindows;
 use crate::environment::disk::image::{PowerLossStats, Tearing};
 use crate::environment::disk::{DiskFaults, Drive};
@@ -47,7 +48,7 @@ use crate::scenarios::plan::Plan;
 use crate::workloads::clients::Decision;
 use crate::workloads::{
     cache, client_hosts, commands, counters, expiry, flushdb, keyspaces, pipelines, ranges,
-    renewals,
+    renewals, typed,
 };
 
 pub(crate) mod check_phase;
@@ -153,6 +154,7 @@ pub(crate) struct World {
     pub(crate) flush_checker: RefCell<FlushChecker>,
     pub(crate) commands: RefCell<commands::Shared>,
     pub(crate) keyspaces: RefCell<keyspaces::Shared>,
+    pub(crate) versions: RefCell<VersionChecker>,
     /// The decision log of this run.
     pub(crate) decision_log: RefCell<Vec<Decision>>,
     /// Number of active faults.
@@ -180,6 +182,8 @@ const FIRST_SHARD: u32 = 1;
 pub(crate) const PEER_PORT: u16 = 7_100;
 /// The port that clients use.
 pub(crate) const CLIENT_PORT: u16 = 7_001;
+/// The port that gRPC and REST clients use.
+pub(crate) const HTTP_PORT: u16 = 8_001;
 
 /// Options for a run that are not part of its plan.
 #[derive(Debug, Clone, Default)]
@@ -248,6 +252,7 @@ async fn run_phases(world: &Rc<World>) {
     flushdb::start_all(world);
     commands::start_all(world);
     keyspaces::start_all(world);
+    typed::start_all(world);
     injector::start(world);
     simulated::sleep_true(world.plan.duration).await;
     check_phase::finish(world).await;
@@ -311,6 +316,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         flush_checker: RefCell::default(),
         commands: RefCell::default(),
         keyspaces: RefCell::default(),
+        versions: RefCell::default(),
         decision_log: RefCell::new(Vec::with_capacity(OPERATION_COUNT_USUAL)),
         active: Cell::new(0),
         silence: Cell::new(None),

@@ -30,3 +30,5 @@ pub(crate) mod renewals;
 #[cfg(madsim)]
 pub(crate) mod replay;
 pub mod requests;
+#[cfg(madsim)]
+pub(crate) mod typed;

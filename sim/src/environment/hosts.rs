@@ -1,6 +1,7 @@
 //! The simulated machines: the node process that runs on each, and the supervisor that restarts it.
 
 use std::fmt;
+use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,6 +13,7 @@ use evenkeel_engine::disk::Area;
 use evenkeel_engine::keys::{Encryption, KEY_SIZE, RootKey, Seed};
 use evenkeel_engine::store::Eviction;
 use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
+use evenkeel_gateway::http::HttpOptions;
 use evenkeel_node::config::{ClusterConfig, ClusterMode, Endpoint, Member, NodeConfig};
 use evenkeel_node::error::{FatalError, NodeError};
 use evenkeel_node::node::Node;
@@ -27,8 +29,9 @@ use super::{active_faults, injector};
 use crate::random::Random;
 use crate::reports::coverage::Kind;
 use crate::scenarios::plan::{Knobs, Planned};
-use crate::simulation::{CLIENT_PORT, PEER_PORT, World, address, world};
+use crate::simulation::{CLIENT_PORT, HTTP_PORT, PEER_PORT, World, address, world};
 use crate::workloads::cache;
+use crate::workloads::typed;
 
 /// How often the supervisor checks the hosts.
 const SUPERVISOR_INTERVAL: Duration = Duration::from_millis(10);
@@ -131,8 +134,7 @@ async fn process(index: NodeIndex) {
     host.starts_on_this_disk.set(host.starts_on_this_disk.get() + 1);
     *host.node.borrow_mut() = Rc::downgrade(&node);
     report_initial_voters(&world, &node);
-    let listen = World::client_address(index);
-    let gateway = match Gateway::start(Rc::clone(&node), GatewayConfig::new(listen)).await {
+    let gateway = match start_gateway(&world, &node, index).await {
         Ok(gateway) => gateway,
         Err(error) => {
             world.fail("service", format!("{} cannot listen: {error}", node_name(index)), vec![]);
@@ -144,6 +146,16 @@ async fn process(index: NodeIndex) {
     gateway.stop().await;
     node.stop().await;
     world.note(&format!("{} shut down gracefully", node_name(index)));
+}
+
+async fn start_gateway(world: &World, node: &Rc<Node>, index: NodeIndex) -> io::Result<Gateway> {
+    let listen = World::client_address(index);
+    let gateway = Gateway::start(Rc::clone(node), GatewayConfig::new(listen)).await?;
+    if typed::is_enabled(world) {
+        let listen = SocketAddr::new(listen.ip(), HTTP_PORT);
+        gateway.listen_http(listen, HttpOptions::default()).await?;
+    }
+    Ok(gateway)
 }
 
 /// Reports the initial voters to the invariant checker; later voters are observed as they change.

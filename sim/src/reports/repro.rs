@@ -124,7 +124,9 @@ impl DecisionRecord {
     /// Returns the auxiliary workload's checker and the object. Entries in different groups share
     /// no keys.
     pub fn key_group(&self) -> (Option<&'static str>, usize) {
-        let named = NamedWorkload::of(self).map(NamedWorkload::oracle);
+        // Typed clients use the keys of the main clients.
+        let named = NamedWorkload::of(self).filter(|it| *it != NamedWorkload::TypedClients);
+        let named = named.map(NamedWorkload::oracle);
         (named.or(self.role().map(Role::oracle)), self.object)
     }
 

@@ -22,7 +22,7 @@ pub use session::Session;
 
 /// An object with this many unknown outcomes is only read from then on, so that the checker can
 /// finish. A checker test covers this number.
-const UNKNOWN_COUNT_MAX: u64 = 48;
+pub(super) const UNKNOWN_COUNT_MAX: u64 = 48;
 
 /// Maximum number of redirects that a client follows for one request.
 const MOVED_COUNT_MAX: u32 = 5;

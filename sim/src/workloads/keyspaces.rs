@@ -13,7 +13,8 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 
 use self::client::Client;
-use super::{auxiliary, replay};
+use self::session::{Session, is_typed};
+use super::replay;
 use crate::checkers::stale_reads::StaleReadChecker;
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
@@ -27,6 +28,7 @@ pub(crate) mod multi_master;
 pub(crate) mod paxos;
 mod primary_replica;
 mod probe;
+mod session;
 
 /// No keyspace has more keys.
 const KEY_COUNT_MAX: u64 = 48;
@@ -68,7 +70,8 @@ async fn run(workload: NamedWorkload, number: u32) {
     let mut client = Client::new(workload);
     if world.script.is_some() {
         let is_own = |record: &DecisionRecord| record.client == number;
-        let connect = async |node| Some((auxiliary::connect(world, node).await?, 0));
+        let connect =
+            async |node| Some((Session::connect(world, (workload, number), node).await?, 0));
         let send =
             async |open, record: &DecisionRecord| client.send(world, open, &record.steps).await;
         replay::replay(world, is_own, connect, send).await;
@@ -112,7 +115,7 @@ async fn run_random(world: &World, client: &mut Client, number: u32) {
         else {
             node = random.below(world.hosts.len() as u64) as NodeIndex;
             decide(node, "");
-            connection = auxiliary::connect(world, node).await.map(|session| (session, 0));
+            connection = Session::connect(world, (workload, number), node).await.map(|it| (it, 0));
             continue;
         };
         let steps = draw_step(world, workload, number, &mut random);
@@ -124,6 +127,10 @@ async fn run_random(world: &World, client: &mut Client, number: u32) {
 fn draw_step(world: &World, workload: NamedWorkload, number: u32, random: &mut Random) -> String {
     let shared = &mut *world.keyspaces.borrow_mut();
     let admin = |command: String| format!("EVENKEEL KEYSPACE {command}");
+    let draw_pipeline = match is_typed(world, workload, number) {
+        true => draw_batch,
+        false => draw_pipeline,
+    };
     match (workload, number == workload.clients().start) {
         (NamedWorkload::MultiMaster, true) => admin(multi_master::draw_change(world, random)),
         (NamedWorkload::MultiMaster, false) => multi_master::draw_step(number, random),
@@ -156,6 +163,15 @@ fn draw_pipeline((keyspace, key_count): (u8, u64), random: &mut Random) -> Strin
         }
     };
     format!("{keyspace} {}", (0..length).map(command).collect::<Vec<_>>().join(";"))
+}
+
+/// Draws a pipeline of the commands that the typed API has.
+fn draw_batch((keyspace, key_count): (u8, u64), random: &mut Random) -> String {
+    const VERBS: [&str; 10] =
+        ["GET", "GET", "GET", "GET", "GET", "SET", "SET", "SETNX", "SETXX", "DEL"];
+    let (key, length) = (random.below(key_count), *random.pick(&[1, 1, 1, 2, 4]));
+    let commands = (0..length).map(|_| format!("{} {key}", random.pick(&VERBS)));
+    format!("{keyspace} {}", commands.collect::<Vec<_>>().join(";"))
 }
 
 fn words(text: &str) -> Vec<Vec<u8>> {

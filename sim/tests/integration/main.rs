@@ -9,3 +9,4 @@ mod reports;
 mod seeds;
 mod simulator;
 mod tools;
+mod typed_clients;

@@ -54,7 +54,8 @@ fn a_repro_file_replays_event_by_event() {
 fn a_complete_decision_log_reproduces_the_run() {
     let path = scratch("log.json");
     let path = path.to_str().unwrap();
-    let plain = [("3", "swarm"), ("1", "redirect"), ("1", "hung-followers")];
+    let plain =
+        [("3", "swarm"), ("1", "redirect"), ("1", "hung-followers"), ("1", "typed-clients")];
     let auxiliary =
         ["cache-on-disk", "short-lives", "ranges", "late-copies", "tallies", "renewals", "flushes"];
     for (seed, scenario) in plain.into_iter().chain(auxiliary.map(|scenario| ("1", scenario))) {

@@ -29,15 +29,18 @@ pub enum NamedWorkload {
     PaxosKeyspaces,
     /// Conflicting writes in multi-master keyspaces, which must converge and lose no write.
     MultiMaster,
+    /// gRPC and REST clients, on the main clients' objects and in the three keyspace workloads.
+    TypedClients,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 5] = [
+    pub(crate) const ALL: [NamedWorkload; 6] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
         NamedWorkload::PaxosKeyspaces,
         NamedWorkload::MultiMaster,
+        NamedWorkload::TypedClients,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -48,6 +51,7 @@ impl NamedWorkload {
             NamedWorkload::PrimaryReplica => "primary-replica",
             NamedWorkload::PaxosKeyspaces => "paxos-keyspaces",
             NamedWorkload::MultiMaster => "multi-master",
+            NamedWorkload::TypedClients => "typed-clients",
         }
     }
 
@@ -58,6 +62,7 @@ impl NamedWorkload {
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
             NamedWorkload::MultiMaster => "multi-master",
+            NamedWorkload::TypedClients => "versions",
         }
     }
 
@@ -69,6 +74,7 @@ impl NamedWorkload {
             NamedWorkload::PrimaryReplica => 1_020..1_025,
             NamedWorkload::PaxosKeyspaces => 1_030..1_033,
             NamedWorkload::MultiMaster => 1_040..1_047,
+            NamedWorkload::TypedClients => 1_050..1_054,
         }
     }
 
@@ -126,6 +132,9 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     if knobs.log_size_max == 0 && !loses_flushes && is_drawn(NamedWorkload::MultiMaster, 3) {
         knobs.enable(NamedWorkload::MultiMaster.entry());
     }
+    if is_drawn(NamedWorkload::TypedClients, 3) {
+        knobs.enable(NamedWorkload::TypedClients.entry());
+    }
     let has_space = MANY_KEYS_BYTES_MIN <= knobs.memory_bytes && knobs.log_size_max == 0;
     if has_space && is_drawn(NamedWorkload::ManyKeys, 2) {
         knobs.enable(NamedWorkload::ManyKeys.entry());
@@ -161,7 +170,7 @@ mod tests {
         let knobs = parse("workloads: [many-keys]").unwrap().plan(1).unwrap().knobs;
         assert_eq!(
             NamedWorkload::ALL.map(|workload| knobs.has_workload(workload)),
-            [false, true, false, false, false]
+            [false, true, false, false, false, false]
         );
         assert!(parse("workloads: [other]").unwrap_err().contains("many-keys"));
         let with_flushes = parse("workloads: [commands], knobs: { flushes: true }");

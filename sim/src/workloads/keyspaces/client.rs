@@ -6,11 +6,11 @@ use evenkeel_wire::reply::Reply;
 use super::paxos::is_paxos;
 use super::primary_replica::FIRST_SMALL;
 use super::probe::Probe;
+use super::session::Session;
 use super::{KEY_COUNT_MAX, multi_master, words};
 use crate::checkers::stale_reads::{Key, Sent, StaleReadChecker, WriteId};
 use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
-use crate::workloads::clients::Session;
 
 /// The padding of a value in a small primary-replica keyspace, whose budget then holds about ten values.
 const PADDING_BYTES: usize = 6_000;
@@ -61,10 +61,11 @@ impl Client {
         let parsed = steps.split_once(' ').and_then(|(it, rest)| Some((it.parse().ok()?, rest)));
         let Some((keyspace, pipeline)) = parsed else {
             // An admin command. The checks hold whether or not it takes effect.
-            return session.exchange(&[words(steps)]).await.ok().map(|_| (session, selected));
+            return session.exchange(world, &[words(steps)]).await.map(|_| (session, selected));
         };
         if keyspace != selected
-            && session.exchange(&[words(&format!("SELECT {keyspace}"))]).await.ok()? != [Reply::OK]
+            && session.exchange(world, &[words(&format!("SELECT {keyspace}"))]).await?
+                != [Reply::OK]
         {
             return Some((session, selected));
         }
@@ -74,7 +75,7 @@ impl Client {
         }
         let requests = begin_all(world, keyspace, pipeline);
         let commands: Vec<_> = requests.iter().map(|request| words(&request.text())).collect();
-        let replies = session.exchange(&commands).await.ok()?;
+        let replies = session.exchange(world, &commands).await?;
         self.record_all(world, &requests, &replies, steps);
         Some((session, keyspace))
     }

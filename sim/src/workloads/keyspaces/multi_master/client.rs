@@ -8,8 +8,8 @@ use evenkeel_wire::reply::Reply;
 use super::{REGISTERS, WORKLOAD};
 use crate::checkers::stale_reads::{Key, Sent, WriteId};
 use crate::simulation::World;
-use crate::workloads::clients::Session;
 use crate::workloads::keyspaces::client::write_id;
+use crate::workloads::keyspaces::session::Session;
 use crate::workloads::keyspaces::words;
 
 #[derive(Debug, Default)]
@@ -40,7 +40,7 @@ impl Client {
     ) -> Option<()> {
         let mut parts = step.split(' ');
         let (level, key) = (parts.next()?, (keyspace, parts.next()?.parse().ok()?));
-        if ask(session, words(&format!("CONSISTENCY {level}"))).await? != Reply::OK {
+        if ask(world, session, words(&format!("CONSISTENCY {level}"))).await? != Reply::OK {
             return None;
         }
         for verb in parts {
@@ -65,7 +65,7 @@ impl Client {
         Request { key, is_quorum, .. }: Request<'_>,
     ) -> Checked {
         let began = world.keyspaces.borrow_mut().multi_master.checker.tick();
-        let reply = ask(session, words(&format!("VGET key:{}", key.1))).await?;
+        let reply = ask(world, session, words(&format!("VGET key:{}", key.1))).await?;
         if reply.is_error() {
             return Some(Ok(()));
         }
@@ -98,7 +98,7 @@ impl Client {
         let mut command = words(&format!("{verb} key:{}", key.1));
         command.extend((!is_delete).then(|| id.to_string().into_bytes()));
         command.push(context);
-        let reply = ask(session, command).await?;
+        let reply = ask(world, session, command).await?;
         let shared = &mut world.keyspaces.borrow_mut().multi_master;
         Some(match reply {
             _ if reply == Reply::OK => {
@@ -131,7 +131,7 @@ async fn send_plain(
     let write = (verb != "GET").then(begin);
     let mut command = words(&format!("{verb} key:{}", key.1));
     command.extend(write.filter(|_| verb == "SET").map(|id| id.to_string().into_bytes()));
-    let reply = ask(session, command).await?;
+    let reply = ask(world, session, command).await?;
     if !REGISTERS.contains(&key.1) {
         return Some(Ok(()));
     }
@@ -151,8 +151,8 @@ async fn send_plain(
     })
 }
 
-async fn ask(session: &mut Session, command: Vec<Vec<u8>>) -> Option<Reply> {
-    session.exchange(&[command]).await.ok()?.pop()
+async fn ask(world: &World, session: &mut Session, command: Vec<Vec<u8>>) -> Option<Reply> {
+    session.exchange(world, &[command]).await?.pop()
 }
 
 fn is_refusal(reply: &Reply) -> bool {

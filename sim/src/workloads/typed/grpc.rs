@@ -1,0 +1,133 @@
+//! Sends operations with tonic's generated client.
+
+use std::time::Duration;
+
+use evenkeel_grpc::v1::compare_and_set_request::Expected;
+use evenkeel_grpc::v1::kv_client::KvClient;
+use evenkeel_grpc::v1::operation::Request as Call;
+use evenkeel_grpc::v1::operation_result::Response as Reply;
+use evenkeel_grpc::{CODE_TRAILER, Channel, OUTCOME_TRAILER, v1};
+use evenkeel_runtime::net::TcpStream;
+use tonic::Status;
+
+use super::session::{Condition, Error, Operation, Response, Results, Target};
+
+pub(super) struct Client {
+    client: KvClient<Channel>,
+    /// The `grpc-timeout` of every request.
+    deadline: Duration,
+}
+
+impl Client {
+    pub(super) async fn start(stream: TcpStream, deadline: Duration) -> Option<Client> {
+        let authority = stream.peer_addr().to_string();
+        let channel = Channel::handshake(stream, &authority).await.ok()?;
+        Some(Client { client: KvClient::new(channel), deadline })
+    }
+
+    pub(super) async fn call(&mut self, target: Target<'_>, operations: Vec<Operation>) -> Results {
+        let keyspace = target.keyspace.to_string();
+        let consistency = i32::from(match target.level {
+            Some("one") => v1::Consistency::One,
+            Some("quorum") => v1::Consistency::Quorum,
+            Some("all") => v1::Consistency::All,
+            _ => v1::Consistency::Unspecified,
+        });
+        let encode = |operation| encode(operation, keyspace.clone(), consistency);
+        let calls: Vec<Call> = operations.into_iter().map(encode).collect();
+        let replies = match <[Call; 1]>::try_from(calls) {
+            Ok([call]) => vec![Some(self.send(call).await.map_err(error_of)?)],
+            Err(calls) => {
+                let operations = calls.into_iter().map(|it| v1::Operation { request: Some(it) });
+                let operations = operations.collect();
+                let request = self.request(v1::BatchRequest { keyspace, operations, consistency });
+                let response = self.client.batch(request).await.map_err(error_of)?;
+                response.into_inner().results.into_iter().map(|it| it.response).collect()
+            }
+        };
+        Ok(replies.into_iter().map(decode).collect())
+    }
+
+    async fn send(&mut self, call: Call) -> Result<Reply, Status> {
+        Ok(match call {
+            Call::Get(it) => Reply::Get(self.client.get(self.request(it)).await?.into_inner()),
+            Call::Put(it) => Reply::Put(self.client.put(self.request(it)).await?.into_inner()),
+            Call::Delete(it) => {
+                Reply::Delete(self.client.delete(self.request(it)).await?.into_inner())
+            }
+            Call::CompareAndSet(it) => Reply::CompareAndSet(
+                self.client.compare_and_set(self.request(it)).await?.into_inner(),
+            ),
+        })
+    }
+
+    fn request<T>(&self, message: T) -> tonic::Request<T> {
+        let mut request = tonic::Request::new(message);
+        request.set_timeout(self.deadline);
+        request
+    }
+}
+
+fn encode(operation: Operation, keyspace: String, consistency: i32) -> Call {
+    let context_of = |condition| match condition {
+        Condition::Context(context) => context,
+        _ => String::new(),
+    };
+    match operation {
+        Operation::Get { key } => {
+            Call::Get(v1::GetRequest { keyspace, key: key.into(), consistency })
+        }
+        Operation::Put { key, value, condition } => {
+            let (key, value, ttl_ms) = (key.into(), value.into(), 0);
+            let expected = Some(match condition {
+                Condition::Absent => Expected::ExpectedExists(false),
+                Condition::Present => Expected::ExpectedExists(true),
+                Condition::Version(version) => Expected::ExpectedVersion(version),
+                Condition::Always | Condition::Context(_) => {
+                    let context = context_of(condition);
+                    let put = v1::PutRequest { keyspace, key, value, ttl_ms, context, consistency };
+                    return Call::Put(put);
+                }
+            });
+            Call::CompareAndSet(v1::CompareAndSetRequest { keyspace, key, value, ttl_ms, expected })
+        }
+        Operation::Delete { key, condition } => Call::Delete(v1::DeleteRequest {
+            keyspace,
+            key: key.into(),
+            expected_version: if let Condition::Version(it) = condition { Some(it) } else { None },
+            context: context_of(condition),
+            consistency,
+        }),
+    }
+}
+
+fn decode(reply: Option<Reply>) -> Result<Response, Error> {
+    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
+    match reply {
+        Some(Reply::Get(v1::GetResponse { item, context, siblings })) => Ok(Response::Get {
+            item: item.map(|item| (text(&item.value), item.version)),
+            context,
+            siblings: siblings.iter().filter(|it| !it.deleted).map(|it| text(&it.value)).collect(),
+        }),
+        Some(
+            Reply::Put(v1::PutResponse { version })
+            | Reply::CompareAndSet(v1::CompareAndSetResponse { version }),
+        ) => Ok(Response::Put { version }),
+        Some(Reply::Delete(v1::DeleteResponse { existed })) => Ok(Response::Delete { existed }),
+        Some(Reply::Error(v1::OperationError { status, message, code, outcome })) => {
+            Err(Error::Server { status, code, outcome, message })
+        }
+        None => Err(Error::Protocol("an empty result".to_owned())),
+    }
+}
+
+fn error_of(status: Status) -> Error {
+    let trailer = |name| Some(status.metadata().get(name)?.to_str().ok()?.to_owned());
+    let message = status.message().to_owned();
+    match trailer(CODE_TRAILER).zip(trailer(OUTCOME_TRAILER)) {
+        Some((code, outcome)) => {
+            Error::Server { status: status.code().into(), code, outcome, message }
+        }
+        None => Error::Connection(message),
+    }
+}
