@@ -94,6 +94,8 @@ fn strict_verification_accepts_each_certificate_for_its_purpose() {
     let verify = "verify -x509_strict -auth_level 3 -CAfile ca.pem -purpose";
     openssl_in(&ca.dir, &format!("{verify} sslserver -verify_hostname localhost n1.pem"));
     openssl_in(&ca.dir, &format!("{verify} sslclient n1.pem app.pem"));
-    let names = openssl_in(&ca.dir, "x509 -in n1.pem -noout -ext subjectAltName");
-    assert_contains(&names, "URI:urn:evenkeel:node:n1");
+    let fields = openssl_in(&ca.dir, "x509 -in n1.pem -noout -text");
+    for expected in ["URI:urn:evenkeel:node:n1", "P-256", "ecdsa-with-SHA256"] {
+        assert_contains(&fields, expected);
+    }
 }

@@ -1,5 +1,6 @@
 //! Mutual TLS and the address filter between nodes.
 
+use std::cell::RefCell;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -326,8 +327,14 @@ fn new_settings_close_the_connections_that_they_exclude() {
     nodes.reload(0, &processes[0], "");
     nodes.wait_for_refusal("it uses TLS, and this node's `tls.peer` is off", || ());
 
-    // A connection that starts a handshake and then sends nothing is closed.
+    // A connection that starts a handshake and then sends nothing is closed, and the number of such
+    // connections is limited.
     nodes.reload(0, &processes[0], &prefer);
     assert!(!is_answered(&mut nodes.connect_plain(), &[0x16, 3, 1]));
+    let silent = RefCell::new(Vec::new());
+    nodes.wait_for_refusal("64 TLS handshakes are in progress", || {
+        silent.replace((0..70).map(|_| nodes.connect_plain()).collect());
+    });
+    drop(silent);
     nodes.wait_for_write(0, "allowed again");
 }

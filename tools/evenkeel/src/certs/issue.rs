@@ -79,7 +79,7 @@ pub(super) fn authority(dir: &Path, days: u32) -> Result<(), Failure> {
     let mut parameters = parameters(&name, now_s() + i64::from(days) * DAY_S);
     parameters.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     parameters.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    let key = KeyPair::generate().map_err(failure)?;
+    let key = generate_key()?;
     Pair::of_authority(dir).write(&parameters.self_signed(&key).map_err(failure)?, &key)
 }
 
@@ -104,7 +104,7 @@ pub(super) fn leaf(dir: &Path, holder: &Holder<'_>, days: u32) -> Result<(), Fai
             .subject_alt_names
             .push(SanType::URI(node_uri(name).try_into().map_err(failure)?));
     }
-    let key = KeyPair::generate().map_err(failure)?;
+    let key = generate_key()?;
     Pair::of(dir, name).write(&parameters.signed_by(&key, &issuer).map_err(failure)?, &key)
 }
 
@@ -153,6 +153,10 @@ fn load_authority(dir: &Path) -> Result<(Issuer<'static, KeyPair>, i64), Failure
     let key = key.map_err(|error| unusable(&files.key, &error))?;
     let issuer = Issuer::from_ca_cert_der(identity.certificate_der(), key);
     Ok((issuer.map_err(|error| unusable(&files.certificate, &error))?, info.not_after))
+}
+
+fn generate_key() -> Result<KeyPair, Failure> {
+    KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(failure)
 }
 
 fn parameters(common_name: &str, not_after: i64) -> CertificateParams {
