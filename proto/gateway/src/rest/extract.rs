@@ -21,7 +21,7 @@ const MESSAGE_LENGTH_MAX: usize = 400;
 /// The sender of a request, who has logged in unless authentication is off.
 pub(crate) struct Authenticated(pub(crate) Caller);
 
-/// A small JSON object in the body, whatever its `Content-Type`. An empty body counts as `{}`.
+/// A small JSON object in the body, whatever its `Content-Type`. No body or `null` counts as `{}`.
 pub(crate) struct JsonBody<T>(pub(crate) T);
 
 /// The body as it was sent.
@@ -98,8 +98,8 @@ pub(super) fn caller(extensions: &Extensions) -> &Caller {
 
 /// Parses a JSON object. The memory that `T` takes must be proportional to the text.
 pub(super) fn parse_json<T: DeserializeOwned>(bytes: &[u8]) -> Result<T> {
-    let text: &[u8] = match bytes.trim_ascii_start() {
-        [] => b"{}",
+    let text: &[u8] = match bytes.trim_ascii() {
+        b"" | b"null" => b"{}",
         [b'{', ..] => bytes,
         _ => return Err(Code::InvalidArgument.error("the body must be a JSON object")),
     };

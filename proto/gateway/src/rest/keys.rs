@@ -180,7 +180,7 @@ async fn get_key(
         ("If-None-Match" = Option<String>, Header, description = "With `*`, write only if the key does not exist."),
     ),
     request_body(content(
-        (Option<Binary> = "application/octet-stream"),
+        (Binary = "application/octet-stream"),
         (NewItem = "application/vnd.evenkeel.item+json"),
     )),
     responses(

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::thread;
 use std::time::Duration;
 
-use serde_json::json;
+use serde_json::{Value, json};
 
 use super::{Api, MIB, info, key_path};
 use crate::binary::TempDir;
@@ -17,6 +17,7 @@ use crate::standalone::Standalone;
 
 const KEY: &str = "/v1/keyspaces/cache/keys/k";
 const BATCH: &str = "/v1/keyspaces/cache/batch";
+const ADMIN_KEY: &str = "a-key-with-at-least-32-characters";
 const SMALL_MEMORY: &str = "limits.client_memory_max=64MiB";
 
 #[test]
@@ -46,11 +47,7 @@ fn a_foreign_page_cannot_use_a_browser() {
 
 #[test]
 fn the_login_is_checked_before_the_input() {
-    let (temp, secret) = (TempDir::new(), "a-key-with-at-least-32-characters");
-    let file = temp.path.join("admin.key");
-    fs::write(&file, secret).unwrap();
-    let setting = format!("auth.admin_key_file={}", file.display());
-    let node = Standalone::start_in(temp, &["auth.enabled=true", &setting]);
+    let node = start_with_authentication(&[]);
     let api = Api(node.http_port);
     let document = api.get_json("/openapi.json");
     let large = vec![b' '; MIB];
@@ -65,7 +62,42 @@ fn the_login_is_checked_before_the_input() {
         }
     }
     api.send("GET", KEY, &[("authorization", "Bearer wrong")], b"").problem(401, "unauthenticated");
-    api.send("PUT", KEY, &[("authorization", &format!("Bearer {secret}"))], &large).expect(204);
+    api.send("PUT", KEY, &[("authorization", &format!("Bearer {ADMIN_KEY}"))], &large).expect(204);
+}
+
+#[test]
+fn a_grant_on_a_prefix_limits_listings_batches_and_backups() {
+    let node = start_with_authentication(&["keyspaces.default.ordered=true"]);
+    let send = |secret: &str, method, path: &str, body: Value| {
+        let headers = [("authorization", &*format!("Bearer {secret}"))];
+        Api(node.http_port).send(method, path, &headers, body.to_string().as_bytes())
+    };
+    let grant = json!({"permissions": ["read", "scan"], "keyspace": "default", "prefix": "eu:"});
+    send(ADMIN_KEY, "PUT", "/v1/auth/roles/eu", json!({"grants": [grant]}));
+    send(ADMIN_KEY, "PUT", "/v1/auth/users/ann", json!({"roles": ["eu"]}));
+    let key = send(ADMIN_KEY, "POST", "/v1/auth/keys", json!({"user": "ann"})).expect(201).json();
+    for key in ["eu:1", "us:1"] {
+        send(ADMIN_KEY, "PUT", &key_path("default", key), json!(1)).expect(204);
+    }
+    let ann = |method, path: &str, body| send(key["secret"].as_str().unwrap(), method, path, body);
+    wait_until("the key is accepted", || ann("GET", "/v1/keyspaces", json!({})).status == 200);
+
+    for (query, count) in [("", 1), ("prefix=eu:", 1), ("prefix=us:", 0), ("values=true", 1)] {
+        let page = ann("GET", &format!("/v1/keyspaces/0/keys?{query}"), json!({})).expect(200);
+        assert!(!page.text().contains("us:"), "{query}");
+        assert_eq!(page.text().matches("eu:1").count(), count, "{query}");
+    }
+    // This token continues an ordered listing of all keys.
+    ann("GET", "/v1/keyspaces/0/keys?page_token=cg", json!({})).problem(400, "invalid_argument");
+    let operations = [("get", "eu:1"), ("get", "us:1"), ("delete", "eu:1")];
+    let batch = json!({"operations": operations.map(|(op, key)| json!({"op": op, "key": key}))});
+    let results = ann("POST", "/v1/keyspaces/0/batch", batch).expect(200).json();
+    let statuses = [0, 1, 2].map(|index| results["results"][index]["error"]["status"].as_u64());
+    assert_eq!(statuses, [None, Some(403), Some(403)]);
+    ann("GET", "/v1/backup", json!({})).problem(403, "permission_denied");
+
+    let backup = send(ADMIN_KEY, "GET", "/v1/backup", json!({})).expect(200).text();
+    assert!(backup.contains("us:1") && !backup.contains(key["id"].as_str().unwrap()));
 }
 
 #[test]
@@ -191,6 +223,14 @@ fn stalled_clients_do_not_hold_the_memory_that_others_need() {
         assert!(api.get(KEY).body == value);
         info(&mut resp, "client_output_buffer_limit_disconnections") != 0
     });
+}
+
+fn start_with_authentication(settings: &[&str]) -> Standalone {
+    let temp = TempDir::new();
+    let file = temp.path.join("admin.key");
+    fs::write(&file, ADMIN_KEY).unwrap();
+    let key_file = format!("auth.admin_key_file={}", file.display());
+    Standalone::start_in(temp, &[&["auth.enabled=true", &key_file], settings].concat())
 }
 
 /// Sends the head of a put of 1 MiB, and the start of its body.
