@@ -10,6 +10,7 @@ use evenkeel_wire::reply::{Protocol, Reply};
 
 use crate::codec::Codec;
 use crate::error::ClientError;
+use crate::security::Security;
 
 /// The timeouts and the protocol version of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -68,14 +69,31 @@ impl Client {
         address: SocketAddr,
         options: Options,
     ) -> Result<Client, ClientError> {
-        let refused = |source| ClientError::Refused { address, source };
-        let stream = timeout(options.connect_timeout, TcpStream::connect(address))
+        Client::connect_secure(address, options, &Security::default()).await
+    }
+
+    /// Like `connect_with`, with TLS and authentication as `security` specifies.
+    ///
+    /// # Errors
+    ///
+    /// - `Tls` if either side rejects the handshake.
+    /// - `Server` if the node rejects the token; see `ClientError::denial`.
+    /// - The errors of `connect_with`.
+    pub async fn connect_secure(
+        address: SocketAddr,
+        options: Options,
+        security: &Security,
+    ) -> Result<Client, ClientError> {
+        let stream = timeout(options.connect_timeout, open(address, security))
             .await
-            .map_err(|elapsed| refused(io::Error::new(io::ErrorKind::TimedOut, elapsed)))?
-            .map_err(refused)?;
+            .unwrap_or_else(|elapsed| Err(io::Error::new(io::ErrorKind::TimedOut, elapsed)))
+            .map_err(|source| ClientError::of_connect(address, source))?;
         let (reader, writer) = stream.into_split();
         let codec = Codec::default();
         let mut client = Client { address, options, reader, writer, codec, broken: false };
+        if let Some(command) = security.first_command() {
+            security.check_first(client.command(&command).await)?;
+        }
         if options.protocol == Protocol::Resp3 {
             client.ask(&[b"HELLO", b"3"]).await?;
         }
@@ -206,6 +224,21 @@ impl Client {
             }
         }
     }
+}
+
+/// Opens a stream. If the certificate is valid for none of the names, the first error is returned.
+async fn open(address: SocketAddr, security: &Security) -> io::Result<TcpStream> {
+    let Some(connector) = &security.tls else { return TcpStream::connect(address).await };
+    let mut first_error = None;
+    for name in security.server_names(address) {
+        match connector.connect(&name, TcpStream::connect(address).await?).await {
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => {
+                first_error.get_or_insert(error);
+            }
+            result => return result,
+        }
+    }
+    Err(first_error.expect("there is at least one name"))
 }
 
 pub(crate) fn broken_connection_error() -> io::Error {

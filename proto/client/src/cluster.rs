@@ -11,6 +11,7 @@ use evenkeel_wire::reply::Reply;
 
 use crate::client::{Client, Options};
 use crate::error::ClientError;
+use crate::security::Security;
 
 /// Maximum number of redirects for one command. More are treated as a redirect loop.
 const MOVED_COUNT_MAX: usize = 5;
@@ -21,6 +22,7 @@ pub struct ClusterClient {
     /// The nodes to try, in this order, if `current` is unset or unreachable.
     seeds: Vec<SocketAddr>,
     options: Options,
+    security: Security,
     clients: BTreeMap<SocketAddr, Client>,
     /// The node that last replied successfully. It is tried first.
     current: Option<SocketAddr>,
@@ -30,7 +32,13 @@ impl ClusterClient {
     /// Creates a client without connecting. Panics if `seeds` is empty.
     pub fn new(seeds: Vec<SocketAddr>, options: Options) -> ClusterClient {
         assert!(!seeds.is_empty(), "at least one seed node is required");
-        ClusterClient { seeds, options, clients: BTreeMap::new(), current: None }
+        let security = Security::default();
+        ClusterClient { seeds, options, security, clients: BTreeMap::new(), current: None }
+    }
+
+    /// Uses TLS and authentication on the connections that the client opens from now on.
+    pub fn with_security(self, security: Security) -> ClusterClient {
+        ClusterClient { security, ..self }
     }
 
     /// Sends a command, following redirects. The reply may be a `Reply::Error`.
@@ -38,7 +46,8 @@ impl ClusterClient {
     /// # Errors
     ///
     /// - `Refused` if no node is reachable. The command was not executed.
-    /// - `Server` if there are too many redirects. The command was not executed.
+    /// - `Tls` if a handshake fails. The command was not executed.
+    /// - `Server` if there are too many redirects or the token is rejected. The command was not executed.
     /// - Otherwise the errors of `Client::command`. The next command opens a new connection.
     pub async fn command(&mut self, arguments: &[&[u8]]) -> Result<Reply, ClientError> {
         let mut address = self.reachable().await?;
@@ -80,7 +89,7 @@ impl ClusterClient {
     async fn client(&mut self, address: SocketAddr) -> Result<&mut Client, ClientError> {
         // The `entry` API would hold its borrow while connecting.
         if !self.clients.contains_key(&address) {
-            let client = Client::connect_with(address, self.options).await?;
+            let client = Client::connect_secure(address, self.options, &self.security).await?;
             self.clients.insert(address, client);
         }
         Ok(self.clients.get_mut(&address).expect("the client was inserted above"))

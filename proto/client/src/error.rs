@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use evenkeel_wire::reply::ReplyError;
 
+use crate::security::Denial;
+
 /// The reason why a command has no usable reply.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -57,6 +59,16 @@ pub enum ClientError {
         /// The decoding error.
         source: ReplyError,
     },
+
+    /// The client or the node rejected the other's TLS handshake, and nothing was sent. A retry
+    /// helps only after a certificate or a setting has changed.
+    #[error("the TLS handshake with {address} failed")]
+    Tls {
+        /// The node's address.
+        address: SocketAddr,
+        /// The cause.
+        source: io::Error,
+    },
 }
 
 impl ClientError {
@@ -68,10 +80,39 @@ impl ClientError {
         }
     }
 
+    /// The reason why the node denied access. `None` for every other error.
+    pub fn denial(&self) -> Option<Denial> {
+        match self {
+            ClientError::Server(text) => Denial::of(text),
+            _ => None,
+        }
+    }
+
+    /// Returns the error for a connection that could not be established.
+    pub(crate) fn of_connect(address: SocketAddr, source: io::Error) -> ClientError {
+        match source.kind() {
+            io::ErrorKind::InvalidData => ClientError::Tls { address, source },
+            _ => ClientError::Refused { address, source },
+        }
+    }
+
+    /// Converts an error of `Security::first_command`, which precedes the caller's commands.
+    pub(crate) fn of_first_command(self) -> ClientError {
+        match self {
+            ClientError::Disconnected { address, source } => {
+                ClientError::of_connect(address, source)
+            }
+            ClientError::TimedOut { address, .. } => {
+                ClientError::Refused { address, source: io::ErrorKind::TimedOut.into() }
+            }
+            error => error,
+        }
+    }
+
     /// Returns true if the command may have been executed, or may still be.
     pub fn is_outcome_unknown(&self) -> bool {
         match self {
-            ClientError::Refused { .. } => false,
+            ClientError::Refused { .. } | ClientError::Tls { .. } => false,
             ClientError::Server(text) => ErrorKind::of(text).outcome() != Outcome::NotApplied,
             ClientError::Disconnected { .. }
             | ClientError::TimedOut { .. }

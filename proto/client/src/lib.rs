@@ -4,6 +4,7 @@
 //! - `blocking` uses standard library sockets, for programs without a runtime.
 //! - `cluster` follows `MOVED` redirects.
 //! - `snapshot` fetches a cluster's shards for a backup.
+//! - `Security` adds TLS and authentication to each of them.
 //!
 //! **Invariant.** A client never retries a command that may have been executed, because only the
 //! caller knows whether the command is idempotent. The exception is `snapshot`, whose requests are
@@ -11,6 +12,7 @@
 
 pub use client::{Client, Options};
 pub use error::ClientError;
+pub use security::{Denial, Security};
 
 pub mod blocking;
 mod client;
@@ -18,6 +20,7 @@ pub mod cluster;
 mod codec;
 mod compat;
 mod error;
+mod security;
 pub mod snapshot;
 
 #[cfg(test)]

@@ -17,6 +17,7 @@ use evenkeel_wire::reply::Reply;
 use crate::client::{Client, Options};
 pub use crate::compat::snapshot::*;
 use crate::error::ClientError;
+use crate::security::{Denial, Security};
 
 /// Delay between retries.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -60,6 +61,7 @@ pub enum Step {
 pub struct SnapshotClient {
     nodes: Vec<SocketAddr>,
     options: Options,
+    security: Security,
     retry_timeout: Duration,
     current: usize,
     client: Option<Client>,
@@ -76,7 +78,21 @@ impl SnapshotClient {
         retry_timeout: Duration,
     ) -> SnapshotClient {
         assert!(!nodes.is_empty(), "at least one node is required");
-        SnapshotClient { nodes, options, retry_timeout, current: 0, client: None, cluster: None }
+        let security = Security::default();
+        SnapshotClient {
+            nodes,
+            options,
+            security,
+            retry_timeout,
+            current: 0,
+            client: None,
+            cluster: None,
+        }
+    }
+
+    /// Uses TLS and authentication on the connections that the client opens from now on.
+    pub fn with_security(self, security: Security) -> SnapshotClient {
+        SnapshotClient { security, ..self }
     }
 
     /// Adds the cluster's other nodes as failover targets. From then on, each new connection is
@@ -108,10 +124,10 @@ impl SnapshotClient {
     /// Connects to a node of this cluster.
     ///
     /// # Errors
-    /// The same as for `Client::connect_with`. Also `Refused` if the node belongs to another
+    /// The same as for `Client::connect_secure`. Also `Refused` if the node belongs to another
     /// cluster.
     pub async fn connect(&self, address: SocketAddr) -> Result<Client, ClientError> {
-        let mut client = Client::connect_with(address, self.options).await?;
+        let mut client = Client::connect_secure(address, self.options, &self.security).await?;
         let Some(cluster) = &self.cluster else { return Ok(client) };
         match client.ask(&[b"CLUSTER", b"MYID"]).await? {
             Reply::Bulk(id) if id.ends_with(cluster) => Ok(client),
@@ -226,6 +242,12 @@ impl SnapshotClient {
                     error
                 }
                 Ok(reply) => return Ok(reply),
+                // Once a node has accepted the client, another node's refusal is a reason to move on.
+                Err(error @ (ClientError::Tls { .. } | ClientError::Server(_)))
+                    if self.cluster.is_none() && !is_retryable(&error) =>
+                {
+                    return Err(error);
+                }
                 Err(error) => error,
             };
             self.client = None;
@@ -251,11 +273,13 @@ impl SnapshotClient {
 /// Returns true if the error is transient, so that a retry may succeed.
 pub fn is_retryable(error: &ClientError) -> bool {
     match error {
-        ClientError::Server(text) => ErrorKind::of(text).is_transient(),
+        ClientError::Server(text) => {
+            ErrorKind::of(text).is_transient() || Denial::of(text) == Some(Denial::RateLimited)
+        }
         ClientError::Refused { .. }
         | ClientError::Disconnected { .. }
         | ClientError::TimedOut { .. } => true,
-        ClientError::Protocol { .. } => false,
+        ClientError::Protocol { .. } | ClientError::Tls { .. } => false,
     }
 }
 
