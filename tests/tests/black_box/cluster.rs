@@ -51,6 +51,11 @@ impl Cluster {
         Cluster::start_on(port, dir, nodes, arguments)
     }
 
+    /// Starts `up --secure`. Clients need `ca_file` and `admin_key`; `connect` does not work.
+    pub(crate) fn start_secure(dir: &Path, nodes: u16, arguments: &[&str]) -> Cluster {
+        Cluster::start_with(dir, nodes, &[&["--secure"], arguments].concat())
+    }
+
     /// Like `start_with`, with `port` as the first client port.
     pub(crate) fn start_on(port: u16, dir: &Path, nodes: u16, arguments: &[&str]) -> Cluster {
         let mut command = command();
@@ -119,6 +124,26 @@ impl Cluster {
 
     pub(crate) fn connect(&self, node: u16) -> Resp {
         Resp::connect(self.port_of(node)).unwrap()
+    }
+
+    pub(crate) fn ca_file(&self) -> PathBuf {
+        self.dir.join("tls/ca.pem")
+    }
+
+    pub(crate) fn admin_key_file(&self) -> PathBuf {
+        self.dir.join("admin.key")
+    }
+
+    pub(crate) fn admin_key(&self) -> String {
+        fs::read_to_string(self.admin_key_file()).unwrap().trim().to_owned()
+    }
+
+    /// Returns an `evenkeel` command whose variables connect it to node 1 of a secure cluster.
+    pub(crate) fn admin_command(&self) -> Command {
+        let mut command = command();
+        command.env("EVENKEEL_ADDRESS", format!("localhost:{}", self.port));
+        command.env("EVENKEEL_CA_FILE", self.ca_file()).env("EVENKEEL_TOKEN", self.admin_key());
+        command
     }
 
     /// Returns what `up` has written to stderr so far.

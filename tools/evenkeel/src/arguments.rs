@@ -1,7 +1,6 @@
 //! Command-line arguments. The doc comments on the clap types are the `--help` text.
 
 use std::ffi::OsString;
-use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,6 +9,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use evenkeel_bench::Experiment;
 
 use crate::config::Mode;
+use crate::connection::ClientArguments;
 use crate::input::{self, ByteSize, MILLISECONDS, SECONDS, TimeUnit};
 
 /// Upper bound for timeouts (one year), so that deadline arithmetic cannot overflow.
@@ -101,6 +101,10 @@ pub(crate) struct UpArguments {
     /// How a node handles a key whose shard is led by another node.
     #[arg(long, value_enum, ignore_case = true, default_value_t = Mode::Proxy)]
     pub mode: Mode,
+    /// Turn on TLS and authentication, with a CA, certificates and an admin key that are created in
+    /// the directory. The directory then stays secure without this option.
+    #[arg(long)]
+    pub secure: bool,
     /// Set a configuration key on every node, e.g. `--set keyspaces.default.memory_max=1GiB`.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     pub settings: Vec<String>,
@@ -149,9 +153,8 @@ pub(crate) enum ConfigCommand {
 /// Connection options of the commands that send requests to a node.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct Target {
-    /// Client address of a node.
-    #[arg(long, default_value = "127.0.0.1:7001", value_name = "HOST:PORT", value_parser = input::address)]
-    pub address: SocketAddr,
+    #[command(flatten)]
+    pub client: ClientArguments,
     /// Request timeout in milliseconds, or with a unit such as 5s.
     #[arg(long, default_value_t = 5000, value_parser = duration(MILLISECONDS, TIMEOUT_S_MAX * 1_000), value_name = "MILLISECONDS")]
     pub timeout_ms: u64,
@@ -253,9 +256,8 @@ pub(crate) struct StatusArguments {
 /// Options shared by all `cluster` subcommands.
 #[derive(Debug, Args)]
 pub(crate) struct ClusterTarget {
-    /// Client address of any node.
-    #[arg(long, default_value = "127.0.0.1:7001", value_name = "HOST:PORT", value_parser = input::address)]
-    pub address: SocketAddr,
+    #[command(flatten)]
+    pub client: ClientArguments,
     /// How long to wait for the operation to complete, in seconds.
     #[arg(long, default_value_t = 300, value_parser = duration(SECONDS, TIMEOUT_S_MAX), value_name = "SECONDS")]
     pub timeout_s: u64,
@@ -341,9 +343,8 @@ pub(crate) enum ClusterCommand {
 
 #[derive(Debug, Args)]
 pub(crate) struct ScrubArguments {
-    /// Client address of any node.
-    #[arg(long, default_value = "127.0.0.1:7001", value_name = "HOST:PORT", value_parser = input::address)]
-    pub address: SocketAddr,
+    #[command(flatten)]
+    pub client: ClientArguments,
     /// Scrub only this node.
     #[arg(long, value_name = "NAME")]
     pub node: Option<String>,
@@ -367,9 +368,8 @@ pub(crate) enum SnapshotCommand {
 /// Connection options of `snapshot create` and `snapshot restore`.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct SnapshotTarget {
-    /// Client address of any node. If that node stops responding, the other nodes are tried.
-    #[arg(long, default_value = "127.0.0.1:7001", value_name = "HOST:PORT", value_parser = input::address)]
-    pub address: SocketAddr,
+    #[command(flatten)]
+    pub client: ClientArguments,
     /// Fail after this many seconds without progress.
     #[arg(long, default_value_t = 60, value_parser = duration(SECONDS, TIMEOUT_S_MAX), value_name = "SECONDS")]
     pub timeout_s: u64,

@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 
 pub(crate) use self::admin_key::write_admin_key;
 use crate::arguments::{Output, Target, duration, path};
-use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::input::{self, SECONDS};
 use crate::snapshot::show;
@@ -241,9 +240,8 @@ impl AuthTarget {
 fn call(target: &Target, words: &[&str]) -> Result<Value, Failure> {
     let words = ["EVENKEEL", "AUTH"].iter().chain(words);
     let arguments: Vec<&[u8]> = words.map(|word| word.as_bytes()).collect();
-    let reply = block_on(async {
-        Connection::open(target.address, target.timeout(), 0).await?.call(&arguments).await
-    })?;
+    let reply =
+        block_on(async { target.client.connect(target.timeout()).await?.call(&arguments).await })?;
     let Reply::Bulk(json) = reply else { return Ok(Value::Null) };
     serde_json::from_slice(&json).map_err(|error| {
         Failure::new(Exit::Failed, "cannot parse the reply to EVENKEEL AUTH").because(&error)

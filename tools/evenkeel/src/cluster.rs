@@ -128,7 +128,7 @@ async fn drain(target: &ClusterTarget, node: &str) -> Result<Report, Failure> {
 }
 
 async fn open(target: &ClusterTarget) -> Result<Connection, Failure> {
-    Connection::open(target.address, REPLY_TIMEOUT, 0).await
+    target.client.connect(REPLY_TIMEOUT).await
 }
 
 #[expect(clippy::disallowed_methods, reason = "a CLI timeout uses real time")]

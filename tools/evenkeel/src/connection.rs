@@ -4,31 +4,45 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use evenkeel_client::cluster::moved_to;
-use evenkeel_client::{Client, ClientError, Options};
+use evenkeel_client::{Client, ClientError, Options, Security};
 use evenkeel_wire::reply::Reply;
 
+pub(crate) use self::options::{CLIENT_VARIABLES, ClientArguments, connector, read_token};
 use crate::failure::{Exit, Failure};
+
+mod options;
 
 /// Maximum number of redirects for one command, to stop redirect loops.
 const MOVED_COUNT_MAX: usize = 5;
+
+const TLS_HINT: &str = "Check that the port uses TLS, that --ca-file has the cluster's CA, that the \
+    node's certificate lists this address or the host in --address, and whether the node needs \
+    --cert-file.";
 
 /// A connection to one node with one keyspace selected. Every operation has a timeout.
 pub(crate) struct Connection {
     client: Client,
     keyspace: u8,
     options: Options,
+    security: Security,
 }
 
 impl Connection {
-    /// Connects to a node and selects a keyspace.
+    /// Connects to a node. `timeout` applies to that and to every reply.
     pub(crate) async fn open(
         address: SocketAddr,
+        security: Security,
         timeout: Duration,
-        keyspace: u8,
     ) -> Result<Connection, Failure> {
         let options =
             Options { connect_timeout: timeout, reply_timeout: timeout, ..Options::default() };
-        Connection::open_with(address, options, keyspace).await
+        let client = Client::connect_secure(address, options, &security).await.map_err(failure)?;
+        Ok(Connection { client, keyspace: 0, options, security })
+    }
+
+    /// Connects to another node of the cluster, with the same credential and timeout.
+    pub(crate) async fn open_other(&self, address: SocketAddr) -> Result<Connection, Failure> {
+        Connection::open(address, self.security.clone(), self.options.reply_timeout).await
     }
 
     /// Selects another keyspace.
@@ -48,7 +62,9 @@ impl Connection {
             match self.client.command(arguments).await.map_err(failure)? {
                 Reply::Error(text) => match moved_to(&text) {
                     Some(leader) => {
-                        *self = Connection::open_with(leader, self.options, self.keyspace).await?;
+                        let mut leader = self.open_other(leader).await?;
+                        leader.select(self.keyspace).await?;
+                        *self = leader;
                     }
                     None => return Err(Failure::from_reply(self.client.address(), &text)),
                 },
@@ -61,17 +77,6 @@ impl Connection {
         )
         .hint("Try again in a moment."))
     }
-
-    async fn open_with(
-        address: SocketAddr,
-        options: Options,
-        keyspace: u8,
-    ) -> Result<Connection, Failure> {
-        let client = Client::connect_with(address, options).await.map_err(failure)?;
-        let mut connection = Connection { client, keyspace: 0, options };
-        connection.select(keyspace).await?;
-        Ok(connection)
-    }
 }
 
 pub(crate) fn failure(error: ClientError) -> Failure {
@@ -80,6 +85,9 @@ pub(crate) fn failure(error: ClientError) -> Failure {
             Failure::new(Exit::Unavailable, format!("cannot connect to {address}"))
                 .because(source)
                 .hint("Start a cluster with `evenkeel up`, or specify a node with --address.")
+        }
+        ClientError::Tls { source, .. } => {
+            Failure::new(Exit::Usage, error.to_string()).because(source).hint(TLS_HINT)
         }
         ClientError::Server(text) => Failure::from_reply("the node", text),
         _ => Failure::new(Exit::Unavailable, "no response").because(&error),

@@ -11,10 +11,10 @@ use evenkeel_runtime::block_on;
 use evenkeel_wire::reply::Reply;
 
 use crate::arguments::{
-    DelArguments, GetArguments, KeyspaceTarget, ScanArguments, SetArguments, Target, TtlArguments,
+    DelArguments, GetArguments, KeyspaceTarget, ScanArguments, SetArguments, TtlArguments,
 };
-use crate::cluster::keyspace_shards;
 use crate::cluster::members::{Node, list_nodes};
+use crate::cluster::{field, keyspace_shards, string};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
 use crate::keyspace::{Keyspace, listing};
@@ -113,7 +113,6 @@ pub(crate) fn scan(arguments: &ScanArguments) -> Result<(), Failure> {
 }
 
 async fn scan_all(arguments: &ScanArguments) -> Result<(), Failure> {
-    let target = &arguments.destination.target;
     let (mut connection, keyspace) = open(&arguments.destination).await?;
     let mut remaining = arguments.limit.unwrap_or(u64::MAX);
     if let Some(range) = range(arguments) {
@@ -124,12 +123,13 @@ async fn scan_all(arguments: &ScanArguments) -> Result<(), Failure> {
     }
     // In redirect mode a node silently skips the shards that it does not currently lead, so check
     // that no leader changes during the scan.
-    let before = leaders(&mut connection, &keyspace, target).await?;
+    let before = leaders(&mut connection, &keyspace).await?;
     for &leader in before.changes.keys() {
-        let mut connection = Connection::open(leader, target.timeout(), keyspace.number).await?;
+        let mut connection = connection.open_other(leader).await?;
+        connection.select(keyspace.number).await?;
         scan_node(&mut connection, arguments, &mut remaining).await?;
     }
-    if remaining != 0 && leaders(&mut connection, &keyspace, target).await? != before {
+    if remaining != 0 && leaders(&mut connection, &keyspace).await? != before {
         let message = "shard leaders changed during the scan, so keys may be missing";
         return Err(Failure::new(Exit::Unavailable, message).hint("Scan again."));
     }
@@ -141,10 +141,9 @@ async fn redirects(connection: &mut Connection, keyspace: &Keyspace) -> Result<b
     if keyspace.is(Mode::Local) || keyspace.is(Mode::MultiMaster) {
         return Ok(false);
     }
-    match connection.call(&[b"INFO", b"cluster"]).await? {
-        Reply::Bulk(text) => Ok(String::from_utf8_lossy(&text).contains("cluster_enabled:1")),
-        other => Err(unexpected(&other)),
-    }
+    // Unlike `INFO`, this needs no permission.
+    let reply = connection.call(&[b"HELLO", b"2"]).await?;
+    field(&reply, "mode").map(|mode| string(mode) == "cluster").ok_or_else(|| unexpected(&reply))
 }
 
 /// The current shard leaders. Two values differ if any leadership changed between them, even
@@ -157,11 +156,7 @@ struct Leaders {
     changes: BTreeMap<SocketAddr, u64>,
 }
 
-async fn leaders(
-    connection: &mut Connection,
-    keyspace: &Keyspace,
-    target: &Target,
-) -> Result<Leaders, Failure> {
+async fn leaders(connection: &mut Connection, keyspace: &Keyspace) -> Result<Leaders, Failure> {
     let nodes = list_nodes(connection).await?;
     let leader = |(shard, leader): (usize, Option<String>)| {
         let node = nodes.iter().find(|node| Some(&node.name) == leader.as_ref());
@@ -181,7 +176,7 @@ async fn leaders(
     let by_shard: Vec<SocketAddr> = by_shard.collect::<Result<_, _>>()?;
     let mut changes = BTreeMap::new();
     for &address in BTreeSet::from_iter(&by_shard) {
-        let mut leader = Connection::open(address, target.timeout(), 0).await?;
+        let mut leader = connection.open_other(address).await?;
         let info = Info::of(leader.call(&[b"INFO", b"evenkeel"]).await?)?;
         changes.insert(address, info.number(counter));
     }
@@ -288,7 +283,7 @@ fn call_once(destination: &KeyspaceTarget, command: &[&[u8]]) -> Result<Reply, F
 /// Connects to the node and selects the keyspace.
 async fn open(destination: &KeyspaceTarget) -> Result<(Connection, Keyspace), Failure> {
     let KeyspaceTarget { target, keyspace } = destination;
-    let mut connection = Connection::open(target.address, target.timeout(), 0).await?;
+    let mut connection = target.client.connect(target.timeout()).await?;
     let keyspace = listing::resolve(&mut connection, keyspace).await?;
     connection.select(keyspace.number).await?;
     Ok((connection, keyspace))

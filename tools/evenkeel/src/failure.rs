@@ -7,6 +7,7 @@ use std::error::Error;
 use std::fmt;
 use std::process::ExitCode;
 
+use evenkeel_client::Denial;
 use evenkeel_wire::error::ErrorKind;
 
 /// Exit code of a failed command.
@@ -32,12 +33,21 @@ pub(crate) struct Failure {
     hint: Option<String>,
     /// Set if the failure is an error reply of a node.
     pub kind: Option<ErrorKind>,
+    /// Set if that reply denies access.
+    pub denial: Option<Denial>,
 }
 
 impl Failure {
     /// Creates a failure without a cause or a hint.
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Failure {
-        Failure { exit, message: message.into(), reason: None, hint: None, kind: None }
+        Failure {
+            exit,
+            message: message.into(),
+            reason: None,
+            hint: None,
+            kind: None,
+            denial: None,
+        }
     }
 
     /// Adds `error` and its chain of sources as the cause. No other code walks the chain.
@@ -58,8 +68,31 @@ impl Failure {
 
     /// Creates the failure for an error reply. `node` says who sent it.
     pub(crate) fn from_reply(node: impl fmt::Display, text: &str) -> Failure {
-        let failure = Failure::new(Exit::Failed, format!("{node} answered: {text}"));
-        Failure { kind: Some(ErrorKind::of(text)), ..failure }
+        let denial = Denial::of(text);
+        let (exit, hint) = match denial {
+            Some(Denial::TlsRequired) => (
+                Exit::Usage,
+                Some("Pass the cluster's CA with --ca-file, or use --tls if the system trusts it."),
+            ),
+            Some(Denial::NotAuthenticated) => {
+                (Exit::Usage, Some("Pass an API key or a JWT with --token-file or EVENKEEL_TOKEN."))
+            }
+            Some(Denial::WrongCredential) => {
+                (Exit::Usage, Some("Check the token in --token-file or EVENKEEL_TOKEN."))
+            }
+            Some(Denial::Forbidden) => {
+                (Exit::Failed, Some("Use the token of a user who has this permission."))
+            }
+            Some(Denial::RateLimited) => (Exit::Unavailable, Some("Try again later.")),
+            _ => (Exit::Failed, None),
+        };
+        let failure = Failure::new(exit, format!("{node} answered: {text}"));
+        Failure {
+            kind: Some(ErrorKind::of(text)),
+            denial,
+            hint: hint.map(str::to_owned),
+            ..failure
+        }
     }
 
     /// Adds a hint that tells the user what to do.

@@ -1,7 +1,6 @@
 //! `evenkeel keyspace`: lists, creates, alters and drops keyspaces through `EVENKEEL KEYSPACE`.
 
 use std::io::{IsTerminal, Write};
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
@@ -13,9 +12,9 @@ pub(crate) use self::listing::Keyspace;
 use self::listing::Placement;
 use self::settings::{Alterable, Settings, Ttl};
 use crate::arguments::{Output, TIMEOUT_S_MAX, duration};
-use crate::connection::Connection;
+use crate::connection::{ClientArguments, Connection};
 use crate::failure::{Exit, Failure};
-use crate::input::{self, ByteSize, SECONDS};
+use crate::input::{ByteSize, SECONDS};
 use crate::snapshot::show;
 use crate::status::{Info, write_table};
 use crate::{memory, print_notice};
@@ -73,9 +72,8 @@ pub(crate) enum KeyspaceCommand {
 /// Options shared by all `keyspace` subcommands.
 #[derive(Debug, Args)]
 pub(crate) struct KeyspaceAdminTarget {
-    /// Client address of any node.
-    #[arg(long, default_value = "127.0.0.1:7001", value_name = "HOST:PORT", value_parser = input::address)]
-    address: SocketAddr,
+    #[command(flatten)]
+    client: ClientArguments,
     /// How long to wait for each reply, in seconds.
     #[arg(long, default_value_t = 60, value_parser = duration(SECONDS, TIMEOUT_S_MAX), value_name = "SECONDS")]
     timeout_s: u64,
@@ -146,11 +144,13 @@ fn name(text: &str) -> Result<String, String> {
 /// Connects to the node and returns the keyspaces that it knows.
 async fn open(target: &KeyspaceAdminTarget) -> Result<(Connection, Vec<Keyspace>), Failure> {
     let timeout = Duration::from_secs(target.timeout_s);
-    let mut connection = Connection::open(target.address, timeout, 0).await?;
+    let mut connection = target.client.connect(timeout).await?;
     let keyspaces = listing::fetch(&mut connection).await?;
     if keyspaces.is_empty() {
-        let message =
-            format!("{} runs an older release that cannot manage keyspaces", target.address);
+        let message = format!(
+            "{} runs an older release that cannot manage keyspaces",
+            target.client.address()
+        );
         return Err(Failure::new(Exit::Failed, message).hint("Upgrade every node first."));
     }
     Ok((connection, keyspaces))

@@ -1,6 +1,5 @@
 //! `evenkeel repair`: runs anti-entropy for each shard of the multi-master keyspaces.
 
-use std::net::SocketAddr;
 use std::time::Duration;
 
 use clap::Args;
@@ -10,9 +9,9 @@ use serde::Serialize;
 
 use crate::arguments::{Output, TIMEOUT_S_MAX, duration};
 use crate::cluster::{field, integer};
-use crate::connection::Connection;
+use crate::connection::{ClientArguments, Connection};
 use crate::failure::{Exit, Failure};
-use crate::input::{self, SECONDS};
+use crate::input::SECONDS;
 use crate::keyspace::listing::{self, Keyspace};
 use crate::print_notice;
 use crate::snapshot::show;
@@ -23,9 +22,8 @@ pub(crate) struct RepairArguments {
     /// Name or number of the keyspace. Defaults to all multi-master keyspaces.
     #[arg(long, value_name = "NAME")]
     keyspace: Option<String>,
-    /// Client address of any node.
-    #[arg(long, default_value = "127.0.0.1:7001", value_name = "HOST:PORT", value_parser = input::address)]
-    address: SocketAddr,
+    #[command(flatten)]
+    client: ClientArguments,
     /// How long to wait for the repair of one shard, in seconds.
     #[arg(long, default_value_t = 600, value_parser = duration(SECONDS, TIMEOUT_S_MAX), value_name = "SECONDS")]
     timeout_s: u64,
@@ -60,7 +58,7 @@ pub(crate) fn run(arguments: &RepairArguments) -> Result<(), Failure> {
 
 async fn repair(arguments: &RepairArguments) -> Result<Vec<ShardReport>, Failure> {
     let timeout = Duration::from_secs(arguments.timeout_s);
-    let mut connection = Connection::open(arguments.address, timeout, 0).await?;
+    let mut connection = arguments.client.connect(timeout).await?;
     let keyspaces = select(listing::fetch(&mut connection).await?, arguments.keyspace.as_deref())?;
     let mut reports = Vec::new();
     for Keyspace { name, shards, .. } in &keyspaces {

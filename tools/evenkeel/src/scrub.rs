@@ -77,7 +77,7 @@ pub(crate) fn run(arguments: &ScrubArguments) -> Result<(), Failure> {
 
 /// Starts a pass on every member, or only on the node given by `--node`.
 async fn begin(arguments: &ScrubArguments) -> Result<Vec<NodeScrub>, Failure> {
-    let mut connection = Connection::open(arguments.address, REPLY_TIMEOUT, 0).await?;
+    let mut connection = arguments.client.connect(REPLY_TIMEOUT).await?;
     let mut nodes = members::list_nodes(&mut connection).await?;
     nodes.retain(|node| node.id.is_some());
     if let Some(wanted) = &arguments.node {
@@ -90,13 +90,13 @@ async fn begin(arguments: &ScrubArguments) -> Result<Vec<NodeScrub>, Failure> {
     let mut scrubs = Vec::new();
     for node in nodes {
         let address = node.address();
-        scrubs.push(NodeScrub::begin(node.name, address).await);
+        scrubs.push(NodeScrub::begin(&connection, node.name, address).await);
     }
     Ok(scrubs)
 }
 
 impl NodeScrub {
-    async fn begin(node: String, address: Option<SocketAddr>) -> NodeScrub {
+    async fn begin(first: &Connection, node: String, address: Option<SocketAddr>) -> NodeScrub {
         let report = NodeReport { node, ..NodeReport::default() };
         let mut scrub = NodeScrub {
             report,
@@ -107,7 +107,7 @@ impl NodeScrub {
             repaired_before: 0,
         };
         let opened = match address {
-            Some(address) => Connection::open(address, REPLY_TIMEOUT, 0).await,
+            Some(address) => first.open_other(address).await,
             None => Err(Failure::new(Exit::Unavailable, "cannot resolve the node's address")),
         };
         match opened {

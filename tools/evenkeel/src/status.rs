@@ -7,14 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 use evenkeel_node::api::Mode;
 use evenkeel_runtime::block_on;
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
-use crate::arguments::{Output, StatusArguments};
+use crate::arguments::{Output, StatusArguments, Target};
 use crate::cluster::members::{Node, list_nodes};
 use crate::cluster::{self, Shard};
 use crate::connection::Connection;
@@ -100,7 +99,7 @@ pub(crate) struct Info(BTreeMap<String, String>);
 
 pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     let target = &arguments.target;
-    let status = block_on(fetch_status(target.address, target.timeout()))?;
+    let status = block_on(fetch_status(target))?;
     let text = match arguments.output {
         Output::Text => format_text(&status),
         Output::Json => {
@@ -145,14 +144,14 @@ fn check_health(status: &ClusterStatus) -> Result<(), Failure> {
         .hint("Check the log messages of the affected nodes."))
 }
 
-async fn fetch_status(address: SocketAddr, timeout: Duration) -> Result<ClusterStatus, Failure> {
-    let mut first = Connection::open(address, timeout, 0).await?;
+async fn fetch_status(target: &Target) -> Result<ClusterStatus, Failure> {
+    let mut first = target.client.connect(target.timeout()).await?;
     let info = Info::of(first.call(&[b"INFO"]).await?)?;
     let members = members(&text(first.call(&[b"CLUSTER", b"NODES"]).await?)?);
 
     let mut nodes = Vec::new();
     for (id, advertised) in members {
-        nodes.push(fetch_node(id, advertised, timeout).await);
+        nodes.push(fetch_node(&first, id, advertised).await);
     }
     name_unreachable_nodes(&mut nodes, list_nodes(&mut first).await?);
     let shard_count = info.number("shards");
@@ -181,10 +180,10 @@ async fn fetch_status(address: SocketAddr, timeout: Duration) -> Result<ClusterS
 }
 
 /// Asks a member for its state. The name of an unreachable member is left empty.
-async fn fetch_node(id: String, advertised: String, timeout: Duration) -> NodeStatus {
+async fn fetch_node(first: &Connection, id: String, advertised: String) -> NodeStatus {
     let address = evenkeel_client::cluster::address(&advertised);
     let info = match address {
-        Some(address) => fetch_info(address, timeout).await,
+        Some(address) => fetch_info(first, address).await,
         None => Err(Failure::new(Exit::Unavailable, "its address is invalid")),
     };
     NodeStatus {
@@ -198,8 +197,8 @@ async fn fetch_node(id: String, advertised: String, timeout: Duration) -> NodeSt
     }
 }
 
-async fn fetch_info(address: SocketAddr, timeout: Duration) -> Result<Info, Failure> {
-    let mut connection = Connection::open(address, timeout, 0).await?;
+async fn fetch_info(first: &Connection, address: SocketAddr) -> Result<Info, Failure> {
+    let mut connection = first.open_other(address).await?;
     Info::of(connection.call(&[b"INFO"]).await?)
 }
 

@@ -9,6 +9,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use evenkeel_client::Denial;
 use evenkeel_runtime::process::{self, Hangups};
 use evenkeel_runtime::{Either, block_on, clock, either, random_u64, sleep};
 use evenkeel_wire::error::ErrorKind;
@@ -27,6 +28,7 @@ mod cluster_dir;
 mod instructions;
 mod keyspaces;
 mod ports;
+mod security;
 
 /// A node's peer port is its client port plus this offset.
 pub(crate) const PEER_PORT_OFFSET: u16 = 10_000;
@@ -49,8 +51,14 @@ async fn up(arguments: &UpArguments) -> Result<(), Failure> {
     let hangups = Hangups::listen();
     let mut cluster_dir =
         ClusterDir::examine(&arguments.dir, arguments.nodes, arguments.port, new_cluster_id())?;
+    if arguments.secure {
+        cluster_dir.make_secure();
+    }
     let plans = plan(arguments, &cluster_dir)?;
     cluster_dir.claim()?;
+    if cluster_dir.is_secure() {
+        security::prepare(&cluster_dir, &plans)?;
+    }
     let declared = plans[0].config.keyspaces.declared.warnings(plans.len());
     Environment::warning().into_iter().chain(declared).for_each(|warning| print_notice(&warning));
     let mut nodes = start(&plans, &cluster_dir)?;
@@ -75,6 +83,12 @@ struct NodePlan {
     config: Config,
     /// Contents of the node's configuration file.
     text: String,
+}
+
+impl NodePlan {
+    async fn connect(&self) -> Result<Connection, Failure> {
+        Connection::open(self.client, security::of_node(&self.config), PROBE_TIMEOUT).await
+    }
 }
 
 /// Returns a random nonzero ID below 2^53, which JSON represents exactly.
@@ -110,6 +124,9 @@ fn plan(arguments: &UpArguments, cluster_dir: &ClusterDir) -> Result<Vec<NodePla
             format!("cluster.mode={mode}"),
             format!("cluster.nodes=[{}]", nodes.join(", ")),
         ];
+        if cluster_dir.is_secure() {
+            own.extend(security::settings(cluster_dir, &name));
+        }
         refuse_own_keys(&arguments.settings, &own)?;
         own.extend(http.map(|address| format!("listen.http={address}")));
         own.extend(thrift.map(|address| format!("listen.thrift={address}")));
@@ -176,11 +193,19 @@ async fn serve(
     nodes: &mut [NodeProcess],
     mut hangups: Hangups,
 ) -> Failure {
-    if let Err(failure) = until_ready(plans, nodes).await {
-        return failure;
-    }
-    let keyspaces = keyspaces::until_usable(plans).await;
-    keyspaces::print_warnings(plans, &keyspaces);
+    let keyspaces = match until_ready(plans, nodes).await {
+        Ok(Readiness::Checked) => {
+            let keyspaces = keyspaces::until_usable(plans).await;
+            keyspaces::print_warnings(plans, &keyspaces);
+            keyspaces
+        }
+        Ok(Readiness::Denied(failure)) => {
+            let reason = failure.hint("");
+            print_notice(&format!("the nodes listen, but `up` cannot check them: {reason}"));
+            Vec::new()
+        }
+        Err(failure) => return failure,
+    };
     // One write, so that a reader gets all lines with the first. A closed stdout is no reason to
     // stop the cluster.
     write_out(instructions::text(plans, cluster_dir, &keyspaces).as_bytes()).ok();
@@ -202,7 +227,15 @@ async fn serve(
         .hint(format!("Their logs are in `{}`.", cluster_dir.dir().display()))
 }
 
-async fn until_ready(plans: &[NodePlan], nodes: &mut [NodeProcess]) -> Result<(), Failure> {
+/// What is known about nodes that all respond.
+enum Readiness {
+    Checked,
+    /// The user's own TLS or access settings keep `up` out.
+    Denied(Failure),
+}
+
+async fn until_ready(plans: &[NodePlan], nodes: &mut [NodeProcess]) -> Result<Readiness, Failure> {
+    let mut readiness = Readiness::Checked;
     let deadline = clock::monotonic_us() + READY_US_MAX;
     let mut waiting: Vec<&NodePlan> = plans.iter().collect();
     loop {
@@ -222,12 +255,20 @@ async fn until_ready(plans: &[NodePlan], nodes: &mut [NodeProcess]) -> Result<()
         let mut still_waiting = Vec::new();
         let mut reason = None;
         for plan in waiting {
-            if let Err(failure) = probe(plan).await {
-                reason = Some(failure);
-                still_waiting.push(plan);
+            match probe(plan).await {
+                Ok(()) => (),
+                Err(failure)
+                    if failure.exit == Exit::Usage || failure.denial == Some(Denial::Forbidden) =>
+                {
+                    readiness = Readiness::Denied(failure);
+                }
+                Err(failure) => {
+                    reason = Some(failure);
+                    still_waiting.push(plan);
+                }
             }
         }
-        let Some(failure) = reason else { return Ok(()) };
+        let Some(failure) = reason else { return Ok(readiness) };
         waiting = still_waiting;
         if deadline <= clock::monotonic_us() {
             let message = format!("the cluster is not ready after {} s", READY_US_MAX / 1_000_000);
@@ -241,7 +282,7 @@ async fn until_ready(plans: &[NodePlan], nodes: &mut [NodeProcess]) -> Result<()
 /// Checks that a node is ready: it must count the keys of all shards, and write and read a probe
 /// key.
 async fn probe(plan: &NodePlan) -> Result<(), Failure> {
-    let mut connection = Connection::open(plan.client, PROBE_TIMEOUT, 0).await?;
+    let mut connection = plan.connect().await?;
     let key = format!("evenkeel:up:{}", plan.name);
     let value = random_u64().to_string();
     connection.call(&[b"DBSIZE"]).await?;

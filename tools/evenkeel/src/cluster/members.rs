@@ -10,9 +10,7 @@ use evenkeel_runtime::{block_on, sleep};
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
-use super::{
-    POLL_INTERVAL, REPLY_TIMEOUT, Report, drain, field, integer, list, open, show, string,
-};
+use super::{POLL_INTERVAL, Report, drain, field, integer, list, open, show, string};
 use crate::arguments::{ClusterTarget, Output};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
@@ -150,7 +148,7 @@ async fn connect_to_other_node(
             theirs.iter().map(identity).eq(nodes.iter().map(identity))
         };
         if let Some(address) = node.address()
-            && let Ok(mut other) = Connection::open(address, REPLY_TIMEOUT, 0).await
+            && let Ok(mut other) = connection.open_other(address).await
             && list_nodes(&mut other).await.is_ok_and(is_same)
         {
             return Ok(other);

@@ -7,6 +7,7 @@ use evenkeel_node::api::KEYSPACE_NAMES;
 use yaml_serde::Value;
 
 use super::{ConfigError, DEFAULT_TEXT, file, one_line};
+use crate::connection::CLIENT_VARIABLES;
 
 /// Prefix of all configuration environment variables.
 const ENVIRONMENT_PREFIX: &str = "EVENKEEL_";
@@ -59,7 +60,7 @@ impl Environment {
         let keys: BTreeMap<String, String> =
             paths().into_iter().map(|path| (environment_name(&path), path)).collect();
         let mut environment = Environment::default();
-        for (name, value) in variables {
+        for (name, value) in variables.filter(|(name, _)| !CLIENT_VARIABLES.contains(&&**name)) {
             let is_service = ["tcp://", "udp://"].iter().any(|scheme| value.starts_with(scheme));
             if let Some(path) = keys.get(&name) {
                 let origin = format!("the variable {name}");

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel_client::Denial;
 use evenkeel_node::api::{KEYSPACE_NAMES, Mode, printable};
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
@@ -99,8 +100,13 @@ impl Keyspace {
 
 /// Returns all keyspaces, or none if the node runs a release that cannot list them.
 pub(crate) async fn fetch(connection: &mut Connection) -> Result<Vec<Keyspace>, Failure> {
-    let info = Info::of(connection.call(&[b"INFO", b"evenkeel"]).await?)?;
-    if info.number("cluster_version") == 0 {
+    let is_old = match connection.call(&[b"INFO", b"evenkeel"]).await {
+        Ok(reply) => Info::of(reply)?.number("cluster_version") == 0,
+        // Every release that has permissions can list keyspaces.
+        Err(failure) if failure.denial == Some(Denial::Forbidden) => false,
+        Err(failure) => return Err(failure),
+    };
+    if is_old {
         return Ok(Vec::new());
     }
     Ok(parse(&connection.call(&LIST).await?))

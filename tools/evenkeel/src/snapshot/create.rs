@@ -101,8 +101,9 @@ impl Backup {
         let reply_timeout = REPLY_TIMEOUT.min(cluster_args.timeout());
         let options =
             Options { connect_timeout: reply_timeout, reply_timeout, ..Options::default() };
-        let nodes = vec![cluster_args.address];
-        let mut client = SnapshotClient::new(nodes, options, cluster_args.timeout());
+        let nodes = vec![cluster_args.client.address()];
+        let mut client = SnapshotClient::new(nodes, options, cluster_args.timeout())
+            .with_security(cluster_args.client.security()?);
         client.discover_nodes().await.map_err(failure)?;
         let first = client.begin(0).await.map_err(failure)?;
         client.end(&first).await; // This snapshot was needed only for its cluster metadata.

@@ -70,13 +70,13 @@ async fn restore(
     wanted: &[Keyspace],
 ) -> Result<Report, Failure> {
     let target = &arguments.target;
-    let mut client = RestoreClient::connect(target.address, target.timeout()).await?;
+    let mut client = RestoreClient::connect(&target.client, target.timeout()).await?;
     let before = keyspaces::check_target(client.cluster(), wanted).await?;
     let with_keys = || wanted.iter().filter(|keyspace| keyspace.has_keys).map(|it| &*it.name);
     let existed = |name: &&str| keyspaces::named(&before, name).is_some();
     if !arguments.merge && !arguments.replace {
         for name in [DEFAULT_NAME].into_iter().chain(with_keys().filter(existed)) {
-            refuse_unless_empty(&mut client, name, &before, target.address).await?;
+            refuse_unless_empty(&mut client, name, &before, target.client.address()).await?;
         }
     }
     let after =

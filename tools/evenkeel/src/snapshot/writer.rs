@@ -18,7 +18,7 @@ use evenkeel_wire::reply::Reply;
 
 use super::keyspaces::DEFAULT_NAME;
 use super::multi_master::{self, Scan, is_multi_master};
-use crate::connection::failure;
+use crate::connection::{ClientArguments, failure};
 use crate::failure::{Exit, Failure};
 
 /// Delay before failed writes are retried.
@@ -165,13 +165,14 @@ pub(super) struct RestoreClient {
 
 impl RestoreClient {
     pub(super) async fn connect(
-        address: SocketAddr,
+        node: &ClientArguments,
         timeout: Duration,
     ) -> Result<RestoreClient, Failure> {
         let reply_timeout = REPLY_TIMEOUT.min(timeout);
         let options =
             Options { connect_timeout: reply_timeout, reply_timeout, ..Options::default() };
-        let mut cluster = SnapshotClient::new(vec![address], options, timeout);
+        let mut cluster = SnapshotClient::new(vec![node.address()], options, timeout)
+            .with_security(node.security()?);
         cluster.discover_nodes().await.map_err(failure)?;
         let (clients, routes) = Default::default();
         Ok(RestoreClient { cluster, timeout, clients, routes, default_node: 0, keyspace: None })

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! DIR/cluster.yaml          manifest: format version, cluster ID, node count, first port
+//! DIR/tls/, DIR/admin.key   the certificates and the admin key of a secure cluster
 //! DIR/node-1/evenkeel.yaml  configuration for `evenkeel serve --config`; rewritten at every start
 //! DIR/node-1/data/          the node's data directory: log, superblock and lock
 //! DIR/node-1/log            the node's stdout and stderr, appended
@@ -33,6 +34,9 @@ struct Manifest {
     nodes: u16,
     /// First client port at the most recent start.
     port: u16,
+    /// Omitted if false. A release without `--secure` refuses the directory if it is present.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    secure: bool,
 }
 
 impl Manifest {
@@ -69,7 +73,8 @@ impl ClusterDir {
                 Failure::new(Exit::Usage, message).hint("Choose another directory with --dir.")
             );
         }
-        let manifest = Manifest { format: FORMAT, cluster: new_cluster, nodes, port };
+        let manifest =
+            Manifest { format: FORMAT, cluster: new_cluster, nodes, port, secure: false };
         if is_missing_or_empty(&dir)? {
             return Ok(ClusterDir { dir, manifest, lock: None });
         }
@@ -103,6 +108,15 @@ impl ClusterDir {
 
     pub(super) fn cluster(&self) -> u64 {
         self.manifest.cluster
+    }
+
+    /// Turns on TLS and authentication for this start and all later ones.
+    pub(super) fn make_secure(&mut self) {
+        self.manifest.secure = true;
+    }
+
+    pub(super) fn is_secure(&self) -> bool {
+        self.manifest.secure
     }
 
     /// Returns the directory with a node's configuration, data directory and log file.

@@ -1,11 +1,13 @@
 //! The text that `evenkeel up` prints when the cluster is ready: how to connect to it.
 //!
-//! Scripts wait for the first line, which starts with `ready:`.
+//! Scripts wait for the first line, which starts with `ready:`. The admin key is never printed.
 
 use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
 
 use super::cluster_dir::ClusterDir;
-use super::{NodePlan, keyspaces};
+use super::{NodePlan, keyspaces, security};
+use crate::config::tls::ClientCertificates;
 use crate::keyspace::Keyspace;
 
 pub(super) fn text(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Keyspace]) -> String {
@@ -13,7 +15,8 @@ pub(super) fn text(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Ke
     let thrift: Vec<_> = plans.iter().filter_map(|plan| plan.config.listen.thrift).collect();
     let mut rows = Vec::new();
     if let Some(&first) = http.first() {
-        rows.push(("console", format!("http://{}/", reachable(first))));
+        let scheme = if plans[0].config.tls.covers("http") { "https" } else { "http" };
+        rows.push(("console", format!("{scheme}://{}/", reachable(first))));
         rows.push(("REST, gRPC", list(&http)));
     }
     if !thrift.is_empty() {
@@ -21,7 +24,45 @@ pub(super) fn text(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Ke
     }
     let mut text = ready_line(plans, cluster_dir, keyspaces) + "\n";
     text.extend(rows.iter().map(|(name, value)| format!("  {name:<10}  {value}\n")));
+    if cluster_dir.is_secure() {
+        text += &secure_text(&plans[0], cluster_dir);
+    }
     text
+}
+
+fn secure_text(node: &NodePlan, cluster_dir: &ClusterDir) -> String {
+    let ca = quote(&security::ca_file(cluster_dir));
+    let key = quote(&security::admin_key_file(cluster_dir));
+    let (address, port) = (node.client, node.client.port());
+    let mut text = format!(
+        "Connect with the admin key:\n  \
+         REDISCLI_AUTH=\"$(cat {key})\" redis-cli -p {port} --tls --cacert {ca}\n  \
+         evenkeel status --address {address} --ca-file {ca} --token-file {key}\n"
+    );
+    if let Some(http) = node.config.listen.http.map(reachable) {
+        let header = format!("\"Authorization: Bearer $(cat {key})\"");
+        text += &format!(
+            "  curl --cacert {ca} -H {header} https://{http}/v1/status\n  \
+             grpcurl -cacert {ca} -H {header} {http} evenkeel.v1.Admin/GetStatus\n\
+             For the console, have the browser trust {ca}, and sign in with the contents of {key}\n"
+        );
+    }
+    if node.config.tls.client_certificates == ClientCertificates::Required {
+        let dir = quote(&security::tls_dir(cluster_dir));
+        text += &format!(
+            "Each client also needs a certificate from `evenkeel certs client NAME --dir {dir}`\n"
+        );
+    }
+    text
+}
+
+/// Quotes a path if a POSIX shell needs that.
+fn quote(path: &Path) -> String {
+    let text = path.to_string_lossy();
+    match text.chars().all(|letter| letter.is_alphanumeric() || "/._-".contains(letter)) {
+        true => text.into_owned(),
+        false => format!("'{}'", text.replace('\'', r"'\''")),
+    }
 }
 
 fn ready_line(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Keyspace]) -> String {
@@ -31,8 +72,12 @@ fn ready_line(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Keyspac
         _ => String::new(),
     };
     let nodes = if plans.len() == 1 { "node" } else { "nodes" };
+    let how = match cluster_dir.is_secure() {
+        true => format!("TLS and authentication are on; connect to port {first} as shown below"),
+        false => format!("connect with `redis-cli -p {first}`"),
+    };
     format!(
-        "ready: {} {nodes}; connect with `redis-cli -p {first}`{ports}; keyspaces {}; data in {}; \
+        "ready: {} {nodes}; {how}{ports}; keyspaces {}; data in {}; \
          stop with Ctrl-C or `kill {}`",
         plans.len(),
         keyspaces::summary(keyspaces),

@@ -2,8 +2,7 @@
 
 use evenkeel_runtime::{clock, sleep};
 
-use super::{NodePlan, PROBE_TIMEOUT, READY_POLL_INTERVAL};
-use crate::connection::Connection;
+use super::{NodePlan, READY_POLL_INTERVAL};
 use crate::failure::Failure;
 use crate::keyspace::{Keyspace, listing};
 use crate::serve::difference_warning;
@@ -36,7 +35,7 @@ pub(super) async fn until_usable(plans: &[NodePlan]) -> Vec<Keyspace> {
 }
 
 async fn fetch(plan: &NodePlan) -> Result<Vec<Keyspace>, Failure> {
-    listing::fetch(&mut Connection::open(plan.client, PROBE_TIMEOUT, 0).await?).await
+    listing::fetch(&mut plan.connect().await?).await
 }
 
 /// Prints what the nodes would only write to their log files.
@@ -62,6 +61,9 @@ pub(super) fn print_warnings(plans: &[NodePlan], keyspaces: &[Keyspace]) {
 
 /// Returns the keyspaces for the `ready:` line.
 pub(super) fn summary(keyspaces: &[Keyspace]) -> String {
+    if keyspaces.is_empty() {
+        return "unknown".to_owned();
+    }
     let named = keyspaces.iter().take(NAMED_COUNT_MAX);
     let mut names: Vec<String> =
         named.map(|it| format!("{} {} ({})", it.number, it.name, it.replication)).collect();
