@@ -9,17 +9,18 @@ use clap::Args;
 
 use crate::console::say;
 use crate::error::BenchError;
-use crate::load::{self, PaceArguments};
+use crate::load::{self, PaceArguments, Protocol};
 use crate::report::{self, Report};
+use crate::target::variant::{self, Variant};
 use crate::target::{self, Kind, ServerArguments, Target};
 use crate::workload::WorkloadArguments;
 
 /// Arguments of `compare`.
 #[derive(Debug, Args)]
 pub struct CompareArguments {
-    /// Servers to measure, in order. Ratios are relative to the first.
-    #[arg(value_enum, required = true, num_args = 1..=4)]
-    pub(crate) targets: Vec<Kind>,
+    #[arg(required = true, num_args = 1..=4)]
+    #[arg(help = variant::help("Servers to measure, in order. Ratios are relative to the first."))]
+    pub(crate) targets: Vec<Variant>,
     /// Number of rounds.
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) rounds: u16,
@@ -39,30 +40,34 @@ type Metric = fn(&Report) -> f64;
 
 /// One server and its report for each round.
 struct Row {
+    name: String,
     target: Target,
     reports: Vec<Report>,
 }
 
 pub(crate) fn run(arguments: &CompareArguments) -> Result<(), BenchError> {
+    if arguments.targets.iter().any(|it| it.grpc || it.kind == Kind::Etcd) {
+        load::check(Protocol::Grpc, &arguments.workload, &arguments.pace)?;
+    }
     target::pin_self(&arguments.server)?;
     let mut rows = Vec::new();
-    for (index, &kind) in (0..).zip(&arguments.targets) {
-        let target = Target::start(kind, index, &arguments.server)?;
-        fill(&target, &arguments.workload)?;
-        rows.push(Row { target, reports: Vec::new() });
+    for (index, &variant) in (0..).zip(&arguments.targets) {
+        let target = Target::start_variant(variant, index, &arguments.server)?;
+        load::fill(&target.place, &arguments.workload)?;
+        rows.push(Row { name: variant.to_string(), target, reports: Vec::new() });
     }
     say(&report::HEADER);
     for _ in 0..arguments.rounds {
         for row in &mut rows {
-            let report = measure(&row.target, &arguments.workload, &arguments.pace)?;
-            say(&report.line(&row.target.kind.name()));
+            let report = load::measure(&row.target.place, &arguments.workload, &arguments.pace)?;
+            say(&report.line(&row.name));
             report.print_first_error();
             row.reports.push(report);
         }
     }
     say("\ntotal over all rounds");
     let totals: Vec<(String, Report)> =
-        rows.iter().map(|row| (row.target.kind.name(), report::total(&row.reports))).collect();
+        rows.iter().map(|row| (row.name.clone(), report::total(&row.reports))).collect();
     totals.iter().for_each(|(name, total)| say(&total.line(name)));
     for row in &rows[1..] {
         compare(&rows[0], row);
@@ -74,32 +79,12 @@ pub(crate) fn run(arguments: &CompareArguments) -> Result<(), BenchError> {
     Ok(())
 }
 
-fn fill(target: &Target, workload: &WorkloadArguments) -> Result<(), BenchError> {
-    match target.kind {
-        #[cfg(feature = "etcd")]
-        Kind::Etcd => crate::etcd::fill(&target.place, workload),
-        _ => load::fill(&target.place, workload),
-    }
-}
-
-fn measure(
-    target: &Target,
-    workload: &WorkloadArguments,
-    pace: &PaceArguments,
-) -> Result<Report, BenchError> {
-    match target.kind {
-        #[cfg(feature = "etcd")]
-        Kind::Etcd => crate::etcd::measure(&target.place, workload, pace),
-        _ => load::measure(&target.place, workload, pace),
-    }
-}
-
 /// Prints the minimum, median and maximum of the per-round ratios of `other` to `base`.
 fn compare(base: &Row, other: &Row) {
     say(&format!(
         "\n{} / {}, min  median  max of {} rounds",
-        other.target.kind.name(),
-        base.target.kind.name(),
+        other.name,
+        base.name,
         base.reports.len()
     ));
     let metrics: [(&str, Metric); 4] = [

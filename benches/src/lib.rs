@@ -1,8 +1,7 @@
 //! A load generator and the benchmarks built on it.
 //!
 //! Servers are measured from outside, over their client protocol, with CPU time read from `/proc`.
-//! The load generator shares no code with the server, so Evenkeel and other systems are measured
-//! the same way.
+//! The load generator has its own clients, so Evenkeel and other systems are measured the same way.
 //!
 //! **Invariant.** Results come with a baseline: `compare` runs its targets in turn within one run
 //! and reports ratios. At a fixed rate, latency is measured from when a request was due and not
@@ -40,10 +39,9 @@ mod cpu;
 #[cfg(feature = "peers")]
 mod engines;
 mod error;
-#[cfg(feature = "etcd")]
-mod etcd;
 mod expiry;
 mod failover;
+mod grpc;
 mod history;
 mod hit_ratio;
 mod idle;
@@ -55,6 +53,7 @@ mod plot;
 mod report;
 mod resp;
 mod restart;
+mod security;
 mod talk;
 mod target;
 mod trace;

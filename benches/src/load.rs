@@ -1,4 +1,4 @@
-//! `load`: generates load on RESP servers over many connections and reports the results.
+//! `load`: generates load on RESP or gRPC servers over many connections and reports the results.
 //!
 //! Without `--rate`, the load is a closed loop: each connection sends its next requests as soon as
 //! it has its replies. This measures throughput, but understates latency, because a stalled server
@@ -9,19 +9,23 @@ use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, ValueEnum};
 
 pub(crate) use self::drive::drive;
+pub(crate) use self::setup::Setup;
 use crate::console::say;
 use crate::cpu;
 use crate::error::BenchError;
 use crate::report::{Report, Tally};
 use crate::resp::Outcome;
+use crate::security::{Security, SecurityArguments};
 use crate::workload::{Fill, Mix, Workload, WorkloadArguments};
-use crate::{clock, report};
+use crate::{clock, grpc, report};
 
 mod connection;
 mod drive;
+mod setup;
+mod socket;
 
 /// The command of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,7 +55,8 @@ pub(crate) trait Source {
 /// Concurrency, rate and duration of a load.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct PaceArguments {
-    /// Total number of connections, over all threads and servers.
+    /// Total number of connections, over all threads and servers. With gRPC, the number of
+    /// concurrent calls, of which up to ten share a connection.
     #[arg(long, default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) connections: u16,
     /// Pipeline depth: number of requests in flight per connection.
@@ -75,10 +80,28 @@ pub(crate) struct PaceArguments {
     pub(crate) warm_up: f64,
 }
 
+/// The protocol of a load.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Protocol {
+    /// The Redis protocol.
+    #[default]
+    Resp,
+    /// Evenkeel's gRPC API, on the HTTP port.
+    Grpc,
+    /// etcd's gRPC API.
+    Etcd,
+}
+
+/// An address, and the host name that it was resolved from.
+type Resolved = (SocketAddr, Option<String>);
+
 /// Resolves `host:port`. Prefers IPv4, because `localhost` often has both kinds of address.
-fn resolve(text: &str) -> std::io::Result<SocketAddr> {
-    let address = text.trim().to_socket_addrs()?.min_by_key(SocketAddr::is_ipv6);
-    address.ok_or_else(|| std::io::Error::other("the host name has no address"))
+fn resolve(text: &str) -> std::io::Result<Resolved> {
+    let text = text.trim();
+    let address = text.to_socket_addrs()?.min_by_key(SocketAddr::is_ipv6);
+    let address = address.ok_or_else(|| std::io::Error::other("the host name has no address"))?;
+    let host = text.rsplit_once(':').filter(|_| text.parse::<SocketAddr>().is_err());
+    Ok((address, host.map(|(host, _)| host.to_owned())))
 }
 
 /// Arguments of `load`.
@@ -86,7 +109,12 @@ fn resolve(text: &str) -> std::io::Result<SocketAddr> {
 pub struct LoadArguments {
     /// Server addresses or host names, with ports. Connections are assigned to them round-robin.
     #[arg(long, default_value = "127.0.0.1:7001", value_delimiter = ',', value_parser = resolve)]
-    pub(crate) address: Vec<SocketAddr>,
+    #[arg(default_value_if("protocol", "grpc", "127.0.0.1:8001"))]
+    #[arg(env = "EVENKEEL_ADDRESS", hide_env_values = true)]
+    pub(crate) address: Vec<Resolved>,
+    /// Protocol of the servers. With grpc, the default address is 127.0.0.1:8001.
+    #[arg(long, value_enum, default_value_t = Protocol::Resp)]
+    pub(crate) protocol: Protocol,
     /// Database number that every connection selects with SELECT.
     #[arg(long, default_value_t = 0)]
     pub(crate) keyspace: u8,
@@ -103,14 +131,18 @@ pub struct LoadArguments {
     pub(crate) workload: WorkloadArguments,
     #[command(flatten)]
     pub(crate) pace: PaceArguments,
+    #[command(flatten)]
+    pub(crate) security: SecurityArguments,
 }
 
 /// The servers that a load targets.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Place {
     pub addresses: Vec<SocketAddr>,
     pub keyspace: u8,
     pub processes: Vec<u32>,
+    pub protocol: Protocol,
+    pub security: Security,
 }
 
 /// The measurement interval, in `clock::now_ns` time.
@@ -132,10 +164,15 @@ pub(crate) struct Share {
 }
 
 pub(crate) fn run(arguments: &LoadArguments) -> Result<(), BenchError> {
+    check(arguments.protocol, &arguments.workload, &arguments.pace)?;
+    let named =
+        arguments.address.iter().filter_map(|(address, host)| Some((*address, host.clone()?)));
     let place = Place {
-        addresses: arguments.address.clone(),
+        addresses: arguments.address.iter().map(|(address, _)| *address).collect(),
         keyspace: arguments.keyspace,
         processes: arguments.process.clone(),
+        protocol: arguments.protocol,
+        security: Security { names: named.collect(), ..arguments.security.load()? },
     };
     if arguments.fill {
         fill(&place, &arguments.workload)?;
@@ -150,14 +187,42 @@ pub(crate) fn run(arguments: &LoadArguments) -> Result<(), BenchError> {
     Ok(())
 }
 
+/// Fails if the protocol cannot carry this load.
+pub(crate) fn check(
+    protocol: Protocol,
+    workload: &WorkloadArguments,
+    pace: &PaceArguments,
+) -> Result<(), BenchError> {
+    let needs_resp = pace.rate.is_some() || 1 < pace.pipeline || workload.mix.has(Verb::Increment);
+    match protocol != Protocol::Resp && needs_resp {
+        true => Err(BenchError::Usage("gRPC supports neither --rate, --pipeline nor incr".into())),
+        false => Ok(()),
+    }
+}
+
+/// Runs one thread's share of a load in the protocol of `place`.
+fn run_share(
+    place: &Place,
+    share: &Share,
+    workload: &WorkloadArguments,
+    mut source: impl Source + 'static,
+) -> Result<Tally, BenchError> {
+    if place.protocol != Protocol::Resp {
+        return grpc::drive(place, share, workload, source);
+    }
+    let mut tally = Tally::new();
+    drive(place, share, &mut source, &mut tally).map(|()| tally)
+}
+
 /// Sets every key once.
 pub(crate) fn fill(place: &Place, workload: &WorkloadArguments) -> Result<(), BenchError> {
-    let window = Window { begin_ns: 0, end_ns: u64::MAX };
-    let share = Share { connections: 16, pipeline: 32, smooth: true, interval_ns: None, window };
-    let mut tally = Tally::new();
-    if workload.mix != Mix::only(Verb::Increment) {
-        drive(place, &share, &mut Fill::new(workload), &mut tally)?;
+    if workload.mix == Mix::only(Verb::Increment) {
+        return Ok(());
     }
+    let window = Window { begin_ns: 0, end_ns: u64::MAX };
+    let connections = if place.protocol == Protocol::Resp { 16 } else { 100 };
+    let share = Share { connections, pipeline: 32, smooth: true, interval_ns: None, window };
+    let tally = run_share(place, &share, workload, Fill::new(workload))?;
     match tally.refusal {
         Some(refusal) => Err(BenchError::server("a write failed during the fill", refusal)),
         None => Ok(()),
@@ -174,9 +239,7 @@ pub(crate) fn measure(
     let window = window(pace);
     let shares = (0..threads).map(|thread| share(pace, thread, threads, window));
     let work = |(thread, share): (usize, Share)| {
-        let mut tally = Tally::new();
-        let mut source = Workload::new(workload, thread as u64);
-        drive(place, &share, &mut source, &mut tally).map(|()| tally)
+        run_share(place, &share, workload, Workload::new(workload, thread as u64))
     };
     let (tallies, cpu_us) = std::thread::scope(|scope| {
         let workers: Vec<_> =

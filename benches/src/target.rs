@@ -3,18 +3,20 @@
 //! Only processes started by the benchmark are signalled, and only by process ID.
 
 use std::fs::File;
-use std::io::{BufRead, BufReader, Read, Write};
-use std::net::{SocketAddr, TcpStream};
+use std::io::{BufRead, BufReader};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 
+use self::variant::{Variant, accepts};
 use crate::error::BenchError;
-use crate::load::Place;
-use crate::talk::{Reply, Talk};
-use crate::{clock, cpu};
+use crate::load::{Place, Protocol, Setup};
+use crate::{clock, cpu, grpc};
+
+pub(crate) mod variant;
 
 /// Maximum startup time of a server.
 const START_NS_MAX: u64 = 60_000_000_000;
@@ -108,13 +110,23 @@ impl Target {
         index: u16,
         arguments: &ServerArguments,
     ) -> Result<Target, BenchError> {
+        Target::start_variant(kind.into(), index, arguments)
+    }
+
+    /// Like `start`, with another protocol, TLS or authentication.
+    pub(crate) fn start_variant(
+        variant: Variant,
+        index: u16,
+        arguments: &ServerArguments,
+    ) -> Result<Target, BenchError> {
         let dir = arguments.dir.join(format!("{}-{}", std::process::id(), index));
         std::fs::create_dir_all(&dir).map_err(BenchError::file(&dir))?;
         let dir = dir.canonicalize().map_err(BenchError::file(&dir))?;
-        let place = Place { addresses: Vec::new(), keyspace: 0, processes: Vec::new() };
+        let (kind, place) = (variant.kind, Place::default());
         let binary = binary(arguments)?;
         let mut target = Target { kind, place, binary, children: Vec::new(), dir };
         let port = arguments.port + 20 * index;
+        let arguments = &target.configure(variant, port, arguments)?;
         match kind {
             Kind::Cache => target.start_evenkeel(1, 1, port, arguments)?,
             Kind::Node => target.start_evenkeel(1, 0, port, arguments)?,
@@ -127,12 +139,13 @@ impl Target {
             Kind::ClusterShared => {
                 let others = ServerArguments { memory_mib: None, ..arguments.clone() };
                 target.start_evenkeel(3, 2, port, &others)?;
-                prepare_shared(loopback(port), arguments.memory_mib)?;
+                prepare_shared(&target.place, arguments.memory_mib)?;
             }
             Kind::Redis => target.start_redis("no", port, arguments)?,
             Kind::RedisDurable => target.start_redis("yes", port, arguments)?,
             Kind::Etcd => target.start_etcd(port, arguments)?,
         }
+        target.direct_load(variant)?;
         Ok(target)
     }
 
@@ -144,13 +157,7 @@ impl Target {
     /// Creates a root key for this target and returns `arguments` with encryption enabled.
     fn encrypted(&self, arguments: &ServerArguments) -> Result<ServerArguments, BenchError> {
         let key = self.dir.join("root.key");
-        let made = Command::new(&self.binary).args(["key", "new"]).arg(&key).output();
-        let made =
-            made.map_err(|error| BenchError::server("cannot start `evenkeel key new`", error))?;
-        if !made.status.success() {
-            let reason = String::from_utf8_lossy(&made.stderr).into_owned();
-            return Err(BenchError::server("`evenkeel key new` failed", reason.trim()));
-        }
+        self.evenkeel(&["key", "new", "root.key"])?;
         let mut arguments = arguments.clone();
         arguments.settings.push(format!("storage.encryption_key_file={}", key.display()));
         Ok(arguments)
@@ -183,11 +190,9 @@ impl Target {
             return Err(BenchError::server("`evenkeel up` failed to start", log.trim()));
         }
         let parent = child.id();
-        self.place = Place {
-            addresses: (0..nodes).map(|node| loopback(port + node)).collect(),
-            keyspace,
-            processes: cpu::children(parent),
-        };
+        self.place.addresses = (0..nodes).map(|node| loopback(port + node)).collect();
+        self.place.keyspace = keyspace;
+        self.place.processes = cpu::children(parent);
         Ok(())
     }
 
@@ -204,7 +209,16 @@ impl Target {
         command.args(["--auto-aof-rewrite-percentage", "0"]);
         // Keep the original command line, which `restart` reads from `/proc`.
         command.args(["--set-proc-title", "no"]);
-        command.arg("--port").arg(port.to_string()).arg("--dir").arg(&self.dir);
+        command.arg("--dir").arg(&self.dir);
+        if self.place.security.tls.is_some() {
+            command.args(["--port", "0", "--tls-auth-clients", "no"]);
+            command.arg("--tls-cert-file").arg(self.dir.join("server.pem"));
+            command.arg("--tls-key-file").arg(self.dir.join("server.key"));
+            command.arg("--tls-port");
+        } else {
+            command.arg("--port");
+        }
+        command.arg(port.to_string());
         if let Some(mib) = arguments.memory_mib {
             command.arg("--maxmemory").arg(format!("{mib}mb"));
             command.args(["--maxmemory-policy", "allkeys-lru"]);
@@ -213,25 +227,15 @@ impl Target {
         self.spawn(command, "redis-server")?;
         self.place.addresses = vec![loopback(port)];
         self.place.processes = self.children.iter().map(Child::id).collect();
-        wait_until("redis-server serves", || speaks_resp(loopback(port)))
+        wait_until("redis-server serves", || accepts(loopback(port), &self.place.security))
     }
 
-    #[cfg(not(feature = "etcd"))]
-    fn start_etcd(&mut self, _port: u16, _arguments: &ServerArguments) -> Result<(), BenchError> {
-        Err(BenchError::Usage(
-            "this build has no etcd client; in a clone, run `cargo run --release -p \
-             evenkeel-bench --features etcd -- compare …`"
-                .to_owned(),
-        ))
-    }
-
-    #[cfg(feature = "etcd")]
     fn start_etcd(&mut self, port: u16, arguments: &ServerArguments) -> Result<(), BenchError> {
         let url = |port: u16| format!("http://127.0.0.1:{port}");
         let peers: Vec<String> =
-            (0..3).map(|node| format!("e{node}={}", url(port + 10 + node))).collect();
+            (0..3).map(|node| format!("e{node}={}", url(port + 3 + node))).collect();
         for node in 0..3 {
-            let (client, peer) = (url(port + node), url(port + 10 + node));
+            let (client, peer) = (url(port + node), url(port + 3 + node));
             let name = format!("e{node}");
             let mut command = pinned(Path::new("etcd"), arguments);
             command.args(["--name", &name, "--data-dir"]).arg(self.dir.join(&name));
@@ -245,10 +249,8 @@ impl Target {
             self.place.addresses.push(loopback(port + node));
         }
         self.place.processes = self.children.iter().map(Child::id).collect();
-        let addresses = self.place.addresses.clone();
-        wait_until("etcd serves", || {
-            addresses.iter().all(|&address| crate::etcd::probe(address).is_ok())
-        })
+        self.place.protocol = Protocol::Etcd;
+        wait_until("etcd serves", || grpc::probe_etcd(&self.place))
     }
 
     fn spawn(&mut self, mut command: Command, what: &str) -> Result<(), BenchError> {
@@ -306,29 +308,16 @@ pub(crate) fn wait_until(
 }
 
 /// Sets the budget of the keyspace `shared`, and waits until its replicas are in sync.
-fn prepare_shared(address: SocketAddr, memory_mib: Option<u64>) -> Result<(), BenchError> {
-    let failed =
-        |reason: String| BenchError::server("cannot prepare the keyspace `shared`", reason);
-    let mut talk = Talk::open(address, Duration::from_nanos(START_NS_MAX))
-        .map_err(|error| failed(error.to_string()))?;
-    let mut ask =
-        |command: &str| talk.ask(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>());
-    let alter = |mib: u64| format!("EVENKEEL KEYSPACE ALTER shared MEMORY-MAX {}", mib << 20);
-    for command in memory_mib.map(alter).into_iter().chain(["SELECT 2".to_owned()]) {
-        match ask(&command) {
-            Ok(Reply::Done) => (),
-            other => return Err(failed(format!("`{command}` returned {other:?}"))),
-        }
+fn prepare_shared(place: &Place, memory_mib: Option<u64>) -> Result<(), BenchError> {
+    let mut setup = Setup::open(place.addresses[0], &place.security)?;
+    let mut expect = |command: &str, reply| {
+        setup.expect(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>(), reply)
+    };
+    if let Some(mib) = memory_mib {
+        expect(&format!("EVENKEEL KEYSPACE ALTER shared MEMORY-MAX {}", mib << 20), "+OK")?;
     }
-    wait_until("`shared` has two copies", || matches!(ask("WAIT 1 0"), Ok(Reply::Number(1))))
-}
-
-fn speaks_resp(address: SocketAddr) -> bool {
-    let Ok(mut stream) = TcpStream::connect(address) else { return false };
-    let mut reply = [0; 5];
-    stream.write_all(b"*1\r\n$4\r\nPING\r\n").is_ok()
-        && stream.read_exact(&mut reply).is_ok()
-        && reply == *b"+PONG"
+    expect("SELECT 2", "+OK")?;
+    wait_until("`shared` has two copies", || expect("WAIT 1 0", ":1").is_ok())
 }
 
 pub(crate) fn loopback(port: u16) -> SocketAddr {

@@ -76,6 +76,10 @@ impl Mix {
         Mix { weights: vec![(verb, 1)], total: 1 }
     }
 
+    pub(crate) fn has(&self, verb: Verb) -> bool {
+        self.weights.iter().any(|&(found, weight)| found == verb && 0 < weight)
+    }
+
     fn draw(&self, random: &mut Random) -> Verb {
         let mut point = random.below(self.total);
         for &(verb, weight) in &self.weights {

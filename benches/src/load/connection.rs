@@ -4,14 +4,12 @@ use std::collections::VecDeque;
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 
-use mio::net::TcpStream;
-
-use super::{Operation, Source};
+use super::socket::Socket;
+use super::{Operation, Place, Setup, Source};
 use crate::error::BenchError;
 use crate::resp::{self, Outcome};
 
-/// Minimum free space in the input buffer for each read, in bytes. A short read means that the
-/// socket is drained.
+/// Minimum free space in the input buffer for each read, in bytes.
 const READ_SIZE: usize = 64 * 1024;
 
 /// A request that awaits its reply.
@@ -24,7 +22,7 @@ struct InFlight {
 
 #[derive(Debug)]
 pub(super) struct Connection {
-    pub stream: TcpStream,
+    pub socket: Socket,
     address: SocketAddr,
     pending: VecDeque<InFlight>,
     output: Vec<u8>,
@@ -44,25 +42,16 @@ pub(super) struct Completion {
 }
 
 impl Connection {
-    /// Connects and selects the keyspace, blocking until both are done.
-    pub(super) fn open(address: SocketAddr, keyspace: u8) -> Result<Connection, BenchError> {
-        let failed = |error| BenchError::server(format!("cannot connect to {address}"), error);
-        let mut stream = std::net::TcpStream::connect(address).map_err(failed)?;
-        stream.set_nodelay(true).map_err(failed)?;
-        if keyspace != 0 {
-            let mut command = Vec::new();
-            resp::command(&[b"SELECT", keyspace.to_string().as_bytes()], &mut command);
-            stream.write_all(&command).map_err(failed)?;
-            let mut reply = [0; 5];
-            stream.read_exact(&mut reply).map_err(failed)?;
-            if reply != *b"+OK\r\n" {
-                let what = format!("{address} has no keyspace {keyspace}");
-                return Err(BenchError::server(what, resp::excerpt(&reply)));
-            }
+    /// Connects, authenticates and selects the keyspace, blocking until all are done.
+    pub(super) fn open(address: SocketAddr, place: &Place) -> Result<Connection, BenchError> {
+        let mut setup = Setup::open(address, &place.security)?;
+        match place.keyspace {
+            // This finds a missing token or TLS option before the load starts.
+            0 => setup.expect(&[b"PING"], "+PONG")?,
+            keyspace => setup.expect(&[b"SELECT", keyspace.to_string().as_bytes()], "+OK")?,
         }
-        stream.set_nonblocking(true).map_err(failed)?;
         Ok(Connection {
-            stream: TcpStream::from_std(stream),
+            socket: setup.finish()?,
             address,
             pending: VecDeque::new(),
             output: Vec::new(),
@@ -89,7 +78,7 @@ impl Connection {
     /// Writes buffered output until the socket would block.
     pub(super) fn send(&mut self) -> Result<(), BenchError> {
         while self.output_sent < self.output.len() {
-            match self.stream.write(&self.output[self.output_sent..]) {
+            match self.socket.write(&self.output[self.output_sent..]) {
                 Ok(size) => self.output_sent += size,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => (),
@@ -98,7 +87,12 @@ impl Connection {
         }
         self.output.clear();
         self.output_sent = 0;
-        Ok(())
+        match self.socket.flush() {
+            Err(error) if error.kind() != io::ErrorKind::WouldBlock => {
+                Err(self.connection_error(error))
+            }
+            _ => Ok(()),
+        }
     }
 
     /// Reads the available replies and passes each to `on_reply`.
@@ -111,12 +105,12 @@ impl Connection {
                 self.input.resize(self.input.len() * 2, 0);
             }
             let spare = self.input.len() - self.input_size;
-            match self.stream.read(&mut self.input[self.input_size..]) {
+            match self.socket.read(&mut self.input[self.input_size..]) {
                 Ok(0) => return Err(self.connection_error("closed by the server")),
                 Ok(size) => {
                     self.input_size += size;
                     self.parse_replies(&mut on_reply)?;
-                    if size < spare {
+                    if size < spare && self.socket.is_short_read_final() {
                         return Ok(());
                     }
                 }

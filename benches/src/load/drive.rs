@@ -93,9 +93,13 @@ pub(crate) fn drive(
 fn open(place: &Place, count: usize, poll: &Poll) -> Result<Vec<Connection>, BenchError> {
     let mut connections = Vec::with_capacity(count);
     for (index, &address) in place.addresses.iter().cycle().take(count).enumerate() {
-        let mut connection = Connection::open(address, place.keyspace)?;
+        let mut connection = Connection::open(address, place)?;
         poll.registry()
-            .register(&mut connection.stream, Token(index), Interest::READABLE | Interest::WRITABLE)
+            .register(
+                &mut connection.socket.stream,
+                Token(index),
+                Interest::READABLE | Interest::WRITABLE,
+            )
             .map_err(|error| BenchError::server("cannot wait for a socket", error))?;
         connections.push(connection);
     }

@@ -1,12 +1,17 @@
-//! Tests of the listeners of `evenkeel up`, of shell completions, and of the client options.
+//! Tests of the listeners of `evenkeel up`, of shell completions, and of the client variables.
 
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::process::Command;
 
 use crate::backup_keyspaces::exits_with;
-use crate::binary::{TempDir, evenkeel, run};
+use crate::binary::{TempDir, command, evenkeel, run, to_result};
 use crate::cluster::{Cluster, free_ports};
 use crate::programs::{output_of, program};
+use crate::serve::wait_until_serving;
+use crate::standalone::Standalone;
+
+mod bench;
+mod secure;
 
 #[test]
 fn up_opens_http_and_thrift_ports_and_replaces_a_busy_one() {
@@ -56,4 +61,28 @@ fn completions_are_printed_for_each_shell_and_work_in_bash() {
         _evenkeel evenkeel re snapshot
         echo "${COMPREPLY[@]}""#;
     assert_eq!(output_of(Command::new(bash).args(["-c", script]).arg(evenkeel())), "restore\n");
+}
+
+#[test]
+fn client_variables_direct_commands_and_do_not_disturb_a_node() {
+    let node = Standalone::start(&[]);
+    wait_until_serving(node.resp_port);
+    let address = format!("127.0.0.1:{}", node.resp_port);
+    let with = |address: &str, arguments: &[&str]| {
+        // A node without authentication accepts any token.
+        let variables = [("EVENKEEL_ADDRESS", address), ("EVENKEEL_TOKEN", "not-for-display")];
+        to_result(command().envs(variables).args(arguments).output().unwrap())
+    };
+    assert_eq!(exits_with(0, with(&address, &["get", "ready"])), "1");
+    assert_eq!(exits_with(0, with("invalid", &["get", "ready", "--address", &address])), "1");
+    assert!(exits_with(2, with("invalid", &["get", "ready"])).contains("EVENKEEL_ADDRESS"));
+    for help in [&["get", "--help"][..], &["bench", "load", "--help"]] {
+        let text = exits_with(0, with(&address, help));
+        assert!(text.contains("EVENKEEL_TOKEN") && !text.contains("not-for-display"), "{text}");
+    }
+
+    let names = ["ADDRESS", "TLS", "CA_FILE", "CERT_FILE", "KEY_FILE", "TOKEN_FILE", "TOKEN"];
+    let variables = names.map(|name| (format!("EVENKEEL_{name}"), "1"));
+    let shown = to_result(command().envs(variables).args(["config", "show"]).output().unwrap());
+    assert_eq!((shown.code, &*shown.err), (Some(0), ""));
 }

@@ -1,0 +1,54 @@
+//! A RESP connection while it is being prepared for the load.
+
+use std::io::{Read, Write};
+use std::net::{SocketAddr, TcpStream};
+
+use super::socket::Socket;
+use crate::error::BenchError;
+use crate::resp;
+use crate::security::Security;
+
+/// Maximum size of a reply, in bytes.
+const LINE_SIZE_MAX: usize = 4096;
+
+/// A blocking connection that has completed TLS and authentication.
+pub(crate) struct Setup {
+    socket: Socket<TcpStream>,
+    address: SocketAddr,
+}
+
+impl Setup {
+    pub(crate) fn open(address: SocketAddr, security: &Security) -> Result<Setup, BenchError> {
+        let socket = Socket::connect(address, security)
+            .map_err(|error| BenchError::server(format!("cannot connect to {address}"), error))?;
+        let mut setup = Setup { socket, address };
+        if let Some(token) = &security.token {
+            setup.expect(&[b"AUTH", b"default", token.as_bytes()], "+OK")?;
+        }
+        Ok(setup)
+    }
+
+    /// Sends a command whose reply must be the line `expected`.
+    pub(crate) fn expect(&mut self, command: &[&[u8]], expected: &str) -> Result<(), BenchError> {
+        // Only the name, because an argument may be a token.
+        let what = format!("{} failed at {}", command[0].escape_ascii(), self.address);
+        let failed = |error| BenchError::server(&what, error);
+        let mut request = Vec::new();
+        resp::command(command, &mut request);
+        self.socket.write_all(&request).and_then(|()| self.socket.flush()).map_err(failed)?;
+        let (mut line, mut byte) = (Vec::new(), [0]);
+        while !line.ends_with(b"\n") && line.len() < LINE_SIZE_MAX {
+            self.socket.read_exact(&mut byte).map_err(failed)?;
+            line.extend(byte);
+        }
+        match line.trim_ascii_end() {
+            line if line == expected.as_bytes() => Ok(()),
+            line => Err(BenchError::server(&what, resp::excerpt(line))),
+        }
+    }
+
+    pub(super) fn finish(self) -> Result<Socket, BenchError> {
+        let what = format!("cannot connect to {}", self.address);
+        self.socket.set_nonblocking().map_err(|error| BenchError::server(what, error))
+    }
+}
