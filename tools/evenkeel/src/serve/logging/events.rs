@@ -35,7 +35,11 @@ pub(super) struct Events {
 /// Returns whether the events of a call site belong in the list.
 pub(super) fn includes(metadata: &Metadata<'_>) -> bool {
     let is_own = metadata.target().split("::").next().is_some_and(|name| CRATES.contains(&name));
-    is_own && (*metadata.level() <= Level::INFO || metadata.name() == LEADERSHIP_EVENT)
+    // Nodes propose placement changes concurrently, so a refusal is routine and changes nothing.
+    let is_refusal = metadata.fields().field("refusal").is_some();
+    is_own
+        && !is_refusal
+        && (*metadata.level() <= Level::INFO || metadata.name() == LEADERSHIP_EVENT)
 }
 
 impl Events {
