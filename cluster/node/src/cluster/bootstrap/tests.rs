@@ -49,8 +49,9 @@ fn a_member_does_not_answer_while_it_reads_its_log() {
     runtime::block_on(async {
         let cluster = common::cluster(2, 1);
         let (config, member) = (common::config(&cluster, 0), listen_as(&cluster, 1).await);
-        let to = ("", common::peer(&cluster.members[1]));
-        let query = || send_join(&config, to, join_as(&cluster, 0, ReplicaId(0)));
+        let (other, security) = (&cluster.members[1], Security::default());
+        let to = || Recipient { name: &other.name, responder: "", address: common::peer(other) };
+        let query = || send_join(&config, &security, to(), join_as(&cluster, 0, ReplicaId(0)));
         assert_eq!(query().await, None);
         member.set_phase(Phase::Forming(Bytes::new()));
         assert!(runtime::timeout(LIMIT, async { while query().await.is_none() {} }).await.is_ok());
