@@ -68,7 +68,7 @@
  * @property {boolean} settled
  */
 
-/** @typedef {{replicas_moved: number, stuck_shards: number[]}} Placement */
+/** @typedef {{replicas_moved: number}} Placement */
 
 /**
  * @typedef {object} Keyspace

@@ -49,7 +49,7 @@ export async function editRole(role, roles) {
     editor.element.querySelector("input")?.focus();
   };
   /** @type {Grant} */
-  const initial = { permissions: ["read"], keyspace: "*", prefix: "" };
+  const initial = { permissions: ["read"], keyspace: "", prefix: "" };
   const addButton = createButton("Add grant", () => add(initial), "small");
   (role?.grants ?? [initial]).forEach(add);
   const submit = async () => {
@@ -94,7 +94,7 @@ export function deleteUser({ name }) {
   return destroy(
     "Delete",
     `the user ${name}`,
-    "Its API keys stop working.",
+    "Its API keys are revoked.",
     path`/auth/users/${name}`,
   );
 }
@@ -104,7 +104,7 @@ export function deleteRole({ name }) {
   return destroy(
     "Delete",
     `the role ${name}`,
-    "Its grants no longer apply to anyone.",
+    "A role can be deleted only if no user has it.",
     path`/auth/roles/${name}`,
   );
 }

@@ -166,7 +166,8 @@ function picture(spec, series, range, layout, selected) {
     { width, height: HEIGHT },
     svg("g", {}, grid),
     svg("g", {}, timeAxis(range, x, width)),
-    svg("g", {}, lines),
+    // Where stacked lines coincide, the lower series is the one that has a value.
+    svg("g", {}, lines.toReversed()),
     cursor
       ? svg("line", { class: "cursor", x1: cursor, x2: cursor, y1: MARGIN.top, y2: y(0) })
       : null,

@@ -14,7 +14,7 @@ const PATHS = {
   bad: `${CIRCLE}M10 6v4.7M10 13.7v.1`,
   warn: "M10 3l8 13.5H2zM10 8.2v3.6M10 14.1v.1",
   info: `${CIRCLE}M10 9.3V14M10 6.3v.1`,
-  theme: `${CIRCLE}v15M10 6.5h6M10 10h7M10 13.5h6`,
+  theme: "M16.8 11.8A7 7 0 1 1 8.2 3.2a5.9 5.9 0 0 0 8.6 8.6z",
   add: "M10 4.5v11M4.5 10h11",
 };
 

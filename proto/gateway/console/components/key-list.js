@@ -95,8 +95,10 @@ export class KeyList {
         const { keys, next } = await listKeys(this.#keyspace, wanted, signal);
         signal.throwIfAborted();
         // A scan may list a key twice.
-        this.#keys = [...new Set([...this.#keys, ...keys.map(escapeKey)])].sort();
+        this.#keys = [...new Set([...this.#keys, ...keys.map(escapeKey)])];
         this.#next = next;
+        // Sorting one of several pages would suggest that the keys between its entries do not exist.
+        if (next === null && this.#starts.length === 1) this.#keys.sort();
       }
     } catch (error) {
       if (!signal.aborted) this.#error = error;
@@ -152,7 +154,7 @@ export class KeyList {
   #placeholder() {
     if (this.#search) return loading("Searching…");
     if (this.#next !== null)
-      return empty("No match so far", "Part of the keyspace has not been searched yet.");
+      return empty("No match so far", "Continue to search the rest of the keyspace.");
     if (this.#starts.length > 1) return empty("No more keys");
     return empty(this.#prefix.length > 0 ? "No key has this prefix" : "No keys");
   }

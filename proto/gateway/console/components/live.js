@@ -21,25 +21,34 @@ const INTERVAL_MS = 3000;
  * @param {AbortSignal} signal
  * @param {() => Promise<Data>} load
  * @param {(data: Data) => Child} render
+ * @param {boolean} [isPolled] If false, the region loads only at first, on `refresh` and after a
+ *   failure.
  * @returns {Region}
  */
-export function live(signal, load, render) {
+export function live(signal, load, render, isPolled = true) {
   const [problem, content] = [h("div", { role: "status" }), h("div", {}, loading())];
   /** @type {Data | undefined} */
   let data;
   const redraw = () => data !== undefined && patch(content, render(data));
-  const refresh = poll(signal, INTERVAL_MS, async () => {
-    if (document.hidden && data !== undefined) return;
+  let isDue = true;
+  const wake = poll(signal, INTERVAL_MS, async () => {
+    if (!isDue && (!isPolled || document.hidden)) return;
+    isDue = false;
     try {
       data = await load();
     } catch (error) {
+      isDue = true;
       if (data === undefined) patch(content);
       return patch(problem, retryNotice(error, data !== undefined));
     }
     patch(problem);
     redraw();
   });
-  document.addEventListener("visibilitychange", refresh, { signal });
+  const refresh = () => {
+    isDue = true;
+    wake();
+  };
+  document.addEventListener("visibilitychange", wake, { signal });
   return { element: h("div", { class: "live" }, problem, content), refresh, redraw };
 }
 

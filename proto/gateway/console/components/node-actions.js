@@ -1,6 +1,6 @@
 // The actions on nodes and shards. Each asks for confirmation, and a move shows its progress.
 
-/** @import { Keyspace, Placement, Shard } from "../types.js" */
+/** @import { Keyspace, Member, Placement, Shard } from "../types.js" */
 import { explain, path, request } from "../lib/api.js";
 import { cluster } from "../lib/cluster.js";
 import { h, patch } from "../lib/dom.js";
@@ -63,14 +63,14 @@ export async function drain(name) {
   const text = `All leaderships and replicas move from ${name} to other nodes, while the cluster keeps serving requests. A replica stays if every other node already has one.`;
   if (!(await confirm(`Drain ${name}?`, "Drain", h("p", {}, text)))) return;
   await withProgress(`Draining ${name}`, async (report, signal) => {
-    const { stuck_shards: stuck } = await act(path`/nodes/${name}/drain`, undefined, signal);
+    await act(path`/nodes/${name}/drain`, undefined, signal);
     await settle(report, signal);
-    if (stuck.length === 0) return { tone: "good", text: `\`${name}\` is drained.` };
-    const remedy = "because no other available node can take them. Add a node and drain again.";
-    return {
-      tone: "warn",
-      text: `\`${name}\` keeps its replicas of ${count(stuck.length, "shard")}, ${remedy}`,
-    };
+    /** @type {{nodes: Member[]}} */
+    const { nodes } = await request("GET", "/nodes", { signal });
+    const left = nodes.find((node) => node.name === name)?.replicas ?? 0;
+    if (left === 0) return { tone: "good", text: `\`${name}\` is drained.` };
+    const remedy = "If no other available node can take them, add a node and drain again.";
+    return { tone: "warn", text: `\`${name}\` still holds ${count(left, "replica")}. ${remedy}` };
   });
 }
 
@@ -103,7 +103,8 @@ export async function rebalance() {
 
 /** @param {Shard} shard A shard of `default`. */
 export async function transferLeadership({ shard, leader, current_replicas: replicas }) {
-  const others = replicas.filter((name) => name !== leader).sort();
+  const up = cluster.members.filter(({ state }) => state === "up").map(({ name }) => name);
+  const others = up.filter((name) => name !== leader && replicas.includes(name));
   const target = select([["", "The most up-to-date replica"], ...others]);
   const text = `The leader is ${leader ?? "unknown"}. Requests for the shard wait briefly during the transfer.`;
   const title = `Transfer the leadership of shard ${shard}?`;

@@ -86,7 +86,7 @@ export function shardMap(signal, keyspace, onSelect) {
  * @param {number} width
  */
 function layOut(count, width) {
-  const widthMin = count <= 256 ? 9 : count <= 1024 ? 6 : 3.5;
+  const widthMin = count <= 256 ? 9 : count <= 1024 ? 6 : 3;
   let columns = count;
   while (columns > 1 && width / columns < widthMin) columns = Math.ceil(columns / 2);
   const cellWidth = width / columns;

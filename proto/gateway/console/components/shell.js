@@ -29,7 +29,7 @@ export function shell(pages, signOut) {
       patch(state, badge(tone, word));
       patch(
         origin,
-        status && ["Connected to ", h("b", {}, status.node), ` · version ${status.version}`],
+        status && ["Served by ", h("b", {}, status.node), ` · version ${status.version}`],
       );
     });
   }

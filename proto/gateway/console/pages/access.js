@@ -13,6 +13,7 @@ import { live } from "../components/live.js";
 import { table } from "../components/table.js";
 import {
   badge,
+  button,
   card,
   createButton,
   empty,
@@ -49,20 +50,20 @@ export function accessPage(signal) {
   };
   /** @type {Run} */
   const run = (dialog) => () => dialog().then(region.refresh);
-  const region = live(signal, load, (directory) =>
+  const render = (/** @type {Directory} */ directory) =>
     h(
       "div",
       { class: "page" },
-      usersCard(directory, run),
-      keysCard(directory, run),
-      rolesCard(directory, run),
-    ),
-  );
+      [usersCard, keysCard, rolesCard].map((it) => it(directory, run)),
+    );
+  // The node writes each listing to its audit log, so this page does not poll.
+  const region = live(signal, load, render, false);
   const warning =
     "Authentication is off, so every client has full access. These settings apply once `auth.enabled` is true.";
   const header = pageHeader(
     "Access",
     "A user signs in with an API key, and may do what its roles grant.",
+    button("Reload", region.refresh),
   );
   const isOff = !session.identity.authentication;
   return {

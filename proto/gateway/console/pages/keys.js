@@ -97,7 +97,7 @@ function browser(signal, keyspace) {
     if (key === shown.key) detail.show(parseKey(key), true);
     else location.hash = href(key);
   };
-  const text = input({ type: "search", class: "mono", placeholder: "user:" });
+  const text = input({ type: "search", class: "mono" });
   const [canScan, canRead] = [allowsSomeKeys("scan", name), allowsSomeKeys("read", name)];
   const onCreated = (/** @type {Bytes} */ key) => {
     list.add(key);

@@ -53,19 +53,21 @@ const CHARTS = [
   },
   {
     title: "Memory",
-    unit: "used by keyspaces",
+    unit: "used by keyspaces, stacked",
     series: () => perNode((node) => node.memory_used_bytes),
     format: size,
     axisMin: 4096,
     isBinary: true,
+    isStacked: true,
   },
   {
     title: "Disk",
-    unit: "space used",
+    unit: "space used, stacked",
     series: () => perNode((node) => node.disk_used_bytes),
     format: size,
     axisMin: 4096,
     isBinary: true,
+    isStacked: true,
   },
   {
     title: "Errors",
@@ -146,6 +148,7 @@ function figures(status) {
   const show = (value, format) => (value === null ? NONE : format(value));
   /** @type {(figure: (node: NodeSample) => number | null | undefined, format?: typeof size) => string} */
   const sum = (figure, format = compact) => show(total(nodes, figure), format);
+  const free = total(nodes, (it) => it.disk_free_bytes);
   const down = status.nodes - status.nodes_connected;
   const [p99, p50] = [
     highest(nodes, (it) => it.latency_p99_us),
@@ -162,8 +165,12 @@ function figures(status) {
       sum((it) => it.rates?.requests),
       `${sum((it) => it.rates?.errors)} failed`,
     ],
-    ["Latency, p99", show(p99, latency), `p50 ${show(p50, latency)}`],
-    ["Hit ratio", show(hitRatio(nodes), percent), `${sum((it) => it.keys)} keys with replicas`],
+    ["Latency, p99", show(p99, latency), p50 === null ? "no requests" : `p50 ${latency(p50)}`],
+    [
+      "Hit ratio",
+      show(hitRatio(nodes), percent),
+      `of ${sum((it) => it.rates && it.rates.hits + it.rates.misses)} reads per second`,
+    ],
     [
       "Memory",
       sum((it) => it.memory_used_bytes, size),
@@ -172,7 +179,7 @@ function figures(status) {
     [
       "Disk",
       sum((it) => it.disk_used_bytes, size),
-      `${sum((it) => it.disk_free_bytes, size)} free`,
+      free === null ? "no limit is set" : `${size(free)} free`,
     ],
   ];
   const tile = (/** @type {string[]} */ [title, value, detail], /** @type {number} */ index) =>

@@ -20,11 +20,7 @@ export function signInPage(reason, onSignedIn) {
     { class: "card" },
     h("div", { class: "actions spread" }, brand(), themeButton()),
     h("h1", {}, "Sign in"),
-    field(
-      "API key or token",
-      secret,
-      "It is kept in this browser tab until you sign out or close the tab.",
-    ),
+    field("API key or token", secret, "It is kept until you sign out or close this tab."),
     isExposed &&
       notice("warn", "This connection does not use TLS, so the key is sent unencrypted."),
     problem,
