@@ -95,6 +95,7 @@ function connectionNotice(error) {
 function showSignIn(reason) {
   reset();
   storeToken(null);
+  document.getElementById("toasts")?.replaceChildren();
   document.title = "Sign in · Evenkeel";
   replace(
     app,
