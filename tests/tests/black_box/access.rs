@@ -1,1 +1,115 @@
-//! Checks that every command and route needs its permission, and the firewall.
+//! Checks that every command and route needs its permission, and the firewall and the audit log.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::binary::TempDir;
+use crate::cluster::wait_until;
+use crate::http::{Response, request};
+use crate::resp::{Reply, Resp};
+use crate::standalone::Standalone;
+
+mod commands;
+mod firewall;
+mod routes;
+
+const ADMIN_KEY: &str = "an-admin-key-that-only-this-test-uses";
+/// Every permission but `admin`, which includes them.
+const PERMISSIONS: [&str; 5] = ["read", "write", "delete", "scan", "monitor"];
+
+/// Starts a node with authentication.
+fn start(settings: &[&str]) -> Standalone {
+    let temp = TempDir::new();
+    let file = temp.path.join("admin.key");
+    fs::write(&file, ADMIN_KEY).unwrap();
+    fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+    let key_setting = format!("auth.admin_key_file={}", file.display());
+    let node = Standalone::start_in(temp, &[&["auth.enabled=true", &key_setting], settings].concat());
+    wait_until("the node is ready", || crate::http::get(node.http_port, "/readyz").status == 200);
+    node
+}
+
+fn rest(node: &Standalone, key: Option<&str>, method: &str, path: &str, body: &Value) -> Response {
+    let bearer = key.map(|key| format!("Bearer {key}"));
+    let mut headers = vec![("content-type", "application/json")];
+    headers.extend(bearer.as_deref().map(|bearer| ("authorization", bearer)));
+    let body = if body.is_null() { String::new() } else { body.to_string() };
+    request(node.http_port, method, path, &headers, body.as_bytes()).unwrap()
+}
+
+/// Creates a user with a role of its own, and returns its API key.
+fn create_user(node: &Standalone, name: &str, grants: &Value) -> String {
+    let admin = |method, path: &str, body| {
+        let response = rest(node, Some(ADMIN_KEY), method, path, &body);
+        assert!(response.status < 300, "{path}: {}", response.text());
+        response
+    };
+    let has_grants = grants != &json!([]);
+    if has_grants {
+        admin("PUT", &format!("/v1/auth/roles/{name}"), json!({ "grants": grants }));
+    }
+    let roles = if has_grants { json!([name]) } else { json!([]) };
+    admin("PUT", &format!("/v1/auth/users/{name}"), json!({ "roles": roles }));
+    let key = admin("POST", "/v1/auth/keys", json!({ "user": name })).json();
+    key["secret"].as_str().unwrap().to_owned()
+}
+
+/// Creates a user with these permissions on all keyspaces, and returns its API key.
+fn user_with(node: &Standalone, permissions: &[&str]) -> String {
+    let grants = match permissions {
+        [] => json!([]),
+        _ => json!([{ "permissions": permissions, "keyspace": "*" }]),
+    };
+    create_user(node, &[&["has"], permissions].concat().join("-"), &grants)
+}
+
+/// Creates a user that has every permission but `admin` and this one.
+fn user_without(node: &Standalone, missing: &str) -> String {
+    let others: Vec<&str> = PERMISSIONS.into_iter().filter(|it| *it != missing).collect();
+    user_with(node, &others)
+}
+
+fn log_in(node: &Standalone, key: &str) -> Resp {
+    let mut resp = node.connect();
+    assert_eq!(resp.ask(&format!("AUTH {key}")), Reply::Simple("OK".to_owned()));
+    resp
+}
+
+/// Returns the code of an error reply, or an empty string for any other reply.
+fn code(reply: &Reply) -> &str {
+    match reply {
+        Reply::Error(text) => text.split(' ').next().unwrap(),
+        _ => "",
+    }
+}
+
+#[test]
+fn the_audit_log_has_logins_denials_and_admin_actions_but_no_secret_or_forged_line() {
+    let node = start(&["log.format=json"]);
+    let key = create_user(&node, "reader", &json!([{ "permissions": ["read"], "keyspace": "*" }]));
+    let mut admin = log_in(&node, ADMIN_KEY);
+    admin.ask("CONFIG SET slowlog-log-slower-than 0");
+    admin.ask("ACL SETUSER someone >a-redis-password");
+    assert_eq!(code(&node.connect().ask("AUTH a-wrong-secret")), "WRONGPASS");
+    let mut reader = log_in(&node, &key);
+    reader.ask(&format!("HELLO 2 AUTH default {key}"));
+    let forged = b"k\n{\"fields\":{\"event\":\"forged\"}}\n";
+    assert_eq!(code(&reader.call(&[b"SET", forged, b"value"]).unwrap()), "NOPERM");
+
+    wait_until("the denial is logged", || node.log().contains("\"denied\""));
+    let log = node.log();
+    let lines: Vec<Value> = log.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
+    let has = |event: &str, field: &str, value: &str| {
+        lines.iter().any(|line| line["fields"]["event"] == event && line["fields"][field] == value)
+    };
+    assert!(has("login", "user", "reader") && has("login_failed", "protocol", "resp"), "{log}");
+    assert!(has("denied", "command", "set") && has("admin", "command", "config|set"), "{log}");
+    assert!(has("admin", "protocol", "rest"), "{log}");
+    assert!(lines.iter().all(|line| line["fields"]["event"] != "forged"), "{log}");
+    let slow_log = rest(&node, Some(ADMIN_KEY), "GET", "/v1/slow-requests", &Value::Null).text();
+    assert!(slow_log.contains("hello"), "{slow_log}");
+    for secret in [ADMIN_KEY, &key, "a-wrong-secret", "a-redis-password"] {
+        assert!(!log.contains(secret) && !slow_log.contains(secret), "{secret} was recorded");
+    }
+}

@@ -23,6 +23,7 @@ use evenkeel_wire::reply::{Protocol, Reply};
 
 use super::{CommandContext, Outcome};
 use crate::limits::{Limits, RETAINED_BUFFER_SIZE};
+use crate::security::resp::{check_queued, error_text};
 use crate::service::Service;
 use crate::session::{Queued, Session, Transaction, Watches};
 
@@ -206,6 +207,9 @@ pub(super) fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     }
     if watches.has_failed() {
         return Outcome::error("EXECABORT Transaction discarded because WATCH failed.");
+    }
+    if let Err(denial) = check_queued(ctx.shared, ctx.client, ctx.session.keyspace, &transaction.commands) {
+        return Outcome::error(error_text(&denial));
     }
     let (mut data, mut local) = (Vec::new(), Vec::new());
     let reply_size = transaction.reply_size;

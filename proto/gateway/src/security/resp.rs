@@ -7,7 +7,7 @@ use evenkeel_node::api::Execution;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{
     AclCommand, ClientCommand, ClusterCommand, Command, ConfigCommand, EvenkeelCommand, KeyRange,
-    LatencyCommand, SlowLogCommand, SnapshotCommand,
+    LatencyCommand, SlowLogCommand, SnapshotCommand, parse,
 };
 use evenkeel_wire::reply::Reply;
 
@@ -17,6 +17,7 @@ use crate::clients::Client;
 use crate::commands::multi_master::Kind;
 use crate::protocol::FrontEnd;
 use crate::service::Service;
+use crate::session::Queued;
 use crate::shared::Shared;
 use crate::table;
 
@@ -70,6 +71,26 @@ pub(crate) fn check<S: Service>(
         let is_known = command.is_some() || name.starts_with("evenkeel|");
         let count = if is_known { arguments.count() } else { 2 };
         audit::admin_action(subject, name, arguments.iter().take(count));
+    }
+    Ok(())
+}
+
+/// Checks the queued commands of a transaction again at `EXEC`, because the client's roles may have
+/// changed since they were queued.
+pub(crate) fn check_queued<S: Service>(shared: &Shared<S>, client: &Client, keyspace: u8, queued: &[Queued]) -> Result<(), Denial> {
+    let Some(login) = client.identity.login() else { return Ok(()) };
+    let subject = Subject { client, front_end: FrontEnd::Resp, login: Some(&login) };
+    let mut need = |access: Access<'_>| shared.security.authorize(&*shared.service, subject, "exec", access);
+    for Queued::Data(owned) | Queued::Local(owned) in queued {
+        let arguments = owned.arguments();
+        match parse(&arguments) {
+            Ok(command) => check_parsed(&command, keyspace, &mut need)?,
+            Err(_) => {
+                let name = table::number(&arguments).map_or("", |it| shared.command_names[it]);
+                let name = extra_name(&arguments).unwrap_or(name);
+                check_unparsed(&*shared.service, name, &arguments, keyspace, &mut need)?;
+            }
+        }
     }
     Ok(())
 }

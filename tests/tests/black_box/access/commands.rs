@@ -1,0 +1,176 @@
+//! The permissions of every RESP command.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+
+use super::{ADMIN_KEY, PERMISSIONS, code, create_user, log_in, start, user_with, user_without};
+use crate::resp::Reply;
+
+/// Commands that work before a login.
+const PUBLIC: &str = "AUTH wrong, HELLO 2 AUTH default wrong, QUIT, RESET";
+
+/// The permissions that a command needs, and valid examples of the commands that need them.
+const COMMANDS: [(&[&str], &str); 10] = [
+    (
+        &[],
+        "PING, ECHO x, SELECT 0, SELECT cache, TIME, ROLE, WAIT 0 0, MULTI, EXEC, DISCARD, UNWATCH, \
+         ASKING, READONLY, READWRITE, CONSISTENCY, CLIENT ID, CLIENT INFO, CLIENT GETNAME, \
+         CLIENT SETNAME x, CLIENT SETINFO LIB-NAME x, CLIENT NO-EVICT on, CLIENT NO-TOUCH on, \
+         CLIENT REPLY ON, CLIENT TRACKING OFF, COMMAND, COMMAND COUNT, COMMAND DOCS get, \
+         COMMAND GETKEYS get k, COMMAND INFO get, COMMAND LIST, CLUSTER INFO, CLUSTER KEYSLOT k, \
+         CLUSTER MYID, CLUSTER MYSHARDID, CLUSTER NODES, CLUSTER REPLICAS x, CLUSTER SLAVES x, \
+         CLUSTER SHARDS, CLUSTER SLOTS, ACL WHOAMI, ACL CAT, ACL GENPASS, EVENKEEL KEYSPACE LIST",
+    ),
+    (
+        &["read"],
+        "GET k, MGET k l, STRLEN k, GETRANGE k 0 1, SUBSTR k 0 1, EXISTS k, TOUCH k, TTL k, PTTL k, \
+         EXPIRETIME k, PEXPIRETIME k, TYPE k, OBJECT ENCODING k, OBJECT FREQ k, OBJECT IDLETIME k, \
+         OBJECT REFCOUNT k, MEMORY USAGE k, WATCH k, VGET k",
+    ),
+    (
+        &["write"],
+        "SET k v, SETNX k v, SETEX k 9 v, PSETEX k 9 v, MSET k v, MSETNX k v, APPEND k v, \
+         SETRANGE k 0 v, EXPIRE k 9, PEXPIRE k 9, EXPIREAT k 9, PEXPIREAT k 9, PERSIST k, VSET k v -",
+    ),
+    (
+        &["read", "write"],
+        "SET k v GET, GETSET k v, GETEX k, INCR k, DECR k, INCRBY k 1, DECRBY k 1, INCRBYFLOAT k 1, \
+         COPY k l",
+    ),
+    (&["delete"], "DEL k, UNLINK k, VDEL k -, FLUSHDB"),
+    (&["read", "delete"], "GETDEL k"),
+    (&["read", "write", "delete"], "RENAME k l, RENAMENX k l"),
+    (
+        &["scan"],
+        "SCAN 0, KEYS *, KEYRANGE - +, RANDOMKEY, DBSIZE, CLUSTER COUNTKEYSINSLOT 0, \
+         CLUSTER GETKEYSINSLOT 0 1",
+    ),
+    (
+        &["monitor"],
+        "INFO, LASTSAVE, MODULE LIST, CLIENT LIST, CLUSTER LINKS, CONFIG GET *, SLOWLOG LEN, \
+         LATENCY LATEST, LATENCY HISTORY x, LATENCY HISTOGRAM, MEMORY DOCTOR, EVENKEEL NODES, \
+         EVENKEEL SHARDS, EVENKEEL SCRUB STATUS, EVENKEEL KEYSPACE SHARDS default",
+    ),
+    (
+        &["admin"],
+        "FLUSHALL, CLIENT KILL ID 0, CLIENT UNPAUSE, CONFIG SET timeout 0, CONFIG RESETSTAT, \
+         CONFIG REWRITE, SLOWLOG GET, SLOWLOG RESET, LATENCY RESET, MEMORY PURGE, DEBUG SLEEP 0, \
+         DEBUG SET-ACTIVE-EXPIRE 1, ACL LIST, ACL USERS, ACL GETUSER default, SCRIPT FLUSH, \
+         EVENKEEL TRANSFER 0, EVENKEEL MOVE 0 x, EVENKEEL DRAIN x, EVENKEEL JOIN x, EVENKEEL REMOVE x, \
+         EVENKEEL BALANCE, EVENKEEL SCRUB, EVENKEEL SNAPSHOT BEGIN 0, EVENKEEL SNAPSHOT NEXT x 0, \
+         EVENKEEL SNAPSHOT END x, EVENKEEL REPAIR default 0, EVENKEEL AUTH HELP, \
+         EVENKEEL KEYSPACE CREATE x REPLICATION none, EVENKEEL KEYSPACE ALTER x REPLICAS 1, \
+         EVENKEEL KEYSPACE DROP default, EVENKEEL KEYSPACE SNAPSHOT default 9",
+    ),
+];
+
+fn bulk_strings(reply: &Reply) -> BTreeSet<String> {
+    match reply {
+        Reply::Bulk(bytes) => [String::from_utf8(bytes.clone()).unwrap()].into(),
+        Reply::Array(parts) => parts.iter().flat_map(bulk_strings).collect(),
+        other => panic!("{other:?}"),
+    }
+}
+
+/// Returns the names of the commands and subcommands in the reply to `COMMAND`.
+fn leaf_names(descriptions: &Reply) -> Vec<String> {
+    let Reply::Array(descriptions) = descriptions else { panic!("{descriptions:?}") };
+    let names = |description: &Reply| {
+        let Reply::Array(fields) = description else { panic!("{description:?}") };
+        let subcommands = leaf_names(fields.last().unwrap());
+        if subcommands.is_empty() { bulk_strings(&fields[0]).into_iter().collect() } else { subcommands }
+    };
+    descriptions.iter().flat_map(names).collect()
+}
+
+#[test]
+fn every_command_needs_a_login_and_each_of_its_permissions() {
+    let node = start(&["firewall.login_failure_rate_max=0"]);
+    let examples = || COMMANDS.iter().flat_map(|(_, examples)| examples.split(", "));
+    let names = leaf_names(&log_in(&node, ADMIN_KEY).ask("COMMAND"));
+    assert!(100 < names.len(), "{names:?}");
+    for name in names.iter().map(|name| name.to_uppercase().replace('|', " ")) {
+        let is_example = |example: &str| example == name || example.starts_with(&format!("{name} "));
+        if name.ends_with(" HELP") {
+            assert_eq!(code(&node.connect().ask(&name)), "NOAUTH", "{name}");
+        } else {
+            assert!(examples().chain(PUBLIC.split(", ")).any(is_example), "add {name} to COMMANDS");
+        }
+    }
+    for example in PUBLIC.split(", ") {
+        assert_ne!(code(&node.connect().ask(example)), "NOAUTH", "{example}");
+    }
+    for example in examples().chain(["HELLO 3", "NOSUCHCOMMAND"]) {
+        assert_eq!(code(&node.connect().ask(example)), "NOAUTH", "{example}");
+    }
+
+    for (needed, examples) in COMMANDS {
+        let enough = user_with(&node, needed);
+        let lacking: Vec<String> = needed.iter().map(|missing| user_without(&node, missing)).collect();
+        for example in examples.split(", ") {
+            for key in &lacking {
+                assert_eq!(code(&log_in(&node, key).ask(example)), "NOPERM", "{example}");
+            }
+            let reply = log_in(&node, &enough).ask(example);
+            assert!(!matches!(code(&reply), "NOPERM" | "NOAUTH"), "{example}: {reply:?}");
+        }
+    }
+}
+
+#[test]
+fn a_prefix_grant_holds_in_transactions_scans_and_other_keyspaces() {
+    let node = start(&["keyspaces.default.ordered=true"]);
+    let grant = json!({ "permissions": PERMISSIONS[..4], "keyspace": "default", "prefix": "{t}a:" });
+    let key = create_user(&node, "tenant", &json!([grant]));
+    let (mut admin, mut tenant) = (log_in(&node, ADMIN_KEY), log_in(&node, &key));
+    assert_eq!(code(&admin.ask("MSET {t}a:1 own {t}b:1 foreign")), "");
+
+    let refused = "GET {t}b:1, MGET {t}a:1 {t}b:1, MSET {t}a:2 v {t}b:1 v, DEL {t}a:1 {t}b:1, \
+                   RENAME {t}b:1 {t}a:2, RENAME {t}a:1 {t}b:2, COPY {t}b:1 {t}a:2, RANDOMKEY, DBSIZE, \
+                   FLUSHDB, KEYRANGE - +, KEYRANGE [{t}a: [{t}b:9, CLUSTER GETKEYSINSLOT 15891 9, \
+                   EVENKEEL KEYSPACE SHOW cache";
+    for command in refused.split(", ") {
+        assert_eq!(code(&tenant.ask(command)), "NOPERM", "{command}");
+    }
+    let own = BTreeSet::from(["{t}a:1".to_owned()]);
+    assert_eq!(bulk_strings(&tenant.ask("KEYS *")), own);
+    assert_eq!(bulk_strings(&tenant.ask("KEYRANGE [{t}a: ({t}a;")), own);
+    let (mut cursor, mut scanned) = ("0".to_owned(), BTreeSet::new());
+    loop {
+        let Reply::Array(parts) = tenant.ask(&format!("SCAN {cursor} COUNT 1000")) else { panic!() };
+        scanned.extend(bulk_strings(&parts[1]));
+        cursor = bulk_strings(&parts[0]).pop_first().unwrap();
+        if cursor == "0" {
+            break;
+        }
+    }
+    assert_eq!(scanned, own);
+    let page = super::rest(&node, Some(&key), "GET", "/v1/keyspaces/default/keys?values=true", &json!(null));
+    assert!(page.text().contains("{t}a:1") && !page.text().contains("{t}b"), "{}", page.text());
+
+    let replies = ["MULTI", "SET {t}a:1 changed", "GET {t}b:1", "EXEC"].map(|it| tenant.ask(it));
+    assert_eq!(replies.each_ref().map(code), ["", "", "NOPERM", "EXECABORT"]);
+    let replies = ["WATCH {t}b:1", "MULTI", "SET {t}a:1 changed", "EXEC"].map(|it| tenant.ask(it));
+    assert_eq!(replies.each_ref().map(code), ["NOPERM", "", "", "EXECABORT"]);
+    assert_eq!(admin.ask("GET {t}a:1"), Reply::Bulk(b"own".to_vec()));
+
+    assert_eq!(tenant.ask("ACL WHOAMI"), Reply::Bulk(b"tenant".to_vec()));
+    tenant.ask("SELECT cache");
+    assert_eq!(code(&tenant.ask("GET {t}a:1")), "NOPERM");
+    tenant.ask("RESET");
+    assert_eq!(code(&tenant.ask("GET {t}a:1")), "NOAUTH");
+}
+
+#[test]
+fn a_queued_command_does_not_run_after_its_permission_is_withdrawn() {
+    let node = start(&[]);
+    let grants = |permission| json!([{ "permissions": [permission], "keyspace": "*" }]);
+    let mut client = log_in(&node, &create_user(&node, "writer", &grants("write")));
+    let mut witness = log_in(&node, &create_user(&node, "writer", &grants("write")));
+    assert_eq!(["MULTI", "SET key value"].map(|it| client.ask(it)).each_ref().map(code), ["", ""]);
+    create_user(&node, "writer", &grants("read"));
+    crate::cluster::wait_until("the role has changed", || code(&witness.ask("GET key")).is_empty());
+    assert_eq!(code(&client.ask("EXEC")), "NOPERM");
+    assert_eq!(witness.ask("GET key"), Reply::Null);
+}
