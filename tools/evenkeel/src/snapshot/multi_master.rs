@@ -5,13 +5,11 @@
 use evenkeel_client::snapshot::SnapshotClient;
 use evenkeel_client::{Client, ClientError};
 use evenkeel_node::api::Mode;
-use evenkeel_wire::backup::{BODY_SIZE_MAX, ENTRY_OVERHEAD, Entry, Keyspace, PartBuilder, Sibling};
+use evenkeel_wire::backup::{Keyspace, PartBuilder, SIBLINGS_SIZE_MAX, Sibling};
 use evenkeel_wire::reply::Reply;
 
 /// The `COUNT` of each `SCAN`. The siblings of that many keys are in memory together.
 const PAGE_KEY_COUNT: &[u8] = b"128";
-/// Maximum size of a key with its encoded siblings, in bytes. The margin is for the part's fields.
-const RECORD_SIZE_MAX: usize = BODY_SIZE_MAX - 2 * ENTRY_OVERHEAD;
 
 /// A scan of a keyspace through one node.
 pub(super) struct Scan {
@@ -64,7 +62,12 @@ impl Scan {
                 return Err(ClientError::Server(text));
             }
             let (_, siblings) = parse_siblings(&reply).ok_or_else(unexpected_reply)?;
-            append(&mut parts, key, &visible(siblings, now_ms))?;
+            if !Sibling::append_key(&mut parts, key, &Sibling::visible(siblings, now_ms)) {
+                return Err(ClientError::Server(format!(
+                    "ERR the siblings of `{}` exceed {SIBLINGS_SIZE_MAX} bytes: resolve them with VSET",
+                    key.escape_ascii()
+                )));
+            }
         }
         Ok(Some(parts))
     }
@@ -98,42 +101,6 @@ pub(super) fn parse_siblings(reply: &Reply) -> Option<(Vec<u8>, Vec<Sibling>)> {
         _ => None,
     };
     Some((bulk(context)?, siblings.iter().rev().map(sibling).collect::<Option<_>>()?))
-}
-
-/// Returns the siblings that determine the replies to `GET` and `VGET`: the live ones, followed by
-/// a delete if the latest sibling is not live. Returns none if no sibling is live.
-pub(super) fn visible(mut siblings: Vec<Sibling>, now_ms: u64) -> Vec<Sibling> {
-    let is_hidden = siblings.last().is_some_and(|latest| !latest.is_live(now_ms));
-    siblings.retain(|sibling| sibling.is_live(now_ms));
-    if is_hidden && !siblings.is_empty() {
-        siblings.push(Sibling::DELETED);
-    }
-    siblings
-}
-
-/// Appends a key to the last part, or to a new one if that is full. The entry expires with the
-/// last of its siblings.
-fn append(
-    parts: &mut Vec<PartBuilder>,
-    key: &[u8],
-    siblings: &[Sibling],
-) -> Result<(), ClientError> {
-    let expiries = siblings.iter().map(|sibling| sibling.expires_at_ms);
-    let Some(expires_at_ms) = expiries.max_by_key(|&at_ms| (at_ms == 0, at_ms)) else {
-        return Ok(());
-    };
-    let value = Sibling::encode_all(siblings);
-    if RECORD_SIZE_MAX < key.len() + value.len() {
-        return Err(ClientError::Server(format!(
-            "ERR the siblings of `{}` exceed {RECORD_SIZE_MAX} bytes: resolve them with VSET",
-            key.escape_ascii()
-        )));
-    }
-    let last = parts.pop_if(|part| part.has_space(key.len(), value.len()));
-    let mut part = last.unwrap_or_else(|| PartBuilder::new(0));
-    part.push(&Entry { key, value: &value, expires_at_ms });
-    parts.push(part);
-    Ok(())
 }
 
 fn elements(reply: &Reply) -> Option<&[Reply]> {

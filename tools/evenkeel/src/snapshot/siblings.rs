@@ -8,7 +8,7 @@ use evenkeel_runtime::clock;
 use evenkeel_wire::backup::{Entry, Sibling};
 use evenkeel_wire::reply::Reply;
 
-use super::multi_master::{parse_siblings, read_command, visible};
+use super::multi_master::{parse_siblings, read_command};
 use super::writer::{Outcome, PROVISIONAL_EXPIRY_MS, Restorable};
 
 /// The causal context with which a write replaces nothing.
@@ -43,7 +43,7 @@ enum Stage {
 impl SiblingsItem {
     /// Returns `None` if the entry's value is not a list of siblings.
     pub(super) fn of(entry: &Entry<'_>, has_default_ttl: bool) -> Option<SiblingsItem> {
-        let mut siblings = visible(Sibling::decode_all(entry.value)?, clock::wall_ms());
+        let mut siblings = Sibling::visible(Sibling::decode_all(entry.value)?, clock::wall_ms());
         let mut needs_persist = false;
         // `PERSIST` would replace all siblings, so several of them keep the provisional time.
         let is_alone = siblings.len() == 1;
@@ -112,7 +112,7 @@ impl Restorable for SiblingsItem {
         let Some((context, found)) = parse_siblings(reply) else {
             return Some(Outcome::Refused("cannot parse the reply to VGET".to_owned()));
         };
-        let found = visible(found, clock::wall_ms());
+        let found = Sibling::visible(found, clock::wall_ms());
         let is_persisted =
             |it: &Sibling| it.expires_at_ms == 0 && it.value == self.siblings[0].value;
         if self.needs_persist && matches!(&found[..], [only] if is_persisted(only)) {

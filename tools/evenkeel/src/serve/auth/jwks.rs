@@ -2,16 +2,15 @@
 
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::time::Duration;
 
 use evenkeel_gateway::security::credentials::TokenKeys;
 use ureq::Agent;
 use ureq::http::{StatusCode, Uri};
-use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
 
-use super::{FILE_SIZE_MAX, read_file};
+use super::FILE_SIZE_MAX;
 use crate::config::auth::is_loopback;
+use crate::serve::https::tls_config;
 
 /// The time limit of one fetch, from the name lookup to the end of the body.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,32 +35,4 @@ pub(super) fn fetch(url: &str, ca_file: Option<&Path>) -> io::Result<TokenKeys> 
     }
     let body = response.body_mut().with_config().limit(FILE_SIZE_MAX).read_to_vec();
     TokenKeys::from_published_jwks(&body.map_err(io::Error::other)?).map_err(io::Error::other)
-}
-
-/// Reads a file with at least one PEM certificate.
-pub(super) fn read_certificates(path: &Path) -> io::Result<Vec<Certificate<'static>>> {
-    let mut certificates = Vec::new();
-    for item in parse_pem(&read_file(path)?) {
-        if let PemItem::Certificate(certificate) = item.map_err(io::Error::other)? {
-            certificates.push(certificate);
-        }
-    }
-    if certificates.is_empty() {
-        return Err(io::Error::other("it has no PEM certificate"));
-    }
-    Ok(certificates)
-}
-
-fn tls_config(ca_file: Option<&Path>) -> io::Result<TlsConfig> {
-    let roots = match ca_file {
-        Some(path) => read_certificates(path)?,
-        None => {
-            let system = rustls_native_certs::load_native_certs().certs;
-            system.iter().map(|der| Certificate::from_der(der).to_owned()).collect()
-        }
-    };
-    Ok(TlsConfig::builder()
-        .unversioned_rustls_crypto_provider(Arc::new(rustls::crypto::aws_lc_rs::default_provider()))
-        .root_certs(RootCerts::new_with_certs(&roots))
-        .build())
 }

@@ -29,7 +29,8 @@ pub(super) fn options(jwt: &Jwt) -> Result<Option<TokenOptions>, Failure> {
         Failure::new(Exit::Usage, message).because(&error)
     };
     if let Some(path) = &jwt.jwks_ca_file {
-        jwks::read_certificates(path).map_err(|error| failure("jwks_ca_file", path, error))?;
+        crate::serve::https::tls_config(Some(path))
+            .map_err(|error| failure("jwks_ca_file", path, error))?;
     }
     let mut options = TokenOptions::default();
     if let Some(path) = &jwt.keys_file {

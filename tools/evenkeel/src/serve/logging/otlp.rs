@@ -11,7 +11,7 @@ use prost::Message;
 use tracing::Level;
 use ureq::Agent;
 use ureq::http::{HeaderName, HeaderValue, Uri};
-use ureq::tls::{Certificate, PemItem, RootCerts, TlsConfig, parse_pem};
+use ureq::tls::TlsConfig;
 
 use self::messages::{
     AnyValue, ExportRequest, ExportResponse, KeyValue, LogRecord, Resource, ResourceLogs, Scalar,
@@ -21,6 +21,7 @@ use super::record::{Record, Value, escape};
 use super::sink::{Output, WriteError};
 use crate::config::{Config, log};
 use crate::failure::{Exit, Failure};
+use crate::serve::https::tls_config;
 
 mod messages;
 
@@ -115,18 +116,18 @@ impl Output for Otlp {
 
 impl Client {
     fn new(url: &Uri, settings: &log::Otlp) -> Result<Client, Failure> {
-        let roots = match &settings.ca_file {
-            Some(path) => read_certificates(path)?,
-            None if url.scheme_str() == Some("https") => system_certificates()?,
-            None => Vec::new(),
+        let tls = match (url.scheme_str(), &settings.ca_file) {
+            (Some("https"), Some(path)) => {
+                tls_config(Some(path)).map_err(|error| failure("ca_file", path).because(&error))?
+            }
+            (Some("https"), None) => tls_config(None).map_err(|error| {
+                Failure::new(Exit::Usage, error.to_string()).hint("Set `log.otlp.ca_file`.")
+            })?,
+            _ => TlsConfig::default(),
         };
-        let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
-        let tls = TlsConfig::builder()
-            .root_certs(RootCerts::new_with_certs(&roots))
-            .unversioned_rustls_crypto_provider(provider);
         // The headers go to the configured receiver only: no proxy variable and no redirect applies.
         let agent = Agent::config_builder()
-            .tls_config(tls.build())
+            .tls_config(tls)
             .proxy(None)
             .max_redirects(0)
             .http_status_as_error(false)
@@ -135,31 +136,6 @@ impl Client {
         let headers = settings.headers_file.as_deref().map(read_headers).transpose()?;
         Ok(Client { agent: agent.build().new_agent(), headers: headers.unwrap_or_default() })
     }
-}
-
-fn read_certificates(path: &Path) -> Result<Vec<Certificate<'static>>, Failure> {
-    let pem = fs::read(path).map_err(|error| failure("ca_file", path).because(&error))?;
-    let mut certificates = Vec::new();
-    for item in parse_pem(&pem) {
-        if let PemItem::Certificate(certificate) =
-            item.map_err(|error| failure("ca_file", path).because(&error))?
-        {
-            certificates.push(certificate);
-        }
-    }
-    if certificates.is_empty() {
-        return Err(failure("ca_file", path).hint("It must have a certificate in PEM format."));
-    }
-    Ok(certificates)
-}
-
-fn system_certificates() -> Result<Vec<Certificate<'static>>, Failure> {
-    let found = rustls_native_certs::load_native_certs().certs;
-    if found.is_empty() {
-        return Err(Failure::new(Exit::Usage, "this system has no CA certificates")
-            .hint("Set `log.otlp.ca_file`."));
-    }
-    Ok(found.iter().map(|der| Certificate::from_der(der).to_owned()).collect())
 }
 
 fn read_headers(path: &Path) -> Result<Vec<(HeaderName, HeaderValue)>, Failure> {
