@@ -25,7 +25,8 @@ fn start(settings: &[&str]) -> Standalone {
     fs::write(&file, ADMIN_KEY).unwrap();
     fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
     let key_setting = format!("auth.admin_key_file={}", file.display());
-    let node = Standalone::start_in(temp, &[&["auth.enabled=true", &key_setting], settings].concat());
+    let node =
+        Standalone::start_in(temp, &[&["auth.enabled=true", &key_setting], settings].concat());
     wait_until("the node is ready", || crate::http::get(node.http_port, "/readyz").status == 200);
     node
 }

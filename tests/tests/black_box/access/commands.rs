@@ -20,7 +20,8 @@ const COMMANDS: [(&[&str], &str); 10] = [
          CLIENT REPLY ON, CLIENT TRACKING OFF, COMMAND, COMMAND COUNT, COMMAND DOCS get, \
          COMMAND GETKEYS get k, COMMAND INFO get, COMMAND LIST, CLUSTER INFO, CLUSTER KEYSLOT k, \
          CLUSTER MYID, CLUSTER MYSHARDID, CLUSTER NODES, CLUSTER REPLICAS x, CLUSTER SLAVES x, \
-         CLUSTER SHARDS, CLUSTER SLOTS, ACL WHOAMI, ACL CAT, ACL GENPASS, EVENKEEL KEYSPACE LIST",
+         CLUSTER SHARDS, CLUSTER SLOTS, ACL WHOAMI, ACL CAT, ACL GENPASS, EVENKEEL KEYSPACE LIST, \
+         EVENKEEL AUTH WHOAMI",
     ),
     (
         &["read"],
@@ -54,12 +55,12 @@ const COMMANDS: [(&[&str], &str); 10] = [
     ),
     (
         &["admin"],
-        "FLUSHALL, CLIENT KILL ID 0, CLIENT UNPAUSE, CONFIG SET timeout 0, CONFIG RESETSTAT, \
+        "FLUSHALL, CLIENT KILL ID 99999, CLIENT UNPAUSE, CONFIG SET timeout 0, CONFIG RESETSTAT, \
          CONFIG REWRITE, SLOWLOG GET, SLOWLOG RESET, LATENCY RESET, MEMORY PURGE, DEBUG SLEEP 0, \
          DEBUG SET-ACTIVE-EXPIRE 1, ACL LIST, ACL USERS, ACL GETUSER default, SCRIPT FLUSH, \
          EVENKEEL TRANSFER 0, EVENKEEL MOVE 0 x, EVENKEEL DRAIN x, EVENKEEL JOIN x, EVENKEEL REMOVE x, \
          EVENKEEL BALANCE, EVENKEEL SCRUB, EVENKEEL SNAPSHOT BEGIN 0, EVENKEEL SNAPSHOT NEXT x 0, \
-         EVENKEEL SNAPSHOT END x, EVENKEEL REPAIR default 0, EVENKEEL AUTH HELP, \
+         EVENKEEL SNAPSHOT END x, EVENKEEL REPAIR default 0, EVENKEEL AUTH USER LIST, \
          EVENKEEL KEYSPACE CREATE x REPLICATION none, EVENKEEL KEYSPACE ALTER x REPLICAS 1, \
          EVENKEEL KEYSPACE DROP default, EVENKEEL KEYSPACE SNAPSHOT default 9",
     ),
@@ -79,7 +80,11 @@ fn leaf_names(descriptions: &Reply) -> Vec<String> {
     let names = |description: &Reply| {
         let Reply::Array(fields) = description else { panic!("{description:?}") };
         let subcommands = leaf_names(fields.last().unwrap());
-        if subcommands.is_empty() { bulk_strings(&fields[0]).into_iter().collect() } else { subcommands }
+        if subcommands.is_empty() {
+            bulk_strings(&fields[0]).into_iter().collect()
+        } else {
+            subcommands
+        }
     };
     descriptions.iter().flat_map(names).collect()
 }
@@ -91,7 +96,8 @@ fn every_command_needs_a_login_and_each_of_its_permissions() {
     let names = leaf_names(&log_in(&node, ADMIN_KEY).ask("COMMAND"));
     assert!(100 < names.len(), "{names:?}");
     for name in names.iter().map(|name| name.to_uppercase().replace('|', " ")) {
-        let is_example = |example: &str| example == name || example.starts_with(&format!("{name} "));
+        let is_example =
+            |example: &str| example == name || example.starts_with(&format!("{name} "));
         if name.ends_with(" HELP") {
             assert_eq!(code(&node.connect().ask(&name)), "NOAUTH", "{name}");
         } else {
@@ -107,7 +113,8 @@ fn every_command_needs_a_login_and_each_of_its_permissions() {
 
     for (needed, examples) in COMMANDS {
         let enough = user_with(&node, needed);
-        let lacking: Vec<String> = needed.iter().map(|missing| user_without(&node, missing)).collect();
+        let lacking: Vec<String> =
+            needed.iter().map(|missing| user_without(&node, missing)).collect();
         for example in examples.split(", ") {
             for key in &lacking {
                 assert_eq!(code(&log_in(&node, key).ask(example)), "NOPERM", "{example}");
@@ -121,7 +128,8 @@ fn every_command_needs_a_login_and_each_of_its_permissions() {
 #[test]
 fn a_prefix_grant_holds_in_transactions_scans_and_other_keyspaces() {
     let node = start(&["keyspaces.default.ordered=true"]);
-    let grant = json!({ "permissions": PERMISSIONS[..4], "keyspace": "default", "prefix": "{t}a:" });
+    let grant =
+        json!({ "permissions": PERMISSIONS[..4], "keyspace": "default", "prefix": "{t}a:" });
     let key = create_user(&node, "tenant", &json!([grant]));
     let (mut admin, mut tenant) = (log_in(&node, ADMIN_KEY), log_in(&node, &key));
     assert_eq!(code(&admin.ask("MSET {t}a:1 own {t}b:1 foreign")), "");
@@ -138,7 +146,9 @@ fn a_prefix_grant_holds_in_transactions_scans_and_other_keyspaces() {
     assert_eq!(bulk_strings(&tenant.ask("KEYRANGE [{t}a: ({t}a;")), own);
     let (mut cursor, mut scanned) = ("0".to_owned(), BTreeSet::new());
     loop {
-        let Reply::Array(parts) = tenant.ask(&format!("SCAN {cursor} COUNT 1000")) else { panic!() };
+        let Reply::Array(parts) = tenant.ask(&format!("SCAN {cursor} COUNT 1000")) else {
+            panic!()
+        };
         scanned.extend(bulk_strings(&parts[1]));
         cursor = bulk_strings(&parts[0]).pop_first().unwrap();
         if cursor == "0" {
@@ -146,7 +156,13 @@ fn a_prefix_grant_holds_in_transactions_scans_and_other_keyspaces() {
         }
     }
     assert_eq!(scanned, own);
-    let page = super::rest(&node, Some(&key), "GET", "/v1/keyspaces/default/keys?values=true", &json!(null));
+    let page = super::rest(
+        &node,
+        Some(&key),
+        "GET",
+        "/v1/keyspaces/default/keys?values=true",
+        &json!(null),
+    );
     assert!(page.text().contains("{t}a:1") && !page.text().contains("{t}b"), "{}", page.text());
 
     let replies = ["MULTI", "SET {t}a:1 changed", "GET {t}b:1", "EXEC"].map(|it| tenant.ask(it));

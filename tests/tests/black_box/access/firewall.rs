@@ -24,7 +24,10 @@ fn exchange(port: u16, bytes: &[u8]) -> String {
 
 #[test]
 fn each_listener_has_its_own_address_filter() {
-    let node = Standalone::start(&["firewall.http.deny=127.0.0.0/8", "firewall.thrift.allow=192.0.2.0/24"]);
+    let node = Standalone::start(&[
+        "firewall.http.deny=127.0.0.0/8",
+        "firewall.thrift.allow=192.0.2.0/24",
+    ]);
     assert_eq!(code(&node.connect().ask("PING")), "");
     assert!(request(node.http_port, "GET", "/livez", &[], b"").is_err());
     assert_eq!(exchange(node.thrift_port, b""), "");
@@ -32,7 +35,9 @@ fn each_listener_has_its_own_address_filter() {
 
     let temp = TempDir::new();
     let file = temp.path.join("evenkeel.yaml");
-    for (text, cause) in [("resp: {allow: [10.0.0.0/33]}", "CIDR"), ("disabled_commands: [FLUSHAL]", "FLUSHAL")] {
+    for (text, cause) in
+        [("resp: {allow: [10.0.0.0/33]}", "CIDR"), ("disabled_commands: [FLUSHAL]", "FLUSHAL")]
+    {
         std::fs::write(&file, format!("firewall:\n  {text}\n")).unwrap();
         let result = run(&["config", "check", file.to_str().unwrap()]);
         assert!(result.code == Some(2) && result.err.contains(cause), "{}", result.err);
@@ -43,9 +48,11 @@ fn each_listener_has_its_own_address_filter() {
 fn a_disabled_command_is_refused_in_every_protocol_even_for_an_admin() {
     let node = start(&["firewall.disabled_commands=flushall, CONFIG SET, del"]);
     let mut admin = log_in(&node, ADMIN_KEY);
-    let replies = ["FLUSHALL", "CONFIG SET timeout 0", "DEL key", "CONFIG GET timeout"].map(|it| admin.ask(it));
+    let replies = ["FLUSHALL", "CONFIG SET timeout 0", "DEL key", "CONFIG GET timeout"]
+        .map(|it| admin.ask(it));
     assert_eq!(replies.each_ref().map(code), ["NOPERM", "NOPERM", "NOPERM", ""]);
-    let delete = rest(&node, Some(ADMIN_KEY), "DELETE", "/v1/keyspaces/default/keys/key", &Value::Null);
+    let delete =
+        rest(&node, Some(ADMIN_KEY), "DELETE", "/v1/keyspaces/default/keys/key", &Value::Null);
     assert_eq!(delete.status, 403);
     let batch = json!({ "operations": [{ "op": "delete", "key": "key" }] });
     let batch = rest(&node, Some(ADMIN_KEY), "POST", "/v1/keyspaces/default/batch", &batch);
@@ -54,7 +61,8 @@ fn a_disabled_command_is_refused_in_every_protocol_even_for_an_admin() {
 
 #[test]
 fn a_user_is_limited_in_connections_and_requests() {
-    let node = start(&["firewall.user_request_rate_max=20", "firewall.user_connection_count_max=3"]);
+    let node =
+        start(&["firewall.user_request_rate_max=20", "firewall.user_connection_count_max=3"]);
     let key = user_with(&node, &["read"]);
     let mut connections: Vec<_> = (0..3).map(|_| log_in(&node, &key)).collect();
     assert_eq!(code(&node.connect().ask(&format!("AUTH {key}"))), "RATELIMIT");
@@ -65,14 +73,16 @@ fn a_user_is_limited_in_connections_and_requests() {
     assert_eq!(code(&log_in(&node, ADMIN_KEY).ask("PING")), "");
     wait_until("the user may send again", || code(&connections[1].ask("PING")).is_empty());
     connections.clear();
-    let get = || rest(&node, Some(&key), "GET", "/v1/keyspaces/default/keys/key", &Value::Null).status;
+    let get =
+        || rest(&node, Some(&key), "GET", "/v1/keyspaces/default/keys/key", &Value::Null).status;
     wait_until("REST is served", || get() == 404);
     assert!((0..5000).any(|_| get() == 429));
 }
 
 #[test]
 fn an_address_is_limited_in_connections_and_failed_logins() {
-    let node = start(&["firewall.address_connection_count_max=4", "firewall.login_failure_rate_max=3"]);
+    let node =
+        start(&["firewall.address_connection_count_max=4", "firewall.login_failure_rate_max=3"]);
     let connect = || {
         let mut resp = node.connect();
         resp.call(&[b"AUTH", ADMIN_KEY.as_bytes()]).is_ok().then_some(resp)
@@ -101,7 +111,10 @@ fn a_client_without_a_login_has_little_space_and_time() {
             scope.spawn(move || assert_eq!(exchange(port, b""), ""));
         }
         for announcement in ["*2\r\n$4\r\nAUTH\r\n$1000000\r\n", "*1000\r\n"] {
-            assert!(exchange(node.resp_port, announcement.as_bytes()).starts_with("-ERR Protocol error"));
+            assert!(
+                exchange(node.resp_port, announcement.as_bytes())
+                    .starts_with("-ERR Protocol error")
+            );
         }
         let head = "PUT /v1/keyspaces/default/keys/key HTTP/1.1\r\nhost: localhost\r\n\
                     connection: close\r\ncontent-length: 1000000\r\n\r\n";

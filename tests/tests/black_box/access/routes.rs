@@ -84,19 +84,27 @@ impl Lacking {
 fn every_rest_route_needs_a_login_and_its_permission() {
     let node = start(&["firewall.login_failure_rate_max=0"]);
     let lacking = Lacking::create(&node);
-    let routes: Vec<Vec<&str>> = ROUTES.trim().lines().map(|it| it.split_whitespace().collect()).collect();
+    let routes: Vec<Vec<&str>> =
+        ROUTES.trim().lines().map(|it| it.split_whitespace().collect()).collect();
     let document = rest(&node, None, "GET", "/openapi.json", &Value::Null).json();
     let paths = document["paths"].as_object().unwrap();
     assert!(15 < paths.len());
     for (path, operations) in paths.iter().filter(|(path, _)| path.starts_with("/v1")) {
         for method in operations.as_object().unwrap().keys().map(|it| it.to_uppercase()) {
-            assert!(routes.iter().any(|it| it[..2] == [&method, path]), "add {method} {path} to ROUTES");
+            assert!(
+                routes.iter().any(|it| it[..2] == [&method, path]),
+                "add {method} {path} to ROUTES"
+            );
         }
     }
     for route in routes {
         let [method, template, permission, body] = route[..] else { panic!("{route:?}") };
-        let path = template.replace("{keyspace}", "default").replace("{shard}", "0").replace(['{', '}'], "");
-        let status = |key| rest(&node, key, method, &path, &serde_json::from_str(body).unwrap()).status;
+        let path = template
+            .replace("{keyspace}", "default")
+            .replace("{shard}", "0")
+            .replace(['{', '}'], "");
+        let status =
+            |key| rest(&node, key, method, &path, &serde_json::from_str(body).unwrap()).status;
         assert_eq!([status(None), status(Some("wrong"))], [401, 401], "{method} {path}");
         match lacking.0.get(permission) {
             Some(key) => assert_eq!(status(Some(key)), 403, "{method} {path}"),
@@ -110,7 +118,9 @@ fn every_grpc_method_needs_a_login_and_its_permission() {
     let Some(grpcurl) = program("grpcurl") else { return };
     let node = start(&[]);
     let (lacking, address) = (Lacking::create(&node), format!("127.0.0.1:{}", node.http_port));
-    let list = |service: &[&str]| output_of(Command::new(&grpcurl).args(["-plaintext", &address, "list"]).args(service));
+    let list = |service: &[&str]| {
+        output_of(Command::new(&grpcurl).args(["-plaintext", &address, "list"]).args(service))
+    };
     let services = list(&[]);
     let ours = services.lines().filter(|service| service.starts_with("evenkeel."));
     let methods: String = ours.map(|service| list(&[service])).collect();
@@ -120,13 +130,21 @@ fn every_grpc_method_needs_a_login_and_its_permission() {
         let body = if name == "CompareAndSet" { r#"{"expected_version":1}"# } else { "{}" };
         let error = |key: Option<&str>| {
             let mut command = Command::new(&grpcurl);
-            command.args(key.iter().flat_map(|key| ["-H".to_owned(), format!("authorization: Bearer {key}")]));
-            let output = command.args(["-plaintext", "-d", body, &address, method]).output().unwrap();
+            command.args(
+                key.iter()
+                    .flat_map(|key| ["-H".to_owned(), format!("authorization: Bearer {key}")]),
+            );
+            let output =
+                command.args(["-plaintext", "-d", body, &address, method]).output().unwrap();
             String::from_utf8(output.stderr).unwrap()
         };
         assert!(error(None).contains("Unauthenticated"), "{method}: {}", error(None));
         if let Some(key) = lacking.for_method(name) {
-            assert!(error(Some(key)).contains("PermissionDenied"), "{method}: {}", error(Some(key)));
+            assert!(
+                error(Some(key)).contains("PermissionDenied"),
+                "{method}: {}",
+                error(Some(key))
+            );
         }
     }
 }
@@ -150,22 +168,30 @@ fn every_thrift_method_needs_a_login_and_its_permission() {
     let lacking = Lacking::create(&node);
     let definition = std::fs::read_to_string("../proto/thrift/evenkeel.thrift").unwrap();
     let service = definition.split("\nservice ").nth(1).unwrap();
-    let declarations = service.lines().filter(|line| line.starts_with("  ") && !line.trim().starts_with(['/', '*']));
+    let declarations = service
+        .lines()
+        .filter(|line| line.starts_with("  ") && !line.trim().starts_with(['/', '*']));
     let methods = declarations.filter_map(|line| line.split_once('(')?.0.split_whitespace().nth(1));
     let methods: Vec<&str> = methods.filter(|method| *method != "authenticate").collect();
     assert!(6 <= methods.len(), "{methods:?}");
     for method in methods {
         let mut stream = TcpStream::connect(("127.0.0.1", node.thrift_port)).unwrap();
-        let fields = thrift_arguments(method);
+        // A request with its required fields: empty strings, or an empty list of structs.
+        let required: &[u8] = match method {
+            "batch" => &[15, 0, 1, 12, 0, 0, 0, 0],
+            "put" | "compare_and_set" => &[11, 0, 1, 0, 0, 0, 0, 11, 0, 2, 0, 0, 0, 0],
+            _ => &[11, 0, 1, 0, 0, 0, 0],
+        };
+        let fields = [&[12, 0, 1], required, &[0]].concat();
         let reply = call_thrift(&mut stream, method, &fields);
         assert!(reply.contains("authentication is required"), "{method}: {reply:?}");
         let key = lacking.for_method(method).unwrap().as_bytes();
-        call_thrift(&mut stream, "authenticate", &[&[11, 0, 1, 0, 0, 0, key.len() as u8], key].concat());
+        call_thrift(
+            &mut stream,
+            "authenticate",
+            &[&[11, 0, 1, 0, 0, 0, key.len() as u8], key].concat(),
+        );
         let reply = call_thrift(&mut stream, method, &fields);
         assert!(reply.contains("lacks"), "{method}: {reply:?}");
     }
-}
-
-fn thrift_arguments(_method: &str) -> Vec<u8> {
-    vec![12, 0, 1, 0]
 }
