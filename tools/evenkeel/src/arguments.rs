@@ -31,7 +31,7 @@ pub(crate) enum Command {
     /// Run a local cluster, one process per node, until Ctrl-C or SIGTERM.
     Up(UpArguments),
     /// Run one node until Ctrl-C or SIGTERM. The node transfers leadership before it stops.
-    /// SIGHUP reloads the log level and the client limits.
+    /// SIGHUP reloads the log level, the client limits, the TLS settings and the firewall.
     Serve(ServeArguments),
     /// Validate a configuration file, or print the effective or the default configuration.
     #[command(subcommand)]
@@ -48,6 +48,8 @@ pub(crate) enum Command {
     Scan(ScanArguments),
     /// Show the nodes, their resource usage, the keyspaces, and the shard leaders.
     Status(StatusArguments),
+    /// Check that the node on this machine is ready. Exits 69 if it is not.
+    Health(crate::health::HealthArguments),
     /// Manage cluster membership, shard leaders and replica placement.
     #[command(subcommand)]
     Cluster(ClusterCommand),
@@ -304,6 +306,14 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         target: ClusterTarget,
     },
+    /// Drain and remove every node except the named ones, one at a time.
+    Shrink {
+        /// Names of the nodes that stay.
+        #[arg(long, required = true, value_name = "NODE,...", value_delimiter = ',')]
+        keep: Vec<String>,
+        #[command(flatten)]
+        target: ClusterTarget,
+    },
     /// Transfer the leadership of a shard and wait for the transfer to complete.
     TransferLeader {
         /// Shard number.
@@ -392,6 +402,10 @@ pub(crate) struct CreateArguments {
     /// Encrypt the backup with the root key in this file; see `evenkeel key new`.
     #[arg(long, value_name = "FILE", value_parser = path())]
     pub backup_key_file: Option<PathBuf>,
+    /// Afterwards, delete the oldest timestamped backups in the current directory so that this many
+    /// remain.
+    #[arg(long, value_name = "COUNT", conflicts_with = "to")]
+    pub keep: Option<std::num::NonZeroUsize>,
     /// Limit the transfer rate, to reduce the impact on clients: MiB per second, or a size such as
     /// 500KiB.
     #[arg(long, value_name = "MIB", value_parser = rate)]

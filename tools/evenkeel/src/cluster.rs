@@ -24,6 +24,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) mod members;
+mod shrink;
 
 /// Schema of `--output json`. Fields may be added but never renamed or removed.
 #[derive(Debug, Default, Serialize)]
@@ -82,6 +83,7 @@ pub(crate) fn run(command: &ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::Join { node, target } => members::join(target, node),
         ClusterCommand::Remove { node, target } => members::remove(target, node),
         ClusterCommand::Replace { old, new, target } => members::replace(target, old, new),
+        ClusterCommand::Shrink { keep, target } => shrink::run(target, keep),
         ClusterCommand::TransferLeader { shard, node, target } => {
             let mut args = vec!["TRANSFER".to_owned(), shard.to_string()];
             args.extend(node.clone());

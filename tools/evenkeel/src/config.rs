@@ -95,6 +95,7 @@ pub(crate) struct Node {
     pub name: String,
     #[serde(deserialize_with = "value::path")]
     pub dir: PathBuf,
+    pub host: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
@@ -104,6 +105,7 @@ pub(crate) struct Cluster {
     pub shards: u32,
     pub mode: Mode,
     pub nodes: Vec<Member>,
+    pub auto_join: bool,
     #[serde(deserialize_with = "value::milliseconds")]
     pub request_timeout_ms: u64,
     #[serde(deserialize_with = "value::milliseconds")]
@@ -140,6 +142,7 @@ pub(crate) struct Keyspaces {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Keyspace {
+    #[serde(deserialize_with = "value::memory_size")]
     pub memory_max: ByteSize,
     pub eviction: Eviction,
     #[serde(deserialize_with = "value::percent")]
@@ -151,6 +154,7 @@ pub(crate) struct Keyspace {
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct CacheKeyspace {
+    #[serde(deserialize_with = "value::memory_size")]
     pub memory_max: ByteSize,
     pub eviction: Eviction,
     #[serde(deserialize_with = "value::percent")]
@@ -206,6 +210,7 @@ pub(crate) struct ClientLimits {
     pub bulk_max: ByteSize,
     pub query_max: ByteSize,
     pub output_max: ByteSize,
+    #[serde(deserialize_with = "value::memory_size")]
     pub client_memory_max: ByteSize,
     #[serde(deserialize_with = "value::milliseconds")]
     pub idle_ms_max: u64,
@@ -326,6 +331,11 @@ impl Config {
 
     /// Fills in the values that depend on others, and validates the result.
     fn complete(mut self) -> Result<Config, ConfigError> {
+        if let Some(host) = &self.node.host
+            && self.cluster.nodes.iter().all(|member| member.name != self.node.name)
+        {
+            self.cluster.nodes.push(self.member_at(host)?);
+        }
         if self.cluster.nodes.is_empty() {
             self.cluster.nodes.push(self.single_member());
         } else {
@@ -334,6 +344,23 @@ impl Config {
         self.log.level = self.log.level.split(',').map(str::trim).collect::<Vec<_>>().join(",");
         self.check()?;
         Ok(self)
+    }
+
+    /// Returns this node's entry in `cluster.nodes`, with the ports of `listen`.
+    fn member_at(&self, host: &str) -> Result<Member, ConfigError> {
+        let at = |listen: std::net::SocketAddr| match host.parse() {
+            Ok(ip) => Ok(Endpoint::Address(std::net::SocketAddr::new(ip, listen.port()))),
+            Err(_) => format!("{host}:{}", listen.port()).parse().map_err(|_: String| {
+                ConfigError::Invalid(format!(
+                    "`node.host` is `{host}`, must be a host name or an IP address without a port"
+                ))
+            }),
+        };
+        Ok(Member {
+            name: self.node.name.clone(),
+            peer: at(self.listen.peer)?,
+            client: at(self.listen.resp)?,
+        })
     }
 
     fn single_member(&self) -> Member {

@@ -24,6 +24,7 @@ mod data;
 mod descriptors;
 mod export;
 mod failure;
+mod health;
 mod input;
 mod inspect;
 mod key;
@@ -77,6 +78,7 @@ fn run(command: &Command) -> Result<(), Failure> {
         Command::Ttl(arguments) => data::ttl(arguments),
         Command::Scan(arguments) => data::scan(arguments),
         Command::Status(arguments) => status::run(arguments),
+        Command::Health(arguments) => health::run(arguments),
         Command::Cluster(command) => cluster::run(command),
         Command::Keyspace(command) => keyspace::run(command),
         Command::Auth(command) => auth::run(command),

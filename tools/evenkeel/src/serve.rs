@@ -37,7 +37,9 @@ use crate::failure::{Exit, Failure};
 use crate::{descriptors, memory};
 
 mod auth;
+mod auto_join;
 mod blocking;
+mod https;
 mod keyspaces;
 mod listeners;
 mod logging;
@@ -84,6 +86,7 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
     for warning in preflight::warnings(config) {
         warn!("{warning}");
     }
+    let was_empty = auto_join::is_new_node(config);
     let mut stop_requested = pin!(wait_for_stop_request(until_stdin_ends));
     let running =
         match either(stop_requested.as_mut(), start(config, encryption, &certificates)).await {
@@ -106,6 +109,7 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
     let keyspaces = either(create_declared, keyspaces::watch_budgets(&running.node, config));
     let background = either(reloader.run(&running.gateway, &certificates), keyspaces);
     let background = either(background, auth::run(config, &running.gateway));
+    let background = either(background, auto_join::run(config, &running.node, was_empty));
     let Either::Left(stop) = either(stop_requested, background).await;
     notify("STOPPING=1");
     let ended = either(process::terminated(), running.shut_down(stop)).await;

@@ -24,6 +24,7 @@ pub(crate) mod encryption;
 pub(crate) mod keyspaces;
 mod multi_master;
 mod restore;
+mod retention;
 mod siblings;
 mod source;
 mod spool;

@@ -111,6 +111,17 @@ impl Membership {
         }
     }
 
+    /// Returns the names of the nodes that ask to join and are neither members nor pending members.
+    pub(crate) fn join_requests(&self) -> Vec<String> {
+        let (map, joining) =
+            (self.placement.map(), self.joining.current(runtime::clock::monotonic_us()));
+        joining
+            .into_iter()
+            .map(|(name, _)| name)
+            .filter(|name| is_unknown_node(&map, name))
+            .collect()
+    }
+
     /// Finds the nodes that ask to join and are not admitted, and the pending members that do not
     /// ask.
     pub(crate) fn findings(&self, now_us: u64) -> Vec<Finding> {

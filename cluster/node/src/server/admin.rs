@@ -82,6 +82,12 @@ impl Node {
         Ok(self.admin.expect_node(name).await?)
     }
 
+    /// Returns the names of the nodes that have recently asked this node to join, and that
+    /// [`Node::expect_node`] has not allowed yet.
+    pub fn join_requests(&self) -> Vec<String> {
+        self.membership.join_requests()
+    }
+
     /// Removes a pending member, or a node that has no replicas. Returns the epoch of a map without
     /// it.
     ///

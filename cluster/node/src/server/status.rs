@@ -149,15 +149,17 @@ impl Node {
     /// Checks that this node should get requests. Takes time linear in the number of shards.
     ///
     /// # Errors
-    /// The node is stopping or loading, it reaches no majority of the members, or it knows no leader
+    /// The node is stopping, loading or catching up, it reaches no majority of the members, or it knows no leader
     /// for the placement group or a shard of `default`. The text says which.
     pub fn readiness(&self) -> Result<(), String> {
         if self.context.is_stopping() {
             return Err("the node is stopping".to_owned());
         }
-        match self.storage.loading().count() {
-            0 => self.health.check_availability(),
-            count => Err(format!("the node is loading its data (shards left: {count})")),
+        // A rolling restart must not stop the next node while this one cannot complete a quorum.
+        match (self.storage.loading().count(), self.snapshot_receiver.lagging_voter_count()) {
+            (0, 0) => self.health.check_availability(),
+            (0, count) => Err(format!("the node is catching up (snapshots arriving: {count})")),
+            (count, _) => Err(format!("the node is loading its data (shards left: {count})")),
         }
     }
 

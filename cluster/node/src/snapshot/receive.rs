@@ -249,6 +249,14 @@ impl SnapshotReceiver {
         }
     }
 
+    /// Returns the number of groups that count on this node's vote and are sending it a snapshot.
+    pub(crate) fn lagging_voter_count(&self) -> usize {
+        let is_voter = |number: &&u32| {
+            self.groups.get(**number).core().status().configuration.contains(self.context.replica())
+        };
+        self.inbound.borrow().keys().filter(is_voter).count()
+    }
+
     /// Fills in this module's fields of the node's status.
     pub(crate) fn report(&self, status: &mut NodeStatus) {
         status.snapshots_installed = self.snapshots_installed.get();

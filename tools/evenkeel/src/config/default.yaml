@@ -6,12 +6,18 @@
 #   in the environment                   EVENKEEL_LOG_LEVEL=debug
 #   on the command line                  evenkeel serve --set log.level=debug
 # A size can have a unit (512 MiB, 1.5Gi, 512mb), and so can a duration (500ms, 5s, 24h).
+# The memory budgets of `default`, `cache` and the clients can also be a share, such as 40%, of the
+# machine's memory or the cgroup's limit.
 
 node:
-  # Name of this node, at most 64 bytes. Must appear in cluster.nodes unless that list is empty.
+  # Name of this node, at most 64 bytes. Must appear in cluster.nodes unless that list is empty or
+  # `host` is set.
   name: node-1
   # Data directory. It must not contain any other files.
   dir: evenkeel-data/node-1/data
+  # Host name or IP address under which others reach this node. It is used only if cluster.nodes
+  # does not list this node, which then adds itself with the ports of `listen`.
+  host: null
 
 listen:
   # Address to listen on for clients (Redis protocol).
@@ -45,6 +51,9 @@ cluster:
   #   - { name: node-1, peer: "10.0.0.1:17001", client: "10.0.0.1:7001" }
   #   - { name: node-2, peer: "db-2.example.org:17001", client: "db-2.example.org:7001" }
   nodes: []
+  # Admit every new node that asks, without `evenkeel cluster join`, and balance the cluster when this
+  # node is new. Use it with `tls.peer: require`, so that only nodes with a certificate can ask.
+  auto_join: false
   # Request timeout. When it expires, the client gets an error and the outcome is unknown. Keep it
   # below the clients' own timeout: common clients resend a command after 2 s, which can apply a
   # write twice, so the node's error must arrive first.

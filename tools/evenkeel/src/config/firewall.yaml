@@ -2,19 +2,29 @@
 # The limits apply to each node separately, and 0 means no limit. A rate allows a burst of one
 # period's events. An IPv6 /64 network counts as one address. SIGHUP reloads this section.
 firewall:
-  # For each listener, the CIDR blocks or addresses that may connect, and those that may not. An
-  # empty `allow` admits every address that `deny` does not have.
+  # The addresses that may connect to `listen.resp`.
   resp:
+    # CIDR blocks or addresses. An empty list admits every address that `deny` does not have.
     allow: []
+    # CIDR blocks or addresses that may not connect, even if `allow` has them.
     deny: []
+  # The same for `listen.http`.
   http:
+    # See firewall.resp.allow.
     allow: []
+    # See firewall.resp.deny.
     deny: []
+  # The same for `listen.thrift`.
   thrift:
+    # See firewall.resp.allow.
     allow: []
+    # See firewall.resp.deny.
     deny: []
+  # The same for `listen.peer`.
   peer:
+    # See firewall.resp.allow.
     allow: []
+    # See firewall.resp.deny.
     deny: []
   # Maximum number of open client connections from one address.
   address_connection_count_max: 0

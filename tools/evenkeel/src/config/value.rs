@@ -168,6 +168,24 @@ impl Serialize for ByteSize {
     }
 }
 
+/// Reads a size, or a percentage of the memory that the process can use.
+pub(super) fn memory_size<'de, D: Deserializer<'de>>(value: D) -> Result<ByteSize, D::Error> {
+    let text = scalar(value)?;
+    let Some(percent) = text.trim().strip_suffix('%') else {
+        return ByteSize::deserialize(text.into_deserializer());
+    };
+    match (percent.trim().parse::<u64>(), crate::memory::limit_bytes()) {
+        (Ok(1..=100), 0) => Err(D::Error::custom("the machine's memory is unknown; give a size")),
+        (Ok(percent @ 1..=100), bytes) => {
+            // Machines of one type differ by a few pages, and should still get the same budget.
+            let share = bytes / 100 * percent;
+            let dropped_bits = share.max(1).ilog2().saturating_sub(5);
+            Ok(ByteSize(share >> dropped_bits << dropped_bits))
+        }
+        _ => Err(D::Error::custom("expected a whole percentage from 1% to 100%")),
+    }
+}
+
 pub(super) fn milliseconds<'de, D: Deserializer<'de>>(value: D) -> Result<u64, D::Error> {
     duration(value, input::MILLISECONDS)
 }

@@ -74,6 +74,9 @@ pub(super) fn run(arguments: &CreateArguments) -> Result<(), Failure> {
         backup.copy_keyspaces().await?;
         backup.finish()
     })?;
+    if let Some(keep) = arguments.keep {
+        super::retention::delete_old(".".as_ref(), &path, keep.get())?;
+    }
     let rate = contents.entry_bytes as f64 / seconds.max(0.001);
     let text = format!(
         "{}: {} keys in {} shards, {}, in {seconds:.1} s ({}/s){}\n",
