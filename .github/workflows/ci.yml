@@ -16,8 +16,11 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/cache@v4
+      - uses: actions/checkout@v7
+        with:
+          # The upgrade tests build the previous release.
+          fetch-depth: 0
+      - uses: actions/cache@v6
         with:
           path: |
             ~/.cargo/registry

@@ -3,9 +3,12 @@
 
 use std::process::ExitCode;
 
+mod dist;
 mod sim;
 
-const USAGE: &str = "usage: cargo xtask sim [...]    run the simulator; see `cargo sim help`";
+const USAGE: &str = "\
+usage: cargo xtask sim [...]     run the simulator; see `cargo sim help`
+       cargo xtask dist [...]    build the tarball and the Debian package";
 
 /// The exit status that a shell reports for a process killed by SIGPIPE.
 const EXIT_BROKEN_PIPE: i32 = 141;
@@ -22,6 +25,7 @@ fn main() -> ExitCode {
     let mut arguments = std::env::args().skip(1);
     match arguments.next().as_deref() {
         Some("sim") => sim::main(arguments.collect()),
+        Some("dist") => dist::main(arguments.collect()),
         Some("help" | "--help" | "-h") => {
             println!("{USAGE}");
             ExitCode::SUCCESS

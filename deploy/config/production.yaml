@@ -1,0 +1,50 @@
+# One of three nodes, with TLS and authentication. Change the lines marked EDIT, and then run
+#   evenkeel config check /etc/evenkeel/evenkeel.yaml
+# `evenkeel config default` prints every key.
+
+node:
+  # EDIT: this node's name in cluster.nodes. Its certificate must have the same name.
+  name: node-1
+  dir: /var/lib/evenkeel
+
+listen:
+  resp: 0.0.0.0:7001
+  # REST, gRPC, the metrics, the probes and the console.
+  http: 0.0.0.0:8001
+  peer: 0.0.0.0:17001
+  exposed: true
+
+cluster:
+  # EDIT: a number that no other of your clusters has. It is the same on all nodes.
+  id: 4711
+  # EDIT: the same list on all nodes.
+  nodes:
+    - { name: node-1, peer: "db-1.example.org:17001", client: "db-1.example.org:7001" }
+    - { name: node-2, peer: "db-2.example.org:17001", client: "db-2.example.org:7001" }
+    - { name: node-3, peer: "db-3.example.org:17001", client: "db-3.example.org:7001" }
+
+# Shares of the machine's memory, or of the cgroup's limit. Leave room for other keyspaces.
+keyspaces:
+  default:
+    memory_max: 35%
+  cache:
+    memory_max: 5%
+
+storage:
+  # EDIT: less than the free space of the disk.
+  disk_bytes_max: 50 GiB
+
+# `evenkeel certs` creates these files. They are reloaded when they change.
+tls:
+  cert_file: /etc/evenkeel/tls/node.pem
+  key_file: /etc/evenkeel/tls/node.key
+  ca_file: /etc/evenkeel/tls/ca.pem
+  peer: require
+
+auth:
+  enabled: true
+  # `evenkeel auth key new-admin FILE` creates it. Use it to create users and their keys.
+  admin_key_file: /etc/evenkeel/admin.key
+
+log:
+  format: json
