@@ -1,0 +1,9 @@
+# The image's configuration: one node without TLS or authentication. Mount your own file over it,
+# or set EVENKEEL_* variables.
+node:
+  dir: /var/lib/evenkeel/data
+listen:
+  resp: 0.0.0.0:7001
+  http: 0.0.0.0:8001
+  thrift: 0.0.0.0:9001
+  exposed: true

@@ -1,0 +1,6 @@
+apiVersion: 1
+providers:
+  - name: Evenkeel
+    folder: Evenkeel
+    options:
+      path: /dashboards
