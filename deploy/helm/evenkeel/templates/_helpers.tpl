@@ -1,0 +1,152 @@
+{{/* The name of the StatefulSet. A CronJob's name has at most 52 characters, with its suffix. */}}
+{{- define "evenkeel.name" -}}
+{{- $name := ternary .Release.Name (printf "%s-evenkeel" .Release.Name) (contains "evenkeel" .Release.Name) -}}
+{{- default $name .Values.fullnameOverride | trunc 45 | trimSuffix "-" -}}
+{{- end }}
+
+{{/* The DNS domain of the pods. */}}
+{{- define "evenkeel.domain" -}}
+{{ include "evenkeel.name" . }}-nodes.{{ .Release.Namespace }}.svc.{{ .Values.clusterDomain }}
+{{- end }}
+
+{{/* The host name of the Service for clients. */}}
+{{- define "evenkeel.host" -}}
+{{ include "evenkeel.name" . }}.{{ .Release.Namespace }}.svc
+{{- end }}
+
+{{- define "evenkeel.labels" -}}
+app.kubernetes.io/name: evenkeel
+app.kubernetes.io/instance: {{ .Release.Name | quote }}
+{{- end }}
+
+{{- define "evenkeel.nodeLabels" -}}
+{{ include "evenkeel.labels" . }}
+app.kubernetes.io/component: node
+{{- end }}
+
+{{- define "evenkeel.tlsSecret" -}}
+{{ default (printf "%s-tls" (include "evenkeel.name" .)) .Values.tls.secretName }}
+{{- end }}
+
+{{- define "evenkeel.caEntry" -}}
+{{ ternary "ca.crt" "ca.pem" .Values.tls.certManager.enabled }}
+{{- end }}
+
+{{- define "evenkeel.adminSecret" -}}
+{{ default (printf "%s-admin" (include "evenkeel.name" .)) .Values.auth.secretName }}
+{{- end }}
+
+{{/* The fields that all pods share. */}}
+{{- define "evenkeel.pod" -}}
+automountServiceAccountToken: false
+enableServiceLinks: false
+securityContext:
+  runAsNonRoot: true
+  runAsUser: 10001
+  runAsGroup: 10001
+  fsGroup: 10001
+  fsGroupChangePolicy: OnRootMismatch
+  seccompProfile:
+    type: RuntimeDefault
+{{- range $field, $value := dict "imagePullSecrets" .Values.image.pullSecrets "nodeSelector" .Values.nodeSelector "tolerations" .Values.tolerations "priorityClassName" .Values.priorityClassName }}
+{{- with $value }}
+{{ $field }}: {{ toJson . }}
+{{- end }}
+{{- end }}
+{{- end }}
+
+{{/* The fields that all containers share. */}}
+{{- define "evenkeel.container" -}}
+image: "{{ .Values.image.repository }}:{{ default .Chart.AppVersion .Values.image.tag }}"
+imagePullPolicy: {{ .Values.image.pullPolicy }}
+securityContext:
+  allowPrivilegeEscalation: false
+  readOnlyRootFilesystem: true
+  capabilities:
+    drop: [ALL]
+{{- end }}
+
+{{/* The variables with which the command-line tool connects as the admin, without its address. */}}
+{{- define "evenkeel.clientVariables" -}}
+- name: EVENKEEL_CA_FILE
+  value: /etc/evenkeel/tls/{{ include "evenkeel.caEntry" . }}
+- name: EVENKEEL_TOKEN_FILE
+  value: /etc/evenkeel/auth/admin.key
+{{- end }}
+
+{{/* The fields that the containers of the jobs share. `volumeMounts` comes last and may continue. */}}
+{{- define "evenkeel.jobContainer" -}}
+{{ include "evenkeel.container" . }}
+env:
+  - name: EVENKEEL_ADDRESS
+    value: {{ include "evenkeel.host" . }}:7001
+  {{- include "evenkeel.clientVariables" . | nindent 2 }}
+resources:
+  requests: { cpu: 100m, memory: 128Mi }
+  limits: { memory: 512Mi }
+volumeMounts:
+  - { name: tls, mountPath: /etc/evenkeel/tls, readOnly: true }
+  - { name: auth, mountPath: /etc/evenkeel/auth, readOnly: true }
+{{- end }}
+
+{{/* A job gets the CA certificate, and no private key of a node. */}}
+{{- define "evenkeel.jobVolumes" -}}
+- name: tls
+  secret:
+    secretName: {{ include "evenkeel.tlsSecret" . }}
+    items:
+      - { key: {{ include "evenkeel.caEntry" . }}, path: {{ include "evenkeel.caEntry" . }} }
+- name: auth
+  secret: { secretName: {{ include "evenkeel.adminSecret" . }}, defaultMode: 288 }
+{{- end }}
+
+{{/* The configuration of all nodes. It does not depend on `replicas`, so scaling restarts no pod. */}}
+{{- define "evenkeel.baseConfig" -}}
+{{- $name := include "evenkeel.name" . }}
+{{- $size := .Values.persistence.size }}
+{{- $sizeMib := mul (regexFind "^[0-9]+" $size | atoi) (ternary 1048576 1024 (hasSuffix "Ti" $size)) }}
+node:
+  dir: /var/lib/evenkeel/data
+listen:
+  resp: 0.0.0.0:7001
+  http: 0.0.0.0:8001
+  {{- if .Values.thrift.enabled }}
+  thrift: 0.0.0.0:9001
+  {{- end }}
+  peer: 0.0.0.0:17001
+  exposed: true
+cluster:
+  id: {{ default (printf "%s/%s" .Release.Namespace $name | adler32sum) (int64 .Values.cluster.id) | quote }}
+  shards: {{ .Values.cluster.shards }}
+  auto_join: true
+  nodes:
+    {{- range until (int .Values.cluster.initialReplicas) }}
+    - name: {{ $name }}-{{ . }}
+      peer: {{ $name }}-{{ . }}.{{ include "evenkeel.domain" $ }}:17001
+      client: {{ $name }}-{{ . }}.{{ include "evenkeel.domain" $ }}:7001
+    {{- end }}
+keyspaces:
+  default:
+    memory_max: {{ .Values.memory.default | quote }}
+  cache:
+    memory_max: {{ .Values.memory.cache | quote }}
+limits:
+  client_memory_max: {{ .Values.memory.clients | quote }}
+storage:
+  disk_bytes_max: {{ div (mul $sizeMib .Values.persistence.logPercent) 100 }} MiB
+  {{- if .Values.encryption.secretName }}
+  encryption_key_file: /etc/evenkeel/encryption/root.key
+  {{- end }}
+tls:
+  ca_file: /etc/evenkeel/tls/{{ include "evenkeel.caEntry" . }}
+  peer: require
+auth:
+  enabled: true
+  admin_key_file: /etc/evenkeel/auth/admin.key
+log:
+  format: json
+{{- end }}
+
+{{- define "evenkeel.config" -}}
+{{ mustMergeOverwrite (include "evenkeel.baseConfig" . | fromYaml) (deepCopy .Values.config) | toYaml }}
+{{- end }}

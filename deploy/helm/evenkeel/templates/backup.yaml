@@ -1,0 +1,66 @@
+{{- if .Values.backup.enabled }}
+{{- $name := printf "%s-backup" (include "evenkeel.name" .) }}
+{{- $keySecret := default .Values.encryption.secretName .Values.backup.keySecretName }}
+apiVersion: batch/v1
+kind: CronJob
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "evenkeel.labels" . | nindent 4 }}
+spec:
+  schedule: {{ .Values.backup.schedule | quote }}
+  concurrencyPolicy: Forbid
+  jobTemplate:
+    spec:
+      backoffLimit: 2
+      template:
+        metadata:
+          labels:
+            {{- include "evenkeel.labels" . | nindent 12 }}
+            app.kubernetes.io/component: backup
+        spec:
+          {{- include "evenkeel.pod" . | nindent 10 }}
+          restartPolicy: Never
+          containers:
+            - name: backup
+              workingDir: /backups
+              args:
+                - snapshot
+                - create
+                - --keep={{ .Values.backup.keep }}
+                {{- if $keySecret }}
+                - --backup-key-file=/etc/evenkeel/encryption/root.key
+                {{- end }}
+              {{- include "evenkeel.jobContainer" . | nindent 14 }}
+                - { name: backups, mountPath: /backups }
+                {{- if $keySecret }}
+                - { name: encryption, mountPath: /etc/evenkeel/encryption, readOnly: true }
+                {{- end }}
+          volumes:
+            {{- include "evenkeel.jobVolumes" . | nindent 12 }}
+            - name: backups
+              persistentVolumeClaim: { claimName: {{ default $name .Values.backup.existingClaim }} }
+            {{- if $keySecret }}
+            - name: encryption
+              secret: { secretName: {{ $keySecret }}, defaultMode: 288 }
+            {{- end }}
+{{- if not .Values.backup.existingClaim }}
+---
+apiVersion: v1
+kind: PersistentVolumeClaim
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "evenkeel.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/resource-policy: keep
+spec:
+  accessModes: [ReadWriteOnce]
+  {{- with .Values.backup.storageClass }}
+  storageClassName: {{ . | quote }}
+  {{- end }}
+  resources:
+    requests:
+      storage: {{ .Values.backup.size }}
+{{- end }}
+{{- end }}

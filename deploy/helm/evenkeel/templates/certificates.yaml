@@ -1,0 +1,56 @@
+{{- if .Values.tls.certManager.enabled }}
+{{- $name := include "evenkeel.name" . }}
+{{- if not .Values.tls.certManager.issuerRef }}
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: {{ $name }}-self-signed
+spec:
+  selfSigned: {}
+---
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: {{ $name }}-ca
+spec:
+  isCA: true
+  commonName: {{ $name }} CA
+  secretName: {{ $name }}-ca
+  duration: 87600h
+  # Certificates from before a renewal of the CA stay valid only if it keeps its key.
+  privateKey: { algorithm: ECDSA, size: 256, rotationPolicy: Never }
+  issuerRef: { name: {{ $name }}-self-signed }
+---
+apiVersion: cert-manager.io/v1
+kind: Issuer
+metadata:
+  name: {{ $name }}-ca
+spec:
+  ca: { secretName: {{ $name }}-ca }
+---
+{{- end }}
+# The pods of a StatefulSet share their Secret, so one certificate names every possible node.
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: {{ $name }}
+spec:
+  secretName: {{ include "evenkeel.tlsSecret" . }}
+  commonName: {{ $name }}
+  usages: [digital signature, server auth, client auth]
+  privateKey: { algorithm: ECDSA, size: 256 }
+  issuerRef: {{ default (dict "name" (printf "%s-ca" $name)) .Values.tls.certManager.issuerRef | toJson }}
+  dnsNames:
+    - localhost
+    - {{ $name }}
+    - {{ include "evenkeel.host" . }}
+    - {{ include "evenkeel.host" . }}.{{ .Values.clusterDomain }}
+    - "*.{{ include "evenkeel.domain" . }}"
+    {{- range .Values.tls.certManager.dnsNames }}
+    - {{ . | quote }}
+    {{- end }}
+  uris:
+    {{- range until 7 }}
+    - urn:evenkeel:node:{{ $name }}-{{ . }}
+    {{- end }}
+{{- end }}

@@ -1,0 +1,39 @@
+{{- $name := include "evenkeel.name" . }}
+{{- $running := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 }}
+{{- if or .Values.scaleDown.forceJob (lt (int .Values.replicas) (int $running)) }}
+{{- $keep := list }}
+{{- range until (int .Values.replicas) }}
+{{- $keep = append $keep (printf "%s-%d" $name .) }}
+{{- end }}
+# If this job fails, so does the upgrade, and no pod is deleted.
+apiVersion: batch/v1
+kind: Job
+metadata:
+  name: {{ $name }}-scale-down
+  labels:
+    {{- include "evenkeel.labels" . | nindent 4 }}
+  annotations:
+    helm.sh/hook: pre-upgrade
+    helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
+spec:
+  backoffLimit: 3
+  template:
+    metadata:
+      labels:
+        {{- include "evenkeel.labels" . | nindent 8 }}
+        app.kubernetes.io/component: scale-down
+    spec:
+      {{- include "evenkeel.pod" . | nindent 6 }}
+      restartPolicy: Never
+      containers:
+        - name: scale-down
+          args:
+            - cluster
+            - shrink
+            - --keep={{ join "," $keep }}
+            - --address={{ $name }}-0.{{ include "evenkeel.domain" . }}:7001
+            - --timeout-s={{ int .Values.scaleDown.timeoutSeconds }}
+          {{- include "evenkeel.jobContainer" . | nindent 10 }}
+      volumes:
+        {{- include "evenkeel.jobVolumes" . | nindent 8 }}
+{{- end }}

@@ -1,0 +1,144 @@
+{{- $name := include "evenkeel.name" . }}
+{{- if lt (int .Values.replicas) (int .Values.cluster.initialReplicas) }}
+{{- fail "`replicas` must be at least `cluster.initialReplicas`" }}
+{{- end }}
+{{- $certificate := ternary "tls.crt" "$(EVENKEEL_NODE_NAME).pem" .Values.tls.certManager.enabled }}
+{{- $key := ternary "tls.key" "$(EVENKEEL_NODE_NAME).key" .Values.tls.certManager.enabled }}
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "evenkeel.labels" . | nindent 4 }}
+spec:
+  replicas: {{ .Values.replicas }}
+  serviceName: {{ $name }}-nodes
+  # A node is not ready without a quorum, so the pods must start together. Updates still replace one
+  # pod at a time, and wait until it is ready.
+  podManagementPolicy: Parallel
+  updateStrategy:
+    type: RollingUpdate
+  minReadySeconds: {{ .Values.minReadySeconds }}
+  selector:
+    matchLabels:
+      {{- include "evenkeel.nodeLabels" . | nindent 6 }}
+  template:
+    metadata:
+      labels:
+        {{- include "evenkeel.nodeLabels" . | nindent 8 }}
+      annotations:
+        checksum/config: {{ include "evenkeel.config" . | sha256sum | quote }}
+        {{- with .Values.podAnnotations }}
+        {{- toYaml . | nindent 8 }}
+        {{- end }}
+    spec:
+      {{- include "evenkeel.pod" . | nindent 6 }}
+      # On SIGTERM a node transfers its leaderships and completes its requests.
+      terminationGracePeriodSeconds: 60
+      topologySpreadConstraints:
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: {{ .Values.zoneSpread }}
+          labelSelector:
+            matchLabels:
+              {{- include "evenkeel.nodeLabels" . | nindent 14 }}
+      {{- if .Values.onePodPerNode }}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels:
+                  {{- include "evenkeel.nodeLabels" . | nindent 18 }}
+      {{- end }}
+      containers:
+        - name: evenkeel
+          {{- include "evenkeel.container" . | nindent 10 }}
+          args: [serve, --config, /etc/evenkeel/config/evenkeel.yaml]
+          env:
+            - name: EVENKEEL_NODE_NAME
+              valueFrom:
+                fieldRef: { fieldPath: metadata.name }
+            - name: EVENKEEL_NODE_HOST
+              value: $(EVENKEEL_NODE_NAME).{{ include "evenkeel.domain" . }}
+            - name: EVENKEEL_TLS_CERT_FILE
+              value: /etc/evenkeel/tls/{{ $certificate }}
+            - name: EVENKEEL_TLS_KEY_FILE
+              value: /etc/evenkeel/tls/{{ $key }}
+            # For `kubectl exec POD -- evenkeel status`.
+            - name: EVENKEEL_ADDRESS
+              value: $(EVENKEEL_NODE_HOST):7001
+            {{- include "evenkeel.clientVariables" . | nindent 12 }}
+          ports:
+            - { name: resp, containerPort: 7001 }
+            - { name: http, containerPort: 8001 }
+            {{- if .Values.thrift.enabled }}
+            - { name: thrift, containerPort: 9001 }
+            {{- end }}
+            - { name: peer, containerPort: 17001 }
+          # The port opens once the node has read its log or, on the first start, met the others.
+          startupProbe:
+            httpGet: { path: /livez, port: http, scheme: HTTPS }
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 1800
+          livenessProbe:
+            httpGet: { path: /livez, port: http, scheme: HTTPS }
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          readinessProbe:
+            httpGet: { path: /readyz, port: http, scheme: HTTPS }
+            periodSeconds: 2
+            timeoutSeconds: 2
+            failureThreshold: 3
+          lifecycle:
+            # Lets the Service stop sending new connections first.
+            preStop:
+              sleep: { seconds: 5 }
+          resources:
+            {{- toYaml .Values.resources | nindent 12 }}
+          volumeMounts:
+            - { name: data, mountPath: /var/lib/evenkeel }
+            - { name: config, mountPath: /etc/evenkeel/config, readOnly: true }
+            - { name: tls, mountPath: /etc/evenkeel/tls, readOnly: true }
+            - { name: auth, mountPath: /etc/evenkeel/auth, readOnly: true }
+            {{- if .Values.encryption.secretName }}
+            - { name: encryption, mountPath: /etc/evenkeel/encryption, readOnly: true }
+            {{- end }}
+      # Mode 288 is 0440.
+      volumes:
+        - name: config
+          configMap: { name: {{ $name }} }
+        - name: tls
+          secret: { secretName: {{ include "evenkeel.tlsSecret" . }}, defaultMode: 288 }
+        - name: auth
+          secret: { secretName: {{ include "evenkeel.adminSecret" . }}, defaultMode: 288 }
+        {{- with .Values.encryption.secretName }}
+        - name: encryption
+          secret: { secretName: {{ . }}, defaultMode: 288 }
+        {{- end }}
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        {{- with .Values.persistence.storageClass }}
+        storageClassName: {{ . | quote }}
+        {{- end }}
+        resources:
+          requests:
+            storage: {{ .Values.persistence.size }}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: {{ $name }}
+  labels:
+    {{- include "evenkeel.labels" . | nindent 4 }}
+spec:
+  # A shard has three replicas, however many nodes there are.
+  maxUnavailable: 1
+  selector:
+    matchLabels:
+      {{- include "evenkeel.nodeLabels" . | nindent 6 }}

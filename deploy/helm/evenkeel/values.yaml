@@ -1,0 +1,122 @@
+# Number of nodes, at most 7. Raising it joins nodes; see docs/deployment/kubernetes.md before you
+# lower it.
+replicas: 3
+
+# These three are fixed at installation.
+cluster:
+  # Number of nodes that form the cluster. `replicas` cannot go below it.
+  initialReplicas: 3
+  shards: 64
+  # 0 derives the ID from the namespace and the name of the release.
+  id: 0
+
+image:
+  # The registry and name under which you have published the image.
+  repository: evenkeel
+  # Empty means the chart's appVersion.
+  tag: ""
+  pullPolicy: IfNotPresent
+  pullSecrets: []
+
+# A node uses at most about one and a half cores. A CPU limit would delay its heartbeats.
+resources:
+  requests:
+    cpu: "1"
+    memory: 2Gi
+  limits:
+    memory: 2Gi
+
+# Memory budgets, as sizes or as shares of the pod's memory limit. The keyspace `shared` takes a
+# further 256 MiB, and every keyspace that you create has its own budget.
+memory:
+  default: 35%
+  cache: 5%
+  clients: 10%
+
+persistence:
+  size: 20Gi
+  # Empty means the default storage class.
+  storageClass: ""
+  # The share of the volume that the log may use, in percent.
+  logPercent: 85
+
+tls:
+  # Without cert-manager, a Secret with ca.pem, and POD.pem and POD.key for each pod. Empty means
+  # NAME-tls.
+  secretName: ""
+  certManager:
+    # Let cert-manager issue and renew the certificate.
+    enabled: false
+    # An issuer that fills in ca.crt. If it is empty, the chart creates a CA of its own.
+    issuerRef: {}
+    # Further names under which clients reach the cluster.
+    dnsNames: []
+
+auth:
+  # A Secret with the entry admin.key. If it is empty, the chart generates NAME-admin.
+  secretName: ""
+
+encryption:
+  # A Secret with the entry root.key, for encryption at rest. Fixed at installation.
+  secretName: ""
+
+service:
+  type: ClusterIP
+  annotations: {}
+
+thrift:
+  enabled: false
+
+networkPolicy:
+  enabled: true
+  # The sources that may reach the client ports. The default is every pod in the namespace.
+  clients:
+    - podSelector: {}
+  # Further sources that may reach the HTTP port, such as Prometheus.
+  monitoring: []
+
+# These need the Prometheus Operator.
+metrics:
+  serviceMonitor: false
+  alertRules: false
+  # A Secret with the entry token: an API key with the role `monitor`. Empty means NAME-metrics.
+  secretName: ""
+  # Labels by which your Prometheus selects both resources.
+  labels: {}
+
+backup:
+  enabled: false
+  schedule: "17 3 * * *"
+  # Number of backups to keep.
+  keep: 7
+  # A PersistentVolumeClaim for the backups. If it is empty, the chart creates one.
+  existingClaim: ""
+  size: 50Gi
+  storageClass: ""
+  # A Secret with the entry root.key, with which the backups are encrypted. Empty means
+  # encryption.secretName.
+  keySecretName: ""
+
+scaleDown:
+  # Before `helm upgrade` lowers `replicas`, a job drains and removes the nodes that go. Tools that
+  # render the chart without access to the cluster cannot detect that: set this to true for the
+  # upgrade.
+  forceJob: false
+  timeoutSeconds: 3600
+
+# How long a restarted pod must be ready before the next one restarts.
+minReadySeconds: 15
+# DoNotSchedule keeps a pod pending rather than leave the zones uneven.
+zoneSpread: ScheduleAnyway
+# Put each pod on a Kubernetes node of its own. Turn it off only for a trial.
+onePodPerNode: true
+
+clusterDomain: cluster.local
+fullnameOverride: ""
+podAnnotations: {}
+nodeSelector: {}
+tolerations: []
+priorityClassName: ""
+
+# Further keys of the node configuration. They take precedence over those that the chart sets.
+config: {}
