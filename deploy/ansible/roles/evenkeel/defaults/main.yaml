@@ -1,0 +1,29 @@
+---
+# Required: evenkeel_cluster_id, evenkeel_tarball and evenkeel_secrets_dir; see the example inventory.
+
+# The inventory group of the cluster. The node names are its host names.
+evenkeel_group: evenkeel
+# The hosts that form the cluster. Before you add a host, set this to the current ones.
+evenkeel_initial_hosts: "{{ groups[evenkeel_group] }}"
+
+# Other nodes and clients reach a node at its host variable evenkeel_host, or else at ansible_host.
+evenkeel_listen_address: 0.0.0.0
+evenkeel_resp_port: 7001
+evenkeel_http_port: 8001
+evenkeel_peer_port: 17001
+
+evenkeel_memory_max: 50%
+evenkeel_disk_max: 50 GiB
+# Further keys of the node configuration. They take precedence over those that the role sets.
+evenkeel_config: {}
+
+evenkeel_user: evenkeel
+evenkeel_install_dir: /opt/evenkeel
+evenkeel_config_dir: /etc/evenkeel
+evenkeel_data_dir: /var/lib/evenkeel
+
+# systemd, or start-stop-daemon for hosts and containers without it. The latter does not restart a
+# node after a crash or a reboot, and logs to evenkeel.log beside the data.
+evenkeel_service_manager: systemd
+# How long to wait for the cluster before and after each restart, in seconds.
+evenkeel_wait_s: 600

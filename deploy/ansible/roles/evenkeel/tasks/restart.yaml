@@ -1,0 +1,22 @@
+---
+- name: Wait until the cluster can lose a node
+  ansible.builtin.import_tasks: wait.yaml
+
+# The node transfers its leaderships before it exits.
+- name: Stop the node with systemd
+  ansible.builtin.systemd_service:
+    name: evenkeel
+    state: stopped
+  when: evenkeel_service_manager == "systemd"
+
+- name: Stop the node with start-stop-daemon
+  ansible.builtin.command:
+    argv: [start-stop-daemon, --stop, --retry, TERM/60/KILL/5, --remove-pidfile, --pidfile, "{{ evenkeel_pid_file }}", --name, evenkeel]
+  changed_when: true
+  when: evenkeel_service_manager == "start-stop-daemon"
+
+- name: Start the node again
+  ansible.builtin.import_tasks: start.yaml
+
+- name: Wait until the node has caught up
+  ansible.builtin.import_tasks: wait.yaml

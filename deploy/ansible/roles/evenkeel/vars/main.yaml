@@ -1,0 +1,13 @@
+---
+evenkeel_release_dir: "{{ evenkeel_install_dir }}/releases/{{ evenkeel_tarball_file.stat.checksum[:16] }}"
+evenkeel_binary: "{{ evenkeel_install_dir }}/current/evenkeel"
+evenkeel_config_file: "{{ evenkeel_config_dir }}/evenkeel.yaml"
+evenkeel_own_host: "{{ evenkeel_host | default(ansible_host) | default(inventory_hostname) }}"
+evenkeel_pid_file: "{{ evenkeel_install_dir }}/evenkeel.pid"
+evenkeel_client_options:
+  - --address={{ evenkeel_own_host }}:{{ evenkeel_resp_port }}
+  - --ca-file={{ evenkeel_config_dir }}/ca.pem
+  - --token-file={{ evenkeel_config_dir }}/admin.key
+# Identifies what a node runs. It is recorded at each start, so that a run that was interrupted
+# still restarts the remaining nodes next time.
+evenkeel_wanted_state: "{{ evenkeel_release_dir }} {{ evenkeel_config_result.checksum }} {{ evenkeel_unit_result.checksum | default('none') }}"

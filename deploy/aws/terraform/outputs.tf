@@ -1,0 +1,9 @@
+output "host" {
+  description = "The load balancer: port 7001 for RESP, 8001 for REST, gRPC and the console, and 9001 for Thrift."
+  value       = aws_route53_record.cluster.name
+}
+
+output "node_hosts" {
+  description = "The nodes, for Prometheus."
+  value       = aws_route53_record.node[*].name
+}

@@ -1,0 +1,93 @@
+# The provider is a mock, so these tests contact no cloud.
+mock_provider "aws" {
+  mock_data "aws_partition" {
+    defaults = { partition = "aws" }
+  }
+  mock_resource "aws_lb" {
+    defaults = { arn = "arn:aws:elasticloadbalancing:eu-west-1:111111111111:loadbalancer/net/evenkeel/1" }
+  }
+  mock_resource "aws_lb_target_group" {
+    defaults = { arn = "arn:aws:elasticloadbalancing:eu-west-1:111111111111:targetgroup/evenkeel/1" }
+  }
+}
+
+override_data {
+  target = data.aws_subnet.node[0]
+  values = { vpc_id = "vpc-1", availability_zone = "eu-west-1a" }
+}
+
+override_data {
+  target = data.aws_subnet.node[1]
+  values = { vpc_id = "vpc-1", availability_zone = "eu-west-1b" }
+}
+
+override_data {
+  target = data.aws_subnet.node[2]
+  values = { vpc_id = "vpc-1", availability_zone = "eu-west-1c" }
+}
+
+variables {
+  subnet_ids     = ["subnet-1", "subnet-2", "subnet-3"]
+  client_cidrs   = ["10.0.0.0/16"]
+  package_url    = "https://packages.example.org/evenkeel_0.1.0_amd64.deb"
+  package_sha256 = "0000000000000000000000000000000000000000000000000000000000000000"
+  cluster_id     = 4711
+}
+
+run "the_internet_is_refused_as_a_client_network" {
+  command = plan
+
+  variables {
+    client_cidrs = ["0.0.0.0/0"]
+  }
+
+  expect_failures = [var.client_cidrs]
+}
+
+run "two_subnets_in_one_zone_are_refused" {
+  command = plan
+
+  override_data {
+    target = data.aws_subnet.node[2]
+    values = { vpc_id = "vpc-1", availability_zone = "eu-west-1a" }
+  }
+
+  expect_failures = [aws_ebs_volume.data]
+}
+
+run "three_private_nodes_with_encrypted_volumes" {
+  assert {
+    condition     = length(distinct(aws_ebs_volume.data[*].availability_zone)) == 3
+    error_message = "The volumes are not in three zones."
+  }
+
+  assert {
+    condition     = alltrue(concat(aws_ebs_volume.data[*].encrypted, aws_instance.node[*].root_block_device[0].encrypted))
+    error_message = "A volume is not encrypted."
+  }
+
+  assert {
+    condition     = aws_lb.cluster.internal && !anytrue(aws_instance.node[*].associate_public_ip_address)
+    error_message = "The cluster has a public address."
+  }
+
+  assert {
+    condition     = alltrue([for rule in merge(aws_vpc_security_group_ingress_rule.clients, aws_vpc_security_group_ingress_rule.direct) : rule.to_port < 17001])
+    error_message = "Clients can reach the peer port."
+  }
+
+  assert {
+    condition     = alltrue([for index, node in aws_instance.node : strcontains(node.user_data, "aws-setup-node node-${index + 1} evenkeel.internal 4711 ") && endswith(node.user_data, "${aws_ebs_volume.data[index].id}\n")])
+    error_message = "An instance does not set up its own node and volume."
+  }
+
+  assert {
+    condition     = strcontains(aws_iam_role_policy.secrets[0].policy, "node-1.key") && !strcontains(aws_iam_role_policy.secrets[0].policy, "node-2.key")
+    error_message = "A node can read another node's private key."
+  }
+
+  assert {
+    condition     = length(aws_lb_target_group_attachment.node) == 9
+    error_message = "The load balancer lacks a target."
+  }
+}

@@ -1,0 +1,106 @@
+variable "name" {
+  description = "Prefix of the resource names."
+  type        = string
+  default     = "evenkeel"
+
+  validation {
+    condition     = can(regex("^[a-z][a-z0-9-]{0,23}$", var.name))
+    error_message = "The name must have 1 to 24 lower-case letters, digits or hyphens, and start with a letter."
+  }
+}
+
+variable "subnet_ids" {
+  description = "Three private subnets of one VPC, in three availability zones. They must reach the package URL and Secrets Manager."
+  type        = list(string)
+
+  validation {
+    condition     = length(var.subnet_ids) == 3
+    error_message = "Give exactly three subnets."
+  }
+}
+
+variable "client_cidrs" {
+  description = "The networks that may reach the load balancer, and the metrics of each node."
+  type        = list(string)
+
+  validation {
+    condition     = length(var.client_cidrs) > 0 && alltrue([for cidr in var.client_cidrs : can(cidrnetmask(cidr)) && !endswith(cidr, "/0")])
+    error_message = "Give one or more IPv4 CIDR blocks, other than 0.0.0.0/0."
+  }
+}
+
+variable "package_url" {
+  description = "HTTPS URL of the Debian package. It appears in the user data, so it must have no credential."
+  type        = string
+
+  validation {
+    condition     = can(regex("^https://[A-Za-z0-9./_~%+-]+$", var.package_url))
+    error_message = "Give an https URL without a user, a port or a query."
+  }
+}
+
+variable "package_sha256" {
+  description = "The package's checksum, from SHA256SUMS."
+  type        = string
+
+  validation {
+    condition     = can(regex("^[0-9a-f]{64}$", var.package_sha256))
+    error_message = "Give 64 hexadecimal digits."
+  }
+}
+
+variable "cluster_id" {
+  description = "A number that no other of your clusters has. It cannot change later."
+  type        = number
+
+  validation {
+    condition     = var.cluster_id >= 1 && floor(var.cluster_id) == var.cluster_id
+    error_message = "Give a whole number, 1 or more."
+  }
+}
+
+variable "secret_prefix" {
+  description = "Prefix of the Secrets Manager secrets with the certificates and the admin key."
+  type        = string
+  default     = "evenkeel"
+
+  validation {
+    condition     = can(regex("^[A-Za-z0-9/_.-]+$", var.secret_prefix))
+    error_message = "Use only letters, digits and the characters / _ . and -."
+  }
+}
+
+variable "domain" {
+  description = "Private DNS zone to create. The nodes are node-1.DOMAIN to node-3.DOMAIN, and the load balancer is cluster.DOMAIN."
+  type        = string
+  default     = "evenkeel.internal"
+
+  validation {
+    condition     = can(regex("^[a-z0-9.-]+$", var.domain))
+    error_message = "Give a DNS name in lower case."
+  }
+}
+
+variable "instance_type" {
+  description = "A Nitro instance type. A node uses about two cores."
+  type        = string
+  default     = "r7i.large"
+}
+
+variable "ami_parameter" {
+  description = "SSM parameter with the ID of a Debian 12 image that has the AWS CLI, for the architecture of the instance type."
+  type        = string
+  default     = "/aws/service/debian/release/12/latest/amd64"
+}
+
+variable "volume_size_gib" {
+  description = "Size of each node's data volume."
+  type        = number
+  default     = 100
+}
+
+variable "kms_key_arn" {
+  description = "KMS key of the volumes. The default is the account's key for EBS."
+  type        = string
+  default     = null
+}
