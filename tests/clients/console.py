@@ -26,9 +26,7 @@ MARKUP = '<img src="x" onerror="document.title=1"><b>bold</b>'
 
 def api(method, path, body=None):
     """Calls the REST API as the admin, and repeats a request that was not applied."""
-    data = (
-        body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-    )
+    data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
     headers = {
         "Authorization": f"Bearer {ADMIN_KEY}",
         "Accept": "application/json",
@@ -73,9 +71,7 @@ def visit(page, title):
 
 
 def open_key(page, keyspace, key):
-    page.goto(
-        f"{URL}/#/keys?{urllib.parse.urlencode({'keyspace': keyspace, 'key': key})}"
-    )
+    page.goto(f"{URL}/#/keys?{urllib.parse.urlencode({'keyspace': keyspace, 'key': key})}")
     detail = page.get_by_role("region", name="Selected key")
     expect(detail.get_by_role("heading", level=2)).to_have_text(key)
     return detail
@@ -96,9 +92,7 @@ def signs_in_only_with_a_valid_key(page):
     sign_in(page, ADMIN_KEY)
     expect(page.get_by_role("heading", name="The cluster is healthy")).to_be_visible()
     throughput = page.get_by_role("region", name="Throughput")
-    expect(throughput.get_by_role("listitem")).to_have_text(
-        [re.compile(r"^node-\d\d")] * 3
-    )
+    expect(throughput.get_by_role("listitem")).to_have_text([re.compile(r"^node-\d\d")] * 3)
     page.reload()
     expect(page.get_by_role("button", name="Sign out")).to_be_visible()
 
@@ -129,9 +123,7 @@ def refuses_to_overwrite_a_concurrent_change(page):
     click(detail, "Edit")
     api("PUT", key_path("default", "greeting"), b"theirs")
     click(page, "Save")
-    expect(page.get_by_role("dialog")).to_contain_text(
-        "changed or deleted after you opened it"
-    )
+    expect(page.get_by_role("dialog")).to_contain_text("changed or deleted after you opened it")
     page.keyboard.press("Escape")
     expect(value_of(detail)).to_have_text("theirs")
 
@@ -258,9 +250,7 @@ def gives_a_reader_no_admin_controls_and_signs_it_out_when_revoked(page):
     expect(page.get_by_role("link", name="Access")).to_have_count(0)
     controls = page.get_by_role(
         "button",
-        name=re.compile(
-            "Add|Alter|Create|Delete|Drain|Drop|Edit|Rebalance|TTL|Transfer"
-        ),
+        name=re.compile("Add|Alter|Create|Delete|Drain|Drop|Edit|Rebalance|TTL|Transfer"),
     )
     expect(value_of(open_key(page, "default", "greeting"))).to_have_text("theirs")
     expect(controls).to_have_count(0)
@@ -281,9 +271,7 @@ def shows_a_killed_node_in_red_without_moving_the_focus(page):
     drain = page.get_by_role("button", name="Drain node-2")
     drain.focus()
     os.kill(int(NODE_3_PID), signal.SIGKILL)
-    expect(row.get_by_text("Down", exact=True)).to_have_css(
-        "background-color", "rgb(196, 43, 43)"
-    )
+    expect(row.get_by_text("Down", exact=True)).to_have_css("background-color", "rgb(196, 43, 43)")
     expect(drain).to_be_focused()
     visit(page, "Overview")
     expect(page.get_by_role("region", name="Health")).to_contain_text("node-3 is down")
@@ -350,9 +338,7 @@ def main():
 
     def on_message(message):
         # Chromium logs every API response with an error status, and the steps cause some.
-        is_api_failure = (
-            "Failed to load" in message.text and "/v1/" in message.location["url"]
-        )
+        is_api_failure = "Failed to load" in message.text and "/v1/" in message.location["url"]
         if message.type == "error" and not is_api_failure:
             errors.append(message.text)
 
@@ -363,9 +349,7 @@ def main():
         # Violations of the content security policy are console errors too.
         page.on("console", on_message)
         page.on("pageerror", lambda error: errors.append(error.stack))
-        page.add_init_script(
-            "{ const { now } = Date; Date.now = () => now() + 3_600_000; }"
-        )
+        page.add_init_script("{ const { now } = Date; Date.now = () => now() + 3_600_000; }")
         page.goto(URL)
         for step in STEPS:
             print(step.__name__, flush=True)

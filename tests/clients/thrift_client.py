@@ -42,9 +42,7 @@ def rest(method, path, body=None):
     data = None if body is None else json.dumps(body).encode()
     url = f"http://127.0.0.1:{HTTP_PORT}/v1/{path}"
     opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-    with opener.open(
-        urllib.request.Request(url, data, headers, method=method)
-    ) as reply:
+    with opener.open(urllib.request.Request(url, data, headers, method=method)) as reply:
         return json.loads(reply.read() or "null")
 
 
@@ -74,9 +72,7 @@ def single_keys(client, keyspace):
         return t.PutRequest(key=key, value=value, keyspace=keyspace, **fields)
 
     def swap(version):
-        return t.CompareAndSetRequest(
-            key=key, value=b"", keyspace=keyspace, expected_version=version
-        )
+        return t.CompareAndSetRequest(key=key, value=b"", keyspace=keyspace, expected_version=version)
 
     def remove(condition=None):
         return t.RemoveRequest(key=key, keyspace=keyspace, condition=condition)
@@ -153,9 +149,7 @@ def siblings(client):
     both = client.get(t.GetRequest(**where))
     check({sibling.value for sibling in both.siblings}, {b"apples", b"pears"})
     merged = t.Condition(context=both.context)
-    check(
-        client.put(t.PutRequest(value=b"both", condition=merged, **where)).version, None
-    )
+    check(client.put(t.PutRequest(value=b"both", condition=merged, **where)).version, None)
     check([it.value for it in client.get(t.GetRequest(**where)).siblings], [b"both"])
 
 

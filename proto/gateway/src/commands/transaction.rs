@@ -208,7 +208,9 @@ pub(super) fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     if watches.has_failed() {
         return Outcome::error("EXECABORT Transaction discarded because WATCH failed.");
     }
-    if let Err(denial) = check_queued(ctx.shared, ctx.client, ctx.session.keyspace, &transaction.commands) {
+    if let Err(denial) =
+        check_queued(ctx.shared, ctx.client, ctx.session.keyspace, &transaction.commands)
+    {
         return Outcome::error(error_text(&denial));
     }
     let (mut data, mut local) = (Vec::new(), Vec::new());

@@ -77,10 +77,16 @@ pub(crate) fn check<S: Service>(
 
 /// Checks the queued commands of a transaction again at `EXEC`, because the client's roles may have
 /// changed since they were queued.
-pub(crate) fn check_queued<S: Service>(shared: &Shared<S>, client: &Client, keyspace: u8, queued: &[Queued]) -> Result<(), Denial> {
+pub(crate) fn check_queued<S: Service>(
+    shared: &Shared<S>,
+    client: &Client,
+    keyspace: u8,
+    queued: &[Queued],
+) -> Result<(), Denial> {
     let Some(login) = client.identity.login() else { return Ok(()) };
     let subject = Subject { client, front_end: FrontEnd::Resp, login: Some(&login) };
-    let mut need = |access: Access<'_>| shared.security.authorize(&*shared.service, subject, "exec", access);
+    let mut need =
+        |access: Access<'_>| shared.security.authorize(&*shared.service, subject, "exec", access);
     for Queued::Data(owned) | Queued::Local(owned) in queued {
         let arguments = owned.arguments();
         match parse(&arguments) {

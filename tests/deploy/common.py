@@ -1,0 +1,51 @@
+"""What the deployment tests share. EVENKEEL_TEST_BINARY names the binary under test."""
+
+import os
+import random
+import subprocess
+import time
+from pathlib import Path
+
+ROOT = Path(__file__).resolve().parents[2]
+BINARY = str(Path(os.environ.get("EVENKEEL_TEST_BINARY", ROOT / "target/debug/evenkeel")).resolve())
+ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("EVENKEEL_")}
+
+
+def run(*arguments, check=True, env=None, **options):
+    result = subprocess.run(
+        [str(argument) for argument in arguments],
+        env={**ENVIRONMENT, **(env or {})},
+        stdin=subprocess.DEVNULL,
+        capture_output=True,
+        text=True,
+        check=False,
+        **options,
+    )
+    assert not check or result.returncode == 0, f"{arguments}: {result.returncode}\n{result.stdout}\n{result.stderr}"
+    return result
+
+
+def wait_until(what, condition, seconds=180):
+    deadline = time.monotonic() + seconds
+    while not condition():
+        assert time.monotonic() < deadline, f"timed out waiting until {what}"
+        time.sleep(0.2)
+
+
+def loopback_addresses(count):
+    """Returns addresses that no other test uses, so that every node can have the standard ports."""
+    network = f"127.{random.randrange(1, 255)}.{random.randrange(256)}"
+    return [f"{network}.{number + 1}" for number in range(count)]
+
+
+def create_secrets(directory, hosts):
+    """Creates a CA, an admin key, and a certificate for each node name in `hosts`."""
+    run(BINARY, "certs", "ca", "--dir", directory)
+    for name, host in hosts.items():
+        run(BINARY, "certs", "node", name, "--host", host, "--dir", directory)
+    run(BINARY, "auth", "key", "new-admin", directory / "admin.key")
+
+
+def build_packages(directory):
+    run("cargo", "xtask", "dist", "--binary", BINARY, "--out", directory, cwd=ROOT)
+    return next(directory.glob("*.tar.gz")), next(directory.glob("*.deb"))

@@ -1,0 +1,73 @@
+"""Runs the playbook against three hosts on loopback addresses."""
+
+import contextlib
+import getpass
+import os
+import signal
+import sys
+import threading
+
+import yaml
+from common import BINARY, ROOT, create_secrets, loopback_addresses, run
+
+
+def test_the_role_installs_is_idempotent_and_upgrades_one_node_at_a_time(packages, tmp_path):
+    hosts = dict(zip(("node-1", "node-2", "node-3"), loopback_addresses(3), strict=True))
+    create_secrets(tmp_path / "secrets", hosts)
+    variables = {
+        "ansible_connection": "local",
+        "ansible_python_interpreter": sys.executable,
+        "evenkeel_become": False,
+        "evenkeel_user": getpass.getuser(),
+        "evenkeel_service_manager": "start-stop-daemon",
+        "evenkeel_cluster_id": 7,
+        "evenkeel_secrets_dir": str(tmp_path / "secrets"),
+        "evenkeel_listen_address": "{{ evenkeel_host }}",
+        "evenkeel_disk_max": "1 GiB",
+        "evenkeel_wait_s": 120,
+        "evenkeel_config": {"cluster": {"shards": 4}},
+        **{
+            f"evenkeel_{it}_dir": f"{tmp_path}/{{{{ inventory_hostname }}}}/{it}"
+            for it in ("install", "config", "data")
+        },
+    }
+    inventory = {
+        "evenkeel": {"vars": variables, "hosts": {name: {"evenkeel_host": host} for name, host in hosts.items()}}
+    }
+    (tmp_path / "inventory.yaml").write_text(yaml.safe_dump(inventory))
+    # The same release in a file with other bytes counts as a new one.
+    upgrade = tmp_path / "upgrade.tar.gz"
+    upgrade.write_bytes(packages[0].read_bytes() + bytes(512))
+
+    def play(tarball):
+        playbook = ("ansible-playbook", "--inventory", tmp_path / "inventory.yaml", ROOT / "deploy/ansible/site.yaml")
+        environment = {"ANSIBLE_PIPELINING": "1", "PATH": f"{os.environ['PATH']}:/usr/sbin:/sbin"}
+        return run(*playbook, f"--extra-vars=evenkeel_tarball={tarball}", env=environment).stdout
+
+    def process_ids():
+        return {int(path.read_text()) for path in tmp_path.glob("node-*/install/evenkeel.pid")}
+
+    def client(*arguments):
+        options = (f"--ca-file={tmp_path}/secrets/ca.pem", f"--token-file={tmp_path}/secrets/admin.key")
+        return run(BINARY, *arguments, f"--address={hosts['node-2']}:7001", *options)
+
+    running_counts, is_done = set(), threading.Event()
+
+    def count_running_nodes():
+        while not is_done.wait(0.02):
+            running_counts.add(len(list(tmp_path.glob("node-*/install/evenkeel.pid"))))
+
+    try:
+        play(packages[0])
+        client("set", "key", "value")
+        first = process_ids()
+        assert play(packages[0]).count("changed=0 ") == 3 and process_ids() == first
+        threading.Thread(target=count_running_nodes).start()
+        play(upgrade)
+        assert min(running_counts) == 2 and len(process_ids() - first) == 3
+        assert client("get", "key").stdout == "value"
+    finally:
+        is_done.set()
+        for process_id in process_ids():
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(process_id, signal.SIGKILL)

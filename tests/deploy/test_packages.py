@@ -1,0 +1,132 @@
+"""The tarball, the Debian package, the configuration files and the setup scripts."""
+
+import os
+import random
+import signal
+import subprocess
+
+import pytest
+import yaml
+from common import BINARY, ENVIRONMENT, ROOT, create_secrets, loopback_addresses, run, wait_until
+
+
+def test_both_packages_run_a_cluster_outside_the_checkout(packages, tmp_path):
+    tarball, deb = packages
+    run("sha256sum", "--check", "SHA256SUMS", cwd=tarball.parent)
+    run("tar", "--extract", "--file", tarball, "--strip-components=1", cwd=tmp_path)
+    run("dpkg-deb", "--extract", deb, tmp_path / "root")
+    assert "libc6 (>= 2." in run("dpkg-deb", "--field", deb, "Depends").stdout
+    assert "ExecStart=/usr/bin/evenkeel " in (tmp_path / "root/lib/systemd/system/evenkeel.service").read_text()
+    run("bash", "-n", tmp_path / "completions/evenkeel.bash")
+    for number, binary in enumerate([tmp_path / "evenkeel", tmp_path / "root/usr/bin/evenkeel"]):
+        port = random.randrange(3000, 5000)
+        command = [binary, "up", f"--port={port}", f"--dir=data-{number}", "--set=cluster.shards=4"]
+        with subprocess.Popen(command, cwd=tmp_path, env=ENVIRONMENT, stdout=subprocess.PIPE, text=True) as up:
+            try:
+                assert up.stdout.readline().startswith("ready:")
+                run(binary, "set", "key", "value", f"--address=127.0.0.1:{port}")
+            finally:
+                up.send_signal(signal.SIGTERM)
+
+
+def test_the_configuration_files_pass_config_check(tmp_path):
+    create_secrets(tmp_path / "tls", {"node-1": "db-1.example.org"})
+    for kind in ("pem", "key"):
+        (tmp_path / f"tls/node-1.{kind}").rename(tmp_path / f"tls/node.{kind}")
+    (tmp_path / "tls/admin.key").rename(tmp_path / "admin.key")
+    for name in ("config/development.yaml", "config/production.yaml", "docker/evenkeel.yaml"):
+        text = (ROOT / "deploy" / name).read_text()
+        file = tmp_path / "evenkeel.yaml"
+        file.write_text(text.replace("/etc/evenkeel", str(tmp_path)).replace("/var/lib/evenkeel", f"{tmp_path}/data"))
+        errors = run(BINARY, "config", "check", file, cwd=tmp_path).stderr
+        assert ("NO AUTHENTICATION" in errors) == (name == "docker/evenkeel.yaml"), errors
+
+
+def test_the_compose_services_form_a_cluster_that_prometheus_may_scrape(tmp_path):
+    """Runs the services' commands and variables as processes. Only addresses and paths are adapted."""
+    docker = ROOT / "deploy/docker"
+    services = yaml.safe_load((docker / "compose.yaml").read_text())["services"]
+    addresses = dict(zip(("node-1", "node-2", "node-3"), loopback_addresses(3), strict=True))
+
+    def adapt(text, node=None):
+        for path in ("/secrets", "/monitoring"):
+            text = text.replace(path, f"{tmp_path}{path}")
+        for name, address in addresses.items():
+            text = text.replace(f"{name}:", f"{address}:")
+        text = text.replace('--host "$node"', f"--host {','.join(addresses.values())}")
+        text = text.replace("10001:10001", f"{os.getuid()}:{os.getgid()}")
+        return text.replace("/var/lib/evenkeel", f"{tmp_path}/{node}").replace("0.0.0.0", addresses.get(node, ""))
+
+    def variables(service):
+        own = {name: adapt(value) for name, value in services[service].get("environment", {}).items()}
+        return {**ENVIRONMENT, **own, "PATH": f"{os.path.dirname(BINARY)}:{os.environ['PATH']}"}
+
+    def set_up(service):
+        shell, _, step = services[service]["entrypoint"]
+        for _ in range(2):
+            run(shell, "-c", adapt((docker / "setup.sh").read_text()), "setup.sh", step, env=variables(service))
+
+    for volume in ("secrets", "monitoring"):
+        (tmp_path / volume).mkdir()
+    set_up("secrets")
+    processes = []
+    try:
+        for node in addresses:
+            (tmp_path / f"{node}.yaml").write_text(adapt((docker / "cluster.yaml").read_text(), node))
+            command = [BINARY, "serve", "--config", tmp_path / f"{node}.yaml"]
+            processes.append(subprocess.Popen(command, env=variables(node), stdout=subprocess.DEVNULL))
+        for node in addresses:
+            health = (BINARY, "health", "--config", tmp_path / f"{node}.yaml")
+            wait_until(
+                f"{node} is healthy",
+                lambda health=health, node=node: run(*health, env=variables(node), check=False).returncode == 0,
+            )
+        set_up("monitoring-key")
+        token = (tmp_path / "monitoring/token").read_text().strip()
+        curl = ("curl", "--fail", "--noproxy", "*", "--cacert", tmp_path / "monitoring/ca.pem")
+        curl += ("--header", f"authorization: Bearer {token}", f"https://{addresses['node-1']}:8001/metrics")
+        assert "evenkeel_" in run(*curl).stdout
+        for process in processes[1:]:
+            process.kill()
+        health = (BINARY, "health", "--config", tmp_path / "node-1.yaml")
+        wait_until("node-1 is not ready", lambda: run(*health, env=variables("node-1"), check=False).returncode == 69)
+        run(*health, "--live", env=variables("node-1"))
+    finally:
+        for process in processes:
+            process.kill()
+            process.wait()
+
+
+@pytest.mark.parametrize("has_file_system", [False, True])
+def test_the_aws_script_formats_only_a_blank_volume_and_writes_a_valid_configuration(tmp_path, has_file_system):
+    """The programs that need AWS or root are mocks that record their arguments."""
+    create_secrets(tmp_path / "secrets", {"node-2": "node-2.evenkeel.internal"})
+    mocks = {
+        "aws": f'cat "{tmp_path}/secrets/${{6#prefix/}}"',
+        "blkid": f"exit {0 if has_file_system else 2}",
+        "mountpoint": "exit 1",
+        **dict.fromkeys(("mkfs.ext4", "mount", "chown", "systemctl"), ""),
+    }
+    for directory in ("bin", "etc/evenkeel", "var/lib/evenkeel", "dev/disk/by-id"):
+        (tmp_path / directory).mkdir(parents=True)
+    for name, body in mocks.items():
+        (tmp_path / "bin" / name).write_text(f'#!/bin/sh\necho "{name} $*" >>"{tmp_path}/calls"\n{body}\n')
+        (tmp_path / "bin" / name).chmod(0o755)
+    (tmp_path / "etc/fstab").touch()
+    (tmp_path / "dev/disk/by-id/nvme-Amazon_Elastic_Block_Store_vol0abc").touch()
+    variables = {"EVENKEEL_SETUP_ROOT": str(tmp_path), "PATH": f"{tmp_path}/bin:{os.environ['PATH']}"}
+    for _ in range(2):
+        run(
+            ROOT / "deploy/aws/setup-node",
+            "node-2",
+            "evenkeel.internal",
+            7,
+            "eu-west-1",
+            "prefix",
+            "vol-0abc",
+            env=variables,
+        )
+    assert ("mkfs.ext4" in (tmp_path / "calls").read_text()) != has_file_system
+    assert len((tmp_path / "etc/fstab").read_text().splitlines()) == 1
+    assert (tmp_path / "etc/evenkeel/tls/node.key").stat().st_mode & 0o077 == 0
+    run(BINARY, "config", "check", tmp_path / "etc/evenkeel/evenkeel.yaml")
