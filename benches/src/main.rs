@@ -1,5 +1,5 @@
 //! A standalone benchmark binary, for comparisons that need extra dependencies
-//! (`--features etcd,peers`). `evenkeel bench` offers the same benchmarks without those features.
+//! (`--features peers`). `evenkeel bench` offers the same benchmarks without that feature.
 
 use std::process::ExitCode;
 

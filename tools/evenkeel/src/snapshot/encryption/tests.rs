@@ -1,4 +1,5 @@
 use super::*;
+use crate::snapshot::target::Target;
 
 const STORED_CHUNK_SIZE: usize = CHUNK_HEAD_SIZE + CHUNK_SIZE + TAG_SIZE;
 
@@ -61,6 +62,25 @@ fn a_discarded_chunk_shares_no_nonce_and_cannot_be_put_back() {
 
     file[HEADER_SIZE..][..STORED_CHUNK_SIZE].copy_from_slice(&discarded);
     assert!(matches!(decrypt(&file), Err(DecryptError::Chunk(_))));
+}
+
+#[test]
+fn an_encrypted_file_continues_from_its_last_commit_after_a_retry() {
+    let path = std::env::temp_dir().join(format!("evenkeel-retry-{}", std::process::id()));
+    let mut target = Target::create(&path, true, Some(&root())).unwrap();
+    let [kept, discarded, last] = [1, 2, 3].map(|byte| vec![byte; CHUNK_SIZE * 3 / 2]);
+    target.write(&kept).unwrap();
+    target.commit().unwrap();
+    for _ in 0..2 {
+        target.write(&discarded).unwrap();
+        target.roll_back().unwrap();
+    }
+    target.write(&last).unwrap();
+    let size = target.finish().unwrap();
+    let file = std::fs::read(&path).unwrap();
+    std::fs::remove_file(&path).unwrap();
+    assert_eq!(size, file.len() as u64);
+    assert!(decrypt(&file).unwrap() == [kept, last].concat());
 }
 
 /// The file was produced from the format description by another implementation.
