@@ -110,12 +110,22 @@ impl Caller {
         Caller { consistency, ..self }
     }
 
+    /// Applies revocations and role changes since the caller was created. Call it after waiting for
+    /// the client, which could otherwise delay a request until it has lost its permissions.
+    pub(crate) fn renewed(self) -> Caller {
+        Caller { origin: SendWrapper::new(self.origin.renewed()), ..self }
+    }
+
     /// Succeeds if the caller has logged in or authentication is off. Use it to refuse a request
     /// before its input is read or validated.
     pub(crate) fn check_login(&self) -> Result<()> {
         let Origin { shared, login, .. } = &**self.origin;
-        login.clone()?;
         let subject = self.origin.subject();
+        if !self.is_authenticated() {
+            // `Call::admit` counts the requests that get further.
+            shared.security.admit(subject, "request")?;
+        }
+        login.clone()?;
         Ok(shared.security.authorize(
             &*shared.service,
             subject,
@@ -296,6 +306,19 @@ impl Call {
 }
 
 impl Origin {
+    fn renewed(self: &Rc<Self>) -> Rc<Origin> {
+        let Ok(Some(login)) = &self.login else { return Rc::clone(self) };
+        match self.shared.security.renew(login, clock::wall_ms()) {
+            Ok(renewed) if Rc::ptr_eq(&renewed, login) => Rc::clone(self),
+            renewed => Rc::new(Origin {
+                shared: Rc::clone(&self.shared),
+                client: Rc::clone(&self.client),
+                front_end: self.front_end,
+                login: renewed.map(Some),
+            }),
+        }
+    }
+
     fn subject(&self) -> Subject<'_> {
         let login = self.login.as_ref().ok().and_then(Option::as_deref);
         Subject { client: &self.client, front_end: self.front_end, login }

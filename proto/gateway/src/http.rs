@@ -139,7 +139,7 @@ impl Server {
                     Err(error) => return refuse(&error),
                 }
             };
-        head.extensions.insert(caller);
+        head.extensions.insert(caller.renewed());
         let router = if front_end == FrontEnd::Grpc { &self.grpc } else { &self.web };
         let Ok(response) = router.clone().call(Request::from_parts(head, body)).await;
         response.map(|body| body::count_output(body, &self.shared, client))

@@ -240,17 +240,22 @@ impl Security {
             client.close(CloseReason::Killed);
         }
         let Some(login) = identity.login() else { return };
-        let has_expired = login.principal.expires_at_ms.is_some_and(|at_ms| at_ms <= wall_ms);
-        if !has_expired && login.generation == self.authenticator.generation() {
-            return;
-        }
-        match self.check(login.secret.clone()) {
+        match self.renew(&login, wall_ms) {
             Ok(renewed) => drop(identity.login.replace(Some(renewed))),
             Err(denial) => {
                 audit::login_ended(client, &login.principal, denial.reason());
                 self.log_out(client);
             }
         }
+    }
+
+    /// Checks a login again if it has expired or the credentials have changed since its last check.
+    pub(crate) fn renew(&self, login: &Rc<Login>, wall_ms: u64) -> Result<Rc<Login>, Denial> {
+        let has_expired = login.principal.expires_at_ms.is_some_and(|at_ms| at_ms <= wall_ms);
+        if has_expired || login.generation != self.authenticator.generation() {
+            return self.check(login.secret.clone());
+        }
+        Ok(Rc::clone(login))
     }
 
     /// Applies the rate limits and the list of disabled commands to a request. `command` is a name

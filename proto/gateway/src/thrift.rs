@@ -28,6 +28,7 @@ use crate::limits::{
     LINGER_MAX, READ_SIZE_MAX, READ_SIZE_MIN, RETAINED_BUFFER_SIZE, WRITE_SIZE_MAX,
 };
 use crate::protocol::FrontEnd;
+use crate::security::Subject;
 use crate::shared::Shared;
 
 mod frame;
@@ -117,6 +118,9 @@ impl Connection {
         Ok(match method {
             Method::Authenticate(credential) => {
                 self.client.last_command.set("auth");
+                let subject =
+                    Subject { client: &self.client, front_end: FrontEnd::Thrift, login: None };
+                security.admit(subject, "auth")?;
                 if security.authenticator.is_enabled() {
                     security.log_in(&self.client, FrontEnd::Thrift, None, &credential)?;
                 }

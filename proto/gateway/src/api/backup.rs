@@ -30,7 +30,7 @@ use super::kv::{self, BatchOperation, BatchResult, execute, finish};
 use super::memory::Reservation;
 use super::scan::bulk_strings;
 use super::{ApiError, Call, Caller, Code, Operation, Result};
-use crate::security::audit;
+use crate::security::{Access, Permission, audit};
 use crate::telemetry::requests::Class;
 
 const BACKUP: Operation = Operation { name: "evenkeel|snapshot", class: Class::Admin };
@@ -272,6 +272,9 @@ impl Backup {
     }
 
     async fn send(&mut self) -> Result<()> {
+        // A backup can outlast the credential that started it.
+        self.call.origin = self.call.origin.renewed();
+        self.call.authorize(Access::Cluster(Permission::Admin))?;
         let chunk = Bytes::from(std::mem::take(&mut self.frames));
         self.sender.send(Ok(Some(chunk))).await.map_err(|_| disconnected())
     }

@@ -25,6 +25,10 @@ const KNOWN_SECRET_COUNT_MAX: usize = 16;
 /// Maximum number of denials per second in the audit log. The metrics count all of them.
 const LOGGED_DENIALS_PER_S: u32 = 100;
 
+/// Commands that the request rates do not refuse. The commands behind them in a pipeline could
+/// still pass, and would run in another keyspace, at another level or outside their transaction.
+const UNLIMITED: [&str; 6] = ["select", "multi", "consistency", "readwrite", "unwatch", "reset"];
+
 /// The settings of the firewall. A limit of 0 means no limit.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -183,7 +187,7 @@ impl Firewall {
             (address.map(|it| &it.requests), options.address_request_rate_max, "address"),
             (user, options.user_request_rate_max, "user"),
         ];
-        for (bucket, rate, whose) in limits {
+        for (bucket, rate, whose) in limits.into_iter().filter(|_| !UNLIMITED.contains(&command)) {
             if bucket.is_some_and(|bucket| !bucket.take(rate, SECOND_US, now_us)) {
                 return Err(Denial::RateLimited(format!(
                     "more than {rate} requests per second from this {whose} \

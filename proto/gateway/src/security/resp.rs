@@ -293,7 +293,9 @@ fn check_unparsed(
     let on_named = |index: usize, access: fn(u8) -> Access<'static>, permission| {
         let text =
             std::str::from_utf8(arguments.get(index).unwrap_or_default()).unwrap_or_default();
-        let number = service.keyspace_number(text).or_else(|| text.parse().ok());
+        // The command itself cuts a long argument, and would then read another number.
+        let number =
+            service.keyspace_number(text).or_else(|| text.parse().ok().filter(|_| text.len() <= 3));
         number.map_or(Access::Cluster(permission), access)
     };
     let admin_of = |number| Access::Keyspace(Admin, number);

@@ -141,6 +141,8 @@ fn a_prefix_grant_holds_in_transactions_scans_and_other_keyspaces() {
     for command in refused.split(", ") {
         assert_eq!(code(&tenant.ask(command)), "NOPERM", "{command}");
     }
+    let padded = format!("EVENKEEL KEYSPACE SHOW {}", "0".repeat(70));
+    assert_eq!(code(&tenant.ask(&padded)), "NOPERM");
     let own = BTreeSet::from(["{t}a:1".to_owned()]);
     assert_eq!(bulk_strings(&tenant.ask("KEYS *")), own);
     assert_eq!(bulk_strings(&tenant.ask("KEYRANGE [{t}a: ({t}a;")), own);

@@ -114,6 +114,25 @@ fn every_rest_route_needs_a_login_and_its_permission() {
 }
 
 #[test]
+fn a_request_whose_body_arrives_after_a_role_change_gets_the_new_role() {
+    let node = start(&[]);
+    let grants = |permission| serde_json::json!([{ "permissions": [permission], "keyspace": "*" }]);
+    let key = super::create_user(&node, "writer", &grants("write"));
+    let mut stream = TcpStream::connect(("127.0.0.1", node.http_port)).unwrap();
+    let head = format!(
+        "PUT /v1/keyspaces/default/keys/key HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
+         authorization: Bearer {key}\r\nexpect: 100-continue\r\ncontent-length: 1\r\n\r\n"
+    );
+    stream.write_all(head.as_bytes()).unwrap();
+    stream.read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()]).unwrap();
+    super::create_user(&node, "writer", &grants("read"));
+    stream.write_all(b"x").unwrap();
+    let mut response = String::new();
+    stream.read_to_string(&mut response).unwrap();
+    assert!(response.starts_with("HTTP/1.1 403"), "{response}");
+}
+
+#[test]
 fn every_grpc_method_needs_a_login_and_its_permission() {
     let Some(grpcurl) = program("grpcurl") else { return };
     let node = start(&[]);

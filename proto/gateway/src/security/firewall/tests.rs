@@ -69,3 +69,12 @@ fn the_address_table_is_bounded_and_pruned() {
     firewall.prune(ADDRESS_RETENTION_US);
     assert!(firewall.addresses.borrow().is_empty());
 }
+
+#[test]
+fn a_rate_limit_does_not_refuse_the_commands_that_later_ones_depend_on() {
+    let firewall =
+        Firewall::new(FirewallOptions { user_request_rate_max: 1, ..Default::default() });
+    let bucket = Bucket::default();
+    let runs = |command| firewall.admit(None, Some(&bucket), command, 0).is_ok();
+    assert_eq!(["get", "get", "select", "multi"].map(runs), [true, false, true, true]);
+}
