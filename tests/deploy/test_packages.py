@@ -53,7 +53,9 @@ def test_the_compose_services_form_a_cluster_that_prometheus_may_scrape(tmp_path
             text = text.replace(path, f"{tmp_path}{path}")
         for name, address in addresses.items():
             text = text.replace(f"{name}:", f"{address}:")
-        text = text.replace('--host "$node"', f"--host {','.join(addresses.values())}")
+        # As in Compose, the certificates of the other nodes lack their IP addresses.
+        own_address = f'$([ "$node" != node-1 ] || echo --host {addresses["node-1"]})'
+        text = text.replace('--host "$node"', f'--host "$node" {own_address}')
         text = text.replace("10001:10001", f"{os.getuid()}:{os.getgid()}")
         return text.replace("/var/lib/evenkeel", f"{tmp_path}/{node}").replace("0.0.0.0", addresses.get(node, ""))
 
@@ -75,12 +77,10 @@ def test_the_compose_services_form_a_cluster_that_prometheus_may_scrape(tmp_path
             (tmp_path / f"{node}.yaml").write_text(adapt((docker / "cluster.yaml").read_text(), node))
             command = [BINARY, "serve", "--config", tmp_path / f"{node}.yaml"]
             processes.append(subprocess.Popen(command, env=variables(node), stdout=subprocess.DEVNULL))
-        for node in addresses:
-            health = (BINARY, "health", "--config", tmp_path / f"{node}.yaml")
-            wait_until(
-                f"{node} is healthy",
-                lambda health=health, node=node: run(*health, env=variables(node), check=False).returncode == 0,
-            )
+        health = (BINARY, "health", "--config", tmp_path / "node-1.yaml")
+        wait_until("node-1 is ready", lambda: run(*health, env=variables("node-1"), check=False).returncode == 0)
+        client = variables("monitoring-key")
+        wait_until("all nodes answer", lambda: run(BINARY, "status", env=client, check=False).returncode == 0, 60)
         set_up("monitoring-key")
         token = (tmp_path / "monitoring/token").read_text().strip()
         curl = ("curl", "--fail", "--noproxy", "*", "--cacert", tmp_path / "monitoring/ca.pem")
@@ -88,7 +88,6 @@ def test_the_compose_services_form_a_cluster_that_prometheus_may_scrape(tmp_path
         assert "evenkeel_" in run(*curl).stdout
         for process in processes[1:]:
             process.kill()
-        health = (BINARY, "health", "--config", tmp_path / "node-1.yaml")
         wait_until("node-1 is not ready", lambda: run(*health, env=variables("node-1"), check=False).returncode == 69)
         run(*health, "--live", env=variables("node-1"))
     finally:

@@ -17,6 +17,10 @@ use crate::net::TcpStream;
 /// this prefix and the percent-encoded node name.
 pub const NODE_URI_PREFIX: &str = "urn:evenkeel:node:";
 
+/// A host name that the certificates of all nodes can share. A client knows the other members of a
+/// cluster only by their IP addresses, and accepts this name there.
+pub const NODE_HOST_NAME: &str = "evenkeel-node";
+
 /// A connection that was accepted on a port that expects TLS.
 #[derive(Debug)]
 pub enum Accepted {

@@ -4,7 +4,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use evenkeel_runtime::tls::Connector;
+use evenkeel_runtime::tls::{Connector, NODE_HOST_NAME};
 use evenkeel_wire::reply::Reply;
 
 use crate::error::ClientError;
@@ -43,7 +43,7 @@ impl<T> Security<T> {
     /// Requires the certificate at `address` to be valid for the host name `name`.
     ///
     /// At an address without a name, such as the target of a `MOVED`, the certificate must be valid
-    /// for the IP address or for one of the names given here.
+    /// for the IP address, for one of the names given here, or for `NODE_HOST_NAME`.
     pub fn with_server_name(mut self, address: SocketAddr, name: &str) -> Security<T> {
         self.names.push((address, name.to_owned()));
         self
@@ -66,6 +66,8 @@ impl<T> Security<T> {
                 names.push(name.clone());
             }
         }
+        // Without any name, the address is the one that the caller has chosen.
+        names.extend((!self.names.is_empty()).then(|| NODE_HOST_NAME.to_owned()));
         names
     }
 

@@ -97,6 +97,7 @@ fn error_name(error: &ClientError) -> &'static str {
         ClientError::TimedOut { .. } => "timed out",
         ClientError::Server(_) => "server",
         ClientError::Protocol { .. } => "protocol",
+        ClientError::Tls { .. } => "tls",
     }
 }
 

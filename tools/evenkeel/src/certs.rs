@@ -8,7 +8,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Args, Subcommand};
 use evenkeel_runtime::clock;
-use evenkeel_runtime::tls::{CertificateInfo, Identity, NodeTls, Roots};
+use evenkeel_runtime::tls::{CertificateInfo, Identity, NODE_HOST_NAME, NodeTls, Roots};
 
 pub(crate) use self::file::read as read_pem;
 use self::issue::{Holder, Pair, parse_host};
@@ -30,7 +30,8 @@ const EXPIRY_NOTICE_S_MAX: i64 = 30 * DAY_S;
 const NAME_SIZE_MAX: usize = 64;
 /// The last second of the year 9999, which is the latest time that a certificate can have.
 const TIME_S_MAX: i64 = 253_402_300_799;
-const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+/// The hosts that every certificate of `certs node` has.
+const COMMON_HOSTS: [&str; 4] = [NODE_HOST_NAME, "localhost", "127.0.0.1", "::1"];
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum CertsCommand {
@@ -48,7 +49,7 @@ pub(crate) enum CertsCommand {
         #[arg(value_parser = parse_name)]
         name: String,
         /// A host name or an IP address under which clients reach the node; may be repeated.
-        /// `localhost` and the loopback addresses are always included.
+        /// `evenkeel-node`, `localhost` and the loopback addresses are always included.
         #[arg(long = "host", value_name = "HOST", value_delimiter = ',', value_parser = parse_host)]
         hosts: Vec<String>,
         /// Validity in days.
@@ -92,7 +93,7 @@ pub(crate) fn run(command: &CertsCommand) -> Result<(), Failure> {
         CertsCommand::Ca { days, output } => create_authority(output, *days)?,
         CertsCommand::Node { name, hosts, days, output } => {
             let mut all = Vec::new();
-            for host in hosts.iter().cloned().chain(LOOPBACK_HOSTS.map(str::to_owned)) {
+            for host in hosts.iter().cloned().chain(COMMON_HOSTS.map(str::to_owned)) {
                 if !all.contains(&host) {
                     all.push(host);
                 }

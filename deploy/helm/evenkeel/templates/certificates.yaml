@@ -41,6 +41,7 @@ spec:
   privateKey: { algorithm: ECDSA, size: 256 }
   issuerRef: {{ default (dict "name" (printf "%s-ca" $name)) .Values.tls.certManager.issuerRef | toJson }}
   dnsNames:
+    - evenkeel-node
     - localhost
     - {{ $name }}
     - {{ include "evenkeel.host" . }}

@@ -43,7 +43,10 @@ fn the_printed_configuration_passes_the_check() {
     let ca = Authority::new(temp.path.join("my #1 certs"), &[]);
     let output =
         ca.certs(&["node", "db 1", "--host", "DB.example.org,10.0.0.1", "--host", "[::2]"]);
-    assert_contains(&output, "db.example.org, 10.0.0.1, ::2, localhost, 127.0.0.1, ::1\n");
+    assert_contains(
+        &output,
+        "db.example.org, 10.0.0.1, ::2, evenkeel-node, localhost, 127.0.0.1, ::1\n",
+    );
     assert_contains(&output, "(days left: 365)");
     let section = &output[output.find("tls:\n").unwrap()..];
     let node = format!("node: {{ name: db 1, dir: {:?} }}\n", temp.path.join("data"));
