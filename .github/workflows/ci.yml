@@ -27,5 +27,9 @@ jobs:
             ~/.cache/evenkeel-ci-target
           key: ci-${{ runner.os }}-${{ hashFiles('rust-toolchain.toml', 'Cargo.lock') }}
           restore-keys: ci-${{ runner.os }}-
+      # With micromamba, the script installs the validators of the deployment files.
+      - run: |
+          conda create --quiet --yes --prefix "$RUNNER_TEMP/mamba" --override-channels --channel conda-forge micromamba
+          echo "$RUNNER_TEMP/mamba/bin" >>"$GITHUB_PATH"
       # Contributors run the same script, so every CI check can be reproduced locally.
       - run: .ci/run

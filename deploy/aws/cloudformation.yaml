@@ -60,6 +60,13 @@ Parameters:
     Type: Number
     Default: 100
     MinValue: 8
+  KeyName:
+    Type: AWS::EC2::KeyPair::KeyName
+    Description: The SSH key with which you upgrade the nodes and renew their certificates.
+  AdminCidr:
+    Type: String
+    Description: The network that may reach SSH.
+    AllowedPattern: ^([0-9]{1,3}\.){3}[0-9]{1,3}/(1[6-9]|2[0-9]|3[0-2])$
 
 Rules:
   ThreeZones:
@@ -89,6 +96,7 @@ Resources:
       SecurityGroupIngress:
         - { IpProtocol: tcp, FromPort: 7001, ToPort: 7001, CidrIp: !Ref ClientCidr, Description: The command-line tool }
         - { IpProtocol: tcp, FromPort: 8001, ToPort: 8001, CidrIp: !Ref ClientCidr, Description: Prometheus }
+        - { IpProtocol: tcp, FromPort: 22, ToPort: 22, CidrIp: !Ref AdminCidr, Description: SSH }
       SecurityGroupEgress:
         - { IpProtocol: tcp, FromPort: 443, ToPort: 443, CidrIp: 0.0.0.0/0, Description: The package and Secrets Manager }
 
@@ -160,6 +168,7 @@ Resources:
         Properties:
           ImageId: !Ref ImageId
           InstanceType: !Ref InstanceType
+          KeyName: !Ref KeyName
           IamInstanceProfile:
             Ref: !Sub Profile${N}
           MetadataOptions: { HttpTokens: required, HttpPutResponseHopLimit: 1 }

@@ -169,12 +169,11 @@ metadata:
 spec:
   replicas: 3
   serviceName: evenkeel-nodes
-  # A node is not ready without a quorum, so the pods must start together. Updates still replace one
-  # pod at a time, and wait until it is ready.
+  # A node is not ready without a quorum, so the pods must start together. An update still replaces one
+  # pod at a time and waits until it is ready, but may ignore minReadySeconds.
   podManagementPolicy: Parallel
   updateStrategy:
     type: RollingUpdate
-  minReadySeconds: 15
   selector:
     matchLabels:
       app.kubernetes.io/name: evenkeel
@@ -265,6 +264,8 @@ spec:
             httpGet: { path: /readyz, port: http, scheme: HTTPS }
             periodSeconds: 2
             timeoutSeconds: 2
+            # A restarted node gets ten seconds to catch up before the next one stops.
+            successThreshold: 5
             failureThreshold: 3
           lifecycle:
             # Lets the Service stop sending new connections first.

@@ -186,7 +186,7 @@ def test_the_chart_forms_a_cluster_scales_and_updates(kubelet):
         "25 keys" in run(BINARY, "snapshot", "verify", file, "--backup-key-file", kubelet.directory / "root.key").stdout
     )
 
-    shrink = render(*SETTINGS, "scaleDown.forceJob=true")["Job", "evenkeel-scale-down"]
+    shrink = render(*SETTINGS, "scaleDown.forceJob=true")["Job", "evenkeel-pre-upgrade"]
     kubelet.run_job("scale-down", shrink["spec"]["template"]["spec"])
     for pod in pods[3:]:
         kubelet.stop(pod)

@@ -96,9 +96,9 @@ resource "aws_instance" "node" {
     kms_key_id  = var.kms_key_arn
   }
 
-  # A new image or package must not restart all nodes at once. Replace one instance at a time.
+  # A new image, package or type must not restart all nodes at once. Replace one instance at a time.
   lifecycle {
-    ignore_changes = [ami, user_data]
+    ignore_changes = [ami, instance_type, user_data]
   }
 
   depends_on = [aws_iam_role_policy.secrets, aws_vpc_security_group_egress_rule.https]

@@ -99,13 +99,14 @@ backup:
 
 scaleDown:
   # Before `helm upgrade` lowers `replicas`, a job drains and removes the nodes that go. Tools that
-  # render the chart without access to the cluster cannot detect that: set this to true for the
-  # upgrade.
+  # render the chart without access to the cluster cannot detect that: set this to true for that
+  # upgrade, and back to false afterwards.
   forceJob: false
   timeoutSeconds: 3600
 
-# How long a restarted pod must be ready before the next one restarts.
-minReadySeconds: 15
+# Refuse `helm upgrade` while a node is down, because restarting another could lose the quorum. Turn
+# it off for an upgrade that repairs the node.
+checkBeforeUpgrade: true
 # DoNotSchedule keeps a pod pending rather than leave the zones uneven.
 zoneSpread: ScheduleAnyway
 # Put each pod on a Kubernetes node of its own. Turn it off only for a trial.

@@ -65,6 +65,11 @@
     validate: "{{ evenkeel_release_dir }}/evenkeel config check %s"
   register: evenkeel_config_result
 
+- name: Check that the release also accepts an unchanged configuration
+  ansible.builtin.command:
+    argv: ["{{ evenkeel_release_dir }}/evenkeel", config, check, "{{ evenkeel_config_file }}"]
+  changed_when: false
+
 - name: Select the release for the next start
   ansible.builtin.file:
     src: "{{ evenkeel_release_dir }}"
