@@ -96,8 +96,6 @@ fn configure_fourth(cluster: &Cluster, temp: &Path) -> (PathBuf, u16) {
             &format!("peer: 127.0.0.1:{}", port + 10_000),
             1,
         )
-        .replacen(&format!("http: 127.0.0.1:{}", cluster.http_port_of(1)), "http: null", 1)
-        .replacen(&format!("thrift: 127.0.0.1:{}", cluster.thrift_port_of(1)), "thrift: null", 1)
         .replacen("node-1/data", "node-4/data", 1)
         .replacen(
             "  nodes:\n",

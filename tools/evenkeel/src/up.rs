@@ -128,6 +128,8 @@ fn plan(arguments: &UpArguments, cluster_dir: &ClusterDir) -> Result<Vec<NodePla
             own.extend(security::settings(cluster_dir, &name));
         }
         refuse_own_keys(&arguments.settings, &own)?;
+        // A copy of this file, with other RESP and peer ports, must start as a further node.
+        own.push("listen.skip_busy=true".to_owned());
         own.extend(http.map(|address| format!("listen.http={address}")));
         own.extend(thrift.map(|address| format!("listen.thrift={address}")));
         let settings = [chosen.clone(), parse(&own)?].concat();

@@ -30,6 +30,8 @@ listen:
   http_hosts: []
   # Address to listen on for Thrift clients. null turns it off.
   thrift: null
+  # Start without `http` or `thrift`, with a warning, if its port is in use. `evenkeel up` sets this.
+  skip_busy: false
   # Address to listen on for other nodes.
   peer: 127.0.0.1:17001
   # Allow non-loopback listen addresses. Enable `auth` and `tls` first, or protect the ports in

@@ -17,6 +17,7 @@ pub(crate) struct Listen {
     pub http_hosts: Vec<String>,
     #[serde(deserialize_with = "value::optional_address")]
     pub thrift: Option<SocketAddr>,
+    pub skip_busy: bool,
     #[serde(deserialize_with = "value::address")]
     pub peer: SocketAddr,
     pub exposed: bool,

@@ -40,15 +40,22 @@ pub(super) async fn start(
     let listen = &config.listen;
     let gateway = Gateway::start_with(Rc::clone(node), gateway_config, security).await;
     let gateway = gateway.map_err(|error| failure("clients", listen.resp, &error))?;
+    let check_bound = |clients: &str, address, bound: io::Result<SocketAddr>| match bound {
+        Err(error) if listen.skip_busy && error.kind() == io::ErrorKind::AddrInUse => {
+            tracing::warn!("not listening for {clients}, because {address} is in use");
+            Ok(())
+        }
+        bound => bound.map(drop).map_err(|error| failure(clients, address, &error)),
+    };
     if let Some(address) = listen.http {
         let mut options = HttpOptions::default();
         options.hosts = listen.http_hosts.clone();
         let bound = gateway.listen_http(address, options).await;
-        bound.map_err(|error| failure("HTTP clients (`listen.http`)", address, &error))?;
+        check_bound("HTTP clients (`listen.http`)", address, bound)?;
     }
     if let Some(address) = listen.thrift {
         let bound = gateway.listen_thrift(address).await;
-        bound.map_err(|error| failure("Thrift clients (`listen.thrift`)", address, &error))?;
+        check_bound("Thrift clients (`listen.thrift`)", address, bound)?;
     }
     Ok(gateway)
 }
