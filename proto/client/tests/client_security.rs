@@ -28,7 +28,10 @@ impl Certificate {
     fn new() -> Certificate {
         let made = rcgen::generate_simple_self_signed([HOST.to_owned()]).expect("a valid name");
         let key = PrivateKeyDer::Pkcs8(made.signing_key.serialize_der().into());
-        let server = ServerConfig::builder().with_no_client_auth();
+        let provider = rustls::crypto::aws_lc_rs::default_provider().into();
+        let server =
+            ServerConfig::builder_with_provider(provider).with_safe_default_protocol_versions();
+        let server = server.expect("the provider supports them").with_no_client_auth();
         let server = server.with_single_cert(vec![made.cert.der().clone()], key).expect("a pair");
         let connector = Connector::from_pem(Some(made.cert.pem().as_bytes()), None).expect("PEM");
         Certificate { server: Arc::new(server), connector }
