@@ -1,7 +1,7 @@
 //! The HTTP listener. It serves HTTP/1.1 and HTTP/2, and passes each request to gRPC, the metrics,
 //! the console or REST.
 //!
-//! A handler finds the request's [`Caller`] in its extensions. Its body is already in memory and
+//! A handler finds the request's `Caller` in its extensions. Its body is already in memory and
 //! within the limits, except for gRPC reflection, which is a stream.
 
 use std::convert::Infallible;

@@ -1,7 +1,7 @@
 //! Decides who may connect, who a client is, and what it may do.
 //!
-//! **Invariant.** Every request of every protocol passes [`Security::admit`] and
-//! [`Security::authorize`] before it reaches the node. Without a matching grant, it is denied.
+//! **Invariant.** Every request of every protocol passes `Security::admit` and
+//! `Security::authorize` before it reaches the node. Without a matching grant, it is denied.
 
 use std::cell::RefCell;
 use std::net::SocketAddr;
