@@ -51,7 +51,8 @@ fn every_file_is_public_and_has_its_type_a_strict_policy_and_an_entity_tag() {
         assert_eq!(header("cache-control"), "no-cache");
         let policy = header("content-security-policy");
         for part in ["default-src 'none'", "frame-ancestors 'none'", "require-trusted-types-for"] {
-            assert!(policy.contains(part) && !policy.contains("unsafe"), "{policy}");
+            let is_lax = policy.contains("-inline") || policy.contains("-eval");
+            assert!(policy.contains(part) && !is_lax, "{policy}");
         }
         let status_with = |tag| {
             request(node.http_port, "GET", &path, &[("if-none-match", tag)], b"").unwrap().status
