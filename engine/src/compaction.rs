@@ -51,8 +51,8 @@ const REPLAY_SEGMENTS_MAX: u64 = 16;
 const REPLAY_WEIGHT_MAX: u64 = 32 * 1024 * 1024;
 /// Maximum number of changed keys tracked in memory before a checkpoint is due.
 const CHANGED_COUNT_MAX: usize = 100_000;
-/// A log with enough headroom is not compacted until it has this many segments.
-const SEGMENT_COUNT_IDLE: u64 = 8;
+/// A log with enough headroom is not compacted until it has this many pacing units.
+const UNIT_COUNT_IDLE: u64 = 8;
 /// Number of unproductive cycles tried when headroom is limited and there are no writes. Each may
 /// enable the next one to gain space.
 const FUTILE_COUNT_MAX: u32 = 8;
@@ -86,6 +86,10 @@ impl Candidate {
 struct LogState {
     /// Size of a new segment.
     segment_size: u64,
+    /// The unit of the thresholds for work that is not urgent: one segment, or more while free space
+    /// is ample. Otherwise a log with small segments would copy values that are about to be
+    /// overwritten.
+    pacing_unit: u64,
     /// Total size of the segments that hold records.
     used: u64,
     /// Bytes that the index refers to.
@@ -146,8 +150,9 @@ impl LogState {
             false => u32::MAX,
         };
         let may_gain = futile < futile_max;
-        if self.segments(SEGMENT_COUNT_IDLE) <= self.used && self.used / 4 < garbage && may_gain {
-            return (garbage - self.used / 5).min(self.segments(HEADROOM_LOW_SEGMENTS));
+        if UNIT_COUNT_IDLE * self.pacing_unit <= self.used && self.used / 4 < garbage && may_gain {
+            let cycle_max = self.segments(HEADROOM_LOW_SEGMENTS).max(self.pacing_unit);
+            return (garbage - self.used / 5).min(cycle_max);
         }
         0
     }
@@ -259,6 +264,7 @@ fn state(
     let lost = corrupt.iter().filter_map(|segment| store.live_in(*segment));
     let state = LogState {
         segment_size: engine.segment_size(),
+        pacing_unit: engine.segment_size().max(engine.uncompacted_size() / UNIT_COUNT_IDLE),
         used: engine.bytes_without(corrupt),
         live: store.live_total().bytes - lost.map(|live| live.bytes).sum::<u64>(),
         stale: 0,

@@ -146,6 +146,12 @@ pub trait Disk {
 
     /// Returns the backend's display name, such as "io_uring", "thread pool" or "simulated".
     fn name(&self) -> &'static str;
+
+    /// Returns a recent reading of the device's free space in bytes, if there is one. It must not
+    /// block. The reading only paces compaction, so it may be wrong.
+    fn available_bytes(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// The choice of production disk backend.

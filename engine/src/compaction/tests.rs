@@ -11,7 +11,17 @@ fn candidate(segment: u32, live: u64, age: u64) -> Candidate {
 
 fn state(used: u64, live: u64, headroom: u64) -> LogState {
     let (segment_size, stale, replay, changed, changed_bytes) = (SIZE, 0, 0, 0, 0);
-    LogState { segment_size, used, live, stale, headroom, replay, changed, changed_bytes }
+    LogState {
+        segment_size,
+        pacing_unit: SIZE,
+        used,
+        live,
+        stale,
+        headroom,
+        replay,
+        changed,
+        changed_bytes,
+    }
 }
 
 #[test]

@@ -106,6 +106,8 @@ pub(super) struct Directory {
     /// Holds the lock. Flushed after each change to the directory's entries.
     handle: File,
     files: Mutex<BTreeMap<Area, Arc<File>>>,
+    /// The file system's free space at the last change to the directory's entries.
+    available_bytes: Mutex<Option<u64>>,
 }
 
 impl Directory {
@@ -127,7 +129,7 @@ impl Directory {
             file.unlock().map_err(directory_error)?;
         }
         let path = path.to_owned();
-        Ok(Directory { path, handle, files: Mutex::new(BTreeMap::new()) })
+        Ok(Directory { path, handle, files: Mutex::default(), available_bytes: Mutex::default() })
     }
 
     /// Removes incomplete files left by an earlier process and lists the remaining areas.
@@ -140,7 +142,7 @@ impl Directory {
         }
         // A rename by a killed process may not be durable yet. Without this flush, data written
         // under the new name could appear under the old name after a power loss.
-        self.handle.sync_all()?;
+        self.flush_entries()?;
         let areas = areas_in(&self.path)?;
         for &area in areas.keys() {
             // Fail here if a file cannot be opened, for example for lack of permission, so that
@@ -181,7 +183,7 @@ impl Directory {
             let _ignored = fs::remove_file(&incomplete);
             return Err(error);
         }
-        self.handle.sync_all()
+        self.flush_entries()
     }
 
     /// Renames an area and keeps its open handle.
@@ -197,12 +199,23 @@ impl Directory {
             files.insert(to, file);
         }
         drop(files);
-        self.handle.sync_all()
+        self.flush_entries()
     }
 
     pub(super) fn remove(&self, area: Area) -> io::Result<()> {
         fs::remove_file(self.path.join(AreaName(area).to_string()))?;
         self.files().remove(&area);
+        self.flush_entries()
+    }
+
+    pub(super) fn available_bytes(&self) -> Option<u64> {
+        *self.available_bytes.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Makes the directory's entries durable. The free space is read here because that can block too.
+    fn flush_entries(&self) -> io::Result<()> {
+        let available = read_available_bytes(&self.handle);
+        *self.available_bytes.lock().unwrap_or_else(PoisonError::into_inner) = available;
         self.handle.sync_all()
     }
 
@@ -287,6 +300,16 @@ fn reserve_space(file: &File, size: u64) -> io::Result<()> {
 #[cfg(not(target_os = "linux"))]
 fn reserve_space(_: &File, _: u64) -> io::Result<()> {
     Ok(())
+}
+
+#[cfg(target_os = "linux")]
+fn read_available_bytes(file: &File) -> Option<u64> {
+    rustix::fs::fstatvfs(file).ok().map(|it| it.f_bavail.saturating_mul(it.f_frsize))
+}
+
+#[cfg(not(target_os = "linux"))]
+fn read_available_bytes(_: &File) -> Option<u64> {
+    None
 }
 
 /// Opens a file with direct I/O if the file system supports it, because the engine has its own

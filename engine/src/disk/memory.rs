@@ -243,6 +243,11 @@ impl Disk for MemoryDisk {
         Ok(self.sizes())
     }
 
+    fn available_bytes(&self) -> Option<u64> {
+        let capacity = self.0.borrow().capacity?;
+        Some(capacity.saturating_sub(self.sizes().iter().map(|(_, size)| size).sum()))
+    }
+
     fn submit(&mut self, ticket: Ticket, operation: Operation) {
         let mut state = self.0.borrow_mut();
         state.accept(ticket, operation);

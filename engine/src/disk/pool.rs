@@ -66,6 +66,10 @@ impl Disk for PoolDisk {
         self.directory.areas()
     }
 
+    fn available_bytes(&self) -> Option<u64> {
+        self.directory.available_bytes()
+    }
+
     fn submit(&mut self, ticket: Ticket, operation: Operation) {
         let Queues { reads, writes, files, .. } =
             self.queues.as_ref().expect("the queues exist until drop");

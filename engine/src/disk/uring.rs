@@ -144,6 +144,10 @@ impl Disk for UringDisk {
         self.directory.areas()
     }
 
+    fn available_bytes(&self) -> Option<u64> {
+        self.directory.available_bytes()
+    }
+
     fn submit(&mut self, ticket: Ticket, operation: Operation) {
         let is_read = matches!(operation, Operation::Read { .. });
         self.dispatch(ticket, operation, if is_read { Class::Read } else { Class::Commit });

@@ -70,6 +70,8 @@ pub(super) struct Segments {
     size_limit: u64,
     /// Bytes of free space reserved for the next checkpoint.
     reserved: u64,
+    /// A recent reading of the device's free space in bytes, or 0.
+    device_space: u64,
     preparing: Option<Preparation>,
     removing: Option<u32>,
     /// The last attempt to get a segment failed for lack of space.
@@ -144,6 +146,7 @@ impl Segments {
             size_max,
             size_limit: if has_other_size { size_max.max(bytes) } else { size_max },
             reserved: 0,
+            device_space: 0,
             preparing: None,
             removing: None,
             is_exhausted: false,
@@ -529,6 +532,8 @@ impl Segments {
         let count_max = FREE_COUNT_MIN.max(self.sizes.len() / 8);
         let enough = (HEADROOM_LOW_SEGMENTS + 1) * self.size_new;
         let too_many = match self.size_max {
+            // The log grows to this size again, and recycling a file is cheaper than creating one.
+            0 if self.bytes() <= self.uncompacted_size() => false,
             0 => count_max < self.free.len() && self.can_spare_a_file(),
             max => max < self.bytes() && enough <= self.free_space_within(self.bytes()),
         };

@@ -75,6 +75,12 @@ impl Engine {
         }
     }
 
+    /// Returns the size in bytes up to which the log may grow without compaction, because free space
+    /// is ample.
+    pub(crate) fn uncompacted_size(&self) -> u64 {
+        self.segments.uncompacted_size()
+    }
+
     fn main_free_space(&self) -> u64 {
         let cursor = self.log.write_buffer.cursor();
         self.segments.size(cursor.segment).saturating_sub(cursor.offset)

@@ -60,6 +60,7 @@ impl Engine {
             self.write_super();
             self.wake();
         }
+        self.segments.set_device_space(self.disk_io.disk.available_bytes().unwrap_or(0));
         let has_new_target = self.segments.adjust_reserve();
         self.segments.tick();
         if self.segments.is_full() || has_new_target {

@@ -4,7 +4,23 @@
 use super::{Reserve, Segments};
 use crate::compaction::{HEADROOM_DELETE_SEGMENTS, HEADROOM_LOW_SEGMENTS, SEGMENT_COUNT_MIN};
 
+/// The largest `uncompacted_size`, in bytes.
+const UNCOMPACTED_SIZE_MAX: u64 = 512 * 1024 * 1024;
+/// `uncompacted_size` is at most this fraction of the free space, which other nodes may share.
+const UNCOMPACTED_PARTS: u64 = 8;
+
 impl Segments {
+    /// Returns the size in bytes up to which the log may grow without compaction.
+    pub(in crate::log) fn uncompacted_size(&self) -> u64 {
+        UNCOMPACTED_SIZE_MAX.min(self.device_space.min(self.free_space()) / UNCOMPACTED_PARTS)
+    }
+
+    pub(in crate::log) fn set_device_space(&mut self, bytes: u64) {
+        if std::mem::replace(&mut self.device_space, bytes) != bytes {
+            self.idle = None;
+        }
+    }
+
     /// Returns the bytes in unallocated segments and in segments that can still be created, or
     /// `u64::MAX` if no limit is known.
     pub(in crate::log) fn usable_space(&self) -> u64 {

@@ -1,4 +1,4 @@
-//! Tests of a log without a size limit on a full device.
+//! Tests of a log without a size limit on a full device, and of its use of free space.
 
 use evenkeel_engine::disk::Area;
 use evenkeel_engine::disk::memory::MemoryDisk;
@@ -66,6 +66,44 @@ fn deletes_make_room_after_another_program_fills_the_device_of_a_new_log() {
     for key in count..count + count / 4 {
         assert!(put(&mut log, key), "key {key} after {count}; {}", log.state());
     }
+}
+
+/// Writes 60 MB to random keys that take 20 MB, on a device of `capacity` bytes.
+fn overwritten_log(segment_size: u64, quota: u64, capacity: u64) -> ManagedLog {
+    let mut log = ManagedLog::new(segment_size, quota, false, |key| u16::from(key[0]));
+    log.disk.limit_space(Some(capacity));
+    overwrite(&mut log);
+    log
+}
+
+fn overwrite(log: &mut ManagedLog) {
+    let mut random = Random::new(1);
+    for _ in 0..600 {
+        log.engine.tick();
+        log.maintain();
+        assert!(log.put(&[random.below(200) as u8], VALUE_SIZE), "{}", log.state());
+    }
+}
+
+#[test]
+fn compaction_copies_nothing_while_a_small_log_has_ample_space() {
+    for (segment_size, quota) in [(SEGMENT_SIZE_AUTO, 0), (4 << 20, 1 << 30)] {
+        assert_eq!(overwritten_log(segment_size, quota, 100 << 30).moved, 0, "quota {quota}");
+    }
+}
+
+#[test]
+fn garbage_does_not_fill_a_small_device() {
+    let log = overwritten_log(SEGMENT_SIZE_AUTO, 0, 104 << 20);
+    assert!(0 < log.moved && log.taken_max < 100 << 20, "{} bytes", log.taken_max);
+}
+
+#[test]
+fn postponed_compaction_catches_up_when_another_program_fills_the_device() {
+    let mut log = overwritten_log(SEGMENT_SIZE_AUTO, 0, 100 << 30);
+    log.disk.limit_space(Some(size_of(&log.disk)));
+    overwrite(&mut log);
+    assert!(0 < log.moved);
 }
 
 /// One log crashes again and again, each time one disk operation later, until the checkpoint takes
