@@ -5,6 +5,9 @@
 //!
 //! **Invariant.** A command applies only to the map epoch for which it was planned. So a caller
 //! that gets no reply can safely plan again from the current map.
+//!
+//! **Invariant.** Every command begins with `confirm_map`. A plan that changes nothing is never
+//! committed, so the placement group would not notice that it was made from a stale map.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -87,6 +90,31 @@ impl Admin {
         })
     }
 
+    /// Returns once this node's map has every change that was committed before the call.
+    pub(crate) async fn confirm_map(&self) -> Result<(), RequestError> {
+        let mut previous_ballot = None;
+        loop {
+            let reply = self.client.try_call(PLACEMENT_GROUP, Task::ReadIndex).await;
+            let reply = reply.map_err(|error| match error.kind() {
+                ErrorKind::NoLeader => ErrorKind::NoLeader.error(
+                    "this node cannot confirm that its placement map is current, which needs a \
+                     majority of the members; nothing was changed",
+                ),
+                _ => error,
+            })?;
+            let ReadIndex { ballot, commit, .. } = ReadIndex::decode(&reply)
+                .ok_or_else(|| ErrorKind::InvalidPeerReply.error("a malformed read index"))?;
+            // A node that has just joined or whose disk is full may lack the entries. But a leader
+            // refuses requests that carry an older map epoch, so its second reply shows that this
+            // node has the map of its first.
+            if commit <= self.groups.get(PLACEMENT_GROUP).machine().applied
+                || previous_ballot.replace(ballot) == Some(ballot)
+            {
+                return Ok(());
+            }
+        }
+    }
+
     /// Transfers a shard's leadership to the named node, or to the best voter. Returns once the new
     /// leader is in place. Fails if there is no eligible voter or after `COMMAND_TIMEOUT`.
     pub(crate) async fn transfer_leader(
@@ -94,6 +122,7 @@ impl Admin {
         shard: u16,
         to: Option<&str>,
     ) -> Result<(), RequestError> {
+        self.confirm_map().await?;
         self.transfer_group(group_of_shard(self.context.default_shards(), shard)?, to).await
     }
 
@@ -140,6 +169,7 @@ impl Admin {
         voters: &[String],
     ) -> Result<Decided, RequestError> {
         group_of_shard(self.context.default_shards(), shard)?;
+        self.confirm_map().await?;
         self.commit_plan(|map| {
             let named = voters.iter().map(|name| self.placement.replica_named(name));
             let voters: Vec<ReplicaId> = named.collect::<Result<_, _>>()?;
@@ -156,6 +186,7 @@ impl Admin {
     /// Moves all replicas and leaderships off a node, so that it can be removed. Returns once the
     /// new map is committed. `Decided::stuck` lists the shards that cannot be moved.
     pub(crate) async fn drain_node(self: &Rc<Self>, name: &str) -> Result<Decided, RequestError> {
+        self.confirm_map().await?;
         let is_connected_replica = |replica: ReplicaId| {
             let map = self.placement.map();
             let name = map.node(replica).map(|node| &node.name);
@@ -184,7 +215,7 @@ impl Admin {
         })
         .await?;
         self.wait_for_system_voters().await;
-        for state in self.shard_states().await {
+        for state in self.shard_states_of(self.context.default_shards()).await {
             if state.leader.as_deref() == Some(name) {
                 // If no voter can take over now, leadership moves when this node stops being a
                 // voter.
@@ -207,6 +238,7 @@ impl Admin {
         self: &Rc<Self>,
         without: &[String],
     ) -> Result<Decided, RequestError> {
+        self.confirm_map().await?;
         let named = || without.iter().map(|name| self.placement.replica_named(name));
         let decided = self.commit_plan(|map| {
             let without: Vec<ReplicaId> = named().collect::<Result<_, _>>()?;
@@ -231,11 +263,25 @@ impl Admin {
 
     /// Returns the state of every shard of `default`, as reported by its leader.
     pub(crate) async fn shard_states(self: &Rc<Self>) -> Vec<ShardState> {
-        self.shard_states_of(self.context.default_shards()).await
+        self.confirmed_shard_states(self.context.default_shards()).await
     }
 
-    /// Like `shard_states`, for any Paxos keyspace.
-    pub(crate) async fn shard_states_of(self: &Rc<Self>, shards: Shards) -> Vec<ShardState> {
+    /// Like `shard_states_of`, for an operator, who takes settled shards as the end of a move.
+    pub(crate) async fn confirmed_shard_states(self: &Rc<Self>, shards: Shards) -> Vec<ShardState> {
+        let epoch = self.placement.map().epoch();
+        let states = self.shard_states_of(shards).await;
+        if states.iter().all(ShardState::is_settled) {
+            // The states must stay available to diagnose a placement group without a leader.
+            let is_confirmed = self.confirm_map().await.is_ok();
+            if !is_confirmed || epoch != self.placement.map().epoch() {
+                return self.shard_states_of(shards).await;
+            }
+        }
+        states
+    }
+
+    /// Returns the state of every shard of a Paxos keyspace, as reported by its leader.
+    async fn shard_states_of(self: &Rc<Self>, shards: Shards) -> Vec<ShardState> {
         let shards: Vec<(u16, u32)> = (0..).zip(shards.groups()).collect();
         let mut states = Vec::with_capacity(shards.len());
         for batch in shards.chunks(CONCURRENCY_MAX) {

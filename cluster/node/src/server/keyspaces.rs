@@ -88,7 +88,7 @@ impl Node {
         self: Rc<Node>,
         keyspace: u8,
     ) -> Result<Vec<ShardState>, RequestError> {
-        Ok(self.admin.shard_states_of(self.durable_shards(keyspace)?).await)
+        Ok(self.admin.confirmed_shard_states(self.durable_shards(keyspace)?).await)
     }
 
     /// Like `Operation::SnapshotBegin`, for a shard of any Paxos keyspace. The token works with

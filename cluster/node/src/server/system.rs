@@ -30,6 +30,8 @@ impl Node {
     ) -> Result<ItemReply, RequestError> {
         if !matches!(command, ItemCommand::Get { .. }) {
             self.admin.create_system_keyspace().await?;
+        } else if self.system_shards()?.is_none() {
+            self.admin.confirm_map().await?;
         }
         let Some(shards) = self.system_shards()? else { return Ok(ItemReply::NotFound) };
         let (key, condition, commands) = transaction_of(&command);

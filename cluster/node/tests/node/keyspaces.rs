@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_engine::disk::memory::MemoryDisk;
-use evenkeel_node::api::{KeyspaceChange, KeyspaceOptions, Mode};
+use evenkeel_node::api::{KeyspaceChange, KeyspaceOptions, Mode, Operation};
 use evenkeel_node::config::{ClusterConfig, NodeConfig};
 use evenkeel_node::export::Export;
 use evenkeel_node::node::Node;
@@ -206,5 +206,37 @@ fn scrub_repairs_the_values_of_a_keyspace_from_its_other_replicas() {
         assert!(0 < status.mended && status.left == 0, "{status:?}");
         assert_eq!(scrub(&nodes[0]).await.mended, status.mended);
         check_all(&nodes[0], number, "a").await;
+    });
+}
+
+/// None of these commands would change the node's own map, but the cluster's may differ.
+#[test]
+fn a_node_without_a_majority_reports_no_admin_command_as_done() {
+    runtime::block_on(async {
+        let nodes = start_all(&cluster(3, 1), &[(); 3].map(|()| MemoryDisk::new())).await;
+        for other in &nodes[1..] {
+            other.stop().await;
+        }
+        let lease_ends = async {
+            while nodes[0].expect_node("node-0").await.is_ok() {
+                runtime::sleep(Duration::from_millis(50)).await;
+            }
+        };
+        runtime::timeout(Duration::from_secs(30), lease_ends).await.expect("the lease ends");
+        let voters = ["node-0", "node-1", "node-2"].map(str::to_owned).into();
+        let started = [
+            Operation::Balance { without: Vec::new() },
+            Operation::Move { shard: 0, voters },
+            Operation::Drain { node: "node-1".to_owned() },
+            Operation::Join { node: "node-1".to_owned() },
+        ]
+        .map(|operation| runtime::spawn(Rc::clone(&nodes[0]).run_admin_command(operation)));
+        let (name, options) = ("shared".to_owned(), KeyspaceOptions::default());
+        let alter = Rc::clone(&nodes[0]).change_keyspace(KeyspaceChange::Alter { name, options });
+        let mut errors = vec![alter.await.unwrap_err()];
+        for command in started {
+            errors.push(command.await.unwrap().unwrap_err());
+        }
+        assert!(errors.iter().all(|it| it.detail().contains("cannot confirm")), "{errors:?}");
     });
 }

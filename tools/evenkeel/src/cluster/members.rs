@@ -62,12 +62,14 @@ fn has_joined(nodes: &[Node], name: &str) -> Result<bool, Failure> {
 pub(super) fn join(target: &ClusterTarget, name: &str) -> Result<(), Failure> {
     let nodes = block_on(async {
         let mut connection = open(target).await?;
+        // For a member this changes nothing, but it brings the node's member list up to date.
+        call(&mut connection, "JOIN", name).await?;
         let nodes = list_nodes(&mut connection).await?;
         if has_joined(&nodes, name)? {
             print_notice(&format!("`{name}` is already a member"));
             return Ok(nodes);
         }
-        admit_and_wait(target, &mut connection, name).await
+        wait_for_join(target, &mut connection, name).await
     })?;
     write_nodes(target, &nodes)?;
     if nodes.iter().any(|node| node.name == name && node.votes == 0) {
@@ -106,7 +108,8 @@ pub(super) fn replace(target: &ClusterTarget, old: &str, new: &str) -> Result<()
             return Err(Failure::new(Exit::Failed, message).hint("See `evenkeel cluster nodes`."));
         }
         if !has_joined(&nodes, new)? {
-            admit_and_wait(target, &mut connection, new).await?;
+            call(&mut connection, "JOIN", new).await?;
+            wait_for_join(target, &mut connection, new).await?;
         }
         print_notice(&format!("draining `{old}`"));
         let report = drain(target, old).await?;
@@ -157,15 +160,14 @@ async fn connect_to_other_node(
     Ok(connection)
 }
 
-/// Registers `name` as a pending member and waits until it connects.
+/// Waits until a pending member connects.
 #[expect(clippy::disallowed_methods, reason = "a CLI timeout uses real time")]
-async fn admit_and_wait(
+async fn wait_for_join(
     target: &ClusterTarget,
     connection: &mut Connection,
     name: &str,
 ) -> Result<Vec<Node>, Failure> {
     let deadline = Instant::now() + Duration::from_secs(target.timeout_s);
-    call(connection, "JOIN", name).await?;
     print_notice(&format!(
         "waiting for `{name}`: start it with an empty data directory, `node.name: {name}`, and all \
          nodes listed in `cluster.nodes`"

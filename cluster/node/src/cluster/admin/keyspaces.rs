@@ -30,6 +30,7 @@ impl Admin {
         self: &Rc<Self>,
         change: &KeyspaceChange,
     ) -> Result<(), RequestError> {
+        self.confirm_map().await?;
         match change {
             KeyspaceChange::Create { name, mode, options } => {
                 self.create_keyspace(name, *mode, options).await?;

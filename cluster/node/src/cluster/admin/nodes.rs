@@ -23,6 +23,7 @@ impl Admin {
     /// Allows a node with this name to join. Returns the epoch of a map in which it is a member or
     /// pending member. Fails if the cluster would exceed `NODE_COUNT_MAX`.
     pub(crate) async fn expect_node(&self, name: &str) -> Result<u64, RequestError> {
+        self.confirm_map().await?;
         let command = |map: &PlacementMap| {
             let is_member = map.node_named(name).is_some();
             if is_member || map.expects(name) {
@@ -43,6 +44,7 @@ impl Admin {
     /// Removes a pending member, or a node that has no replicas. Returns the epoch of a map without
     /// it.
     pub(crate) async fn remove_node(self: &Rc<Self>, name: &str) -> Result<u64, RequestError> {
+        self.confirm_map().await?;
         if !self.placement.map().expects(name) {
             self.placement.replica_named(name)?;
         }

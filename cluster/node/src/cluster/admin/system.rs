@@ -19,6 +19,7 @@ impl Admin {
         if self.placement.system_shards().is_some() {
             return Ok(());
         }
+        self.confirm_map().await?;
         self.change_catalog(|map| self.plan_version(map, VERSION_KEYSPACES)).await?;
         self.change_catalog(|map| match map.catalog().system() {
             Some(_) => Ok(None),
