@@ -15,6 +15,7 @@ use crate::serve::wait_until_serving;
 
 const MARKER: &str = "<!-- The rest of this page is generated. Do not edit it. -->\n";
 const REWRITE_COMMAND: &str = "REWRITE=1 cargo test -p evenkeel-tests --test black_box reference::";
+const CONNECTION_HEADING: &str = "\nConnection options:\n";
 
 /// Families of `INFO` fields: their common prefix, and the name under which they are documented.
 const FIELD_FAMILIES: [(&str, &str); 2] =
@@ -22,8 +23,10 @@ const FIELD_FAMILIES: [(&str, &str); 2] =
 
 #[test]
 fn the_cli_page_matches_the_help_texts() {
-    let mut generated = String::new();
-    append_help(&[], &mut generated);
+    let help = stdout(&["status", "--help"]);
+    let (_, options) = help.split_once(CONNECTION_HEADING).expect("`status` connects to a node");
+    let mut generated = format!("\n## Connection options\n\n```text\n{options}```\n");
+    append_help(&[], options, &mut generated);
     assert!(generated.contains("### `evenkeel cluster join`"), "subcommands were not found");
     check_generated("cli.md", &generated);
 }
@@ -109,17 +112,26 @@ fn stdout(arguments: &[&str]) -> String {
 }
 
 /// Appends a section with the help text of this subcommand, then the sections of its subcommands.
-fn append_help(subcommand: &[&str], page: &mut String) {
+/// A link replaces the connection options if they equal `connection_options`.
+fn append_help(subcommand: &[&str], connection_options: &str, page: &mut String) {
     let help = stdout(&[subcommand, &["--help"]].concat());
     let level = "#".repeat(subcommand.len().max(1) + 1);
     let title = [&["evenkeel"], subcommand].concat().join(" ");
-    page.push_str(&format!("\n{level} `{title}`\n\n```text\n{help}```\n"));
+    // clap has a one-line and a multi-line layout for options, so only the words are compared.
+    let is_common = |text: &str| text.split_whitespace().eq(connection_options.split_whitespace());
+    let (body, link) = match help.split_once(CONNECTION_HEADING) {
+        Some((body, options)) if is_common(options) => {
+            (body, "\nIt also takes the [connection options](#connection-options).\n")
+        }
+        _ => (help.as_str(), ""),
+    };
+    page.push_str(&format!("\n{level} `{title}`\n\n```text\n{body}```\n{link}"));
 
     let list = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     let entries = list.take_while(|line| !line.is_empty()).filter(|line| !line.starts_with("   "));
     for name in entries.filter_map(|line| line.split_whitespace().next()) {
         if name != "help" {
-            append_help(&[subcommand, &[name]].concat(), page);
+            append_help(&[subcommand, &[name]].concat(), connection_options, page);
         }
     }
 }
