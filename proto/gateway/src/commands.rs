@@ -32,6 +32,7 @@ pub(crate) mod info;
 mod keyspaces;
 pub(crate) mod multi_master;
 pub(crate) mod transaction;
+mod upgrade;
 
 /// The result of a command that the gateway handles.
 pub(crate) enum Outcome {
@@ -168,7 +169,8 @@ pub(crate) fn execute<S: Service>(
 }
 
 /// Handles a command that the parser rejected. Executes it if it is one of the commands in
-/// `multi_master`, `keyspaces`, `auth` or `extras`, and otherwise replies with the parse error.
+/// `multi_master`, `keyspaces`, `auth`, `upgrade` or `extras`, and otherwise replies with the parse
+/// error.
 pub(crate) fn execute_unparsed<S: Service>(
     ctx: &mut CommandContext<'_, S>,
     error: String,
@@ -182,6 +184,7 @@ pub(crate) fn execute_unparsed<S: Service>(
     multi_master::execute(ctx)
         .or_else(|| keyspaces::execute(ctx))
         .or_else(|| auth::execute(ctx))
+        .or_else(|| upgrade::execute(ctx))
         .or_else(|| extras::execute(ctx))
         .unwrap_or_else(|| Outcome::error(error))
 }

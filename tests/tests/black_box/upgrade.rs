@@ -1,5 +1,5 @@
-//! Tests of an upgrade from release 0.1.0 (commit 5f948c8), whose binary is named by the variable
-//! `EVENKEEL_OLD_BINARY`.
+//! Tests of upgrades from the earlier releases. `EVENKEEL_OLD_BINARIES` names their binaries,
+//! separated by colons: those of commits 5f948c8 and 4ca2ccd, with cluster versions 1 and 2.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -14,16 +14,19 @@ use crate::crash::{Load, check_history};
 use crate::resp::{Reply, Resp};
 use crate::third_party_clients::skipped;
 
+mod cluster_version;
+
 const KEY_COUNT: u64 = 300;
 const EXPIRY_MS: i64 = 4_000_000_000_000;
 const CREATE: &str = "EVENKEEL KEYSPACE CREATE orders REPLICATION paxos SHARDS 4";
 
-fn old_binary() -> Option<PathBuf> {
-    let path = std::env::var_os("EVENKEEL_OLD_BINARY").filter(|path| !path.is_empty());
+fn old_binary(cluster_version: usize) -> Option<PathBuf> {
+    let paths = std::env::var("EVENKEEL_OLD_BINARIES").unwrap_or_default();
+    let path = paths.split_terminator(':').nth(cluster_version - 1);
     if path.is_none() {
-        skipped("the upgrade from 0.1.0", "EVENKEEL_OLD_BINARY is not set");
+        skipped("the upgrade tests", "EVENKEEL_OLD_BINARIES does not name the old binary");
     }
-    path.map(|path| fs::canonicalize(path).expect("EVENKEEL_OLD_BINARY names a file"))
+    path.map(|path| fs::canonicalize(path).expect("EVENKEEL_OLD_BINARIES names files"))
 }
 
 fn start(binary: &Path, dir: &Path, nodes: u16) -> Cluster {
@@ -98,7 +101,7 @@ fn expect_refusal(cluster: &Cluster, old_node: u16) {
 
 #[test]
 fn a_rolling_upgrade_under_load_loses_nothing_and_then_allows_keyspaces() {
-    let Some(old) = old_binary() else { return };
+    let Some(old) = old_binary(1) else { return };
     let (temp, new) = (TempDir::new(), evenkeel());
     let cluster = start(&old, &temp.path.join("cluster"), 3);
     fill(&mut cluster.connect(1), "before");
@@ -141,7 +144,7 @@ fn a_rolling_upgrade_under_load_loses_nothing_and_then_allows_keyspaces() {
 
 #[test]
 fn a_data_directory_and_a_backup_of_the_old_release_open_whole() {
-    let Some(old) = old_binary() else { return };
+    let Some(old) = old_binary(1) else { return };
     let (temp, new) = (TempDir::new(), evenkeel());
     let [by_old, by_new, export] = ["old", "new", "export"].map(|name| temp.path.join(name));
     let check_whole = |cluster: &Cluster| {

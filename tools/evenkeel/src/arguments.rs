@@ -290,6 +290,12 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         target: ClusterTarget,
     },
+    /// Raise the cluster version once every member runs this release. Earlier releases cannot run
+    /// in the cluster afterwards.
+    Upgrade {
+        #[command(flatten)]
+        target: ClusterTarget,
+    },
     /// Remove a drained node from the cluster, or cancel a pending join.
     Remove {
         /// Name of the node.

@@ -25,6 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) mod members;
 mod shrink;
+mod upgrade;
 
 /// Schema of `--output json`. Fields may be added but never renamed or removed.
 #[derive(Debug, Default, Serialize)]
@@ -84,6 +85,7 @@ pub(crate) fn run(command: &ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::Remove { node, target } => members::remove(target, node),
         ClusterCommand::Replace { old, new, target } => members::replace(target, old, new),
         ClusterCommand::Shrink { keep, target } => shrink::run(target, keep),
+        ClusterCommand::Upgrade { target } => upgrade::run(target),
         ClusterCommand::TransferLeader { shard, node, target } => {
             let mut args = vec!["TRANSFER".to_owned(), shard.to_string()];
             args.extend(node.clone());

@@ -26,6 +26,8 @@ use crate::write_out;
 struct ClusterStatus {
     map_epoch: u64,
     cluster_version: u64,
+    /// The version to which `evenkeel cluster upgrade` can raise the cluster now.
+    upgrade_to: Option<u64>,
     /// The shards of `default`.
     shard_count: u64,
     shards_with_leader: u64,
@@ -53,6 +55,9 @@ struct NodeStatus {
 
 #[derive(Debug, Serialize)]
 struct NodeDetails {
+    release: String,
+    /// 0 if the node's release does not report it.
+    cluster_version_supported: u64,
     uptime_s: u64,
     mode: String,
     shards_led: u64,
@@ -171,12 +176,20 @@ async fn fetch_status(target: &Target) -> Result<ClusterStatus, Failure> {
     Ok(ClusterStatus {
         map_epoch,
         cluster_version,
+        upgrade_to: common_version(&nodes).filter(|version| cluster_version < *version),
         shard_count,
         shards_with_leader,
         nodes,
         ranges,
         keyspaces,
     })
+}
+
+/// Returns the newest cluster version that the nodes support, if all answered and agree.
+fn common_version(nodes: &[NodeStatus]) -> Option<u64> {
+    let mut versions = nodes.iter().map(|it| Some(it.details.as_ref()?.cluster_version_supported));
+    let first = versions.next()?;
+    first.filter(|_| versions.all(|version| version == first))
 }
 
 /// Asks a member for its state. The name of an unreachable member is left empty.
@@ -218,6 +231,8 @@ fn name_unreachable_nodes(nodes: &mut [NodeStatus], mut members: Vec<Node>) {
 
 fn details(info: &Info) -> NodeDetails {
     NodeDetails {
+        release: info.word("evenkeel_version"),
+        cluster_version_supported: info.number("cluster_version_supported"),
         uptime_s: info.number("uptime_in_seconds"),
         mode: info.word("cluster_mode"),
         shards_led: info.number("shards_led"),
@@ -378,6 +393,7 @@ fn format_text(status: &ClusterStatus) -> String {
     );
     write_table(&mut text, &table);
     text.push('\n');
+    write_upgrade(&mut text, status);
     write_conditions(&mut text, nodes);
     write_keyspaces(&mut text, status);
     if ranges.is_empty() {
@@ -390,6 +406,27 @@ fn format_text(status: &ClusterStatus) -> String {
     }));
     write_table(&mut text, &table);
     text
+}
+
+/// Appends the state of an unfinished upgrade, if there is one.
+fn write_upgrade(text: &mut String, status: &ClusterStatus) {
+    let mut releases: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+    for node in &status.nodes {
+        if let Some(details) = &node.details {
+            releases.entry(&details.release).or_default().push(&node.name);
+        }
+    }
+    if let Some(version) = status.upgrade_to {
+        text.push_str(&format!(
+            "The cluster version is {}, and every node supports {version}: run `evenkeel cluster \
+             upgrade`.\n\n",
+            status.cluster_version
+        ));
+    } else if 1 < releases.len() {
+        let each =
+            releases.iter().map(|(release, names)| format!("{release} on {}", names.join(", ")));
+        text.push_str(&format!("The releases differ: {}.\n\n", Vec::from_iter(each).join("; ")));
+    }
 }
 
 /// Appends a table of the keyspaces, with the totals of the reachable nodes.

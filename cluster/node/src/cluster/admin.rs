@@ -31,6 +31,7 @@ use crate::transport::Peers;
 mod keyspaces;
 mod nodes;
 mod system;
+mod version;
 
 /// How long to wait for a leader transfer, or for a newer map to reach this node.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);

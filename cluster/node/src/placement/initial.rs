@@ -4,7 +4,7 @@
 //! values.
 
 use evenkeel_core::consensus::{Configuration, ReplicaId};
-use evenkeel_core::placement::catalog::{VERSION_KEYSPACES, VERSION_SUPPORTED};
+use evenkeel_core::placement::catalog::VERSION_SUPPORTED;
 use evenkeel_core::placement::{NodeInfo, PlacementMap};
 
 use crate::config::ClusterConfig;
@@ -26,7 +26,8 @@ pub(crate) fn initial_map(cluster: &ClusterConfig) -> Result<PlacementMap, NodeE
     initial_map_at(cluster, VERSION_SUPPORTED)
 }
 
-/// Like `initial_map`, for a cluster that was bootstrapped at this cluster version.
+/// Like `initial_map`, for a cluster that was bootstrapped at this cluster version. For an initial
+/// member that starts late, that is the current version, because raising it needs every member.
 pub(crate) fn initial_map_at(
     cluster: &ClusterConfig,
     version: u32,
@@ -41,9 +42,7 @@ pub(crate) fn initial_map_at(
         problem: format!("{} shards exceed the number of hash slots", cluster.shard_count),
     })?;
     PlacementMap::initial(nodes.collect(), shard_count)
-        .and_then(
-            |map| if version < VERSION_KEYSPACES { Ok(map) } else { map.with_shared_keyspace() },
-        )
+        .and_then(|map| map.starting_at(version))
         .map_err(|error| NodeError::Config { problem: error.to_string() })
 }
 

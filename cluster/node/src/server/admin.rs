@@ -63,6 +63,14 @@ impl Node {
         Ok(self.run_admin_command(operation).await?)
     }
 
+    /// Raises the cluster version to the newest that this release supports, and returns it.
+    ///
+    /// # Errors
+    /// A member is not connected or runs an older release, or the placement group does not answer.
+    pub async fn upgrade_cluster(&self) -> Result<u32, RequestError> {
+        self.admin.upgrade().await
+    }
+
     /// Returns the number of groups in which this node cannot vote until its log is repaired.
     pub fn repair_count(&self) -> usize {
         self.log_repair.repair_count()

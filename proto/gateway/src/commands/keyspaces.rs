@@ -81,6 +81,8 @@ pub(super) fn extend_help(command: &str, mut help: Reply) -> Reply {
         lines.extend(["REPAIR", summary].map(Reply::simple));
         let summary = "    Manages users, roles and API keys; see EVENKEEL AUTH HELP.";
         lines.extend(["AUTH", summary].map(Reply::simple));
+        let summary = "    Raises the cluster version once every member supports it.";
+        lines.extend(["UPGRADE", summary].map(Reply::simple));
     }
     help
 }

@@ -178,6 +178,6 @@ fn repair_reply(report: &RepairReport) -> Reply {
     Reply::Map(fields.map(row).into())
 }
 
-fn is(arguments: &Arguments<'_>, index: usize, word: &str) -> bool {
+pub(super) fn is(arguments: &Arguments<'_>, index: usize, word: &str) -> bool {
     arguments.get(index).is_some_and(|argument| argument.eq_ignore_ascii_case(word.as_bytes()))
 }

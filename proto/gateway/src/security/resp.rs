@@ -22,7 +22,7 @@ use crate::shared::Shared;
 use crate::table;
 
 /// The subcommands of `EVENKEEL` that the command table lacks.
-const EXTRA_NAMES: [&str; 10] = [
+const EXTRA_NAMES: [&str; 11] = [
     "evenkeel|auth",
     "evenkeel|keyspace",
     "evenkeel|keyspace|alter",
@@ -33,6 +33,7 @@ const EXTRA_NAMES: [&str; 10] = [
     "evenkeel|keyspace|shards",
     "evenkeel|keyspace|show",
     "evenkeel|keyspace|snapshot",
+    "evenkeel|upgrade",
 ];
 
 /// Checks one access.

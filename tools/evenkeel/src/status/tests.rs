@@ -9,6 +9,8 @@ use crate::keyspace::Keyspace;
 
 fn node(name: &str) -> NodeStatus {
     let details = NodeDetails {
+        release: "0.2.0".to_owned(),
+        cluster_version_supported: 2,
         uptime_s: 5,
         mode: "proxy".to_owned(),
         shards_led: 32,
@@ -50,6 +52,7 @@ fn cluster(nodes: Vec<NodeStatus>) -> ClusterStatus {
     ClusterStatus {
         map_epoch: 1,
         cluster_version: 2,
+        upgrade_to: None,
         keyspaces: Vec::new(),
         shard_count: 64,
         shards_with_leader: 64,

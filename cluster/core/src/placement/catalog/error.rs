@@ -60,7 +60,10 @@ impl fmt::Display for CatalogError {
                  replicas, or add nodes"
             ),
             CatalogError::VersionTooLow { needed } => {
-                write!(f, "the change needs cluster version {needed}")
+                write!(
+                    f,
+                    "the change needs cluster version {needed}: run `evenkeel cluster upgrade`"
+                )
             }
             CatalogError::UnsupportedVersion(version) => write!(
                 f,

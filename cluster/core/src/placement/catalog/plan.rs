@@ -193,7 +193,7 @@ pub fn balance(map: &PlacementMap, without: &[ReplicaId]) -> Moves {
 }
 
 impl PlacementMap {
-    /// Turns a bootstrap map into that of a cluster that starts at the current cluster version, with
+    /// Turns a bootstrap map into that of a cluster that starts at `VERSION_KEYSPACES`, with
     /// the primary-replica keyspace `shared`. The epoch stays the same.
     ///
     /// # Errors
@@ -203,6 +203,17 @@ impl PlacementMap {
         self.catalog.apply(&Change::RaiseVersion(VERSION_KEYSPACES))?;
         self.catalog.apply(&Change::Create(shared))?;
         self.validated()
+    }
+
+    /// Turns a bootstrap map into that of a cluster that starts at this cluster version. The epoch
+    /// stays the same.
+    ///
+    /// # Errors
+    /// This release does not support the version.
+    pub fn starting_at(self, version: u32) -> Result<PlacementMap, MapError> {
+        let mut map = if version < VERSION_KEYSPACES { self } else { self.with_shared_keyspace()? };
+        map.catalog.apply(&Change::RaiseVersion(version))?;
+        map.validated()
     }
 }
 

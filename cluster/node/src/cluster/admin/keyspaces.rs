@@ -1,15 +1,11 @@
-//! Admin commands that change the catalog: the cluster version, the keyspaces and their replicas.
-//!
-//! **Invariant.** The cluster version is raised only while every member is connected and supports
-//! it. It is raised when the first keyspace is created, so that an upgrade can be rolled back until
-//! then.
+//! Admin commands that change the catalog: the keyspaces and their replicas.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::placement::catalog::plan::{self, Moves};
 use evenkeel_core::placement::catalog::{
-    CatalogCommand, Change, KeyspaceEntry, KeyspaceOptions, Mode, VERSION_KEYSPACES, printable,
+    CatalogCommand, Change, KeyspaceEntry, KeyspaceOptions, Mode, printable,
 };
 use evenkeel_core::placement::{MapError, PlacementMap};
 use evenkeel_engine::store::Eviction;
@@ -87,7 +83,7 @@ impl Admin {
         check_eviction(options)?;
         // Validate first, so that an invalid request does not raise the version.
         plan::create(&self.placement.map(), name, mode, options).map_err(rejected)?;
-        self.change_catalog(|map| self.plan_version(map, VERSION_KEYSPACES)).await?;
+        self.enable_keyspaces().await?;
         let mut planned: Option<KeyspaceEntry> = None;
         self.change_catalog(|map| {
             let existing = map.catalog().named(name);
@@ -103,30 +99,6 @@ impl Admin {
             self.shard_states_of(Shards::of(&entry)).await; // Waits for the first elections.
         }
         Ok(())
-    }
-
-    /// Plans to raise the cluster version. Fails unless every member is known to support it.
-    pub(super) fn plan_version(
-        &self,
-        map: &PlacementMap,
-        version: u32,
-    ) -> Result<Option<Change>, RequestError> {
-        if version <= map.catalog().version() {
-            return Ok(None);
-        }
-        for node in map.nodes().iter().filter(|node| !self.context.is_self(node.replica)) {
-            let obstacle = match self.peers.supported_version(&node.name) {
-                None => "is not connected: start it, or remove it",
-                Some(supported) if supported < version => "runs an older release: upgrade it",
-                Some(_) => continue,
-            };
-            return Err(ErrorKind::FailedPrecondition.error(format_args!(
-                "keyspaces need cluster version {version}, which every member must support, but \
-                 `{}` {obstacle}",
-                node.name
-            )));
-        }
-        Ok(Some(Change::RaiseVersion(version)))
     }
 
     /// Plans a change and commits it. Plans again if the map has changed meanwhile. `build` returns

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::placement::catalog::{Change, VERSION_KEYSPACES, plan};
+use evenkeel_core::placement::catalog::{Change, plan};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::RequestError;
 
@@ -20,7 +20,7 @@ impl Admin {
             return Ok(());
         }
         self.confirm_map().await?;
-        self.change_catalog(|map| self.plan_version(map, VERSION_KEYSPACES)).await?;
+        self.enable_keyspaces().await?;
         self.change_catalog(|map| match map.catalog().system() {
             Some(_) => Ok(None),
             None => Ok(Some(Change::Create(plan::create_system(map).map_err(rejected)?))),

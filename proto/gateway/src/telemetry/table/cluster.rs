@@ -1,6 +1,6 @@
 //! The figures of the cluster, the keyspaces and the gateway.
 
-use evenkeel_node::api::{KeyspaceInfo, KeyspaceShard, Mode};
+use evenkeel_node::api::{KeyspaceInfo, KeyspaceShard, Mode, VERSION_SUPPORTED};
 
 use crate::commands::info;
 use crate::telemetry::figure::Source::{Keyspaces, Lines, Number, Samples, Text};
@@ -20,6 +20,8 @@ pub(super) const CLUSTER: &[Figure] = &[
         .gauge("evenkeel_placement_epoch", "The version of the placement map."),
     field("cluster_version", Number(|it| it.cluster_version.into()))
         .gauge("evenkeel_cluster_version", "The cluster version, which every member supports."),
+    field("cluster_version_supported", Number(|_| VERSION_SUPPORTED.into()))
+        .gauge("evenkeel_cluster_version_supported", "The highest cluster version that this node supports."),
     field("members", Number(|it| it.topology.members.len() as u64))
         .gauge("evenkeel_members", "Nodes in the cluster."),
     field("members_connected", Number(|it| it.topology.members.iter().filter(|it| it.connected).count() as u64))

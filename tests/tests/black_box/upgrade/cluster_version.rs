@@ -1,0 +1,121 @@
+//! `evenkeel cluster upgrade`, and the upgrade of a cluster with keyspaces and accounts.
+
+use serde_json::Value;
+
+use super::{check_keys, expect_exit, fill, old_binary, restart, snapshot, start};
+use crate::backup_keyspaces::{exits_with, ok};
+use crate::binary::{CommandResult, TempDir, evenkeel, run};
+use crate::cluster::{Cluster, wait_until};
+use crate::crash::{Load, check_history};
+use crate::resp::{Reply, Resp};
+
+const DURABLE_MODES: [&str; 2] = ["paxos", "multi-master"];
+const MEMORY_MODES: [&str; 2] = ["primary-replica", "local"];
+
+fn cli(cluster: &Cluster, words: &str) -> CommandResult {
+    run(&Vec::from_iter(format!("{words} --address 127.0.0.1:{}", cluster.port).split(' ')))
+}
+
+fn status(cluster: &Cluster) -> Value {
+    wait_until("the cluster is healthy", || cli(cluster, "status").code == Some(0));
+    serde_json::from_str(&exits_with(0, cli(cluster, "status --output json"))).unwrap()
+}
+
+fn has_newest_version(cluster: &Cluster) -> bool {
+    let status = status(cluster);
+    let is_newest = status["cluster_version"] == status["nodes"][0]["cluster_version_supported"];
+    assert_eq!(status["upgrade_to"].is_null(), is_newest, "{status}");
+    is_newest
+}
+
+fn select(cluster: &Cluster, node: u16, keyspace: &str) -> Resp {
+    let mut resp = cluster.connect(node);
+    ok(&mut resp, &format!("SELECT {keyspace}"));
+    resp
+}
+
+#[test]
+fn a_new_cluster_has_the_newest_version() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 1);
+    assert!(has_newest_version(&cluster));
+    assert!(exits_with(0, cli(&cluster, "cluster upgrade")).contains("is already"));
+}
+
+#[test]
+fn the_version_is_raised_only_once_every_member_supports_it() {
+    let Some(old) = old_binary(1) else { return };
+    let temp = TempDir::new();
+    let cluster = start(&old, &temp.path, 3);
+    let mut nodes = Vec::new();
+    for node in 1..=3 {
+        assert!(status(&cluster)["upgrade_to"].is_null());
+        let refusal = exits_with(1, cli(&cluster, "cluster upgrade"));
+        assert!(refusal.contains("runs an older release"), "{refusal}");
+        nodes.push(restart(&cluster, node, evenkeel()));
+    }
+    assert!(!has_newest_version(&cluster));
+    assert!(exits_with(0, cli(&cluster, "status")).contains("run `evenkeel cluster upgrade`"));
+    assert!(exits_with(0, cli(&cluster, "cluster upgrade")).contains("from 1 to"));
+    nodes.push(restart(&cluster, 1, evenkeel()));
+    assert!(has_newest_version(&cluster));
+}
+
+#[test]
+fn a_rolling_upgrade_keeps_the_keyspaces_of_each_mode_and_the_accounts() {
+    let Some(old) = old_binary(2) else { return };
+    let (temp, new) = (TempDir::new(), evenkeel());
+    let cluster = start(&old, &temp.path.join("cluster"), 3);
+    for mode in DURABLE_MODES.into_iter().chain(MEMORY_MODES) {
+        exits_with(0, cli(&cluster, &format!("keyspace create {mode} --replication {mode}")));
+        fill(&mut select(&cluster, 1, mode), "before");
+    }
+    for change in ["ROLE SET carts read:paxos", "USER SET shop carts", "KEY CREATE shop"] {
+        let reply = cluster.connect(1).ask(&format!("EVENKEEL AUTH {change}"));
+        assert!(!matches!(reply, Reply::Error(_)), "{change}: {reply:?}");
+    }
+    let accounts = |node| {
+        ["ROLE", "USER", "KEY"]
+            .map(|it| cluster.connect(node).ask(&format!("EVENKEEL AUTH {it} LIST")))
+    };
+    let (accounts_before, backup) = (accounts(1), temp.path.join("backup"));
+    assert!(accounts_before.iter().all(|it| matches!(it, Reply::Bulk(_))), "{accounts_before:?}");
+    expect_exit(0, snapshot(&old, &["create", "--to"], &backup, &cluster));
+    let load = Load::start(&[1, 2, 3].map(|node| cluster.port_of(node)));
+
+    let mut nodes = Vec::new();
+    for (step, (node, binary)) in
+        [(1, new), (2, new), (2, &old), (3, new), (2, new)].into_iter().enumerate()
+    {
+        nodes.push(restart(&cluster, node, binary));
+        assert_eq!(status(&cluster)["cluster_version"], 2);
+        for mode in DURABLE_MODES.into_iter().filter(|_| step == 1) {
+            fill(&mut select(&cluster, 2, mode), "mixed");
+            check_keys(&mut select(&cluster, 3, mode), "mixed");
+        }
+    }
+    exits_with(0, cli(&cluster, "cluster upgrade"));
+    assert!(has_newest_version(&cluster));
+    let history = load.stop();
+    for node in 1..=3 {
+        check_history(&history, &mut cluster.connect(node));
+        assert_eq!(accounts(node), accounts_before);
+        for mode in DURABLE_MODES {
+            check_keys(&mut select(&cluster, node, mode), "before");
+            check_keys(&mut select(&cluster, node, mode), "mixed");
+        }
+    }
+    for mode in MEMORY_MODES {
+        let mut resp = select(&cluster, 1, mode);
+        assert_eq!(resp.ask("GET before:deleted"), Reply::Null);
+        fill(&mut resp, "after");
+        check_keys(&mut resp, "after");
+    }
+    drop((nodes, cluster));
+
+    let target = Cluster::start(&temp.path.join("restored"), 1);
+    expect_exit(0, snapshot(new, &["restore"], &backup, &target));
+    for mode in DURABLE_MODES {
+        check_keys(&mut select(&target, 1, mode), "before");
+    }
+}
