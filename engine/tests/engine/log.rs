@@ -1,5 +1,5 @@
 //! Tests of the log through its public interface: its guarantees and its errors.
-#![expect(clippy::print_stdout, reason = "skipped tests and measurements print a line")]
+#![expect(clippy::print_stdout, reason = "measurements print a line")]
 
 mod directory;
 mod fault_injection;

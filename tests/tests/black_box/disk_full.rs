@@ -8,6 +8,7 @@ use crate::binary::{Process, TempDir, incompressible, signal};
 use crate::cluster::{free_ports, wait_until};
 use crate::resp::{Reply, Resp};
 use crate::serve::{serve, wait_until_serving};
+use crate::third_party_clients::skipped;
 
 const VALUE_SIZE: usize = 100_000;
 /// The smallest allowed disk limit.
@@ -113,7 +114,7 @@ impl Drop for Mount {
 fn a_full_device_survives_crashes_and_deletes_make_room() {
     let temp = TempDir::new();
     let Some(_mount) = Mount::new(temp.path.join("data"), "64m") else {
-        return println!("skipped: cannot mount a file system");
+        return skipped("a full device", "cannot mount a file system");
     };
     let port = free_ports(1);
     let mut node = serve(&temp, port, &[]);

@@ -1,6 +1,7 @@
 //! Tests of the production disk backends on a real directory.
 
 use std::fs;
+use std::io::Write;
 use std::path::{Path, PathBuf};
 use std::task::{Context, Waker};
 use std::thread;
@@ -61,12 +62,17 @@ async fn next(engine: &mut Engine) -> Vec<Event> {
     events
 }
 
+/// Writes to stderr directly, because the test runner captures `println!`.
+fn skipped(why: &str) {
+    std::io::stderr().write_all(format!("skipped: {why}\n").as_bytes()).unwrap();
+}
+
 /// Opens a backend. If the system denies io_uring, prints a notice and returns `None`.
 fn disk(path: &Path, backend: Backend) -> Option<Box<dyn Disk>> {
     match open_disk_with(path, backend) {
         Ok(disk) => Some(disk),
         Err(EngineError::Folder { source, .. }) if backend == Backend::IoUring => {
-            println!("SKIPPED: io_uring cannot be used here: {source}");
+            skipped(&format!("io_uring cannot be used here: {source}"));
             None
         }
         Err(error) => panic!("{error}"),
@@ -319,7 +325,7 @@ fn new_files_are_overwritten_in_place() {
     let files: Vec<_> = fs::read_dir(&dir.0).unwrap().map(|entry| entry.unwrap().path()).collect();
     let probe = fs::File::create(dir.0.join("probe")).unwrap();
     if ioctl_setflags(&probe, IFlags::NOCOW).is_err() || !has_flag(&probe) {
-        return println!("SKIPPED: this file system has no copy-on-write flag");
+        return skipped("this file system has no copy-on-write flag");
     }
     assert!(files.iter().all(|path| has_flag(&fs::File::open(path).unwrap())), "{files:?}");
 }

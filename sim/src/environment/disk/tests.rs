@@ -219,16 +219,9 @@ fn filled(byte: u8) -> Buffer {
     buffer
 }
 
-fn run(test: impl Future<Output = ()>) {
-    #[cfg(not(madsim))]
-    evenkeel_runtime::block_on(test);
-    #[cfg(madsim)]
-    drop(test);
-}
-
 #[test]
 fn a_healthy_drive_returns_what_was_written() {
-    run(async {
+    evenkeel_runtime::block_on(async {
         let drive = Drive::new(&Random::new(1, "disk"));
         let mut disk = drive.open();
         assert!(
@@ -256,7 +249,7 @@ fn ignored_flushes_lose_data_only_on_request() {
         (|drive| drop(drive.open()), 6),
         (|_| (), 6),
     ];
-    run(async move {
+    evenkeel_runtime::block_on(async move {
         for (end, left) in ends {
             let drive = Drive::new(&Random::new(1, "disk"));
             let mut disk = drive.open();
@@ -278,7 +271,7 @@ fn ignored_flushes_lose_data_only_on_request() {
 /// A killed node's handle cannot write, either directly or from its destructor.
 #[test]
 fn a_handle_of_an_older_incarnation_is_disconnected() {
-    run(async {
+    evenkeel_runtime::block_on(async {
         let drive = Drive::new(&Random::new(1, "disk"));
         let mut old = drive.open();
         finish(&mut old, Operation::Create { area: AREA, size: SIZE }).await.result.unwrap();
@@ -293,7 +286,7 @@ fn a_handle_of_an_older_incarnation_is_disconnected() {
 /// Each wrong read is also counted.
 #[test]
 fn reads_return_wrong_data_only_after_recovery() {
-    run(async {
+    evenkeel_runtime::block_on(async {
         let drive = Drive::new(&Random::new(1, "disk"));
         let mut disk = drive.open();
         finish(&mut disk, Operation::Create { area: AREA, size: SIZE }).await.result.unwrap();
@@ -334,7 +327,7 @@ fn reads_return_wrong_data_only_after_recovery() {
 /// Covers a full drive, a flush error and the end of a stall.
 #[test]
 fn injected_faults_reach_the_caller() {
-    run(async {
+    evenkeel_runtime::block_on(async {
         let drive = Drive::new(&Random::new(1, "disk"));
         let mut disk = drive.open();
         drive.set_faults(DiskFaults { size_max: SIZE, ..DiskFaults::default() });
