@@ -282,7 +282,13 @@ impl Peers {
         // A removed member may still have to vote on its removal and must learn of it. Keep its
         // link, unless another member has taken its name.
         let mut by_replica = self.by_replica.take();
-        by_replica.retain(|_, link| map.node_named(&link.name).is_none());
+        by_replica.retain(|replica, link| {
+            let Some(node) = map.node_named(&link.name) else { return true };
+            if node.replica != *replica && link.reported.replica.get() == replica.0 {
+                link.last_received_us.set(0); // Only the node's earlier incarnation was heard.
+            }
+            false
+        });
         let removed: Vec<ReplicaId> = by_replica.keys().copied().collect();
         let mut member_links = Vec::new();
         for node in map.nodes().iter().filter(|node| node.name != self.me.name) {
@@ -402,6 +408,7 @@ impl Peers {
         let Some(link) = self.link(&hello.name) else { return };
         link.record_received();
         link.reported.version.set(hello.version_max);
+        link.reported.replica.set(hello.node);
         if !link.connected.get() {
             link.addresses.borrow_mut().on_inbound_connection();
             link.redial.notify_one();

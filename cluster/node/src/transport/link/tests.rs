@@ -44,7 +44,12 @@ fn a_removed_replica_is_reachable_until_its_name_is_reused() {
         matches!(peer::decode(&mut sent), Ok(Some(Frame::MapReply(map))) if map.epoch == epoch)
     );
     let epoch = change(MapCommand::Expect { at_epoch: epoch, name: name() });
+    let link = peers.link("other").expect("the link is kept");
+    link.reported.replica.set(2);
+    link.last_received_us.set(u64::MAX);
+    assert!(peers.is_connected("other"));
     change(admit(epoch, 3));
+    assert!(!peers.is_connected("other"), "the new replica has not connected yet");
     assert!(!is_known(2) && is_known(3), "another replica has taken the name");
 }
 

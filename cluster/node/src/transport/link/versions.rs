@@ -9,10 +9,11 @@ use evenkeel_wire::peer::messages::Hello;
 
 use super::Peers;
 
-/// A peer's latest reports. Both are 0 until it has connected.
+/// A peer's latest reports. All are 0 until it has connected.
 #[derive(Default)]
 pub(super) struct Reported {
     pub(super) version: Cell<u32>,
+    pub(super) replica: Cell<u64>,
     map_epoch: Cell<u64>,
 }
 
