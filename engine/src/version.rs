@@ -4,6 +4,8 @@
 //! A [`VersionSet`] holds the concurrent versions of one key. Its encoding is an ordinary value, so
 //! the log stores, compacts and encrypts it like any other. See `examples/siblings.rs`.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 
 pub use self::clock::{HybridClock, Timestamp};
@@ -15,6 +17,9 @@ mod codec;
 mod tests;
 mod vector;
 
+/// An expired value of up to this many bytes is not worth a write to discard it.
+const KEPT_SIZE_MAX: usize = 32;
+
 /// One version of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Sibling {
@@ -22,7 +27,7 @@ pub struct Sibling {
     pub dot: Dot,
     /// Orders it among concurrent writes.
     pub timestamp: Timestamp,
-    /// The value, or `None` for a delete.
+    /// The value, or `None` for a delete and for an expired value that has been discarded.
     pub value: Option<Bytes>,
     /// Expiry time in Unix milliseconds, or 0 for no expiry.
     pub expires_at_ms: u64,
@@ -36,6 +41,8 @@ pub struct VersionSet {
     context: VersionVector,
     /// Sorted by dot.
     siblings: Vec<Sibling>,
+    /// When the expiry time of a sibling was last changed. The latest change wins a merge.
+    renewals: BTreeMap<Dot, Timestamp>,
 }
 
 impl Sibling {
@@ -43,12 +50,22 @@ impl Sibling {
     pub fn value_at(&self, now_ms: u64) -> Option<&Bytes> {
         self.value.as_ref().filter(|_| self.expires_at_ms == 0 || now_ms < self.expires_at_ms)
     }
+
+    /// Returns whether this is a delete. Unlike an expired value, no renewal can apply to it.
+    pub fn is_delete(&self) -> bool {
+        self.value.is_none() && self.expires_at_ms == 0
+    }
+
+    fn discard_at_ms(&self) -> Option<u64> {
+        let is_large = self.value.as_ref().is_some_and(|value| KEPT_SIZE_MAX < value.len());
+        Some(self.expires_at_ms).filter(|ms| *ms != 0 && is_large)
+    }
 }
 
 impl VersionSet {
     /// Returns the set in which every version in `context` has been replaced.
     pub fn empty(context: VersionVector) -> VersionSet {
-        VersionSet { context, siblings: Vec::new() }
+        VersionSet { context, ..VersionSet::default() }
     }
 
     /// Returns the dots of all versions that this set has seen.
@@ -72,19 +89,60 @@ impl VersionSet {
     /// and the dot must be later than theirs.
     pub fn write(&mut self, replaced: &VersionVector, sibling: Sibling) {
         self.siblings.retain(|old| !replaced.contains(old.dot));
+        self.renewals.retain(|dot, _| !replaced.contains(*dot));
         self.context.join(replaced);
         self.context.insert(sibling.dot);
         self.siblings.push(sibling);
         self.siblings.sort_by_key(|sibling| sibling.dot);
     }
 
+    /// Changes the expiry time of the siblings that have a value at `now_ms`. They keep their dots and
+    /// timestamps, so a concurrent write that replaces them still does.
+    ///
+    /// The change is ordered at `timestamp`, or after the last change that this copy has seen.
+    pub fn renew(&mut self, now_ms: u64, expires_at_ms: u64, timestamp: Timestamp) {
+        for sibling in self.siblings.iter_mut().filter(|it| it.value_at(now_ms).is_some()) {
+            let renewed = self.renewals.entry(sibling.dot).or_default();
+            *renewed = timestamp.max(Timestamp(renewed.0.saturating_add(1)));
+            sibling.expires_at_ms = expires_at_ms;
+        }
+    }
+
+    /// Returns when a sibling's expiry time was last changed, if it ever was.
+    pub fn renewed_at(&self, dot: Dot) -> Option<Timestamp> {
+        self.renewals.get(&dot).copied()
+    }
+
+    /// Discards expired values, except very small ones. Their siblings stay.
+    pub fn discard_expired(&mut self, now_ms: u64) {
+        let is_due = |it: &&mut Sibling| it.discard_at_ms().is_some_and(|ms| ms <= now_ms);
+        self.siblings.iter_mut().filter(is_due).for_each(|sibling| sibling.value = None);
+    }
+
+    /// Returns the earliest time at which `discard_expired` changes the set.
+    pub fn next_discard_ms(&self) -> Option<u64> {
+        self.siblings.iter().filter_map(Sibling::discard_at_ms).min()
+    }
+
     /// Merges another replica's copy. This is commutative, associative and idempotent.
+    ///
+    /// A discarded value returns from a copy that still has it, because the replica that discarded
+    /// it may have missed a renewal or had a wrong clock.
     pub fn merge(&mut self, other: &VersionSet) {
-        let is_kept = |dot| other.siblings.binary_search_by_key(&dot, |it| it.dot).is_ok();
-        self.siblings.retain(|own| !other.context.contains(own.dot) || is_kept(own.dot));
-        let unseen = other.siblings.iter().filter(|it| !self.context.contains(it.dot));
-        self.siblings.extend(unseen.cloned());
-        self.siblings.sort_by_key(|sibling| sibling.dot);
+        self.siblings.retain(|it| !other.context.contains(it.dot) || other.find(it.dot).is_ok());
+        self.renewals.retain(|dot, _| !other.context.contains(*dot) || other.find(*dot).is_ok());
+        for theirs in &other.siblings {
+            match self.find(theirs.dot) {
+                Ok(index) if self.rank(&self.siblings[index]) < other.rank(theirs) => {
+                    self.siblings[index] = theirs.clone();
+                }
+                Err(index) if !self.context.contains(theirs.dot) => {
+                    self.siblings.insert(index, theirs.clone());
+                }
+                _ => continue,
+            }
+            self.renewals.extend(other.renewals.get_key_value(&theirs.dot));
+        }
         self.context.join(&other.context);
     }
 
@@ -93,5 +151,14 @@ impl VersionSet {
     pub fn without_values(mut self) -> VersionSet {
         self.siblings.iter_mut().filter_map(|it| it.value.as_mut()).for_each(Bytes::clear);
         self
+    }
+
+    fn find(&self, dot: Dot) -> Result<usize, usize> {
+        self.siblings.binary_search_by_key(&dot, |sibling| sibling.dot)
+    }
+
+    /// Orders the copies of one sibling.
+    fn rank(&self, sibling: &Sibling) -> (Option<Timestamp>, u64, bool) {
+        (self.renewed_at(sibling.dot), sibling.expires_at_ms, sibling.value.is_some())
     }
 }

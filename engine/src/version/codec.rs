@@ -3,15 +3,19 @@
 //! ```text
 //! dot      8 actor, v counter
 //! vector   v count, dots
-//! sibling  dot, 8 timestamp, v expiry time, v value size + 1 (0 for a delete), value
-//! set      1 format (1), vector, siblings to the end
+//! sibling  dot, 8 timestamp, v expiry time, v value size + 1 (0 for none), value
+//! set      1 format, vector, siblings to the end
 //! ```
+//!
+//! In format 2, each sibling is followed by `v` the timestamp of its renewal, or 0. A set without
+//! renewals has format 1.
 
 use bytes::{Buf, BufMut, Bytes};
 
 use super::{Dot, Sibling, Timestamp, VersionSet, VersionVector};
 
 const FORMAT: u8 = 1;
+const FORMAT_WITH_RENEWALS: u8 = 2;
 
 impl VersionVector {
     /// Appends the vector to `target`.
@@ -37,7 +41,8 @@ impl VersionSet {
     pub fn encode(&self, known: &VersionVector) -> Vec<u8> {
         let own: VersionVector = self.siblings.iter().map(|sibling| sibling.dot).collect();
         let rest = self.context.dots().filter(|dot| !known.contains(*dot) && !own.contains(*dot));
-        let mut target = vec![FORMAT];
+        let format = if self.renewals.is_empty() { FORMAT } else { FORMAT_WITH_RENEWALS };
+        let mut target = vec![format];
         rest.collect::<VersionVector>().encode(&mut target);
         for sibling in &self.siblings {
             put_dot(sibling.dot, &mut target);
@@ -45,13 +50,17 @@ impl VersionSet {
             put_number(sibling.expires_at_ms, &mut target);
             put_number(sibling.value.as_ref().map_or(0, |it| it.len() as u64 + 1), &mut target);
             target.extend_from_slice(sibling.value.as_deref().unwrap_or_default());
+            if format == FORMAT_WITH_RENEWALS {
+                put_number(self.renewed_at(sibling.dot).unwrap_or_default().0, &mut target);
+            }
         }
         target
     }
 
     /// Decodes a set and adds `known` to its context. Returns `None` if it is malformed.
     pub fn decode(mut source: Bytes, known: &VersionVector) -> Option<VersionSet> {
-        source.try_get_u8().ok().filter(|format| *format == FORMAT)?;
+        let format =
+            source.try_get_u8().ok().filter(|it| [FORMAT, FORMAT_WITH_RENEWALS].contains(it))?;
         let mut set = VersionSet::empty(VersionVector::decode(&mut source)?);
         set.context.join(known);
         while !source.is_empty() {
@@ -63,6 +72,11 @@ impl VersionSet {
                 Some(size) if (source.len() as u64) < size => return None,
                 size => size.map(|size| source.split_to(size as usize)),
             };
+            if format == FORMAT_WITH_RENEWALS
+                && let renewed @ 1.. = take_number(&mut source)?
+            {
+                set.renewals.insert(dot, Timestamp(renewed));
+            }
             set.context.insert(dot);
             set.siblings.push(Sibling { dot, timestamp, value, expires_at_ms });
         }

@@ -27,6 +27,8 @@ enum Step {
     Write { to: usize, read: usize, is_delete: bool },
     /// An earlier state of any replica arrives, perhaps late or for the second time.
     Deliver { to: usize, state: usize },
+    /// Like `Deliver`, after a change of that state's expiry times.
+    Renew { to: usize, state: usize },
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
@@ -34,19 +36,23 @@ fn steps() -> impl Strategy<Value = Vec<Step>> {
         .prop_map(|(to, read, is_delete)| Step::Write { to, read, is_delete });
     let deliver =
         (0..REPLICA_COUNT, any::<usize>()).prop_map(|(to, state)| Step::Deliver { to, state });
-    prop::collection::vec(prop_oneof![write, deliver], 1..24)
+    let renew =
+        (0..REPLICA_COUNT, any::<usize>()).prop_map(|(to, state)| Step::Renew { to, state });
+    prop::collection::vec(prop_oneof![write, deliver, renew], 1..24)
 }
 
 /// Returns every state that any replica has had.
 fn run(steps: &[Step]) -> Vec<Copy> {
     let (mut replicas, mut states) = (vec![Copy::default(); REPLICA_COUNT], vec![Copy::default()]);
     for (counter, step) in (1..).zip(steps) {
-        let (Step::Write { to, read: other, .. } | Step::Deliver { to, state: other }) = *step;
+        let (Step::Write { to, read: other, .. }
+        | Step::Deliver { to, state: other }
+        | Step::Renew { to, state: other }) = *step;
         let (own, other) = (&mut replicas[to], &states[other % states.len()]);
         own.history.seen.extend(&other.history.seen);
         if let Step::Write { is_delete, .. } = *step {
             let dot = Dot { actor: to as u64, counter };
-            let value = (!is_delete).then(|| Bytes::from(counter.to_string()));
+            let value = (!is_delete).then(|| Bytes::from(format!("{counter:40}")));
             let timestamp = Timestamp(counter % 3);
             own.set.write(
                 other.set.context(),
@@ -55,7 +61,12 @@ fn run(steps: &[Step]) -> Vec<Copy> {
             own.history.replaced.extend(&other.history.seen);
             own.history.seen.insert(dot);
         } else {
-            own.set.merge(&other.set);
+            let mut received = other.set.clone();
+            if matches!(step, Step::Renew { .. }) {
+                received.renew(0, (counter % 5) << 22, Timestamp(counter % 3));
+            }
+            own.set.merge(&received);
+            own.set.discard_expired(counter << 19);
             own.history.replaced.extend(&other.history.replaced);
         }
         states.push(own.clone());
@@ -101,8 +112,8 @@ proptest! {
     }
 
     #[test]
-    fn decoding_keeps_the_invariant_for_any_bytes(tail in prop::collection::vec(0..3_u8, 0..60)) {
-        let bytes = Bytes::from([&[1], &tail[..]].concat());
+    fn decoding_keeps_the_invariant_for_any_bytes(tail in prop::collection::vec(0..3_u8, 0..60), format in 1..3_u8) {
+        let bytes = Bytes::from([&[format], &tail[..]].concat());
         if let Some(set) = VersionSet::decode(bytes, &VersionVector::default()) {
             prop_assert!(set.siblings().iter().all(|sibling| set.context().contains(sibling.dot)));
             prop_assert!(set.siblings().is_sorted_by(|one, other| one.dot < other.dot));
@@ -122,6 +133,26 @@ fn the_encoding_of_a_key_without_siblings_is_fixed() {
     let wanted = b"\x01\0\x03\0\0\0\0\0\0\0\x80\x80\x40\x04\0\0\0\0\0\0\0\0\x02v";
     assert_eq!(set.encode(&known), wanted);
     assert_eq!(VersionSet::decode(Bytes::from_static(&wanted[..wanted.len() - 1]), &known), None);
+}
+
+#[test]
+fn a_renewal_outlives_a_discard_but_not_a_delete() {
+    let (mut first, dot) = (VersionSet::default(), Dot { actor: 1, counter: 1 });
+    let value = Some(Bytes::from(vec![7; 100]));
+    let sibling = Sibling { dot, timestamp: Timestamp(1), value, expires_at_ms: 10 };
+    first.write(&VersionVector::default(), sibling.clone());
+    let [mut renewed, mut discarded, mut deleted] = [(); 3].map(|()| first.clone());
+    renewed.renew(9, 20, Timestamp(9));
+    discarded.discard_expired(10);
+    let dot = Dot { actor: 2, counter: 1 };
+    deleted.write(first.context(), Sibling { dot, value: None, expires_at_ms: 0, ..sibling });
+
+    assert_eq!(discarded.siblings()[0].value, None);
+    assert!(merged(&discarded, &renewed).siblings()[0].value_at(19).is_some());
+    assert_eq!(merged(&renewed, &deleted), deleted);
+    let mut shortened = renewed.clone();
+    shortened.renew(9, 15, Timestamp(2));
+    assert_eq!(merged(&renewed, &shortened), shortened, "a later change wins on a slow clock too");
 }
 
 #[test]
