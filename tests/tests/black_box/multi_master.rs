@@ -6,6 +6,9 @@ use crate::cluster::{Cluster, wait_until};
 use crate::partition::ProxiedCluster;
 use crate::resp::{Reply, Resp};
 
+mod limits;
+mod ttls;
+
 const KEY_COUNT: usize = 200;
 const FAR_FUTURE_MS: i64 = 4_000_000_000_000;
 
@@ -53,6 +56,13 @@ fn assert_error(client: &mut Resp, command: &str, expected: &[&str]) {
     let is_expected =
         matches!(&reply, Reply::Error(text) if expected.iter().all(|it| text.contains(it)));
     assert!(is_expected, "{:.60}: {reply:?} lacks {expected:?}", command);
+}
+
+/// Returns a numeric field of `INFO`.
+fn figure(client: &mut Resp, name: &str) -> u64 {
+    let Reply::Bulk(info) = client.ask("INFO") else { panic!("INFO fails") };
+    let info = String::from_utf8(info).unwrap();
+    info.lines().find_map(|it| it.strip_prefix(name)?.strip_prefix(':')).unwrap().parse().unwrap()
 }
 
 /// Sends one command for each key, with the key in place of `{}`.
@@ -209,18 +219,18 @@ fn write_siblings(cluster: &ProxiedCluster) {
     assert_eq!(sessions.ask("PERSIST lasting"), Reply::Integer(1));
 }
 
-fn check_siblings(cluster: &ProxiedCluster) {
-    let mut client = connect(cluster.port_of(2), "carts", "quorum");
+fn check_siblings(port: u16) {
+    let mut client = connect(port, "carts", "quorum");
     assert_has_all_keys(&mut client);
     assert_eq!(vget(&mut client, "cart").1, ["new", "old"]);
     assert_eq!(client.ask("PEXPIRETIME cart"), Reply::Integer(FAR_FUTURE_MS));
     assert_eq!(vget(&mut client, "large").1.len(), 2);
-    let mut sessions = connect(cluster.port_of(2), "sessions", "quorum");
+    let mut sessions = connect(port, "sessions", "quorum");
     assert_eq!(sessions.ask("TTL lasting"), Reply::Integer(-1));
 }
 
 #[test]
-fn a_backup_restores_settings_siblings_and_ttls() {
+fn a_backup_and_an_export_restore_settings_siblings_and_ttls() {
     let temp = TempDir::new();
     let file = temp.path.join("backup").display().to_string();
     let mut cluster = ProxiedCluster::start(&temp.path);
@@ -237,7 +247,7 @@ fn a_backup_restores_settings_siblings_and_ttls() {
     for flag in ["", " --merge", " --replace"] {
         let report = cli(0, port, &format!("snapshot restore {file}{flag}"));
         assert!(report.contains("203 of 203 keys") && !report.contains("warning"), "{report}");
-        check_siblings(&cluster);
+        check_siblings(cluster.port_of(2));
     }
     assert_eq!(cli(0, port, "keyspace list"), settings);
     let mut client = connect(port, "carts", "all");
@@ -245,10 +255,18 @@ fn a_backup_restores_settings_siblings_and_ttls() {
     cli(0, port, &format!("snapshot restore {file} --merge"));
     assert_eq!(vget(&mut client, "cart").1, ["changed"]);
     cli(0, port, &format!("snapshot restore {file} --replace"));
-    check_siblings(&cluster);
+    check_siblings(cluster.port_of(2));
 
+    cli(0, port, "repair");
     cluster.kill_node(1);
     let dir = cluster.data_dir(1);
     let report = exits_with(0, run(&["export", dir.to_str().unwrap(), "--to", &file, "--force"]));
-    assert!(report.contains("multi-master keyspace `carts` are not exported"), "{report}");
+    assert!(report.contains("203 keys") && !report.contains("no complete copy"), "{report}");
+    drop(cluster);
+    let single = Cluster::start(&temp.path.join("single"), 1);
+    cli(0, single.port, &format!("snapshot restore {file}"));
+    check_siblings(single.port);
+    let mut client = connect(single.port, "carts", "one");
+    assert_error(&mut client, "VSET large more -", &["limited to"]);
+    assert_eq!(client.ask("DEL large"), Reply::Integer(1));
 }

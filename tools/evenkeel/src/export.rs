@@ -53,7 +53,8 @@ struct Report {
     file_bytes: u64,
     node: String,
     keys: u64,
-    /// The shards of `default`, followed by those of the other Paxos keyspaces.
+    /// The shards of `default`, followed by those of the other keyspaces. A multi-master keyspace
+    /// counts as one shard.
     shards: Vec<Shard>,
     /// Everything that may be missing or outdated, one sentence each.
     warnings: Vec<String>,
@@ -110,8 +111,9 @@ async fn write_backup(
     let mut streams = vec![(DEFAULT_NAME, KeyspaceId(0), log.shard_count)];
     for keyspace in manifest.with_keys() {
         let entry = entries.iter().find(|entry| entry.name == keyspace.name);
-        let id = entry.expect("the manifest was made from the entries").id;
-        streams.push((&keyspace.name, id, keyspace.shards.into()));
+        let entry = entry.expect("the manifest was made from the entries");
+        let shard_count = if entry.mode == Mode::MultiMaster { 1 } else { keyspace.shards.into() };
+        streams.push((&keyspace.name, entry.id, shard_count));
     }
     let mut header = Header {
         id: manifest.id,
@@ -130,8 +132,7 @@ async fn write_backup(
     }
     let (file, file_bytes) = (target.path().display().to_string(), target.finish()?);
     let keys = shards.iter().map(|shard| shard.keys).sum();
-    let mut warnings = warnings::list(&log, &found);
-    warnings.extend(warnings::skipped_keyspaces(&entries));
+    let warnings = warnings::list(&log, &found);
     Ok(Report { file, file_bytes, node: log.identity.name, keys, shards, warnings, encryption_key })
 }
 
@@ -182,7 +183,7 @@ fn definition(entry: &KeyspaceEntry) -> Keyspace {
     Keyspace {
         name: entry.name.clone(),
         number: entry.number,
-        has_keys: entry.mode == Mode::Paxos,
+        has_keys: entry.mode.is_durable(),
         replication: entry.mode.name().to_owned(),
         replicas: entry.replicas,
         shards: entry.shards.len() as u16,

@@ -36,8 +36,10 @@ mod tests;
 pub const VERSION_FIRST: u32 = 1;
 /// The cluster version that adds the catalog.
 pub const VERSION_KEYSPACES: u32 = 2;
+/// The cluster version that adds renewals to the records of multi-master keyspaces.
+pub const VERSION_RENEWALS: u32 = 3;
 /// The highest cluster version that this release supports.
-pub const VERSION_SUPPORTED: u32 = VERSION_KEYSPACES;
+pub const VERSION_SUPPORTED: u32 = VERSION_RENEWALS;
 
 /// The lowest keyspace number in the catalog. The built-in keyspaces have the lower ones.
 pub const NUMBER_MIN: u8 = 2;

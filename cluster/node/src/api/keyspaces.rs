@@ -17,6 +17,9 @@ pub mod keyspace_limits {
         DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, SHARD_COUNT_MAX, VERSION_KEYSPACES,
     };
     pub use evenkeel_core::placement::{VOTER_COUNT_MAX, VOTER_COUNT_WANTED};
+
+    /// Maximum size of a value in a multi-master keyspace, in bytes.
+    pub const MULTI_MASTER_VALUE_SIZE_MAX: usize = 120 * 1024;
 }
 
 /// A change to the keyspaces of a cluster.

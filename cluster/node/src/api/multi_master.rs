@@ -25,6 +25,9 @@ pub enum VersionedCommand {
         /// When the value expires. `None` selects the keyspace's default TTL.
         expiry: Option<VersionedExpiry>,
     },
+    /// `VSET` or `VDEL` with `RESTORE`: writes a sibling of a backup. Neither the default TTL nor the
+    /// limits on one node's siblings apply.
+    Restore(Box<VersionedCommand>),
     /// `VDEL`: deletes the siblings that `context` covers.
     Delete {
         /// The key.

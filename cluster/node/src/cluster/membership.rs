@@ -14,6 +14,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::catalog::Mode;
 use evenkeel_core::placement::{MapCommand, PlacementMap};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::messages::{Join, JoinReply};
@@ -21,7 +22,7 @@ use evenkeel_wire::peer::messages::{Join, JoinReply};
 use crate::command::Task;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::diagnostics::conditions::{ConditionKind, Finding};
+use crate::diagnostics::conditions::{ConditionKind, Finding, quoted};
 use crate::diagnostics::recent::RecentEvents;
 use crate::placement::{KnownMembers, Placement};
 use crate::replication::Groups;
@@ -94,12 +95,10 @@ impl Membership {
             self.propose_admission(join);
         }
         let map = self.placement.map();
-        let refused = match map.only_copies(&join.name) {
-            _ if join.node == 0 && was_seen => REFUSED_AS_KNOWN.to_string(),
-            count if join.node != 0 && count != 0 => {
-                format!("{count} shards had their only replica on the lost disk of `{}`", join.name)
-            }
-            _ => String::new(),
+        let refused = match join.node {
+            0 if was_seen => REFUSED_AS_KNOWN.to_string(),
+            0 => String::new(),
+            _ => describe_lost_copies(&map, &join.name).unwrap_or_default(),
         };
         JoinReply {
             id: join.id,
@@ -215,13 +214,39 @@ fn join_obstacle(map: &PlacementMap, name: &str, replica: ReplicaId) -> Option<S
     if replica == ReplicaId(0) || map.node(replica).is_some() {
         return None;
     }
-    Some(match map.only_copies(name) {
-        0 => ADMISSION_NEEDS_QUORUM.to_owned(),
-        count => format!(
-            "{count} shards had their only replica on its lost disk; start it on its own data \
-             directory, or restore a backup into a new cluster"
-        ),
-    })
+    Some(describe_lost_copies(map, name).unwrap_or_else(|| ADMISSION_NEEDS_QUORUM.to_owned()))
+}
+
+/// If a node has the only replica of some shards, names their keyspaces and the ways to continue. The
+/// node is not admitted by itself, because its disk may only be unmounted.
+fn describe_lost_copies(map: &PlacementMap, name: &str) -> Option<String> {
+    let (only, count) = ([map.node_named(name)?.replica], map.only_copies(name));
+    if count == 0 {
+        return None;
+    }
+    let mut lost: Vec<(&str, Option<String>)> = Vec::new();
+    if map.shards().iter().any(|shard| shard.voters.voters == only) {
+        lost.push(("default", None));
+    }
+    for entry in map.catalog().keyspaces().iter().filter(|entry| entry.mode.is_durable()) {
+        if entry.shards.iter().any(|shard| shard.replicas.voters == only) {
+            let command = match entry.mode {
+                Mode::MultiMaster => format!("evenkeel keyspace alter {} --replicas 2", entry.name),
+                _ => format!("evenkeel keyspace drop {}", entry.name),
+            };
+            lost.push((&entry.name, Some(command).filter(|_| !entry.is_system())));
+        }
+    }
+    let remedy = match lost.iter().map(|(_, command)| command.as_ref()).collect::<Option<Vec<_>>>()
+    {
+        Some(commands) => format!("accept the loss with {}", quoted(commands.into_iter())),
+        None => "restore a backup into a new cluster".to_owned(),
+    };
+    Some(format!(
+        "{count} shards of {} had their only replica on the lost disk of `{name}`; start it on its \
+         own data directory, or {remedy}",
+        quoted(lost.iter().map(|(keyspace, _)| keyspace))
+    ))
 }
 
 /// Returns the map command that admits a joining node, or `None` if it is already a member or may

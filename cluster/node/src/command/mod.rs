@@ -27,7 +27,7 @@ use crate::diagnostics::observe::digest;
 
 pub(crate) use self::reply_size::{VALUE_COUNT_SAFE, check_transaction_reply_size, returns_values};
 pub(crate) use self::request::{
-    Request, Task, Unserved, VALUE_LOST_ERROR, is_capacity_error, is_token_query,
+    Request, Task, Unserved, VALUE_LOST_ERROR, WriteClass, is_capacity_error, is_token_query,
 };
 
 mod keys;

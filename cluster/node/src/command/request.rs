@@ -29,6 +29,21 @@ pub(crate) struct Request {
     /// lose its position. This write must then be logged even if it changes nothing. Otherwise it
     /// would be answered while the earlier write could still be evaluated again, on a newer state.
     pub(crate) has_earlier_write: bool,
+    /// How the request's puts are admitted. It is not sent to other nodes.
+    pub(crate) put_class: WriteClass,
+}
+
+/// Decides when a write is refused. As the log fills up, the classes are refused in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WriteClass {
+    /// A client's new value. Only this class is refused for lack of memory.
+    Put,
+    /// A copy of a value that another multi-master replica has accepted.
+    Copy,
+    /// A multi-master tombstone that is larger than what it replaces.
+    Tombstone,
+    /// A delete, or another write that frees space.
+    Delete,
 }
 
 /// The operation that a request asks for.
@@ -97,7 +112,14 @@ pub(crate) enum Unserved {
 impl Request {
     /// Creates a request without a request id.
     pub(crate) fn new(group: u32, task: Task) -> Request {
-        Request { group, task, request_id: None, is_retry: false, has_earlier_write: false }
+        Request {
+            group,
+            task,
+            request_id: None,
+            is_retry: false,
+            has_earlier_write: false,
+            put_class: WriteClass::Put,
+        }
     }
 
     /// Returns whether the task is a write, which needs a request id.

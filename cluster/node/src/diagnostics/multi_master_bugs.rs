@@ -22,6 +22,16 @@ pub enum MultiMasterBug {
     MerkleLeafMissed = 1 << 5,
     /// During a move only the new replicas count, and the move ends without copying.
     NewLayoutOnly = 1 << 6,
+    /// A change of the TTL writes the value again, as a new version.
+    RenewalRewritesValue = 1 << 7,
+    /// A tombstone needs as much free space as a new value.
+    TombstoneRefusedWhenFull = 1 << 8,
+    /// An expired key is purged although another replica may have renewed it.
+    RenewedKeyPurged = 1 << 9,
+    /// The floor never covers the last writes of a lost replica.
+    LostActorNotRetired = 1 << 10,
+    /// The oldest of the concurrent versions wins.
+    OldestSiblingWins = 1 << 11,
 }
 
 impl MultiMasterBug {
@@ -34,6 +44,11 @@ impl MultiMasterBug {
         (MultiMasterBug::NoWriteBack, "node/no-write-back"),
         (MultiMasterBug::MerkleLeafMissed, "node/merkle-leaf-missed"),
         (MultiMasterBug::NewLayoutOnly, "node/new-layout-only"),
+        (MultiMasterBug::RenewalRewritesValue, "node/renewal-rewrites-value"),
+        (MultiMasterBug::TombstoneRefusedWhenFull, "node/tombstone-refused-when-full"),
+        (MultiMasterBug::RenewedKeyPurged, "node/renewed-key-purged"),
+        (MultiMasterBug::LostActorNotRetired, "node/lost-actor-not-retired"),
+        (MultiMasterBug::OldestSiblingWins, "node/oldest-sibling-wins"),
     ];
 
     /// Returns whether this bug is active. Compiles to `false` without the feature `planted-bugs`.

@@ -21,7 +21,7 @@ use super::commands::partial;
 use super::coordinator::Call;
 use super::replica::{HASH_BITS, position, yield_at};
 use super::serve::LISTED_COUNT_MAX;
-use super::{MultiMaster, Result, decode_vector, encode_vector, malformed};
+use super::{MultiMaster, Result, decode_vector, encode_vector, is_deleted, malformed};
 use crate::cache::no_key_range_error;
 use crate::command::scan::{self, Filter};
 use crate::pipeline::PipelineOrder;
@@ -31,7 +31,8 @@ use crate::state_machine::invalid_cursor;
 /// The position after the last key.
 const END: u64 = (SLOT_COUNT as u64) << HASH_BITS;
 
-/// Some keys with their versions, and the position at which they end.
+/// Some keys with their versions, and the position at which they end. It omits a key if every listing
+/// has seen its delete.
 type Page = (BTreeMap<Bytes, VersionSet>, u64);
 
 impl MultiMaster {
@@ -124,7 +125,6 @@ impl MultiMaster {
             let failed = |error| if has_written { partial(error) } else { error };
             let page;
             (page, start) = self.page(call, start..END, u64::MAX).await.map_err(failed)?;
-            let has_value = |it: &VersionSet| it.siblings().iter().any(|it| it.value.is_some());
             let delete = |(key, versions): (Bytes, VersionSet)| Write {
                 key,
                 context: encode_vector(versions.context()),
@@ -132,8 +132,7 @@ impl MultiMaster {
                 after: versions.latest().map_or(0, |sibling| sibling.timestamp.0),
                 ..Write::default()
             };
-            let writes: Vec<Write> =
-                page.into_iter().filter(|it| has_value(&it.1)).map(delete).collect();
+            let writes: Vec<Write> = page.into_iter().map(delete).collect();
             let is_empty = writes.is_empty();
             self.write_all(call, writes).await.map_err(failed)?;
             has_written |= !is_empty;
@@ -176,15 +175,21 @@ impl MultiMaster {
             self.query(call, (start >> HASH_BITS) as u16, Operation::List(list)).await?;
         let end = answers.iter().map(|(_, list)| list.end).min().filter(|end| start < *end);
         let end = end.ok_or_else(malformed)?;
-        let all_keys =
-            answers.iter().flat_map(|(_, list)| &list.keys).filter(|key| position(key) < end);
-        let mut page: BTreeMap<_, _> =
-            all_keys.map(|key| (key.clone(), VersionSet::default())).collect();
+        let mut copies = Vec::new();
         for (_, list) in &answers {
             let absent = VersionSet::empty(decode_vector(&list.versions)?);
-            let sets: BTreeMap<&Bytes, VersionSet> = listed(list)?.collect();
-            page.iter_mut().for_each(|(key, it)| it.merge(sets.get(key).unwrap_or(&absent)));
+            copies.push((BTreeMap::from_iter(listed(list)?), absent));
         }
+        let keys = answers.iter().flat_map(|(_, list)| &list.keys).filter(|it| position(it) < end);
+        let mut page = BTreeMap::from_iter(keys.map(|key| (key.clone(), VersionSet::default())));
+        page.retain(|key, merged| {
+            let mut all = copies.iter().map(|(sets, absent)| sets.get(key).unwrap_or(absent));
+            all.clone().for_each(|copy| merged.merge(copy));
+            let has_seen = |copy: &VersionSet| {
+                merged.siblings().iter().all(|it| copy.context().contains(it.dot))
+            };
+            !all.all(|copy| is_deleted(copy) && has_seen(copy))
+        });
         Ok((page, end))
     }
 }

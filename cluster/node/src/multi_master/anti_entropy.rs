@@ -3,8 +3,8 @@
 //! The exchange compares their Merkle trees, lists the keys below the leaves that differ, and merges
 //! the keys whose siblings differ in both directions.
 //!
-//! **Invariant.** A replica adopts the floor that the other had at the start, and only after the whole
-//! exchange has succeeded and neither has lost data in the meantime.
+//! **Invariant.** A replica adopts the floor that the other had at the start, and only after it has
+//! stored every key that differed and neither has lost data in the meantime.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -14,10 +14,11 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_engine::version::{VersionSet, VersionVector};
-use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::peer::multi_master::{
     Advance, Hashes, List, Merge, Operation, Request, Response,
 };
+use tokio::sync::Semaphore;
 
 use super::layout::Layout;
 use super::replica::{position, positions};
@@ -30,14 +31,31 @@ use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 const FANOUT: u16 = 128;
 /// Number of keys that are merged at one time. Their values must fit in a peer's send queue.
 const WINDOW: usize = 32;
+/// Number of ranges of hash slots that are compared at one time.
+const RANGE_WINDOW: usize = 16;
 
 /// The result of a complete exchange.
 pub(super) struct Exchanged {
     pub(super) report: RepairReport,
     /// The peer's floor at the start.
     pub(super) floor: VersionVector,
+    pub(super) actor: u64,
     /// Whether the peer has every write that it has acknowledged.
     pub(super) is_complete: bool,
+}
+
+/// The result of one exchange with each other replica of a shard.
+#[derive(Default)]
+pub(super) struct Pass {
+    pub(super) report: RepairReport,
+    /// The wall time at the start.
+    pub(super) began_ms: u64,
+    /// The replicas that took part, including this node, and those of them that have lost no data.
+    pub(super) reached: Vec<ReplicaId>,
+    pub(super) complete: Vec<ReplicaId>,
+    /// The actor and the floor of each replica that took part.
+    pub(super) floors: BTreeMap<u64, VersionVector>,
+    pub(super) error: Option<RequestError>,
 }
 
 struct Exchange {
@@ -47,6 +65,10 @@ struct Exchange {
     sides: [ReplicaId; 2],
     actors: [Cell<Option<u64>>; 2],
     report: Cell<RepairReport>,
+    merges: Semaphore,
+    /// Why each side could not store a key. The exchange goes on, because a full replica needs the
+    /// deletes that it has missed, and fails at the end.
+    refusals: [Cell<Option<RequestError>>; 2],
 }
 
 const OWN: usize = 0;
@@ -58,22 +80,31 @@ impl MultiMaster {
         layout: &Layout,
         peer: ReplicaId,
     ) -> Result<Exchanged> {
+        if !self.is_reachable(peer) {
+            return Err(self.not_reachable(peer));
+        }
         let exchange = Rc::new(Exchange {
             node: Rc::clone(self),
             layout: layout.clone(),
             sides: [self.context.replica(), peer],
             actors: Default::default(),
             report: Cell::default(),
+            merges: Semaphore::new(WINDOW),
+            refusals: Default::default(),
         });
         let [own, theirs] = exchange.ask_both(hashes(&layout.slots, FANOUT)).await?;
         for inner in differing(&layout.slots, FANOUT, &own, &theirs)? {
             let [own, theirs] = exchange.ask_both(hashes(&inner, 1)).await?;
-            for slots in differing(&inner, 1, &own, &theirs)? {
-                if !(slots.start % 4 == 0 && MultiMasterBug::MerkleLeafMissed.is_planted()) {
-                    exchange.merge_range(positions(&slots)).await?;
-                }
+            let mut ranges = differing(&inner, 1, &own, &theirs)?;
+            ranges
+                .retain(|it| !(it.start % 4 == 0 && MultiMasterBug::MerkleLeafMissed.is_planted()));
+            for ranges in ranges.chunks(RANGE_WINDOW) {
+                let merges =
+                    ranges.iter().map(|it| Rc::clone(&exchange).merge_range(positions(it)));
+                join_all(merges).await.into_iter().collect::<Result<()>>()?;
             }
         }
+        let [own_refusal, peer_refusal] = exchange.refusals.each_ref().map(Cell::take);
         let floor = decode_vector(&theirs.versions)?;
         if own.versions != theirs.versions {
             // Each response also shows that its sender has lost no data since the start.
@@ -81,15 +112,22 @@ impl MultiMaster {
             let advance = |to: &Response, from: &Response| {
                 Operation::Advance(Advance { floor: from.versions.clone(), actor: to.actor })
             };
-            exchange.ask(PEER, advance(&theirs, &own)).await?;
-            exchange.ask(OWN, advance(&own, &theirs)).await?;
+            if peer_refusal.is_none() {
+                exchange.ask(PEER, advance(&theirs, &own)).await?;
+            }
+            if own_refusal.is_none() {
+                exchange.ask(OWN, advance(&own, &theirs)).await?;
+            }
+        }
+        if let Some(refusal) = own_refusal.or(peer_refusal) {
+            return Err(refusal);
         }
         let report = exchange.report.get();
         self.count(|counters| {
             counters.repair_rounds += 1;
             counters.keys_repaired += report.keys_sent + report.keys_received;
         });
-        Ok(Exchanged { report, floor, is_complete: !theirs.is_incomplete })
+        Ok(Exchanged { report, floor, actor: theirs.actor, is_complete: !theirs.is_incomplete })
     }
 }
 
@@ -108,12 +146,25 @@ impl Exchange {
         Ok(response)
     }
 
+    /// Like `ask`, for a merge. Returns `None` if that side cannot store the result.
+    async fn offer(&self, side: usize, merge: Operation) -> Result<Option<Response>> {
+        match self.ask(side, merge).await {
+            Err(error)
+                if error.kind().is_out_of_capacity() || error.kind() == ErrorKind::Rejected =>
+            {
+                self.refusals[side].set(Some(error));
+                Ok(None)
+            }
+            result => result.map(Some),
+        }
+    }
+
     async fn ask_both(&self, operation: Operation) -> Result<[Response; 2]> {
         let theirs = self.ask(PEER, operation.clone()).await?;
         Ok([self.ask(OWN, operation).await?, theirs])
     }
 
-    async fn merge_range(self: &Rc<Self>, Range { mut start, end }: Range<u64>) -> Result<()> {
+    async fn merge_range(self: Rc<Self>, Range { mut start, end }: Range<u64>) -> Result<()> {
         while start < end {
             let list = Operation::List(List { start, end, count: LISTED_COUNT_MAX });
             let lists = self.ask_both(list).await?;
@@ -129,7 +180,7 @@ impl Exchange {
             let keys: Vec<Bytes> =
                 digests.into_iter().filter(|it| it.1 != 0).map(|it| it.0).collect();
             for keys in keys.chunks(WINDOW) {
-                let merges = keys.iter().map(|key| Rc::clone(self).merge_key(key.clone()));
+                let merges = keys.iter().map(|key| Rc::clone(&self).merge_key(key.clone()));
                 join_all(merges).await.into_iter().collect::<Result<()>>()?;
             }
         }
@@ -137,15 +188,19 @@ impl Exchange {
     }
 
     async fn merge_key(self: Rc<Self>, key: Bytes) -> Result<()> {
+        let _permit = self.merges.acquire().await;
         let merge = |versions, returns_newer| {
             Operation::Merge(Merge { key: key.clone(), versions, returns_newer })
         };
         let own = self.ask(OWN, Operation::Read(key.clone())).await?.versions;
-        let newer = self.ask(PEER, merge(own, true)).await?.versions;
+        let newer = match self.offer(PEER, merge(own, true)).await? {
+            Some(response) => response.versions,
+            None => self.ask(PEER, Operation::Read(key.clone())).await?.versions,
+        };
         if newer.is_empty() {
             self.count(|report| report.keys_sent += 1);
         } else {
-            self.ask(OWN, merge(newer, false)).await?;
+            self.offer(OWN, merge(newer, false)).await?;
             self.count(|report| report.keys_received += 1);
         }
         Ok(())
@@ -165,7 +220,7 @@ pub(super) fn listed(list: &Response) -> Result<impl Iterator<Item = (&Bytes, Ve
     Ok(list.keys.iter().zip(sets.collect::<Option<Vec<_>>>().ok_or_else(malformed)?))
 }
 
-fn hashes(slots: &Range<u16>, width: u16) -> Operation {
+pub(super) fn hashes(slots: &Range<u16>, width: u16) -> Operation {
     let (start, end, width) = (slots.start.into(), slots.end.into(), width.into());
     Operation::Hashes(Hashes { start, end, width })
 }

@@ -1,11 +1,12 @@
 //! Runs the ordinary data commands: reads their keys, evaluates the command on the latest sibling of
-//! each, and writes new versions that replace what was read. Keys are independent of each other.
+//! each, and writes new versions that replace what was read. A change of the TTL alone renews what was
+//! read. Keys are independent of each other.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::{Consistency, KeyspaceId};
+use evenkeel_core::placement::catalog::{Consistency, KeyspaceId, VERSION_RENEWALS};
 use evenkeel_core::placement::slots;
 use evenkeel_engine::version::VersionSet;
 use evenkeel_wire::arguments::Arguments;
@@ -16,10 +17,12 @@ use evenkeel_wire::reply::Reply;
 
 use super::coordinator::Call;
 use super::{
-    MultiMaster, RESERVED_PREFIX, Result, WRITTEN_BYTES_MAX, dropped, encode_vector, join_all,
+    MultiMaster, RESERVED_PREFIX, Result, WRITTEN_BYTES_MAX, dropped, encode_vector, is_deleted,
+    join_all,
 };
 use crate::api::Execution;
 use crate::command::{self, Access, REPLY_SIZE_MAX, Seen, View};
+use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 
 /// Number of keys of one command that are read or written at one time.
@@ -33,7 +36,12 @@ struct Versions {
 
 impl View for Versions {
     fn get(&self, key: &[u8]) -> Seen<'_> {
-        let latest = self.by_key.get(key).and_then(VersionSet::latest);
+        let latest = self.by_key.get(key).and_then(|versions| match versions.siblings() {
+            all @ [_, _, ..] if MultiMasterBug::OldestSiblingWins.is_planted() => {
+                all.iter().min_by_key(|sibling| sibling.timestamp)
+            }
+            _ => versions.latest(),
+        });
         match latest.and_then(|it| Some((it.value.as_ref()?, it.expires_at_ms))) {
             Some((value, expires_at_ms)) => Seen::Present { version: 1, expires_at_ms, value },
             None => Seen::Absent,
@@ -142,12 +150,13 @@ impl MultiMaster {
             Command::Set { options, .. } => options.expiry != Expiry::Keep,
             _ => matches!(command, Command::MSet { .. }),
         };
+        let is_replaced = is_blind || matches!(command, Command::Del { .. });
         let default_ttl_ms = self.default_ttl_ms(call.keyspace);
         let mut view = Versions { by_key: BTreeMap::new(), default_ttl_ms };
         if !(is_blind && call.level == Consistency::One) {
             let keeps_values =
                 command::returns_values(command) || command::keys(command).count() == 1;
-            view.by_key = self.read_all(call, command, !is_blind, keeps_values).await?;
+            view.by_key = self.read_all(call, command, is_replaced, keeps_values).await?;
         }
         let now_ms = self.now_ms();
         let command::Outcome::Done { reply, writes, .. } =
@@ -155,9 +164,22 @@ impl MultiMaster {
         else {
             unreachable!("the view has all values");
         };
+        if command::access(command) == Access::Read {
+            view.by_key.values().for_each(|it| self.count_read(call.keyspace, it, now_ms));
+        }
+        let changes_only_ttl = matches!(
+            command,
+            Command::Expire { .. } | Command::Persist { .. } | Command::GetEx { .. }
+        );
         let mut changes: BTreeMap<&[u8], (Option<Bytes>, u64)> = BTreeMap::new();
         for write in writes {
             match write {
+                command::Write::Put { expires_at_ms, .. }
+                    if changes_only_ttl && self.has_renewals() =>
+                {
+                    let read = view.by_key.pop_first().expect("the command has one key");
+                    return self.renew(call, read, now_ms, expires_at_ms).await.map(|()| reply);
+                }
                 command::Write::Put { key, value, expires_at_ms } => {
                     check(key, value.len())?;
                     changes.insert(key, (Some(Bytes::copy_from_slice(&value)), expires_at_ms))
@@ -167,14 +189,8 @@ impl MultiMaster {
         }
         // `DEL` also covers values that a later delete hides, and `SET` with a past expiry time
         // replaces a value that it has not read.
-        let has_value = |key: &[u8]| {
-            view.by_key
-                .get(key)
-                .is_none_or(|it| it.siblings().iter().any(|it| it.value_at(now_ms).is_some()))
-        };
-        let is_delete = matches!(command, Command::Del { .. });
-        for key in command::keys(command).filter(|_| (is_delete || is_blind) && !reply.is_error()) {
-            if has_value(key) {
+        for key in command::keys(command).filter(|_| is_replaced && !reply.is_error()) {
+            if !view.by_key.get(key).is_some_and(is_deleted) {
                 changes.entry(key).or_insert((None, 0));
             }
         }
@@ -185,7 +201,7 @@ impl MultiMaster {
                 value,
                 expires_at_ms,
                 context: encode_vector(read.context()),
-                replaces_all: is_blind || is_delete,
+                replaces_all: !changes_only_ttl,
                 after: read.latest().map_or(0, |sibling| sibling.timestamp.0),
             }
         };
@@ -193,18 +209,29 @@ impl MultiMaster {
         Ok(reply)
     }
 
+    pub(super) fn count_read(&self, keyspace: KeyspaceId, versions: &VersionSet, now_ms: u64) {
+        if let Some(replica) = self.replica(keyspace) {
+            replica.count_read(versions.latest().is_some_and(|it| it.value_at(now_ms).is_some()));
+        }
+    }
+
+    /// Below `VERSION_RENEWALS`, a change of the TTL has to write the value as a new version.
+    fn has_renewals(&self) -> bool {
+        VERSION_RENEWALS <= self.placement.map().catalog().version()
+            && !MultiMasterBug::RenewalRewritesValue.is_planted()
+    }
+
     async fn read_all(
         self: &Rc<Self>,
         call: Call,
         command: &Command<'_>,
-        writes_back: bool,
+        is_replaced: bool,
         keeps_values: bool,
     ) -> Result<BTreeMap<Bytes, VersionSet>> {
         let keys: Vec<Bytes> = command::keys(command).map(Bytes::copy_from_slice).collect();
         let (mut by_key, mut size) = (BTreeMap::new(), 0);
         for keys in keys.chunks(WINDOW) {
-            let call = Call { deadline_us: self.deadline_us(), ..call };
-            let reads = keys.iter().map(|key| Rc::clone(self).read(call, key.clone(), writes_back));
+            let reads = keys.iter().map(|key| Rc::clone(self).read(call, key.clone(), is_replaced));
             for (key, versions) in keys.iter().zip(join_all(reads).await) {
                 let versions = if keeps_values { versions? } else { versions?.without_values() };
                 size += versions
@@ -227,7 +254,6 @@ impl MultiMaster {
     /// Fails with an unknown outcome if only some of the writes have taken effect.
     pub(super) async fn write_all(self: &Rc<Self>, call: Call, writes: Vec<Write>) -> Result<()> {
         for (index, window) in writes.chunks(WINDOW).enumerate() {
-            let call = Call { deadline_us: self.deadline_us(), ..call };
             let started = window.iter().map(|it| Rc::clone(self).write_version(call, it.clone()));
             let results = join_all(started).await;
             let is_refused = |it: &Result<()>| {

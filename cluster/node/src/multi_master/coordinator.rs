@@ -9,14 +9,17 @@ use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{Consistency, KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
-use evenkeel_engine::version::VersionSet;
+use evenkeel_engine::version::{Timestamp, VersionSet};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
 use evenkeel_wire::peer::multi_master::{Merge, Operation, Response, Write};
 use tokio::sync::mpsc;
 
 use super::layout::Layout;
-use super::{MultiMaster, Result, decode_set, digest, dropped, encode_set};
+use super::{
+    MultiMaster, RENEWAL_DELAY_MS_MAX, Result, WRITTEN_BYTES_MAX, decode_set, digest, dropped,
+    encode_set, is_deleted,
+};
 use crate::context::now;
 use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 
@@ -38,13 +41,59 @@ impl MultiMaster {
         Ok(layout.unfenced_if(level == Consistency::One))
     }
 
-    /// Returns the merged versions of a key. `writes_back` may be false if a write replaces them.
+    /// Returns the merged versions of a key. With `is_replaced`, the caller overwrites every value
+    /// among them, so those need not be written back.
     pub(super) async fn read(
         self: Rc<Self>,
         call: Call,
         key: Bytes,
-        writes_back: bool,
+        is_replaced: bool,
     ) -> Result<VersionSet> {
+        let (slot, admission) = (slots::slot(&key), Rc::clone(&self.admission));
+        let size = match self.layout_of(call, slot)?.has_data(self.context.replica()) {
+            true => self.replica(call.keyspace).and_then(|it| it.store.size_of(slot, &key)),
+            false => Some(WRITTEN_BYTES_MAX / 2),
+        };
+        admission
+            .run(slot, size.unwrap_or(0), Box::pin(self.read_now(call, key, is_replaced)))
+            .await
+    }
+
+    /// Has one replica store a new version, and sends the result to the others.
+    pub(super) async fn write_version(self: Rc<Self>, call: Call, write: Write) -> Result<()> {
+        let (key, size) = (write.key.clone(), write.value.as_ref().map_or(0, Bytes::len));
+        let (slot, admission) = (slots::slot(&key), Rc::clone(&self.admission));
+        admission.run(slot, size, Box::pin(self.change(call, key, Operation::Write(write)))).await
+    }
+
+    /// Changes the expiry time of the versions that a read has returned and that were live at `now_ms`.
+    pub(super) async fn renew(
+        self: &Rc<Self>,
+        call: Call,
+        (key, mut versions): (Bytes, VersionSet),
+        now_ms: u64,
+        expires_at_ms: u64,
+    ) -> Result<()> {
+        let old_ms = versions.latest().map_or(0, |sibling| sibling.expires_at_ms);
+        versions.renew(now_ms, expires_at_ms, self.clock.borrow_mut().tick(now_ms, Timestamp(0)));
+        let merge =
+            Merge { key: key.clone(), versions: encode_set(&versions), returns_newer: true };
+        let (slot, size) = (slots::slot(&key), merge.versions.len());
+        let change = Box::pin(Rc::clone(self).change(call, key, Operation::Merge(merge)));
+        Rc::clone(&self.admission).run(slot, size, change).await?;
+        if old_ms != 0 && old_ms.saturating_add(RENEWAL_DELAY_MS_MAX) < self.now_ms() {
+            return Err(unknown("the key expired while its TTL was being changed"));
+        }
+        Ok(())
+    }
+
+    async fn read_now(
+        self: Rc<Self>,
+        call: Call,
+        key: Bytes,
+        is_replaced: bool,
+    ) -> Result<VersionSet> {
+        let call = Call { deadline_us: self.deadline_us(), ..call };
         let slot = slots::slot(&key);
         let (layout, answers) = self.query(call, slot, Operation::Read(key.clone())).await?;
         let (mut merged, mut digests) = (VersionSet::default(), Vec::new());
@@ -59,6 +108,7 @@ impl MultiMaster {
         let (wanted, count) = (digest(&key, &merged), digests.len());
         let current: Vec<_> =
             digests.into_iter().filter(|it| it.1 == wanted).map(|it| it.0).collect();
+        let writes_back = !is_replaced || is_deleted(&merged);
         if current.len() < count && writes_back && !MultiMasterBug::NoWriteBack.is_planted() {
             self.count(|counters| counters.read_repairs += 1);
             let merge = Merge { key, versions: encode_set(&merged), returns_newer: false };
@@ -68,9 +118,9 @@ impl MultiMaster {
         Ok(merged)
     }
 
-    /// Has one replica store a new version, and sends the result to the others.
-    pub(super) async fn write_version(self: Rc<Self>, call: Call, write: Write) -> Result<()> {
-        let (key, operation) = (write.key.clone(), Operation::Write(write));
+    /// Has one replica carry out a write or a merge, and sends the result to the others.
+    async fn change(self: Rc<Self>, call: Call, key: Bytes, operation: Operation) -> Result<()> {
+        let call = Call { deadline_us: self.deadline_us(), ..call };
         let (layout, writer, response) = loop {
             let layout = self.layout_of(call, slots::slot(&key))?;
             let reachable = self.by_preference(&layout);
@@ -87,7 +137,11 @@ impl MultiMaster {
                 Err(_) => return Err(not_applied(&layout, call.level, 0)),
             }
         };
-        let merge = Merge { key, versions: response.versions, returns_newer: false };
+        let versions = match operation {
+            Operation::Merge(merge) if response.versions.is_empty() => merge.versions,
+            _ => response.versions,
+        };
+        let merge = Merge { key, versions, returns_newer: false };
         self.replicate(call, layout, merge, vec![writer]).await.map_err(|it| unknown(&it))
     }
 
@@ -104,7 +158,7 @@ impl MultiMaster {
                 Consistency::One => {
                     self.call_any(&layout, &operation, call.deadline_us).await.into_iter().collect()
                 }
-                _ => self.call_all(call, &layout, &operation, &mut Vec::new()).await,
+                _ => self.call_all(call, &layout, &operation, &mut Vec::new()).await.0,
             };
             let nodes: Vec<ReplicaId> = answers.iter().map(|(node, _)| *node).collect();
             if layout.is_satisfied(call.level, &nodes) {
@@ -128,6 +182,7 @@ impl MultiMaster {
                 Ok(response) => return Ok((node, response)),
                 Err(error) if error.kind().outcome() != Outcome::NotApplied => return Err(error),
                 Err(error) if error.kind() == ErrorKind::Rejected => return Err(error),
+                Err(_) if last_error.kind().is_out_of_capacity() => (),
                 Err(error) => last_error = error,
             }
         }
@@ -145,11 +200,12 @@ impl MultiMaster {
     ) -> std::result::Result<(), String> {
         let (slot, operation) = (slots::slot(&merge.key), Operation::Merge(merge));
         loop {
-            self.call_all(call, &layout, &operation, &mut done).await;
+            let (_, refusal) = self.call_all(call, &layout, &operation, &mut done).await;
             if layout.is_satisfied(call.level, &done) {
                 return Ok(());
             }
-            let shortage = layout.describe_shortage(call.level, done.len());
+            let mut shortage = layout.describe_shortage(call.level, done.len());
+            shortage.extend(refusal.map(|error| format!(" ({})", error.detail())));
             if !self.may_retry(call, &layout) {
                 return Err(shortage);
             }
@@ -158,40 +214,51 @@ impl MultiMaster {
     }
 
     /// Sends an operation to all replicas that are not in `done`, and adds those that answer until the
-    /// level is met. The other requests continue, and a merge that fails becomes a hint.
+    /// level is met. The other requests continue, and a merge that fails becomes a hint. Also returns the
+    /// error of a replica that has refused the operation, such as one with a full disk.
     async fn call_all(
         self: &Rc<Self>,
         call: Call,
         layout: &Layout,
         operation: &Operation,
         done: &mut Vec<ReplicaId>,
-    ) -> Answers {
+    ) -> (Answers, Option<RequestError>) {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         for node in layout.members().into_iter().filter(|node| !done.contains(node)) {
             let (this, layout, sender) = (Rc::clone(self), layout.clone(), sender.clone());
             let operation = operation.clone();
             drop(runtime::spawn(async move {
-                let result = this.call(node, &layout, operation.clone(), call.deadline_us).await;
-                let response = match (result, operation) {
-                    (Ok(response), Operation::Merge(_)) => Some(response),
+                let mut result =
+                    this.call(node, &layout, operation.clone(), call.deadline_us).await;
+                match (&result, operation) {
+                    (Ok(_), Operation::Merge(_)) => (),
                     (Err(_), Operation::Merge(merge)) => {
                         this.add_hint(node, layout.shard, merge);
-                        MultiMasterBug::HintCountsTowardQuorum.is_planted().then(Response::default)
+                        if MultiMasterBug::HintCountsTowardQuorum.is_planted() {
+                            result = Ok(Response::default());
+                        }
                     }
-                    (result, _) => result.ok().filter(|response| !response.is_incomplete),
-                };
-                let _is_awaited = response.is_some_and(|it| sender.send((node, it)).is_ok());
+                    (Ok(response), _) if response.is_incomplete => return,
+                    _ => (),
+                }
+                let _is_awaited = sender.send((node, result));
             }));
         }
         drop(sender);
-        let mut answers = Vec::new();
+        let (mut answers, mut refusal) = (Vec::new(), None);
         while !layout.is_satisfied(call.level, done)
-            && let Some(answer) = receiver.recv().await
+            && let Some((node, result)) = receiver.recv().await
         {
-            done.push(answer.0);
-            answers.push(answer);
+            match result {
+                Ok(response) => {
+                    done.push(node);
+                    answers.push((node, response));
+                }
+                Err(error) if error.kind().is_transient() => (),
+                Err(error) => refusal = Some(error),
+            }
         }
-        answers
+        (answers, refusal)
     }
 
     /// Returns the reachable replicas. This node is the first, unless a move has yet to fill it.

@@ -12,7 +12,7 @@ use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::reply::Reply;
 
 use super::{RESERVED_PREFIX, Result};
-use crate::command::{Task, VALUE_LOST_ERROR};
+use crate::command::{Task, VALUE_LOST_ERROR, WriteClass};
 use crate::context::{NodeContext, Shards};
 use crate::router::GroupClient;
 use crate::storage::Storage;
@@ -68,7 +68,12 @@ impl LocalStore {
 
     /// Sets or deletes a key durably. After an error the key is unchanged, unless the store has been
     /// closed: an attempt with an unknown outcome is repeated until one succeeds.
-    pub(super) async fn put(&self, key: &[u8], value: Option<&[u8]>) -> Result<()> {
+    pub(super) async fn put(
+        &self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        class: WriteClass,
+    ) -> Result<()> {
         let command = match value {
             Some(value) => OwnedCommand::of(&[b"SET", key, value]),
             None => OwnedCommand::of(&[b"DEL", key]),
@@ -76,7 +81,9 @@ impl LocalStore {
         let mut is_in_doubt = false;
         loop {
             let task = Task::Command(command.clone());
-            let Err(error) = self.client.write(self.group, task).await.into_result() else {
+            // The caller holds a lock that a delete may need, so a retry must not wait for space.
+            let class = if is_in_doubt { WriteClass::Delete } else { class };
+            let Err(error) = self.client.write(self.group, task, class).await.into_result() else {
                 return Ok(());
             };
             is_in_doubt |= error.kind().outcome() != Outcome::NotApplied;

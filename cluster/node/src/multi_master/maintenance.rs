@@ -1,45 +1,32 @@
-//! The background work of a keyspace: anti-entropy, the end of moves, the handover of shards that have
-//! moved away, and the purge of tombstones.
-//!
-//! **Invariant.** A deleted or expired key is removed only when the floor of every replica contains its
-//! causal context. The floors then reject any replaced version that arrives late.
+//! The background work of a keyspace: anti-entropy, the end of moves, and the handover of shards that
+//! have moved away.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{CatalogCommand, Change, Consistency, KeyspaceId, ShardId};
-use evenkeel_engine::version::{VersionSet, VersionVector};
 use evenkeel_runtime as runtime;
-use evenkeel_wire::error::{ErrorKind, RequestError};
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::multi_master::{Operation, Response};
 
+use super::anti_entropy::Pass;
 use super::layout::Layout;
+use super::purge::Purger;
 use super::replica::{Replica, positions};
-use super::{MultiMaster, Result, join_all, malformed};
+use super::{MultiMaster, Result, dropped, join_all, malformed};
 use crate::api::RepairReport;
 use crate::command::Task;
 use crate::context::{PLACEMENT_GROUP, now};
 
 /// The pause between two rounds over all shards, in heartbeat intervals.
 const ROUND_HEARTBEATS: u32 = 40;
-/// Maximum number of dead keys of a shard that a round examines.
-const EXAMINED_COUNT_MAX: usize = 65_536;
+/// Number of shards that are maintained at one time. Under load, each step waits behind the clients.
+const SHARD_WINDOW: usize = 4;
 /// Number of keys that are removed at one time.
 const WINDOW: usize = 256;
 /// How long an operator's request waits for the repair of a shard.
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(3_600);
-
-/// The result of one exchange with each other replica of a shard.
-#[derive(Default)]
-struct Pass {
-    report: RepairReport,
-    /// The replicas that took part, including this node, and those of them that have lost no data.
-    reached: Vec<ReplicaId>,
-    complete: Vec<ReplicaId>,
-    error: Option<RequestError>,
-}
 
 impl MultiMaster {
     /// Repairs a shard now, on one of its replicas.
@@ -89,21 +76,29 @@ impl MultiMaster {
 
     /// Runs until the keyspace is closed.
     pub(super) async fn maintain(self: Rc<Self>, replica: Rc<Replica>) {
+        let purger = Rc::new(Purger::new(&self, &replica));
         while replica.store.is_open() {
             if !replica.has_tree.get() && replica.load().await.is_err() {
                 runtime::sleep(self.heartbeats(1)).await;
                 continue;
             }
-            let mut moved = Vec::new();
-            for shard in 0..replica.shards.len() as u16 {
-                let id = ShardId { keyspace: replica.id, shard };
-                let Some(layout) = Layout::of(&self.placement.map(), id) else { break };
-                match self.maintain_shard(&replica, &layout).await {
-                    Ok(has_moved) => moved.extend(has_moved.then_some(layout)),
-                    Err(error) => {
+            let maintain = |&shard: &u16| {
+                let (this, replica, purger) =
+                    (Rc::clone(&self), Rc::clone(&replica), Rc::clone(&purger));
+                async move {
+                    let id = ShardId { keyspace: replica.id, shard };
+                    let layout = Layout::of(&this.placement.map(), id).ok_or_else(dropped)?;
+                    let has_moved = this.maintain_shard(&replica, &layout, &purger).await;
+                    has_moved.map(|it| it.then_some(layout)).inspect_err(|error| {
                         tracing::debug!(%error, shard, "cannot maintain a multi-master shard")
-                    }
+                    })
                 }
+            };
+            let mut moved = Vec::new();
+            for shards in Vec::from_iter(0..replica.shards.len() as u16).chunks(SHARD_WINDOW) {
+                moved.extend(
+                    join_all(shards.iter().map(maintain)).await.into_iter().flatten().flatten(),
+                );
             }
             self.finish_moves(moved).await;
             runtime::sleep(self.heartbeats(ROUND_HEARTBEATS)).await;
@@ -115,6 +110,7 @@ impl MultiMaster {
         self: &Rc<Self>,
         replica: &Rc<Replica>,
         layout: &Layout,
+        purger: &Purger,
     ) -> Result<bool> {
         if !layout.is_member(self.context.replica()) {
             return self.hand_over(replica, layout).await.map(|()| false);
@@ -126,13 +122,14 @@ impl MultiMaster {
                 && layout
                     .has_new(Consistency::Quorum, &self.run_pass(replica, layout).await.reached));
         }
-        self.purge(replica, layout).await.map(|()| false)
+        purger.run(layout, &pass).await.map(|()| false)
     }
 
     async fn run_pass(self: &Rc<Self>, replica: &Replica, layout: &Layout) -> Pass {
         let (shard, own) =
             (&replica.shards[usize::from(layout.shard.shard)], self.context.replica());
-        let (actor, mut pass) = (shard.stored().actor, Pass::default());
+        let (actor, mut pass) =
+            (shard.stored().actor, Pass { began_ms: self.now_ms(), ..Pass::default() });
         for peer in layout.members().into_iter().filter(|peer| *peer != own) {
             match self.exchange(layout, peer).await {
                 Ok(exchanged) => {
@@ -141,7 +138,7 @@ impl MultiMaster {
                     pass.report.bytes += exchanged.report.bytes;
                     pass.reached.push(peer);
                     pass.complete.extend(exchanged.is_complete.then_some(peer));
-                    shard.peer_floors.borrow_mut().insert(peer, exchanged.floor);
+                    pass.floors.insert(exchanged.actor, exchanged.floor);
                 }
                 Err(error) => pass.error = Some(error),
             }
@@ -155,6 +152,7 @@ impl MultiMaster {
             return Pass { error: Some(error), ..Pass::default() };
         }
         pass.reached.push(own);
+        pass.floors.insert(actor, shard.floor());
         pass.complete.extend((!shard.stored().is_incomplete).then_some(own));
         pass
     }
@@ -188,65 +186,15 @@ impl MultiMaster {
         while start < all.end && self.is_current(layout) {
             let keys;
             (keys, start) = replica.keys(start..all.end, WINDOW);
-            self.remove(replica, layout, keys, None).await?;
-        }
-        Ok(())
-    }
-
-    async fn purge(self: &Rc<Self>, replica: &Rc<Replica>, layout: &Layout) -> Result<()> {
-        let shard = &replica.shards[usize::from(layout.shard.shard)];
-        let mut stable = shard.floor();
-        for peer in layout.members().into_iter().filter(|peer| !self.context.is_self(*peer)) {
-            stable = shard
-                .peer_floors
-                .borrow()
-                .get(&peer)
-                .map(|it| it.meet(&stable))
-                .unwrap_or_default();
-        }
-        let keys: Vec<Bytes> = {
-            let dead = shard.dead.borrow();
-            let due = dead.range(..(self.now_ms() + 1, Bytes::new())).take(EXAMINED_COUNT_MAX);
-            due.filter(|(_, context)| stable.covers(context))
-                .map(|((_, key), _)| key.clone())
-                .collect()
-        };
-        for keys in keys.chunks(WINDOW) {
-            self.remove(replica, layout, keys.to_vec(), Some(stable.clone())).await?;
-        }
-        Ok(())
-    }
-
-    /// Removes keys while the layout is current. With `stable`, removes only those that are dead and
-    /// whose causal context it contains.
-    async fn remove(
-        self: &Rc<Self>,
-        replica: &Rc<Replica>,
-        layout: &Layout,
-        keys: Vec<Bytes>,
-        stable: Option<VersionVector>,
-    ) -> Result<()> {
-        let shared = Rc::new((Rc::clone(self), Rc::clone(replica), layout.clone(), stable));
-        let remove = |key: Bytes| {
-            let shared = Rc::clone(&shared);
-            async move {
-                let (this, replica, layout, stable) = &*shared;
-                let mut locked = replica.lock(&key).await?;
-                let is_purged = stable.as_ref().map(|stable| {
-                    // The context of `locked` also contains the current floor, which keeps growing.
-                    let dead = replica.shards[usize::from(layout.shard.shard)].dead.borrow();
-                    let due =
-                        replica.dead_from_ms(&locked.versions).filter(|ms| *ms <= this.now_ms());
-                    due.and_then(|ms| dead.get(&(ms, key.clone())))
-                        .is_some_and(|it| stable.covers(it))
-                });
-                if is_purged != Some(false) && this.is_current(layout) {
-                    locked.store(VersionSet::default()).await?;
-                    this.count(|it| it.tombstones_purged += u64::from(is_purged.is_some()));
+            let remove = |key: Bytes| {
+                let (this, replica, layout) = (Rc::clone(self), Rc::clone(replica), layout.clone());
+                async move {
+                    let mut locked = replica.lock(&key).await?;
+                    if this.is_current(&layout) { locked.remove().await } else { Ok(()) }
                 }
-                Ok(())
-            }
-        };
-        join_all(keys.into_iter().map(remove)).await.into_iter().collect()
+            };
+            join_all(keys.into_iter().map(remove)).await.into_iter().collect::<Result<()>>()?;
+        }
+        Ok(())
     }
 }

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `commands`, `versioned`, `all_keys` | turn client commands into reads and writes |
 //! | `coordinator` | reads and writes a key at a consistency level |
+//! | `admission` | makes requests wait while many are in progress |
 //! | `layout` | the replicas of a shard, and which sets of them are quorums |
 //! | `rpc` | sends requests to replicas, on this node or another |
 //! | `serve` | handles those requests |
@@ -11,7 +12,8 @@
 //! | `local_store` | keeps that copy in the log |
 //! | `hints` | writes that wait for a replica to return |
 //! | `anti_entropy` | makes two replicas equal |
-//! | `maintenance` | schedules anti-entropy, finishes moves and purges tombstones |
+//! | `maintenance` | schedules anti-entropy and finishes moves |
+//! | `purge` | discards expired values and purges tombstones |
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -19,25 +21,28 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::{KeyspaceId, Mode};
-use evenkeel_engine::version::{HybridClock, VersionSet, VersionVector};
+use evenkeel_engine::version::{HybridClock, Sibling, VersionSet, VersionVector};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 
+use self::admission::Admission;
 use self::hints::Hints;
 use self::local_store::LocalStore;
 use self::replica::Replica;
 use self::rpc::Calls;
-use crate::api::MultiMasterStatus;
+use crate::api::{KeyspaceStatus, MultiMasterStatus, keyspace_limits};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::placement::Placement;
 use crate::replication::Groups;
 use crate::router::GroupClient;
 use crate::state_machine::Moment;
-use crate::storage::Storage;
+use crate::storage::{Quota, Storage};
 use crate::transport::Peers;
 
 pub(crate) use self::commands::needs_consensus;
+pub(crate) use self::shard::incomplete_shard;
 
+mod admission;
 mod all_keys;
 mod anti_entropy;
 mod commands;
@@ -46,6 +51,7 @@ mod hints;
 mod layout;
 mod local_store;
 mod maintenance;
+mod purge;
 mod replica;
 mod rpc;
 mod serve;
@@ -53,11 +59,13 @@ mod shard;
 mod versioned;
 
 /// Keys with this prefix hold a replica's own state.
-const RESERVED_PREFIX: &[u8] = b"\0evenkeel\0";
+pub(crate) const RESERVED_PREFIX: &[u8] = b"\0evenkeel\0";
 /// Maximum total size and number of the siblings that one replica has written to a key. The siblings
 /// of all replicas together then fit in one value.
-const WRITTEN_BYTES_MAX: usize = 120 * 1024;
+const WRITTEN_BYTES_MAX: usize = keyspace_limits::MULTI_MASTER_VALUE_SIZE_MAX;
 const WRITTEN_COUNT_MAX: usize = 16;
+/// A renewal is acknowledged only until this long after the expiry time that it replaces.
+const RENEWAL_DELAY_MS_MAX: u64 = 1_000;
 
 type Result<T> = std::result::Result<T, RequestError>;
 
@@ -65,6 +73,7 @@ type Result<T> = std::result::Result<T, RequestError>;
 pub(crate) struct MultiMaster {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
+    quota: Rc<Quota>,
     peers: Rc<Peers>,
     placement: Rc<Placement>,
     client: Rc<GroupClient>,
@@ -72,6 +81,7 @@ pub(crate) struct MultiMaster {
     was_damaged: bool,
     replicas: RefCell<BTreeMap<KeyspaceId, Rc<Replica>>>,
     clock: RefCell<HybridClock>,
+    admission: Rc<Admission>,
     calls: Calls,
     hints: RefCell<Hints>,
     counters: Cell<MultiMasterStatus>,
@@ -81,6 +91,7 @@ impl MultiMaster {
     pub(crate) fn new(
         context: &Rc<NodeContext>,
         storage: &Rc<Storage>,
+        quota: &Rc<Quota>,
         peers: &Rc<Peers>,
         placement: &Rc<Placement>,
         groups: &Groups,
@@ -89,12 +100,14 @@ impl MultiMaster {
         Rc::new(MultiMaster {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
+            quota: Rc::clone(quota),
             peers: Rc::clone(peers),
             placement: Rc::clone(placement),
             client: Rc::clone(client),
             was_damaged: groups.get(PLACEMENT_GROUP).machine().discarded_upto.0 != 0,
             replicas: RefCell::default(),
             clock: RefCell::default(),
+            admission: Admission::new(context.config().request_timeout),
             calls: Calls::default(),
             hints: RefCell::default(),
             counters: Cell::default(),
@@ -110,6 +123,7 @@ impl MultiMaster {
                 let store = LocalStore::new(&self.context, &self.storage, &self.client, entry.id);
                 let replica = Rc::new(Replica::new(entry, store, self.was_damaged));
                 replicas.insert(entry.id, Rc::clone(&replica));
+                drop(runtime::spawn(purge::discard_expired(Rc::clone(self), Rc::clone(&replica))));
                 drop(runtime::spawn(Rc::clone(self).maintain(replica)));
             }
         }
@@ -123,10 +137,39 @@ impl MultiMaster {
         status
     }
 
+    /// Turns the status of a keyspace's store into that of the clients' keys.
+    pub(crate) fn report(
+        &self,
+        keyspace: KeyspaceId,
+        mut status: KeyspaceStatus,
+    ) -> KeyspaceStatus {
+        if let Some(replica) = self.replica(keyspace) {
+            replica.report(self.now_ms(), &mut status);
+        }
+        status
+    }
+
+    /// Returns this node's keys in a hash slot.
+    pub(crate) fn keys_in_slot(&self, keyspace: KeyspaceId, slot: u16) -> Vec<Bytes> {
+        self.replica(keyspace).map_or(Vec::new(), |it| it.live_keys_in(slot, self.now_ms()))
+    }
+
+    fn replica(&self, keyspace: KeyspaceId) -> Option<Rc<Replica>> {
+        self.replicas.borrow().get(&keyspace).cloned()
+    }
+
     fn count(&self, change: impl FnOnce(&mut MultiMasterStatus)) {
         let mut counters = self.counters.get();
         change(&mut counters);
         self.counters.set(counters);
+    }
+
+    /// Counts the removal of a key that had no value from `dead_from_ms` on.
+    fn count_purged(&self, replica: &Replica, dead_from_ms: u64) {
+        self.count(|counters| counters.tombstones_purged += 1);
+        if (1..=self.now_ms()).contains(&dead_from_ms) {
+            replica.count_expired();
+        }
     }
 
     /// Returns the wall time, or that of the majority if this node's clock is wrong.
@@ -135,12 +178,18 @@ impl MultiMaster {
     }
 }
 
-/// Returns a hash of a key and its siblings' dots, or 0 if it has none. It is sent to other nodes.
+/// Returns a hash of a key and the states of its siblings, or 0 if it has none. It is sent to other
+/// nodes. The state of a sibling is its dot alone, until it is renewed or its value is discarded.
 fn digest(key: &[u8], versions: &VersionSet) -> u64 {
     if versions.siblings().is_empty() {
         return 0;
     }
-    let numbers = versions.siblings().iter().flat_map(|it| [it.dot.actor, it.dot.counter]);
+    let numbers = versions.siblings().iter().flat_map(|it| {
+        let renewal =
+            versions.renewed_at(it.dot).into_iter().flat_map(|at| [at.0, it.expires_at_ms]);
+        let discard = (it.value.is_none() && !it.is_delete()).then_some(0);
+        [it.dot.actor, it.dot.counter].into_iter().chain(renewal).chain(discard)
+    });
     stable_hash(key.iter().copied().chain(numbers.flat_map(u64::to_le_bytes)))
 }
 
@@ -151,6 +200,12 @@ fn stable_hash(bytes: impl Iterator<Item = u8>) -> u64 {
     let hash = (hash ^ hash >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let hash = (hash ^ hash >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
     hash ^ hash >> 31
+}
+
+/// Returns whether a delete would change nothing. An expired value does not count as deleted, because
+/// another replica may have renewed it.
+fn is_deleted(versions: &VersionSet) -> bool {
+    versions.siblings().iter().all(Sibling::is_delete)
 }
 
 fn encode_set(versions: &VersionSet) -> Bytes {
@@ -176,7 +231,7 @@ fn malformed() -> RequestError {
 }
 
 fn dropped() -> RequestError {
-    ErrorKind::Rejected.error("the keyspace has been dropped")
+    ErrorKind::FailedPrecondition.error("the keyspace was dropped")
 }
 
 /// Runs futures concurrently, and returns their results in order.

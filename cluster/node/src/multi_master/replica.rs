@@ -7,6 +7,7 @@
 //! a key must not be dropped before it completes.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -19,7 +20,9 @@ use tokio::sync::{Mutex, MutexGuard};
 use super::local_store::LocalStore;
 use super::shard::Shard;
 use super::{Result, digest, stable_hash};
-use crate::command::VALUE_LOST_ERROR;
+use crate::api::KeyspaceStatus;
+use crate::command::{VALUE_LOST_ERROR, WriteClass};
+use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 
 /// Hash slots share this many locks.
 const LOCK_COUNT: usize = 1024;
@@ -32,9 +35,15 @@ pub(super) struct Replica {
     pub(super) id: KeyspaceId,
     pub(super) store: LocalStore,
     pub(super) shards: Vec<Shard>,
-    conflicts: Conflicts,
+    pub(super) conflicts: Conflicts,
     locks: Vec<Mutex<()>>,
     leaves: RefCell<Vec<u64>>,
+    /// The keys with a value to discard, by its expiry time.
+    discards: RefCell<BTreeSet<(u64, Bytes)>>,
+    /// The clients' reads that this node has coordinated. The store's counts include internal reads.
+    hits: Cell<u64>,
+    misses: Cell<u64>,
+    expired: Cell<u64>,
     /// Whether the shards' states have been read, so that keys can be served.
     pub(super) is_loaded: Cell<bool>,
     pub(super) has_tree: Cell<bool>,
@@ -68,6 +77,10 @@ impl Replica {
             conflicts: entry.conflicts,
             locks: (0..LOCK_COUNT).map(|_| Mutex::new(())).collect(),
             leaves: RefCell::new(vec![0; SLOT_COUNT.into()]),
+            discards: RefCell::default(),
+            hits: Cell::default(),
+            misses: Cell::default(),
+            expired: Cell::default(),
             is_loaded: Cell::default(),
             has_tree: Cell::default(),
         }
@@ -133,11 +146,43 @@ impl Replica {
         self.shards.iter().map(count).sum::<usize>() as u64
     }
 
+    /// Returns up to `count` keys that hold an expired value.
+    pub(super) fn due_discards(&self, now_ms: u64, count: usize) -> Vec<Bytes> {
+        let discards = self.discards.borrow();
+        discards.range(..(now_ms + 1, Bytes::new())).take(count).map(|it| it.1.clone()).collect()
+    }
+
+    /// Returns the keys of a hash slot that have a value.
+    pub(super) fn live_keys_in(&self, slot: u16, now_ms: u64) -> Vec<Bytes> {
+        let mut keys: BTreeSet<Bytes> = self.store.keys_in(slot).into_iter().collect();
+        let dead = self.shard_of(slot).dead.borrow();
+        dead.range(..(now_ms + 1, Bytes::new())).for_each(|((_, key), _)| _ = keys.remove(key));
+        keys.into_iter().collect()
+    }
+
+    pub(super) fn count_read(&self, is_hit: bool) {
+        if is_hit { &self.hits } else { &self.misses }.update(|count| count + 1);
+    }
+
+    pub(super) fn count_expired(&self) {
+        self.expired.update(|count| count + 1);
+    }
+
+    /// Turns the status of the store into that of the clients' keys.
+    pub(super) fn report(&self, now_ms: u64, status: &mut KeyspaceStatus) {
+        let internal = self.shards.iter().filter(|shard| shard.is_in(&self.store)).count() as u64;
+        let ending: usize = self.shards.iter().map(|shard| shard.dead.borrow().len()).sum();
+        let dead = self.dead_count(now_ms);
+        status.keys = status.keys.saturating_sub(internal + dead);
+        status.volatile_keys = ending as u64 - dead;
+        (status.hits, status.misses) = (self.hits.get(), self.misses.get());
+        status.expired = self.expired.get();
+    }
+
     /// Returns the time from which a key has no value, if that time comes.
     pub(super) fn dead_from_ms(&self, versions: &VersionSet) -> Option<u64> {
-        let end_ms = |sibling: &Sibling| match sibling.value {
-            Some(_) => Some(sibling.expires_at_ms).filter(|ms| *ms != 0),
-            None => Some(0),
+        let end_ms = |sibling: &Sibling| {
+            Some(sibling.expires_at_ms).filter(|ms| *ms != 0 || sibling.is_delete())
         };
         let latest = end_ms(versions.latest()?)?;
         match self.conflicts {
@@ -171,8 +216,9 @@ impl Replica {
             "a multi-master key is corrupt and will be copied from other replicas"
         );
         shard.reset(&self.store, true).await?;
-        self.store.put(key, None).await?;
+        self.store.put(key, None, WriteClass::Delete).await?;
         shard.dead.borrow_mut().retain(|(_, dead), _| dead != key);
+        self.discards.borrow_mut().retain(|(_, listed)| listed != key);
         self.has_tree.set(false); // The key's digest is unknown.
         Ok(VersionSet::default())
     }
@@ -185,22 +231,46 @@ impl Replica {
         if let Some(ms) = self.dead_from_ms(new) {
             dead.insert((ms, Bytes::copy_from_slice(key)), new.context().clone());
         }
+        let mut discards = self.discards.borrow_mut();
+        if let Some(ms) = old.next_discard_ms() {
+            discards.remove(&(ms, key.clone()));
+        }
+        discards.extend(new.next_discard_ms().map(|ms| (ms, Bytes::copy_from_slice(key))));
     }
 }
 
 impl Locked<'_> {
-    /// Replaces the key's versions durably. A set without siblings removes the key.
-    pub(super) async fn store(&mut self, new: VersionSet) -> Result<()> {
+    /// Replaces the key's versions durably. A set without siblings removes the key. `class` applies
+    /// if the set adds a value.
+    pub(super) async fn store(&mut self, new: VersionSet, class: WriteClass) -> Result<()> {
         let Locked { replica, key, slot, .. } = *self;
         let change = digest(key, &self.versions) ^ digest(key, &new);
         if change != 0 {
             let encoded = new.encode(&replica.shard_of(slot).floor());
-            replica.store.put(key, (!new.siblings().is_empty()).then_some(&encoded)).await?;
+            let class = self.reclaiming_class(&new, encoded.len()).unwrap_or(class);
+            replica.store.put(key, (!new.siblings().is_empty()).then_some(&encoded), class).await?;
             replica.leaves.borrow_mut()[usize::from(slot)] ^= change;
             replica.track_death(slot, key, &self.versions, &new);
         }
         self.versions = new;
         Ok(())
+    }
+
+    pub(super) async fn remove(&mut self) -> Result<()> {
+        self.store(VersionSet::default(), WriteClass::Delete).await
+    }
+
+    /// Returns the class of a write of `size` bytes, unless it adds or renews a value.
+    fn reclaiming_class(&self, new: &VersionSet, size: usize) -> Option<WriteClass> {
+        let is_old = |it: &Sibling| it.value.is_none() || self.versions.siblings().contains(it);
+        if !new.siblings().iter().all(is_old)
+            || MultiMasterBug::TombstoneRefusedWhenFull.is_planted()
+        {
+            return None;
+        }
+        let shrinks =
+            self.replica.store.size_of(self.slot, self.key).is_some_and(|old| size <= old);
+        Some(if shrinks { WriteClass::Delete } else { WriteClass::Tombstone })
     }
 }
 

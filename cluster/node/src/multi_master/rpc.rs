@@ -9,7 +9,7 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::peer::multi_master::{Message, Operation, Request, Response};
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, oneshot};
 
 use super::layout::Layout;
 use super::{MultiMaster, Result};
@@ -18,6 +18,7 @@ use crate::context::now;
 /// Maximum number of requests that a node serves at one time. It refuses further ones.
 const SERVED_COUNT_MAX: usize = 8_192;
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
+const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Number of received writes that are remembered in order to ignore a duplicated frame.
 const RECENT_WRITE_COUNT: usize = 256;
 
@@ -27,6 +28,8 @@ pub(super) struct Calls {
     last_id: Cell<u64>,
     waiting: RefCell<BTreeMap<u64, oneshot::Sender<Response>>>,
     served_count: Cell<usize>,
+    /// Orders the requests, and separately the responses, that wait for room in a peer's send queue.
+    turns: RefCell<BTreeMap<ReplicaId, Rc<[Mutex<()>; 2]>>>,
     /// The senders and ids of the latest `Write` requests, which are not idempotent.
     recent_writes: RefCell<VecDeque<(ReplicaId, u64)>>,
 }
@@ -38,6 +41,7 @@ impl Default for Calls {
             last_id,
             waiting: RefCell::default(),
             served_count: Cell::default(),
+            turns: RefCell::default(),
             recent_writes: RefCell::default(),
         }
     }
@@ -67,7 +71,8 @@ impl MultiMaster {
                 let this = Rc::clone(self);
                 drop(runtime::spawn(async move {
                     let response = this.respond(request, true).await;
-                    this.peers.send_multi_master(from, &Message::Response(response));
+                    let deadline_us = this.deadline_us();
+                    this.send(from, Message::Response(response), deadline_us).await;
                 }));
             }
             Message::Response(response) => {
@@ -85,6 +90,11 @@ impl MultiMaster {
 
     pub(super) fn is_reachable(&self, node: ReplicaId) -> bool {
         self.context.is_self(node) || self.peers.is_responsive(node)
+    }
+
+    pub(super) fn not_reachable(&self, node: ReplicaId) -> RequestError {
+        let name = self.placement.name_of(node);
+        ErrorKind::NoReplicas.error(format_args!("`{name}` is not reachable"))
     }
 
     /// Sends a request, and repeats it while the replica is not ready and the layout is current.
@@ -108,7 +118,7 @@ impl MultiMaster {
             (request.id, request.map_epoch) = (self.calls.last_id.get(), self.peers.map_epoch());
             match self.call_once(node, request.clone(), deadline_us).await {
                 Err(error)
-                    if error.kind() == ErrorKind::TryAgain
+                    if matches!(error.kind(), ErrorKind::TryAgain | ErrorKind::Busy)
                         && now().0 + (RETRY_PAUSE.as_micros() as u64) < deadline_us
                         && self.is_current(layout) =>
                 {
@@ -135,9 +145,8 @@ impl MultiMaster {
             // In its own task, so that a timeout does not interrupt a write.
             let this = Rc::clone(self);
             drop(runtime::spawn(async move { this.complete(this.respond(request, false).await) }));
-        } else if !self.peers.send_multi_master(node, &Message::Request(request)) {
-            let name = self.placement.name_of(node);
-            return Err(ErrorKind::NoReplicas.error(format_args!("`{name}` is not reachable")));
+        } else if !self.send(node, Message::Request(request), deadline_us).await {
+            return Err(self.not_reachable(node));
         }
         let (sender, receiver) = oneshot::channel();
         self.calls.waiting.borrow_mut().insert(id, sender);
@@ -151,6 +160,21 @@ impl MultiMaster {
                 Err(ErrorKind::Timeout.error(format_args!("`{name}` did not answer in time")))
             }
         }
+    }
+
+    /// Queues a message once the peer's send queue has room. Returns `false` if it was not sent.
+    async fn send(&self, to: ReplicaId, message: Message, deadline_us: u64) -> bool {
+        let turn = Rc::clone(self.calls.turns.borrow_mut().entry(to).or_default());
+        let is_response = matches!(message, Message::Response(_));
+        let _turn = turn[usize::from(is_response)].lock().await;
+        // Responses go first, and some room stays for the frames that cannot wait.
+        while self.peers.is_filled_to(to, if is_response { 75 } else { 25 }) {
+            if deadline_us <= now().0 || !self.is_reachable(to) {
+                return false;
+            }
+            runtime::sleep(QUEUE_POLL_INTERVAL).await;
+        }
+        now().0 < deadline_us && self.peers.send_multi_master(to, &message)
     }
 
     fn complete(&self, response: Response) {

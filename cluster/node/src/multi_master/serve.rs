@@ -4,8 +4,8 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
-use evenkeel_engine::version::{Sibling, Timestamp, VersionSet};
+use evenkeel_core::placement::catalog::{Conflicts, KeyspaceId, ShardId};
+use evenkeel_engine::version::{Sibling, Timestamp, VersionSet, VersionVector};
 use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::peer::multi_master::{Hashes, List, Merge, Operation, Request, Response, Write};
 
@@ -14,15 +14,17 @@ use super::replica::{Replica, positions, yield_at};
 use super::shard::Shard;
 use super::{
     MultiMaster, Result, WRITTEN_BYTES_MAX, WRITTEN_COUNT_MAX, decode_set, decode_vector, digest,
-    encode_set, encode_vector, malformed,
+    encode_set, encode_vector, is_deleted, malformed,
 };
+use crate::command::WriteClass;
 use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 
 /// Maximum number of keys in one listing.
 pub(super) const LISTED_COUNT_MAX: u32 = 512;
 
 impl MultiMaster {
-    /// A node that is no longer a replica still serves its own requests, to hand its data over.
+    /// A node that is no longer a replica still serves its own requests, to hand its data over. To
+    /// other nodes it shows only whether it still has keys.
     pub(super) async fn serve(
         self: &Rc<Self>,
         request: Request,
@@ -30,11 +32,12 @@ impl MultiMaster {
     ) -> Result<Response> {
         let keyspace = KeyspaceId(request.keyspace as u16);
         let id = ShardId { keyspace, shard: request.shard as u16 };
+        let needs_member = is_remote && !matches!(request.operation, Some(Operation::Hashes(_)));
         let layout = Layout::of(&self.placement.map(), id).filter(|layout| {
             layout.generation == request.generation
-                && (!is_remote || layout.is_member(self.context.replica()))
+                && (!needs_member || layout.is_member(self.context.replica()))
         });
-        let replica = self.replicas.borrow().get(&keyspace).cloned();
+        let replica = self.replica(keyspace);
         let Some((layout, replica)) = layout.zip(replica.filter(|it| it.is_loaded.get())) else {
             return Err(ErrorKind::TryAgain.error("a replica of the shard is not ready"));
         };
@@ -88,11 +91,13 @@ impl MultiMaster {
         write: Write,
     ) -> Result<Bytes> {
         let Write { key, value, expires_at_ms, context, replaces_all, after } = write;
-        let mut replaced = decode_vector(&context)?;
+        let mut flags = &context[..];
+        let mut replaced = VersionVector::decode(&mut flags).ok_or_else(malformed)?;
         let mut locked = replica.lock(&key).await?;
         let ticket = shard.begin_write(layout)?;
         let mut versions = locked.versions.clone();
-        if replaces_all {
+        // Under `lww` the new version hides all others for good, and any new version hides deletes.
+        if replaces_all || is_deleted(&versions) || replica.conflicts == Conflicts::Lww {
             replaced.join(versions.context());
         }
         let dot = shard.next_dot(&replica.store, &ticket).await?;
@@ -103,13 +108,17 @@ impl MultiMaster {
         }
         let timestamp = self.clock.borrow_mut().tick(now_ms, after);
         versions.write(&replaced, Sibling { dot, timestamp, value, expires_at_ms });
-        check_written(&versions, dot.actor)?;
-        locked.store(versions).await?;
-        let encoded = encode_set(&locked.versions);
+        // The other replicas judge by their own clocks whether the value has expired.
+        let encoded = encode_set(&versions);
+        versions.discard_expired(now_ms);
+        if flags != [Write::RESTORE_FLAG] {
+            check_written(&locked.versions, &versions, dot.actor)?;
+        }
+        locked.store(versions, WriteClass::Put).await?;
         if replica.dead_from_ms(&locked.versions) == Some(0)
             && MultiMasterBug::TombstonePurgedEarly.is_planted()
         {
-            locked.store(VersionSet::default()).await?;
+            locked.remove().await?;
         }
         Ok(encoded)
     }
@@ -134,17 +143,29 @@ impl MultiMaster {
         {
             versions = VersionSet::default();
         }
-        locked.store(versions).await?;
+        versions.discard_expired(self.now_ms());
+        let was_dead_from_ms = replica.dead_from_ms(&locked.versions);
+        locked.store(versions, WriteClass::Copy).await?;
+        if let (Some(ms), []) = (was_dead_from_ms, locked.versions.siblings()) {
+            self.count_purged(replica, ms);
+        }
         let is_newer = merge.returns_newer && digest(&merge.key, &locked.versions) != received;
         Ok(if is_newer { encode_set(&locked.versions) } else { Bytes::new() })
     }
 }
 
-/// Checks the limits on the siblings that one actor has written.
-fn check_written(versions: &VersionSet, actor: u64) -> Result<()> {
-    let own = || versions.siblings().iter().filter(|sibling| sibling.dot.actor == actor);
-    let size: usize = own().filter_map(|sibling| sibling.value.as_ref()).map(Bytes::len).sum();
-    if WRITTEN_COUNT_MAX < own().count() || WRITTEN_BYTES_MAX < size {
+/// Checks the limits on the siblings that one actor has written. A restored key may be past them, and
+/// then takes only the writes that do not add to it.
+fn check_written(old: &VersionSet, new: &VersionSet, actor: u64) -> Result<()> {
+    let written = |versions: &VersionSet, actor| {
+        let own = || versions.siblings().iter().filter(|sibling| sibling.dot.actor == actor);
+        (own().count(), own().flat_map(|sibling| &sibling.value).map(Bytes::len).sum::<usize>())
+    };
+    let [(old_count, old_size), (count, size)] = [old, new].map(|it| written(it, actor));
+    let is_too_large = |it: &Sibling| WRITTEN_BYTES_MAX < written(new, it.dot.actor).1;
+    if WRITTEN_COUNT_MAX.max(old_count) < count
+        || old_size < size && new.siblings().iter().any(is_too_large)
+    {
         return Err(ErrorKind::Rejected.error(format_args!(
             "the siblings that one node has written to a key are limited to {WRITTEN_COUNT_MAX} \
              versions and {WRITTEN_BYTES_MAX} bytes: replace them, with the context from VGET"

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
-use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::slots;
 use evenkeel_engine::version::{Dot, VersionVector};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
@@ -20,7 +20,7 @@ use tokio::sync::Mutex;
 use super::layout::Layout;
 use super::local_store::LocalStore;
 use super::{RESERVED_PREFIX, Result};
-use crate::command::VALUE_LOST_ERROR;
+use crate::command::{VALUE_LOST_ERROR, WriteClass};
 use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 
 /// Number of counters that one write of the state reserves.
@@ -50,14 +50,18 @@ pub(super) struct Shard {
     /// The writes in progress, by ticket, each with `last_counter` at its start.
     writes: RefCell<BTreeMap<u64, u64>>,
     next_ticket: Cell<u64>,
-    /// The floor of each other replica at the latest complete exchange with it.
-    pub(super) peer_floors: RefCell<BTreeMap<ReplicaId, VersionVector>>,
     /// The keys that will have no value from some time on, with their causal contexts.
     pub(super) dead: RefCell<BTreeMap<(u64, Bytes), VersionVector>>,
 }
 
 /// Marks a write as in progress until it is dropped.
 pub(super) struct Ticket<'a>(&'a Shard, u64);
+
+/// Returns the number of the shard whose state this is, if the replica has lost some of its data.
+pub(crate) fn incomplete_shard(key: &[u8], state: Bytes) -> Option<u16> {
+    let number = std::str::from_utf8(key.strip_prefix(RESERVED_PREFIX)?).ok()?.parse().ok()?;
+    Stored::decode(state).is_none_or(|stored| stored.is_incomplete).then_some(number)
+}
 
 impl Stored {
     /// Returns the state of a replica that has seen nothing.
@@ -95,7 +99,6 @@ impl Shard {
             last_counter: Cell::default(),
             writes: RefCell::default(),
             next_ticket: Cell::default(),
-            peer_floors: RefCell::default(),
             dead: RefCell::default(),
         }
     }
@@ -114,6 +117,11 @@ impl Shard {
         }
         self.stored.replace(stored);
         Ok(())
+    }
+
+    /// Returns whether the state takes a key in the store.
+    pub(super) fn is_in(&self, store: &LocalStore) -> bool {
+        store.size_of(slots::slot(&self.key), &self.key).is_some()
     }
 
     pub(super) fn stored(&self) -> std::cell::Ref<'_, Stored> {
@@ -138,7 +146,7 @@ impl Shard {
         let mut stored = self.stored().clone();
         change(&mut stored);
         if stored != *self.stored() {
-            store.put(&self.key, Some(&stored.encode())).await?;
+            store.put(&self.key, Some(&stored.encode()), WriteClass::Delete).await?;
             self.stored.replace(stored);
         }
         Ok(())
@@ -147,7 +155,6 @@ impl Shard {
     /// Forgets the floor and takes a new actor. This must precede the loss of any key, which would
     /// otherwise look like a delete.
     pub(super) async fn reset(&self, store: &LocalStore, is_incomplete: bool) -> Result<()> {
-        self.peer_floors.borrow_mut().clear();
         let reset = |stored: &mut Stored| {
             // The counter keeps running, so the floor may claim its earlier values for the new actor.
             let reserved = stored.reserved;

@@ -29,6 +29,16 @@ impl MultiMaster {
         command: VersionedCommand,
         order: &PipelineOrder,
     ) -> Execution {
+        self.start_versioned(keyspace, command, order, false)
+    }
+
+    fn start_versioned(
+        self: &Rc<Self>,
+        keyspace: KeyspaceId,
+        command: VersionedCommand,
+        order: &PipelineOrder,
+        is_restore: bool,
+    ) -> Execution {
         let this = Rc::clone(self);
         let (key, value, context, expiry) = match command {
             VersionedCommand::Get { key, details } => {
@@ -39,6 +49,9 @@ impl MultiMaster {
             }
             VersionedCommand::Set { key, value, context, expiry } => {
                 (key, Some(value), context, expiry)
+            }
+            VersionedCommand::Restore(write) => {
+                return self.start_versioned(keyspace, *write, order, true);
             }
             VersionedCommand::Delete { key, context } => (key, None, context, None),
         };
@@ -51,13 +64,14 @@ impl MultiMaster {
             })?;
             let expires_at_ms = match (expiry, this.default_ttl_ms(keyspace)) {
                 (Some(VersionedExpiry::AtMs(ms)), _) => ms.max(1),
-                (None, 0) => 0,
+                (None, ms) if ms == 0 || is_restore => 0,
                 (Some(VersionedExpiry::InMs(ms)), _) | (None, ms) => {
                     this.now_ms().saturating_add(ms)
                 }
             };
             let expires_at_ms = if value.is_some() { expires_at_ms } else { 0 };
-            let context = encode_vector(&replaced);
+            let flag = is_restore.then_some(Write::RESTORE_FLAG);
+            let context = encode_vector(&replaced).into_iter().chain(flag).collect();
             let write = Write { key, value, expires_at_ms, context, replaces_all: false, after };
             this.write_version(call, write).await.map(|()| Reply::OK)
         })
@@ -65,7 +79,7 @@ impl MultiMaster {
 
     async fn get(self: Rc<Self>, call: Call, key: Bytes, details: bool) -> Result<Reply> {
         check(&key, 0)?;
-        let versions = Rc::clone(&self).read(call, key.clone(), true).await?;
+        let versions = Rc::clone(&self).read(call, key.clone(), false).await?;
         let mut siblings: Vec<&Sibling> = versions.siblings().iter().collect();
         siblings.sort_by_key(|sibling| std::cmp::Reverse((sibling.timestamp, sibling.dot)));
         let conflicts = self.placement.map().catalog().get(call.keyspace).map(|it| it.conflicts);
@@ -73,6 +87,7 @@ impl MultiMaster {
             siblings.truncate(1);
         }
         let now_ms = self.now_ms();
+        self.count_read(call.keyspace, &versions, now_ms);
         let describe = |sibling: &Sibling| {
             let value = sibling.value_at(now_ms).cloned().map(Reply::Bulk);
             if !details {

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
-use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId};
+use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::disk::Disk;
 use evenkeel_engine::keys::Encryption;
@@ -28,6 +28,7 @@ use crate::recovery::replay::{RecoveredGroup, Recovery};
 use crate::state_machine::is_expired;
 use crate::storage;
 
+mod multi_master;
 mod rebuild;
 mod shard_count;
 
@@ -40,7 +41,7 @@ const NAMED_KEY_COUNT_MAX: usize = 10;
 /// An export in progress.
 pub struct Export {
     log: ReadOnlyLog,
-    /// The store of each Paxos keyspace, including `default`.
+    /// The store of each durable keyspace, including `default`.
     stores: KeyspaceStores,
     map: Option<PlacementMap>,
     /// The groups that have not been exported yet.
@@ -84,6 +85,8 @@ pub struct ShardReport {
     pub is_incomplete: bool,
     /// The index is corrupt, so the keys were collected from all records on disk.
     pub is_rebuilt: bool,
+    /// In a multi-master keyspace, the shards of which this node has no complete copy.
+    pub missing_shards: BTreeSet<u16>,
     /// Number of keys that were left out because their values are corrupt.
     pub unreadable_count: u64,
     /// The first few of those keys.
@@ -132,7 +135,7 @@ impl Export {
     }
 
     /// Returns the keyspaces of the placement map's catalog, without the system keyspace. Only a
-    /// Paxos keyspace has keys in the log.
+    /// durable keyspace has keys in the log.
     pub fn keyspaces(&self) -> Vec<KeyspaceEntry> {
         self.map.iter().flat_map(|map| map.catalog().client_keyspaces()).cloned().collect()
     }
@@ -152,8 +155,8 @@ impl Export {
         self.keyspace_shard(DEFAULT_ID, shard, write).await
     }
 
-    /// Like `shard`, for any Paxos keyspace. The shards of a keyspace that this node has not opened
-    /// yet are empty.
+    /// Like `shard`, for any durable keyspace. The shards of a keyspace that this node has not opened
+    /// yet are empty. A multi-master keyspace is exported as the one shard 0.
     pub async fn keyspace_shard<E>(
         &mut self,
         keyspace: KeyspaceId,
@@ -161,7 +164,14 @@ impl Export {
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<ShardReport, E> {
         let number = Shards { keyspace, count: 0 }.groups().start + shard;
+        let entry = self
+            .keyspaces()
+            .into_iter()
+            .find(|it| it.id == keyspace && it.mode == Mode::MultiMaster);
         let mut report = self.placement_of(number);
+        if let Some((map, entry)) = self.map.as_ref().zip(entry.as_ref()) {
+            report = multi_master::placement_of(map, entry, ReplicaId(self.report.identity.node));
+        }
         if !self.stores.contains_key(&keyspace) {
             return Ok(report);
         }
@@ -186,7 +196,10 @@ impl Export {
         store.clear_slots(slots);
         keys.retain(|key| !is_expired(key.expires_at_ms, report.time_ms));
         keys.sort_unstable_by_key(|key| key.pointer);
-        self.copy_values(shard, &keys, &mut report, &mut write).await?;
+        if entry.is_some() {
+            report.uncommitted_count = 0; // This node is the only voter of its private group.
+        }
+        self.copy_values(shard, entry.as_ref(), &keys, &mut report, &mut write).await?;
         Ok(report)
     }
 
@@ -231,28 +244,35 @@ impl Export {
     async fn copy_values<E>(
         &mut self,
         shard: u32,
+        multi_master: Option<&KeyspaceEntry>,
         keys: &[KeyPointer],
         report: &mut ShardReport,
         write: &mut impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<(), E> {
-        let mut part = PartBuilder::new(shard);
+        let mut parts: Vec<PartBuilder> = Vec::new();
         for in_record in keys.chunk_by(|left, right| left.pointer.0 == right.pointer.0) {
             let payload = self.log.read(in_record[0].pointer.0).await;
             let batch = payload.as_ref().and_then(|payload| Batch::decode(payload).ok());
             let operations: Vec<Operation<'_>> = batch.iter().flat_map(Batch::operations).collect();
             for KeyPointer { key: wanted, expires_at_ms, pointer: (_, index), .. } in in_record {
-                match operations.get(*index as usize) {
-                    Some(&Operation::Put { key, value, .. }) if key == wanted => {
-                        if !part.has_space(key.len(), value.len()) {
-                            write(&std::mem::replace(&mut part, PartBuilder::new(shard)).finish())?;
-                        }
+                match (operations.get(*index as usize), multi_master) {
+                    (Some(&Operation::Put { key, value, .. }), None) if key == wanted => {
+                        let last = parts.pop_if(|part| part.has_space(key.len(), value.len()));
+                        let mut part = last.unwrap_or_else(|| PartBuilder::new(shard));
                         part.push(&Entry { key, value, expires_at_ms: *expires_at_ms });
+                        parts.push(part);
+                    }
+                    (Some(&Operation::Put { key, value, .. }), Some(entry)) if key == wanted => {
+                        multi_master::append(&mut parts, entry, (wanted, value), report);
                     }
                     _ => report.add_unreadable(wanted),
                 }
+                if 1 < parts.len() {
+                    write(&parts.remove(0).finish())?;
+                }
             }
         }
-        if part.count() == 0 { Ok(()) } else { write(&part.finish()) }
+        parts.into_iter().try_for_each(|part| write(&part.finish()))
     }
 }
 

@@ -19,7 +19,7 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
-use crate::command::{Request, Task, Unserved};
+use crate::command::{Request, Task, Unserved, WriteClass};
 use crate::context::{NodeContext, keyspace_of, now};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
@@ -181,7 +181,7 @@ impl Leader {
             // Reads never get here: they see only applied state and need no entry.
             return Attempt::Answered(Reply::error("ERR write request has no client session"));
         };
-        if let Some(refusal) = self.check_quota(group.number, &evaluated.writes) {
+        if let Some(refusal) = self.check_quota(request, &evaluated.writes) {
             return refusal;
         }
         match self.evaluator.write_proposal(
@@ -404,7 +404,7 @@ impl Leader {
 
     /// Checks the disk and memory quotas. Returns the refusal if these writes cannot be proposed
     /// now.
-    fn check_quota(&self, number: u32, writes: &[Write]) -> Option<Attempt<LogIndex>> {
+    fn check_quota(&self, request: &Request, writes: &[Write]) -> Option<Attempt<LogIndex>> {
         if writes.is_empty() && self.quota.is_out_of_space() {
             // The entry would hold only a reply, whose size depends on what was read. Wait instead:
             // once the pending writes are applied, the request may need no entry.
@@ -415,7 +415,8 @@ impl Leader {
             return None;
         }
         let puts = writes.iter().any(|write| matches!(write, Write::Put { .. }));
-        self.quota.check_write(keyspace_of(number), puts).map(|refusal| match refusal {
+        let class = if puts { request.put_class } else { WriteClass::Delete };
+        self.quota.check_write(keyspace_of(request.group), class).map(|refusal| match refusal {
             WriteRefusal::Wait => Attempt::Unserved(Unserved::Busy),
             WriteRefusal::Error(error) => Attempt::Answered(error),
         })

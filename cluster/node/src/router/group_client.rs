@@ -14,7 +14,7 @@ use evenkeel_wire::reply::Reply;
 use self::client_session::ClientSession;
 use self::retry::RetryLoop;
 use crate::api::NodeStatus;
-use crate::command::{Request, Task};
+use crate::command::{Request, Task, WriteClass};
 use crate::context::{NodeContext, PerGroup};
 use crate::placement::Placement;
 use crate::replication::{FollowerReads, Groups};
@@ -68,8 +68,13 @@ impl GroupClient {
     }
 
     /// Like `call`, for a write, which is applied at most once.
-    pub(crate) async fn write(self: &Rc<Self>, number: u32, task: Task) -> Reply {
-        RetryLoop::new(self, Request::new(number, task), true).run().await
+    pub(crate) async fn write(
+        self: &Rc<Self>,
+        number: u32,
+        task: Task,
+        put_class: WriteClass,
+    ) -> Reply {
+        RetryLoop::new(self, Request { put_class, ..Request::new(number, task) }, true).run().await
     }
 
     /// Like `call`, but returns an error reply as `Err`.

@@ -5,8 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use evenkeel_core::consensus::{Configuration, Consensus, LogIndex, Micros, Role, Status};
 use evenkeel_core::paxos::timing::Limits;
+use evenkeel_core::placement::slots;
 use evenkeel_engine::limits::{CHUNK_SIZE_MAX, PENDING_SIZE_MAX};
-use evenkeel_engine::store::{Found, Rank, UnspilledKey};
+use evenkeel_engine::store::{Found, Rank, UnspilledKey, Value};
 
 use crate::context::Shards;
 use crate::diagnostics::observe::{KeyState, KeysAtRank, Memory, Queue};
@@ -72,6 +73,14 @@ impl Node {
             }
         }
         (applied, keys)
+    }
+
+    /// Returns this node's copy of a key, if it has one. The value is `None` unless it is in memory.
+    pub fn stored_value(&self, keyspace: u8, key: &[u8]) -> Option<Option<Vec<u8>>> {
+        self.with_store(keyspace, |store| match store.peek(slots::slot(key), key)?.value {
+            Value::Memory(value) => Some(Some(value.to_vec())),
+            _ => Some(None),
+        })?
     }
 
     /// Returns the sequence number up to which the engine reports the log as durable.

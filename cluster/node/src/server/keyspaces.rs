@@ -134,7 +134,10 @@ impl Node {
             ),
             Mode::MultiMaster => (
                 entry.shards.iter().map(|shard| self.multi_master_shard(shard)).collect(),
-                keyspace_status(&entry.name, &self.storage.stores().get(entry.id)),
+                self.multi_master.report(
+                    entry.id,
+                    keyspace_status(&entry.name, &self.storage.stores().get(entry.id)),
+                ),
             ),
             _ => (
                 entry.shards.iter().map(|shard| self.primary_replica_shard(shard)).collect(),

@@ -206,6 +206,10 @@ impl Node {
 
     /// Replies with an array of up to `limit` keys that this node has in a hash slot.
     pub fn keys_in_slot(self: &Rc<Node>, keyspace: u8, slot: u16, limit: usize) -> Execution {
+        if let Some(Route::MultiMaster(id)) = self.placement.route(keyspace) {
+            let keys = self.multi_master.keys_in_slot(id, slot).into_iter().take(limit);
+            return Execution::Done(Reply::Array(keys.map(Reply::Bulk).collect()));
+        }
         let list = move |store: &Store| {
             Reply::Array(store.keys_in(slot).take(limit).map(|(key, _)| Reply::bulk(key)).collect())
         };
@@ -227,7 +231,10 @@ impl Node {
 
     /// Returns the number of keys that this node has in a hash slot.
     pub fn count_keys_in_slot(&self, keyspace: u8, slot: u16) -> usize {
-        self.with_store(keyspace, |store| store.len_in(slot)).unwrap_or(0)
+        match self.placement.route(keyspace) {
+            Some(Route::MultiMaster(id)) => self.multi_master.keys_in_slot(id, slot).len(),
+            _ => self.with_store(keyspace, |store| store.len_in(slot)).unwrap_or(0),
+        }
     }
 
     /// Sets the memory budget of a built-in keyspace, in bytes. Takes effect with the next write.

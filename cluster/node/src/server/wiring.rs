@@ -128,7 +128,8 @@ pub(super) fn assemble(
         &groups,
         &client,
     );
-    let multi_master = MultiMaster::new(&context, &storage, &peers, &placement, &groups, &client);
+    let multi_master =
+        MultiMaster::new(&context, &storage, &quota, &peers, &placement, &groups, &client);
     let pending_shards = PendingShards::new(recovered, page_segments);
     let loader =
         Loader::new(&context, &storage, &quota, &spill, &placement, &groups, pending_shards);

@@ -11,10 +11,12 @@ use std::rc::Rc;
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_engine::compaction::{self, HEADROOM_MOVE_SEGMENTS, Headroom, Plan, WriteReserve};
 use evenkeel_engine::disk::BLOCK_SIZE;
+use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::NodeStatus;
+use crate::command::WriteClass;
 use crate::context::{DEFAULT_ID, NodeContext};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
@@ -105,16 +107,27 @@ impl Quota {
             < compaction::HEADROOM_LOW_SEGMENTS * self.storage.engine().segment_size()
     }
 
-    /// Checks whether a write may be proposed now, and returns `None` if so. `puts` is true if the
-    /// write stores a value and false if it only deletes.
-    pub(crate) fn check_write(&self, keyspace: KeyspaceId, puts: bool) -> Option<WriteRefusal> {
+    /// Returns whether puts to a keyspace will soon be refused, for lack of disk space or memory.
+    pub(crate) fn is_nearly_full(&self, keyspace: KeyspaceId) -> bool {
+        let store = self.storage.stores().get(keyspace);
+        // Values fill the rest of a budget, so only an excess shows that the keys need all of it.
+        keys_bytes_max(&store) < store.bytes_used() || self.is_low_on_space()
+    }
+
+    /// Checks whether a write may be proposed now, and returns `None` if so.
+    pub(crate) fn check_write(
+        &self,
+        keyspace: KeyspaceId,
+        class: WriteClass,
+    ) -> Option<WriteRefusal> {
+        let deletes = matches!(class, WriteClass::Tombstone | WriteClass::Delete);
         if self.storage.engine().is_using_reserve() {
             self.size_reserve();
-            if !puts && self.is_out_of_space() {
+            if deletes && !self.has_space_for(class) {
                 self.storage.engine_mut().grant_space_for_deletes();
             }
         }
-        let has_space = if puts { self.has_space_for_put() } else { !self.is_out_of_space() };
+        let (has_space, puts) = (self.has_space_for(class), class == WriteClass::Put);
         if has_space && puts {
             self.no_space_since_us.set(None);
         }
@@ -124,7 +137,7 @@ impl Quota {
         }
         let memory_error = puts.then(|| self.memory_full_error(keyspace)).flatten();
         memory_error
-            .or_else(|| (!has_space).then(|| self.disk_full_error(puts)))
+            .or_else(|| (!has_space).then(|| self.disk_full_error(!deletes)))
             .map(WriteRefusal::Error)
     }
 
@@ -224,6 +237,19 @@ impl Quota {
         status.memory_refusals = self.memory_refusals.get();
     }
 
+    fn has_space_for(&self, class: WriteClass) -> bool {
+        let segment = self.storage.engine().segment_size();
+        let for_deletes = compaction::HEADROOM_DELETE_SEGMENTS * segment;
+        match class {
+            WriteClass::Put => self.has_space_for_put(),
+            WriteClass::Copy => {
+                for_deletes + segment / 2 <= self.headroom().to_put || self.has_space_for_put()
+            }
+            WriteClass::Tombstone => for_deletes + segment / 4 <= self.headroom().to_move,
+            WriteClass::Delete => !self.is_out_of_space(),
+        }
+    }
+
     /// Returns whether a write that found no space should wait, because compaction is only behind
     /// and the log is not full. Writes wait for at most half of the request timeout, which leaves
     /// time to deliver an error.
@@ -265,7 +291,7 @@ impl Quota {
     fn memory_full_error(&self, keyspace: KeyspaceId) -> Option<Reply> {
         let store = self.storage.stores().get(keyspace);
         let (used, max) = (store.bytes_used(), store.memory_bytes_max());
-        if used <= max.max(KEYS_BYTES_MIN) {
+        if used <= keys_bytes_max(&store) {
             return None;
         }
         count(&self.memory_refusals);
@@ -279,6 +305,10 @@ impl Quota {
             budget_setting(keyspace),
         )))
     }
+}
+
+fn keys_bytes_max(store: &Store) -> u64 {
+    store.memory_bytes_max().max(KEYS_BYTES_MIN)
 }
 
 /// Returns where an operator sets the memory budget of a keyspace.

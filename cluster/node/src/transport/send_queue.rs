@@ -150,6 +150,11 @@ impl SendQueue {
         self.message_bytes + self.frame_bytes
     }
 
+    /// Returns whether frames other than replies take this share of their limit.
+    pub(crate) fn is_filled_to(&self, percent: usize) -> bool {
+        QUEUE_BYTES_MAX / 100 * percent <= self.frame_bytes
+    }
+
     /// Returns the bytes of queued replies.
     pub(crate) fn reply_bytes(&self) -> usize {
         self.reply_bytes

@@ -4,6 +4,7 @@
 //! keyspace. A condition on the version is a watch.
 
 use bytes::Bytes;
+use evenkeel_node::api::keyspace_limits::MULTI_MASTER_VALUE_SIZE_MAX;
 use evenkeel_node::api::{
     Execution, ItemCommand, ItemCondition, ItemReply, Mode, PipelineOrder, VersionedCommand,
     VersionedExpiry,
@@ -238,10 +239,12 @@ impl Call {
             BatchOperation::Delete { .. } => Permission::Delete,
         };
         let node = self.authorize(Access::Key(permission, keyspace, operation.key()))?;
-        operation.validate(self.origin.shared.limits().bulk_size_max)?;
+        let size_max = self.origin.shared.limits().bulk_size_max;
         if node.keyspace_mode(keyspace) == Some(Mode::MultiMaster) {
+            operation.validate(size_max.min(MULTI_MASTER_VALUE_SIZE_MAX))?;
             return start_multi_master(node, keyspace, operation, order);
         }
+        operation.validate(size_max)?;
         let is_read = permission == Permission::Read;
         let pending = node.execute_item(keyspace, operation.into_item_command()?, order);
         Ok(Box::pin(async move {

@@ -57,6 +57,13 @@ impl Kind {
         if self == Kind::Get { SIBLINGS_SIZE_MAX } else { 0 }
     }
 
+    /// Returns whether this is a `VSET` or `VDEL` whose last argument is the option `RESTORE`.
+    pub(crate) fn is_restore(self, arguments: &Arguments<'_>) -> bool {
+        let count = arguments.count();
+        matches!((self, count), (Kind::Set, 5 | 7) | (Kind::Delete, 4))
+            && is(arguments, count - 1, "restore")
+    }
+
     fn wrong_count(self) -> CommandError {
         CommandError::ArgumentCount { name: self.name().to_owned() }
     }
@@ -86,6 +93,13 @@ pub(super) fn execute<S: Service>(ctx: &mut CommandContext<'_, S>) -> Option<Out
 
 /// Parses `VGET`, `VSET` or `VDEL`.
 fn parse(kind: Kind, arguments: &Arguments<'_>) -> Result<VersionedCommand, CommandError> {
+    if kind.is_restore(arguments) {
+        let words: Vec<&[u8]> = arguments.iter().take(arguments.count() - 1).collect();
+        return Ok(VersionedCommand::Restore(Box::new(parse(
+            kind,
+            &Arguments::from_slices(&words),
+        )?)));
+    }
     let bytes = |index| Bytes::copy_from_slice(arguments.get(index).unwrap_or_default());
     let size = arguments.get(1).map_or(0, <[u8]>::len);
     if KEY_SIZE_MAX < size {

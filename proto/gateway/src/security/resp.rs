@@ -304,6 +304,7 @@ fn check_unparsed(
         arguments.get(index).is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()))
     };
     need(match (Kind::of(arguments), name) {
+        (Some(kind), _) if kind.is_restore(arguments) => Access::Key(Admin, keyspace, key),
         (Some(Kind::Get), _) => Access::Key(Read, keyspace, key),
         (Some(Kind::Set), _) => Access::Key(Write, keyspace, key),
         (Some(Kind::Delete), _) => Access::Key(Delete, keyspace, key),

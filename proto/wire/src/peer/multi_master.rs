@@ -91,7 +91,7 @@ pub struct Write {
     /// Expiry time in Unix milliseconds, or 0 for none.
     #[prost(uint64, tag = "3")]
     pub expires_at_ms: u64,
-    /// The version vector of the versions to replace.
+    /// The version vector of the versions to replace, optionally followed by `RESTORE_FLAG`.
     #[prost(bytes = "bytes", tag = "4")]
     pub context: Bytes,
     /// Whether to replace all versions that the replica has, too.
@@ -188,6 +188,11 @@ pub struct Response {
     /// The result of `Hashes` or `Repair`.
     #[prost(fixed64, repeated, tag = "10")]
     pub numbers: Vec<u64>,
+}
+
+impl Write {
+    /// Exempts the write from the limits on one node's siblings. Earlier releases ignore it.
+    pub const RESTORE_FLAG: u8 = 1;
 }
 
 impl Request {

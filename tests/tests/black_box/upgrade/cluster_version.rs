@@ -91,7 +91,13 @@ fn a_rolling_upgrade_keeps_the_keyspaces_of_each_mode_and_the_accounts() {
         assert_eq!(status(&cluster)["cluster_version"], 2);
         for mode in DURABLE_MODES.into_iter().filter(|_| step == 1) {
             fill(&mut select(&cluster, 2, mode), "mixed");
-            check_keys(&mut select(&cluster, 3, mode), "mixed");
+            // An old node must be able to read what a new one writes for a change of the TTL.
+            for change in ["EXPIRE mixed:0 600", "PERSIST mixed:0"] {
+                assert_eq!(select(&cluster, 2, mode).ask(change), Reply::Integer(1));
+            }
+            let mut on_old_node = select(&cluster, 3, mode);
+            ok(&mut on_old_node, "CONSISTENCY all");
+            check_keys(&mut on_old_node, "mixed");
         }
     }
     exits_with(0, cli(&cluster, "cluster upgrade"));

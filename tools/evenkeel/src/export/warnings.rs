@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use evenkeel_core::placement::catalog::{KeyspaceEntry, Mode};
 use evenkeel_node::export::{LogReport, ShardReport};
 
 use crate::snapshot::keyspaces::DEFAULT_NAME;
@@ -29,17 +28,6 @@ pub(super) fn list(log: &LogReport, keyspaces: &[(&str, Vec<ShardReport>)]) -> V
         ));
     }
     warnings
-}
-
-/// Returns one sentence for each durable keyspace whose keys an export does not read.
-pub(super) fn skipped_keyspaces(keyspaces: &[KeyspaceEntry]) -> impl Iterator<Item = String> {
-    keyspaces.iter().filter(|keyspace| keyspace.mode == Mode::MultiMaster).map(|keyspace| {
-        format!(
-            "the keys of the multi-master keyspace `{}` are not exported; back them up from a \
-             running cluster with `evenkeel snapshot create`",
-            keyspace.name
-        )
-    })
 }
 
 fn about_log(log: &LogReport) -> Vec<String> {
@@ -104,6 +92,12 @@ fn about_shards(shards: &[ShardReport]) -> Vec<String> {
              clients may have been told that they succeeded"
         ),
     );
+    for report in shards.iter().filter(|report| !report.missing_shards.is_empty()) {
+        warnings.push(format!(
+            "shard(s) {}: this node has no complete copy of them; export a node that has a replica",
+            join(&report.missing_shards)
+        ));
+    }
     for (shard, report) in shards.iter().enumerate().filter(|(_, it)| it.unreadable_count != 0) {
         let keys = report.unreadable_keys.iter().map(|key| format!("`{}`", key.escape_ascii()));
         let (count, keys) = (report.unreadable_count, join(keys));

@@ -21,6 +21,9 @@ pub(super) struct SiblingsItem {
     siblings: Vec<Sibling>,
     /// The expiry time of each sibling, as text.
     deadlines: Vec<String>,
+    has_default_ttl: bool,
+    /// Whether writes have the option `RESTORE`, which earlier releases refuse.
+    uses_restore: bool,
     /// The only sibling has `PROVISIONAL_EXPIRY_MS` in place of no expiry time.
     needs_persist: bool,
     stage: Stage,
@@ -43,21 +46,33 @@ enum Stage {
 impl SiblingsItem {
     /// Returns `None` if the entry's value is not a list of siblings.
     pub(super) fn of(entry: &Entry<'_>, has_default_ttl: bool) -> Option<SiblingsItem> {
-        let mut siblings = Sibling::visible(Sibling::decode_all(entry.value)?, clock::wall_ms());
-        let mut needs_persist = false;
-        // `PERSIST` would replace all siblings, so several of them keep the provisional time.
-        let is_alone = siblings.len() == 1;
-        for sibling in siblings.iter_mut().filter(|it| has_default_ttl && it.expires_at_ms == 0) {
-            (sibling.expires_at_ms, needs_persist) = (PROVISIONAL_EXPIRY_MS, is_alone);
-        }
-        Some(SiblingsItem {
+        let siblings = Sibling::visible(Sibling::decode_all(entry.value)?, clock::wall_ms());
+        let mut item = SiblingsItem {
             key: entry.key.to_vec(),
             deadlines: siblings.iter().map(|it| it.expires_at_ms.to_string()).collect(),
             siblings,
-            needs_persist,
+            has_default_ttl,
+            uses_restore: true,
+            needs_persist: false,
             stage: Stage::Read,
             refusal_count: 0,
-        })
+        };
+        if item.siblings.len() == 1 {
+            item.use_plain_writes();
+        }
+        Some(item)
+    }
+
+    fn use_plain_writes(&mut self) {
+        self.uses_restore = false;
+        // `PERSIST` would apply to all siblings, so several of them keep the provisional time.
+        let is_alone = self.siblings.len() == 1;
+        for (sibling, deadline) in self.siblings.iter_mut().zip(&mut self.deadlines) {
+            if self.has_default_ttl && sibling.expires_at_ms == 0 {
+                (sibling.expires_at_ms, self.needs_persist) = (PROVISIONAL_EXPIRY_MS, is_alone);
+                *deadline = PROVISIONAL_EXPIRY_MS.to_string();
+            }
+        }
     }
 
     /// Continues after the first `count` siblings, which the cluster has.
@@ -94,13 +109,15 @@ impl Restorable for SiblingsItem {
             Stage::Persist => return vec![b"PERSIST", &self.key],
             Stage::Write { index, context } => (*index, context),
         };
-        match &self.siblings[index] {
+        let mut words: Vec<&[u8]> = match &self.siblings[index] {
             sibling if *sibling == Sibling::DELETED => vec![b"VDEL", &self.key, context],
             Sibling { value, expires_at_ms: 0 } => vec![b"VSET", &self.key, value, context],
             Sibling { value, .. } => {
                 vec![b"VSET", &self.key, value, context, b"PXAT", self.deadlines[index].as_bytes()]
             }
-        }
+        };
+        words.extend(self.uses_restore.then_some(&b"RESTORE"[..]));
+        words
     }
 
     fn advance(&mut self, reply: &Reply, if_absent: bool) -> Option<Outcome> {
@@ -132,9 +149,13 @@ impl Restorable for SiblingsItem {
         self.stage = Stage::Read;
     }
 
-    /// The siblings that one node writes to a key are limited, and those of a backup may come from
-    /// several nodes.
+    /// Without `RESTORE`, the siblings that one node writes to a key are limited, and those of a
+    /// backup may come from several nodes.
     fn try_next_node(&mut self, node_count: usize) -> bool {
+        if self.uses_restore {
+            self.use_plain_writes();
+            return true;
+        }
         self.refusal_count += 1;
         1 < self.siblings.len() && self.refusal_count < node_count
     }
@@ -172,8 +193,11 @@ mod tests {
     fn only_the_missing_siblings_are_written() {
         let siblings = [sibling("a"), sibling("b")];
         for if_absent in [false, true] {
-            assert_eq!(writes(&siblings, &[], if_absent), ["VSET k a seen", "VSET k b -"]);
-            assert_eq!(writes(&siblings, &["a"], if_absent), ["VSET k b -"]);
+            assert_eq!(
+                writes(&siblings, &[], if_absent),
+                ["VSET k a seen RESTORE", "VSET k b - RESTORE"]
+            );
+            assert_eq!(writes(&siblings, &["a"], if_absent), ["VSET k b - RESTORE"]);
             assert!(writes(&siblings, &["b", "a"], if_absent).is_empty());
         }
     }
@@ -188,6 +212,6 @@ mod tests {
     fn an_expired_latest_sibling_still_hides_the_others_from_get() {
         let expired = Sibling { expires_at_ms: 2, ..sibling("x") };
         let siblings = [expired.clone(), sibling("a"), expired];
-        assert_eq!(writes(&siblings, &[], false), ["VSET k a seen", "VDEL k -"]);
+        assert_eq!(writes(&siblings, &[], false), ["VSET k a seen RESTORE", "VDEL k - RESTORE"]);
     }
 }

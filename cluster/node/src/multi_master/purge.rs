@@ -1,0 +1,232 @@
+//! Frees the space of deleted and expired keys. Each replica discards expired values by itself, and a
+//! key without a value is purged after a pass of anti-entropy.
+//!
+//! **Invariant.** A key is purged only when the floors of the replicas contain its causal context, so
+//! that they reject any replaced version that arrives late. An expired key also needs a pass that began
+//! `PURGE_DELAY_MS` after its expiry, which has collected every acknowledged renewal. The pass must
+//! reach all replicas, or a majority if one of them is full.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::catalog::Consistency;
+use evenkeel_engine::version::{Dot, VersionSet, VersionVector};
+use evenkeel_runtime as runtime;
+use evenkeel_wire::peer::multi_master::{Merge, Operation};
+
+use super::anti_entropy::{Pass, hashes};
+use super::layout::Layout;
+use super::replica::Replica;
+use super::{MultiMaster, RENEWAL_DELAY_MS_MAX, Result, encode_set, join_all};
+use crate::command::WriteClass;
+use crate::context::now;
+use crate::diagnostics::multi_master_bugs::MultiMasterBug;
+
+/// The margin covers two clocks that differ from the majority's time by the tolerated amount.
+const PURGE_DELAY_MS: u64 = RENEWAL_DELAY_MS_MAX + 1_000;
+/// Maximum number of dead keys of a shard that a round examines.
+const EXAMINED_COUNT_MAX: usize = 65_536;
+/// Number of keys that are changed at one time.
+const WINDOW: usize = 512;
+
+/// Purges the dead keys of one keyspace.
+pub(super) struct Purger {
+    node: Rc<MultiMaster>,
+    replica: Rc<Replica>,
+    /// By shard number.
+    retiring: RefCell<BTreeMap<u16, Retiring>>,
+    /// The shards that have not reached all replicas since one was last full. Otherwise purging would
+    /// stop as soon as a single write fits.
+    short_of_space: RefCell<BTreeSet<u16>>,
+}
+
+/// Dots of actors that no replica has any more. Only an actor's own replica adds its dots to a floor,
+/// so the last dots of a lost replica would keep their keys from being purged.
+struct Retiring {
+    dots: VersionVector,
+    generation: u64,
+    /// By this time, every request that carries an earlier dot of these actors has timed out.
+    quiet_us: u64,
+    /// That time had passed, and no other node had keys of the shard. After one more pass, this
+    /// replica has every earlier version that still exists.
+    is_quiet: bool,
+}
+
+/// What the purges of one round share.
+struct Round {
+    node: Rc<MultiMaster>,
+    replica: Rc<Replica>,
+    layout: Layout,
+    peers: Vec<ReplicaId>,
+}
+
+/// Discards expired values until the keyspace is closed.
+pub(super) async fn discard_expired(node: Rc<MultiMaster>, replica: Rc<Replica>) {
+    while replica.store.is_open() {
+        let now_ms = node.now_ms();
+        let discard = |key: Bytes| {
+            let replica = Rc::clone(&replica);
+            async move {
+                let mut locked = replica.lock(&key).await?;
+                let mut versions = locked.versions.clone();
+                versions.discard_expired(now_ms);
+                locked.store(versions, WriteClass::Delete).await
+            }
+        };
+        let results = join_all(replica.due_discards(now_ms, WINDOW).into_iter().map(discard)).await;
+        if results.iter().flatten().count() < WINDOW {
+            runtime::next_tick(node.heartbeats(2)).await;
+        }
+    }
+}
+
+impl Purger {
+    pub(super) fn new(node: &Rc<MultiMaster>, replica: &Rc<Replica>) -> Purger {
+        Purger {
+            node: Rc::clone(node),
+            replica: Rc::clone(replica),
+            retiring: RefCell::default(),
+            short_of_space: RefCell::default(),
+        }
+    }
+
+    /// Purges what a pass over a shard allows. The shard must not be moving.
+    pub(super) async fn run(&self, layout: &Layout, pass: &Pass) -> Result<()> {
+        let is_enough = self.has_reached_enough(layout, pass);
+        let floors = pass.floors.values().filter(|_| is_enough).cloned();
+        let Some(stable) = floors.reduce(|stable, floor| stable.meet(&floor)) else {
+            return Ok(());
+        };
+        let due_ms = match MultiMasterBug::RenewedKeyPurged.is_planted() {
+            true => pass.began_ms,
+            false => pass.began_ms.saturating_sub(PURGE_DELAY_MS),
+        };
+        let (mut purged, mut awaited) = (Vec::new(), VersionVector::default());
+        {
+            let dead = self.replica.shards[usize::from(layout.shard.shard)].dead.borrow();
+            for (entry, context) in
+                dead.range(..(due_ms + 1, Bytes::new())).take(EXAMINED_COUNT_MAX)
+            {
+                match stable.covers(context) {
+                    true => purged.push((entry.clone(), context.clone())),
+                    false => awaited.join(context),
+                }
+            }
+        }
+        let round = Rc::new(Round {
+            node: Rc::clone(&self.node),
+            replica: Rc::clone(&self.replica),
+            layout: layout.clone(),
+            peers: pass
+                .reached
+                .iter()
+                .copied()
+                .filter(|it| !self.node.context.is_self(*it))
+                .collect(),
+        });
+        for window in purged.chunks(WINDOW) {
+            let purges =
+                window.iter().cloned().map(|(entry, it)| Rc::clone(&round).purge(entry, it));
+            join_all(purges).await.into_iter().collect::<Result<()>>()?;
+        }
+        self.retire_actors(layout, pass, &awaited).await
+    }
+
+    fn has_reached_enough(&self, layout: &Layout, pass: &Pass) -> bool {
+        let mut short_of_space = self.short_of_space.borrow_mut();
+        let Some(error) = &pass.error else {
+            short_of_space.remove(&layout.shard.shard);
+            return true;
+        };
+        if error.kind().is_out_of_capacity() || self.node.quota.is_nearly_full(self.replica.id) {
+            short_of_space.extend(0..self.replica.shards.len() as u16);
+        }
+        short_of_space.contains(&layout.shard.shard)
+            && layout.is_satisfied(Consistency::Quorum, &pass.complete)
+            || MultiMasterBug::RenewedKeyPurged.is_planted()
+    }
+
+    /// Takes one step towards adding the `awaited` dots of lost replicas to the floor.
+    async fn retire_actors(
+        &self,
+        layout: &Layout,
+        pass: &Pass,
+        awaited: &VersionVector,
+    ) -> Result<()> {
+        let number = layout.shard.shard;
+        let shard = &self.replica.shards[usize::from(number)];
+        let retiring = self
+            .retiring
+            .borrow_mut()
+            .remove(&number)
+            .filter(|it| it.generation == layout.generation);
+        let next = match retiring {
+            _ if pass.error.is_some() => return Ok(()),
+            None => {
+                let floor = shard.floor();
+                let is_lost =
+                    |dot: &Dot| !pass.floors.contains_key(&dot.actor) && !floor.contains(*dot);
+                let dots: VersionVector = awaited.dots().filter(is_lost).collect();
+                if floor.covers(&dots) || MultiMasterBug::LostActorNotRetired.is_planted() {
+                    return Ok(());
+                }
+                let (generation, quiet_us) = (layout.generation, self.node.deadline_us());
+                Retiring { dots, generation, quiet_us, is_quiet: false }
+            }
+            Some(Retiring { dots, is_quiet: true, .. }) => {
+                let extend = shard.update(&self.replica.store, |stored| {
+                    if pass.floors.contains_key(&stored.actor) {
+                        stored.floor.join(&dots);
+                    }
+                });
+                return extend.await;
+            }
+            Some(retiring) => {
+                let is_quiet = retiring.quiet_us < now().0 && self.is_handed_over(layout).await;
+                Retiring { is_quiet, ..retiring }
+            }
+        };
+        self.retiring.borrow_mut().insert(number, next);
+        Ok(())
+    }
+
+    /// Returns whether every node that is not a replica confirms that it has no keys of the shard.
+    async fn is_handed_over(&self, layout: &Layout) -> bool {
+        let nodes = Vec::from_iter(self.node.placement.map().nodes().iter().map(|it| it.replica));
+        for other in nodes.into_iter().filter(|node| !layout.is_member(*node)) {
+            // A node of an earlier release refuses this until the deadline.
+            let deadline_us = now().0 + self.node.heartbeats(8).as_micros() as u64;
+            let root = self.node.call(other, layout, hashes(&layout.slots, u16::MAX), deadline_us);
+            if !self.node.is_reachable(other) || !root.await.is_ok_and(|root| root.numbers == [0]) {
+                return false;
+            }
+        }
+        true
+    }
+}
+
+impl Round {
+    /// Purges a key unless it has changed. The peers are told, because anti-entropy would have to list
+    /// the key's whole hash slot to find the difference.
+    async fn purge(self: Rc<Self>, entry: (u64, Bytes), context: VersionVector) -> Result<()> {
+        let (dead_from_ms, key) = &entry;
+        let shard = &self.replica.shards[usize::from(self.layout.shard.shard)];
+        let mut locked = self.replica.lock(key).await?;
+        if shard.dead.borrow().get(&entry) != Some(&context) || !self.node.is_current(&self.layout)
+        {
+            return Ok(());
+        }
+        locked.remove().await?;
+        drop(locked);
+        self.node.count_purged(&self.replica, *dead_from_ms);
+        let versions = encode_set(&VersionSet::empty(context));
+        let merge = Operation::Merge(Merge { key: key.clone(), versions, returns_newer: false });
+        for peer in &self.peers {
+            self.node.call(*peer, &self.layout, merge.clone(), self.node.deadline_us()).await?;
+        }
+        Ok(())
+    }
+}
