@@ -9,6 +9,8 @@ pub(crate) mod full_device;
 pub mod history;
 pub mod history_text;
 pub mod invariants;
+#[cfg(any(madsim, test))]
+pub(crate) mod last_writer;
 pub mod linearizability;
 pub mod log_reader;
 pub mod model;

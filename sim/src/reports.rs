@@ -7,6 +7,8 @@ pub(crate) mod events;
 pub mod failure;
 #[cfg(madsim)]
 pub(crate) mod fault_effects;
+#[cfg(madsim)]
+pub(crate) mod keyspace;
 pub mod minimize;
 pub mod repro;
 #[cfg(madsim)]

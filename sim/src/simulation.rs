@@ -43,6 +43,7 @@ use crate::reports::coverage::{Coverage, Kind};
 use crate::reports::events::EventLog;
 use crate::reports::failure::{Failure, Summary};
 use crate::reports::fault_effects;
+use crate::reports::keyspace::Trace;
 use crate::reports::repro::DecisionRecord;
 use crate::scenarios::plan::Plan;
 use crate::workloads::clients::Decision;
@@ -154,6 +155,7 @@ pub(crate) struct World {
     pub(crate) flush_checker: RefCell<FlushChecker>,
     pub(crate) commands: RefCell<commands::Shared>,
     pub(crate) keyspaces: RefCell<keyspaces::Shared>,
+    pub(crate) keyspace_trace: RefCell<Trace>,
     pub(crate) versions: RefCell<VersionChecker>,
     /// The decision log of this run.
     pub(crate) decision_log: RefCell<Vec<Decision>>,
@@ -316,6 +318,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         flush_checker: RefCell::default(),
         commands: RefCell::default(),
         keyspaces: RefCell::default(),
+        keyspace_trace: RefCell::default(),
         versions: RefCell::default(),
         decision_log: RefCell::new(Vec::with_capacity(OPERATION_COUNT_USUAL)),
         active: Cell::new(0),

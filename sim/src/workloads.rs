@@ -30,5 +30,7 @@ pub(crate) mod renewals;
 #[cfg(madsim)]
 pub(crate) mod replay;
 pub mod requests;
+#[cfg(any(madsim, test))]
+pub(crate) mod tables;
 #[cfg(madsim)]
 pub(crate) mod typed;

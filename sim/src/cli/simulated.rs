@@ -11,7 +11,7 @@ use evenkeel_sim::reports::coverage::Kind;
 use evenkeel_sim::reports::repro::Repro;
 use evenkeel_sim::scenarios::file::{self, ScenarioFile};
 use evenkeel_sim::scenarios::filter::{self, PlanFilter};
-use evenkeel_sim::scenarios::plan::{Plan, Scenario, plan};
+use evenkeel_sim::scenarios::plan::{Plan, Replication, Scenario, plan};
 use evenkeel_sim::simulation::{self, RunOptions};
 
 mod check;
@@ -77,6 +77,7 @@ struct Options {
     /// A seed or a file.
     subject: String,
     scenario: ScenarioSource,
+    replication: Option<Replication>,
     plan_filter: PlanFilter,
     /// The command-line arguments that produced `plan_filter`.
     filter_arguments: Vec<String>,
@@ -102,8 +103,22 @@ impl Options {
     /// Returns the filtered plan of the seed.
     fn plan(&self) -> Result<Plan, String> {
         let mut plan = self.scenario.plan(number(&self.subject)?)?;
+        if let Some(replication) = self.replication {
+            plan = replication.apply(plan);
+        }
         self.plan_filter.narrow(&mut plan);
         Ok(plan)
+    }
+
+    /// The modes of `filter` apply to the plans for Paxos.
+    fn set_mode(&mut self, name: &str) -> Result<(), String> {
+        let narrowed =
+            filter::MODES.iter().map(|&(name, it)| (name, (Some(Replication::Paxos), Some(it))));
+        let others = Replication::ALL.iter().filter(|(_, it)| *it != Replication::Paxos);
+        let all =
+            Vec::from_iter(narrowed.chain(others.map(|&(name, it)| (name, (Some(it), None)))));
+        (self.replication, self.plan_filter.mode) = filter::named(&all, name)?;
+        Ok(())
     }
 
     fn run_options(&self) -> RunOptions {
@@ -202,6 +217,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
     let mut options = Options {
         subject: arguments.next().ok_or("missing seed or file")?.clone(),
         scenario: ScenarioSource::Kind(Scenario::Swarm),
+        replication: None,
         plan_filter: PlanFilter::default(),
         filter_arguments: Vec::new(),
         planted: None,
@@ -225,7 +241,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
             }
             "--mode" => {
                 let name = value()?;
-                options.plan_filter.mode = Some(filter::named(filter::MODES, name)?);
+                options.set_mode(name)?;
                 options.filter_arguments.extend([argument.clone(), name.clone()]);
             }
             "--faults" => {

@@ -31,6 +31,9 @@ const STEP_COUNT: usize = 6;
 pub(crate) enum Focus {
     /// Only its time.
     Now,
+    /// It is in a keyspace other than `default`, whose id is given if it has consensus groups.
+    #[cfg(madsim)]
+    Keyspace { paxos_id: Option<u16> },
     /// The last observation violates an invariant.
     LastObservation,
     /// These operations on a shard contradict each other. Each has the node that it was sent to, if
@@ -117,6 +120,17 @@ impl EventLog {
         let mut lines = BTreeMap::new();
         let (events, culprit) = match focus {
             Focus::Now => (self.latest(), None),
+            #[cfg(madsim)]
+            Focus::Keyspace { paxos_id } => {
+                let is_own = |it: &Observation| Some((it.shard >> 16) as u16) == *paxos_id;
+                let is_related = |event: &&Event| {
+                    event.observation().is_none_or(|it| is_own(it) || it.fact == Fact::LogDamaged)
+                };
+                (
+                    self.changes.iter().rev().filter(is_related).take(2 * CHANGE_COUNT).collect(),
+                    None,
+                )
+            }
             Focus::LastObservation => self.around_last_observation(),
             Focus::Operations { shard, conflicts } => {
                 let end_ns = conflicts.iter().map(|(one, _)| one.ended_ns).max().unwrap_or(0);

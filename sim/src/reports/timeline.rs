@@ -59,7 +59,7 @@ pub fn page(run: &Run<'_>) -> String {
 
 /// Returns the data that is embedded in the page.
 pub fn data(run: &Run<'_>) -> Value {
-    let lanes = Lanes::new(run.names);
+    let lanes = Lanes::new(run.names, run.failure.map_or(&[], |failure| &failure.ledger));
     let end_ns = run.events.last().map_or(0, |event| event.at_ns);
     let mut left_out = BTreeMap::new();
     let mut last = |name: &'static str, mut list: Vec<Value>, count_max: usize| {

@@ -15,11 +15,13 @@ use crate::random::Random;
 
 pub use self::knobs::Knobs;
 pub use self::named_workloads::NamedWorkload;
+pub use self::replication::Replication;
 
 mod dns;
 mod families;
 mod knobs;
 mod named_workloads;
+mod replication;
 #[cfg(test)]
 mod tests;
 mod workloads;
@@ -237,11 +239,19 @@ impl Plan {
     }
 }
 
-/// Generates the plan for a seed.
+/// Generates the plan for a seed. Consecutive seeds of the swarm take turns in their replication mode.
 pub fn plan(seed: u64, scenario: Scenario) -> Plan {
+    match scenario {
+        Scenario::Swarm => Replication::of_seed(seed).swarm_plan(seed),
+        _ => draw(seed, scenario, Replication::Paxos),
+    }
+}
+
+fn draw(seed: u64, scenario: Scenario, replication: Replication) -> Plan {
     let random = Random::new(seed, "plan");
     let mut shape = random.child("shape");
-    let scripts = scripts(scenario, &mut random.child("theme"));
+    let mut scripts = scripts(scenario, &mut random.child("theme"));
+    scripts.retain(|_| replication == Replication::Paxos); // They aim at a shard of `default`.
     let main_script = scripts.first().copied();
     let node_count = match (scenario, shape.below(10)) {
         _ if main_script

@@ -83,6 +83,7 @@ pub(super) async fn finish(world: &Rc<World>) {
     check_bounds(world).await;
     check_log_format(world);
     verify(world);
+    keyspaces::capacity::check(world).await;
 }
 
 pub(crate) async fn is_done_within(limit: Duration, work: impl Future<Output = ()>) -> bool {

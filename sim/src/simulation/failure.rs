@@ -3,11 +3,14 @@
 //! **Invariant.** The panic hook calls this too, so state that is borrowed is left out of the report
 //! instead of causing a second panic.
 
+use evenkeel_node::api::Mode;
+
 use super::{World, now_s};
 use crate::checkers::history::{Conflict, Finding, Violation};
 use crate::environment::fault::NodeIndex;
 use crate::reports::events::Focus;
 use crate::reports::failure::Failure;
+use crate::reports::keyspace;
 use crate::workloads::backup::shard_of;
 use crate::workloads::clients::{Choice, Decision};
 
@@ -23,6 +26,25 @@ impl World {
         };
         let failure = Failure { oracle: oracle.to_owned(), claim, ledger, ..Failure::default() };
         self.record_failure(failure, &Focus::Now);
+    }
+
+    /// Like `fail`, for a violation in a keyspace other than `default`, and in a key if one is known.
+    pub(crate) fn fail_keyspace(
+        &self,
+        oracle: &str,
+        claim: String,
+        (number, key): (u8, Option<&[u8]>),
+        ledger: Vec<String>,
+    ) {
+        let info = keyspace::find(self, number);
+        let replicas = match &info {
+            Some(info) => keyspace::replicas(self, info, key),
+            None => vec![format!("keyspace {number} is on no running node")],
+        };
+        let paxos_id = info.filter(|it| it.mode == Mode::Paxos).and_then(|it| it.id);
+        let failure =
+            Failure { oracle: oracle.to_owned(), claim, ledger, replicas, ..Failure::default() };
+        self.record_failure(failure, &Focus::Keyspace { paxos_id });
     }
 
     /// Like `fail`, for a violation by the last observation of a replica.
@@ -70,7 +92,7 @@ impl World {
             at_s: now_s(),
             faults: faults.collect(),
             events: events.unwrap_or_default(),
-            replicas,
+            replicas: if failure.replicas.is_empty() { replicas } else { failure.replicas },
             seed: self.plan.seed,
             ..failure
         });

@@ -1,4 +1,4 @@
-//! The `commands` and `many-keys` workloads. Each client sends generated commands on its own keys,
+//! The `commands` workloads and `many-keys`. Each client sends generated commands on its own keys,
 //! and checks every reply against the reference model. See docs/design/command-checking.md.
 //!
 //! **Invariant.** The checker depends only on the commands and their replies, not on the generator,
@@ -12,15 +12,18 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 
 use self::client::Client;
+pub(crate) use self::client::clock_error_ms;
+use self::keyspace::Keyspace;
 use super::clients::Session;
 use super::{auxiliary, replay};
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
 use crate::reports::repro::DecisionRecord;
-use crate::scenarios::plan::NamedWorkload;
+use crate::scenarios::plan::{NamedWorkload, Replication};
 use crate::simulation::{World, world};
 
 mod client;
+mod keyspace;
 
 /// The prefix of all keys of these workloads.
 pub(crate) const PREFIX: &str = "model:";
@@ -59,7 +62,8 @@ impl Shared {
 
 /// Starts the workloads that the plan enables or the replayed decision log has entries for.
 pub(crate) fn start_all(world: &World) {
-    for workload in [NamedWorkload::Commands, NamedWorkload::ManyKeys] {
+    let of_modes = Replication::ALL.iter().map(|(_, mode)| mode.commands());
+    for workload in [NamedWorkload::Commands, NamedWorkload::ManyKeys].into_iter().chain(of_modes) {
         let mut recorded = world.script.iter().flatten().map(NamedWorkload::of);
         if !world.plan.knobs.has_workload(workload) && !recorded.any(|it| it == Some(workload)) {
             continue;
@@ -88,6 +92,9 @@ async fn run(workload: NamedWorkload, number: u32) {
 /// One client of `commands` reads from replicas, if those reads are linearizable.
 async fn connect(world: &World, number: u32, node: NodeIndex) -> Option<Session> {
     let session = auxiliary::connect(world, node).await?;
+    if let Some(keyspace) = Keyspace::of(number) {
+        return keyspace.select(world, session).await;
+    }
     if number % 10 == 2 && world.plan.knobs.replica_staleness.is_zero() {
         return session.reading_replicas(Duration::ZERO).await;
     }
@@ -99,9 +106,12 @@ fn generator_options(world: &World, workload: NamedWorkload, prefix: String) -> 
         NamedWorkload::ManyKeys => (1, MANY_KEYS_COUNT, MANY_KEYS_PADDING),
         // In redirect mode, all keys of a command must be in one shard.
         _ if world.plan.knobs.redirect => (1, 6, 0),
+        // Each key that may be forgotten doubles the states of the model.
+        NamedWorkload::PrimaryReplicaCommands => (2, 2, 0),
         _ => (4, 3, 0),
     };
-    GeneratorOptions { prefix, tag_count, keys_per_tag, key_padding, database: 0 }
+    let database = Keyspace::of(workload.clients().start).map_or(0, |keyspace| keyspace.number);
+    GeneratorOptions { prefix, tag_count, keys_per_tag, key_padding, database }
 }
 
 async fn run_random(world: &World, client: &mut Client, workload: NamedWorkload, prefix: String) {
@@ -139,7 +149,7 @@ async fn run_random(world: &World, client: &mut Client, workload: NamedWorkload,
             None if workload == NamedWorkload::ManyKeys && random.coin() => {
                 vec![generator.draw_bulk()]
             }
-            None => draw(world, &mut generator),
+            None => draw(world, number, &mut generator),
         };
         decide(node, &commands);
         let failure_count = client.failure_count;
@@ -150,19 +160,24 @@ async fn run_random(world: &World, client: &mut Client, workload: NamedWorkload,
     }
 }
 
-fn draw(world: &World, generator: &mut Generator) -> Vec<Command> {
+fn draw(world: &World, client: u32, generator: &mut Generator) -> Vec<Command> {
     loop {
         let commands = generator.draw();
-        if can_check(world, &commands) {
+        if can_check(world, client, &commands) {
             return commands;
         }
     }
 }
 
 /// Returns whether the model describes these commands in this run.
-fn can_check(world: &World, commands: &[Command]) -> bool {
+fn can_check(world: &World, client: u32, commands: &[Command]) -> bool {
     let Some(first) = commands.first() else { return false };
     match &first[0].to_ascii_uppercase()[..] {
+        _ if Keyspace::of(client)
+            .is_some_and(|it| !commands.iter().all(|command| it.can_check(command))) =>
+        {
+            false
+        }
         // They would delete the keys of the other clients.
         b"FLUSHDB" | b"FLUSHALL" => false,
         b"KEYRANGE" => world.plan.knobs.ranges,
@@ -176,7 +191,7 @@ async fn run_recorded(world: &World, client: &mut Client) {
     let is_own = |record: &DecisionRecord| record.client == number;
     let connect = async |node| connect(world, number, node).await;
     let send = async |session, record: &DecisionRecord| match text::parse(&record.steps) {
-        Some(commands) if can_check(world, &commands) => {
+        Some(commands) if can_check(world, number, &commands) => {
             client.send(world, session, &commands).await
         }
         Some(_) => Some(session),

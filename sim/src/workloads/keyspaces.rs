@@ -15,13 +15,15 @@ use evenkeel_runtime::simulated;
 use self::client::Client;
 use self::session::{Session, is_typed};
 use super::replay;
-use crate::checkers::stale_reads::StaleReadChecker;
+use super::tables::{Settings, TYPED_CALLS};
+use crate::checkers::stale_reads::{Key, StaleReadChecker};
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
 use crate::reports::repro::DecisionRecord;
-use crate::scenarios::plan::NamedWorkload;
+use crate::scenarios::plan::{NamedWorkload, Replication};
 use crate::simulation::{World, world};
 
+pub(crate) mod capacity;
 mod client;
 pub(crate) mod failover;
 pub(crate) mod multi_master;
@@ -70,8 +72,7 @@ async fn run(workload: NamedWorkload, number: u32) {
     let mut client = Client::new(workload);
     if world.script.is_some() {
         let is_own = |record: &DecisionRecord| record.client == number;
-        let connect =
-            async |node| Some((Session::connect(world, (workload, number), node).await?, 0));
+        let connect = async |node| Session::connect(world, (workload, number), node).await;
         let send =
             async |open, record: &DecisionRecord| client.send(world, open, &record.steps).await;
         replay::replay(world, is_own, connect, send).await;
@@ -115,7 +116,7 @@ async fn run_random(world: &World, client: &mut Client, number: u32) {
         else {
             node = random.below(world.hosts.len() as u64) as NodeIndex;
             decide(node, "");
-            connection = Session::connect(world, (workload, number), node).await.map(|it| (it, 0));
+            connection = Session::connect(world, (workload, number), node).await;
             continue;
         };
         let steps = draw_step(world, workload, number, &mut random);
@@ -133,12 +134,14 @@ fn draw_step(world: &World, workload: NamedWorkload, number: u32, random: &mut R
     };
     match (workload, number == workload.clients().start) {
         (NamedWorkload::MultiMaster, true) => admin(multi_master::draw_change(world, random)),
-        (NamedWorkload::MultiMaster, false) => multi_master::draw_step(number, random),
-        (NamedWorkload::PaxosKeyspaces, true) => admin(shared.paxos.draw_change(random)),
+        (NamedWorkload::MultiMaster, false) => {
+            multi_master::draw_step(number, is_typed(world, workload, number), random)
+        }
+        (NamedWorkload::PaxosKeyspaces, true) => admin(shared.paxos.draw_change(world, random)),
         (NamedWorkload::PaxosKeyspaces, false) => {
             draw_pipeline(shared.paxos.draw_keyspace(random), random)
         }
-        (_, true) => admin(shared.primary_replica.draw_change(world.hosts.len(), random)),
+        (_, true) => admin(shared.primary_replica.draw_change(world, random)),
         (_, false) => draw_pipeline(shared.primary_replica.draw_keyspace(random), random),
     }
 }
@@ -153,8 +156,7 @@ fn draw_pipeline((keyspace, key_count): (u8, u64), random: &mut Random) -> Strin
             70..80 => format!("SETNX {key}"),
             80..90 => format!("SETXX {key}"),
             90..100 => format!("GETSET {key}"),
-            // The checker of durable keyspaces would take an expired key for a lost one.
-            100..110 if !paxos::is_paxos(keyspace) => format!("PSETEX {key}"),
+            100..110 => format!("PSETEX {key}"),
             110..120 => format!("MSET {key} {second}"),
             120..135 => format!("DEL {key}"),
             135..140 => format!("GETDEL {key}"),
@@ -167,13 +169,27 @@ fn draw_pipeline((keyspace, key_count): (u8, u64), random: &mut Random) -> Strin
 
 /// Draws a pipeline of the commands that the typed API has.
 fn draw_batch((keyspace, key_count): (u8, u64), random: &mut Random) -> String {
-    const VERBS: [&str; 10] =
-        ["GET", "GET", "GET", "GET", "GET", "SET", "SET", "SETNX", "SETXX", "DEL"];
+    let all = Vec::from_iter(TYPED_CALLS.iter().flat_map(|(_, verbs)| *verbs).copied());
     let (key, length) = (random.below(key_count), *random.pick(&[1, 1, 1, 2, 4]));
-    let commands = (0..length).map(|_| format!("{} {key}", random.pick(&VERBS)));
+    let mut verbs = Vec::from_iter((0..length).map(|_| *random.pick(&all)));
+    if verbs.contains(&"SCAN") {
+        verbs = vec!["SCAN"]; // A batch cannot contain a scan.
+    }
+    let commands = verbs.iter().map(|verb| format!("{verb} {key}"));
     format!("{keyspace} {}", commands.collect::<Vec<_>>().join(";"))
 }
 
-fn words(text: &str) -> Vec<Vec<u8>> {
+pub(crate) fn draw_settings(world: &World, mode: Replication, random: &mut Random) -> Settings {
+    Settings::draw(mode, world.hosts.len(), multi_master::may_lose_data(&world.plan), random)
+}
+
+/// Records a violation, with the operations on its key.
+fn fail(world: &World, workload: NamedWorkload, claim: String, (keyspace, key): Key) {
+    let key = format!("key:{key}");
+    let ledger = world.keyspace_trace.borrow().ledger(keyspace, &key, &claim);
+    world.fail_keyspace(workload.oracle(), claim, (keyspace, Some(key.as_bytes())), ledger);
+}
+
+pub(crate) fn words(text: &str) -> Vec<Vec<u8>> {
     text.split(' ').map(|word| word.as_bytes().to_vec()).collect()
 }

@@ -254,7 +254,7 @@ fn operation(key: String, action: &Action, guard: &Condition) -> Option<Operatio
         Action::CompareAndSet(_, value) if *guard != Condition::Always => (value, guard.clone()),
         _ => return None,
     };
-    Some(Operation::Put { key, value: value.to_string(), condition })
+    Some(Operation::Put { key, value: value.to_string(), ttl_ms: 0, condition })
 }
 
 fn outcome(action: &Action, result: Result<Response, Failure>) -> Outcome {

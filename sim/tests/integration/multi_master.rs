@@ -15,6 +15,9 @@ fn the_checkers_find_every_planted_multi_master_bug() {
         ("node/merkle-leaf-missed", "multi-master-long-absence"),
         ("node/new-layout-only", "multi-master-moves"),
         ("node/no-write-back", "multi-master-split-brain"),
+        ("node/lost-actor-not-retired", "multi-master-lost-disk"),
+        ("node/oldest-sibling-wins", "multi-master-split-brain"),
+        ("node/renewed-key-purged", "multi-master-lost-disk"),
         ("node/tombstone-purged-early", "multi-master-long-absence"),
     ] {
         let is_found = (1..=SEED_COUNT).any(|seed| {
@@ -22,5 +25,19 @@ fn the_checkers_find_every_planted_multi_master_bug() {
             value(&text, "oracle") == "multi-master"
         });
         assert!(is_found, "{SEED_COUNT} seeds did not find {bug}");
+    }
+}
+
+/// Every third seed of the swarm is for multi-master keyspaces.
+#[test]
+fn the_swarm_finds_the_bugs_with_ttls_and_full_logs() {
+    for (bug, oracle) in [
+        ("node/renewal-rewrites-value", "multi-master"),
+        ("node/tombstone-refused-when-full", "capacity"),
+    ] {
+        let is_found = |seed: u64| {
+            value(&run(&[&(3 * seed).to_string(), "--planted", bug]).1, "oracle") == oracle
+        };
+        assert!((1..=SEED_COUNT).any(is_found), "{SEED_COUNT} seeds did not find {bug}");
     }
 }

@@ -56,3 +56,17 @@ fn an_expired_lease_is_shown_with_the_partition_and_the_election_before_it() {
     assert!(last("isolate the leader") < elected && elected < served, "{report}");
     assert_eq!(marked(&events), [events[served]], "{report}");
 }
+
+#[test]
+fn a_failure_in_a_keyspace_is_shown_with_the_operations_and_replicas_of_its_key() {
+    let report = report("multi-master-split-brain", "node/renewal-rewrites-value", "multi-master");
+    let number = report.split("key ").nth(1).unwrap().split(' ').next().unwrap();
+    let (operations, replicas) =
+        (section(&report, "client operations"), section(&report, "replicas"));
+    let key = format!("key:{number} ");
+    assert!(!marked(&operations).is_empty(), "{report}");
+    assert!(marked(&operations).iter().all(|line| line.contains(&key)), "{report}");
+    assert!(replicas[0].contains("multi-master"), "{report}");
+    assert!(3 <= replicas.iter().filter(|line| line.starts_with(&key)).count(), "{report}");
+    assert!(!report.contains("ballot"), "{report}");
+}

@@ -37,8 +37,14 @@ pub struct Mismatch {
 impl Checker {
     /// Creates a checker for the keys that start with `prefix`, all of which must be absent.
     pub fn new(server: Server, prefix: &[u8]) -> Checker {
-        let context = Context { server, prefix: prefix.to_vec(), unknown: BTreeSet::new() };
+        let context =
+            Context { server, prefix: prefix.to_vec(), unknown: BTreeSet::new(), is_cache: false };
         Checker { context, states: BTreeSet::from([State::default()]), checked_count: 0 }
+    }
+
+    /// Allows the server to forget any key, and to abort any transaction that watches one.
+    pub fn allow_forgetting(&mut self) {
+        self.context.is_cache = true;
     }
 
     /// Checks a reply and applies the command to the model.

@@ -75,6 +75,8 @@ pub(crate) struct Context {
     pub(crate) prefix: Vec<u8>,
     /// Keys that a write with an unknown outcome may change at any time.
     pub(crate) unknown: BTreeSet<Vec<u8>>,
+    /// The keyspace is a cache, in which any key may disappear at any time.
+    pub(crate) is_cache: bool,
 }
 
 /// Enumerates all sequences of binary choices, depth first.
@@ -142,7 +144,7 @@ impl Evaluation<'_> {
     /// Returns a key's entry, after removing the key if it has expired.
     pub(crate) fn get(&mut self, key: &[u8]) -> Option<Entry> {
         let entry = Entry::clone(self.state.keys.get(key)?);
-        if self.is_expired(&entry) {
+        if self.is_expired(&entry) || self.context.is_cache && self.choose() {
             self.remove(key);
             self.state.expired.insert(key.into());
             return None;

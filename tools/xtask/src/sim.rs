@@ -37,14 +37,14 @@ cargo sim --real                 run scenario files with real processes, network
 cargo sim scenarios              list the built-in scenarios and the files in sim/scenarios
 
 options:
-  --seeds N        number of seeds; with 256 or more, every fault kind must take effect
-                   (defaults: audit 200, bench 20, bugs at most 200 per bug, coverage 256)
+  --seeds N        number of seeds; with 768 or more, every fault kind must take effect
+                   (defaults: audit 200, bench 20, bugs at most 200 per bug, coverage 768)
   --from SEED      first seed (default: from the clock; 1 for audit, bench, bugs and coverage)
   --minutes M      time limit (default: 10)
   --scenario NAME  run only this built-in scenario or file in sim/scenarios
                    (default: swarm; all files with --real)
-  --mode MODE      restrict clients to one mode: paxos (all requests go to the leader), replica
-                   (every node serves reads) or cache (the cache keyspace with its disk tier)
+  --mode MODE      run one mode: multi-master, primary-replica, paxos (all requests go to the leader),
+                   replica (Paxos, and every node serves reads) or cache (the disk tier of `cache`)
   --faults A,B     inject only these fault classes: crash, network, clock, disk, operator, series
   --planted BUG    enable this planted bug
   --shrink         bugs: also shrink each failure

@@ -1,4 +1,5 @@
-//! Assigns lanes from top to bottom: the supervisor, the cluster's nodes, then the clients.
+//! Assigns lanes from top to bottom: the supervisor, the cluster's nodes, the clients that a failure
+//! involves, then the others.
 
 use std::collections::BTreeMap;
 
@@ -9,11 +10,14 @@ pub(super) struct Lanes {
 }
 
 impl Lanes {
-    pub(super) fn new(names: &[(String, String)]) -> Lanes {
+    pub(super) fn new(names: &[(String, String)], ledger: &[String]) -> Lanes {
+        let is_involved =
+            |name: &str| ledger.iter().any(|it| it.contains(&(name.replace('-', " ") + " ")));
         let rank = |name: &str| match name {
             "world" => 0,
             name if name.starts_with("node-") => 1,
-            _ => 2,
+            name if is_involved(name) => 2,
+            _ => 3,
         };
         let mut sorted: Vec<&(String, String)> = names.iter().collect();
         sorted.sort_by_key(|(_, name)| (rank(name), name.len(), name.clone()));

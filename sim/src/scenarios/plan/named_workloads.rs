@@ -31,16 +31,28 @@ pub enum NamedWorkload {
     MultiMaster,
     /// gRPC and REST clients, on the main clients' objects and in the three keyspace workloads.
     TypedClients,
+    /// Like `Commands`, in a Paxos keyspace with drawn settings.
+    PaxosCommands,
+    /// Like `Commands`, in a primary-replica keyspace with drawn settings.
+    PrimaryReplicaCommands,
+    /// Like `Commands`, in a multi-master keyspace with drawn settings.
+    MultiMasterCommands,
+    /// After healing, fills a keyspace of the mode whose commands run. Deletes must then make room.
+    Capacity,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 6] = [
+    pub(crate) const ALL: [NamedWorkload; 10] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
         NamedWorkload::PaxosKeyspaces,
         NamedWorkload::MultiMaster,
         NamedWorkload::TypedClients,
+        NamedWorkload::PaxosCommands,
+        NamedWorkload::PrimaryReplicaCommands,
+        NamedWorkload::MultiMasterCommands,
+        NamedWorkload::Capacity,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -52,13 +64,22 @@ impl NamedWorkload {
             NamedWorkload::PaxosKeyspaces => "paxos-keyspaces",
             NamedWorkload::MultiMaster => "multi-master",
             NamedWorkload::TypedClients => "typed-clients",
+            NamedWorkload::PaxosCommands => "paxos-commands",
+            NamedWorkload::PrimaryReplicaCommands => "primary-replica-commands",
+            NamedWorkload::MultiMasterCommands => "multi-master-commands",
+            NamedWorkload::Capacity => "capacity",
         }
     }
 
     /// Returns the name of its checker.
     pub(crate) fn oracle(self) -> &'static str {
         match self {
-            NamedWorkload::Commands | NamedWorkload::ManyKeys => "commands",
+            NamedWorkload::Commands
+            | NamedWorkload::ManyKeys
+            | NamedWorkload::PaxosCommands
+            | NamedWorkload::PrimaryReplicaCommands
+            | NamedWorkload::MultiMasterCommands => "commands",
+            NamedWorkload::Capacity => "capacity",
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
             NamedWorkload::MultiMaster => "multi-master",
@@ -75,6 +96,10 @@ impl NamedWorkload {
             NamedWorkload::PaxosKeyspaces => 1_030..1_033,
             NamedWorkload::MultiMaster => 1_040..1_047,
             NamedWorkload::TypedClients => 1_050..1_054,
+            NamedWorkload::PaxosCommands => 1_060..1_061,
+            NamedWorkload::PrimaryReplicaCommands => 1_070..1_072,
+            NamedWorkload::MultiMasterCommands => 1_080..1_082,
+            NamedWorkload::Capacity => 0..0,
         }
     }
 
@@ -121,15 +146,15 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     if COMMANDS_BYTES_MIN <= knobs.memory_bytes && is_drawn(NamedWorkload::Commands, 2) {
         knobs.enable(NamedWorkload::Commands.entry());
     }
-    if is_drawn(NamedWorkload::PrimaryReplica, 2) {
+    if is_drawn(NamedWorkload::PrimaryReplica, 6) {
         knobs.enable(NamedWorkload::PrimaryReplica.entry());
     }
-    if knobs.log_size_max == 0 && is_drawn(NamedWorkload::PaxosKeyspaces, 2) {
+    if knobs.log_size_max == 0 && is_drawn(NamedWorkload::PaxosKeyspaces, 4) {
         knobs.enable(NamedWorkload::PaxosKeyspaces.entry());
     }
     // After a lost flush, a node may use a version number for a second write.
     let loses_flushes = plan.faults.iter().any(|it| matches!(it.fault, Fault::FlushLies { .. }));
-    if knobs.log_size_max == 0 && !loses_flushes && is_drawn(NamedWorkload::MultiMaster, 3) {
+    if knobs.log_size_max == 0 && !loses_flushes && is_drawn(NamedWorkload::MultiMaster, 4) {
         knobs.enable(NamedWorkload::MultiMaster.entry());
     }
     if is_drawn(NamedWorkload::TypedClients, 3) {
@@ -155,7 +180,7 @@ mod tests {
         let all: Vec<Knobs> = (0..1_000).map(|seed| plan(seed, Scenario::Swarm).knobs).collect();
         for workload in NamedWorkload::ALL {
             let with: Vec<_> = all.iter().filter(|knobs| knobs.has_workload(workload)).collect();
-            assert!((30..400).contains(&with.len()), "{workload:?}: {}", with.len());
+            assert!((30..600).contains(&with.len()), "{workload:?}: {}", with.len());
             assert!(with.iter().all(|knobs| !knobs.flushes));
             let mut entries = with.iter().flat_map(|knobs| knobs.buggify_points());
             let points = buggify::names();
@@ -169,8 +194,8 @@ mod tests {
         let parse = |rest| ScenarioFile::parse("test", &format!("{head}, {rest} }}"));
         let knobs = parse("workloads: [many-keys]").unwrap().plan(1).unwrap().knobs;
         assert_eq!(
-            NamedWorkload::ALL.map(|workload| knobs.has_workload(workload)),
-            [false, true, false, false, false, false]
+            Vec::from_iter(NamedWorkload::ALL.into_iter().filter(|it| knobs.has_workload(*it))),
+            [NamedWorkload::ManyKeys]
         );
         assert!(parse("workloads: [other]").unwrap_err().contains("many-keys"));
         let with_flushes = parse("workloads: [commands], knobs: { flushes: true }");

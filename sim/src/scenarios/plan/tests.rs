@@ -1,11 +1,27 @@
 use std::collections::BTreeMap;
 
-use super::{ObjectKind, Plan, Scenario, plan};
+use super::{NamedWorkload, ObjectKind, Plan, Replication, Scenario, plan};
 use crate::environment::fault::Fault;
 use crate::environment::fault::script::FaultScript;
 
 fn plans(scenario: Scenario) -> impl Iterator<Item = Plan> {
-    (0..512).map(move |seed| plan(seed, scenario))
+    (0..512).map(move |seed| Replication::Paxos.apply(plan(seed, scenario)))
+}
+
+#[test]
+fn every_replication_mode_has_a_third_of_the_swarm_with_moves_and_full_disks() {
+    for (name, mode) in Replication::ALL {
+        let all = (0..900).map(|seed| plan(seed, Scenario::Swarm));
+        let own: Vec<Plan> = all.filter(|plan| *plan == mode.apply(plan.clone())).collect();
+        assert_eq!(own.len(), 300, "{name}");
+        let has = |test: fn(&Fault) -> bool| {
+            own.iter().flat_map(|plan| &plan.faults).any(|it| test(&it.fault))
+        };
+        assert!(has(|it| matches!(it, Fault::Drain { .. })), "{name}");
+        assert!(has(|it| matches!(it, Fault::Wipe { .. })), "{name}");
+        assert!(has(|it| matches!(it, Fault::DiskFull { .. })), "{name}");
+        assert!(own.iter().any(|plan| plan.knobs.has_workload(NamedWorkload::Capacity)), "{name}");
+    }
 }
 
 #[test]

@@ -9,10 +9,10 @@ use evenkeel_runtime::simulated;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
+use super::keyspace::Keyspace;
 use crate::checkers::history::Outcome;
 use crate::environment::fault::{Fault, NodeIndex};
-use crate::scenarios::plan::NamedWorkload;
-use crate::scenarios::plan::Plan;
+use crate::scenarios::plan::{NamedWorkload, Plan, Replication};
 use crate::simulation::World;
 use crate::workloads::clients::{Session, moved_to};
 use crate::workloads::requests;
@@ -39,6 +39,7 @@ pub(super) struct Client {
     pub(super) moved: Option<NodeIndex>,
     /// Number of commands that were refused or have an unknown outcome.
     pub(super) failure_count: u64,
+    keyspace: Option<Keyspace>,
     uses_pipelines: bool,
     clock_error_ms: i64,
     sequence_count: u64,
@@ -56,9 +57,15 @@ struct Exchange {
 
 impl Client {
     pub(super) fn new(world: &World, number: u32, prefix: &str, uses_pipelines: bool) -> Client {
+        let keyspace = Keyspace::of(number);
+        let mut checker = Checker::new(Server::Evenkeel, prefix.as_bytes());
+        if keyspace.is_some_and(|it| it.mode == Replication::PrimaryReplica) {
+            checker.allow_forgetting();
+        }
         Client {
             number,
-            checker: Checker::new(Server::Evenkeel, prefix.as_bytes()),
+            checker,
+            keyspace,
             moved: None,
             failure_count: 0,
             uses_pipelines,
@@ -98,7 +105,17 @@ impl Client {
                 self.remember(span_ns, command, reply);
                 if let Err(mismatch) = verdict {
                     let claim = format!("client {}: {mismatch}", self.number);
-                    world.fail(NamedWorkload::Commands.oracle(), claim, self.related_commands());
+                    let (oracle, ledger) =
+                        (NamedWorkload::Commands.oracle(), self.related_commands());
+                    match self.keyspace {
+                        Some(it) => world.fail_keyspace(
+                            oracle,
+                            claim,
+                            (it.number, command.get(1).map(Vec::as_slice)),
+                            ledger,
+                        ),
+                        None => world.fail(oracle, claim, ledger),
+                    }
                     return None;
                 }
             }
@@ -113,13 +130,15 @@ impl Client {
         reply: &model::Reply,
         time: Time,
     ) -> Result<(), model::Mismatch> {
-        if world.commands.borrow().has_unlogged_expiry {
+        // Without a log, each node decides by its own clock whether a key has expired.
+        let has_log = self.keyspace.is_none_or(|it| it.mode == Replication::Paxos);
+        if world.commands.borrow().has_unlogged_expiry || !has_log && self.clock_error_ms != 0 {
             self.checker.forget_expiring_keys();
         }
         // The model predicts `EXECABORT`, and rejects the errors that no client expects.
         let failure = match reply {
             model::Reply::Error(text) if ErrorKind::of(text) != ErrorKind::TransactionAborted => {
-                requests::failure(text).ok()
+                requests::failure(text).ok().or_else(|| self.keyspace?.failure(text))
             }
             _ => None,
         };
@@ -209,7 +228,7 @@ fn convert(reply: &Reply) -> model::Reply {
 }
 
 /// Returns how far the time that any node uses may be from the clients' clocks, which are exact.
-fn clock_error_ms(plan: &Plan) -> u64 {
+pub(crate) fn clock_error_ms(plan: &Plan) -> u64 {
     let mut error_ms = plan.clocks.iter().map(|(ms, _)| ms.unsigned_abs()).max().unwrap_or(0);
     let mut drift_ppm = plan.clocks.iter().map(|(_, ppm)| ppm.unsigned_abs()).max().unwrap_or(0);
     for planned in &plan.faults {

@@ -1,22 +1,20 @@
 //! Sends one step of the workload, and passes its commands and replies to the checker.
 
+use evenkeel_core::placement::catalog::DEFAULT_TTL_MS_MAX;
 use evenkeel_wire::error::Outcome;
 use evenkeel_wire::reply::Reply;
 
 use super::paxos::is_paxos;
-use super::primary_replica::FIRST_SMALL;
+use super::primary_replica::{FIRST_SMALL, is_async};
 use super::probe::Probe;
 use super::session::Session;
-use super::{KEY_COUNT_MAX, multi_master, words};
+use super::{KEY_COUNT_MAX, fail, multi_master, words};
 use crate::checkers::stale_reads::{Key, Sent, StaleReadChecker, WriteId};
 use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
 
 /// The padding of a value in a small primary-replica keyspace, whose budget then holds about ten values.
 const PADDING_BYTES: usize = 6_000;
-
-/// A session and its selected keyspace.
-pub(super) type Connection = (Session, u8);
 
 pub(super) struct Client {
     pub(super) workload: NamedWorkload,
@@ -55,29 +53,29 @@ impl Client {
     pub(super) async fn send(
         &mut self,
         world: &World,
-        (mut session, selected): Connection,
+        mut session: Session,
         steps: &str,
-    ) -> Option<Connection> {
+    ) -> Option<Session> {
         let parsed = steps.split_once(' ').and_then(|(it, rest)| Some((it.parse().ok()?, rest)));
         let Some((keyspace, pipeline)) = parsed else {
             // An admin command. The checks hold whether or not it takes effect.
-            return session.exchange(world, &[words(steps)]).await.map(|_| (session, selected));
+            return session.exchange(world, &[words(steps)]).await.map(|_| session);
         };
-        if keyspace != selected
+        if keyspace != session.keyspace()
             && session.exchange(world, &[words(&format!("SELECT {keyspace}"))]).await?
                 != [Reply::OK]
         {
-            return Some((session, selected));
+            return Some(session);
         }
         if self.workload == NamedWorkload::MultiMaster {
             self.multi_master.send(world, &mut session, keyspace, pipeline).await?;
-            return Some((session, keyspace));
+            return Some(session);
         }
         let requests = begin_all(world, keyspace, pipeline);
         let commands: Vec<_> = requests.iter().map(|request| words(&request.text())).collect();
         let replies = session.exchange(world, &commands).await?;
         self.record_all(world, &requests, &replies, steps);
-        Some((session, keyspace))
+        Some(session)
     }
 
     fn record_all(
@@ -88,20 +86,22 @@ impl Client {
         steps: &str,
     ) {
         for (request, reply) in requests.iter().zip(replies) {
-            let result = self.record(&mut world.keyspaces.borrow_mut().checker, request, reply);
-            if let Err(claim) = result {
+            let result = self.record(world, request, reply);
+            if let Err((key, claim)) = result {
                 let claim = format!("{claim} (`{}` in `{steps}`)", request.verb);
-                world.fail(self.workload.oracle(), claim, Vec::new());
+                fail(world, self.workload, claim, key);
             }
         }
     }
 
     fn record(
         &mut self,
-        checker: &mut StaleReadChecker,
+        world: &World,
         request: &Request<'_>,
         reply: &Reply,
-    ) -> Result<(), String> {
+    ) -> Result<(), (Key, String)> {
+        let checker = &mut world.keyspaces.borrow_mut().checker;
+        let of = |key: Key| move |claim| (key, claim);
         let Request { verb, keys, sent, writes } = request;
         let is_applied = match (*verb, reply) {
             (_, Reply::Error(_)) => match reply.error_kind().map(|kind| kind.outcome()) {
@@ -110,7 +110,7 @@ impl Client {
             },
             ("SETNX", Reply::Integer(0)) => false,
             ("SETXX", Reply::Null) if is_paxos(keys[0].0) => {
-                checker.miss(keys[0], *sent)?;
+                checker.miss(keys[0], *sent).map_err(of(keys[0]))?;
                 false
             }
             ("SETXX", Reply::Null) => {
@@ -124,25 +124,28 @@ impl Client {
         let values = match (*verb, reply) {
             (_, Reply::Error(_)) => &[],
             ("MGET", Reply::Array(values)) if values.len() == keys.len() => &values[..],
-            ("GET" | "MGET" | "GETSET" | "GETDEL", _) => std::slice::from_ref(reply),
+            ("GET" | "MGET" | "SCAN" | "GETSET" | "GETDEL", _) => std::slice::from_ref(reply),
             _ => &[],
         };
         for (key, value) in keys.iter().zip(values) {
             if *value == Reply::Null {
                 self.misses += 1;
                 if is_paxos(key.0) {
-                    checker.miss(*key, *sent)?;
+                    checker.miss(*key, *sent).map_err(of(*key))?;
                 }
                 continue;
             }
             self.hits += 1;
-            let id = write_id(value).ok_or_else(|| format!("unexpected reply {value:?}"))?;
-            checker.read(*key, *sent, id)?;
+            let id =
+                write_id(value).ok_or_else(|| (*key, format!("unexpected reply {value:?}")))?;
+            // A read at the start of time cannot be stale, so only the value's origin is checked.
+            let sent = if is_async(world, key.0) { Sent { time: 0, ..*sent } } else { *sent };
+            checker.read(*key, sent, id).map_err(of(*key))?;
         }
-        for id in writes {
+        for (key, id) in keys.iter().zip(writes) {
             match is_applied {
                 true => checker.acknowledge(*id),
-                false => checker.refuse(*id)?,
+                false => checker.refuse(*id).map_err(of(*key))?,
             }
         }
         Ok(())
@@ -163,7 +166,7 @@ impl<'a> Request<'a> {
             _ => parts.filter_map(|key| Some((keyspace, key.parse().ok()?))).collect(),
         };
         let is_delete = matches!(verb, "DEL" | "GETDEL" | "FLUSHDB");
-        let written = keys.iter().filter(|_| !matches!(verb, "GET" | "MGET"));
+        let written = keys.iter().filter(|_| !matches!(verb, "GET" | "MGET" | "SCAN"));
         let writes = written.map(|key| checker.begin_write(*key, is_delete, sent)).collect();
         Request { verb, keys, sent, writes }
     }
@@ -180,6 +183,10 @@ impl<'a> Request<'a> {
             "FLUSHDB" => "FLUSHDB".to_owned(),
             "SET" | "SETNX" | "GETSET" => format!("{} {}", self.verb, pair(0)),
             "SETXX" => format!("SET {} XX", pair(0)),
+            // The checker of durable keyspaces would take an expired key for a lost one.
+            "PSETEX" if is_paxos(self.keys[0].0) => {
+                format!("SET {} PX {DEFAULT_TTL_MS_MAX}", pair(0))
+            }
             "PSETEX" => format!("SET {} PX 100", pair(0)),
             "MSET" => format!("MSET {} {}", pair(0), pair(1)),
             verb => format!("{verb} {}", names.join(" ")),

@@ -5,21 +5,26 @@
 //! | --- | --- | --- | --- |
 //! | `VERSIONED` | `VGET`, `VSET`, `VDEL` | all three | causality, convergence |
 //! | `REGISTERS` | `GET`, `SET`, `DEL` | `quorum`, `all` | stale reads, convergence |
-//! | `EVENTUAL` | `GET`, `SET`, `DEL` | all three | convergence |
+//! | `EVENTUAL` | `GET`, `SET`, `DEL` | all three | the last writer, convergence |
+//! | `TIMED` | also `PSETEX`, `PEXPIRE`, `PERSIST`, `GETEX` | `quorum`, `all` | stale reads, TTLs, convergence |
 //!
 //! A step in the decision log is a keyspace number, a level, a key and commands that run one after
 //! another, such as `3 one 7 VGET VSET`. A write uses the client's latest context for its key.
+//! A TTL follows its command, as in `PEXPIRE:300`.
 
 use std::ops::Range;
 
+use super::draw_settings;
 use crate::checkers::causality::CausalityChecker;
+use crate::checkers::last_writer::LastWriterChecker;
 use crate::environment::fault::Fault;
 use crate::random::Random;
-use crate::scenarios::plan::{NamedWorkload, Plan};
+use crate::scenarios::plan::{NamedWorkload, Plan, Replication};
 use crate::simulation::World;
 
 pub(super) mod client;
 pub(crate) mod convergence;
+mod plain;
 
 const WORKLOAD: NamedWorkload = NamedWorkload::MultiMaster;
 const SIBLINGS: u8 = 3;
@@ -29,7 +34,10 @@ const KEYSPACES: [(u8, &str); 2] = [(SIBLINGS, "siblings"), (LWW, "lww")];
 
 const VERSIONED: Range<u32> = 0..128;
 const REGISTERS: Range<u32> = 128..132;
-const EVENTUAL: Range<u32> = 132..148;
+const EVENTUAL: Range<u32> = 132..196;
+const TIMED: Range<u32> = 196..244;
+/// The TTLs in milliseconds. The last outlasts a run.
+const TTLS_MS: [u64; 6] = [30, 300, 3_000, 3_000, 3_000, 600_000];
 /// Half of the steps on versioned keys use the first few, so that writes conflict. The others are
 /// used so rarely that only hints and anti-entropy repair them.
 const HOT_KEY_COUNT: u64 = 4;
@@ -40,11 +48,12 @@ const LEVEL_ONE_CLIENT_COUNT: u32 = 2;
 #[derive(Debug, Default)]
 pub(super) struct Shared {
     checker: CausalityChecker,
+    last_writer: LastWriterChecker,
     acknowledged_count: u64,
     /// Number of reads that returned more than one sibling.
     conflict_count: u64,
     /// Why the replicas had not converged at the latest comparison.
-    divergence: String,
+    divergence: convergence::Divergence,
 }
 
 /// Returns a keyspace that no running node knows yet.
@@ -55,27 +64,20 @@ pub(super) fn missing_keyspace(world: &World) -> Option<(u8, &'static str)> {
 
 /// Returns the arguments of an `EVENKEEL KEYSPACE` command.
 pub(super) fn draw_change(world: &World, random: &mut Random) -> String {
-    // With one replica, a lost disk would also lose writes that were acknowledged at quorum.
-    let choices: &[usize] = if may_lose_data(&world.plan) { &[2, 3, 3] } else { &[1, 2, 3, 3, 5] };
-    let replicas = world.hosts.len().min(*random.pick(choices));
+    let settings = draw_settings(world, Replication::MultiMaster, random);
     if let Some((number, name)) = missing_keyspace(world) {
-        return format!(
-            "CREATE {name} REPLICATION multi-master NUMBER {number} CONFLICTS {name} REPLICAS {} \
-             SHARDS {} MEMORY-MAX {}",
-            world.hosts.len().min(3),
-            random.between(1, 3),
-            4 << 20,
-        );
+        let replicas = world.hosts.len().min(3);
+        return settings.with("CONFLICTS", name).with("REPLICAS", replicas).create(name, number);
     }
     let (_, name) = random.pick(&KEYSPACES);
     match random.below(3) {
-        0 => format!("ALTER {name} REPLICAS {replicas}"),
+        0 => settings.alter(name),
         _ => format!("SHOW {name}"),
     }
 }
 
 /// Returns a step for the client with this number.
-pub(super) fn draw_step(client: u32, random: &mut Random) -> String {
+pub(super) fn draw_step(client: u32, is_typed: bool, random: &mut Random) -> String {
     let is_level_one = client <= WORKLOAD.clients().start + LEVEL_ONE_CLIENT_COUNT;
     let level = match random.below(20) {
         _ if is_level_one => "one",
@@ -83,7 +85,9 @@ pub(super) fn draw_step(client: u32, random: &mut Random) -> String {
         1..4 => "one",
         _ => "quorum",
     };
-    if random.below(4) != 0 {
+    if client == WORKLOAD.clients().start + LEVEL_ONE_CLIENT_COUNT + 1 && random.coin() {
+        return draw_renewals(random);
+    } else if random.coin() {
         let count = if random.coin() { HOT_KEY_COUNT } else { VERSIONED.len() as u64 };
         let commands = match random.below(20) {
             0..7 => "VGET",
@@ -94,15 +98,46 @@ pub(super) fn draw_step(client: u32, random: &mut Random) -> String {
         };
         return format!("{SIBLINGS} {level} {} {commands}", random.below(count));
     }
-    let keys = if level == "one" || random.below(4) == 0 { EVENTUAL } else { REGISTERS };
+    if level != "one" && !is_typed && random.below(1_000) == 0 {
+        return format!("{LWW} {level} {} FLUSHDB", REGISTERS.start);
+    }
+    let keys = match random.below(8) {
+        0..2 if level != "one" => REGISTERS,
+        2..5 if level != "one" => TIMED.start..TIMED.start + 1,
+        5..7 if level != "one" => TIMED,
+        _ => EVENTUAL,
+    };
     let key = keys.start + random.below(keys.len() as u64) as u32;
     let (keyspace, _) = random.pick(&KEYSPACES);
-    let command = random.pick(&["GET", "GET", "GET", "SET", "SET", "DEL"]);
+    let commands: &[&str] = match (TIMED.contains(&key), is_typed) {
+        (false, false) => &["GET", "GET", "GET", "SET", "SET", "DEL"],
+        (false, true) => &["GET", "GET", "SCAN", "SET", "SET", "DEL"],
+        (true, false) => &[
+            "GET",
+            "PSETEX:",
+            "PSETEX: GET",
+            "PSETEX: GET",
+            "DEL GET",
+            "PEXPIRE:",
+            "PEXPIRE: GET",
+            "GETEX:",
+            "PERSIST",
+        ],
+        (true, true) => &["GET", "SCAN", "PSETEX: GET", "PSETEX: GET", "DEL GET"],
+    };
+    let command = random.pick(commands).replace(':', &format!(":{}", random.pick(&TTLS_MS)));
     format!("{keyspace} {level} {key} {command}")
 }
 
+/// Returns a step that keeps a key alive, as the requests of a login do.
+fn draw_renewals(random: &mut Random) -> String {
+    let (key, count) = if random.coin() { (0, 6) } else { (random.below(TIMED.len() as u64), 1) };
+    let renewals = format!(" GETEX:{}", TTLS_MS[TTLS_MS.len() - 1]).repeat(count);
+    format!("{} quorum {}{renewals}", random.pick(&KEYSPACES).0, TIMED.start + key as u32)
+}
+
 /// Returns whether a node may lose its copy, and with it the writes that only it had.
-fn may_lose_data(plan: &Plan) -> bool {
+pub(super) fn may_lose_data(plan: &Plan) -> bool {
     plan.faults.iter().any(|planned| {
         matches!(
             planned.fault,

@@ -6,9 +6,10 @@
 use std::ops::Range;
 
 use super::client::Client;
+use super::draw_settings;
 use super::probe::{self, Probe};
 use crate::random::Random;
-use crate::scenarios::plan::NamedWorkload;
+use crate::scenarios::plan::{NamedWorkload, Replication};
 use crate::simulation::check_phase::SERVE_TIMEOUT;
 use crate::simulation::{World, host_name, world};
 
@@ -38,22 +39,18 @@ impl Keyspaces {
     }
 
     /// Returns the arguments of an `EVENKEEL KEYSPACE` command.
-    pub(super) fn draw_change(&mut self, random: &mut Random) -> String {
+    pub(super) fn draw_change(&mut self, world: &World, random: &mut Random) -> String {
         let next = NUMBERS.start + self.created_count;
-        let memory = random.pick(&[1 << 20, 4 << 20]);
+        let settings = draw_settings(world, Replication::Paxos, random);
         if self.live.len() < LIVE_COUNT_MAX && is_paxos(next) {
             self.created_count += 1;
             self.live.push(next);
-            let shards = random.pick(&[1, 2, 3]);
-            return format!(
-                "CREATE durable-{next} REPLICATION paxos NUMBER {next} SHARDS {shards} \
-                 MEMORY-MAX {memory}"
-            );
+            return settings.create(&format!("durable-{next}"), next);
         }
         let index = random.below(self.live.len() as u64) as usize;
         match random.below(3) != 0 && is_paxos(next) {
             true => format!("DROP durable-{}", self.live.remove(index)),
-            false => format!("ALTER durable-{} MEMORY-MAX {memory}", self.live[index]),
+            false => settings.alter(&format!("durable-{}", self.live[index])),
         }
     }
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::words;
@@ -23,12 +24,23 @@ pub(super) async fn run<F>(simulation: &World, work: impl Fn() -> F + Send + Syn
 where
     F: Future<Output = bool> + 'static,
 {
+    run_within(simulation, SERVE_TIMEOUT, work).await
+}
+
+pub(super) async fn run_within<F>(
+    simulation: &World,
+    limit: Duration,
+    work: impl Fn() -> F + Send + Sync + 'static,
+) -> bool
+where
+    F: Future<Output = bool> + 'static,
+{
     simulation.keyspaces.borrow_mut().has_passed = false;
     let number = operator::next_number(simulation);
     let start = move || {
         let work = work();
-        async {
-            let has_passed = runtime::timeout(SERVE_TIMEOUT, work).await == Ok(true);
+        async move {
+            let has_passed = runtime::timeout(limit, work).await == Ok(true);
             world().keyspaces.borrow_mut().has_passed = has_passed;
         }
     };
@@ -44,16 +56,31 @@ pub(super) struct Probe<'a> {
     pub(super) keyspace: u8,
     node: NodeIndex,
     session: Option<Session>,
+    pub(super) last_error: String,
 }
 
 impl<'a> Probe<'a> {
     pub(super) fn new(world: &'a World, keyspace: u8) -> Probe<'a> {
-        Probe { world, keyspace, node: 0, session: None }
+        Probe { world, keyspace, node: 0, session: None, last_error: String::new() }
     }
 
     pub(super) async fn ask(&mut self, command: &str) -> Reply {
+        self.ask_unless(command, |_| false).await
+    }
+
+    /// Like `ask`, but also returns the errors that are expected.
+    pub(super) async fn ask_unless(
+        &mut self,
+        command: &str,
+        is_expected: fn(ErrorKind) -> bool,
+    ) -> Reply {
         loop {
-            let moved = match self.try_once(command).await {
+            let reply = self.try_once(command).await;
+            if let Some(Reply::Error(text)) = &reply {
+                self.last_error.clone_from(text);
+            }
+            let moved = match reply {
+                Some(reply) if reply.error_kind().is_some_and(is_expected) => return reply,
                 Some(Reply::Error(text)) => moved_to(self.world, &Outcome::Refused(text)),
                 Some(reply) => return reply,
                 None => None,

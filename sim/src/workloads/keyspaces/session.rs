@@ -3,13 +3,19 @@
 use evenkeel_wire::reply::Reply;
 
 use crate::environment::fault::NodeIndex;
+use crate::reports::keyspace::Origin;
 use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
 use crate::workloads::requests::Command;
 use crate::workloads::typed::commands::TypedConnection;
 use crate::workloads::{auxiliary, clients};
 
-pub(super) enum Session {
+pub(super) struct Session {
+    connection: Connection,
+    origin: Origin,
+}
+
+enum Connection {
     Resp(clients::Session),
     Typed(TypedConnection),
 }
@@ -27,10 +33,19 @@ impl Session {
         (workload, client): (NamedWorkload, u32),
         node: NodeIndex,
     ) -> Option<Session> {
-        match is_typed(world, workload, client) {
-            true => TypedConnection::connect(world, client, node).await.map(Session::Typed),
-            false => auxiliary::connect(world, node).await.map(Session::Resp),
-        }
+        let connection = match is_typed(world, workload, client) {
+            true => Connection::Typed(TypedConnection::connect(world, client, node).await?),
+            false => Connection::Resp(auxiliary::connect(world, node).await?),
+        };
+        Some(Session {
+            connection,
+            origin: Origin { client, node, keyspace: 0, level: String::new() },
+        })
+    }
+
+    /// Returns the selected keyspace.
+    pub(super) fn keyspace(&self) -> u8 {
+        self.origin.keyspace
     }
 
     /// Sends a pipeline. Returns `None` if the connection has ended.
@@ -39,9 +54,25 @@ impl Session {
         world: &World,
         commands: &[Command],
     ) -> Option<Vec<Reply>> {
-        match self {
-            Session::Resp(session) => session.exchange(commands).await.ok(),
-            Session::Typed(connection) => connection.exchange(world, commands).await,
+        let setting = match &commands[0][..] {
+            [name, value] if name == b"SELECT" || name == b"CONSISTENCY" => {
+                str::from_utf8(value).ok()
+            }
+            _ => None,
+        };
+        let traced = if setting.is_some() { &[] } else { commands };
+        let sent = world.keyspace_trace.borrow_mut().begin(&self.origin, traced);
+        let replies = match &mut self.connection {
+            Connection::Resp(session) => session.exchange(commands).await.ok(),
+            Connection::Typed(connection) => connection.exchange(world, commands).await,
+        };
+        world.keyspace_trace.borrow_mut().end(sent, replies.as_deref().unwrap_or_default());
+        if let Some(value) = setting.filter(|_| replies.as_deref() == Some(&[Reply::OK])) {
+            match value.parse() {
+                Ok(keyspace) => self.origin.keyspace = keyspace,
+                Err(_) => value.clone_into(&mut self.origin.level),
+            }
         }
+        replies
     }
 }

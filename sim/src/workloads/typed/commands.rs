@@ -1,5 +1,5 @@
 //! Runs RESP commands over gRPC or REST, so that the keyspace workloads and their checkers cover
-//! those protocols too. A pipeline becomes a batch.
+//! those protocols too. A pipeline becomes a batch, and `SCAN key` reads the key with a scan.
 
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -34,6 +34,10 @@ impl TypedConnection {
         match commands.first()?[..] {
             ["SELECT", number] => self.keyspace = number.parse().ok()?,
             ["CONSISTENCY", level] => self.level = Some(level.to_owned()),
+            ["SCAN", key] => {
+                let target = Target { keyspace: self.keyspace, level: self.level.as_deref() };
+                return Some(vec![reply("GET", self.session.scan_for(world, target, key).await)?]);
+            }
             _ => {
                 let operations = commands.iter().map(|it| operation(it)).collect::<Option<_>>()?;
                 let target = Target { keyspace: self.keyspace, level: self.level.as_deref() };
@@ -57,13 +61,14 @@ fn operation(words: &[&str]) -> Option<Operation> {
         ["VDEL", _, context] => {
             return Some(Operation::Delete { key, condition: Condition::Context(context.into()) });
         }
-        ["SET", _, value] => (value, Condition::Always),
+        ["SET", _, value] | ["SET", _, value, "PX", _] => (value, Condition::Always),
         ["SET", _, value, "XX"] => (value, Condition::Present),
         ["SETNX", _, value] => (value, Condition::Absent),
         ["VSET", _, value, context] => (value, Condition::Context(context.into())),
         _ => return None,
     };
-    Some(Operation::Put { key, value: value.to_owned(), condition })
+    let ttl_ms = if let [.., "PX", ms] = words { ms.parse().ok()? } else { 0 };
+    Some(Operation::Put { key, value: value.to_owned(), ttl_ms, condition })
 }
 
 fn reply(verb: &str, result: Result<Response, Failure>) -> Option<Reply> {

@@ -10,7 +10,7 @@ use evenkeel_grpc::{CODE_TRAILER, Channel, OUTCOME_TRAILER, v1};
 use evenkeel_runtime::net::TcpStream;
 use tonic::Status;
 
-use super::session::{Condition, Error, Operation, Response, Results, Target};
+use super::session::{Condition, Error, Operation, Page, Response, Results, Target};
 
 pub(super) struct Client {
     client: KvClient<Channel>,
@@ -27,12 +27,7 @@ impl Client {
 
     pub(super) async fn call(&mut self, target: Target<'_>, operations: Vec<Operation>) -> Results {
         let keyspace = target.keyspace.to_string();
-        let consistency = i32::from(match target.level {
-            Some("one") => v1::Consistency::One,
-            Some("quorum") => v1::Consistency::Quorum,
-            Some("all") => v1::Consistency::All,
-            _ => v1::Consistency::Unspecified,
-        });
+        let consistency = consistency_of(target);
         let encode = |operation| encode(operation, keyspace.clone(), consistency);
         let calls: Vec<Call> = operations.into_iter().map(encode).collect();
         let replies = match <[Call; 1]>::try_from(calls) {
@@ -46,6 +41,25 @@ impl Client {
             }
         };
         Ok(replies.into_iter().map(decode).collect())
+    }
+
+    pub(super) async fn scan(
+        &mut self,
+        target: Target<'_>,
+        prefix: &str,
+        page_token: String,
+    ) -> Result<Page, Error> {
+        let request = self.request(v1::ScanRequest {
+            keyspace: target.keyspace.to_string(),
+            prefix: prefix.to_owned().into(),
+            limit: 4,
+            page_token,
+            with_values: true,
+            consistency: consistency_of(target),
+        });
+        let page = self.client.scan(request).await.map_err(error_of)?.into_inner();
+        let pair = |it: v1::Entry| (text(&it.key), text(&it.item.unwrap_or_default().value));
+        Ok((page.entries.into_iter().map(pair).collect(), page.next_page_token))
     }
 
     async fn send(&mut self, call: Call) -> Result<Reply, Status> {
@@ -68,6 +82,19 @@ impl Client {
     }
 }
 
+fn consistency_of(target: Target<'_>) -> i32 {
+    i32::from(match target.level {
+        Some("one") => v1::Consistency::One,
+        Some("quorum") => v1::Consistency::Quorum,
+        Some("all") => v1::Consistency::All,
+        _ => v1::Consistency::Unspecified,
+    })
+}
+
+fn text(bytes: &[u8]) -> String {
+    String::from_utf8_lossy(bytes).into_owned()
+}
+
 fn encode(operation: Operation, keyspace: String, consistency: i32) -> Call {
     let context_of = |condition| match condition {
         Condition::Context(context) => context,
@@ -77,8 +104,8 @@ fn encode(operation: Operation, keyspace: String, consistency: i32) -> Call {
         Operation::Get { key } => {
             Call::Get(v1::GetRequest { keyspace, key: key.into(), consistency })
         }
-        Operation::Put { key, value, condition } => {
-            let (key, value, ttl_ms) = (key.into(), value.into(), 0);
+        Operation::Put { key, value, ttl_ms, condition } => {
+            let (key, value) = (key.into(), value.into());
             let expected = Some(match condition {
                 Condition::Absent => Expected::ExpectedExists(false),
                 Condition::Present => Expected::ExpectedExists(true),
@@ -102,7 +129,6 @@ fn encode(operation: Operation, keyspace: String, consistency: i32) -> Call {
 }
 
 fn decode(reply: Option<Reply>) -> Result<Response, Error> {
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     match reply {
         Some(Reply::Get(v1::GetResponse { item, context, siblings })) => Ok(Response::Get {
             item: item.map(|item| (text(&item.value), item.version)),

@@ -12,7 +12,7 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 
-use super::session::{Condition, Error, Operation, Response, Results, Target};
+use super::session::{Condition, Error, Operation, Page, Response, Results, Target};
 
 const JSON: &str = "application/json";
 
@@ -54,6 +54,24 @@ impl Client {
         Ok(operations.iter().zip(results).map(decode).collect())
     }
 
+    pub(super) async fn scan(
+        &mut self,
+        target: Target<'_>,
+        prefix: &str,
+        token: String,
+    ) -> Result<Page, Error> {
+        let (keyspace, prefix, token) =
+            (target.keyspace, percent_encode(prefix), percent_encode(&token));
+        let mut url =
+            format!("/v1/keyspaces/{keyspace}/keys?values=true&prefix={prefix}&page_token={token}");
+        url.extend(target.level.map(|level| format!("&consistency={level}")));
+        let (status, body) = self.send(Request::get(url), String::new()).await?;
+        let keys = body["keys"].as_array().ok_or_else(|| error_of(status.into(), &body))?;
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let entries = keys.iter().map(|item| (text(&item["key"]), text(&item["value"])));
+        Ok((entries.collect(), text(&body["next_page_token"])))
+    }
+
     /// Returns the status and the JSON body of the response. An empty body is `null`.
     async fn send(
         &mut self,
@@ -76,10 +94,15 @@ impl Client {
 fn encode(operation: &Operation, base: &str, query: String) -> (http::request::Builder, String) {
     let (method, key, value, condition) = match operation {
         Operation::Get { key } => (Method::GET, key, "", &Condition::Always),
-        Operation::Put { key, value, condition } => (Method::PUT, key, value.as_str(), condition),
+        Operation::Put { key, value, condition, .. } => {
+            (Method::PUT, key, value.as_str(), condition)
+        }
         Operation::Delete { key, condition } => (Method::DELETE, key, "", condition),
     };
     let mut url = format!("{base}/keys/{}?{query}", percent_encode(key));
+    if let Operation::Put { ttl_ms: ttl_ms @ 1.., .. } = operation {
+        url += &format!("&ttl_ms={ttl_ms}");
+    }
     let mut request = Request::builder().method(method);
     match condition {
         Condition::Always => (),
@@ -94,7 +117,7 @@ fn encode(operation: &Operation, base: &str, query: String) -> (http::request::B
 fn to_json(operation: &Operation) -> Value {
     let (mut json, condition) = match operation {
         Operation::Get { key } => return json!({ "op": "get", "key": key }),
-        Operation::Put { key, value, condition } => {
+        Operation::Put { key, value, condition, .. } => {
             (json!({ "op": "put", "key": key, "value": value }), condition)
         }
         Operation::Delete { key, condition } => (json!({ "op": "delete", "key": key }), condition),
@@ -105,6 +128,9 @@ fn to_json(operation: &Operation) -> Value {
         Condition::Present => json["if_present"] = true.into(),
         Condition::Version(version) => json["if_version"] = version.to_string().into(),
         Condition::Context(context) => json["context"] = context.as_str().into(),
+    }
+    if let Operation::Put { ttl_ms: ttl_ms @ 1.., .. } = operation {
+        json["ttl_ms"] = (*ttl_ms).into();
     }
     json
 }

@@ -28,9 +28,20 @@ pub(super) enum Condition {
 
 #[derive(Debug)]
 pub(super) enum Operation {
-    Get { key: String },
-    Put { key: String, value: String, condition: Condition },
-    Delete { key: String, condition: Condition },
+    Get {
+        key: String,
+    },
+    /// `ttl_ms` is 0 for none.
+    Put {
+        key: String,
+        value: String,
+        ttl_ms: u64,
+        condition: Condition,
+    },
+    Delete {
+        key: String,
+        condition: Condition,
+    },
 }
 
 #[derive(Debug)]
@@ -76,6 +87,9 @@ pub(super) enum Error {
 
 /// The result of a request: one result for each of its operations.
 pub(super) type Results = Result<Vec<Result<Response, Error>>, Error>;
+
+/// The keys and values of one page of a scan, and the token of the next page or an empty one.
+pub(super) type Page = (Vec<(String, String)>, String);
 
 /// The errors that clients must expect, each with its outcome, its gRPC and its HTTP status. The
 /// list is separate from the gateway's, so that a mistake there is found.
@@ -140,6 +154,40 @@ impl Session {
         };
         let failure = self.classify(world, target, error);
         (0..count).map(|_| Err(failure.clone())).collect()
+    }
+
+    /// Reads a key by scanning all pages of the keys that start with it.
+    pub(super) async fn scan_for(
+        &mut self,
+        world: &World,
+        target: Target<'_>,
+        key: &str,
+    ) -> Result<Response, Failure> {
+        let scan = async {
+            let (mut item, mut token) = (None, String::new());
+            loop {
+                let entries;
+                (entries, token) = match self {
+                    Session::Grpc(client) => client.scan(target, key, token).await?,
+                    Session::Rest(client) => client.scan(target, key, token).await?,
+                };
+                if entries.iter().any(|(listed, _)| !listed.starts_with(key)) {
+                    return Err(Error::Protocol(format!("{entries:?} for the prefix `{key}`")));
+                }
+                item = entries.into_iter().find(|it| it.0 == key).map(|it| (it.1, None)).or(item);
+                if token.is_empty() {
+                    return Ok(Response::Get {
+                        item,
+                        context: String::new(),
+                        siblings: Vec::new(),
+                    });
+                }
+            }
+        };
+        let result = timeout(world.plan.knobs.client_timeout, Box::pin(scan)).await;
+        let result =
+            result.unwrap_or_else(|_| Err(Error::Connection("the scan timed out".to_owned())));
+        result.map_err(|error| self.classify(world, target, error))
     }
 
     /// Converts an error, and fails the run if no correct server sends it.

@@ -80,6 +80,7 @@ fn size(it: &mut Evaluation<'_>, _: &[Vec<u8>]) -> Outcome {
     let (state, now_ms) = (&it.state, it.time.now.latest_ms);
     let deadlines = state.keys.values().map(|entry| entry.deadline);
     let least = deadlines.filter(|at| at.is_none_or(|at| now_ms < at.earliest_ms)).count();
+    let least = if it.context.is_cache { 0 } else { least };
     let most = state.keys.len() + state.expired.len() + it.context.unknown.len();
     let most = if it.context.prefix.is_empty() { most as i64 } else { i64::MAX };
     Ok(Expected::Between(least as i64..=most))

@@ -51,7 +51,7 @@ fn watch(it: &mut Evaluation<'_>, keys: &[Vec<u8>]) -> Outcome {
     for key in keys {
         let may_abort = it.get(key).is_none() && it.has(Difference::AbsentKeyWatchedBySlot);
         let watch = &mut it.state.connection.watch;
-        watch.may_abort |= may_abort;
+        watch.may_abort |= may_abort || it.context.is_cache;
         watch.keys.insert(key.clone());
     }
     Ok(Expected::ok())

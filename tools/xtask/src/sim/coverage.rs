@@ -9,7 +9,7 @@ use std::fmt;
 use super::simulator::{Error, Outcome, Simulator};
 
 /// Number of seeds after which every fault kind must have taken effect.
-pub(super) const SEEDS_ENOUGH: u64 = 256;
+pub(super) const SEEDS_ENOUGH: u64 = 768;
 
 /// Counts for one fault kind over all seeds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use evenkeel_wire::error::Outcome;
 use evenkeel_wire::reply::Reply;
 
-use super::{REGISTERS, WORKLOAD};
-use crate::checkers::stale_reads::{Key, Sent, WriteId};
+use super::{WORKLOAD, plain};
+use crate::checkers::stale_reads::{Key, WriteId};
 use crate::simulation::World;
 use crate::workloads::keyspaces::client::write_id;
 use crate::workloads::keyspaces::session::Session;
-use crate::workloads::keyspaces::words;
+use crate::workloads::keyspaces::{fail, words};
 
 #[derive(Debug, Default)]
 pub(in crate::workloads::keyspaces) struct Client {
@@ -27,7 +27,7 @@ struct Request<'a> {
 }
 
 /// The checker's verdict on a reply, or `None` if the connection has ended.
-type Checked = Option<Result<(), String>>;
+pub(super) type Checked = Option<Result<(), String>>;
 
 impl Client {
     /// Runs a step, without its keyspace number. Returns `None` if the connection has ended.
@@ -48,11 +48,11 @@ impl Client {
             let checked = match verb {
                 "VGET" => self.read_siblings(world, session, request).await?,
                 "VSET" | "VDEL" => self.write_siblings(world, session, request).await?,
-                _ => send_plain(world, session, request).await?,
+                _ => plain::send(world, session, verb, key).await?,
             };
             if let Err(claim) = checked {
                 let claim = format!("{claim} (`{verb}` in `{keyspace} {step}`)");
-                world.fail(WORKLOAD.oracle(), claim, Vec::new());
+                fail(world, WORKLOAD, claim, key);
             }
         }
         Some(())
@@ -120,41 +120,14 @@ pub(super) fn split_siblings(reply: &Reply) -> Option<(&[u8], &[Reply])> {
     Some((context, siblings))
 }
 
-/// Sends `GET`, `SET` or `DEL`.
-async fn send_plain(
+pub(super) async fn ask(
     world: &World,
     session: &mut Session,
-    Request { verb, key, .. }: Request<'_>,
-) -> Checked {
-    let sent = Sent { time: world.keyspaces.borrow_mut().checker.tick(), position: 0 };
-    let begin = || world.keyspaces.borrow_mut().checker.begin_write(key, verb == "DEL", sent);
-    let write = (verb != "GET").then(begin);
-    let mut command = words(&format!("{verb} key:{}", key.1));
-    command.extend(write.filter(|_| verb == "SET").map(|id| id.to_string().into_bytes()));
-    let reply = ask(world, session, command).await?;
-    if !REGISTERS.contains(&key.1) {
-        return Some(Ok(()));
-    }
-    let checker = &mut world.keyspaces.borrow_mut().checker;
-    Some(match (write, &reply, write_id(&reply)) {
-        (Some(id), ..) if is_refusal(&reply) => checker.refuse(id),
-        (_, Reply::Error(_), _) => Ok(()),
-        // The write's outcome stays unknown: `DEL` writes only if a delete hides another sibling.
-        (Some(_), Reply::Integer(0), _) => checker.miss(key, sent),
-        (Some(id), ..) => {
-            checker.acknowledge(id);
-            Ok(())
-        }
-        (None, Reply::Null, _) => checker.miss(key, sent),
-        (None, _, Some(id)) => checker.read(key, sent, id),
-        (None, _, None) => Err(format!("unexpected reply {reply:?}")),
-    })
-}
-
-async fn ask(world: &World, session: &mut Session, command: Vec<Vec<u8>>) -> Option<Reply> {
+    command: Vec<Vec<u8>>,
+) -> Option<Reply> {
     session.exchange(world, &[command]).await?.pop()
 }
 
-fn is_refusal(reply: &Reply) -> bool {
+pub(super) fn is_refusal(reply: &Reply) -> bool {
     reply.error_kind().is_some_and(|kind| kind.outcome() == Outcome::NotApplied)
 }

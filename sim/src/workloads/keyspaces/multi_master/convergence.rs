@@ -9,23 +9,36 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
 use super::client::split_siblings;
-use super::{EVENTUAL, KEYSPACES, REGISTERS, SIBLINGS, VERSIONED, WORKLOAD, may_lose_data};
-use crate::checkers::stale_reads::{Key, Sent, WriteId};
-use crate::environment::fault::NodeIndex;
+use super::plain::{Start, check_read};
+use super::{EVENTUAL, KEYSPACES, REGISTERS, SIBLINGS, TIMED, VERSIONED, WORKLOAD, may_lose_data};
+use crate::checkers::stale_reads::{Key, WriteId};
+use crate::environment::fault::{Fault, NodeIndex};
 use crate::simulation::check_phase::SERVE_TIMEOUT;
 use crate::simulation::{World, host_name, world};
 use crate::workloads::auxiliary;
 use crate::workloads::keyspaces::client::write_id;
-use crate::workloads::keyspaces::{probe, words};
+use crate::workloads::keyspaces::{fail, probe, words};
 
 /// The replicas have this many times `SERVE_TIMEOUT` to converge.
 const PROBE_COUNT: u32 = 2;
 const COMPARISON_PAUSE: Duration = Duration::from_secs(1);
+/// Number of keys that are read at one time.
+const PIPELINE_LENGTH: usize = 4;
 /// A fault-free run with fewer acknowledged writes has tested nothing.
 const ACKNOWLEDGED_COUNT_MIN: u64 = 10;
 
 /// The siblings of each key, as `VGET key DETAILS` returns them.
 type State = Vec<(Key, Vec<Reply>)>;
+
+/// Why the replicas have not converged, and the key that shows it.
+#[derive(Debug, Default)]
+pub(super) struct Divergence(String, Option<Key>);
+
+impl From<String> for Divergence {
+    fn from(reason: String) -> Divergence {
+        Divergence(reason, None)
+    }
+}
 
 /// Call after the clients have stopped.
 pub(crate) async fn check(world: &World) {
@@ -38,12 +51,14 @@ pub(crate) async fn check(world: &World) {
             return;
         }
     }
-    let claim = format!(
-        "the multi-master keyspaces do not converge within {:?}: {}",
-        PROBE_COUNT * SERVE_TIMEOUT,
-        world.keyspaces.borrow().multi_master.divergence
-    );
-    world.fail(WORKLOAD.oracle(), claim, Vec::new());
+    let Divergence(reason, key) =
+        std::mem::take(&mut world.keyspaces.borrow_mut().multi_master.divergence);
+    let limit = PROBE_COUNT * SERVE_TIMEOUT;
+    let claim = format!("the multi-master keyspaces do not converge within {limit:?}: {reason}");
+    match key {
+        Some(key) => fail(world, WORKLOAD, claim, key),
+        None => world.fail_keyspace(WORKLOAD.oracle(), claim, (SIBLINGS, None), Vec::new()),
+    }
 }
 
 fn check_work(world: &World) {
@@ -70,9 +85,10 @@ fn keyspace_numbers(world: &World) -> Vec<u8> {
 
 async fn wait_and_verify() -> bool {
     let world = &*world();
-    let state = loop {
+    let (start, state) = loop {
+        let start = Start::now(world);
         match converged_state(world).await {
-            Ok(state) => break state,
+            Ok(state) => break (start, state),
             Err(divergence) => world.keyspaces.borrow_mut().multi_master.divergence = divergence,
         }
         runtime::sleep(COMPARISON_PAUSE).await;
@@ -81,37 +97,48 @@ async fn wait_and_verify() -> bool {
     if !may_lose_data(&world.plan) {
         world.keyspaces.borrow_mut().multi_master.checker.stabilize_acknowledged();
     }
-    if let Err(claim) = state.iter().try_for_each(|(key, siblings)| verify(world, *key, siblings)) {
-        world.fail(WORKLOAD.oracle(), format!("after convergence, {claim}"), Vec::new());
+    for (key, siblings) in &state {
+        if let Err(claim) = verify(world, *key, start, siblings) {
+            fail(world, WORKLOAD, format!("after convergence, {claim}"), *key);
+        }
     }
     true
 }
 
 /// Returns the state that all nodes agree on, or why they have not converged.
-async fn converged_state(world: &World) -> Result<State, String> {
+async fn converged_state(world: &World) -> Result<State, Divergence> {
     (0..world.hosts.len()).try_for_each(|node| check_moves(world, node))?;
+    (0..world.hosts.len()).try_for_each(|node| check_tombstones(world, node))?;
     let first = read_state(world, 0).await?;
     for node in 1..world.hosts.len() {
         let other = read_state(world, node).await?;
         if let Some((((keyspace, key), left), (_, right))) =
-            first.iter().zip(&other).find(|(left, right)| left != right)
+            first.iter().zip(&other).find(|((key, left), (_, right))| !agree(*key, left, right))
         {
-            return Err(format!(
+            let reason = format!(
                 "key {key} in keyspace {keyspace} has the siblings {left:?} on {} and {right:?} \
                  on {}",
                 host_name(0),
                 host_name(node)
-            ));
-        }
-    }
-    // A tombstone is kept if it depends on the last writes of a replica that has lost its data.
-    for (index, host) in world.hosts.iter().enumerate().filter(|_| !may_lose_data(&world.plan)) {
-        let count = host.node.borrow().upgrade().map(|node| node.multi_master_status().tombstones);
-        if let Some(count @ 1..) = count {
-            return Err(format!("{} still has {count} tombstones", host_name(index)));
+            );
+            return Err(Divergence(reason, Some((*keyspace, *key))));
         }
     }
     Ok(first)
+}
+
+/// Whether a value has expired depends on the node's clock, so of a timed key only the times count.
+fn agree(key: Key, left: &[Reply], right: &[Reply]) -> bool {
+    let skipped = usize::from(TIMED.contains(&key.1));
+    let compared = |sibling| fields(sibling).get(skipped..);
+    left.iter().map(compared).eq(right.iter().map(compared))
+}
+
+fn check_tombstones(world: &World, index: NodeIndex) -> Result<(), String> {
+    match world.hosts[index].node.borrow().upgrade().map(|it| it.multi_master_status().tombstones) {
+        Some(count @ 1..) => Err(format!("{} still has {count} tombstones", host_name(index))),
+        _ => Ok(()),
+    }
 }
 
 fn check_moves(world: &World, index: NodeIndex) -> Result<(), String> {
@@ -130,7 +157,7 @@ fn check_moves(world: &World, index: NodeIndex) -> Result<(), String> {
 }
 
 /// Reads every key through one node, which answers from its own store if it is a replica.
-async fn read_state(world: &World, node: NodeIndex) -> Result<State, String> {
+async fn read_state(world: &World, node: NodeIndex) -> Result<State, Divergence> {
     let unreachable = || format!("{} does not answer", host_name(node));
     let unexpected = |reply: &Reply| format!("{} replies {reply:?}", host_name(node));
     let mut session = auxiliary::connect(world, node).await.ok_or_else(unreachable)?;
@@ -139,43 +166,59 @@ async fn read_state(world: &World, node: NodeIndex) -> Result<State, String> {
         let setup = [words(&format!("SELECT {number}")), words("CONSISTENCY one")];
         let replies = session.exchange(&setup).await.map_err(|_| unreachable())?;
         if let Some(reply) = replies.iter().find(|reply| reply.is_error()) {
-            return Err(unexpected(reply));
+            return Err(unexpected(reply).into());
         }
         let first = if number == SIBLINGS { VERSIONED.start } else { REGISTERS.start };
-        for key in first..EVENTUAL.end {
-            let command = words(&format!("VGET key:{key} DETAILS"));
-            let replies = session.exchange(&[command]).await.map_err(|_| unreachable())?;
-            let (_, siblings) =
-                split_siblings(&replies[0]).ok_or_else(|| unexpected(&replies[0]))?;
-            state.push(((number, key), siblings.to_vec()));
+        for keys in Vec::from_iter(first..TIMED.end).chunks(PIPELINE_LENGTH) {
+            let both = |key| [format!("VGET key:{key} DETAILS"), format!("GET key:{key}")];
+            let commands = Vec::from_iter(keys.iter().flat_map(both).map(|it| words(&it)));
+            let replies = session.exchange(&commands).await.map_err(|_| unreachable())?;
+            for (&key, [all, winner]) in keys.iter().zip(replies.as_chunks().0) {
+                let (_, siblings) = split_siblings(all).ok_or_else(|| unexpected(all))?;
+                if latest(siblings).unwrap_or(&Reply::Null) != winner {
+                    let reason =
+                        format!("{} to GET, but has the siblings {siblings:?}", unexpected(winner));
+                    return Err(Divergence(reason, Some((number, key))));
+                }
+                state.push(((number, key), siblings.to_vec()));
+            }
         }
     }
     Ok(state)
 }
 
+/// Returns the value of the first sibling with the latest timestamp.
+fn latest(siblings: &[Reply]) -> Option<&Reply> {
+    let timestamp =
+        |fields: &&[Reply]| if let [_, Reply::Integer(ms), _] = fields { *ms } else { 0 };
+    siblings.iter().rev().map(fields).max_by_key(timestamp)?.first()
+}
+
+/// Returns a sibling's value, timestamp and expiry time.
+fn fields(sibling: &Reply) -> &[Reply] {
+    if let Reply::Array(fields) = sibling { fields } else { &[] }
+}
+
 /// Checks the final state of a key as if a quorum read had returned it.
-fn verify(world: &World, key: Key, siblings: &[Reply]) -> Result<(), String> {
+fn verify(world: &World, key: Key, start: Start, siblings: &[Reply]) -> Result<(), String> {
     let values = siblings.iter().map(sibling_value).collect::<Result<Vec<_>, _>>()?;
-    let shared = &mut *world.keyspaces.borrow_mut();
     if VERSIONED.contains(&key.1) {
-        let checker = &mut shared.multi_master.checker;
+        let checker = &mut world.keyspaces.borrow_mut().multi_master.checker;
         let began = checker.tick();
         return checker.quorum_read(key, began, &values.into_iter().flatten().collect::<Vec<_>>());
     }
-    let sent = Sent { time: shared.checker.tick(), position: 0 };
-    match values.first() {
-        _ if !REGISTERS.contains(&key.1) => Ok(()),
-        Some(Some(id)) => shared.checker.read(key, sent, *id),
-        _ => shared.checker.miss(key, sent),
+    // A full replica purges a delete before it has met every earlier write at `one`.
+    let may_be_full = world.plan.knobs.log_size_max != 0
+        || world.plan.faults.iter().any(|it| matches!(it.fault, Fault::DiskFull { .. }));
+    if EVENTUAL.contains(&key.1) && (may_lose_data(&world.plan) || may_be_full) {
+        return Ok(());
     }
+    check_read(world, key, start, values.first().copied().flatten())
 }
 
 /// Returns the write that set a sibling, or `None` for a delete.
 fn sibling_value(sibling: &Reply) -> Result<Option<WriteId>, String> {
-    let value = match sibling {
-        Reply::Array(fields) => fields.first(),
-        _ => None,
-    };
+    let value = fields(sibling).first();
     match value {
         Some(Reply::Null) => Ok(None),
         _ => value.and_then(write_id).map(Some).ok_or(format!("a sibling is {sibling:?}")),
