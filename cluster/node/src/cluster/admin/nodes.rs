@@ -44,7 +44,9 @@ impl Admin {
     /// Removes a pending member, or a node that has no replicas. Returns the epoch of a map without
     /// it.
     pub(crate) async fn remove_node(self: &Rc<Self>, name: &str) -> Result<u64, RequestError> {
-        self.confirm_map().await?;
+        self.confirm_map()
+            .await
+            .map_err(|it| self.check_majority_without(name).err().unwrap_or(it))?;
         if !self.placement.map().expects(name) {
             self.placement.replica_named(name)?;
         }
