@@ -30,7 +30,8 @@ use crate::reports::coverage::Kind;
 mod faults;
 pub mod image;
 mod lost_flush;
-#[cfg(all(test, not(madsim)))]
+#[cfg(test)]
+#[cfg(not(madsim))]
 mod tests;
 
 /// Offset of the writer's incarnation in a chunk header (docs/design/formats.md).

@@ -45,7 +45,7 @@ impl Settings {
             ("REPLICAS", node_count.min(*random.pick(replicas)).to_string()),
             ("SHARDS", random.pick(&[1, 2, 3, 8]).to_string()),
             ("MEMORY-MAX", random.pick(&[64 << 10, 1 << 20, 4 << 20]).to_string()),
-            ("EVICTION", random.pick(&Eviction::ALL[..]).name().to_owned()),
+            ("EVICTION", random.pick(Eviction::ALL).name().to_owned()),
             ("DEFAULT-TTL-MS", random.pick(&[0, ttl_ms]).to_string()),
         ];
         settings

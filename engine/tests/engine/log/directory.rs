@@ -64,7 +64,7 @@ async fn next(engine: &mut Engine) -> Vec<Event> {
 
 /// Writes to stderr directly, because the test runner captures `println!`.
 fn skipped(why: &str) {
-    std::io::stderr().write_all(format!("skipped: {why}\n").as_bytes()).unwrap();
+    std::io::stderr().write_all(format!("skipped: {why}\n").as_bytes()).expect("stderr is open");
 }
 
 /// Opens a backend. If the system denies io_uring, prints a notice and returns `None`.
