@@ -32,6 +32,11 @@ impl Resp {
         Ok(Resp { reader: BufReader::new(stream) })
     }
 
+    /// Sets how long the client waits for each reply.
+    pub(crate) fn set_timeout(&self, timeout: Duration) {
+        self.reader.get_ref().set_read_timeout(Some(timeout)).unwrap();
+    }
+
     pub(crate) fn call(&mut self, arguments: &[&[u8]]) -> io::Result<Reply> {
         self.reader.get_mut().write_all(&encoded(arguments))?;
         self.reply()

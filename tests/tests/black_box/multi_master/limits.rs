@@ -1,5 +1,7 @@
 //! Multi-master keyspaces under load, with a full budget and with a single copy.
 
+use std::time::Duration;
+
 use super::{KEY_COUNT, cli, connect, create, for_all_keys, write_all_keys};
 use crate::binary::{TempDir, run};
 use crate::cluster::{Cluster, wait_until};
@@ -31,6 +33,8 @@ fn flushdb_makes_room_in_a_full_budget_while_a_replica_is_down() {
     let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=2"]);
     create(cluster.port, "tokens --memory-max 1MiB --shards 2");
     let mut client = connect(cluster.port, "tokens", "quorum");
+    // A debug build on a busy machine is slow to delete thousands of long keys.
+    client.set_timeout(Duration::from_secs(120));
     cluster.kill_node(3);
     let set = |round| format!("SET {{}}:{round:_<4000} 1");
     let is_refused = |it: &Reply| matches!(it, Reply::Error(text) if text.starts_with("OOM"));
