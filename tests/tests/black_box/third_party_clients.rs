@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::OnceLock;
 
-use crate::binary::TempDir;
-use crate::cluster::Cluster;
+use crate::binary::{self, TempDir};
+use crate::cluster::{Cluster, wait_until};
 
 /// Relative to the package directory, where Cargo runs the tests.
 const SCRIPTS: &str = "clients";
@@ -210,6 +210,11 @@ fn redis_py_pages_through_a_range_that_it_writes_to() {
 fn redis_py_and_ioredis_work_as_with_a_cluster() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 3, &["--mode", "redirect"]);
+    // Clients only learn of nodes that lead a shard, and a node may win no initial election.
+    let address = format!("127.0.0.1:{}", cluster.port);
+    wait_until("the leaders are balanced", || {
+        binary::run(&["cluster", "balance", "--address", &address]).code == Some(0)
+    });
     redis_py(&cluster, "cluster");
     run_ioredis(&cluster, "cluster");
     assert_eq!(cluster.stop().code(), Some(0));
