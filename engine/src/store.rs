@@ -14,7 +14,8 @@
 //! their index words remain (see `spill`). Reload a key that `may_be_spilled` before reading or
 //! changing it.
 //!
-//! Invariant: after every call, `bytes_used` is within the budget unless nothing can be evicted.
+//! Invariant: after every call, `bytes_used` is within `enforced_bytes_max` unless nothing can be
+//! evicted. That is the budget, except while the store shrinks to a lower one (see `budget`).
 //! Beyond that, the store holds at most `BASE_BYTES` and a few MiB of change tracking for the next
 //! checkpoint (`segment_usage`). The store has no clock; the caller compares expiry times.
 
@@ -30,7 +31,7 @@ use crate::batch::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use crate::buggify::{BuggifyPoint, buggify};
 pub use crate::compat::store::*;
 use crate::histogram::Histogram;
-use crate::index::{self, Index, Tag};
+use crate::index::{self, Index, ItemAddress, Tag};
 
 pub use self::deadlines::Due;
 pub use self::ordered_index::KeyRange;
@@ -43,6 +44,7 @@ pub use self::spill::Spilled;
 pub use self::walk::{Rank, UnspilledKey};
 
 mod arena;
+mod budget;
 mod change;
 mod deadlines;
 mod item;
@@ -161,6 +163,8 @@ pub struct Stats {
 pub struct Store {
     tier: Tier,
     memory_bytes_max: u64,
+    /// The limit down to which a request evicts. At least `memory_bytes_max`.
+    enforced_bytes_max: u64,
     eviction: Eviction,
     slot_of: fn(&[u8]) -> u16,
     /// Mask applied to key hashes. All ones, except where tests and buggify points force
@@ -196,6 +200,7 @@ impl Store {
         Store {
             tier,
             memory_bytes_max,
+            enforced_bytes_max: memory_bytes_max,
             eviction,
             slot_of,
             hash_mask: if buggify(BuggifyPoint::SameTags) {
@@ -239,17 +244,7 @@ impl Store {
     /// Looks up a key and marks it as used. Does not allocate, and writes at most one byte of the
     /// item.
     pub fn get(&mut self, slot: u16, key: &[u8]) -> Option<Found<'_>> {
-        let hash = self.hash(key);
-        self.policy.record_access(hash);
-        let mut address = self.find_checked(slot, Tag::of(hash), key);
-        if self.policy.samples(hash) {
-            self.record_sampled_lookup(hash, address);
-            if self.is_over_budget() {
-                self.evict(); // The sample may have grown beyond the budget.
-                address = self.find(slot, Tag::of(hash), key);
-            }
-        }
-        let Some(address) = address else {
+        let Some(address) = self.find_and_record(slot, key) else {
             self.stats.misses += 1;
             return None;
         };
@@ -258,6 +253,26 @@ impl Store {
             self.used(address);
         }
         Some(self.found(address))
+    }
+
+    /// Marks a key as used like `get`, but counts no hit or miss. Returns whether it is present.
+    pub fn touch(&mut self, slot: u16, key: &[u8]) -> bool {
+        let Some(address) = self.find_and_record(slot, key) else { return false };
+        if self.arena.queue(address).has_values() {
+            self.used(address);
+        }
+        true
+    }
+
+    /// Returns whether `get` or `touch` has found a key since its insertion, under any policy. An
+    /// overwrite does not change the result.
+    ///
+    /// # Panics
+    /// If the store is not `MemoryOnly`.
+    pub fn is_hot(&self, slot: u16, key: &[u8]) -> bool {
+        assert!(self.tier == Tier::MemoryOnly, "only a store without a log records reads");
+        let address = self.find(slot, Tag::of(self.hash(key)), key);
+        address.is_some_and(|address| item::was_read(self.arena.item(address)))
     }
 
     /// Looks up a key without updating the eviction state or the counters.
@@ -300,12 +315,7 @@ impl Store {
         expires_at_ms: u64,
         pointer: Option<(Location, u32)>,
     ) {
-        assert!(key.len() <= KEY_SIZE_MAX, "the front end rejects oversized keys");
-        assert!(value.len() <= VALUE_SIZE_MAX, "the front end rejects oversized values");
-        assert!(pointer.is_some() == (self.tier == Tier::BackedByLog), "only a log has pointers");
-        if cfg!(any(debug_assertions, feature = "planted-bugs")) {
-            assert!(slot == (self.slot_of)(key), "the slot matches the key");
-        }
+        self.assert_valid_put(slot, key, value, pointer.is_some());
         let hash = self.hash(key);
         let old = self.find_checked(slot, Tag::of(hash), key);
         if old.is_some() {
@@ -327,6 +337,34 @@ impl Store {
             self.policy.record_store(hash, header.item_size(self.tier, true) as u32);
         }
         self.upsert(slot, hash, old, header, key, is_resident.then_some(value));
+    }
+
+    /// Like `put`, but with `Eviction::None` it stores the key even if the budget is used up, as a
+    /// replica must. Returns `false`, after removing the old value, only if such a store is out of
+    /// addresses.
+    ///
+    /// # Panics
+    /// If the store is not `MemoryOnly`, and in the same cases as `put`.
+    pub fn put_beyond_budget(
+        &mut self,
+        slot: u16,
+        key: &[u8],
+        value: &[u8],
+        version: u64,
+        expires_at_ms: u64,
+    ) -> bool {
+        let may_evict = self.eviction != Eviction::None;
+        if may_evict || self.arena.is_out_of_addresses() {
+            self.put(slot, key, value, version, expires_at_ms, None);
+            return may_evict;
+        }
+        self.assert_valid_put(slot, key, value, false);
+        let hash = self.hash(key);
+        let old = self.find(slot, Tag::of(hash), key);
+        let pointer = ValuePointer { location: Location::default(), operation: 0 };
+        let header = Header::new(key, value.len(), version, expires_at_ms, pointer);
+        self.upsert(slot, hash, old, header, key, Some(value));
+        true
     }
 
     /// Like `put`, but stores only the pointer to a value in the log. `fill` can load the value
@@ -412,6 +450,7 @@ impl Store {
         let taken = match self.eviction {
             Eviction::None if self.arena.is_out_of_addresses() => return false,
             Eviction::None => self.bytes_used(),
+            _ if self.is_shrinking() => 0, // The policy's history shrinks too.
             _ => self.policy.bytes(),
         };
         taken.saturating_add(size) <= self.memory_bytes_max
@@ -436,6 +475,32 @@ impl Store {
         let deadline = if header.expires_at_ms == 0 { 0 } else { deadlines::ENTRY_BYTES };
         let shared = self.index_bytes() + self.ordered_index_bytes();
         Some(size + deadline + shared.div_ceil(self.index.len() as u64))
+    }
+
+    /// Finds a key and adds the lookup to the policy's history.
+    #[inline]
+    fn find_and_record(&mut self, slot: u16, key: &[u8]) -> Option<ItemAddress> {
+        let hash = self.hash(key);
+        self.policy.record_access(hash);
+        let mut address = self.find_checked(slot, Tag::of(hash), key);
+        if self.policy.samples(hash) {
+            self.record_sampled_lookup(hash, address);
+            if self.is_over_budget() {
+                self.evict(); // The sample may have grown beyond the budget.
+                address = self.find(slot, Tag::of(hash), key);
+            }
+        }
+        address
+    }
+
+    #[inline]
+    fn assert_valid_put(&self, slot: u16, key: &[u8], value: &[u8], has_pointer: bool) {
+        assert!(key.len() <= KEY_SIZE_MAX, "the front end rejects oversized keys");
+        assert!(value.len() <= VALUE_SIZE_MAX, "the front end rejects oversized values");
+        assert!(has_pointer == (self.tier == Tier::BackedByLog), "only a log has pointers");
+        if cfg!(any(debug_assertions, feature = "planted-bugs")) {
+            assert!(slot == (self.slot_of)(key), "the slot matches the key");
+        }
     }
 }
 

@@ -249,18 +249,16 @@ impl Store {
         self.compact_step();
     }
 
-    /// Evicts until the store is within its budget or nothing more can be evicted.
+    /// Evicts until the store is within `enforced_bytes_max` or nothing more can be evicted.
     pub(super) fn evict(&mut self) {
         let mut chances = CHANCES_MAX;
         while self.is_over_budget() {
             if self.is_fragmented(DEAD_PARTS_MIN) && self.compact(USUAL) {
                 continue;
             }
-            if self.eviction == Eviction::None && self.tier == Tier::MemoryOnly {
-                // `fits` refuses writes in time, so only index growth can exceed the budget.
-                return;
-            }
-            if !self.evict_one(&mut chances) {
+            // Growing the ghost queue takes many evictions, so that is left to `shrink_step`.
+            let ghost_len = if self.is_shrinking() { 0 } else { self.arena.resident_len() };
+            if self.evict_one(&mut chances, ghost_len).is_none() {
                 return;
             }
         }
@@ -268,17 +266,18 @@ impl Store {
 
     /// Returns whether eviction is needed.
     pub(super) fn is_over_budget(&self) -> bool {
-        self.memory_bytes_max < self.bytes_used() || self.arena.is_out_of_addresses()
+        self.enforced_bytes_max < self.bytes_used() || self.arena.is_out_of_addresses()
     }
 
-    /// Evicts one item or gives it a second chance. Returns `false` if there is no item.
-    fn evict_one(&mut self, chances: &mut usize) -> bool {
+    /// Evicts one item or gives it a second chance. Returns the size of its key and value, or
+    /// `None` if no item may be evicted. The ghost queue grows towards `ghost_len` keys.
+    pub(super) fn evict_one(&mut self, chances: &mut usize, ghost_len: usize) -> Option<usize> {
+        if self.eviction == Eviction::None && self.tier == Tier::MemoryOnly {
+            return None; // `fits` refuses writes instead.
+        }
         let next = self.policy.next(self.sizes(), self.memory_bytes_max);
         let other = if next == Queue::Main { Queue::Young } else { Queue::Main };
-        let Some(address) = self.arena.oldest(next).or_else(|| self.arena.oldest(other)) else {
-            return false;
-        };
-        let mut address = address;
+        let mut address = self.arena.oldest(next).or_else(|| self.arena.oldest(other))?;
         let mut rival = None;
         if matches!(self.policy.rule(), Rule::Lfu(_))
             && self.arena.queue(address) == Queue::Young
@@ -293,8 +292,8 @@ impl Store {
         let queue = self.arena.queue(address);
         let key = self.key(address);
         let (hash, slot) = (self.hash(key), (self.slot_of)(key));
-        let usage = self.header(address).usage;
-        let decision = self.policy.examine(queue, usage, hash, rival, self.arena.resident_len());
+        let Header { usage, key_size, value_size, .. } = self.header(address);
+        let decision = self.policy.examine(queue, usage, hash, rival, ghost_len);
         match decision {
             Decision::Reinsert(queue, usage) if 0 < *chances => {
                 *chances -= 1;
@@ -313,7 +312,7 @@ impl Store {
                 }
             }
         }
-        true
+        Some(key_size as usize + value_size as usize)
     }
 
     /// Passes an item that is being evicted to the eviction listener.
@@ -348,7 +347,7 @@ impl Store {
     pub(super) fn compact_step(&mut self) -> bool {
         let enough = match self.eviction {
             Eviction::None => self.memory_bytes_max / DEAD_PARTS_MIN * (DEAD_PARTS_MIN - 1),
-            _ => self.memory_bytes_max,
+            _ => self.enforced_bytes_max,
         };
         let is_short = enough < self.bytes_used();
         let parts = if is_short { DEAD_PARTS_MIN } else { 2 };
@@ -369,14 +368,14 @@ impl Store {
     }
 
     /// Returns whether at least one part in `parts` of the arena is dead.
-    fn is_fragmented(&self, parts: u64) -> bool {
+    pub(super) fn is_fragmented(&self, parts: u64) -> bool {
         let dead: u64 = QUEUES.map(|queue| self.arena.dead(queue)).into_iter().sum();
         let bytes: u64 = QUEUES.map(|queue| self.arena.bytes(queue)).into_iter().sum();
         0 < dead && bytes <= dead * parts
     }
 
     /// Compacts one segment of the queue with the most dead bytes.
-    fn compact(&mut self, effort: Effort) -> bool {
+    pub(super) fn compact(&mut self, effort: Effort) -> bool {
         let dead = |queue: &Queue| self.arena.dead(*queue);
         let queue = QUEUES.into_iter().max_by_key(dead).expect("there are queues");
         let (tier, slot_of, hash_mask) = (self.tier, self.slot_of, self.hash_mask);

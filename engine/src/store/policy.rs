@@ -166,6 +166,14 @@ impl Policy {
         self.ghost.bytes() + self.sketch.bytes() + auto
     }
 
+    /// Frees a small part of the access history if it is too large for `len` items. Returns whether
+    /// it did. The history of a large cache could otherwise fill a lowered budget.
+    pub(super) fn shrink(&mut self, len: usize) -> bool {
+        self.auto.as_mut().is_some_and(|auto| auto.drop_shadows())
+            || self.ghost.shrink(len)
+            || self.sketch.shrink(len)
+    }
+
     /// Returns whether this key is in the sample of `auto`.
     pub(super) fn samples(&self, hash: u64) -> bool {
         self.auto.as_ref().is_some_and(|auto| auto.samples(hash))

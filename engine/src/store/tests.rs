@@ -56,6 +56,35 @@ fn full_of_three(tier: Tier, eviction: Eviction, size: usize) -> Store {
     store
 }
 
+#[test]
+fn touch_affects_eviction_like_get_and_counts_nothing() {
+    for &eviction in Eviction::ALL {
+        let [mut read, mut touched] =
+            [(); 2].map(|()| Store::new(options(Tier::MemoryOnly, 16 << 10, eviction)));
+        for number in 0..3_000 {
+            put(&mut read, &format!("k{number}"), "value");
+            put(&mut touched, &format!("k{number}"), "value");
+            let (slot, key) = (slot_of(b"k"), format!("k{}", number % 20 * 7).into_bytes());
+            assert_eq!(touched.touch(slot, &key), read.get(slot, &key).is_some());
+        }
+        assert_eq!(keys(&touched), keys(&read));
+        assert_eq!(touched.stats(), Stats { hits: 0, misses: 0, ..read.stats() });
+    }
+}
+
+#[test]
+fn a_key_is_hot_once_it_was_read() {
+    for &eviction in Eviction::ALL {
+        let mut store = Store::new(options(Tier::MemoryOnly, PLENTY, eviction));
+        ["a", "b", "c", "c"].into_iter().for_each(|key| put(&mut store, key, "old"));
+        assert!(store.get(slot_of(b"a"), b"a").is_some() && store.touch(slot_of(b"b"), b"b"));
+        put(&mut store, "a", "new");
+        put(&mut store, "b", "longer");
+        let are_hot = [b"a", b"b", b"c", b"d"].map(|key| store.is_hot(slot_of(key), key));
+        assert_eq!(are_hot, [true, true, false, false], "{eviction:?}");
+    }
+}
+
 /// A store with more memory than addresses for large values keeps working. Here 50 values need one
 /// of 20 segment numbers each.
 #[test]

@@ -148,17 +148,6 @@ impl Store {
         self.arena.allocated()
     }
 
-    /// Returns the memory budget in bytes.
-    pub fn memory_bytes_max(&self) -> u64 {
-        self.memory_bytes_max
-    }
-
-    /// Sets the memory budget in bytes and evicts down to it.
-    pub fn set_memory_bytes_max(&mut self, memory_bytes_max: u64) {
-        self.memory_bytes_max = memory_bytes_max;
-        self.evict();
-    }
-
     /// Returns the configured eviction policy.
     pub fn eviction(&self) -> Eviction {
         self.eviction

@@ -52,6 +52,13 @@ impl MemoryKeyspaces {
         self.stores.borrow().values().any(|cache| cache.expire_keys())
     }
 
+    /// Evicts a batch from the first store that is still above a lowered budget. Returns whether
+    /// more remains.
+    pub(crate) fn shrink_step(&self) -> bool {
+        self.refresh();
+        self.stores.borrow().values().any(|cache| cache.store_mut().shrink_step())
+    }
+
     /// Applies the placement map if it has changed.
     #[inline]
     pub(crate) fn refresh(&self) {

@@ -116,7 +116,7 @@ impl LocalCache {
     fn alter(&self, entry: &KeyspaceEntry) {
         self.default_ttl_ms.set(entry.default_ttl_ms);
         if self.store().memory_bytes_max() != entry.memory_bytes_max {
-            self.store_mut().set_memory_bytes_max(entry.memory_bytes_max);
+            self.store_mut().resize(entry.memory_bytes_max);
         }
     }
 
@@ -182,6 +182,13 @@ impl LocalCache {
     #[inline]
     pub(crate) fn put(&self, slot: u16, key: &[u8], value: &[u8], expires_at_ms: u64) {
         self.store_mut().put(slot, key, value, self.next_version(), expires_at_ms, None);
+    }
+
+    /// Like `put`, for a replica: without eviction, the key is stored even beyond the budget.
+    /// Returns `false` if that failed; see `Store::put_beyond_budget`.
+    #[inline]
+    pub(crate) fn put_copy(&self, slot: u16, key: &[u8], value: &[u8], expires_at_ms: u64) -> bool {
+        self.store_mut().put_beyond_budget(slot, key, value, self.next_version(), expires_at_ms)
     }
 
     /// Executes a command in a keyspace without a disk tier.

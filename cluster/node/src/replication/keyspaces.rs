@@ -73,7 +73,7 @@ impl PaxosKeyspaces {
         for entry in self.context.keyspaces().iter().filter_map(|it| map.catalog().get(it.keyspace))
         {
             self.context.set_keyspace(entry);
-            self.storage.stores().get_mut(entry.id).set_memory_bytes_max(entry.memory_bytes_max);
+            self.storage.stores().get_mut(entry.id).resize(entry.memory_bytes_max);
         }
     }
 

@@ -15,11 +15,11 @@ use crate::server::Node;
 /// The period of `run_periodic_tasks`.
 const TASK_INTERVAL: Duration = Duration::from_millis(50);
 
-/// The pause between two expiry batches.
-const EXPIRY_PAUSE: Duration = Duration::from_millis(2);
+/// The pause between two batches of expiry or eviction.
+const BATCH_PAUSE: Duration = Duration::from_millis(2);
 
-/// Maximum number of consecutive expiry batches before the other periodic tasks run.
-const EXPIRY_BATCH_COUNT_MAX: usize = 16;
+/// Maximum number of consecutive batches before the other periodic tasks run.
+const BATCH_COUNT_MAX: usize = 16;
 
 impl Node {
     /// Spawns all background tasks. `to_repair` lists the corrupt ranges that log repair must
@@ -48,7 +48,7 @@ impl Node {
             self.cache.tick();
             self.record_memory_usage();
             self.leader_reports.tick();
-            has_more = self.expire(&mut cursor).await;
+            has_more = self.shrink_stores().await | self.expire(&mut cursor).await;
             if !self.context.is_stopping() {
                 self.paxos_keyspaces.reconcile();
                 self.multi_master.reconcile();
@@ -67,10 +67,28 @@ impl Node {
         }
     }
 
+    /// Evicts down to lowered memory budgets in small batches, so that requests can run in between.
+    /// Returns whether more remains.
+    async fn shrink_stores(&self) -> bool {
+        for _ in 0..BATCH_COUNT_MAX {
+            if self.context.is_closing() {
+                return false;
+            }
+            let has_more = self.cache.store_mut().shrink_step()
+                || self.memory_keyspaces.shrink_step()
+                || self.storage.stores().shrink_step();
+            if !has_more {
+                return false;
+            }
+            runtime::sleep(BATCH_PAUSE).await;
+        }
+        true
+    }
+
     /// Removes expired keys in small batches, so that requests can run in between. Returns whether
     /// expired keys remain.
     pub(crate) async fn expire(&self, cursor: &mut ExpiryCursor) -> bool {
-        for _ in 0..EXPIRY_BATCH_COUNT_MAX {
+        for _ in 0..BATCH_COUNT_MAX {
             if self.context.is_closing() {
                 return false; // Nothing may be appended to a log that is being closed.
             }
@@ -79,7 +97,7 @@ impl Node {
             if !more_in_cache && !more_in_default {
                 return false;
             }
-            runtime::sleep(EXPIRY_PAUSE).await;
+            runtime::sleep(BATCH_PAUSE).await;
         }
         true
     }
@@ -97,3 +115,6 @@ impl Node {
         Rc::clone(&self.scrubber).run_scrub().await;
     }
 }
+
+#[cfg(test)]
+mod tests;

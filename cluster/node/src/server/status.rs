@@ -237,12 +237,12 @@ impl Node {
         }
     }
 
-    /// Sets the memory budget of a built-in keyspace, in bytes. Takes effect with the next write.
+    /// Sets the memory budget of a built-in keyspace, in bytes. A periodic task evicts the excess.
     /// The budgets of other keyspaces are in the placement map.
     pub fn set_memory_budget(&self, keyspace: u8, bytes: u64) {
         match keyspace {
-            KEYSPACE_DEFAULT => self.storage.store_mut().set_memory_bytes_max(bytes),
-            KEYSPACE_CACHE => self.cache.store_mut().set_memory_bytes_max(bytes),
+            KEYSPACE_DEFAULT => self.storage.store_mut().resize(bytes),
+            KEYSPACE_CACHE => self.cache.store_mut().resize(bytes),
             _ => (),
         }
     }

@@ -308,7 +308,8 @@ impl Quota {
 }
 
 fn keys_bytes_max(store: &Store) -> u64 {
-    store.memory_bytes_max().max(KEYS_BYTES_MIN)
+    // A store that is shrinking to a lower budget still has values to evict.
+    store.enforced_bytes_max().max(KEYS_BYTES_MIN)
 }
 
 /// Returns where an operator sets the memory budget of a keyspace.

@@ -58,6 +58,12 @@ impl Stores {
         drop(self.others.remove(keyspace));
     }
 
+    /// Evicts a batch from the first store that is still above a lowered budget. Returns whether
+    /// more remains.
+    pub(crate) fn shrink_step(&self) -> bool {
+        self.ids().any(|keyspace| self.get_mut(keyspace).shrink_step())
+    }
+
     /// Divides a checkpoint's allowance among these keyspaces. Those with a corrupt page go first.
     pub(crate) fn choose_bases(&self, mut keyspaces: Vec<KeyspaceId>, mut allowance: Allowance) {
         keyspaces.sort_by_key(|keyspace| !self.get(*keyspace).has_corrupt_pages());

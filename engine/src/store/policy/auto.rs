@@ -101,6 +101,13 @@ impl Auto {
         self.drop_overgrown();
     }
 
+    /// Drops the shadow caches, so that `decide` recreates them for the current budget. Returns
+    /// whether there were any.
+    pub(super) fn drop_shadows(&mut self) -> bool {
+        self.sample_bits = 0; // A much smaller cache may have no key in the old sample.
+        !std::mem::take(&mut self.shadows).is_empty()
+    }
+
     /// Rehashes a sampled key to spread its zero bits, because tables and fingerprints use both
     /// ends of the hash.
     fn in_sample(&self, hash: u64) -> u64 {

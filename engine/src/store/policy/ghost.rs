@@ -33,6 +33,11 @@ impl Ghost {
         line.is_some_and(|line| line[..self.depth].contains(&fingerprint(hash)))
     }
 
+    /// Removes a line if the queue is too large for a cache of `len` items. Returns whether it did.
+    pub(super) fn shrink(&mut self, len: usize) -> bool {
+        self.lines.shrink(len.div_ceil(LINE_LEN)).is_some()
+    }
+
     /// Records an eviction from a cache of `len` items.
     pub(crate) fn remember(&mut self, hash: u64, len: usize) {
         if self.lines.len() * LINE_LEN < len.max(1) {

@@ -1,10 +1,10 @@
-//! A table of cache lines shared by many keys, which grows one line at a time.
+//! A table of cache lines shared by many keys, which grows and shrinks one line at a time.
 //!
 //! Keys are mapped to lines by linear hashing (Litwin, 1980), so `len` need not be a power of two.
 //! A new line starts as a copy of the line that it splits from, so no key loses its state and
 //! growth takes constant time.
 //!
-//! Invariant: a key in line `i` is afterwards in line `i` or in its copy.
+//! Invariant: a key in line `i` is in line `i` or in its copy after growth.
 
 /// Number of lines per allocation.
 const PAGE_LEN: usize = 64;
@@ -46,6 +46,20 @@ impl<L: Copy> Lines<L> {
         page.push(line);
         self.bytes += ((page.capacity() - before) * size_of::<L>()) as u64;
         self.len += 1;
+    }
+
+    /// Removes the last line if more than `len` remain, but never the first. Returns it, and the
+    /// line to which its keys now map.
+    pub(super) fn shrink(&mut self, len: usize) -> Option<(L, &mut L)> {
+        if self.len <= len.max(1) {
+            return None;
+        }
+        let line = self.pages.last_mut().and_then(Vec::pop).expect("no page is empty");
+        if let Some(page) = self.pages.pop_if(|page| page.is_empty()) {
+            self.bytes -= (page.capacity() * size_of::<L>()) as u64;
+        }
+        self.len -= 1;
+        Some((line, self.line_mut(parent(self.len))))
     }
 
     /// Returns the line for a hash, or `None` if the table is empty.

@@ -43,6 +43,16 @@ impl Sketch {
         }
     }
 
+    /// Removes a line if the sketch is too large for this many items. Returns whether it did.
+    pub(super) fn shrink(&mut self, items: usize) -> bool {
+        let Some((removed, line)) = self.lines.shrink(items.div_ceil(ITEMS_PER_LINE)) else {
+            return false;
+        };
+        // The bitwise OR of two counters is at least as large as either.
+        line.iter_mut().zip(removed).for_each(|(word, other)| *word |= other);
+        true
+    }
+
     /// Records one use of a key.
     pub(super) fn add(&mut self, hash: u64) {
         let Some(line) = self.lines.get_mut(hash) else { return };
