@@ -45,11 +45,7 @@ impl Connection {
     /// Connects, authenticates and selects the keyspace, blocking until all are done.
     pub(super) fn open(address: SocketAddr, place: &Place) -> Result<Connection, BenchError> {
         let mut setup = Setup::open(address, &place.security)?;
-        match place.keyspace {
-            // This finds a missing token or TLS option before the load starts.
-            0 => setup.expect(&[b"PING"], "+PONG")?,
-            keyspace => setup.expect(&[b"SELECT", keyspace.to_string().as_bytes()], "+OK")?,
-        }
+        setup.select(place.keyspace)?;
         Ok(Connection {
             socket: setup.finish()?,
             address,

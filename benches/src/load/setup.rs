@@ -28,6 +28,16 @@ impl Setup {
         Ok(setup)
     }
 
+    /// Selects a keyspace, even 0, because a connection may start in another. A server that refuses
+    /// `SELECT` can still be measured in the keyspace where connections start, as number 0.
+    pub(super) fn select(&mut self, keyspace: u8) -> Result<(), BenchError> {
+        match self.expect(&[b"SELECT", keyspace.to_string().as_bytes()], "+OK") {
+            // With a missing token or TLS option, `PING` fails too.
+            Err(_) if keyspace == 0 && self.expect(&[b"PING"], "+PONG").is_ok() => Ok(()),
+            result => result,
+        }
+    }
+
     /// Sends a command whose reply must be the line `expected`.
     pub(crate) fn expect(&mut self, command: &[&[u8]], expected: &str) -> Result<(), BenchError> {
         // Only the name, because an argument may be a token.

@@ -4,7 +4,7 @@
  * @typedef {"read" | "write" | "delete" | "scan" | "monitor" | "admin"} Permission
  * @typedef {{permissions: Permission[], keyspace: string, prefix: string}} Grant
  * @typedef {{authentication: boolean, user: string, roles: string[], grants: Grant[]}} Identity
- * @typedef {{name: string, roles: string[]}} User
+ * @typedef {{name: string, roles: string[], keyspace?: string}} User
  * @typedef {{name: string, built_in: boolean, grants: Grant[]}} Role
  */
 

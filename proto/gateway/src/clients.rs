@@ -41,7 +41,8 @@ pub(crate) struct Client {
     pub(crate) name: RefCell<String>,
     pub(crate) library_name: RefCell<String>,
     pub(crate) library_version: RefCell<String>,
-    pub(crate) keyspace: Cell<u8>,
+    /// `None` while the initial keyspace does not exist.
+    pub(crate) keyspace: Cell<Option<u8>>,
     pub(crate) protocol_version: Cell<u8>,
     /// Number of commands queued since `MULTI`, or `None` outside a transaction.
     pub(crate) queued_count: Cell<Option<usize>>,
@@ -90,7 +91,7 @@ impl Client {
             name: RefCell::default(),
             library_name: RefCell::default(),
             library_version: RefCell::default(),
-            keyspace: Cell::new(0),
+            keyspace: Cell::new(Some(0)),
             protocol_version: Cell::new(2),
             queued_count: Cell::new(None),
             watched_count: Cell::new(0),
@@ -164,7 +165,7 @@ impl Client {
             seconds(self.connected_us),
             seconds(self.active_us.get()),
             self.flags(),
-            self.keyspace.get(),
+            self.keyspace.get().map_or(-1, i16::from),
             self.queued_count.get().map_or(-1, |count| count as i64),
             self.watched_count.get(),
             self.query_bytes.get(),

@@ -195,10 +195,15 @@ impl<S: Service> Connection<S> {
     /// Reads and starts commands until the input or the session ends.
     async fn read_loop(&self, reader: &mut TcpReader) {
         let mut input = ReadState::default();
+        input
+            .session
+            .start_in(self.shared.initial_keyspace.borrow().clone(), &*self.shared.service);
         let mut read_size = READ_SIZE_MIN;
         let mut input_entry = None;
         loop {
             let buffered = input.query.len();
+            input.session.resolve_keyspace(&*self.shared.service);
+            self.client.keyspace.set(input.session.listed_keyspace());
             let stop = self.start_all(&mut input);
             if input.query.len() < buffered {
                 input_entry = None; // The large command has started.

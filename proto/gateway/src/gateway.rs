@@ -5,6 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
+use evenkeel_node::api::{KEYSPACE_DEFAULT, printable};
 use evenkeel_node::node::Node;
 use evenkeel_runtime::Task;
 use evenkeel_runtime::net::TcpListener;
@@ -16,6 +17,7 @@ use crate::process::Usage;
 use crate::protocol::Listener;
 use crate::security::{FirewallOptions, SecurityOptions};
 use crate::service::Service;
+use crate::session::InitialKeyspace;
 use crate::shared::Shared;
 use crate::{connection, listener, thrift};
 
@@ -87,6 +89,14 @@ impl<S: Service> Gateway<S> {
     /// `INFO` reports zeros.
     pub fn report_process(&self, usage: fn() -> Usage) {
         self.shared.usage.set(usage);
+    }
+
+    /// Sets the keyspace in which RESP connections start. It need not exist yet. To cover the first
+    /// connection, call this before the task that started the gateway yields.
+    pub fn set_initial_keyspace(&self, name: &str) {
+        let is_default = self.shared.service.keyspace_number(name) == Some(KEYSPACE_DEFAULT);
+        let initial = InitialKeyspace { name: printable(name), user: None };
+        self.shared.initial_keyspace.replace((!is_default).then(|| Rc::new(initial)));
     }
 
     /// Changes the limits of the running gateway, as `CONFIG SET` does.

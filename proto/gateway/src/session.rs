@@ -7,6 +7,11 @@ use evenkeel_node::api::{KEYSPACE_DEFAULT, PipelineOrder, Watched};
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Protocol;
 
+pub(crate) use self::initial_keyspace::InitialKeyspace;
+use self::initial_keyspace::KeyspaceChoice;
+
+mod initial_keyspace;
+
 /// Reply suppression, as set by `CLIENT REPLY`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Mute {
@@ -22,8 +27,9 @@ pub(crate) enum Mute {
 /// The protocol state of a connection.
 #[derive(Debug, Default)]
 pub(crate) struct Session {
-    /// The keyspace selected with `SELECT`.
+    /// The keyspace that commands use, unless `missing_keyspace` returns one.
     pub(crate) keyspace: u8,
+    pub(crate) keyspace_choice: KeyspaceChoice,
     pub(crate) protocol: Protocol,
     pub(crate) order: PipelineOrder,
     pub(crate) mute: Mute,
@@ -86,6 +92,7 @@ impl Session {
     /// Restores the initial state for `RESET`. Commands in flight keep their pipeline order.
     pub(crate) fn reset(&mut self) {
         self.keyspace = KEYSPACE_DEFAULT;
+        self.keyspace_choice = KeyspaceChoice::Unset;
         self.protocol = Protocol::Resp2;
         self.order.set_consistency(None);
         self.mute = Mute::Off;

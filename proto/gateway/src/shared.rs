@@ -22,6 +22,7 @@ use crate::protocol::FrontEnd;
 use crate::replies::CommandRecord;
 use crate::security::{Security, SecurityOptions};
 use crate::service::Service;
+use crate::session::InitialKeyspace;
 use crate::settings::{self, Environment, Settings};
 use crate::slowlog::{SlowCommand, SlowLog};
 use crate::table;
@@ -44,6 +45,8 @@ pub(crate) struct Shared<S> {
     pub(crate) slowlog: RefCell<SlowLog>,
     pub(crate) logs: Logs,
     pub(crate) listen: SocketAddr,
+    /// The keyspace in which RESP connections start, unless it is `default`.
+    pub(crate) initial_keyspace: RefCell<Option<Rc<InitialKeyspace>>>,
     pub(crate) started_us: u64,
     pub(crate) started_ms: u64,
     pub(crate) usage: Cell<fn() -> Usage>,
@@ -75,6 +78,7 @@ impl<S: Service> Shared<S> {
             slowlog: RefCell::new(slowlog),
             logs: Logs::default(),
             listen,
+            initial_keyspace: RefCell::default(),
             started_us: clock::monotonic_us(),
             started_ms: clock::wall_ms(),
             usage: Cell::new(Usage::default),

@@ -29,6 +29,7 @@ mod export;
 mod grpc;
 mod health;
 mod http;
+mod initial_keyspace;
 mod keyspaces;
 mod lifecycle;
 mod logging;

@@ -103,6 +103,10 @@ pub(crate) struct UpArguments {
     /// How a node handles a key whose shard is led by another node.
     #[arg(long, value_enum, ignore_case = true, default_value_t = Mode::Proxy)]
     pub mode: Mode,
+    /// Keyspace in which Redis clients start instead of `default`, such as `shared`. Pass it at
+    /// every start. Sets `listen.resp_keyspace`.
+    #[arg(long, value_name = "NAME", value_parser = keyspace_name)]
+    pub keyspace: Option<String>,
     /// Turn on TLS and authentication, with a CA, certificates and an admin key that are created in
     /// the directory. The directory then stays secure without this option.
     #[arg(long)]
@@ -110,6 +114,14 @@ pub(crate) struct UpArguments {
     /// Set a configuration key on every node, e.g. `--set keyspaces.default.memory_max=1GiB`.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     pub settings: Vec<String>,
+}
+
+/// Accepts a keyspace's name, but not its number.
+pub(crate) fn keyspace_name(text: &str) -> Result<String, &'static str> {
+    match evenkeel_node::api::check_name(text) {
+        Ok(()) => Ok(text.to_owned()),
+        Err(_) => Err("expected a keyspace's name, such as shared"),
+    }
 }
 
 #[derive(Debug, Args)]

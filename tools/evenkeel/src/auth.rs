@@ -11,7 +11,7 @@ use evenkeel_wire::reply::Reply;
 use serde_json::{Value, json};
 
 pub(crate) use self::admin_key::write_admin_key;
-use crate::arguments::{Output, Target, duration, path};
+use crate::arguments::{Output, Target, duration, keyspace_name, path};
 use crate::failure::{Exit, Failure};
 use crate::input::{self, SECONDS};
 use crate::snapshot::show;
@@ -64,6 +64,12 @@ pub(crate) enum UserCommand {
         /// and monitor.
         #[arg(long = "role", value_name = "ROLE", value_delimiter = ',')]
         roles: Vec<String>,
+        /// Keyspace in which the user's Redis clients start. If omitted, the user keeps its keyspace.
+        #[arg(long, value_name = "NAME", value_parser = keyspace_name)]
+        keyspace: Option<String>,
+        /// Remove the user's keyspace, so that `listen.resp_keyspace` applies.
+        #[arg(long, conflicts_with = "keyspace")]
+        no_keyspace: bool,
         #[command(flatten)]
         target: AuthTarget,
     },
@@ -151,8 +157,11 @@ pub(crate) fn run(command: &AuthCommand) -> Result<(), Failure> {
         AuthCommand::User(UserCommand::List(target)) => {
             target.report(&["USER", "LIST"], |list| tables::users(tables::items(&list["users"])))
         }
-        AuthCommand::User(UserCommand::Set { name, roles, target }) => {
-            let words = ["USER", "SET", name].into_iter().chain(roles.iter().map(String::as_str));
+        AuthCommand::User(UserCommand::Set { name, roles, keyspace, no_keyspace, target }) => {
+            let keyspace = keyspace.as_deref().or(no_keyspace.then_some(""));
+            let option = keyspace.map(|keyspace| format!("KEYSPACE={keyspace}"));
+            let settings = roles.iter().chain(&option).map(String::as_str);
+            let words = ["USER", "SET", name].into_iter().chain(settings);
             target.report(&Vec::from_iter(words), |user| tables::users(std::slice::from_ref(user)))
         }
         AuthCommand::User(UserCommand::Delete { name, target }) => {

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use evenkeel_client::cluster::moved_to;
-use evenkeel_client::{Client, ClientError, Options, Security};
+use evenkeel_client::{Client, ClientError, Denial, Options, Security};
 use evenkeel_wire::reply::Reply;
 
 pub(crate) use self::options::{CLIENT_VARIABLES, ClientArguments, connector, read_token};
@@ -19,10 +19,11 @@ const TLS_HINT: &str = "Check that the port uses TLS, that --ca-file has the clu
     node's certificate lists this address or the host in --address, and whether the node needs \
     --cert-file.";
 
-/// A connection to one node with one keyspace selected. Every operation has a timeout.
+/// A connection to one node. Every operation has a timeout.
 pub(crate) struct Connection {
     client: Client,
-    keyspace: u8,
+    /// `None` until `select`: the node's and the user's settings decide where a connection starts.
+    keyspace: Option<u8>,
     options: Options,
     security: Security,
 }
@@ -37,7 +38,7 @@ impl Connection {
         let options =
             Options { connect_timeout: timeout, reply_timeout: timeout, ..Options::default() };
         let client = Client::connect_secure(address, options, &security).await.map_err(failure)?;
-        Ok(Connection { client, keyspace: 0, options, security })
+        Ok(Connection { client, keyspace: None, options, security })
     }
 
     /// Connects to another node of the cluster, with the same credential and timeout.
@@ -45,12 +46,11 @@ impl Connection {
         Connection::open(address, self.security.clone(), self.options.reply_timeout).await
     }
 
-    /// Selects another keyspace.
+    /// Selects a keyspace. This must precede any data command.
     pub(crate) async fn select(&mut self, keyspace: u8) -> Result<(), Failure> {
-        if keyspace != self.keyspace {
-            let number = keyspace.to_string();
-            self.client.ask(&[b"SELECT", number.as_bytes()]).await.map_err(failure)?;
-            self.keyspace = keyspace;
+        if Some(keyspace) != self.keyspace {
+            select(&mut self.client, keyspace).await.map_err(failure)?;
+            self.keyspace = Some(keyspace);
         }
         Ok(())
     }
@@ -63,7 +63,9 @@ impl Connection {
                 Reply::Error(text) => match moved_to(&text) {
                     Some(leader) => {
                         let mut leader = self.open_other(leader).await?;
-                        leader.select(self.keyspace).await?;
+                        if let Some(keyspace) = self.keyspace {
+                            leader.select(keyspace).await?;
+                        }
                         *self = leader;
                     }
                     None => return Err(Failure::from_reply(self.client.address(), &text)),
@@ -77,6 +79,20 @@ impl Connection {
         )
         .hint("Try again in a moment."))
     }
+}
+
+/// Sends `SELECT`. If the firewall disables it, the connection must be in the keyspace already.
+pub(crate) async fn select(client: &mut Client, keyspace: u8) -> Result<(), ClientError> {
+    let Err(error) = client.ask(&[b"SELECT", keyspace.to_string().as_bytes()]).await else {
+        return Ok(());
+    };
+    if error.denial() == Some(Denial::Forbidden)
+        && let Reply::Bulk(info) = client.command(&[b"CLIENT", b"INFO"]).await?
+        && String::from_utf8_lossy(&info).contains(&format!(" db={keyspace} "))
+    {
+        return Ok(());
+    }
+    Err(error)
 }
 
 pub(crate) fn failure(error: ClientError) -> Failure {

@@ -10,6 +10,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use evenkeel_client::Denial;
+use evenkeel_node::api::KEYSPACE_DEFAULT;
 use evenkeel_runtime::process::{self, Hangups};
 use evenkeel_runtime::{Either, block_on, clock, either, random_u64, sleep};
 use evenkeel_wire::error::ErrorKind;
@@ -55,6 +56,9 @@ async fn up(arguments: &UpArguments) -> Result<(), Failure> {
         cluster_dir.make_secure();
     }
     let plans = plan(arguments, &cluster_dir)?;
+    if cluster_dir.is_new() {
+        keyspaces::check_initial_of_new_cluster(&plans[0])?;
+    }
     cluster_dir.claim()?;
     if cluster_dir.is_secure() {
         security::prepare(&cluster_dir, &plans)?;
@@ -127,6 +131,7 @@ fn plan(arguments: &UpArguments, cluster_dir: &ClusterDir) -> Result<Vec<NodePla
         if cluster_dir.is_secure() {
             own.extend(security::settings(cluster_dir, &name));
         }
+        own.extend(arguments.keyspace.iter().map(|name| format!("listen.resp_keyspace={name}")));
         refuse_own_keys(&arguments.settings, &own)?;
         // A copy of this file, with other RESP and peer ports, must start as a further node.
         own.push("listen.skip_busy=true".to_owned());
@@ -197,6 +202,9 @@ async fn serve(
 ) -> Failure {
     let keyspaces = match until_ready(plans, nodes).await {
         Ok(Readiness::Checked) => {
+            if let Err(failure) = keyspaces::check_initial(&plans[0]).await {
+                return failure;
+            }
             let keyspaces = keyspaces::until_usable(plans).await;
             keyspaces::print_warnings(plans, &keyspaces);
             keyspaces
@@ -285,6 +293,7 @@ async fn until_ready(plans: &[NodePlan], nodes: &mut [NodeProcess]) -> Result<Re
 /// key.
 async fn probe(plan: &NodePlan) -> Result<(), Failure> {
     let mut connection = plan.connect().await?;
+    connection.select(KEYSPACE_DEFAULT).await?;
     let key = format!("evenkeel:up:{}", plan.name);
     let value = random_u64().to_string();
     connection.call(&[b"DBSIZE"]).await?;

@@ -22,9 +22,15 @@ export async function editUser(user, roles, users) {
     [...new Set([...roles.map((role) => role.name), ...(user?.roles ?? [])])],
     user?.roles ?? [],
   );
-  const submit = async () =>
-    request("PUT", path`/auth/users/${name.read()}`, { json: { roles: chosen.read() } });
-  if (await formDialog({ ...name.labels, content: [name.element, chosen.element], submit })) {
+  const keyspace = input();
+  keyspace.value = user?.keyspace ?? "";
+  const submit = async () => {
+    const json = { roles: chosen.read(), keyspace: keyspace.value.trim() };
+    await request("PUT", path`/auth/users/${name.read()}`, { json });
+  };
+  const hint = "Where Redis clients start. If empty, the node's setting applies.";
+  const content = [name.element, chosen.element, field("Initial keyspace", keyspace, hint)];
+  if (await formDialog({ ...name.labels, content, submit })) {
     toast("The user was saved.");
   }
 }

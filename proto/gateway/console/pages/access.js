@@ -107,6 +107,7 @@ function usersCard({ users, roles, keys }, run) {
             it.roles.map((role) => badge("plain", escapeText(role))),
           ),
       },
+      { title: "Initial keyspace", cell: (it) => it.keyspace ?? NONE },
       {
         title: "API keys",
         kind: "number",

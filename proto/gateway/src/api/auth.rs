@@ -10,7 +10,7 @@ use utoipa::ToSchema;
 
 use super::{Caller, Code, Operation, Result};
 use crate::security::Login;
-use crate::security::credentials::accounts::{Accounts, StoredKey};
+use crate::security::credentials::accounts::{Accounts, StoredKey, StoredUser};
 use crate::security::credentials::store::Store;
 use crate::security::credentials::{ADMIN, KeyHash, generate_key, key_id};
 use crate::security::roles::{BUILT_IN_ROLES, Grant};
@@ -18,6 +18,9 @@ use crate::telemetry::requests::Class;
 
 const LIST: Operation = Operation { name: "evenkeel|auth", class: Class::Monitor };
 const CHANGE: Operation = Operation { name: "evenkeel|auth", class: Class::Admin };
+
+/// The cluster version from which every member can read a user's keyspace.
+const VERSION_USER_KEYSPACE: u32 = 3;
 
 /// Who the caller is, and what it may do.
 #[derive(Debug, Serialize, ToSchema)]
@@ -28,6 +31,10 @@ pub(crate) struct WhoAmI {
     roles: Vec<String>,
     /// The grants of all roles.
     grants: Vec<Grant>,
+    /// The keyspace in which the user's RESP connections start. Absent if the user has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    keyspace: Option<String>,
 }
 
 /// A user that API keys can belong to.
@@ -35,6 +42,10 @@ pub(crate) struct WhoAmI {
 pub(crate) struct User {
     name: String,
     roles: Vec<String>,
+    /// The keyspace in which the user's RESP connections start. Absent if the user has none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(nullable = false)]
+    keyspace: Option<String>,
 }
 
 /// All users, sorted by name.
@@ -114,6 +125,7 @@ impl WhoAmI {
             user: principal.name,
             roles: principal.roles,
             grants: principal.grants,
+            keyspace: principal.keyspace,
         }
     }
 }
@@ -124,8 +136,26 @@ impl Manager {
         Ok(UserList { users: accounts.users.keys().map(|name| user(&accounts, name)).collect() })
     }
 
-    pub(crate) async fn set_user(self, name: String, roles: Vec<String>) -> Result<User> {
-        let accounts = self.store.update(&self.node, |it| it.set_user(&name, &roles)).await?;
+    /// Without `keyspace` the user keeps its keyspace, so that a change of roles does not move an
+    /// application to other data. An empty one removes it.
+    pub(crate) async fn set_user(
+        self,
+        name: String,
+        roles: Vec<String>,
+        keyspace: Option<String>,
+    ) -> Result<User> {
+        let change = |accounts: &mut Accounts| {
+            accounts.set_user(&name, &roles)?;
+            match keyspace.as_deref() {
+                None => Ok(()),
+                Some("") => accounts.set_user_keyspace(&name, None),
+                keyspace => {
+                    self.check_user_keyspace_version()?;
+                    accounts.set_user_keyspace(&name, keyspace)
+                }
+            }
+        };
+        let accounts = self.store.update(&self.node, change).await?;
         Ok(user(&accounts, &name))
     }
 
@@ -186,7 +216,20 @@ impl Manager {
             Code::InvalidArgument
                 .error(format!("the input is not from `evenkeel auth export`: {problem}"))
         })?;
+        if exported.users.values().any(|user| user.keyspace.is_some()) {
+            self.check_user_keyspace_version()?;
+        }
         self.store.update(&self.node, |it| it.import(&exported, may_replace)).await.map(drop)
+    }
+
+    fn check_user_keyspace_version(&self) -> Result<()> {
+        if self.node.cluster_version() < VERSION_USER_KEYSPACE {
+            return Err(Code::FailedPrecondition.error(format!(
+                "a user's keyspace needs cluster version {VERSION_USER_KEYSPACE}: run `evenkeel \
+                 cluster upgrade`"
+            )));
+        }
+        Ok(())
     }
 }
 
@@ -204,9 +247,11 @@ impl Caller {
         &self,
         name: String,
         roles: Vec<String>,
+        keyspace: Option<String>,
     ) -> impl Future<Output = Result<User>> + Send {
-        let action = [words(["user", "set", &name]), roles.clone()].concat();
-        self.manage(CHANGE, action, |manager| manager.set_user(name, roles))
+        let mut action = [words(["user", "set", &name]), roles.clone()].concat();
+        action.extend(keyspace.iter().map(|keyspace| format!("keyspace={keyspace}")));
+        self.manage(CHANGE, action, |manager| manager.set_user(name, roles, keyspace))
     }
 
     pub(crate) fn delete_user(&self, name: String) -> impl Future<Output = Result<()>> + Send {
@@ -271,7 +316,8 @@ fn words<const COUNT: usize>(words: [&str; COUNT]) -> Vec<String> {
 }
 
 fn user(accounts: &Accounts, name: &str) -> User {
-    User { name: name.to_owned(), roles: accounts.users[name].roles.clone() }
+    let StoredUser { roles, keyspace } = accounts.users[name].clone();
+    User { name: name.to_owned(), roles, keyspace }
 }
 
 fn role(accounts: &Accounts, name: &str) -> Role {

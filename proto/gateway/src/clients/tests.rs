@@ -45,7 +45,7 @@ fn list_line_has_the_fields_that_clients_parse() {
     let client = Client::new(7, address(5000), address(7001), 1_000_000);
     client.name.replace("worker".to_owned());
     client.last_command.set("get");
-    client.keyspace.set(1);
+    client.keyspace.set(Some(1));
     let line = client.line(61_000_000);
     let fields: BTreeMap<&str, &str> =
         line.split(' ').map(|field| field.split_once('=').expect("name=value")).collect();

@@ -23,8 +23,9 @@ const USAGE: &[&str] = &[
     "EVENKEEL AUTH <subcommand> [<arg> ...]. Results are JSON. Subcommands are:",
     "WHOAMI",
     "    Returns this connection's user, roles and grants.",
-    "USER LIST | USER SET <name> [<role> ...] | USER DELETE <name>",
+    "USER LIST | USER SET <name> [<role> ...] [KEYSPACE=[<keyspace>]] | USER DELETE <name>",
     "    Manages users. Deleting a user revokes its keys.",
+    "    KEYSPACE= sets or removes the keyspace in which the user's connections start.",
     "ROLE LIST | ROLE SET <name> [<permission>,...:<keyspace>[:<prefix>] ...] | ROLE DELETE <name>",
     "    Manages roles. The permissions are read, write, delete, scan, monitor and admin.",
     "KEY LIST | KEY CREATE <user> [TTL-MS <ms>] [DESCRIPTION <text>] | KEY REVOKE <id>",
@@ -82,8 +83,9 @@ fn subcommand<S: Service>(ctx: &CommandContext<'_, S>) -> Result<Outcome, String
 fn manage(manager: Manager, action: (&str, &str), words: &[String]) -> Result<Outcome, String> {
     Ok(match (action, words) {
         (("USER", "LIST"), []) => pending(manager.users(), json, LIST_SIZE),
-        (("USER", "SET"), [name, roles @ ..]) => {
-            pending(manager.set_user(name.clone(), roles.to_vec()), json, 0)
+        (("USER", "SET"), [name, settings @ ..]) => {
+            let (roles, keyspace) = user_settings(settings)?;
+            pending(manager.set_user(name.clone(), roles, keyspace), json, 0)
         }
         (("USER", "DELETE"), [name]) => done(manager.delete_user(name.clone())),
         (("ROLE", "LIST"), []) => pending(manager.roles(), json, LIST_SIZE),
@@ -99,6 +101,19 @@ fn manage(manager: Manager, action: (&str, &str), words: &[String]) -> Result<Ou
         (("KEY", "REVOKE"), [id]) => done(manager.revoke_key(id.clone())),
         _ => return Err(UNKNOWN.to_owned()),
     })
+}
+
+/// Separates the roles from `KEYSPACE=NAME`. A role can be named `keyspace`, but cannot have a `=`.
+fn user_settings(words: &[String]) -> Result<(Vec<String>, Option<String>), String> {
+    let (mut roles, mut keyspace) = (Vec::new(), None);
+    for word in words {
+        match word.split_once('=').filter(|(option, _)| option.eq_ignore_ascii_case("keyspace")) {
+            Some(_) if keyspace.is_some() => return Err("KEYSPACE= may be given only once".into()),
+            Some((_, name)) => keyspace = Some(name.to_owned()),
+            None => roles.push(word.clone()),
+        }
+    }
+    Ok((roles, keyspace))
 }
 
 /// Parses `PERMISSION,...:KEYSPACE[:PREFIX]`. The prefix may have colons.

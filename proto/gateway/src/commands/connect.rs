@@ -1,5 +1,7 @@
 //! Commands that set up a connection: `HELLO`, `AUTH`, `SELECT` and `RESET`.
 
+use std::rc::Rc;
+
 use evenkeel_node::requests::unknown_keyspace;
 use evenkeel_wire::command::Hello;
 use evenkeel_wire::reply::{Protocol, Reply};
@@ -8,6 +10,7 @@ use super::{CommandContext, Outcome, client, info};
 use crate::protocol::FrontEnd;
 use crate::security::resp::error_text;
 use crate::service::Service;
+use crate::session::InitialKeyspace;
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const HELLO_NEEDS_LOGIN: &str = "NOAUTH HELLO must be called with the client already authenticated, \
@@ -48,7 +51,11 @@ pub(super) fn hello<S: Service>(ctx: &mut CommandContext<'_, S>, hello: &Hello<'
 }
 
 /// Executes `AUTH`.
-pub(super) fn auth<S: Service>(ctx: &CommandContext<'_, S>, user: &[u8], secret: &[u8]) -> Outcome {
+pub(super) fn auth<S: Service>(
+    ctx: &mut CommandContext<'_, S>,
+    user: &[u8],
+    secret: &[u8],
+) -> Outcome {
     // As in Redis, a password without a user name is rejected as a likely misconfiguration.
     if ctx.arguments.count() == 2 && !ctx.shared.security.authenticator.is_enabled() {
         return Outcome::error(NO_PASSWORD_SET);
@@ -58,7 +65,7 @@ pub(super) fn auth<S: Service>(ctx: &CommandContext<'_, S>, user: &[u8], secret:
 
 /// Without authentication the only user is `default`, which accepts any password.
 fn log_in<S: Service>(
-    ctx: &CommandContext<'_, S>,
+    ctx: &mut CommandContext<'_, S>,
     user: &[u8],
     secret: &[u8],
 ) -> Result<(), String> {
@@ -67,13 +74,25 @@ fn log_in<S: Service>(
         return if user == b"default" { Ok(()) } else { Err(WRONG_PASSWORD.to_owned()) };
     }
     let login = security.log_in(ctx.client, FrontEnd::Resp, Some(user), secret);
-    login.map(drop).map_err(|denial| error_text(&denial))
+    login.map_err(|denial| error_text(&denial))?;
+    enter_initial_keyspace(ctx);
+    Ok(())
+}
+
+/// Moves a connection that has not sent `SELECT` to its user's keyspace, or else to the listener's.
+fn enter_initial_keyspace<S: Service>(ctx: &mut CommandContext<'_, S>) {
+    let of_user = ctx.client.identity.login().and_then(|login| {
+        let name = login.principal.keyspace.clone()?;
+        Some(Rc::new(InitialKeyspace { name, user: Some(login.principal.name.clone()) }))
+    });
+    let initial = of_user.or_else(|| ctx.shared.initial_keyspace.borrow().clone());
+    ctx.session.start_in(initial, &*ctx.shared.service);
 }
 
 pub(super) fn select<S: Service>(ctx: &mut CommandContext<'_, S>, index: i64) -> Outcome {
     match u8::try_from(index) {
         Ok(number) if ctx.shared.service.has_keyspace(number) => {
-            ctx.session.keyspace = number;
+            ctx.session.select(number);
             Outcome::Reply(Reply::OK)
         }
         Ok(_) | Err(_) => Outcome::Reply(unknown_keyspace(index)),
@@ -83,6 +102,7 @@ pub(super) fn select<S: Service>(ctx: &mut CommandContext<'_, S>, index: i64) ->
 pub(super) fn reset<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     ctx.session.reset();
     ctx.shared.security.log_out(ctx.client);
+    enter_initial_keyspace(ctx);
     let client = ctx.client;
     client.name.borrow_mut().clear();
     client.protocol_version.set(version(Protocol::Resp2));

@@ -55,7 +55,7 @@ pub(super) fn execute<S: Service>(ctx: &mut CommandContext<'_, S>) -> Option<Out
         ctx.shared.service.keyspace_number(&name).map_or_else(
             || Err(format!("value is not an integer or out of range, and {}", unknown_name(&name))),
             |number| {
-                ctx.session.keyspace = number;
+                ctx.session.select(number);
                 Ok(Outcome::Reply(Reply::OK))
             },
         )

@@ -14,7 +14,7 @@ use super::Connection;
 use crate::commands::{self, CommandContext, Outcome, transaction};
 use crate::limits::{ARGUMENT_OVERHEAD, Limits, SLOWLOG_ARGUMENT_SIZE_MAX, WATCH_OVERHEAD};
 use crate::replies::{CommandRecord, encode};
-use crate::security::{self, Denial};
+use crate::security;
 use crate::service::{ReplyWriter, Service};
 use crate::session::{Mute, Session};
 use crate::stopwatch::Stopwatch;
@@ -71,17 +71,8 @@ impl<S: Service> Connection<S> {
         let (keyspace, started_us) = (session.keyspace, stopwatch.since_us());
         let request = Request { number, keyspace, arguments, size, started_us, suppressed };
         let parsed = info.and_then(|info| command::parse_as(info, arguments));
-        // Admin commands are checked in any case, for the audit log.
-        if (self.shared.security.checks_requests() || !parsed.as_ref().is_ok_and(is_fast))
-            && let Err(denial) = security::resp::check(
-                &self.shared,
-                &self.client,
-                (names[number], session.keyspace),
-                parsed.as_ref().ok(),
-                arguments,
-            )
-        {
-            self.deny(session, &request, &denial);
+        if let Some(text) = self.refusal(session, parsed.as_ref().ok(), &request) {
+            self.deny(session, &request, &text);
             return true;
         }
         match parsed {
@@ -120,9 +111,34 @@ impl<S: Service> Connection<S> {
         });
     }
 
+    /// Returns the error reply if the client may not run a command.
+    #[inline]
+    fn refusal(
+        &self,
+        session: &Session,
+        command: Option<&Command<'_>>,
+        request: &Request<'_>,
+    ) -> Option<String> {
+        let (shared, client) = (&self.shared, &self.client);
+        // This comes first, because no grant can be checked against a missing keyspace.
+        if let Some(missing) = session.missing_keyspace()
+            && !shared.security.must_log_in(client)
+            && let Some(text) = missing.refusal(command, request.arguments)
+        {
+            return Some(text);
+        }
+        // Admin commands are checked in any case, for the audit log.
+        if !shared.security.checks_requests() && command.is_some_and(is_fast) {
+            return None;
+        }
+        let target = (shared.command_names[request.number], session.keyspace);
+        let checked = security::resp::check(shared, client, target, command, request.arguments);
+        checked.err().map(|denial| security::resp::error_text(&denial))
+    }
+
     /// Replies to a command that the client may not run.
     #[cold]
-    fn deny(&self, session: &mut Session, request: &Request<'_>, denial: &Denial) {
+    fn deny(&self, session: &mut Session, request: &Request<'_>, text: &str) {
         match self.shared.command_names[request.number] {
             "watch" => session.watches.was_rejected = true,
             // As after any other `EXEC`, the following commands are not queued.
@@ -131,10 +147,9 @@ impl<S: Service> Connection<S> {
         }
         session.record_rejection();
         self.publish(session);
-        let text = security::resp::error_text(denial);
-        self.shared.record_rejection(request.number, request.keyspace, &text);
+        self.shared.record_rejection(request.number, request.keyspace, text);
         if !request.suppressed {
-            self.replies.borrow_mut().write(|output| write_error(&text, output));
+            self.replies.borrow_mut().write(|output| write_error(text, output));
         }
     }
 
@@ -354,7 +369,7 @@ impl<S: Service> Connection<S> {
         let watched_size = session.watches.size + session.watches.count * WATCH_OVERHEAD;
         let size = queued_size + self.queued_overhead.get() + watched_size;
         self.counted_queued.update(size, &self.shared.metrics.query_bytes);
-        self.client.keyspace.set(session.keyspace);
+        self.client.keyspace.set(session.listed_keyspace());
         self.client.watched_count.set(session.watches.count);
         let queued = session.transaction.as_ref().map(|transaction| transaction.commands.len());
         self.client.queued_count.set(queued);

@@ -2,7 +2,7 @@
 
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::router::OpenApiRouter;
 use utoipa_axum::routes;
@@ -36,6 +36,16 @@ struct ApiKeyPath {
 struct UserSettings {
     /// The names of up to 16 existing roles.
     roles: Vec<String>,
+    /// The name of the keyspace in which the user's RESP connections start. Null or an empty string
+    /// removes it. Without this field, the user keeps its keyspace.
+    #[serde(default, deserialize_with = "null_as_empty")]
+    keyspace: Option<String>,
+}
+
+fn null_as_empty<'de, D: Deserializer<'de>>(
+    value: D,
+) -> std::result::Result<Option<String>, D::Error> {
+    Ok(Some(Option::deserialize(value)?.unwrap_or_default()))
 }
 
 /// The settings of a role.
@@ -84,9 +94,9 @@ async fn list_users(Authenticated(caller): Authenticated) -> Result<Response> {
 async fn set_user(
     Authenticated(caller): Authenticated,
     PathOf(NamePath { name }): PathOf<NamePath>,
-    JsonBody(UserSettings { roles }): JsonBody<UserSettings>,
+    JsonBody(UserSettings { roles, keyspace }): JsonBody<UserSettings>,
 ) -> Result<Response> {
-    Ok(json_response(&caller.set_user(name, roles).await?))
+    Ok(json_response(&caller.set_user(name, roles, keyspace).await?))
 }
 
 /// Delete a user and revoke its API keys

@@ -119,8 +119,14 @@ impl Authenticator {
         if key.has_expired(now_ms) {
             return Err(wrong("the API key has expired"));
         }
-        let roles = accounts.users.get(&key.user).map_or(&[][..], |user| &user.roles);
-        Ok(Principal { expires_at_ms: key.expires_at_ms, ..accounts.principal(&key.user, roles) })
+        let user = accounts.users.get(&key.user);
+        let roles = user.map_or(&[][..], |user| &user.roles);
+        let keyspace = user.and_then(|user| user.keyspace.clone());
+        Ok(Principal {
+            expires_at_ms: key.expires_at_ms,
+            keyspace,
+            ..accounts.principal(&key.user, roles)
+        })
     }
 
     fn count_key_change(&self, has_changed: bool) -> bool {

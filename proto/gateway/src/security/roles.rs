@@ -56,6 +56,8 @@ pub(crate) struct Principal {
     pub(crate) grants: Vec<Grant>,
     /// When the credential expires, in Unix milliseconds.
     pub(crate) expires_at_ms: Option<u64>,
+    /// The keyspace to which a login moves a RESP connection.
+    pub(crate) keyspace: Option<String>,
 }
 
 /// What a request needs. Keyspaces are given by number.
@@ -188,7 +190,8 @@ mod tests {
 
     fn allows(grant: Grant, access: Access<'_>) -> bool {
         let (name, roles) = ("user".to_owned(), Vec::new());
-        let principal = Principal { name, roles, grants: vec![grant], expires_at_ms: None };
+        let principal =
+            Principal { name, roles, grants: vec![grant], expires_at_ms: None, keyspace: None };
         principal.allows(access, |name| (name == "carts").then_some(3))
     }
 

@@ -100,6 +100,12 @@ fn a_rolling_upgrade_keeps_the_keyspaces_of_each_mode_and_the_accounts() {
             check_keys(&mut on_old_node, "mixed");
         }
     }
+    let users = r#""users":{"shop":{"roles":[],"keyspace":"paxos"}}"#;
+    let import = format!(r#"IMPORT {{"format":1,"revision":0,{users},"roles":{{}},"keys":{{}}}}"#);
+    for change in ["USER SET shop carts KEYSPACE=paxos", &import] {
+        let reply = format!("{:?}", cluster.connect(1).ask(&format!("EVENKEEL AUTH {change}")));
+        assert!(reply.contains("run `evenkeel cluster upgrade`"), "{reply}");
+    }
     exits_with(0, cli(&cluster, "cluster upgrade"));
     assert!(has_newest_version(&cluster));
     let history = load.stop();

@@ -13,6 +13,9 @@ const TIME_MS_MAX: u64 = 253_402_300_799_000;
 pub(super) fn whoami(caller: &Value) -> String {
     let mut output =
         format!("user: {}\nroles: {}\n", text(&caller["user"]), list(&caller["roles"]));
+    if caller["keyspace"].is_string() {
+        output += &format!("keyspace: {}\n", text(&caller["keyspace"]));
+    }
     if caller["authentication"] == false {
         output.push_str("authentication is off\n");
     }
@@ -21,6 +24,10 @@ pub(super) fn whoami(caller: &Value) -> String {
 }
 
 pub(super) fn users(users: &[Value]) -> String {
+    if users.iter().any(|user| user["keyspace"].is_string()) {
+        let row = |it: &Value| [text(&it["name"]), list(&it["roles"]), text(&it["keyspace"])];
+        return table(["user", "roles", "keyspace"], users.iter().map(row));
+    }
     table(["user", "roles"], users.iter().map(|user| [text(&user["name"]), list(&user["roles"])]))
 }
 

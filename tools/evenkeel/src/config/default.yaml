@@ -22,6 +22,9 @@ node:
 listen:
   # Address to listen on for clients (Redis protocol).
   resp: 127.0.0.1:7001
+  # Name of the keyspace in which a connection to `resp` starts, for clients that cannot send SELECT,
+  # such as Redis Cluster clients. A user's keyspace overrides it. Use the same value on every node.
+  resp_keyspace: default
   # Address to listen on for REST, gRPC, the metrics and the console. null turns them off.
   http: null
   # Host names under which clients reach `http`, besides IP addresses and localhost, for example

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use evenkeel_node::api::{check_name, printable};
 use serde::{Deserialize, Serialize};
 
 use super::{ConfigError, ensure, value};
@@ -11,6 +12,7 @@ use super::{ConfigError, ensure, value};
 pub(crate) struct Listen {
     #[serde(deserialize_with = "value::address")]
     pub resp: SocketAddr,
+    pub resp_keyspace: String,
     #[serde(deserialize_with = "value::optional_address")]
     pub http: Option<SocketAddr>,
     #[serde(deserialize_with = "value::texts")]
@@ -51,6 +53,12 @@ impl Listen {
                 return Err(ConfigError::Invalid(message));
             }
         }
+        ensure(check_name(&self.resp_keyspace).is_ok(), || {
+            let name = printable(&self.resp_keyspace);
+            format!(
+                "`listen.resp_keyspace` must be a keyspace's name, such as shared, not `{name}`"
+            )
+        })?;
         for host in &self.http_hosts {
             let name = host.strip_prefix("*.").unwrap_or(host);
             let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);

@@ -10,6 +10,7 @@ use std::time::Duration;
 use evenkeel_client::cluster::moved_to;
 use evenkeel_client::snapshot::{SnapshotClient, Step, is_retryable};
 use evenkeel_client::{Client, ClientError, Options};
+use evenkeel_node::api::KEYSPACE_DEFAULT;
 use evenkeel_node::api::slots;
 use evenkeel_runtime::{clock, sleep};
 use evenkeel_wire::backup::{self, Entry, Keyspace};
@@ -343,7 +344,7 @@ impl RestoreClient {
                     Some(keyspace) => {
                         client.ask(&[b"SELECT", keyspace.name.as_bytes()]).await?;
                     }
-                    None => (),
+                    None => crate::connection::select(&mut client, KEYSPACE_DEFAULT).await?,
                 }
                 client
             }

@@ -102,6 +102,11 @@ impl ClusterDir {
         })
     }
 
+    /// Returns whether `claim` has yet to create the cluster.
+    pub(super) fn is_new(&self) -> bool {
+        self.lock.is_none()
+    }
+
     pub(super) fn dir(&self) -> &Path {
         &self.dir
     }

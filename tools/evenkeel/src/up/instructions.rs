@@ -5,6 +5,8 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
+use evenkeel_node::api::KEYSPACE_NAMES;
+
 use super::cluster_dir::ClusterDir;
 use super::{NodePlan, keyspaces, security};
 use crate::config::tls::ClientCertificates;
@@ -21,6 +23,11 @@ pub(super) fn text(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Ke
     }
     if !thrift.is_empty() {
         rows.push(("Thrift", list(&thrift)));
+    }
+    let initial = &plans[0].config.listen.resp_keyspace;
+    if initial != KEYSPACE_NAMES[0] {
+        let cli = format!("`evenkeel get` and `set` need `--keyspace {initial}`");
+        rows.push(("keyspace", format!("Redis clients start in `{initial}`; {cli}")));
     }
     let mut text = ready_line(plans, cluster_dir, keyspaces) + "\n";
     text.extend(rows.iter().map(|(name, value)| format!("  {name:<10}  {value}\n")));

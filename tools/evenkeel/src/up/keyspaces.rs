@@ -1,15 +1,18 @@
-//! Tells the user of `evenkeel up` which keyspaces the cluster has.
+//! Tells the user of `evenkeel up` which keyspaces the cluster has, and checks the initial one.
 
+use evenkeel_node::api::{KEYSPACE_NAMES, SHARED_NAME};
 use evenkeel_runtime::{clock, sleep};
 
 use super::{NodePlan, READY_POLL_INTERVAL};
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::keyspace::{Keyspace, listing};
 use crate::serve::difference_warning;
 use crate::{memory, print_notice};
 
 /// How long to wait for declared keyspaces and for leaders. The nodes keep trying afterwards.
 const WAIT_US_MAX: u64 = 15_000_000;
+/// How long a restarted node may take to learn of an existing keyspace.
+const CATCH_UP_US_MAX: u64 = 3_000_000;
 /// Maximum number of keyspaces that the `ready:` line names.
 const NAMED_COUNT_MAX: usize = 8;
 
@@ -32,6 +35,47 @@ pub(super) async fn until_usable(plans: &[NodePlan]) -> Vec<Keyspace> {
         }
     }
     keyspaces
+}
+
+/// Fails if a new cluster would lack the keyspace in which connections start.
+pub(super) fn check_initial_of_new_cluster(plan: &NodePlan) -> Result<(), Failure> {
+    match unconfigured_initial(plan) {
+        None | Some(SHARED_NAME) => Ok(()),
+        Some(name) => {
+            let declared = plan.config.keyspaces.declared.0.keys().map(String::as_str);
+            Err(unknown(name, KEYSPACE_NAMES.into_iter().chain([SHARED_NAME]).chain(declared)))
+        }
+    }
+}
+
+/// Fails if the running cluster is known to lack the keyspace in which connections start.
+pub(super) async fn check_initial(plan: &NodePlan) -> Result<(), Failure> {
+    let Some(name) = unconfigured_initial(plan) else { return Ok(()) };
+    let deadline = clock::monotonic_us() + CATCH_UP_US_MAX;
+    while let Ok(keyspaces) = fetch(plan).await
+        && keyspaces.iter().all(|it| it.name != name)
+    {
+        if deadline <= clock::monotonic_us() {
+            return Err(unknown(name, keyspaces.iter().map(|it| it.name.as_str())));
+        }
+        sleep(READY_POLL_INTERVAL).await;
+    }
+    Ok(())
+}
+
+/// Returns the keyspace in which connections start, unless it is built in or declared.
+fn unconfigured_initial(plan: &NodePlan) -> Option<&str> {
+    let name = plan.config.listen.resp_keyspace.as_str();
+    let is_declared = plan.config.keyspaces.declared.0.contains_key(name);
+    (!is_declared && !KEYSPACE_NAMES.contains(&name)).then_some(name)
+}
+
+fn unknown<'a>(name: &str, known: impl Iterator<Item = &'a str>) -> Failure {
+    let message = format!("there is no keyspace `{name}` for --keyspace (`listen.resp_keyspace`)");
+    Failure::new(Exit::Usage, message).hint(format!(
+        "Choose one of {}, or declare it with `--set keyspaces.{name}.replication=MODE`.",
+        Vec::from_iter(known).join(", ")
+    ))
 }
 
 async fn fetch(plan: &NodePlan) -> Result<Vec<Keyspace>, Failure> {

@@ -52,10 +52,13 @@ pub(crate) struct Accounts {
     pub(crate) keys: BTreeMap<String, StoredKey>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct StoredUser {
     pub(crate) roles: Vec<String>,
+    /// The initial keyspace. Omitted if unset, because older releases reject the field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) keyspace: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -121,7 +124,13 @@ impl Accounts {
                 grants.extend(more);
             }
         }
-        Principal { name: name.to_owned(), roles: known, grants, expires_at_ms: None }
+        Principal {
+            name: name.to_owned(),
+            roles: known,
+            grants,
+            expires_at_ms: None,
+            keyspace: None,
+        }
     }
 
     /// Creates a user, or replaces its roles.
@@ -138,7 +147,20 @@ impl Accounts {
             return Err(ApiError { code: Code::InvalidArgument, ..not_found("role", unknown) });
         }
         check_room("users", &self.users, name, USER_COUNT_MAX)?;
-        self.users.insert(name.to_owned(), StoredUser { roles });
+        self.users.entry(name.to_owned()).or_default().roles = roles;
+        Ok(())
+    }
+
+    /// Sets or removes a user's initial keyspace. As in a grant, the keyspace need not exist.
+    pub(crate) fn set_user_keyspace(&mut self, name: &str, keyspace: Option<&str>) -> Result<()> {
+        if let Some(keyspace) = keyspace.filter(|it| check_name(it).is_err()) {
+            return Err(invalid(format!(
+                "`{}` cannot be a keyspace's name: see `evenkeel keyspace list`",
+                quote(keyspace.as_bytes())
+            )));
+        }
+        let user = self.users.get_mut(name).ok_or_else(|| not_found("user", name))?;
+        user.keyspace = keyspace.map(str::to_owned);
         Ok(())
     }
 
@@ -206,7 +228,10 @@ impl Accounts {
         }
         *self = Accounts { revision: self.revision, ..Accounts::default() };
         exported.roles.iter().try_for_each(|(name, role)| self.set_role(name, &role.grants))?;
-        exported.users.iter().try_for_each(|(name, user)| self.set_user(name, &user.roles))?;
+        for (name, user) in &exported.users {
+            self.set_user(name, &user.roles)?;
+            self.set_user_keyspace(name, user.keyspace.as_deref())?;
+        }
         exported.keys.iter().try_for_each(|(id, key)| self.add_key(id, key.clone()))
     }
 
