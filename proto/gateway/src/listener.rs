@@ -21,6 +21,8 @@ const TOO_MANY_HTTP_CLIENTS: &[u8] = b"HTTP/1.1 503 Service Unavailable\r\n\
     content-type: application/problem+json\r\nretry-after: 1\r\nconnection: close\r\n\r\n\
     {\"title\":\"Service Unavailable\",\"status\":503,\"code\":\"unavailable\",\
     \"outcome\":\"not_applied\",\"detail\":\"max number of clients reached\"}";
+/// Sending that error is given up after this time.
+const REJECT_TIME_MAX: Duration = Duration::from_secs(1);
 /// Interval at which a shutdown checks whether all connections have closed.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -35,7 +37,7 @@ pub(crate) fn listen<S: Service, F: Future<Output = ()> + 'static>(
         loop {
             match listener.accept().await {
                 Ok((stream, address)) => {
-                    if let Some((guard, stream)) = admit(&shared, kind, stream, address) {
+                    if let Some((guard, stream)) = admit(&shared, kind, stream, address).await {
                         let serve = serve.clone();
                         spawn(async move {
                             if let Some(stream) = guard.handshake(stream).await {
@@ -80,7 +82,7 @@ pub(crate) async fn drain<S: Service>(shared: &Shared<S>) {
     }
 }
 
-fn admit<S: Service>(
+async fn admit<S: Service>(
     shared: &Rc<Shared<S>>,
     kind: Listener,
     stream: TcpStream,
@@ -88,13 +90,7 @@ fn admit<S: Service>(
 ) -> Option<(ConnectionGuard<S>, TcpStream)> {
     let identity = shared.security.accept(kind, address)?;
     if shared.limits().connection_count_max <= shared.clients.len() {
-        shared.metrics.connections_rejected.add(1);
-        match kind {
-            _ if shared.security.tls.is_enabled(kind) => (),
-            Listener::Resp => reject(stream, TOO_MANY_CLIENTS),
-            Listener::Http => reject(stream, TOO_MANY_HTTP_CLIENTS),
-            Listener::Thrift => (),
-        }
+        reject(shared, kind, stream).await;
         return None;
     }
     let local_address = stream.local_addr().unwrap_or(shared.listen);
@@ -108,14 +104,24 @@ fn admit<S: Service>(
     Some((ConnectionGuard { shared: Rc::clone(shared), client }, stream))
 }
 
-/// Sends an error and closes the connection. The error fits in a new socket's send buffer. If the
-/// write blocks anyway, it is given up after a second.
-fn reject(stream: TcpStream, error: &'static [u8]) {
-    spawn(timeout(Duration::from_secs(1), async move {
-        let (_reader, mut writer) = stream.into_split();
-        let _ignored = writer.write_all(error).await;
-        let _ignored = writer.shutdown().await;
-    }));
+/// Sends an error and closes the connection. The error fits in a new socket's send buffer.
+///
+/// The accept loop waits for this. A task for each connection would let a burst of clients take the
+/// file descriptors that storage needs.
+async fn reject<S: Service>(shared: &Shared<S>, kind: Listener, stream: TcpStream) {
+    shared.metrics.connections_rejected.add(1);
+    let error = match kind {
+        _ if shared.security.tls.is_enabled(kind) => return,
+        Listener::Resp => TOO_MANY_CLIENTS,
+        Listener::Http => TOO_MANY_HTTP_CLIENTS,
+        Listener::Thrift => return,
+    };
+    let (_reader, mut writer) = stream.into_split();
+    let send = async {
+        writer.write_all(error).await?;
+        writer.shutdown().await
+    };
+    let _ignored = timeout(REJECT_TIME_MAX, send).await;
 }
 
 /// Removes the client from the registry when its task ends, for whatever reason.

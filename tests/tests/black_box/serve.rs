@@ -145,7 +145,10 @@ fn clients_leave_the_disk_enough_file_descriptors() {
     wait_until_serving(port);
     let mut resp = Resp::connect(port).unwrap();
     assert_eq!(resp.ask("PING"), Reply::Simple("PONG".to_owned()));
-    let idle: Vec<Resp> = (0..150).filter_map(|_| Resp::connect(port).ok()).collect();
+    // The node finds all of these in its backlog at once.
+    signal(node.id(), "STOP");
+    let idle: Vec<Resp> = (0..125).map(|_| Resp::connect(port).unwrap()).collect();
+    signal(node.id(), "CONT");
     let value = vec![b'v'; 1 << 20];
     for _ in 0..150 {
         let set = resp.call(&[b"SET", b"key", &value]).unwrap();
@@ -156,6 +159,7 @@ fn clients_leave_the_disk_enough_file_descriptors() {
     assert_eq!(node.wait().unwrap().code(), Some(0));
     let log = fs::read_to_string(temp.path.join("log")).unwrap();
     assert!(log.contains("allows only 40 client connections, not 10000"), "{log}");
+    assert!(!log.contains("Too many open files"), "{log}");
 }
 
 /// Most containers have a seccomp filter that denies io_uring. Under such a filter, a write must
