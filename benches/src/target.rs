@@ -317,7 +317,7 @@ fn prepare_shared(place: &Place, memory_mib: Option<u64>) -> Result<(), BenchErr
         expect(&format!("EVENKEEL KEYSPACE ALTER shared MEMORY-MAX {}", mib << 20), "+OK")?;
     }
     expect("SELECT 2", "+OK")?;
-    wait_until("`shared` has two copies", || expect("WAIT 1 0", ":1").is_ok())
+    wait_until("`shared` has two copies", || expect("WAIT 1 100", ":1").is_ok())
 }
 
 pub(crate) fn loopback(port: u16) -> SocketAddr {

@@ -33,6 +33,7 @@ mod keyspaces;
 pub(crate) mod multi_master;
 pub(crate) mod transaction;
 mod upgrade;
+mod wait;
 
 /// The result of a command that the gateway handles.
 pub(crate) enum Outcome {
@@ -146,9 +147,8 @@ pub(crate) fn execute<S: Service>(
         Command::Time => Outcome::Reply(time(clock::wall_ms())),
         Command::Role => Outcome::Reply(role(ctx.shared.service.status().proposals)),
         Command::LastSave => Outcome::Reply(Reply::Integer((ctx.shared.started_ms / 1000) as i64)),
-        Command::Wait { .. } => {
-            let count = ctx.shared.service.replicas_in_sync(ctx.session.keyspace);
-            Outcome::Reply(Reply::Integer(count as i64))
+        Command::Wait { replica_count, timeout_ms } => {
+            wait::execute(ctx, *replica_count, *timeout_ms)
         }
         Command::SlowLog(command) => slow_log(ctx.shared, command),
         Command::Latency(command) => Outcome::Reply(latency(command)),

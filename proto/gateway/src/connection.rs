@@ -24,7 +24,7 @@ use std::task::{Context, Poll};
 
 use bytes::{Buf, BytesMut};
 use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
-use evenkeel_runtime::{clock, timeout, yield_now};
+use evenkeel_runtime::{clock, either, timeout, yield_now};
 use evenkeel_wire::resp::{Parse, Parser, ProtocolError};
 
 use crate::clients::{Client, CloseReason};
@@ -88,6 +88,8 @@ enum Stop {
     Backpressure,
     /// The next command must wait until all earlier commands have completed.
     NeedsDrain,
+    /// A `WAIT` must complete first, which may take any time.
+    Blocked,
     /// The next command needs this many bytes, which other clients hold.
     NeedsMemory(usize),
     /// The time slice is used up.
@@ -218,6 +220,10 @@ impl<S: Service> Connection<S> {
                     self.wait_until(|| self.replies.borrow().pending_count() == 0).await;
                     continue;
                 }
+                Stop::Blocked => {
+                    self.wait_while_blocked(reader, &mut input).await;
+                    continue;
+                }
                 Stop::NeedsMemory(needed) => {
                     self.wait_for_reply_memory(needed).await;
                     input.is_admitted = true;
@@ -246,13 +252,35 @@ impl<S: Service> Connection<S> {
             let read = reader.read(&mut input.query).await;
             self.client.input_stalled_us.set(0);
             let Ok(count @ 1..) = read else { return };
-            self.shared.metrics.network_in_bytes.add(count as u64);
-            self.client.in_bytes.set(self.client.in_bytes.get() + count as u64);
+            self.count_input(count);
             if count == spare_capacity {
                 read_size = READ_SIZE_MAX.min(read_size * 2);
             }
             self.join_prefetch_batch(&input).await;
         }
+    }
+
+    /// Waits for the reply to a `WAIT`. Keeps reading up to `RETAINED_BUFFER_SIZE` bytes meanwhile,
+    /// so that a disconnect ends the wait.
+    async fn wait_while_blocked(&self, reader: &mut TcpReader, input: &mut ReadState) {
+        let cancel = input.session.cancel_wait.take().unwrap_or_default();
+        let read = async {
+            while !cancel.get() && input.query.len() < RETAINED_BUFFER_SIZE {
+                input.query.reserve(READ_SIZE_MIN);
+                self.count_query(input.query.capacity());
+                match reader.read(&mut input.query).await {
+                    Ok(count @ 1..) => self.count_input(count),
+                    _ => cancel.set(true),
+                }
+            }
+            std::future::pending::<()>().await;
+        };
+        either(self.wait_until(|| self.replies.borrow().pending_count() == 0), read).await;
+    }
+
+    fn count_input(&self, size: usize) {
+        self.shared.metrics.network_in_bytes.add(size as u64);
+        self.client.in_bytes.set(self.client.in_bytes.get() + size as u64);
     }
 
     /// Starts the complete commands in the buffer in pipeline order, until a limit is reached.
@@ -306,6 +334,9 @@ impl<S: Service> Connection<S> {
                         break Stop::Ended;
                     }
                     if stopwatch.interrupted() {
+                        if session.cancel_wait.is_some() {
+                            break Stop::Blocked;
+                        }
                         // `CONFIG SET` or `AUTH` may have changed them.
                         limits = self.shared.limits_of(&self.client);
                     }

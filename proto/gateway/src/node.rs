@@ -4,9 +4,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_node::api::{
-    Condition, Execution, Hint, KEYSPACE_DEFAULT, KeyspaceChange, KeyspaceInfo, MemoryUsage,
-    MultiMasterStatus, NodeStatus, Operation, PipelineOrder, RepairReport, ShardState,
-    SnapshotBegun, SummarySource, Topology, VersionedCommand, Watched,
+    Condition, Execution, Hint, KeyspaceChange, KeyspaceInfo, MemoryUsage, Mode, MultiMasterStatus,
+    NodeStatus, Operation, PipelineOrder, RepairReport, ShardState, SnapshotBegun, SummarySource,
+    Topology, VersionedCommand, Watched,
 };
 use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
@@ -103,10 +103,10 @@ impl Service for Node {
     /// An acknowledged write is on a majority: the leader and at least half of the voters, rounded
     /// down. If no replica lags, all connected replicas are in sync.
     fn replicas_in_sync(&self, keyspace: u8) -> usize {
-        if keyspace != KEYSPACE_DEFAULT {
+        if self.keyspace_mode(keyspace) != Some(Mode::Paxos) {
             return self.in_sync_replicas(keyspace).unwrap_or(0);
         }
-        let topology = Node::topology(self);
+        let topology = Node::keyspace_topology(self, keyspace);
         let voters = topology.shards.iter().map(|shard| shard.voters.len()).min().unwrap_or(0);
         let connected = topology.members.iter().filter(|member| member.connected).count();
         let others = connected.saturating_sub(1).min(voters.saturating_sub(1));

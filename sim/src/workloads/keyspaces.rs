@@ -3,6 +3,7 @@
 //!
 //! A step in the decision log is a keyspace number and a pipeline, such as `2 SET 7;MGET 7 9`, or
 //! an admin command. Values are chosen when a step runs, so any subset of a log is a valid run.
+//! A pipeline that starts with `MULTI` is a transaction.
 //! No keyspace number is used twice, because a node with an old map may still serve a dropped
 //! keyspace.
 
@@ -148,6 +149,10 @@ fn draw_step(world: &World, workload: NamedWorkload, number: u32, random: &mut R
 
 fn draw_pipeline((keyspace, key_count): (u8, u64), random: &mut Random) -> String {
     let (key, length) = (random.below(key_count), *random.pick(&[1, 1, 1, 2, 4]));
+    if random.below(16) == 0 {
+        let [second, third] = [1, 2].map(|step| (key + step * 7) % key_count);
+        return format!("{keyspace} MULTI;GETSET {key};MSET {second} {third};MGET {third} {key}");
+    }
     let command = |_| {
         let [second, third] = [1, 2].map(|step| (key + step * 7) % key_count);
         match random.below(400) {

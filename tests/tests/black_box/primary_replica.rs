@@ -1,9 +1,10 @@
 //! The in-memory keyspaces of a cluster: failover, refill, routing and `FLUSHALL`.
 
-use std::process::Stdio;
+use std::process::{Command, Stdio};
 
 use crate::binary::{Process, TempDir, command, run, signal};
 use crate::cluster::{Cluster, wait_until};
+use crate::programs::{output_of, python_program};
 use crate::resp::{Reply, Resp};
 
 const KEY_COUNT: usize = 300;
@@ -53,7 +54,7 @@ fn wait_until_settled(client: &mut Resp) {
         let Reply::Bulk(nodes) = client.ask("CLUSTER NODES") else { return false };
         let has_slots = |line: &str| 8 < line.split(' ').count();
         String::from_utf8_lossy(&nodes).lines().all(has_slots)
-            && client.ask("WAIT 1 0") == Reply::Integer(1)
+            && client.ask("WAIT 1 100") == Reply::Integer(1)
     });
 }
 
@@ -83,12 +84,31 @@ fn failover_keeps_the_data_and_a_restarted_node_is_refilled() {
     cluster.kill_node(1);
     assert_all_keys_have(&mut client, "first");
     write_all(&mut client, "second");
-    assert_eq!(client.ask("WAIT 1 0"), Reply::Integer(0), "some shards have one copy");
+    assert_eq!(client.ask("WAIT 1 50"), Reply::Integer(0), "some shards have one copy");
 
     let _restarted = restart(&cluster, 1);
     wait_until_settled(&mut client);
     cluster.kill_node(2);
     assert_all_keys_have(&mut select(&cluster, 1, "shared"), "second");
+}
+
+#[test]
+fn a_full_replica_without_eviction_keeps_every_acknowledged_key() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start(&dir.path, 3);
+    create(&cluster, "kept REPLICATION primary-replica EVICTION none MEMORY-MAX 65536");
+    let mut client = select(&cluster, 1, "kept");
+    wait_until_settled(&mut client);
+    let written = for_all_keys(&mut client, &format!("SET {{}} {}", "v".repeat(1_000)));
+    let count = written.iter().filter(|reply| **reply == ok()).count();
+    assert!((50..KEY_COUNT).contains(&count), "{count}");
+    let copies_on = |node| {
+        let Reply::Bulk(info) = cluster.connect(node).ask("INFO keyspace") else { return 0 };
+        let info = String::from_utf8(info).unwrap();
+        let rest = info.split_once("db3:keys=").map_or("0", |(_, rest)| rest);
+        rest.split(',').next().unwrap().parse::<usize>().unwrap()
+    };
+    wait_until("each key has two copies", || 2 * count <= (1..=3).map(copies_on).sum());
 }
 
 #[test]
@@ -152,7 +172,7 @@ fn every_node_answers_commands_over_many_shards() {
     write_all(&mut first, "1");
     assert_eq!(for_all_keys(&mut second, "INCR {}"), vec![Reply::Integer(2); KEY_COUNT]);
     assert!(matches!(second.ask("TTL key:1"), Reply::Integer(400..=500)));
-    assert_eq!(second.ask("WAIT 1 0"), Reply::Integer(0));
+    wait_until("the writes are replicated", || second.ask("WAIT 1 0") == Reply::Integer(1));
     assert_eq!(first.ask("MSET key:1 a key:2 b"), ok());
     assert_eq!(
         second.ask("MGET key:1 x key:2"),
@@ -164,6 +184,37 @@ fn every_node_answers_commands_over_many_shards() {
     assert!(matches!(second.ask("RANDOMKEY"), Reply::Bulk(_)));
     assert_eq!(first.ask("FLUSHDB"), ok());
     assert_eq!(second.ask("DBSIZE"), Reply::Integer(0));
+}
+
+#[test]
+fn a_transaction_spans_slots_and_in_a_cache_also_shards() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start(&dir.path, 3);
+    create(&cluster, "one REPLICATION paxos SHARDS 1");
+    let exec = |keyspace: &str, commands: &[&str]| {
+        let mut client = select(&cluster, 2, keyspace);
+        commands.iter().for_each(|command| _ = client.ask(command));
+        client.ask("EXEC")
+    };
+    wait_until_settled(&mut select(&cluster, 2, "shared"));
+    let swap = ["WATCH a", "MULTI", "MSET a 1 b 2", "WAIT 9 0", "MGET b a"];
+    for reply in [exec("one", &swap), exec("shared", &swap[1..])] {
+        let Reply::Array(replies) = reply else { panic!("{reply:?}") };
+        assert_eq!(replies[2], Reply::Array(vec![bulk("2"), bulk("1")]));
+    }
+    for reply in [
+        exec("default", &swap[1..]),
+        exec("shared", &["WATCH a", "MULTI", "SET b 3"]),
+        exec("shared", &["MULTI", "SET b 3", "RENAME a b"]),
+    ] {
+        assert!(matches!(&reply, Reply::Error(it) if it.starts_with("CROSSSLOT")), "{reply:?}");
+    }
+    assert_eq!(select(&cluster, 1, "shared").ask("GET b"), bulk("2"));
+    if let Some(python) = python_program("python") {
+        output_of(
+            Command::new(python).args(["clients/cache_clients.py", &cluster.port.to_string()]),
+        );
+    }
 }
 
 #[test]

@@ -38,6 +38,9 @@ pub const VERSION_FIRST: u32 = 1;
 pub const VERSION_KEYSPACES: u32 = 2;
 /// The cluster version that adds renewals to the records of multi-master keyspaces.
 pub const VERSION_RENEWALS: u32 = 3;
+/// The cluster version from which a primary-replica shard accepts transactions over several hash
+/// slots, and reports when its writes are committed.
+pub const VERSION_CACHE: u32 = 3;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = VERSION_RENEWALS;
 

@@ -16,12 +16,12 @@
 //!   earlier reads, and is retried if one of them may have seen a newer state of the same shard
 //!   (see `read_order`). Later reads that need a retry for the same reason retry concurrently.
 
-use std::cell::RefCell;
+use std::cell::{RefCell, RefMut};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 
-use evenkeel_core::placement::catalog::Consistency;
+use evenkeel_core::placement::catalog::{Consistency, ShardId};
 use evenkeel_runtime as runtime;
 use tokio::sync::oneshot;
 
@@ -68,6 +68,7 @@ struct State {
     last_remote_reply_time: LogicalTime,
     /// For each group, when a command of this connection last timed out.
     last_timeout_us: BTreeMap<u32, u64>,
+    written_shards: BTreeMap<ShardId, u64>,
 }
 
 /// A command that waits for its permit.
@@ -114,6 +115,14 @@ impl Slots {
             Slots::One(slot) => std::slice::from_ref(slot),
             Slots::Several(all) => all,
         }
+    }
+}
+
+impl FromIterator<u16> for Slots {
+    fn from_iter<I: IntoIterator<Item = u16>>(all: I) -> Slots {
+        let mut slots = Slots::None;
+        all.into_iter().for_each(|slot| slots.add(slot));
+        slots
     }
 }
 
@@ -262,6 +271,12 @@ impl PipelineOrder {
     /// Records that a command for `group` has timed out. See `Caller::timeout_start_us`.
     pub(crate) fn record_timeout(&self, group: u32, now_us: u64) {
         self.state.borrow_mut().last_timeout_us.insert(group, now_us);
+    }
+
+    /// Returns the primary-replica shards with writes of this connection that no `WAIT` has covered,
+    /// each with the map epoch at the first of them.
+    pub(crate) fn written_shards(&self) -> RefMut<'_, BTreeMap<ShardId, u64>> {
+        RefMut::map(self.state.borrow_mut(), |state| &mut state.written_shards)
     }
 
     /// Returns whether no command is running or queued.

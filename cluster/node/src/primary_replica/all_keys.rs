@@ -58,6 +58,7 @@ impl PrimaryReplica {
     /// Deletes all keys of a keyspace.
     pub(super) async fn flush(self: &Rc<Self>, keyspace: &Keyspace, caller: &Caller) -> Reply {
         let calls = call_for_each_shard(keyspace, &OwnedCommand::of(&[b"FLUSHDB"]));
+        keyspace.shards().for_each(|id| self.record_write(&caller.order, id, self.map_epoch.get()));
         let mut replies = self.call_all(calls, caller).await;
         // A shard that did not answer may have been flushed.
         replies.push(Reply::OK);

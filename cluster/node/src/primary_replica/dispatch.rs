@@ -12,7 +12,6 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
 use evenkeel_core::primary_replica::Process;
@@ -34,7 +33,7 @@ use crate::command::{self, is_write};
 use crate::config::ClusterMode;
 use crate::context::now;
 use crate::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
-use crate::router::{CROSS_SLOT, transaction_slot};
+use crate::router::CROSS_SLOT;
 use crate::state_machine::key_scan;
 
 /// Pause between two attempts.
@@ -88,6 +87,9 @@ impl PrimaryReplica {
                 if !matches!(entry, Some(Entry::Later(_)))
                     && let Some(executed) = self.execute_command(&keyspace, shard, command)
                 {
+                    if !is_repeatable {
+                        self.record_write(order, shard, self.map_epoch.get());
+                    }
                     return self.reply_when_committed(shard, executed);
                 }
                 let entry = entry.unwrap_or_else(|| order.enter(Kind::Write, slots.take()));
@@ -114,51 +116,6 @@ impl PrimaryReplica {
         }
     }
 
-    /// Starts a transaction, whose keys must be in one hash slot.
-    pub(crate) fn transaction(
-        self: &Rc<Self>,
-        id: KeyspaceId,
-        commands: Vec<OwnedCommand>,
-        watches: Vec<(Bytes, u64)>,
-        order: &PipelineOrder,
-    ) -> Execution {
-        let Some(keyspace) = self.keyspace(id) else { return Execution::Done(dropped()) };
-        let slot = match transaction_slot(&commands, &watches) {
-            Ok(Some(slot)) => slot,
-            Ok(None) => return Execution::Done(Reply::Array(vec![Reply::Null; commands.len()])),
-            Err(error) => return Execution::Done(error),
-        };
-        let (shard, work) = (keyspace.shard_of(slot), Work::Transaction { commands, watches });
-        let call = Call { shard, work, is_repeatable: false, slot: Some(slot) };
-        self.start(call, order.enter(Kind::Write, Slots::One(slot)), order)
-    }
-
-    /// Returns the token of each key for `WATCH`, or the error reply.
-    pub(crate) async fn watch(
-        self: &Rc<Self>,
-        id: KeyspaceId,
-        keys: &[Bytes],
-        order: &PipelineOrder,
-    ) -> Result<Vec<u64>, Reply> {
-        let mut tokens = Vec::with_capacity(keys.len());
-        for key in keys {
-            let slot = slots::slot(key);
-            let shard = self.keyspace(id).ok_or_else(dropped)?.shard_of(slot);
-            let work = Work::Command(OwnedCommand::of(&[b"WATCH", key]));
-            let call = Call { shard, work, is_repeatable: true, slot: Some(slot) };
-            let caller = caller(order);
-            let permit = permit(order.enter(Kind::Write, Slots::One(slot))).await;
-            match Rc::clone(self).call(call, caller, permit).await {
-                Reply::Array(reply) => match reply[..] {
-                    [Reply::Integer(token)] => tokens.push(token as u64),
-                    _ => return Err(ErrorKind::InvalidPeerReply.reply("an invalid key version")),
-                },
-                error => return Err(error),
-            }
-        }
-        Ok(tokens)
-    }
-
     /// Runs calls concurrently and returns their replies in the same order.
     pub(super) async fn call_all(self: &Rc<Self>, calls: Vec<Call>, caller: &Caller) -> Vec<Reply> {
         let spawn = |call| runtime::spawn(Rc::clone(self).call(call, caller.clone(), None));
@@ -181,7 +138,14 @@ impl PrimaryReplica {
         let mut may_be_applied = false;
         while !may_be_applied && now().0 < deadline_us && !self.context.is_closing() {
             let Some(keyspace) = self.keyspace(call.shard.keyspace) else { return dropped() };
+            let map_epoch = self.map_epoch.get();
+            let record_write = || {
+                if !call.is_repeatable {
+                    self.record_write(&caller.order, call.shard, map_epoch);
+                }
+            };
             if let Some(executed) = self.execute_work(&keyspace, call.shard, &call.work) {
+                record_write();
                 drop((keyspace, permit));
                 return match self.reply_when_committed(call.shard, executed) {
                     Execution::Done(reply) => reply,
@@ -201,7 +165,10 @@ impl PrimaryReplica {
                 primary.and_then(|to| self.forward(to, call.shard, &call.work, until_us))
             {
                 match result.await {
-                    Ok(Forwarded::Reply(reply)) => return reply,
+                    Ok(Forwarded::Reply(reply)) => {
+                        record_write();
+                        return reply;
+                    }
                     Ok(Forwarded::Refused) => (),
                     Err(_) => may_be_applied = !call.is_repeatable,
                 }
@@ -225,7 +192,12 @@ impl PrimaryReplica {
         core.is_running(Process::of(primary), now()).then(|| (Process::of(primary), primary.epoch))
     }
 
-    fn start(self: &Rc<Self>, call: Call, entry: Entry, order: &PipelineOrder) -> Execution {
+    pub(super) fn start(
+        self: &Rc<Self>,
+        call: Call,
+        entry: Entry,
+        order: &PipelineOrder,
+    ) -> Execution {
         if let (Entry::Now(_), Some(moved)) = (&entry, self.moved(&call, order)) {
             return Execution::Done(moved);
         }

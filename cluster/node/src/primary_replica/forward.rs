@@ -25,7 +25,7 @@ use super::primary::Work;
 use super::uncommitted::Recipient;
 use crate::command::{self, REPLY_SIZE_MAX};
 use crate::encoding;
-use crate::router::transaction_slot;
+use crate::router::transaction;
 
 /// Maximum number of requests that wait for another node. Further ones wait here.
 const IN_FLIGHT_COUNT_MAX: usize = 65_536;
@@ -208,7 +208,7 @@ fn is_within(keyspace: &Keyspace, shard: ShardId, work: &Work) -> bool {
         Work::Command(owned) => parse(&owned.arguments())
             .is_ok_and(|command| command::keys(&command).map(slots::slot).all(is_within)),
         Work::Transaction { commands, watches } => {
-            transaction_slot(commands, watches).is_ok_and(|slot| slot.is_none_or(is_within))
+            transaction::slots_of(commands, watches).is_ok_and(|it| it.into_iter().all(is_within))
         }
     }
 }

@@ -26,17 +26,40 @@ pub(super) struct Keyspace {
     cache: Rc<LocalCache>,
     /// The hash slots whose keys are yet to be deleted.
     discarded: RefCell<BTreeSet<u16>>,
+    /// By shard.
+    terms: Box<[Cell<Term>]>,
+}
+
+/// What this node has seen of a shard's primaries.
+#[derive(Clone, Copy, Default)]
+struct Term {
+    epoch: u64,
+    last_loss: u64,
 }
 
 impl Keyspace {
     pub(super) fn new(entry: &KeyspaceEntry, cache: Rc<LocalCache>) -> Rc<Keyspace> {
         let (id, shard_count) = (entry.id, entry.shards.len() as u16);
         let (is_sync, discarded) = (Cell::new(entry.acks == Acks::Sync), RefCell::default());
-        Rc::new(Keyspace { id, shard_count, is_sync, cache, discarded })
+        let terms = vec![Cell::default(); entry.shards.len()].into();
+        Rc::new(Keyspace { id, shard_count, is_sync, cache, discarded, terms })
     }
 
     pub(super) fn alter(&self, entry: &KeyspaceEntry) {
+        for (term, new) in self.terms.iter().zip(entry.shards.iter().flat_map(|it| &it.primary)) {
+            let Term { epoch, last_loss } = term.get();
+            let is_kept = new.epoch == epoch || self.is_sync() && new.inherited_epoch == epoch;
+            term.set(Term {
+                epoch: new.epoch,
+                last_loss: if is_kept { last_loss } else { new.epoch },
+            });
+        }
         self.is_sync.set(entry.acks == Acks::Sync);
+    }
+
+    /// Returns the latest epoch whose primary may lack acknowledged writes from before it.
+    pub(super) fn last_loss(&self, shard: u16) -> u64 {
+        self.terms[usize::from(shard)].get().last_loss
     }
 
     pub(super) fn is_sync(&self) -> bool {
@@ -101,11 +124,12 @@ impl Keyspace {
         !discarded.is_empty()
     }
 
-    /// Stores a key that the primary sent. If it does not fit, the old value is deleted.
-    pub(super) fn put(&self, slot: u16, key: &[u8], value: &[u8], expires_at_ms: u64) {
+    /// Stores a key that the primary sent. Without eviction it is kept even beyond the budget,
+    /// because the primary has accepted it. Returns `false` if that failed.
+    pub(super) fn put(&self, slot: u16, key: &[u8], value: &[u8], expires_at_ms: u64) -> bool {
         if self.discarded.borrow_mut().remove(&slot) {
             self.cache.store_mut().clear_slots(slot..slot + 1);
         }
-        self.cache.put(slot, key, value, expires_at_ms);
+        self.cache.put_copy(slot, key, value, expires_at_ms)
     }
 }

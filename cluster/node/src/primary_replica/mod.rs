@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | `driver` | background tasks, peer frames, and the core's effects |
 //! | `dispatch`, `all_keys` | client commands: splitting by shard, pipeline order, retries |
+//! | `transaction`, `wait` | `EXEC` and `WATCH`; `WAIT` |
 //! | `forward` | requests to other primaries, and from other nodes |
 //! | `primary` | executing a request on the primary |
 //! | `uncommitted` | replies that wait for the replicas |
@@ -23,7 +24,7 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{
-    Acks, CatalogCommand, KeyspaceId, Primary, Shard, ShardId,
+    CatalogCommand, KeyspaceId, Primary, Shard, ShardId, VERSION_CACHE,
 };
 use evenkeel_core::placement::slots;
 use evenkeel_core::primary_replica::{Input, Process, Replicator};
@@ -53,7 +54,9 @@ mod messages;
 mod outbox;
 mod primary;
 mod replica;
+mod transaction;
 mod uncommitted;
+mod wait;
 
 /// Serves the `primary-replica` keyspaces.
 pub(crate) struct PrimaryReplica {
@@ -136,22 +139,6 @@ impl PrimaryReplica {
         shard.primary.as_ref().filter(is_running).map(|primary| primary.node)
     }
 
-    /// Returns how many replicas of every shard have each acknowledged write, for `WAIT`.
-    pub(crate) fn replicas_in_sync(&self, id: KeyspaceId) -> usize {
-        self.refresh();
-        let (core, now) = (self.core.borrow(), now());
-        // A primary with a newer map may have acknowledged a write without a replica.
-        let is_current =
-            core.has_lease(now) && self.forwards.borrow().newest_map_epoch() <= core.map().epoch();
-        let entry = core.map().catalog().get(id).filter(|it| is_current && it.acks == Acks::Sync);
-        let count = |shard: &Shard| {
-            let primary = shard.primary.as_ref().filter(|it| core.is_running(Process::of(it), now));
-            let in_sync = primary.iter().flat_map(|primary| &primary.in_sync.voters);
-            in_sync.filter(|node| core.is_heard(**node, now)).count()
-        };
-        entry.and_then(|entry| entry.shards.iter().map(count).min()).unwrap_or(0)
-    }
-
     /// Returns the size of a key's value, 0 if the key is absent, or `None` if this node has no
     /// copy of its shard.
     pub(crate) fn value_size(&self, id: KeyspaceId, key: &[u8]) -> Option<usize> {
@@ -170,6 +157,11 @@ impl PrimaryReplica {
     fn keyspace(&self, id: KeyspaceId) -> Option<Rc<Keyspace>> {
         self.refresh();
         self.keyspaces.borrow().get(&id).cloned()
+    }
+
+    /// Returns whether every member supports `VERSION_CACHE`.
+    fn is_upgraded(&self) -> bool {
+        VERSION_CACHE <= self.placement.map().catalog().version()
     }
 
     /// Marks this node's keys of a shard for deletion.

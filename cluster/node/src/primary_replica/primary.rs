@@ -31,7 +31,8 @@ const BACKLOG_BYTES_MAX: usize = 4 * 1024 * 1024;
 /// What a request asks of one shard.
 #[derive(Debug, Clone)]
 pub(super) enum Work {
-    /// A data command or `WATCH`. A command over all keys covers this shard only.
+    /// A data command, `WATCH`, or `WAIT`, which returns once the shard's writes are committed. A
+    /// command over all keys covers this shard only.
     Command(OwnedCommand),
     Transaction {
         commands: Vec<OwnedCommand>,
@@ -89,6 +90,7 @@ impl PrimaryReplica {
             self.replicate(id, &Entry::Put { key, value, expires_at_ms: 0 });
             self.end_write(id, now);
         }
+        self.record_write(order, id, self.map_epoch.get());
         true
     }
 
@@ -125,6 +127,10 @@ impl PrimaryReplica {
                 let token = |key| salt_token(cache.watch(key), serving.epoch) as i64;
                 let tokens = keys.iter().map(|key| Reply::Integer(token(key)));
                 return Some(Executed::at_once(Reply::Array(tokens.collect())));
+            }
+            Command::Wait { .. } => {
+                let awaits = (serving.committed < serving.written).then_some(serving.written);
+                return Some(Executed { reply: Reply::OK, awaits, is_write });
             }
             Command::FlushDb | Command::FlushAll => {
                 self.discard(id);

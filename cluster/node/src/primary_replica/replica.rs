@@ -114,8 +114,11 @@ impl PrimaryReplica {
         let slot_of = |key| Some(slots::slot(key)).filter(|it| follows(keyspace.shard_of(*it)));
         match entry {
             Entry::Put { key, value, expires_at_ms } => {
-                if let Some(slot) = slot_of(key) {
-                    keyspace.put(slot, key, value, expires_at_ms);
+                if let Some(slot) = slot_of(key)
+                    && !keyspace.put(slot, key, value, expires_at_ms)
+                {
+                    // This copy is incomplete, so it must leave the in-sync set.
+                    self.step(Input::Unexpected(from, keyspace.shard_of(slot)));
                 }
             }
             Entry::Delete { key } => {

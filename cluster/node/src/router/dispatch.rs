@@ -5,7 +5,6 @@
 //! command.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -21,7 +20,7 @@ use self::all_keys::Sweep;
 use crate::api::{Execution, KEYSPACE_DEFAULT};
 use crate::cache::LocalCache;
 use crate::command::scatter::{self, Plan, Split};
-use crate::command::{self, Access, Request, Task, is_capacity_error, is_write, key_slots, scan};
+use crate::command::{self, Access, Request, Task, is_capacity_error, is_write, scan};
 use crate::config::ClusterMode;
 use crate::context::{DEFAULT_ID, NodeContext, Shards};
 use crate::pipeline::{Caller, Entry, Kind, PartIntervals, Permit, PipelineOrder, Slots};
@@ -30,6 +29,7 @@ use crate::replication::{FollowerReads, Groups, Leader};
 use crate::router::group_client::GroupClient;
 use crate::router::group_client::retry::{RetryLoop, timed_out};
 use crate::router::reply_size::ReplySizes;
+use crate::router::transaction;
 use crate::state_machine::{key_scan, no_ordered_index_error};
 use crate::storage::Storage;
 
@@ -128,7 +128,7 @@ impl Router {
     }
 
     /// Starts a transaction, which executes atomically. The reply is an array, or the null array if
-    /// a watched key has changed. All keys must be in one hash slot.
+    /// a watched key has changed. All keys must be in one shard.
     pub(crate) fn transaction(
         self: &Rc<Self>,
         shards: Shards,
@@ -136,23 +136,23 @@ impl Router {
         watches: Vec<(Bytes, u64)>,
         order: &PipelineOrder,
     ) -> Execution {
-        match transaction_slot(&commands, &watches) {
-            Err(rejection) => Execution::Done(rejection),
-            Ok(None) => {
-                // Without keys there is no shard to send the transaction to.
-                let replies = commands.iter().map(|_| Reply::Null).collect();
-                Execution::Done(Reply::Array(replies))
-            }
-            Ok(Some(slot)) => {
-                let task = Task::Transaction { commands, watches };
-                let request = Request::new(shards.group_of(slot), task);
-                let (kind, slots) = match request.needs_session() {
-                    true => (Kind::Write, Slots::One(slot)),
-                    false => (Kind::Read, Slots::None),
-                };
-                self.begin(Job::One(request), kind, slots, leader_only_caller(order))
-            }
+        let slots = match transaction::slots_of(&commands, &watches) {
+            Ok(slots) => slots,
+            Err(rejection) => return Execution::Done(rejection),
+        };
+        let Some(group) = slots.first().map(|slot| shards.group_of(*slot)) else {
+            // Without keys there is no shard to send the transaction to.
+            return Execution::Done(Reply::Array(vec![Reply::Null; commands.len()]));
+        };
+        if slots.iter().any(|slot| shards.group_of(*slot) != group) {
+            return Execution::Done(ErrorKind::CrossSlot.reply(CROSS_SLOT));
         }
+        let request = Request::new(group, Task::Transaction { commands, watches });
+        let (kind, slots) = match request.needs_session() {
+            true => (Kind::Write, Slots::from_iter(slots)),
+            false => (Kind::Read, Slots::None),
+        };
+        self.begin(Job::One(request), kind, slots, leader_only_caller(order))
     }
 
     /// Reads the versions of keys for `WATCH`. Returns one for each key, or the error reply.
@@ -367,7 +367,7 @@ fn had_no_effect(reply: &Reply) -> bool {
 
 /// Rejects arguments above the value size limit before they are copied. The parser has already
 /// checked the key sizes.
-fn check_limits(arguments: &Arguments<'_>) -> Result<(), Reply> {
+pub(super) fn check_limits(arguments: &Arguments<'_>) -> Result<(), Reply> {
     let max = limits::VALUE_SIZE_MAX;
     for argument in arguments.list(1).iter() {
         if max < argument.len() {
@@ -383,30 +383,4 @@ fn check_limits(arguments: &Arguments<'_>) -> Result<(), Reply> {
 /// Returns the reply for a request whose task was cancelled by shutdown.
 fn stopping_error() -> Reply {
     ErrorKind::Stopping.reply("")
-}
-
-/// Returns the hash slot of a transaction's keys, or `None` if it has no keys. Fails if the keys
-/// are in several slots or a command is not allowed in a transaction.
-pub(crate) fn transaction_slot(
-    commands: &[OwnedCommand],
-    watches: &[(Bytes, u64)],
-) -> Result<Option<u16>, Reply> {
-    let mut slots: BTreeSet<u16> = watches.iter().map(|(key, _)| slots::slot(key)).collect();
-    for owned in commands {
-        let arguments = owned.arguments();
-        let command = evenkeel_wire::command::parse(&arguments)
-            .map_err(|error| Reply::error(error.to_string()))?;
-        if key_scan::covers_all_keys(&command) {
-            return Err(Reply::error(
-                "ERR a command over all keys cannot be part of a transaction in a Paxos keyspace",
-            ));
-        }
-        check_limits(&arguments)?;
-        slots.extend(key_slots(&command));
-    }
-    if slots.len() <= 1 {
-        Ok(slots.first().copied())
-    } else {
-        Err(ErrorKind::CrossSlot.reply(CROSS_SLOT))
-    }
 }

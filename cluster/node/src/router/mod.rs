@@ -5,11 +5,12 @@
 //! | `dispatch` | turns a client command into one request for each group, and merges the replies |
 //! | `group_client` | finds a group's leader, assigns request ids, retries until the timeout |
 //! | `keys` | runs `KEYS` as a series of `SCAN` calls |
+//! | `transaction` | finds the shards of a transaction, and splits it |
 //! | `local` | runs a request on this node |
 //! | `forward_server` | serves the requests that other nodes forward to this one |
 //! | `reply_size` | estimates the size of a reply before the command runs |
 
-pub(crate) use self::dispatch::{CROSS_SLOT, Router, transaction_slot};
+pub(crate) use self::dispatch::{CROSS_SLOT, Router};
 pub(crate) use self::forward_server::{ForwardServer, SERVED_COUNT_MAX};
 pub(crate) use self::group_client::GroupClient;
 pub(crate) use self::local::LocalExecutor;
@@ -21,3 +22,4 @@ mod group_client;
 pub(crate) mod keys;
 mod local;
 mod reply_size;
+pub(crate) mod transaction;

@@ -60,8 +60,8 @@ impl Node {
     }
 
     /// Starts a transaction, which applies all of its commands or none. The reply is an array, or
-    /// the null array if a watched key has changed. In a keyspace with shards, all keys must be
-    /// in one hash slot.
+    /// the null array if a watched key has changed. In a Paxos keyspace, all keys must be in one
+    /// shard. In a primary-replica keyspace, that holds for the commands of each shard separately.
     pub fn transaction(
         self: &Rc<Node>,
         keyspace: u8,
@@ -90,9 +90,10 @@ impl Node {
                     self.memory_keyspace(id).execute_transaction_now(&commands, &watches),
                 )
             }
-            Some(Route::PrimaryReplica(id)) => {
-                self.primary_replica.transaction(id, commands, watches, order)
-            }
+            Some(Route::PrimaryReplica(id)) => self
+                .primary_replica
+                .transaction(id, commands, watches, order)
+                .unwrap_or_else(Execution::Done),
             Some(Route::MultiMaster(_)) => Execution::Done(needs_consensus("a transaction")),
             None => Execution::Done(unknown_keyspace(keyspace.into())),
         }
@@ -121,6 +122,19 @@ impl Node {
         };
         let watched = keys.into_iter().zip(versions);
         Ok(watched.map(|(key, version)| Watched { keyspace, key, version }).collect())
+    }
+
+    /// Returns how many replicas have the connection's writes to a primary-replica keyspace, for a
+    /// `WAIT` that asks for `wanted`. Returns `None` if waiting cannot help: a failover may have lost
+    /// such a write, or there is no such keyspace.
+    pub async fn count_replicas(
+        &self,
+        keyspace: u8,
+        wanted: usize,
+        order: &PipelineOrder,
+    ) -> Option<usize> {
+        let Route::PrimaryReplica(id) = self.placement.route(keyspace)? else { return None };
+        self.primary_replica.count_replicas(id, wanted, order).await
     }
 
     /// Estimates an upper bound on the size of a command's reply, in bytes.

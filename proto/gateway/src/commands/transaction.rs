@@ -185,7 +185,7 @@ fn check_allowed(command: &Command<'_>) -> Result<(), String> {
         | Command::FlushDb
         | Command::FlushAll => Err(format!(
             "{NOT_ALLOWED_IN_MULTI}: it accesses every shard, but a transaction is \
-             limited to one hash slot"
+             atomic only within one"
         )),
         Command::Hello(_)
         | Command::Auth { .. }
@@ -264,6 +264,7 @@ fn execute_local<S: Service>(ctx: &mut CommandContext<'_, S>, owned: &OwnedComma
         arguments: &arguments,
     };
     let outcome = match command::parse(&arguments) {
+        Ok(Command::Wait { .. }) => super::wait::current_count(&ctx),
         Ok(command) => super::execute(&mut ctx, &command),
         Err(error) => super::execute_unparsed(&mut ctx, error.to_string()),
     };

@@ -21,8 +21,25 @@ fn replies_keep_pipeline_order_when_the_first_command_is_slow() {
 fn wait_counts_replicas_after_the_earlier_writes_of_its_pipeline() {
     with_gateway(Limits::default(), async |server| {
         let mut client = server.connect().await;
-        client.send(&["WAIT 2 0", "SET slow:a 1", "WAIT 2 0"].map(encode).concat()).await;
+        client.send(&["WAIT 2 0", "SET slow:a 1", "WAIT 2 20"].map(encode).concat()).await;
         client.expect_reply(":2|+OK|:1|").await;
+    });
+}
+
+#[test]
+fn wait_blocks_later_commands_until_its_count_is_reached_or_the_input_ends() {
+    with_gateway(Limits::default(), async |server| {
+        let (mut client, mut other) = (server.connect().await, server.connect().await);
+        let pipeline = ["SET slow:a 1", "WAIT 2 0", "SET b 1", "WAIT 3 0"];
+        client.send(&pipeline.map(encode).concat()).await;
+        client.expect_reply("+OK|").await;
+        other.check("WAIT 2 20", ":1|").await;
+        other.check("GET b", "$-1|").await;
+        server.fake.running_max.set(0); // The second replica is in sync again.
+        client.expect_reply(":2|+OK|").await;
+        client.close_write();
+        client.expect_reply(":2|").await;
+        client.expect_closed().await;
     });
 }
 

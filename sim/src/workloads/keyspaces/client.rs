@@ -12,6 +12,7 @@ use super::{KEY_COUNT_MAX, fail, multi_master, words};
 use crate::checkers::stale_reads::{Key, Sent, StaleReadChecker, WriteId};
 use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
+use crate::workloads::requests::Command;
 
 /// The padding of a value in a small primary-replica keyspace, whose budget then holds about ten values.
 const PADDING_BYTES: usize = 6_000;
@@ -71,9 +72,13 @@ impl Client {
             self.multi_master.send(world, &mut session, keyspace, pipeline).await?;
             return Some(session);
         }
-        let requests = begin_all(world, keyspace, pipeline);
+        let transaction = pipeline.strip_prefix("MULTI;");
+        let requests = begin_all(world, keyspace, transaction.unwrap_or(pipeline));
         let commands: Vec<_> = requests.iter().map(|request| words(&request.text())).collect();
-        let replies = session.exchange(world, &commands).await?;
+        let replies = match transaction {
+            Some(_) => exchange_transaction(world, &mut session, &commands).await?,
+            None => session.exchange(world, &commands).await?,
+        };
         self.record_all(world, &requests, &replies, steps);
         Some(session)
     }
@@ -192,6 +197,19 @@ impl<'a> Request<'a> {
             verb => format!("{verb} {}", names.join(" ")),
         }
     }
+}
+
+/// Returns one reply for each command. An error of `EXEC` counts for all of them.
+async fn exchange_transaction(
+    world: &World,
+    session: &mut Session,
+    commands: &[Command],
+) -> Option<Vec<Reply>> {
+    let all = [&[words("MULTI")], commands, &[words("EXEC")]].concat();
+    Some(match session.exchange(world, &all).await?.pop()? {
+        Reply::Array(replies) => replies,
+        error => vec![error; commands.len()],
+    })
 }
 
 /// Tells the checker that the commands of a pipeline are being sent.

@@ -92,7 +92,7 @@ async fn run_stage(stage: Stage, attempt: u8) -> bool {
             }
         }
     }
-    while probe.ask("WAIT 1 0").await != Reply::Integer(1) {
+    while probe.ask("WAIT 1 100").await != Reply::Integer(1) {
         runtime::sleep(RETRY_PAUSE).await;
     }
     true

@@ -24,10 +24,10 @@ use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::pipeline::{Caller, LogicalTime, Permit, ReadInterval};
 use crate::replication::Attempt;
-use crate::router::dispatch::transaction_slot;
 use crate::router::group_client::GroupClient;
 use crate::router::group_client::client_session::OpeningGuard;
 use crate::router::local::read_validation::ReadSet;
+use crate::router::transaction;
 use crate::transport::ForwardResult;
 
 /// Pause between two attempts.
@@ -355,8 +355,7 @@ impl RetryLoop {
                 *key_slots(&command).first()?
             }
             Task::Transaction { commands, watches } => {
-                let slot = transaction_slot(commands, watches).ok()?;
-                slot?
+                *transaction::slots_of(commands, watches).ok()?.first()?
             }
             Task::Versions(keys) => slots::slot(keys.first()?),
             // These tasks are always forwarded.

@@ -1,0 +1,93 @@
+//! `EXEC` and `WATCH`. A transaction over several shards runs as one transaction in each.
+//!
+//! **Invariant.** A transaction that has watched keys runs in one shard or not at all.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::placement::slots;
+use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::reply::Reply;
+
+use super::PrimaryReplica;
+use super::dispatch::{Call, caller, dropped, merge, permit};
+use super::primary::Work;
+use crate::api::Execution;
+use crate::command::scatter::Plan;
+use crate::pipeline::{Kind, PipelineOrder, Slots};
+use crate::router::{CROSS_SLOT, transaction};
+
+impl PrimaryReplica {
+    /// Starts a transaction. `Err` is the reply if nothing is executed.
+    pub(crate) fn transaction(
+        self: &Rc<Self>,
+        id: KeyspaceId,
+        commands: Vec<OwnedCommand>,
+        watches: Vec<(Bytes, u64)>,
+        order: &PipelineOrder,
+    ) -> Result<Execution, Reply> {
+        let keyspace = self.keyspace(id).ok_or_else(dropped)?;
+        let slots = transaction::slots_of(&commands, &watches)?;
+        let first =
+            *slots.first().ok_or_else(|| Reply::Array(vec![Reply::Null; commands.len()]))?;
+        let refuse = |hint| Err(ErrorKind::CrossSlot.reply(format_args!("{CROSS_SLOT}{hint}")));
+        if 1 < slots.len() && !self.is_upgraded() {
+            return refuse(": run `evenkeel cluster upgrade` to allow that");
+        }
+        let shard = keyspace.shard_of(first);
+        if slots.iter().all(|slot| keyspace.shard_of(*slot) == shard) {
+            let work = Work::Transaction { commands, watches };
+            let call = Call { shard, work, is_repeatable: false, slot: Some(first) };
+            return Ok(self.start(call, order.enter(Kind::Write, Slots::from_iter(slots)), order));
+        } else if self.redirects() {
+            return refuse("");
+        } else if !watches.is_empty() {
+            return refuse(": with WATCH, all keys must be in one shard; give them the same {tag}");
+        }
+        let shard_of = |key: &[u8]| keyspace.shard_of(slots::slot(key)).shard.into();
+        let (parts, layout) = transaction::split(&commands, shard_of)?;
+        let shards: Vec<u32> = parts.keys().copied().collect();
+        let call = |(shard, commands)| {
+            let work = Work::Transaction { commands, watches: Vec::new() };
+            Call { shard: keyspace.shard(shard as u16), work, is_repeatable: false, slot: None }
+        };
+        let (this, calls) = (Rc::clone(self), parts.into_iter().map(call).collect());
+        let (entry, caller) = (order.enter(Kind::Write, Slots::from_iter(slots)), caller(order));
+        Ok(Execution::Pending(Box::pin(async move {
+            let _permit = permit(entry).await;
+            let replies = this.call_all(calls, &caller).await;
+            if replies.iter().any(Reply::is_error) {
+                return merge(&Plan::AllOk, replies, true);
+            }
+            layout.assemble(shards.into_iter().zip(replies), |plan, parts| merge(plan, parts, true))
+        })))
+    }
+
+    /// Returns the token of each key for `WATCH`, or the error reply.
+    pub(crate) async fn watch(
+        self: &Rc<Self>,
+        id: KeyspaceId,
+        keys: &[Bytes],
+        order: &PipelineOrder,
+    ) -> Result<Vec<u64>, Reply> {
+        let mut tokens = Vec::with_capacity(keys.len());
+        for key in keys {
+            let slot = slots::slot(key);
+            let shard = self.keyspace(id).ok_or_else(dropped)?.shard_of(slot);
+            let work = Work::Command(OwnedCommand::of(&[b"WATCH", key]));
+            let call = Call { shard, work, is_repeatable: true, slot: Some(slot) };
+            let caller = caller(order);
+            let permit = permit(order.enter(Kind::Write, Slots::One(slot))).await;
+            match Rc::clone(self).call(call, caller, permit).await {
+                Reply::Array(reply) => match reply[..] {
+                    [Reply::Integer(token)] => tokens.push(token as u64),
+                    _ => return Err(ErrorKind::InvalidPeerReply.reply("an invalid key version")),
+                },
+                error => return Err(error),
+            }
+        }
+        Ok(tokens)
+    }
+}
