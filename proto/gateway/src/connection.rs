@@ -21,10 +21,11 @@ use std::io;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
 use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
-use evenkeel_runtime::{clock, either, timeout, yield_now};
+use evenkeel_runtime::{clock, either, sleep, timeout, yield_now};
 use evenkeel_wire::resp::{Parse, Parser, ProtocolError};
 
 use crate::clients::{Client, CloseReason};
@@ -42,6 +43,9 @@ use crate::stopwatch::Stopwatch;
 
 mod admission;
 mod start;
+
+/// A `WAIT` ends its connection after the input buffer has been full for this long.
+const BLOCKED_INPUT_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// The state shared by the read half and the write half.
 struct Connection<S> {
@@ -220,10 +224,10 @@ impl<S: Service> Connection<S> {
                     self.wait_until(|| self.replies.borrow().pending_count() == 0).await;
                     continue;
                 }
-                Stop::Blocked => {
-                    self.wait_while_blocked(reader, &mut input).await;
-                    continue;
-                }
+                Stop::Blocked => match self.wait_while_blocked(reader, &mut input).await {
+                    true => continue,
+                    false => return,
+                },
                 Stop::NeedsMemory(needed) => {
                     self.wait_for_reply_memory(needed).await;
                     input.is_admitted = true;
@@ -261,8 +265,9 @@ impl<S: Service> Connection<S> {
     }
 
     /// Waits for the reply to a `WAIT`. Keeps reading up to `RETAINED_BUFFER_SIZE` bytes meanwhile,
-    /// so that a disconnect ends the wait.
-    async fn wait_while_blocked(&self, reader: &mut TcpReader, input: &mut ReadState) {
+    /// so that a disconnect ends the wait. Returns false if the later commands must not run.
+    async fn wait_while_blocked(&self, reader: &mut TcpReader, input: &mut ReadState) -> bool {
+        let _blocked = Blocked::new(&self.shared.metrics.connections_blocked);
         let cancel = input.session.cancel_wait.take().unwrap_or_default();
         let read = async {
             while !cancel.get() && input.query.len() < RETAINED_BUFFER_SIZE {
@@ -273,9 +278,13 @@ impl<S: Service> Connection<S> {
                     _ => cancel.set(true),
                 }
             }
+            // With a full buffer, a disconnect would go unnoticed.
+            sleep(BLOCKED_INPUT_TIME_MAX).await;
+            cancel.set(true);
             std::future::pending::<()>().await;
         };
         either(self.wait_until(|| self.replies.borrow().pending_count() == 0), read).await;
+        !cancel.get()
     }
 
     fn count_input(&self, size: usize) {
@@ -551,5 +560,21 @@ impl Contribution {
             total.subtract(counted);
             total.add(size);
         }
+    }
+}
+
+/// Counts a connection as blocked until it is dropped.
+struct Blocked<'a>(&'a Counter);
+
+impl Blocked<'_> {
+    fn new(counter: &Counter) -> Blocked<'_> {
+        counter.add(1);
+        Blocked(counter)
+    }
+}
+
+impl Drop for Blocked<'_> {
+    fn drop(&mut self) {
+        self.0.subtract(1);
     }
 }

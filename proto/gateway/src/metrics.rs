@@ -69,6 +69,8 @@ pub(crate) struct Metrics {
     pub(crate) output_bytes: Counter,
     /// Current number of commands in flight.
     pub(crate) commands_pending: Counter,
+    /// Current number of connections that are blocked in `WAIT`.
+    pub(crate) connections_blocked: Counter,
     /// Current total size of the commands in flight.
     pub(crate) pending_bytes: Counter,
     pub(crate) error_replies: Counter,
@@ -114,6 +116,7 @@ impl Metrics {
             query_bytes: Counter::default(),
             output_bytes: Counter::default(),
             commands_pending: Counter::default(),
+            connections_blocked: Counter::default(),
             pending_bytes: Counter::default(),
             error_replies: Counter::default(),
             errors: RefCell::new(BTreeMap::new()),

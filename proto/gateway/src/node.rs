@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_node::api::{
-    Condition, Execution, Hint, KeyspaceChange, KeyspaceInfo, MemoryUsage, Mode, MultiMasterStatus,
+    Condition, Execution, Hint, KeyspaceChange, KeyspaceInfo, MemoryUsage, MultiMasterStatus,
     NodeStatus, Operation, PipelineOrder, RepairReport, ShardState, SnapshotBegun, SummarySource,
     Topology, VersionedCommand, Watched,
 };
@@ -100,17 +100,9 @@ impl Service for Node {
         Node::count_keys_in_slot(self, keyspace, slot)
     }
 
-    /// An acknowledged write is on a majority: the leader and at least half of the voters, rounded
-    /// down. If no replica lags, all connected replicas are in sync.
     fn replicas_in_sync(&self, keyspace: u8) -> usize {
-        if self.keyspace_mode(keyspace) != Some(Mode::Paxos) {
-            return self.in_sync_replicas(keyspace).unwrap_or(0);
-        }
-        let topology = Node::keyspace_topology(self, keyspace);
-        let voters = topology.shards.iter().map(|shard| shard.voters.len()).min().unwrap_or(0);
-        let connected = topology.members.iter().filter(|member| member.connected).count();
-        let others = connected.saturating_sub(1).min(voters.saturating_sub(1));
-        if Node::status(self).lag_max == 0 { others } else { others.min(voters / 2) }
+        let followers = self.follower_counter(keyspace).map(|count| count());
+        followers.or_else(|| self.in_sync_replicas(keyspace)).unwrap_or(0)
     }
 
     fn topology_generation(&self) -> u64 {

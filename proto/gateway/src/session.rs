@@ -40,7 +40,8 @@ pub(crate) struct Session {
     /// A `FLUSHALL` is in flight. It empties the keyspaces one after another, so later commands
     /// wait for it.
     pub(crate) flushall_pending: bool,
-    /// A `WAIT` has just started, and blocks later commands. Setting the flag makes it reply.
+    /// A `WAIT` has just started, and blocks later commands. Setting the flag makes it reply. It
+    /// clears the flag if it has its result anyway.
     pub(crate) cancel_wait: Option<Rc<Cell<bool>>>,
     /// The connection closes once all earlier commands have been answered.
     pub(crate) closing: bool,

@@ -251,7 +251,7 @@ impl<S: Service> Shared<S> {
         self.count_if_error(record.command, record.keyspace, encoded);
         self.metrics.commands_pending.subtract(1);
         self.metrics.pending_bytes.subtract(record.size as u64);
-        if self.is_slow(duration_us) {
+        if self.is_slow(duration_us) && self.command_names[record.command] != "wait" {
             let mut arguments = vec![Bytes::from(self.command_names[record.command])];
             if record.argument_count > 1 {
                 arguments.push(record.argument.clone());

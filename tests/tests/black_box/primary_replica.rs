@@ -81,6 +81,10 @@ fn failover_keeps_the_data_and_a_restarted_node_is_refilled() {
     let mut client = select(&cluster, 3, "shared");
     wait_until_settled(&mut client);
     write_all(&mut client, "first");
+    create(&cluster, "fast REPLICATION primary-replica ACKS async");
+    let mut fast = select(&cluster, 3, "fast");
+    wait_until_settled(&mut fast);
+    write_all(&mut fast, "unconfirmed");
     cluster.kill_node(1);
     assert_all_keys_have(&mut client, "first");
     write_all(&mut client, "second");
@@ -88,6 +92,9 @@ fn failover_keeps_the_data_and_a_restarted_node_is_refilled() {
 
     let _restarted = restart(&cluster, 1);
     wait_until_settled(&mut client);
+    for _ in 0..2 {
+        assert_eq!(fast.ask("WAIT 1 0"), Reply::Integer(0), "the failover may have lost a write");
+    }
     cluster.kill_node(2);
     assert_all_keys_have(&mut select(&cluster, 1, "shared"), "second");
 }
@@ -172,7 +179,9 @@ fn every_node_answers_commands_over_many_shards() {
     write_all(&mut first, "1");
     assert_eq!(for_all_keys(&mut second, "INCR {}"), vec![Reply::Integer(2); KEY_COUNT]);
     assert!(matches!(second.ask("TTL key:1"), Reply::Integer(400..=500)));
-    wait_until("the writes are replicated", || second.ask("WAIT 1 0") == Reply::Integer(1));
+    wait_until("the writes are replicated", || {
+        second.ask("SET key:1 2") == ok() && second.ask("WAIT 1 0") == Reply::Integer(1)
+    });
     assert_eq!(first.ask("MSET key:1 a key:2 b"), ok());
     assert_eq!(
         second.ask("MGET key:1 x key:2"),
@@ -210,6 +219,10 @@ fn a_transaction_spans_slots_and_in_a_cache_also_shards() {
         assert!(matches!(&reply, Reply::Error(it) if it.starts_with("CROSSSLOT")), "{reply:?}");
     }
     assert_eq!(select(&cluster, 1, "shared").ask("GET b"), bulk("2"));
+    let mut large = vec!["MULTI", "SETRANGE a 999999 x", "SETRANGE b 999999 x"];
+    large.extend(["MGET a b"; 8]);
+    let reply = exec("shared", &large);
+    assert!(matches!(&reply, Reply::Error(it) if it.contains("other shards may have changed")));
     if let Some(python) = python_program("python") {
         output_of(
             Command::new(python).args(["clients/cache_clients.py", &cluster.port.to_string()]),

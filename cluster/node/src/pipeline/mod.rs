@@ -21,16 +21,18 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 
-use evenkeel_core::placement::catalog::{Consistency, ShardId};
+use evenkeel_core::placement::catalog::Consistency;
 use evenkeel_runtime as runtime;
 use tokio::sync::oneshot;
 
 use self::read_order::FinishedReads;
+use self::written_shards::WrittenShards;
 use crate::diagnostics::bugs::{Bug, planted};
 
 pub(crate) use self::read_order::{LogicalTime, ReadInterval};
 
 mod read_order;
+mod written_shards;
 
 /// Per-connection state that keeps pipelined commands in order and records whether replicas may
 /// serve the connection's reads.
@@ -68,7 +70,7 @@ struct State {
     last_remote_reply_time: LogicalTime,
     /// For each group, when a command of this connection last timed out.
     last_timeout_us: BTreeMap<u32, u64>,
-    written_shards: BTreeMap<ShardId, u64>,
+    written_shards: WrittenShards,
 }
 
 /// A command that waits for its permit.
@@ -273,9 +275,7 @@ impl PipelineOrder {
         self.state.borrow_mut().last_timeout_us.insert(group, now_us);
     }
 
-    /// Returns the primary-replica shards with writes of this connection that no `WAIT` has covered,
-    /// each with the map epoch at the first of them.
-    pub(crate) fn written_shards(&self) -> RefMut<'_, BTreeMap<ShardId, u64>> {
+    pub(crate) fn written_shards(&self) -> RefMut<'_, WrittenShards> {
         RefMut::map(self.state.borrow_mut(), |state| &mut state.written_shards)
     }
 

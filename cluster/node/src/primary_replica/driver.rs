@@ -116,7 +116,10 @@ impl PrimaryReplica {
         keyspaces.retain(|id, _| map.catalog().get(*id).is_some());
         for entry in map.catalog().keyspaces().iter().filter(|it| it.mode == Mode::PrimaryReplica) {
             let store = || self.stores.get(entry.id).expect("every in-memory keyspace has a store");
-            keyspaces.entry(entry.id).or_insert_with(|| Keyspace::new(entry, store())).alter(entry);
+            keyspaces
+                .entry(entry.id)
+                .or_insert_with(|| Keyspace::new(entry, store()))
+                .alter(entry, map.epoch());
         }
         drop(keyspaces);
         self.step(Input::Map(&map));

@@ -23,6 +23,8 @@ pub(super) struct Keyspace {
     id: KeyspaceId,
     shard_count: u16,
     is_sync: Cell<bool>,
+    /// The map epoch at which `acks async` last ended, or 0.
+    async_until: Cell<u64>,
     cache: Rc<LocalCache>,
     /// The hash slots whose keys are yet to be deleted.
     discarded: RefCell<BTreeSet<u16>>,
@@ -34,6 +36,7 @@ pub(super) struct Keyspace {
 #[derive(Clone, Copy, Default)]
 struct Term {
     epoch: u64,
+    /// The latest epoch whose primary may lack earlier committed writes.
     last_loss: u64,
 }
 
@@ -42,24 +45,40 @@ impl Keyspace {
         let (id, shard_count) = (entry.id, entry.shards.len() as u16);
         let (is_sync, discarded) = (Cell::new(entry.acks == Acks::Sync), RefCell::default());
         let terms = vec![Cell::default(); entry.shards.len()].into();
-        Rc::new(Keyspace { id, shard_count, is_sync, cache, discarded, terms })
+        Rc::new(Keyspace {
+            id,
+            shard_count,
+            is_sync,
+            async_until: Cell::new(0),
+            cache,
+            discarded,
+            terms,
+        })
     }
 
-    pub(super) fn alter(&self, entry: &KeyspaceEntry) {
+    pub(super) fn alter(&self, entry: &KeyspaceEntry, map_epoch: u64) {
         for (term, new) in self.terms.iter().zip(entry.shards.iter().flat_map(|it| &it.primary)) {
             let Term { epoch, last_loss } = term.get();
-            let is_kept = new.epoch == epoch || self.is_sync() && new.inherited_epoch == epoch;
+            let is_kept = new.epoch == epoch || new.inherited_epoch == epoch;
             term.set(Term {
                 epoch: new.epoch,
                 last_loss: if is_kept { last_loss } else { new.epoch },
             });
         }
-        self.is_sync.set(entry.acks == Acks::Sync);
+        if !self.is_sync.replace(entry.acks == Acks::Sync) {
+            self.async_until.set(map_epoch);
+        }
     }
 
-    /// Returns the latest epoch whose primary may lack acknowledged writes from before it.
-    pub(super) fn last_loss(&self, shard: u16) -> u64 {
-        self.terms[usize::from(shard)].get().last_loss
+    /// Returns whether a write at this map epoch may have been acknowledged before its commit.
+    pub(super) fn may_be_async_at(&self, map_epoch: u64) -> bool {
+        !self.is_sync() || map_epoch < self.async_until.get()
+    }
+
+    /// Returns whether a shard's primary may lack a write that was acknowledged at this map epoch.
+    pub(super) fn may_have_lost(&self, shard: u16, map_epoch: u64) -> bool {
+        let Term { epoch, last_loss } = self.terms[usize::from(shard)].get();
+        map_epoch < if self.may_be_async_at(map_epoch) { epoch } else { last_loss }
     }
 
     pub(super) fn is_sync(&self) -> bool {

@@ -22,22 +22,24 @@ impl PrimaryReplica {
         wanted: usize,
         order: &PipelineOrder,
     ) -> Option<usize> {
-        let mut written = order.written_shards().clone();
-        written.retain(|shard, _| shard.keyspace == id);
-        let mut is_committed = true;
-        if !self.keyspace(id)?.is_sync() {
-            // The primaries of an older release cannot report their progress.
-            let command = self.is_upgraded().then(|| OwnedCommand::of(&[b"WAIT", b"0", b"0"]))?;
-            let calls = written.keys().map(|it| Call::on_all_keys(*it, command.clone())).collect();
-            is_committed = !self.call_all(calls, &caller(order)).await.iter().any(Reply::is_error);
+        let (keyspace, written) = (self.keyspace(id)?, order.written_shards().of(id));
+        let ask = |shard| Call::on_all_keys(shard, OwnedCommand::of(&[b"WAIT", b"0", b"0"]));
+        let asynchronous = written.iter().filter(|(_, epoch)| keyspace.may_be_async_at(*epoch));
+        let calls: Vec<Call> = asynchronous.map(|(shard, _)| ask(*shard)).collect();
+        // The primaries of an older release cannot report their progress.
+        let can_ask = calls.is_empty() || self.is_upgraded();
+        let is_committed =
+            can_ask && !self.call_all(calls, &caller(order)).await.iter().any(Reply::is_error);
+        self.refresh();
+        if !can_ask || written.iter().any(|(it, epoch)| keyspace.may_have_lost(it.shard, *epoch)) {
+            order.written_shards().mark_lost(id);
+            return None;
         }
-        let keyspace = self.keyspace(id)?;
-        let is_kept = written.iter().all(|(id, epoch)| keyspace.last_loss(id.shard) <= *epoch);
         let count = if is_committed { self.replicas_with_committed_writes(id) } else { 0 };
-        if !is_kept || wanted.max(1) <= count {
-            order.written_shards().retain(|shard, _| shard.keyspace != id);
+        if wanted.max(1) <= count {
+            order.written_shards().clear(id);
         }
-        is_kept.then_some(count)
+        Some(count)
     }
 
     /// Returns how many replicas of every shard have each acknowledged write.
@@ -49,7 +51,7 @@ impl PrimaryReplica {
     /// Records a connection's write, which went to the primary in the map with this epoch.
     #[inline]
     pub(super) fn record_write(&self, order: &PipelineOrder, shard: ShardId, map_epoch: u64) {
-        order.written_shards().entry(shard).or_insert(map_epoch);
+        order.written_shards().add(shard, map_epoch);
     }
 
     fn replicas_with_committed_writes(&self, id: KeyspaceId) -> usize {

@@ -1,8 +1,9 @@
 //! Reports the status of this node and the topology of its cluster.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use evenkeel_core::consensus::{Configuration, ReplicaId};
+use evenkeel_core::consensus::{Configuration, Consensus, LogIndex, ReplicaId};
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
@@ -86,6 +87,30 @@ impl Node {
             Route::PrimaryReplica(id) => Some(self.primary_replica.replicas_in_sync(id)),
             _ => None,
         }
+    }
+
+    /// For a Paxos keyspace, returns a function that estimates how many followers have the writes
+    /// that are committed now. A connected follower counts unless this node knows that it lags.
+    pub fn follower_counter(&self, keyspace: u8) -> Option<impl Fn() -> usize> {
+        let Route::Consensus(shards) = self.placement.route(keyspace)? else { return None };
+        let led = move || {
+            let groups = self.groups.iter().filter(|group| group.is_leader());
+            let groups = groups.filter(move |group| shards.groups().any(|it| it == group.number()));
+            groups.map(|group| (group.number(), group.core().status()))
+        };
+        let commits: BTreeMap<u32, LogIndex> = led().map(|(id, it)| (id, it.commit)).collect();
+        Some(move || {
+            let topology = self.keyspace_topology(keyspace);
+            let voters = topology.shards.iter().map(|shard| shard.voters.len()).min().unwrap_or(0);
+            let connected = topology.members.iter().filter(|member| member.connected).count();
+            let lagging = led().map(|(id, status)| {
+                let voting = status.progress.iter().filter(|it| Some(it.0) != status.learner);
+                voting.filter(|(_, matched)| Some(matched) < commits.get(&id)).count()
+            });
+            // A committed write is on a majority.
+            let holders = voters.saturating_sub(lagging.max().unwrap_or(0)).max(voters / 2 + 1);
+            holders.min(connected).saturating_sub(1)
+        })
     }
 
     /// Returns the map's epoch and each group's voters according to the map, indexed by group

@@ -4,7 +4,6 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_node::api::{Mode, PipelineOrder};
 use evenkeel_runtime::{sleep, timeout};
 use evenkeel_wire::reply::Reply;
 
@@ -29,13 +28,20 @@ pub(super) fn execute<S: Service>(
     let is_cancelled = Rc::new(Cell::new(false));
     ctx.session.cancel_wait = Some(Rc::clone(&is_cancelled));
     Outcome::pending(async move {
+        let node = service.node();
+        let followers = node.as_ref().and_then(|node| node.follower_counter(keyspace));
         let (mut count, mut pause) = (0, PAUSE_MIN);
         let wait = async {
             loop {
-                let counted = count_replicas(&service, keyspace, wanted, &order).await;
+                let counted = match (&followers, &node) {
+                    (Some(count), _) => Some(count()),
+                    (None, Some(node)) => node.count_replicas(keyspace, wanted, &order).await,
+                    (None, None) => Some(service.replicas_in_sync(keyspace)),
+                };
                 count = counted.unwrap_or(0);
-                let is_closing = is_cancelled.get() || client.close_reason().is_some();
-                if counted.is_none() || wanted <= count || is_closing {
+                if counted.is_none() || wanted <= count {
+                    return is_cancelled.set(false);
+                } else if is_cancelled.get() || client.close_reason().is_some() {
                     return;
                 }
                 sleep(pause).await;
@@ -53,17 +59,4 @@ pub(super) fn execute<S: Service>(
 /// Returns the reply inside a transaction, where `WAIT` does not block.
 pub(super) fn current_count<S: Service>(ctx: &CommandContext<'_, S>) -> Outcome {
     Outcome::Reply(Reply::Integer(ctx.shared.service.replicas_in_sync(ctx.session.keyspace) as i64))
-}
-
-/// Returns `None` if no replica will ever be counted.
-async fn count_replicas<S: Service>(
-    service: &Rc<S>,
-    keyspace: u8,
-    wanted: usize,
-    order: &PipelineOrder,
-) -> Option<usize> {
-    match service.node().filter(|node| node.keyspace_mode(keyspace) != Some(Mode::Paxos)) {
-        Some(node) => node.count_replicas(keyspace, wanted, order).await,
-        None => Some(service.replicas_in_sync(keyspace)),
-    }
 }

@@ -30,7 +30,7 @@ fn wait_counts_replicas_after_the_earlier_writes_of_its_pipeline() {
 fn wait_blocks_later_commands_until_its_count_is_reached_or_the_input_ends() {
     with_gateway(Limits::default(), async |server| {
         let (mut client, mut other) = (server.connect().await, server.connect().await);
-        let pipeline = ["SET slow:a 1", "WAIT 2 0", "SET b 1", "WAIT 3 0"];
+        let pipeline = ["SET slow:a 1", "WAIT 2 0", "SET b 1", "WAIT 3 0", "SET b 2"];
         client.send(&pipeline.map(encode).concat()).await;
         client.expect_reply("+OK|").await;
         other.check("WAIT 2 20", ":1|").await;
@@ -40,6 +40,7 @@ fn wait_blocks_later_commands_until_its_count_is_reached_or_the_input_ends() {
         client.close_write();
         client.expect_reply(":2|").await;
         client.expect_closed().await;
+        other.check("GET b", "$1|1|").await;
     });
 }
 

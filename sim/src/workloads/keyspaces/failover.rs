@@ -92,6 +92,8 @@ async fn run_stage(stage: Stage, attempt: u8) -> bool {
             }
         }
     }
+    // A new connection, because on this one `WAIT` stays at 0 if a write was lost.
+    let mut probe = Probe::new(world, SHARED);
     while probe.ask("WAIT 1 100").await != Reply::Integer(1) {
         runtime::sleep(RETRY_PAUSE).await;
     }

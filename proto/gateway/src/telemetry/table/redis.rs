@@ -38,7 +38,7 @@ pub(super) const CLIENTS: &[Figure] = &[
         .gauge("evenkeel_connections_limit", "The limit on client connections."),
     field("client_recent_max_input_buffer", Number(|it| it.client_query_max as u64)),
     field("client_recent_max_output_buffer", Number(|it| it.client_output_max as u64)),
-    field("blocked_clients", Constant("0")),
+    field("blocked_clients", Number(|it| it.metrics.connections_blocked.get())),
     field("tracking_clients", Constant("0")),
     field("pending_commands", Number(|it| it.metrics.commands_pending.get()))
         .gauge("evenkeel_requests_in_flight", "Requests that are waiting for their result."),
