@@ -9,13 +9,14 @@
 //! | `leases` | heartbeats, leases, fencing and failure detection |
 //! | `streams` | numbering and acknowledging the batches between two nodes |
 //! | `primary` | the state of a shard on its primary |
+//! | `roles` | adopting a map: which shards a node serves, follows or discards |
 //! | `review` | refills, and the map changes that a node proposes |
 //! | `succession` | which node should be a shard's primary |
 //!
 //! **Invariants.**
 //! - At most one process serves a shard at any time.
 //! - A replica that the map lists as in sync, or may come to list, holds no value that a committed
-//!   write has replaced. It may lack any key.
+//!   write has replaced. It lacks only the keys that it has evicted, unless it has restarted.
 //!
 //! The transport may lose, duplicate and reorder messages. It must not deliver a message of a
 //! process again after it has delivered one of that node's next process.
@@ -33,12 +34,13 @@ pub use self::streams::{Ack, Batch};
 use crate::consensus::{Micros, ReplicaId};
 use crate::paxos::timing::Timing;
 use crate::placement::PlacementMap;
-use crate::placement::catalog::{CatalogCommand, Primary, Shard, ShardId};
+use crate::placement::catalog::{CatalogCommand, Primary, ShardId, VERSION_CACHE};
 
 pub mod bugs;
 mod leases;
 mod primary;
 mod review;
+mod roles;
 mod streams;
 mod succession;
 
@@ -77,7 +79,7 @@ pub enum Input<'a> {
     Ack(ReplicaId, Ack),
     /// The driver has changed a shard and added the entries to the batches of its `followers`.
     Wrote(ShardId),
-    /// The driver has added keys of a refill to the node's batch.
+    /// The driver has added entries that are not writes to the node's batch, such as keys of a refill.
     Copied(ReplicaId),
     /// The driver has added the last key of a refill to the node's batch.
     Refilled(ShardId, ReplicaId),
@@ -145,6 +147,8 @@ pub struct Replicator {
     copies: BTreeMap<ShardId, (Process, u64)>,
     /// The shards in `primaries` that have uncommitted writes.
     uncommitted: BTreeSet<ShardId>,
+    /// The shards in `primaries` whose writes wait for a replica to learn of a handover.
+    inherited: BTreeSet<ShardId>,
     review: Review,
 }
 
@@ -154,7 +158,7 @@ impl Replicator {
         assert!(me.run_id != 0, "0 stands for an unknown process");
         let mut leases = Leases::new(me, timing, now);
         leases.set_map(map, now);
-        Replicator {
+        let mut replicator = Replicator {
             me,
             map: map.clone(),
             streams: Streams::new(me, leases.failure_timeout()),
@@ -162,8 +166,11 @@ impl Replicator {
             primaries: BTreeMap::new(),
             copies: BTreeMap::new(),
             uncommitted: BTreeSet::new(),
+            inherited: BTreeSet::new(),
             review: Review::default(),
-        }
+        };
+        replicator.report_missing_copies();
+        replicator
     }
 
     /// Handles one input at time `now` on this node's monotonic clock, and appends its effects.
@@ -178,6 +185,7 @@ impl Replicator {
                 if self.streams.leads_to_another_process(from, self.leases.run_id_of(from)) {
                     self.close_stream(from, effects);
                 }
+                self.resume_followers(now);
             }
             Input::Batch(from, batch) => {
                 self.streams.on_batch(from, batch, self.map.epoch(), effects);
@@ -186,6 +194,11 @@ impl Replicator {
                 if self.primary_of(id).is_some_and(|it| from.is(it) && it.epoch == epoch) {
                     self.copies.insert(id, (from, epoch));
                     effects.push(Effect::Discard(id));
+                    // A primary of an older release refills a replica that is still listed.
+                    if self.leases.lacks_copies(self.me.node) {
+                        let is_lacking = !self.primaries_of_missing_copies().is_empty();
+                        self.leases.set_lacks_copies(is_lacking);
+                    }
                 }
             }
             Input::Unexpected(from, id) => {
@@ -270,6 +283,16 @@ impl Replicator {
         self.leases.is_heard(node, now)
     }
 
+    /// Returns whether a node reports that it lacks a copy for which its map lists it as in sync.
+    pub fn lacks_copies(&self, node: ReplicaId) -> bool {
+        self.leases.lacks_copies(node)
+    }
+
+    /// Returns a process that is in contact with both this node and another, if those two are not.
+    pub fn relay_to(&self, node: ReplicaId, now: Micros) -> Option<Process> {
+        self.leases.relay_to(node, now).filter(|_| self.is_upgraded())
+    }
+
     /// Returns whether this node has a lease, and so is in contact with a majority.
     pub fn has_lease(&self, now: Micros) -> bool {
         self.leases.holds(now)
@@ -289,9 +312,15 @@ impl Replicator {
             let is_in_sync = |primary: &Primary| primary.in_sync.contains(self.me.node);
             self.primary_of(*id).is_some_and(is_in_sync) && is_up(source.node)
         };
-        let has_successor = |shard: &PrimaryShard| shard.followers().any(is_up);
+        let has_substitute =
+            self.is_upgraded() && self.map.nodes().iter().any(|node| is_up(node.replica));
+        let has_successor = |shard: &PrimaryShard| has_substitute || shard.followers().any(is_up);
         self.leases.holds(now)
             && (self.primaries.values().any(has_successor) || self.copies.iter().any(is_awaited))
+    }
+
+    fn is_upgraded(&self) -> bool {
+        VERSION_CACHE <= self.map.catalog().version()
     }
 
     fn on_tick(&mut self, now: Micros, effects: &mut Vec<Effect>) {
@@ -299,55 +328,10 @@ impl Replicator {
         for node in self.streams.failed(now, |node| self.leases.is_suspect(node, now)) {
             self.close_stream(node, effects);
         }
-        self.streams.probe();
+        self.resume_followers(now);
+        self.streams.probe(|node| self.leases.lacks_copies(node));
         self.review(now, effects);
         self.streams.flush(now, effects);
-    }
-
-    fn on_map(&mut self, map: &PlacementMap, now: Micros, effects: &mut Vec<Effect>) {
-        if map.epoch() <= self.map.epoch() {
-            return;
-        }
-        self.map = map.clone();
-        let me = self.me;
-        self.primaries.retain(|id, shard| {
-            let primary = map.catalog().shard(*id).and_then(|shard| shard.primary.as_ref());
-            let stays = primary.is_some_and(|it| me.is(it) && it.epoch == shard.serving().epoch);
-            if !stays {
-                effects.extend([Effect::Deposed(*id), Effect::Discard(*id)]);
-            }
-            stays
-        });
-        for (id, _, shard) in map.catalog().shards() {
-            self.adopt_shard(id, shard, effects);
-        }
-        self.copies.retain(|id, _| map.catalog().shard(*id).is_some());
-        self.streams.on_map(map.epoch(), now);
-        self.commit(effects);
-        // Last, because the heartbeat promises that this node has stopped serving the lost shards.
-        self.leases.set_map(map, now);
-        self.leases.announce(now, effects);
-        self.review.request();
-    }
-
-    /// Takes the role that the map gives this node in a shard.
-    fn adopt_shard(&mut self, id: ShardId, shard: &Shard, effects: &mut Vec<Effect>) {
-        let Some(primary) = &shard.primary else { return };
-        let is_primary = self.me.is(primary);
-        if let Some((_, epoch)) = self.copies.get(&id).copied() {
-            let is_replica =
-                shard.replicas.contains(self.me.node) || primary.in_sync.contains(self.me.node);
-            if epoch != primary.epoch || !is_replica {
-                self.copies.remove(&id);
-                if !(is_primary && epoch == primary.inherited_epoch) {
-                    effects.push(Effect::Discard(id));
-                }
-            }
-        }
-        if is_primary {
-            let state = self.primaries.entry(id).or_insert(PrimaryShard::new(primary.epoch));
-            state.set_followers(self.me.node, &shard.replicas, &primary.in_sync);
-        }
     }
 
     fn on_ack(&mut self, from: ReplicaId, ack: Ack, now: Micros, effects: &mut Vec<Effect>) {

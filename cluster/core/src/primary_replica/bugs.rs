@@ -15,12 +15,18 @@ pub enum Bug {
     OutOfSyncReplicaPromoted,
     /// A replica applies and acknowledges a batch although an earlier one is missing.
     GapUnnoticed,
+    /// A primary that has handed over a shard deletes its keys, but stays in the in-sync set.
+    HandoverClearsCopy,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: &'static [Bug] =
-        &[Bug::OldPrimaryAnswers, Bug::OutOfSyncReplicaPromoted, Bug::GapUnnoticed];
+    pub const ALL: &'static [Bug] = &[
+        Bug::OldPrimaryAnswers,
+        Bug::OutOfSyncReplicaPromoted,
+        Bug::GapUnnoticed,
+        Bug::HandoverClearsCopy,
+    ];
 
     /// Returns the name used on command lines and in reports.
     pub fn name(self) -> &'static str {
@@ -28,6 +34,7 @@ impl Bug {
             Bug::OldPrimaryAnswers => "old-primary-answers",
             Bug::OutOfSyncReplicaPromoted => "out-of-sync-replica-promoted",
             Bug::GapUnnoticed => "gap-unnoticed",
+            Bug::HandoverClearsCopy => "handover-clears-copy",
         }
     }
 

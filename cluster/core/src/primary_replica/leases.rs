@@ -35,7 +35,8 @@ pub struct Heartbeat {
     pub has_lease: bool,
     /// The sender is shutting down.
     pub is_stopping: bool,
-    /// The members that the sender suspects to have failed.
+    /// The members that the sender suspects to have failed. It includes itself while it lacks a
+    /// copy for which its map lists it as in sync.
     pub suspects: Vec<ReplicaId>,
     /// The `Catalog::flush_count` for which the sender has cleared its local keyspaces.
     pub flush_count: u64,
@@ -59,6 +60,8 @@ pub(super) struct Status {
     /// A majority suspects it, or it is not a member.
     pub(super) has_failed: bool,
     pub(super) is_stopping: bool,
+    /// See `Leases::lacks_copies`.
+    pub(super) lacks_copies: bool,
     /// It has a lease, grants this node one, and is not stopping.
     pub(super) is_available: bool,
 }
@@ -156,6 +159,11 @@ impl Leases {
         self.announce(now, effects);
     }
 
+    pub(super) fn set_lacks_copies(&mut self, lacks_copies: bool) {
+        self.own.suspects.retain(|node| *node != self.me.node);
+        self.own.suspects.extend(lacks_copies.then_some(self.me.node));
+    }
+
     pub(super) fn on_tick(&mut self, now: Micros, effects: &mut Vec<Effect>) {
         self.ticks += 1;
         if self.ticks.is_multiple_of(TICKS_PER_HEARTBEAT) {
@@ -214,7 +222,9 @@ impl Leases {
         self.fenced_epoch = self.fenced_epoch.max(fenced_epoch);
         self.lease_until = Micros(self.of_majority(u64::MAX, |peer| peer.lease_until.0));
         self.own.has_lease = self.holds(now);
+        let lacks_copies = self.lacks_copies(self.me.node);
         self.own.suspects = self.others().filter(|node| self.is_suspect(*node, now)).collect();
+        self.set_lacks_copies(lacks_copies);
         if self.own == self.announced {
             return false;
         }
@@ -238,6 +248,25 @@ impl Leases {
         node != self.me.node && self.peers.get(&node).is_none_or(is_silent)
     }
 
+    /// Returns whether a node lacks a copy for which its map lists it as in sync.
+    pub(super) fn lacks_copies(&self, node: ReplicaId) -> bool {
+        self.suspects(node, node)
+    }
+
+    pub(super) fn is_stopping(&self, node: ReplicaId) -> bool {
+        self.latest(node).is_some_and(|latest| latest.is_stopping)
+    }
+
+    pub(super) fn relay_to(&self, node: ReplicaId, now: Micros) -> Option<Process> {
+        if !self.suspects(self.me.node, node) && !self.suspects(node, self.me.node) {
+            return None;
+        }
+        let can_relay = |other: &ReplicaId| {
+            *other != node && !self.suspects(*other, node) && self.status(*other, now).is_available
+        };
+        self.others().find(can_relay).map(|node| Process { node, run_id: self.run_id_of(node) })
+    }
+
     pub(super) fn status(&self, node: ReplicaId, now: Micros) -> Status {
         let Some(latest) = self.latest(node).filter(|_| self.members.contains(&node)) else {
             return Status { has_failed: true, ..Status::default() };
@@ -252,6 +281,7 @@ impl Leases {
             map_epoch: latest.map_epoch,
             has_failed: self.is_suspect(node, now) && self.of_majority(1, suspects) == 1,
             is_stopping: latest.is_stopping,
+            lacks_copies: self.lacks_copies(node),
             is_available: is_reachable && latest.has_lease && !latest.is_stopping,
         }
     }
@@ -270,6 +300,10 @@ impl Leases {
         if !self.holds(now) {
             self.peers.values_mut().for_each(|peer| peer.healthy_at = now);
         }
+    }
+
+    fn suspects(&self, node: ReplicaId, other: ReplicaId) -> bool {
+        self.latest(node).is_some_and(|latest| latest.suspects.contains(&other))
     }
 
     fn latest(&self, node: ReplicaId) -> Option<&Heartbeat> {

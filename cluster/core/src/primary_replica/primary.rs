@@ -9,11 +9,26 @@ use alloc::vec::Vec;
 use super::streams::Streams;
 use super::{Round, Serving};
 use crate::consensus::{Configuration, ReplicaId};
+use crate::placement::catalog::Primary;
 
 #[derive(Debug)]
 pub(super) struct PrimaryShard {
-    serving: Serving,
+    epoch: u64,
+    /// See `Serving`.
+    written: Round,
+    committed: Round,
+    handover: Handover,
     followers: Vec<Follower>,
+}
+
+/// Writes pause during a handover, so that all copies that it lists have the same writes.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Handover {
+    None,
+    /// The last writes are being committed.
+    Planned,
+    /// Only a newer map shows what became of the proposal.
+    Proposed,
 }
 
 /// Another node that holds a copy or should hold one.
@@ -21,8 +36,8 @@ pub(super) struct PrimaryShard {
 pub(super) struct Follower {
     pub(super) node: ReplicaId,
     pub(super) progress: Progress,
-    /// The round in which the current refill cleared the node's copy.
-    cleared_in: Round,
+    /// The first round whose acknowledgement counts for this shard.
+    first_round: Round,
     /// The map lists the node as in sync.
     pub(super) is_listed: bool,
     /// A proposal for the current map lists it. Only a newer map shows what became of that.
@@ -33,6 +48,9 @@ pub(super) struct Follower {
 pub(super) enum Progress {
     /// The node receives nothing.
     Idle,
+    /// The node has every write of the previous primary, and may not know this one yet. Writes
+    /// pause, because it would skip them.
+    Inherited,
     /// The node receives the writes, and the keys are being copied.
     Refilling,
     /// The last key was sent in this round.
@@ -44,23 +62,42 @@ pub(super) enum Progress {
 }
 
 impl PrimaryShard {
-    pub(super) fn new(epoch: u64) -> PrimaryShard {
-        let serving =
-            Serving { epoch, written: 0, committed: 0, has_followers: false, accepts_writes: true };
-        PrimaryShard { serving, followers: Vec::new() }
+    pub(super) fn new(primary: &Primary) -> PrimaryShard {
+        let inherited = |node: &ReplicaId| Follower::new(*node, Progress::Inherited);
+        let followers = primary.in_sync.voters.iter().map(inherited).collect();
+        let (epoch, handover) = (primary.epoch, Handover::None);
+        PrimaryShard { epoch, written: 0, committed: 0, handover, followers }
     }
 
     #[inline]
     pub(super) fn serving(&self) -> Serving {
-        self.serving
+        Serving {
+            epoch: self.epoch,
+            written: self.written,
+            committed: self.committed,
+            has_followers: !self.followers.is_empty(),
+            accepts_writes: self.handover == Handover::None && !self.has_inherited_followers(),
+        }
     }
 
-    pub(super) fn set_accepts_writes(&mut self, accepts_writes: bool) {
-        self.serving.accepts_writes = accepts_writes;
+    #[inline]
+    pub(super) fn has_inherited_followers(&self) -> bool {
+        self.followers.iter().any(|follower| follower.progress == Progress::Inherited)
+    }
+
+    pub(super) fn handover(&self) -> Handover {
+        self.handover
+    }
+
+    /// Has no effect while a proposal is undecided.
+    pub(super) fn set_handover(&mut self, handover: Handover) {
+        if self.handover != Handover::Proposed {
+            self.handover = handover;
+        }
     }
 
     pub(super) fn is_committed(&self) -> bool {
-        self.serving.committed == self.serving.written
+        self.committed == self.written
     }
 
     pub(super) fn followers(&self) -> impl Iterator<Item = ReplicaId> {
@@ -74,40 +111,32 @@ impl PrimaryShard {
     /// Returns the nodes that receive the shard's writes.
     #[inline]
     pub(super) fn streaming(&self) -> impl Iterator<Item = ReplicaId> {
-        self.followers.iter().filter(|it| it.progress != Progress::Idle).map(|it| it.node)
+        self.followers.iter().filter(|it| it.is_streaming()).map(|it| it.node)
     }
 
-    /// Adopts the shard's placement in a newer map.
-    pub(super) fn set_followers(
-        &mut self,
-        me: ReplicaId,
-        replicas: &Configuration,
-        in_sync: &Configuration,
-    ) {
-        self.followers.retain(|it| replicas.contains(it.node) || in_sync.contains(it.node));
-        for &node in replicas.voters.iter().chain(&in_sync.voters) {
-            if node != me && !self.followers().any(|known| known == node) {
-                let progress = Progress::Idle;
-                let (is_listed, is_proposed) = (false, false);
-                self.followers.push(Follower {
-                    node,
-                    progress,
-                    cleared_in: 0,
-                    is_listed,
-                    is_proposed,
-                });
-            }
+    /// Adds a node, unless it is a follower already.
+    pub(super) fn add_follower(&mut self, node: ReplicaId) {
+        if !self.followers().any(|known| known == node) {
+            self.followers.push(Follower::new(node, Progress::Idle));
         }
+    }
+
+    pub(super) fn retain_followers(&mut self, is_kept: impl Fn(ReplicaId) -> bool) {
+        self.followers.retain(|follower| is_kept(follower.node));
+    }
+
+    /// Adopts the in-sync set of a newer map, which decides all proposals.
+    pub(super) fn set_listed(&mut self, in_sync: &Configuration) {
         for follower in &mut self.followers {
             (follower.is_listed, follower.is_proposed) = (in_sync.contains(follower.node), false);
         }
-        self.serving.has_followers = !self.followers.is_empty();
+        self.handover = Handover::None;
     }
 
     /// Records a write. Returns whether it is the first of its round.
     #[inline]
     pub(super) fn on_wrote(&mut self, round: Round) -> bool {
-        core::mem::replace(&mut self.serving.written, round) != round
+        core::mem::replace(&mut self.written, round) != round
     }
 
     pub(super) fn on_refilled(&mut self, node: ReplicaId, round: Round) {
@@ -119,7 +148,8 @@ impl PrimaryShard {
     }
 
     pub(super) fn on_stream_closed(&mut self, node: ReplicaId) {
-        for follower in self.followers.iter_mut().filter(|follower| follower.node == node) {
+        for follower in self.followers.iter_mut().filter(|it| it.node == node && it.is_streaming())
+        {
             follower.progress = Progress::Idle;
         }
     }
@@ -127,17 +157,26 @@ impl PrimaryShard {
     /// Advances the committed round, and returns it if it has changed.
     pub(super) fn commit(&mut self, streams: &Streams) -> Option<Round> {
         let awaited = self.followers.iter().filter(|follower| follower.is_awaited());
-        let round = awaited.map(|it| it.applied(streams)).fold(self.serving.written, Round::min);
-        (self.serving.committed < round).then(|| {
-            self.serving.committed = round;
+        let round = awaited.map(|it| it.applied(streams)).fold(self.written, Round::min);
+        (self.committed < round).then(|| {
+            self.committed = round;
             round
         })
     }
 }
 
 impl Follower {
+    fn new(node: ReplicaId, progress: Progress) -> Follower {
+        Follower { node, progress, first_round: 0, is_listed: false, is_proposed: false }
+    }
+
+    /// Starts to send writes to an inherited copy.
+    pub(super) fn resume(&mut self, round: Round) {
+        (self.progress, self.first_round) = (Progress::Refilled(round), round);
+    }
+
     pub(super) fn start_refill(&mut self, round: Round) {
-        (self.progress, self.cleared_in) = (Progress::Refilling, round);
+        (self.progress, self.first_round) = (Progress::Refilling, round);
     }
 
     /// Updates `progress` from the node's acknowledgements. `written` is the shard's latest write.
@@ -154,11 +193,15 @@ impl Follower {
     /// Returns the round up to which the node holds no value that a write has replaced.
     fn applied(&self, streams: &Streams) -> Round {
         let acknowledged = streams.acknowledged(self.node);
-        let is_cleared = self.progress != Progress::Idle && self.cleared_in <= acknowledged;
-        if is_cleared { acknowledged } else { 0 }
+        if self.is_streaming() && self.first_round <= acknowledged { acknowledged } else { 0 }
     }
 
-    fn is_awaited(&self) -> bool {
+    #[inline]
+    fn is_streaming(&self) -> bool {
+        !matches!(self.progress, Progress::Idle | Progress::Inherited)
+    }
+
+    pub(super) fn is_awaited(&self) -> bool {
         self.is_listed
             || self.is_proposed
             || matches!(self.progress, Progress::Joining(_) | Progress::InSync)

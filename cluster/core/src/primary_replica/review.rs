@@ -7,7 +7,7 @@
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use super::primary::{Follower, Progress};
+use super::primary::{Follower, Handover, Progress};
 use super::succession::Members;
 use super::{Effect, Process, Replicator};
 use crate::consensus::{Configuration, Micros, ReplicaId};
@@ -53,12 +53,13 @@ impl Replicator {
             return;
         }
         self.review.members = members;
+        self.add_substitutes();
         let refilling = self.advance_followers(effects);
         self.review.is_settled = false;
         if self.review.is_proposing || self.map.epoch() < self.review.next_epoch {
             return;
         }
-        self.primaries.values_mut().for_each(|shard| shard.set_accepts_writes(true));
+        self.primaries.values_mut().for_each(|shard| shard.set_handover(Handover::None));
         if now < self.review.next_at {
             return;
         }
@@ -75,6 +76,22 @@ impl Replicator {
         }
     }
 
+    /// On a stopping node, gives each shard without an available replica another node to move to.
+    fn add_substitutes(&mut self) {
+        if !self.leases.is_stopping(self.me.node) || !self.is_upgraded() {
+            return;
+        }
+        let members = &self.review.members;
+        let is_available = |node: ReplicaId| members.status(node).is_available;
+        for (id, shard) in &mut self.primaries {
+            if !shard.followers().any(is_available)
+                && let Some(node) = members.in_turn(*id).find(|node| is_available(*node))
+            {
+                shard.add_follower(node);
+            }
+        }
+    }
+
     /// Starts the refills that are possible. Returns the nodes that have an unfinished one.
     fn advance_followers(&mut self, effects: &mut Vec<Effect>) -> BTreeSet<ReplicaId> {
         let mut refilling = BTreeSet::new();
@@ -84,7 +101,8 @@ impl Replicator {
                 let (node, status) = (follower.node, self.review.members.status(follower.node));
                 // The node accepts a refill only if its own map names this primary.
                 let is_ready = status.is_available && self.map.epoch() <= status.map_epoch;
-                if follower.progress == Progress::Idle && is_ready {
+                // A refill clears the copy, so a failover must not be able to choose the node.
+                if follower.progress == Progress::Idle && is_ready && !follower.is_awaited() {
                     self.streams.open(Process { node, run_id: status.run_id });
                     follower.start_refill(self.streams.round());
                     effects.push(Effect::Refill(*id, node, serving.epoch));
@@ -102,6 +120,7 @@ impl Replicator {
     /// primaries once these have every write, which matters with `acks async`.
     fn plan_handovers(&mut self) -> Vec<(ShardId, Primary)> {
         let (mut changes, members) = (Vec::new(), &self.review.members);
+        let keeps_copies = self.is_upgraded();
         for (id, state) in &mut self.primaries {
             let Some(shard) = self.map.catalog().shard(*id) else { continue };
             let Some(old) = &shard.primary else { continue };
@@ -111,16 +130,33 @@ impl Replicator {
                 followers.iter().any(|follower| follower.node == node && is_ready(follower))
             };
             if let Some(node) = members.handover(*id, &shard.replicas, old, is_in_sync) {
-                state.set_accepts_writes(false);
+                let is_kept = |it: &ReplicaId| {
+                    keeps_copies && *it != node && !members.status(*it).is_stopping
+                };
+                let replicas =
+                    followers.iter().filter(|it| it.is_listed && it.progress != Progress::Idle);
+                let holders = replicas.map(|follower| follower.node).chain([old.node]);
+                let mut voters: Vec<ReplicaId> = holders.filter(is_kept).collect();
+                voters.sort_unstable();
+                state.set_handover(Handover::Planned);
                 self.review.awaits_acks |= !state.is_committed();
-                changes.push((*id, members.appoint(node, old)));
+                changes.push((
+                    *id,
+                    Primary { in_sync: Configuration { voters }, ..members.appoint(node, old) },
+                ));
             }
         }
-        if self.review.awaits_acks { Vec::new() } else { changes }
+        if self.review.awaits_acks {
+            return Vec::new();
+        }
+        let planned = self.primaries.values_mut().filter(|it| it.handover() == Handover::Planned);
+        planned.for_each(|state| state.set_handover(Handover::Proposed));
+        changes
     }
 
     /// Removes the replicas that are no longer in sync at once. Adds a node to its shards when all
-    /// of its refills are complete, so that one change of the map suffices.
+    /// of its refills are complete, so that one change of the map suffices. A node that is no longer
+    /// in `replicas` stays until its replacements are in sync or have failed.
     fn plan_in_sync_sets(
         &mut self,
         handed_over: &BTreeSet<ShardId>,
@@ -130,15 +166,25 @@ impl Replicator {
         for (id, state) in self.primaries.iter_mut().filter(|(id, _)| !handed_over.contains(id)) {
             let Some(shard) = self.map.catalog().shard(*id) else { continue };
             let Some(old) = &shard.primary else { continue };
-            let (mut voters, mut has_changed) = (Vec::new(), false);
+            let status = |node| self.review.members.status(node);
+            let has_copy = |it: &Follower| match it.is_listed {
+                true => it.progress != Progress::Idle,
+                false => it.progress == Progress::InSync && !refilling.contains(&it.node),
+            };
+            let is_missing = |it: &Follower| {
+                shard.replicas.contains(it.node) && !has_copy(it) && !status(it.node).has_failed
+            };
+            let keeps_all =
+                status(old.node).is_stopping || state.followers_mut().iter().any(is_missing);
+            // Any change of the map ends the pause of an abandoned handover.
+            let (mut voters, mut has_changed) =
+                (Vec::new(), state.handover() == Handover::Proposed);
             for follower in state.followers_mut() {
                 let node = follower.node;
-                if self.review.members.status(node).is_stopping {
+                if status(node).is_stopping {
                     follower.progress = Progress::Idle;
                 }
-                let is_wanted = follower.progress == Progress::InSync
-                    && shard.replicas.contains(node)
-                    && (follower.is_listed || !refilling.contains(&node));
+                let is_wanted = has_copy(follower) && (keeps_all || shard.replicas.contains(node));
                 // Writes wait for a node of an undecided proposal until the map changes.
                 has_changed |= is_wanted != follower.is_listed || follower.is_proposed;
                 follower.is_proposed |= is_wanted && !follower.is_listed;

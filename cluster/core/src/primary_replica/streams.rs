@@ -122,10 +122,12 @@ impl Streams {
         }
     }
 
-    /// Adds a batch to each stream that waits for an acknowledgement. Its reply replaces a lost
-    /// acknowledgement or reveals a lost batch.
-    pub(super) fn probe(&mut self) {
-        self.outbound.values_mut().for_each(|stream| stream.is_pending |= stream.is_waiting());
+    /// Adds a batch to each stream that waits for an acknowledgement, or whose node has a gap to
+    /// report. Its reply replaces a lost acknowledgement or reveals the gap.
+    pub(super) fn probe(&mut self, may_have_gap: impl Fn(ReplicaId) -> bool) {
+        for (node, stream) in &mut self.outbound {
+            stream.is_pending |= stream.is_waiting() || may_have_gap(*node);
+        }
     }
 
     pub(super) fn flush(&mut self, now: Micros, effects: &mut Vec<Effect>) {

@@ -45,7 +45,8 @@ impl Members {
         if !status.has_failed && !has_restarted {
             return None;
         }
-        let is_preferred: [&dyn Fn(ReplicaId) -> bool; 4] = [
+        let is_preferred: [&dyn Fn(ReplicaId) -> bool; 5] = [
+            &|node| old.in_sync.contains(node) && !self.status(node).lacks_copies,
             &|node| old.in_sync.contains(node),
             &|node| node == old.node && replicas.contains(node),
             &|node| replicas.contains(node),
@@ -76,7 +77,9 @@ impl Members {
     ) -> Option<ReplicaId> {
         let mut candidates = self.in_turn(id).filter(|node| replicas.contains(*node));
         let is_ready = |node: &ReplicaId| is_in_sync(*node) && self.status(*node).is_available;
-        if self.status(old.node).is_stopping || !replicas.contains(old.node) {
+        if self.status(old.node).is_stopping {
+            candidates.chain(self.in_turn(id)).find(is_ready)
+        } else if !replicas.contains(old.node) {
             candidates.find(is_ready)
         } else {
             candidates.next().filter(is_ready)
@@ -97,7 +100,7 @@ impl Members {
 
     /// Returns the members in a shard's order of preference. It starts with the node that a new
     /// keyspace has as the shard's primary, which spreads the primaries evenly.
-    fn in_turn(&self, id: ShardId) -> impl Iterator<Item = ReplicaId> {
+    pub(super) fn in_turn(&self, id: ShardId) -> impl Iterator<Item = ReplicaId> {
         let count = self.by_name.len();
         let turn = (usize::from(id.keyspace.0) + usize::from(id.shard)) % count;
         self.by_name.iter().copied().cycle().skip(turn).take(count)

@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::paxos::timing::Timing;
-use evenkeel_core::placement::catalog::{CatalogCommand, KeyspaceId, ShardId};
+use evenkeel_core::placement::catalog::{
+    CatalogCommand, Change, KeyspaceId, ShardId, VERSION_CACHE,
+};
 use evenkeel_core::placement::{NodeInfo, PlacementMap};
 use evenkeel_core::primary_replica::{Ack, Batch, Effect, Heartbeat, Input, Process, Replicator};
 
@@ -61,6 +63,21 @@ fn shard(number: u64) -> ShardId {
 
 impl Model {
     fn new(seed: u64, node_count: u64) -> Model {
+        let mut model = Model::at_version_2(seed, node_count);
+        model.change(Change::RaiseVersion(VERSION_CACHE));
+        model
+    }
+
+    fn change(&mut self, change: Change) {
+        self.map.apply_to_catalog(&CatalogCommand { at_epoch: self.map.epoch(), change }).unwrap();
+    }
+
+    fn isolate(&mut self, node: usize) {
+        let others = (0..self.nodes.len()).filter(|it| *it != node);
+        self.blocked.extend(others.flat_map(|it| [(node, it), (it, node)]));
+    }
+
+    fn at_version_2(seed: u64, node_count: u64) -> Model {
         let address = "127.0.0.1:1".parse().unwrap();
         let info = |id| NodeInfo {
             replica: ReplicaId(id),
@@ -219,11 +236,10 @@ impl Model {
     fn inject_fault(&mut self) {
         let count = self.nodes.len();
         let [node, other] = [0; 2].map(|_| self.below(count as u64) as usize);
-        let others = (0..count).filter(|it| *it != node);
         match self.below(8) {
             0 => self.restart(node),
             1 => self.paused = Some(node),
-            2 => self.blocked.extend(others.flat_map(|it| [(node, it), (it, node)])),
+            2 => self.isolate(node),
             3 if node != other => _ = self.blocked.insert((node, other)),
             _ => (self.blocked, self.paused) = (BTreeSet::new(), None),
         }
@@ -321,7 +337,8 @@ fn no_fault_makes_a_primary_serve_a_replaced_value() {
     let chosen = std::env::var("SEED").ok().map(|seed| seed.parse::<u64>().unwrap());
     for seed in chosen.map_or(0..60, |seed| seed..seed + 1) {
         println!("replay with: SEED={seed} cargo test -p evenkeel-core primary_replica");
-        let mut model = Model::new(seed, 3 + seed % 2 * 2);
+        let new = if seed % 3 == 0 { Model::at_version_2 } else { Model::new };
+        let mut model = new(seed, 3 + seed % 2 * 2);
         model.has_faults = true;
         model.run(20 * STEPS_PER_SECOND);
         (model.has_faults, model.blocked, model.paused) = (false, BTreeSet::new(), None);
@@ -371,4 +388,46 @@ fn a_stopping_node_hands_over_its_shards_before_its_lease_would_end() {
     assert!(!model.nodes[0].core.is_needed(model.now(0)));
     assert!((0..32).all(|number| model.server(shard(number)).is_some_and(|index| index != 0)));
     model.assert_all_values_are_served();
+}
+
+#[test]
+fn a_crash_at_any_step_of_a_handover_loses_nothing() {
+    for (victim, delay) in (0..3).flat_map(|victim| (0..25).map(move |delay| (victim, delay))) {
+        let mut model = Model::new(1, 3);
+        model.run(2 * STEPS_PER_SECOND);
+        model.write_all();
+        model.isolate(0);
+        model.run(STEPS_PER_SECOND);
+        model.blocked.clear();
+        let has_one_copy = |model: &Model| {
+            let mut primaries = model.map.catalog().shards().flat_map(|it| &it.2.primary);
+            primaries.any(|primary| primary.in_sync.voters.is_empty())
+        };
+        while has_one_copy(&model) {
+            model.run(1);
+        }
+        model.run(delay);
+        model.restart(victim);
+        model.run(2 * STEPS_PER_SECOND);
+        model.assert_all_values_are_served();
+    }
+}
+
+#[test]
+fn a_stopping_primary_without_a_replica_moves_its_shards_to_another_node() {
+    for away in 1..5 {
+        let mut model = Model::new(1, 5);
+        model.run(2 * STEPS_PER_SECOND);
+        model.write_all();
+        model.isolate(away);
+        model.run(STEPS_PER_SECOND);
+        model.input(0, Input::Stop);
+        model.run(STEPS_PER_SECOND);
+        assert!(!model.nodes[0].core.is_needed(model.now(0)));
+        model.restart(0);
+        model.blocked.clear();
+        model.run(3 * STEPS_PER_SECOND);
+        model.assert_is_settled();
+        model.assert_all_values_are_served();
+    }
 }
