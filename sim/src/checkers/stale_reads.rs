@@ -1,5 +1,5 @@
 //! Checks that no read returns a replaced value, which is the guarantee of a primary-replica
-//! keyspace with `acks sync`. For durable keyspaces, it also checks misses.
+//! keyspace with `acks sync`. It also checks misses in keyspaces that must keep their keys.
 //!
 //! **Invariant.** A read may miss. If it returns a value, that value was written to its key by a
 //! command that was not refused, and no other write of the key began after that one was known and
@@ -30,6 +30,7 @@ pub(crate) struct Sent {
 struct Write {
     key: Key,
     is_delete: bool,
+    expires: bool,
     sent: Sent,
     known_at: Option<u64>,
     is_acknowledged: bool,
@@ -58,6 +59,7 @@ impl StaleReadChecker {
         self.writes.push(Write {
             key,
             is_delete,
+            expires: false,
             sent,
             known_at: None,
             is_acknowledged,
@@ -65,6 +67,11 @@ impl StaleReadChecker {
         });
         self.by_key.entry(key).or_default().push(id);
         id
+    }
+
+    /// Records that a write's value may expire at any time.
+    pub(crate) fn set_expires(&mut self, id: WriteId) {
+        self.writes[id].expires = true;
     }
 
     pub(crate) fn acknowledge(&mut self, id: WriteId) {
@@ -107,10 +114,15 @@ impl StaleReadChecker {
     /// Checks a command that found a key absent, in a keyspace that must not lose keys. Either no
     /// value was known before the command, or some delete may have been the last write.
     pub(crate) fn miss(&self, key: Key, sent: Sent) -> Result<(), String> {
+        self.miss_since(key, sent, 0)
+    }
+
+    /// Like `miss`, if the writes that were sent before the logical time `since` may have been lost.
+    pub(crate) fn miss_since(&self, key: Key, sent: Sent, since: u64) -> Result<(), String> {
+        let is_kept = |it: &Write| !it.is_delete && since <= it.sent.time && it.precedes(sent);
         let ids = self.by_key.get(&key).map_or(&[][..], Vec::as_slice);
         let mut writes = ids.iter().rev().map(|id| (id, &self.writes[*id]));
-        let Some((id, _)) = writes.clone().find(|(_, it)| !it.is_delete && it.precedes(sent))
-        else {
+        let Some((id, _)) = writes.clone().find(|(_, it)| is_kept(it)) else {
             return Ok(());
         };
         let may_be_last = |write: &Write| {
@@ -118,7 +130,7 @@ impl StaleReadChecker {
                 write.sent.time == sent.time && sent.position <= write.sent.position;
             !write.is_refused && !is_own_or_later && self.replacement_of(write, sent).is_none()
         };
-        match writes.any(|(_, write)| write.is_delete && may_be_last(write)) {
+        match writes.any(|(_, write)| (write.is_delete || write.expires) && may_be_last(write)) {
             true => Ok(()),
             false => Err(format!(
                 "key {} in keyspace {} is absent, but nothing has deleted it since write {id}",

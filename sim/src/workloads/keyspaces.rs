@@ -27,6 +27,7 @@ use crate::simulation::{World, world};
 pub(crate) mod capacity;
 mod client;
 pub(crate) mod failover;
+mod losses;
 pub(crate) mod multi_master;
 pub(crate) mod paxos;
 mod primary_replica;
@@ -45,6 +46,7 @@ const PIPELINES_PER_CONNECTION: u64 = 30;
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     checker: StaleReadChecker,
+    losses: losses::Losses,
     primary_replica: primary_replica::Keyspaces,
     paxos: paxos::Keyspaces,
     multi_master: multi_master::Shared,

@@ -138,11 +138,46 @@ fn keys_survive_drain_and_balance() {
     };
     for (arguments, count) in [(&["drain", "node-4"][..], 3), (&["balance"], 4)] {
         administer(arguments);
+        for keyspace in ["shared", "single"].into_iter().filter(|_| count == 3) {
+            let shown = run(&["keyspace", "show", keyspace, "--address", &address]).out;
+            let shown = String::from_utf8(shown).unwrap();
+            let is_shard = |line: &&str| line.starts_with(|it: char| it.is_ascii_digit());
+            let shards: String = shown.lines().map(str::trim).filter(is_shard).collect();
+            assert!(shards.contains("node-3") && !shards.contains("node-4"), "{shown}");
+        }
         for client in &mut clients {
             wait_until("the primaries have moved", || primary_count(client) == count);
             assert_all_keys_have(client, "value");
         }
     }
+}
+
+#[test]
+fn a_rolling_restart_keeps_hot_keys_and_shards_with_one_copy() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start(&dir.path, 3);
+    create(&cluster, "single REPLICATION primary-replica REPLICAS 1");
+    create(&cluster, "full REPLICATION primary-replica MEMORY-MAX 4194304");
+    let (mut client, value) = (select(&cluster, 1, "full"), "v".repeat(500));
+    wait_until_settled(&mut client);
+    write_all(&mut select(&cluster, 1, "single"), "value");
+    write_all(&mut client, &value);
+    for turn in 0..80 {
+        assert_all_keys_have(&mut client, &value);
+        for_all_keys(&mut client, &format!("SET {{}}:{turn} {value}"));
+    }
+    assert!(matches!(client.ask("DBSIZE"), Reply::Integer(..20_000)), "keys were evicted");
+    let _restarted = [1, 2, 3].map(|node| {
+        signal(cluster.node_process_id(node).unwrap(), "TERM");
+        wait_until("the node has stopped", || cluster.node_process_id(node).is_none());
+        let process = restart(&cluster, node);
+        wait_until_settled(&mut select(&cluster, node, "full"));
+        process
+    });
+    assert_all_keys_have(&mut select(&cluster, 1, "single"), "value");
+    let replies = for_all_keys(&mut select(&cluster, 1, "full"), "GET {}");
+    let hit_count = replies.iter().filter(|reply| **reply == bulk(&value)).count();
+    assert!(KEY_COUNT * 9 / 10 <= hit_count, "{hit_count}");
 }
 
 #[test]

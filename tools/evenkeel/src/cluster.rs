@@ -42,6 +42,8 @@ struct Report {
     /// The other Paxos keyspaces and the multi-master keyspaces. Empty for a command that concerns
     /// one shard of `default`.
     keyspaces: Vec<KeyspaceShards>,
+    /// The primary-replica shards of which a drained node still has a copy.
+    cache_shards_left: usize,
 }
 
 #[derive(Debug, Serialize)]
@@ -53,9 +55,11 @@ struct KeyspaceShards {
 
 /// The shards that a command waits for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Scope {
+enum Scope<'a> {
     Default,
     AllKeyspaces,
+    /// Also the primary-replica shards on this node.
+    Drained(&'a str),
 }
 
 #[derive(Debug, Default, PartialEq, Eq, Serialize)]
@@ -128,7 +132,7 @@ fn run_admin_command(target: &ClusterTarget, args: Vec<String>) -> Result<(), Fa
 }
 
 async fn drain(target: &ClusterTarget, node: &str) -> Result<Report, Failure> {
-    send_and_wait(target, &["DRAIN".to_owned(), node.to_owned()], Scope::AllKeyspaces).await
+    send_and_wait(target, &["DRAIN".to_owned(), node.to_owned()], Scope::Drained(node)).await
 }
 
 async fn open(target: &ClusterTarget) -> Result<Connection, Failure> {
@@ -140,7 +144,7 @@ async fn open(target: &ClusterTarget) -> Result<Connection, Failure> {
 async fn send_and_wait(
     target: &ClusterTarget,
     args: &[String],
-    scope: Scope,
+    scope: Scope<'_>,
 ) -> Result<Report, Failure> {
     let deadline = Instant::now() + Duration::from_secs(target.timeout_s);
     let mut connection = open(target).await?;
@@ -158,12 +162,13 @@ async fn send_and_wait(
     let mut previous_count = usize::MAX;
     loop {
         report = report.refreshed(&mut connection, scope).await?;
-        let unsettled = report.all_shards().filter(|shard| !shard.settled).count();
+        let unsettled =
+            report.all_shards().filter(|shard| !shard.settled).count() + report.cache_shards_left;
         if unsettled == 0 || deadline <= Instant::now() {
             return Ok(report);
         }
         if unsettled != previous_count {
-            let count = report.all_shards().count();
+            let count = report.all_shards().count() + report.cache_shards_left;
             print_notice(&format!("waiting for {unsettled} of {count} shards"));
             previous_count = unsettled;
         }
@@ -215,6 +220,20 @@ async fn other_keyspaces(connection: &mut Connection) -> Result<Vec<KeyspaceShar
         }
     }
     Ok(all)
+}
+
+/// Returns the number of primary-replica shards of which a node is the primary or an in-sync replica.
+async fn count_cache_shards(connection: &mut Connection, node: &str) -> Result<usize, Failure> {
+    let is_held = |it: &&Placement| it.leader.iter().chain(&it.in_sync).any(|name| name == node);
+    let (keyspaces, mut count) = (listing::fetch(connection).await?, 0);
+    for keyspace in keyspaces.iter().filter(|it| it.is(Mode::PrimaryReplica)) {
+        match listing::placement(connection, &keyspace.name).await {
+            Ok(shards) => count += shards.iter().filter(is_held).count(),
+            Err(failure) if failure.kind == Some(ErrorKind::Rejected) => (), // It was just dropped.
+            Err(failure) => return Err(failure),
+        }
+    }
+    Ok(count)
 }
 
 /// Describes multi-master shards in the terms of Paxos shards: the voters are the nodes that hold
@@ -291,17 +310,20 @@ impl Report {
     async fn refreshed(
         mut self,
         connection: &mut Connection,
-        scope: Scope,
+        scope: Scope<'_>,
     ) -> Result<Report, Failure> {
         self.shards = shards(connection).await?;
-        if scope == Scope::AllKeyspaces {
+        if let Scope::Drained(node) = scope {
+            self.cache_shards_left = count_cache_shards(connection, node).await?;
+        }
+        if scope != Scope::Default {
             self.keyspaces = other_keyspaces(connection).await?;
         }
         Ok(self.with_settled())
     }
 
     fn with_settled(self) -> Report {
-        let settled = self.all_shards().all(|shard| shard.settled);
+        let settled = self.all_shards().all(|shard| shard.settled) && self.cache_shards_left == 0;
         Report { settled, ..self }
     }
 
@@ -321,11 +343,15 @@ impl Report {
             );
         }
         let unsettled = self.all_shards().filter(|shard| !shard.settled).count();
-        if unsettled == 0 {
-            return Ok(());
-        }
-        let message =
-            format!("{unsettled} of {} shards are not settled", self.all_shards().count());
+        let message = match (unsettled, self.cache_shards_left) {
+            (0, 0) => return Ok(()),
+            (0, left) => {
+                let message = format!("the node still holds {left} cache shards");
+                return Err(Failure::new(Exit::Unavailable, message)
+                    .hint("They move in the background; run the command again to wait for them."));
+            }
+            _ => format!("{unsettled} of {} shards are not settled", self.all_shards().count()),
+        };
         Err(Failure::new(Exit::Unavailable, message)
             .hint("Changes continue in the background; check with `evenkeel cluster status`."))
     }

@@ -4,12 +4,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
-use evenkeel_core::placement::catalog::{CatalogCommand, Mode, ShardId, VERSION_KEYSPACES};
+use evenkeel_core::placement::catalog::{Mode, ShardId, VERSION_KEYSPACES};
 use evenkeel_core::primary_replica::{Effect, Input, Round};
 use evenkeel_runtime as runtime;
-use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::primary_replica::Message;
-use evenkeel_wire::reply::Reply;
 
 use super::keyspace::Keyspace;
 use super::{PrimaryReplica, messages};
@@ -26,7 +24,7 @@ impl PrimaryReplica {
     }
 
     /// Handles a frame from the member `name`.
-    pub(crate) fn receive(&self, from: ReplicaId, name: &str, message: Message) {
+    pub(crate) fn receive(self: &Rc<Self>, from: ReplicaId, name: &str, message: Message) {
         self.refresh();
         match message {
             Message::Heartbeat(heartbeat) => {
@@ -47,6 +45,7 @@ impl PrimaryReplica {
             }
             Message::Requests(requests) => self.on_requests(from, requests),
             Message::Responses(responses) => self.on_responses(responses),
+            Message::Proposal(command) => self.on_proposal(from, &command),
             _ => tracing::debug!("ignored an unexpected frame"),
         }
     }
@@ -91,18 +90,12 @@ impl PrimaryReplica {
         if is_full { self.end_round() } else { self.wake() }
     }
 
-    /// Commits a change of the map. Returns the new epoch, or `Err` with the current one if the
-    /// command was for another. Returns `None` if the outcome is unknown.
-    pub(super) async fn change_map(&self, command: &CatalogCommand) -> Option<Result<u64, u64>> {
-        let task = Task::ChangePlacement(command.encode().into());
-        match self.client.try_call(PLACEMENT_GROUP, task).await {
-            Ok(Reply::Integer(epoch)) => Some(Ok(epoch as u64)),
-            Err(error) if error.kind() == ErrorKind::StaleEpoch => {
-                error.detail().parse().ok().map(Err)
-            }
-            reply => {
-                tracing::debug!(?reply, "cannot change the placement map");
-                None
+    /// Sends a frame to every other member that is sending heartbeats.
+    pub(super) fn broadcast(&self, message: &Message) {
+        let (core, now) = (self.core.borrow(), now());
+        for node in core.map().nodes().iter().map(|node| node.replica) {
+            if node != self.me.node && core.is_heard(node, now) {
+                self.peers.send_primary_replica(node, message);
             }
         }
     }
@@ -187,6 +180,7 @@ impl PrimaryReplica {
         while !self.context.is_closing() {
             self.refresh();
             let now = now();
+            self.send_touches();
             self.step_at(now, Input::Tick);
             self.abandon_forwards(now);
             let shards = self.uncommitted.borrow_mut().shards();
@@ -220,12 +214,7 @@ impl PrimaryReplica {
         }
     }
 
-    async fn propose(self: Rc<Self>, command: CatalogCommand) {
-        let epoch = self.change_map(&command).await.map(|(Ok(epoch) | Err(epoch))| epoch);
-        self.step(Input::ProposalEnded(epoch));
-    }
-
-    fn tick_interval(&self) -> Duration {
+    pub(super) fn tick_interval(&self) -> Duration {
         Duration::from_micros(self.context.config().timing.heartbeat.0)
     }
 }

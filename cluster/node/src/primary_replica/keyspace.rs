@@ -6,7 +6,7 @@
 //! **Invariant.** A key in a discarded hash slot is never served or copied, and no key is added to
 //! such a slot.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
@@ -14,6 +14,7 @@ use std::rc::Rc;
 use evenkeel_core::placement::catalog::{Acks, KeyspaceEntry, KeyspaceId, ShardId};
 use evenkeel_core::placement::slots::SLOT_COUNT;
 
+use super::hot_keys::ReportedReads;
 use crate::cache::LocalCache;
 
 /// `delete_discarded` returns after about this many keys, a millisecond of work.
@@ -28,6 +29,7 @@ pub(super) struct Keyspace {
     cache: Rc<LocalCache>,
     /// The hash slots whose keys are yet to be deleted.
     discarded: RefCell<BTreeSet<u16>>,
+    reported_reads: RefCell<ReportedReads>,
     /// By shard.
     terms: Box<[Cell<Term>]>,
 }
@@ -50,6 +52,7 @@ impl Keyspace {
             shard_count,
             is_sync,
             async_until: Cell::new(0),
+            reported_reads: RefCell::default(),
             cache,
             discarded,
             terms,
@@ -87,6 +90,11 @@ impl Keyspace {
 
     pub(super) fn cache(&self) -> &LocalCache {
         &self.cache
+    }
+
+    #[inline]
+    pub(super) fn reported_reads(&self) -> RefMut<'_, ReportedReads> {
+        self.reported_reads.borrow_mut()
     }
 
     pub(super) fn shard(&self, shard: u16) -> ShardId {
@@ -149,6 +157,7 @@ impl Keyspace {
         if self.discarded.borrow_mut().remove(&slot) {
             self.cache.store_mut().clear_slots(slot..slot + 1);
         }
+        self.reported_reads().record_write(key, value);
         self.cache.put_copy(slot, key, value, expires_at_ms)
     }
 }

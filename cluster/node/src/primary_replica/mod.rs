@@ -10,6 +10,8 @@
 //! | `primary` | executing a request on the primary |
 //! | `uncommitted` | replies that wait for the replicas |
 //! | `replica` | refills, and applying batches |
+//! | `hot_keys` | telling replicas which keys are read |
+//! | `proposals` | changes of the placement map |
 //! | `flush_all` | `FLUSHALL` of the in-memory keyspaces of all nodes |
 //! | `keyspace` | this node's part of one keyspace |
 //! | `outbox` | what is sent to each peer at the end of a round |
@@ -19,7 +21,7 @@
 //! in-sync replica has applied it.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
@@ -49,10 +51,12 @@ mod dispatch;
 mod driver;
 mod flush_all;
 mod forward;
+mod hot_keys;
 mod keyspace;
 mod messages;
 mod outbox;
 mod primary;
+mod proposals;
 mod replica;
 mod transaction;
 mod uncommitted;
@@ -78,6 +82,8 @@ pub(crate) struct PrimaryReplica {
     refills: RefCell<Refills>,
     /// A change of the map that the background task is about to propose.
     proposal: Cell<Option<CatalogCommand>>,
+    /// The nodes whose proposal this node is repeating.
+    proposing_for: RefCell<BTreeSet<ReplicaId>>,
     /// The flush count for which `cache` has been cleared or is being cleared.
     flush_count: Cell<u64>,
     /// Wakes the background task. The flag saves an atomic operation for each write.
@@ -114,6 +120,7 @@ impl PrimaryReplica {
             forwards: RefCell::default(),
             refills: RefCell::default(),
             proposal: Cell::default(),
+            proposing_for: RefCell::default(),
             flush_count: Cell::new(map.catalog().flush_count()),
             wakeup: Notify::new(),
             is_woken: Cell::default(),
@@ -130,6 +137,16 @@ impl PrimaryReplica {
     /// Returns whether a shutdown should wait for a handover.
     pub(crate) fn is_needed(&self) -> bool {
         self.core.borrow().is_needed(now())
+    }
+
+    /// Returns whether this node is copying a shard to another.
+    pub(crate) fn is_refilling(&self) -> bool {
+        !self.refills.borrow().is_empty()
+    }
+
+    /// Returns this process if it has a copy of a shard.
+    pub(crate) fn holder(&self, id: ShardId) -> Option<Process> {
+        self.core.borrow().holds(id).then_some(self.me)
     }
 
     /// Returns a shard's primary, if its process is running.

@@ -64,6 +64,10 @@ impl Outbox {
         self.streams.get(&to).map_or(0, |stream| stream.entries.len() + stream.in_flight_bytes)
     }
 
+    pub(super) fn with_unsent_entries(&self) -> Vec<ReplicaId> {
+        self.streams.iter().filter(|(_, it)| !it.entries.is_empty()).map(|(to, _)| *to).collect()
+    }
+
     /// Removes and returns a node's unsent entries. Returns `None` if they do not fit into a frame.
     pub(super) fn take_batch(&mut self, to: ReplicaId, round: Round) -> Option<Bytes> {
         let stream = self.streams.entry(to).or_default();

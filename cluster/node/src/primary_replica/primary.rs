@@ -63,7 +63,9 @@ impl PrimaryReplica {
         let is_committed = serving.committed == serving.written
             || !keyspace.is_sync()
             || self.uncommitted.borrow().last_write(slot, &serving) <= serving.committed;
-        is_committed.then(|| keyspace.cache().get(slot, key, take))
+        let taken = is_committed.then(|| keyspace.cache().get(slot, key, take))?;
+        self.report_read(&keyspace, &serving, slot, key);
+        Some(taken)
     }
 
     /// Fast path for a `SET` that is acknowledged at once. Returns `false` if nothing was written
@@ -87,6 +89,7 @@ impl PrimaryReplica {
             return false;
         }
         if serving.has_followers {
+            keyspace.reported_reads().record_write(key, value);
             self.replicate(id, &Entry::Put { key, value, expires_at_ms: 0 });
             self.end_write(id, now);
         }
@@ -152,8 +155,11 @@ impl PrimaryReplica {
             return Some(self.finish_write(keyspace, id, reply, now));
         }
         let uncommitted = self.uncommitted.borrow();
-        let rounds =
-            command::keys(command).map(|key| uncommitted.last_write(slots::slot(key), &serving));
+        let rounds = command::keys(command).map(|key| {
+            let slot = slots::slot(key);
+            self.report_read(keyspace, &serving, slot, key);
+            uncommitted.last_write(slot, &serving)
+        });
         let round = rounds.max().unwrap_or(serving.written);
         let awaits = (keyspace.is_sync() && serving.committed < round).then_some(round);
         Some(Executed { reply, awaits, is_write })
@@ -221,10 +227,11 @@ impl PrimaryReplica {
             return Some(Executed::at_once(reply));
         }
         for owned in commands {
-            if let Ok(command) = parse(&owned.arguments())
-                && is_write(&command)
-            {
-                self.replicate_keys(keyspace, id, &command, version_before);
+            match parse(&owned.arguments()) {
+                Ok(it) if is_write(&it) => self.replicate_keys(keyspace, id, &it, version_before),
+                Ok(read) => command::keys(&read)
+                    .for_each(|key| self.report_read(keyspace, &serving, slots::slot(key), key)),
+                Err(_) => (),
             }
         }
         Some(self.finish_write(keyspace, id, reply, now))
@@ -239,16 +246,17 @@ impl PrimaryReplica {
         is_write: bool,
         now: Micros,
     ) -> Option<Serving> {
-        let core = self.core.borrow();
-        let serving = core.serving(id, now)?;
-        let is_congested = || {
-            let outbox = self.outbox.borrow();
-            core.followers(id).any(|node| BACKLOG_BYTES_MAX <= outbox.backlog(node))
-        };
+        let serving = self.core.borrow().serving(id, now)?;
         let must_wait = keyspace.has_discarded_keys(id.shard)
             || self.uncommitted.borrow().is_full()
-            || is_write && (!serving.accepts_writes || is_congested());
+            || is_write && (!serving.accepts_writes || self.has_backlog(id, BACKLOG_BYTES_MAX));
         (!must_wait).then_some(serving)
+    }
+
+    /// Returns whether a replica of a shard has not acknowledged this many bytes.
+    #[inline]
+    pub(super) fn has_backlog(&self, id: ShardId, bytes: usize) -> bool {
+        self.core.borrow().followers(id).any(|node| bytes <= self.outbox.borrow().backlog(node))
     }
 
     /// Sends the replicas each key of a write command that is absent, or was written after
@@ -274,6 +282,7 @@ impl PrimaryReplica {
                 Some(found) if !is_new(found.version) => continue,
                 Some(found) => match found.value {
                     Value::Memory(value) => {
+                        keyspace.reported_reads().record_write(key, value);
                         Entry::Put { key, value, expires_at_ms: found.expires_at_ms }
                     }
                     Value::Log(..) => unreachable!("an in-memory keyspace has no log"),
@@ -286,7 +295,7 @@ impl PrimaryReplica {
     }
 
     #[inline]
-    fn replicate(&self, id: ShardId, entry: &Entry<'_>) {
+    pub(super) fn replicate(&self, id: ShardId, entry: &Entry<'_>) {
         let mut outbox = self.outbox.borrow_mut();
         self.core.borrow().followers(id).for_each(|to| outbox.add_entry(to, id.keyspace, entry));
     }

@@ -13,12 +13,13 @@ use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_engine::store::{Rank, Value};
 use evenkeel_wire::peer::primary_replica::{self as wire, Entries, Entry};
 
+use super::hot_keys::TOUCH_COUNT;
 use super::keyspace::Keyspace;
 use super::{PrimaryReplica, messages};
 
 /// A refill pauses while a replica has not acknowledged this many bytes. Writes and heartbeats then
 /// wait behind no more than this.
-const WINDOW_BYTES: usize = 512 * 1024;
+pub(super) const WINDOW_BYTES: usize = 512 * 1024;
 
 /// The unfinished refills, each with the position of its next key.
 pub(super) type Refills = BTreeMap<(ReplicaId, ShardId), Option<(u16, Rank)>>;
@@ -81,7 +82,7 @@ impl PrimaryReplica {
         if store.is_empty() {
             return None;
         }
-        let slots = keyspace.slots_of(id.shard);
+        let (slots, sends_touches) = (keyspace.slots_of(id.shard), self.is_upgraded());
         let (first_slot, mut first_rank) = next.unwrap_or((slots.start, Rank::default()));
         for slot in first_slot..slots.end {
             let first_rank = std::mem::take(&mut first_rank);
@@ -97,6 +98,10 @@ impl PrimaryReplica {
                 if let Value::Memory(value) = found.value {
                     let entry = Entry::Put { key, value, expires_at_ms: found.expires_at_ms };
                     outbox.add_entry(to, id.keyspace, &entry);
+                }
+                if sends_touches && store.is_hot(slot, key) {
+                    let touch = Entry::Touch { key };
+                    (0..TOUCH_COUNT).for_each(|_| outbox.add_entry(to, id.keyspace, &touch));
                 }
             }
         }
@@ -126,6 +131,7 @@ impl PrimaryReplica {
                     keyspace.cache().store_mut().remove(slot, key);
                 }
             }
+            Entry::Touch { key } => _ = keyspace.cache().store_mut().touch(slots::slot(key), key),
             Entry::Clear { shard } if follows(keyspace.shard(shard)) => {
                 self.discard(keyspace.shard(shard));
             }

@@ -5,7 +5,9 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use evenkeel_core::consensus::{Configuration, Consensus, LogIndex, Micros, Role, Status};
 use evenkeel_core::paxos::timing::Limits;
+use evenkeel_core::placement::catalog::Primary;
 use evenkeel_core::placement::slots;
+use evenkeel_core::primary_replica::Process;
 use evenkeel_engine::limits::{CHUNK_SIZE_MAX, PENDING_SIZE_MAX};
 use evenkeel_engine::store::{Found, Rank, UnspilledKey, Value};
 
@@ -44,6 +46,16 @@ impl Node {
         self.placement.map().catalog().numbered(keyspace).is_some_and(|entry| {
             entry.shards.iter().any(|shard| shard.replicas.voters.len() < entry.replicas.into())
         })
+    }
+
+    /// Returns each shard of a primary-replica keyspace: its primary in this node's map, and this
+    /// process if it has a copy.
+    pub fn cache_shards(&self, keyspace: u8) -> Vec<(Primary, Option<Process>)> {
+        let map = self.placement.map();
+        let shards = map.catalog().shards().filter(|(_, entry, _)| entry.number == keyspace);
+        shards
+            .filter_map(|(id, _, it)| Some((it.primary.clone()?, self.primary_replica.holder(id))))
+            .collect()
     }
 
     /// Returns the epoch of this node's placement map.

@@ -95,15 +95,20 @@ pub struct Node {
 
 impl Node {
     /// Begins shutdown and hands this node's leaderships and primaries to other nodes. Returns when
-    /// that is done, or after `limit`.
+    /// that is done, or after `limit`. The limit restarts while cache shards are being copied to other
+    /// nodes, up to four times `limit` in all.
     pub async fn drain(self: &Rc<Node>, limit: Duration) {
         self.context.begin_stop();
         if self.placement.map().nodes().len() == 1 {
             return;
         }
         self.primary_replica.begin_stop();
-        let deadline = runtime::clock::monotonic_us() + limit.as_micros() as u64;
+        let after = |time: Duration| runtime::clock::monotonic_us() + time.as_micros() as u64;
+        let (mut deadline, deadline_max) = (after(limit), after(4 * limit));
         while runtime::clock::monotonic_us() < deadline {
+            if self.primary_replica.is_refilling() {
+                deadline = deadline_max.min(after(limit));
+            }
             let led: Vec<u32> = self
                 .groups
                 .iter()
@@ -117,6 +122,9 @@ impl Node {
                 self.groups.step(group, Input::Transfer(None));
             }
             runtime::sleep(Duration::from_millis(20)).await;
+        }
+        if self.primary_replica.is_needed() {
+            tracing::warn!("stopping before all cache shards were handed over; keys may be lost");
         }
     }
 

@@ -2,7 +2,6 @@
 //! of `Heartbeat`, `Batch` and `Ack`.
 
 use alloc::vec::Vec;
-use core::ops::RangeInclusive;
 
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
@@ -20,8 +19,11 @@ const BATCH: u8 = 16;
 const ACK: u8 = 17;
 const REQUESTS: u8 = 18;
 const RESPONSES: u8 = 19;
+const PROPOSAL: u8 = 23;
+const VALUE_SIZE: u8 = 24;
 
-pub(super) const KINDS: RangeInclusive<u8> = HEARTBEAT..=RESPONSES;
+pub(super) const KINDS: [u8; 7] =
+    [HEARTBEAT, BATCH, ACK, REQUESTS, RESPONSES, PROPOSAL, VALUE_SIZE];
 
 /// A message of primary-replica replication.
 #[derive(Debug, Clone, PartialEq)]
@@ -37,6 +39,11 @@ pub enum Message {
     Requests(Requests),
     /// The results of forwarded commands.
     Responses(Responses),
+    /// An encoded change of primaries, which the receiver proposes for a sender that may not reach
+    /// the placement group's leader. Needs cluster version 3.
+    Proposal(Bytes),
+    /// No value in the sender's primary-replica keyspaces has more bytes. Needs cluster version 3.
+    ValueSize(u32),
 }
 
 /// Requests and grants a lease, and reports the sender's state.
@@ -194,6 +201,8 @@ impl Message {
             Message::Ack(body) => encode_body(self.kind(), body, target),
             Message::Requests(body) => encode_body(self.kind(), body, target),
             Message::Responses(body) => encode_body(self.kind(), body, target),
+            Message::Proposal(body) => encode_body(self.kind(), body, target),
+            Message::ValueSize(body) => encode_body(self.kind(), body, target),
         }
     }
 
@@ -204,6 +213,8 @@ impl Message {
             Message::Ack(_) => ACK,
             Message::Requests(_) => REQUESTS,
             Message::Responses(_) => RESPONSES,
+            Message::Proposal(_) => PROPOSAL,
+            Message::ValueSize(_) => VALUE_SIZE,
         }
     }
 
@@ -214,6 +225,8 @@ impl Message {
             ACK => Ack::decode(body).map(Message::Ack),
             REQUESTS => Requests::decode(body).map(Message::Requests),
             RESPONSES => Responses::decode(body).map(Message::Responses),
+            PROPOSAL => Bytes::decode(body).map(Message::Proposal),
+            VALUE_SIZE => u32::decode(body).map(Message::ValueSize),
             found => return Err(PeerError::Kind { found }),
         }
         .map_err(|source| PeerError::Body { kind, source })

@@ -97,3 +97,17 @@ fn a_miss_needs_a_delete_after_the_last_known_value() {
     checker.refuse(delete).unwrap();
     assert!(miss(checker).is_err());
 }
+
+#[test]
+fn only_a_loss_or_an_expiry_explains_a_miss_in_a_cache() {
+    let (mut checker, key) = (StaleReadChecker::default(), (2, 0));
+    let now = |checker: &mut StaleReadChecker| Sent { time: checker.tick(), position: 0 };
+    let written = now(&mut checker);
+    let id = checker.begin_write(key, false, written);
+    checker.acknowledge(id);
+    let read = now(&mut checker);
+    assert!(checker.miss_since(key, read, written.time).is_err());
+    assert!(checker.miss_since(key, read, written.time + 1).is_ok());
+    checker.set_expires(id);
+    assert!(checker.miss_since(key, read, written.time).is_ok());
+}

@@ -5,10 +5,10 @@ use evenkeel_wire::error::Outcome;
 use evenkeel_wire::reply::Reply;
 
 use super::paxos::is_paxos;
-use super::primary_replica::{FIRST_SMALL, is_async};
+use super::primary_replica::{FIRST_SMALL, SHARED, is_async};
 use super::probe::Probe;
 use super::session::Session;
-use super::{KEY_COUNT_MAX, fail, multi_master, words};
+use super::{KEY_COUNT_MAX, Shared, fail, losses, multi_master, words};
 use crate::checkers::stale_reads::{Key, Sent, StaleReadChecker, WriteId};
 use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
@@ -90,6 +90,7 @@ impl Client {
         replies: &[Reply],
         steps: &str,
     ) {
+        losses::sample(world);
         for (request, reply) in requests.iter().zip(replies) {
             let result = self.record(world, request, reply);
             if let Err((key, claim)) = result {
@@ -105,7 +106,12 @@ impl Client {
         request: &Request<'_>,
         reply: &Reply,
     ) -> Result<(), (Key, String)> {
-        let checker = &mut world.keyspaces.borrow_mut().checker;
+        let Shared { checker, losses, .. } = &mut *world.keyspaces.borrow_mut();
+        let miss = |checker: &StaleReadChecker, key: Key| match losses.kept_since(key.1) {
+            Some(time) if key.0 == SHARED => checker.miss_since(key, request.sent, time),
+            _ if is_paxos(key.0) => checker.miss(key, request.sent),
+            _ => Ok(()),
+        };
         let of = |key: Key| move |claim| (key, claim);
         let Request { verb, keys, sent, writes } = request;
         let is_applied = match (*verb, reply) {
@@ -119,6 +125,7 @@ impl Client {
                 false
             }
             ("SETXX", Reply::Null) => {
+                miss(checker, keys[0]).map_err(of(keys[0]))?;
                 // The client was told that the key is absent, so no older value may return.
                 let delete = checker.begin_write(keys[0], true, *sent);
                 checker.acknowledge(delete);
@@ -135,9 +142,7 @@ impl Client {
         for (key, value) in keys.iter().zip(values) {
             if *value == Reply::Null {
                 self.misses += 1;
-                if is_paxos(key.0) {
-                    checker.miss(*key, *sent).map_err(of(*key))?;
-                }
+                miss(checker, *key).map_err(of(*key))?;
                 continue;
             }
             self.hits += 1;
@@ -172,7 +177,11 @@ impl<'a> Request<'a> {
         };
         let is_delete = matches!(verb, "DEL" | "GETDEL" | "FLUSHDB");
         let written = keys.iter().filter(|_| !matches!(verb, "GET" | "MGET" | "SCAN"));
-        let writes = written.map(|key| checker.begin_write(*key, is_delete, sent)).collect();
+        let writes: Vec<WriteId> =
+            written.map(|key| checker.begin_write(*key, is_delete, sent)).collect();
+        if verb == "PSETEX" && !is_paxos(keyspace) {
+            writes.iter().for_each(|id| checker.set_expires(*id));
+        }
         Request { verb, keys, sent, writes }
     }
 
@@ -214,6 +223,7 @@ async fn exchange_transaction(
 
 /// Tells the checker that the commands of a pipeline are being sent.
 fn begin_all<'a>(world: &World, keyspace: u8, pipeline: &'a str) -> Vec<Request<'a>> {
+    losses::sample(world);
     let checker = &mut world.keyspaces.borrow_mut().checker;
     let time = checker.tick();
     let begin = |(position, it)| Request::begin(checker, keyspace, it, Sent { time, position });

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::{Consensus, ReplicaId};
+use evenkeel_core::placement::catalog::Primary;
 use evenkeel_core::placement::{MapCommand, PlacementMap};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
@@ -58,6 +59,7 @@ impl Admin {
             let at_epoch = self.placement.map().epoch();
             if !self.placement.map().expects(name) {
                 self.check_removal(name).await?;
+                self.move_cache_shards(name, deadline_us).await?;
             }
             let command = MapCommand::Remove { at_epoch, name: name.to_owned() };
             let change = self.commit_map_command(&command, deadline_us).await?;
@@ -160,6 +162,40 @@ impl Admin {
                     "{shard} has no leader, so it is unknown whether `{name}` votes on it"
                 )));
             }
+        }
+        Ok(())
+    }
+
+    /// Moves the primary-replica shards off a running node that has no votes, and waits for that.
+    async fn move_cache_shards(
+        self: &Rc<Self>,
+        name: &str,
+        deadline_us: u64,
+    ) -> Result<(), RequestError> {
+        let Ok(node) = self.placement.replica_named(name) else { return Ok(()) };
+        let held_count = || {
+            let map = self.placement.map();
+            let holds = |it: &&Primary| it.node == node || it.in_sync.contains(node);
+            map.catalog().shards().flat_map(|(.., shard)| &shard.primary).filter(holds).count()
+        };
+        let is_assigned =
+            || self.placement.map().catalog().shards().any(|(.., it)| it.replicas.contains(node));
+        let is_running = || self.context.is_self(node) || self.peers.is_responsive(node);
+        let has_votes = self.node_states().iter().any(|it| it.name == name && it.votes != 0);
+        if has_votes || !is_running() || held_count() == 0 {
+            return Ok(());
+        } else if is_assigned() {
+            self.drain_node(name).await?;
+        }
+        while is_running() && held_count() != 0 {
+            if deadline_us <= runtime::clock::monotonic_us() {
+                return Err(ErrorKind::FailedPrecondition.error(format_args!(
+                    "`{name}` is still handing over {} cache shards: wait with `evenkeel cluster \
+                     drain`, or stop the node to remove it without their keys",
+                    held_count()
+                )));
+            }
+            runtime::sleep(VOTER_POLL_INTERVAL).await;
         }
         Ok(())
     }

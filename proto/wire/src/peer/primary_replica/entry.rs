@@ -8,6 +8,7 @@
 //! | `Delete` | 3 | key size 2, key |
 //! | `Clear` | 4 | shard 2 |
 //! | `Refill` | 5 | shard 2, epoch 8 |
+//! | `Touch` | 6 | key size 2, key |
 //!
 //! Integers are little-endian.
 
@@ -18,6 +19,7 @@ const PUT_EXPIRING: u8 = 2;
 const DELETE: u8 = 3;
 const CLEAR: u8 = 4;
 const REFILL: u8 = 5;
+const TOUCH: u8 = 6;
 
 /// A change to a replica's copy of a keyspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,6 +50,11 @@ pub enum Entry<'a> {
         shard: u16,
         /// The shard's epoch.
         epoch: u64,
+    },
+    /// Counts a read of a key for the eviction policy. Needs cluster version 3.
+    Touch {
+        /// The key.
+        key: &'a [u8],
     },
 }
 
@@ -86,6 +93,10 @@ impl Entry<'_> {
                 start(DELETE, key.len());
                 target.extend_from_slice(key);
             }
+            Entry::Touch { key } => {
+                start(TOUCH, key.len());
+                target.extend_from_slice(key);
+            }
             Entry::Clear { shard } => start(CLEAR, shard.into()),
             Entry::Refill { shard, epoch } => {
                 start(REFILL, shard.into());
@@ -113,6 +124,7 @@ impl<'a> Entries<'a> {
                 Entry::Put { key, value, expires_at_ms }
             }
             DELETE => Entry::Delete { key: self.0.split_off(..usize::from(first))? },
+            TOUCH => Entry::Touch { key: self.0.split_off(..usize::from(first))? },
             CLEAR => Entry::Clear { shard: first },
             REFILL => Entry::Refill { shard: first, epoch: u64::from_le_bytes(self.array()?) },
             _ => return None,

@@ -3,20 +3,22 @@ use alloc::vec;
 use super::*;
 use crate::peer::{AnyMessage, decode, decode_any};
 
-const ENTRIES: [Entry<'static>; 5] = [
+const ENTRIES: [Entry<'static>; 6] = [
     Entry::Put { key: b"k", value: b"vv", expires_at_ms: 0 },
     Entry::Put { key: b"", value: b"", expires_at_ms: 0x0102 },
     Entry::Delete { key: b"k" },
     Entry::Clear { shard: 3 },
     Entry::Refill { shard: 3, epoch: 9 },
+    Entry::Touch { key: b"k" },
 ];
 
-const ENCODED: [&[u8]; 5] = [
+const ENCODED: [&[u8]; 6] = [
     b"\x01\x07\0\x01\0k\x02\0\0\0vv",
     b"\x02\x07\0\0\0\0\0\0\0\x02\x01\0\0\0\0\0\0",
     b"\x03\x07\0\x01\0k",
     b"\x04\x07\0\x03\0",
     b"\x05\x07\0\x03\0\x09\0\0\0\0\0\0\0",
+    b"\x06\x07\0\x01\0k",
 ];
 
 #[test]
@@ -31,7 +33,7 @@ fn entries_have_the_documented_encoding() {
 #[test]
 fn a_truncated_or_unknown_entry_is_an_error() {
     let truncated = ENCODED.iter().flat_map(|bytes| (1..bytes.len()).map(|size| &bytes[..size]));
-    for bytes in truncated.chain([&b"\x06\x07\0\x03\0"[..]]) {
+    for bytes in truncated.chain([&b"\x07\x07\0\x03\0"[..]]) {
         assert_eq!(Entries::new(bytes).collect::<Vec<_>>(), [Err(MalformedEntry)], "{bytes:?}");
     }
 }
@@ -46,8 +48,10 @@ fn only_decode_any_accepts_these_frames() {
         Message::Ack(Ack { round: 2, is_gap: true, ..Ack::default() }),
         Message::Requests(Requests { run_id: 5, requests: vec![request] }),
         Message::Responses(Responses { run_id: 5, map_epoch: 3, responses: vec![response] }),
+        Message::Proposal(Bytes::from("change")),
+        Message::ValueSize(1024),
     ];
-    for (kind, message) in (15..).zip(messages) {
+    for (kind, message) in (15..20).chain(23..).zip(messages) {
         let mut bytes = BytesMut::new();
         message.encode(&mut bytes).unwrap();
         assert_eq!(decode(&mut bytes.clone()), Err(PeerError::Kind { found: kind }));

@@ -1,0 +1,74 @@
+//! Commits the core's changes of the map. A primary that cannot reach the placement group's leader
+//! could not remove it from an in-sync set, so other nodes repeat a proposal that takes long. The map
+//! applies at most one of the copies, because they name the same epoch.
+
+use std::rc::Rc;
+
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::catalog::{CatalogCommand, Change};
+use evenkeel_core::primary_replica::Input;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::peer::primary_replica::Message;
+use evenkeel_wire::reply::Reply;
+
+use super::PrimaryReplica;
+use crate::command::Task;
+use crate::context::PLACEMENT_GROUP;
+
+/// An undecided proposal is sent to the other nodes once in this many ticks.
+const TICKS_PER_RELAY: u64 = 4;
+
+impl PrimaryReplica {
+    /// Commits a change of the map. Returns the new epoch, or `Err` with the current one if the
+    /// command was for another. Returns `None` if the outcome is unknown.
+    pub(super) async fn change_map(&self, command: &CatalogCommand) -> Option<Result<u64, u64>> {
+        let task = Task::ChangePlacement(command.encode().into());
+        match self.client.try_call(PLACEMENT_GROUP, task).await {
+            Ok(Reply::Integer(epoch)) => Some(Ok(epoch as u64)),
+            Err(error) if error.kind() == ErrorKind::StaleEpoch => {
+                error.detail().parse().ok().map(Err)
+            }
+            reply => {
+                tracing::debug!(?reply, "cannot change the placement map");
+                None
+            }
+        }
+    }
+
+    pub(super) async fn propose(self: Rc<Self>, command: CatalogCommand) {
+        let mut known = None;
+        let commit = async {
+            known = self.change_map(&command).await.map(|(Ok(epoch) | Err(epoch))| epoch);
+        };
+        runtime::either(commit, self.relay_until_decided(&command)).await;
+        let newer = Some(self.map_epoch.get()).filter(|epoch| command.at_epoch < *epoch);
+        self.step(Input::ProposalEnded(known.or(newer)));
+    }
+
+    /// Repeats another node's proposal, one at a time for each node.
+    pub(super) fn on_proposal(self: &Rc<Self>, from: ReplicaId, encoded: &[u8]) {
+        if let Ok(command) = CatalogCommand::decode(encoded)
+            && matches!(command.change, Change::SetPrimaries(_))
+            && command.at_epoch == self.map_epoch.get()
+            && self.proposing_for.borrow_mut().insert(from)
+        {
+            let this = Rc::clone(self);
+            drop(runtime::spawn(async move {
+                this.change_map(&command).await;
+                this.proposing_for.borrow_mut().remove(&from);
+            }));
+        }
+    }
+
+    async fn relay_until_decided(&self, command: &CatalogCommand) {
+        for tick in 1_u64.. {
+            runtime::next_tick(self.tick_interval()).await;
+            if command.at_epoch < self.map_epoch.get() {
+                return;
+            } else if tick.is_multiple_of(TICKS_PER_RELAY) && self.is_upgraded() {
+                self.broadcast(&Message::Proposal(command.encode().into()));
+            }
+        }
+    }
+}
