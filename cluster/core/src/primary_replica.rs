@@ -194,7 +194,7 @@ impl Replicator {
                 if self.primary_of(id).is_some_and(|it| from.is(it) && it.epoch == epoch) {
                     self.copies.insert(id, (from, epoch));
                     effects.push(Effect::Discard(id));
-                    // A primary of an older release refills a replica that is still listed.
+                    // Below `VERSION_CACHE`, a primary refills a replica that is still listed.
                     if self.leases.lacks_copies(self.me.node) {
                         let is_lacking = !self.primaries_of_missing_copies().is_empty();
                         self.leases.set_lacks_copies(is_lacking);
@@ -204,7 +204,8 @@ impl Replicator {
             Input::Unexpected(from, id) => {
                 // The primary has skipped a map in which this node was not a replica.
                 let shard = self.map.catalog().shard(id);
-                if shard.is_some_and(|shard| shard.replicas.contains(self.me.node))
+                let is_replica = shard.is_some_and(|shard| shard.replicas.contains(self.me.node));
+                if (is_replica || self.follows(id, from))
                     && self.primary_of(id).is_some_and(|primary| from.is(primary))
                 {
                     self.streams.reject_next_batch(from.node);
@@ -224,7 +225,13 @@ impl Replicator {
                 self.review.on_proposal_ended(epoch, now.plus(self.leases.failure_timeout()));
             }
             Input::LocalKeyspacesCleared(count) => self.leases.set_flush_count(count, now, effects),
-            Input::Stop => self.leases.stop(now, effects),
+            Input::Stop => {
+                self.leases.stop(now, effects);
+                // A handover waits for this empty write, so it skips a replica that has just failed.
+                let shards: Vec<ShardId> = self.primaries.keys().copied().collect();
+                shards.into_iter().for_each(|id| self.on_wrote(id));
+                self.streams.flush(now, effects);
+            }
         }
     }
 
@@ -288,8 +295,8 @@ impl Replicator {
         self.leases.lacks_copies(node)
     }
 
-    /// Returns a process that is in contact with both this node and another, if those two are not.
-    pub fn relay_to(&self, node: ReplicaId, now: Micros) -> Option<Process> {
+    /// Returns a node that is in contact with both this node and another, if those two are not.
+    pub fn relay_to(&self, node: ReplicaId, now: Micros) -> Option<ReplicaId> {
         self.leases.relay_to(node, now).filter(|_| self.is_upgraded())
     }
 
@@ -308,12 +315,13 @@ impl Replicator {
     /// with its data, or a primary would wait for this node's acknowledgements.
     pub fn is_needed(&self, now: Micros) -> bool {
         let is_up = |node| self.leases.status(node, now).is_available;
-        let is_awaited = |(id, (source, _)): (&ShardId, &(Process, u64))| {
-            let is_in_sync = |primary: &Primary| primary.in_sync.contains(self.me.node);
-            self.primary_of(*id).is_some_and(is_in_sync) && is_up(source.node)
-        };
         let has_substitute =
             self.is_upgraded() && self.map.nodes().iter().any(|node| is_up(node.replica));
+        // If the primary has failed or is stopping too, this node may have the last copy.
+        let is_awaited = |(id, (source, _)): (&ShardId, &(Process, u64))| {
+            let is_in_sync = |primary: &Primary| primary.in_sync.contains(self.me.node);
+            self.primary_of(*id).is_some_and(is_in_sync) && (has_substitute || is_up(source.node))
+        };
         let has_successor = |shard: &PrimaryShard| has_substitute || shard.followers().any(is_up);
         self.leases.holds(now)
             && (self.primaries.values().any(has_successor) || self.copies.iter().any(is_awaited))

@@ -257,14 +257,20 @@ impl Leases {
         self.latest(node).is_some_and(|latest| latest.is_stopping)
     }
 
-    pub(super) fn relay_to(&self, node: ReplicaId, now: Micros) -> Option<Process> {
-        if !self.suspects(self.me.node, node) && !self.suspects(node, self.me.node) {
+    pub(super) fn relay_to(&self, node: ReplicaId, now: Micros) -> Option<ReplicaId> {
+        let peer = self.peers.get(&node)?;
+        let is_cut_off = match now < peer.heard_until {
+            true => peer.latest.suspects.contains(&self.me.node),
+            // If the node has failed, the others have reported that by now.
+            false => self.timing.lease < now.since(peer.heard_until),
+        };
+        if !is_cut_off {
             return None;
         }
         let can_relay = |other: &ReplicaId| {
             *other != node && !self.suspects(*other, node) && self.status(*other, now).is_available
         };
-        self.others().find(can_relay).map(|node| Process { node, run_id: self.run_id_of(node) })
+        self.others().find(can_relay)
     }
 
     pub(super) fn status(&self, node: ReplicaId, now: Micros) -> Status {

@@ -51,6 +51,8 @@ pub(super) enum Progress {
     /// The node has every write of the previous primary, and may not know this one yet. Writes
     /// pause, because it would skip them.
     Inherited,
+    /// An inherited copy receives the writes from this round on.
+    Resumed(Round),
     /// The node receives the writes, and the keys are being copied.
     Refilling,
     /// The last key was sent in this round.
@@ -172,7 +174,7 @@ impl Follower {
 
     /// Starts to send writes to an inherited copy.
     pub(super) fn resume(&mut self, round: Round) {
-        (self.progress, self.first_round) = (Progress::Refilled(round), round);
+        (self.progress, self.first_round) = (Progress::Resumed(round), round);
     }
 
     pub(super) fn start_refill(&mut self, round: Round) {
@@ -185,7 +187,8 @@ impl Follower {
         if matches!(self.progress, Progress::Refilled(round) if round <= applied) {
             self.progress = Progress::Joining(written);
         }
-        if matches!(self.progress, Progress::Joining(round) if round <= applied) {
+        if matches!(self.progress, Progress::Joining(round) | Progress::Resumed(round) if round <= applied)
+        {
             self.progress = Progress::InSync;
         }
     }
@@ -199,6 +202,11 @@ impl Follower {
     #[inline]
     fn is_streaming(&self) -> bool {
         !matches!(self.progress, Progress::Idle | Progress::Inherited)
+    }
+
+    /// Returns whether the node has every key that was committed.
+    pub(super) fn is_complete(&self) -> bool {
+        matches!(self.progress, Progress::Inherited | Progress::Resumed(_) | Progress::InSync)
     }
 
     pub(super) fn is_awaited(&self) -> bool {

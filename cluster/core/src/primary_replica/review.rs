@@ -94,7 +94,7 @@ impl Replicator {
 
     /// Starts the refills that are possible. Returns the nodes that have an unfinished one.
     fn advance_followers(&mut self, effects: &mut Vec<Effect>) -> BTreeSet<ReplicaId> {
-        let mut refilling = BTreeSet::new();
+        let (mut refilling, keeps_copies) = (BTreeSet::new(), self.is_upgraded());
         for (id, shard) in &mut self.primaries {
             let serving = shard.serving();
             for follower in shard.followers_mut() {
@@ -102,7 +102,8 @@ impl Replicator {
                 // The node accepts a refill only if its own map names this primary.
                 let is_ready = status.is_available && self.map.epoch() <= status.map_epoch;
                 // A refill clears the copy, so a failover must not be able to choose the node.
-                if follower.progress == Progress::Idle && is_ready && !follower.is_awaited() {
+                let is_protected = keeps_copies && follower.is_awaited();
+                if follower.progress == Progress::Idle && is_ready && !is_protected {
                     self.streams.open(Process { node, run_id: status.run_id });
                     follower.start_refill(self.streams.round());
                     effects.push(Effect::Refill(*id, node, serving.epoch));
@@ -133,8 +134,7 @@ impl Replicator {
                 let is_kept = |it: &ReplicaId| {
                     keeps_copies && *it != node && !members.status(*it).is_stopping
                 };
-                let replicas =
-                    followers.iter().filter(|it| it.is_listed && it.progress != Progress::Idle);
+                let replicas = followers.iter().filter(|it| it.is_listed && it.is_complete());
                 let holders = replicas.map(|follower| follower.node).chain([old.node]);
                 let mut voters: Vec<ReplicaId> = holders.filter(is_kept).collect();
                 voters.sort_unstable();
@@ -149,7 +149,10 @@ impl Replicator {
         if self.review.awaits_acks {
             return Vec::new();
         }
-        let planned = self.primaries.values_mut().filter(|it| it.handover() == Handover::Planned);
+        let planned = self
+            .primaries
+            .values_mut()
+            .filter(|it| keeps_copies && it.handover() == Handover::Planned);
         planned.for_each(|state| state.set_handover(Handover::Proposed));
         changes
     }
@@ -168,7 +171,7 @@ impl Replicator {
             let Some(old) = &shard.primary else { continue };
             let status = |node| self.review.members.status(node);
             let has_copy = |it: &Follower| match it.is_listed {
-                true => it.progress != Progress::Idle,
+                true => it.is_complete(),
                 false => it.progress == Progress::InSync && !refilling.contains(&it.node),
             };
             let is_missing = |it: &Follower| {

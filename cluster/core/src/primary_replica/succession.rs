@@ -7,12 +7,13 @@ use super::bugs::{Bug, planted};
 use super::leases::Status;
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::PlacementMap;
-use crate::placement::catalog::{Primary, ShardId};
+use crate::placement::catalog::{Primary, ShardId, VERSION_CACHE};
 
 /// The members of the cluster, as one node sees them.
 #[derive(Debug, PartialEq, Eq, Default)]
 pub(super) struct Members {
     map_epoch: u64,
+    version: u32,
     by_name: Vec<ReplicaId>,
     statuses: BTreeMap<ReplicaId, Status>,
 }
@@ -23,7 +24,7 @@ impl Members {
         nodes.sort_unstable_by_key(|node| &node.name);
         let by_name: Vec<ReplicaId> = nodes.iter().map(|node| node.replica).collect();
         let statuses = by_name.iter().map(|node| (*node, status(*node))).collect();
-        Members { map_epoch: map.epoch(), by_name, statuses }
+        Members { map_epoch: map.epoch(), version: map.catalog().version(), by_name, statuses }
     }
 
     pub(super) fn status(&self, node: ReplicaId) -> Status {
@@ -44,6 +45,14 @@ impl Members {
         let has_restarted = old.epoch <= status.map_epoch && status.run_id != old.run_id;
         if !status.has_failed && !has_restarted {
             return None;
+        }
+        // A stopping node with the last copy takes the shard, and hands it over before it exits.
+        let mut holders = old.in_sync.voters.iter().filter(|node| !self.status(**node).has_failed);
+        if VERSION_CACHE <= self.version
+            && holders.clone().all(|node| self.status(*node).is_stopping)
+            && let Some(node) = holders.next()
+        {
+            return Some(self.appoint(*node, old));
         }
         let is_preferred: [&dyn Fn(ReplicaId) -> bool; 5] = [
             &|node| old.in_sync.contains(node) && !self.status(node).lacks_copies,

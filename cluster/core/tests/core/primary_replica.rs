@@ -415,14 +415,14 @@ fn a_crash_at_any_step_of_a_handover_loses_nothing() {
 
 #[test]
 fn a_stopping_primary_without_a_replica_moves_its_shards_to_another_node() {
-    for away in 1..5 {
+    for (away, delay) in (1..5).flat_map(|away| [(away, 2), (away, STEPS_PER_SECOND)]) {
         let mut model = Model::new(1, 5);
         model.run(2 * STEPS_PER_SECOND);
         model.write_all();
         model.isolate(away);
-        model.run(STEPS_PER_SECOND);
+        model.run(delay);
         model.input(0, Input::Stop);
-        model.run(STEPS_PER_SECOND);
+        model.run(2 * STEPS_PER_SECOND);
         assert!(!model.nodes[0].core.is_needed(model.now(0)));
         model.restart(0);
         model.blocked.clear();
