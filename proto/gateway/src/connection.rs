@@ -47,6 +47,9 @@ mod start;
 /// A `WAIT` ends its connection after the input buffer has been full for this long.
 const BLOCKED_INPUT_TIME_MAX: Duration = Duration::from_secs(60);
 
+/// Replies wait this long for the others of their pipeline, so that one write sends them all.
+const BATCH_WAIT_MAX: Duration = Duration::from_millis(5);
+
 /// The state shared by the read half and the write half.
 struct Connection<S> {
     shared: Rc<Shared<S>>,
@@ -361,6 +364,7 @@ impl<S: Service> Connection<S> {
             }
         };
         self.end_batch(&mut input.stopwatch, input.session.keyspace, clock::monotonic_us());
+        self.replies.borrow_mut().end_batch();
         self.consume(&mut input.query, taken);
         stop
     }
@@ -417,12 +421,12 @@ impl<S: Service> Connection<S> {
     async fn write_loop(&self, writer: &mut TcpWriter) -> io::Error {
         let mut bytes = BytesMut::new();
         loop {
-            poll_fn(|_| match self.replies.borrow_mut().take_output(&mut bytes) {
-                true => Poll::Ready(()),
-                // No waker is needed: `poll` polls this half after every source of replies.
-                false => Poll::Pending,
-            })
-            .await;
+            self.wait_until(|| self.replies.borrow().has_output()).await;
+            if self.replies.borrow().expects_more() {
+                let rest = self.wait_until(|| !self.replies.borrow().expects_more());
+                let _elapsed = timeout(BATCH_WAIT_MAX, rest).await;
+            }
+            self.replies.borrow_mut().take_output(&mut bytes);
             self.sending.set(bytes.len());
             self.sending_buffer_size.set(bytes.capacity());
             for chunk in bytes.chunks(WRITE_SIZE_MAX) {

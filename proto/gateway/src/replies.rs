@@ -25,6 +25,9 @@ const MOVED_SIZE_MIN: usize = 16 * 1024;
 /// would copy a backlog repeatedly, and hold all of it until its last byte is sent.
 const FULL_SIZE_MIN: usize = 256 * 1024;
 
+/// The initial capacity for replies that wait for an earlier one, in bytes.
+const QUEUED_CAPACITY: usize = 128;
+
 /// Upper bound on the RESP framing of one value, in bytes.
 const FRAMING_SIZE_MAX: usize = 16;
 
@@ -57,6 +60,8 @@ struct Pending {
 enum Entry {
     Ready(BytesMut),
     Pending(Pending),
+    /// The earlier commands were read together.
+    BatchEnd,
 }
 
 /// The unsent and pending replies of a connection.
@@ -65,9 +70,13 @@ pub(crate) struct Replies {
     full: FullBuffers,
     output: BytesMut,
     queue: VecDeque<Entry>,
+    /// An empty buffer for the next `Entry::Ready`.
+    spare: BytesMut,
     pending_count: usize,
     pending_size: usize,
     ready_size: usize,
+    /// `output` has all replies to some batch.
+    has_whole_batch: bool,
 }
 
 /// Output buffers that wait for the socket, oldest first.
@@ -106,10 +115,11 @@ impl Replies {
         if self.queue.is_empty() { encode(&mut self.output) } else { self.write_queued(encode) }
     }
 
-    #[cold]
+    #[inline(never)]
     fn write_queued<R>(&mut self, encode: impl FnOnce(&mut BytesMut) -> R) -> R {
         if !matches!(self.queue.back(), Some(Entry::Ready(_))) {
-            self.queue.push_back(Entry::Ready(BytesMut::new()));
+            self.spare.reserve(QUEUED_CAPACITY);
+            self.queue.push_back(Entry::Ready(std::mem::take(&mut self.spare)));
         }
         let Some(Entry::Ready(buffer)) = self.queue.back_mut() else {
             unreachable!("the last entry is `Ready`")
@@ -129,6 +139,13 @@ impl Replies {
         suppressed: bool,
         record: CommandRecord,
     ) {
+        // The caller has tried `write` first.
+        if matches!(self.queue.back(), Some(Entry::Ready(buffer)) if buffer.is_empty())
+            && let Some(Entry::Ready(buffer)) = self.queue.pop_back()
+            && buffer.capacity() <= QUEUED_CAPACITY
+        {
+            self.spare = buffer;
+        }
         self.pending_count += 1;
         self.pending_size += record.size;
         self.queue.push_back(Entry::Pending(Pending { future, protocol, suppressed, record }));
@@ -151,6 +168,7 @@ impl Replies {
         while let Some(front) = self.queue.front_mut() {
             self.full.take_if_full(&mut self.output);
             match front {
+                Entry::BatchEnd => self.has_whole_batch = !self.output.is_empty(),
                 Entry::Ready(buffer) => {
                     self.ready_size -= buffer.len();
                     append(&mut self.output, buffer);
@@ -174,7 +192,7 @@ impl Replies {
             let Poll::Ready(reply) = pending.future.as_mut().poll(context) else { continue };
             self.pending_count -= 1;
             self.pending_size -= pending.record.size;
-            let mut buffer = BytesMut::new();
+            let mut buffer = BytesMut::with_capacity(QUEUED_CAPACITY);
             encode(&reply, pending.protocol, size_max, &mut buffer);
             on_complete(&pending.record, &buffer);
             if pending.suppressed {
@@ -186,9 +204,26 @@ impl Replies {
         self.pending_count != pending_before
     }
 
+    /// Marks the end of the commands that were read together.
+    #[inline]
+    pub(crate) fn end_batch(&mut self) {
+        match self.queue.iter().rfind(|entry| !matches!(entry, Entry::Ready(_))) {
+            None => self.has_whole_batch = self.has_output(),
+            Some(Entry::Pending(_)) => self.queue.push_back(Entry::BatchEnd),
+            Some(_) => (),
+        }
+    }
+
+    /// Returns whether the sendable bytes are few, and further replies to their batch are pending.
+    #[inline]
+    pub(crate) fn expects_more(&self) -> bool {
+        !self.queue.is_empty() && !self.has_whole_batch && self.size() < MOVED_SIZE_MIN
+    }
+
     /// Moves the next sendable bytes into `empty`. Returns false if there are none.
     pub(crate) fn take_output(&mut self, empty: &mut BytesMut) -> bool {
         assert!(empty.is_empty(), "the previous output must have been sent");
+        self.has_whole_batch = false;
         match self.full.pop() {
             Some(buffer) => *empty = buffer,
             None => std::mem::swap(&mut self.output, empty),

@@ -97,3 +97,19 @@ fn a_backlog_is_sent_in_order_and_freed_buffer_by_buffer() {
     }
     assert_eq!((replies.size(), replies.has_output()), (0, false));
 }
+
+#[test]
+fn replies_wait_only_for_the_rest_of_their_own_batch() {
+    let mut replies = Replies::default();
+    write(&mut replies, "a");
+    let second = push_pending(&mut replies, false);
+    replies.end_batch();
+    write(&mut replies, "c");
+    let _fourth = push_pending(&mut replies, false);
+    replies.end_batch();
+    assert!(replies.expects_more());
+    second.send(Reply::simple("b")).unwrap();
+    poll(&mut replies);
+    assert!(!replies.expects_more());
+    assert_eq!(sent(&mut replies), "+a\r\n+b\r\n+c\r\n");
+}
