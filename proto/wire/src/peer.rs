@@ -218,14 +218,22 @@ fn encode_body<M: prost::Message>(
     body: &M,
     target: &mut BytesMut,
 ) -> Result<(), PeerError> {
-    let body_size = body.encoded_len();
+    encode_frame(kind, body.encoded_len(), |target| body.encode_raw(target), target)
+}
+
+fn encode_frame(
+    kind: u8,
+    body_size: usize,
+    write_body: impl FnOnce(&mut BytesMut),
+    target: &mut BytesMut,
+) -> Result<(), PeerError> {
     if FRAME_BODY_SIZE_MAX < body_size {
         return Err(PeerError::Size { size: body_size as u64 });
     }
     let start = target.len();
     target.reserve(HEADER_SIZE + body_size);
     target.put_bytes(0, HEADER_SIZE);
-    body.encode_raw(target);
+    write_body(target);
     let (header, written) = target[start..].split_at_mut(HEADER_SIZE);
     assert_eq!(written.len(), body_size, "prost writes exactly `encoded_len` bytes");
     header[0..2].copy_from_slice(&MAGIC.to_le_bytes());

@@ -51,6 +51,8 @@ pub(crate) struct LocalCache {
     store: RefCell<Store>,
     /// The version of the latest write.
     last_version: Cell<u64>,
+    /// The size of the largest value that was ever stored or forwarded.
+    value_size_max: Cell<usize>,
     disk_tier: Rc<DiskTier>,
 }
 
@@ -108,6 +110,7 @@ impl LocalCache {
             default_ttl_ms: Cell::default(),
             store: RefCell::new(store),
             last_version: Cell::default(),
+            value_size_max: Cell::default(),
             disk_tier: Rc::default(),
         })
     }
@@ -181,14 +184,14 @@ impl LocalCache {
     /// Stores a key in memory. If it does not fit, its old value is removed.
     #[inline]
     pub(crate) fn put(&self, slot: u16, key: &[u8], value: &[u8], expires_at_ms: u64) {
-        self.store_mut().put(slot, key, value, self.next_version(), expires_at_ms, None);
+        self.store_mut().put(slot, key, value, self.record_put(value), expires_at_ms, None);
     }
 
     /// Like `put`, for a replica: without eviction, the key is stored even beyond the budget.
     /// Returns `false` if that failed; see `Store::put_beyond_budget`.
     #[inline]
     pub(crate) fn put_copy(&self, slot: u16, key: &[u8], value: &[u8], expires_at_ms: u64) -> bool {
-        self.store_mut().put_beyond_budget(slot, key, value, self.next_version(), expires_at_ms)
+        self.store_mut().put_beyond_budget(slot, key, value, self.record_put(value), expires_at_ms)
     }
 
     /// Executes a command in a keyspace without a disk tier.
@@ -203,6 +206,15 @@ impl LocalCache {
         watches: &[(Bytes, u64)],
     ) -> Reply {
         self.run_transaction(commands, watches, &FetchedValues::default())
+    }
+
+    #[inline]
+    pub(crate) fn record_value_size(&self, size: usize) {
+        self.value_size_max.update(|known| known.max(size.min(VALUE_SIZE_MAX)));
+    }
+
+    pub(crate) fn value_size_max(&self) -> usize {
+        self.value_size_max.get()
     }
 
     /// Returns the version of the latest write.
@@ -366,7 +378,7 @@ impl LocalCache {
         match write {
             Write::Put { key, value, expires_at_ms } => {
                 self.disk_tier.record_change(key);
-                let version = self.next_version();
+                let version = self.record_put(&value);
                 store.put(slots::slot(key), key, &value, version, expires_at_ms, None);
             }
             Write::Delete { key } => {
@@ -441,6 +453,13 @@ impl LocalCache {
     fn clear_memory(&self) {
         self.store_mut().clear_slots(0..SLOT_COUNT);
         self.disk_tier.record_clear();
+    }
+
+    /// Returns the version for a new value.
+    #[inline]
+    fn record_put(&self, value: &[u8]) -> u64 {
+        self.record_value_size(value.len());
+        self.next_version()
     }
 
     fn next_version(&self) -> u64 {

@@ -8,13 +8,18 @@ const INITIAL_CAPACITY: usize = 64;
 
 /// Encodes a reply as RESP3, except for the null array, which keeps its RESP2 form.
 pub(crate) fn encode(reply: &Reply) -> Vec<u8> {
-    if *reply == Reply::NullArray {
-        // RESP3 has a single null, but a RESP2 client needs the distinction.
-        return b"*-1\r\n".to_vec();
-    }
     let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
-    reply.encode(Protocol::Resp3, &mut bytes);
+    append(reply, &mut bytes);
     bytes
+}
+
+/// Like `encode`, into an existing buffer.
+pub(crate) fn append(reply: &Reply, target: &mut Vec<u8>) {
+    match reply {
+        // RESP3 has a single null, but a RESP2 client needs the distinction.
+        Reply::NullArray => target.extend_from_slice(b"*-1\r\n"),
+        _ => reply.encode(Protocol::Resp3, target),
+    }
 }
 
 /// Decodes a reply. Empty input stands for a reply that the session table did not keep.

@@ -8,25 +8,24 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::Mode;
+use evenkeel_core::placement::catalog::{KeyspaceEntry, Mode};
 use evenkeel_core::placement::slots::SLOT_COUNT;
 use evenkeel_engine::version::VersionSet;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::Command;
+use evenkeel_wire::command::{Command, OwnedCommand, parse};
 use evenkeel_wire::peer::multi_master::{List, Operation, Write};
 use evenkeel_wire::reply::Reply;
 
 use super::anti_entropy::listed;
 use super::commands::partial;
 use super::coordinator::Call;
-use super::replica::{HASH_BITS, position, yield_at};
+use super::replica::{HASH_BITS, position, positions, yield_at};
 use super::serve::LISTED_COUNT_MAX;
-use super::{MultiMaster, Result, decode_vector, encode_vector, is_deleted, malformed};
+use super::{MultiMaster, Result, decode_vector, dropped, encode_vector, is_deleted, malformed};
 use crate::cache::no_key_range_error;
 use crate::command::scan::{self, Filter};
 use crate::pipeline::PipelineOrder;
-use crate::router::keys::scan_all;
-use crate::state_machine::invalid_cursor;
+use crate::router::all_keys::{self, ShardReader};
 
 /// The position after the last key.
 const END: u64 = (SLOT_COUNT as u64) << HASH_BITS;
@@ -34,6 +33,36 @@ const END: u64 = (SLOT_COUNT as u64) << HASH_BITS;
 /// Some keys with their versions, and the position at which they end. It omits a key if every listing
 /// has seen its delete.
 type Page = (BTreeMap<Bytes, VersionSet>, u64);
+
+struct Reader<'a> {
+    this: &'a Rc<MultiMaster>,
+    call: Call,
+    entry: &'a KeyspaceEntry,
+}
+
+impl ShardReader for Reader<'_> {
+    const CONCURRENCY: usize = 1;
+
+    fn shard_count(&self) -> u16 {
+        self.entry.shards.len() as u16
+    }
+
+    fn shard_at(&self, cursor: u64) -> Option<u16> {
+        (cursor < END).then(|| self.entry.shard_of((cursor >> HASH_BITS) as u16))
+    }
+
+    async fn read(&self, shard: u16, command: &OwnedCommand) -> Option<Reply> {
+        let (&Reader { this, call, .. }, range) = (self, positions(&self.entry.slots_of(shard)));
+        let result = match parse(&command.arguments()) {
+            Ok(Command::Scan { cursor, pattern, count, kind }) => {
+                this.scan(call, cursor, count, Filter::new(pattern, kind)).await
+            }
+            Ok(Command::RandomKey) => this.random_key(call, range).await,
+            _ => this.count_keys(call, range).await,
+        };
+        Some(result.unwrap_or_else(Reply::from))
+    }
+}
 
 impl MultiMaster {
     /// Deletes the keys of every multi-master keyspace.
@@ -58,35 +87,29 @@ impl MultiMaster {
         self: &Rc<Self>,
         call: Call,
         command: &Command<'_>,
+        owned: &OwnedCommand,
     ) -> Result<Reply> {
-        match *command {
-            Command::Scan { cursor, .. } if END <= cursor => Ok(invalid_cursor()),
-            Command::Scan { cursor, pattern, count, kind } => {
-                self.scan(call, cursor, count, Filter::new(pattern, kind)).await
-            }
-            Command::Keys { pattern } => {
-                let filter = Filter::new(Some(pattern), None);
-                let scan = async |_, cursor| {
-                    self.scan(call, cursor, u64::MAX, filter).await.unwrap_or_else(Reply::from)
-                };
-                Ok(scan_all(pattern, scan).await)
-            }
-            Command::DbSize => {
-                let (mut count, mut start) = (0, 0);
-                while start < END {
-                    let keys;
-                    (keys, start) = self.live_keys(call, start..END, u64::MAX).await?;
-                    count += keys.len();
-                }
-                Ok(Reply::Integer(count as i64))
-            }
-            Command::RandomKey => self.random_key(call).await,
+        match command {
             Command::FlushDb => self.flush(call).await.map(|()| Reply::OK),
+            Command::KeyRange(_) => {
+                Ok(no_key_range_error(&self.context.keyspace_name(call.keyspace)))
+            }
             _ => {
-                let name = self.context.keyspace_name(call.keyspace);
-                Ok(no_key_range_error(&name))
+                let entry = self.placement.map().catalog().get(call.keyspace).cloned();
+                let entry = &entry.ok_or_else(dropped)?;
+                Ok(all_keys::read(&Reader { this: self, call, entry }, owned).await)
             }
         }
+    }
+
+    async fn count_keys(self: &Rc<Self>, call: Call, mut range: Range<u64>) -> Result<Reply> {
+        let mut count = 0;
+        while !range.is_empty() {
+            let keys;
+            (keys, range.start) = self.live_keys(call, range.clone(), u64::MAX).await?;
+            count += keys.len();
+        }
+        Ok(Reply::Integer(count as i64))
     }
 
     async fn scan(
@@ -105,9 +128,9 @@ impl MultiMaster {
         Ok(scan::reply(end % END, shown))
     }
 
-    async fn random_key(self: &Rc<Self>, call: Call) -> Result<Reply> {
-        let middle = runtime::random_u64() % END;
-        for Range { mut start, end } in [middle..END, 0..middle] {
+    async fn random_key(self: &Rc<Self>, call: Call, range: Range<u64>) -> Result<Reply> {
+        let middle = range.start + runtime::random_u64() % (range.end - range.start);
+        for Range { mut start, end } in [middle..range.end, range.start..middle] {
             while start < end {
                 let mut keys;
                 (keys, start) = self.live_keys(call, start..end, 16).await?;

@@ -106,7 +106,7 @@ impl MultiMaster {
             let arguments = owned.arguments();
             let command = parse(&arguments).map_err(|it| RequestError::decode(it.to_string()))?;
             match kind {
-                Kind::Exclusive => this.run_on_all_keys(call, &command).await,
+                Kind::Exclusive => this.run_on_all_keys(call, &command, &owned).await,
                 _ => this.run(call, &command).await,
             }
         })

@@ -9,11 +9,12 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::peer::multi_master::{Message, Operation, Request, Response};
-use tokio::sync::{Mutex, oneshot};
+use tokio::sync::Mutex;
 
 use super::layout::Layout;
 use super::{MultiMaster, Result};
 use crate::context::now;
+use crate::transport::PendingRequests;
 
 /// Maximum number of requests that a node serves at one time. It refuses further ones.
 const SERVED_COUNT_MAX: usize = 8_192;
@@ -23,28 +24,14 @@ const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const RECENT_WRITE_COUNT: usize = 256;
 
 /// The requests in flight.
+#[derive(Default)]
 pub(super) struct Calls {
-    /// Starts at a random number, so that a response to an earlier process matches no request.
-    last_id: Cell<u64>,
-    waiting: RefCell<BTreeMap<u64, oneshot::Sender<Response>>>,
+    waiting: PendingRequests<(), Response>,
     served_count: Cell<usize>,
     /// Orders the requests, and separately the responses, that wait for room in a peer's send queue.
     turns: RefCell<BTreeMap<ReplicaId, Rc<[Mutex<()>; 2]>>>,
     /// The senders and ids of the latest `Write` requests, which are not idempotent.
     recent_writes: RefCell<VecDeque<(ReplicaId, u64)>>,
-}
-
-impl Default for Calls {
-    fn default() -> Calls {
-        let last_id = Cell::new(runtime::random_u64() >> 1);
-        Calls {
-            last_id,
-            waiting: RefCell::default(),
-            served_count: Cell::default(),
-            turns: RefCell::default(),
-            recent_writes: RefCell::default(),
-        }
-    }
 }
 
 impl Calls {
@@ -105,7 +92,7 @@ impl MultiMaster {
         operation: Operation,
         deadline_us: u64,
     ) -> Result<Response> {
-        let mut request = Request {
+        let request = Request {
             keyspace: layout.shard.keyspace.0.into(),
             shard: layout.shard.shard.into(),
             generation: layout.generation,
@@ -114,8 +101,6 @@ impl MultiMaster {
             ..Request::default()
         };
         loop {
-            self.calls.last_id.update(|id| id + 1);
-            (request.id, request.map_epoch) = (self.calls.last_id.get(), self.peers.map_epoch());
             match self.call_once(node, request.clone(), deadline_us).await {
                 Err(error)
                     if matches!(error.kind(), ErrorKind::TryAgain | ErrorKind::Busy)
@@ -140,7 +125,9 @@ impl MultiMaster {
         request: Request,
         deadline_us: u64,
     ) -> Result<Response> {
-        let id = request.id;
+        let (id, receiver) = self.calls.waiting.register(());
+        let _guard = self.calls.waiting.guard(id);
+        let request = Request { id, map_epoch: self.peers.map_epoch(), ..request };
         if self.context.is_self(node) {
             // In its own task, so that a timeout does not interrupt a write.
             let this = Rc::clone(self);
@@ -148,14 +135,11 @@ impl MultiMaster {
         } else if !self.send(node, Message::Request(request), deadline_us).await {
             return Err(self.not_reachable(node));
         }
-        let (sender, receiver) = oneshot::channel();
-        self.calls.waiting.borrow_mut().insert(id, sender);
         let left = Duration::from_micros(deadline_us.saturating_sub(now().0));
         match runtime::timeout(left, receiver).await {
             Ok(Ok(response)) if response.error.is_empty() => Ok(response),
             Ok(Ok(response)) => Err(RequestError::decode(response.error)),
             _ => {
-                self.calls.waiting.borrow_mut().remove(&id);
                 let name = self.placement.name_of(node);
                 Err(ErrorKind::Timeout.error(format_args!("`{name}` did not answer in time")))
             }
@@ -178,9 +162,7 @@ impl MultiMaster {
     }
 
     fn complete(&self, response: Response) {
-        if let Some(sender) = self.calls.waiting.borrow_mut().remove(&response.id) {
-            let _gone = sender.send(response);
-        }
+        self.calls.waiting.complete(response.id, response);
     }
 
     async fn respond(self: &Rc<Self>, request: Request, is_remote: bool) -> Response {

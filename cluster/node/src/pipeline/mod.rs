@@ -111,7 +111,7 @@ impl Slots {
         }
     }
 
-    fn as_slice(&self) -> &[u16] {
+    pub(crate) fn as_slice(&self) -> &[u16] {
         match self {
             Slots::None => &[],
             Slots::One(slot) => std::slice::from_ref(slot),
@@ -250,6 +250,14 @@ impl PipelineOrder {
     pub(crate) fn reads_may_run(&self) -> bool {
         let state = self.state.borrow();
         state.queue.is_empty() && (state.running == 0 || state.phase == Some(Kind::Read))
+    }
+
+    /// Returns whether a write to a hash slot would be granted its permit at once.
+    #[inline]
+    pub(crate) fn write_may_run(&self, slot: u16) -> bool {
+        let state = self.state.borrow();
+        state.queue.is_empty()
+            && (state.running == 0 || state.may_run(Kind::Write, &Slots::One(slot)))
     }
 
     /// Records that a remote leader has just replied to this connection. Later follower reads must
@@ -459,7 +467,11 @@ impl Drop for Permit {
         let mut state = self.state.borrow_mut();
         assert!(state.running > 0, "a permit is released once");
         state.running -= 1;
-        state.writes.retain(|write| write.permit_id != self.id);
+        let range = self.write_range(&state);
+        match range.len() {
+            1 if self.slot.is_some() => _ = state.writes.remove(range.start),
+            _ => state.writes.retain(|write| write.permit_id != self.id),
+        }
         state.remove_read(self.id);
         state.admit_waiters(&self.state);
     }

@@ -14,21 +14,25 @@ use std::time::Duration;
 
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
-use evenkeel_core::primary_replica::Process;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand};
-use evenkeel_wire::error::{ErrorKind, Outcome};
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::peer::primary_replica::EncodedWork;
 use evenkeel_wire::reply::Reply;
+use futures_util::future::OptionFuture;
 use tokio::sync::oneshot;
 
 use super::PrimaryReplica;
-use super::forward::Forwarded;
+use super::forward::{Forwarded, Route};
 use super::keyspace::Keyspace;
-use super::primary::{Executed, Work, unanswered};
+use super::parts::merge;
+use super::primary::{Executed, unanswered};
 use super::uncommitted::Recipient;
+use super::value_sizes::expect_values;
+use super::work::Work;
 use crate::api::Execution;
-use crate::command::scatter::{self, Part, Plan, Split};
+use crate::command::scatter::{self, Part, Split};
 use crate::command::{self, is_write};
 use crate::config::ClusterMode;
 use crate::context::now;
@@ -38,9 +42,6 @@ use crate::state_machine::key_scan;
 
 /// Pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
-
-/// A read is sent again if its reply does not arrive within this time.
-const READ_TIMEOUT_US: u64 = 700_000;
 
 /// Stands for all primary-replica shards in `Caller::timeout_start_us`.
 const TIMEOUT_GROUP: u32 = u32::MAX;
@@ -71,6 +72,7 @@ impl PrimaryReplica {
         if let Some(error) = command::check_limits(command) {
             return Execution::Done(error);
         }
+        expect_values(&keyspace, command);
         let slots = RefCell::new(Slots::None);
         let split = scatter::split(command, |key| {
             let slot = slots::slot(key);
@@ -81,21 +83,8 @@ impl PrimaryReplica {
         match split {
             Split::NoKeys => Execution::Done(Reply::error("ERR this is not a data command")),
             Split::Refused(error) => Execution::Done(error),
-            Split::One { shard } => {
-                let shard = keyspace.shard(shard as u16);
-                let entry = (!order.is_idle()).then(|| order.enter(Kind::Write, slots.take()));
-                if !matches!(entry, Some(Entry::Later(_)))
-                    && let Some(executed) = self.execute_command(&keyspace, shard, command)
-                {
-                    if !is_repeatable {
-                        self.record_write(order, shard, self.map_epoch.get());
-                    }
-                    return self.reply_when_committed(shard, executed);
-                }
-                let entry = entry.unwrap_or_else(|| order.enter(Kind::Write, slots.take()));
-                let slot = command::keys(command).next().map(slots::slot);
-                let work = Work::Command(OwnedCommand::new(arguments));
-                self.start(Call { shard, work, is_repeatable, slot }, entry, order)
+            Split::One { .. } => {
+                self.execute_in_shard(&keyspace, slots.take(), arguments, command, order)
             }
             // One part could get `MOVED` after another had taken effect.
             Split::Many { .. } if self.redirects() => {
@@ -110,38 +99,107 @@ impl PrimaryReplica {
                 let (entry, caller) = (order.enter(Kind::Write, slots.take()), caller(order));
                 Execution::Pending(Box::pin(async move {
                     let _permit = permit(entry).await;
-                    merge(&plan, this.call_all(calls, &caller).await, !is_repeatable)
+                    merge(&plan, this.call_in_batches(calls, &caller).await, !is_repeatable)
                 }))
             }
         }
     }
 
-    /// Runs calls concurrently and returns their replies in the same order.
-    pub(super) async fn call_all(self: &Rc<Self>, calls: Vec<Call>, caller: &Caller) -> Vec<Reply> {
-        let spawn = |call| runtime::spawn(Rc::clone(self).call(call, caller.clone(), None));
-        let tasks: Vec<_> = calls.into_iter().map(spawn).collect();
-        let mut replies = Vec::with_capacity(tasks.len());
-        for task in tasks {
-            replies.push(task.await.unwrap_or_else(|| ErrorKind::Stopping.reply("")));
+    /// Starts a command whose keys are in one shard.
+    #[inline]
+    fn execute_in_shard(
+        self: &Rc<Self>,
+        keyspace: &Keyspace,
+        slots: Slots,
+        arguments: &Arguments<'_>,
+        command: &Command<'_>,
+        order: &PipelineOrder,
+    ) -> Execution {
+        let (slot, is_write) = (slots.as_slice()[0], is_write(command));
+        let shard = keyspace.shard_of(slot);
+        if keyspace.is_primary(slot)
+            && slots.as_slice().iter().all(|slot| order.write_may_run(*slot))
+            && let Some(executed) = self.execute_command(keyspace, shard, command, now())
+        {
+            if is_write {
+                self.record_write(order, shard, self.map_epoch.get());
+            }
+            return self.reply_when_committed(shard, executed);
         }
-        replies
+        let route = (!self.redirects()).then(|| self.route(shard, self.round_time())).flatten();
+        match (order.enter(Kind::Write, slots), route) {
+            (Entry::Now(permit), Some(route)) => {
+                self.forward_now(route, EncodedWork::of_command(arguments), is_write, permit, order)
+            }
+            (entry, _) => {
+                let work = Work::Command(OwnedCommand::new(arguments));
+                self.start(
+                    Call { shard, work, is_repeatable: !is_write, slot: Some(slot) },
+                    entry,
+                    order,
+                )
+            }
+        }
+    }
+
+    /// Makes the first attempt of `call` at once. Only a command that needs another one pays for a
+    /// `Call` and the large future of the retry loop.
+    #[inline]
+    fn forward_now(
+        self: &Rc<Self>,
+        route: Route,
+        work: EncodedWork,
+        is_write: bool,
+        permit: Permit,
+        order: &PipelineOrder,
+    ) -> Execution {
+        let (deadline_us, map_epoch) =
+            (self.deadline_from(self.round_time().0), self.map_epoch.get());
+        let result = self.forward(route, &work, is_write, deadline_us);
+        let (this, order, shard) = (Rc::clone(self), order.clone(), route.shard);
+        Execution::Pending(Box::pin(async move {
+            let may_be_applied = match OptionFuture::from(result).await {
+                Some(Ok(Forwarded::Reply(reply))) => {
+                    if is_write {
+                        this.record_write(&order, shard, map_epoch);
+                    }
+                    return reply;
+                }
+                Some(Ok(Forwarded::Refused)) | None => false,
+                Some(Err(_)) => is_write,
+            };
+            let work = Work::decode(work.decode());
+            let call = Call { shard, work, is_repeatable: !is_write, slot: None };
+            Box::pin(this.call_until(deadline_us, may_be_applied, call, order, Some(permit))).await
+        }))
     }
 
     /// Gets a call executed by its primary, and returns the reply.
-    pub(super) async fn call(
+    pub(super) fn call(
         self: Rc<Self>,
         call: Call,
         caller: Caller,
         permit: Option<Permit>,
-    ) -> Reply {
+    ) -> impl Future<Output = Reply> {
         let deadline_us = self.deadline_from(caller.timeout_start_us(TIMEOUT_GROUP, now().0));
-        let mut may_be_applied = false;
+        self.call_until(deadline_us, false, call, caller.order, permit)
+    }
+
+    /// The retry loop. `may_be_applied` is the outcome of the attempts so far.
+    async fn call_until(
+        self: Rc<Self>,
+        deadline_us: u64,
+        mut may_be_applied: bool,
+        call: Call,
+        order: PipelineOrder,
+        permit: Option<Permit>,
+    ) -> Reply {
         while !may_be_applied && now().0 < deadline_us && !self.context.is_closing() {
             let Some(keyspace) = self.keyspace(call.shard.keyspace) else { return dropped() };
             let map_epoch = self.map_epoch.get();
             let record_write = || {
                 if !call.is_repeatable {
-                    self.record_write(&caller.order, call.shard, map_epoch);
+                    self.record_write(&order, call.shard, map_epoch);
                 }
             };
             if let Some(executed) = self.execute_work(&keyspace, call.shard, &call.work) {
@@ -153,17 +211,12 @@ impl PrimaryReplica {
                 };
             }
             drop(keyspace);
-            if let Some(moved) = self.moved(&call, &caller.order) {
+            if let Some(moved) = self.moved(&call, &order) {
                 return moved;
             }
-            let until_us = match call.is_repeatable {
-                true => deadline_us.min(now().0 + READ_TIMEOUT_US),
-                false => deadline_us,
-            };
-            let primary = self.remote_primary(call.shard);
-            if let Some(result) =
-                primary.and_then(|to| self.forward(to, call.shard, &call.work, until_us))
-            {
+            let forward =
+                |to| self.forward(to, &call.work.encode(), call.work.is_write(), deadline_us);
+            if let Some(result) = self.route(call.shard, now()).and_then(forward) {
                 match result.await {
                     Ok(Forwarded::Reply(reply)) => {
                         record_write();
@@ -176,20 +229,13 @@ impl PrimaryReplica {
             runtime::sleep(RETRY_PAUSE).await;
         }
         if deadline_us <= now().0 {
-            caller.order.record_timeout(TIMEOUT_GROUP, now().0);
+            order.record_timeout(TIMEOUT_GROUP, now().0);
         }
         unanswered(may_be_applied)
     }
 
     pub(super) fn redirects(&self) -> bool {
         self.context.config().mode == ClusterMode::Redirect
-    }
-
-    /// Returns a shard's primary and its epoch, if that is a running process on another node.
-    pub(super) fn remote_primary(&self, id: ShardId) -> Option<(Process, u64)> {
-        let core = self.core.borrow();
-        let primary = core.primary_of(id).filter(|primary| primary.node != self.me.node)?;
-        core.is_running(Process::of(primary), now()).then(|| (Process::of(primary), primary.epoch))
     }
 
     pub(super) fn start(
@@ -222,41 +268,17 @@ impl PrimaryReplica {
     /// Returns the `MOVED` reply for a call, if clients are redirected to its primary.
     fn moved(&self, call: &Call, order: &PipelineOrder) -> Option<Reply> {
         let slot = call.slot.filter(|_| self.redirects() && !order.never_redirects())?;
-        let address = self.placement.client_address(self.remote_primary(call.shard)?.0.node)?;
+        let address = self.placement.client_address(self.route(call.shard, now())?.primary.node)?;
         // No brackets around an IPv6 address: clients split at the last colon.
         Some(ErrorKind::Moved.reply(format_args!("{slot} {}:{}", address.ip(), address.port())))
     }
 }
 
-/// Returns one call of a command for each shard of a keyspace.
-pub(super) fn call_for_each_shard(keyspace: &Keyspace, command: &OwnedCommand) -> Vec<Call> {
-    keyspace.shards().map(|shard| Call::on_all_keys(shard, command.clone())).collect()
-}
-
 impl Call {
-    /// Returns a call of a command over all keys of a shard. A repeated `FLUSHDB` can only cause
-    /// misses.
+    /// Returns a call of a command over all keys of a shard. `FLUSHDB` is repeated only after its
+    /// primary was replaced, so the first attempt cannot take effect later.
     pub(super) fn on_all_keys(shard: ShardId, command: OwnedCommand) -> Call {
         Call { shard, work: Work::Command(command), is_repeatable: true, slot: None }
-    }
-}
-
-/// Merges the replies of a command's parts. An error says that nothing was changed only if that
-/// holds for every part.
-pub(super) fn merge(plan: &Plan, replies: Vec<Reply>, is_write: bool) -> Reply {
-    let is_unapplied =
-        |reply: &Reply| reply.error_kind().is_some_and(|it| it.outcome() == Outcome::NotApplied);
-    let may_have_changed = is_write && !replies.iter().all(is_unapplied);
-    match scatter::merge(plan, replies).into_result() {
-        Err(error) if may_have_changed && error.outcome() == Outcome::NotApplied => {
-            match error.kind() {
-                ErrorKind::NoLeader => unanswered(true),
-                _ => ErrorKind::Incomplete
-                    .reply(format_args!("{}; other shards may have changed", error.detail())),
-            }
-        }
-        Err(error) => error.into(),
-        Ok(reply) => reply,
     }
 }
 

@@ -43,8 +43,10 @@ impl PrimaryReplica {
                     self.wake();
                 }
             }
-            Message::Requests(requests) => self.on_requests(from, requests),
+            Message::Requests(requests) => self.on_requests(from, from, requests),
             Message::Responses(responses) => self.on_responses(responses),
+            Message::ValueSize(size) => self.on_value_size(from, size),
+            Message::Relayed(relayed) => self.on_relayed(from, relayed),
             Message::Proposal(command) => self.on_proposal(from, &command),
             _ => tracing::debug!("ignored an unexpected frame"),
         }
@@ -109,10 +111,11 @@ impl PrimaryReplica {
         keyspaces.retain(|id, _| map.catalog().get(*id).is_some());
         for entry in map.catalog().keyspaces().iter().filter(|it| it.mode == Mode::PrimaryReplica) {
             let store = || self.stores.get(entry.id).expect("every in-memory keyspace has a store");
-            keyspaces
-                .entry(entry.id)
-                .or_insert_with(|| Keyspace::new(entry, store()))
-                .alter(entry, map.epoch());
+            keyspaces.entry(entry.id).or_insert_with(|| Keyspace::new(entry, store())).alter(
+                entry,
+                map.epoch(),
+                self.me.node,
+            );
         }
         drop(keyspaces);
         self.step(Input::Map(&map));
@@ -153,8 +156,11 @@ impl PrimaryReplica {
     }
 
     fn end_round(&self) {
-        self.step(Input::Flush);
-        self.send_forwarded();
+        let now = now();
+        self.round_time.set(None);
+        self.report_value_size(now);
+        self.step_at(now, Input::Flush);
+        self.send_forwarded(now);
     }
 
     /// Starts the core once this node has every change of the map that was committed before this
@@ -180,6 +186,8 @@ impl PrimaryReplica {
         while !self.context.is_closing() {
             self.refresh();
             let now = now();
+            self.report_value_size(now);
+            self.update_value_sizes(now);
             self.send_touches();
             self.step_at(now, Input::Tick);
             self.abandon_forwards(now);

@@ -11,6 +11,7 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
 
+use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{Acks, KeyspaceEntry, KeyspaceId, ShardId};
 use evenkeel_core::placement::slots::SLOT_COUNT;
 
@@ -24,6 +25,7 @@ pub(super) struct Keyspace {
     id: KeyspaceId,
     shard_count: u16,
     is_sync: Cell<bool>,
+    is_replicated: Cell<bool>,
     /// The map epoch at which `acks async` last ended, or 0.
     async_until: Cell<u64>,
     cache: Rc<LocalCache>,
@@ -40,6 +42,8 @@ struct Term {
     epoch: u64,
     /// The latest epoch whose primary may lack earlier committed writes.
     last_loss: u64,
+    /// The primary is on this node.
+    is_local: bool,
 }
 
 impl Keyspace {
@@ -51,6 +55,7 @@ impl Keyspace {
             id,
             shard_count,
             is_sync,
+            is_replicated: Cell::default(),
             async_until: Cell::new(0),
             reported_reads: RefCell::default(),
             cache,
@@ -59,12 +64,14 @@ impl Keyspace {
         })
     }
 
-    pub(super) fn alter(&self, entry: &KeyspaceEntry, map_epoch: u64) {
+    pub(super) fn alter(&self, entry: &KeyspaceEntry, map_epoch: u64, me: ReplicaId) {
+        self.is_replicated.set(1 < entry.replicas);
         for (term, new) in self.terms.iter().zip(entry.shards.iter().flat_map(|it| &it.primary)) {
-            let Term { epoch, last_loss } = term.get();
+            let Term { epoch, last_loss, .. } = term.get();
             let is_kept = new.epoch == epoch || new.inherited_epoch == epoch;
             term.set(Term {
                 epoch: new.epoch,
+                is_local: new.node == me,
                 last_loss: if is_kept { last_loss } else { new.epoch },
             });
         }
@@ -80,12 +87,24 @@ impl Keyspace {
 
     /// Returns whether a shard's primary may lack a write that was acknowledged at this map epoch.
     pub(super) fn may_have_lost(&self, shard: u16, map_epoch: u64) -> bool {
-        let Term { epoch, last_loss } = self.terms[usize::from(shard)].get();
+        let Term { epoch, last_loss, .. } = self.terms[usize::from(shard)].get();
         map_epoch < if self.may_be_async_at(map_epoch) { epoch } else { last_loss }
     }
 
     pub(super) fn is_sync(&self) -> bool {
         self.is_sync.get()
+    }
+
+    /// Returns whether a write normally waits for a replica.
+    #[inline]
+    pub(super) fn waits_for_replicas(&self) -> bool {
+        self.is_sync() && self.is_replicated.get()
+    }
+
+    /// Returns whether the map has a hash slot's primary on this node.
+    #[inline]
+    pub(super) fn is_primary(&self, slot: u16) -> bool {
+        self.terms[usize::from(self.shard_of(slot).shard)].get().is_local
     }
 
     pub(super) fn cache(&self) -> &LocalCache {

@@ -5,8 +5,11 @@
 //! | --- | --- |
 //! | `driver` | background tasks, peer frames, and the core's effects |
 //! | `dispatch`, `all_keys` | client commands: splitting by shard, pipeline order, retries |
+//! | `parts` | running the parts of a split command |
 //! | `transaction`, `wait` | `EXEC` and `WATCH`; `WAIT` |
-//! | `forward` | requests to other primaries, and from other nodes |
+//! | `forward`, `serve` | requests to other primaries; requests from other nodes |
+//! | `work` | what a request asks of a shard |
+//! | `value_sizes` | bounds on the size of replies |
 //! | `primary` | executing a request on the primary |
 //! | `uncommitted` | replies that wait for the replicas |
 //! | `replica` | refills, and applying batches |
@@ -24,12 +27,13 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{
     CatalogCommand, KeyspaceId, Primary, Shard, ShardId, VERSION_CACHE,
 };
 use evenkeel_core::placement::slots;
 use evenkeel_core::primary_replica::{Input, Process, Replicator};
+use evenkeel_engine::store::Hint;
 use evenkeel_runtime as runtime;
 use tokio::sync::Notify;
 
@@ -37,7 +41,9 @@ use self::forward::Forwards;
 use self::keyspace::Keyspace;
 use self::outbox::Outbox;
 use self::replica::Refills;
+use self::serve::Served;
 use self::uncommitted::Uncommitted;
+use self::value_sizes::ValueSizes;
 use crate::api::NodeStatus;
 use crate::cache::{LocalCache, MemoryKeyspaces};
 use crate::context::{NodeContext, now};
@@ -55,12 +61,16 @@ mod hot_keys;
 mod keyspace;
 mod messages;
 mod outbox;
+mod parts;
 mod primary;
 mod proposals;
 mod replica;
+mod serve;
 mod transaction;
 mod uncommitted;
+mod value_sizes;
 mod wait;
+mod work;
 
 /// Serves the `primary-replica` keyspaces.
 pub(crate) struct PrimaryReplica {
@@ -78,7 +88,11 @@ pub(crate) struct PrimaryReplica {
     keyspaces: RefCell<BTreeMap<KeyspaceId, Rc<Keyspace>>>,
     outbox: RefCell<Outbox>,
     uncommitted: RefCell<Uncommitted>,
-    forwards: RefCell<Forwards>,
+    forwards: Forwards,
+    served: Served,
+    value_sizes: ValueSizes,
+    /// See `round_time`.
+    round_time: Cell<Option<Micros>>,
     refills: RefCell<Refills>,
     /// A change of the map that the background task is about to propose.
     proposal: Cell<Option<CatalogCommand>>,
@@ -117,7 +131,10 @@ impl PrimaryReplica {
             keyspaces: RefCell::default(),
             outbox: RefCell::default(),
             uncommitted: RefCell::default(),
-            forwards: RefCell::default(),
+            forwards: Forwards::default(),
+            served: Served::default(),
+            value_sizes: ValueSizes::default(),
+            round_time: Cell::default(),
             refills: RefCell::default(),
             proposal: Cell::default(),
             proposing_for: RefCell::default(),
@@ -156,17 +173,16 @@ impl PrimaryReplica {
         shard.primary.as_ref().filter(is_running).map(|primary| primary.node)
     }
 
-    /// Returns the size of a key's value, 0 if the key is absent, or `None` if this node has no
-    /// copy of its shard.
-    pub(crate) fn value_size(&self, id: KeyspaceId, key: &[u8]) -> Option<usize> {
-        let keyspace = self.keyspace(id)?;
-        let is_held = self.core.borrow().holds(keyspace.shard_of(slots::slot(key)));
-        keyspace.cache().value_size(key).filter(|_| is_held)
+    /// Returns the prefetch hint for a key, or `None` if its commands are forwarded.
+    #[inline]
+    pub(crate) fn hint(&self, id: KeyspaceId, key: &[u8]) -> Option<Hint> {
+        let slot = slots::slot(key);
+        self.keyspaces.borrow().get(&id)?.is_primary(slot).then(|| Hint::new(slot, key))
     }
 
     /// Adds this module's counters to the node's status.
     pub(crate) fn report(&self, status: &mut NodeStatus) {
-        status.forwarded += self.forwards.borrow().sent_count();
+        status.forwarded += self.forwards.sent_count();
     }
 
     /// Returns this node's part of a keyspace, or `None` if the keyspace was dropped.
@@ -186,6 +202,30 @@ impl PrimaryReplica {
         if self.keyspaces.borrow().get(&id.keyspace).is_some_and(|it| it.discard(id.shard)) {
             self.wake();
         }
+    }
+
+    /// Prefetches the keys of a frame, each given with its keyspace id. Only one keyspace is
+    /// covered, and a single key gains nothing.
+    fn prefetch<'a>(&self, keys: impl Iterator<Item = (u16, &'a [u8])> + Clone) {
+        if let Some((id, _)) = keys.clone().nth(1)
+            && let Some(keyspace) = self.keyspaces.borrow().get(&KeyspaceId(id))
+        {
+            let hints =
+                keys.filter(|it| it.0 == id).map(|(_, key)| Hint::new(slots::slot(key), key));
+            keyspace.cache().store().prefetch(hints);
+        }
+    }
+
+    /// Returns a time in the current round, which saves a reading of the clock for each request. It
+    /// serves deadlines and routing, but never a lease check.
+    #[inline]
+    fn round_time(&self) -> Micros {
+        self.round_time.get().unwrap_or_else(|| {
+            let now = now();
+            self.round_time.set(Some(now));
+            self.wake();
+            now
+        })
     }
 
     /// Makes the background task end the round.

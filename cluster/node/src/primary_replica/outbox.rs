@@ -8,7 +8,9 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::primary_replica::{Process, Round};
 use evenkeel_wire::limits::FRAME_BODY_SIZE_MAX;
-use evenkeel_wire::peer::primary_replica::{Entry, Request, Response};
+use evenkeel_wire::peer::primary_replica::{EncodedWork, Entry, FrameBuilder};
+
+use super::forward::Route;
 
 /// A round ends early when one of its frames reaches this size, in bytes.
 const FRAME_BYTES: usize = 128 * 1024;
@@ -17,15 +19,11 @@ const FRAME_BYTES: usize = 128 * 1024;
 /// values gets there. The batch is then dropped, and the replica sees a gap.
 const BATCH_BYTES_MAX: usize = FRAME_BODY_SIZE_MAX - 1024;
 
-/// The approximate encoded size of a request or response without its data, in bytes.
-const OVERHEAD_BYTES: usize = 32;
-
 #[derive(Default)]
 pub(super) struct Outbox {
     streams: BTreeMap<ReplicaId, Stream>,
-    requests: BTreeMap<ReplicaId, Frame<Request>>,
-    /// By node and run id.
-    responses: BTreeMap<(ReplicaId, u64), Frame<Response>>,
+    requests: Vec<RequestFrame>,
+    responses: Vec<(Process, FrameBuilder)>,
     is_full: bool,
 }
 
@@ -37,10 +35,10 @@ struct Stream {
     in_flight_bytes: usize,
 }
 
-#[derive(Default)]
-struct Frame<T> {
-    items: Vec<T>,
-    size: usize,
+pub(super) struct RequestFrame {
+    pub(super) to: ReplicaId,
+    pub(super) ids: Vec<u64>,
+    pub(super) frame: FrameBuilder,
 }
 
 impl Outbox {
@@ -93,39 +91,38 @@ impl Outbox {
         self.streams.remove(&to);
     }
 
-    /// Adds a request whose arguments have `size` bytes.
-    pub(super) fn add_request(&mut self, to: ReplicaId, request: Request, size: usize) {
-        self.is_full |= self.requests.entry(to).or_default().add(request, size);
+    /// Adds a request of this process, whose run id is `run_id`.
+    #[inline]
+    pub(super) fn add_request(&mut self, run_id: u64, route: Route, id: u64, work: &EncodedWork) {
+        let to = route.primary.node;
+        let new = || RequestFrame { to, ids: Vec::new(), frame: FrameBuilder::requests(run_id) };
+        let RequestFrame { ids, frame, .. } =
+            find_or_push(&mut self.requests, |it| it.to == to, new);
+        ids.push(id);
+        frame.add_request(id, route.shard.keyspace.0, route.shard.shard, route.epoch, work);
+        self.is_full |= FRAME_BYTES <= frame.size();
     }
 
-    pub(super) fn add_response(&mut self, to: Process, response: Response) {
-        let size = response.reply.len();
-        let frame = self.responses.entry((to.node, to.run_id)).or_default();
-        self.is_full |= frame.add(response, size);
+    #[inline]
+    pub(super) fn add_response(&mut self, to: Process, id: u64, reply: &[u8]) {
+        let new = || (to, FrameBuilder::responses(to.run_id));
+        let (_, frame) = find_or_push(&mut self.responses, |it| it.0 == to, new);
+        frame.add_response(id, reply);
+        self.is_full |= FRAME_BYTES <= frame.size();
     }
 
     /// Removes and returns all requests and responses.
-    pub(super) fn end_round(
-        &mut self,
-    ) -> (
-        impl Iterator<Item = (ReplicaId, Vec<Request>)> + use<>,
-        impl Iterator<Item = (Process, Vec<Response>)> + use<>,
-    ) {
+    pub(super) fn end_round(&mut self) -> (Vec<RequestFrame>, Vec<(Process, FrameBuilder)>) {
         self.is_full = false;
-        let requests = std::mem::take(&mut self.requests).into_iter();
-        let responses = std::mem::take(&mut self.responses).into_iter();
-        (
-            requests.map(|(to, frame)| (to, frame.items)),
-            responses.map(|((node, run_id), it)| (Process { node, run_id }, it.items)),
-        )
+        (std::mem::take(&mut self.requests), std::mem::take(&mut self.responses))
     }
 }
 
-impl<T> Frame<T> {
-    /// Returns whether the frame is full.
-    fn add(&mut self, item: T, size: usize) -> bool {
-        self.items.push(item);
-        self.size += OVERHEAD_BYTES + size;
-        FRAME_BYTES <= self.size
+#[inline]
+fn find_or_push<T>(all: &mut Vec<T>, is_it: impl Fn(&T) -> bool, new: impl Fn() -> T) -> &mut T {
+    let index = all.iter().position(is_it).unwrap_or(all.len());
+    if index == all.len() {
+        all.push(new());
     }
+    &mut all[index]
 }

@@ -19,6 +19,7 @@ use evenkeel_wire::reply::Reply;
 use super::PrimaryReplica;
 use super::keyspace::Keyspace;
 use super::uncommitted::{Held, Recipient};
+use super::work::Work;
 use crate::cache::salt_token;
 use crate::command::{self, is_write};
 use crate::context::now;
@@ -27,18 +28,6 @@ use crate::state_machine::{is_expired, key_scan};
 
 /// Writes wait while a replica has not acknowledged this many bytes.
 const BACKLOG_BYTES_MAX: usize = 4 * 1024 * 1024;
-
-/// What a request asks of one shard.
-#[derive(Debug, Clone)]
-pub(super) enum Work {
-    /// A data command, `WATCH`, or `WAIT`, which returns once the shard's writes are committed. A
-    /// command over all keys covers this shard only.
-    Command(OwnedCommand),
-    Transaction {
-        commands: Vec<OwnedCommand>,
-        watches: Vec<(Bytes, u64)>,
-    },
-}
 
 /// A request that the primary has executed.
 pub(super) struct Executed {
@@ -58,13 +47,27 @@ impl PrimaryReplica {
         order: &PipelineOrder,
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
-        let (keyspace, slot) = (self.keyspace(id).filter(|_| order.is_idle())?, slots::slot(key));
-        let serving = self.serving(&keyspace, keyspace.shard_of(slot), false, now())?;
+        let (keyspace, slot) = (self.keyspace(id)?, slots::slot(key));
+        let may_run = keyspace.is_primary(slot) && order.write_may_run(slot);
+        may_run.then(|| self.get_committed(&keyspace, slot, key, now(), take))?
+    }
+
+    /// Passes a key's value to `take`, if this node may reply with it at once.
+    #[inline]
+    pub(super) fn get_committed<T>(
+        &self,
+        keyspace: &Keyspace,
+        slot: u16,
+        key: &[u8],
+        now: Micros,
+        take: impl FnOnce(Option<&[u8]>) -> T,
+    ) -> Option<T> {
+        let serving = self.serving(keyspace, keyspace.shard_of(slot), false, now)?;
         let is_committed = serving.committed == serving.written
             || !keyspace.is_sync()
             || self.uncommitted.borrow().last_write(slot, &serving) <= serving.committed;
         let taken = is_committed.then(|| keyspace.cache().get(slot, key, take))?;
-        self.report_read(&keyspace, &serving, slot, key);
+        self.report_read(keyspace, &serving, slot, key);
         Some(taken)
     }
 
@@ -79,9 +82,15 @@ impl PrimaryReplica {
         options: SetOptions,
         order: &PipelineOrder,
     ) -> bool {
-        let Some(keyspace) = self.keyspace(id).filter(|_| order.is_idle()) else { return false };
-        let (slot, now) = (slots::slot(key), now());
-        let id = keyspace.shard_of(slot);
+        let Some(keyspace) = self.keyspace(id) else { return false };
+        if keyspace.waits_for_replicas() {
+            return false;
+        }
+        let slot = slots::slot(key);
+        if !keyspace.is_primary(slot) || !order.write_may_run(slot) {
+            return false;
+        }
+        let (id, now) = (keyspace.shard_of(slot), now());
         let Some(serving) = self.serving(&keyspace, id, true, now) else { return false };
         if serving.has_followers && keyspace.is_sync()
             || !keyspace.cache().set(slot, key, value, options)
@@ -89,8 +98,7 @@ impl PrimaryReplica {
             return false;
         }
         if serving.has_followers {
-            keyspace.reported_reads().record_write(key, value);
-            self.replicate(id, &Entry::Put { key, value, expires_at_ms: 0 });
+            self.replicate_put(&keyspace, slot, key, value);
             self.end_write(id, now);
         }
         self.record_write(order, id, self.map_epoch.get());
@@ -106,7 +114,7 @@ impl PrimaryReplica {
     ) -> Option<Executed> {
         match work {
             Work::Command(owned) => match parse(&owned.arguments()) {
-                Ok(command) => self.execute_command(keyspace, id, &command),
+                Ok(command) => self.execute_command(keyspace, id, &command, now()),
                 Err(error) => Some(Executed::at_once(Reply::error(error.to_string()))),
             },
             Work::Transaction { commands, watches } => {
@@ -115,15 +123,25 @@ impl PrimaryReplica {
         }
     }
 
-    /// Like `execute_work`, for a parsed command.
+    /// Like `execute_work`, for a parsed command. It must have arrived before `now`.
     pub(super) fn execute_command(
         &self,
         keyspace: &Keyspace,
         id: ShardId,
         command: &Command<'_>,
+        now: Micros,
     ) -> Option<Executed> {
-        let (is_write, now, cache) = (is_write(command), now(), keyspace.cache());
+        let (is_write, cache) = (is_write(command), keyspace.cache());
         let serving = self.serving(keyspace, id, is_write, now)?;
+        if let Command::Set { key, value, options } = *command
+            && serving.has_followers
+        {
+            let slot = slots::slot(key);
+            if cache.set(slot, key, value, options) {
+                self.replicate_put(keyspace, slot, key, value);
+                return Some(self.finish_write(keyspace, id, Reply::OK, now));
+            }
+        }
         let version_before = cache.last_version();
         let reply = match command {
             Command::Watch { keys } => {
@@ -169,7 +187,7 @@ impl PrimaryReplica {
     pub(super) fn hold(&self, id: ShardId, executed: Executed, recipient: Recipient) {
         let Executed { reply, awaits, is_write } = executed;
         let Some(round) = awaits else { return self.deliver(recipient, reply) };
-        let deadline_us = self.deadline_from(runtime::clock::monotonic_us());
+        let deadline_us = self.deadline_from(self.round_time().0);
         let held = Held { reply, recipient, round, is_write, deadline_us };
         self.uncommitted.borrow_mut().hold(id, held);
     }
@@ -292,6 +310,13 @@ impl PrimaryReplica {
             self.replicate(id, &entry);
             self.uncommitted.borrow_mut().record_write(slot, round);
         }
+    }
+
+    #[inline]
+    fn replicate_put(&self, keyspace: &Keyspace, slot: u16, key: &[u8], value: &[u8]) {
+        keyspace.reported_reads().record_write(key, value);
+        self.replicate(keyspace.shard_of(slot), &Entry::Put { key, value, expires_at_ms: 0 });
+        self.uncommitted.borrow_mut().record_write(slot, self.core.borrow().round());
     }
 
     #[inline]

@@ -43,6 +43,9 @@ impl PrimaryReplica {
         };
         runtime::either(commit, self.relay_until_decided(&command)).await;
         let newer = Some(self.map_epoch.get()).filter(|epoch| command.at_epoch < *epoch);
+        if known.or(newer).is_none() {
+            self.relay(&command);
+        }
         self.step(Input::ProposalEnded(known.or(newer)));
     }
 
@@ -66,9 +69,15 @@ impl PrimaryReplica {
             runtime::next_tick(self.tick_interval()).await;
             if command.at_epoch < self.map_epoch.get() {
                 return;
-            } else if tick.is_multiple_of(TICKS_PER_RELAY) && self.is_upgraded() {
-                self.broadcast(&Message::Proposal(command.encode().into()));
+            } else if tick.is_multiple_of(TICKS_PER_RELAY) {
+                self.relay(command);
             }
+        }
+    }
+
+    fn relay(&self, command: &CatalogCommand) {
+        if self.is_upgraded() {
+            self.broadcast(&Message::Proposal(command.encode().into()));
         }
     }
 }

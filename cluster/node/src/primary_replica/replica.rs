@@ -61,6 +61,12 @@ impl PrimaryReplica {
             return;
         }
         let from = Process { node: from, run_id: batch.sender };
+        self.prefetch(Entries::new(&entries).flatten().filter_map(|(id, entry)| match entry {
+            Entry::Put { key, .. } | Entry::Delete { key } | Entry::Touch { key } => {
+                Some((id, key))
+            }
+            _ => None,
+        }));
         let keyspaces = self.keyspaces.borrow();
         for (id, entry) in Entries::new(&entries).flatten() {
             if let Some(keyspace) = keyspaces.get(&KeyspaceId(id)) {

@@ -12,13 +12,14 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::PrimaryReplica;
-use super::dispatch::{Call, caller, dropped, merge, permit};
-use super::primary::Work;
+use super::dispatch::{Call, caller, dropped, permit};
+use super::parts::merge;
+use super::value_sizes::expect_values;
+use super::work::Work;
 use crate::api::Execution;
 use crate::command::scatter::Plan;
-use crate::command::{REPLY_SIZE_MAX, returns_values, value_size};
-use crate::pipeline::{Caller, Kind, PipelineOrder, Slots};
-use crate::router::{CROSS_SLOT, transaction, values_size};
+use crate::pipeline::{Kind, PipelineOrder, Slots};
+use crate::router::{CROSS_SLOT, transaction};
 
 impl PrimaryReplica {
     /// Starts a transaction. `Err` is the reply if nothing is executed.
@@ -36,6 +37,9 @@ impl PrimaryReplica {
         let refuse = |hint| Err(ErrorKind::CrossSlot.reply(format_args!("{CROSS_SLOT}{hint}")));
         if 1 < slots.len() && !self.is_upgraded() {
             return refuse(": run `evenkeel cluster upgrade` to allow that");
+        }
+        for owned in &commands {
+            parse(&owned.arguments()).iter().for_each(|command| expect_values(&keyspace, command));
         }
         let shard = keyspace.shard_of(first);
         if slots.iter().all(|slot| keyspace.shard_of(*slot) == shard) {
@@ -90,44 +94,5 @@ impl PrimaryReplica {
             }
         }
         Ok(tokens)
-    }
-
-    /// Like `call_all`, but runs only as many parts at once as one reply has room for. Stops after an
-    /// error, and adds one if the replies are too large together.
-    async fn call_in_batches(self: &Rc<Self>, mut calls: Vec<Call>, caller: &Caller) -> Vec<Reply> {
-        let mut replies = Vec::with_capacity(calls.len());
-        while !calls.is_empty() && !replies.iter().any(Reply::is_error) {
-            let mut estimate = 0;
-            let fits = |call: &&Call| {
-                estimate += self.estimate_reply_size(call);
-                estimate <= REPLY_SIZE_MAX
-            };
-            let count = calls.iter().take_while(fits).count().max(1);
-            replies.extend(self.call_all(calls.drain(..count).collect(), caller).await);
-            if REPLY_SIZE_MAX < replies.iter().map(reply_size).sum() {
-                replies.push(ErrorKind::Rejected.reply(format_args!(
-                    "the reply would be more than {REPLY_SIZE_MAX} bytes: split the transaction"
-                )));
-            }
-        }
-        replies
-    }
-
-    fn estimate_reply_size(&self, call: &Call) -> usize {
-        let Work::Transaction { commands, .. } = &call.work else { return 0 };
-        let size = |owned: &OwnedCommand| match parse(&owned.arguments()) {
-            Ok(command) if returns_values(&command) => {
-                values_size(&command, |key| self.value_size(call.shard.keyspace, key))
-            }
-            _ => 0,
-        };
-        commands.iter().map(size).sum()
-    }
-}
-
-fn reply_size(reply: &Reply) -> usize {
-    match reply {
-        Reply::Array(replies) => replies.iter().map(reply_size).sum(),
-        reply => value_size(reply),
     }
 }

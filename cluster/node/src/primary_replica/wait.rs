@@ -58,7 +58,7 @@ impl PrimaryReplica {
         let (core, now) = (self.core.borrow(), now());
         // A primary with a newer map may have committed a write without a replica.
         let is_current =
-            core.has_lease(now) && self.forwards.borrow().newest_map_epoch() <= core.map().epoch();
+            core.has_lease(now) && self.forwards.newest_map_epoch() <= core.map().epoch();
         let entry = core.map().catalog().get(id).filter(|_| is_current);
         let count = |shard: &Shard| {
             let primary = shard.primary.as_ref().filter(|it| core.is_running(Process::of(it), now));

@@ -16,7 +16,6 @@ use evenkeel_wire::command::{Command, OwnedCommand};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use self::all_keys::Sweep;
 use crate::api::{Execution, KEYSPACE_DEFAULT};
 use crate::cache::LocalCache;
 use crate::command::scatter::{self, Plan, Split};
@@ -62,12 +61,9 @@ enum Job {
     Many(Vec<Request>, Plan),
     /// `KEYRANGE`, across all shards.
     Range(OwnedCommand),
-    /// `SCAN` from a hash slot whose shard this node may have to skip.
-    Scan(Shards, OwnedCommand, u16),
-    /// `KEYS`, with its pattern.
-    Keys(Shards, Bytes),
-    /// A command that visits the shards one after the other.
-    Sweep(Shards, OwnedCommand, Sweep),
+    /// `DBSIZE`, `RANDOMKEY`, `KEYS`, or a `SCAN` whose shard this node may have to skip.
+    ReadAll(Shards, OwnedCommand),
+    FlushDb(Shards),
     /// `FLUSHALL`, across all keyspaces.
     FlushAll,
 }
@@ -197,11 +193,7 @@ impl Router {
                 let place = scan::Place::of(*cursor);
                 let place = place.ok_or_else(key_scan::invalid_cursor)?;
                 let group = shards.group_of(place.slot);
-                Ok(if self.is_covered(group) {
-                    one(group)
-                } else {
-                    Job::Scan(shards, owned(), place.slot)
-                })
+                Ok(if self.is_covered(group) { one(group) } else { Job::ReadAll(shards, owned()) })
             }
             Command::KeyRange(_) if shards.keyspace != DEFAULT_ID => Err(ErrorKind::Rejected
                 .reply(
@@ -213,10 +205,10 @@ impl Router {
             Command::KeyRange(_) => {
                 Err(no_ordered_index_error(KEYSPACE_DEFAULT, &self.context.config().name))
             }
-            Command::DbSize => Ok(Job::Sweep(shards, owned(), Sweep::Sum)),
-            Command::Keys { pattern } => Ok(Job::Keys(shards, Bytes::copy_from_slice(pattern))),
-            Command::RandomKey => Ok(Job::Sweep(shards, owned(), Sweep::FirstKey)),
-            Command::FlushDb => Ok(Job::Sweep(shards, owned(), Sweep::FlushDb)),
+            Command::DbSize | Command::Keys { .. } | Command::RandomKey => {
+                Ok(Job::ReadAll(shards, owned()))
+            }
+            Command::FlushDb => Ok(Job::FlushDb(shards)),
             Command::FlushAll => Ok(Job::FlushAll),
             _ => match scatter::split(command, |key| {
                 let slot = slots::slot(key);
@@ -309,7 +301,6 @@ impl Router {
     async fn run_parts(self: Rc<Self>, job: Job, caller: Caller) -> Reply {
         match job {
             Job::One(_) => unreachable!("`run_job` handles single requests"),
-            Job::Scan(shards, command, slot) => self.scan(shards, command, slot, &caller).await,
             Job::Many(requests, plan) => {
                 let writes = requests.first().is_some_and(Request::needs_session);
                 let parts: Vec<_> = requests
@@ -329,8 +320,8 @@ impl Router {
                 combine_outcome(scatter::merge(&plan, replies), may_have_changed)
             }
             Job::Range(command) => self.range(command, caller).await,
-            Job::Keys(shards, pattern) => self.keys(shards, &pattern, &caller).await,
-            Job::Sweep(shards, command, sweep) => self.sweep(shards, command, sweep, caller).await,
+            Job::ReadAll(shards, command) => self.read_all(shards, &command, &caller).await,
+            Job::FlushDb(shards) => self.flush(shards, &caller).await,
             Job::FlushAll => self.flush_all(&caller).await,
         }
     }

@@ -4,7 +4,7 @@
 //! | --- | --- |
 //! | `dispatch` | turns a client command into one request for each group, and merges the replies |
 //! | `group_client` | finds a group's leader, assigns request ids, retries until the timeout |
-//! | `keys` | runs `KEYS` as a series of `SCAN` calls |
+//! | `all_keys` | runs the reads that cover a whole keyspace, in every replication mode |
 //! | `transaction` | finds the shards of a transaction, and splits it |
 //! | `local` | runs a request on this node |
 //! | `forward_server` | serves the requests that other nodes forward to this one |
@@ -16,10 +16,10 @@ pub(crate) use self::group_client::GroupClient;
 pub(crate) use self::local::LocalExecutor;
 pub(crate) use self::reply_size::{ReplySizes, values_size};
 
+pub(crate) mod all_keys;
 mod dispatch;
 mod forward_server;
 mod group_client;
-pub(crate) mod keys;
 mod local;
 mod reply_size;
 pub(crate) mod transaction;

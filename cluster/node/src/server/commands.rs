@@ -248,7 +248,10 @@ impl Node {
         match self.placement.route(keyspace)? {
             Route::MultiMaster(_) => None,
             Route::Consensus(_) | Route::Cache => self.router.hint(keyspace, key),
-            Route::Local(_) | Route::PrimaryReplica(_) => {
+            Route::PrimaryReplica(id) => {
+                Some(Hint { keyspace, hint: self.primary_replica.hint(id, key)? })
+            }
+            Route::Local(_) => {
                 Some(Hint { keyspace, hint: store::Hint::new(slots::slot(key), key) })
             }
         }

@@ -3,8 +3,6 @@
 //! An unanswered request is sent again under the same id. After that, a refusal no longer proves
 //! that the request was not executed, so it is reported as `ForwardResult::Lost`.
 
-use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,13 +11,12 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::messages::{ForwardOutcome, ForwardReply};
 use evenkeel_wire::reply::Reply;
-use tokio::sync::oneshot;
 
 use self::wire::{encode_request, from_outcome};
 use crate::api::NodeStatus;
 use crate::command::{Request, Unserved, is_capacity_error};
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::transport::link::Peers;
+use crate::transport::{Peers, PendingRequests};
 
 pub(super) mod wire;
 
@@ -30,11 +27,7 @@ pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_millis(1000);
 /// Sends requests to other nodes and matches replies to them.
 pub(crate) struct Forwarder {
     peers: Rc<Peers>,
-    /// Requests in flight, by id.
-    in_flight: RefCell<BTreeMap<u64, PendingForward>>,
-    /// The next request id. It starts at a random value, so that a reply to an earlier process is
-    /// not mistaken for a reply to this one.
-    next_id: Cell<u64>,
+    in_flight: PendingRequests<PendingForward, (ForwardOutcome, IsLate)>,
 }
 
 /// A forwarded request in flight.
@@ -45,18 +38,10 @@ struct PendingForward {
     needs_leader: bool,
     /// The request was sent more than once.
     was_retried: bool,
-    sender: oneshot::Sender<(ForwardOutcome, IsLate)>,
 }
 
 /// See `ForwardReply::is_late`. Also true for the reply to a request that was sent more than once.
 pub(crate) type IsLate = bool;
-
-/// Removes a request from `Forwarder::in_flight` when dropped. Otherwise the entry would leak if
-/// the client disconnects and the reply is lost.
-struct InFlightGuard<'a> {
-    forwarder: &'a Forwarder,
-    id: u64,
-}
 
 /// The result of a forwarded request.
 pub(crate) enum ForwardResult {
@@ -68,11 +53,7 @@ pub(crate) enum ForwardResult {
 
 impl Forwarder {
     pub(crate) fn new(peers: &Rc<Peers>) -> Rc<Forwarder> {
-        Rc::new(Forwarder {
-            peers: Rc::clone(peers),
-            in_flight: RefCell::default(),
-            next_id: Cell::new(runtime::random_u64()),
-        })
+        Rc::new(Forwarder { peers: Rc::clone(peers), in_flight: PendingRequests::default() })
     }
 
     /// Sends a request to the presumed leader of its group and waits for the result until
@@ -94,8 +75,11 @@ impl Forwarder {
         request: &Request,
         deadline: u64,
     ) -> (ForwardResult, IsLate) {
-        let (guard, mut receiver) = self.register(leader, request);
-        if !self.send_forward(guard.id, leader, request, request.is_retry) {
+        let (group, needs_leader) = (request.group, request.task.needs_leader());
+        let pending = PendingForward { group, to: leader, needs_leader, was_retried: false };
+        let (id, mut receiver) = self.in_flight.register(pending);
+        let _guard = (!planted(Bug::LostAnswerAwaited)).then(|| self.in_flight.guard(id));
+        if !self.send_forward(id, leader, request, request.is_retry) {
             return (ForwardResult::Unserved(Unserved::Busy), false);
         }
         let mut was_retried = false;
@@ -115,11 +99,9 @@ impl Forwarder {
                 // reply; see `handle_reply`.
                 Err(_) if REPLY_TIMEOUT.as_micros() < u128::from(remaining_us) => {
                     was_retried = true;
-                    if let Some(pending) = self.in_flight.borrow_mut().get_mut(&guard.id) {
-                        pending.was_retried = true;
-                    }
+                    self.in_flight.with(id, |pending| pending.was_retried = true);
                     if !self.peers.is_responsive(leader)
-                        || !self.send_forward(guard.id, leader, request, true)
+                        || !self.send_forward(id, leader, request, true)
                     {
                         return (ForwardResult::Lost, false);
                     }
@@ -131,18 +113,15 @@ impl Forwarder {
 
     /// Passes a reply to the task that waits for it. Returns the reply if there is no such task.
     pub(crate) fn handle_reply(&self, answer: ForwardReply) -> Option<ForwardReply> {
-        let mut in_flight = self.in_flight.borrow_mut();
-        let was_retried = |pending: &PendingForward| pending.was_retried;
         if answer.may_still_come
-            && in_flight.get(&answer.id).is_some_and(was_retried)
+            && self.in_flight.with(answer.id, |pending| pending.was_retried) == Some(true)
             && !planted(Bug::FirstAnswerCounts)
         {
             return None; // A retry is in flight, and its reply is the final one.
         }
-        let Some(pending) = in_flight.remove(&answer.id) else { return Some(answer) };
-        drop(in_flight);
+        let Some(sender) = self.in_flight.remove(answer.id) else { return Some(answer) };
         if let Some(outcome) = answer.outcome {
-            let _gone = pending.sender.send((outcome, answer.is_late));
+            let _gone = sender.send((outcome, answer.is_late));
         }
         None
     }
@@ -150,36 +129,14 @@ impl Forwarder {
     /// Fails the requests that wait for a former leader of `group`, which may never reply. Their
     /// outcome is unknown.
     pub(crate) fn leader_changed(&self, group: u32, leader: ReplicaId) {
-        let mut in_flight = self.in_flight.borrow_mut();
-        in_flight.retain(|_, pending| {
+        self.in_flight.retain(|pending| {
             !pending.needs_leader || pending.group != group || pending.to == leader
         });
     }
 
     /// Fills in this module's fields of the node's status.
     pub(crate) fn report(&self, status: &mut NodeStatus) {
-        status.forwards_awaited = self.in_flight.borrow().len();
-    }
-
-    /// Assigns an id to a request and returns the receiver for its reply.
-    fn register(
-        &self,
-        leader: ReplicaId,
-        request: &Request,
-    ) -> (InFlightGuard<'_>, oneshot::Receiver<(ForwardOutcome, IsLate)>) {
-        let id = self.next_id.get();
-        self.next_id.set(id.wrapping_add(1));
-        let (sender, receiver) = oneshot::channel();
-        let needs_leader = request.task.needs_leader();
-        let pending = PendingForward {
-            group: request.group,
-            to: leader,
-            needs_leader,
-            was_retried: false,
-            sender,
-        };
-        self.in_flight.borrow_mut().insert(id, pending);
-        (InFlightGuard { forwarder: self, id }, receiver)
+        status.forwards_awaited = self.in_flight.len();
     }
 
     /// Queues a request. This is a separate function so that the future of `forward` does not hold
@@ -188,14 +145,6 @@ impl Forwarder {
         let mut forward = Box::new(encode_request(id, request, self.peers.map_epoch()));
         forward.is_copy = is_retry && 0 < forward.session;
         self.peers.send(leader, &Frame::Forward(forward))
-    }
-}
-
-impl Drop for InFlightGuard<'_> {
-    fn drop(&mut self) {
-        if !planted(Bug::LostAnswerAwaited) {
-            self.forwarder.in_flight.borrow_mut().remove(&self.id);
-        }
     }
 }
 
@@ -212,6 +161,3 @@ impl ForwardResult {
         }
     }
 }
-
-#[cfg(test)]
-mod tests;

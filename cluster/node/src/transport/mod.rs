@@ -11,6 +11,7 @@
 //! | `listener` | inbound connections and their handshake |
 //! | `security` | mutual TLS and the address filter |
 //! | `forward` | requests to other nodes and their replies |
+//! | `pending` | matching replies to requests, in every replication mode |
 //! | `codec` | consensus messages to and from their wire form |
 //! | `rollback_guard` | detection of peers that lost durable records |
 //! | `clock_drift` | detection of clocks that drift more than leases allow |
@@ -27,6 +28,7 @@ pub(crate) use self::listener::{
     run_listener,
 };
 pub(crate) use self::majority_clock::MajorityClock;
+pub(crate) use self::pending::PendingRequests;
 pub(crate) use self::security::Security;
 pub(crate) use self::send_queue::{SendQueue, payload_size};
 
@@ -37,6 +39,7 @@ mod forward;
 mod link;
 mod listener;
 mod majority_clock;
+mod pending;
 mod rollback_guard;
 mod security;
 mod send_queue;

@@ -6,10 +6,12 @@ use alloc::vec::Vec;
 use bytes::{Bytes, BytesMut};
 use prost::Message as _;
 
+pub use self::builder::{EncodedWork, FrameBuilder};
 pub use self::entry::{Entries, Entry, MalformedEntry};
 use super::messages::Watch;
 use super::{PeerError, encode_body};
 
+mod builder;
 mod entry;
 #[cfg(test)]
 mod tests;
@@ -21,9 +23,10 @@ const REQUESTS: u8 = 18;
 const RESPONSES: u8 = 19;
 const PROPOSAL: u8 = 23;
 const VALUE_SIZE: u8 = 24;
+const RELAYED: u8 = 25;
 
-pub(super) const KINDS: [u8; 7] =
-    [HEARTBEAT, BATCH, ACK, REQUESTS, RESPONSES, PROPOSAL, VALUE_SIZE];
+pub(super) const KINDS: [u8; 8] =
+    [HEARTBEAT, BATCH, ACK, REQUESTS, RESPONSES, PROPOSAL, VALUE_SIZE, RELAYED];
 
 /// A message of primary-replica replication.
 #[derive(Debug, Clone, PartialEq)]
@@ -44,6 +47,31 @@ pub enum Message {
     Proposal(Bytes),
     /// No value in the sender's primary-replica keyspaces has more bytes. Needs cluster version 3.
     ValueSize(u32),
+    /// A frame between two nodes whose link is broken. Needs cluster version 3.
+    Relayed(Relayed),
+}
+
+/// A `Requests` or `Responses` frame that a third node passes on unchanged.
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct Relayed {
+    /// The node that wrote the frame.
+    #[prost(fixed64, tag = "1")]
+    pub from: u64,
+    /// The node that the frame is for.
+    #[prost(fixed64, tag = "2")]
+    pub to: u64,
+    #[prost(uint32, tag = "3")]
+    kind: u32,
+    #[prost(bytes = "bytes", tag = "4")]
+    body: Bytes,
+}
+
+impl Relayed {
+    /// Returns the frame's message, or `None` if it is malformed.
+    pub fn into_message(self) -> Option<Message> {
+        Message::decode(self.kind.try_into().ok()?, self.body).ok()
+    }
 }
 
 /// Requests and grants a lease, and reports the sender's state.
@@ -202,6 +230,7 @@ impl Message {
             Message::Requests(body) => encode_body(self.kind(), body, target),
             Message::Responses(body) => encode_body(self.kind(), body, target),
             Message::Proposal(body) => encode_body(self.kind(), body, target),
+            Message::Relayed(body) => encode_body(self.kind(), body, target),
             Message::ValueSize(body) => encode_body(self.kind(), body, target),
         }
     }
@@ -215,6 +244,7 @@ impl Message {
             Message::Responses(_) => RESPONSES,
             Message::Proposal(_) => PROPOSAL,
             Message::ValueSize(_) => VALUE_SIZE,
+            Message::Relayed(_) => RELAYED,
         }
     }
 
@@ -227,6 +257,7 @@ impl Message {
             RESPONSES => Responses::decode(body).map(Message::Responses),
             PROPOSAL => Bytes::decode(body).map(Message::Proposal),
             VALUE_SIZE => u32::decode(body).map(Message::ValueSize),
+            RELAYED => Relayed::decode(body).map(Message::Relayed),
             found => return Err(PeerError::Kind { found }),
         }
         .map_err(|source| PeerError::Body { kind, source })

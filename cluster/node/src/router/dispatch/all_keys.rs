@@ -8,72 +8,72 @@
 //! node leads. They skip another shard only after its leader has answered: no node would report the
 //! keys of a shard without a leader. `FLUSHDB` and `FLUSHALL` always cover all shards.
 
-use std::rc::Rc;
-
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use crate::command::scan::{self, Place};
+use crate::command::scan::Place;
 use crate::command::{Request, Task};
 use crate::config::ClusterMode;
 use crate::context::Shards;
 use crate::pipeline::Caller;
 use crate::replication::ReadIndex;
+use crate::router::all_keys::{self, ShardReader};
 use crate::router::dispatch::{Router, combine_outcome};
 use crate::router::group_client::retry::RetryLoop;
-use crate::router::keys::scan_all;
-use crate::state_machine::invalid_cursor;
 
-/// How a command that visits every shard combines their replies.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Sweep {
-    /// `DBSIZE`: adds the counts.
-    Sum,
-    /// `RANDOMKEY`: stops at the first key.
-    FirstKey,
-    /// `FLUSHDB`: succeeds if every shard does.
-    FlushDb,
+struct Reader<'a> {
+    router: &'a Router,
+    shards: Shards,
+    caller: &'a Caller,
+}
+
+impl ShardReader for Reader<'_> {
+    const CONCURRENCY: usize = 1;
+
+    fn shard_count(&self) -> u16 {
+        self.shards.groups().len() as u16
+    }
+
+    fn shard_at(&self, cursor: u64) -> Option<u16> {
+        Some((self.shards.group_of(Place::of(cursor)?.slot) - self.shards.groups().start) as u16)
+    }
+
+    async fn read(&self, shard: u16, command: &OwnedCommand) -> Option<Reply> {
+        let Reader { router, shards, caller } = self;
+        let group = shards.groups().start + u32::from(shard);
+        match router.must_read(group, caller).await {
+            Ok(true) => {
+                Some(router.call_shard(group, Task::Command(command.clone()), caller).await)
+            }
+            skipped => skipped.err(),
+        }
+    }
 }
 
 impl Router {
-    /// Runs a command in each shard, beginning at a random one, and combines the replies.
-    pub(super) async fn sweep(
-        self: Rc<Self>,
+    pub(super) async fn read_all(
+        &self,
         shards: Shards,
-        command: OwnedCommand,
-        sweep: Sweep,
-        caller: Caller,
+        command: &OwnedCommand,
+        caller: &Caller,
     ) -> Reply {
-        let mut groups: Vec<u32> = shards.groups().collect();
-        let start = runtime::random_u64() as usize % groups.len();
-        groups.rotate_left(start);
-        let (mut sum, mut has_deleted) = (0, false);
-        for group in groups {
-            let reply = match sweep {
-                Sweep::FlushDb => self.flush_group(group, &caller, &mut has_deleted).await,
-                _ => match self.must_read(group, &caller).await {
-                    Ok(true) => {
-                        self.call_shard(group, Task::Command(command.clone()), &caller).await
-                    }
-                    Ok(false) => continue,
-                    Err(error) => error,
-                },
-            };
-            match (sweep, reply) {
-                (_, error @ Reply::Error(_)) => return combine_outcome(error, has_deleted),
-                (Sweep::Sum, Reply::Integer(count)) => sum += count,
-                (Sweep::FirstKey, key @ Reply::Bulk(_)) => return key,
-                _ => (),
+        all_keys::read(&Reader { router: self, shards, caller }, command).await
+    }
+
+    /// Runs `FLUSHDB`. It begins at a random shard, so that retries get past one that is unavailable.
+    pub(super) async fn flush(&self, shards: Shards, caller: &Caller) -> Reply {
+        let (groups, mut has_deleted) = (shards.groups(), false);
+        let (count, random) = (groups.len(), runtime::random_u64() as usize);
+        for group in groups.cycle().skip(random % count).take(count) {
+            let reply = self.flush_group(group, caller, &mut has_deleted).await;
+            if reply.is_error() {
+                return combine_outcome(reply, has_deleted);
             }
         }
-        match sweep {
-            Sweep::Sum => Reply::Integer(sum),
-            Sweep::FirstKey => Reply::Null,
-            Sweep::FlushDb => Reply::OK,
-        }
+        Reply::OK
     }
 
     /// Runs `FLUSHALL`: deletes the keys of every Paxos keyspace but the system keyspace, and then
@@ -90,33 +90,6 @@ impl Router {
         }
         self.cache.flushdb().await;
         Reply::OK
-    }
-
-    /// Runs `KEYS`.
-    pub(super) async fn keys(&self, shards: Shards, pattern: &[u8], caller: &Caller) -> Reply {
-        let scan = async |command, cursor| match Place::of(cursor) {
-            Some(place) => self.scan(shards, command, place.slot, caller).await,
-            None => invalid_cursor(),
-        };
-        scan_all(pattern, scan).await
-    }
-
-    /// Runs one `SCAN` call in the first shard, from that of `slot` on, that this node must read.
-    pub(super) async fn scan(
-        &self,
-        shards: Shards,
-        command: OwnedCommand,
-        slot: u16,
-        caller: &Caller,
-    ) -> Reply {
-        for group in shards.group_of(slot)..shards.groups().end {
-            match self.must_read(group, caller).await {
-                Ok(true) => return self.call_shard(group, Task::Command(command), caller).await,
-                Ok(false) => (),
-                Err(error) => return error,
-            }
-        }
-        scan::reply(0, Vec::new())
     }
 
     /// Returns whether this node is currently the one that reads a group's keys.

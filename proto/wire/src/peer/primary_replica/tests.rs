@@ -50,11 +50,37 @@ fn only_decode_any_accepts_these_frames() {
         Message::Responses(Responses { run_id: 5, map_epoch: 3, responses: vec![response] }),
         Message::Proposal(Bytes::from("change")),
         Message::ValueSize(1024),
+        FrameBuilder::requests(5).into_relayed(1, 2),
     ];
     for (kind, message) in (15..20).chain(23..).zip(messages) {
         let mut bytes = BytesMut::new();
         message.encode(&mut bytes).unwrap();
         assert_eq!(decode(&mut bytes.clone()), Err(PeerError::Kind { found: kind }));
+        assert_eq!(decode_any(&mut bytes), Ok(Some(AnyMessage::PrimaryReplica(message))));
+    }
+}
+
+#[test]
+fn built_frames_decode_to_their_messages() {
+    let mut built = [FrameBuilder::requests(5), FrameBuilder::responses(5)];
+    let (mut requests, mut responses) = (vec![], vec![]);
+    for (id, size) in [(0, 0), (127, 127), (128, 128), (u64::MAX, 16_384)] {
+        let arguments = vec![Bytes::from("GET"), vec![b'k'; size].into()];
+        let work = EncodedWork::of_command(&crate::arguments::Arguments::from_bytes(&arguments));
+        built[0].add_request(id, 300, 0, 7, &work);
+        built[1].add_response(id, &arguments[1]);
+        assert_eq!(work.decode().arguments, arguments);
+        responses.push(Response { id, reply: arguments[1].clone() });
+        requests.push(Request { id, keyspace: 300, epoch: 7, arguments, ..Request::default() });
+    }
+    built[1].set_map_epoch(3);
+    let expected = [
+        Message::Requests(Requests { run_id: 5, requests }),
+        Message::Responses(Responses { run_id: 5, map_epoch: 3, responses }),
+    ];
+    for (frame, message) in built.iter().zip(expected) {
+        let mut bytes = BytesMut::new();
+        frame.encode(&mut bytes).unwrap();
         assert_eq!(decode_any(&mut bytes), Ok(Some(AnyMessage::PrimaryReplica(message))));
     }
 }

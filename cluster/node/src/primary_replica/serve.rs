@@ -1,0 +1,157 @@
+//! Serves the requests of other nodes.
+//!
+//! **Invariant.** A request is executed at most once, only in the epoch that it names, and never after
+//! a later request of its sender.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use evenkeel_core::consensus::{Micros, ReplicaId};
+use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
+use evenkeel_core::placement::slots;
+use evenkeel_core::primary_replica::Process;
+use evenkeel_wire::command::{Command, parse};
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::peer::primary_replica::{Request, Requests};
+use evenkeel_wire::reply::{Protocol, Reply, write_bulk, write_null};
+
+use super::PrimaryReplica;
+use super::keyspace::Keyspace;
+use super::uncommitted::Recipient;
+use super::work::Work;
+use crate::command::{self, REPLY_SIZE_MAX};
+use crate::context::now;
+use crate::encoding;
+use crate::router::transaction;
+
+/// A peer's requests are refused while this many bytes of replies are queued for it.
+const QUEUED_REPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// A larger encoded reply might not fit into a frame with the others of its round.
+const RESPONSE_BYTES_MAX: usize = REPLY_SIZE_MAX + 512 * 1024;
+
+/// A larger `Served::buffer` is freed after use.
+const RETAINED_BYTES_MAX: usize = 16 * 1024;
+
+#[derive(Default)]
+pub(super) struct Served {
+    /// The run id and the latest request id of each node that has sent requests.
+    latest: RefCell<BTreeMap<ReplicaId, (u64, u64)>>,
+    /// The node from which each node's latest frame arrived: itself or a relay.
+    last_hops: RefCell<BTreeMap<ReplicaId, ReplicaId>>,
+    /// An empty buffer for encoding a reply.
+    buffer: Cell<Vec<u8>>,
+}
+
+impl Served {
+    /// Returns where to send the responses for a node.
+    pub(super) fn next_hop(&self, to: ReplicaId) -> ReplicaId {
+        self.last_hops.borrow().get(&to).copied().unwrap_or(to)
+    }
+}
+
+impl PrimaryReplica {
+    pub(super) fn on_requests(&self, from: ReplicaId, last_hop: ReplicaId, requests: Requests) {
+        self.served.last_hops.borrow_mut().insert(from, last_hop);
+        let Requests { run_id, requests } = requests;
+        let keys =
+            requests.iter().filter_map(|it| Some((it.keyspace as u16, &it.arguments.get(1)?[..])));
+        self.prefetch(keys);
+        // One reading of the clock serves all lease checks, because every request arrived before it.
+        let (from, now) = (Process { node: from, run_id }, now());
+        let mut latest = self.served.latest.borrow_mut();
+        let latest = latest.entry(from.node).or_default();
+        for request in requests {
+            let id = request.id;
+            if latest.0 == run_id && id <= latest.1 {
+                continue;
+            }
+            *latest = (run_id, id);
+            match self.peers.queued_reply_bytes(last_hop) {
+                ..QUEUED_REPLY_BYTES_MAX if self.serve(from, request, now).is_some() => (),
+                // A peer that reads nothing gets no refusals either, and times out.
+                bytes if bytes < 4 * RESPONSE_BYTES_MAX => self.respond(from, id, None),
+                _ => (),
+            }
+        }
+    }
+
+    /// Adds a reply, or a refusal, to the responses of this round.
+    pub(super) fn respond(&self, to: Process, id: u64, reply: Option<&Reply>) {
+        let mut buffer = self.served.buffer.take();
+        if let Some(reply) = reply {
+            encoding::reply::append(reply, &mut buffer);
+        }
+        if RESPONSE_BYTES_MAX < buffer.len() {
+            buffer = encoding::reply::encode(&ErrorKind::ReplyTooLarge.reply(""));
+        }
+        self.respond_encoded(to, id, buffer);
+    }
+
+    #[inline]
+    fn respond_encoded(&self, to: Process, id: u64, mut buffer: Vec<u8>) {
+        self.outbox.borrow_mut().add_response(to, id, &buffer);
+        if buffer.capacity() <= RETAINED_BYTES_MAX {
+            buffer.clear();
+            self.served.buffer.set(buffer);
+        }
+        self.end_round_soon();
+    }
+
+    /// Executes a peer's request. Returns `None` to refuse it.
+    fn serve(&self, from: Process, request: Request, now: Micros) -> Option<()> {
+        let keyspace = self.keyspace(KeyspaceId(request.keyspace.try_into().ok()?))?;
+        let shard = keyspace.shard(request.shard.try_into().ok()?);
+        self.core.borrow().primary_of(shard).filter(|primary| primary.epoch == request.epoch)?;
+        let (id, work) = (request.id, Work::decode(request));
+        let is_within = |slot| keyspace.shard_of(slot) == shard;
+        let executed = match &work {
+            Work::Command(owned) => match parse(&owned.arguments()) {
+                Ok(Command::Get { key })
+                    if self.serve_get((from, id), &keyspace, shard, key, now).is_some() =>
+                {
+                    return Some(());
+                }
+                Ok(command) if command::keys(&command).map(slots::slot).all(is_within) => {
+                    Some(self.execute_command(&keyspace, shard, &command, now)?)
+                }
+                _ => None,
+            },
+            Work::Transaction { commands, watches } => {
+                match transaction::slots_of(commands, watches) {
+                    Ok(slots) if slots.iter().copied().all(is_within) => {
+                        Some(self.execute_work(&keyspace, shard, &work)?)
+                    }
+                    _ => None,
+                }
+            }
+        };
+        if let Some(executed) = executed {
+            self.hold(shard, executed, Recipient::Peer(from, id));
+        } else {
+            let error = ErrorKind::CrossSlot.reply("a forwarded request has keys of another shard");
+            self.respond(from, id, Some(&error));
+        }
+        Some(())
+    }
+
+    /// Fast path for `GET`, which builds no `Reply`. Returns `None` if nothing was done.
+    #[inline]
+    fn serve_get(
+        &self,
+        (from, id): (Process, u64),
+        keyspace: &Keyspace,
+        shard: ShardId,
+        key: &[u8],
+        now: Micros,
+    ) -> Option<()> {
+        let slot = Some(slots::slot(key)).filter(|slot| keyspace.shard_of(*slot) == shard)?;
+        let mut buffer = self.served.buffer.take();
+        self.get_committed(keyspace, slot, key, now, |value| match value {
+            Some(value) => write_bulk(value, &mut buffer),
+            None => write_null(Protocol::Resp3, &mut buffer),
+        })?;
+        self.respond_encoded(from, id, buffer);
+        Some(())
+    }
+}

@@ -1,0 +1,90 @@
+//! Bounds the size of a value before it is read, so that the gateway can reserve memory for the reply.
+//!
+//! Each node reports the largest value that it has stored. Without that, a forwarded read would
+//! reserve `VALUE_SIZE_MAX`, and a few pipelines would use up the memory of all clients.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use evenkeel_core::consensus::{Micros, ReplicaId};
+use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::placement::slots;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
+use evenkeel_wire::command::Command;
+use evenkeel_wire::peer::primary_replica::Message;
+
+use super::PrimaryReplica;
+use super::keyspace::Keyspace;
+use crate::context::now;
+
+/// A bound up to this size is used without looking up the key.
+const SMALL_SIZE_MAX: usize = 4096;
+/// Reports are rounded up to a power of two, and to at least this size.
+const REPORTED_SIZE_MIN: usize = 256;
+/// An unchanged report is repeated at this interval, because it may be lost.
+const REPORT_INTERVAL: Micros = Micros(1_000_000);
+
+#[derive(Default)]
+pub(super) struct ValueSizes {
+    by_node: RefCell<BTreeMap<ReplicaId, usize>>,
+    /// The maximum over the other members, if all of them are heard and have reported.
+    of_peers: Cell<Option<usize>>,
+    /// This node's last report, and when to repeat it.
+    sent: Cell<(usize, Micros)>,
+}
+
+impl PrimaryReplica {
+    /// Returns a bound on the size of a key's value, or `None` if there is none but the limit.
+    #[inline]
+    pub(crate) fn value_size(&self, id: KeyspaceId, key: &[u8]) -> Option<usize> {
+        let keyspace = self.keyspace(id)?;
+        let bound =
+            self.value_sizes.of_peers.get().map(|it| it.max(keyspace.cache().value_size_max()));
+        let is_held = || self.core.borrow().holds(keyspace.shard_of(slots::slot(key)));
+        match bound.is_none_or(|size| SMALL_SIZE_MAX < size) && is_held() {
+            true => keyspace.cache().value_size(key),
+            false => bound,
+        }
+    }
+
+    /// Sends this node's report if it has changed or is due.
+    pub(super) fn report_value_size(&self, now: Micros) {
+        let keyspaces = self.keyspaces.borrow();
+        let sizes = keyspaces.values().map(|keyspace| keyspace.cache().value_size_max());
+        let size = sizes.fold(REPORTED_SIZE_MIN, usize::max).next_power_of_two();
+        let (sent, due) = self.value_sizes.sent.get();
+        if (size != sent || due <= now) && !keyspaces.is_empty() && self.is_upgraded() {
+            self.value_sizes.sent.set((size, now.plus(REPORT_INTERVAL)));
+            self.broadcast(&Message::ValueSize(size as u32));
+        }
+    }
+
+    pub(super) fn on_value_size(&self, from: ReplicaId, size: u32) {
+        self.value_sizes.by_node.borrow_mut().insert(from, VALUE_SIZE_MAX.min(size as usize));
+        self.update_value_sizes(now());
+    }
+
+    pub(super) fn update_value_sizes(&self, now: Micros) {
+        let (core, mut by_node) = (self.core.borrow(), self.value_sizes.by_node.borrow_mut());
+        by_node.retain(|node, _| core.is_heard(*node, now));
+        let mut peers = core.map().nodes().iter().filter(|node| node.replica != self.me.node);
+        let of_peers =
+            peers.try_fold(0, |size: usize, it| Some(size.max(*by_node.get(&it.replica)?)));
+        self.value_sizes.of_peers.set(of_peers);
+    }
+}
+
+/// Counts the values of a command that has not run yet, for the reads behind it in its pipeline.
+#[inline]
+pub(super) fn expect_values(keyspace: &Keyspace, command: &Command<'_>) {
+    keyspace.cache().record_value_size(match *command {
+        Command::Set { value, .. }
+        | Command::SetNx { value, .. }
+        | Command::Append { value, .. } => value.len(),
+        Command::SetRange { offset, value, .. } => value.len().saturating_add(offset as usize),
+        Command::MSet { pairs } | Command::MSetNx { pairs } => {
+            pairs.iter().map(|(_, value)| value.len()).fold(0, usize::max)
+        }
+        _ => return,
+    });
+}
