@@ -222,9 +222,12 @@ async fn other_keyspaces(connection: &mut Connection) -> Result<Vec<KeyspaceShar
     Ok(all)
 }
 
-/// Returns the number of primary-replica shards of which a node is the primary or an in-sync replica.
+/// Returns the number of primary-replica shards that should leave a node and still have a copy on it.
 async fn count_cache_shards(connection: &mut Connection, node: &str) -> Result<usize, Failure> {
-    let is_held = |it: &&Placement| it.leader.iter().chain(&it.in_sync).any(|name| name == node);
+    let is_held = |it: &&Placement| {
+        it.leader.iter().chain(&it.in_sync).any(|name| name == node)
+            && it.replicas.iter().all(|name| name != node)
+    };
     let (keyspaces, mut count) = (listing::fetch(connection).await?, 0);
     for keyspace in keyspaces.iter().filter(|it| it.is(Mode::PrimaryReplica)) {
         match listing::placement(connection, &keyspace.name).await {

@@ -64,7 +64,7 @@ export async function drain(name) {
   if (!(await confirm(`Drain ${name}?`, "Drain", h("p", {}, text)))) return;
   await withProgress(`Draining ${name}`, async (report, signal) => {
     await act(path`/nodes/${name}/drain`, undefined, signal);
-    await settle(report, signal);
+    await settle(report, signal, name);
     /** @type {{nodes: Member[]}} */
     const { nodes } = await request("GET", "/nodes", { signal });
     const left = nodes.find((node) => node.name === name)?.replicas ?? 0;
@@ -171,11 +171,15 @@ async function withProgress(title, task) {
 
 /**
  * Waits until the shards of all durable keyspaces are settled. A cache keeps serving while its
- * replicas are missing, so it is not waited for.
+ * replicas are missing, so only its shards that are still leaving a drained node are waited for.
  * @param {Report} report
  * @param {AbortSignal} signal
+ * @param {string} [drained]
  */
-async function settle(report, signal) {
+async function settle(report, signal, drained = "") {
+  /** @param {Shard} shard */
+  const isLeaving = (shard) =>
+    shard.current_replicas.includes(drained) && !shard.replicas.includes(drained);
   for (;;) {
     try {
       /** @type {{keyspaces: Keyspace[]}} */
@@ -184,6 +188,8 @@ async function settle(report, signal) {
       for (const { name, replication } of keyspaces) {
         if (replication === "paxos" || replication === "multi-master")
           shards.push(...(await loadShards(name, signal)));
+        else if (drained && replication === "primary-replica")
+          shards.push(...(await loadShards(name, signal)).filter(isLeaving));
       }
       const settled = shards.filter((shard) => shard.settled).length;
       if (settled === shards.length) return;
