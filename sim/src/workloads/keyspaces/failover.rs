@@ -1,15 +1,17 @@
 //! Checks that the healed cluster is useful as a cache, since one that always misses would satisfy
-//! the checker: `shared` gets its second copy back, and keeps every key when a node is isolated.
+//! the checker: `shared` gets its second copy back, keeps every key when a node is isolated, and
+//! takes writes on both ends of a broken link.
 
 use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_runtime as runtime;
-use evenkeel_runtime::simulated;
+use evenkeel_runtime::simulated::{self, network};
 use evenkeel_wire::reply::Reply;
 
 use super::primary_replica::SHARED;
 use super::probe::{self, Probe, RETRY_PAUSE};
+use crate::environment::fault::PartitionKind;
 use crate::environment::injector;
 use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::check_phase::{CONNECT_TIMEOUT, SERVE_TIMEOUT, converge, is_done_within};
@@ -56,11 +58,35 @@ pub(crate) async fn check(world: &Rc<World>) {
         let has_all_keys = probe::run(world, move || run_stage(Stage::Read, attempt)).await;
         simulated::sleep_true(CONNECT_TIMEOUT).await;
         if has_all_keys {
+            if !takes_writes_without_link(world).await {
+                return fail(format!("writes to `shared` fail while one link of {away} is broken"));
+            }
             is_done_within(SERVE_TIMEOUT, converge(world)).await;
             return;
         }
     }
     fail(format!("`shared` lost keys each of {ATTEMPT_COUNT} times that {away} was isolated"));
+}
+
+async fn takes_writes_without_link(simulation: &World) -> bool {
+    let ends = [simulation.plan.victim, (simulation.plan.victim + 1) % simulation.hosts.len()];
+    simulation.note(&format!("the link between {} is broken", ends.map(host_name).join(" and ")));
+    let links = injector::blocked(simulation, &PartitionKind::Pair(ends[0], ends[1]));
+    links.iter().for_each(|&(from, to)| network::block(from, to));
+    // A request that is sent before the nodes notice would wait for its timeout.
+    simulated::sleep_true(Duration::from_micros(12 * simulation.plan.knobs.heartbeat_us)).await;
+    let write = move || async move {
+        let world = &*world();
+        let mut probes = ends.map(|node| Probe::new(world, SHARED).pinned_to(node));
+        for key in 0..KEY_COUNT {
+            probes[key as usize % 2].ask(&format!("DEL probe:{key}")).await;
+        }
+        true
+    };
+    let has_passed = probe::run(simulation, write).await;
+    links.iter().for_each(|&(from, to)| network::unblock(from, to));
+    simulated::sleep_true(CONNECT_TIMEOUT).await;
+    has_passed
 }
 
 fn is_under_replicated(world: &World) -> bool {

@@ -55,13 +55,19 @@ pub(super) struct Probe<'a> {
     world: &'a World,
     pub(super) keyspace: u8,
     node: NodeIndex,
+    /// If set, every retry goes to this node unless it is redirected.
+    pinned: Option<NodeIndex>,
     session: Option<Session>,
     pub(super) last_error: String,
 }
 
 impl<'a> Probe<'a> {
     pub(super) fn new(world: &'a World, keyspace: u8) -> Probe<'a> {
-        Probe { world, keyspace, node: 0, session: None, last_error: String::new() }
+        Probe { world, keyspace, node: 0, pinned: None, session: None, last_error: String::new() }
+    }
+
+    pub(super) fn pinned_to(self, node: NodeIndex) -> Probe<'a> {
+        Probe { node, pinned: Some(node), ..self }
     }
 
     pub(super) async fn ask(&mut self, command: &str) -> Reply {
@@ -86,7 +92,7 @@ impl<'a> Probe<'a> {
                 None => None,
             };
             self.session = None;
-            self.node = moved.unwrap_or((self.node + 1) % self.world.hosts.len());
+            self.node = moved.or(self.pinned).unwrap_or((self.node + 1) % self.world.hosts.len());
             runtime::sleep(RETRY_PAUSE).await;
         }
     }

@@ -108,7 +108,9 @@ async fn wait_and_verify() -> bool {
 /// Returns the state that all nodes agree on, or why they have not converged.
 async fn converged_state(world: &World) -> Result<State, Divergence> {
     (0..world.hosts.len()).try_for_each(|node| check_moves(world, node))?;
-    (0..world.hosts.len()).try_for_each(|node| check_tombstones(world, node))?;
+    for node in 0..world.hosts.len() {
+        check_tombstones(world, node).await?;
+    }
     let first = read_state(world, 0).await?;
     for node in 1..world.hosts.len() {
         let other = read_state(world, node).await?;
@@ -134,10 +136,19 @@ fn agree(key: Key, left: &[Reply], right: &[Reply]) -> bool {
     left.iter().map(compared).eq(right.iter().map(compared))
 }
 
-fn check_tombstones(world: &World, index: NodeIndex) -> Result<(), String> {
-    match world.hosts[index].node.borrow().upgrade().map(|it| it.multi_master_status().tombstones) {
-        Some(count @ 1..) => Err(format!("{} still has {count} tombstones", host_name(index))),
-        _ => Ok(()),
+/// Asks the node, because only its own clock decides which keys have expired.
+async fn check_tombstones(world: &World, index: NodeIndex) -> Result<(), String> {
+    let count = async {
+        let mut session = auxiliary::connect(world, index).await?;
+        let reply = session.exchange(&[words("INFO all")]).await.ok()?.pop()?;
+        let Reply::Bulk(info) = reply else { return None };
+        let mut lines = std::str::from_utf8(&info).ok()?.lines();
+        lines.find_map(|line| line.strip_prefix("multi_master_tombstones:")?.parse::<u64>().ok())
+    };
+    match count.await {
+        Some(0) => Ok(()),
+        Some(count) => Err(format!("{} still has {count} tombstones", host_name(index))),
+        None => Err(format!("{} does not report its tombstones", host_name(index))),
     }
 }
 
