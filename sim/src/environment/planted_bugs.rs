@@ -12,7 +12,7 @@ use evenkeel_runtime::simulated::bugs::{self as runtime_bugs, Bug as RuntimeBug}
 /// that scenario for every other seed.
 const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("core/gap-unnoticed", "lost-batches"),
-    ("core/handover-clears-copy", "primary-failover"),
+    ("core/handover-clears-copy", "crash-after-handover"),
     ("core/hung-leader-beats-on", "hung-disk"),
     ("core/old-primary-answers", "primary-partitioned"),
     ("core/out-of-sync-replica-promoted", "primary-partitioned"),

@@ -18,7 +18,7 @@ fn the_checker_finds_every_planted_replication_bug() {
         ("core/old-primary-answers", "primary-partitioned"),
         ("core/out-of-sync-replica-promoted", "primary-partitioned"),
         ("core/gap-unnoticed", "lost-batches"),
-        ("core/handover-clears-copy", "primary-failover"),
+        ("core/handover-clears-copy", "crash-after-handover"),
     ] {
         let is_found = (1..=SEED_COUNT).any(|seed| {
             let text = run(&["run", &seed.to_string(), "--scenario", scenario, "--planted", bug]);

@@ -9,6 +9,7 @@ use crate::scenarios::file::ScenarioFile;
 
 /// The scenario files whose faults half of a mode's seeds use, with the knobs of the seed.
 const PRIMARY_REPLICA_FILES: &[&str] = &[
+    include_str!("../../../scenarios/crash-after-handover.yaml"),
     include_str!("../../../scenarios/drain-in-partition.yaml"),
     include_str!("../../../scenarios/lost-batches.yaml"),
     include_str!("../../../scenarios/primary-failover.yaml"),
