@@ -92,14 +92,11 @@ impl PrimaryReplica {
         if is_full { self.end_round() } else { self.wake() }
     }
 
-    /// Sends a frame to every other member that is sending heartbeats.
-    pub(super) fn broadcast(&self, message: &Message) {
+    /// Returns the other members that are sending heartbeats.
+    pub(super) fn heard_peers(&self) -> Vec<ReplicaId> {
         let (core, now) = (self.core.borrow(), now());
-        for node in core.map().nodes().iter().map(|node| node.replica) {
-            if node != self.me.node && core.is_heard(node, now) {
-                self.peers.send_primary_replica(node, message);
-            }
-        }
+        let members = core.map().nodes().iter().map(|node| node.replica);
+        members.filter(|node| *node != self.me.node && core.is_heard(*node, now)).collect()
     }
 
     #[cold]

@@ -16,7 +16,8 @@ use super::PrimaryReplica;
 use crate::command::Task;
 use crate::context::PLACEMENT_GROUP;
 
-/// An undecided proposal is sent to the other nodes once in this many ticks.
+/// An undecided proposal is sent to one random node once in this many ticks. Sending it to all would
+/// multiply the load on a placement group that is only slow.
 const TICKS_PER_RELAY: u64 = 4;
 
 impl PrimaryReplica {
@@ -76,8 +77,10 @@ impl PrimaryReplica {
     }
 
     fn relay(&self, command: &CatalogCommand) {
-        if self.is_upgraded() {
-            self.broadcast(&Message::Proposal(command.encode().into()));
+        let peers = self.heard_peers();
+        if self.is_upgraded() && !peers.is_empty() {
+            let peer = peers[runtime::random_u64() as usize % peers.len()];
+            self.peers.send_primary_replica(peer, &Message::Proposal(command.encode().into()));
         }
     }
 }

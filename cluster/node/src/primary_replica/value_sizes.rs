@@ -55,7 +55,9 @@ impl PrimaryReplica {
         let (sent, due) = self.value_sizes.sent.get();
         if (size != sent || due <= now) && !keyspaces.is_empty() && self.is_upgraded() {
             self.value_sizes.sent.set((size, now.plus(REPORT_INTERVAL)));
-            self.broadcast(&Message::ValueSize(size as u32));
+            for peer in self.heard_peers() {
+                self.peers.send_primary_replica(peer, &Message::ValueSize(size as u32));
+            }
         }
     }
 
