@@ -141,7 +141,7 @@ async fn check_tombstones(world: &World, index: NodeIndex) -> Result<(), String>
     let count = async {
         let mut session = auxiliary::connect(world, index).await?;
         let reply = session.exchange(&[words("INFO all")]).await.ok()?.pop()?;
-        let Reply::Bulk(info) = reply else { return None };
+        let (Reply::Bulk(info) | Reply::Verbatim { text: info, .. }) = reply else { return None };
         let mut lines = std::str::from_utf8(&info).ok()?.lines();
         lines.find_map(|line| line.strip_prefix("multi_master_tombstones:")?.parse::<u64>().ok())
     };
