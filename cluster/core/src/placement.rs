@@ -20,7 +20,9 @@
 
 pub mod catalog;
 mod codec;
+pub mod domains;
 pub mod plan;
+mod planner;
 pub mod slots;
 #[cfg(test)]
 mod tests;
@@ -294,6 +296,12 @@ impl PlacementMap {
     /// Returns all shards, in hash slot order.
     pub fn shards(&self) -> &[ShardPlacement] {
         &self.shards
+    }
+
+    /// Iterates over the desired replicas of every shard of every keyspace.
+    fn replica_sets(&self) -> impl Iterator<Item = &Configuration> {
+        let others = self.catalog.shards().map(|(.., shard)| &shard.replicas);
+        self.shards.iter().map(|shard| &shard.voters).chain(others)
     }
 
     /// Returns the built-in keyspaces, sorted by number.

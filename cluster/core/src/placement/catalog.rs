@@ -1,5 +1,5 @@
-//! The keyspace catalog: the part of the placement map that holds the cluster version and the
-//! keyspaces that were created at run time.
+//! The keyspace catalog: the part of the placement map that holds the cluster version, the nodes'
+//! profiles and the keyspaces that were created at run time.
 //!
 //! The built-in keyspaces `default` and `cache` are not in the catalog. Their settings are in each
 //! node's configuration.
@@ -8,6 +8,7 @@
 //! cannot be mistaken for one of a later keyspace with the same name or number.
 
 use alloc::borrow::ToOwned;
+use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -19,6 +20,7 @@ pub use self::command::{CatalogCommand, Change};
 pub use self::error::CatalogError;
 pub use self::multi_master::{Conflicts, Consistency};
 pub use self::options::KeyspaceOptions;
+pub use self::profile::NodeProfile;
 use super::slots::SLOT_COUNT;
 use super::{MapError, NAME_SIZE_MAX, NodeInfo, PlacementMap, VOTER_COUNT_MAX};
 use crate::consensus::{Configuration, ReplicaId};
@@ -29,6 +31,7 @@ mod error;
 mod multi_master;
 mod options;
 pub mod plan;
+mod profile;
 #[cfg(test)]
 mod tests;
 
@@ -41,6 +44,8 @@ pub const VERSION_RENEWALS: u32 = 3;
 /// The cluster version from which a primary-replica shard accepts transactions over several hash
 /// slots, and reports when its writes are committed.
 pub const VERSION_CACHE: u32 = 3;
+/// The cluster version that adds node profiles, and allows more than seven nodes.
+pub const VERSION_PROFILES: u32 = 3;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = VERSION_RENEWALS;
 
@@ -107,6 +112,8 @@ pub struct Catalog {
     flush_count: u64,
     /// Sorted by id.
     keyspaces: Vec<KeyspaceEntry>,
+    /// By the name of a member.
+    profiles: BTreeMap<String, NodeProfile>,
 }
 
 /// A keyspace and the placement of its shards.
@@ -180,6 +187,7 @@ impl Default for Catalog {
             last_id: KeyspaceId(0),
             flush_count: 0,
             keyspaces: Vec::new(),
+            profiles: BTreeMap::new(),
         }
     }
 }
@@ -194,6 +202,11 @@ impl Catalog {
     /// it increases.
     pub fn flush_count(&self) -> u64 {
         self.flush_count
+    }
+
+    /// Returns the profile that a member has published.
+    pub fn profile(&self, name: &str) -> Option<&NodeProfile> {
+        self.profiles.get(name)
     }
 
     /// Returns all keyspaces, including the system keyspace, sorted by id.
@@ -265,6 +278,7 @@ impl Catalog {
     /// Takes the cache shards away from a removed node. One that has no other replica goes to one
     /// of the `remaining` nodes. A cache may forget keys, so it does not block a removal.
     pub(super) fn remove_node(&mut self, node: ReplicaId, remaining: &[NodeInfo]) {
+        self.profiles.retain(|name, _| remaining.iter().any(|node| node.name == *name));
         let mut successors = remaining.iter().map(|node| node.replica).cycle();
         for shard in self.keyspaces.iter_mut().flat_map(|keyspace| &mut keyspace.shards) {
             shard.replicas.voters.retain(|replica| *replica != node);
@@ -290,6 +304,13 @@ impl Catalog {
         }
         if self.version < VERSION_KEYSPACES && self.last_id != KeyspaceId(0) {
             return Err(CatalogError::VersionTooLow { needed: VERSION_KEYSPACES }.into());
+        }
+        for (name, profile) in &self.profiles {
+            if self.version < VERSION_PROFILES {
+                return Err(CatalogError::VersionTooLow { needed: VERSION_PROFILES }.into());
+            }
+            map.node_named(name).ok_or_else(|| MapError::UnknownName(name.clone()))?;
+            profile.validate()?;
         }
         let mut previous = KeyspaceId(0);
         for (index, keyspace) in self.keyspaces.iter().enumerate() {

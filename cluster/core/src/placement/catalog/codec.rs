@@ -11,7 +11,10 @@ use alloc::vec::Vec;
 
 use prost::Message;
 
-use super::{Catalog, CatalogCommand, Change, KeyspaceEntry, KeyspaceId, Primary, Shard, ShardId};
+use super::{
+    Catalog, CatalogCommand, Change, KeyspaceEntry, KeyspaceId, NodeProfile, Primary, Shard,
+    ShardId,
+};
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::MapError;
 
@@ -28,6 +31,20 @@ struct CatalogProto {
     keyspaces: Vec<KeyspaceProto>,
     #[prost(uint64, tag = "4")]
     flush_count: u64,
+    #[prost(message, repeated, tag = "5")]
+    profiles: Vec<ProfileProto>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ProfileProto {
+    #[prost(string, tag = "1")]
+    name: String,
+    #[prost(string, optional, tag = "2")]
+    zone: Option<String>,
+    #[prost(string, optional, tag = "3")]
+    host: Option<String>,
+    #[prost(uint32, tag = "4")]
+    weight: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -90,7 +107,7 @@ struct PrimaryProto {
 struct CommandProto {
     #[prost(uint64, tag = "1")]
     at_epoch: u64,
-    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
     change: Option<ChangeProto>,
 }
 
@@ -112,6 +129,8 @@ enum ChangeProto {
     CountFlush(()),
     #[prost(message, tag = "9")]
     FinishMoves(UpdatesProto),
+    #[prost(message, tag = "10")]
+    SetProfile(ProfileProto),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -137,16 +156,19 @@ impl Catalog {
     pub(in crate::placement) fn encode(&self) -> Vec<u8> {
         let keyspaces = self.keyspaces.iter().map(KeyspaceProto::of).collect();
         let (version, flush_count) = (self.version, self.flush_count);
-        CatalogProto { version, last_id: self.last_id.0.into(), keyspaces, flush_count }
+        let profiles = self.profiles.iter().map(|(name, it)| ProfileProto::of(name, it)).collect();
+        CatalogProto { version, last_id: self.last_id.0.into(), keyspaces, flush_count, profiles }
             .encode_to_vec()
     }
 
     /// Decodes a catalog. The caller validates it.
     pub(in crate::placement) fn decode(bytes: &[u8]) -> Option<Catalog> {
-        let CatalogProto { version, last_id, keyspaces, flush_count } =
+        let CatalogProto { version, last_id, keyspaces, flush_count, profiles } =
             CatalogProto::decode(bytes).ok()?;
         let keyspaces = keyspaces.into_iter().map(KeyspaceProto::parse).collect::<Option<_>>()?;
-        let catalog = Catalog { version, last_id: keyspace_id(last_id)?, flush_count, keyspaces };
+        let profiles = profiles.into_iter().map(ProfileProto::parse).collect();
+        let catalog =
+            Catalog { version, last_id: keyspace_id(last_id)?, flush_count, keyspaces, profiles };
         (catalog.encode() == bytes).then_some(catalog)
     }
 }
@@ -163,6 +185,7 @@ impl CatalogCommand {
             Change::RaiseVersion(version) => ChangeProto::RaiseVersion(*version),
             Change::Create(keyspace) => ChangeProto::Create(KeyspaceProto::of(keyspace)),
             Change::Alter(keyspace) => ChangeProto::Alter(KeyspaceProto::of(keyspace)),
+            Change::SetProfile(name, it) => ChangeProto::SetProfile(ProfileProto::of(name, it)),
             Change::CountFlush => ChangeProto::CountFlush(()),
             Change::Drop(id) => ChangeProto::Drop(id.0.into()),
             Change::SetReplicas(shards) => {
@@ -195,6 +218,10 @@ impl CommandProto {
             ChangeProto::RaiseVersion(version) => Change::RaiseVersion(version),
             ChangeProto::Create(keyspace) => Change::Create(keyspace.parse()?),
             ChangeProto::Alter(keyspace) => Change::Alter(keyspace.parse()?),
+            ChangeProto::SetProfile(profile) => {
+                let (name, profile) = profile.parse();
+                Change::SetProfile(name, profile)
+            }
             ChangeProto::CountFlush(()) => Change::CountFlush,
             ChangeProto::Drop(id) => Change::Drop(keyspace_id(id)?),
             ChangeProto::SetReplicas(updates) => {
@@ -208,6 +235,17 @@ impl CommandProto {
             }
         };
         Some(CatalogCommand { at_epoch: self.at_epoch, change })
+    }
+}
+
+impl ProfileProto {
+    fn of(name: &str, profile: &NodeProfile) -> ProfileProto {
+        let NodeProfile { zone, host, weight } = profile.clone();
+        ProfileProto { name: name.into(), zone, host, weight }
+    }
+
+    fn parse(self) -> (String, NodeProfile) {
+        (self.name, NodeProfile { zone: self.zone, host: self.host, weight: self.weight })
     }
 }
 

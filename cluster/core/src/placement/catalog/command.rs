@@ -3,11 +3,12 @@
 //! A command carries the result of planning, so applying it does not depend on the planner of the
 //! release that applies it.
 
+use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{
-    Catalog, CatalogError, KeyspaceEntry, KeyspaceId, Primary, Shard, ShardId, VERSION_KEYSPACES,
-    invalid,
+    Catalog, CatalogError, KeyspaceEntry, KeyspaceId, NodeProfile, Primary, Shard, ShardId,
+    VERSION_KEYSPACES, invalid,
 };
 use crate::consensus::Configuration;
 use crate::placement::{MapError, PlacementMap};
@@ -41,6 +42,8 @@ pub enum Change {
     CountFlush,
     /// Records that the new replicas of these multi-master shards have their data.
     FinishMoves(Vec<ShardId>),
+    /// Sets the profile of the member with this name.
+    SetProfile(String, NodeProfile),
 }
 
 impl PlacementMap {
@@ -83,6 +86,9 @@ impl Catalog {
                     return Err(invalid("the name, number, mode and shard count cannot change"));
                 }
                 *old = new.clone();
+            }
+            Change::SetProfile(name, profile) => {
+                _ = self.profiles.insert(name.clone(), profile.clone())
             }
             Change::CountFlush => self.flush_count = self.flush_count.saturating_add(1),
             Change::Drop(id) => {

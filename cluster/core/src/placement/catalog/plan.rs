@@ -2,7 +2,6 @@
 //! assignments of shards to nodes. Planning is pure.
 
 use alloc::borrow::ToOwned;
-use alloc::collections::BTreeMap;
 use alloc::format;
 use alloc::vec::Vec;
 
@@ -12,7 +11,8 @@ use super::{
     check_unused, invalid,
 };
 use crate::consensus::{Configuration, ReplicaId};
-use crate::placement::{MapError, PlacementMap, VOTER_COUNT_MAX, VOTER_COUNT_WANTED, score};
+use crate::placement::planner::{Layout, Planner, Shares};
+use crate::placement::{MapError, PlacementMap, VOTER_COUNT_MAX, VOTER_COUNT_WANTED};
 
 /// The default memory budget of a keyspace on each node, in bytes.
 pub const MEMORY_BYTES_DEFAULT: u64 = 256 * 1024 * 1024;
@@ -50,6 +50,29 @@ pub fn create(
     mode: Mode,
     options: &KeyspaceOptions,
 ) -> Result<KeyspaceEntry, MapError> {
+    create_among(map, name, mode, options, |_| true)
+}
+
+/// Like `create`, but only the eligible nodes get more replicas because they have few so far.
+///
+/// # Errors
+/// See `create`.
+pub fn create_among(
+    map: &PlacementMap,
+    name: &str,
+    mode: Mode,
+    options: &KeyspaceOptions,
+    is_eligible: impl Fn(ReplicaId) -> bool,
+) -> Result<KeyspaceEntry, MapError> {
+    Ok(balanced(map, client_entry(map, name, mode, options)?, is_eligible))
+}
+
+fn client_entry(
+    map: &PlacementMap,
+    name: &str,
+    mode: Mode,
+    options: &KeyspaceOptions,
+) -> Result<KeyspaceEntry, MapError> {
     check_name(name)?;
     check_options(map, mode, options)?;
     let catalog = map.catalog();
@@ -65,9 +88,20 @@ pub fn create(
 /// # Errors
 /// No keyspace id is left.
 pub fn create_system(map: &PlacementMap) -> Result<KeyspaceEntry, MapError> {
+    create_system_among(map, |_| true)
+}
+
+/// Like `create_among`, for the system keyspace.
+///
+/// # Errors
+/// See `create_system`.
+pub fn create_system_among(
+    map: &PlacementMap,
+    is_eligible: impl Fn(ReplicaId) -> bool,
+) -> Result<KeyspaceEntry, MapError> {
     let (shards, memory_bytes_max) = (Some(1), Some(SYSTEM_MEMORY_BYTES));
     let options = KeyspaceOptions { shards, memory_bytes_max, ..KeyspaceOptions::default() };
-    new_entry(map, (SYSTEM_NAME, 0), Mode::Paxos, &options)
+    Ok(balanced(map, new_entry(map, (SYSTEM_NAME, 0), Mode::Paxos, &options)?, is_eligible))
 }
 
 fn new_entry(
@@ -134,7 +168,8 @@ pub fn alter(
     new.acks = options.acks.unwrap_or(old.acks);
     new.consistency = options.consistency.unwrap_or(old.consistency);
     if new.replicas != old.replicas {
-        resize(map, &mut new, &mut Load::of(map, old, |_| true));
+        let layout = resized(map, &new, &mut Planner::new(map, |_| true));
+        new.shards.iter_mut().zip(layout.replicas(map)).for_each(|(it, nodes)| it.replicas = nodes);
     }
     new.validate(map)?;
     Ok(new)
@@ -146,50 +181,40 @@ pub fn drain(
     node: ReplicaId,
     is_eligible: impl Fn(ReplicaId) -> bool,
 ) -> Moves {
-    let mut moves = Moves::default();
+    let (mut planner, mut moves) = (Planner::new(map, is_eligible), Moves::default());
     for keyspace in map.catalog().keyspaces() {
-        let mut load = Load::of(map, keyspace, &is_eligible);
-        for (shard, placed) in (0..).zip(&keyspace.shards) {
-            let (id, mut replicas) =
-                (ShardId { keyspace: keyspace.id, shard }, placed.replicas.clone());
-            if !replicas.contains(node) {
-                continue;
-            }
-            // A cache may have fewer copies than its target, so it does not block the drain.
-            let may_shrink = !keyspace.mode.is_durable() && 1 < replicas.voters.len();
-            if load.add_replica(map, shard, &mut replicas) || may_shrink {
-                load.remove_replica(node, &mut replicas);
-                moves.shards.push((id, replicas));
-            } else {
-                moves.stuck.push(id);
-            }
-        }
+        let mut layout = layout_of(map, keyspace);
+        // A cache may have fewer copies than its target, so it does not block the drain.
+        let stuck = planner.drain(&mut layout, node, !keyspace.mode.is_durable());
+        moves.stuck.extend(stuck.into_iter().map(|shard| ShardId { keyspace: keyspace.id, shard }));
+        moves.add(map, keyspace, &layout);
     }
     moves
 }
 
-/// Plans to give every shard its target number of replicas, and to spread each keyspace evenly over
-/// all nodes except those in `without`.
+/// Plans to give every shard its target number of replicas, and to spread each keyspace over all
+/// nodes except those in `without`.
 pub fn balance(map: &PlacementMap, without: &[ReplicaId]) -> Moves {
-    let mut moves = Moves::default();
-    for old in map.catalog().keyspaces() {
-        let (mut new, mut load) =
-            (old.clone(), Load::of(map, old, |node| !without.contains(&node)));
-        resize(map, &mut new, &mut load);
-        while let Some((most, fewest)) = load.extremes() {
-            let mut all = new.shards.iter_mut().map(|shard| &mut shard.replicas);
-            let Some(replicas) = all.find(|it| it.contains(most) && !it.contains(fewest)) else {
-                break;
-            };
-            load.remove_replica(most, replicas);
-            load.assign(fewest, replicas);
-        }
-        let shards = (0..).zip(old.shards.iter().zip(new.shards));
-        let changed = shards.filter(|(_, (old, new))| old.replicas != new.replicas);
-        let id = |shard| ShardId { keyspace: old.id, shard };
-        moves.shards.extend(changed.map(|(shard, (_, new))| (id(shard), new.replicas)));
+    let mut planner = Planner::new(map, |node| !without.contains(&node));
+    let (keyspaces, mut moves) = (map.catalog().keyspaces(), Moves::default());
+    let mut layouts = Vec::from_iter(keyspaces.iter().map(|it| resized(map, it, &mut planner)));
+    for shares in [Shares::Keyspace, Shares::All] {
+        while layouts
+            .iter_mut()
+            .fold(false, |has_moved, it| planner.balance(it, shares) | has_moved)
+        {}
     }
+    keyspaces.iter().zip(&layouts).for_each(|(keyspace, layout)| moves.add(map, keyspace, layout));
     moves
+}
+
+impl Moves {
+    fn add(&mut self, map: &PlacementMap, keyspace: &KeyspaceEntry, layout: &Layout) {
+        for ((shard, old), new) in (0..).zip(&keyspace.shards).zip(layout.replicas(map)) {
+            let id = ShardId { keyspace: keyspace.id, shard };
+            self.shards.extend((old.replicas != new).then_some((id, new)));
+        }
+    }
 }
 
 impl PlacementMap {
@@ -199,7 +224,9 @@ impl PlacementMap {
     /// # Errors
     /// The map already has that keyspace.
     pub fn with_shared_keyspace(mut self) -> Result<PlacementMap, MapError> {
-        let shared = create(&self, SHARED_NAME, Mode::PrimaryReplica, &KeyspaceOptions::default())?;
+        // Not balanced: every release must derive the same bootstrap map from the names alone.
+        let shared =
+            client_entry(&self, SHARED_NAME, Mode::PrimaryReplica, &KeyspaceOptions::default())?;
         self.catalog.apply(&Change::RaiseVersion(VERSION_KEYSPACES))?;
         self.catalog.apply(&Change::Create(shared))?;
         self.validated()
@@ -275,62 +302,38 @@ fn place(map: &PlacementMap, keyspace: &KeyspaceEntry, shard: u16) -> Shard {
 
 /// Adds or removes replicas until each shard has the keyspace's target number, as far as the nodes
 /// allow. A primary is never removed.
-fn resize(map: &PlacementMap, keyspace: &mut KeyspaceEntry, load: &mut Load) {
+fn resized(map: &PlacementMap, keyspace: &KeyspaceEntry, planner: &mut Planner<'_>) -> Layout {
     let least = if keyspace.mode == Mode::Paxos { VOTER_COUNT_WANTED } else { 1 };
-    let target = usize::from(keyspace.replicas).max(least);
-    for (number, Shard { replicas, primary, .. }) in (0..).zip(&mut keyspace.shards) {
-        while replicas.voters.len() < target && load.add_replica(map, number, replicas) {}
-        while target < replicas.voters.len() {
-            let is_primary = |node: &ReplicaId| primary.as_ref().is_some_and(|it| it.node == *node);
-            let others = replicas.voters.iter().copied().filter(|node| !is_primary(node));
-            let busiest = others.max_by_key(|node| load.0.get(node).copied().unwrap_or(usize::MAX));
-            load.remove_replica(busiest.expect("there are at least two replicas"), replicas);
-        }
+    let (target, mut layout) =
+        (usize::from(keyspace.replicas).max(least), layout_of(map, keyspace));
+    planner.grow(&mut layout, target);
+    for (number, shard) in keyspace.shards.iter().enumerate() {
+        planner.shrink(&mut layout, number, target, shard.primary.as_ref().map(|it| it.node));
     }
+    layout
 }
 
-/// The number of replicas of one keyspace on each node that may receive more.
-struct Load(BTreeMap<ReplicaId, usize>);
-
-impl Load {
-    fn of(
-        map: &PlacementMap,
-        keyspace: &KeyspaceEntry,
-        is_eligible: impl Fn(ReplicaId) -> bool,
-    ) -> Load {
-        let count = |node| keyspace.shards.iter().filter(|it| it.replicas.contains(node)).count();
-        let nodes = map.nodes().iter().map(|node| node.replica).filter(|node| is_eligible(*node));
-        Load(nodes.map(|node| (node, count(node))).collect())
+/// Adapts the placement of a new keyspace to the nodes' zones, hosts, weights and other replicas.
+fn balanced(
+    map: &PlacementMap,
+    mut keyspace: KeyspaceEntry,
+    is_eligible: impl Fn(ReplicaId) -> bool,
+) -> KeyspaceEntry {
+    let (mut planner, mut layout) = (Planner::new(map, is_eligible), layout_of(map, &keyspace));
+    planner.include(&layout);
+    planner.balance(&mut layout, Shares::All);
+    for (shard, replicas) in keyspace.shards.iter_mut().zip(layout.replicas(map)) {
+        if let Some(primary) = shard.primary.as_mut().filter(|it| !replicas.contains(it.node)) {
+            primary.node = replicas.voters[0];
+        }
+        if keyspace.mode == Mode::Paxos {
+            shard.initial_voters = replicas.clone();
+        }
+        shard.replicas = replicas;
     }
+    keyspace
+}
 
-    /// Adds the least loaded node that is not in `replicas`. Returns `false` if there is none.
-    fn add_replica(
-        &mut self,
-        map: &PlacementMap,
-        shard: u16,
-        replicas: &mut Configuration,
-    ) -> bool {
-        let free = map.nodes().iter().filter(|node| !replicas.contains(node.replica));
-        let ranked = free.filter_map(|node| {
-            Some((*self.0.get(&node.replica)?, score(&node.name, shard), node.replica))
-        });
-        ranked.min().map(|(_, _, node)| self.assign(node, replicas)).is_some()
-    }
-
-    fn assign(&mut self, node: ReplicaId, replicas: &mut Configuration) {
-        self.0.entry(node).and_modify(|count| *count += 1);
-        *replicas = Configuration::new(replicas.voters.iter().copied().chain([node]).collect());
-    }
-
-    fn remove_replica(&mut self, node: ReplicaId, replicas: &mut Configuration) {
-        self.0.entry(node).and_modify(|count| *count -= 1);
-        replicas.voters.retain(|other| *other != node);
-    }
-
-    /// Returns the nodes with the most and the fewest replicas, unless they differ by at most one.
-    fn extremes(&self) -> Option<(ReplicaId, ReplicaId)> {
-        let (most, high) = self.0.iter().max_by_key(|(_, count)| **count)?;
-        let (fewest, low) = self.0.iter().min_by_key(|(_, count)| **count)?;
-        (low + 1 < *high).then_some((*most, *fewest))
-    }
+fn layout_of(map: &PlacementMap, keyspace: &KeyspaceEntry) -> Layout {
+    Layout::of(map, keyspace.shards.iter().map(|shard| &shard.replicas))
 }

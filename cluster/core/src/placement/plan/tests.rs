@@ -4,8 +4,14 @@ use alloc::vec;
 use alloc::vec::Vec;
 
 use super::super::NodeInfo;
-use super::super::tests::nodes;
 use super::*;
+
+/// Returns nodes on one host, so that only their counts decide.
+fn nodes(count: u64) -> Vec<NodeInfo> {
+    let mut nodes = super::super::tests::nodes(count);
+    nodes.iter_mut().for_each(|node| node.peer_address.set_ip([127, 0, 0, 1].into()));
+    nodes
+}
 
 fn map(node_count: u64, shard_count: u16) -> PlacementMap {
     PlacementMap::initial(nodes(node_count), shard_count).unwrap()
@@ -20,7 +26,8 @@ fn apply(map: &PlacementMap, plan: &Plan) -> PlacementMap {
 }
 
 fn replica_counts(map: &PlacementMap) -> Vec<usize> {
-    ReplicaCounts::of(map).0.into_values().collect()
+    let count = |node| map.shards().iter().filter(|it| it.voters.contains(node)).count();
+    map.nodes().iter().map(|node| count(node.replica)).collect()
 }
 
 /// Returns the number of replicas that are in `after` but not in `before`.

@@ -1,0 +1,154 @@
+use alloc::collections::BTreeSet;
+use alloc::format;
+
+use super::*;
+use crate::placement::catalog::{
+    self, CatalogCommand, Change, KeyspaceOptions, Mode, NodeProfile, VERSION_PROFILES,
+};
+use crate::placement::domains::colocations;
+use crate::placement::tests::nodes;
+use crate::placement::{MapCommand, MapError, plan};
+use crate::scramble::scramble;
+
+fn apply(map: &mut PlacementMap, change: Change) -> Result<(), MapError> {
+    let command = CatalogCommand { at_epoch: map.epoch(), change };
+    map.apply_to_catalog(&CatalogCommand::decode(&command.encode())?)
+}
+
+/// `profile` returns the zone, the host and the weight of the node at a position.
+fn cluster(count: u64, profile: impl Fn(u64) -> (u64, u64, u32)) -> PlacementMap {
+    let map = PlacementMap::initial(nodes(count), 64).unwrap();
+    let mut map = map.starting_at(VERSION_PROFILES).unwrap();
+    for (position, node) in (0..).zip(nodes(count)) {
+        let (zone, host, weight) = profile(position);
+        let (zone, host) = (Some(format!("z{zone}")), Some(format!("z{zone}-{host}")));
+        apply(&mut map, Change::SetProfile(node.name, NodeProfile { zone, host, weight })).unwrap();
+    }
+    PlacementMap::decode(&map.encode()).unwrap()
+}
+
+fn create(map: &mut PlacementMap, name: &str, mode: Mode) {
+    let entry = catalog::plan::create(map, name, mode, &KeyspaceOptions::default()).unwrap();
+    apply(map, Change::Create(entry)).unwrap();
+}
+
+/// Returns the number of copies made.
+fn balance(map: &mut PlacementMap, without: &[ReplicaId]) -> usize {
+    let before = map.clone();
+    plan::balance(map, without).command(map).inspect(|it| map.apply(it).unwrap());
+    let moves = catalog::plan::balance(map, without);
+    apply(map, Change::SetReplicas(moves.shards)).unwrap();
+    let pairs = before.replica_sets().zip(map.replica_sets());
+    pairs.map(|(old, new)| new.voters.iter().filter(|it| !old.contains(**it)).count()).sum()
+}
+
+fn drain(map: &mut PlacementMap, node: ReplicaId) {
+    plan::drain(map, node, |_| true).unwrap().command(map).inspect(|it| map.apply(it).unwrap());
+    let moves = catalog::plan::drain(map, node, |_| true);
+    apply(map, Change::SetReplicas(moves.shards)).unwrap();
+    let moving = map.catalog().shards().filter(|it| it.2.is_moving()).map(|it| it.0).collect();
+    apply(map, Change::FinishMoves(moving)).unwrap();
+}
+
+fn totals(map: &PlacementMap) -> Vec<u64> {
+    Layout::of(map, map.replica_sets()).counts
+}
+
+fn assert_is_separated(map: &PlacementMap, seed: u64) {
+    let distinct = |ids: &[ReplicaId]| {
+        let profiles = ids.iter().map(|id| map.profile_of(map.node(*id).unwrap()));
+        let (zones, hosts): (BTreeSet<_>, BTreeSet<_>) =
+            profiles.map(|it| (it.zone, it.host)).unzip();
+        [zones.len(), hosts.len()]
+    };
+    let all = distinct(&Vec::from_iter(map.nodes().iter().map(|node| node.replica)));
+    for Configuration { voters } in map.replica_sets() {
+        assert_eq!(distinct(voters), all.map(|count| count.min(voters.len())), "seed {seed}");
+    }
+    assert!(colocations(map).iter().all(|it| it.separable == 0), "seed {seed}");
+}
+
+#[test]
+fn every_plan_uses_as_many_zones_and_hosts_as_it_can() {
+    for seed in 0..200 {
+        let below = |stream: u64, bound: u64| scramble(seed << 16 | stream) % bound;
+        let (count, zones, hosts) = (4 + below(1, 29), 1 + below(2, 4), 1 + below(3, 4));
+        let mut map = cluster(count, |it| {
+            (below(100 + it, zones), below(200 + it, hosts), 1 + below(300 + it, 3) as u32)
+        });
+        balance(&mut map, &[]);
+        assert_eq!(balance(&mut map, &[]), 0, "seed {seed}");
+        for mode in [Mode::Paxos, Mode::MultiMaster, Mode::PrimaryReplica] {
+            create(&mut map, mode.name(), mode);
+        }
+        assert_is_separated(&map, seed);
+        drain(&mut map, ReplicaId(1));
+        map.apply(&MapCommand::Remove { at_epoch: map.epoch(), name: "node-1".into() }).unwrap();
+        assert_is_separated(&map, seed);
+    }
+}
+
+#[test]
+fn shares_follow_the_weights() {
+    let mut map = cluster(12, |it| (it, 0, if it < 4 { 2 } else { 1 }));
+    balance(&mut map, &[]);
+    assert_eq!(totals(&map), [[32; 4], [16; 4], [16; 4]].concat());
+}
+
+#[test]
+fn light_nodes_get_their_share_of_keyspaces_with_few_shards() {
+    let mut map = cluster(32, |it| (it, 0, if it < 24 { 2 } else { 1 }));
+    (0..22).for_each(|number| create(&mut map, &format!("k{number}"), Mode::Paxos));
+    balance(&mut map, &[]);
+    assert_eq!(totals(&map), [&[28; 24][..], &[14; 8]].concat());
+}
+
+#[test]
+fn a_new_keyspace_does_not_prefer_an_empty_node_that_is_down() {
+    let (mut map, down) = (cluster(9, |it| (it, 0, 1)), ReplicaId(9));
+    drain(&mut map, down);
+    let uses = |is_up: bool| {
+        let entry = catalog::plan::create_system_among(&map, |node| is_up || node != down);
+        entry.unwrap().shards[0].replicas.contains(down)
+    };
+    assert_eq!([uses(true), uses(false)], [true, false]);
+}
+
+#[test]
+fn a_new_node_gets_its_share_of_keyspaces_with_few_shards() {
+    let (mut map, new) = (cluster(32, |it| (it, 0, 1)), ReplicaId(32));
+    (0..16).for_each(|number| create(&mut map, &format!("k{number}"), Mode::Paxos));
+    drain(&mut map, new);
+    balance(&mut map, &[new]);
+    let copy_count = balance(&mut map, &[]);
+    assert_eq!(totals(&map), [20; 32]);
+    assert!(copy_count <= 20 * 3 / 2, "{copy_count}");
+}
+
+#[test]
+fn the_report_tells_avoidable_from_unavoidable_colocation() {
+    let report = |map: &PlacementMap| {
+        Vec::from_iter(
+            colocations(map).into_iter().map(|it| (it.kind, it.name, it.shards, it.separable)),
+        )
+    };
+    let mut map = cluster(3, |it| (it / 2, it, 1));
+    let [("zone", _, shards, separable @ 1..)] = report(&map)[..] else { panic!() };
+    assert_eq!(shards, 64 + separable);
+    balance(&mut map, &[]);
+    assert_eq!(report(&map), [("zone", "z0".into(), 64, 0)]);
+}
+
+#[test]
+fn a_profile_needs_a_member_valid_values_and_the_cluster_version() {
+    let mut map = PlacementMap::initial(nodes(3), 1).unwrap().with_shared_keyspace().unwrap();
+    let set = |name: &str, zone: &str, weight| {
+        Change::SetProfile(name.into(), NodeProfile { zone: Some(zone.into()), host: None, weight })
+    };
+    assert!(apply(&mut map, set("node-1", "a", 1)).is_err());
+    apply(&mut map, Change::RaiseVersion(VERSION_PROFILES)).unwrap();
+    for change in [set("other", "a", 1), set("node-1", "a,b", 1), set("node-1", "a", 0)] {
+        assert!(apply(&mut map, change).is_err());
+    }
+    assert_eq!(apply(&mut map, set("node-1", "a", 1)), Ok(()));
+}
