@@ -234,6 +234,9 @@ spec:
                 fieldRef: { fieldPath: metadata.name }
             - name: EVENKEEL_NODE_HOST
               value: $(EVENKEEL_NODE_NAME).evenkeel-nodes.evenkeel.svc.cluster.local
+            - name: EVENKEEL_NODE_MACHINE
+              valueFrom:
+                fieldRef: { fieldPath: spec.nodeName }
             - name: EVENKEEL_TLS_CERT_FILE
               value: /etc/evenkeel/tls/$(EVENKEEL_NODE_NAME).pem
             - name: EVENKEEL_TLS_KEY_FILE

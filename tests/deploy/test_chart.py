@@ -75,10 +75,10 @@ class Kubelet:
         assert "command" not in container
         mounts = container["volumeMounts"]
         variables = {}
+        fields = {"metadata.name": pod, "spec.nodeName": "worker"}
         for variable in container["env"]:
-            if "valueFrom" in variable:
-                assert variable["valueFrom"] == {"fieldRef": {"fieldPath": "metadata.name"}}
-            value = variable.get("value", pod)
+            source = variable.get("valueFrom")
+            value = fields[source["fieldRef"]["fieldPath"]] if source else variable["value"]
             variables[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], value)
         arguments = [self.adapt(argument, pod, mounts) for argument in container["args"]]
         variables = {name: self.adapt(value, pod, mounts) for name, value in variables.items()}
@@ -194,9 +194,14 @@ def test_the_chart_forms_a_cluster_scales_and_updates(kubelet):
     assert [execute("get", key, pod="evenkeel-2").stdout for key in keys] == keys
 
 
-@pytest.mark.parametrize("setting", ["replicas=8", "replicas=2", "persistence.size=20GB", "replica=3"])
+@pytest.mark.parametrize("setting", ["replicas=33", "replicas=2", "persistence.size=20GB", "replica=3"])
 def test_invalid_values_are_refused(setting):
     assert run("helm", "template", CHART, "--kube-version=1.33.0", f"--set={setting}", check=False).returncode != 0
+
+
+def test_the_zone_is_passed_only_on_request():
+    assert "EVENKEEL_NODE_ZONE" not in str(render())
+    assert "EVENKEEL_NODE_ZONE" in str(render("replicas=32", "zoneFromPodLabel=true"))
 
 
 def test_the_operator_resources_fit_the_rest_of_the_chart():
@@ -207,4 +212,4 @@ def test_the_operator_resources_fit_the_rest_of_the_chart():
     assert monitor["selector"]["matchLabels"] == resources["Service", "evenkeel-nodes"]["metadata"]["labels"]
     certificate = resources["Certificate", "evenkeel"]["spec"]
     assert monitor["endpoints"][0]["tlsConfig"]["serverName"] in certificate["dnsNames"]
-    assert "urn:evenkeel:node:evenkeel-6" in certificate["uris"] and f"*.{DOMAIN}" in certificate["dnsNames"]
+    assert "urn:evenkeel:node:evenkeel-31" in certificate["uris"] and f"*.{DOMAIN}" in certificate["dnsNames"]

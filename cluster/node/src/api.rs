@@ -22,6 +22,7 @@ pub use crate::diagnostics::status::{
     SummarySource,
 };
 pub use crate::pipeline::PipelineOrder;
+pub use evenkeel_core::placement::domains::Colocation;
 pub use evenkeel_core::placement::slots;
 pub use evenkeel_engine::limits::VALUE_SIZE_MAX;
 

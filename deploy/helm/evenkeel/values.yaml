@@ -1,4 +1,4 @@
-# Number of nodes, at most 7. Raising it joins nodes; see docs/deployment/kubernetes.md before you
+# Number of nodes, at most 32. Raising it joins nodes; see docs/deployment/kubernetes.md before you
 # lower it.
 replicas: 3
 
@@ -109,6 +109,9 @@ scaleDown:
 checkBeforeUpgrade: true
 # DoNotSchedule keeps a pod pending rather than leave the zones uneven.
 zoneSpread: ScheduleAnyway
+# Takes `node.zone` from the pod's label topology.kubernetes.io/zone, which the cluster must copy
+# from the Kubernetes node.
+zoneFromPodLabel: false
 # Put each pod on a Kubernetes node of its own. Turn it off only for a trial.
 onePodPerNode: true
 

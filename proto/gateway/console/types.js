@@ -34,6 +34,8 @@
  * @property {string} name
  * @property {"up" | "down" | "pending"} state
  * @property {string | null} [client_address]
+ * @property {string | null} [zone]
+ * @property {number | null} [weight]
  * @property {number} replicas
  * @property {number} leaders
  */

@@ -152,6 +152,7 @@ impl<S: Service> Shared<S> {
         self.run.record_memory(self.service.memory_usage(), &self.metrics);
         let data = InfoData {
             conditions: &self.service.conditions(),
+            colocations: &self.service.node().map(|node| node.colocations()).unwrap_or_default(),
             time_ahead_ms: self.service.time_ahead_ms(),
             keyspaces: &self.service.keyspaces(),
             cluster_version: self.service.cluster_version(),

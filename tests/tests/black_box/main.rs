@@ -53,3 +53,4 @@ mod third_party_clients;
 mod thrift;
 mod tls;
 mod upgrade;
+mod zones;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
 use evenkeel_bench::Experiment;
+use evenkeel_node::config::NODE_COUNT_MAX;
 
 use crate::config::Mode;
 use crate::connection::ClientArguments;
@@ -89,8 +90,8 @@ pub(crate) enum Command {
 
 #[derive(Debug, Args)]
 pub(crate) struct UpArguments {
-    /// Number of nodes, 1 to 7.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=7))]
+    /// Number of nodes, 1 to 32.
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=NODE_COUNT_MAX as i64))]
     pub nodes: u16,
     /// Directory for the data, configuration and log files of all nodes. Created if missing.
     #[arg(long, default_value = "./evenkeel-data", value_parser = path())]

@@ -9,7 +9,7 @@ use evenkeel_engine::disk::Backend;
 use evenkeel_engine::store;
 use evenkeel_gateway::limits::{Limits, OUTPUT_SIZE_MIN, TOTAL_SIZE_MIN};
 use evenkeel_node::command::REPLY_SIZE_MAX;
-use evenkeel_node::config::{Endpoint, NODE_COUNT_MAX, SHARD_COUNT_MAX};
+use evenkeel_node::config::{Endpoint, NODE_COUNT_MAX, NodeProfile, SHARD_COUNT_MAX};
 use serde::{Deserialize, Serialize};
 use yaml_serde::Value;
 
@@ -96,6 +96,9 @@ pub(crate) struct Node {
     #[serde(deserialize_with = "value::path")]
     pub dir: PathBuf,
     pub host: Option<String>,
+    zone: Option<String>,
+    machine: Option<String>,
+    weight: u32,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
@@ -105,6 +108,8 @@ pub(crate) struct Cluster {
     pub shards: u32,
     pub mode: Mode,
     pub nodes: Vec<Member>,
+    #[serde(deserialize_with = "value::endpoints", serialize_with = "value::write_endpoints")]
+    pub join: Vec<Endpoint>,
     pub auto_join: bool,
     #[serde(deserialize_with = "value::milliseconds")]
     pub request_timeout_ms: u64,
@@ -270,6 +275,26 @@ pub(crate) fn render(
     yaml_serde::to_string(&config).map_err(|error| ConfigError::Invalid(error.to_string()))
 }
 
+impl Node {
+    pub(crate) fn profile(&self) -> NodeProfile {
+        let mut profile = NodeProfile::default();
+        profile.host.clone_from(&self.host);
+        // `host` may be any text if `cluster.nodes` lists this node.
+        if self.machine.is_some() || profile.validate().is_err() {
+            profile.host.clone_from(&self.machine);
+        }
+        (profile.zone, profile.weight) = (self.zone.clone(), self.weight);
+        profile
+    }
+}
+
+impl Cluster {
+    /// Returns the number of nodes, unless the configuration does not show it.
+    pub(crate) fn node_count(&self) -> Option<usize> {
+        self.join.is_empty().then_some(self.nodes.len())
+    }
+}
+
 impl Storage {
     /// Returns the path of the root key file, if encryption is enabled.
     pub(crate) fn key_file(&self) -> Option<&Path> {
@@ -337,6 +362,13 @@ impl Config {
             self.cluster.nodes.push(self.member_at(host)?);
         }
         if self.cluster.nodes.is_empty() {
+            let is_wildcard =
+                [self.listen.peer, self.listen.resp].iter().any(|it| it.ip().is_unspecified());
+            ensure(self.cluster.join.is_empty() || !is_wildcard, || {
+                "with `cluster.join` and a wildcard address in `listen`, set `node.host` to the \
+                 address under which others reach this node"
+                    .to_owned()
+            })?;
             self.cluster.nodes.push(self.single_member());
         } else {
             self.check_advertised_addresses()?;
@@ -371,6 +403,11 @@ impl Config {
     fn check(&self) -> Result<(), ConfigError> {
         ensure(!self.node.dir.as_os_str().is_empty(), || {
             "`node.dir` is empty, must be the path of the data directory".to_owned()
+        })?;
+        self.node.profile().validate().map_err(|error| {
+            ConfigError::Invalid(format!(
+                "invalid `node.zone`, `node.machine` or `node.weight`: {error}"
+            ))
         })?;
         self.check_numbers()?;
         self.keyspaces.declared.check()?;

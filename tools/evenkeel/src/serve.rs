@@ -160,6 +160,8 @@ async fn start(
         .map_err(|error| disk_failure(config, &error))?;
     let mut options = StartOptions::default();
     options.cache_disk = cache_disk(config, encryption.as_ref())?;
+    options.profile = config.node.profile();
+    options.join.clone_from(&config.cluster.join);
     options.peer_security = certificates.peer_security();
     options.peer_security.set_address_filter(listeners::peer_filter(config));
     let node = Node::start_with_options(node_config(config, encryption), disk, options).await;

@@ -21,6 +21,11 @@ use crate::failure::{Exit, Failure};
 use crate::keyspace::{Keyspace, if_sharded, listing};
 use crate::write_out;
 
+mod colocation;
+
+/// The error names at most this many of the nodes that report a condition.
+const NAMED_COUNT_MAX: usize = 7;
+
 /// Schema of `--output json`. Fields may be added but never renamed or removed.
 #[derive(Debug, Serialize)]
 struct ClusterStatus {
@@ -37,6 +42,7 @@ struct ClusterStatus {
     ranges: Vec<RangeStatus>,
     /// Empty if the node runs a release that cannot list them.
     keyspaces: Vec<Keyspace>,
+    colocations: Vec<colocation::Colocation>,
 }
 
 #[derive(Debug, Serialize)]
@@ -138,9 +144,13 @@ fn check_health(status: &ClusterStatus) -> Result<(), Failure> {
             problems.push(format!("{count} of {shards} shards of `{name}` have no leader"));
         }
     }
-    for node in nodes.iter().filter(|node| !node.conditions().is_empty()) {
+    let reporters = Vec::from_iter(nodes.iter().filter(|node| !node.conditions().is_empty()));
+    for node in reporters.iter().take(NAMED_COUNT_MAX) {
         let kinds: BTreeSet<&str> = node.conditions().iter().map(|it| &*it.kind).collect();
         problems.push(format!("{} reports {}", node.name, Vec::from_iter(kinds).join(", ")));
+    }
+    if NAMED_COUNT_MAX < reporters.len() {
+        problems.push(format!("{} nodes report conditions in all", reporters.len()));
     }
     if problems.is_empty() {
         return Ok(());
@@ -182,6 +192,7 @@ async fn fetch_status(target: &Target) -> Result<ClusterStatus, Failure> {
         nodes,
         ranges,
         keyspaces,
+        colocations: colocation::read(&info),
     })
 }
 
@@ -396,6 +407,7 @@ fn format_text(status: &ClusterStatus) -> String {
     write_upgrade(&mut text, status);
     write_conditions(&mut text, nodes);
     write_keyspaces(&mut text, status);
+    colocation::write(&mut text, &status.colocations);
     if ranges.is_empty() {
         return text + "Run `evenkeel cluster status` to see the leader of each shard.\n";
     }

@@ -126,6 +126,7 @@ fn plan(arguments: &UpArguments, cluster_dir: &ClusterDir) -> Result<Vec<NodePla
             format!("listen.peer={peer}"),
             format!("cluster.id={}", cluster_dir.cluster()),
             format!("cluster.mode={mode}"),
+            "cluster.join=[]".to_owned(),
             format!("cluster.nodes=[{}]", nodes.join(", ")),
         ];
         if cluster_dir.is_secure() {

@@ -188,6 +188,7 @@ impl Admin {
     /// new map is committed. `Decided::stuck` lists the shards that cannot be moved.
     pub(crate) async fn drain_node(self: &Rc<Self>, name: &str) -> Result<Decided, RequestError> {
         self.confirm_map().await?;
+        self.wait_for_profiles().await;
         let is_connected_replica = |replica: ReplicaId| {
             let map = self.placement.map();
             let name = map.node(replica).map(|node| &node.name);
@@ -240,6 +241,7 @@ impl Admin {
         without: &[String],
     ) -> Result<Decided, RequestError> {
         self.confirm_map().await?;
+        self.wait_for_profiles().await;
         let named = || without.iter().map(|name| self.placement.replica_named(name));
         let decided = self.commit_plan(|map| {
             let without: Vec<ReplicaId> = named().collect::<Result<_, _>>()?;

@@ -28,6 +28,8 @@ use crate::error::NodeError;
 use crate::placement::{bootstrap_token, initial_map, initial_map_at, initial_replica_id};
 use crate::transport::{NodeIdentity, READ_BYTES, REFUSED_AS_KNOWN, Security, encode, next_frame};
 
+mod by_address;
+
 /// Timeout of a request to one member.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(500);
 
@@ -54,7 +56,7 @@ struct OwnAddresses {
     client: SocketAddr,
 }
 
-/// Another configured member.
+/// Another configured member. Its name is empty if only its address is known.
 struct OtherMember {
     /// The member that must answer; empty if no member has a host name. A host name can temporarily
     /// resolve to a different member, whose "never seen" answer would then count twice.
@@ -68,7 +70,7 @@ struct OtherMember {
 
 /// The node to which a `Join` is sent.
 struct Recipient<'a> {
-    /// The name that its certificate must have, if the connection uses TLS.
+    /// The name that its certificate must have, if the connection uses TLS. Empty means any node.
     name: &'a str,
     /// Unless this is empty, only the member with this name answers.
     responder: &'a str,
@@ -100,10 +102,14 @@ enum Verdict {
 /// limit. Fails if the configuration conflicts with the cluster's.
 pub(crate) async fn bootstrap_node(
     config: &NodeConfig,
+    join_addresses: &[Endpoint],
     security: &Security,
 ) -> Result<Bootstrap, NodeError> {
     let mut log = WaitLog { security, tracker: ConditionTracker::default() };
-    let bootstrap = determine_identity(config, &mut log).await?;
+    let bootstrap = match join_addresses {
+        [] => determine_identity(config, &mut log).await?,
+        _ => by_address::join_at(config, join_addresses, &mut log).await?,
+    };
     log.tracker.update(runtime::clock::monotonic_us(), []);
     Ok(bootstrap)
 }
@@ -252,14 +258,7 @@ async fn join(
                 }
             }
             let Ok(map) = PlacementMap::decode(&reply.placement) else { continue };
-            let (actual, configured) = (map.shards().len(), config.cluster.shard_count);
-            if actual != configured as usize {
-                let problem = format!(
-                    "the cluster has {actual} shards, but `cluster.shards` is {configured}: the \
-                     shard count cannot be changed"
-                );
-                return Err(NodeError::Config { problem });
-            }
+            check_shard_count(config, &map)?;
             if !reply.refused.is_empty() {
                 let message = format!(
                     "this node cannot join with an empty data directory: {}",
@@ -281,6 +280,18 @@ async fn join(
     }
 }
 
+fn check_shard_count(config: &NodeConfig, map: &PlacementMap) -> Result<(), NodeError> {
+    let (actual, configured) = (map.shards().len(), config.cluster.shard_count);
+    if actual != configured as usize {
+        let problem = format!(
+            "the cluster has {actual} shards, but `cluster.shards` is {configured}: the \
+             shard count cannot be changed"
+        );
+        return Err(NodeError::Config { problem });
+    }
+    Ok(())
+}
+
 fn not_a_member(name: &str) -> Finding {
     let message = format!(
         "the cluster has no node `{name}` and expects none: run `evenkeel cluster join {name}` \
@@ -291,7 +302,7 @@ fn not_a_member(name: &str) -> Finding {
 
 fn not_admitted(others: &[OtherMember]) -> Finding {
     let silent = others.iter().filter(|other| !other.has_answered);
-    let silent = match quoted(silent.map(|other| &other.member.name)) {
+    let silent = match quoted(silent.map(OtherMember::label)) {
         names if names.is_empty() => names,
         names => format!("; no answer from {names}"),
     };
@@ -395,6 +406,11 @@ impl OtherMember {
             }
         }
         None
+    }
+
+    fn label(&self) -> String {
+        let Member { name, peer, .. } = &self.member;
+        if name.is_empty() { peer.to_string() } else { name.clone() }
     }
 
     /// Returns a finding if the member did not answer the latest request.

@@ -1,4 +1,4 @@
-//! Cluster membership: admits joining nodes, publishes address changes and stops a removed node.
+//! Cluster membership: admits joining nodes, publishes this node's settings and stops a removed node.
 //!
 //! ```text
 //! operator: `cluster join NAME` ──▶ pending member
@@ -14,7 +14,9 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::catalog::Mode;
+use evenkeel_core::placement::catalog::{
+    CatalogCommand, Change, Mode, NodeProfile, VERSION_PROFILES,
+};
 use evenkeel_core::placement::{MapCommand, PlacementMap};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::messages::{Join, JoinReply};
@@ -51,7 +53,8 @@ pub(crate) struct Membership {
     members: Rc<KnownMembers>,
     groups: Rc<Groups>,
     client: Rc<GroupClient>,
-    /// Whether a map command for a join or an address change is in flight.
+    profile: NodeProfile,
+    /// Whether a command of `propose` is in flight.
     is_changing_map: Cell<bool>,
     /// When this node first found itself missing from the map.
     removed_us: Cell<Option<u64>>,
@@ -67,7 +70,12 @@ impl Membership {
         members: &Rc<KnownMembers>,
         groups: &Rc<Groups>,
         client: &Rc<GroupClient>,
+        profile: NodeProfile,
     ) -> Rc<Membership> {
+        let has_placement = profile.zone.is_some() || profile.weight != 1;
+        if has_placement && placement.map().catalog().version() < VERSION_PROFILES {
+            tracing::warn!("`node.zone` and `node.weight` apply after `evenkeel cluster upgrade`");
+        }
         Rc::new(Membership {
             context: Rc::clone(context),
             peers: Rc::clone(peers),
@@ -75,6 +83,7 @@ impl Membership {
             members: Rc::clone(members),
             groups: Rc::clone(groups),
             client: Rc::clone(client),
+            profile,
             is_changing_map: Cell::default(),
             removed_us: Cell::default(),
             joining: RecentEvents::new(JOIN_LIFETIME_US),
@@ -92,7 +101,9 @@ impl Membership {
                 let (name, replica) = (&join.name, join.node);
                 tracing::info!(name, replica, "a node with an empty data directory asks to join");
             }
-            self.propose_admission(join);
+            if let Some(command) = admission_command(&self.placement.map(), join) {
+                self.propose(command.encode());
+            }
         }
         let map = self.placement.map();
         let refused = match join.node {
@@ -140,23 +151,17 @@ impl Membership {
         blocked.chain(absent).collect()
     }
 
-    /// Updates this node's addresses in the map if they have changed, because clients are
-    /// redirected by the map. Each node updates only its own addresses.
-    pub(crate) fn update_advertised_address(self: &Rc<Self>) {
-        let Some(command) =
-            address_command(&self.placement.map(), self.context.replica(), self.peers.advertised())
-        else {
-            return;
-        };
-        if self.is_changing_map.replace(true) {
-            return;
+    /// Updates this node's addresses and profile in the map if they have changed. Each node updates
+    /// only its own.
+    pub(crate) fn publish_settings(self: &Rc<Self>) {
+        let map = self.placement.map();
+        if let Some(command) =
+            address_command(&map, self.context.replica(), self.peers.advertised())
+        {
+            self.propose(command.encode());
+        } else if let Some(command) = self.profile_command(&map) {
+            self.propose(command.encode());
         }
-        let this = Rc::clone(self);
-        drop(runtime::spawn(async move {
-            let task = Task::ChangePlacement(Bytes::from(command.encode()));
-            let _retried_next_tick = this.client.call(PLACEMENT_GROUP, task).await;
-            this.is_changing_map.set(false);
-        }));
     }
 
     /// Exits the process `REMOVED_GRACE_US` after this node has left the map, so that its stale
@@ -185,16 +190,27 @@ impl Membership {
         }
     }
 
-    /// Proposes that the joining node replaces its earlier incarnation or a pending member.
-    fn propose_admission(self: &Rc<Self>, join: &Join) {
-        let Some(command) = admission_command(&self.placement.map(), join) else { return };
+    /// A node that has joined publishes even the default profile, because `balance` waits for it.
+    fn profile_command(&self, map: &PlacementMap) -> Option<CatalogCommand> {
+        let node = map.node(self.context.replica())?;
+        let is_current = match map.catalog().profile(&node.name) {
+            Some(published) => *published == self.profile,
+            None => self.profile == NodeProfile::default() && !self.placement.has_joined(node),
+        };
+        (!is_current && VERSION_PROFILES <= map.catalog().version()).then(|| CatalogCommand {
+            at_epoch: map.epoch(),
+            change: Change::SetProfile(node.name.clone(), self.profile.clone()),
+        })
+    }
+
+    /// Proposes a command unless another is in flight. The caller retries until the map has changed.
+    fn propose(self: &Rc<Self>, command: Vec<u8>) {
         if self.is_changing_map.replace(true) {
-            return; // The joining node retries soon.
+            return;
         }
         let this = Rc::clone(self);
         drop(runtime::spawn(async move {
-            let task = Task::ChangePlacement(Bytes::from(command.encode()));
-            let _retried_by_joiner = this.client.call(PLACEMENT_GROUP, task).await;
+            this.client.call(PLACEMENT_GROUP, Task::ChangePlacement(Bytes::from(command))).await;
             this.is_changing_map.set(false);
         }));
     }

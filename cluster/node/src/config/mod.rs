@@ -3,6 +3,7 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+pub use evenkeel_core::placement::catalog::NodeProfile;
 use evenkeel_engine::store::Eviction;
 
 pub use self::endpoint::Endpoint;
@@ -19,7 +20,10 @@ pub const SHARD_COUNT_DEFAULT: u32 = 64;
 pub const SHARD_COUNT_MAX: u32 = 4096;
 
 /// Maximum number of nodes in a cluster. Each shard has replicas on up to three of them.
-pub const NODE_COUNT_MAX: usize = 7;
+pub const NODE_COUNT_MAX: usize = 32;
+
+/// Maximum number of nodes below `VERSION_PROFILES`.
+pub(crate) const NODE_COUNT_MAX_OLD: usize = 7;
 
 /// Default for `NodeConfig::history_max`, which takes 24 MiB.
 pub const HISTORY_MAX: usize = 2 << 20;
@@ -83,6 +87,11 @@ pub struct StartOptions {
     pub cache_disk: Option<CacheDisk>,
     /// TLS and the address filter for connections between nodes.
     pub peer_security: PeerSecurity,
+    /// The node's zone, host and weight, which it publishes in the placement map.
+    pub profile: NodeProfile,
+    /// Peer addresses of any members. With these, an empty node joins their cluster, and never
+    /// bootstraps one.
+    pub join: Vec<Endpoint>,
 }
 
 /// The disk tier of the `cache` keyspace.

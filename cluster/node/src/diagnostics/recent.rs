@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 /// Maximum number of names. They come from the network, and need not be those of members.
-const NAME_COUNT_MAX: usize = 16;
+const NAME_COUNT_MAX: usize = 2 * crate::config::NODE_COUNT_MAX;
 
 /// Maximum length of a recorded name, in characters.
 const NAME_LENGTH_MAX: usize = 255;

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! size     field
-//!    1     kind             0 no-op, 1 or 6 write, 2 open session, 3 voters, 4 placement command
+//!    1     kind             0 no-op, 1 or 6 write, 2 or 7 open session, 3 voters, 4 placement command
 //! kind 6:
 //!    8     round            of the ballot in which the write was evaluated
 //!    8     replica          the leader of that ballot
@@ -19,6 +19,7 @@
 //!    4     reply size, then the reply for the client in RESP3
 //!    4     condition count, then for each: 8 version (0: absent), 4 key size, key
 //! kind 2:  8 time_ms, 8 nonce      the nonce distinguishes two requests to open a session
+//! kind 7:  the same, then 4 for the number of sessions that keep their replies
 //! kind 3:  4 voter count, then 8 for each voter
 //! kind 4:  the placement command, as evenkeel-core encodes it
 //! ```
@@ -43,6 +44,8 @@ const KIND_PLACEMENT: u8 = 4;
 
 const KIND_WRITE_OF_BALLOT: u8 = 6;
 
+const KIND_OPEN_SESSION_KEEPING: u8 = 7;
+
 /// Maximum number of keys whose versions one entry may depend on.
 pub(crate) const CONDITION_COUNT_MAX: usize = 8192;
 
@@ -51,7 +54,7 @@ pub(crate) const CONDITION_COUNT_MAX: usize = 8192;
 pub(crate) enum Context<'a> {
     Noop,
     Write(WriteContext<'a>),
-    OpenSession { time_ms: u64, nonce: u64 },
+    OpenSession { time_ms: u64, nonce: u64, kept_count: Option<u32> },
     Voters(Configuration),
     Placement(&'a [u8]),
 }
@@ -144,10 +147,11 @@ impl WriteContext<'_> {
 }
 
 /// Returns the payload of an entry that opens a session.
-pub(crate) fn open_session(time_ms: u64, nonce: u64) -> Bytes {
-    let mut context = vec![KIND_OPEN_SESSION];
+pub(crate) fn open_session(time_ms: u64, nonce: u64, kept_count: Option<u32>) -> Bytes {
+    let mut context = vec![kept_count.map_or(KIND_OPEN_SESSION, |_| KIND_OPEN_SESSION_KEEPING)];
     context.extend_from_slice(&time_ms.to_le_bytes());
     context.extend_from_slice(&nonce.to_le_bytes());
+    context.extend(kept_count.into_iter().flat_map(u32::to_le_bytes));
     BatchBuilder::new(&context).finish()
 }
 
@@ -227,8 +231,10 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
             };
             Some(Context::Write(write))
         }
-        KIND_OPEN_SESSION => {
-            Some(Context::OpenSession { time_ms: reader.u64()?, nonce: reader.u64()? })
+        kind @ (KIND_OPEN_SESSION | KIND_OPEN_SESSION_KEEPING) => {
+            let (time_ms, nonce) = (reader.u64()?, reader.u64()?);
+            let kept_count = if kind == KIND_OPEN_SESSION { None } else { Some(reader.u32()?) };
+            Some(Context::OpenSession { time_ms, nonce, kept_count })
         }
         KIND_VOTERS => Some(Context::Voters(voters(&mut reader)?)),
         KIND_PLACEMENT => Some(Context::Placement(reader.rest())),

@@ -9,7 +9,8 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::{Configuration, ReplicaId};
 use evenkeel_core::placement::catalog::{CatalogCommand, Change, Mode, VERSION_SUPPORTED};
-use evenkeel_core::placement::{MapCommand, MapError, PlacementMap};
+use evenkeel_core::placement::domains::{self, Colocation};
+use evenkeel_core::placement::{MapCommand, MapError, NodeInfo, PlacementMap};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::peer::Message as Frame;
@@ -42,6 +43,8 @@ pub(crate) struct Placement {
     map: RefCell<PlacementMap>,
     routes: Routes,
     changed: Notify,
+    /// The result of `colocations`, and the epoch for which it holds.
+    colocations: RefCell<(u64, Vec<Colocation>)>,
     /// The map with which this node was bootstrapped.
     bootstrap_map: PlacementMap,
     /// Whether this node is an initial member of the cluster.
@@ -61,6 +64,7 @@ impl Placement {
             peers: Rc::clone(peers),
             routes: Routes::new(&map),
             changed: Notify::new(),
+            colocations: RefCell::default(),
             map: RefCell::new(map),
             bootstrap_map,
             is_initial_member,
@@ -72,6 +76,19 @@ impl Placement {
         let map = self.map();
         let name = map.node(replica).map(|node| &node.name);
         self.context.is_self(replica) || name.is_some_and(|name| self.peers.is_connected(name))
+    }
+
+    /// Returns whether a member has joined after the bootstrap.
+    pub(crate) fn has_joined(&self, node: &NodeInfo) -> bool {
+        node.replica != initial_replica_id(self.context.config().cluster.id, &node.name)
+    }
+
+    pub(crate) fn colocations(&self) -> Vec<Colocation> {
+        let (map, mut cached) = (self.map(), self.colocations.borrow_mut());
+        if cached.0 != map.epoch() {
+            *cached = (map.epoch(), domains::colocations(&map));
+        }
+        cached.1.clone()
     }
 
     /// Applies a committed placement command. Replies with the new epoch or an error. Ends the
@@ -355,6 +372,10 @@ pub(crate) fn apply(map: &mut PlacementMap, command: &[u8]) -> Result<(), MapErr
     };
     match &applied {
         Ok(()) => tracing::info!(epoch = map.epoch(), "the placement map has changed"),
+        // Routine when several nodes propose at once. The proposer plans again.
+        Err(MapError::StaleEpoch { at, .. }) => {
+            tracing::debug!(at, "a placement command was stale")
+        }
         Err(refusal) => tracing::info!(%refusal, "a placement command was rejected"),
     }
     applied

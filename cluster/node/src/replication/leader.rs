@@ -20,13 +20,14 @@ use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
 use crate::command::{Request, Task, Unserved, WriteClass};
+use crate::config::NODE_COUNT_MAX_OLD;
 use crate::context::{NodeContext, keyspace_of, now};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::entry::{self, Conditions, RequestId, WriteContext};
 use crate::encoding::reply;
-use crate::placement;
+use crate::placement::{self, Placement};
 use crate::replication::evaluate::{Evaluated, Evaluator};
 use crate::replication::follower_read::ReadIndex;
 use crate::replication::group::{Group, ProposalResult, Proposed, ReadOutcome, Recipient, Waiter};
@@ -44,6 +45,7 @@ pub(crate) struct Leader {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
     quota: Rc<Quota>,
+    placement: Rc<Placement>,
     groups: Rc<Groups>,
     evaluator: Rc<Evaluator>,
     proposals: Cell<u64>,
@@ -98,6 +100,7 @@ impl Leader {
         context: &Rc<NodeContext>,
         storage: &Rc<Storage>,
         quota: &Rc<Quota>,
+        placement: &Rc<Placement>,
         groups: &Rc<Groups>,
         evaluator: &Rc<Evaluator>,
     ) -> Rc<Leader> {
@@ -105,6 +108,7 @@ impl Leader {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
             quota: Rc::clone(quota),
+            placement: Rc::clone(placement),
             groups: Rc::clone(groups),
             evaluator: Rc::clone(evaluator),
             proposals: Cell::default(),
@@ -249,7 +253,10 @@ impl Leader {
     fn attempt_control(&self, group: &mut Group, task: &Task) -> Option<Attempt<LogIndex>> {
         match task {
             Task::OpenSession { nonce } => {
-                let payload = entry::open_session(group.time_ms(), *nonce);
+                // Only a cluster at `VERSION_PROFILES` can have that many nodes.
+                let node_count = self.placement.map().nodes().len();
+                let kept_count = (NODE_COUNT_MAX_OLD < node_count).then_some(2 * node_count as u32);
+                let payload = entry::open_session(group.time_ms(), *nonce, kept_count);
                 Some(self.propose(group, Proposal::from_payload(payload)))
             }
             Task::ChangePlacement(command) if !placement::is_supported(command) => {

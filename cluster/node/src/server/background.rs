@@ -55,7 +55,7 @@ impl Node {
                 self.client.forget_dropped();
                 self.context.groups().for_each(|group| self.membership.reconcile(group));
                 self.groups.transfer_if_reads_stall();
-                self.membership.update_advertised_address();
+                self.membership.publish_settings();
                 self.membership.exit_if_removed();
                 self.replica_gc.collect_moved_shards();
                 self.log_repair.query_leaders();

@@ -79,6 +79,7 @@ impl Node {
         options: StartOptions,
     ) -> Result<Rc<Node>, NodeError> {
         validate_config(&config)?;
+        options.profile.validate().map_err(|it| NodeError::Config { problem: it.to_string() })?;
         let listener = TcpListener::bind(config.listen_peer)
             .await
             .map_err(|source| NodeError::Listen { address: config.listen_peer, source })?;
@@ -102,13 +103,13 @@ impl Node {
         let mut startup_state = if areas.is_empty() {
             let encoded_map = initial_map(&config.cluster)?.encode().into();
             listener_state.set_phase(Phase::Forming(encoded_map));
-            let bootstrap = bootstrap_node(&config, &security).await?;
+            let bootstrap = bootstrap_node(&config, &options.join, &security).await?;
             initialize(&config, disk, bootstrap).await?
         } else {
             recover(&config, disk, &mut store).await?
         };
         let damaged = std::mem::take(&mut startup_state.damaged);
-        let node = assemble(config, startup_state, store, &security);
+        let node = assemble(config, startup_state, store, &security, options.profile);
         if node.storage.engine().free_space() != u64::MAX {
             // The usable free space is unknown until all shards are loaded.
             node.loader.load_all_before_start().await;

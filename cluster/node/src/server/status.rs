@@ -10,10 +10,10 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{
-    Condition, Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, MemoryUsage, NodeMetrics, NodeStatus,
-    PeerSummary, SummarySource, Topology, TopologyMember, TopologyShard,
+    Colocation, Condition, Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, MemoryUsage, NodeMetrics,
+    NodeStatus, PeerSummary, SummarySource, Topology, TopologyMember, TopologyShard,
 };
-use crate::config::ClusterMode;
+use crate::config::{ClusterMode, NodeProfile};
 use crate::context::Shards;
 use crate::placement::{Route, initial_replica_id, placement_voters};
 use crate::server::Node;
@@ -111,6 +111,17 @@ impl Node {
             let holders = voters.saturating_sub(lagging.max().unwrap_or(0)).max(voters / 2 + 1);
             holders.min(connected).saturating_sub(1)
         })
+    }
+
+    /// Returns the zone, host and weight by which a member gets its replicas.
+    pub fn profile_of(&self, name: &str) -> Option<NodeProfile> {
+        let map = self.placement.map();
+        Some(map.profile_of(map.node_named(name)?))
+    }
+
+    /// Returns the zones and hosts to which the map assigns several replicas of a shard.
+    pub fn colocations(&self) -> Vec<Colocation> {
+        self.placement.colocations()
     }
 
     /// Returns the map's epoch and each group's voters according to the map, indexed by group

@@ -10,7 +10,7 @@ use evenkeel_runtime as runtime;
 
 use crate::cache::{LocalCache, MemoryKeyspaces};
 use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc};
-use crate::config::NodeConfig;
+use crate::config::{NodeConfig, NodeProfile};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::health::{
     ClockChecks, ClusterChecks, Health, LeaderReports, SettingsReports, StorageChecks, Summaries,
@@ -37,6 +37,7 @@ pub(super) fn assemble(
     startup_state: StartupState,
     store: Store,
     security: &Security,
+    profile: NodeProfile,
 ) -> Rc<Node> {
     let StartupState {
         engine,
@@ -72,7 +73,7 @@ pub(super) fn assemble(
         Groups::new(&context, &storage, &quota, &spill, &peers, &forwarder, &placement, groups);
     let paxos_keyspaces = PaxosKeyspaces::new(&context, &storage, &quota, &placement, &groups);
     let evaluator = Evaluator::new(&context, &storage, &quota);
-    let leader = Leader::new(&context, &storage, &quota, &groups, &evaluator);
+    let leader = Leader::new(&context, &storage, &quota, &placement, &groups, &evaluator);
     let fetcher =
         ValueFetcher::new(&context, &storage, &quota, &spill, &forwarder, &placement, &groups);
     let follower_reads = FollowerReads::new(&context, &forwarder, &groups, &evaluator, &fetcher);
@@ -144,7 +145,8 @@ pub(super) fn assemble(
         &loader,
     );
     let admin = Admin::new(&context, &peers, &placement, &groups, &client);
-    let membership = Membership::new(&context, &peers, &placement, &members, &groups, &client);
+    let membership =
+        Membership::new(&context, &peers, &placement, &members, &groups, &client, profile);
     let replica_gc = ReplicaGc::new(&context, &placement, &groups, &snapshot_receiver, &admin);
     let backup_client = BackupClient::new(&context, &forwarder, &placement, &local, &client);
     let leader_reports = LeaderReports::new(&context, &peers, &placement, &groups);

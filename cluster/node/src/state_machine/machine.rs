@@ -95,9 +95,9 @@ impl StateMachine {
             }
             Context::Voters(_) => Outcome::Nothing,
             Context::Placement(command) => Outcome::Placement(command.to_vec()),
-            Context::OpenSession { time_ms, .. } => {
+            Context::OpenSession { time_ms, kept_count, .. } => {
                 self.time_ms = self.time_ms.max(time_ms);
-                self.sessions.open(index.0);
+                self.sessions.open_keeping(index.0, kept_count);
                 Outcome::SessionOpened(index.0)
             }
             Context::Write(write) => match self.apply_write(index, &write, &batch, location, store)

@@ -17,9 +17,9 @@ use crate::encoding::entry::{RequestId, put_bytes};
 /// Maximum number of sessions in a group. Beyond it, the least recently used one is evicted.
 const SESSION_COUNT_MAX: usize = 1024;
 
-/// Number of sessions that keep their saved replies, which is more than a cluster has nodes. Each
-/// process run leaves a session behind with the replies that were in flight, and every checkpoint
-/// would write all of those again.
+/// Number of sessions that keep their saved replies, unless an entry gives another. It must be more
+/// than the cluster has nodes. Each process run leaves a session behind with the replies that were in
+/// flight, and every checkpoint would write all of those again.
 const SESSIONS_WITH_REPLIES_MAX: usize = 8;
 
 /// Maximum number of unacknowledged writes that one session remembers.
@@ -90,6 +90,12 @@ pub(crate) enum SessionLookup {
 impl Sessions {
     /// Opens the session whose id is the log index `index`.
     pub(crate) fn open(&mut self, index: u64) {
+        self.open_keeping(index, None);
+    }
+
+    /// Like `open`. `kept_count` replaces `SESSIONS_WITH_REPLIES_MAX`.
+    pub(crate) fn open_keeping(&mut self, index: u64, kept_count: Option<u32>) {
+        let kept_count = kept_count.map_or(SESSIONS_WITH_REPLIES_MAX, |count| count as usize);
         let count_max = if buggify(BuggifyPoint::FewSessions) { 6 } else { SESSION_COUNT_MAX };
         if self.sessions.len() == count_max {
             let idle = self.sessions.iter().min_by_key(|(id, session)| (session.last_used, **id));
@@ -100,7 +106,7 @@ impl Sessions {
         let with_replies = self.sessions.values_mut().filter(|session| !session.applied.is_empty());
         let mut by_use: Vec<&mut Session> = with_replies.collect();
         by_use.sort_unstable_by_key(|session| Reverse(session.last_used));
-        by_use.into_iter().skip(SESSIONS_WITH_REPLIES_MAX).for_each(Session::forget_replies);
+        by_use.into_iter().skip(kept_count).for_each(Session::forget_replies);
     }
 
     /// Returns whether a write has been applied.

@@ -449,7 +449,8 @@ impl Peers {
     /// Returns a fingerprint of the set of responsive members, which changes when the set does.
     pub(crate) fn liveness_fingerprint(&self) -> u32 {
         let links = self.links.borrow();
-        links.iter().fold(0, |known, link| known.rotate_left(1) ^ u32::from(link.is_responsive()))
+        let bits = links.iter().map(|link| u32::from(link.is_responsive()));
+        bits.fold(0, |hash, bit| hash.wrapping_add(bit).wrapping_mul(0x9e37_79b1))
     }
 
     /// Returns whether this replica has sent anything recently.

@@ -86,6 +86,7 @@ impl Security {
     /// Records the error of an outbound connection if one side has rejected the other's certificate.
     pub(crate) fn record_outbound_error(&self, name: &str, channel: &Channel, error: &io::Error) {
         if error.kind() == io::ErrorKind::InvalidData {
+            let name = if name.is_empty() { "cluster.join" } else { name };
             let message = format!(
                 "the TLS handshake with `{name}` at {} failed: {error}; check `tls.cert_file` and \
                  `tls.ca_file` on both nodes",

@@ -51,7 +51,7 @@ spec:
     - {{ . | quote }}
     {{- end }}
   uris:
-    {{- range until 7 }}
+    {{- range until 32 }}
     - urn:evenkeel:node:{{ $name }}-{{ . }}
     {{- end }}
 {{- end }}

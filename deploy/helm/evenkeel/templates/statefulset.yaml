@@ -60,6 +60,14 @@ spec:
                 fieldRef: { fieldPath: metadata.name }
             - name: EVENKEEL_NODE_HOST
               value: $(EVENKEEL_NODE_NAME).{{ include "evenkeel.domain" . }}
+            - name: EVENKEEL_NODE_MACHINE
+              valueFrom:
+                fieldRef: { fieldPath: spec.nodeName }
+            {{- if .Values.zoneFromPodLabel }}
+            - name: EVENKEEL_NODE_ZONE
+              valueFrom:
+                fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
+            {{- end }}
             - name: EVENKEEL_TLS_CERT_FILE
               value: /etc/evenkeel/tls/{{ $certificate }}
             - name: EVENKEEL_TLS_KEY_FILE

@@ -155,7 +155,7 @@ function settings(keyspace) {
   const ttl = quantity("the default TTL", TIME_UNITS, keyspace?.default_ttl_ms ?? null, "minutes");
   ttl.amount.placeholder = "None";
   return [
-    number("replicas", "Replicas", 7, "Copies of each key, at most one per node."),
+    number("replicas", "Replicas", 9, "Copies of each key, at most one per node."),
     { ...number("shards", "Shards", 256, "Fixed at creation."), isFixed: true },
     {
       name: "memory_max_bytes",

@@ -91,14 +91,15 @@ function nodeTable() {
 }
 
 /** @param {Member} member */
-function nameCell({ name, client_address }) {
+function nameCell({ name, client_address, zone, weight }) {
   const title = h(
     "strong",
     { class: "name" },
     h("span", { class: `swatch ${colorOf(name)}` }),
     name,
   );
-  return [title, h("div", { class: "muted detail" }, client_address)];
+  const details = [client_address, zone && `zone ${zone}`, (weight ?? 1) > 1 && `weight ${weight}`];
+  return [title, h("div", { class: "muted detail" }, details.filter(Boolean).join(", "))];
 }
 
 /** @param {Member} member */

@@ -66,6 +66,12 @@ pub(crate) struct Member {
     pub(crate) replicas: usize,
     /// The number of shards that the node leads.
     pub(crate) leaders: usize,
+    /// The node's zone, if it has one.
+    pub(crate) zone: Option<String>,
+    /// The machine on which the node runs.
+    pub(crate) host: Option<String>,
+    /// The node's share of the replicas is in proportion to this.
+    pub(crate) weight: Option<u32>,
 }
 
 /// A shard of a keyspace.
@@ -184,6 +190,9 @@ impl Caller {
                 peer_address: place.map(|place| place.peer_address.to_string()),
                 replicas: shards().filter(|shard| shard.replicas.contains(&name)).count(),
                 leaders: shards().filter(|shard| shard.leader.as_ref() == Some(&name)).count(),
+                zone: node.profile_of(&name).and_then(|profile| profile.zone),
+                host: node.profile_of(&name).and_then(|profile| profile.host),
+                weight: node.profile_of(&name).map(|profile| profile.weight),
                 name,
             };
             Ok(node.node_states().into_iter().map(member).collect())

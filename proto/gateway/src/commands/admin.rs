@@ -4,6 +4,7 @@ use evenkeel_node::api::{
     Decided, NodePlace, NodeState, Operated, Operation, ScrubStatus, ShardState, SnapshotBegun,
     slots,
 };
+use evenkeel_node::config::NodeProfile;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::backup::BODY_SIZE_MAX;
 use evenkeel_wire::command::{EvenkeelCommand, SnapshotCommand};
@@ -33,14 +34,17 @@ pub(crate) fn execute<S: Service>(
         EvenkeelCommand::Snapshot(command) => snapshot(command),
     };
     let reply_size = if let Operation::SnapshotNext { .. } = operation { BODY_SIZE_MAX } else { 0 };
-    let pending = ctx.shared.service.operate(operation);
+    let (pending, node) = (ctx.shared.service.operate(operation), ctx.shared.service.node());
     let reply = Box::pin(async move {
         match pending.await {
             Ok(Operated::Done) => Reply::OK,
             Ok(Operated::Decided(change)) => placement_change_reply(&change),
             Ok(Operated::Shards(states)) => shards_reply(&states),
             Ok(Operated::Epoch(epoch)) => Reply::Integer(epoch as i64),
-            Ok(Operated::Nodes(states)) => Reply::Array(states.iter().map(node_reply).collect()),
+            Ok(Operated::Nodes(states)) => {
+                let profile = |state: &NodeState| node.as_ref()?.profile_of(&state.name);
+                Reply::Array(states.iter().map(|it| node_reply(it, profile(it))).collect())
+            }
             Ok(Operated::Scrub(status)) => scrub_reply(&status),
             Ok(Operated::Begun(snapshot)) => snapshot_begin_reply(&snapshot),
             Ok(Operated::Part(part)) => part.map_or(Reply::Null, Reply::Bulk),
@@ -114,19 +118,27 @@ fn placement_change_reply(change: &Decided) -> Reply {
     ])
 }
 
-/// A pending member, which has not joined yet, has null for its id and addresses.
-fn node_reply(state: &NodeState) -> Reply {
+/// A pending member, which has not joined yet, has null for its id and addresses, and no profile.
+fn node_reply(state: &NodeState, profile: Option<NodeProfile>) -> Reply {
     let member_field = |show: fn(&NodePlace) -> String| {
         state.place.as_ref().map_or(Reply::Null, |place| Reply::bulk(show(place)))
     };
-    Reply::Map(vec![
+    let mut fields = vec![
         (Reply::text("name"), Reply::bulk(&state.name)),
         (Reply::text("id"), member_field(|place| format!("{:016x}", place.replica))),
         (Reply::text("peer"), member_field(|place| place.peer_address.to_string())),
         (Reply::text("client"), member_field(|place| place.client_address.to_string())),
         (Reply::text("connected"), Reply::Integer(i64::from(state.is_connected))),
         (Reply::text("votes"), Reply::Integer(state.votes as i64)),
-    ])
+    ];
+    if let Some(NodeProfile { zone, host, weight, .. }) = profile {
+        fields.extend([
+            (Reply::text("zone"), zone.map_or(Reply::Null, Reply::bulk)),
+            (Reply::text("host"), host.map_or(Reply::Null, Reply::bulk)),
+            (Reply::text("weight"), Reply::Integer(weight.into())),
+        ]);
+    }
+    Reply::Map(fields)
 }
 
 pub(super) fn shards_reply(states: &[ShardState]) -> Reply {

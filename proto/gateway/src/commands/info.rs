@@ -8,8 +8,8 @@ use std::fmt::Write;
 use std::net::SocketAddr;
 
 use evenkeel_node::api::{
-    Condition, ConditionKind, KeyspaceInfo, KeyspaceStatus, MemoryUsage, MultiMasterStatus,
-    NodeStatus, Topology,
+    Colocation, Condition, ConditionKind, KeyspaceInfo, KeyspaceStatus, MemoryUsage,
+    MultiMasterStatus, NodeStatus, Topology,
 };
 use evenkeel_runtime::random_u64;
 
@@ -31,6 +31,7 @@ pub(crate) struct InfoData<'a> {
     pub(crate) multi_master: &'a MultiMasterStatus,
     pub(crate) topology: &'a Topology,
     pub(crate) conditions: &'a [Condition],
+    pub(crate) colocations: &'a [Colocation],
     pub(crate) time_ahead_ms: u64,
     pub(crate) run: &'a RunInfo,
     pub(crate) metrics: &'a Metrics,
@@ -257,6 +258,17 @@ pub(crate) fn conditions(text: &mut Text, data: &InfoData<'_>) {
             format_args!("kind={kind},peer={peer},duration_s={duration_s}"),
         );
         text.line(&format!("condition{number}_message"), condition.message.replace('=', " "));
+    }
+}
+
+pub(crate) fn colocations(text: &mut Text, data: &InfoData<'_>) {
+    for (number, Colocation { kind, name, shards, separable, .. }) in
+        (0_u32..).zip(data.colocations)
+    {
+        text.line(
+            &format!("colocation{number}"),
+            format_args!("kind={kind},name={name},shards={shards},separable={separable}"),
+        );
     }
 }
 

@@ -28,6 +28,9 @@ pub(crate) struct Node {
     pub(crate) client: Option<String>,
     connected: bool,
     votes: i64,
+    zone: Option<String>,
+    host: Option<String>,
+    weight: Option<i64>,
 }
 
 impl Node {
@@ -169,8 +172,8 @@ async fn wait_for_join(
 ) -> Result<Vec<Node>, Failure> {
     let deadline = Instant::now() + Duration::from_secs(target.timeout_s);
     print_notice(&format!(
-        "waiting for `{name}`: start it with an empty data directory, `node.name: {name}`, and all \
-         nodes listed in `cluster.nodes`"
+        "waiting for `{name}`: start it with an empty data directory, `node.name: {name}`, and a \
+         member's peer address in `cluster.join`"
     ));
     loop {
         let nodes = list_nodes(connection).await?;
@@ -213,6 +216,9 @@ fn node(reply: &Reply) -> Node {
         client: optional("client"),
         connected: number("connected") == 1,
         votes: number("votes"),
+        zone: optional("zone"),
+        host: optional("host"),
+        weight: field(reply, "weight").map(integer),
     }
 }
 
@@ -228,8 +234,10 @@ fn write_nodes(target: &ClusterTarget, nodes: &[Node]) -> Result<(), Failure> {
 }
 
 fn format_text(nodes: &[Node]) -> String {
-    let mut table =
-        vec![["node", "state", "replicas", "clients", "peers", "id"].map(str::to_owned)];
+    let mut table = vec![
+        ["node", "state", "replicas", "clients", "peers", "id", "zone", "host", "weight"]
+            .map(str::to_owned),
+    ];
     for node in nodes {
         let state = match (&node.id, node.connected) {
             (None, _) => "expected",
@@ -244,6 +252,9 @@ fn format_text(nodes: &[Node]) -> String {
             optional(&node.client),
             optional(&node.peer),
             optional(&node.id),
+            node.zone.clone().or(node.weight.map(|_| "-".to_owned())).unwrap_or_default(),
+            optional(&node.host),
+            optional(&node.weight.map(|weight| weight.to_string())),
         ]);
     }
     let mut text = String::new();

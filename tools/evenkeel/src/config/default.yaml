@@ -15,9 +15,16 @@ node:
   name: node-1
   # Data directory. It must not contain any other files.
   dir: evenkeel-data/node-1/data
-  # Host name or IP address under which others reach this node. It is used only if cluster.nodes
-  # does not list this node, which then adds itself with the ports of `listen`.
+  # Host name or IP address under which others reach this node. If cluster.nodes does not list
+  # this node, it adds itself with this host and the ports of `listen`.
   host: null
+  # Availability zone or rack. The replicas of a shard go to different zones where possible.
+  zone: null
+  # Name of the physical host. The replicas of a shard go to different hosts where possible. null
+  # means `host`, or else the IP address of this node, so set it for containers and virtual machines.
+  machine: null
+  # This node's share of the replicas is in proportion to its weight, 1 to 1000.
+  weight: 1
 
 listen:
   # Address to listen on for clients (Redis protocol).
@@ -51,11 +58,14 @@ cluster:
   # leader) or redirect (reply with MOVED, for Redis Cluster clients).
   mode: proxy
   # Initial members of the cluster, identical on each of them. Empty means a single-node cluster.
-  # A node that joins later lists itself and one or more existing members. Use IP addresses or host
-  # names that others can connect to, not 0.0.0.0:
+  # A node that joins later uses `join`, or lists itself and one or more existing members. Use IP
+  # addresses or host names that others can connect to, not 0.0.0.0:
   #   - { name: node-1, peer: "10.0.0.1:17001", client: "10.0.0.1:7001" }
   #   - { name: node-2, peer: "db-2.example.org:17001", client: "db-2.example.org:7001" }
   nodes: []
+  # Peer addresses of one or more members, such as ["10.0.0.1:17001"]. With an empty data directory,
+  # this node joins their cluster and never creates one. Once it has data, the list is not used.
+  join: []
   # Admit every new node that asks, without `evenkeel cluster join`, and balance the cluster when this
   # node is new. Use it with `tls.peer: require`, so that only nodes with a certificate can ask.
   auto_join: false

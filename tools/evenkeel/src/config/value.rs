@@ -239,6 +239,24 @@ pub(super) fn endpoint<'de, D: Deserializer<'de>>(value: D) -> Result<Endpoint, 
     String::deserialize(value)?.trim().parse().map_err(D::Error::custom)
 }
 
+/// Reads a list, or a text with one address or several that are separated by commas.
+pub(super) fn endpoints<'de, D: Deserializer<'de>>(value: D) -> Result<Vec<Endpoint>, D::Error> {
+    let is_list =
+        |text: &str| text.trim_end().ends_with(']') || matches!(text.trim(), "" | "~" | "null");
+    let texts: Vec<String> = match Value::deserialize(value)? {
+        Value::String(text) if !is_list(&text) => text.split(',').map(str::to_owned).collect(),
+        list => Vec::deserialize(Lenient(list)).map_err(D::Error::custom)?,
+    };
+    texts.iter().map(|text| text.trim().parse().map_err(D::Error::custom)).collect()
+}
+
+pub(super) fn write_endpoints<S: Serializer>(
+    endpoints: &[Endpoint],
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    serializer.collect_seq(endpoints.iter().map(Endpoint::to_string))
+}
+
 pub(super) fn write_endpoint<S: Serializer>(
     endpoint: &Endpoint,
     serializer: S,

@@ -35,7 +35,10 @@ const CREATE_ADMIN_KEY: &str =
 /// Reads the files that the `auth` section names. Changes nothing, so `config check` calls it too.
 pub(super) fn options(config: &Config) -> Result<AuthOptions, Failure> {
     // Any other node may get API keys from its log or from its peers.
-    if needs_api_keys(config) && config.cluster.nodes.len() == 1 && !holds_log(&config.node.dir) {
+    if needs_api_keys(config)
+        && config.cluster.node_count() == Some(1)
+        && !holds_log(&config.node.dir)
+    {
         return Err(Failure::new(Exit::Usage, NO_CREDENTIAL).hint(CREATE_ADMIN_KEY));
     }
     let mut options = AuthOptions::default();

@@ -64,7 +64,7 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
     all.into_iter()
         .flatten()
         .chain(tls::warnings(config))
-        .chain(declared.warnings(config.cluster.nodes.len()))
+        .chain(declared.warnings(config.cluster.node_count().unwrap_or(usize::MAX)))
         .collect()
 }
 

@@ -53,6 +53,7 @@ fn cluster(nodes: Vec<NodeStatus>) -> ClusterStatus {
         map_epoch: 1,
         cluster_version: 2,
         upgrade_to: None,
+        colocations: Vec::new(),
         keyspaces: Vec::new(),
         shard_count: 64,
         shards_with_leader: 64,

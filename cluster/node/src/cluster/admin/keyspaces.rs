@@ -83,6 +83,7 @@ impl Admin {
         check_eviction(options)?;
         // Validate first, so that an invalid request does not raise the version.
         plan::create(&self.placement.map(), name, mode, options).map_err(rejected)?;
+        self.wait_for_profiles().await;
         self.enable_keyspaces().await?;
         let mut planned: Option<KeyspaceEntry> = None;
         self.change_catalog(|map| {
@@ -90,7 +91,8 @@ impl Admin {
             if existing.zip(planned.as_ref()).is_some_and(|(found, own)| is_same(found, own)) {
                 return Ok(None); // An earlier attempt was committed, and its reply was lost.
             }
-            let entry = plan::create(map, name, mode, options).map_err(rejected)?;
+            let is_up = |node| self.placement.is_responsive(node);
+            let entry = plan::create_among(map, name, mode, options, is_up).map_err(rejected)?;
             planned = Some(entry.clone());
             Ok(Some(Change::Create(entry)))
         })

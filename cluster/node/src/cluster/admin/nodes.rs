@@ -7,18 +7,21 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::{Consensus, ReplicaId};
-use evenkeel_core::placement::catalog::Primary;
+use evenkeel_core::placement::catalog::{Primary, VERSION_PROFILES};
 use evenkeel_core::placement::{MapCommand, PlacementMap};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 
 use crate::api::{NodePlace, NodeState};
 use crate::cluster::admin::{Admin, COMMAND_TIMEOUT, MapChange};
-use crate::config::NODE_COUNT_MAX;
+use crate::config::{NODE_COUNT_MAX, NODE_COUNT_MAX_OLD};
 use crate::context::PLACEMENT_GROUP;
 
 /// How often to check whether a removed node is still a voter.
 const VOTER_POLL_INTERVAL: Duration = Duration::from_millis(5);
+
+/// How long a plan waits for the profile of a node that has just started.
+const PROFILE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Admin {
     /// Allows a node with this name to join. Returns the epoch of a map in which it is a member or
@@ -35,6 +38,12 @@ impl Admin {
                 return Err(ErrorKind::Rejected.error(format_args!(
                     "adding `{name}` would make {count} nodes, but the maximum is \
                      {NODE_COUNT_MAX}"
+                )));
+            }
+            if NODE_COUNT_MAX_OLD < count && map.catalog().version() < VERSION_PROFILES {
+                return Err(ErrorKind::Rejected.error(format_args!(
+                    "adding `{name}` would make {count} nodes, but the maximum is \
+                     {NODE_COUNT_MAX_OLD} until you run `evenkeel cluster upgrade`"
                 )));
             }
             Ok(Some(MapCommand::Expect { at_epoch: map.epoch(), name: name.to_owned() }))
@@ -109,6 +118,24 @@ impl Admin {
         let mut states: Vec<NodeState> = nodes.chain(expected).collect();
         states.sort_by(|left, right| left.name.cmp(&right.name));
         states
+    }
+
+    /// Waits for the profiles of new members, which a plan would otherwise place by the defaults.
+    pub(super) async fn wait_for_profiles(&self) {
+        let is_any_missing = || {
+            let map = self.placement.map();
+            let has_zones = map.nodes().iter().any(|node| map.profile_of(node).zone.is_some());
+            let mut new = map.nodes().iter().filter(|it| map.catalog().profile(&it.name).is_none());
+            VERSION_PROFILES <= map.catalog().version()
+                && new.any(|it| {
+                    (has_zones || self.placement.has_joined(it))
+                        && self.placement.is_responsive(it.replica)
+                })
+        };
+        let deadline_us = runtime::clock::monotonic_us() + PROFILE_TIMEOUT.as_micros() as u64;
+        while is_any_missing() && runtime::clock::monotonic_us() < deadline_us {
+            runtime::sleep(VOTER_POLL_INTERVAL).await;
+        }
     }
 
     /// Waits until a removed node is no longer a voter of the placement group. The operator may

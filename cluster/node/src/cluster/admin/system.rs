@@ -23,7 +23,10 @@ impl Admin {
         self.enable_keyspaces().await?;
         self.change_catalog(|map| match map.catalog().system() {
             Some(_) => Ok(None),
-            None => Ok(Some(Change::Create(plan::create_system(map).map_err(rejected)?))),
+            None => {
+                let entry = plan::create_system_among(map, |it| self.placement.is_responsive(it));
+                Ok(Some(Change::Create(entry.map_err(rejected)?)))
+            }
         })
         .await?;
         self.wait_for_spread().await;

@@ -43,7 +43,8 @@ fn every_consensus_payload_round_trips() {
     for payload in [
         Payload::Noop,
         Payload::Configuration(voters),
-        Payload::Application(open_session(5, 77)),
+        Payload::Application(open_session(5, 77, None)),
+        Payload::Application(open_session(5, 77, Some(33))),
         Payload::Application(placement(b"command")),
     ] {
         assert_eq!(decode(encode(&payload)), Some(payload));

@@ -157,7 +157,7 @@ fn only_unapplied_entries_pin_their_segments() {
     let voters = Configuration { voters: vec![ReplicaId(1)] };
     let mut store = store();
     let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
-    let payload = entry::open_session(1, 2);
+    let payload = entry::open_session(1, 2, None);
     let location_of = |index: u64| Location { segment: index as u32, offset: 128, size: 64 };
     for (index, commit) in [(1, 0), (2, 1), (3, 2)] {
         let (kind, stamp) = (RecordKind::Entry, [1, 1]);

@@ -75,3 +75,16 @@ fn the_table_round_trips_and_truncation_is_rejected() {
         assert_eq!(Sessions::decode(&mut Reader::new(&bytes[..len])), None, "truncated at {len}");
     }
 }
+
+#[test]
+fn every_node_of_a_large_cluster_keeps_its_replies() {
+    let first_write = |session| RequestId { session, sequence: 0, acknowledged_below: 0 };
+    for (kept_count, reply) in [(None, &b""[..]), (Some(33), b":1\r\n")] {
+        let mut sessions = Sessions::default();
+        for session in 1..=32 {
+            sessions.open_keeping(session, kept_count);
+            sessions.applied(first_write(session), session, b":1\r\n");
+        }
+        assert_eq!(sessions.lookup(first_write(1)), SessionLookup::Applied(reply.to_vec()));
+    }
+}

@@ -9,7 +9,7 @@ fn every_consensus_message_round_trips() {
     let voters = Configuration { voters: vec![ReplicaId(1), ReplicaId(3)] };
     let payloads = vec![
         Payload::Noop,
-        Payload::Application(entry::open_session(1, 2)),
+        Payload::Application(entry::open_session(1, 2, None)),
         Payload::Configuration(voters),
     ];
     let entry =

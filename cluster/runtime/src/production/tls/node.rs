@@ -62,7 +62,7 @@ impl NodeTls {
         })
     }
 
-    /// Performs the handshake with the node that has this name.
+    /// Performs the handshake with the node that has this name, or with any node if it is empty.
     ///
     /// # Errors
     /// The handshake fails, the connection ends, or the certificate is not that node's.
@@ -70,7 +70,9 @@ impl NodeTls {
         let address = ServerName::from(stream.peer_addr().ip());
         let stream = self.connector.handshake(address, stream).await?;
         let message = match &*self.node_names(&stream) {
-            names if names.iter().any(|found| found == name) => return Ok(stream),
+            names if names.iter().any(|found| found == name || name.is_empty()) => {
+                return Ok(stream);
+            }
             [] => "the certificate is not a node certificate".to_owned(),
             [other, ..] => format!("the certificate is for the node `{other}`"),
         };

@@ -43,6 +43,7 @@ fn show_with(sections: &[&str], conditions: &[Condition]) -> String {
             KeyspaceInfo::new(1, Mode::Local, keyspace("cache", 0)),
         ],
         cluster_version: 2,
+        colocations: &[],
         multi_master: &MultiMasterStatus::default(),
         topology: &topology,
         conditions,

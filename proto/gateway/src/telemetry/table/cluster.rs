@@ -32,6 +32,9 @@ pub(super) const CLUSTER: &[Figure] = &[
     unnamed(Lines(info::conditions)),
     unnamed(Samples(samples::conditions))
         .gauge("evenkeel_conditions", "Active conditions of a kind."),
+    unnamed(Lines(info::colocations)),
+    field("colocations_separable", Number(|it| it.colocations.iter().map(|it| it.separable as u64).sum()))
+        .gauge("evenkeel_colocations_separable", "How often replicas of a shard share a zone or a host although a balance would separate them."),
     field("shards", Number(|it| it.status.shard_count as u64)),
     field("shards_led", Number(|it| it.status.shards_led as u64)),
     field("shards_with_leader", Number(|it| it.status.shards_with_leader as u64)),
