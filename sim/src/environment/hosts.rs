@@ -31,6 +31,7 @@ use crate::reports::coverage::Kind;
 use crate::scenarios::plan::{Knobs, Planned};
 use crate::simulation::{CLIENT_PORT, HTTP_PORT, PEER_PORT, World, address, world};
 use crate::workloads::cache;
+use crate::workloads::keyspaces::zones;
 use crate::workloads::typed;
 
 /// How often the supervisor checks the hosts.
@@ -117,8 +118,10 @@ async fn process(index: NodeIndex) {
     if !host.is_starting.replace(true) {
         host.read_errors_at_start.set(host.drive.read_errors());
     }
-    let cache_disk = world.plan.knobs.cache_disk.then(|| cache::disk(&world, index));
-    let node = match Node::start_with(reconfigured(&world, index), disk, cache_disk).await {
+    let config = reconfigured(&world, index);
+    let mut options = zones::start_options(&world, index, &config);
+    options.cache_disk = world.plan.knobs.cache_disk.then(|| cache::disk(&world, index));
+    let node = match Node::start_with_options(config, disk, options).await {
         Ok(node) => node,
         Err(error) => return handle_start_error(&world, index, &error),
     };

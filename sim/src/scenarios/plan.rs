@@ -209,7 +209,7 @@ pub struct Plan {
     pub seed: u64,
     /// The scenario that the plan was generated for.
     pub scenario: Scenario,
-    /// Number of nodes: 1 to 7, usually 3.
+    /// Number of nodes: 1 to 32, usually 3.
     pub node_count: usize,
     /// The only node that may lose flushed data.
     pub victim: NodeIndex,

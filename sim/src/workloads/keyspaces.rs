@@ -33,6 +33,7 @@ pub(crate) mod paxos;
 mod primary_replica;
 mod probe;
 mod session;
+pub(crate) mod zones;
 
 /// No keyspace has more keys.
 const KEY_COUNT_MAX: u64 = 48;

@@ -39,10 +39,12 @@ pub enum NamedWorkload {
     MultiMasterCommands,
     /// After healing, fills a keyspace of the mode whose commands run. Deletes must then make room.
     Capacity,
+    /// The nodes have zones, hosts and weights. After healing, a balance must separate all replicas.
+    Zones,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 10] = [
+    pub(crate) const ALL: [NamedWorkload; 11] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -53,6 +55,7 @@ impl NamedWorkload {
         NamedWorkload::PrimaryReplicaCommands,
         NamedWorkload::MultiMasterCommands,
         NamedWorkload::Capacity,
+        NamedWorkload::Zones,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -68,6 +71,7 @@ impl NamedWorkload {
             NamedWorkload::PrimaryReplicaCommands => "primary-replica-commands",
             NamedWorkload::MultiMasterCommands => "multi-master-commands",
             NamedWorkload::Capacity => "capacity",
+            NamedWorkload::Zones => "zones",
         }
     }
 
@@ -80,6 +84,7 @@ impl NamedWorkload {
             | NamedWorkload::PrimaryReplicaCommands
             | NamedWorkload::MultiMasterCommands => "commands",
             NamedWorkload::Capacity => "capacity",
+            NamedWorkload::Zones => "zones",
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
             NamedWorkload::MultiMaster => "multi-master",
@@ -99,7 +104,7 @@ impl NamedWorkload {
             NamedWorkload::PaxosCommands => 1_060..1_061,
             NamedWorkload::PrimaryReplicaCommands => 1_070..1_072,
             NamedWorkload::MultiMasterCommands => 1_080..1_082,
-            NamedWorkload::Capacity => 0..0,
+            NamedWorkload::Capacity | NamedWorkload::Zones => 0..0,
         }
     }
 
@@ -159,6 +164,9 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     }
     if is_drawn(NamedWorkload::TypedClients, 3) {
         knobs.enable(NamedWorkload::TypedClients.entry());
+    }
+    if 3 < plan.node_count && knobs.log_size_max == 0 && is_drawn(NamedWorkload::Zones, 2) {
+        knobs.enable(NamedWorkload::Zones.entry());
     }
     let has_space = MANY_KEYS_BYTES_MIN <= knobs.memory_bytes && knobs.log_size_max == 0;
     if has_space && is_drawn(NamedWorkload::ManyKeys, 2) {
