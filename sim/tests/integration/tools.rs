@@ -142,9 +142,11 @@ fn a_shrunk_run_passes_without_its_bug() {
     for (scenario, bug) in
         [("closed-lid", "runtime/sleep-not-counted"), ("leases", "node/sessions-left-out")]
     {
+        let fails = |it: &String| !sim(&["run", it, "--scenario", scenario, "--planted", bug]).0;
+        let seed = (2..30).map(|seed| seed.to_string()).find(fails).expect("a seed finds the bug");
         let (is_ok, text) = sim(&[
             "shrink",
-            "2",
+            &seed,
             "--scenario",
             scenario,
             "--planted",
