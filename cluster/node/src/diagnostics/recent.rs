@@ -4,8 +4,9 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
-/// Maximum number of names. They come from the network, and need not be those of members.
-const NAME_COUNT_MAX: usize = 2 * crate::config::NODE_COUNT_MAX;
+/// Maximum number of names, twice that of the largest cluster. They come from the network, and need
+/// not be those of members.
+const NAME_COUNT_MAX: usize = 64;
 
 /// Maximum length of a recorded name, in characters.
 const NAME_LENGTH_MAX: usize = 255;
