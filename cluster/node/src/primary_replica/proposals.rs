@@ -1,5 +1,5 @@
 //! Commits the core's changes of the map. A primary that cannot reach the placement group's leader
-//! could not remove it from an in-sync set, so other nodes repeat a proposal that takes long. The map
+//! could not remove it from an in-sync set, so another node repeats a slow or failed proposal. The map
 //! applies at most one of the copies, because they name the same epoch.
 
 use std::rc::Rc;
