@@ -23,6 +23,7 @@ mod codec;
 pub mod domains;
 pub mod plan;
 mod planner;
+pub mod rebalance;
 pub mod slots;
 #[cfg(test)]
 mod tests;

@@ -14,6 +14,7 @@ pub use self::keyspaces::*;
 pub use self::multi_master::{
     Conflicts, Consistency, MultiMasterStatus, RepairReport, VersionedCommand, VersionedExpiry,
 };
+pub use self::rebalancer::{RebalancerChange, RebalancerState, RebalancerStatus, Rebalancing};
 pub use crate::compat::api::*;
 pub use crate::diagnostics::conditions::{Condition, ConditionKind};
 pub use crate::diagnostics::latency::LatencyHistogram;
@@ -29,6 +30,7 @@ pub use evenkeel_engine::limits::VALUE_SIZE_MAX;
 mod items;
 mod keyspaces;
 mod multi_master;
+mod rebalancer;
 
 /// The keyspace of `SELECT 0`: replicated, linearizable and durable.
 pub const KEYSPACE_DEFAULT: u8 = 0;

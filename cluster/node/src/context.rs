@@ -10,7 +10,9 @@ use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
 use evenkeel_engine::store::Eviction;
 use evenkeel_runtime as runtime;
 
-pub(crate) use self::shards::{DEFAULT_ID, PLACEMENT_GROUP, Shards, keyspace_of, shard_of};
+pub(crate) use self::shards::{
+    DEFAULT_ID, PLACEMENT_GROUP, Shards, group_of, keyspace_of, shard_of,
+};
 pub(crate) use self::tables::{CellMap, PerGroup};
 use crate::config::NodeConfig;
 use crate::diagnostics::observe;

@@ -6,6 +6,7 @@
 //! | module | responsibility |
 //! | --- | --- |
 //! | `server` | `Node`: wiring, startup, shutdown, background tasks, status |
+//! | `rebalancer` | restores lost replicas, and evens out replicas and leaders |
 //! | `health` | conditions that need an operator, reports between peers |
 //! | `cluster` | bootstrap, membership, admin commands |
 //! | `recovery` | log replay, lazy loading, log repair, export |
@@ -44,6 +45,7 @@ mod multi_master;
 mod pipeline;
 mod placement;
 mod primary_replica;
+mod rebalancer;
 mod recovery;
 mod replication;
 mod router;
@@ -54,7 +56,9 @@ mod storage;
 mod transport;
 
 pub use self::compat::root::*;
-pub use self::diagnostics::{buggify, bugs, command_bugs, multi_master_bugs, observe};
+pub use self::diagnostics::{
+    buggify, bugs, command_bugs, membership_bugs, multi_master_bugs, observe,
+};
 
 /// Reading the keys of a stopped node.
 pub mod export {

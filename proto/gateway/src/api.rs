@@ -35,6 +35,7 @@ pub(crate) mod keyspaces;
 pub(crate) mod kv;
 pub(crate) mod logs;
 pub(crate) mod memory;
+pub(crate) mod rebalancer;
 pub(crate) mod scan;
 
 /// The result of an operation.

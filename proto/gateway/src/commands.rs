@@ -31,6 +31,7 @@ mod extras;
 pub(crate) mod info;
 mod keyspaces;
 pub(crate) mod multi_master;
+mod rebalancer;
 pub(crate) mod transaction;
 mod upgrade;
 mod wait;
@@ -169,7 +170,7 @@ pub(crate) fn execute<S: Service>(
 }
 
 /// Handles a command that the parser rejected. Executes it if it is one of the commands in
-/// `multi_master`, `keyspaces`, `auth`, `upgrade` or `extras`, and otherwise replies with the parse
+/// `multi_master`, `keyspaces`, `auth`, `upgrade`, `rebalancer` or `extras`, and otherwise replies with the parse
 /// error.
 pub(crate) fn execute_unparsed<S: Service>(
     ctx: &mut CommandContext<'_, S>,
@@ -185,6 +186,7 @@ pub(crate) fn execute_unparsed<S: Service>(
         .or_else(|| keyspaces::execute(ctx))
         .or_else(|| auth::execute(ctx))
         .or_else(|| upgrade::execute(ctx))
+        .or_else(|| rebalancer::execute(ctx))
         .or_else(|| extras::execute(ctx))
         .unwrap_or_else(|| Outcome::error(error))
 }

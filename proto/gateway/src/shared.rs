@@ -153,6 +153,7 @@ impl<S: Service> Shared<S> {
         let data = InfoData {
             conditions: &self.service.conditions(),
             colocations: &self.service.node().map(|node| node.colocations()).unwrap_or_default(),
+            rebalancer: &self.service.node().map(|it| it.rebalancer_status()).unwrap_or_default(),
             time_ahead_ms: self.service.time_ahead_ms(),
             keyspaces: &self.service.keyspaces(),
             cluster_version: self.service.cluster_version(),

@@ -24,6 +24,7 @@ use prost::Message as _;
 use crate::limits::FRAME_BODY_SIZE_MAX;
 
 pub mod consensus;
+pub mod membership;
 pub mod messages;
 pub mod multi_master;
 pub mod primary_replica;
@@ -88,6 +89,8 @@ pub enum AnyMessage {
     PrimaryReplica(primary_replica::Message),
     /// A frame of multi-master replication, which is sent only from cluster version 2 on.
     MultiMaster(multi_master::Message),
+    /// A frame about the state of the members, which is sent only from cluster version 3 on.
+    Membership(membership::Message),
 }
 
 /// A frame could not be encoded or decoded. After a decoding error, the caller should log the error
@@ -172,6 +175,7 @@ pub fn decode(source: &mut BytesMut) -> Result<Option<Message>, PeerError> {
     match decode_any(source)? {
         None => Ok(None),
         Some(AnyMessage::Base(message)) => Ok(Some(message)),
+        Some(AnyMessage::Membership(message)) => Err(PeerError::Kind { found: message.kind() }),
         Some(AnyMessage::MultiMaster(message)) => Err(PeerError::Kind { found: message.kind() }),
         Some(AnyMessage::PrimaryReplica(message)) => Err(PeerError::Kind { found: message.kind() }),
     }
@@ -208,6 +212,9 @@ pub fn decode_any(source: &mut BytesMut) -> Result<Option<AnyMessage>, PeerError
         true => AnyMessage::PrimaryReplica(primary_replica::Message::decode(kind, body)?),
         false if multi_master::KINDS.contains(&kind) => {
             AnyMessage::MultiMaster(multi_master::Message::decode(kind, body)?)
+        }
+        false if membership::KINDS.contains(&kind) => {
+            AnyMessage::Membership(membership::Message::decode(kind, body)?)
         }
         false => AnyMessage::Base(decode_body(kind, body)?),
     }))

@@ -5,6 +5,7 @@ use evenkeel_core::primary_replica::bugs::{self as replication_bugs, Bug as Repl
 use evenkeel_engine::bugs::{self as engine_bugs, Bug as EngineBug};
 use evenkeel_node::bugs::{self as node_bugs, Bug as NodeBug};
 use evenkeel_node::command_bugs::{self, CommandBug};
+use evenkeel_node::membership_bugs::{self, MembershipBug};
 use evenkeel_node::multi_master_bugs::{self, MultiMasterBug};
 use evenkeel_runtime::simulated::bugs::{self as runtime_bugs, Bug as RuntimeBug};
 
@@ -40,7 +41,9 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/caught-up-taken-for-new", "replica-tallies"),
     ("node/conditions-ignored", "late-copies"),
     ("node/damaged-entry-nacked", "damaged-witness"),
+    ("node/delay-not-restarted", "self-healing"),
     ("node/dot-reused", "multi-master-long-absence"),
+    ("node/drain-forgotten", "self-healing"),
     ("node/end-not-kept", "expiry-on-a-hung-disk"),
     ("node/evaluated-too-early", "impatient-pipelines"),
     ("node/expired-key-served", "short-lives"),
@@ -112,6 +115,7 @@ pub fn names() -> Vec<String> {
     let runtime = RuntimeBug::ALL.iter().map(|bug| format!("runtime/{}", bug.name()));
     let command = CommandBug::ALL.iter().map(|(_, name)| (*name).to_owned());
     let replication = ReplicationBug::ALL.iter().map(|bug| format!("core/{}", bug.name()));
+    let node = node.chain(MembershipBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(MultiMasterBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     core.chain(replication).chain(engine).chain(node).chain(runtime).chain(command).collect()
 }
@@ -136,7 +140,10 @@ pub fn plant(name: &str) -> bool {
     replication_bugs::plant(replication.copied());
     let multi_master = MultiMasterBug::ALL.iter().find(|(_, known)| *known == name);
     multi_master_bugs::plant(multi_master.map(|(bug, _)| *bug));
+    let membership = MembershipBug::ALL.iter().find(|(_, known)| *known == name);
+    membership_bugs::plant(membership.map(|(bug, _)| *bug));
     core.is_some()
+        || membership.is_some()
         || multi_master.is_some()
         || replication.is_some()
         || engine.is_some()
@@ -161,6 +168,8 @@ pub fn passed() -> Vec<String> {
     let replication = ReplicationBug::ALL.iter().filter(|bug| replication_bugs::was_passed(**bug));
     let replication = replication.map(|bug| format!("core/{}", bug.name()));
     let multi_master = MultiMasterBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
+    let membership = MembershipBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
+    let node = node.chain(membership.map(|(_, name)| (*name).to_owned()));
     let node = node.chain(multi_master.map(|(_, name)| (*name).to_owned()));
     core.chain(replication).chain(engine).chain(node).chain(runtime).chain(command).collect()
 }

@@ -65,6 +65,7 @@ pub(super) async fn finish(world: &Rc<World>) {
         return;
     }
     world.note("the cluster has converged");
+    keyspaces::rebalancer::check(world).await;
     keyspaces::zones::check(world).await;
     replicas::check(world).await;
     keyspaces::paxos::check(world).await;

@@ -32,6 +32,7 @@ pub(crate) mod multi_master;
 pub(crate) mod paxos;
 mod primary_replica;
 mod probe;
+pub(crate) mod rebalancer;
 mod session;
 pub(crate) mod zones;
 
@@ -57,6 +58,7 @@ pub(crate) struct Shared {
 
 /// Starts the clients of each workload that the plan enables or the replayed log has entries for.
 pub(crate) fn start_all(world: &World) {
+    rebalancer::start(world);
     for workload in
         [NamedWorkload::PrimaryReplica, NamedWorkload::PaxosKeyspaces, NamedWorkload::MultiMaster]
     {

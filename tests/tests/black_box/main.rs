@@ -41,6 +41,7 @@ mod partition;
 mod primary_replica;
 mod programs;
 mod ranges;
+mod rebalancer;
 mod reference;
 mod refusals;
 mod replicas;

@@ -26,7 +26,7 @@ fn serve(dir: &TempDir, first_port: u16, index: u16) -> Command {
     serve
 }
 
-fn administer(port: u16, arguments: &[&str]) -> Value {
+pub(crate) fn administer(port: u16, arguments: &[&str]) -> Value {
     let address = format!("127.0.0.1:{port}");
     let result = run(&[arguments, &["--address", &address, "--output", "json"]].concat());
     assert!(result.code == Some(0) || arguments == ["status"], "{arguments:?}: {}", result.err);

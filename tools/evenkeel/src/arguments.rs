@@ -368,6 +368,10 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         target: ClusterTarget,
     },
+    /// Show, pause or configure the rebalancer, which restores lost replicas and keeps the nodes
+    /// balanced.
+    #[command(subcommand)]
+    Rebalancer(crate::cluster::rebalancer::RebalancerCommand),
 }
 
 #[derive(Debug, Args)]

@@ -24,6 +24,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) mod members;
+pub(crate) mod rebalancer;
 mod shrink;
 mod upgrade;
 
@@ -89,6 +90,7 @@ pub(crate) fn run(command: &ClusterCommand) -> Result<(), Failure> {
         ClusterCommand::Remove { node, target } => members::remove(target, node),
         ClusterCommand::Replace { old, new, target } => members::replace(target, old, new),
         ClusterCommand::Shrink { keep, target } => shrink::run(target, keep),
+        ClusterCommand::Rebalancer(command) => rebalancer::run(command),
         ClusterCommand::Upgrade { target } => upgrade::run(target),
         ClusterCommand::TransferLeader { shard, node, target } => {
             let mut args = vec!["TRANSFER".to_owned(), shard.to_string()];

@@ -15,6 +15,7 @@ use serde::Serialize;
 
 use crate::arguments::{Output, StatusArguments, Target};
 use crate::cluster::members::{Node, list_nodes};
+use crate::cluster::rebalancer::{self, Rebalancer};
 use crate::cluster::{self, Shard};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
@@ -43,6 +44,8 @@ struct ClusterStatus {
     /// Empty if the node runs a release that cannot list them.
     keyspaces: Vec<Keyspace>,
     colocations: Vec<colocation::Colocation>,
+    /// `None` if the node's release has none, or its firewall denies the command.
+    rebalancer: Option<Rebalancer>,
 }
 
 #[derive(Debug, Serialize)]
@@ -170,6 +173,7 @@ async fn fetch_status(target: &Target) -> Result<ClusterStatus, Failure> {
     }
     name_unreachable_nodes(&mut nodes, list_nodes(&mut first).await?);
     let shard_count = info.number("shards");
+    let rebalancer = rebalancer::fetch(&mut first).await.unwrap_or_default();
     let keyspaces = listing::fetch(&mut first).await?;
     // A node of release 0.1.0 knows the leader only for shards of which it is a voter. Its cluster
     // has no other keyspace with shards.
@@ -193,6 +197,7 @@ async fn fetch_status(target: &Target) -> Result<ClusterStatus, Failure> {
         ranges,
         keyspaces,
         colocations: colocation::read(&info),
+        rebalancer,
     })
 }
 
@@ -407,6 +412,7 @@ fn format_text(status: &ClusterStatus) -> String {
     write_upgrade(&mut text, status);
     write_conditions(&mut text, nodes);
     write_keyspaces(&mut text, status);
+    text.extend(status.rebalancer.as_ref().map(Rebalancer::describe));
     colocation::write(&mut text, &status.colocations);
     if ranges.is_empty() {
         return text + "Run `evenkeel cluster status` to see the leader of each shard.\n";

@@ -34,6 +34,7 @@ const NODE_SOURCE: &str = "cluster/node/src/";
 const NODE_MODULES: &[&str] = &[
     "fuzzing",
     "server",
+    "rebalancer",
     "health",
     "cluster",
     "recovery",

@@ -1,5 +1,5 @@
 //! The keyspace catalog: the part of the placement map that holds the cluster version, the nodes'
-//! profiles and the keyspaces that were created at run time.
+//! profiles, the rebalancer's settings and the keyspaces that were created at run time.
 //!
 //! The built-in keyspaces `default` and `cache` are not in the catalog. Their settings are in each
 //! node's configuration.
@@ -21,6 +21,7 @@ pub use self::error::CatalogError;
 pub use self::multi_master::{Conflicts, Consistency};
 pub use self::options::KeyspaceOptions;
 pub use self::profile::NodeProfile;
+pub use self::rebalancing::Rebalancing;
 use super::slots::SLOT_COUNT;
 use super::{MapError, NAME_SIZE_MAX, NodeInfo, PlacementMap, VOTER_COUNT_MAX};
 use crate::consensus::{Configuration, ReplicaId};
@@ -32,6 +33,7 @@ mod multi_master;
 mod options;
 pub mod plan;
 mod profile;
+mod rebalancing;
 #[cfg(test)]
 mod tests;
 
@@ -46,6 +48,8 @@ pub const VERSION_RENEWALS: u32 = 3;
 pub const VERSION_CACHE: u32 = 3;
 /// The cluster version that adds node profiles, and allows more than seven nodes.
 pub const VERSION_PROFILES: u32 = 3;
+/// The cluster version that adds the rebalancer.
+pub const VERSION_REBALANCER: u32 = 3;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = VERSION_RENEWALS;
 
@@ -114,6 +118,7 @@ pub struct Catalog {
     keyspaces: Vec<KeyspaceEntry>,
     /// By the name of a member.
     profiles: BTreeMap<String, NodeProfile>,
+    rebalancing: Rebalancing,
 }
 
 /// A keyspace and the placement of its shards.
@@ -157,6 +162,8 @@ pub struct Shard {
     pub initial_voters: Configuration,
     /// In a primary-replica keyspace, the node that serves the shard.
     pub primary: Option<Primary>,
+    /// The node that should be the primary whenever it is an in-sync replica.
+    pub preferred_primary: Option<ReplicaId>,
     /// While a multi-master shard moves, the nodes that had its data before. They may have left the
     /// map since. Empty otherwise.
     pub previous_replicas: Configuration,
@@ -188,6 +195,7 @@ impl Default for Catalog {
             flush_count: 0,
             keyspaces: Vec::new(),
             profiles: BTreeMap::new(),
+            rebalancing: Rebalancing::default(),
         }
     }
 }
@@ -207,6 +215,11 @@ impl Catalog {
     /// Returns the profile that a member has published.
     pub fn profile(&self, name: &str) -> Option<&NodeProfile> {
         self.profiles.get(name)
+    }
+
+    /// Returns the rebalancer's settings.
+    pub fn rebalancing(&self) -> &Rebalancing {
+        &self.rebalancing
     }
 
     /// Returns all keyspaces, including the system keyspace, sorted by id.
@@ -278,7 +291,9 @@ impl Catalog {
     /// Takes the cache shards away from a removed node. One that has no other replica goes to one
     /// of the `remaining` nodes. A cache may forget keys, so it does not block a removal.
     pub(super) fn remove_node(&mut self, node: ReplicaId, remaining: &[NodeInfo]) {
-        self.profiles.retain(|name, _| remaining.iter().any(|node| node.name == *name));
+        let remains = |name: &String| remaining.iter().any(|node| node.name == *name);
+        self.profiles.retain(|name, _| remains(name));
+        self.rebalancing.excluded.retain(remains);
         let mut successors = remaining.iter().map(|node| node.replica).cycle();
         for shard in self.keyspaces.iter_mut().flat_map(|keyspace| &mut keyspace.shards) {
             shard.replicas.voters.retain(|replica| *replica != node);
@@ -312,6 +327,7 @@ impl Catalog {
             map.node_named(name).ok_or_else(|| MapError::UnknownName(name.clone()))?;
             profile.validate()?;
         }
+        self.rebalancing.validate(map)?;
         let mut previous = KeyspaceId(0);
         for (index, keyspace) in self.keyspaces.iter().enumerate() {
             if keyspace.id <= previous || self.last_id < keyspace.id {

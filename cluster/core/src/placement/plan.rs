@@ -11,6 +11,7 @@ use super::{MapCommand, MapError, PlacementMap, VOTER_COUNT_MAX, VOTER_COUNT_WAN
 pub use crate::compat::plan::*;
 use crate::consensus::{Configuration, ReplicaId};
 
+mod leaders;
 #[cfg(test)]
 mod tests;
 
@@ -70,8 +71,8 @@ pub fn drain(
     may_vote: impl Fn(ReplicaId) -> bool,
 ) -> Result<Plan, MapError> {
     map.node(node).ok_or(MapError::UnknownNode(node))?;
-    let mut layout = current_layout(map);
-    let stuck = Planner::new(map, may_vote).drain(&mut layout, node, false);
+    let mut layout = Layout::of_default(map);
+    let stuck = Planner::new(map, &may_vote).or_any(&may_vote).drain(&mut layout, node, false);
     Ok(Plan { stuck, ..plan_for(map, &layout) })
 }
 
@@ -80,7 +81,7 @@ pub fn drain(
 /// counts differ by at most one.
 pub fn balance(map: &PlacementMap, without: &[ReplicaId]) -> Plan {
     let mut planner = Planner::new(map, |node| !without.contains(&node));
-    let mut layout = current_layout(map);
+    let mut layout = Layout::of_default(map);
     // A cluster that has grown can hold more replicas per shard than it started with.
     planner.grow(&mut layout, VOTER_COUNT_WANTED);
     // The other keyspaces are planned afterwards, and even out the totals.
@@ -100,35 +101,19 @@ pub struct ShardLeader {
 /// Reassigns leaders until no shard can move to a successor that leads at least two fewer shards
 /// than its current leader.
 pub fn spread_leaders(shards: &mut [ShardLeader]) {
-    let mut counts: BTreeMap<ReplicaId, usize> = BTreeMap::new();
-    shards.iter().for_each(|shard| *counts.entry(shard.leader).or_default() += 1);
-    // Terminates because every move reduces the sum of the squared counts. Large differences go
-    // first, since moves for small ones might have to be undone.
-    let mut step = shards.len();
-    while 2 <= step {
-        let mut has_moved = false;
-        for shard in shards.iter_mut() {
-            let count = |node: &ReplicaId| counts.get(node).copied().unwrap_or(0);
-            let fewest = shard.successors.iter().copied().min_by_key(count);
-            if let Some(to) = fewest.filter(|to| count(to) + step <= count(&shard.leader)) {
-                *counts.entry(core::mem::replace(&mut shard.leader, to)).or_default() -= 1;
-                *counts.entry(to).or_default() += 1;
-                has_moved = true;
-            }
-        }
-        if !has_moved {
-            step = if step == 2 { 0 } else { step.div_ceil(2) };
-        }
-    }
+    leaders::spread(shards, |_| 1);
 }
 
-fn current_layout(map: &PlacementMap) -> Layout {
-    Layout::of(map, map.shards().iter().map(|shard| &shard.voters))
+/// Like `spread_leaders`, in proportion to the nodes' weights.
+pub fn spread_leaders_by_weight(map: &PlacementMap, shards: &mut [ShardLeader]) {
+    let weights = map.nodes().iter().map(|node| (node.replica, map.profile_of(node).weight));
+    let weights = BTreeMap::from_iter(weights);
+    leaders::spread(shards, |node| weights.get(&node).map_or(1, |weight| *weight as usize));
 }
 
 fn plan_for(map: &PlacementMap, layout: &Layout) -> Plan {
     let mut plan =
-        Plan { lower_bound: layout.growth_since(&current_layout(map)), ..Plan::default() };
+        Plan { lower_bound: layout.growth_since(&Layout::of_default(map)), ..Plan::default() };
     for ((shard, old), new) in (0..).zip(map.shards()).zip(layout.replicas(map)) {
         plan.votes_moved += new.voters.iter().filter(|it| !old.voters.contains(**it)).count();
         plan.shards.extend((old.voters != new).then_some((shard, new)));

@@ -9,17 +9,18 @@
 //! **Invariant.** Every balancing move improves one of these and worsens no more important one, so
 //! balancing ends. The shares are measured by the sum of count² / weight over the nodes.
 
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
+use super::catalog::KeyspaceEntry;
 use super::domains::{Domains, Node, positions};
 use super::{PlacementMap, score};
 use crate::consensus::{Configuration, ReplicaId};
 
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 /// The unit of costs and shares, which are fixed-point numbers.
 const ONE: u64 = 1 << 32;
@@ -33,6 +34,8 @@ pub(super) struct Planner<'a> {
     weights: Vec<u64>,
     /// The nodes that may receive replicas. Balancing takes none from the others either.
     eligible: Vec<Node>,
+    /// The nodes that may receive a replica if every eligible node has one.
+    fallback: Vec<Node>,
     /// The number of replicas of all keyspaces on each node.
     totals: Vec<u64>,
 }
@@ -44,6 +47,8 @@ pub(super) struct Layout {
     counts: Vec<u64>,
     /// The fair number of replicas for a weight of 1, or 0 before `balance`.
     share_per_weight: u64,
+    /// The shards that balancing leaves alone.
+    pinned: BTreeSet<u16>,
 }
 
 /// Which shares a move may serve.
@@ -54,15 +59,22 @@ pub(super) enum Shares {
 }
 
 impl<'a> Planner<'a> {
+    /// An excluded node is never eligible.
     pub(super) fn new(map: &'a PlacementMap, is_eligible: impl Fn(ReplicaId) -> bool) -> Self {
         let nodes = map.nodes();
         Planner {
             map,
             domains: Domains::of(map),
             weights: nodes.iter().map(|node| map.profile_of(node).weight.into()).collect(),
-            eligible: (0..nodes.len()).filter(|node| is_eligible(nodes[*node].replica)).collect(),
+            eligible: nodes_where(map, |node| is_eligible(node) && !map.is_excluded(node)),
+            fallback: Vec::new(),
             totals: Layout::of(map, map.replica_sets()).counts,
         }
+    }
+
+    /// Allows these nodes, even excluded ones, for the replicas that no eligible node can take.
+    pub(super) fn or_any(self, is_allowed: impl Fn(ReplicaId) -> bool) -> Self {
+        Planner { fallback: nodes_where(self.map, is_allowed), ..self }
     }
 
     /// Counts the replicas of a keyspace that is not in the map yet.
@@ -110,18 +122,25 @@ impl<'a> Planner<'a> {
     ) -> Vec<u16> {
         let mut stuck = Vec::new();
         for shard in 0..layout.shards.len() {
-            let Some(&from) = layout.shards[shard].iter().find(|it| self.id(**it) == node) else {
+            let Some(from) = self.holder(layout, shard, node) else {
                 continue;
             };
-            match self.best_node(layout, shard, Some(from)) {
-                Some(to) => self.transfer(layout, shard, from, to),
-                None if may_shrink && 1 < layout.shards[shard].len() => {
+            match self.replace(layout, shard, node) {
+                true => (),
+                false if may_shrink && 1 < layout.shards[shard].len() => {
                     self.remove(layout, shard, from)
                 }
-                None => stuck.push(shard as u16),
+                false => stuck.push(shard as u16),
             }
         }
         stuck
+    }
+
+    /// Moves one replica off a node. Returns `false` if no node can take it.
+    pub(super) fn replace(&mut self, layout: &mut Layout, shard: usize, node: ReplicaId) -> bool {
+        let Some(from) = self.holder(layout, shard, node) else { return true };
+        let to = self.best_node(layout, shard, Some(from));
+        to.inspect(|to| self.transfer(layout, shard, from, *to)).is_some()
     }
 
     /// Moves replicas until no single move is an improvement. Returns whether any has moved.
@@ -138,7 +157,8 @@ impl<'a> Planner<'a> {
     fn separate(&mut self, layout: &mut Layout) -> bool {
         let mut has_moved = false;
         for shard in 0..layout.shards.len() {
-            while let Some(from) = self.worst_placed(layout, shard)
+            while !layout.is_pinned(shard)
+                && let Some(from) = self.worst_placed(layout, shard)
                 && let Some(to) = self.best_node(layout, shard, Some(from))
             {
                 self.transfer(layout, shard, from, to);
@@ -177,7 +197,10 @@ impl<'a> Planner<'a> {
             let found = ranked[*cursor..].iter().inspect(|_| *cursor += 1).find(|shard| {
                 let replicas = &layout.shards[**shard];
                 let overlap = |node| self.domains.overlap(node, replicas, Some(from));
-                replicas.contains(&from) && !replicas.contains(&to) && overlap(to) <= overlap(from)
+                replicas.contains(&from)
+                    && !replicas.contains(&to)
+                    && overlap(to) <= overlap(from)
+                    && !layout.is_pinned(**shard)
             });
             if let Some(&shard) = found {
                 self.transfer(layout, shard, from, to);
@@ -211,10 +234,13 @@ impl<'a> Planner<'a> {
     /// Returns the best node for another replica of a shard, which replaces `leaving` if given.
     fn best_node(&self, layout: &Layout, shard: usize, leaving: Option<Node>) -> Option<Node> {
         let replicas = &layout.shards[shard];
-        self.eligible.iter().copied().filter(|node| !replicas.contains(node)).min_by_key(|node| {
-            let overlap = self.domains.overlap(*node, replicas, leaving);
-            (overlap, self.cost_of_next(layout, *node), self.rank(*node, shard))
-        })
+        let best = |nodes: &[Node]| {
+            nodes.iter().copied().filter(|node| !replicas.contains(node)).min_by_key(|node| {
+                let overlap = self.domains.overlap(*node, replicas, leaving);
+                (overlap, self.cost_of_next(layout, *node), self.rank(*node, shard))
+            })
+        };
+        best(&self.eligible).or_else(|| best(&self.fallback))
     }
 
     fn cost_of_next(&self, layout: &Layout, node: Node) -> Cost {
@@ -237,6 +263,10 @@ impl<'a> Planner<'a> {
 
     fn rank(&self, node: Node, shard: usize) -> Reverse<u64> {
         Reverse(score(&self.map.nodes()[node].name, shard as u16))
+    }
+
+    fn holder(&self, layout: &Layout, shard: usize, node: ReplicaId) -> Option<Node> {
+        layout.shards[shard].iter().copied().find(|it| self.id(*it) == node)
     }
 
     fn id(&self, node: Node) -> ReplicaId {
@@ -263,14 +293,24 @@ impl<'a> Planner<'a> {
 }
 
 impl Layout {
-    pub(super) fn of<'a>(
-        map: &PlacementMap,
-        shards: impl Iterator<Item = &'a Configuration>,
-    ) -> Layout {
+    pub(super) fn of_default(map: &PlacementMap) -> Layout {
+        let pinned = map.catalog().rebalancing().pinned_shards.clone();
+        Layout { pinned, ..Layout::of(map, map.shards().iter().map(|shard| &shard.voters)) }
+    }
+
+    pub(super) fn of_keyspace(map: &PlacementMap, keyspace: &KeyspaceEntry) -> Layout {
+        Layout::of(map, keyspace.shards.iter().map(|shard| &shard.replicas))
+    }
+
+    fn of<'a>(map: &PlacementMap, shards: impl Iterator<Item = &'a Configuration>) -> Layout {
         let shards = Vec::from_iter(shards.map(|replicas| positions(map, replicas)));
         let mut counts = vec![0; map.nodes().len()];
         shards.iter().flatten().for_each(|node| counts[*node] += 1);
-        Layout { shards, counts, share_per_weight: 0 }
+        Layout { shards, counts, share_per_weight: 0, pinned: BTreeSet::new() }
+    }
+
+    fn is_pinned(&self, shard: usize) -> bool {
+        self.pinned.contains(&(shard as u16))
     }
 
     /// Iterates over the replicas of each shard.
@@ -284,4 +324,8 @@ impl Layout {
         let counts = self.counts.iter().zip(&before.counts);
         counts.map(|(now, before)| now.saturating_sub(*before) as usize).sum()
     }
+}
+
+fn nodes_where(map: &PlacementMap, is_chosen: impl Fn(ReplicaId) -> bool) -> Vec<Node> {
+    (0..map.nodes().len()).filter(|node| is_chosen(map.nodes()[*node].replica)).collect()
 }

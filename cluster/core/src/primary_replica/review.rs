@@ -130,7 +130,7 @@ impl Replicator {
                 let is_ready = |it: &Follower| it.is_listed && it.progress == Progress::InSync;
                 followers.iter().any(|follower| follower.node == node && is_ready(follower))
             };
-            if let Some(node) = members.handover(*id, &shard.replicas, old, is_in_sync) {
+            if let Some(node) = members.handover(*id, shard, old, is_in_sync) {
                 let is_kept = |it: &ReplicaId| {
                     keeps_copies && *it != node && !members.status(*it).is_stopping
                 };

@@ -7,7 +7,7 @@ use super::bugs::{Bug, planted};
 use super::leases::Status;
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::PlacementMap;
-use crate::placement::catalog::{Primary, ShardId, VERSION_CACHE};
+use crate::placement::catalog::{Primary, Shard, ShardId, VERSION_CACHE};
 
 /// The members of the cluster, as one node sees them.
 #[derive(Debug, PartialEq, Eq, Default)]
@@ -80,11 +80,12 @@ impl Members {
     pub(super) fn handover(
         &self,
         id: ShardId,
-        replicas: &Configuration,
+        Shard { replicas, preferred_primary, .. }: &Shard,
         old: &Primary,
         is_in_sync: impl Fn(ReplicaId) -> bool,
     ) -> Option<ReplicaId> {
-        let mut candidates = self.in_turn(id).filter(|node| replicas.contains(*node));
+        let in_order = preferred_primary.iter().copied().chain(self.in_turn(id));
+        let mut candidates = in_order.filter(|node| replicas.contains(*node));
         let is_ready = |node: &ReplicaId| is_in_sync(*node) && self.status(*node).is_available;
         if self.status(old.node).is_stopping {
             candidates.chain(self.in_turn(id)).find(is_ready)

@@ -23,6 +23,7 @@ use evenkeel_wire::reply::Reply;
 use crate::api::{Decided, ShardState};
 use crate::command::Task;
 use crate::context::{NodeContext, PLACEMENT_GROUP, Shards};
+use crate::diagnostics::membership_bugs::MembershipBug;
 use crate::placement::{Placement, group_of_shard};
 use crate::replication::{Groups, ReadIndex};
 use crate::router::GroupClient;
@@ -30,6 +31,7 @@ use crate::transport::Peers;
 
 mod keyspaces;
 mod nodes;
+mod rebalancer;
 mod system;
 mod version;
 
@@ -124,10 +126,28 @@ impl Admin {
         to: Option<&str>,
     ) -> Result<(), RequestError> {
         self.confirm_map().await?;
-        self.transfer_group(group_of_shard(self.context.default_shards(), shard)?, to).await
+        let number = group_of_shard(self.context.default_shards(), shard)?;
+        let leader = self.transfer_group(number, to).await?;
+        self.record_decision(|it| _ = it.pinned_leaders.insert(shard, leader)).await
     }
 
-    async fn transfer_group(&self, number: u32, to: Option<&str>) -> Result<(), RequestError> {
+    /// Asks a group's leader to hand over, unless a voter lags. Returns whether it has asked.
+    pub(crate) async fn request_transfer(&self, number: u32, to: ReplicaId) -> bool {
+        self.describe(number).await.is_ok_and(|it| it.lag_max <= LAG_MAX && it.leader != to)
+            && self.client.try_call(number, Task::Transfer(Some(to))).await.is_ok()
+    }
+
+    /// Asks a group's leader for its voters.
+    pub(crate) async fn voters_of(&self, number: u32) -> Option<Configuration> {
+        self.describe(number).await.ok().map(|description| description.voters)
+    }
+
+    /// Returns the new leader.
+    async fn transfer_group(
+        &self,
+        number: u32,
+        to: Option<&str>,
+    ) -> Result<ReplicaId, RequestError> {
         let shard = self.placement.describe_group(number);
         let wanted = to.map(|name| self.placement.replica_named(name)).transpose()?;
         let before = self.describe(number).await?;
@@ -159,7 +179,7 @@ impl Admin {
             runtime::sleep(POLL_INTERVAL).await;
             leader = self.describe(number).await?.leader;
         }
-        Ok(())
+        Ok(leader)
     }
 
     /// Sets the voters of a shard. Returns once the new map is committed. Fails if the shard or the
@@ -171,7 +191,7 @@ impl Admin {
     ) -> Result<Decided, RequestError> {
         group_of_shard(self.context.default_shards(), shard)?;
         self.confirm_map().await?;
-        self.commit_plan(|map| {
+        let build = |map: &PlacementMap| {
             let named = voters.iter().map(|name| self.placement.replica_named(name));
             let voters: Vec<ReplicaId> = named.collect::<Result<_, _>>()?;
             plan::move_shard(map, shard, &voters).map_err(|refusal| match refusal {
@@ -180,8 +200,10 @@ impl Admin {
                 }
                 refusal => ErrorKind::Rejected.error(refusal),
             })
-        })
-        .await
+        };
+        build(&self.placement.map())?;
+        self.record_decision(|it| _ = it.pinned_shards.insert(shard)).await?;
+        self.commit_plan(build).await
     }
 
     /// Moves all replicas and leaderships off a node, so that it can be removed. Returns once the
@@ -189,11 +211,11 @@ impl Admin {
     pub(crate) async fn drain_node(self: &Rc<Self>, name: &str) -> Result<Decided, RequestError> {
         self.confirm_map().await?;
         self.wait_for_profiles().await;
-        let is_connected_replica = |replica: ReplicaId| {
-            let map = self.placement.map();
-            let name = map.node(replica).map(|node| &node.name);
-            self.context.is_self(replica) || name.is_some_and(|name| self.peers.is_connected(name))
-        };
+        self.placement.replica_named(name)?;
+        if !MembershipBug::DrainForgotten.is_planted() {
+            self.record_decision(|it| _ = it.excluded.insert(name.to_owned())).await?;
+        }
+        let is_connected_replica = |replica: ReplicaId| self.placement.is_responsive(replica);
         let decided = self.commit_plan(|map| {
             // Look up the name on each attempt, because the node may rejoin with a new replica id
             // meanwhile.
@@ -242,19 +264,25 @@ impl Admin {
     ) -> Result<Decided, RequestError> {
         self.confirm_map().await?;
         self.wait_for_profiles().await;
-        let named = || without.iter().map(|name| self.placement.replica_named(name));
-        let decided = self.commit_plan(|map| {
-            let without: Vec<ReplicaId> = named().collect::<Result<_, _>>()?;
+        let left_out = |map: &PlacementMap| {
+            let named = without.iter().map(|name| self.placement.replica_named(name));
+            let mut without: Vec<ReplicaId> = named.collect::<Result<_, _>>()?;
             if without.len() == map.nodes().len() {
                 return Err(ErrorKind::Rejected.error("all nodes are excluded"));
             }
-            Ok(plan::balance(map, &without))
-        });
-        let decided = decided.await?;
-        self.move_catalog_shards(|map| {
-            Ok(catalog::plan::balance(map, &named().collect::<Result<Vec<_>, _>>()?))
+            let members = map.nodes().iter().map(|node| node.replica);
+            without.extend(members.filter(|node| self.placement.is_abandoned(*node)));
+            Ok(without)
+        };
+        left_out(&self.placement.map())?;
+        self.record_decision(|settings| {
+            settings.excluded = without.iter().cloned().collect();
+            settings.pinned_shards.clear();
+            settings.pinned_leaders.clear();
         })
         .await?;
+        let decided = self.commit_plan(|map| Ok(plan::balance(map, &left_out(map)?))).await?;
+        self.move_catalog_shards(|map| Ok(catalog::plan::balance(map, &left_out(map)?))).await?;
         self.wait_for_system_voters().await;
         if decided.shards.is_empty() {
             for shards in self.placement.consensus_keyspaces() {
@@ -348,7 +376,7 @@ impl Admin {
         };
         let (before, mut after): (Vec<_>, Vec<_>) =
             self.shard_states_of(shards).await.into_iter().filter_map(candidate).unzip();
-        plan::spread_leaders(&mut after);
+        plan::spread_leaders_by_weight(&self.placement.map(), &mut after);
         let moves = before
             .into_iter()
             .zip(after)

@@ -164,6 +164,11 @@ impl Membership {
         }
     }
 
+    /// Returns whether the map has this node's zone, host and weight.
+    pub(crate) fn is_published(&self) -> bool {
+        self.profile_command(&self.placement.map()).is_none()
+    }
+
     /// Exits the process `REMOVED_GRACE_US` after this node has left the map, so that its stale
     /// data is not mistaken for the cluster's.
     pub(crate) fn exit_if_removed(&self) {

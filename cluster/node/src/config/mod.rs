@@ -92,6 +92,8 @@ pub struct StartOptions {
     /// Peer addresses of any members. With these, an empty node joins their cluster, and never
     /// bootstraps one.
     pub join: Vec<Endpoint>,
+    /// The node takes no part in rebalancing. Set it on all nodes of a test that places shards itself.
+    pub without_rebalancer: bool,
 }
 
 /// The disk tier of the `cache` keyspace.

@@ -65,6 +65,11 @@ pub(crate) fn shard_of(group: u32) -> Option<ShardId> {
     Some(ShardId { keyspace: keyspace_of(group), shard: (group as u16).checked_sub(1)? })
 }
 
+/// The inverse of `shard_of`.
+pub(crate) fn group_of(id: ShardId) -> u32 {
+    (u32::from(id.keyspace.0) << 16) + u32::from(id.shard) + 1
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,7 +1,7 @@
 //! Planted bugs in command evaluation and in the gateway. Like those in `bugs`, they exist only
 //! with the feature `planted-bugs`, and the simulator must find each of them.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use super::bug_set::bug_set;
 
 /// A planted bug. Each description starts with the module that contains it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -29,29 +29,6 @@ impl CommandBug {
         (CommandBug::WatchMissesDeletedKey, "command/watch-misses-deleted-key"),
         (CommandBug::DiscardKeepsWatches, "command/discard-keeps-watches"),
     ];
-
-    /// Returns whether this bug is active. Compiles to `false` without the feature `planted-bugs`.
-    #[inline]
-    pub fn is_planted(self) -> bool {
-        if !cfg!(feature = "planted-bugs") {
-            return false;
-        }
-        REACHED.fetch_or(self as u32, Ordering::Relaxed);
-        PLANTED.load(Ordering::Relaxed) == self as u32
-    }
-
-    /// Returns whether this process has reached the bug's site.
-    pub fn was_reached(self) -> bool {
-        REACHED.load(Ordering::Relaxed) & self as u32 != 0
-    }
 }
 
-static PLANTED: AtomicU32 = AtomicU32::new(0);
-
-static REACHED: AtomicU32 = AtomicU32::new(0);
-
-/// Selects the active bug of this process, or none. Has no effect without the feature
-/// `planted-bugs`.
-pub fn plant(bug: Option<CommandBug>) {
-    PLANTED.store(bug.map_or(0, |bug| bug as u32), Ordering::Relaxed);
-}
+bug_set!(CommandBug);

@@ -1,11 +1,13 @@
 //! Status counters, conditions, and the simulator's hooks: observations, buggify points and planted bugs.
 
+mod bug_set;
 pub mod buggify;
 pub mod bugs;
 pub mod command_bugs;
 pub(crate) mod conditions;
 pub(crate) mod counters;
 pub(crate) mod latency;
+pub mod membership_bugs;
 pub mod multi_master_bugs;
 pub mod observe;
 pub(crate) mod recent;

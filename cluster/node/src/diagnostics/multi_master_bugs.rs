@@ -1,7 +1,7 @@
 //! Planted bugs in multi-master replication. Like those in `bugs`, they exist only with the feature
 //! `planted-bugs`, and the simulator must find each of them.
 
-use std::sync::atomic::{AtomicU32, Ordering};
+use super::bug_set::bug_set;
 
 /// A planted bug.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -50,29 +50,6 @@ impl MultiMasterBug {
         (MultiMasterBug::LostActorNotRetired, "node/lost-actor-not-retired"),
         (MultiMasterBug::OldestSiblingWins, "node/oldest-sibling-wins"),
     ];
-
-    /// Returns whether this bug is active. Compiles to `false` without the feature `planted-bugs`.
-    #[inline]
-    pub fn is_planted(self) -> bool {
-        if !cfg!(feature = "planted-bugs") {
-            return false;
-        }
-        REACHED.fetch_or(self as u32, Ordering::Relaxed);
-        PLANTED.load(Ordering::Relaxed) == self as u32
-    }
-
-    /// Returns whether this process has reached the bug's site.
-    pub fn was_reached(self) -> bool {
-        REACHED.load(Ordering::Relaxed) & self as u32 != 0
-    }
 }
 
-static PLANTED: AtomicU32 = AtomicU32::new(0);
-
-static REACHED: AtomicU32 = AtomicU32::new(0);
-
-/// Selects the active bug of this process, or none. Has no effect without the feature
-/// `planted-bugs`.
-pub fn plant(bug: Option<MultiMasterBug>) {
-    PLANTED.store(bug.map_or(0, |bug| bug as u32), Ordering::Relaxed);
-}
+bug_set!(MultiMasterBug);

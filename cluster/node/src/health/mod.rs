@@ -88,6 +88,11 @@ impl Health {
         self.cluster.check_availability()
     }
 
+    /// Returns whether this node's disk or memory is full, stalled or damaged.
+    pub(crate) fn has_storage_fault(&self) -> bool {
+        self.storage.check(runtime::clock::monotonic_us()).next().is_some()
+    }
+
     fn check(&self, now_us: u64) {
         self.next_check_us.set(now_us + CHECK_INTERVAL_US);
         let mut findings = self.cluster.check(now_us);

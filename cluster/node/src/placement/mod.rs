@@ -78,6 +78,11 @@ impl Placement {
         self.context.is_self(replica) || name.is_some_and(|name| self.peers.is_connected(name))
     }
 
+    /// Returns whether a member is down and has no replicas, so that nothing waits for its return.
+    pub(crate) fn is_abandoned(&self, replica: ReplicaId) -> bool {
+        !self.is_responsive(replica) && !self.map().has_replicas(replica)
+    }
+
     /// Returns whether a member has joined after the bootstrap.
     pub(crate) fn has_joined(&self, node: &NodeInfo) -> bool {
         node.replica != initial_replica_id(self.context.config().cluster.id, &node.name)

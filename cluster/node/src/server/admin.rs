@@ -5,7 +5,9 @@ use std::rc::Rc;
 use evenkeel_wire::error::RequestError;
 use evenkeel_wire::reply::Reply;
 
-use crate::api::{Decided, NodeState, Operated, Operation, ShardState};
+use crate::api::{
+    Decided, NodeState, Operated, Operation, RebalancerChange, RebalancerStatus, ShardState,
+};
 use crate::server::Node;
 
 impl Node {
@@ -69,6 +71,23 @@ impl Node {
     /// A member is not connected or runs an older release, or the placement group does not answer.
     pub async fn upgrade_cluster(&self) -> Result<u32, RequestError> {
         self.admin.upgrade().await
+    }
+
+    /// Returns the rebalancer's settings and its latest report.
+    pub fn rebalancer_status(&self) -> RebalancerStatus {
+        self.rebalancer_reports.status()
+    }
+
+    /// Changes the rebalancer's settings for the whole cluster, and returns its status afterwards.
+    ///
+    /// # Errors
+    /// A value is out of range, the cluster version is too low, or the placement group does not
+    /// answer.
+    pub async fn configure_rebalancer(
+        &self,
+        change: RebalancerChange,
+    ) -> Result<RebalancerStatus, RequestError> {
+        self.admin.configure_rebalancer(change).await.map(|()| self.rebalancer_status())
     }
 
     /// Returns the number of groups in which this node cannot vote until its log is repaired.

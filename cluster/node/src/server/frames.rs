@@ -4,7 +4,7 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::consensus::ConsensusBatch;
 use evenkeel_wire::peer::messages::{Hello, Join, JoinReply};
-use evenkeel_wire::peer::{multi_master, primary_replica};
+use evenkeel_wire::peer::{membership, multi_master, primary_replica};
 
 use crate::health::SettingsReports;
 use crate::server::Node;
@@ -42,6 +42,10 @@ impl PeerHandler for Node {
 
     fn receive_multi_master(&self, from: ReplicaId, name: &str, message: multi_master::Message) {
         self.multi_master.receive(from, name, message);
+    }
+
+    fn receive_membership(&self, from: ReplicaId, message: membership::Message) {
+        self.rebalancer_reports.receive(from, message);
     }
 
     fn receive(&self, from: ReplicaId, name: &str, frame: Frame) {

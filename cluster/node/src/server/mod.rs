@@ -18,6 +18,7 @@ use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::multi_master::MultiMaster;
 use crate::placement::{KnownMembers, Placement};
 use crate::primary_replica::PrimaryReplica;
+use crate::rebalancer::{Rebalancer, RebalancerReports};
 use crate::recovery::{Loader, LogRepair};
 use crate::replication::{Expiry, FollowerReads, Groups, Leader, PaxosKeyspaces, ValueFetcher};
 use crate::router::{ForwardServer, GroupClient, ReplySizes, Router};
@@ -87,6 +88,8 @@ pub struct Node {
     settings_reports: Rc<SettingsReports>,
     summaries: Rc<Summaries>,
     health: Rc<Health>,
+    rebalancer_reports: Rc<RebalancerReports>,
+    rebalancer: Rc<Rebalancer>,
     memory_bytes_peak: Cell<u64>,
     started_us: u64,
     /// Masks the versions of local keyspaces. It is drawn at its first use.

@@ -127,6 +127,9 @@ impl Node {
         } else {
             node.spawn_background_tasks(damaged);
         }
+        if !options.without_rebalancer {
+            node.rebalancer.start_tasks();
+        }
         Ok(node)
     }
 }

@@ -19,6 +19,7 @@ use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::multi_master::MultiMaster;
 use crate::placement::{KnownMembers, Placement};
 use crate::primary_replica::PrimaryReplica;
+use crate::rebalancer::{Rebalancer, RebalancerReports};
 use crate::recovery::{Loader, LogRepair, PendingShards, restore_groups};
 use crate::replication::{
     Evaluator, Expiry, FollowerReads, Groups, Leader, PaxosKeyspaces, ValueFetcher,
@@ -166,6 +167,17 @@ pub(super) fn assemble(
         StorageChecks::new(&context, &storage, &quota, &groups, &scrubber, &log_repair),
         &settings_reports,
     );
+    let rebalancer_reports = RebalancerReports::new(
+        &context,
+        &storage,
+        &peers,
+        &placement,
+        &membership,
+        &leader_reports,
+        &health,
+    );
+    let rebalancer =
+        Rebalancer::new(&context, &placement, &admin, &leader_reports, &rebalancer_reports);
     connect_callbacks(&spill, &groups, &catch_up);
     Rc::new(Node {
         version_salt: Default::default(),
@@ -208,6 +220,8 @@ pub(super) fn assemble(
         settings_reports,
         summaries,
         health,
+        rebalancer_reports,
+        rebalancer,
         memory_bytes_peak: Cell::default(),
         started_us: runtime::clock::monotonic_us(),
     })

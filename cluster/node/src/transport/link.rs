@@ -41,6 +41,7 @@ use crate::transport::security::{Channel, Security};
 use crate::transport::send_queue::{Outgoing, SendQueue};
 
 mod addresses;
+mod membership;
 mod multi_master;
 mod primary_replica;
 pub(super) mod resolver;
@@ -96,6 +97,7 @@ pub(super) struct Link {
     pub(crate) name: String,
     addresses: RefCell<Addresses>,
     send_queue: RefCell<SendQueue>,
+    membership_frames: RefCell<BytesMut>,
     wakeup: Wakeup,
     /// Ticks since the last write.
     idle_ticks: Cell<u64>,
@@ -179,6 +181,7 @@ impl Link {
             name,
             addresses: RefCell::new(Addresses::new(configured)),
             send_queue: RefCell::default(),
+            membership_frames: RefCell::default(),
             wakeup: Wakeup::new(),
             idle_ticks: Cell::new(0),
             reserved_bytes: Cell::new(0),
@@ -641,9 +644,10 @@ async fn write_link(
     );
     encode(&peers.map_reply(), &mut bytes);
     link.clock_probe.borrow_mut().on_connected();
+    link.membership_frames.borrow_mut().clear();
     fill_probes(peers, link, &mut bytes);
     let since = link.connected_at_us.get();
-    let mut has_traffic = true; // Whether `bytes` holds more than clock probes.
+    let mut has_traffic = true; // Whether `bytes` holds more than `fill_probes` adds.
     loop {
         while !bytes.is_empty() {
             write_with_stall_timeout(writer, &bytes).await?;
@@ -722,6 +726,9 @@ fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
 
 fn fill_probes(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
     link.clock_probe.borrow_mut().encode_due(peers.map_epoch.get(), bytes);
+    let mut frames = link.membership_frames.borrow_mut();
+    bytes.extend_from_slice(&frames);
+    frames.clear();
 }
 
 fn close_batch(peers: &Peers, link: &Link, batch: &mut Vec<Envelope>, bytes: &mut BytesMut) {

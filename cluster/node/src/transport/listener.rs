@@ -13,7 +13,9 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::{TcpListener, TcpReader, TcpStream, TcpWriter};
 use evenkeel_wire::peer::messages::{Forward, Hello, Join, JoinReply};
-use evenkeel_wire::peer::{self, AnyMessage, Message as Frame, multi_master, primary_replica};
+use evenkeel_wire::peer::{
+    self, AnyMessage, Message as Frame, membership, multi_master, primary_replica,
+};
 
 use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::observe::{Fact, observe};
@@ -131,6 +133,9 @@ pub(crate) trait PeerHandler: 'static {
     /// Handles a frame of multi-master replication.
     fn receive_multi_master(&self, from: ReplicaId, name: &str, message: multi_master::Message);
 
+    /// Handles a frame about the state of the members.
+    fn receive_membership(&self, from: ReplicaId, message: membership::Message);
+
     /// Handles any other frame.
     fn receive(&self, from: ReplicaId, name: &str, frame: Frame);
 }
@@ -238,6 +243,7 @@ impl<H: PeerHandler> ListenerState<H> {
                 self.rollback_guard.record(from, connection, durable_in(&frame));
                 handler.receive(from, &hello.name, frame);
             }
+            AnyMessage::Membership(message) => handler.receive_membership(from, message),
             AnyMessage::MultiMaster(message) => {
                 handler.receive_multi_master(from, &hello.name, message)
             }

@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use evenkeel_node::api::{
     Colocation, Condition, ConditionKind, KeyspaceInfo, KeyspaceStatus, MemoryUsage,
-    MultiMasterStatus, NodeStatus, Topology,
+    MultiMasterStatus, NodeStatus, RebalancerStatus, Topology,
 };
 use evenkeel_runtime::random_u64;
 
@@ -32,6 +32,7 @@ pub(crate) struct InfoData<'a> {
     pub(crate) topology: &'a Topology,
     pub(crate) conditions: &'a [Condition],
     pub(crate) colocations: &'a [Colocation],
+    pub(crate) rebalancer: &'a RebalancerStatus,
     pub(crate) time_ahead_ms: u64,
     pub(crate) run: &'a RunInfo,
     pub(crate) metrics: &'a Metrics,

@@ -83,6 +83,8 @@ pub(super) fn extend_help(command: &str, mut help: Reply) -> Reply {
         lines.extend(["AUTH", summary].map(Reply::simple));
         let summary = "    Raises the cluster version once every member supports it.";
         lines.extend(["UPGRADE", summary].map(Reply::simple));
+        let summary = "    Shows, pauses and configures the rebalancer.";
+        lines.extend([super::rebalancer::USAGE, summary].map(Reply::simple));
     }
     help
 }

@@ -10,6 +10,7 @@ use super::json::json_response;
 use super::keyspaces::KeyspacePath;
 use super::{Authenticated, JsonBody, PathOf};
 use crate::api::admin::{Action, Member, Placement, Shard, SlowRequest, Status};
+use crate::api::rebalancer::{Rebalancer, RebalancerSettings};
 use crate::api::{Code, Result};
 
 #[derive(Deserialize, IntoParams)]
@@ -78,6 +79,7 @@ pub(super) fn routes() -> OpenApiRouter {
         .routes(routes!(remove_node))
         .routes(routes!(drain_node))
         .routes(routes!(rebalance))
+        .routes(routes!(get_rebalancer, configure_rebalancer))
         .routes(routes!(list_shards))
         .routes(routes!(transfer_leader))
         .routes(routes!(list_slow_requests))
@@ -148,6 +150,27 @@ async fn rebalance(
 ) -> Result<Response> {
     let action = Action::Rebalance { without: without.unwrap_or_default() };
     Ok(json_response(&caller.act(action).await?))
+}
+
+/// Show the rebalancer
+#[utoipa::path(
+    get, path = "/v1/rebalancer", tag = "cluster",
+    responses((status = 200, description = "Its state and settings.", body = Rebalancer)),
+)]
+async fn get_rebalancer(Authenticated(caller): Authenticated) -> Result<Response> {
+    Ok(json_response(&caller.rebalancer().await?))
+}
+
+/// Pause, resume or configure the rebalancer
+#[utoipa::path(
+    patch, path = "/v1/rebalancer", tag = "cluster", request_body = RebalancerSettings,
+    responses((status = 200, description = "Its new state and settings.", body = Rebalancer)),
+)]
+async fn configure_rebalancer(
+    Authenticated(caller): Authenticated,
+    JsonBody(settings): JsonBody<RebalancerSettings>,
+) -> Result<Response> {
+    Ok(json_response(&caller.configure_rebalancer(settings).await?))
 }
 
 /// List the shards of a keyspace

@@ -22,7 +22,7 @@ use crate::shared::Shared;
 use crate::table;
 
 /// The subcommands of `EVENKEEL` that the command table lacks.
-const EXTRA_NAMES: [&str; 11] = [
+const EXTRA_NAMES: [&str; 14] = [
     "evenkeel|auth",
     "evenkeel|keyspace",
     "evenkeel|keyspace|alter",
@@ -33,6 +33,9 @@ const EXTRA_NAMES: [&str; 11] = [
     "evenkeel|keyspace|shards",
     "evenkeel|keyspace|show",
     "evenkeel|keyspace|snapshot",
+    "evenkeel|rebalancer",
+    "evenkeel|rebalancer|set",
+    "evenkeel|rebalancer|status",
     "evenkeel|upgrade",
 ];
 
@@ -316,7 +319,7 @@ fn check_unparsed(
             Access::Authenticated
         }
         (_, "evenkeel|keyspace|show") => on_named(3, Access::Visible, Monitor),
-        (_, "evenkeel|keyspace|shards") => Access::Cluster(Monitor),
+        (_, "evenkeel|keyspace|shards" | "evenkeel|rebalancer|status") => Access::Cluster(Monitor),
         (_, "evenkeel|keyspace|alter" | "evenkeel|keyspace|drop") => on_named(3, admin_of, Admin),
         (_, "evenkeel|auth") if is(2, "whoami") || is(2, "help") => Access::Authenticated,
         (_, "acl") if is(1, "genpass") => Access::Authenticated,

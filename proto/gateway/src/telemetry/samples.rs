@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_node::api::ConditionKind;
+use evenkeel_node::api::{ConditionKind, RebalancerState};
 
 use super::exposition::{Family, Scrape};
 use super::requests::Series;
@@ -46,6 +46,12 @@ pub(super) fn keyspaces(family: &mut Family<'_>, scrape: &Scrape<'_>) {
 pub(super) fn members(family: &mut Family<'_>, scrape: &Scrape<'_>) {
     for member in &scrape.info.topology.members {
         family.sample(&[("member", &member.name)], member.connected.into());
+    }
+}
+
+pub(super) fn rebalancer(family: &mut Family<'_>, scrape: &Scrape<'_>) {
+    for state in RebalancerState::ALL {
+        family.sample(&[("state", state.name())], (*state == scrape.info.rebalancer.state).into());
     }
 }
 

@@ -41,10 +41,12 @@ pub enum NamedWorkload {
     Capacity,
     /// The nodes have zones, hosts and weights. After healing, a balance must separate all replicas.
     Zones,
+    /// The rebalancer runs with a short delay. After healing, it must handle an outage or a drain.
+    Rebalancer,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 11] = [
+    pub(crate) const ALL: [NamedWorkload; 12] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -56,6 +58,7 @@ impl NamedWorkload {
         NamedWorkload::MultiMasterCommands,
         NamedWorkload::Capacity,
         NamedWorkload::Zones,
+        NamedWorkload::Rebalancer,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -72,6 +75,7 @@ impl NamedWorkload {
             NamedWorkload::MultiMasterCommands => "multi-master-commands",
             NamedWorkload::Capacity => "capacity",
             NamedWorkload::Zones => "zones",
+            NamedWorkload::Rebalancer => "rebalancer",
         }
     }
 
@@ -85,6 +89,7 @@ impl NamedWorkload {
             | NamedWorkload::MultiMasterCommands => "commands",
             NamedWorkload::Capacity => "capacity",
             NamedWorkload::Zones => "zones",
+            NamedWorkload::Rebalancer => "rebalancer",
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
             NamedWorkload::MultiMaster => "multi-master",
@@ -104,7 +109,7 @@ impl NamedWorkload {
             NamedWorkload::PaxosCommands => 1_060..1_061,
             NamedWorkload::PrimaryReplicaCommands => 1_070..1_072,
             NamedWorkload::MultiMasterCommands => 1_080..1_082,
-            NamedWorkload::Capacity | NamedWorkload::Zones => 0..0,
+            NamedWorkload::Capacity | NamedWorkload::Zones | NamedWorkload::Rebalancer => 0..0,
         }
     }
 
@@ -167,6 +172,10 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     }
     if 3 < plan.node_count && knobs.log_size_max == 0 && is_drawn(NamedWorkload::Zones, 2) {
         knobs.enable(NamedWorkload::Zones.entry());
+    }
+    let one_in = if 3 < plan.node_count { 2 } else { 10 };
+    if knobs.log_size_max == 0 && is_drawn(NamedWorkload::Rebalancer, one_in) {
+        knobs.enable(NamedWorkload::Rebalancer.entry());
     }
     let has_space = MANY_KEYS_BYTES_MIN <= knobs.memory_bytes && knobs.log_size_max == 0;
     if has_space && is_drawn(NamedWorkload::ManyKeys, 2) {

@@ -81,6 +81,6 @@ fn find_colocated(world: &World, node: &Node) -> Option<String> {
     })
 }
 
-fn running(world: &World) -> impl Iterator<Item = Rc<Node>> {
+pub(super) fn running(world: &World) -> impl Iterator<Item = Rc<Node>> {
     world.hosts.iter().filter_map(|host| host.node.borrow().upgrade())
 }

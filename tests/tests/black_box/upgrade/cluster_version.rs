@@ -55,10 +55,14 @@ fn the_version_is_raised_only_once_every_member_supports_it() {
         nodes.push(restart(&cluster, node, evenkeel()));
     }
     assert!(!has_newest_version(&cluster));
+    assert!(exits_with(1, cli(&cluster, "cluster rebalancer resume")).contains("cluster upgrade"));
     assert!(exits_with(0, cli(&cluster, "status")).contains("run `evenkeel cluster upgrade`"));
     assert!(exits_with(0, cli(&cluster, "cluster upgrade")).contains("from 1 to"));
     nodes.push(restart(&cluster, 1, evenkeel()));
     assert!(has_newest_version(&cluster));
+    assert_eq!(status(&cluster)["rebalancer"]["state"], "off");
+    exits_with(0, cli(&cluster, "cluster rebalancer resume"));
+    assert_ne!(status(&cluster)["rebalancer"]["state"], "off");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use evenkeel_runtime::{block_on, sleep};
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
-use super::{POLL_INTERVAL, Report, drain, field, integer, list, open, show, string};
+use super::{POLL_INTERVAL, Report, drain, field, integer, list, open, rebalancer, show, string};
 use crate::arguments::{ClusterTarget, Output};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
@@ -76,9 +76,14 @@ pub(super) fn join(target: &ClusterTarget, name: &str) -> Result<(), Failure> {
     })?;
     write_nodes(target, &nodes)?;
     if nodes.iter().any(|node| node.name == name && node.votes == 0) {
-        print_notice(
-            "the node has no votes (replicas) yet; run `evenkeel cluster balance` to assign some",
-        );
+        let rebalancer = block_on(async { rebalancer::fetch(&mut open(target).await?).await });
+        let remedy = match rebalancer {
+            Ok(Some(it)) if it.is_active() => {
+                "the rebalancer or `evenkeel cluster balance` assigns some"
+            }
+            _ => "run `evenkeel cluster balance` to assign some",
+        };
+        print_notice(&format!("the node has no votes (replicas) yet; {remedy}"));
     }
     Ok(())
 }

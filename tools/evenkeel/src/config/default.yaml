@@ -66,8 +66,8 @@ cluster:
   # Peer addresses of one or more members, such as ["10.0.0.1:17001"]. With an empty data directory,
   # this node joins their cluster and never creates one. Once it has data, the list is not used.
   join: []
-  # Admit every new node that asks, without `evenkeel cluster join`, and balance the cluster when this
-  # node is new. Use it with `tls.peer: require`, so that only nodes with a certificate can ask.
+  # Admit every new node that asks, without `evenkeel cluster join`. Use it with `tls.peer: require`,
+  # so that only nodes with a certificate can ask.
   auto_join: false
   # Request timeout. When it expires, the client gets an error and the outcome is unknown. Keep it
   # below the clients' own timeout: common clients resend a command after 2 s, which can apply a

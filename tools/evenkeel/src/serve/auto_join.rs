@@ -1,5 +1,5 @@
 //! `cluster.auto_join`: grows a cluster without an operator's commands. A member admits every node
-//! that asks, and the new node then requests its share of the replicas.
+//! that asks. If the rebalancer is off, the new node then requests its share of the replicas.
 
 use std::convert::Infallible;
 use std::rc::Rc;
@@ -58,11 +58,13 @@ fn has_replicas(config: &Config, node: &Node) -> bool {
 
 /// Spreads the replicas, and then the leaders.
 async fn balance(node: &Rc<Node>) {
-    loop {
+    while let settings = node.rebalancer_status().settings
+        && !settings.is_enabled
+    {
         // Planning while a member is away or another new node's moves are running would move
         // replicas twice.
         if node.node_states().iter().all(|state| state.is_connected) && is_settled(node).await {
-            match node.balance(&[]).await {
+            match node.balance(&Vec::from_iter(settings.excluded)).await {
                 Ok(decided) if decided.votes_moved == 0 => {
                     return info!("this node has its share of the replicas and leaders");
                 }

@@ -54,6 +54,7 @@ fn cluster(nodes: Vec<NodeStatus>) -> ClusterStatus {
         cluster_version: 2,
         upgrade_to: None,
         colocations: Vec::new(),
+        rebalancer: None,
         keyspaces: Vec::new(),
         shard_count: 64,
         shards_with_leader: 64,

@@ -6,14 +6,15 @@
 //! Decoding rejects unknown fields. A release adds a field only together with a cluster version, and
 //! a node that skipped it would continue with a different map than its peers.
 
+use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use prost::Message;
 
 use super::{
-    Catalog, CatalogCommand, Change, KeyspaceEntry, KeyspaceId, NodeProfile, Primary, Shard,
-    ShardId,
+    Catalog, CatalogCommand, Change, KeyspaceEntry, KeyspaceId, NodeProfile, Primary, Rebalancing,
+    Shard, ShardId,
 };
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::MapError;
@@ -33,6 +34,26 @@ struct CatalogProto {
     flush_count: u64,
     #[prost(message, repeated, tag = "5")]
     profiles: Vec<ProfileProto>,
+    #[prost(message, optional, tag = "6")]
+    rebalancing: Option<RebalancingProto>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct RebalancingProto {
+    #[prost(bool, tag = "1")]
+    is_enabled: bool,
+    #[prost(bool, tag = "2")]
+    is_paused: bool,
+    #[prost(uint64, tag = "3")]
+    delay_ms: u64,
+    #[prost(uint32, tag = "4")]
+    moves_max: u32,
+    #[prost(string, repeated, tag = "5")]
+    excluded: Vec<String>,
+    #[prost(uint32, repeated, tag = "6")]
+    pinned_shards: Vec<u32>,
+    #[prost(btree_map = "uint32, fixed64", tag = "7")]
+    pinned_leaders: BTreeMap<u32, u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -87,6 +108,8 @@ struct ShardProto {
     previous_replicas: Vec<u64>,
     #[prost(uint64, tag = "5")]
     generation: u64,
+    #[prost(fixed64, optional, tag = "6")]
+    preferred_primary: Option<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -107,7 +130,7 @@ struct PrimaryProto {
 struct CommandProto {
     #[prost(uint64, tag = "1")]
     at_epoch: u64,
-    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     change: Option<ChangeProto>,
 }
 
@@ -131,6 +154,10 @@ enum ChangeProto {
     FinishMoves(UpdatesProto),
     #[prost(message, tag = "10")]
     SetProfile(ProfileProto),
+    #[prost(message, tag = "11")]
+    SetRebalancing(RebalancingProto),
+    #[prost(message, tag = "12")]
+    PreferPrimaries(UpdatesProto),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -157,18 +184,21 @@ impl Catalog {
         let keyspaces = self.keyspaces.iter().map(KeyspaceProto::of).collect();
         let (version, flush_count) = (self.version, self.flush_count);
         let profiles = self.profiles.iter().map(|(name, it)| ProfileProto::of(name, it)).collect();
-        CatalogProto { version, last_id: self.last_id.0.into(), keyspaces, flush_count, profiles }
+        let rebalancing = Some(&self.rebalancing).filter(|it| **it != Rebalancing::default());
+        let (last_id, rebalancing) = (self.last_id.0.into(), rebalancing.map(RebalancingProto::of));
+        CatalogProto { version, last_id, keyspaces, flush_count, profiles, rebalancing }
             .encode_to_vec()
     }
 
     /// Decodes a catalog. The caller validates it.
     pub(in crate::placement) fn decode(bytes: &[u8]) -> Option<Catalog> {
-        let CatalogProto { version, last_id, keyspaces, flush_count, profiles } =
+        let CatalogProto { version, last_id, keyspaces, flush_count, profiles, rebalancing } =
             CatalogProto::decode(bytes).ok()?;
         let keyspaces = keyspaces.into_iter().map(KeyspaceProto::parse).collect::<Option<_>>()?;
         let profiles = profiles.into_iter().map(ProfileProto::parse).collect();
-        let catalog =
-            Catalog { version, last_id: keyspace_id(last_id)?, flush_count, keyspaces, profiles };
+        let rebalancing = rebalancing.map(RebalancingProto::parse).unwrap_or_default();
+        let last_id = keyspace_id(last_id)?;
+        let catalog = Catalog { version, last_id, flush_count, keyspaces, profiles, rebalancing };
         (catalog.encode() == bytes).then_some(catalog)
     }
 }
@@ -186,6 +216,10 @@ impl CatalogCommand {
             Change::Create(keyspace) => ChangeProto::Create(KeyspaceProto::of(keyspace)),
             Change::Alter(keyspace) => ChangeProto::Alter(KeyspaceProto::of(keyspace)),
             Change::SetProfile(name, it) => ChangeProto::SetProfile(ProfileProto::of(name, it)),
+            Change::SetRebalancing(it) => ChangeProto::SetRebalancing(RebalancingProto::of(it)),
+            Change::PreferPrimaries(shards) => {
+                ChangeProto::PreferPrimaries(UpdatesProto::of(shards, |it| ([it.0].into(), None)))
+            }
             Change::CountFlush => ChangeProto::CountFlush(()),
             Change::Drop(id) => ChangeProto::Drop(id.0.into()),
             Change::SetReplicas(shards) => {
@@ -222,6 +256,10 @@ impl CommandProto {
                 let (name, profile) = profile.parse();
                 Change::SetProfile(name, profile)
             }
+            ChangeProto::SetRebalancing(it) => Change::SetRebalancing(it.parse()),
+            ChangeProto::PreferPrimaries(updates) => {
+                Change::PreferPrimaries(updates.parse(|it| nodes(it.replicas).voters.pop())?)
+            }
             ChangeProto::CountFlush(()) => Change::CountFlush,
             ChangeProto::Drop(id) => Change::Drop(keyspace_id(id)?),
             ChangeProto::SetReplicas(updates) => {
@@ -246,6 +284,35 @@ impl ProfileProto {
 
     fn parse(self) -> (String, NodeProfile) {
         (self.name, NodeProfile { zone: self.zone, host: self.host, weight: self.weight })
+    }
+}
+
+impl RebalancingProto {
+    fn of(settings: &Rebalancing) -> RebalancingProto {
+        let leaders = settings.pinned_leaders.iter();
+        RebalancingProto {
+            is_enabled: settings.is_enabled,
+            is_paused: settings.is_paused,
+            delay_ms: settings.delay_ms,
+            moves_max: settings.moves_max,
+            excluded: settings.excluded.iter().cloned().collect(),
+            pinned_shards: settings.pinned_shards.iter().copied().map(u32::from).collect(),
+            pinned_leaders: leaders.map(|(shard, node)| (u32::from(*shard), node.0)).collect(),
+        }
+    }
+
+    /// The caller encodes the result again, which detects a truncated shard number.
+    fn parse(self) -> Rebalancing {
+        let leaders = self.pinned_leaders.into_iter();
+        Rebalancing {
+            is_enabled: self.is_enabled,
+            is_paused: self.is_paused,
+            delay_ms: self.delay_ms,
+            moves_max: self.moves_max,
+            excluded: self.excluded.into_iter().collect(),
+            pinned_shards: self.pinned_shards.into_iter().map(|shard| shard as u16).collect(),
+            pinned_leaders: leaders.map(|(shard, node)| (shard as u16, ReplicaId(node))).collect(),
+        }
     }
 }
 
@@ -281,6 +348,7 @@ impl KeyspaceProto {
             replicas: ids(&shard.replicas),
             initial_voters: ids(&shard.initial_voters),
             primary: shard.primary.as_ref().map(PrimaryProto::of),
+            preferred_primary: shard.preferred_primary.map(|node| node.0),
             previous_replicas: ids(&shard.previous_replicas),
             generation: shard.generation,
         };
@@ -305,6 +373,7 @@ impl KeyspaceProto {
             replicas: nodes(shard.replicas),
             initial_voters: nodes(shard.initial_voters),
             primary: shard.primary.map(PrimaryProto::parse),
+            preferred_primary: shard.preferred_primary.map(ReplicaId),
             previous_replicas: nodes(shard.previous_replicas),
             generation: shard.generation,
         };

@@ -7,10 +7,10 @@ use alloc::string::String;
 use alloc::vec::Vec;
 
 use super::{
-    Catalog, CatalogError, KeyspaceEntry, KeyspaceId, NodeProfile, Primary, Shard, ShardId,
-    VERSION_KEYSPACES, invalid,
+    Catalog, CatalogError, KeyspaceEntry, KeyspaceId, NodeProfile, Primary, Rebalancing, Shard,
+    ShardId, VERSION_KEYSPACES, invalid,
 };
-use crate::consensus::Configuration;
+use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::{MapError, PlacementMap};
 
 /// A change to the catalog, and the map epoch for which it was planned.
@@ -44,6 +44,10 @@ pub enum Change {
     FinishMoves(Vec<ShardId>),
     /// Sets the profile of the member with this name.
     SetProfile(String, NodeProfile),
+    /// Replaces the rebalancer's settings.
+    SetRebalancing(Rebalancing),
+    /// Sets `Shard::preferred_primary`.
+    PreferPrimaries(Vec<(ShardId, ReplicaId)>),
 }
 
 impl PlacementMap {
@@ -89,6 +93,12 @@ impl Catalog {
             }
             Change::SetProfile(name, profile) => {
                 _ = self.profiles.insert(name.clone(), profile.clone())
+            }
+            Change::SetRebalancing(new) => self.rebalancing = new.clone(),
+            Change::PreferPrimaries(shards) => {
+                for (id, node) in shards {
+                    self.shard_mut(*id)?.preferred_primary = Some(*node);
+                }
             }
             Change::CountFlush => self.flush_count = self.flush_count.saturating_add(1),
             Change::Drop(id) => {

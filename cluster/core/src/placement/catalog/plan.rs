@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 
 use super::{
     CatalogError, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, Mode, NUMBER_MIN, Primary,
-    SHARD_COUNT_MAX, SHARED_NAME, SYSTEM_NAME, Shard, ShardId, VERSION_KEYSPACES, check_name,
-    check_unused, invalid,
+    SHARD_COUNT_MAX, SHARED_NAME, SYSTEM_NAME, Shard, ShardId, VERSION_KEYSPACES,
+    VERSION_REBALANCER, check_name, check_unused, invalid,
 };
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::planner::{Layout, Planner, Shares};
@@ -149,6 +149,19 @@ pub fn alter(
     old: &KeyspaceEntry,
     options: &KeyspaceOptions,
 ) -> Result<KeyspaceEntry, MapError> {
+    alter_among(map, old, options, |_| true)
+}
+
+/// Like `alter`, but other nodes get a replica only if every eligible node has one.
+///
+/// # Errors
+/// See `alter`.
+pub fn alter_among(
+    map: &PlacementMap,
+    old: &KeyspaceEntry,
+    options: &KeyspaceOptions,
+    is_eligible: impl Fn(ReplicaId) -> bool,
+) -> Result<KeyspaceEntry, MapError> {
     check_options(map, old.mode, options)?;
     let fixed = [
         ("number", options.number.is_some_and(|number| number != old.number)),
@@ -168,7 +181,7 @@ pub fn alter(
     new.acks = options.acks.unwrap_or(old.acks);
     new.consistency = options.consistency.unwrap_or(old.consistency);
     if new.replicas != old.replicas {
-        let layout = resized(map, &new, &mut Planner::new(map, |_| true));
+        let layout = resized(map, &new, &mut Planner::new(map, is_eligible).or_any(|_| true));
         new.shards.iter_mut().zip(layout.replicas(map)).for_each(|(it, nodes)| it.replicas = nodes);
     }
     new.validate(map)?;
@@ -181,9 +194,10 @@ pub fn drain(
     node: ReplicaId,
     is_eligible: impl Fn(ReplicaId) -> bool,
 ) -> Moves {
-    let (mut planner, mut moves) = (Planner::new(map, is_eligible), Moves::default());
+    let (mut planner, mut moves) =
+        (Planner::new(map, &is_eligible).or_any(&is_eligible), Moves::default());
     for keyspace in map.catalog().keyspaces() {
-        let mut layout = layout_of(map, keyspace);
+        let mut layout = Layout::of_keyspace(map, keyspace);
         // A cache may have fewer copies than its target, so it does not block the drain.
         let stuck = planner.drain(&mut layout, node, !keyspace.mode.is_durable());
         moves.stuck.extend(stuck.into_iter().map(|shard| ShardId { keyspace: keyspace.id, shard }));
@@ -240,6 +254,7 @@ impl PlacementMap {
     pub fn starting_at(self, version: u32) -> Result<PlacementMap, MapError> {
         let mut map = if version < VERSION_KEYSPACES { self } else { self.with_shared_keyspace()? };
         map.catalog.apply(&Change::RaiseVersion(version))?;
+        map.catalog.rebalancing.is_enabled = VERSION_REBALANCER <= version;
         map.validated()
     }
 }
@@ -295,6 +310,7 @@ fn place(map: &PlacementMap, keyspace: &KeyspaceEntry, shard: u16) -> Shard {
         initial_voters: if keyspace.mode == Mode::Paxos { replicas.clone() } else { none.clone() },
         replicas,
         primary: (!keyspace.mode.is_durable()).then_some(primary),
+        preferred_primary: None,
         previous_replicas: none,
         generation: 0,
     }
@@ -305,7 +321,7 @@ fn place(map: &PlacementMap, keyspace: &KeyspaceEntry, shard: u16) -> Shard {
 fn resized(map: &PlacementMap, keyspace: &KeyspaceEntry, planner: &mut Planner<'_>) -> Layout {
     let least = if keyspace.mode == Mode::Paxos { VOTER_COUNT_WANTED } else { 1 };
     let (target, mut layout) =
-        (usize::from(keyspace.replicas).max(least), layout_of(map, keyspace));
+        (usize::from(keyspace.replicas).max(least), Layout::of_keyspace(map, keyspace));
     planner.grow(&mut layout, target);
     for (number, shard) in keyspace.shards.iter().enumerate() {
         planner.shrink(&mut layout, number, target, shard.primary.as_ref().map(|it| it.node));
@@ -319,8 +335,15 @@ fn balanced(
     mut keyspace: KeyspaceEntry,
     is_eligible: impl Fn(ReplicaId) -> bool,
 ) -> KeyspaceEntry {
-    let (mut planner, mut layout) = (Planner::new(map, is_eligible), layout_of(map, &keyspace));
+    let (mut planner, mut layout) =
+        (Planner::new(map, &is_eligible), Layout::of_keyspace(map, &keyspace));
     planner.include(&layout);
+    // A node that is down and still has replicas is expected to return.
+    let stays_empty =
+        |it: &ReplicaId| map.is_excluded(*it) || !is_eligible(*it) && !map.has_replicas(*it);
+    for node in map.nodes().iter().map(|node| node.replica).filter(stays_empty) {
+        planner.drain(&mut layout, node, false);
+    }
     planner.balance(&mut layout, Shares::All);
     for (shard, replicas) in keyspace.shards.iter_mut().zip(layout.replicas(map)) {
         if let Some(primary) = shard.primary.as_mut().filter(|it| !replicas.contains(it.node)) {
@@ -332,8 +355,4 @@ fn balanced(
         shard.replicas = replicas;
     }
     keyspace
-}
-
-fn layout_of(map: &PlacementMap, keyspace: &KeyspaceEntry) -> Layout {
-    Layout::of(map, keyspace.shards.iter().map(|shard| &shard.replicas))
 }

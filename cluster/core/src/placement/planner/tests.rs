@@ -10,13 +10,13 @@ use crate::placement::tests::nodes;
 use crate::placement::{MapCommand, MapError, plan};
 use crate::scramble::scramble;
 
-fn apply(map: &mut PlacementMap, change: Change) -> Result<(), MapError> {
+pub(crate) fn apply(map: &mut PlacementMap, change: Change) -> Result<(), MapError> {
     let command = CatalogCommand { at_epoch: map.epoch(), change };
     map.apply_to_catalog(&CatalogCommand::decode(&command.encode())?)
 }
 
 /// `profile` returns the zone, the host and the weight of the node at a position.
-fn cluster(count: u64, profile: impl Fn(u64) -> (u64, u64, u32)) -> PlacementMap {
+pub(crate) fn cluster(count: u64, profile: impl Fn(u64) -> (u64, u64, u32)) -> PlacementMap {
     let map = PlacementMap::initial(nodes(count), 64).unwrap();
     let mut map = map.starting_at(VERSION_PROFILES).unwrap();
     for (position, node) in (0..).zip(nodes(count)) {
@@ -27,7 +27,7 @@ fn cluster(count: u64, profile: impl Fn(u64) -> (u64, u64, u32)) -> PlacementMap
     PlacementMap::decode(&map.encode()).unwrap()
 }
 
-fn create(map: &mut PlacementMap, name: &str, mode: Mode) {
+pub(crate) fn create(map: &mut PlacementMap, name: &str, mode: Mode) {
     let entry = catalog::plan::create(map, name, mode, &KeyspaceOptions::default()).unwrap();
     apply(map, Change::Create(entry)).unwrap();
 }
@@ -42,7 +42,7 @@ fn balance(map: &mut PlacementMap, without: &[ReplicaId]) -> usize {
     pairs.map(|(old, new)| new.voters.iter().filter(|it| !old.contains(**it)).count()).sum()
 }
 
-fn drain(map: &mut PlacementMap, node: ReplicaId) {
+pub(crate) fn drain(map: &mut PlacementMap, node: ReplicaId) {
     plan::drain(map, node, |_| true).unwrap().command(map).inspect(|it| map.apply(it).unwrap());
     let moves = catalog::plan::drain(map, node, |_| true);
     apply(map, Change::SetReplicas(moves.shards)).unwrap();
@@ -50,11 +50,11 @@ fn drain(map: &mut PlacementMap, node: ReplicaId) {
     apply(map, Change::FinishMoves(moving)).unwrap();
 }
 
-fn totals(map: &PlacementMap) -> Vec<u64> {
+pub(crate) fn totals(map: &PlacementMap) -> Vec<u64> {
     Layout::of(map, map.replica_sets()).counts
 }
 
-fn assert_is_separated(map: &PlacementMap, seed: u64) {
+pub(crate) fn assert_is_separated(map: &PlacementMap, seed: u64) {
     let distinct = |ids: &[ReplicaId]| {
         let profiles = ids.iter().map(|id| map.profile_of(map.node(*id).unwrap()));
         let (zones, hosts): (BTreeSet<_>, BTreeSet<_>) =

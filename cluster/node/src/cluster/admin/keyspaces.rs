@@ -35,7 +35,9 @@ impl Admin {
                 check_eviction(options)?;
                 self.change_catalog(|map| {
                     let old = find(map, name, "altered")?;
-                    let new = plan::alter(map, old, options).map_err(rejected)?;
+                    let is_eligible = |node| !self.placement.is_abandoned(node);
+                    let new =
+                        plan::alter_among(map, old, options, is_eligible).map_err(rejected)?;
                     Ok((new != *old).then_some(Change::Alter(new)))
                 })
                 .await?;

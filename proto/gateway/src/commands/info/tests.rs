@@ -44,6 +44,7 @@ fn show_with(sections: &[&str], conditions: &[Condition]) -> String {
         ],
         cluster_version: 2,
         colocations: &[],
+        rebalancer: &RebalancerStatus::default(),
         multi_master: &MultiMasterStatus::default(),
         topology: &topology,
         conditions,

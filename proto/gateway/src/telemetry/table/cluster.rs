@@ -35,6 +35,15 @@ pub(super) const CLUSTER: &[Figure] = &[
     unnamed(Lines(info::colocations)),
     field("colocations_separable", Number(|it| it.colocations.iter().map(|it| it.separable as u64).sum()))
         .gauge("evenkeel_colocations_separable", "How often replicas of a shard share a zone or a host although a balance would separate them."),
+    field("rebalancer_state", Text(|it| it.rebalancer.state.name().to_owned())),
+    unnamed(Samples(samples::rebalancer))
+        .gauge("evenkeel_rebalancer_state", "1 for the current state of the rebalancer."),
+    field("rebalancer_shards_moving", Number(|it| it.rebalancer.moving))
+        .gauge("evenkeel_rebalancer_shards_moving", "Shards whose replicas are being copied, according to the rebalancer."),
+    field("rebalancer_shards_pending", Number(|it| it.rebalancer.pending))
+        .gauge("evenkeel_rebalancer_shards_pending", "Shards that the rebalancer will move or give another leader."),
+    field("rebalancer_shards_blocked", Number(|it| it.rebalancer.blocked))
+        .gauge("evenkeel_rebalancer_shards_blocked", "Shards that the rebalancer should move and cannot."),
     field("shards", Number(|it| it.status.shard_count as u64)),
     field("shards_led", Number(|it| it.status.shards_led as u64)),
     field("shards_with_leader", Number(|it| it.status.shards_with_leader as u64)),

@@ -1,0 +1,190 @@
+//! The rebalancer's decisions, as a pure function of the map and of what the placement leader has
+//! observed. It restores lost replicas first, then evens out the replicas, and then the leaders.
+//!
+//! **Invariant.** A shard's replicas change only while its data can be read. The map therefore keeps
+//! naming a node that has the last copy, which prevents that node's removal.
+
+use alloc::collections::BTreeMap;
+use alloc::vec::Vec;
+
+use self::goal::Goal;
+use self::view::{DEFAULT_ID, ShardView, View};
+use super::PlacementMap;
+use super::catalog::{Mode, ShardId};
+use super::plan::{ShardLeader, spread_leaders_by_weight};
+use super::planner::{Layout, Planner};
+use crate::consensus::{Configuration, ReplicaId};
+
+mod goal;
+#[cfg(test)]
+mod tests;
+mod view;
+
+/// The state of a member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum MemberState {
+    /// It takes replicas and leaders.
+    Ready,
+    /// It runs and takes leaders, but has no space for more replicas.
+    Full,
+    /// It runs, but takes neither: it is starting or stopping, or has a fault.
+    Impaired,
+    /// It has been `Impaired` for the delay, so its unfinished copies are given up.
+    Stalled,
+    /// It does not run.
+    Down,
+    /// It has been `Down` for the delay.
+    Lost,
+}
+
+/// What the placement leader knows beyond the map.
+#[derive(Debug, Clone, Default)]
+#[non_exhaustive]
+pub struct Observed {
+    /// The state of each member. A missing one is `Down`.
+    pub members: BTreeMap<ReplicaId, MemberState>,
+    /// The leader and the actual voters of each Paxos shard that has a leader.
+    pub groups: BTreeMap<ShardId, (ReplicaId, Configuration)>,
+    /// Whether no member has joined, failed or returned recently. Balancing waits for that.
+    pub is_stable: bool,
+}
+
+/// The changes to make now, and the work that remains.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Step {
+    /// The new replicas of the shards that begin to move.
+    pub moves: Vec<(ShardId, Configuration)>,
+    /// The Paxos shards that should have another leader.
+    pub leaders: Vec<(ShardId, ReplicaId)>,
+    /// The new preferred primaries.
+    pub primaries: Vec<(ShardId, ReplicaId)>,
+    /// The number of shards that are already moving.
+    pub moving: usize,
+    /// The number of shards that will move or get another leader, including those above.
+    pub pending: usize,
+    /// The number of shards that should move, but of which too few replicas are running.
+    pub unreadable: usize,
+    /// The number of shards that should move, but for which no node is ready.
+    pub unplaced: usize,
+    /// The members that are down and have replicas.
+    pub down: Vec<ReplicaId>,
+    /// Whether nothing is done, because so many members are down that the cause is probably
+    /// temporary, and the others might not hold their data.
+    pub has_too_many_down: bool,
+}
+
+/// Plans the rebalancer's steps. It keeps the goal of a balance between steps, because planning again
+/// after each could move a replica twice.
+#[derive(Debug, Default)]
+pub struct Scheduler {
+    goal: Goal,
+}
+
+impl Scheduler {
+    /// Returns the next step.
+    pub fn step(&mut self, map: &PlacementMap, observed: &Observed) -> Step {
+        let view = View::new(map, observed);
+        let (up, mut down): (Vec<_>, Vec<_>) = view.members().partition(|it| view.is_up(*it));
+        down.retain(|node| map.has_replicas(*node));
+        let mut step = Step {
+            has_too_many_down: 1 < down.len() && up.len() < 2 * down.len(),
+            moving: view.shards.iter().filter(|shard| view.is_advancing(shard)).count(),
+            down,
+            ..Step::default()
+        };
+        if step.has_too_many_down {
+            return step;
+        }
+        plan_repairs(&view, &mut step);
+        if step.pending != 0 || step.down.iter().any(|it| view.state(*it) == MemberState::Down) {
+            return step;
+        }
+        self.plan_balance(&view, &mut step);
+        if step.pending == 0 && step.moving == 0 {
+            view.keyspaces().for_each(|shards| plan_leaders(&view, shards, &mut step));
+        }
+        match observed.is_stable {
+            true => step,
+            false => Step { moves: Vec::new(), leaders: Vec::new(), primaries: Vec::new(), ..step },
+        }
+    }
+
+    fn plan_balance(&mut self, view: &View<'_>, step: &mut Step) {
+        for (shard, goal) in view.shards.iter().zip(self.goal.update(view)) {
+            let mut added = goal.voters.iter().filter(|node| !shard.holders.contains(node));
+            if view.to_replace(shard).next().is_some() {
+                continue; // `plan_repairs` has counted it.
+            } else if !shard.is_readable {
+                step.unreadable += 1;
+            } else if goal == shard.replicas {
+                step.unplaced += usize::from(shard.is_moving && !view.is_advancing(shard));
+            } else if !added.all(|node| view.state(*node) == MemberState::Ready) {
+                step.unplaced += 1;
+            } else {
+                step.pending += 1;
+                if !view.is_advancing(shard) && step.moving + step.moves.len() < view.moves_max() {
+                    step.moves.push((shard.id, goal.clone()));
+                }
+            }
+        }
+    }
+}
+
+/// Replaces lost replicas. They have their own limit, so that they never wait for a balance.
+fn plan_repairs(view: &View<'_>, step: &mut Step) {
+    let map = view.map;
+    let mut planner = Planner::new(map, |node| view.state(node) == MemberState::Ready);
+    let mut repairs = Vec::new();
+    let has_loss = |shard: &ShardView<'_>| view.to_replace(shard).next().is_some();
+    for shards in view.keyspaces().filter(|shards| shards.iter().any(has_loss)) {
+        let entry = map.catalog().get(shards[0].id.keyspace);
+        let mut layout =
+            entry.map_or_else(|| Layout::of_default(map), |it| Layout::of_keyspace(map, it));
+        for (number, shard) in shards.iter().enumerate().filter(|it| has_loss(it.1)) {
+            if !shard.is_readable {
+                step.unreadable += 1;
+            } else if !view.to_replace(shard).all(|it| planner.replace(&mut layout, number, it)) {
+                step.unplaced += 1;
+            }
+        }
+        let planned = shards.iter().zip(layout.replicas(map));
+        repairs.extend(planned.filter(|(shard, new)| shard.replicas != new));
+    }
+    repairs.sort_by_key(|(shard, _)| (!shard.mode.is_durable(), view.copy_count(shard)));
+    let is_repairing = |it: &&ShardView<'_>| {
+        view.is_advancing(it) && view.copy_count(it) < it.replicas.voters.len()
+    };
+    let free = view.moves_max().saturating_sub(view.shards.iter().filter(is_repairing).count());
+    step.pending = repairs.len();
+    step.moves.extend(repairs.into_iter().take(free).map(|(shard, new)| (shard.id, new)));
+}
+
+fn plan_leaders(view: &View<'_>, shards: &[ShardView<'_>], step: &mut Step) {
+    let pinned = &view.map.catalog().rebalancing().pinned_leaders;
+    let can_lead = |node: &ReplicaId| {
+        matches!(view.state(*node), MemberState::Ready | MemberState::Full)
+            && !view.map.is_excluded(*node)
+    };
+    let candidate = |shard: &ShardView<'_>| {
+        let leader = shard.leader?;
+        let is_pinned =
+            shard.id.keyspace == DEFAULT_ID && pinned.get(&shard.id.shard) == Some(&leader);
+        let stays = is_pinned || shard.is_moving || view.copy_count(shard) < shard.holders.len();
+        let successors =
+            shard.holders.iter().copied().filter(|it| !stays && can_lead(it)).collect();
+        Some(((shard.id, leader), ShardLeader { leader, successors }))
+    };
+    let (before, mut after): (Vec<_>, Vec<_>) = shards.iter().filter_map(candidate).unzip();
+    spread_leaders_by_weight(view.map, &mut after);
+    let after = before.iter().zip(&after).map(|((id, _), planned)| (*id, planned.leader));
+    let changes = Vec::from_iter(after.clone().zip(&before).filter(|(new, old)| new != *old));
+    step.pending += changes.len();
+    if shards[0].mode == Mode::Paxos {
+        step.leaders.extend(changes.into_iter().map(|(new, _)| new));
+    } else if !changes.is_empty() {
+        // Without a preference, a shard's primary would change with the number of members.
+        step.primaries.extend(after);
+    }
+}

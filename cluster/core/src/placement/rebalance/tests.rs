@@ -1,0 +1,224 @@
+use super::MemberState::{Down, Full, Lost, Ready, Stalled};
+use super::*;
+use crate::placement::catalog::{self, Change, KeyspaceOptions, Primary, Rebalancing};
+use crate::placement::plan;
+use crate::placement::planner::tests::{
+    apply, assert_is_separated, cluster, create, drain, totals,
+};
+use crate::scramble::scramble;
+
+/// A cluster whose moves end when the test says so.
+struct Model {
+    map: PlacementMap,
+    observed: Observed,
+    scheduler: Scheduler,
+}
+
+impl Model {
+    fn new(count: u64) -> Model {
+        Model::of(cluster(count, |it| (it, 0, 1)))
+    }
+
+    fn of(mut map: PlacementMap) -> Model {
+        create(&mut map, "orders", Mode::Paxos);
+        create(&mut map, "carts", Mode::MultiMaster);
+        let members = map.nodes().iter().map(|node| (node.replica, Ready)).collect();
+        let observed = Observed { members, groups: BTreeMap::new(), is_stable: true };
+        let mut model = Model { map, observed, scheduler: Scheduler::default() };
+        model.run();
+        model
+    }
+
+    fn set(&mut self, nodes: &[u64], state: MemberState) -> &mut Model {
+        self.observed.members.extend(nodes.iter().map(|node| (ReplicaId(*node), state)));
+        self
+    }
+
+    fn configure(&mut self, change: impl Fn(&mut Rebalancing)) {
+        let mut settings = self.map.catalog().rebalancing().clone();
+        change(&mut settings);
+        apply(&mut self.map, Change::SetRebalancing(settings)).unwrap();
+        assert_eq!(PlacementMap::decode(&self.map.encode()).as_ref(), Ok(&self.map));
+    }
+
+    fn step(&mut self) -> Step {
+        let step = self.scheduler.step(&self.map, &self.observed);
+        for (id, replicas) in step.moves.clone() {
+            match id.keyspace {
+                DEFAULT_ID => self.map.shards[usize::from(id.shard)].voters = replicas,
+                _ => apply(&mut self.map, Change::SetReplicas([(id, replicas)].into())).unwrap(),
+            }
+        }
+        step.leaders.iter().for_each(|it| self.observed.groups.get_mut(&it.0).unwrap().0 = it.1);
+        apply(&mut self.map, Change::PreferPrimaries(step.primaries.clone())).unwrap();
+        step
+    }
+
+    /// Returns the number of copies made.
+    fn finish_moves(&mut self) -> usize {
+        let (map, observed, mut count) = (self.map.clone(), self.observed.clone(), 0);
+        for ShardView { id, mode, replicas, holders, leader, is_moving, .. } in
+            View::new(&map, &observed).shards
+        {
+            count += replicas.voters.iter().filter(|it| !holders.contains(it)).count();
+            let node = leader.filter(|it| replicas.contains(*it)).unwrap_or(replicas.voters[0]);
+            let mut in_sync = replicas.clone();
+            in_sync.voters.retain(|it| *it != node);
+            let primary =
+                Primary { node, run_id: 1, epoch: map.epoch(), inherited_epoch: 0, in_sync };
+            match mode {
+                Mode::Paxos => _ = self.observed.groups.insert(id, (node, replicas.clone())),
+                _ if !is_moving => (),
+                Mode::MultiMaster => {
+                    apply(&mut self.map, Change::FinishMoves([id].into())).unwrap()
+                }
+                _ => apply(&mut self.map, Change::SetPrimaries([(id, primary)].into())).unwrap(),
+            }
+        }
+        count
+    }
+
+    /// Runs until nothing changes, and returns the number of copies made.
+    fn run(&mut self) -> usize {
+        self.finish_moves();
+        let mut count = 0;
+        for _ in 0..200 {
+            let step = self.step();
+            if step.moves.is_empty() && step.leaders.is_empty() && step.primaries.is_empty() {
+                return count;
+            }
+            count += self.finish_moves();
+        }
+        panic!("the rebalancer does not end");
+    }
+
+    fn leader_counts(&self, keyspace: usize) -> Vec<usize> {
+        let view = View::new(&self.map, &self.observed);
+        let shards = view.keyspaces().nth(keyspace).unwrap();
+        view.members()
+            .map(|node| shards.iter().filter(|it| it.leader == Some(node)).count())
+            .collect()
+    }
+}
+
+#[test]
+fn a_loss_and_a_return_each_copy_little_more_than_one_share() {
+    for count in [4, 5, 8, 14, 32] {
+        let mut model = Model::new(count);
+        let share = totals(&model.map)[0] as usize;
+        assert_eq!(model.set(&[1], Down).run(), 0);
+        for (state, running) in [(Lost, count - 1), (Ready, count)] {
+            let copies = model.set(&[1], state).run();
+            assert!(
+                (share - 1..=share * 13 / 10).contains(&copies),
+                "{count}: {copies} of {share}"
+            );
+            let totals = totals(&model.map);
+            assert_eq!(totals[0] == 0, state == Lost);
+            assert_eq!(totals.iter().max(), Some(&totals.iter().sum::<u64>().div_ceil(running)));
+            assert_eq!(model.step(), Step::default());
+        }
+        for (keyspace, shards) in [(0, 64_usize), (1, 32)] {
+            let most = model.leader_counts(keyspace).into_iter().max();
+            assert_eq!(most, Some(shards.div_ceil(count as usize)));
+        }
+    }
+}
+
+#[test]
+fn any_layout_ends_separated_and_a_new_leader_agrees() {
+    for seed in 0..20 {
+        let below = |stream: u64, bound: u64| scramble(seed << 16 | stream) % bound;
+        let profile = |it| (below(100 + it, 4), below(200 + it, 3), 1 + below(300 + it, 3) as u32);
+        let mut model = Model::of(cluster(5 + below(1, 12), profile));
+        model.set(&[1], Lost).run();
+        model.set(&[1], Ready).run();
+        assert_is_separated(&model.map, seed);
+        assert_eq!(Scheduler::default().step(&model.map, &model.observed), Step::default());
+    }
+}
+
+#[test]
+fn leaders_follow_the_weights() {
+    let model = Model::of(cluster(3, |it| (it, 0, if it == 0 { 2 } else { 1 })));
+    assert_eq!(model.leader_counts(0), [32, 16, 16]);
+}
+
+#[test]
+fn unfinished_moves_count_against_the_limit() {
+    let mut model = Model::new(6);
+    for state in [Lost, Ready] {
+        assert_eq!(model.set(&[1], state).step().moves.len(), 4);
+        let step = model.step();
+        assert_eq!((step.moves.len(), step.moving), (0, 4));
+        model.run();
+    }
+}
+
+#[test]
+fn only_repairs_begin_while_the_members_change() {
+    let mut model = Model::new(6);
+    model.observed.is_stable = false;
+    assert_ne!(model.set(&[1], Lost).run(), 0);
+    assert_eq!(model.set(&[1], Ready).run(), 0);
+}
+
+#[test]
+fn nothing_moves_while_more_than_a_third_is_down() {
+    let mut model = Model::new(9);
+    assert_eq!(model.set(&[1, 2, 3], Lost).set(&[4], Down).run(), 0);
+    assert!(model.step().has_too_many_down);
+    assert_ne!(model.set(&[4], Ready).run(), 0);
+}
+
+#[test]
+fn a_shard_that_cannot_be_read_keeps_its_replicas() {
+    let mut model = Model::new(6);
+    let lost = |it: &Configuration| it.voters.iter().filter(|node| node.0 <= 2).count();
+    let is_unreadable = |it: &&Configuration| it.voters.len() == 3 && lost(it) == 2;
+    let before = Vec::from_iter(model.map.replica_sets().filter(is_unreadable).cloned());
+    model.set(&[1, 2], Lost).run();
+    assert!(model.map.replica_sets().filter(|it| lost(it) != 0).eq(&before));
+    assert!(model.step().unreadable == before.len() && !before.is_empty());
+}
+
+#[test]
+fn a_full_node_gets_nothing_and_a_stalled_copy_goes_elsewhere() {
+    let mut model = Model::new(6);
+    model.set(&[1], Lost).run();
+    assert_eq!(model.set(&[1], Full).run(), 0);
+    assert_ne!(model.step().unplaced, 0);
+    model.set(&[1], Ready).step();
+    assert_eq!(totals(&model.map)[0], 4);
+    model.set(&[1], Stalled).step();
+    assert_eq!(totals(&model.map)[0], 0);
+}
+
+#[test]
+fn a_drained_node_gets_replicas_only_from_a_drain_without_another_target() {
+    let mut model = Model::new(4);
+    model.configure(|it| it.excluded.extend(["node-1".into()]));
+    drain(&mut model.map, ReplicaId(1));
+    create(&mut model.map, "later", Mode::Paxos);
+    let options = KeyspaceOptions { replicas: Some(3), ..KeyspaceOptions::default() };
+    let shared = catalog::plan::alter(&model.map, &model.map.catalog().keyspaces()[0], &options);
+    apply(&mut model.map, Change::Alter(shared.unwrap())).unwrap();
+    model.set(&[2], Lost).run();
+    assert_eq!(totals(&model.map)[0], 0);
+    assert_eq!(plan::drain(&model.map, ReplicaId(2), |_| true).unwrap().votes_moved, 64);
+}
+
+#[test]
+fn pins_hold_against_balancing_but_not_against_a_loss() {
+    let mut model = Model::new(5);
+    model.configure(|it| it.pinned_shards.extend(0..64));
+    model.set(&[1], Lost).run();
+    model.set(&[1], Ready).run();
+    assert!(model.map.shards().iter().all(|it| !it.voters.contains(ReplicaId(1))));
+
+    let mut model = Model::new(3);
+    model.configure(|it| it.pinned_leaders.extend((0..40).map(|shard| (shard, ReplicaId(1)))));
+    model.observed.groups.values_mut().for_each(|group| group.0 = ReplicaId(1));
+    model.run();
+    assert_eq!(model.leader_counts(0), [40, 12, 12]);
+}

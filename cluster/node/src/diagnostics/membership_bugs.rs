@@ -1,0 +1,25 @@
+//! Planted bugs in the rebalancer. Like those in `bugs`, they exist only with the feature
+//! `planted-bugs`, and the simulator must find each of them.
+
+use super::bug_set::bug_set;
+
+/// A planted bug.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+#[repr(u32)]
+pub enum MembershipBug {
+    /// A drain is not recorded, so the rebalancer fills the node again.
+    DrainForgotten = 1,
+    /// The delay does not begin anew when a member goes down, so a brief outage counts as a loss.
+    DelayNotRestarted = 1 << 1,
+}
+
+impl MembershipBug {
+    /// All bugs, with their names on the command line.
+    pub const ALL: &[(MembershipBug, &str)] = &[
+        (MembershipBug::DrainForgotten, "node/drain-forgotten"),
+        (MembershipBug::DelayNotRestarted, "node/delay-not-restarted"),
+    ];
+}
+
+bug_set!(MembershipBug);

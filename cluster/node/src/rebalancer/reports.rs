@@ -1,0 +1,153 @@
+//! Tells the rebalancer which members can take more work, and tells every member its progress.
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::rebalance::MemberState;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::peer::membership::{Message, Progress, Readiness};
+
+use super::INTERVAL;
+use crate::api::{NodeStatus, RebalancerState, RebalancerStatus};
+use crate::cluster::Membership;
+use crate::context::{NodeContext, PLACEMENT_GROUP, now};
+use crate::diagnostics::conditions::one_line;
+use crate::health::{Health, LeaderReports};
+use crate::placement::Placement;
+use crate::storage::Storage;
+use crate::transport::Peers;
+
+/// A report is discarded at this age. A step may wait for a request timeout.
+const AGE_US_MAX: u64 = 5_000_000;
+/// A node gets no replicas while live data takes this share of its disk limit. Writes fail at about 80.
+const LIVE_PERCENT_MAX: u64 = 70;
+
+pub(crate) struct RebalancerReports {
+    context: Rc<NodeContext>,
+    storage: Rc<Storage>,
+    peers: Rc<Peers>,
+    placement: Rc<Placement>,
+    membership: Rc<Membership>,
+    leaders: Rc<LeaderReports>,
+    health: Rc<Health>,
+    /// The latest reports, each with the time of its arrival.
+    readiness: RefCell<BTreeMap<ReplicaId, (Readiness, u64)>>,
+    progress: RefCell<Option<(Progress, u64)>>,
+}
+
+impl RebalancerReports {
+    pub(crate) fn new(
+        context: &Rc<NodeContext>,
+        storage: &Rc<Storage>,
+        peers: &Rc<Peers>,
+        placement: &Rc<Placement>,
+        membership: &Rc<Membership>,
+        leaders: &Rc<LeaderReports>,
+        health: &Rc<Health>,
+    ) -> Rc<RebalancerReports> {
+        Rc::new(RebalancerReports {
+            context: Rc::clone(context),
+            storage: Rc::clone(storage),
+            peers: Rc::clone(peers),
+            placement: Rc::clone(placement),
+            membership: Rc::clone(membership),
+            leaders: Rc::clone(leaders),
+            health: Rc::clone(health),
+            readiness: RefCell::default(),
+            progress: RefCell::default(),
+        })
+    }
+
+    pub(crate) fn receive(&self, from: ReplicaId, message: Message) {
+        match message {
+            Message::Readiness(report) => {
+                _ = self.readiness.borrow_mut().insert(from, (report, now().0))
+            }
+            Message::Progress(report) => _ = self.progress.replace(Some((report, now().0))),
+            _ => (),
+        }
+    }
+
+    pub(crate) fn status(&self) -> RebalancerStatus {
+        let map = self.placement.map();
+        let settings = map.catalog().rebalancing().clone();
+        let report = self.progress.borrow().clone();
+        let Progress { map_epoch, moving, pending, blocked, state, message, .. } =
+            report.unwrap_or_default().0;
+        let (state, message) = match RebalancerState::ALL.iter().find(|it| it.name() == state) {
+            _ if !settings.is_enabled => {
+                (RebalancerState::Off, "`evenkeel cluster rebalancer resume` turns it on")
+            }
+            _ if settings.is_paused => {
+                (RebalancerState::Paused, "`evenkeel cluster rebalancer resume` continues")
+            }
+            None => {
+                (RebalancerState::Waiting, "the leader of the placement group has sent no report")
+            }
+            Some(RebalancerState::Idle) if map_epoch < map.epoch() => {
+                (RebalancerState::Waiting, "the placement map has just changed")
+            }
+            Some(state) => (*state, &*message),
+        };
+        RebalancerStatus { state, message: one_line(message), moving, pending, blocked, settings }
+    }
+
+    /// Reports this node's readiness until the log is closed.
+    pub(super) async fn run(self: Rc<Self>) {
+        while !self.context.is_closing() {
+            self.readiness.borrow_mut().retain(|_, (_, at_us)| is_recent(*at_us));
+            self.progress.borrow_mut().take_if(|(_, at_us)| !is_recent(*at_us));
+            if self.placement.map().catalog().rebalancing().is_enabled
+                && let Some(leader) = self.leaders.leader_of(PLACEMENT_GROUP)
+            {
+                self.send(leader, &Message::Readiness(self.own_readiness()));
+            }
+            runtime::next_tick(INTERVAL).await;
+        }
+    }
+
+    pub(super) fn publish(&self, progress: Progress) {
+        let map = self.placement.map();
+        let is_new = self.progress.borrow().as_ref().is_none_or(|it| it.0.state != progress.state);
+        if is_new && !map.catalog().rebalancing().is_paused {
+            tracing::info!("the rebalancer is {}: {}", progress.state, progress.message);
+        }
+        let message = Message::Progress(progress);
+        map.nodes().iter().for_each(|node| self.send(node.replica, &message));
+    }
+
+    /// Returns a member's state at this moment.
+    pub(super) fn state_of(&self, node: ReplicaId) -> MemberState {
+        match self.readiness.borrow().get(&node) {
+            _ if !self.placement.is_responsive(node) => MemberState::Down,
+            None | Some((Readiness { is_impaired: true, .. }, _)) => MemberState::Impaired,
+            Some((Readiness { is_full: true, .. }, _)) => MemberState::Full,
+            Some(_) => MemberState::Ready,
+        }
+    }
+
+    fn own_readiness(&self) -> Readiness {
+        let (mut status, mut readiness) = (NodeStatus::default(), Readiness::default());
+        self.storage.report(&mut status);
+        let limit = self.context.config().engine.log_size_max;
+        readiness.is_full = limit != 0 && limit / 100 * LIVE_PERCENT_MAX < status.log_live_bytes;
+        readiness.is_impaired = status.shards_loading != 0
+            || self.context.is_stopping()
+            || !self.membership.is_published()
+            || self.health.has_storage_fault();
+        readiness
+    }
+
+    fn send(&self, to: ReplicaId, message: &Message) {
+        match self.context.is_self(to) {
+            true => self.receive(to, message.clone()),
+            false => self.peers.send_membership(to, message),
+        }
+    }
+}
+
+fn is_recent(at_us: u64) -> bool {
+    now().0 < at_us + AGE_US_MAX
+}

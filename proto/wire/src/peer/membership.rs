@@ -1,0 +1,89 @@
+//! The frames in which members tell each other their state. None is acknowledged or repeated, because
+//! the next one replaces it.
+
+use alloc::string::String;
+
+use bytes::{Bytes, BytesMut};
+use prost::Message as _;
+
+use super::{PeerError, encode_body};
+
+const READINESS: u8 = 26;
+const PROGRESS: u8 = 27;
+
+pub(super) const KINDS: [u8; 2] = [READINESS, PROGRESS];
+
+/// A message about the state of the members.
+#[derive(Debug, Clone, PartialEq)]
+#[non_exhaustive]
+pub enum Message {
+    /// From each member to the leader of the placement group.
+    Readiness(Readiness),
+    /// From the leader of the placement group to each member.
+    Progress(Progress),
+}
+
+/// Whether the rebalancer may give the sender more work.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct Readiness {
+    /// The sender has no space for more replicas.
+    #[prost(bool, tag = "1")]
+    pub is_full: bool,
+    /// The sender is starting or stopping, or has a fault.
+    #[prost(bool, tag = "2")]
+    pub is_impaired: bool,
+}
+
+/// The work that the rebalancer has left.
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct Progress {
+    /// The epoch of the map that the figures describe.
+    #[prost(uint64, tag = "1")]
+    pub map_epoch: u64,
+    /// The number of shards that are moving.
+    #[prost(uint64, tag = "2")]
+    pub moving: u64,
+    /// The number of shards that will move or get another leader.
+    #[prost(uint64, tag = "3")]
+    pub pending: u64,
+    /// The number of shards that should move and cannot.
+    #[prost(uint64, tag = "4")]
+    pub blocked: u64,
+    /// The name of the rebalancer's state.
+    #[prost(string, tag = "5")]
+    pub state: String,
+    /// What the rebalancer does or waits for.
+    #[prost(string, tag = "6")]
+    pub message: String,
+}
+
+impl Message {
+    /// Appends the message to `target` as one frame.
+    ///
+    /// # Errors
+    ///
+    /// `PeerError::Size` if the message is too large for a frame. Nothing is appended in that case.
+    pub fn encode(&self, target: &mut BytesMut) -> Result<(), PeerError> {
+        match self {
+            Message::Readiness(body) => encode_body(READINESS, body, target),
+            Message::Progress(body) => encode_body(PROGRESS, body, target),
+        }
+    }
+
+    pub(super) fn kind(&self) -> u8 {
+        match self {
+            Message::Readiness(_) => READINESS,
+            Message::Progress(_) => PROGRESS,
+        }
+    }
+
+    pub(super) fn decode(kind: u8, body: Bytes) -> Result<Message, PeerError> {
+        match kind {
+            READINESS => Readiness::decode(body).map(Message::Readiness),
+            _ => Progress::decode(body).map(Message::Progress),
+        }
+        .map_err(|source| PeerError::Body { kind, source })
+    }
+}

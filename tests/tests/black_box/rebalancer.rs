@@ -1,0 +1,122 @@
+//! A cluster that grows, loses a node and heals without an operator.
+
+use std::process::Stdio;
+use std::sync::PoisonError;
+use std::sync::mpsc::{self, TryRecvError};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::binary::{Process, TempDir, command, run};
+use crate::cluster::{CLUSTER_LOCK, Cluster, LONG_REQUEST_TIMEOUT, free_ports, wait_until};
+use crate::resp::{Reply, Resp};
+use crate::zones::administer;
+
+const DURABLE: [&str; 3] = ["default", "orders", "carts"];
+
+fn cli(port: u16, line: &str) -> Value {
+    administer(port, &Vec::from_iter(line.split(' ')))
+}
+
+/// Unlike `cli`, succeeds while a node is down.
+fn votes(port: u16) -> Vec<u64> {
+    let result =
+        run(&["cluster", "nodes", "--output=json", &format!("--address=127.0.0.1:{port}")]);
+    let nodes: Vec<Value> = serde_json::from_slice(&result.out).unwrap_or_default();
+    nodes.iter().filter(|it| it["id"].is_string()).map(|it| it["votes"].as_u64().unwrap()).collect()
+}
+
+fn start(dir: &TempDir, ports: &[u16], index: usize) -> Process {
+    let mut settings = vec![
+        format!("node.name=n{index:02}"),
+        format!("node.dir={}", dir.path.join(index.to_string()).display()),
+        format!("listen.resp=127.0.0.1:{}", ports[index]),
+        format!("listen.peer=127.0.0.1:{}", ports[index] + 10_000),
+        "cluster.shards=8".to_owned(),
+        "cluster.auto_join=true".to_owned(),
+    ];
+    settings.extend((index != 0).then(|| format!("cluster.join=127.0.0.1:{}", ports[0] + 10_000)));
+    let mut serve = command();
+    serve.arg("serve").args(settings.iter().flat_map(|setting| ["--set", setting]));
+    Process::spawn(serve.envs([LONG_REQUEST_TIMEOUT]).stdin(Stdio::null()).stderr(Stdio::null()))
+}
+
+fn ask(client: &mut Resp, key: usize, command: &str) -> Reply {
+    client.ask(&format!("SELECT {}", DURABLE[key % DURABLE.len()]));
+    client.ask(command)
+}
+
+#[test]
+fn twelve_nodes_grow_to_fourteen_lose_one_and_heal_under_load() {
+    let _alone = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let ports =
+        Vec::from_iter([free_ports(7), free_ports(7)].into_iter().flat_map(|it| it..it + 7));
+    let (dir, port) = (TempDir::new(), ports[0]);
+    let mut nodes = Vec::from_iter((0..12).map(|index| start(&dir, &ports, index)));
+    wait_until("twelve nodes have joined", || votes(port).len() == 12);
+    cli(port, "cluster rebalancer set --delay 3s --moves-max 16");
+    cli(port, "keyspace create orders --replication paxos --shards 5");
+    cli(port, "keyspace create carts --replication multi-master --shards 14");
+    cli(port, "cluster rebalancer wait");
+
+    let (stop, stopped) = mpsc::channel::<()>();
+    let writer = std::thread::spawn(move || {
+        let mut client = Resp::connect(port).unwrap();
+        let keys = (0..).take_while(|_| stopped.try_recv() == Err(TryRecvError::Empty));
+        Vec::from_iter(keys.filter(|key| {
+            std::thread::sleep(Duration::from_millis(10));
+            matches!(ask(&mut client, *key, &format!("SET {key} {key}")), Reply::Simple(_))
+        }))
+    });
+    nodes.extend((12..14).map(|index| start(&dir, &ports, index)));
+    wait_until("all nodes have a share", || {
+        votes(port).iter().filter(|it| 5 <= **it).count() == 14
+    });
+    cli(port, "cluster rebalancer wait");
+    drop(nodes.remove(5));
+    wait_until("the lost node has no replicas", || votes(port).get(5) == Some(&0));
+    cli(port, "cluster rebalancer wait");
+    assert_eq!(votes(port).iter().sum::<u64>(), 3 * (8 + 5 + 14));
+    drop(stop);
+    let acknowledged = writer.join().unwrap();
+
+    drop(nodes.remove(5));
+    let mut client = Resp::connect(ports[13]).unwrap();
+    assert!(30 < acknowledged.len());
+    for key in acknowledged {
+        let value = Reply::Bulk(key.to_string().into_bytes());
+        wait_until("the key survives a second loss", || {
+            ask(&mut client, key, &format!("GET {key}")) == value
+        });
+    }
+}
+
+#[test]
+fn an_operator_s_decisions_hold_until_the_next_balance() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start_with(&dir.path.join("cluster"), 4, &["--set", "cluster.shards=4"]);
+    let port = cluster.port;
+    assert_eq!(cli(port, "cluster rebalancer pause")["state"], "paused");
+    for (line, cause) in [
+        ("wait", "is paused"),
+        ("set --delay 0", "1 second to 30 days"),
+        ("set --moves-max 257", "1 to 256"),
+    ] {
+        let line = format!("cluster rebalancer {line} --address 127.0.0.1:{port}");
+        let result = run(&Vec::from_iter(line.split(' ')));
+        assert!(result.code == Some(1) && result.err.contains(cause), "{}", result.err);
+    }
+    cli(port, "cluster drain node-4");
+    (0..4).for_each(|shard| drop(cli(port, &format!("cluster transfer-leader {shard} node-1"))));
+    cli(port, "cluster rebalancer set --delay 1s");
+    cli(port, "cluster rebalancer resume");
+    cli(port, "keyspace create orders --replication paxos --shards 4");
+    let status = cli(cluster.port_of(2), "cluster rebalancer wait");
+    assert_eq!(status["excluded_nodes"], json!(["node-4"]));
+    assert_eq!(status["pinned_shards"], json!([0, 1, 2, 3]));
+    assert_eq!(votes(port), [8, 8, 8, 0]);
+
+    cli(port, "cluster balance");
+    assert_eq!(cli(port, "status")["rebalancer"]["pinned_shards"], json!([]));
+    assert_eq!(votes(port), [6; 4]);
+}
