@@ -4,7 +4,8 @@
 //! **Invariant.** A key is purged only when the floors of the replicas contain its causal context, so
 //! that they reject any replaced version that arrives late. An expired key also needs a pass that began
 //! `PURGE_DELAY_MS` after its expiry, which has collected every acknowledged renewal. The pass must
-//! reach all replicas, or a majority if one of them is full.
+//! reach all replicas, after the former ones have handed over their keys. If a replica is full, a
+//! majority suffices.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,7 +13,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::catalog::Consistency;
+use evenkeel_core::placement::catalog::{Consistency, VERSION_REBALANCER};
 use evenkeel_engine::version::{Dot, VersionSet, VersionVector};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::multi_master::{Merge, Operation};
@@ -41,6 +42,8 @@ pub(super) struct Purger {
     /// The shards that have not reached all replicas since one was last full. Otherwise purging would
     /// stop as soon as a single write fits.
     short_of_space: RefCell<BTreeSet<u16>>,
+    /// The latest generation of each shard in which no former replica had keys.
+    handed_over: RefCell<BTreeMap<u16, u64>>,
 }
 
 /// Dots of actors that no replica has any more. Only an actor's own replica adds its dots to a floor,
@@ -90,12 +93,13 @@ impl Purger {
             replica: Rc::clone(replica),
             retiring: RefCell::default(),
             short_of_space: RefCell::default(),
+            handed_over: RefCell::default(),
         }
     }
 
     /// Purges what a pass over a shard allows. The shard must not be moving.
     pub(super) async fn run(&self, layout: &Layout, pass: &Pass) -> Result<()> {
-        let is_enough = self.has_reached_enough(layout, pass);
+        let is_enough = self.has_reached_enough(layout, pass).await;
         let floors = pass.floors.values().filter(|_| is_enough).cloned();
         let Some(stable) = floors.reduce(|stable, floor| stable.meet(&floor)) else {
             return Ok(());
@@ -135,18 +139,38 @@ impl Purger {
         self.retire_actors(layout, pass, &awaited).await
     }
 
-    fn has_reached_enough(&self, layout: &Layout, pass: &Pass) -> bool {
+    async fn has_reached_enough(&self, layout: &Layout, pass: &Pass) -> bool {
+        let has_reached_all = pass.error.is_none() && self.has_former_writes(layout).await;
         let mut short_of_space = self.short_of_space.borrow_mut();
-        let Some(error) = &pass.error else {
+        if has_reached_all {
             short_of_space.remove(&layout.shard.shard);
             return true;
-        };
-        if error.kind().is_out_of_capacity() || self.node.quota.is_nearly_full(self.replica.id) {
+        }
+        if pass.error.as_ref().is_some_and(|error| error.kind().is_out_of_capacity())
+            || self.node.quota.is_nearly_full(self.replica.id)
+        {
             short_of_space.extend(0..self.replica.shards.len() as u16);
         }
         short_of_space.contains(&layout.shard.shard)
             && layout.is_satisfied(Consistency::Quorum, &pass.complete)
             || MultiMasterBug::RenewedKeyPurged.is_planted()
+    }
+
+    /// A replica that is cut off while its shard moves away still takes writes at `one`, which must be
+    /// compared with the tombstones.
+    async fn has_former_writes(&self, layout: &Layout) -> bool {
+        let confirmed = self.handed_over.borrow().get(&layout.shard.shard).copied().unwrap_or(0);
+        // Nodes of earlier releases cannot confirm it.
+        if confirmed == layout.generation
+            || self.node.placement.map().catalog().version() < VERSION_REBALANCER
+        {
+            return true;
+        }
+        let is_handed_over = self.is_handed_over(layout).await;
+        self.handed_over
+            .borrow_mut()
+            .extend(is_handed_over.then_some((layout.shard.shard, layout.generation)));
+        is_handed_over
     }
 
     /// Takes one step towards adding the `awaited` dots of lost replicas to the floor.
@@ -196,11 +220,14 @@ impl Purger {
     /// Returns whether every node that is not a replica confirms that it has no keys of the shard.
     async fn is_handed_over(&self, layout: &Layout) -> bool {
         let nodes = Vec::from_iter(self.node.placement.map().nodes().iter().map(|it| it.replica));
+        if !nodes.iter().all(|node| self.node.is_reachable(*node)) {
+            return false;
+        }
         for other in nodes.into_iter().filter(|node| !layout.is_member(*node)) {
             // A node of an earlier release refuses this until the deadline.
             let deadline_us = now().0 + self.node.heartbeats(8).as_micros() as u64;
             let root = self.node.call(other, layout, hashes(&layout.slots, u16::MAX), deadline_us);
-            if !self.node.is_reachable(other) || !root.await.is_ok_and(|root| root.numbers == [0]) {
+            if !root.await.is_ok_and(|root| root.numbers == [0]) {
                 return false;
             }
         }
