@@ -321,7 +321,7 @@ fn parse_keyspace(reply: &Reply) -> Option<Keyspace> {
         Reply::Null => Some(String::new()),
         _ => None,
     };
-    Some(Keyspace {
+    let keyspace = Keyspace {
         name: text("name")?,
         number: number("number")?.try_into().ok()?,
         has_keys: matches!(text("replication")?.as_str(), "paxos" | "multi-master"),
@@ -334,7 +334,9 @@ fn parse_keyspace(reply: &Reply) -> Option<Keyspace> {
         acks: text("acks")?,
         conflicts: text("conflicts").unwrap_or_default(),
         consistency: text("consistency").unwrap_or_default(),
-    })
+    };
+    let keyspace = keyspace.with_partitioner(&text("partitioner").unwrap_or_default());
+    (keyspace.replication.len() <= 255).then_some(keyspace)
 }
 
 /// Looks up a field of a map reply. RESP2 encodes a map as an array of alternating names and

@@ -44,6 +44,7 @@ impl Settings {
             ("REPLICATION", name.to_string()),
             ("REPLICAS", node_count.min(*random.pick(replicas)).to_string()),
             ("SHARDS", random.pick(&[1, 2, 3, 8]).to_string()),
+            ("PARTITIONER", random.pick(&["slots", "ring"]).to_string()),
             ("MEMORY-MAX", random.pick(&[64 << 10, 1 << 20, 4 << 20]).to_string()),
             ("EVICTION", random.pick(Eviction::ALL).name().to_owned()),
             ("DEFAULT-TTL-MS", random.pick(&[0, ttl_ms]).to_string()),
@@ -66,7 +67,8 @@ impl Settings {
 
     /// Returns the arguments that give a keyspace those of the settings that can change.
     pub(crate) fn alter(&self, name: &str) -> String {
-        let is_mutable = |option: &str| !["SHARDS", "EVICTION", "CONFLICTS"].contains(&option);
+        let is_mutable =
+            |option: &str| !["SHARDS", "PARTITIONER", "EVICTION", "CONFLICTS"].contains(&option);
         format!("ALTER {name} {}", self.words(is_mutable))
     }
 

@@ -47,6 +47,7 @@ mod refusals;
 mod replicas;
 mod resp;
 mod rest;
+mod ring;
 mod scrub;
 mod serve;
 mod standalone;

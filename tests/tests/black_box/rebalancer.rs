@@ -56,7 +56,7 @@ fn twelve_nodes_grow_to_fourteen_lose_one_and_heal_under_load() {
     wait_until("twelve nodes have joined", || votes(port).len() == 12);
     cli(port, "cluster rebalancer set --delay 3s --moves-max 16");
     cli(port, "keyspace create orders --replication paxos --shards 5");
-    cli(port, "keyspace create carts --replication multi-master --shards 14");
+    cli(port, "keyspace create carts --replication multi-master --shards 14 --partitioner ring");
     cli(port, "cluster rebalancer wait");
 
     let (stop, stopped) = mpsc::channel::<()>();

@@ -194,6 +194,7 @@ fn definition(entry: &KeyspaceEntry) -> Keyspace {
         conflicts: if_mode(Mode::MultiMaster, entry.conflicts.name()),
         consistency: if_mode(Mode::MultiMaster, entry.consistency.name()),
     }
+    .with_partitioner(entry.partitioner.name())
 }
 
 fn format_text(report: &Report) -> String {

@@ -216,6 +216,7 @@ fn format_list(keyspaces: &[Keyspace]) -> String {
         "acks",
         "conflicts",
         "consistency",
+        "partitioner",
     ];
     let optional = |setting: &Option<String>| setting.as_deref().unwrap_or("-").to_owned();
     let mut table = vec![titles.map(str::to_owned)];
@@ -232,6 +233,7 @@ fn format_list(keyspaces: &[Keyspace]) -> String {
             optional(&keyspace.acks),
             optional(&keyspace.conflicts),
             optional(&keyspace.consistency),
+            optional(&keyspace.partitioner),
         ]
     }));
     let mut text = String::new();

@@ -20,6 +20,7 @@ pub use self::command::{CatalogCommand, Change};
 pub use self::error::CatalogError;
 pub use self::multi_master::{Conflicts, Consistency};
 pub use self::options::KeyspaceOptions;
+pub use self::partitioner::Partitioner;
 pub use self::profile::NodeProfile;
 pub use self::rebalancing::Rebalancing;
 use super::slots::SLOT_COUNT;
@@ -31,6 +32,7 @@ mod command;
 mod error;
 mod multi_master;
 mod options;
+mod partitioner;
 pub mod plan;
 mod profile;
 mod rebalancing;
@@ -50,6 +52,8 @@ pub const VERSION_CACHE: u32 = 3;
 pub const VERSION_PROFILES: u32 = 3;
 /// The cluster version that adds the rebalancer.
 pub const VERSION_REBALANCER: u32 = 3;
+/// The cluster version that adds `Partitioner::Ring`.
+pub const VERSION_RING: u32 = 3;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = VERSION_RENEWALS;
 
@@ -147,6 +151,8 @@ pub struct KeyspaceEntry {
     pub conflicts: Conflicts,
     /// The default consistency level, in a multi-master keyspace.
     pub consistency: Consistency,
+    /// How the shards are assigned to nodes.
+    pub partitioner: Partitioner,
     /// The shards, in hash slot order. A local keyspace has none.
     pub shards: Vec<Shard>,
 }
@@ -384,6 +390,9 @@ impl KeyspaceEntry {
                 "a memory budget of {} bytes is too small: the minimum is 64 KiB",
                 self.memory_bytes_max
             )));
+        }
+        if self.partitioner == Partitioner::Ring && map.catalog.version < VERSION_RING {
+            return Err(CatalogError::VersionTooLow { needed: VERSION_RING }.into());
         }
         if DEFAULT_TTL_MS_MAX < self.default_ttl_ms {
             return Err(invalid("the default TTL must not exceed 100 years"));

@@ -4,7 +4,8 @@
 //! 2. gives each node a share of the keyspace in proportion to its weight;
 //! 3. does the same for all keyspaces together, so that small ones do not pile up on a few nodes.
 //!
-//! Remaining ties are broken by rendezvous score.
+//! Remaining ties are broken by rendezvous score. In a keyspace with the ring partitioner, the order
+//! of the nodes on the `ring` replaces both the third measure and that score.
 //!
 //! **Invariant.** Every balancing move improves one of these and worsens no more important one, so
 //! balancing ends. The shares are measured by the sum of count² / weight over the nodes.
@@ -12,13 +13,14 @@
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::vec;
 use alloc::vec::Vec;
-use core::cmp::Reverse;
 
-use super::catalog::KeyspaceEntry;
+use self::ring::Ring;
+use super::catalog::{KeyspaceEntry, Partitioner};
 use super::domains::{Domains, Node, positions};
 use super::{PlacementMap, score};
 use crate::consensus::{Configuration, ReplicaId};
 
+mod ring;
 #[cfg(test)]
 pub(super) mod tests;
 
@@ -49,6 +51,7 @@ pub(super) struct Layout {
     share_per_weight: u64,
     /// The shards that balancing leaves alone.
     pinned: BTreeSet<u16>,
+    ring: Option<Ring>,
 }
 
 /// Which shares a move may serve.
@@ -145,8 +148,8 @@ impl<'a> Planner<'a> {
 
     /// Moves replicas until no single move is an improvement. Returns whether any has moved.
     pub(super) fn balance(&mut self, layout: &mut Layout, shares: Shares) -> bool {
-        let sum = |values: &[u64]| self.eligible.iter().map(|node| values[*node]).sum::<u64>();
-        layout.share_per_weight = sum(&layout.counts) * ONE / sum(&self.weights).max(1);
+        let shares = if layout.ring.is_some() { Shares::Keyspace } else { shares };
+        layout.share_per_weight = self.sum(&layout.counts) * ONE / self.sum(&self.weights).max(1);
         let mut has_moved = false;
         while self.separate(layout) | self.even_out(layout, shares) {
             has_moved = true;
@@ -190,7 +193,7 @@ impl<'a> Planner<'a> {
         {
             let ranked = ranks.entry(to).or_insert_with(|| {
                 let mut shards = Vec::from_iter(0..shard_count);
-                shards.sort_by_cached_key(|shard| self.rank(to, *shard));
+                shards.sort_by_cached_key(|shard| self.rank(layout, to, *shard));
                 shards
             });
             let cursor = &mut cursors[from][to];
@@ -234,10 +237,20 @@ impl<'a> Planner<'a> {
     /// Returns the best node for another replica of a shard, which replaces `leaving` if given.
     fn best_node(&self, layout: &Layout, shard: usize, leaving: Option<Node>) -> Option<Node> {
         let replicas = &layout.shards[shard];
+        let total_weight = self.sum(&self.weights);
         let best = |nodes: &[Node]| {
             nodes.iter().copied().filter(|node| !replicas.contains(node)).min_by_key(|node| {
                 let overlap = self.domains.overlap(*node, replicas, leaving);
-                (overlap, self.cost_of_next(layout, *node), self.rank(*node, shard))
+                let cost = match (&layout.ring, self.cost_of_next(layout, *node)) {
+                    (None, cost) => cost,
+                    (Some(ring), _)
+                        if layout.counts[*node] < ring.bound(self.weights[*node], total_weight) =>
+                    {
+                        Cost::default()
+                    }
+                    (Some(_), [in_keyspace, _]) => [in_keyspace, 0],
+                };
+                (overlap, cost, self.rank(layout, *node, shard))
             })
         };
         best(&self.eligible).or_else(|| best(&self.fallback))
@@ -258,11 +271,21 @@ impl<'a> Planner<'a> {
         let increase = |count: u64| (2 * count).saturating_sub(1) * ONE / weight;
         let share = layout.share_per_weight * weight;
         let rounds_up = share < count * ONE && count == share.div_ceil(ONE);
-        [if rounds_up { 2 * layout.share_per_weight } else { increase(count) }, increase(total)]
+        let second = layout.ring.as_ref().map_or(increase(total), |ring| ring.distance(node, 0));
+        [if rounds_up { 2 * layout.share_per_weight } else { increase(count) }, second]
     }
 
-    fn rank(&self, node: Node, shard: usize) -> Reverse<u64> {
-        Reverse(score(&self.map.nodes()[node].name, shard as u16))
+    /// Less is better.
+    fn rank(&self, layout: &Layout, node: Node, shard: usize) -> u64 {
+        match &layout.ring {
+            Some(ring) => ring.distance(node, shard),
+            None => !score(&self.map.nodes()[node].name, shard as u16),
+        }
+    }
+
+    /// Adds up the values of the eligible nodes.
+    fn sum(&self, values: &[u64]) -> u64 {
+        self.eligible.iter().map(|node| values[*node]).sum()
     }
 
     fn holder(&self, layout: &Layout, shard: usize, node: ReplicaId) -> Option<Node> {
@@ -299,14 +322,15 @@ impl Layout {
     }
 
     pub(super) fn of_keyspace(map: &PlacementMap, keyspace: &KeyspaceEntry) -> Layout {
-        Layout::of(map, keyspace.shards.iter().map(|shard| &shard.replicas))
+        let ring = (keyspace.partitioner == Partitioner::Ring).then(|| Ring::of(map, keyspace));
+        Layout { ring, ..Layout::of(map, keyspace.shards.iter().map(|shard| &shard.replicas)) }
     }
 
     fn of<'a>(map: &PlacementMap, shards: impl Iterator<Item = &'a Configuration>) -> Layout {
         let shards = Vec::from_iter(shards.map(|replicas| positions(map, replicas)));
         let mut counts = vec![0; map.nodes().len()];
         shards.iter().flatten().for_each(|node| counts[*node] += 1);
-        Layout { shards, counts, share_per_weight: 0, pinned: BTreeSet::new() }
+        Layout { shards, counts, share_per_weight: 0, pinned: BTreeSet::new(), ring: None }
     }
 
     fn is_pinned(&self, shard: usize) -> bool {

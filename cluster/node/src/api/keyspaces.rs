@@ -1,8 +1,8 @@
 //! The types with which an operator lists, creates, alters and drops keyspaces.
 
 pub use evenkeel_core::placement::catalog::{
-    Acks, CatalogError, KeyspaceOptions, Mode, SHARED_NAME, VERSION_SUPPORTED, check_name,
-    printable,
+    Acks, CatalogError, KeyspaceOptions, Mode, Partitioner, SHARED_NAME, VERSION_SUPPORTED,
+    check_name, printable,
 };
 
 use crate::api::{Conflicts, Consistency, KeyspaceStatus};
@@ -73,6 +73,8 @@ pub struct KeyspaceInfo {
     pub conflicts: Option<Conflicts>,
     /// The default consistency level, if the mode has that setting.
     pub consistency: Option<Consistency>,
+    /// How the shards are assigned to nodes. A local keyspace has none.
+    pub partitioner: Option<Partitioner>,
     /// The shards, in hash slot order. A local keyspace has none.
     pub shards: Vec<KeyspaceShard>,
     /// The memory budget, the eviction policy, and the keys and counters of this node.
@@ -105,6 +107,7 @@ impl KeyspaceInfo {
             acks: None,
             conflicts: None,
             consistency: None,
+            partitioner: (mode != Mode::Local).then_some(Partitioner::Slots),
             shards: Vec::new(),
             status,
         }

@@ -153,6 +153,7 @@ impl Node {
             acks: (entry.mode == Mode::PrimaryReplica).then_some(entry.acks),
             conflicts: (entry.mode == Mode::MultiMaster).then_some(entry.conflicts),
             consistency: (entry.mode == Mode::MultiMaster).then_some(entry.consistency),
+            partitioner: (entry.mode != Mode::Local).then_some(entry.partitioner),
             shards,
             ..KeyspaceInfo::new(
                 entry.number,

@@ -305,6 +305,7 @@ fn define(info: &KeyspaceInfo) -> Keyspace {
         conflicts: info.conflicts.map_or("", |conflicts| conflicts.name()).to_owned(),
         consistency: info.consistency.map_or("", |level| level.name()).to_owned(),
     }
+    .with_partitioner(info.partitioner.unwrap_or_default().name())
 }
 
 /// Returns the siblings of a key as a backup holds them.

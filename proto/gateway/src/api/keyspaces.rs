@@ -38,6 +38,8 @@ pub(crate) struct Keyspace {
     pub(crate) conflicts: Option<&'static str>,
     /// `one`, `quorum` or `all`, in a multi-master keyspace.
     pub(crate) consistency: Option<&'static str>,
+    /// `slots` or `ring`, except in a local keyspace.
+    pub(crate) partitioner: Option<&'static str>,
     /// The number of keys on the node that answers.
     pub(crate) node_keys: u64,
     /// The memory that they use.
@@ -78,6 +80,8 @@ pub(crate) struct KeyspaceSettings {
     /// `one`, `quorum` or `all`, in a multi-master keyspace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) consistency: Option<String>,
+    /// `slots` (the default) or `ring` (consistent hashing). It cannot be changed.
+    pub(crate) partitioner: Option<String>,
 }
 
 impl Caller {
@@ -183,6 +187,7 @@ impl KeyspaceSettings {
             self.eviction.as_ref().map(|name| audit::quote(name.as_bytes()).to_lowercase());
         options.acks = choice(self.acks.as_deref())?;
         options.conflicts = choice(self.conflicts.as_deref())?;
+        options.partitioner = choice(self.partitioner.as_deref())?;
         options.consistency = choice(self.consistency.as_deref())?;
         if i64::try_from(self.memory_max_bytes.unwrap_or(0)).is_err() {
             return Err(Code::InvalidArgument.error("`memory_max_bytes` is out of range"));
@@ -218,6 +223,7 @@ fn describe(info: &KeyspaceInfo) -> Keyspace {
         acks: info.acks.map(|acks| acks.name()),
         conflicts: info.conflicts.map(|conflicts| conflicts.name()),
         consistency: info.consistency.map(|consistency| consistency.name()),
+        partitioner: info.partitioner.map(|partitioner| partitioner.name()),
         node_keys: info.status.keys,
         node_memory_bytes: info.status.bytes_used,
     }

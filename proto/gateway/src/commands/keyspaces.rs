@@ -33,7 +33,7 @@ const USAGE: &[&str] = &[
     "SNAPSHOT <name> <shard>",
     "    Like EVENKEEL SNAPSHOT BEGIN, for a Paxos keyspace.",
     "The options are NUMBER, REPLICAS, SHARDS, MEMORY-MAX (bytes), EVICTION, DEFAULT-TTL-MS, ACKS,",
-    "CONFLICTS and CONSISTENCY.",
+    "CONFLICTS, CONSISTENCY and PARTITIONER.",
 ];
 
 /// More arguments than any valid command has.
@@ -104,7 +104,9 @@ fn subcommand<S: Service>(
             all.retain(|it| {
                 security.allows(&**service, login.as_deref(), Access::Visible(it.number))
             });
-            Outcome::Reply(Reply::Array(all.iter().map(|it| Reply::Map(fields(it))).collect()))
+            Outcome::Reply(Reply::Array(
+                all.iter().map(|it| Reply::Map(fields(it, None))).collect(),
+            ))
         }
         ("SHOW", [name]) => Outcome::Reply(show(&find(&**service, name)?)),
         ("CREATE", [name, rest @ ..]) => {
@@ -172,6 +174,7 @@ fn options(words: &[String]) -> Result<(Option<Mode>, KeyspaceOptions), String> 
             "ACKS" => options.acks.replace(choice(value)?).is_some(),
             "CONFLICTS" => options.conflicts.replace(choice(value)?).is_some(),
             "CONSISTENCY" => options.consistency.replace(choice(value)?).is_some(),
+            "PARTITIONER" => options.partitioner.replace(choice(value)?).is_some(),
             _ => return Err(format!("unknown option `{option}`: try EVENKEEL KEYSPACE HELP")),
         };
         if is_repeated {
@@ -207,7 +210,8 @@ fn unknown_name(name: &str) -> String {
     )
 }
 
-fn fields(keyspace: &KeyspaceInfo) -> Vec<(Reply, Reply)> {
+/// New fields come last, because a RESP2 client may read them by position.
+fn fields(keyspace: &KeyspaceInfo, placement: Option<Reply>) -> Vec<(Reply, Reply)> {
     let number = |number: u64| Reply::Integer(number.try_into().unwrap_or(i64::MAX));
     let with_leader = keyspace.shards.iter().filter(|shard| shard.leader.is_some()).count();
     let fields = [
@@ -228,7 +232,12 @@ fn fields(keyspace: &KeyspaceInfo) -> Vec<(Reply, Reply)> {
         ("keys_here", number(keyspace.status.keys)),
         ("memory_used_here", number(keyspace.status.bytes_used)),
     ];
-    fields.into_iter().map(|(name, value)| (Reply::text(name), value)).collect()
+    let partitioner = keyspace.partitioner.map_or(Reply::Null, |it| Reply::bulk(it.name()));
+    let fields = fields.into_iter().chain(placement.map(|it| ("placement", it)));
+    fields
+        .chain([("partitioner", partitioner)])
+        .map(|(name, value)| (Reply::text(name), value))
+        .collect()
 }
 
 fn show(keyspace: &KeyspaceInfo) -> Reply {
@@ -239,10 +248,5 @@ fn show(keyspace: &KeyspaceInfo) -> Reply {
             (Reply::text("in_sync"), admin::bulk_array(&shard.in_sync)),
         ])
     };
-    let mut fields = fields(keyspace);
-    fields.push((
-        Reply::text("placement"),
-        Reply::Array(keyspace.shards.iter().map(shard).collect()),
-    ));
-    Reply::Map(fields)
+    Reply::Map(fields(keyspace, Some(Reply::Array(keyspace.shards.iter().map(shard).collect()))))
 }

@@ -25,6 +25,8 @@ use super::{
 /// The format version of a backup that starts with a manifest.
 pub const MANIFEST_VERSION: u8 = 2;
 
+const PARTITIONER_DEFAULT: &str = "slots";
+
 /// The definition of a keyspace. The texts are those of `EVENKEEL KEYSPACE CREATE`.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Keyspace {
@@ -34,7 +36,7 @@ pub struct Keyspace {
     pub number: u8,
     /// Whether a backup holds the keyspace's keys. Only a durable keyspace has them there.
     pub has_keys: bool,
-    /// The replication mode.
+    /// The replication mode, followed by `+` and the partitioner unless that is the default.
     pub replication: String,
     /// The target number of copies of each shard.
     pub replicas: u8,
@@ -61,6 +63,27 @@ pub struct Manifest {
     pub id: u64,
     /// The keyspaces. If there are none, the backup has format 1.
     pub keyspaces: Vec<Keyspace>,
+}
+
+impl Keyspace {
+    /// Adds a partitioner to `replication`. A keyspace without shards has an empty one.
+    #[must_use]
+    pub fn with_partitioner(mut self, partitioner: &str) -> Keyspace {
+        if !["", PARTITIONER_DEFAULT].contains(&partitioner) {
+            self.replication.extend(["+", partitioner]);
+        }
+        self
+    }
+
+    /// Returns the replication mode.
+    pub fn mode(&self) -> &str {
+        self.replication.split_once('+').map_or(&self.replication, |(mode, _)| mode)
+    }
+
+    /// Returns the partitioner.
+    pub fn partitioner(&self) -> &str {
+        self.replication.split_once('+').map_or(PARTITIONER_DEFAULT, |(_, partitioner)| partitioner)
+    }
 }
 
 impl Manifest {

@@ -51,6 +51,7 @@ impl Declared {
             let inapplicable = [
                 ("replicas", mode == Mode::Local && settings.alterable.replicas.is_some()),
                 ("shards", mode == Mode::Local && settings.shards.is_some()),
+                ("partitioner", mode == Mode::Local && settings.partitioner.is_some()),
                 ("acks", mode != Mode::PrimaryReplica && settings.alterable.acks.is_some()),
                 ("conflicts", !is_multi_master && settings.conflicts.is_some()),
                 ("consistency", !is_multi_master && settings.alterable.consistency.is_some()),

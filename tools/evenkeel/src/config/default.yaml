@@ -117,6 +117,7 @@ keyspaces:
   #   number: 3
   #   replicas: 2
   #   shards: 32
+  #   partitioner: slots
   #   memory_max: 256 MiB
   #   eviction: s3-fifo
   #   default_ttl: 12h

@@ -35,6 +35,7 @@ pub(crate) struct Keyspace {
     pub acks: Option<String>,
     pub conflicts: Option<String>,
     pub consistency: Option<String>,
+    pub partitioner: Option<String>,
 }
 
 /// The nodes of one shard.
@@ -79,6 +80,7 @@ impl Keyspace {
             shards: has_shards.then_some(self.shards),
             eviction: Some(self.eviction.clone()),
             conflicts: self.conflicts.as_ref().and_then(|name| name.parse().ok()),
+            partitioner: self.partitioner.as_ref().and_then(|name| name.parse().ok()),
             alterable: Alterable {
                 replicas: has_shards.then_some(self.replicas),
                 memory_max: Some(ByteSize(self.memory_bytes_max)),
@@ -167,6 +169,7 @@ pub(crate) fn parse(reply: &Reply) -> Vec<Keyspace> {
         acks: optional(reply, "acks"),
         conflicts: optional(reply, "conflicts"),
         consistency: optional(reply, "consistency"),
+        partitioner: optional(reply, "partitioner"),
     })
 }
 

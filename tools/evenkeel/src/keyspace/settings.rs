@@ -9,14 +9,14 @@ use evenkeel_node::api::keyspace_limits::{
     DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, SHARD_COUNT_MAX, VOTER_COUNT_MAX,
 };
 use evenkeel_node::api::{
-    Acks, CatalogError, Conflicts, Consistency, KeyspaceInfo, KeyspaceOptions, Mode,
+    Acks, CatalogError, Conflicts, Consistency, KeyspaceInfo, KeyspaceOptions, Mode, Partitioner,
 };
 
 use crate::config::eviction_policy;
 use crate::input::{self, ByteSize, MILLISECONDS};
 
 /// The names of the settings in the configuration file.
-pub(crate) const KEYS: [&str; 10] = [
+pub(crate) const KEYS: [&str; 11] = [
     "replication",
     "number",
     "replicas",
@@ -27,6 +27,7 @@ pub(crate) const KEYS: [&str; 10] = [
     "acks",
     "conflicts",
     "consistency",
+    "partitioner",
 ];
 
 /// The settings that are given. The others have their default, or keep their value.
@@ -41,9 +42,13 @@ pub(crate) struct Settings {
     #[arg(long, value_name = "N", value_parser = number)]
     pub number: Option<u8>,
     /// Number of shards, 1 to 256. Defaults to 8 for paxos, 32 for primary-replica and 16 for
-    /// multi-master.
+    /// multi-master, and to 128 with the ring partitioner.
     #[arg(long, value_name = "N", value_parser = shards)]
     pub shards: Option<u16>,
+    /// How shards are assigned to nodes: slots (to the nodes with the fewest replicas) or ring
+    /// (consistent hashing with bounded loads). Defaults to slots.
+    #[arg(long, value_name = "slots|ring", value_parser = choice::<Partitioner>)]
+    pub partitioner: Option<Partitioner>,
     /// Eviction policy: fifo, lru, lfu, s3-fifo, auto or none. Defaults to s3-fifo.
     #[arg(long, value_name = "POLICY", value_parser = eviction_policy)]
     pub eviction: Option<String>,
@@ -102,6 +107,7 @@ impl Settings {
             shards: has_shards.then_some(keyspace.shards.len() as u16),
             eviction: Some(keyspace.status.eviction.to_owned()),
             conflicts: keyspace.conflicts,
+            partitioner: keyspace.partitioner,
             alterable: Alterable {
                 replicas: has_shards.then_some(keyspace.replicas),
                 memory_max: Some(ByteSize(keyspace.status.bytes_max)),
@@ -124,6 +130,7 @@ impl Settings {
             "memory_max" => alterable.memory_max = text.map(memory_max).transpose()?,
             "default_ttl" => alterable.default_ttl = text.map(default_ttl).transpose()?,
             "acks" => alterable.acks = text.map(choice).transpose()?,
+            "partitioner" => self.partitioner = text.map(choice).transpose()?,
             "conflicts" => self.conflicts = text.map(choice).transpose()?,
             "consistency" => alterable.consistency = text.map(choice).transpose()?,
             _ => return Err(format!("a keyspace has only the keys {}", KEYS.join(", "))),
@@ -145,6 +152,7 @@ impl Settings {
             text(acks.map(Acks::name)),
             text(self.conflicts.map(Conflicts::name)),
             text(consistency.map(Consistency::name)),
+            text(self.partitioner.map(Partitioner::name)),
         ];
         KEYS.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?))).collect()
     }
@@ -171,6 +179,7 @@ impl Settings {
             ("EVICTION", self.eviction.clone()),
             ("DEFAULT-TTL-MS", text(default_ttl.map(|ttl| ttl.0))),
             ("ACKS", text(acks.map(Acks::name))),
+            ("PARTITIONER", text(self.partitioner.map(Partitioner::name))),
             ("CONFLICTS", text(self.conflicts.map(Conflicts::name))),
             ("CONSISTENCY", text(consistency.map(Consistency::name))),
         ];
@@ -189,6 +198,7 @@ impl Settings {
         options.default_ttl_ms = self.alterable.default_ttl.map(|ttl| ttl.0);
         options.acks = self.alterable.acks;
         options.conflicts = self.conflicts;
+        options.partitioner = self.partitioner;
         options.consistency = self.alterable.consistency;
         options
     }

@@ -80,7 +80,7 @@ impl Contents {
         self.keyspaces.extend(keyspaces.iter().map(|keyspace| Definition {
             name: keyspace.name.clone(),
             number: keyspace.number,
-            replication: keyspace.replication.clone(),
+            replication: keyspace.mode().to_owned(),
         }));
     }
 

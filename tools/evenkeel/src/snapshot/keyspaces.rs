@@ -2,7 +2,7 @@
 
 use evenkeel_client::ClientError;
 use evenkeel_client::snapshot::{SnapshotClient, is_retryable};
-use evenkeel_core::placement::catalog::{Acks, Mode, NUMBER_MIN, SHARED_NAME, plan};
+use evenkeel_core::placement::catalog::{Acks, Mode, NUMBER_MIN, Partitioner, SHARED_NAME, plan};
 use evenkeel_runtime::random_u64;
 use evenkeel_wire::backup::{Keyspace, Manifest};
 
@@ -53,13 +53,14 @@ pub(super) async fn check_target(
     }
     let existing = list(cluster).await?;
     let refusal = |problem| Failure::new(Exit::Usage, format!("{problem}; nothing was written"));
-    for Keyspace { name, number, has_keys, replication, .. } in wanted {
+    for keyspace @ Keyspace { name, number, has_keys, .. } in wanted {
+        let replication = keyspace.mode();
         let owner = existing.iter().find(|other| other.number == *number);
         match (named(&existing, name), owner) {
-            (Some(found), _) if *has_keys && found.replication != *replication => {
+            (Some(found), _) if *has_keys && found.mode() != replication => {
                 return Err(refusal(format!(
                     "the keyspace `{name}` is {replication} in the backup but {} in the cluster",
-                    found.replication
+                    found.mode()
                 ))
                 .hint(format!("Drop it with `evenkeel keyspace drop {name}`.")));
             }
@@ -101,9 +102,10 @@ pub(super) async fn create_missing(
                 }
             }
             Some(found) if may_alter && *found == initial_shared() => {
-                let Keyspace { number, shards, eviction, .. } = found.clone();
-                let altered = Keyspace { number, shards, eviction, ..keyspace.clone() };
-                if altered.replication == found.replication && altered != *found {
+                let Keyspace { number, shards, eviction, replication, .. } = found.clone();
+                let altered =
+                    Keyspace { number, shards, eviction, replication, ..keyspace.clone() };
+                if keyspace.mode() == found.mode() && altered != *found {
                     define(cluster, "ALTER", &altered).await.map_err(failure)?;
                 }
             }
@@ -144,7 +146,9 @@ async fn define(
     verb: &str,
     keyspace: &Keyspace,
 ) -> Result<(), ClientError> {
-    let settings = settings(keyspace);
+    let mut settings = Vec::from(settings(keyspace));
+    // Earlier releases reject the option.
+    settings.retain(|(name, value)| *name != "PARTITIONER" || value != Partitioner::Slots.name());
     let words = |omitted: &str| {
         let given = settings.iter().filter(|(name, value)| *name != omitted && !value.is_empty());
         let pairs = given.flat_map(|(name, value)| [*name, value.as_str()]);
@@ -158,10 +162,11 @@ async fn define(
 }
 
 /// Returns the options of `EVENKEEL KEYSPACE CREATE`. A value is empty if the mode lacks the option.
-fn settings(keyspace: &Keyspace) -> [(&'static str, String); 10] {
+fn settings(keyspace: &Keyspace) -> [(&'static str, String); 11] {
     let if_sharded = |value: String| if keyspace.shards == 0 { String::new() } else { value };
     [
-        ("REPLICATION", keyspace.replication.clone()),
+        ("REPLICATION", keyspace.mode().to_owned()),
+        ("PARTITIONER", if_sharded(keyspace.partitioner().to_owned())),
         ("NUMBER", keyspace.number.to_string()),
         ("REPLICAS", if_sharded(keyspace.replicas.to_string())),
         ("SHARDS", if_sharded(keyspace.shards.to_string())),

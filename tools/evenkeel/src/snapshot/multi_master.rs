@@ -75,7 +75,7 @@ impl Scan {
 
 /// Returns whether a keyspace is multi-master.
 pub(super) fn is_multi_master(keyspace: &Keyspace) -> bool {
-    keyspace.replication == Mode::MultiMaster.name()
+    keyspace.mode() == Mode::MultiMaster.name()
 }
 
 /// Makes a connection use a multi-master keyspace at the level `quorum`.

@@ -13,8 +13,8 @@ use alloc::vec::Vec;
 use prost::Message;
 
 use super::{
-    Catalog, CatalogCommand, Change, KeyspaceEntry, KeyspaceId, NodeProfile, Primary, Rebalancing,
-    Shard, ShardId,
+    Catalog, CatalogCommand, Change, KeyspaceEntry, KeyspaceId, NodeProfile, Partitioner, Primary,
+    Rebalancing, Shard, ShardId,
 };
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::MapError;
@@ -94,6 +94,9 @@ struct KeyspaceProto {
     conflicts: String,
     #[prost(string, tag = "12")]
     consistency: String,
+    /// Absent for the default.
+    #[prost(string, optional, tag = "13")]
+    partitioner: Option<String>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -364,6 +367,8 @@ impl KeyspaceProto {
             acks: keyspace.acks.name().into(),
             conflicts: keyspace.conflicts.name().into(),
             consistency: keyspace.consistency.name().into(),
+            partitioner: (keyspace.partitioner != Partitioner::Slots)
+                .then(|| keyspace.partitioner.name().into()),
             shards: keyspace.shards.iter().map(shard).collect(),
         }
     }
@@ -389,6 +394,7 @@ impl KeyspaceProto {
             acks: self.acks.parse().ok()?,
             conflicts: self.conflicts.parse().ok()?,
             consistency: self.consistency.parse().ok()?,
+            partitioner: self.partitioner.map_or(Ok(Partitioner::Slots), |it| it.parse()).ok()?,
             shards: self.shards.into_iter().map(shard).collect(),
         })
     }

@@ -2,7 +2,7 @@
 
 use alloc::string::String;
 
-use super::{Acks, Conflicts, Consistency};
+use super::{Acks, Conflicts, Consistency, Partitioner};
 
 /// The optional settings of a keyspace. `None` selects the default when a keyspace is created, and
 /// keeps the current value when it is altered.
@@ -27,4 +27,6 @@ pub struct KeyspaceOptions {
     pub conflicts: Option<Conflicts>,
     /// The default consistency level of a multi-master keyspace.
     pub consistency: Option<Consistency>,
+    /// How the shards are assigned to nodes.
+    pub partitioner: Option<Partitioner>,
 }

@@ -6,11 +6,12 @@ use alloc::format;
 use alloc::vec::Vec;
 
 use super::{
-    CatalogError, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, Mode, NUMBER_MIN, Primary,
-    SHARD_COUNT_MAX, SHARED_NAME, SYSTEM_NAME, Shard, ShardId, VERSION_KEYSPACES,
-    VERSION_REBALANCER, check_name, check_unused, invalid,
+    CatalogError, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, Mode, NUMBER_MIN,
+    Partitioner, Primary, SHARD_COUNT_MAX, SHARED_NAME, SYSTEM_NAME, Shard, ShardId,
+    VERSION_KEYSPACES, VERSION_REBALANCER, check_name, check_unused, invalid,
 };
 use crate::consensus::{Configuration, ReplicaId};
+use crate::placement::plan::{ShardLeader, spread_leaders_by_weight};
 use crate::placement::planner::{Layout, Planner, Shares};
 use crate::placement::{MapError, PlacementMap, VOTER_COUNT_MAX, VOTER_COUNT_WANTED};
 
@@ -26,6 +27,8 @@ pub const PRIMARY_REPLICA_SHARD_COUNT_DEFAULT: u16 = 32;
 pub const PRIMARY_REPLICA_COPIES_DEFAULT: u8 = 2;
 /// The default number of shards of a multi-master keyspace.
 pub const MULTI_MASTER_SHARD_COUNT_DEFAULT: u16 = 16;
+/// The default number of shards with the ring partitioner, which must be even on its own.
+const RING_SHARD_COUNT_DEFAULT: u16 = 128;
 /// The memory budget of the system keyspace on each node, in bytes.
 const SYSTEM_MEMORY_BYTES: u64 = 16 * 1024 * 1024;
 
@@ -132,7 +135,12 @@ fn new_entry(
         acks: options.acks.unwrap_or_default(),
         conflicts: options.conflicts.unwrap_or_default(),
         consistency: options.consistency.unwrap_or_default(),
+        partitioner: options.partitioner.unwrap_or_default(),
         shards: Vec::new(),
+    };
+    let shard_count = match keyspace.partitioner {
+        Partitioner::Slots => shard_count,
+        Partitioner::Ring => RING_SHARD_COUNT_DEFAULT,
     };
     let shards = 0..options.shards.unwrap_or(shard_count);
     keyspace.shards = shards.map(|shard| place(map, &keyspace, shard)).collect();
@@ -167,6 +175,7 @@ pub fn alter_among(
         ("number", options.number.is_some_and(|number| number != old.number)),
         ("shard count", options.shards.is_some_and(|count| usize::from(count) != old.shards.len())),
         ("eviction policy", options.eviction.as_ref().is_some_and(|name| *name != old.eviction)),
+        ("partitioner", options.partitioner.is_some_and(|it| it != old.partitioner)),
         ("conflicts setting", options.conflicts.is_some_and(|it| it != old.conflicts)),
     ];
     if let Some((what, _)) = fixed.into_iter().find(|(_, differs)| *differs) {
@@ -267,6 +276,9 @@ fn check_options(
     if mode == Mode::Local && (options.replicas.is_some() || options.shards.is_some()) {
         return Err(invalid("a local keyspace has no replicas or shards: omit these options"));
     }
+    if mode == Mode::Local && options.partitioner.is_some() {
+        return Err(invalid("a local keyspace has no shards, so `partitioner` does not apply"));
+    }
     if mode != Mode::PrimaryReplica && options.acks.is_some() {
         return Err(invalid("`acks` applies only to a primary-replica keyspace"));
     }
@@ -335,15 +347,22 @@ fn balanced(
     mut keyspace: KeyspaceEntry,
     is_eligible: impl Fn(ReplicaId) -> bool,
 ) -> KeyspaceEntry {
-    let (mut planner, mut layout) =
-        (Planner::new(map, &is_eligible), Layout::of_keyspace(map, &keyspace));
-    planner.include(&layout);
     // A node that is down and still has replicas is expected to return.
     let stays_empty =
         |it: &ReplicaId| map.is_excluded(*it) || !is_eligible(*it) && !map.has_replicas(*it);
+    let is_ring = keyspace.partitioner == Partitioner::Ring;
+    let mut planner = if is_ring {
+        keyspace.shards.iter_mut().for_each(|shard| shard.replicas.voters.clear());
+        Planner::new(map, |node| !stays_empty(&node)).or_any(|_| true)
+    } else {
+        Planner::new(map, &is_eligible)
+    };
+    let mut layout = Layout::of_keyspace(map, &keyspace);
+    planner.include(&layout);
     for node in map.nodes().iter().map(|node| node.replica).filter(stays_empty) {
         planner.drain(&mut layout, node, false);
     }
+    planner.grow(&mut layout, keyspace.replicas.into());
     planner.balance(&mut layout, Shares::All);
     for (shard, replicas) in keyspace.shards.iter_mut().zip(layout.replicas(map)) {
         if let Some(primary) = shard.primary.as_mut().filter(|it| !replicas.contains(it.node)) {
@@ -354,5 +373,23 @@ fn balanced(
         }
         shard.replicas = replicas;
     }
+    if is_ring {
+        spread_primaries(map, &mut keyspace.shards);
+    }
     keyspace
+}
+
+fn spread_primaries(map: &PlacementMap, shards: &mut [Shard]) {
+    let candidate = |it: &Shard| {
+        Some(ShardLeader {
+            leader: it.primary.as_ref()?.node,
+            successors: it.replicas.voters.clone(),
+        })
+    };
+    let mut leaders = Vec::from_iter(shards.iter().filter_map(candidate));
+    spread_leaders_by_weight(map, &mut leaders);
+    for (shard, ShardLeader { leader, .. }) in shards.iter_mut().zip(leaders) {
+        shard.preferred_primary = Some(leader);
+        shard.primary.iter_mut().for_each(|primary| primary.node = leader);
+    }
 }

@@ -81,6 +81,7 @@ fn every_plan_uses_as_many_zones_and_hosts_as_it_can() {
         for mode in [Mode::Paxos, Mode::MultiMaster, Mode::PrimaryReplica] {
             create(&mut map, mode.name(), mode);
         }
+        create_ring(&mut map, Mode::MultiMaster, Some(16));
         assert_is_separated(&map, seed);
         drain(&mut map, ReplicaId(1));
         map.apply(&MapCommand::Remove { at_epoch: map.epoch(), name: "node-1".into() }).unwrap();
@@ -151,4 +152,67 @@ fn a_profile_needs_a_member_valid_values_and_the_cluster_version() {
         assert!(apply(&mut map, change).is_err());
     }
     assert_eq!(apply(&mut map, set("node-1", "a", 1)), Ok(()));
+}
+
+fn create_ring(map: &mut PlacementMap, mode: Mode, shards: Option<u16>) -> Layout {
+    let options = KeyspaceOptions {
+        partitioner: Some(Partitioner::Ring),
+        shards,
+        ..KeyspaceOptions::default()
+    };
+    let entry = catalog::plan::create(map, "ring", mode, &options).unwrap();
+    apply(map, Change::Create(entry)).unwrap();
+    ring_layout(map)
+}
+
+fn ring_layout(map: &PlacementMap) -> Layout {
+    Layout::of_keyspace(map, map.catalog().named("ring").unwrap())
+}
+
+#[test]
+fn a_ring_is_even_and_moves_only_one_share_to_a_new_node() {
+    for (count, mode) in (3..32).flat_map(|it| [(it, Mode::Paxos), (it, Mode::PrimaryReplica)]) {
+        let mut map = cluster(count + 1, |it| (it, 0, 1));
+        let mut settings = map.catalog().rebalancing().clone();
+        settings.excluded.insert("node-1".into());
+        apply(&mut map, Change::SetRebalancing(settings.clone())).unwrap();
+        let before = create_ring(&mut map, mode, None);
+        balance(&mut map, &[]);
+        assert_eq!(ring_layout(&map).shards, before.shards);
+        settings.excluded.clear();
+        apply(&mut map, Change::SetRebalancing(settings)).unwrap();
+        balance(&mut map, &[]);
+        let after = ring_layout(&map);
+        for (old, new) in before.shards.iter().zip(&after.shards) {
+            assert!(new.iter().all(|node| *node == 0 || old.contains(node)), "{count}");
+        }
+        let total: u64 = after.counts.iter().sum();
+        assert_eq!((before.counts[0], after.counts[0]), (0, total / (count + 1)));
+        assert_eq!(after.counts.iter().max(), Some(&total.div_ceil(count + 1)));
+    }
+}
+
+#[test]
+fn a_ring_follows_the_points_and_the_weights_but_no_other_keyspace() {
+    let mut map = cluster(12, |it| (it, 0, if it < 4 { 2 } else { 1 }));
+    let Layout { shards, counts, ring, .. } = create_ring(&mut map.clone(), Mode::Paxos, None);
+    assert_eq!(counts, [[48; 4], [24; 4], [24; 4]].concat());
+    let next =
+        |shard| (0..12).min_by_key(|it| ring.as_ref().unwrap().distance(*it, shard)).unwrap();
+    let on_next_node = (0..128).filter(|shard| shards[*shard].contains(&next(*shard))).count();
+    assert!(128 * 3 / 4 < on_next_node, "{on_next_node}");
+    create(&mut map, "other", Mode::Paxos);
+    assert_eq!(create_ring(&mut map, Mode::MultiMaster, None).shards, shards);
+}
+
+#[test]
+fn a_ring_needs_shards_and_the_cluster_version_and_is_chosen_at_creation() {
+    let mut map = PlacementMap::initial(nodes(3), 1).unwrap().with_shared_keyspace().unwrap();
+    let options =
+        KeyspaceOptions { partitioner: Some(Partitioner::Ring), ..KeyspaceOptions::default() };
+    assert!(catalog::plan::create(&map, "ring", Mode::Paxos, &options).is_err());
+    apply(&mut map, Change::RaiseVersion(catalog::VERSION_RING)).unwrap();
+    assert!(catalog::plan::create(&map, "ring", Mode::Paxos, &options).is_ok());
+    assert!(catalog::plan::create(&map, "ring", Mode::Local, &options).is_err());
+    assert!(catalog::plan::alter(&map, &map.catalog().keyspaces()[0], &options).is_err());
 }
