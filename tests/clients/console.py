@@ -174,13 +174,18 @@ def creates_and_alters_a_keyspace(page):
     dialog = page.get_by_role("dialog")
     fill(dialog, "Name", "carts")
     expect(dialog.get_by_label("Consistency")).to_have_count(0)
+    dialog.get_by_role("radio", name="local").check()
+    expect(dialog.get_by_label("Partitioner")).to_have_count(0)
     dialog.get_by_role("radio", name="multi-master").check()
+    dialog.get_by_label("Partitioner").select_option("ring")
     fill(dialog, "Shards", "2")
     submit(page, "Create")
     click(page, "Alter carts")
     dialog.get_by_label("Consistency").select_option("all")
+    expect(dialog.get_by_label("Partitioner")).to_have_count(0)
     submit(page, "Save")
     expect(page.get_by_role("row", name="carts")).to_contain_text("siblings, all")
+    expect(page.get_by_role("row", name="carts")).to_contain_text("ring")
 
 
 def resolves_siblings(page):
@@ -221,6 +226,42 @@ def rebalances_the_leaders(page):
         click(page, "Close")
 
 
+def pauses_configures_and_resumes_the_rebalancer(page):
+    card = page.get_by_role("region", name="Rebalancer")
+    click(card, "Pause")
+    expect(card.get_by_role("button", name="Resume")).to_be_focused()
+    click(card, "Settings")
+    fill(page, "Delay", "2")
+    page.get_by_label("Unit of the delay").select_option("hours")
+    fill(page, "Concurrent moves", "3")
+    submit(page, "Save")
+    expect(card).to_contain_text("At most 3")
+    status = api("GET", "/rebalancer")
+    assert (status["state"], status["delay_ms"]) == ("paused", 7_200_000), status
+    click(card, "Resume")
+    expect(card.get_by_role("button", name="Pause")).to_be_visible()
+
+
+def shows_32_nodes_with_a_blocked_or_failing_rebalancer(page):
+    member = api("GET", "/nodes")["nodes"][0]
+    nodes = [member | {"name": f"node-{number}"} for number in range(1, 33)]
+    nodes[-1] |= {"state": "down", "liveness": "alive"}
+    blocked = api("GET", "/rebalancer") | {"state": "blocked", "message": MARKUP}
+    page.route("**/v1/nodes", lambda route: route.fulfill(json={"nodes": nodes}))
+    page.route("**/v1/rebalancer", lambda route: route.fulfill(json=blocked))
+    visit(page, "Overview")
+    expect(page.get_by_role("main")).to_contain_text(f"The rebalancer is blocked: {MARKUP}")
+    expect(page.get_by_role("region", name="Throughput")).to_contain_text("All nodes")
+
+    page.route("**/v1/rebalancer", lambda route: route.fulfill(status=503))
+    visit(page, "Nodes")
+    expect(page.get_by_role("region", name="Rebalancer")).to_contain_text("Retrying")
+    expect(page.get_by_role("row", name="node-32")).to_contain_text("No link")
+    expect(page.locator(".shard-rows svg")).to_have_count(32)
+    page.unroute_all(behavior="wait")
+    expect(page.locator(".shard-rows svg")).to_have_count(3)
+
+
 def fits_every_page_into_400_pixels(page):
     page.set_viewport_size({"width": 400, "height": 800})
     for title in ["Overview", "Nodes", "Keyspaces", "Keys", "Activity", "Access"]:
@@ -250,11 +291,11 @@ def gives_a_reader_no_admin_controls_and_signs_it_out_when_revoked(page):
     expect(page.get_by_role("link", name="Access")).to_have_count(0)
     controls = page.get_by_role(
         "button",
-        name=re.compile("Add|Alter|Create|Delete|Drain|Drop|Edit|Rebalance|TTL|Transfer"),
+        name=re.compile("Add|Alter|Create|Delete|Drain|Drop|Edit|Pause|Rebalance|Settings|TTL|Transfer"),
     )
     expect(value_of(open_key(page, "default", "greeting"))).to_have_text("theirs")
     expect(controls).to_have_count(0)
-    for title, text in [("Keyspaces", "Database 2"), ("Nodes", "Hash slots")]:
+    for title, text in [("Keyspaces", "Database 2"), ("Nodes", "Hash slots"), ("Nodes", "Delay")]:
         visit(page, title)
         expect(page.get_by_role("main")).to_contain_text(text)
         expect(controls).to_have_count(0)
@@ -272,6 +313,7 @@ def shows_a_killed_node_in_red_without_moving_the_focus(page):
     drain.focus()
     os.kill(int(NODE_3_PID), signal.SIGKILL)
     expect(row.get_by_text("Down", exact=True)).to_have_css("background-color", "rgb(196, 43, 43)")
+    expect(row).to_contain_text("Gossip: dead")
     expect(drain).to_be_focused()
     visit(page, "Overview")
     expect(page.get_by_role("region", name="Health")).to_contain_text("node-3 is down")
@@ -326,6 +368,8 @@ STEPS = [
     resolves_siblings,
     drops_a_keyspace_only_after_its_name_is_typed,
     rebalances_the_leaders,
+    pauses_configures_and_resumes_the_rebalancer,
+    shows_32_nodes_with_a_blocked_or_failing_rebalancer,
     fits_every_page_into_400_pixels,
     gives_a_reader_no_admin_controls_and_signs_it_out_when_revoked,
     shows_a_killed_node_in_red_without_moving_the_focus,

@@ -33,6 +33,7 @@
  * @typedef {object} Member
  * @property {string} name
  * @property {"up" | "down" | "pending"} state
+ * @property {"alive" | "suspect" | "dead" | null} [liveness]
  * @property {string | null} [client_address]
  * @property {string | null} [zone]
  * @property {number | null} [weight]
@@ -73,6 +74,19 @@
 /** @typedef {{replicas_moved: number}} Placement */
 
 /**
+ * @typedef {object} Rebalancer
+ * @property {string} state
+ * @property {string} message
+ * @property {number} shards_moving
+ * @property {number} shards_pending
+ * @property {number} shards_blocked
+ * @property {number} delay_ms
+ * @property {number} moves_max
+ * @property {string[]} excluded_nodes
+ * @property {number[]} pinned_shards
+ */
+
+/**
  * @typedef {object} Keyspace
  * @property {string} name
  * @property {number} number
@@ -83,6 +97,7 @@
  * @property {number} memory_max_bytes
  * @property {string} eviction
  * @property {number} default_ttl_ms
+ * @property {"slots" | "ring" | null} [partitioner]
  * @property {string | null} [acks]
  * @property {string | null} [conflicts]
  * @property {string | null} [consistency]

@@ -41,6 +41,7 @@ const FILES: &[(&str, &str)] = embed![
     "components/keyspace-forms.js",
     "components/live.js",
     "components/node-actions.js",
+    "components/rebalancer.js",
     "components/shard-map.js",
     "components/shards.js",
     "components/shell.js",

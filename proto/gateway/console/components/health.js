@@ -3,7 +3,7 @@
 /** @import { Status } from "../types.js" */
 /** @import { Tone } from "./widgets.js" */
 import { sentence } from "../lib/api.js";
-import { cluster } from "../lib/cluster.js";
+import { cluster, lacksOnlyLink } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { count, duration, integer } from "../lib/format.js";
 import { icon } from "./icons.js";
@@ -67,10 +67,12 @@ export function healthPanel(status) {
  * @returns {{title: string, detail: string, ms?: number}[]}
  */
 function problems({ conditions, node, shards, shards_with_leader }) {
+  const downTitle = (/** @type {string | null | undefined} */ name) =>
+    lacksOnlyLink(name) ? `${node} has no link to ${name}` : `${name} is down`;
   const found = conditions.map(({ kind, peer, message, duration_ms }) => ({
     title:
       kind === "peer_down"
-        ? `${peer} is down`
+        ? downTitle(peer)
         : (CONDITION_TITLES[kind] ?? kind.replaceAll("_", " ")),
     detail: sentence(message),
     ms: duration_ms,
@@ -79,8 +81,10 @@ function problems({ conditions, node, shards, shards_with_leader }) {
     .filter(({ state }) => state === "down")
     .filter(({ name }) => !conditions.some((it) => it.kind === "peer_down" && it.peer === name))
     .map(({ name }) => ({
-      title: `${name} is down`,
-      detail: `\`${node}\` has not heard from it recently. Check its process and the network.`,
+      title: downTitle(name),
+      detail: lacksOnlyLink(name)
+        ? "It is alive according to gossip. Check the network between the two nodes."
+        : `\`${node}\` has not heard from it recently. Check its process and the network.`,
     }));
   const leaderless = {
     title: `No leader for ${count(shards - shards_with_leader, "shard")}`,

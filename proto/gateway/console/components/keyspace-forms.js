@@ -76,7 +76,7 @@ export async function alterKeyspace(keyspace) {
     h(
       "p",
       { class: "muted" },
-      "The replication mode, the shards and the eviction policy are fixed.",
+      "The replication mode, the partitioner, the shards and the eviction policy are fixed.",
     ),
     h(
       "div",
@@ -133,30 +133,27 @@ function valuesOf(shown) {
  * @returns {Setting[]}
  */
 function settings(keyspace) {
-  /** @type {(name: "replicas" | "shards", label: string, max: number, hint: string) => Setting} */
-  const number = (name, label, max, hint) => {
-    const control = input({
-      type: "number",
-      min: 1,
-      max,
-      placeholder: "Default",
-      value: keyspace?.[name],
-    });
-    const read = () => (control.value === "" ? null : control.valueAsNumber);
-    return { name, element: field(label, control, hint), read, modes: SHARDED };
-  };
-  /** @type {(name: keyof Keyspace, label: string, options: string[], hint: string) => Setting} */
-  const choice = (name, label, options, hint) => {
-    const control = select(options, keyspace && String(keyspace[name]));
-    return { name, element: field(label, control, hint), read: () => control.value };
-  };
+  const { number, choice } = builders(keyspace);
   const budget = keyspace?.memory_max_bytes ?? 256 * 2 ** 20;
   const memory = quantity("the memory budget", SIZE_UNITS, budget, "MiB");
   const ttl = quantity("the default TTL", TIME_UNITS, keyspace?.default_ttl_ms ?? null, "minutes");
   ttl.amount.placeholder = "None";
   return [
     number("replicas", "Replicas", 9, "Copies of each key, at most one per node."),
-    { ...number("shards", "Shards", 256, "Fixed at creation."), isFixed: true },
+    {
+      ...number("shards", "Shards", 256, "Fixed at creation. With ring, the default is 128."),
+      isFixed: true,
+    },
+    {
+      ...choice(
+        "partitioner",
+        "Partitioner",
+        ["slots", "ring"],
+        "Fixed at creation. Ring is consistent hashing.",
+      ),
+      modes: SHARDED,
+      isFixed: true,
+    },
     {
       name: "memory_max_bytes",
       element: field("Memory budget", memory.element, "On each node."),
@@ -200,4 +197,26 @@ function settings(keyspace) {
       isFixed: true,
     },
   ];
+}
+
+/** @param {Keyspace} [keyspace] Supplies the initial values. */
+function builders(keyspace) {
+  /** @type {(name: "replicas" | "shards", label: string, max: number, hint: string) => Setting} */
+  const number = (name, label, max, hint) => {
+    const control = input({
+      type: "number",
+      min: 1,
+      max,
+      placeholder: "Default",
+      value: keyspace?.[name],
+    });
+    const read = () => (control.value === "" ? null : control.valueAsNumber);
+    return { name, element: field(label, control, hint), read, modes: SHARDED };
+  };
+  /** @type {(name: keyof Keyspace, label: string, options: string[], hint: string) => Setting} */
+  const choice = (name, label, options, hint) => {
+    const control = select(options, keyspace && String(keyspace[name]));
+    return { name, element: field(label, control, hint), read: () => control.value };
+  };
+  return { number, choice };
 }

@@ -2,7 +2,7 @@
 
 /** @import { Keyspace, Member, Placement, Shard } from "../types.js" */
 import { explain, path, request } from "../lib/api.js";
-import { cluster } from "../lib/cluster.js";
+import { cluster, isDown } from "../lib/cluster.js";
 import { h, patch } from "../lib/dom.js";
 import { count, integer } from "../lib/format.js";
 import { sleep } from "../lib/poll.js";
@@ -34,7 +34,8 @@ export async function loadShards(keyspace, signal) {
 
 export async function addNode() {
   const name = input({ required: true });
-  const hint = "Then start the node with this name and an empty data directory, and rebalance.";
+  const hint =
+    "Then start the node with this name and an empty data directory. The rebalancer gives it replicas, unless it is off or paused.";
   const submit = () => request("POST", "/nodes", { json: { name: name.value.trim() } });
   const content = [
     h("p", {}, "A node of this name will be allowed to join the cluster."),
@@ -60,7 +61,7 @@ export async function removeNode(name) {
 
 /** @param {string} name */
 export async function drain(name) {
-  const text = `All leaderships and replicas move from ${name} to other nodes, while the cluster keeps serving requests. A replica stays if every other node already has one.`;
+  const text = `All leaderships and replicas move from ${name} to other nodes, while the cluster keeps serving requests. A replica stays if every other node already has one. The node gets no replicas until you choose Rebalance.`;
   if (!(await confirm(`Drain ${name}?`, "Drain", h("p", {}, text)))) return;
   await withProgress(`Draining ${name}`, async (report, signal) => {
     await act(path`/nodes/${name}/drain`, undefined, signal);
@@ -76,14 +77,14 @@ export async function drain(name) {
 
 export async function rebalance() {
   const members = cluster.members.filter((member) => member.state !== "pending");
-  const down = members.filter((member) => member.state === "down");
+  const down = members.filter((member) => isDown(member.name));
   const excluded = checkboxes(
     "Nodes to leave out",
     members.map((it) => it.name),
     down.map((it) => it.name),
   );
   const text =
-    "Replicas and then leaders are spread evenly over the nodes, while the cluster keeps serving requests.";
+    "Replicas and then leaders are spread evenly over the nodes, while the cluster keeps serving requests. This releases pinned shards and excluded nodes, including drained ones. A node that you leave out is excluded until you choose Rebalance again.";
   if (!(await confirm("Rebalance the cluster?", "Rebalance", h("p", {}, text), excluded.element)))
     return;
   await withProgress("Rebalancing", async (report, signal) => {

@@ -2,7 +2,7 @@
 // The cells of one role form one path, so the number of elements does not depend on the shards.
 
 /** @import { Keyspace, Shard } from "../types.js" */
-import { cluster } from "../lib/cluster.js";
+import { cluster, hasManyNodes, isDown } from "../lib/cluster.js";
 import { h, onResize, patch, svg } from "../lib/dom.js";
 import { integer } from "../lib/format.js";
 
@@ -37,13 +37,14 @@ export function shardMap(signal, keyspace, onSelect) {
   };
   const draw = () => {
     if (state.shards.length === 0 || rows.clientWidth === 0) return;
+    rows.classList.toggle("dense", hasManyNodes());
     // The style sheet puts the labels beside the grids if there is room.
     const labelWidth = parseFloat(getComputedStyle(rows).getPropertyValue("--label-width"));
-    grid = layOut(state.shards.length, rows.clientWidth - labelWidth);
+    grid = layOut(state.shards.length, rows.clientWidth - labelWidth, hasManyNodes());
     const members = cluster.members.filter((member) => member.state !== "pending");
     patch(
       rows,
-      members.map((it) => nodeRow(it.name, it.state === "down", state.shards, grid)),
+      members.map((it) => nodeRow(it.name, isDown(it.name), state.shards, grid)),
     );
     outline();
   };
@@ -85,12 +86,12 @@ export function shardMap(signal, keyspace, onSelect) {
  * @param {number} count
  * @param {number} width
  */
-function layOut(count, width) {
-  const widthMin = count <= 256 ? 9 : count <= 1024 ? 6 : 3;
+function layOut(count, width, isDense = false) {
+  const widthMin = count <= 256 && !isDense ? 9 : count <= 1024 ? 6 : 3;
   let columns = count;
   while (columns > 1 && width / columns < widthMin) columns = Math.ceil(columns / 2);
   const cellWidth = width / columns;
-  const cellHeight = columns === count ? 30 : Math.min(Math.ceil(cellWidth), 16);
+  const cellHeight = columns === count ? (isDense ? 18 : 30) : Math.min(Math.ceil(cellWidth), 16);
   const gap = cellWidth < 9 ? 1 : 2;
   const cell = (/** @type {number} */ shard) => {
     const [column, row] = [shard % columns, Math.floor(shard / columns)];

@@ -2,7 +2,7 @@
 
 /** @import { Keyspace, Shard } from "../types.js" */
 /** @import { Region } from "./live.js" */
-import { cluster, onClusterChange } from "../lib/cluster.js";
+import { isDown, onClusterChange } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { integer } from "../lib/format.js";
 import { allows } from "../lib/session.js";
@@ -70,7 +70,7 @@ export function shardPanel(signal, keyspace) {
 function shardTable(keyspace, shards, selected, refresh) {
   const replicas = (/** @type {Shard} */ shard) =>
     shard.replicas
-      .toSorted()
+      .toSorted((a, b) => a.localeCompare(b, "en", { numeric: true }))
       .map((name) => (isDown(name) ? badge("bad", `${name} (down)`) : badge("plain", name)));
   const state = (/** @type {Shard} */ shard) => {
     const problem = problemOf(shard, keyspace);
@@ -113,9 +113,4 @@ function problemOf(shard, keyspace) {
   if (!shard.leader && keyspace.replication !== "multi-master") return "No leader";
   if (shard.replicas.some(isDown)) return "Replica down";
   return shard.settled ? null : "Not settled";
-}
-
-/** @param {string} name */
-function isDown(name) {
-  return cluster.members.some((member) => member.name === name && member.state === "down");
 }

@@ -9,7 +9,7 @@ import { poll } from "./poll.js";
 
 const INTERVAL_MS = 2000;
 const TIMEOUT_MS = 10_000;
-/** The number of `series-N` classes in the style sheet, and the most nodes that a cluster has. */
+/** The number of `series-N` classes in the style sheet. */
 const COLOR_COUNT = 7;
 
 const changes = new EventTarget();
@@ -64,6 +64,28 @@ export function latestFigures() {
   const isUp = (/** @type {string} */ name) =>
     cluster.members.some((member) => member.name === name && member.state === "up");
   return cluster.samples.at(-1)?.nodes.filter((node) => isUp(node.name)) ?? [];
+}
+
+/** Returns whether there are too many nodes to give each its own color. */
+export function hasManyNodes() {
+  return cluster.members.length > COLOR_COUNT;
+}
+
+/**
+ * Returns whether a member is alive according to gossip, but the console's node has no link to it.
+ * @param {string | null | undefined} name
+ */
+export function lacksOnlyLink(name) {
+  const member = cluster.members.find((it) => it.name === name);
+  return member?.state === "down" && member.liveness === "alive";
+}
+
+/**
+ * Returns whether a member is down for more than the console's node.
+ * @param {string} name
+ */
+export function isDown(name) {
+  return cluster.members.find((it) => it.name === name)?.state === "down" && !lacksOnlyLink(name);
 }
 
 /**

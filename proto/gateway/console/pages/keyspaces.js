@@ -91,11 +91,14 @@ function replicationCell({ replication, acks, conflicts, consistency }) {
 }
 
 /** @param {Keyspace} keyspace */
-function shardsCell({ name, shards }) {
+function shardsCell({ name, shards, partitioner }) {
   if (shards === 0) return NONE;
   const attributes = {
     href: link("nodes", { keyspace: name }),
     "aria-label": `${shards} shards of ${name}`,
   };
-  return allows("monitor") ? h("a", attributes, integer(shards)) : integer(shards);
+  return [
+    allows("monitor") ? h("a", attributes, integer(shards)) : integer(shards),
+    h("div", { class: "muted detail", title: "Partitioner" }, partitioner),
+  ];
 }

@@ -1,10 +1,11 @@
-// The nodes, and the shards of one keyspace.
+// The nodes, the rebalancer, and the shards of one keyspace.
 
 /** @import { Keyspace, Member, Route, View } from "../types.js" */
 /** @import { NodeSample } from "../lib/history.js" */
 import { field, select } from "../components/fields.js";
 import { live, retryNotice } from "../components/live.js";
 import { addNode, drain, rebalance, removeNode } from "../components/node-actions.js";
+import { rebalancerCard } from "../components/rebalancer.js";
 import { shardPanel } from "../components/shards.js";
 import { table } from "../components/table.js";
 import {
@@ -19,7 +20,15 @@ import {
   usage,
 } from "../components/widgets.js";
 import { request } from "../lib/api.js";
-import { cluster, colorOf, latestFigures, onClusterChange } from "../lib/cluster.js";
+import {
+  cluster,
+  colorOf,
+  hasManyNodes,
+  isDown,
+  lacksOnlyLink,
+  latestFigures,
+  onClusterChange,
+} from "../lib/cluster.js";
 import { h, patch, replace } from "../lib/dom.js";
 import { NONE, compact, duration, integer, size } from "../lib/format.js";
 import { link } from "../lib/route.js";
@@ -34,6 +43,7 @@ export function nodesPage(signal, route) {
   const nodes = h("div", { class: "live" });
   onClusterChange(signal, () => {
     const { status, error } = cluster;
+    nodes.classList.toggle("dense", hasManyNodes());
     patch(
       nodes,
       error ? retryNotice(error, status !== null) : !status && loading(),
@@ -49,7 +59,8 @@ export function nodesPage(signal, route) {
     ],
   );
   const shards = shardsCard(signal, route);
-  const element = h("div", { class: "page" }, header, card("Nodes", null, nodes), shards.element);
+  const cards = [rebalancerCard(signal), card("Nodes", null, nodes), shards.element];
+  const element = h("div", { class: "page" }, header, cards);
   return { element, update: shards.update };
 }
 
@@ -65,7 +76,7 @@ function nodeTable() {
     cluster.members,
     [
       { title: "Node", cell: nameCell },
-      { title: "State", cell: stateCell },
+      { title: "State", kind: "nowrap", cell: stateCell },
       { title: "Uptime", kind: "number", cell: figure((it) => duration(it.uptime_ms)) },
       { title: "Leads", kind: "number", cell: (it) => integer(it.leaders) },
       { title: "Replicas", kind: "number", cell: (it) => integer(it.replicas) },
@@ -86,7 +97,7 @@ function nodeTable() {
             : rowButton("Remove", name, () => removeNode(name)),
       },
     ],
-    ({ name, state }) => ({ key: name, kind: state === "down" && "down" }),
+    ({ name }) => ({ key: name, kind: isDown(name) && "down" }),
   );
 }
 
@@ -95,7 +106,7 @@ function nameCell({ name, client_address, zone, weight }) {
   const title = h(
     "strong",
     { class: "name" },
-    h("span", { class: `swatch ${colorOf(name)}` }),
+    !hasManyNodes() && h("span", { class: `swatch ${colorOf(name)}` }),
     name,
   );
   const details = [client_address, zone && `zone ${zone}`, (weight ?? 1) > 1 && `weight ${weight}`];
@@ -103,9 +114,12 @@ function nameCell({ name, client_address, zone, weight }) {
 }
 
 /** @param {Member} member */
-function stateCell({ state }) {
+function stateCell({ name, state, liveness }) {
   if (state === "pending") return badge("warn", "Not joined");
-  return state === "up" ? badge("good", "Up") : badge("bad", "Down");
+  const gossip = liveness && h("div", { class: "muted detail" }, `Gossip: ${liveness}`);
+  if (lacksOnlyLink(name)) return [badge("warn", "No link"), gossip];
+  if (state === "down") return [badge("bad", "Down"), gossip];
+  return [badge(liveness && liveness !== "alive" ? "warn" : "good", "Up"), gossip];
 }
 
 /**

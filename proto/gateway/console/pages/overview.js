@@ -7,9 +7,10 @@ import { chart } from "../components/chart.js";
 import { segmented } from "../components/fields.js";
 import { healthPanel } from "../components/health.js";
 import { retryNotice } from "../components/live.js";
+import { rebalancerLine } from "../components/rebalancer.js";
 import { loading, pageHeader } from "../components/widgets.js";
 import { now } from "../lib/clock.js";
-import { cluster, colorOf, latestFigures, onClusterChange } from "../lib/cluster.js";
+import { cluster, colorOf, hasManyNodes, latestFigures, onClusterChange } from "../lib/cluster.js";
 import { h, patch } from "../lib/dom.js";
 import { NONE, compact, latency, percent, size } from "../lib/format.js";
 import { highest, hitRatio, total } from "../lib/history.js";
@@ -114,7 +115,7 @@ export function overviewPage(signal) {
     { class: "charts" },
     charts.map((it) => it.element),
   );
-  return { element: h("div", { class: "page" }, header, summary, grid) };
+  return { element: h("div", { class: "page" }, header, summary, rebalancerLine(signal), grid) };
 }
 
 function currentRange() {
@@ -124,10 +125,13 @@ function currentRange() {
 }
 
 /**
+ * Returns a series for each node, or their total if the colors would repeat.
  * @param {(node: NodeSample) => number | null | undefined} figure
  * @returns {Series[]}
  */
 function perNode(figure) {
+  if (hasManyNodes())
+    return [{ name: "All nodes", color: "series-0", value: (it) => total(it.nodes, figure) }];
   return cluster.members
     .filter((member) => member.state !== "pending")
     .map(({ name }) => ({
