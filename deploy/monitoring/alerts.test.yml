@@ -192,6 +192,24 @@ tests:
               summary: A follower of a is more than 10,000 entries behind.
               runbook_url: docs/operations/runbook.md#evenkeelreplicationlag
 
+  - name: EvenkeelRebalancerBlocked
+    interval: 1m
+    input_series:
+      - {series: 'evenkeel_rebalancer_state{job="evenkeel", instance="a", state="blocked"}', values: 1x60}
+      - {series: 'evenkeel_rebalancer_state{job="evenkeel", instance="b", state="blocked"}', values: 1x60}
+      - {series: 'evenkeel_rebalancer_state{job="evenkeel", instance="c", state="blocked"}', values: 0x60}
+      - {series: 'evenkeel_rebalancer_state{job="evenkeel-2", instance="d", state="blocked"}', values: 1x9 0 1x49}
+      - {series: 'evenkeel_rebalancer_state{job="evenkeel-3", instance="e", state="moving"}', values: 1x60}
+    alert_rule_test:
+      - {alertname: EvenkeelRebalancerBlocked, eval_time: 14m, exp_alerts: []}
+      - alertname: EvenkeelRebalancerBlocked
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel}
+            exp_annotations:
+              summary: The rebalancer has been blocked for 15 minutes.
+              runbook_url: docs/operations/runbook.md#evenkeelrebalancerblocked
+
   - name: EvenkeelHintsDropped
     interval: 1m
     input_series:

@@ -86,6 +86,13 @@ groups:
         annotations:
           summary: "A follower of {{ $labels.instance }} is more than 10,000 entries behind."
           runbook_url: docs/operations/runbook.md#evenkeelreplicationlag
+      - alert: EvenkeelRebalancerBlocked
+        expr: max by (job) (evenkeel_rebalancer_state{state="blocked"}) == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The rebalancer has been blocked for 15 minutes."
+          runbook_url: docs/operations/runbook.md#evenkeelrebalancerblocked
       - alert: EvenkeelHintsDropped
         expr: rate(evenkeel_multi_master_hints_dropped_total[5m]) > 0
         for: 15m
