@@ -6,6 +6,8 @@ pub(crate) mod causality;
 pub mod flushdb;
 #[cfg(madsim)]
 pub(crate) mod full_device;
+#[cfg(madsim)]
+pub(crate) mod gossip;
 pub mod history;
 pub mod history_text;
 pub mod invariants;

@@ -11,6 +11,7 @@ use evenkeel_wire::reply::Reply;
 
 pub use self::items::{ItemCommand, ItemCondition, ItemReply};
 pub use self::keyspaces::*;
+pub use self::liveness::Liveness;
 pub use self::multi_master::{
     Conflicts, Consistency, MultiMasterStatus, RepairReport, VersionedCommand, VersionedExpiry,
 };
@@ -29,6 +30,7 @@ pub use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
 mod items;
 mod keyspaces;
+mod liveness;
 mod multi_master;
 mod rebalancer;
 

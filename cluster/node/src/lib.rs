@@ -18,6 +18,7 @@
 //! | `replication` | consensus groups: driver, leader, follower reads, expiry |
 //! | `cache` | stores of the in-memory keyspaces, and the disk tier of `cache` |
 //! | `placement` | the placement map and the known members |
+//! | `gossip` | which members are alive, suspect or dead |
 //! | `transport` | connections to peers, request forwarding |
 //! | `state_machine` | applying entries, client sessions, views of the keys |
 //! | `storage` | the log and the stores, disk quota, key spilling |
@@ -39,6 +40,7 @@ mod encoding;
 pub mod error;
 #[cfg(fuzzing)]
 pub mod fuzzing;
+mod gossip;
 mod health;
 mod maintenance;
 mod multi_master;

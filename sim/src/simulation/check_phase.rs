@@ -11,7 +11,7 @@ use evenkeel_runtime::simulated;
 
 use super::{Host, World, world};
 use crate::checkers::invariants::names::ShardName;
-use crate::checkers::{full_device, log_reader, replicas, scrub, topology};
+use crate::checkers::{full_device, gossip, log_reader, replicas, scrub, topology};
 use crate::environment::{injector, lost_flush, machine_faults, operator, readmission};
 use crate::workloads::requests::KEY_COUNT;
 use crate::workloads::{clients, flushdb, keyspaces, ranges};
@@ -80,6 +80,7 @@ pub(super) async fn finish(world: &Rc<World>) {
         world.fail("work", claim, Vec::new());
         return;
     }
+    gossip::check(world).await;
     topology::check(world).await;
     keyspaces::failover::check(world).await;
     check_bounds(world).await;

@@ -54,6 +54,8 @@ struct NodeStatus {
     name: String,
     address: String,
     reachable: bool,
+    /// What gossip has told the first node.
+    liveness: Option<String>,
     /// Why the node is unreachable.
     #[serde(skip_serializing_if = "Option::is_none")]
     error: Option<String>,
@@ -171,7 +173,12 @@ async fn fetch_status(target: &Target) -> Result<ClusterStatus, Failure> {
     for (id, advertised) in members {
         nodes.push(fetch_node(&first, id, advertised).await);
     }
-    name_unreachable_nodes(&mut nodes, list_nodes(&mut first).await?);
+    let listed = list_nodes(&mut first).await?;
+    name_unreachable_nodes(&mut nodes, listed.clone());
+    for node in &mut nodes {
+        node.liveness =
+            listed.iter().find(|it| it.name == node.name).and_then(|it| it.liveness.clone());
+    }
     let shard_count = info.number("shards");
     let rebalancer = rebalancer::fetch(&mut first).await.unwrap_or_default();
     let keyspaces = listing::fetch(&mut first).await?;
@@ -220,6 +227,7 @@ async fn fetch_node(first: &Connection, id: String, advertised: String) -> NodeS
         name: info.as_ref().map(|info| info.word("node_name")).unwrap_or_default(),
         address: address.map_or(advertised, |address| address.to_string()),
         reachable: info.is_ok(),
+        liveness: None,
         details: info.as_ref().ok().map(details),
         // The hint would be about the `--address` option.
         error: info.err().map(|failure| failure.hint("").to_string()),
@@ -374,9 +382,11 @@ fn text(reply: Reply) -> Result<String, Failure> {
 fn format_text(status: &ClusterStatus) -> String {
     let ClusterStatus { map_epoch, shard_count, shards_with_leader, nodes, ranges, .. } = status;
     let mut table = vec![
-        ["node", "address", "leads", "lag", "keys", "memory", "log", "disk"].map(str::to_owned),
+        ["node", "address", "leads", "lag", "keys", "memory", "log", "disk", "liveness"]
+            .map(str::to_owned),
     ];
     for node in nodes {
+        let liveness = node.liveness.as_deref().unwrap_or("-").to_owned();
         let Some(details) = &node.details else {
             let dash = || "-".to_owned();
             let unreachable = "not reachable".to_owned();
@@ -389,6 +399,7 @@ fn format_text(status: &ClusterStatus) -> String {
                 dash(),
                 dash(),
                 dash(),
+                liveness,
             ]);
             continue;
         };
@@ -401,6 +412,7 @@ fn format_text(status: &ClusterStatus) -> String {
             format!("{} of {}", mib(details.memory_bytes), mib(details.memory_bytes_max)),
             mib(details.log_bytes),
             details.disk_backend.clone(),
+            liveness,
         ]);
     }
     let mut text = format!(

@@ -46,6 +46,7 @@ const NODE_MODULES: &[&str] = &[
     "replication",
     "cache",
     "placement",
+    "gossip",
     "transport",
     "state_machine",
     "storage",

@@ -54,6 +54,8 @@ pub const VERSION_PROFILES: u32 = 3;
 pub const VERSION_REBALANCER: u32 = 3;
 /// The cluster version that adds `Partitioner::Ring`.
 pub const VERSION_RING: u32 = 3;
+/// The cluster version from which the members gossip.
+pub const VERSION_GOSSIP: u32 = 3;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = VERSION_RENEWALS;
 

@@ -1,5 +1,5 @@
-//! Planted bugs in the rebalancer. Like those in `bugs`, they exist only with the feature
-//! `planted-bugs`, and the simulator must find each of them.
+//! Planted bugs in the rebalancer and in gossip. Like those in `bugs`, they exist only with the
+//! feature `planted-bugs`, and the simulator must find each of them.
 
 use super::bug_set::bug_set;
 
@@ -12,6 +12,10 @@ pub enum MembershipBug {
     DrainForgotten = 1,
     /// The delay does not begin anew when a member goes down, so a brief outage counts as a loss.
     DelayNotRestarted = 1 << 1,
+    /// A member that was declared dead keeps its identity, so it stays dead.
+    GenerationNotRenewed = 1 << 2,
+    /// A member is declared dead without asking the others to probe it.
+    DeadAfterDirectProbe = 1 << 3,
 }
 
 impl MembershipBug {
@@ -19,6 +23,8 @@ impl MembershipBug {
     pub const ALL: &[(MembershipBug, &str)] = &[
         (MembershipBug::DrainForgotten, "node/drain-forgotten"),
         (MembershipBug::DelayNotRestarted, "node/delay-not-restarted"),
+        (MembershipBug::GenerationNotRenewed, "node/generation-not-renewed"),
+        (MembershipBug::DeadAfterDirectProbe, "node/dead-after-direct-probe"),
     ];
 }
 

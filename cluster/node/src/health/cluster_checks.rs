@@ -99,9 +99,13 @@ impl ClusterChecks {
             None => "it sends nothing, so it is starting, frozen, cut off or refusing this node"
                 .to_owned(),
         };
-        let message = format!(
-            "`{name}` is unreachable: {cause}; check its process, its log messages and the network"
-        );
+        let remedy = match self.placement.replica_named(name) {
+            Ok(node) if self.placement.is_alive(node) => {
+                "other members reach it, so check the network between the two nodes"
+            }
+            _ => "check its process, its log messages and the network",
+        };
+        let message = format!("`{name}` is unreachable: {cause}; {remedy}");
         Finding::new(ConditionKind::PeerDown, message).about(name)
     }
 

@@ -267,7 +267,9 @@ impl MultiMaster {
         nodes.retain(|node| self.is_reachable(*node));
         let turn = usize::from(layout.shard.shard) % nodes.len().max(1);
         nodes.rotate_left(turn);
-        nodes.sort_by_key(|node| (!layout.has_data(*node), !self.context.is_self(*node)));
+        nodes.sort_by_key(|node| {
+            (!layout.has_data(*node), !self.placement.is_alive(*node), !self.context.is_self(*node))
+        });
         nodes
     }
 

@@ -20,9 +20,11 @@ use tokio::sync::Notify;
 
 use self::initial::first_voters;
 use self::route::Routes;
+use crate::api::Liveness;
 use crate::context::{DEFAULT_ID, NodeContext, Shards, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::error::FatalError;
+use crate::gossip::Gossip;
 use crate::transport::Peers;
 
 pub(crate) use self::initial::{initial_map, initial_map_at, initial_replica_id, placement_voters};
@@ -40,6 +42,7 @@ mod route;
 pub(crate) struct Placement {
     context: Rc<NodeContext>,
     peers: Rc<Peers>,
+    gossip: Rc<Gossip>,
     map: RefCell<PlacementMap>,
     routes: Routes,
     changed: Notify,
@@ -55,6 +58,7 @@ impl Placement {
     pub(crate) fn new(
         context: &Rc<NodeContext>,
         peers: &Rc<Peers>,
+        gossip: &Rc<Gossip>,
         map: PlacementMap,
         bootstrap_map: PlacementMap,
         is_initial_member: bool,
@@ -62,6 +66,7 @@ impl Placement {
         Rc::new(Placement {
             context: Rc::clone(context),
             peers: Rc::clone(peers),
+            gossip: Rc::clone(gossip),
             routes: Routes::new(&map),
             changed: Notify::new(),
             colocations: RefCell::default(),
@@ -78,9 +83,23 @@ impl Placement {
         self.context.is_self(replica) || name.is_some_and(|name| self.peers.is_connected(name))
     }
 
+    /// Returns what gossip says about a member.
+    pub(crate) fn liveness(&self, replica: ReplicaId) -> Liveness {
+        self.gossip.liveness(replica)
+    }
+
+    pub(crate) fn is_alive(&self, replica: ReplicaId) -> bool {
+        self.liveness(replica) == Liveness::Alive
+    }
+
+    /// Returns whether neither this node nor, as far as gossip tells, any other reaches a member.
+    pub(crate) fn is_down(&self, replica: ReplicaId) -> bool {
+        !self.is_alive(replica) && !self.is_responsive(replica)
+    }
+
     /// Returns whether a member is down and has no replicas, so that nothing waits for its return.
     pub(crate) fn is_abandoned(&self, replica: ReplicaId) -> bool {
-        !self.is_responsive(replica) && !self.map().has_replicas(replica)
+        self.is_down(replica) && !self.map().has_replicas(replica)
     }
 
     /// Returns whether a member has joined after the bootstrap.
@@ -300,7 +319,10 @@ impl Placement {
         let responsive = members.filter(|replica| {
             !self.context.is_self(*replica) && self.peers.is_responsive(*replica)
         });
-        let (voters, others): (Vec<_>, Vec<_>) = responsive.partition(is_voter);
+        // Gossip usually suspects a failed node before its link counts as silent.
+        let has_alive_voter = responsive.clone().any(|it| is_voter(&it) && self.is_alive(it));
+        let (voters, others): (Vec<_>, Vec<_>) =
+            responsive.filter(|it| !has_alive_voter || self.is_alive(*it)).partition(is_voter);
         let (round, position) = (tries / (voters.len() + 1), tries % (voters.len() + 1));
         voters.get(position).or_else(|| others.get(round % others.len().max(1))).copied()
     }

@@ -10,7 +10,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::membership::{Message, Progress, Readiness};
 
 use super::INTERVAL;
-use crate::api::{NodeStatus, RebalancerState, RebalancerStatus};
+use crate::api::{Liveness, NodeStatus, RebalancerState, RebalancerStatus};
 use crate::cluster::Membership;
 use crate::context::{NodeContext, PLACEMENT_GROUP, now};
 use crate::diagnostics::conditions::one_line;
@@ -76,6 +76,7 @@ impl RebalancerReports {
         let report = self.progress.borrow().clone();
         let Progress { map_epoch, moving, pending, blocked, state, message, .. } =
             report.unwrap_or_default().0;
+        let mut liveness = map.nodes().iter().map(|node| self.placement.liveness(node.replica));
         let (state, message) = match RebalancerState::ALL.iter().find(|it| it.name() == state) {
             _ if !settings.is_enabled => {
                 (RebalancerState::Off, "`evenkeel cluster rebalancer resume` turns it on")
@@ -88,6 +89,9 @@ impl RebalancerReports {
             }
             Some(RebalancerState::Idle) if map_epoch < map.epoch() => {
                 (RebalancerState::Waiting, "the placement map has just changed")
+            }
+            Some(RebalancerState::Idle) if liveness.any(|it| it == Liveness::Suspect) => {
+                (RebalancerState::Waiting, "a member is suspect")
             }
             Some(state) => (*state, &*message),
         };
@@ -121,11 +125,17 @@ impl RebalancerReports {
     /// Returns a member's state at this moment.
     pub(super) fn state_of(&self, node: ReplicaId) -> MemberState {
         match self.readiness.borrow().get(&node) {
-            _ if !self.placement.is_responsive(node) => MemberState::Down,
+            _ if self.placement.is_down(node) => MemberState::Down,
+            _ if self.is_in_doubt(node) => MemberState::Impaired,
             None | Some((Readiness { is_impaired: true, .. }, _)) => MemberState::Impaired,
             Some((Readiness { is_full: true, .. }, _)) => MemberState::Full,
             Some(_) => MemberState::Ready,
         }
+    }
+
+    /// Returns whether a member is suspect, or alive without a link to this node.
+    fn is_in_doubt(&self, node: ReplicaId) -> bool {
+        !self.placement.is_alive(node) || !self.placement.is_responsive(node)
     }
 
     fn own_readiness(&self) -> Readiness {
@@ -133,7 +143,10 @@ impl RebalancerReports {
         self.storage.report(&mut status);
         let limit = self.context.config().engine.log_size_max;
         readiness.is_full = limit != 0 && limit / 100 * LIVE_PERCENT_MAX < status.log_live_bytes;
+        // As a leader, this node could not serve the clients of a member that it has no link to.
+        let lacks_link = |it| self.placement.is_alive(it) && !self.placement.is_responsive(it);
         readiness.is_impaired = status.shards_loading != 0
+            || self.placement.map().nodes().iter().any(|node| lacks_link(node.replica))
             || self.context.is_stopping()
             || !self.membership.is_published()
             || self.health.has_storage_fault();

@@ -9,6 +9,7 @@ use std::time::Duration;
 use evenkeel_engine::DamagedRange;
 use evenkeel_runtime as runtime;
 
+use crate::gossip;
 use crate::replication::{ExpiryCursor, RETAINED_LOCATIONS_MAX};
 use crate::server::Node;
 
@@ -30,8 +31,16 @@ impl Node {
         drop(runtime::spawn(Rc::clone(&self.groups).run_engine()));
         drop(runtime::spawn(Rc::clone(&self.groups).run_ticks()));
         self.primary_replica.start_tasks();
+        drop(runtime::spawn(Rc::clone(self).run_gossip()));
         drop(runtime::spawn(Rc::clone(self).run_periodic_tasks()));
         drop(runtime::spawn(Rc::clone(self).run_maintenance(to_repair)));
+    }
+
+    async fn run_gossip(self: Rc<Node>) {
+        while !self.context.is_closing() {
+            runtime::next_tick(gossip::TICK).await;
+            self.gossip.tick(&self.placement.map());
+        }
     }
 
     /// Runs the periodic tasks until the log is closed.

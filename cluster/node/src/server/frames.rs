@@ -45,7 +45,10 @@ impl PeerHandler for Node {
     }
 
     fn receive_membership(&self, from: ReplicaId, message: membership::Message) {
-        self.rebalancer_reports.receive(from, message);
+        match message {
+            membership::Message::Gossip(packet) => self.gossip.receive(from, packet),
+            report => self.rebalancer_reports.receive(from, report),
+        }
     }
 
     fn receive(&self, from: ReplicaId, name: &str, frame: Frame) {

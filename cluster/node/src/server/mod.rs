@@ -13,6 +13,7 @@ use evenkeel_runtime as runtime;
 use crate::cache::{LocalCache, MemoryKeyspaces};
 use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc};
 use crate::context::NodeContext;
+use crate::gossip::Gossip;
 use crate::health::{Health, LeaderReports, SettingsReports, Summaries};
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::multi_master::MultiMaster;
@@ -50,6 +51,7 @@ pub struct Node {
     pub(crate) spill: Rc<KeySpill>,
     pub(crate) peers: Rc<Peers>,
     pub(crate) forwarder: Rc<Forwarder>,
+    gossip: Rc<Gossip>,
     pub(crate) placement: Rc<Placement>,
     pub(crate) members: Rc<KnownMembers>,
     pub(crate) cache: Rc<LocalCache>,

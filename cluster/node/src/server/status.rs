@@ -10,8 +10,8 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{
-    Colocation, Condition, Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, MemoryUsage, NodeMetrics,
-    NodeStatus, PeerSummary, SummarySource, Topology, TopologyMember, TopologyShard,
+    Colocation, Condition, Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, Liveness, MemoryUsage,
+    NodeMetrics, NodeStatus, PeerSummary, SummarySource, Topology, TopologyMember, TopologyShard,
 };
 use crate::config::{ClusterMode, NodeProfile};
 use crate::context::Shards;
@@ -117,6 +117,11 @@ impl Node {
     pub fn profile_of(&self, name: &str) -> Option<NodeProfile> {
         let map = self.placement.map();
         Some(map.profile_of(map.node_named(name)?))
+    }
+
+    /// Returns what gossip says about the member with this name.
+    pub fn liveness_of(&self, name: &str) -> Option<Liveness> {
+        Some(self.gossip.liveness(self.placement.map().node_named(name)?.replica))
     }
 
     /// Returns the zones and hosts to which the map assigns several replicas of a shard.

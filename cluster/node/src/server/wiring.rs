@@ -12,6 +12,7 @@ use crate::cache::{LocalCache, MemoryKeyspaces};
 use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc};
 use crate::config::{NodeConfig, NodeProfile};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
+use crate::gossip::Gossip;
 use crate::health::{
     ClockChecks, ClusterChecks, Health, LeaderReports, SettingsReports, StorageChecks, Summaries,
 };
@@ -64,7 +65,9 @@ pub(super) fn assemble(
     let spill = KeySpill::new(&context, &storage);
     let peers = peers(context.config(), replica, &map, security);
     peers.set_durable(storage.engine().durable().0);
-    let placement = Placement::new(&context, &peers, map, bootstrap_map, is_initial_member);
+    let gossip = Gossip::new(&peers);
+    let placement =
+        Placement::new(&context, &peers, &gossip, map, bootstrap_map, is_initial_member);
     let members = KnownMembers::new(&context, &storage, &peers, known_members);
     let cache = LocalCache::new(&context);
     let memory_keyspaces = MemoryKeyspaces::new(&placement);
@@ -187,6 +190,7 @@ pub(super) fn assemble(
         spill,
         peers,
         forwarder,
+        gossip,
         placement,
         members,
         cache,

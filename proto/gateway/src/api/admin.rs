@@ -72,6 +72,9 @@ pub(crate) struct Member {
     pub(crate) host: Option<String>,
     /// The node's share of the replicas is in proportion to this.
     pub(crate) weight: Option<u32>,
+    /// `alive`, `suspect` or `dead`, by gossip. A node that is `down` and `alive` has no link to the
+    /// answering node.
+    pub(crate) liveness: Option<&'static str>,
 }
 
 /// A shard of a keyspace.
@@ -193,6 +196,7 @@ impl Caller {
                 zone: node.profile_of(&name).and_then(|profile| profile.zone),
                 host: node.profile_of(&name).and_then(|profile| profile.host),
                 weight: node.profile_of(&name).map(|profile| profile.weight),
+                liveness: node.liveness_of(&name).map(|liveness| liveness.name()),
                 name,
             };
             Ok(node.node_states().into_iter().map(member).collect())

@@ -5,6 +5,7 @@ use evenkeel_node::api::{
     slots,
 };
 use evenkeel_node::config::NodeProfile;
+use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::backup::BODY_SIZE_MAX;
 use evenkeel_wire::command::{EvenkeelCommand, SnapshotCommand};
@@ -42,8 +43,7 @@ pub(crate) fn execute<S: Service>(
             Ok(Operated::Shards(states)) => shards_reply(&states),
             Ok(Operated::Epoch(epoch)) => Reply::Integer(epoch as i64),
             Ok(Operated::Nodes(states)) => {
-                let profile = |state: &NodeState| node.as_ref()?.profile_of(&state.name);
-                Reply::Array(states.iter().map(|it| node_reply(it, profile(it))).collect())
+                Reply::Array(states.iter().map(|it| node_reply(it, node.as_deref())).collect())
             }
             Ok(Operated::Scrub(status)) => scrub_reply(&status),
             Ok(Operated::Begun(snapshot)) => snapshot_begin_reply(&snapshot),
@@ -119,7 +119,7 @@ fn placement_change_reply(change: &Decided) -> Reply {
 }
 
 /// A pending member, which has not joined yet, has null for its id and addresses, and no profile.
-fn node_reply(state: &NodeState, profile: Option<NodeProfile>) -> Reply {
+fn node_reply(state: &NodeState, node: Option<&Node>) -> Reply {
     let member_field = |show: fn(&NodePlace) -> String| {
         state.place.as_ref().map_or(Reply::Null, |place| Reply::bulk(show(place)))
     };
@@ -131,13 +131,17 @@ fn node_reply(state: &NodeState, profile: Option<NodeProfile>) -> Reply {
         (Reply::text("connected"), Reply::Integer(i64::from(state.is_connected))),
         (Reply::text("votes"), Reply::Integer(state.votes as i64)),
     ];
-    if let Some(NodeProfile { zone, host, weight, .. }) = profile {
+    if let Some(NodeProfile { zone, host, weight, .. }) =
+        node.and_then(|node| node.profile_of(&state.name))
+    {
         fields.extend([
             (Reply::text("zone"), zone.map_or(Reply::Null, Reply::bulk)),
             (Reply::text("host"), host.map_or(Reply::Null, Reply::bulk)),
             (Reply::text("weight"), Reply::Integer(weight.into())),
         ]);
     }
+    let liveness = node.and_then(|node| node.liveness_of(&state.name));
+    fields.extend(liveness.map(|it| (Reply::text("liveness"), Reply::bulk(it.name()))));
     Reply::Map(fields)
 }
 

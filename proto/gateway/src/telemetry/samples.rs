@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_node::api::{ConditionKind, RebalancerState};
+use evenkeel_node::api::{ConditionKind, Liveness, RebalancerState};
 
 use super::exposition::{Family, Scrape};
 use super::requests::Series;
@@ -46,6 +46,16 @@ pub(super) fn keyspaces(family: &mut Family<'_>, scrape: &Scrape<'_>) {
 pub(super) fn members(family: &mut Family<'_>, scrape: &Scrape<'_>) {
     for member in &scrape.info.topology.members {
         family.sample(&[("member", &member.name)], member.connected.into());
+    }
+}
+
+pub(super) fn liveness(family: &mut Family<'_>, scrape: &Scrape<'_>) {
+    for member in &scrape.info.topology.members {
+        let current = scrape.shared.service.liveness_of(&member.name);
+        for state in Liveness::ALL {
+            let labels = [("member", &*member.name), ("state", state.name())];
+            family.sample(&labels, (current == Some(*state)).into());
+        }
     }
 }
 

@@ -10,8 +10,9 @@ use super::{PeerError, encode_body};
 
 const READINESS: u8 = 26;
 const PROGRESS: u8 = 27;
+const GOSSIP: u8 = 28;
 
-pub(super) const KINDS: [u8; 2] = [READINESS, PROGRESS];
+pub(super) const KINDS: [u8; 3] = [READINESS, PROGRESS, GOSSIP];
 
 /// A message about the state of the members.
 #[derive(Debug, Clone, PartialEq)]
@@ -21,6 +22,8 @@ pub enum Message {
     Readiness(Readiness),
     /// From the leader of the placement group to each member.
     Progress(Progress),
+    /// A packet of the failure detector, which defines its encoding.
+    Gossip(Bytes),
 }
 
 /// Whether the rebalancer may give the sender more work.
@@ -69,6 +72,7 @@ impl Message {
         match self {
             Message::Readiness(body) => encode_body(READINESS, body, target),
             Message::Progress(body) => encode_body(PROGRESS, body, target),
+            Message::Gossip(body) => encode_body(GOSSIP, body, target),
         }
     }
 
@@ -76,12 +80,14 @@ impl Message {
         match self {
             Message::Readiness(_) => READINESS,
             Message::Progress(_) => PROGRESS,
+            Message::Gossip(_) => GOSSIP,
         }
     }
 
     pub(super) fn decode(kind: u8, body: Bytes) -> Result<Message, PeerError> {
         match kind {
             READINESS => Readiness::decode(body).map(Message::Readiness),
+            GOSSIP => Bytes::decode(body).map(Message::Gossip),
             _ => Progress::decode(body).map(Message::Progress),
         }
         .map_err(|source| PeerError::Body { kind, source })

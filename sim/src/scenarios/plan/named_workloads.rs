@@ -43,10 +43,12 @@ pub enum NamedWorkload {
     Zones,
     /// The rebalancer runs with a short delay. After healing, it must handle an outage or a drain.
     Rebalancer,
+    /// After healing, gossip must tell a broken link from an isolated node.
+    Gossip,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 12] = [
+    pub(crate) const ALL: [NamedWorkload; 13] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -59,6 +61,7 @@ impl NamedWorkload {
         NamedWorkload::Capacity,
         NamedWorkload::Zones,
         NamedWorkload::Rebalancer,
+        NamedWorkload::Gossip,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -76,6 +79,7 @@ impl NamedWorkload {
             NamedWorkload::Capacity => "capacity",
             NamedWorkload::Zones => "zones",
             NamedWorkload::Rebalancer => "rebalancer",
+            NamedWorkload::Gossip => "gossip",
         }
     }
 
@@ -90,6 +94,7 @@ impl NamedWorkload {
             NamedWorkload::Capacity => "capacity",
             NamedWorkload::Zones => "zones",
             NamedWorkload::Rebalancer => "rebalancer",
+            NamedWorkload::Gossip => "gossip",
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
             NamedWorkload::MultiMaster => "multi-master",
@@ -109,7 +114,10 @@ impl NamedWorkload {
             NamedWorkload::PaxosCommands => 1_060..1_061,
             NamedWorkload::PrimaryReplicaCommands => 1_070..1_072,
             NamedWorkload::MultiMasterCommands => 1_080..1_082,
-            NamedWorkload::Capacity | NamedWorkload::Zones | NamedWorkload::Rebalancer => 0..0,
+            NamedWorkload::Capacity
+            | NamedWorkload::Zones
+            | NamedWorkload::Rebalancer
+            | NamedWorkload::Gossip => 0..0,
         }
     }
 
@@ -176,6 +184,9 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     let one_in = if 3 < plan.node_count { 2 } else { 10 };
     if knobs.log_size_max == 0 && is_drawn(NamedWorkload::Rebalancer, one_in) {
         knobs.enable(NamedWorkload::Rebalancer.entry());
+    }
+    if 2 < plan.node_count && is_drawn(NamedWorkload::Gossip, 10) {
+        knobs.enable(NamedWorkload::Gossip.entry());
     }
     let has_space = MANY_KEYS_BYTES_MIN <= knobs.memory_bytes && knobs.log_size_max == 0;
     if has_space && is_drawn(NamedWorkload::ManyKeys, 2) {

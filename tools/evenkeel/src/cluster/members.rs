@@ -31,6 +31,7 @@ pub(crate) struct Node {
     zone: Option<String>,
     host: Option<String>,
     weight: Option<i64>,
+    pub(crate) liveness: Option<String>,
 }
 
 impl Node {
@@ -224,6 +225,7 @@ fn node(reply: &Reply) -> Node {
         zone: optional("zone"),
         host: optional("host"),
         weight: field(reply, "weight").map(integer),
+        liveness: optional("liveness"),
     }
 }
 
@@ -240,8 +242,11 @@ fn write_nodes(target: &ClusterTarget, nodes: &[Node]) -> Result<(), Failure> {
 
 fn format_text(nodes: &[Node]) -> String {
     let mut table = vec![
-        ["node", "state", "replicas", "clients", "peers", "id", "zone", "host", "weight"]
-            .map(str::to_owned),
+        [
+            "node", "state", "replicas", "clients", "peers", "id", "zone", "host", "weight",
+            "liveness",
+        ]
+        .map(str::to_owned),
     ];
     for node in nodes {
         let state = match (&node.id, node.connected) {
@@ -260,6 +265,7 @@ fn format_text(nodes: &[Node]) -> String {
             node.zone.clone().or(node.weight.map(|_| "-".to_owned())).unwrap_or_default(),
             optional(&node.host),
             optional(&node.weight.map(|weight| weight.to_string())),
+            optional(&node.liveness),
         ]);
     }
     let mut text = String::new();

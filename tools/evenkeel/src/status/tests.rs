@@ -31,6 +31,7 @@ fn node(name: &str) -> NodeStatus {
         name: name.to_owned(),
         address,
         reachable: true,
+        liveness: None,
         error: None,
         details: Some(details),
     }
@@ -39,7 +40,15 @@ fn node(name: &str) -> NodeStatus {
 fn unreachable_node() -> NodeStatus {
     let (id, address) = ("0123456789abcdef".to_owned(), "127.0.0.1:7002".to_owned());
     let error = Some("no response".to_owned());
-    NodeStatus { id, name: "b".to_owned(), address, reachable: false, error, details: None }
+    NodeStatus {
+        liveness: None,
+        id,
+        name: "b".to_owned(),
+        address,
+        reachable: false,
+        error,
+        details: None,
+    }
 }
 
 fn cluster(nodes: Vec<NodeStatus>) -> ClusterStatus {

@@ -86,7 +86,7 @@ impl RetryLoop {
         if is_write {
             request.request_id = client_session.next_request_id();
         }
-        let leader_hint = client_session.leader;
+        let leader_hint = client_session.leader.filter(|it| client.placement.is_alive(*it));
         let (client, interval) = (Rc::clone(client), ReadInterval::at(request.group, 0));
         RetryLoop {
             client,

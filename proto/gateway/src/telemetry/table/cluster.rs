@@ -28,6 +28,8 @@ pub(super) const CLUSTER: &[Figure] = &[
         .gauge("evenkeel_members_connected", "Members that this node is connected to, including itself."),
     unnamed(Samples(samples::members))
         .gauge("evenkeel_member_up", "1 if this node is connected to the member."),
+    unnamed(Samples(samples::liveness))
+        .gauge("evenkeel_member_liveness", "1 for the state that gossip gives the member."),
     field("conditions", Number(|it| it.conditions.len() as u64)),
     unnamed(Lines(info::conditions)),
     unnamed(Samples(samples::conditions))
