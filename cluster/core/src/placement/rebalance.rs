@@ -44,6 +44,8 @@ pub enum MemberState {
 pub struct Observed {
     /// The state of each member. A missing one is `Down`.
     pub members: BTreeMap<ReplicaId, MemberState>,
+    /// The members that lack a link to a running one. As leaders they could not serve its clients.
+    pub partly_connected: Vec<ReplicaId>,
     /// The leader and the actual voters of each Paxos shard that has a leader.
     pub groups: BTreeMap<ShardId, (ReplicaId, Configuration)>,
     /// Whether no member has joined, failed or returned recently. Balancing waits for that.
@@ -163,17 +165,13 @@ fn plan_repairs(view: &View<'_>, step: &mut Step) {
 
 fn plan_leaders(view: &View<'_>, shards: &[ShardView<'_>], step: &mut Step) {
     let pinned = &view.map.catalog().rebalancing().pinned_leaders;
-    let can_lead = |node: &ReplicaId| {
-        matches!(view.state(*node), MemberState::Ready | MemberState::Full)
-            && !view.map.is_excluded(*node)
-    };
     let candidate = |shard: &ShardView<'_>| {
         let leader = shard.leader?;
         let is_pinned =
             shard.id.keyspace == DEFAULT_ID && pinned.get(&shard.id.shard) == Some(&leader);
         let stays = is_pinned || shard.is_moving || view.copy_count(shard) < shard.holders.len();
         let successors =
-            shard.holders.iter().copied().filter(|it| !stays && can_lead(it)).collect();
+            shard.holders.iter().copied().filter(|it| !stays && view.can_lead(*it)).collect();
         Some(((shard.id, leader), ShardLeader { leader, successors }))
     };
     let (before, mut after): (Vec<_>, Vec<_>) = shards.iter().filter_map(candidate).unzip();

@@ -74,8 +74,15 @@ impl Layout {
         self.has_new(level, nodes) && of_previous <= count(&self.previous, nodes)
     }
 
+    /// Returns whether a move can end once `nodes` have the data.
+    pub(super) fn is_filled(&self, nodes: &[ReplicaId], awaits_added: bool) -> bool {
+        let mut added = self.replicas.iter().filter(|node| !self.previous.contains(node));
+        self.has_new(Consistency::Quorum, nodes)
+            && (!awaits_added || added.all(|it| nodes.contains(it)))
+    }
+
     /// Returns whether `nodes` meet the level among the new replicas.
-    pub(super) fn has_new(&self, level: Consistency, nodes: &[ReplicaId]) -> bool {
+    fn has_new(&self, level: Consistency, nodes: &[ReplicaId]) -> bool {
         level.needed_of(self.replicas.len()) <= count(&self.replicas, nodes)
     }
 
@@ -95,4 +102,30 @@ impl Layout {
 
 fn count(set: &[ReplicaId], nodes: &[ReplicaId]) -> usize {
     set.iter().filter(|node| nodes.contains(node)).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use evenkeel_core::placement::catalog::KeyspaceId;
+
+    use super::*;
+
+    #[test]
+    fn the_replicas_that_stay_do_not_end_a_move_by_themselves() {
+        let [one, two, three, four] = [1, 2, 3, 4].map(ReplicaId);
+        let layout = Layout {
+            shard: ShardId { keyspace: KeyspaceId(3), shard: 0 },
+            slots: 0..1,
+            generation: 1,
+            is_unfenced: false,
+            is_moving: true,
+            replicas: vec![one, two, four],
+            previous: vec![one, two, three],
+            previous_count: 3,
+        };
+        assert!(!layout.is_filled(&[one, two, three], true));
+        assert!(!layout.is_filled(&[three, four], true));
+        assert!(layout.is_filled(&[one, four], true));
+        assert!(layout.is_filled(&[one, two], false));
+    }
 }

@@ -5,7 +5,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::{CatalogCommand, Change, Consistency, KeyspaceId, ShardId};
+use evenkeel_core::placement::catalog::{CatalogCommand, Change, KeyspaceId, ShardId};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::multi_master::{Operation, Response};
@@ -117,10 +117,10 @@ impl MultiMaster {
         }
         let pass = self.run_pass(replica, layout).await;
         if layout.is_moving {
-            let is_collected = layout.has_previous_writes(&pass.complete);
-            return Ok(is_collected
-                && layout
-                    .has_new(Consistency::Quorum, &self.run_pass(replica, layout).await.reached));
+            // The rebalancer replaces an added replica that fails. Without it, the move must end.
+            let awaits_added = self.placement.map().catalog().rebalancing().is_enabled;
+            return Ok(layout.has_previous_writes(&pass.complete)
+                && layout.is_filled(&self.run_pass(replica, layout).await.reached, awaits_added));
         }
         purger.run(layout, &pass).await.map(|()| false)
     }

@@ -1,4 +1,4 @@
-//! Measures how long each member has been in its state.
+//! Measures how long each member has been down or impaired.
 
 use std::collections::BTreeMap;
 
@@ -12,10 +12,30 @@ use crate::diagnostics::membership_bugs::MembershipBug;
 /// changed. Nodes that are added or restarted one after another then cause one balance.
 const STABLE_US_MAX: u64 = 10_000_000;
 
+/// The time that a member has spent in each state since it last worked. The sums let a node that
+/// crashes at every start count as lost.
+#[derive(Default, Clone, Copy)]
+struct Outage {
+    state: Option<MemberState>,
+    down_us: u64,
+    impaired_us: u64,
+}
+
+impl Outage {
+    fn advance(mut self, elapsed_us: u64, state: MemberState) -> Outage {
+        match self.state {
+            _ if MembershipBug::DelayNotRestarted.is_planted() => self.down_us += elapsed_us,
+            Some(MemberState::Down) => self.down_us += elapsed_us,
+            Some(MemberState::Impaired) => self.impaired_us += elapsed_us,
+            _ => self = Outage::default(),
+        }
+        Outage { state: Some(state), ..self }
+    }
+}
+
 #[derive(Default)]
 pub(super) struct MemberTimers {
-    /// Each member's state, and since when it has had it.
-    states: BTreeMap<ReplicaId, (MemberState, u64)>,
+    outages: BTreeMap<ReplicaId, Outage>,
     /// The running members, each with whether it is excluded, and when they last changed.
     running: (Vec<(ReplicaId, bool)>, u64),
     now_us: u64,
@@ -31,19 +51,21 @@ impl MemberTimers {
         state_of: impl Fn(ReplicaId) -> MemberState,
         observed: &mut Observed,
     ) {
+        let elapsed_us = now_us - self.now_us;
         (self.now_us, self.delay_us) = (now_us, map.catalog().rebalancing().delay_ms * 1_000);
-        let (previous, mut running) = (std::mem::take(&mut self.states), Vec::new());
+        let (previous, mut running) = (std::mem::take(&mut self.outages), Vec::new());
         observed.members.clear();
         for node in map.nodes().iter().map(|node| node.replica) {
             let state = state_of(node);
-            let same = previous
-                .get(&node)
-                .filter(|it| it.0 == state || MembershipBug::DelayNotRestarted.is_planted());
-            self.states.insert(node, (state, same.map_or(now_us, |(_, since_us)| *since_us)));
+            let outage =
+                previous.get(&node).copied().unwrap_or_default().advance(elapsed_us, state);
+            self.outages.insert(node, outage);
             running.extend((state != MemberState::Down).then(|| (node, map.is_excluded(node))));
-            let state = match (state, self.remaining_us(node)) {
-                (MemberState::Down, 0) => MemberState::Lost,
-                (MemberState::Impaired, 0) => MemberState::Stalled,
+            let state = match state {
+                MemberState::Down if self.delay_us <= outage.down_us => MemberState::Lost,
+                MemberState::Impaired if self.delay_us <= outage.impaired_us => {
+                    MemberState::Stalled
+                }
                 _ => state,
             };
             observed.members.insert(node, state);
@@ -56,12 +78,27 @@ impl MemberTimers {
 
     /// Begins all delays anew. After a large outage, the members return one by one.
     pub(super) fn restart(&mut self) {
-        self.states.clear();
+        self.outages.clear();
     }
 
-    /// Returns how much of the delay is left since a member's state last changed.
+    /// Returns how much of the delay is left for a member that is down.
     pub(super) fn remaining_us(&self, node: ReplicaId) -> u64 {
-        let since_us = self.states.get(&node).map_or(self.now_us, |(_, since_us)| *since_us);
-        (since_us + self.delay_us).saturating_sub(self.now_us)
+        self.delay_us.saturating_sub(self.outages.get(&node).map_or(0, |it| it.down_us))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::MemberState::{Down, Impaired, Ready};
+    use super::*;
+
+    #[test]
+    fn the_time_down_adds_up_until_the_member_works_again() {
+        let down_us = |states: &[MemberState]| {
+            states.iter().fold(Outage::default(), |it, state| it.advance(10, *state)).down_us
+        };
+        assert_eq!(down_us(&[Down, Impaired, Down, Impaired, Down]), 20);
+        assert_eq!(down_us(&[Down, Down, Ready, Down]), 0);
+        assert_eq!(down_us(&[Impaired, Impaired, Down]), 0);
     }
 }

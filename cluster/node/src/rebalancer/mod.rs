@@ -22,6 +22,7 @@ use crate::context::{NodeContext, PLACEMENT_GROUP, group_of, now, shard_of};
 use crate::health::LeaderReports;
 use crate::placement::Placement;
 
+mod backoff;
 mod members;
 mod progress;
 mod reports;
@@ -102,6 +103,7 @@ impl Rebalancer {
                 |node| self.reports.state_of(node),
                 &mut term.observed,
             );
+            term.observed.partly_connected = self.reports.partly_connected();
             let step = term.scheduler.step(&map, &term.observed);
             if step.has_too_many_down {
                 term.timers.restart();

@@ -62,7 +62,7 @@ fn explain(
     } else if step.pending + step.unreadable + step.unplaced == 0 {
         (Idle, "the replicas and leaders are balanced".to_owned())
     } else if !observed.is_stable {
-        (Waiting, "the members have changed within the last seconds".to_owned())
+        (Waiting, "a member has just joined, returned, failed or been drained".to_owned())
     } else if step.pending != 0 {
         (Moving, "spreading the leaders".to_owned())
     } else if step.unplaced != 0 {
@@ -88,7 +88,9 @@ fn explain_unplaced(map: &PlacementMap, observed: &Observed) -> String {
     };
     let remedies = [
         remedy("start", &|_, state| state == MemberState::Lost),
-        remedy("raise `storage.disk_bytes_max` on", &|_, state| state == MemberState::Full),
+        remedy("provide more disk space (`storage.disk_bytes_max`) on", &|_, state| {
+            state == MemberState::Full
+        }),
         remedy("check", &|_, state| matches!(state, MemberState::Impaired | MemberState::Stalled)),
         remedy("run `evenkeel cluster balance` to use", &|node, _| map.is_excluded(node)),
     ];

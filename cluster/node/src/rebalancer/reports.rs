@@ -10,6 +10,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::membership::{Message, Progress, Readiness};
 
 use super::INTERVAL;
+use super::backoff::StorageBackoff;
 use crate::api::{Liveness, NodeStatus, RebalancerState, RebalancerStatus};
 use crate::cluster::Membership;
 use crate::context::{NodeContext, PLACEMENT_GROUP, now};
@@ -100,13 +101,14 @@ impl RebalancerReports {
 
     /// Reports this node's readiness until the log is closed.
     pub(super) async fn run(self: Rc<Self>) {
+        let mut backoff = StorageBackoff::default();
         while !self.context.is_closing() {
             self.readiness.borrow_mut().retain(|_, (_, at_us)| is_recent(*at_us));
             self.progress.borrow_mut().take_if(|(_, at_us)| !is_recent(*at_us));
             if self.placement.map().catalog().rebalancing().is_enabled
                 && let Some(leader) = self.leaders.leader_of(PLACEMENT_GROUP)
             {
-                self.send(leader, &Message::Readiness(self.own_readiness()));
+                self.send(leader, &Message::Readiness(self.own_readiness(&mut backoff)));
             }
             runtime::next_tick(INTERVAL).await;
         }
@@ -133,23 +135,29 @@ impl RebalancerReports {
         }
     }
 
+    pub(super) fn partly_connected(&self) -> Vec<ReplicaId> {
+        self.readiness.borrow().iter().filter(|(_, it)| it.0.lacks_link).map(|it| *it.0).collect()
+    }
+
     /// Returns whether a member is suspect, or alive without a link to this node.
     fn is_in_doubt(&self, node: ReplicaId) -> bool {
         !self.placement.is_alive(node) || !self.placement.is_responsive(node)
     }
 
-    fn own_readiness(&self) -> Readiness {
+    fn own_readiness(&self, backoff: &mut StorageBackoff) -> Readiness {
         let (mut status, mut readiness) = (NodeStatus::default(), Readiness::default());
         self.storage.report(&mut status);
         let limit = self.context.config().engine.log_size_max;
         readiness.is_full = limit != 0 && limit / 100 * LIVE_PERCENT_MAX < status.log_live_bytes;
-        // As a leader, this node could not serve the clients of a member that it has no link to.
+        let (map, has_fault) = (self.placement.map(), self.health.has_storage_fault());
+        readiness.is_full |=
+            backoff.update(now().0, map.catalog().rebalancing().delay_ms * 1_000, has_fault);
         let lacks_link = |it| self.placement.is_alive(it) && !self.placement.is_responsive(it);
+        readiness.lacks_link = map.nodes().iter().any(|node| lacks_link(node.replica));
         readiness.is_impaired = status.shards_loading != 0
-            || self.placement.map().nodes().iter().any(|node| lacks_link(node.replica))
             || self.context.is_stopping()
             || !self.membership.is_published()
-            || self.health.has_storage_fault();
+            || has_fault;
         readiness
     }
 

@@ -163,7 +163,7 @@ async fn get_rebalancer(Authenticated(caller): Authenticated) -> Result<Response
 
 /// Pause, resume or configure the rebalancer
 #[utoipa::path(
-    patch, path = "/v1/rebalancer", tag = "cluster", request_body = RebalancerSettings,
+    patch, path = "/v1/rebalancer", tag = "cluster", request_body = Option<RebalancerSettings>,
     responses((status = 200, description = "Its new state and settings.", body = Rebalancer)),
 )]
 async fn configure_rebalancer(

@@ -36,6 +36,9 @@ pub struct Readiness {
     /// The sender is starting or stopping, or has a fault.
     #[prost(bool, tag = "2")]
     pub is_impaired: bool,
+    /// The sender has no link to a member that is alive.
+    #[prost(bool, tag = "3")]
+    pub lacks_link: bool,
 }
 
 /// The work that the rebalancer has left.

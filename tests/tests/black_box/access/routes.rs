@@ -38,6 +38,8 @@ const ROUTES: &str = r#"
     DELETE /v1/nodes/{node} admin null
     POST /v1/nodes/{node}/drain admin null
     POST /v1/rebalance admin {}
+    GET /v1/rebalancer monitor null
+    PATCH /v1/rebalancer admin {}
     GET /v1/backup admin null
     GET /v1/auth/whoami login null
     GET /v1/auth/users admin null

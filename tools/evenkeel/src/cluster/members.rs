@@ -52,7 +52,7 @@ pub(super) fn nodes(target: &ClusterTarget) -> Result<(), Failure> {
 
 fn not_connected(name: &str) -> Failure {
     Failure::new(Exit::Unavailable, format!("`{name}` is not connected"))
-        .hint("Start it, or replace it with `evenkeel cluster replace`.")
+        .hint("Start it, or use `evenkeel cluster replace` or `evenkeel cluster remove`.")
 }
 
 /// Returns whether the node is a member. Fails if it is a member but is not connected.

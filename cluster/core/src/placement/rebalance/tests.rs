@@ -23,7 +23,7 @@ impl Model {
         create(&mut map, "orders", Mode::Paxos);
         create(&mut map, "carts", Mode::MultiMaster);
         let members = map.nodes().iter().map(|node| (node.replica, Ready)).collect();
-        let observed = Observed { members, groups: BTreeMap::new(), is_stable: true };
+        let observed = Observed { members, is_stable: true, ..Observed::default() };
         let mut model = Model { map, observed, scheduler: Scheduler::default() };
         model.run();
         model
@@ -221,4 +221,13 @@ fn pins_hold_against_balancing_but_not_against_a_loss() {
     model.observed.groups.values_mut().for_each(|group| group.0 = ReplicaId(1));
     model.run();
     assert_eq!(model.leader_counts(0), [40, 12, 12]);
+}
+
+#[test]
+fn a_member_that_lacks_a_link_gets_replicas_but_no_leaders() {
+    let mut model = Model::new(5);
+    model.set(&[5], Lost).run();
+    model.observed.partly_connected.push(ReplicaId(5));
+    assert_ne!(model.set(&[5], Ready).run(), 0);
+    assert_eq!(model.leader_counts(0)[4], 0);
 }

@@ -60,6 +60,12 @@ impl<'a> View<'a> {
         !matches!(self.state(node), MemberState::Down | MemberState::Lost)
     }
 
+    pub(super) fn can_lead(&self, node: ReplicaId) -> bool {
+        matches!(self.state(node), MemberState::Ready | MemberState::Full)
+            && !self.map.is_excluded(node)
+            && !self.observed.partly_connected.contains(&node)
+    }
+
     pub(super) fn moves_max(&self) -> usize {
         self.map.catalog().rebalancing().moves_max as usize
     }
