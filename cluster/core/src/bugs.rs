@@ -3,73 +3,72 @@
 //! Without the `planted-bugs` feature, `planted` is a constant `false` and the faulty branches are
 //! compiled out.
 
-/// A bug that can be planted. Each variant names the file that contains it and is modelled on a bug
-/// from a real system.
+/// A bug that can be planted. Each variant is modelled on a bug from a real system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Bug {
-    /// `acceptor.rs`: a promise is sent before it is durable.
+    /// A promise is sent before it is durable.
     PromiseBeforeFlush,
-    /// `acceptor.rs`: an entry is acknowledged before it is durable.
+    /// An entry is acknowledged before it is durable.
     AcceptedBeforeFlush,
-    /// `election.rs`: the candidate takes the last responder's value instead of the value with the
+    /// The candidate takes the last responder's value instead of the value with the
     /// highest ballot.
     ValueFromWrongBallot,
-    /// `election.rs`: a new leader keeps recovered values in its log under their old ballots.
+    /// A new leader keeps recovered values in its log under their old ballots.
     GhostEntryRevived,
-    /// `election.rs`: a committed entry that a responder can no longer report is replaced by a
+    /// A committed entry that a responder can no longer report is replaced by a
     /// no-op.
     ChosenHoleFilled,
-    /// `paxos.rs`: a restarted replica forgets the promise that it made to its own ballot.
+    /// A restarted replica forgets the promise that it made to its own ballot.
     BallotReusedAfterRestart,
-    /// `quorum.rs`: a quorum is one voter short of a majority.
+    /// A quorum is one voter short of a majority.
     CommitWithMinority,
-    /// `leader.rs`: an acknowledgement for an older ballot is counted in the current one.
+    /// An acknowledgement for an older ballot is counted in the current one.
     StaleAcceptedCounted,
-    /// `leader.rs`: the leader counts itself towards a quorum before its own flush.
+    /// The leader counts itself towards a quorum before its own flush.
     LeaderVoteBeforeFlush,
-    /// `reads.rs`: a new leader serves reads before an entry of its own ballot is committed.
+    /// A new leader serves reads before an entry of its own ballot is committed.
     ReadBeforeOwnCommit,
-    /// `reads.rs`: the leader serves reads locally without a valid lease.
+    /// The leader serves reads locally without a valid lease.
     ReadWithoutLease,
-    /// `lease.rs`: the lease starts when the reply is received, and ignores clock drift.
+    /// The lease starts when the reply is received, and ignores clock drift.
     LeaseFromReceipt,
-    /// `transfer.rs`: the leader keeps its lease during a leadership transfer.
+    /// The leader keeps its lease during a leadership transfer.
     TransferKeepsLease,
-    /// `reads.rs`: a read is confirmed by a heartbeat round that was answered before the read
+    /// A read is confirmed by a heartbeat round that was answered before the read
     /// arrived.
     ReadIndexUsesOldRound,
-    /// `lease.rs`: a follower promises another ballot during a lease that it granted.
+    /// A follower promises another ballot during a lease that it granted.
     VoteDuringLease,
-    /// `paxos.rs`: a restarted replica votes immediately, although it may have granted a lease.
+    /// A restarted replica votes immediately, although it may have granted a lease.
     BootGraceSkipped,
-    /// `election.rs`: pre-vote is skipped, so a partitioned replica keeps raising its ballot.
+    /// Pre-vote is skipped, so a partitioned replica keeps raising its ballot.
     RejoiningNodeDeposes,
-    /// `acceptor.rs`: a ballot lower than the promised one is accepted.
+    /// A ballot lower than the promised one is accepted.
     AcceptLowerBallot,
-    /// `acceptor.rs`: a follower adopts the leader's commit index for entries that may differ from
+    /// A follower adopts the leader's commit index for entries that may differ from
     /// the leader's.
     CommitBeyondHave,
-    /// `membership.rs`: the leader keeps serving after its own removal is committed.
+    /// The leader keeps serving after its own removal is committed.
     RemovedLeaderServesOn,
-    /// `quorum.rs`: acknowledgements from non-voters count towards a quorum.
+    /// Acknowledgements from non-voters count towards a quorum.
     AcksFromNonVoters,
-    /// `quorum.rs`: an uncommitted configuration change needs no quorum of the old voters.
+    /// An uncommitted configuration change needs no quorum of the old voters.
     JointQuorumSkipped,
-    /// `leader.rs`: a learner's heartbeat replies are counted as those of the voters.
+    /// A learner's heartbeat replies are counted as those of the voters.
     LearnerCounted,
-    /// `acceptor.rs`: a voter without a leader makes a promise to a candidate that missed its own
+    /// A voter without a leader makes a promise to a candidate that missed its own
     /// removal.
     OutvotedElected,
-    /// `leader.rs` and `evenkeel-node`: a leader with a hung disk keeps sending heartbeats.
+    /// A leader with a hung disk keeps sending heartbeats.
     HungLeaderBeatsOn,
-    /// `acceptor.rs`: a replica that lacks entries is never granted a pre-vote, even if no other
+    /// A replica that lacks entries is never granted a pre-vote, even if no other
     /// replica can reach a quorum.
     PreVoteDeadlock,
-    /// `log.rs`: installing a snapshot also drops the entries after it.
+    /// Installing a snapshot also drops the entries after it.
     SnapshotDropsNewer,
-    /// `paxos.rs`: a `Reject` is counted as a promise.
+    /// A `Reject` is counted as a promise.
     RefusalCounted,
-    /// `membership.rs`: the leader changes the configuration before an entry of its own ballot is
+    /// The leader changes the configuration before an entry of its own ballot is
     /// committed.
     ChangeBeforeOwnCommit,
 }

@@ -1,5 +1,5 @@
 //! The interface between a consensus algorithm and its driver: inputs, effects, messages and the
-//! `Consensus` trait. `paxos` implements it.
+//! `Consensus` trait. `replica` implements the algorithms, and `raft` has what Raft adds to these types.
 //!
 //! **Durability invariant.** A message that acknowledges a promise or an entry carries
 //! `after: Some(token)` while a write is pending. The driver sends it only after the disk has

@@ -11,8 +11,11 @@ pub mod consensus;
 pub mod paxos;
 pub mod placement;
 pub mod primary_replica;
+pub mod raft;
+pub mod replica;
 
 pub mod ascending;
+mod bug_set;
 pub mod bugs;
 mod compat;
 mod scramble;

@@ -1,94 +1,23 @@
-//! Multi-Paxos for one replica of one shard, as a pure state machine.
-//!
-//! `Paxos::step` takes every input and returns all resulting I/O as effects.
-//!
-//! ```text
-//!               timeout               quorum of grants             quorum of promises
-//!   Follower ────────────▶ PreVote ────────────────────▶ Candidate ───────────────────▶ Leader
-//!      ▲                      │                              │                             │
-//!      └──────────────────────┴── a leader, a higher ballot ─┴──── or no quorum in time ───┘
-//! ```
-//!
-//! Phase 1 runs once per election and covers all indexes that are not known to be committed. The
-//! new leader re-proposes every recovered value in its own ballot and appends a no-op. It serves
-//! reads once that no-op is committed. Phase 2 is pipelined. A follower accepts entries in index
-//! order, so a single match index records how far its log is known to equal the leader's.
-//!
-//! **Invariants.**
-//! - At most one replica leads in a round, because a replica promises one ballot per round.
-//! - A value that a quorum has accepted at an index in one ballot never changes.
-//! - No promise or acknowledgement is sent before it is durable.
+//! Multi-Paxos behind the `Consensus` trait. `replica` describes the protocol.
 
-mod acceptor;
-mod election;
-mod flushes;
-mod leader;
-mod lease;
-mod log;
-mod membership;
-mod progress;
-mod quorum;
-mod reads;
 pub mod timing;
-mod transfer;
 
-use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
-use self::election::{Candidacy, PreVote};
-use self::flushes::Flushes;
-use self::leader::Leadership;
-use self::log::Log;
 use self::timing::{Limits, Timing};
-use crate::bugs::{Bug, planted};
 use crate::consensus::{
-    Ballot, Configuration, Consensus, Effect, Entry, HardState, Input, LogIndex, Message, Micros,
-    Recovered, Refusal, ReplicaId, Role, SnapshotMark, Status, Token,
+    Ballot, Configuration, Consensus, Effect, Entry, Input, LogIndex, Micros, Recovered, ReplicaId,
+    Status,
 };
-use crate::scramble::scramble;
+use crate::raft::Terms;
+use crate::replica::{Effects, Replica};
 
-/// A Multi-Paxos replica. The module documentation describes the protocol.
+/// A Multi-Paxos replica.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub struct Paxos {
-    id: ReplicaId,
-    timing: Timing,
-    limits: Limits,
-    seed: u64,
-    state: State,
-    log: Log,
-    flushes: Flushes,
-    /// The highest ballot promised. Lower ballots are rejected.
-    promised: Ballot,
-    /// The match index: up to here, the log is known to equal that of the leader of `promised`.
-    matched: LogIndex,
-    /// Until this time, the replica votes only for the leader of `promised`.
-    lease_promised_until: Micros,
-    /// The highest ballot that a peer has reported as promised. This replica's next ballot must
-    /// exceed it.
-    highest_seen: Ballot,
-    /// The election deadline. Each message from the leader postpones it.
-    election_at: Micros,
-    /// True if an election attempt has timed out since the last message from a leader.
-    election_failed: bool,
-    reported_role: Role,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash)]
-enum State {
-    Follower { leader: Option<ReplicaId> },
-    PreVote(PreVote),
-    Candidate(Candidacy),
-    Leader(Leadership),
-}
+pub struct Paxos(Replica);
 
 impl Paxos {
-    /// Creates a replica.
-    ///
-    /// `recovered` is the state read from disk, or `None` on the replica's first start.
-    /// `configuration` is used only if nothing was recovered. A replica that is not a voter waits
-    /// to be added.
-    ///
-    /// Panics if `timing.problem()` reports a problem.
+    /// See `Replica::new`.
     pub fn new(
         id: ReplicaId,
         configuration: Configuration,
@@ -97,294 +26,50 @@ impl Paxos {
         recovered: Option<Recovered>,
         now: Micros,
     ) -> Paxos {
-        assert!(timing.problem().is_none(), "{}", timing.problem().unwrap_or_default());
-        assert!(!configuration.voters.is_empty(), "a configuration needs at least one voter");
-        let restarted = recovered.is_some();
-        let recovered = recovered.unwrap_or_else(|| Recovered::empty(configuration));
-        let mut promised = recovered.hard_state.promised;
-        if planted(Bug::BallotReusedAfterRestart) && promised.replica == id {
-            promised = Ballot::default();
-        }
-        let log = Log::new(recovered);
-        let mut replica = Paxos {
-            id,
-            timing,
-            limits: Limits::default(),
-            seed,
-            state: State::Follower { leader: None },
-            matched: log.commit(),
-            log,
-            flushes: Flushes::default(),
-            promised,
-            lease_promised_until: now,
-            highest_seen: Ballot::default(),
-            election_at: now,
-            election_failed: false,
-            reported_role: Role::Follower { leader: None },
-        };
-        if restarted && !planted(Bug::BootGraceSkipped) {
-            // The replica may have granted a lease just before it stopped.
-            replica.lease_promised_until = now.plus(timing.lease);
-        }
-        let is_sole_voter = replica.log.configuration().voters == [id];
-        if !is_sole_voter {
-            replica.reset_election_timer(now);
-        }
-        replica
+        Paxos(Replica::new(id, configuration, timing, seed, recovered, now))
     }
 
-    /// Replaces the default limits on memory and message size.
-    pub fn with_limits(mut self, limits: Limits) -> Paxos {
-        assert!(0 < limits.accept_count_max, "accept_count_max must be at least 1");
-        self.limits = limits;
-        self
+    /// See `Replica::with_limits`.
+    pub fn with_limits(self, limits: Limits) -> Paxos {
+        Paxos(self.0.with_limits(limits))
     }
 
-    /// Returns `Status::promised` without building a whole `Status`.
+    /// See `Replica::promised`.
     pub fn promised(&self) -> Ballot {
-        self.promised
+        self.0.promised()
     }
 
-    /// Returns `Status::configuration` without cloning it.
+    /// See `Replica::configuration`.
     pub fn configuration(&self) -> &Configuration {
-        self.log.configuration()
+        self.0.configuration()
     }
 
-    /// Returns the configuration as of `index`, which a snapshot at that index must carry. Returns
-    /// `None` if the in-memory log no longer reaches back to `index`.
+    /// See `Replica::configuration_at`.
     pub fn configuration_at(&self, index: LogIndex) -> Option<&Configuration> {
-        self.log.configuration_at(index)
-    }
-
-    fn tick(&mut self, now: Micros, effects: &mut Vec<Effect>) {
-        match &self.state {
-            State::Leader(_) => self.tick_leader(now, effects),
-            State::Follower { .. } if now < self.election_at => {}
-            State::Follower { .. } => self.campaign(now, effects),
-            State::PreVote(_) | State::Candidate(_) if now < self.election_at => {
-                self.resend_requests(now, effects);
-            }
-            State::PreVote(_) | State::Candidate(_) => {
-                self.election_failed = true;
-                self.campaign(now, effects);
-            }
-        }
-    }
-
-    fn receive(
-        &mut self,
-        now: Micros,
-        from: ReplicaId,
-        message: Message,
-        effects: &mut Vec<Effect>,
-    ) {
-        if from == self.id {
-            return; // Another node uses this id, or a peer address points to this node.
-        }
-        match message {
-            Message::PrePrepare { ballot, last, commit, transfer } => {
-                self.on_pre_prepare(now, from, ballot, (last, commit), transfer, effects);
-            }
-            Message::PrePromise { ballot, granted, promised } => {
-                self.on_pre_promise(now, from, ballot, granted, promised, effects);
-            }
-            Message::Prepare { ballot, from: first, transfer } => {
-                self.on_prepare(now, from, ballot, first, transfer, effects);
-            }
-            Message::Promise { ballot, accepted, commit } => {
-                self.on_promise(now, from, ballot, accepted, commit, effects);
-            }
-            Message::Reject { .. }
-                if self.role() == Role::Candidate && planted(Bug::RefusalCounted) =>
-            {
-                self.on_promise(now, from, self.promised, Vec::new(), LogIndex(0), effects);
-            }
-            Message::Reject { promised } => self.on_reject(now, promised, effects),
-            Message::Accept { ballot, after, payloads, commit } => {
-                self.on_accept(now, from, ballot, after, payloads, commit, effects);
-            }
-            Message::Accepted { ballot, upto } => {
-                self.on_accepted(now, from, ballot, upto, effects);
-            }
-            Message::Gap { ballot, have: matched } => {
-                self.on_gap(now, from, ballot, matched, effects)
-            }
-            Message::Heartbeat { ballot, commit, round } => {
-                self.on_heartbeat(now, from, ballot, commit, round, effects);
-            }
-            Message::HeartbeatOk { ballot, round, have: matched } => {
-                self.on_heartbeat_ok(now, from, ballot, round, matched, effects);
-            }
-            Message::TakeOver { ballot } => self.on_take_over(now, from, ballot, effects),
-        }
-    }
-
-    fn on_persisted(&mut self, now: Micros, token: Token, effects: &mut Vec<Effect>) {
-        self.flushes.persisted(now, token);
-        match &mut self.state {
-            State::Candidate(candidacy) if candidacy.token <= token => {
-                candidacy.promised_by.insert(self.id);
-                self.lead_if_elected(now, effects);
-            }
-            State::Leader(leadership) => {
-                leadership.own_persisted(token);
-                self.advance_commit(now, effects);
-            }
-            State::Follower { .. } | State::PreVote(_) | State::Candidate(_) => {}
-        }
-    }
-
-    fn on_snapshot_installed(&mut self, mark: SnapshotMark, effects: &mut Vec<Effect>) {
-        if mark.slot <= self.log.commit() {
-            return; // The log is already past the snapshot.
-        }
-        self.matched = self.matched.max(mark.slot);
-        self.log.install(mark);
-        if let State::Follower { leader: Some(leader) } = self.state {
-            let message = Message::Gap { ballot: self.promised, have: self.matched };
-            effects.push(Effect::Send { to: leader, message, after: None });
-        }
-    }
-
-    /// Emits a `Persist` effect and returns its token. All disk writes go through this function.
-    fn persist(
-        &mut self,
-        now: Micros,
-        promise: bool,
-        entries: Vec<Entry>,
-        effects: &mut Vec<Effect>,
-    ) -> Token {
-        assert!(promise || !entries.is_empty(), "empty write batch");
-        let token = self.flushes.issue(now);
-        let hard_state = promise.then_some(HardState { promised: self.promised });
-        effects.push(Effect::Persist { token, hard_state, entries, commit: self.log.commit() });
-        token
-    }
-
-    fn broadcast(&self, message: &Message, after: Option<Token>, effects: &mut Vec<Effect>) {
-        for to in self.others() {
-            effects.push(Effect::Send { to, message: message.clone(), after });
-        }
-    }
-
-    /// Returns the voters of all active configurations, except this replica.
-    fn others(&self) -> BTreeSet<ReplicaId> {
-        self.log.voters().filter(|&voter| voter != self.id).collect()
-    }
-
-    fn commit_to(&mut self, index: LogIndex, effects: &mut Vec<Effect>) -> bool {
-        let advanced = self.log.commit_to(index);
-        if advanced {
-            effects.push(Effect::Commit(index));
-        }
-        advanced
-    }
-
-    fn become_follower(
-        &mut self,
-        now: Micros,
-        leader: Option<ReplicaId>,
-        effects: &mut Vec<Effect>,
-    ) {
-        if let State::Leader(leadership) = &mut self.state {
-            let refusal = Refusal::NotLeader { leader };
-            leadership.reads.refuse_all(refusal, effects);
-        }
-        self.state = State::Follower { leader };
-        self.reset_election_timer(now);
-    }
-
-    /// Sets a new randomized election deadline. The jitter is a function of the seed, the id and
-    /// the time, with no generator state, so replicas that saw the same inputs compare equal.
-    fn reset_election_timer(&mut self, now: Micros) {
-        let span = self.timing.election_max.0 - self.timing.election_min.0;
-        let jitter = scramble(self.seed ^ now.0 ^ self.id.0.rotate_left(32)) % span;
-        self.election_at = now.plus(self.timing.election_min).plus(Micros(jitter));
-    }
-
-    fn leader(&self) -> Option<ReplicaId> {
-        match &self.state {
-            State::Follower { leader } => *leader,
-            State::PreVote(_) | State::Candidate(_) => None,
-            State::Leader(_) => Some(self.id),
-        }
-    }
-
-    fn role(&self) -> Role {
-        match &self.state {
-            State::Follower { leader } => Role::Follower { leader: *leader },
-            State::PreVote(_) => Role::Follower { leader: None },
-            State::Candidate(_) => Role::Candidate,
-            State::Leader(_) => Role::Leader,
-        }
+        self.0.configuration_at(index)
     }
 }
 
 impl Consensus for Paxos {
-    /// Dispatches the input to its handler. All dispatch is here, in `tick` and in `receive`.
     fn step(&mut self, now: Micros, input: Input, effects: &mut Vec<Effect>) {
-        let (promised_before, commit_before) = (self.promised, self.log.commit());
-        match input {
-            Input::Tick => self.tick(now, effects),
-            Input::Receive { from, message } => self.receive(now, from, message, effects),
-            Input::Propose(proposals) => self.on_propose(now, proposals, effects),
-            Input::Read(read) => self.on_read(now, read, effects),
-            Input::Persisted(token) => self.on_persisted(now, token, effects),
-            Input::Applied(index) => self.log.applied(index, &self.limits),
-            Input::SnapshotInstalled(mark) => self.on_snapshot_installed(mark, effects),
-            Input::Recalled { to, after, payloads } => {
-                self.on_log_fetched(to, after, payloads, effects);
-            }
-            Input::SnapshotEnded { to } => self.on_snapshot_ended(to),
-            Input::Unreadable => self.on_unreadable(now, effects),
-            Input::Fence(round) => self.on_fence(now, round, effects),
-            Input::Reconfigure(id, configuration) => {
-                self.on_reconfigure(now, id, configuration, effects);
-            }
-            Input::Transfer(to) => self.on_transfer(now, to, effects),
-            Input::Chosen { ballot, upto } => self.on_commit_index(ballot, upto, effects),
-        }
-        let role = self.role();
-        if role != self.reported_role {
-            self.reported_role = role;
-            effects.push(Effect::Role(role));
-        }
-        assert!(promised_before <= self.promised, "the promised ballot decreased");
-        assert!(commit_before <= self.log.commit(), "the commit index decreased");
-        assert!(self.log.commit() <= self.log.last(), "the commit index is past the last entry");
+        let mut new = Effects::default();
+        self.0.step(now, input, Terms::None, &mut new);
+        effects.extend(new.drain().map(|(effect, _)| effect));
     }
 
     fn entry(&self, index: LogIndex) -> Option<&Entry> {
-        self.log.entry(index)
+        self.0.entry(index)
     }
 
     fn lease_holds(&self, now: Micros) -> bool {
-        self.lease_is_valid(now)
+        self.0.lease_holds(now)
     }
 
     fn due_at(&self) -> Micros {
-        match &self.state {
-            State::Follower { .. } => self.election_at,
-            State::PreVote(vote) => self.election_at.min(vote.resend_at),
-            State::Candidate(candidacy) => self.election_at.min(candidacy.resend_at),
-            State::Leader(leadership) => leadership.heartbeat_at,
-        }
+        self.0.due_at()
     }
 
     fn status(&self) -> Status {
-        let progress = match &self.state {
-            State::Leader(leadership) => leadership.acked(self.id).collect(),
-            State::Follower { .. } | State::PreVote(_) | State::Candidate(_) => Vec::new(),
-        };
-        Status {
-            role: self.role(),
-            promised: self.promised,
-            commit: self.log.commit(),
-            last: self.log.last(),
-            first: self.log.base().next(),
-            configuration: self.log.configuration().clone(),
-            progress,
-            learner: self.learner(),
-        }
+        self.0.status()
     }
 }

@@ -11,6 +11,8 @@ use std::any::Any;
 use std::panic::catch_unwind;
 
 use evenkeel_core::bugs::{Bug, plant};
+use evenkeel_core::raft::bugs::{self as raft_bugs, RaftBug};
+use evenkeel_core::replica::Algorithm;
 
 use crate::common::{harness, simulation};
 
@@ -24,27 +26,34 @@ const SEEDS_IF_DETECTED: u64 = 150;
 #[test]
 fn every_planted_bug_is_detected() {
     std::panic::set_hook(Box::new(|_| ())); // Hundreds of panics are expected.
-    let detected: Vec<(Bug, Option<String>)> =
-        Bug::ALL.iter().map(|&bug| (bug, detect(bug))).collect();
+    let mut detected = Vec::new();
+    for &bug in Bug::ALL {
+        plant(Some(bug));
+        detected.push((bug.name(), detect(Algorithm::Paxos)));
+    }
+    plant(None);
+    for &(bug, name) in RaftBug::ALL {
+        raft_bugs::plant(Some(bug));
+        detected.push((name, detect(Algorithm::Raft)));
+    }
+    raft_bugs::plant(None);
     drop(std::panic::take_hook());
     for (bug, how) in &detected {
-        println!("{}: {}", bug.name(), how.as_deref().unwrap_or("NOT DETECTED"));
+        println!("{bug}: {}", how.as_deref().unwrap_or("NOT DETECTED"));
     }
     assert!(failing_test_files().is_empty(), "data-driven tests fail without a planted bug");
     let undetected: Vec<&str> =
-        detected.iter().filter(|(_, how)| how.is_none()).map(|(bug, _)| bug.name()).collect();
+        detected.iter().filter(|(_, how)| how.is_none()).map(|(bug, _)| *bug).collect();
     assert!(undetected.is_empty(), "undetected bugs: {undetected:?}");
 }
 
-fn detect(bug: Bug) -> Option<String> {
-    plant(Some(bug));
+fn detect(algorithm: Algorithm) -> Option<String> {
     let failing = failing_test_files();
     let seeds = if failing.is_empty() { SEEDS } else { SEEDS_IF_DETECTED };
     let simulated = (0..seeds).find_map(|seed| {
-        let panic = catch_unwind(|| simulation::run_seed(seed)).err()?;
+        let panic = catch_unwind(|| simulation::run_seed(algorithm, seed)).err()?;
         Some(format!("simulation: {}", first_line(panic.as_ref())))
     });
-    plant(None);
     let all: Vec<String> = failing.into_iter().chain(simulated).collect();
     (!all.is_empty()).then(|| all.join("; "))
 }

@@ -68,7 +68,7 @@ impl Timing {
     /// The follower's promise lasts `lease` on a clock that may run fast by the drift d, so it
     /// lasts at least lease / (1 + d) in true time. The leader's clock may run slow by d, and (1 -
     /// d) / (1 + d) is at least 1 - 2d.
-    pub(super) fn lease_usable(&self) -> Micros {
+    pub(crate) fn lease_usable(&self) -> Micros {
         assert!(self.problem().is_none(), "validated by `Paxos::new`");
         let drift_margin = (self.lease.0 * 2 * u64::from(self.drift_ppm)).div_ceil(1_000_000);
         Micros(self.lease.0.saturating_sub(drift_margin))

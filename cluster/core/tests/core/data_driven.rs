@@ -3,6 +3,7 @@
 //!
 //! ```text
 //! cluster 1 2 3             reset to three new voters
+//! raft                      use Raft from the next `cluster` on
 //! newcomer 4                start a new replica that is not a voter
 //! limit window 2            set a limit, before `cluster`; `World::limit` lists the names
 //! propose 1 x y             propose two values on replica 1
@@ -45,4 +46,49 @@ fn scripts_produce_expected_output() {
         let mut world = World::default();
         file.run(|case| world.run(&format!("{} {}", case.directive, case.input.trim())));
     });
+}
+
+/// In these scripts a candidate that lacks entries wins, or a leader must send entries that its
+/// followers have. The scripts `raft_*` show what Raft does instead.
+const PAXOS_ONLY: [&str; 8] = [
+    "election_needs_old_and_new_quorum",
+    "eviction_and_snapshot_edge_cases",
+    "leader_with_corrupt_entries_steps_down",
+    "partial_partitions_keep_a_leader",
+    "pre_vote_grant_is_not_binding",
+    "recovered_value_is_rewritten_in_new_ballot",
+    "removed_leader_returns_to_catch_up_voters",
+    "replies_to_old_ballot_are_ignored",
+];
+
+#[test]
+fn raft_has_the_same_outcome() {
+    datadriven::walk("tests/testdata", |file| {
+        let is_shared = !PAXOS_ONLY.iter().any(|name| file.filename.contains(name));
+        let (name, mut paxos, mut raft) =
+            (file.filename.clone(), World::default(), World::default());
+        raft.run("raft");
+        let mut has_second_election = false;
+        file.run(|case| {
+            let script = format!("{} {}", case.directive, case.input.trim());
+            let (expected, found) = (paxos.run(&script), raft.run(&script));
+            has_second_election |= expected.contains("2.");
+            match (is_shared, has_second_election) {
+                (false, _) => (),
+                (true, false) => assert_eq!(expected, found, "{name}"),
+                (true, true) => assert_eq!(outcome(&expected), outcome(&found), "{name}"),
+            }
+            expected
+        });
+    });
+}
+
+/// Omits what an election does differently: the messages and writes, the ballots of the entries, and
+/// when a replica learns the commit index.
+fn outcome(output: &str) -> Vec<&str> {
+    let lines = output
+        .lines()
+        .filter(|line| !["->", " writes ", " commits "].iter().any(|it| line.contains(it)));
+    let words = lines.flat_map(str::split_whitespace).filter(|word| !word.starts_with("commit="));
+    words.filter_map(|word| word.rsplit('/').next()).collect()
 }

@@ -1,4 +1,4 @@
-//! Model checking of small clusters with stateright.
+//! Model checking of small Paxos and Raft clusters with stateright.
 //!
 //! The network is a set of messages. A sent message may be delivered at any later time, any number
 //! of times, or never, which covers loss, duplication and reordering. A disk completes its writes
@@ -8,7 +8,8 @@
 //! these simplifications:
 //! - Pre-vote messages are always delivered, since they promise nothing.
 //! - Heartbeats are dropped, so there are no leases or reads. The random simulation covers those.
-//! - `Gap` and `Reject` are dropped, since they only speed up what a timeout would do.
+//! - `Gap` and `Reject` are dropped, since they only speed up what a timeout would do. In Raft, a new
+//!   leader needs `Gap` to find where the logs match, so the runs that are not exhaustive deliver it at once.
 //! - Time advances only by election timeouts, each longer than a lease.
 
 #![allow(clippy::print_stdout, reason = "the tests print how many states were explored")]
@@ -19,12 +20,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{
-    Configuration, Consensus, Effect, Entry, HardState, Input, LogIndex, Message, Micros, Payload,
-    ProposalId, Recovered, ReplicaId, Role, Token,
+    Configuration, Effect, Entry, HardState, Input, LogIndex, Message, Micros, Payload, ProposalId,
+    ReplicaId, Role, Token,
 };
-use evenkeel_core::paxos::Paxos;
 use evenkeel_core::paxos::timing::Timing;
+use evenkeel_core::raft::Terms;
+use evenkeel_core::replica::{Algorithm, Effects, Replica};
 use stateright::{Checker, Model, Property};
+
+use crate::common::stored::{self, Stored};
 
 /// Exhaustive: replica 2 deposes replica 1 in a group of three, and each proposes a value.
 #[test]
@@ -73,15 +77,28 @@ struct Bounds {
     instant_disks: bool,
 }
 
+struct Cluster {
+    bounds: Bounds,
+    algorithm: Algorithm,
+    delivers_gaps: bool,
+}
+
 fn check(bounds: Bounds, step_count_max: Option<usize>) {
     let threads = std::thread::available_parallelism().map_or(1, NonZeroUsize::get);
-    let mut checker = bounds.checker().threads(threads);
-    if let Some(count) = step_count_max {
-        checker = checker.target_state_count(count);
+    for algorithm in [Algorithm::Paxos, Algorithm::Raft] {
+        let delivers_gaps = algorithm == Algorithm::Raft && step_count_max.is_some();
+        let mut checker = Cluster { bounds, algorithm, delivers_gaps }.checker().threads(threads);
+        if let Some(count) = step_count_max {
+            checker = checker.target_state_count(count);
+        }
+        let checker = checker.spawn_bfs().join();
+        println!(
+            "{algorithm:?}: {} states, depth {}",
+            checker.unique_state_count(),
+            checker.max_depth()
+        );
+        checker.assert_properties();
     }
-    let checker = checker.spawn_bfs().join();
-    println!("{} states, depth {}", checker.unique_state_count(), checker.max_depth());
-    checker.assert_properties();
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -95,16 +112,17 @@ struct World {
     /// The leader of each round.
     leaders: BTreeMap<u64, ReplicaId>,
     violation: Option<&'static str>,
+    delivers_gaps: bool,
     instant_disks: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 struct Node {
-    paxos: Paxos,
+    replica: Replica,
     writes: Vec<Write>,
-    held: Vec<(Token, ReplicaId, Message)>,
+    held: Vec<(Token, ReplicaId, (Message, Terms))>,
     durable: Token,
-    recovered: Option<Recovered>,
+    recovered: Option<Stored>,
     proposed: u64,
     committed: LogIndex,
 }
@@ -122,7 +140,7 @@ struct Write {
 struct Envelope {
     from: ReplicaId,
     to: ReplicaId,
-    message: Message,
+    message: (Message, Terms),
     text: String,
 }
 
@@ -147,21 +165,22 @@ impl Ord for Envelope {
     }
 }
 
-impl Model for Bounds {
+impl Model for Cluster {
     type State = World;
     type Action = Action;
 
     fn init_states(&self) -> Vec<World> {
         let node = |id| (ReplicaId(id), Node::new(ReplicaId(id), self, None, Micros(0)));
         let mut world = World {
-            nodes: (1..=self.replicas).map(node).collect(),
+            nodes: (1..=self.bounds.replicas).map(node).collect(),
             network: BTreeSet::new(),
             timeouts: 1,
             crashes: 0,
             committed: BTreeMap::new(),
             leaders: BTreeMap::new(),
             violation: None,
-            instant_disks: self.instant_disks,
+            delivers_gaps: self.delivers_gaps,
+            instant_disks: self.bounds.instant_disks,
         };
         world.elect(ReplicaId(1));
         Vec::from([world])
@@ -169,17 +188,17 @@ impl Model for Bounds {
 
     fn actions(&self, world: &World, actions: &mut Vec<Action>) {
         actions.extend(world.network.iter().cloned().map(Action::Deliver));
-        if let Some(&candidate) = self.candidates.get(world.timeouts as usize - 1) {
+        if let Some(&candidate) = self.bounds.candidates.get(world.timeouts as usize - 1) {
             actions.push(Action::TimeOut(ReplicaId(candidate)));
         }
         for (&id, node) in &world.nodes {
             if !node.writes.is_empty() {
                 actions.push(Action::Persist(id));
             }
-            if node.paxos.status().role == Role::Leader && node.proposed < self.values {
+            if node.replica.status().role == Role::Leader && node.proposed < self.bounds.values {
                 actions.push(Action::Propose(id));
             }
-            if world.crashes < self.crashes {
+            if world.crashes < self.bounds.crashes {
                 actions.push(Action::Crash(id));
             }
         }
@@ -190,7 +209,11 @@ impl Model for Bounds {
         match action {
             Action::Deliver(envelope) => {
                 let (from, message) = (envelope.from, envelope.message.clone());
-                world.step(envelope.to, Input::Receive { from, message });
+                world.step_with(
+                    envelope.to,
+                    Input::Receive { from, message: message.0 },
+                    message.1,
+                );
             }
             Action::Persist(id) => world.persist(id),
             Action::TimeOut(id) => {
@@ -213,7 +236,7 @@ impl Model for Bounds {
         (world != *last).then_some(world)
     }
 
-    fn properties(&self) -> Vec<Property<Bounds>> {
+    fn properties(&self) -> Vec<Property<Cluster>> {
         Vec::from([
             Property::always("no invariant is violated", |_, world: &World| {
                 world.violation.is_none()
@@ -236,12 +259,15 @@ impl Model for Bounds {
 }
 
 impl Node {
-    fn new(id: ReplicaId, bounds: &Bounds, recovered: Option<Recovered>, now: Micros) -> Node {
-        let configuration = Configuration::new((1..=bounds.replicas).map(ReplicaId).collect());
+    fn new(id: ReplicaId, model: &Cluster, recovered: Option<Stored>, now: Micros) -> Node {
+        let configuration =
+            Configuration::new((1..=model.bounds.replicas).map(ReplicaId).collect());
         let timing = Timing::default();
-        let committed = recovered.as_ref().map_or(LogIndex(0), |recovered| recovered.commit);
+        let committed = recovered.as_ref().map_or(LogIndex(0), |it| it.recovered.commit);
         Node {
-            paxos: Paxos::new(id, configuration, timing, 0, recovered.clone(), now),
+            replica: stored::start(model.algorithm, recovered.as_ref(), |it| {
+                Replica::new(id, configuration, timing, 0, it, now)
+            }),
             writes: Vec::new(),
             held: Vec::new(),
             durable: Token(0),
@@ -266,28 +292,32 @@ impl World {
                 self.persist(id);
             } else if let Some(envelope) = self.network.pop_first() {
                 let (from, message) = (envelope.from, envelope.message.clone());
-                self.step(envelope.to, Input::Receive { from, message });
+                self.step_with(envelope.to, Input::Receive { from, message: message.0 }, message.1);
             } else {
                 break;
             }
         }
-        assert_eq!(self.nodes[&id].paxos.status().commit, LogIndex(1));
+        assert_eq!(self.nodes[&id].replica.status().commit, LogIndex(1));
     }
 
     fn step(&mut self, id: ReplicaId, input: Input) {
+        self.step_with(id, input, Terms::None);
+    }
+
+    fn step_with(&mut self, id: ReplicaId, input: Input, terms: Terms) {
         let now = self.now();
         let node = self.nodes.get_mut(&id).unwrap();
-        let mut effects = Vec::new();
-        node.paxos.step(now, input, &mut effects);
-        for effect in effects {
-            self.execute(id, effect);
+        let mut effects = Effects::default();
+        node.replica.step(now, input, terms, &mut effects);
+        for (effect, terms) in effects.drain() {
+            self.execute(id, effect, terms);
         }
         while self.instant_disks && !self.nodes[&id].writes.is_empty() {
             self.persist(id);
         }
     }
 
-    fn execute(&mut self, id: ReplicaId, effect: Effect) {
+    fn execute(&mut self, id: ReplicaId, effect: Effect, terms: Terms) {
         match effect {
             Effect::Persist { token, hard_state, entries, commit } => {
                 let node = self.nodes.get_mut(&id).unwrap();
@@ -297,14 +327,14 @@ impl World {
                 let node = self.nodes.get_mut(&id).unwrap();
                 match after {
                     Some(token) if node.durable < token => {
-                        node.held.push((token, to, message));
+                        node.held.push((token, to, (message, terms)));
                     }
-                    Some(_) | None => self.send(id, to, message),
+                    Some(_) | None => self.send(id, to, (message, terms)),
                 }
             }
             Effect::Commit(index) => self.commit(id, index),
             Effect::Role(Role::Leader) => {
-                let round = self.nodes[&id].paxos.status().promised.round;
+                let round = self.nodes[&id].replica.status().promised.round;
                 if *self.leaders.entry(round).or_insert(id) != id {
                     self.violation = Some("two leaders in one round");
                 }
@@ -313,14 +343,12 @@ impl World {
         }
     }
 
-    fn send(&mut self, from: ReplicaId, to: ReplicaId, message: Message) {
-        match message {
-            Message::Heartbeat { .. }
-            | Message::HeartbeatOk { .. }
-            | Message::Gap { .. }
-            | Message::Reject { .. } => {}
-            Message::PrePrepare { .. } | Message::PrePromise { .. } => {
-                self.step(to, Input::Receive { from, message });
+    fn send(&mut self, from: ReplicaId, to: ReplicaId, message: (Message, Terms)) {
+        match message.0 {
+            Message::Heartbeat { .. } | Message::HeartbeatOk { .. } | Message::Reject { .. } => {}
+            Message::Gap { .. } if !self.delivers_gaps => {}
+            Message::PrePrepare { .. } | Message::PrePromise { .. } | Message::Gap { .. } => {
+                self.step_with(to, Input::Receive { from, message: message.0 }, message.1);
             }
             _ => {
                 let text = format!("{message:?}");
@@ -331,15 +359,14 @@ impl World {
 
     fn persist(&mut self, id: ReplicaId) {
         let node = self.nodes.get_mut(&id).unwrap();
-        let voters = node.paxos.status().configuration;
+        let voters = node.replica.status().configuration;
         let write = node.writes.remove(0);
         node.durable = write.token;
-        let recovered = node.recovered.get_or_insert_with(|| Recovered::empty(voters));
-        recovered.hard_state = write.hard_state.unwrap_or(recovered.hard_state.clone());
-        recovered.commit = recovered.commit.max(write.commit);
-        recovered.entries.retain(|old| write.entries.iter().all(|new| new.slot != old.slot));
-        recovered.entries.extend(write.entries);
-        recovered.entries.sort_by_key(|entry| entry.slot);
+        node.recovered.get_or_insert_with(|| Stored::new(voters)).write(
+            write.hard_state,
+            write.entries,
+            write.commit,
+        );
         let held = std::mem::take(&mut node.held);
         let (ready, held): (Vec<_>, Vec<_>) =
             held.into_iter().partition(|(after, ..)| *after <= write.token);
@@ -354,7 +381,7 @@ impl World {
         let node = self.nodes.get_mut(&id).unwrap();
         while node.committed < upto {
             node.committed = node.committed.next();
-            let entry = node.paxos.entry(node.committed).expect("readable until applied");
+            let entry = node.replica.entry(node.committed).expect("readable until applied");
             let known = self.committed.entry(entry.slot).or_insert_with(|| entry.payload.clone());
             if *known != entry.payload {
                 self.violation = Some("two values committed at one index");

@@ -1,16 +1,28 @@
 //! Runs the random simulation in `common::simulation` over many seeds.
 
+use evenkeel_core::replica::Algorithm;
+
 use crate::common::simulation::{Statistics, run_seed};
 
-/// Runs 400 seeds, or as many as `SEEDS` says. `SEED=7` runs a single seed.
 #[test]
-fn invariants_hold_under_random_faults() {
+fn paxos_keeps_the_invariants_under_random_faults() {
+    run(Algorithm::Paxos);
+}
+
+#[test]
+fn raft_keeps_the_invariants_under_random_faults() {
+    run(Algorithm::Raft);
+}
+
+/// Runs 400 seeds, or as many as `SEEDS` says. `SEED=7` runs a single seed.
+#[expect(clippy::print_stdout, reason = "it prints the statistics and how to replay a failure")]
+fn run(algorithm: Algorithm) {
     let single_seed: Option<u64> = std::env::var("SEED").ok().map(|seed| seed.parse().unwrap());
     let count: u64 = std::env::var("SEEDS").map_or(400, |count| count.parse().unwrap());
     let seeds = single_seed.map_or(0..count, |seed| seed..seed + 1);
     let mut total = Statistics::default();
     for seed in seeds {
-        let result = std::panic::catch_unwind(|| run_seed(seed));
+        let result = std::panic::catch_unwind(|| run_seed(algorithm, seed));
         match result {
             Ok(statistics) => total.add(statistics),
             Err(panic) => {

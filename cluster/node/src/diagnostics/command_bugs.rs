@@ -1,7 +1,7 @@
 //! Planted bugs in command evaluation and in the gateway. Like those in `bugs`, they exist only
 //! with the feature `planted-bugs`, and the simulator must find each of them.
 
-use super::bug_set::bug_set;
+use evenkeel_core::bug_set;
 
 /// A planted bug. Each description starts with the module that contains it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

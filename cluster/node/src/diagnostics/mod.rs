@@ -1,6 +1,5 @@
 //! Status counters, conditions, and the simulator's hooks: observations, buggify points and planted bugs.
 
-mod bug_set;
 pub mod buggify;
 pub mod bugs;
 pub mod command_bugs;

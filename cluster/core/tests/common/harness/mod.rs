@@ -8,23 +8,30 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{
-    Ballot, Configuration, Consensus, Effect, Entry, HardState, Input, LogIndex, Message, Micros,
-    ProposalId, ReadId, Recovered, ReplicaId, Role, SnapshotMark, Token,
+    Ballot, Configuration, Effect, Entry, HardState, Input, LogIndex, Message, Micros, ProposalId,
+    ReadId, ReplicaId, Role, SnapshotMark, Token,
 };
-use evenkeel_core::paxos::Paxos;
 use evenkeel_core::paxos::timing::{Limits, Timing};
+use evenkeel_core::raft::{Terms, term_of};
+use evenkeel_core::replica::{Algorithm, Effects, Replica};
 
 use self::show::{show_ballot, show_effect, show_entry, show_message, show_role};
+use super::stored::{self, Stored};
+
+type Packet = (Message, Terms);
 
 #[derive(Default)]
 pub(crate) struct World {
+    algorithm: Algorithm,
+    /// The leader of each round.
+    leaders: BTreeMap<u64, ReplicaId>,
     now: u64,
     limits: Limits,
     voters: Vec<ReplicaId>,
-    replicas: BTreeMap<ReplicaId, Paxos>,
+    replicas: BTreeMap<ReplicaId, Replica>,
     disks: BTreeMap<ReplicaId, Disk>,
-    held: BTreeMap<ReplicaId, Vec<(Token, ReplicaId, Message)>>,
-    links: BTreeMap<(ReplicaId, ReplicaId), VecDeque<Message>>,
+    held: BTreeMap<ReplicaId, Vec<(Token, ReplicaId, Packet)>>,
+    links: BTreeMap<(ReplicaId, ReplicaId), VecDeque<Packet>>,
     isolated: BTreeSet<ReplicaId>,
     partitioned: BTreeSet<(ReplicaId, ReplicaId)>,
     on_hold: BTreeSet<(ReplicaId, ReplicaId)>,
@@ -37,7 +44,7 @@ pub(crate) struct World {
 struct Disk {
     queue: VecDeque<(Token, Option<HardState>, Vec<Entry>, LogIndex)>,
     durable: Token,
-    recovered: Option<Recovered>,
+    recovered: Option<Stored>,
 }
 
 impl World {
@@ -51,16 +58,21 @@ impl World {
                 [..] => self.command(&words, &mut output),
             }
         }
+        // A Raft entry is shown with the leader of its term, so that both algorithms can share a script.
+        for (term, leader) in self.leaders.iter().rev() {
+            output = output.replace(&format!("{term}.0/"), &format!("{term}.{}/", leader.0));
+        }
         if output.is_empty() { "ok\n".to_string() } else { output }
     }
 
     fn command(&mut self, words: &[&str], output: &mut String) {
         match *words {
             ["cluster", ref voters @ ..] => {
-                let limits = self.limits;
-                *self = World { limits, voters: ids(voters), ..World::default() };
+                let World { limits, algorithm, .. } = *self;
+                *self = World { limits, algorithm, voters: ids(voters), ..World::default() };
                 self.voters.clone().into_iter().for_each(|id| self.start(id));
             }
+            ["raft"] => self.algorithm = Algorithm::Raft,
             ["limit", name, value] => *self.limit(name) = value.parse().unwrap(),
             ["newcomer", node] => self.start(id(node)),
             ["propose", node, ref values @ ..] => {
@@ -129,7 +141,7 @@ impl World {
                 let voters = Configuration::new(self.voters.clone());
                 let disk = self.disks.get_mut(&id(node)).unwrap();
                 disk.queue.clear();
-                disk.recovered.get_or_insert_with(|| Recovered::empty(voters));
+                disk.recovered.get_or_insert_with(|| Stored::new(voters));
             }
             ["restart", node] => self.start(id(node)),
             ["snapshot", link] => self.snapshot(link, output),
@@ -162,7 +174,12 @@ impl World {
                     return writeln!(output, "nothing is on the way {link}").unwrap();
                 };
                 match words[0] {
-                    "deliver" => self.step(to, Input::Receive { from, message }, output),
+                    "deliver" => self.step_with(
+                        to,
+                        Input::Receive { from, message: message.0 },
+                        message.1,
+                        output,
+                    ),
                     "repeat" => (0..2).for_each(|_| queue.push_front(message.clone())),
                     "delay" => queue.push_back(message),
                     _ => drop(message),
@@ -183,16 +200,25 @@ impl World {
         let recovered = self.disks.entry(id).or_default().recovered.clone();
         let configuration = Configuration::new(self.voters.clone());
         let now = Micros(self.now);
-        let replica = Paxos::new(id, configuration, Timing::default(), id.0, recovered, now);
+        let replica = stored::start(self.algorithm, recovered.as_ref(), |it| {
+            Replica::new(id, configuration, Timing::default(), id.0, it, now)
+        });
         self.disks.get_mut(&id).unwrap().durable = Token(0);
         self.replicas.insert(id, replica.with_limits(self.limits));
     }
 
     fn step(&mut self, id: ReplicaId, input: Input, output: &mut String) {
+        self.step_with(id, input, Terms::None, output);
+    }
+
+    fn step_with(&mut self, id: ReplicaId, input: Input, terms: Terms, output: &mut String) {
         let Some(replica) = self.replicas.get_mut(&id) else { return };
-        let mut effects = Vec::new();
-        replica.step(Micros(self.now), input, &mut effects);
-        for effect in effects {
+        let mut effects = Effects::default();
+        replica.step(Micros(self.now), input, terms, &mut effects);
+        if replica.status().role == Role::Leader {
+            self.leaders.insert(replica.promised().round, id);
+        }
+        for (effect, terms) in effects.drain() {
             let is_always_shown = !matches!(effect, Effect::Persist { .. } | Effect::Send { .. });
             if is_always_shown || !self.quiet {
                 writeln!(output, "{}", show_effect(id, &effect)).unwrap();
@@ -204,9 +230,9 @@ impl World {
                 }
                 Effect::Send { to, message, after } => match after {
                     Some(token) if self.disks[&id].durable < token => {
-                        self.held.entry(id).or_default().push((token, to, message));
+                        self.held.entry(id).or_default().push((token, to, (message, terms)));
                     }
-                    Some(_) | None => self.send(id, to, message),
+                    Some(_) | None => self.send(id, to, (message, terms)),
                 },
                 _ => {}
             }
@@ -220,18 +246,15 @@ impl World {
             return writeln!(output, "{} has nothing to write", id.0).unwrap();
         };
         disk.durable = token;
-        let recovered = disk.recovered.get_or_insert_with(|| Recovered::empty(voters));
-        recovered.hard_state = hard_state.unwrap_or(recovered.hard_state.clone());
-        recovered.commit = recovered.commit.max(commit);
-        recovered.entries.retain(|old| entries.iter().all(|new| new.slot != old.slot));
-        recovered.entries.extend(entries);
-        recovered.entries.sort_by_key(|entry| entry.slot);
+        disk.recovered
+            .get_or_insert_with(|| Stored::new(voters))
+            .write(hard_state, entries, commit);
         let held = self.held.remove(&id).unwrap_or_default();
         let (ready, held): (Vec<_>, Vec<_>) = held.into_iter().partition(|(at, ..)| *at <= token);
         self.held.insert(id, held);
         for (_, to, message) in ready {
             if !self.quiet {
-                writeln!(output, "{}->{} {}", id.0, to.0, show_message(&message)).unwrap();
+                writeln!(output, "{}->{} {}", id.0, to.0, show_message(&message.0)).unwrap();
             }
             self.send(id, to, message);
         }
@@ -244,22 +267,31 @@ impl World {
         let configuration = self.replicas[&from].configuration_at(index).unwrap().clone();
         let mark = SnapshotMark { slot: index, configuration };
         let voters = Configuration::new(self.voters.clone());
+        let term = self.stored_term(from, index);
         let disk = self.disks.get_mut(&to).unwrap();
-        let recovered = disk.recovered.get_or_insert_with(|| Recovered::empty(voters));
-        recovered.snapshot = mark.clone();
-        recovered.commit = recovered.commit.max(mark.slot);
-        recovered.entries.retain(|entry| mark.slot < entry.slot);
-        self.step(to, Input::SnapshotInstalled(mark), output);
+        disk.recovered.get_or_insert_with(|| Stored::new(voters)).install(mark.clone(), term);
+        self.step_with(to, Input::SnapshotInstalled(mark), Terms::Snapshot(term), output);
         self.step(from, Input::SnapshotEnded { to }, output);
     }
 
     fn fetch_log(&mut self, link: &str, first: &str, last: &str, output: &mut String) {
         let (from, to) = ends(link);
         let (first, last) = (LogIndex(first.parse().unwrap()), LogIndex(last.parse().unwrap()));
-        let disk = self.disks[&from].recovered.as_ref().unwrap();
+        let disk = &self.disks[&from].recovered.as_ref().unwrap().recovered;
         let read = disk.entries.iter().filter(|entry| first <= entry.slot && entry.slot <= last);
         let payloads = read.map(|entry| entry.payload.clone()).collect();
-        self.step(from, Input::Recalled { to, after: first.previous(), payloads }, output);
+        let terms = Terms::Entries { previous: 0, term: self.stored_term(from, first) };
+        self.step_with(
+            from,
+            Input::Recalled { to, after: first.previous(), payloads },
+            terms,
+            output,
+        );
+    }
+
+    fn stored_term(&self, id: ReplicaId, index: LogIndex) -> u64 {
+        let entries = &self.disks[&id].recovered.as_ref().unwrap().recovered.entries;
+        term_of(entries.iter().find(|entry| entry.slot == index).unwrap().ballot)
     }
 
     /// Completes all writes and delivers all messages until nothing is pending.
@@ -275,7 +307,7 @@ impl World {
             let full = { moving }.find(|(_, queue)| !queue.is_empty());
             let Some((&(from, to), queue)) = full else { break };
             let message = queue.pop_front().unwrap();
-            self.step(to, Input::Receive { from, message }, output);
+            self.step_with(to, Input::Receive { from, message: message.0 }, message.1, output);
         }
         self.quiet = false;
     }
@@ -305,7 +337,7 @@ impl World {
         }
     }
 
-    fn send(&mut self, from: ReplicaId, to: ReplicaId, message: Message) {
+    fn send(&mut self, from: ReplicaId, to: ReplicaId, message: Packet) {
         let is_connected = !self.partitioned.contains(&(from, to));
         if is_connected && !self.isolated.contains(&from) && !self.isolated.contains(&to) {
             self.links.entry((from, to)).or_default().push_back(message);

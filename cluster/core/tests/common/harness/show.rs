@@ -2,10 +2,9 @@
 //! 2, and `2.3/7 x` is the value `x` accepted in that ballot at index 7.
 
 use evenkeel_core::consensus::{
-    Ballot, Configuration, Consensus, Effect, Entry, Message, Payload, ReadBasis, Refusal,
-    ReplicaId, Role,
+    Ballot, Configuration, Effect, Entry, Message, Payload, ReadBasis, Refusal, ReplicaId, Role,
 };
-use evenkeel_core::paxos::Paxos;
+use evenkeel_core::replica::Replica;
 
 pub(crate) fn show_effect(id: ReplicaId, effect: &Effect) -> String {
     let id = id.0;
@@ -90,7 +89,7 @@ pub(crate) fn show_role(role: Role) -> String {
     }
 }
 
-pub(crate) fn show_ballot(replica: &Paxos) -> String {
+pub(crate) fn show_ballot(replica: &Replica) -> String {
     ballot(replica.status().promised)
 }
 

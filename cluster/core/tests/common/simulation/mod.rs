@@ -17,14 +17,16 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{
-    Configuration, Consensus, Effect, Input, LogIndex, Message, Micros, Payload, ProposalId,
-    ReadId, ReplicaId, Role, SnapshotMark, Token,
+    Configuration, Effect, Input, LogIndex, Message, Micros, Payload, ProposalId, ReadId,
+    ReplicaId, Role, SnapshotMark, Token,
 };
-use evenkeel_core::paxos::Paxos;
 use evenkeel_core::paxos::timing::{Limits, Timing};
+use evenkeel_core::raft::Terms;
+use evenkeel_core::replica::{Algorithm, Effects, Replica};
 
 use self::disk::Disk;
 use self::oracle::Oracle;
+use super::stored;
 
 const MILLISECOND: u64 = 1_000;
 const FAULTS_END: u64 = 4_000 * MILLISECOND;
@@ -53,8 +55,8 @@ const LIMITS: Limits = Limits {
 };
 
 /// Runs the simulation for one seed. Panics with the seed and the violated property on failure.
-pub(crate) fn run_seed(seed: u64) -> Statistics {
-    let mut world = World::new(seed);
+pub(crate) fn run_seed(algorithm: Algorithm, seed: u64) -> Statistics {
+    let mut world = World::new(algorithm, seed);
     world.run_until(FAULTS_END);
     world.heal();
     world.run_until(HEALED_END);
@@ -151,7 +153,7 @@ enum Event {
     Deliver {
         from: ReplicaId,
         to: ReplicaId,
-        message: Message,
+        message: (Message, Terms),
     },
     Flushed {
         node: ReplicaId,
@@ -181,11 +183,11 @@ enum Event {
 
 struct Node {
     /// `None` while the node is down.
-    paxos: Option<Paxos>,
+    replica: Option<Replica>,
     process_run: u64,
     disk: Disk,
     /// Promises and acks that are waiting for a flush.
-    held: Vec<(Token, ReplicaId, Message)>,
+    held: Vec<(Token, ReplicaId, (Message, Terms))>,
     durable: Token,
     applied: LogIndex,
     clock_offset: u64,
@@ -200,6 +202,7 @@ impl Node {
 }
 
 struct World {
+    algorithm: Algorithm,
     random: Random,
     faults: FaultProfile,
     now: u64,
@@ -217,13 +220,14 @@ struct World {
 }
 
 impl World {
-    fn new(seed: u64) -> World {
+    fn new(algorithm: Algorithm, seed: u64) -> World {
         let mut random = Random(seed.wrapping_mul(0x1234_5678_9abc_def1));
         let faults = FaultProfile::draw(&mut random);
         let node_count = 3 + random.below(3);
         let voter_count = if random.permille(700) { node_count } else { 3 };
         let voters = Configuration::new((1..=voter_count).map(ReplicaId).collect());
         let mut world = World {
+            algorithm,
             random,
             faults,
             now: 0,
@@ -241,7 +245,7 @@ impl World {
         let drift = i64::from(TIMING.drift_ppm);
         for id in (1..=node_count).map(ReplicaId) {
             let node = Node {
-                paxos: None,
+                replica: None,
                 process_run: 0,
                 disk: Disk::new(world.voters.clone()),
                 held: Vec::new(),
@@ -278,7 +282,7 @@ impl World {
                 self.after(pause, Event::Tick { node });
             }
             Event::Deliver { from, to, message } => {
-                self.step(to, Input::Receive { from, message });
+                self.step_with(to, Input::Receive { from, message: message.0 }, message.1);
             }
             Event::Flushed { node, process_run } => self.flushed(node, process_run),
             Event::Client => {
@@ -295,18 +299,21 @@ impl World {
             Event::LogFetched { from, process_run, to, after, payloads } => {
                 if self.nodes[&from].process_run == process_run {
                     self.oracle.statistics.log_fetches += 1;
-                    self.step(from, Input::Recalled { to, after, payloads });
+                    let terms =
+                        Terms::Entries { previous: 0, term: self.oracle.term_at(after.next()) };
+                    self.step_with(from, Input::Recalled { to, after, payloads }, terms);
                 }
             }
             Event::SnapshotArrives { from, to, mark } => {
                 let receiver = self.nodes.get_mut(&to).unwrap();
-                if receiver.paxos.is_some() && receiver.applied < mark.slot {
+                if receiver.replica.is_some() && receiver.applied < mark.slot {
                     self.oracle.statistics.snapshots += 1;
                     // The driver makes the snapshot and its mark durable atomically, after its
                     // current writes.
-                    receiver.disk.install(&mark);
+                    let term = self.oracle.term_at(mark.slot);
+                    receiver.disk.install(mark.clone(), term);
                     receiver.applied = mark.slot;
-                    self.step(to, Input::SnapshotInstalled(mark));
+                    self.step_with(to, Input::SnapshotInstalled(mark), Terms::Snapshot(term));
                 }
                 self.step(from, Input::SnapshotEnded { to });
             }
@@ -319,7 +326,7 @@ impl World {
         let node = &self.nodes[&id];
         let clock = node.clock(self.now);
         let next = TIMING.next_heartbeat(clock);
-        let next = node.paxos.as_ref().map_or(next, |paxos| next.min(paxos.due_at()));
+        let next = node.replica.as_ref().map_or(next, |replica| next.min(replica.due_at()));
         let rate = (1_000_000 + node.clock_ppm) as u64;
         (next.since(clock).0 * 1_000_000).div_ceil(rate)
     }
@@ -328,12 +335,12 @@ impl World {
     fn check_early_tick(&self, id: ReplicaId) {
         let node = &self.nodes[&id];
         let clock = node.clock(self.now);
-        let Some(paxos) = node.paxos.as_ref().filter(|paxos| clock < paxos.due_at()) else {
+        let Some(replica) = node.replica.as_ref().filter(|replica| clock < replica.due_at()) else {
             return;
         };
-        let (mut ticked, mut effects) = (paxos.clone(), Vec::new());
-        ticked.step(clock, Input::Tick, &mut effects);
-        let nothing = effects.is_empty() && ticked == *paxos;
+        let (mut ticked, mut effects) = (replica.clone(), Effects::default());
+        ticked.step(clock, Input::Tick, Terms::None, &mut effects);
+        let nothing = effects.drain().len() == 0 && ticked == *replica;
         assert!(nothing, "seed {}: {id:?} acted on a tick before `due_at`", self.seed);
     }
 
@@ -365,8 +372,8 @@ impl World {
     }
 
     fn change_voters(&mut self, id: ReplicaId) {
-        let Some(paxos) = &self.nodes[&id].paxos else { return };
-        let mut voters = paxos.status().configuration.voters;
+        let Some(replica) = &self.nodes[&id].replica else { return };
+        let mut voters = replica.status().configuration.voters;
         let changed = ReplicaId(1 + self.random.below(self.nodes.len() as u64));
         match voters.iter().position(|&voter| voter == changed) {
             Some(index) if 1 < voters.len() => drop(voters.remove(index)),
@@ -404,7 +411,7 @@ impl World {
 
     fn crash(&mut self, id: ReplicaId) {
         let node = self.nodes.get_mut(&id).unwrap();
-        if node.paxos.take().is_none() {
+        if node.replica.take().is_none() {
             return;
         }
         self.oracle.statistics.crashes += 1;
@@ -424,16 +431,18 @@ impl World {
         let compacts = self.random.permille(300);
         let node = self.nodes.get_mut(&id).unwrap();
         if compacts {
-            node.disk.compact();
+            node.disk.stored.compact();
         }
-        let recovered = node.disk.recovered();
+        let stored = node.disk.has_crashed.then_some(&node.disk.stored);
         let clock = node.clock(now);
-        let paxos = Paxos::new(id, self.voters.clone(), TIMING, seed, recovered, clock);
-        let paxos = paxos.with_limits(LIMITS);
-        node.applied = paxos.status().first.previous();
+        let replica = stored::start(self.algorithm, stored, |it| {
+            Replica::new(id, self.voters.clone(), TIMING, seed, it, clock)
+        });
+        let replica = replica.with_limits(LIMITS);
+        node.applied = replica.status().first.previous();
         node.durable = Token(0);
-        let commit = paxos.status().commit;
-        node.paxos = Some(paxos);
+        let commit = replica.status().commit;
+        node.replica = Some(replica);
         self.apply(id, commit);
     }
 
@@ -446,8 +455,12 @@ impl World {
         self.faults.tail_permille = 0;
         self.faults.latency_max = 1_000;
         self.faults.flush_max = 1_000;
-        let down: Vec<ReplicaId> =
-            self.nodes.iter().filter(|(_, node)| node.paxos.is_none()).map(|(&id, _)| id).collect();
+        let down: Vec<ReplicaId> = self
+            .nodes
+            .iter()
+            .filter(|(_, node)| node.replica.is_none())
+            .map(|(&id, _)| id)
+            .collect();
         for id in down {
             self.events.retain(|_, event| !matches!(event, Event::Restart { node } if *node == id));
             self.start(id);
@@ -457,13 +470,13 @@ impl World {
     /// Checks liveness after the faults have stopped: there is exactly one leader, and a new
     /// proposal is committed on every voter.
     fn check_liveness(&mut self) {
-        let leading = |node: &Node| node.paxos.as_ref().unwrap().status().role == Role::Leader;
+        let leading = |node: &Node| node.replica.as_ref().unwrap().status().role == Role::Leader;
         let leaders: Vec<ReplicaId> =
             self.nodes.iter().filter(|(_, node)| leading(node)).map(|(&id, _)| id).collect();
         let [leader] = leaders[..] else {
             panic!("seed {}: no single leader after healing:\n{}", self.seed, self.describe());
         };
-        let lead = self.nodes[&leader].paxos.as_ref().unwrap();
+        let lead = self.nodes[&leader].replica.as_ref().unwrap();
         let before = lead.status().commit;
         let voters = lead.status().configuration.voters;
         self.next_id += 1;
@@ -472,7 +485,7 @@ impl World {
         let end = self.now + 1_000 * MILLISECOND;
         self.run_until(end);
         for voter in voters {
-            let status = self.nodes[&voter].paxos.as_ref().unwrap().status();
+            let status = self.nodes[&voter].replica.as_ref().unwrap().status();
             let caught_up = before < status.commit;
             assert!(caught_up, "seed {}: {voter:?} is behind:\n{}", self.seed, self.describe());
         }
@@ -480,45 +493,51 @@ impl World {
 
     /// Formats the status of each replica, one per line.
     fn describe(&self) -> String {
-        let line = |(id, node): (&ReplicaId, &Node)| match &node.paxos {
-            Some(paxos) => format!("{}: {:?}\n", id.0, paxos.status()),
+        let line = |(id, node): (&ReplicaId, &Node)| match &node.replica {
+            Some(replica) => format!("{}: {:?}\n", id.0, replica.status()),
             None => format!("{}: down\n", id.0),
         };
         self.nodes.iter().map(line).collect()
     }
 
     fn step(&mut self, id: ReplicaId, input: Input) {
+        self.step_with(id, input, Terms::None);
+    }
+
+    fn step_with(&mut self, id: ReplicaId, input: Input, terms: Terms) {
         let node = self.nodes.get_mut(&id).unwrap();
         let clock = node.clock(self.now);
-        let Some(paxos) = &mut node.paxos else { return };
-        let mut effects = Vec::new();
+        let Some(replica) = &mut node.replica else { return };
+        let mut effects = Effects::default();
         let sleeps_until = match input {
             Input::Tick => clock.plus(Micros(1)), // The driver reschedules after a tick.
-            _ => paxos.due_at().min(TIMING.next_heartbeat(clock)),
+            _ => replica.due_at().min(TIMING.next_heartbeat(clock)),
         };
-        paxos.step(clock, input, &mut effects);
-        let is_on_time = sleeps_until <= paxos.due_at();
+        replica.step(clock, input, terms, &mut effects);
+        let is_on_time = sleeps_until <= replica.due_at();
         assert!(is_on_time, "seed {}: {id:?} became due before the driver's next tick", self.seed);
-        self.oracle.check_leader(id, paxos);
-        for effect in effects {
-            self.execute(id, effect);
+        self.oracle.check_leader(id, replica);
+        for (effect, terms) in effects.drain() {
+            self.execute(id, effect, terms);
         }
     }
 
-    fn execute(&mut self, id: ReplicaId, effect: Effect) {
+    fn execute(&mut self, id: ReplicaId, effect: Effect, terms: Terms) {
         match effect {
             Effect::Persist { token, hard_state, entries, commit } => {
                 let flush = 1 + self.random.below(self.faults.flush_max);
                 let node = self.nodes.get_mut(&id).unwrap();
-                node.disk.write(token, hard_state, entries, commit);
+                node.disk.queue.push_back((token, hard_state, entries, commit));
                 let process_run = node.process_run;
                 self.after(flush, Event::Flushed { node: id, process_run });
             }
             Effect::Send { to, message, after } => {
                 let node = self.nodes.get_mut(&id).unwrap();
                 match after {
-                    Some(token) if node.durable < token => node.held.push((token, to, message)),
-                    Some(_) | None => self.send(id, to, message),
+                    Some(token) if node.durable < token => {
+                        node.held.push((token, to, (message, terms)))
+                    }
+                    Some(_) | None => self.send(id, to, (message, terms)),
                 }
             }
             Effect::Commit(index) => self.apply(id, index),
@@ -527,7 +546,7 @@ impl World {
             }
             Effect::CatchUp { to, first } => self.catch_up(id, to, first),
             Effect::Proposed(..) => {
-                self.oracle.check_proposed(id, self.nodes[&id].paxos.as_ref().unwrap());
+                self.oracle.check_proposed(id, self.nodes[&id].replica.as_ref().unwrap());
             }
             Effect::Refused(..) | Effect::ReadRefused(..) | Effect::Role(_) => {}
         }
@@ -547,19 +566,19 @@ impl World {
             return self
                 .after(delay, Event::LogFetched { from: id, process_run, to, after, payloads });
         }
-        let paxos = node.paxos.as_ref().unwrap();
-        let configuration = paxos.configuration_at(index).unwrap().clone();
+        let replica = node.replica.as_ref().unwrap();
+        let configuration = replica.configuration_at(index).unwrap().clone();
         let mark = SnapshotMark { slot: index, configuration };
         self.after(delay, Event::SnapshotArrives { from: id, to, mark });
     }
 
     fn apply(&mut self, id: ReplicaId, upto: LogIndex) {
         let node = self.nodes.get_mut(&id).unwrap();
-        let paxos = node.paxos.as_ref().unwrap();
+        let replica = node.replica.as_ref().unwrap();
         while node.applied < upto {
             let index = node.applied.next();
-            let entry = paxos.entry(index).expect("committed entries are readable until applied");
-            self.oracle.committed(id, index, &entry.payload);
+            let entry = replica.entry(index).expect("committed entries are readable until applied");
+            self.oracle.committed(id, entry);
             if matches!(entry.payload, Payload::Configuration(_)) {
                 self.oracle.statistics.reconfigurations += 1;
             }
@@ -582,15 +601,15 @@ impl World {
         let held = std::mem::take(&mut node.held);
         let (ready, held) = held.into_iter().partition(|(after, ..)| *after <= token);
         node.held = held;
-        let ready: Vec<(Token, ReplicaId, Message)> = ready;
+        let ready: Vec<(Token, ReplicaId, (Message, Terms))> = ready;
         for (_, to, message) in ready {
             self.send(id, to, message);
         }
         self.step(id, Input::Persisted(token));
     }
 
-    fn send(&mut self, from: ReplicaId, to: ReplicaId, message: Message) {
-        if matches!(message, Message::TakeOver { .. }) {
+    fn send(&mut self, from: ReplicaId, to: ReplicaId, message: (Message, Terms)) {
+        if matches!(message.0, Message::TakeOver { .. }) {
             self.oracle.statistics.transfers += 1;
         }
         let copies = 1 + u64::from(self.random.permille(self.faults.repeat_permille));

@@ -3,16 +3,18 @@
 use std::collections::BTreeMap;
 
 use evenkeel_core::consensus::{
-    Ballot, Consensus, LogIndex, Payload, ReadBasis, ReadId, ReplicaId, Role,
+    Ballot, Entry, LogIndex, Payload, ReadBasis, ReadId, ReplicaId, Role,
 };
-use evenkeel_core::paxos::Paxos;
+use evenkeel_core::raft::term_of;
+use evenkeel_core::replica::Replica;
 
 use super::{Node, Statistics};
 
 pub(crate) struct Oracle {
     seed: u64,
     leaders: BTreeMap<u64, (Ballot, ReplicaId)>,
-    committed: BTreeMap<LogIndex, Payload>,
+    /// Each with its Raft term.
+    committed: BTreeMap<LogIndex, (u64, Payload)>,
     reads: BTreeMap<ReadId, LogIndex>,
     pub(crate) statistics: Statistics,
 }
@@ -28,13 +30,13 @@ impl Oracle {
         }
     }
 
-    pub(crate) fn check_leader(&mut self, id: ReplicaId, paxos: &Paxos) {
-        let status = paxos.status();
+    pub(crate) fn check_leader(&mut self, id: ReplicaId, replica: &Replica) {
+        let status = replica.status();
         if status.role != Role::Leader {
             return;
         }
         let seed = self.seed;
-        let ballot = paxos.promised();
+        let ballot = replica.promised();
         let leaders = &mut self.leaders;
         let known = leaders.entry(ballot.round).or_insert_with(|| {
             self.statistics.leaders += 1;
@@ -43,14 +45,15 @@ impl Oracle {
         assert!(*known == (ballot, id), "seed {seed}: two leaders in a round: {known:?}, {id:?}");
     }
 
-    pub(crate) fn check_proposed(&self, id: ReplicaId, paxos: &Paxos) {
-        let status = paxos.status();
-        let settled = paxos.configuration_at(status.commit) == Some(&status.configuration);
+    pub(crate) fn check_proposed(&self, id: ReplicaId, replica: &Replica) {
+        let status = replica.status();
+        let settled = replica.configuration_at(status.commit) == Some(&status.configuration);
         let is_removed = settled && !status.configuration.contains(id);
         assert!(!is_removed, "seed {}: {id:?} accepted a proposal after its removal", self.seed);
     }
 
-    pub(crate) fn committed(&mut self, id: ReplicaId, index: LogIndex, payload: &Payload) {
+    pub(crate) fn committed(&mut self, id: ReplicaId, entry: &Entry) {
+        let (index, payload) = (entry.slot, &(term_of(entry.ballot), entry.payload.clone()));
         let seed = self.seed;
         let committed = self.committed.entry(index).or_insert_with(|| {
             self.statistics.commits += 1;
@@ -63,9 +66,14 @@ impl Oracle {
         );
     }
 
-    /// Returns the committed payloads from `first` to `last` inclusive.
+    pub(crate) fn term_at(&self, index: LogIndex) -> u64 {
+        self.committed[&index].0
+    }
+
+    /// Returns the committed payloads from `first` up to `last` or the end of their term.
     pub(crate) fn committed_payloads(&self, first: LogIndex, last: LogIndex) -> Vec<Payload> {
-        self.committed.range(first..=last).map(|(_, payload)| payload.clone()).collect()
+        let all = self.committed.range(first..=last).map(|(_, it)| it.clone());
+        all.take_while(|it| it.0 == self.term_at(first)).map(|it| it.1).collect()
     }
 
     pub(crate) fn read_arrives(&mut self, read: ReadId) {
@@ -94,12 +102,13 @@ impl Oracle {
     /// Checks that at most one replica holds a lease at `now`, and that it has seen every commit.
     pub(crate) fn check_leases(&self, nodes: &BTreeMap<ReplicaId, Node>, now: u64) {
         let seed = self.seed;
-        let running = nodes.iter().filter_map(|(&id, node)| Some((id, node, node.paxos.as_ref()?)));
-        let mut holders = running.filter(|(_, node, paxos)| paxos.lease_holds(node.clock(now)));
-        let Some((id, _, paxos)) = holders.next() else { return };
+        let running =
+            nodes.iter().filter_map(|(&id, node)| Some((id, node, node.replica.as_ref()?)));
+        let mut holders = running.filter(|(_, node, replica)| replica.lease_holds(node.clock(now)));
+        let Some((id, _, replica)) = holders.next() else { return };
         let second = holders.next().map(|(id, ..)| id);
         assert!(second.is_none(), "seed {seed}: {id:?} and {second:?} both hold a lease");
-        let (commit, committed) = (paxos.status().commit, self.last());
+        let (commit, committed) = (replica.status().commit, self.last());
         assert!(
             committed <= commit,
             "seed {seed}: {id:?} holds a lease at {commit:?} of {committed:?}"

@@ -1,9 +1,11 @@
 //! The switches of a set of planted bugs.
 
 /// Defines `is_planted`, `was_reached` and `plant` for an enum whose discriminants are distinct bits.
+#[doc(hidden)]
+#[macro_export]
 macro_rules! bug_set {
     ($bug:ident) => {
-        use std::sync::atomic::{AtomicU32, Ordering};
+        use core::sync::atomic::{AtomicU32, Ordering};
 
         static PLANTED: AtomicU32 = AtomicU32::new(0);
         static REACHED: AtomicU32 = AtomicU32::new(0);
@@ -33,5 +35,3 @@ macro_rules! bug_set {
         }
     };
 }
-
-pub(super) use bug_set;

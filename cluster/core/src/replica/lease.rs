@@ -6,11 +6,11 @@
 //! subtracts the maximum clock drift. (Gray & Cheriton 1989; Chandra, Griesemer & Redstone 2007,
 //! §5.2.)
 
-use super::{Paxos, State, quorum};
+use super::{Replica, State, quorum};
 use crate::bugs::{Bug, planted};
 use crate::consensus::{Ballot, Micros, ReplicaId};
 
-impl Paxos {
+impl Replica {
     /// Promises to vote only for the current leader for one lease duration from `now`.
     pub(super) fn promise_lease(&mut self, now: Micros) {
         let until = now.plus(self.timing.lease);

@@ -11,12 +11,13 @@ use super::membership::Learner;
 use super::progress::{Flow, Progress};
 use super::reads::Reads;
 use super::transfer::Transfer;
-use super::{Paxos, State, quorum};
+use super::{Algorithm, Effects, Replica, State, quorum};
 use crate::bugs::{Bug, planted};
 use crate::consensus::{
     Ballot, Effect, Entry, LogIndex, Message, Micros, Payload, ProposalId, Refusal, ReplicaId,
     Token,
 };
+use crate::raft::{self, Terms};
 
 /// Number of heartbeat rounds whose start times are kept. This is more than a lease can span.
 const ROUNDS_MAX: usize = 64;
@@ -53,19 +54,20 @@ pub(super) struct Leadership {
 }
 
 impl Leadership {
+    /// The entries up to `kept` are durable and are not written again.
     pub(super) fn new(
-        commit: LogIndex,
+        kept: LogIndex,
         noop_index: LogIndex,
         peers: BTreeSet<ReplicaId>,
         now: Micros,
         heartbeat_at: Micros,
     ) -> Leadership {
-        assert!(commit < noop_index, "the leader's no-op is already committed");
-        let progress = Progress::new(commit.next(), now);
+        assert!(kept < noop_index, "the leader's no-op must be written");
+        let progress = Progress::new(kept.next(), now);
         Leadership {
             noop_index,
             peers: peers.into_iter().map(|peer| (peer, progress.clone())).collect(),
-            own_acked: commit,
+            own_acked: kept,
             own_batches: VecDeque::new(),
             disk_lag: None,
             round: 0,
@@ -133,12 +135,12 @@ impl Leadership {
     }
 }
 
-impl Paxos {
+impl Replica {
     pub(super) fn on_propose(
         &mut self,
         now: Micros,
         proposals: Vec<(ProposalId, Bytes)>,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) {
         if let Some(leader) = self.proposal_redirect() {
             let refusal = Refusal::NotLeader { leader };
@@ -160,13 +162,21 @@ impl Paxos {
             }
             (count, bytes, index) = (count + 1, bytes + size, index.next());
             effects.push(Effect::Proposed(id, index, ballot));
-            entries.push(Entry { slot: index, ballot, payload });
+            entries.push(self.new_entry(index, payload));
         }
         self.propose(now, entries, effects);
     }
 
+    pub(super) fn new_entry(&self, index: LogIndex, payload: Payload) -> Entry {
+        let ballot = match self.algorithm() {
+            Algorithm::Paxos => self.promised,
+            Algorithm::Raft => raft::stamp(self.promised.round),
+        };
+        Entry { slot: index, ballot, payload }
+    }
+
     /// Appends entries of the current ballot to the log, persists them and sends them to all peers.
-    pub(super) fn propose(&mut self, now: Micros, entries: Vec<Entry>, effects: &mut Vec<Effect>) {
+    pub(super) fn propose(&mut self, now: Micros, entries: Vec<Entry>, effects: &mut Effects) {
         if entries.is_empty() {
             return;
         }
@@ -180,12 +190,7 @@ impl Paxos {
 
     /// Persists entries that are already in the in-memory log. They count as acknowledged on
     /// `Input::Persisted`.
-    pub(super) fn persist_own(
-        &mut self,
-        now: Micros,
-        entries: Vec<Entry>,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn persist_own(&mut self, now: Micros, entries: Vec<Entry>, effects: &mut Effects) {
         let last = entries.last().expect("the batch is not empty").slot;
         let token = self.persist(now, false, entries, effects);
         let State::Leader(leadership) = &mut self.state else {
@@ -200,7 +205,7 @@ impl Paxos {
 
     /// Sends pending entries to all peers. It does not wait for the leader's own flush, so all
     /// replicas flush in parallel.
-    pub(super) fn replicate_all(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn replicate_all(&mut self, effects: &mut Effects) {
         let State::Leader(leadership) = &mut self.state else { return };
         for (&peer, progress) in &mut leadership.peers {
             progress.stream(peer, self.promised, &self.log, &self.limits, effects);
@@ -213,7 +218,7 @@ impl Paxos {
         from: ReplicaId,
         ballot: Ballot,
         upto: LogIndex,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) {
         let stale = ballot != self.promised && !planted(Bug::StaleAcceptedCounted);
         let last = self.log.last();
@@ -237,7 +242,7 @@ impl Paxos {
         from: ReplicaId,
         ballot: Ballot,
         matched: LogIndex,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) {
         let State::Leader(leadership) = &mut self.state else { return };
         let Some(progress) = leadership.peers.get_mut(&from) else { return };
@@ -256,7 +261,7 @@ impl Paxos {
         ballot: Ballot,
         round: u64,
         matched: LogIndex,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) {
         let State::Leader(leadership) = &mut self.state else { return };
         let Some(progress) = leadership.peers.get_mut(&from) else { return };
@@ -285,14 +290,15 @@ impl Paxos {
         to: ReplicaId,
         after: LogIndex,
         payloads: Vec<Payload>,
-        effects: &mut Vec<Effect>,
+        terms: Terms,
+        effects: &mut Effects,
     ) {
         let end = after.0 + payloads.len() as u64;
         assert!(end <= self.log.commit().0, "fetched entries must be committed");
         let State::Leader(leadership) = &mut self.state else { return };
         let Some(progress) = leadership.peers.get_mut(&to) else { return };
         if let Some(message) = progress.accept_fetched(self.promised, after, payloads, &self.log) {
-            effects.push(Effect::Send { to, message, after: None });
+            effects.push_with(Effect::Send { to, message, after: None }, terms);
         }
         progress.stream(to, self.promised, &self.log, &self.limits, effects);
     }
@@ -306,12 +312,12 @@ impl Paxos {
     }
 
     /// Advances the commit index to the highest index that a quorum has acknowledged.
-    pub(super) fn advance_commit(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+    pub(super) fn advance_commit(&mut self, now: Micros, effects: &mut Effects) {
         loop {
             let State::Leader(leadership) = &self.state else { return };
             let committed = quorum::committed(&self.log, leadership, self.id);
             assert!(committed <= self.log.last(), "the commit index is past the last entry");
-            if !self.commit_to(committed, effects) {
+            if !self.may_commit_by_count(committed) || !self.commit_to(committed, effects) {
                 return;
             }
             // A newly committed configuration changes the quorum for later entries.
@@ -321,7 +327,7 @@ impl Paxos {
     }
 
     /// Runs all of the leader's timers. They are checked only when a heartbeat is due.
-    pub(super) fn tick_leader(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+    pub(super) fn tick_leader(&mut self, now: Micros, effects: &mut Effects) {
         let State::Leader(leadership) = &mut self.state else { return };
         if now < leadership.heartbeat_at {
             return;
@@ -356,7 +362,7 @@ impl Paxos {
     }
 
     /// Starts a heartbeat round. The leader makes the same lease promise as its followers.
-    pub(super) fn start_round(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+    pub(super) fn start_round(&mut self, now: Micros, effects: &mut Effects) {
         self.promise_lease(now);
         let (ballot, commit) = (self.promised, self.log.commit());
         let State::Leader(leadership) = &mut self.state else { return };

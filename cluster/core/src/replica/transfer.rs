@@ -3,9 +3,7 @@
 //! **Invariant.** The leader releases its lease *before* it sends `TakeOver`, and for the rest of
 //! its ballot, because the message may arrive arbitrarily late.
 
-use alloc::vec::Vec;
-
-use super::{Paxos, State};
+use super::{Effects, Replica, State};
 use crate::consensus::{Ballot, Effect, Message, Micros, ReplicaId};
 
 /// A leadership transfer in progress.
@@ -16,12 +14,12 @@ pub(super) struct Transfer {
     pub(super) until: Micros,
 }
 
-impl Paxos {
+impl Replica {
     pub(super) fn on_transfer(
         &mut self,
         now: Micros,
         to: Option<ReplicaId>,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) {
         let wanted = match to {
             Some(to) => Some(to).filter(|&to| self.log.configuration().contains(to)),
@@ -37,7 +35,7 @@ impl Paxos {
 
     /// Sends `TakeOver` once the target has acknowledged the whole log and has nothing left to
     /// fetch.
-    pub(super) fn send_take_over_if_ready(&mut self, effects: &mut Vec<Effect>) {
+    pub(super) fn send_take_over_if_ready(&mut self, effects: &mut Effects) {
         let State::Leader(leadership) = &self.state else { return };
         let Some(transfer) = &leadership.transfer else { return };
         assert!(leadership.lease_released, "the lease must be released before a transfer");
@@ -50,11 +48,7 @@ impl Paxos {
 
     /// Sends `TakeOver` to the best successor and steps down immediately. Returns false and does
     /// nothing if there is no successor.
-    pub(super) fn step_down_for_successor(
-        &mut self,
-        now: Micros,
-        effects: &mut Vec<Effect>,
-    ) -> bool {
+    pub(super) fn step_down_for_successor(&mut self, now: Micros, effects: &mut Effects) -> bool {
         let Some(to) = self.best_successor(now) else { return false };
         assert!(to != self.id, "the leader cannot be its own successor");
         let message = Message::TakeOver { ballot: self.promised };
@@ -70,7 +64,7 @@ impl Paxos {
     /// followers has them on disk, so the leader steps down and its successor recovers them in
     /// phase 1. If the no-op is committed, an up-to-date replica can supply the entries and no
     /// action is needed.
-    pub(super) fn on_unreadable(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+    pub(super) fn on_unreadable(&mut self, now: Micros, effects: &mut Effects) {
         let State::Leader(leadership) = &self.state else { return };
         if self.log.commit() < leadership.noop_index {
             let _stepped_down = self.step_down_for_successor(now, effects);
@@ -82,9 +76,9 @@ impl Paxos {
         now: Micros,
         from: ReplicaId,
         ballot: Ballot,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) {
-        let from_leader = ballot == self.promised && ballot.replica == from;
+        let from_leader = self.compare(ballot).is_eq() && ballot.replica == from;
         let follows = matches!(self.state, State::Follower { .. });
         if from_leader && follows && self.is_voter() && self.can_campaign(now) {
             // Use exactly the next round, which tells the voters whose lease was released.

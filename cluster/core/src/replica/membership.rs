@@ -13,11 +13,10 @@ use alloc::vec::Vec;
 
 use super::leader::Leadership;
 use super::progress::Progress;
-use super::{Paxos, State};
+use super::{Effects, Replica, State};
 use crate::bugs::{Bug, planted};
 use crate::consensus::{
-    Configuration, Effect, Entry, LogIndex, Message, Micros, Payload, ProposalId, Refusal,
-    ReplicaId,
+    Configuration, Effect, LogIndex, Message, Micros, Payload, ProposalId, Refusal, ReplicaId,
 };
 
 /// A replica that is catching up in order to become a voter.
@@ -47,13 +46,13 @@ impl Leadership {
     }
 }
 
-impl Paxos {
+impl Replica {
     pub(super) fn on_reconfigure(
         &mut self,
         now: Micros,
         id: ProposalId,
         configuration: Configuration,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) {
         if let Some(leader) = self.proposal_redirect() {
             return effects.push(Effect::Refused(id, Refusal::NotLeader { leader }));
@@ -73,7 +72,7 @@ impl Paxos {
         leadership.learner = None; // The learner becomes a voter or is no longer wanted.
         effects.push(Effect::Proposed(id, index, ballot));
         let payload = Payload::Configuration(configuration);
-        self.propose(now, Vec::from([Entry { slot: index, ballot, payload }]), effects);
+        self.propose(now, Vec::from([self.new_entry(index, payload)]), effects);
     }
 
     /// Makes `new_voter` the learner if it is not already. Returns true if it has caught up.
@@ -81,7 +80,7 @@ impl Paxos {
         &mut self,
         now: Micros,
         new_voter: ReplicaId,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) -> bool {
         assert!(new_voter != self.id, "a non-voting leader cannot accept proposals");
         let (ballot, commit, next) = (self.promised, self.log.commit(), self.log.last().next());
@@ -117,7 +116,7 @@ impl Paxos {
 
     /// Applies the effects of a new commit index on membership. Drops peers that are no longer
     /// voters, and steps down if this replica was removed.
-    pub(super) fn update_membership(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+    pub(super) fn update_membership(&mut self, now: Micros, effects: &mut Effects) {
         let (ballot, commit) = (self.promised, self.log.commit());
         let is_configuration_committed = self.log.is_configuration_committed();
         let is_voter = self.is_voter();

@@ -1,9 +1,9 @@
 use alloc::vec;
-use alloc::vec::Vec;
 
 use super::*;
-use crate::consensus::{Configuration, Consensus, Input};
+use crate::consensus::{Configuration, Input};
 use crate::paxos::timing::Timing;
+use crate::raft::Terms;
 
 /// The other voter grants two pre-votes but never promises. The second attempt must wait longer,
 /// because promises may be large and slow to arrive.
@@ -11,15 +11,20 @@ use crate::paxos::timing::Timing;
 fn second_election_attempt_has_longer_timeout() {
     let (id, other, timing) = (ReplicaId(1), ReplicaId(2), Timing::default());
     let configuration = Configuration::new(vec![id, other]);
-    let mut replica = Paxos::new(id, configuration, timing, 7, None, Micros(0));
+    let mut replica = Replica::new(id, configuration, timing, 7, None, Micros(0));
     let mut run_election = || {
         loop {
-            let (now, mut effects) = (replica.due_at(), Vec::new());
-            replica.step(now, Input::Tick, &mut effects);
+            let (now, mut effects) = (replica.due_at(), Effects::default());
+            replica.step(now, Input::Tick, Terms::None, &mut effects);
             if let State::PreVote(vote) = &replica.state {
                 let (ballot, promised) = (vote.ballot, Ballot::default());
                 let message = Message::PrePromise { ballot, granted: true, promised };
-                replica.step(now, Input::Receive { from: other, message }, &mut effects);
+                replica.step(
+                    now,
+                    Input::Receive { from: other, message },
+                    Terms::None,
+                    &mut effects,
+                );
                 return replica.election_at.since(now);
             }
         }

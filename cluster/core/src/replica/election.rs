@@ -1,13 +1,14 @@
-//! Leader election: pre-vote, Paxos phase 1 and the re-proposal of recovered values.
+//! Leader election: the pre-vote, and the collection of promises or votes.
 
-use alloc::collections::{BTreeMap, BTreeSet};
+use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::leader::Leadership;
-use super::{Paxos, State, quorum};
+use super::paxos::Recovery;
+use super::{Algorithm, Effects, Replica, State, quorum};
 use crate::bugs::{Bug, planted};
 use crate::consensus::{
-    Ballot, Configuration, Effect, Entry, LogIndex, Message, Micros, Payload, ReplicaId, Token,
+    Ballot, Effect, Entry, LogIndex, Message, Micros, Payload, ReplicaId, Token,
 };
 
 /// Number of extra election timeouts that a candidate waits after a failed attempt.
@@ -21,7 +22,7 @@ pub(super) struct PreVote {
     pub(super) resend_at: Micros,
 }
 
-/// The state of phase 1 for one ballot. It covers every index that is not known to be committed.
+/// The state of the election for one ballot.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Candidacy {
     ballot: Ballot,
@@ -34,35 +35,22 @@ pub(super) struct Candidacy {
     pub(super) promised_by: BTreeSet<ReplicaId>,
     prepare_sent_to: BTreeSet<ReplicaId>,
     pub(super) resend_at: Micros,
-    /// For each index, the reported entry with the highest ballot.
-    found: BTreeMap<LogIndex, Entry>,
-    /// The highest commit index reported. All entries up to it are in `found` or in the log.
-    committed: LogIndex,
+    recovery: Recovery,
 }
 
 impl Candidacy {
     fn prepare(&self) -> Message {
         Message::Prepare { ballot: self.ballot, from: self.first, transfer: self.transfer }
     }
-
-    fn merge(&mut self, accepted: Vec<Entry>) {
-        for entry in accepted {
-            let known = self.found.get(&entry.slot).map(|known| known.ballot);
-            let newer = known.is_none_or(|known| known < entry.ballot);
-            if newer || planted(Bug::ValueFromWrongBallot) {
-                self.found.insert(entry.slot, entry);
-            }
-        }
-    }
 }
 
-impl Paxos {
+impl Replica {
     /// Starts a pre-vote if this replica is eligible. Called after an election timeout or a failed
     /// attempt.
-    pub(super) fn campaign(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+    pub(super) fn campaign(&mut self, now: Micros, effects: &mut Effects) {
         let promised_to_other = now < self.lease_promised_until && self.promised.replica != self.id;
         self.become_follower(now, None, effects);
-        if !promised_to_other && self.is_voter() && self.can_campaign(now) {
+        if !promised_to_other && self.is_electable() && self.can_campaign(now) {
             self.start_pre_vote(now, effects);
         }
     }
@@ -70,16 +58,16 @@ impl Paxos {
     /// Starts a pre-vote on a removed replica that has no leader.
     ///
     /// A removed replica may be the only one that knows that its removal is committed. If the
-    /// others need entries that it can no longer report in a promise, none of them can be elected.
-    /// It then leads again until they have caught up.
-    pub(super) fn campaign_if_removed(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+    /// others need entries that it can no longer report in a promise, or in Raft lack any of its
+    /// entries, none of them can be elected. It then leads again until they have caught up.
+    pub(super) fn campaign_if_removed(&mut self, now: Micros, effects: &mut Effects) {
         let is_leaderless = matches!(self.state, State::Follower { leader: None });
         if is_leaderless && !self.is_voter() && self.can_campaign(now) {
             self.start_pre_vote(now, effects);
         }
     }
 
-    fn start_pre_vote(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+    fn start_pre_vote(&mut self, now: Micros, effects: &mut Effects) {
         let round = self.promised.round.max(self.highest_seen.round) + 1;
         let ballot = Ballot { round, replica: self.id };
         if planted(Bug::RejoiningNodeDeposes) {
@@ -94,8 +82,8 @@ impl Paxos {
 
     /// Resends the pre-vote request, or the `Prepare` to voters that have not promised, in case a
     /// message was lost.
-    pub(super) fn resend_requests(&mut self, now: Micros, effects: &mut Vec<Effect>) {
-        let next = now.plus(self.timing.heartbeat);
+    pub(super) fn resend_requests(&mut self, now: Micros, effects: &mut Effects) {
+        let (next, terms) = (now.plus(self.timing.heartbeat), self.candidate_terms());
         match &mut self.state {
             State::PreVote(vote) if vote.resend_at <= now => {
                 vote.resend_at = next;
@@ -107,7 +95,7 @@ impl Paxos {
                     if self.election_failed { now.plus(self.timing.election_max) } else { next };
                 let (message, after) = (candidacy.prepare(), Some(candidacy.token));
                 for &to in candidacy.prepare_sent_to.difference(&candidacy.promised_by) {
-                    effects.push(Effect::Send { to, message: message.clone(), after });
+                    effects.push_with(Effect::Send { to, message: message.clone(), after }, terms);
                 }
             }
             State::PreVote(_) | State::Candidate(_) | State::Follower { .. } | State::Leader(_) => {
@@ -122,7 +110,7 @@ impl Paxos {
         ballot: Ballot,
         granted: bool,
         promised: Ballot,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) {
         self.highest_seen = self.highest_seen.max(promised);
         let State::PreVote(vote) = &mut self.state else { return };
@@ -142,17 +130,26 @@ impl Paxos {
         !self.flushes.is_hung(now, self.timing.election_max)
     }
 
+    /// A Raft replica campaigns until its removal is committed, because the others may need its vote
+    /// and lack its last entries (Ongaro 2014, §4.2.2).
+    fn is_electable(&self) -> bool {
+        match self.algorithm() {
+            Algorithm::Paxos => self.is_voter(),
+            Algorithm::Raft => self.log.has_voter(self.id),
+        }
+    }
+
     pub(super) fn is_voter(&self) -> bool {
         self.log.configuration().contains(self.id)
     }
 
-    /// Starts phase 1. `Prepare` is sent once this replica's own promise is durable.
+    /// Starts an election. `Prepare` is sent once this replica's own promise is durable.
     pub(super) fn become_candidate(
         &mut self,
         now: Micros,
         ballot: Ballot,
         transfer: bool,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) {
         assert!(ballot.replica == self.id, "the ballot belongs to another replica");
         assert!(self.promised.round < ballot.round, "this round was already promised");
@@ -166,7 +163,6 @@ impl Paxos {
         self.raise_promise(ballot);
         let token = self.persist(now, true, Vec::new(), effects);
         let first = self.log.commit().next();
-        let found = self.log.entries_from(first).map(|entry| (entry.slot, entry.clone()));
         let candidacy = Candidacy {
             ballot,
             token,
@@ -175,8 +171,7 @@ impl Paxos {
             promised_by: BTreeSet::new(),
             prepare_sent_to: self.others(),
             resend_at: now.plus(self.timing.heartbeat),
-            found: found.collect(),
-            committed: self.log.commit(),
+            recovery: Recovery::of(&self.log),
         };
         self.broadcast(&candidacy.prepare(), Some(token), effects);
         self.state = State::Candidate(candidacy);
@@ -189,29 +184,27 @@ impl Paxos {
         ballot: Ballot,
         accepted: Vec<Entry>,
         commit: LogIndex,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) {
         let known = self.log.commit();
         let State::Candidate(candidacy) = &mut self.state else { return };
         if candidacy.ballot != ballot || candidacy.promised_by.contains(&from) {
             return;
         }
-        let committed = accepted.iter().filter(|entry| known < entry.slot && entry.slot <= commit);
-        let complete = committed.count() as u64 == commit.0.saturating_sub(known.0);
-        if !complete && !planted(Bug::ChosenHoleFilled) {
+        if self.log.algorithm() == Algorithm::Paxos
+            && !candidacy.recovery.merge(known, accepted, commit)
+        {
             // The responder did not report all committed entries. Withdraw and let it lead.
             return self.become_follower(now, None, effects);
         }
-        candidacy.merge(accepted);
-        candidacy.committed = candidacy.committed.max(commit);
         candidacy.promised_by.insert(from);
         self.lead_if_elected(now, effects);
     }
 
     /// Handles a peer's report that it has promised a conflicting ballot.
-    pub(super) fn on_reject(&mut self, now: Micros, promised: Ballot, effects: &mut Vec<Effect>) {
+    pub(super) fn on_reject(&mut self, now: Micros, promised: Ballot, effects: &mut Effects) {
         self.highest_seen = self.highest_seen.max(promised);
-        if promised <= self.promised {
+        if self.compare(promised).is_le() {
             return; // A stale rejection.
         }
         match &self.state {
@@ -226,9 +219,10 @@ impl Paxos {
 
     /// Becomes leader if a quorum of every active configuration has promised. A promise may reveal
     /// a newer configuration, whose voters are then sent a `Prepare` too.
-    pub(super) fn lead_if_elected(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+    pub(super) fn lead_if_elected(&mut self, now: Micros, effects: &mut Effects) {
         let State::Candidate(candidacy) = &self.state else { return };
-        let needed = self.active_configurations_for(candidacy);
+        let (needed, terms) =
+            (self.active_configurations_for(&candidacy.recovery), self.candidate_terms());
         let newest = needed.last().expect("at least one configuration is active");
         if !newest.contains(self.id) && self.is_voter() {
             // The promises reveal that this replica was removed.
@@ -248,29 +242,23 @@ impl Paxos {
         let voters = needed.iter().flat_map(|configuration| &configuration.voters);
         for &to in voters.filter(|voter| **voter != self.id) {
             if candidacy.prepare_sent_to.insert(to) {
-                effects.push(Effect::Send { to, message: message.clone(), after });
+                effects.push_with(Effect::Send { to, message: message.clone(), after }, terms);
             }
         }
     }
 
-    /// Starts phase 2. Re-proposes every recovered value in the new ballot, fills gaps with no-ops
-    /// and appends the ballot's own no-op.
-    fn become_leader(&mut self, now: Micros, candidacy: Candidacy, effects: &mut Vec<Effect>) {
-        let Candidacy { ballot, mut found, committed, .. } = candidacy;
-        assert!(ballot == self.promised, "the promised ballot changed during the election");
-        let first = self.log.commit().next();
-        let last_found = found.last_key_value().map_or(LogIndex(0), |(&index, _)| index);
-        let noop_index = last_found.max(committed).max(self.log.commit()).next();
-        let mut entries = Vec::new();
-        for index in (first.0..=noop_index.0).map(LogIndex) {
-            let old = found.remove(&index);
-            let revived = old.as_ref().filter(|_| planted(Bug::GhostEntryRevived));
-            let ballot = revived.map_or(ballot, |old| old.ballot);
-            let payload = old.map_or(Payload::Noop, |old| old.payload);
-            let entry = Entry { slot: index, ballot, payload };
-            self.log.put(entry.clone());
-            entries.push(entry);
-        }
+    fn become_leader(&mut self, now: Micros, candidacy: Candidacy, effects: &mut Effects) {
+        assert!(
+            candidacy.ballot == self.promised,
+            "the promised ballot changed during the election"
+        );
+        let committed = candidacy.recovery.committed;
+        let entries = match self.algorithm() {
+            Algorithm::Paxos => self.propose_again(candidacy.recovery),
+            Algorithm::Raft => Vec::from([self.new_entry(self.log.last().next(), Payload::Noop)]),
+        };
+        entries.iter().for_each(|entry| self.log.put(entry.clone()));
+        let (first, noop_index) = (entries[0].slot, entries[entries.len() - 1].slot);
         assert!(self.log.last() == noop_index, "the leader's no-op must be the last entry");
         let peers = self.others();
         let heartbeat_at = self.timing.next_heartbeat(now);
@@ -283,7 +271,7 @@ impl Paxos {
         self.start_round(now, effects);
     }
 
-    fn become_candidate_if_granted(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+    fn become_candidate_if_granted(&mut self, now: Micros, effects: &mut Effects) {
         let State::PreVote(vote) = &self.state else { return };
         let (ballot, granted_by) = (vote.ballot, &vote.granted_by);
         if quorum::reached_in_all(&self.log, |voter| granted_by.contains(&voter)) {
@@ -291,20 +279,13 @@ impl Paxos {
         }
     }
 
-    /// Returns the latest committed configuration and every later one that phase 1 recovered.
-    fn active_configurations_for(&self, candidacy: &Candidacy) -> Vec<Configuration> {
-        let commit = self.log.commit();
-        let committed = self.log.configuration_at(commit).expect("base <= commit").clone();
-        let mut all = Vec::from([(commit, committed)]);
-        for entry in candidacy.found.range(commit.next()..).map(|(_, entry)| entry) {
-            if let Payload::Configuration(configuration) = &entry.payload {
-                all.push((entry.slot, configuration.clone()));
-            }
+    fn broadcast(&self, request: &Message, after: Option<Token>, effects: &mut Effects) {
+        for to in self.others() {
+            effects.push_with(
+                Effect::Send { to, message: request.clone(), after },
+                self.candidate_terms(),
+            );
         }
-        let known = all.iter().rposition(|(index, _)| *index <= candidacy.committed.max(commit));
-        let active_configurations =
-            all.split_off(known.expect("the first configuration is committed"));
-        active_configurations.into_iter().map(|(_, configuration)| configuration).collect()
     }
 
     fn pre_prepare(&self, ballot: Ballot) -> Message {

@@ -11,19 +11,24 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
-use super::timing::Limits;
+use super::Algorithm;
 use crate::ascending::Ascending;
 use crate::bugs::{Bug, planted};
 use crate::consensus::{
     Configuration, Entry, LogIndex, Payload, Recovered, ReplicaId, SnapshotMark,
 };
+use crate::paxos::timing::Limits;
+use crate::raft::{Terms, term_of};
 
 /// Approximate memory overhead of an entry, in addition to its payload.
 const ENTRY_OVERHEAD_BYTES: u64 = 64;
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Log {
+    algorithm: Algorithm,
     base: SnapshotMark,
+    /// In Raft, the term of the entry at `base`, or 0 if it is unknown. It is known if `committed` is empty.
+    base_term: u64,
     commit: LogIndex,
     applied: LogIndex,
     /// Entries after `base` up to `commit`, without gaps. They are kept for lagging followers and
@@ -45,6 +50,8 @@ impl Log {
             commit: base.slot,
             applied: base.slot,
             base,
+            algorithm: Algorithm::Paxos,
+            base_term: 0,
             committed: VecDeque::new(),
             uncommitted: Ascending::default(),
             configurations: Vec::new(),
@@ -61,6 +68,42 @@ impl Log {
             log.commit_to(log.commit.next());
         }
         log
+    }
+
+    /// Makes this a Raft log whose snapshot ends with an entry of `base_term`.
+    pub(super) fn set_raft_base(&mut self, base_term: u64) {
+        (self.algorithm, self.base_term) = (Algorithm::Raft, base_term);
+    }
+
+    pub(super) fn algorithm(&self) -> Algorithm {
+        self.algorithm
+    }
+
+    /// Returns the term of an entry, or 0 if it is unknown.
+    pub(super) fn term_at(&self, index: LogIndex) -> u64 {
+        match self.entry(index) {
+            Some(entry) => term_of(entry.ballot),
+            None if index == self.base.slot => self.base_term,
+            None => 0,
+        }
+    }
+
+    /// Returns the terms for an `Accept` of the entries that follow `after`.
+    pub(super) fn terms_after(&self, after: LogIndex) -> Terms {
+        match self.algorithm {
+            Algorithm::Paxos => Terms::None,
+            Algorithm::Raft => {
+                Terms::Entries { previous: self.term_at(after), term: self.term_at(after.next()) }
+            }
+        }
+    }
+
+    /// Deletes the entries from `first` on.
+    pub(super) fn truncate(&mut self, first: LogIndex) {
+        assert!(self.commit < first, "a committed entry cannot be deleted");
+        self.uncommitted.retain(|entry| entry.slot < first);
+        self.configurations.retain(|(index, _)| *index < first);
+        self.uncommitted_bytes = self.uncommitted.values().map(|it| bytes_of(&it.payload)).sum();
     }
 
     /// Returns the last index that is no longer in memory.
@@ -234,7 +277,7 @@ impl Log {
         let entry = self.committed.pop_front().expect("committed entries have no gaps");
         assert!(entry.slot == index, "committed entries have no gaps");
         self.committed_bytes -= bytes_of(&entry.payload);
-        self.base.slot = index;
+        (self.base.slot, self.base_term) = (index, term_of(entry.ballot));
         if self.configurations_up_to(index) != 0 {
             self.base.configuration = self.configurations.remove(0).1;
         }

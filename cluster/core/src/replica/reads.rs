@@ -2,9 +2,8 @@
 //! where one heartbeat round confirms all waiting reads (Ongaro 2014, §6.4).
 
 use alloc::collections::VecDeque;
-use alloc::vec::Vec;
 
-use super::{Paxos, State, quorum};
+use super::{Effects, Replica, State, quorum};
 use crate::bugs::{Bug, planted};
 use crate::consensus::{Effect, LogIndex, Micros, ReadBasis, ReadId, Refusal};
 
@@ -25,7 +24,7 @@ struct Waiting {
 }
 
 impl Reads {
-    pub(super) fn refuse_all(&mut self, refusal: Refusal, effects: &mut Vec<Effect>) {
+    pub(super) fn refuse_all(&mut self, refusal: Refusal, effects: &mut Effects) {
         let reads = self.waiting.drain(..);
         effects.extend(reads.map(|waiting| Effect::ReadRefused(waiting.read, refusal)));
     }
@@ -36,8 +35,8 @@ impl Reads {
     }
 }
 
-impl Paxos {
-    pub(super) fn on_read(&mut self, now: Micros, read: ReadId, effects: &mut Vec<Effect>) {
+impl Replica {
+    pub(super) fn on_read(&mut self, now: Micros, read: ReadId, effects: &mut Effects) {
         let lease = self.lease_is_valid(now);
         let (leader, index, confirmed) = (self.leader(), self.log.commit(), self.confirmed_round());
         let State::Leader(leadership) = &mut self.state else {
@@ -59,7 +58,7 @@ impl Paxos {
 
     /// Starts the heartbeat round that reads are waiting for, unless one is in flight, and releases
     /// the confirmed reads.
-    pub(super) fn serve_reads(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+    pub(super) fn serve_reads(&mut self, now: Micros, effects: &mut Effects) {
         let State::Leader(leadership) = &self.state else { return };
         if leadership.reads.waiting.is_empty() {
             return;

@@ -1,12 +1,12 @@
-//! The Paxos acceptor: makes promises, accepts entries and acknowledges them once they are durable.
+//! The follower role: makes promises, accepts entries and acknowledges them once they are durable.
 
 use alloc::vec::Vec;
 
-use super::{Paxos, State};
+use super::{Algorithm, Effects, Replica, State};
 use crate::bugs::{Bug, planted};
-use crate::consensus::{
-    Ballot, Effect, Entry, LogIndex, Message, Micros, Payload, ReplicaId, Token,
-};
+use crate::consensus::{Ballot, Effect, LogIndex, Message, Micros, Payload, ReplicaId, Token};
+use crate::raft::Terms;
+use crate::raft::bugs::RaftBug;
 
 /// The result of comparing a leader's ballot with the promised ballot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -19,54 +19,53 @@ enum BallotCheck {
     New,
 }
 
-impl Paxos {
+/// A `PrePrepare` or a `Prepare`.
+#[derive(Clone, Copy)]
+pub(super) struct VoteRequest {
+    pub(super) from: ReplicaId,
+    pub(super) ballot: Ballot,
+    pub(super) commit: LogIndex,
+    pub(super) transfer: bool,
+    pub(super) terms: Terms,
+}
+
+impl Replica {
     /// Answers a pre-vote request without changing the promise.
     pub(super) fn on_pre_prepare(
         &mut self,
         now: Micros,
-        from: ReplicaId,
-        ballot: Ballot,
-        (last, commit): (LogIndex, LogIndex),
-        transfer: bool,
-        effects: &mut Vec<Effect>,
+        request: VoteRequest,
+        last: LogIndex,
+        effects: &mut Effects,
     ) {
-        // A lagging candidate can win and recover the missing entries from the promises, but
-        // up-to-date replicas are preferred. Grant its request only after our own attempt has
-        // failed.
-        let is_eligible =
-            self.log.commit() <= last || self.election_failed && !planted(Bug::PreVoteDeadlock);
+        let VoteRequest { from, ballot, commit, transfer, terms } = request;
+        self.learn_commit_from_candidate(commit, terms, effects);
         let granted = self.promised.round < ballot.round
             && self.may_elect(now, from, ballot, transfer)
-            && self.can_report_from(commit.next())
+            && self.has_log_to_lead(request)
             && !self.missed_own_removal(from, commit)
-            && is_eligible;
+            && (self.algorithm() == Algorithm::Raft || self.is_preferred(last));
         let message = Message::PrePromise { ballot, granted, promised: self.promised };
         effects.push(Effect::Send { to: from, message, after: None });
-        if commit < self.log.base() && self.may_elect(now, self.id, ballot, false) {
+        if !self.has_log_to_lead(request) && self.may_elect(now, self.id, ballot, false) {
             self.campaign_if_removed(now, effects);
         }
     }
 
-    pub(super) fn on_prepare(
-        &mut self,
-        now: Micros,
-        from: ReplicaId,
-        ballot: Ballot,
-        first: LogIndex,
-        transfer: bool,
-        effects: &mut Vec<Effect>,
-    ) {
+    pub(super) fn on_prepare(&mut self, now: Micros, request: VoteRequest, effects: &mut Effects) {
+        let VoteRequest { from, ballot, commit, transfer, .. } = request;
         if ballot.replica != from {
             return;
         }
         let is_repeat = ballot == self.promised;
-        if !is_repeat && ballot.round <= self.promised.round {
+        let votes_twice = self.algorithm() == Algorithm::Raft
+            && self.promised < ballot
+            && RaftBug::TwoVotesInATerm.is_planted();
+        if !is_repeat && ballot.round <= self.promised.round && !votes_twice {
             let message = Message::Reject { promised: self.promised };
             return effects.push(Effect::Send { to: from, message, after: None });
         }
-        if !self.can_report_from(first) || self.missed_own_removal(from, first.previous()) {
-            // The candidate must not lead: it needs committed entries that are no longer in memory,
-            // or it has been removed.
+        if !self.has_log_to_lead(request) || self.missed_own_removal(from, commit) {
             return;
         }
         if !is_repeat {
@@ -78,7 +77,10 @@ impl Paxos {
             self.become_follower(now, None, effects);
             self.persist(now, true, Vec::new(), effects);
         }
-        let accepted = self.log.entries_from(first).cloned().collect();
+        let accepted = match self.algorithm() {
+            Algorithm::Paxos => self.log.entries_from(commit.next()).cloned().collect(),
+            Algorithm::Raft => Vec::new(),
+        };
         let message = Message::Promise { ballot, accepted, commit: self.log.commit() };
         let after = if planted(Bug::PromiseBeforeFlush) { None } else { self.flushes.pending() };
         effects.push(Effect::Send { to: from, message, after });
@@ -92,16 +94,22 @@ impl Paxos {
         ballot: Ballot,
         after: LogIndex,
         payloads: Vec<Payload>,
+        terms: Terms,
         commit: LogIndex,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) {
         let check = self.check_ballot(now, from, ballot, effects);
         if check == BallotCheck::Stale {
             return;
         }
         let end = LogIndex(after.0 + payloads.len() as u64);
-        let is_contiguous = after <= self.matched;
-        let written = if is_contiguous { self.accept(ballot, after, payloads) } else { Vec::new() };
+        let written = match self.algorithm() {
+            Algorithm::Paxos => {
+                (after <= self.matched).then(|| self.accept(ballot, after, payloads))
+            }
+            Algorithm::Raft => self.append(after, payloads, terms),
+        };
+        let (is_contiguous, written) = (written.is_some(), written.unwrap_or_default());
         if check == BallotCheck::New || !written.is_empty() {
             self.persist(now, check == BallotCheck::New, written, effects);
         }
@@ -122,7 +130,7 @@ impl Paxos {
         ballot: Ballot,
         commit: LogIndex,
         round: u64,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) {
         let check = self.check_ballot(now, from, ballot, effects);
         if check == BallotCheck::Stale {
@@ -145,15 +153,15 @@ impl Paxos {
         &mut self,
         ballot: Ballot,
         upto: LogIndex,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) {
-        if ballot == self.promised && matches!(self.state, State::Follower { .. }) {
+        if self.compare(ballot).is_eq() && matches!(self.state, State::Follower { .. }) {
             self.learn_commit(upto, effects);
         }
     }
 
     /// Raises the promise to a ballot that no replica owns, which rejects all lower rounds.
-    pub(super) fn on_fence(&mut self, now: Micros, round: u64, effects: &mut Vec<Effect>) {
+    pub(super) fn on_fence(&mut self, now: Micros, round: u64, effects: &mut Effects) {
         if self.promised.round < round {
             self.raise_promise(Ballot { round, replica: ReplicaId(0) });
             self.become_follower(now, None, effects);
@@ -161,9 +169,12 @@ impl Paxos {
         }
     }
 
-    /// Returns true if all accepted entries from `first` on are still in memory.
-    fn can_report_from(&self, first: LogIndex) -> bool {
-        self.log.base() < first || planted(Bug::ChosenHoleFilled)
+    /// Returns true if the candidate would have all entries that this replica may have helped to commit.
+    fn has_log_to_lead(&self, request: VoteRequest) -> bool {
+        match self.algorithm() {
+            Algorithm::Paxos => self.can_report_from(request.commit.next()),
+            Algorithm::Raft => self.is_up_to_date(request.terms),
+        }
     }
 
     /// Returns true if `candidate`, whose commit index is `commit`, has missed its own removal. Two
@@ -191,17 +202,17 @@ impl Paxos {
         now: Micros,
         from: ReplicaId,
         ballot: Ballot,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) -> BallotCheck {
         if ballot.replica != from {
             return BallotCheck::Stale;
         }
-        if ballot < self.promised && !planted(Bug::AcceptLowerBallot) {
+        if self.compare(ballot).is_lt() && !planted(Bug::AcceptLowerBallot) {
             let message = Message::Reject { promised: self.promised };
             effects.push(Effect::Send { to: from, message, after: None });
             return BallotCheck::Stale;
         }
-        let is_new = self.promised < ballot;
+        let is_new = self.compare(ballot).is_gt();
         if is_new {
             self.raise_promise(ballot);
         }
@@ -210,38 +221,9 @@ impl Paxos {
         if is_new { BallotCheck::New } else { BallotCheck::Current }
     }
 
-    /// Accepts `payloads` at the indexes following `after`. Returns the new entries, which must be
-    /// persisted.
-    fn accept(&mut self, ballot: Ballot, after: LogIndex, payloads: Vec<Payload>) -> Vec<Entry> {
-        assert!(after <= self.matched, "accepting would leave a gap in the log");
-        assert!(self.log.commit() <= self.matched, "the match index is behind the commit index");
-        let mut written = Vec::with_capacity(payloads.len());
-        let mut index = after;
-        for payload in payloads {
-            index = index.next();
-            if index <= self.log.base() {
-                continue; // Already committed, applied and evicted.
-            }
-            let old = self.log.entry(index);
-            if index <= self.log.commit() {
-                let same = old.is_some_and(|entry| entry.payload == payload);
-                assert!(same, "two values committed at index {}", index.0);
-                continue;
-            }
-            if let Some(old) = old.filter(|entry| entry.ballot == ballot) {
-                assert!(old.payload == payload, "two values in one ballot at index {}", index.0);
-                continue; // A duplicate message.
-            }
-            let entry = Entry { slot: index, ballot, payload };
-            self.log.put(entry.clone());
-            written.push(entry);
-        }
-        written
-    }
-
     /// Acknowledges the match index once all pending writes are durable. A duplicate `Accept` waits
     /// too, because its entries may be in memory but not yet on disk.
-    fn send_ack(&self, leader: ReplicaId, ballot: Ballot, effects: &mut Vec<Effect>) {
+    fn send_ack(&self, leader: ReplicaId, ballot: Ballot, effects: &mut Effects) {
         assert!(self.log.commit() <= self.matched, "the match index is behind the commit index");
         let message = Message::Accepted { ballot, upto: self.matched };
         let after = if planted(Bug::AcceptedBeforeFlush) { None } else { self.flushes.pending() };
@@ -250,7 +232,7 @@ impl Paxos {
 
     /// Adopts the leader's commit index, capped at the match index. Later entries may differ from
     /// the leader's.
-    fn learn_commit(&mut self, commit: LogIndex, effects: &mut Vec<Effect>) {
+    fn learn_commit(&mut self, commit: LogIndex, effects: &mut Effects) {
         assert!(
             matches!(self.state, State::Follower { .. }),
             "only a follower adopts a commit index"

@@ -4,9 +4,11 @@
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
 
+use super::Effects;
 use super::log::{Log, bytes_of};
-use super::timing::Limits;
 use crate::consensus::{Ballot, Effect, LogIndex, Message, Micros, Payload, ReplicaId};
+use crate::paxos::timing::Limits;
+use crate::raft::term_of;
 
 /// The replication mode of a peer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -69,7 +71,7 @@ impl Progress {
         ballot: Ballot,
         log: &Log,
         limits: &Limits,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) {
         while self.flow == Flow::Stream && self.next <= log.last() {
             if limits.pipeline_bytes_max <= self.sent_bytes {
@@ -79,8 +81,9 @@ impl Progress {
                 self.flow = Flow::CatchUp;
                 return effects.push(Effect::CatchUp { to, first: self.next });
             }
+            let terms = log.terms_after(self.next.previous());
             let message = self.next_accept(ballot, log, limits);
-            effects.push(Effect::Send { to, message, after: None });
+            effects.push_with(Effect::Send { to, message, after: None }, terms);
         }
     }
 
@@ -113,11 +116,11 @@ impl Progress {
         to: ReplicaId,
         ballot: Ballot,
         log: &Log,
-        effects: &mut Vec<Effect>,
+        effects: &mut Effects,
     ) {
         let (after, commit) = (self.next.previous(), log.commit());
         let message = Message::Accept { ballot, after, payloads: Vec::new(), commit };
-        effects.push(Effect::Send { to, message, after: None });
+        effects.push_with(Effect::Send { to, message, after: None }, log.terms_after(after));
     }
 
     pub(super) fn record_ack(&mut self, upto: LogIndex) {
@@ -171,9 +174,9 @@ impl Progress {
     fn next_accept(&mut self, ballot: Ballot, log: &Log, limits: &Limits) -> Message {
         assert!(log.base() < self.next, "the entry was evicted");
         assert!(self.next <= log.last(), "there is nothing to send");
-        let after = self.next.previous();
+        let (after, term) = (self.next.previous(), log.term_at(self.next));
         let (mut payloads, mut bytes) = (Vec::new(), 0);
-        for entry in log.entries_from(self.next) {
+        for entry in log.entries_from(self.next).take_while(|it| term_of(it.ballot) == term) {
             assert!(entry.slot == self.next, "gap in the leader's log");
             let size = bytes_of(&entry.payload);
             let full = limits.accept_count_max <= payloads.len() as u64

@@ -3,19 +3,20 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::*;
-use crate::consensus::{Consensus, Input};
+use crate::consensus::Input;
 use crate::paxos::timing::{Limits, Timing};
+use crate::raft::Terms;
 
 const LEADER: ReplicaId = ReplicaId(1);
 const LEARNER: ReplicaId = ReplicaId(2);
 
 /// Steps the replica with `input` and completes all of its writes immediately.
-fn drive(replica: &mut Paxos, now: Micros, input: Input) {
+fn drive(replica: &mut Replica, now: Micros, input: Input) {
     let mut inputs = Vec::from([input]);
     while let Some(input) = inputs.pop() {
-        let mut effects = Vec::new();
-        replica.step(now, input, &mut effects);
-        inputs.extend(effects.into_iter().filter_map(|effect| match effect {
+        let mut effects = Effects::default();
+        replica.step(now, input, Terms::None, &mut effects);
+        inputs.extend(effects.drain().filter_map(|(effect, _)| match effect {
             Effect::Persist { token, .. } => Some(Input::Persisted(token)),
             _ => None,
         }));
@@ -28,7 +29,7 @@ fn drive(replica: &mut Paxos, now: Micros, input: Input) {
 fn learner_is_caught_up_when_close_or_keeping_pace() {
     let timing = Timing::default();
     let configuration = Configuration::new(Vec::from([LEADER]));
-    let replica = Paxos::new(LEADER, configuration, timing, 7, None, Micros(0));
+    let replica = Replica::new(LEADER, configuration, timing, 7, None, Micros(0));
     let mut replica = replica.with_limits(Limits { learner_lag_max: 2, ..Limits::default() });
     drive(&mut replica, Micros(0), Input::Tick);
     let mut has_caught_up = |now: u64, commit: u64, acked: u64| {
@@ -41,7 +42,7 @@ fn learner_is_caught_up_when_close_or_keeping_pace() {
         {
             progress.record_ack(LogIndex(acked));
         }
-        let has_caught_up = replica.catch_up_learner(Micros(now), LEARNER, &mut Vec::new());
+        let has_caught_up = replica.catch_up_learner(Micros(now), LEARNER, &mut Effects::default());
         assert_eq!(replica.status().learner, Some(LEARNER));
         has_caught_up
     };
