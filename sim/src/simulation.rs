@@ -45,7 +45,7 @@ use crate::reports::failure::{Failure, Summary};
 use crate::reports::fault_effects;
 use crate::reports::keyspace::Trace;
 use crate::reports::repro::DecisionRecord;
-use crate::scenarios::plan::Plan;
+use crate::scenarios::plan::{NamedWorkload, Plan};
 use crate::workloads::clients::Decision;
 use crate::workloads::{
     cache, client_hosts, commands, counters, expiry, flushdb, keyspaces, pipelines, ranges,
@@ -329,6 +329,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         prints_notes: run_options.story,
     });
     WORLD.with(|slot| *slot.borrow_mut() = Some(Rc::clone(&world)));
+    evenkeel_node::observe::set_default_on_raft(world.plan.knobs.has_workload(NamedWorkload::Raft));
     set_observer(Some(Box::new(observer::observe)));
     world
 }

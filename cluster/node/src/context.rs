@@ -7,6 +7,7 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
+use evenkeel_core::replica::Algorithm;
 use evenkeel_engine::store::Eviction;
 use evenkeel_runtime as runtime;
 
@@ -37,6 +38,7 @@ pub(crate) struct NodeContext {
 struct OpenKeyspace {
     shards: Shards,
     name: String,
+    mode: Mode,
     default_ttl_ms: u64,
 }
 
@@ -90,6 +92,14 @@ impl NodeContext {
         self.shards(keyspace).count != 0
     }
 
+    pub(crate) fn algorithm_of(&self, group: u32) -> Algorithm {
+        let is_raft = match keyspace_of(group) {
+            DEFAULT_ID => group != PLACEMENT_GROUP && observe::is_default_on_raft(),
+            id => self.keyspaces.borrow().get(&id).is_some_and(|it| it.mode == Mode::Raft),
+        };
+        if is_raft { Algorithm::Raft } else { Algorithm::Paxos }
+    }
+
     /// Returns the name of an open keyspace.
     pub(crate) fn keyspace_name(&self, keyspace: KeyspaceId) -> String {
         self.keyspaces.borrow().get(&keyspace).map_or("default", |it| &it.name).to_owned()
@@ -109,7 +119,7 @@ impl NodeContext {
             default_ttl_ms = 0; // Each sibling has its own expiry time.
             observe::ignore_group(shards.groups().start);
         }
-        let keyspace = OpenKeyspace { shards, name, default_ttl_ms };
+        let keyspace = OpenKeyspace { shards, name, mode: entry.mode, default_ttl_ms };
         self.catalog_group_count.update(|count| count + shards.count as usize);
         self.keyspaces.borrow_mut().insert(entry.id, keyspace);
     }

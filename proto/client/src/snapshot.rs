@@ -324,7 +324,7 @@ fn parse_keyspace(reply: &Reply) -> Option<Keyspace> {
     let keyspace = Keyspace {
         name: text("name")?,
         number: number("number")?.try_into().ok()?,
-        has_keys: matches!(text("replication")?.as_str(), "paxos" | "multi-master"),
+        has_keys: matches!(text("replication")?.as_str(), "paxos" | "raft" | "multi-master"),
         replication: text("replication")?,
         replicas: number("replicas")?.try_into().ok()?,
         shards: number("shards")?.try_into().ok()?,

@@ -28,6 +28,7 @@ pub mod membership;
 pub mod messages;
 pub mod multi_master;
 pub mod primary_replica;
+pub mod raft;
 
 use consensus::ConsensusBatch;
 use messages::{
@@ -91,6 +92,8 @@ pub enum AnyMessage {
     MultiMaster(multi_master::Message),
     /// A frame about the state of the members, which is sent only from cluster version 3 on.
     Membership(membership::Message),
+    /// Consensus messages with Raft terms.
+    Raft(raft::RaftBatch),
 }
 
 /// A frame could not be encoded or decoded. After a decoding error, the caller should log the error
@@ -174,6 +177,7 @@ pub fn encode(message: &Message, target: &mut BytesMut) -> Result<(), PeerError>
 pub fn decode(source: &mut BytesMut) -> Result<Option<Message>, PeerError> {
     match decode_any(source)? {
         None => Ok(None),
+        Some(AnyMessage::Raft(_)) => Err(PeerError::Kind { found: raft::KIND }),
         Some(AnyMessage::Base(message)) => Ok(Some(message)),
         Some(AnyMessage::Membership(message)) => Err(PeerError::Kind { found: message.kind() }),
         Some(AnyMessage::MultiMaster(message)) => Err(PeerError::Kind { found: message.kind() }),
@@ -200,11 +204,13 @@ pub fn decode_any(source: &mut BytesMut) -> Result<Option<AnyMessage>, PeerError
     if crc32fast::hash(body) != body_checksum {
         return Err(PeerError::Checksum { part: "body" });
     }
-    if kind == CONSENSUS {
-        let batch = ConsensusBatch::decode(body);
+    if kind == CONSENSUS || kind == raft::KIND {
+        let batch = match kind {
+            CONSENSUS => ConsensusBatch::decode(body).map(Message::Consensus).map(AnyMessage::Base),
+            _ => raft::RaftBatch::decode(body).map(AnyMessage::Raft),
+        };
         source.advance(size);
-        let batch = batch.map_err(|source| PeerError::Body { kind, source })?;
-        return Ok(Some(AnyMessage::Base(Message::Consensus(batch))));
+        return batch.map(Some).map_err(|source| PeerError::Body { kind, source });
     }
     source.advance(HEADER_SIZE);
     let body = source.split_to(body_size).freeze();

@@ -13,6 +13,7 @@ use self::names::{NodeNames, ShardName};
 use crate::environment::fault::NodeIndex;
 
 pub(crate) mod names;
+mod raft;
 mod shard;
 #[cfg(test)]
 mod tests;
@@ -43,6 +44,8 @@ struct Shard {
     leaders: BTreeMap<Ballot, (ReplicaId, u64)>,
     /// The digest of each committed entry.
     committed: Ascending<u64>,
+    /// The term of each, if the shard runs Raft.
+    committed_terms: Ascending<u64>,
     /// Each replica's durably accepted entries, by log index, except those committed long ago. An
     /// acceptance still counts for its ballot after the replica has accepted in a higher one,
     /// because the ack may arrive late.
@@ -60,6 +63,8 @@ struct Acceptance {
     voter: ReplicaId,
     ballot: Ballot,
     digest: u64,
+    /// Whether the replica had promised no later round when it first got the entry.
+    is_direct: bool,
 }
 
 #[derive(Debug)]

@@ -78,6 +78,7 @@ struct Options {
     subject: String,
     scenario: ScenarioSource,
     replication: Option<Replication>,
+    is_raft: bool,
     plan_filter: PlanFilter,
     /// The command-line arguments that produced `plan_filter`.
     filter_arguments: Vec<String>,
@@ -107,7 +108,7 @@ impl Options {
             plan = replication.apply(plan);
         }
         self.plan_filter.narrow(&mut plan);
-        Ok(plan)
+        Ok(if self.is_raft { plan.on_raft() } else { plan })
     }
 
     /// The modes of `filter` apply to the plans for Paxos.
@@ -115,6 +116,8 @@ impl Options {
         let narrowed =
             filter::MODES.iter().map(|&(name, it)| (name, (Some(Replication::Paxos), Some(it))));
         let others = Replication::ALL.iter().filter(|(_, it)| *it != Replication::Paxos);
+        let others = others.chain(&[("raft", Replication::Paxos)]);
+        self.is_raft = name == "raft";
         let all =
             Vec::from_iter(narrowed.chain(others.map(|&(name, it)| (name, (Some(it), None)))));
         (self.replication, self.plan_filter.mode) = filter::named(&all, name)?;
@@ -218,6 +221,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
         subject: arguments.next().ok_or("missing seed or file")?.clone(),
         scenario: ScenarioSource::Kind(Scenario::Swarm),
         replication: None,
+        is_raft: false,
         plan_filter: PlanFilter::default(),
         filter_arguments: Vec::new(),
         planted: None,

@@ -2,6 +2,7 @@
 
 use evenkeel_core::bugs::{self as core_bugs, Bug as CoreBug};
 use evenkeel_core::primary_replica::bugs::{self as replication_bugs, Bug as ReplicationBug};
+use evenkeel_core::raft::bugs::{self as raft_bugs, RaftBug};
 use evenkeel_engine::bugs::{self as engine_bugs, Bug as EngineBug};
 use evenkeel_node::bugs::{self as node_bugs, Bug as NodeBug};
 use evenkeel_node::command_bugs::{self, CommandBug};
@@ -12,6 +13,7 @@ use evenkeel_runtime::simulated::bugs::{self as runtime_bugs, Bug as RuntimeBug}
 /// Bugs that need a particular fault, each with a scenario that injects it. `cargo sim bugs` uses
 /// that scenario for every other seed.
 const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
+    ("core/earlier-term-counted", "raft-elections"),
     ("core/gap-unnoticed", "lost-batches"),
     ("core/handover-clears-copy", "crash-after-handover"),
     ("core/hung-leader-beats-on", "hung-disk"),
@@ -22,6 +24,7 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("core/snapshot-drops-newer", "half-a-state"),
     ("core/stale-accepted-counted", "old-vouch"),
     ("core/transfer-keeps-lease", "deaf-hand-over"),
+    ("core/two-votes-in-a-term", "raft-elections"),
     ("engine/budget-leak", "large-values"),
     ("engine/changed-key-shelved", "shelves"),
     ("engine/flush-error-ignored", "disk-slow"),
@@ -92,6 +95,7 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/time-stands-still", "clocks-set-right"),
     ("node/tombstone-purged-early", "multi-master-long-absence"),
     ("node/tombstone-refused-when-full", "multi-master-full-log"),
+    ("node/truncated-suffix-returns", "raft-truncation"),
     ("node/unapplied-not-reserved", "hung-followers"),
     ("node/unsure-place-counts", "renewals"),
     ("node/victim-not-asked-again", "backlog"),
@@ -117,6 +121,7 @@ pub fn names() -> Vec<String> {
     let runtime = RuntimeBug::ALL.iter().map(|bug| format!("runtime/{}", bug.name()));
     let command = CommandBug::ALL.iter().map(|(_, name)| (*name).to_owned());
     let replication = ReplicationBug::ALL.iter().map(|bug| format!("core/{}", bug.name()));
+    let node = node.chain(RaftBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(MembershipBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(MultiMasterBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     core.chain(replication).chain(engine).chain(node).chain(runtime).chain(command).collect()
@@ -144,7 +149,10 @@ pub fn plant(name: &str) -> bool {
     multi_master_bugs::plant(multi_master.map(|(bug, _)| *bug));
     let membership = MembershipBug::ALL.iter().find(|(_, known)| *known == name);
     membership_bugs::plant(membership.map(|(bug, _)| *bug));
+    let raft = RaftBug::ALL.iter().find(|(_, known)| *known == name);
+    raft_bugs::plant(raft.map(|(bug, _)| *bug));
     core.is_some()
+        || raft.is_some()
         || membership.is_some()
         || multi_master.is_some()
         || replication.is_some()
@@ -171,6 +179,8 @@ pub fn passed() -> Vec<String> {
     let replication = replication.map(|bug| format!("core/{}", bug.name()));
     let multi_master = MultiMasterBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
     let membership = MembershipBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
+    let raft = RaftBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
+    let node = node.chain(raft.map(|(_, name)| (*name).to_owned()));
     let node = node.chain(membership.map(|(_, name)| (*name).to_owned()));
     let node = node.chain(multi_master.map(|(_, name)| (*name).to_owned()));
     core.chain(replication).chain(engine).chain(node).chain(runtime).chain(command).collect()

@@ -133,7 +133,7 @@ pub(crate) fn replicas(world: &World, keyspace: &KeyspaceInfo, key: Option<&[u8]
         );
         line.extend(shard.leader.as_ref().map(|leader| format!("; led by {leader}")));
         line.extend(
-            (*mode != Mode::Paxos).then(|| format!("; in sync: {}", shard.in_sync.join(", "))),
+            (!mode.uses_consensus()).then(|| format!("; in sync: {}", shard.in_sync.join(", "))),
         );
         lines.push(line);
         if let Some(key) = key {

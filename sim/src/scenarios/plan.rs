@@ -240,8 +240,14 @@ impl Plan {
 }
 
 /// Generates the plan for a seed. Consecutive seeds of the swarm take turns in their replication mode.
+/// Paxos and Raft share one turn.
 pub fn plan(seed: u64, scenario: Scenario) -> Plan {
     match scenario {
+        Scenario::Swarm
+            if Replication::of_seed(seed) == Replication::Paxos && seed.is_multiple_of(2) =>
+        {
+            Replication::Paxos.swarm_plan(seed).on_raft()
+        }
         Scenario::Swarm => Replication::of_seed(seed).swarm_plan(seed),
         _ => draw(seed, scenario, Replication::Paxos),
     }

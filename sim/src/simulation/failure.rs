@@ -3,8 +3,6 @@
 //! **Invariant.** The panic hook calls this too, so state that is borrowed is left out of the report
 //! instead of causing a second panic.
 
-use evenkeel_node::api::Mode;
-
 use super::{World, now_s};
 use crate::checkers::history::{Conflict, Finding, Violation};
 use crate::environment::fault::NodeIndex;
@@ -41,7 +39,7 @@ impl World {
             Some(info) => keyspace::replicas(self, info, key),
             None => vec![format!("keyspace {number} is on no running node")],
         };
-        let paxos_id = info.filter(|it| it.mode == Mode::Paxos).and_then(|it| it.id);
+        let paxos_id = info.filter(|it| it.mode.uses_consensus()).and_then(|it| it.id);
         let failure =
             Failure { oracle: oracle.to_owned(), claim, ledger, replicas, ..Failure::default() };
         self.record_failure(failure, &Focus::Keyspace { paxos_id });

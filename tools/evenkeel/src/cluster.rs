@@ -207,7 +207,7 @@ async fn other_keyspaces(connection: &mut Connection) -> Result<Vec<KeyspaceShar
     let mut all = Vec::new();
     let keyspaces = listing::fetch(connection).await?;
     for keyspace in keyspaces.into_iter().filter(|it| it.id.is_some()) {
-        let shards = if keyspace.is(Mode::Paxos) {
+        let shards = if keyspace.uses_consensus() {
             keyspace_shards(connection, &keyspace).await
         } else if keyspace.is(Mode::MultiMaster) {
             listing::placement(connection, &keyspace.name).await.map(multi_master_shards)

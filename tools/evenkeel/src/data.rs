@@ -165,7 +165,7 @@ async fn leaders(connection: &mut Connection, keyspace: &Keyspace) -> Result<Lea
                 .hint("Run `evenkeel status` to see which nodes are down.")
         })
     };
-    let (names, counter): (Vec<_>, _) = if keyspace.is(Mode::Paxos) {
+    let (names, counter): (Vec<_>, _) = if keyspace.uses_consensus() {
         let shards = keyspace_shards(connection, keyspace).await?;
         (shards.into_iter().map(|shard| shard.leader).collect(), "leader_changes")
     } else {

@@ -256,7 +256,7 @@ fn format_details(Details { keyspace, placement }: &Details<'_>) -> String {
         return text;
     }
     let (leader, in_sync) =
-        if keyspace.is(Mode::Paxos) { ("leader", "") } else { ("primary", "in sync") };
+        if keyspace.uses_consensus() { ("leader", "") } else { ("primary", "in sync") };
     let mut table = vec![["shard", leader, "replicas", in_sync].map(str::to_owned)];
     table.extend(placement.iter().enumerate().map(|(number, shard)| {
         let leader = shard.leader.clone().unwrap_or_else(|| "none".to_owned());

@@ -43,7 +43,7 @@ options:
   --minutes M      time limit (default: 10)
   --scenario NAME  run only this built-in scenario or file in sim/scenarios
                    (default: swarm; all files with --real)
-  --mode MODE      run one mode: multi-master, primary-replica, paxos (all requests go to the leader),
+  --mode MODE      run one mode: multi-master, primary-replica, raft, paxos (all requests go to the leader),
                    replica (Paxos, and every node serves reads) or cache (the disk tier of `cache`)
   --faults A,B     inject only these fault classes: crash, network, clock, disk, operator, series
   --planted BUG    enable this planted bug

@@ -54,6 +54,8 @@ pub const VERSION_PROFILES: u32 = 3;
 pub const VERSION_REBALANCER: u32 = 3;
 /// The cluster version that adds `Partitioner::Ring`.
 pub const VERSION_RING: u32 = 3;
+/// The cluster version that adds `Mode::Raft`.
+pub const VERSION_RAFT: u32 = 3;
 /// The cluster version from which the members gossip.
 pub const VERSION_GOSSIP: u32 = 3;
 /// The highest cluster version that this release supports.
@@ -100,6 +102,8 @@ pub enum Mode {
     Local,
     /// Durable and available: every replica takes writes, and version vectors track conflicts.
     MultiMaster,
+    /// Like `Paxos`, but each shard is a Raft group.
+    Raft,
 }
 
 /// When a primary acknowledges a write.
@@ -165,7 +169,7 @@ pub struct KeyspaceEntry {
 pub struct Shard {
     /// The nodes that should hold a copy.
     pub replicas: Configuration,
-    /// In a Paxos keyspace, the voters at creation, which apply until the shard's replication log
+    /// With consensus, the voters at creation, which apply until the shard's replication log
     /// names others. Empty in other keyspaces.
     pub initial_voters: Configuration,
     /// In a primary-replica keyspace, the node that serves the shard.
@@ -282,9 +286,9 @@ impl Catalog {
         self.durable_shards().filter(has_copy).count()
     }
 
-    /// Iterates over the shards of the Paxos keyspaces.
+    /// Iterates over the shards of the Paxos and Raft keyspaces.
     pub fn paxos_shards(&self) -> impl Iterator<Item = &Shard> {
-        self.keyspaces.iter().filter(|it| it.mode == Mode::Paxos).flat_map(|it| &it.shards)
+        self.keyspaces.iter().filter(|it| it.mode.uses_consensus()).flat_map(|it| &it.shards)
     }
 
     fn durable_shards(&self) -> impl Iterator<Item = &Shard> {
@@ -396,6 +400,9 @@ impl KeyspaceEntry {
         if self.partitioner == Partitioner::Ring && map.catalog.version < VERSION_RING {
             return Err(CatalogError::VersionTooLow { needed: VERSION_RING }.into());
         }
+        if self.mode == Mode::Raft && map.catalog.version < VERSION_RAFT {
+            return Err(CatalogError::VersionTooLow { needed: VERSION_RAFT }.into());
+        }
         if DEFAULT_TTL_MS_MAX < self.default_ttl_ms {
             return Err(invalid("the default TTL must not exceed 100 years"));
         }
@@ -427,7 +434,7 @@ impl Shard {
             .into_iter()
             .chain(in_sync)
             .all(is_set)
-            && self.initial_voters.voters.is_empty() != (mode == Mode::Paxos)
+            && self.initial_voters.voters.is_empty() != mode.uses_consensus()
             && (mode == Mode::MultiMaster || !self.is_moving() && self.generation == 0)
             && self.primary.is_some() == (mode == Mode::PrimaryReplica)
             && self.primary.as_ref().is_none_or(|primary| !primary.in_sync.contains(primary.node));
@@ -437,21 +444,28 @@ impl Shard {
 
 impl Mode {
     /// All modes.
-    pub const ALL: &[Mode] = &[Mode::Paxos, Mode::MultiMaster, Mode::PrimaryReplica, Mode::Local];
+    pub const ALL: &[Mode] =
+        &[Mode::Paxos, Mode::MultiMaster, Mode::PrimaryReplica, Mode::Local, Mode::Raft];
 
     /// Returns the mode's name in commands and in the configuration.
     pub fn name(self) -> &'static str {
         match self {
             Mode::Paxos => "paxos",
+            Mode::Raft => "raft",
             Mode::PrimaryReplica => "primary-replica",
             Mode::Local => "local",
             Mode::MultiMaster => "multi-master",
         }
     }
 
+    /// Returns whether each shard is a consensus group.
+    pub fn uses_consensus(self) -> bool {
+        matches!(self, Mode::Paxos | Mode::Raft)
+    }
+
     /// Returns whether the keys are stored in each node's log.
     pub fn is_durable(self) -> bool {
-        matches!(self, Mode::Paxos | Mode::MultiMaster)
+        matches!(self, Mode::Paxos | Mode::Raft | Mode::MultiMaster)
     }
 }
 

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 use self::goal::Goal;
 use self::view::{DEFAULT_ID, ShardView, View};
 use super::PlacementMap;
-use super::catalog::{Mode, ShardId};
+use super::catalog::ShardId;
 use super::plan::{ShardLeader, spread_leaders_by_weight};
 use super::planner::{Layout, Planner};
 use crate::consensus::{Configuration, ReplicaId};
@@ -179,7 +179,7 @@ fn plan_leaders(view: &View<'_>, shards: &[ShardView<'_>], step: &mut Step) {
     let after = before.iter().zip(&after).map(|((id, _), planned)| (*id, planned.leader));
     let changes = Vec::from_iter(after.clone().zip(&before).filter(|(new, old)| new != *old));
     step.pending += changes.len();
-    if shards[0].mode == Mode::Paxos {
+    if shards[0].mode.uses_consensus() {
         step.leaders.extend(changes.into_iter().map(|(new, _)| new));
     } else if !changes.is_empty() {
         // Without a preference, a shard's primary would change with the number of members.

@@ -3,7 +3,7 @@
 //! Production installs no observer, so an observation costs one thread-local check. The simulator
 //! installs one and checks the events of all nodes against each other.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
@@ -189,6 +189,17 @@ pub(crate) fn observe(replica: ReplicaId, shard: u32, fact: impl FnOnce() -> Fac
 
 thread_local! {
     static IGNORED: RefCell<std::collections::BTreeSet<u32>> = RefCell::default();
+    static IS_DEFAULT_ON_RAFT: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Makes this thread's nodes run the shards of `default` on Raft, so that every scenario can test it.
+/// Has no effect without the feature `planted-bugs`.
+pub fn set_default_on_raft(is_on: bool) {
+    IS_DEFAULT_ON_RAFT.set(is_on);
+}
+
+pub(crate) fn is_default_on_raft() -> bool {
+    cfg!(feature = "planted-bugs") && IS_DEFAULT_ON_RAFT.get()
 }
 
 /// Stops reporting the events of a private group. Every node has its own with that number, so the

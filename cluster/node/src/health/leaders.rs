@@ -11,7 +11,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use evenkeel_core::consensus::{Ballot, Consensus, ReplicaId};
+use evenkeel_core::consensus::{Ballot, ReplicaId};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::consensus as wire;

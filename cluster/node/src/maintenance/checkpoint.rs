@@ -13,7 +13,6 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::Consensus;
 use evenkeel_engine::compaction::{self, Plan};
 use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
 use evenkeel_engine::store::{Append, Store};

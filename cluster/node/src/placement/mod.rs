@@ -222,7 +222,7 @@ impl Placement {
     /// Returns the shards of `default` and of each Paxos keyspace in the map.
     pub(crate) fn consensus_keyspaces(&self) -> Vec<Shards> {
         let map = self.map();
-        let others = map.catalog().keyspaces().iter().filter(|entry| entry.mode == Mode::Paxos);
+        let others = map.catalog().keyspaces().iter().filter(|entry| entry.mode.uses_consensus());
         std::iter::once(self.context.default_shards()).chain(others.map(Shards::of)).collect()
     }
 

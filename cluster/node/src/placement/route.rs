@@ -44,7 +44,7 @@ impl Routes {
         set(KEYSPACE_CACHE, Route::Cache);
         for entry in map.catalog().client_keyspaces() {
             match entry.mode {
-                Mode::Paxos => set(entry.number, Route::Consensus(Shards::of(entry))),
+                Mode::Paxos | Mode::Raft => set(entry.number, Route::Consensus(Shards::of(entry))),
                 Mode::PrimaryReplica => set(entry.number, Route::PrimaryReplica(entry.id)),
                 Mode::MultiMaster => set(entry.number, Route::MultiMaster(entry.id)),
                 _ => set(entry.number, Route::Local(entry.id)),

@@ -178,14 +178,7 @@ impl Loader {
     fn activate_group(&self, number: u32, loaded: RecoveredGroup) {
         let voters = self.placement.first_voters(number);
         let unapplied_bytes = self.storage.unapplied_counter();
-        let group = restore_group(
-            number,
-            self.context.replica(),
-            voters,
-            self.context.config(),
-            Some(loaded),
-            unapplied_bytes,
-        );
+        let group = restore_group(number, &self.context, voters, Some(loaded), unapplied_bytes);
         self.groups.replace(group);
         // A single voter becomes leader on this tick and appends to the log. If disk space is
         // limited, there may be none until all shards are loaded, and no request is served before

@@ -14,6 +14,8 @@ use evenkeel_core::consensus::{
     Ballot, Configuration, Entry, HardState, LogIndex, Recovered, ReplicaId, SnapshotMark,
 };
 use evenkeel_core::placement::PlacementMap;
+use evenkeel_core::raft;
+use evenkeel_core::raft::bugs::RaftBug;
 use evenkeel_engine::store::Store;
 use evenkeel_engine::{DamagedRange, Location, Record, RecordKind, Replay, StoredPayload};
 
@@ -308,6 +310,7 @@ impl<'a> Recovery<'a> {
             }
             MetaRecord::Snapshot { id, configuration, machine, map, promised } => {
                 group.sort_entries();
+                group.truncate_on_conflict(machine.applied, raft::stamp(machine.term));
                 let mut items = std::mem::take(&mut group.items);
                 (group.checkpoint_pages, group.pages) = Default::default(); // The snapshot replaces them.
                 self.pages_to_fetch.remove(&stream);
@@ -598,7 +601,20 @@ impl RecoveredGroup {
 
     /// Moves `unsorted` into `entries`. Of two entries with the same log index, the later one wins.
     fn sort_entries(&mut self) {
-        self.entries.extend(std::mem::take(&mut self.unsorted));
+        for (index, entry) in std::mem::take(&mut self.unsorted) {
+            self.truncate_on_conflict(index, entry.0);
+            self.entries.insert(index, entry);
+        }
+    }
+
+    /// Applies the rule by which Raft truncates a log: see `evenkeel_core::raft`.
+    fn truncate_on_conflict(&mut self, index: LogIndex, new: Ballot) {
+        if raft::term_of(new) != 0
+            && self.entries.get(&index).is_some_and(|(old, ..)| raft::conflicts(*old, new))
+            && !RaftBug::TruncatedSuffixReturns.is_planted()
+        {
+            self.entries.split_off(&index);
+        }
     }
 
     /// Applies the next entry if it is present and known to be committed.
@@ -612,8 +628,11 @@ impl RecoveredGroup {
             (self.entries, self.applied_bytes) = (self.entries.split_off(&next), 0);
         }
         let index = self.machine.applied.next();
-        let (_, payload, location) = self.entries.get(&index).filter(|_| index <= self.commit)?;
+        let (ballot, payload, location) =
+            self.entries.get(&index).filter(|_| index <= self.commit)?;
         self.entry_locations.push(index, *location, cached_locations_max, None);
+        self.machine.term = raft::term_of(*ballot);
+        self.entry_locations.record_term(index, self.machine.term);
         let outcome = self.machine.apply(index, payload, *location, store);
         if let Some(voters) = entry::voters_in(payload) {
             self.configurations.insert(index, voters);

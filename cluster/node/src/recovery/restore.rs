@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_core::consensus::{Configuration, Consensus, Entry, Input, LogIndex, ReplicaId};
+use evenkeel_core::consensus::{Configuration, Entry, LogIndex};
 use evenkeel_runtime as runtime;
 
-use crate::config::NodeConfig;
-use crate::context::{NodeContext, PLACEMENT_GROUP, now};
+use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::diagnostics::observe::{Fact, digest, observe};
 use crate::encoding::entry;
 use crate::placement::Placement;
@@ -23,7 +22,6 @@ pub(crate) fn restore_groups(
     placement: &Placement,
     recovered: &mut BTreeMap<u32, RecoveredGroup>,
 ) -> Vec<Group> {
-    let (replica, config) = (context.replica(), context.config());
     let restore = |number| {
         let (voters, unapplied_bytes) =
             (placement.first_voters(number), storage.unapplied_counter());
@@ -31,10 +29,10 @@ pub(crate) fn restore_groups(
         match recovered.contains_key(&number) {
             true => Group::placeholder(
                 number,
-                build_core(number, replica, voters, config, 0, None),
+                build_core(number, context, voters, 0, None),
                 unapplied_bytes,
             ),
-            false => restore_group(number, replica, voters, config, state, unapplied_bytes),
+            false => restore_group(number, context, voters, state, unapplied_bytes),
         }
     };
     context.groups().map(restore).collect()
@@ -43,27 +41,24 @@ pub(crate) fn restore_groups(
 /// Builds one group from its recovered state, or a new group if `recovered` is `None`.
 pub(super) fn restore_group(
     number: u32,
-    replica: ReplicaId,
+    context: &NodeContext,
     voters: Configuration,
-    config: &NodeConfig,
     recovered: Option<RecoveredGroup>,
     unapplied_bytes: UnappliedBytes,
 ) -> Group {
+    let replica = context.replica();
     let seed = replica.0 ^ (u64::from(number) << 32) ^ runtime::random_u64();
     let mut entry_locations = EntryLocations::default();
     let (recovered, machine, locations) = match recovered {
         Some(mut group) => {
             entry_locations = std::mem::take(&mut group.entry_locations);
             let (recovered, machine, locations) = group.into_core(&voters);
-            (Some(recovered), machine, locations)
+            (Some((recovered, machine.term)), machine, locations)
         }
         None => (None, StateMachine::default(), BTreeMap::new()),
     };
-    let mut core = build_core(number, replica, voters, config, seed, recovered);
+    let core = build_core(number, context, voters, seed, recovered);
     let applied = machine.applied;
-    let mut effects = Vec::new();
-    core.step(now(), Input::Applied(applied), &mut effects);
-    assert!(effects.is_empty(), "restoring the applied index has no effects");
     let promised = core.status().promised;
     if machine.discarded_upto == fencing::UNKNOWN_LOSS {
         observe(replica, number, || Fact::LossUnknown);
@@ -75,6 +70,7 @@ pub(super) fn restore_group(
         let digest = |entry: &Entry| digest(0, &entry::encode(&entry.payload));
         Fact::Recovered(entries.map(|entry| (entry.slot, entry.ballot, digest(entry))).collect())
     });
-    let unapplied = Unapplied::new(locations, unapplied_bytes);
+    let mut unapplied = Unapplied::new(locations, unapplied_bytes);
+    unapplied.remove_after(core.last());
     Group::new(number, core, machine, unapplied).with_entry_locations(entry_locations)
 }

@@ -19,6 +19,8 @@ pub(crate) const RETAINED_LOCATIONS_MAX: usize = 16 << 20;
 pub(crate) struct EntryLocations {
     first: LogIndex,
     locations: VecDeque<Location>,
+    /// The first index of each Raft term among them, with that term.
+    terms: VecDeque<(LogIndex, u64)>,
 }
 
 impl EntryLocations {
@@ -45,6 +47,26 @@ impl EntryLocations {
         }
         self.locations.push_back(location);
         self.first = LogIndex(index.0 + 1 - self.locations.len() as u64);
+    }
+
+    /// Records the Raft term of the entry that was just pushed.
+    pub(crate) fn record_term(&mut self, index: LogIndex, term: u64) {
+        if self.locations.len() <= 1 {
+            self.terms.clear();
+        }
+        if self.terms.back().map_or(0, |(_, last)| *last) != term {
+            self.terms.push_back((index, term));
+            while self.terms.get(1).is_some_and(|(next, _)| *next <= self.first) {
+                self.terms.pop_front();
+            }
+        }
+    }
+
+    /// Returns the Raft term of an entry, and the number of entries from it to the next term.
+    pub(crate) fn term_from(&self, index: LogIndex) -> (u64, usize) {
+        let next = self.terms.partition_point(|(first, _)| *first <= index);
+        let count = self.terms.get(next).map_or(usize::MAX, |(end, _)| (end.0 - index.0) as usize);
+        (next.checked_sub(1).map_or(0, |own| self.terms[own].1), count)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -77,6 +99,20 @@ mod tests {
 
     fn offsets(entry_locations: &EntryLocations, index: u64) -> Vec<u32> {
         entry_locations.locations_from(LogIndex(index)).map(|location| location.offset).collect()
+    }
+
+    #[test]
+    fn terms_are_known_for_the_retained_entries() {
+        let mut all = EntryLocations::default();
+        for (index, term) in (1..).zip([1, 2, 2, 2, 5, 7]) {
+            all.push(LogIndex(index), location(index), 4, None);
+            all.record_term(LogIndex(index), term);
+        }
+        assert_eq!(
+            [3, 5, 6].map(|it| all.term_from(LogIndex(it))),
+            [(2, 2), (5, 1), (7, usize::MAX)]
+        );
+        assert_eq!(all.terms.len(), 3);
     }
 
     /// Covers eviction at a capacity of three, and a gap that a snapshot leaves.

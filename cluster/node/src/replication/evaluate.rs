@@ -9,7 +9,6 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::Consensus;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::batch::{BatchBuilder, operation_size_max};
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;

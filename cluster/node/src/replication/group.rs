@@ -12,9 +12,10 @@ use std::rc::{Rc, Weak};
 use bytes::Bytes;
 use evenkeel_core::ascending::Ascending;
 use evenkeel_core::consensus::{
-    Consensus, LogIndex, Message, Micros, ProposalId, ReadId, ReplicaId, Role, Token,
+    LogIndex, Message, Micros, ProposalId, ReadId, ReplicaId, Role, Token,
 };
-use evenkeel_core::paxos::Paxos;
+use evenkeel_core::raft::Terms;
+use evenkeel_core::replica::Replica;
 use evenkeel_engine::batch::Batch;
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
@@ -34,7 +35,7 @@ use crate::storage::UnappliedBytes;
 /// This node's replica of one consensus group.
 pub(crate) struct Group {
     pub(super) number: u32,
-    pub(super) core: Paxos,
+    pub(super) core: Replica,
     pub(super) machine: StateMachine,
     pub(super) clock: Clock,
     /// The node's corrected wall clock. `Groups` sets it when it takes the group.
@@ -47,7 +48,7 @@ pub(crate) struct Group {
     pub(super) unapplied: Unapplied,
     pub(super) stall: Stall,
     /// Messages that must not be sent until their token is durable, in token order.
-    pub(super) held_messages: VecDeque<(Token, ReplicaId, Message)>,
+    pub(super) held_messages: VecDeque<(Token, ReplicaId, Message, Terms)>,
     /// The highest token that the disk has reported durable.
     pub(super) persisted: Token,
     /// The core's answer to the latest proposal. The step sets it, and the proposer takes it right
@@ -154,7 +155,7 @@ pub(crate) enum ReadOutcome {
 impl Group {
     pub(crate) fn new(
         number: u32,
-        core: Paxos,
+        core: Replica,
         machine: StateMachine,
         unapplied: Unapplied,
     ) -> Group {
@@ -194,7 +195,7 @@ impl Group {
     }
 
     /// Creates the group that represents a shard until `recovery::lazy_load` has loaded its keys.
-    pub(crate) fn placeholder(number: u32, core: Paxos, total: UnappliedBytes) -> Group {
+    pub(crate) fn placeholder(number: u32, core: Replica, total: UnappliedBytes) -> Group {
         let unapplied = Unapplied::new(BTreeMap::new(), total);
         Group { installing: true, ..Group::new(number, core, StateMachine::default(), unapplied) }
     }
@@ -208,7 +209,7 @@ impl Group {
     /// data.
     ///
     /// Panics if a proposal or a held message is pending.
-    pub(crate) fn reset(&mut self, core: Paxos, machine: StateMachine) {
+    pub(crate) fn reset(&mut self, core: Replica, machine: StateMachine) {
         assert!(
             self.waiters.is_empty() && self.held_messages.is_empty(),
             "only a non-leader with all writes durable is reset"
@@ -226,7 +227,7 @@ impl Group {
         self.number
     }
 
-    pub(crate) fn core(&self) -> &Paxos {
+    pub(crate) fn core(&self) -> &Replica {
         &self.core
     }
 
@@ -402,15 +403,22 @@ impl Group {
 
     /// Holds a message until `token` is durable. It replaces a held message of the same kind, token
     /// and receiver, so that retransmitted requests do not grow the queue while the disk hangs.
-    pub(crate) fn hold_message(&mut self, token: Token, to: ReplicaId, message: Message) {
+    pub(crate) fn hold_message(
+        &mut self,
+        token: Token,
+        to: ReplicaId,
+        message: Message,
+        terms: Terms,
+    ) {
         let kind = std::mem::discriminant(&message);
         let same_token =
             self.held_messages.iter_mut().rev().take_while(|(held, ..)| *held == token);
-        let mut repeated = same_token
-            .filter(|(_, receiver, held)| *receiver == to && std::mem::discriminant(held) == kind);
+        let mut repeated = same_token.filter(|(_, receiver, held, _)| {
+            *receiver == to && std::mem::discriminant(held) == kind
+        });
         match repeated.next() {
-            Some((.., held)) => *held = message,
-            None => self.held_messages.push_back((token, to, message)),
+            Some(held) => *held = (token, to, message, terms),
+            None => self.held_messages.push_back((token, to, message, terms)),
         }
     }
 

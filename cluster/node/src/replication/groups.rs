@@ -10,10 +10,9 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::{
-    Configuration, Consensus, Effect, Input, LogIndex, Micros, ReplicaId,
-};
+use evenkeel_core::consensus::{Configuration, Input, LogIndex, Micros, ReplicaId};
 use evenkeel_core::placement::catalog::SHARD_TOTAL_MAX;
+use evenkeel_core::replica::Effects;
 use evenkeel_engine::Histogram;
 use evenkeel_runtime as runtime;
 use tokio::sync::Notify;
@@ -56,7 +55,7 @@ pub(crate) struct Groups {
     /// all input and never leads.
     closed: OnceCell<RefCell<Group>>,
     /// Buffers that `step_group` reuses; empty between steps.
-    scratch: Cell<(Vec<Effect>, VecDeque<Input>)>,
+    scratch: Cell<(Effects, VecDeque<Input>)>,
     /// Appended batches that are not durable yet, oldest first.
     unflushed: RefCell<VecDeque<Unflushed>>,
     /// Facts to report to the simulator's observer when their batch in `unflushed` is durable.
@@ -160,8 +159,7 @@ impl Groups {
     fn closed(&self) -> &RefCell<Group> {
         self.closed.get_or_init(|| {
             let (number, voters) = (u32::MAX, Configuration::new(vec![ReplicaId(0)]));
-            let (replica, config) = (self.context.replica(), self.context.config());
-            let core = build_core(number, replica, voters, config, 0, None);
+            let core = build_core(number, &self.context, voters, 0, None);
             RefCell::new(Group::placeholder(number, core, Rc::default()))
         })
     }

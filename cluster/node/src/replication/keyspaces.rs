@@ -11,12 +11,12 @@
 use std::cell::Cell;
 use std::rc::Rc;
 
-use evenkeel_core::consensus::{Consensus, HardState, Input, LogIndex, Recovered, SnapshotMark};
-use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
+use evenkeel_core::consensus::{HardState, LogIndex, Recovered, SnapshotMark};
+use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId};
 use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
 use evenkeel_runtime as runtime;
 
-use crate::context::{NodeContext, PLACEMENT_GROUP, Shards, now};
+use crate::context::{NodeContext, PLACEMENT_GROUP, Shards};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::placement::Placement;
@@ -110,7 +110,7 @@ impl PaxosKeyspaces {
         for entry in map.catalog().keyspaces().iter().filter(is_new) {
             // No other node can repair a private group. Anti-entropy refills it.
             let start =
-                if is_lost && entry.mode == Mode::Paxos { Start::Lost } else { Start::Empty };
+                if is_lost && entry.mode.uses_consensus() { Start::Lost } else { Start::Empty };
             let opened = OpenedKeyspace::of(entry, start);
             // The first record carries the map for all keyspaces that are opened with it.
             let map = encoded_map.take().map_or(Vec::new(), |encode| encode());
@@ -146,9 +146,8 @@ impl PaxosKeyspaces {
             entries: Vec::new(),
             commit: applied,
         };
-        let (config, seed) = (self.context.config(), runtime::random_u64());
-        let mut core = build_core(number, replica, voters, config, seed, Some(recovered));
-        core.step(now(), Input::Applied(applied), &mut Vec::new());
+        let core =
+            build_core(number, &self.context, voters, runtime::random_u64(), Some((recovered, 0)));
         let mut machine = StateMachine::default();
         if start == Start::Lost {
             machine.discarded_upto = UNKNOWN_LOSS;

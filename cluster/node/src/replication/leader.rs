@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Consensus, Input, LogIndex, ReplicaId};
+use evenkeel_core::consensus::{Input, LogIndex, ReplicaId};
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;

@@ -1,11 +1,11 @@
 //! Builds a consensus core, at startup or after a replica has discarded its data.
 
-use evenkeel_core::consensus::{Configuration, Recovered, ReplicaId};
-use evenkeel_core::paxos::Paxos;
+use evenkeel_core::consensus::{Configuration, Input, Recovered};
 use evenkeel_core::paxos::timing::Limits;
+use evenkeel_core::raft::Terms;
+use evenkeel_core::replica::{Algorithm, Effects, Replica};
 
-use crate::config::NodeConfig;
-use crate::context::{DEFAULT_ID, keyspace_of, now};
+use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, now};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 
@@ -19,15 +19,16 @@ const RETAINED_BYTES_TOTAL_MAX: u64 = 32 * 1024 * 1024;
 /// The share of a shard in the catalog, which may have thousands.
 const RETAINED_BYTES_CATALOG_MAX: u64 = 64 * 1024;
 
-/// Builds a group's core with its share of this node's memory limits.
+/// Builds a group's core with its share of this node's memory limits. All committed entries in
+/// `recovered` must be applied. It comes with the Raft term of the last one.
 pub(crate) fn build_core(
     number: u32,
-    replica: ReplicaId,
+    context: &NodeContext,
     voters: Configuration,
-    config: &NodeConfig,
     seed: u64,
-    recovered: Option<Recovered>,
-) -> Paxos {
+    recovered: Option<(Recovered, u64)>,
+) -> Replica {
+    let config = context.config();
     let share = match keyspace_of(number) {
         DEFAULT_ID => RETAINED_BYTES_TOTAL_MAX / u64::from(config.cluster.shard_count),
         _ => RETAINED_BYTES_CATALOG_MAX,
@@ -42,5 +43,14 @@ pub(crate) fn build_core(
         retained_bytes_max: share.min(RETAINED_BYTES_MAX),
         ..Limits::default()
     };
-    Paxos::new(replica, voters, config.timing, seed, recovered, now()).with_limits(limits)
+    let ends_with_snapshot = recovered.as_ref().filter(|(it, _)| it.snapshot.slot == it.commit);
+    let snapshot_term = ends_with_snapshot.map_or(0, |(_, term)| *term);
+    let recovered = recovered.map(|(recovered, _)| recovered);
+    let mut core = Replica::new(context.replica(), voters, config.timing, seed, recovered, now())
+        .with_limits(limits);
+    if context.algorithm_of(number) == Algorithm::Raft {
+        core = core.into_raft(snapshot_term);
+    }
+    core.step(now(), Input::Applied(core.status().commit), Terms::None, &mut Effects::default());
+    core
 }

@@ -51,6 +51,13 @@ impl Unapplied {
         self.total.set(self.total.get() - (before - self.bytes()));
     }
 
+    /// Removes the entries after `index`, which Raft has truncated.
+    pub(crate) fn remove_after(&mut self, index: LogIndex) {
+        while let Some(last) = self.locations.last().filter(|last| index.0 < *last) {
+            self.remove(LogIndex(last));
+        }
+    }
+
     /// Removes all entries, after the replica has discarded its data.
     pub(crate) fn clear(&mut self) {
         self.total.set(self.total.get() - self.bytes());

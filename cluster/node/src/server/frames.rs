@@ -4,7 +4,7 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::consensus::ConsensusBatch;
 use evenkeel_wire::peer::messages::{Hello, Join, JoinReply};
-use evenkeel_wire::peer::{membership, multi_master, primary_replica};
+use evenkeel_wire::peer::{membership, multi_master, primary_replica, raft};
 
 use crate::health::SettingsReports;
 use crate::server::Node;
@@ -51,9 +51,13 @@ impl PeerHandler for Node {
         }
     }
 
+    fn receive_raft(&self, from: ReplicaId, name: &str, frame: raft::RaftBatch) {
+        self.receive_batch(from, name, frame.batch, &frame.terms);
+    }
+
     fn receive(&self, from: ReplicaId, name: &str, frame: Frame) {
         match frame {
-            Frame::Consensus(batch) => self.receive_batch(from, name, batch),
+            Frame::Consensus(batch) => self.receive_batch(from, name, batch, &[]),
             Frame::Forward(probe) if is_clock_probe(&probe) => {
                 self.peers.on_clock_probe(name, probe.id);
             }
@@ -86,12 +90,20 @@ impl PeerHandler for Node {
 
 impl Node {
     /// Delivers a batch of consensus messages to their groups. Drops invalid messages.
-    fn receive_batch(&self, from: ReplicaId, name: &str, batch: ConsensusBatch) {
+    fn receive_batch(
+        &self,
+        from: ReplicaId,
+        name: &str,
+        batch: ConsensusBatch,
+        terms: &[raft::Terms],
+    ) {
         self.placement.compare_maps(from, name, batch.map_epoch);
         if batch.sent_us != 0 {
             self.peers.compare_clocks(name, batch.sent_us, self.context.config().timing.drift_ppm);
         }
-        for envelope in batch.messages {
+        let mut terms = terms.iter().peekable();
+        for (position, envelope) in (0..).zip(batch.messages) {
+            let terms = terms.next_if(|it| it.message == position).map(codec::terms_from_wire);
             // Drop messages for an earlier incarnation of this node, and messages whose sender is
             // not the connected peer.
             let is_addressed_correctly =
@@ -103,7 +115,7 @@ impl Node {
                 continue;
             };
             if let Some(message) = codec::from_wire(message) {
-                self.groups.receive(envelope.shard, from, message);
+                self.groups.receive(envelope.shard, from, message, terms.unwrap_or_default());
             }
         }
     }

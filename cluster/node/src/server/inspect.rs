@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Configuration, Consensus, LogIndex, Micros, Role, Status};
+use evenkeel_core::consensus::{Configuration, LogIndex, Micros, Role, Status};
 use evenkeel_core::paxos::timing::Limits;
 use evenkeel_core::placement::catalog::Primary;
 use evenkeel_core::placement::slots;

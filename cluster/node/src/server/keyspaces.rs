@@ -31,7 +31,12 @@ impl Node {
     /// Returns how a keyspace is replicated.
     pub fn keyspace_mode(&self, number: u8) -> Option<Mode> {
         Some(match self.placement.route(number)? {
-            Route::Consensus(_) => Mode::Paxos,
+            Route::Consensus(shards) => self
+                .placement
+                .map()
+                .catalog()
+                .get(shards.keyspace)
+                .map_or(Mode::Paxos, |it| it.mode),
             Route::Cache | Route::Local(_) => Mode::Local,
             Route::PrimaryReplica(_) => Mode::PrimaryReplica,
             Route::MultiMaster(_) => Mode::MultiMaster,
@@ -128,7 +133,7 @@ impl Node {
 
     fn describe_keyspace(&self, entry: &KeyspaceEntry) -> KeyspaceInfo {
         let (shards, status) = match entry.mode {
-            Mode::Paxos => (
+            Mode::Paxos | Mode::Raft => (
                 self.consensus_shards(Shards::of(entry)),
                 keyspace_status(&entry.name, &self.storage.stores().get(entry.id)),
             ),

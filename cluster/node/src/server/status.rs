@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
-use evenkeel_core::consensus::{Configuration, Consensus, LogIndex, ReplicaId};
+use evenkeel_core::consensus::{Configuration, LogIndex, ReplicaId};
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;

@@ -18,7 +18,8 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::{Consensus, Input, LogIndex, Payload, ReplicaId};
+use evenkeel_core::consensus::{Input, LogIndex, Payload, ReplicaId};
+use evenkeel_core::raft::Terms;
 use evenkeel_engine::{Location, Pin};
 use evenkeel_runtime as runtime;
 use tokio::sync::Semaphore;
@@ -139,9 +140,10 @@ impl CatchUp {
                 pins = LogPins::new(&self, number); // Free the pinned space for clients.
             }
             let is_in_log = end == Some(first) || self.has_entries(number, first);
-            if is_in_log && let Some(payloads) = self.read_entries(number, first).await {
+            if is_in_log && let Some((payloads, term)) = self.read_entries(number, first).await {
                 end = Some(LogIndex(first.0 + payloads.len() as u64));
-                self.groups.step(number, Input::Recalled { to, after: first.previous(), payloads });
+                let input = Input::Recalled { to, after: first.previous(), payloads };
+                self.groups.step_with(number, input, Terms::Entries { previous: 0, term });
                 continue;
             }
             drop(pins); // Nothing has to be kept until the snapshot is taken.
@@ -193,13 +195,16 @@ impl CatchUp {
     }
 
     /// Reads a batch of consecutive entries from the log, starting at `first`. Returns `None` if
-    /// that entry is no longer available or is corrupt.
-    async fn read_entries(&self, number: u32, first: LogIndex) -> Option<Vec<Payload>> {
+    /// that entry is no longer available or is corrupt. The entries have one Raft term, which is returned too.
+    async fn read_entries(&self, number: u32, first: LogIndex) -> Option<(Vec<Payload>, u64)> {
         let _permit = self.fetch_permits.acquire().await;
+        let (term, count) = self.groups.get(number).entry_locations().term_from(first);
         let locations = {
             let (group, engine) = (self.groups.get(number), self.storage.engine());
-            let locations =
-                group.entry_locations().locations_from(first).take(FETCH_ENTRY_COUNT_MAX);
+            let locations = group
+                .entry_locations()
+                .locations_from(first)
+                .take(count.min(FETCH_ENTRY_COUNT_MAX));
             limit_to_fetch_size(
                 locations.take_while(|location| engine.has_segment(location.segment)),
             )
@@ -220,7 +225,7 @@ impl CatchUp {
                 payloads.push(payload);
             }
         }
-        Some(payloads).filter(|payloads| !payloads.is_empty())
+        (!payloads.is_empty()).then_some((payloads, term))
     }
 }
 

@@ -17,8 +17,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::{Consensus, Input, LogIndex, ReplicaId, SnapshotMark};
+use evenkeel_core::consensus::{Input, LogIndex, ReplicaId, SnapshotMark};
 use evenkeel_core::placement::PlacementMap;
+use evenkeel_core::raft::Terms;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::{Record, RecordKind, Sequence};
 use evenkeel_runtime as runtime;
@@ -350,7 +351,8 @@ impl SnapshotReceiver {
         observe(self.context.replica(), number, || Fact::Voters { slot: index, voters });
 
         count(&self.snapshots_installed);
-        self.groups.step_group(&mut group, Input::SnapshotInstalled(mark));
+        let terms = Terms::Snapshot(group.machine().term);
+        self.groups.step_group_with(&mut group, Input::SnapshotInstalled(mark), terms);
         drop(group);
         if let Some(map) = map {
             self.placement.adopt_map(map);

@@ -34,6 +34,8 @@ pub(crate) const VERSION_IMPOSSIBLE: u64 = ABSENT - 1;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) struct StateMachine {
     pub(crate) applied: LogIndex,
+    /// The Raft term of that entry, or 0 in Paxos. The caller of `apply` sets it.
+    pub(crate) term: u64,
     /// The highest time in any applied entry. Keys that have expired by then stay expired.
     pub(crate) time_ms: u64,
     pub(crate) sessions: Sessions,
@@ -204,6 +206,9 @@ impl StateMachine {
         target.extend_from_slice(&self.last_write_index.to_le_bytes());
         target.extend_from_slice(&self.discarded_upto.0.to_le_bytes());
         target.extend_from_slice(&self.term_start_index.0.to_le_bytes());
+        if self.term != 0 {
+            target.extend_from_slice(&self.term.to_le_bytes());
+        }
         target
     }
 
@@ -231,6 +236,7 @@ impl StateMachine {
             digest,
             discarded_upto,
             term_start_index,
+            term: reader.u64().unwrap_or(0),
             lost_upto: LogIndex(0),
         })
     }

@@ -7,8 +7,10 @@ use crate::encoding::entry::VOTER_COUNT_MAX;
 use evenkeel_core::consensus::{
     Ballot, Configuration, Entry, LogIndex, Message, Payload, ReplicaId,
 };
+use evenkeel_core::raft::Terms;
 use evenkeel_wire::peer::consensus as wire;
 use evenkeel_wire::peer::consensus::{ConsensusMessage, PayloadKind};
+use evenkeel_wire::peer::raft;
 
 use crate::encoding::entry;
 
@@ -113,6 +115,27 @@ pub(crate) fn from_wire(message: ConsensusMessage) -> Option<Message> {
             Message::TakeOver { ballot: ballot_from_wire(body.ballot)? }
         }
     })
+}
+
+/// Returns the terms of the message at `position` in a batch, if it has any.
+pub(crate) fn terms_to_wire(position: usize, terms: Terms) -> Option<raft::Terms> {
+    let mut wire = raft::Terms::default();
+    wire.message = position as u32;
+    (wire.last, wire.earlier, wire.last_index) = match terms {
+        Terms::Entries { previous, term } => (term, previous, None),
+        Terms::Candidate { last: (term, index), commit } => (term, commit, Some(index.0)),
+        _ => return None,
+    };
+    Some(wire)
+}
+
+pub(crate) fn terms_from_wire(wire: &raft::Terms) -> Terms {
+    match wire.last_index {
+        None => Terms::Entries { previous: wire.earlier, term: wire.last },
+        Some(index) => {
+            Terms::Candidate { last: (wire.last, LogIndex(index)), commit: wire.earlier }
+        }
+    }
 }
 
 pub(crate) fn voters_to_wire(configuration: &Configuration) -> wire::Configuration {

@@ -21,11 +21,13 @@ use std::time::Duration;
 use bytes::{Bytes, BytesMut};
 use evenkeel_core::consensus::{Message, ReplicaId};
 use evenkeel_core::placement::{NodeInfo, PlacementMap, catalog};
+use evenkeel_core::raft::Terms;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::Either;
 use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
-use evenkeel_wire::peer::consensus::{ConsensusBatch, Envelope};
+use evenkeel_wire::peer::consensus::Envelope;
 use evenkeel_wire::peer::messages::{Hello, KnownMember, MapReply};
+use evenkeel_wire::peer::raft::RaftBatch;
 use evenkeel_wire::peer::{self, Message as Frame, PeerError};
 use tokio::sync::Notify;
 
@@ -159,7 +161,7 @@ pub(crate) struct Peers {
     /// The encoded placement map, sent at the start of each connection.
     map: RefCell<Bytes>,
     /// An empty buffer that all links reuse for frames of consensus messages.
-    envelopes: Cell<Vec<Envelope>>,
+    envelopes: Cell<RaftBatch>,
     started: Cell<bool>,
     /// Set at shutdown to end the link tasks.
     stopped: Cell<bool>,
@@ -326,11 +328,11 @@ impl Peers {
     }
 
     /// Queues a consensus message. A message to an unknown replica is dropped, like a lost packet.
-    pub(crate) fn consensus(&self, to: ReplicaId, group: u32, message: Message) {
+    pub(crate) fn consensus(&self, to: ReplicaId, group: u32, message: Message, terms: Terms) {
         if let Some(link) = self.by_replica.borrow().get(&to) {
             let is_connected = link.connected.get();
             if is_connected || !matches!(message, Message::Heartbeat { .. }) {
-                link.send_queue.borrow_mut().consensus(group, to, message);
+                link.send_queue.borrow_mut().consensus(group, to, message, terms);
                 link.wakeup.notify();
             } // Heartbeats are not queued for a disconnected peer: they would be stale on arrival.
         }
@@ -701,23 +703,24 @@ fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
         return;
     }
     let messages = send_queue.take_messages();
-    let mut batch = peers.envelopes.take();
+    let mut frame = peers.envelopes.take();
     let mut batch_bytes = 0;
-    for Outgoing { group, to, message, size } in messages {
+    for Outgoing { group, to, message, terms, size } in messages {
         if BATCH_BYTES < batch_bytes + size {
-            close_batch(peers, link, &mut batch, bytes);
+            close_batch(peers, link, &mut frame, bytes);
             batch_bytes = 0;
         }
         batch_bytes += size;
-        batch.push(Envelope {
+        frame.terms.extend(codec::terms_to_wire(frame.batch.messages.len(), terms));
+        frame.batch.messages.push(Envelope {
             shard: group,
             from: peers.me.replica.0,
             to: to.0,
             message: Some(codec::to_wire(message)),
         });
     }
-    close_batch(peers, link, &mut batch, bytes);
-    peers.envelopes.set(batch);
+    close_batch(peers, link, &mut frame, bytes);
+    peers.envelopes.set(frame);
     if 0 < send_queue.reply_bytes() {
         link.space_freed.notify_one();
     }
@@ -731,17 +734,15 @@ fn fill_probes(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
     frames.clear();
 }
 
-fn close_batch(peers: &Peers, link: &Link, batch: &mut Vec<Envelope>, bytes: &mut BytesMut) {
-    if !batch.is_empty() {
-        let messages = std::mem::take(batch);
-        let map_epoch = peers.map_epoch.get();
-        let (sent_us, durable) = (link.clock_report(), peers.durable.get());
-        let frame = Frame::Consensus(ConsensusBatch { map_epoch, messages, sent_us, durable });
-        encode(&frame, bytes);
-        if let Frame::Consensus(ConsensusBatch { mut messages, .. }) = frame {
-            messages.clear();
-            *batch = messages;
+fn close_batch(peers: &Peers, link: &Link, frame: &mut RaftBatch, bytes: &mut BytesMut) {
+    if !frame.batch.messages.is_empty() {
+        frame.batch.map_epoch = peers.map_epoch.get();
+        (frame.batch.sent_us, frame.batch.durable) = (link.clock_report(), peers.durable.get());
+        if let Err(error) = frame.encode_frame(bytes) {
+            tracing::error!(%error, "dropped consensus messages that exceed the maximum frame size");
         }
+        frame.batch.messages.clear();
+        frame.terms.clear();
     }
 }
 

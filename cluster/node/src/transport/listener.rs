@@ -13,6 +13,7 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::net::{TcpListener, TcpReader, TcpStream, TcpWriter};
 use evenkeel_wire::peer::messages::{Forward, Hello, Join, JoinReply};
+use evenkeel_wire::peer::raft::RaftBatch;
 use evenkeel_wire::peer::{
     self, AnyMessage, Message as Frame, membership, multi_master, primary_replica,
 };
@@ -136,6 +137,9 @@ pub(crate) trait PeerHandler: 'static {
     /// Handles a frame about the state of the members.
     fn receive_membership(&self, from: ReplicaId, message: membership::Message);
 
+    /// Handles consensus messages with Raft terms.
+    fn receive_raft(&self, from: ReplicaId, name: &str, frame: RaftBatch);
+
     /// Handles any other frame.
     fn receive(&self, from: ReplicaId, name: &str, frame: Frame);
 }
@@ -242,6 +246,10 @@ impl<H: PeerHandler> ListenerState<H> {
             AnyMessage::Base(frame) => {
                 self.rollback_guard.record(from, connection, durable_in(&frame));
                 handler.receive(from, &hello.name, frame);
+            }
+            AnyMessage::Raft(frame) => {
+                self.rollback_guard.record(from, connection, frame.batch.durable);
+                handler.receive_raft(from, &hello.name, frame);
             }
             AnyMessage::Membership(message) => handler.receive_membership(from, message),
             AnyMessage::MultiMaster(message) => {

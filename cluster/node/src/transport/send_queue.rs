@@ -17,6 +17,7 @@ use std::collections::VecDeque;
 
 use bytes::BytesMut;
 use evenkeel_core::consensus::{LogIndex, Message, Payload, ReplicaId};
+use evenkeel_core::raft::Terms;
 use evenkeel_wire::peer::{self, Message as Frame, PeerError};
 
 use crate::context::PerGroup;
@@ -47,6 +48,7 @@ pub(crate) struct Outgoing {
     pub(crate) group: u32,
     pub(crate) to: ReplicaId,
     pub(crate) message: Message,
+    pub(crate) terms: Terms,
     /// Approximate size in bytes.
     pub(crate) size: usize,
 }
@@ -79,7 +81,7 @@ impl SendQueue {
     pub(crate) const BYTES_MAX: usize = 2 * QUEUE_BYTES_MAX + QUEUE_BYTES_MAX / 8;
 
     /// Queues or coalesces a consensus message. Drops it if the queue is full.
-    pub(crate) fn consensus(&mut self, group: u32, to: ReplicaId, message: Message) {
+    pub(crate) fn consensus(&mut self, group: u32, to: ReplicaId, message: Message, terms: Terms) {
         let size = message_size(&message);
         let reserve = if size <= SMALL_BYTES_MAX { QUEUE_BYTES_MAX / 8 } else { 0 };
         if QUEUE_BYTES_MAX + reserve < self.message_bytes + size
@@ -93,13 +95,14 @@ impl SendQueue {
         if !buggify(BuggifyPoint::NoCoalescing)
             && let Some(last) = self.messages.get_mut(*position)
             && (last.group, last.to) == (group, to)
+            && term_of_entries(last.terms) == term_of_entries(terms)
             && coalesce(&mut last.message, &message)
         {
             last.size += size;
             return;
         }
         *position = self.messages.len();
-        self.messages.push(Outgoing { group, to, message, size });
+        self.messages.push(Outgoing { group, to, message, terms, size });
     }
 
     /// Queues a frame. Returns `false` and drops the frame if the queue is full.
@@ -205,6 +208,10 @@ impl SendQueue {
     }
 }
 
+fn term_of_entries(terms: Terms) -> u64 {
+    if let Terms::Entries { term, .. } = terms { term } else { 0 }
+}
+
 /// Merges `next` into `last`. Returns `false` if they cannot be merged.
 fn coalesce(last: &mut Message, next: &Message) -> bool {
     match (last, next) {
@@ -277,10 +284,10 @@ mod tests {
     #[test]
     fn consecutive_accepts_of_a_group_are_coalesced() {
         let (mut send_queue, to) = (SendQueue::default(), ReplicaId(2));
-        send_queue.consensus(1, to, accept(0, 1));
-        send_queue.consensus(2, to, accept(3, 1)); // Another group: not coalesced.
-        send_queue.consensus(1, to, accept(1, 2)); // Coalesced despite the message in between.
-        send_queue.consensus(2, to, accept(9, 1)); // A gap: not coalesced.
+        send_queue.consensus(1, to, accept(0, 1), Terms::None);
+        send_queue.consensus(2, to, accept(3, 1), Terms::None); // Another group: not coalesced.
+        send_queue.consensus(1, to, accept(1, 2), Terms::None); // Coalesced despite the message in between.
+        send_queue.consensus(2, to, accept(9, 1), Terms::None); // A gap: not coalesced.
         let Message::Accept { ballot, payloads, .. } = accept(0, 3) else { unreachable!() };
         let coalesced =
             Message::Accept { ballot, after: LogIndex(0), payloads, commit: LogIndex(1) };
@@ -289,20 +296,31 @@ mod tests {
         assert_eq!(messages, [(1, coalesced), (2, accept(3, 1)), (2, accept(9, 1))]);
     }
 
+    #[test]
+    fn entries_of_different_raft_terms_are_not_coalesced() {
+        let mut send_queue = SendQueue::default();
+        let terms =
+            [(1, 2), (2, 2), (2, 3)].map(|(previous, term)| Terms::Entries { previous, term });
+        for (after, terms) in (1..).zip(terms) {
+            send_queue.consensus(1, ReplicaId(2), accept(after, 1), terms);
+        }
+        assert!(send_queue.take_messages().map(|it| it.terms).eq([terms[0], terms[2]]));
+    }
+
     /// A message is coalesced only into the last message of its group, which preserves their order.
     #[test]
     fn a_message_never_overtakes_another_of_its_group() {
         let (mut send_queue, to) = (SendQueue::default(), ReplicaId(2));
         let ballot = Ballot { round: 1, replica: ReplicaId(1) };
         let heartbeat = Message::Heartbeat { ballot, commit: LogIndex(0), round: 1 };
-        send_queue.consensus(1, to, accept(0, 1));
-        send_queue.consensus(1, to, heartbeat.clone());
-        send_queue.consensus(1, to, accept(1, 1));
-        send_queue.consensus(1, ReplicaId(3), accept(2, 1)); // Another incarnation of the peer.
+        send_queue.consensus(1, to, accept(0, 1), Terms::None);
+        send_queue.consensus(1, to, heartbeat.clone(), Terms::None);
+        send_queue.consensus(1, to, accept(1, 1), Terms::None);
+        send_queue.consensus(1, ReplicaId(3), accept(2, 1), Terms::None); // Another incarnation of the peer.
         let messages: Vec<Message> =
             send_queue.take_messages().map(|outgoing| outgoing.message).collect();
         assert_eq!(messages, [accept(0, 1), heartbeat, accept(1, 1), accept(2, 1)]);
-        send_queue.consensus(1, to, accept(1, 1)); // Not coalesced into a message already taken.
+        send_queue.consensus(1, to, accept(1, 1), Terms::None); // Not coalesced into a message already taken.
         assert_eq!(send_queue.take_messages().len(), 1);
     }
 
@@ -314,7 +332,7 @@ mod tests {
         let mut count_queued = |message: Message| {
             let dropped = send_queue.dropped;
             let mut is_queued = |_: &u32| {
-                send_queue.consensus(1, to, message.clone());
+                send_queue.consensus(1, to, message.clone(), Terms::None);
                 send_queue.dropped == dropped
             };
             (0..1_000_000).take_while(&mut is_queued).count()
@@ -339,7 +357,7 @@ mod tests {
         assert_eq!(sent, 15, "the headers leave no space for a 16th frame");
         assert_eq!(send_queue.dropped, 64 - sent as u64);
         let messages = (0..64).map(|index| accept(index, 1));
-        messages.for_each(|message| send_queue.consensus(1, ReplicaId(2), message));
+        messages.for_each(|message| send_queue.consensus(1, ReplicaId(2), message, Terms::None));
         assert_eq!(send_queue.dropped, 64 - sent as u64, "consensus messages have their own limit");
         assert_eq!(send_queue.take_messages().len(), 1);
         let mut frames = BytesMut::new();

@@ -227,7 +227,7 @@ impl Caller {
                 }
             };
             let mut shards: Vec<Shard> = (0..).zip(&info.shards).map(describe).collect();
-            if info.mode == Mode::Paxos {
+            if info.mode.uses_consensus() {
                 let states = node.clone().keyspace_shard_states(info.number).await?;
                 for (shard, state) in shards.iter_mut().zip(states) {
                     (shard.settled, shard.lag) = (state.is_settled(), state.lag_max);

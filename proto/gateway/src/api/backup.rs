@@ -287,7 +287,7 @@ impl Backup {
 }
 
 fn is_durable(keyspace: &KeyspaceInfo) -> bool {
-    matches!(keyspace.mode, Mode::Paxos | Mode::MultiMaster)
+    matches!(keyspace.mode, Mode::Paxos | Mode::Raft | Mode::MultiMaster)
 }
 
 fn define(info: &KeyspaceInfo) -> Keyspace {

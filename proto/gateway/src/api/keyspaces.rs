@@ -123,7 +123,7 @@ impl Caller {
             }
             let mode = choice(settings.replication.as_deref())?.ok_or_else(|| {
                 Code::InvalidArgument.error(
-                    "`replication` is required: paxos, primary-replica, multi-master or local",
+                    "`replication` is required: paxos, raft, primary-replica, multi-master or local",
                 )
             })?;
             let change = KeyspaceChange::Create {

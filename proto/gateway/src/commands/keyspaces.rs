@@ -22,16 +22,16 @@ const USAGE: &[&str] = &[
     "    Lists the keyspaces with their settings.",
     "SHOW <name>",
     "    Returns a keyspace's settings and the nodes of each of its shards.",
-    "CREATE <name> REPLICATION paxos|primary-replica|multi-master|local [<option> <value> ...]",
+    "CREATE <name> REPLICATION paxos|raft|primary-replica|multi-master|local [<option> <value> ...]",
     "    Creates a keyspace.",
     "ALTER <name> <option> <value> [<option> <value> ...]",
     "    Changes REPLICAS, MEMORY-MAX, DEFAULT-TTL-MS, ACKS or CONSISTENCY.",
     "DROP <name>",
     "    Deletes a keyspace with all of its keys.",
     "SHARDS <name>",
-    "    Like EVENKEEL SHARDS, for a Paxos keyspace.",
+    "    Like EVENKEEL SHARDS, for a Paxos or Raft keyspace.",
     "SNAPSHOT <name> <shard>",
-    "    Like EVENKEEL SNAPSHOT BEGIN, for a Paxos keyspace.",
+    "    Like EVENKEEL SNAPSHOT BEGIN, for a Paxos or Raft keyspace.",
     "The options are NUMBER, REPLICAS, SHARDS, MEMORY-MAX (bytes), EVICTION, DEFAULT-TTL-MS, ACKS,",
     "CONFLICTS, CONSISTENCY and PARTITIONER.",
 ];
@@ -111,8 +111,9 @@ fn subcommand<S: Service>(
         ("SHOW", [name]) => Outcome::Reply(show(&find(&**service, name)?)),
         ("CREATE", [name, rest @ ..]) => {
             let (mode, options) = options(rest)?;
-            let mode = mode
-                .ok_or("REPLICATION is required: paxos, primary-replica, multi-master or local")?;
+            let mode = mode.ok_or(
+                "REPLICATION is required: paxos, raft, primary-replica, multi-master or local",
+            )?;
             change(service, KeyspaceChange::Create { name: name.clone(), mode, options })
         }
         ("ALTER", [name, rest @ ..]) if !rest.is_empty() => {

@@ -1,6 +1,7 @@
 //! The invariants of one shard. Each method handles one kind of observation.
 
 use evenkeel_core::consensus::{Ballot, Configuration, LogIndex, ReplicaId, Role};
+use evenkeel_core::raft::term_of;
 
 use super::{
     Acceptance, INDEXES_RETAINED, INSTALLS_IN_A_ROW_MAX, InvariantViolation, Replica, Shard,
@@ -79,6 +80,7 @@ impl Shard {
         id: ReplicaId,
         ballot: Ballot,
     ) -> Result<(), InvariantViolation> {
+        self.check_single_vote(id, ballot)?;
         let replica = self.replica(id);
         if ballot < replica.promised {
             let claim = format!("replica {} promised {:?}, now {ballot:?}", id.0, replica.promised);
@@ -97,7 +99,8 @@ impl Shard {
     ) -> Result<(), InvariantViolation> {
         let committed = self.committed.get(index.0).copied();
         // A committed entry may be learned under the ballot in which it was committed, however old.
-        if ballot < self.replica(id).promised && committed != Some(digest) {
+        // A Raft entry always keeps its term.
+        if term_of(ballot) == 0 && ballot < self.replica(id).promised && committed != Some(digest) {
             let promised = self.replica(id).promised;
             let claim = format!(
                 "replica {} promised {promised:?} and accepted index {} in {ballot:?}",
@@ -116,9 +119,13 @@ impl Shard {
         ballot: Ballot,
         digest: u64,
     ) {
+        self.truncate_on_conflict(id, index, term_of(ballot));
+        let is_current = self.replica(id).promised.round <= ballot.round;
         let acceptances = self.accepted.or_insert(index.0, Vec::new());
+        let is_direct = is_current
+            || acceptances.iter().any(|it| it.is_direct && (it.voter, it.ballot) == (id, ballot));
         acceptances.retain(|acceptance| (acceptance.voter, acceptance.ballot) != (id, ballot));
-        acceptances.push(Acceptance { voter: id, ballot, digest });
+        acceptances.push(Acceptance { voter: id, ballot, digest, is_direct });
     }
 
     pub(super) fn commit(
@@ -141,6 +148,7 @@ impl Shard {
             None => (),
         }
         self.check_quorum(id, index, digest)?;
+        self.check_commit_rule(id, index)?;
         self.committed.insert(index.0, digest);
         self.accepted.remove_below(index.0.saturating_sub(INDEXES_RETAINED));
         Ok(())
@@ -158,7 +166,9 @@ impl Shard {
         let is_quorum = |voters: &Configuration| {
             accepted.iter().any(|&Acceptance { ballot, .. }| {
                 let has = |&&voter: &&ReplicaId| {
-                    accepted.contains(&Acceptance { voter, ballot, digest })
+                    accepted
+                        .iter()
+                        .any(|it| (it.voter, it.ballot, it.digest) == (voter, ballot, digest))
                         || self.has_applied(voter, index)
                 };
                 voters.voters.iter().filter(has).count() * 2 > voters.voters.len()
@@ -172,7 +182,7 @@ impl Shard {
         if needed.iter().flatten().all(|voters| is_quorum(voters)) {
             return Ok(());
         }
-        let describe = |Acceptance { voter, ballot, digest }: &Acceptance| {
+        let describe = |Acceptance { voter, ballot, digest, .. }: &Acceptance| {
             format!("replica {} in {ballot:?} as {digest:016x}", voter.0)
         };
         let claim = format!(
@@ -227,6 +237,7 @@ impl Shard {
         id: ReplicaId,
         entries: &[(LogIndex, Ballot, u64)],
     ) -> Result<(), InvariantViolation> {
+        self.recover_raft_log(id, entries)?;
         let Replica { applied, may_have_lost, .. } = *self.replica(id);
         for (index, acceptances) in self.accepted.since(applied.next().0) {
             let index = LogIndex(*index);
@@ -329,6 +340,7 @@ impl Shard {
         applied: LogIndex,
         state: u64,
     ) -> Result<(), InvariantViolation> {
+        self.truncate_for_snapshot(id, applied);
         let replica = self.replica(id);
         (replica.applied, replica.state, replica.installed) = (applied, state, applied);
         replica.installs += 1;
@@ -401,7 +413,7 @@ impl Shard {
         let acceptances = self.accepted.get(committed).map_or(&[][..], Vec::as_slice);
         let is_quorum = |voters: &Configuration| {
             let counts = |acceptance: &&Acceptance| {
-                acceptance.ballot == ballot
+                acceptance.ballot.round == ballot.round
                     && voters.contains(acceptance.voter)
                     && !is_on_node(&acceptance.voter)
             };

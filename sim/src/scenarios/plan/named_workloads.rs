@@ -45,10 +45,12 @@ pub enum NamedWorkload {
     Rebalancer,
     /// After healing, gossip must tell a broken link from an isolated node.
     Gossip,
+    /// The shards of `default` and of the other consensus keyspaces run Raft instead of Paxos.
+    Raft,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 13] = [
+    pub(crate) const ALL: [NamedWorkload; 14] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -62,6 +64,7 @@ impl NamedWorkload {
         NamedWorkload::Zones,
         NamedWorkload::Rebalancer,
         NamedWorkload::Gossip,
+        NamedWorkload::Raft,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -80,6 +83,7 @@ impl NamedWorkload {
             NamedWorkload::Zones => "zones",
             NamedWorkload::Rebalancer => "rebalancer",
             NamedWorkload::Gossip => "gossip",
+            NamedWorkload::Raft => "raft",
         }
     }
 
@@ -95,6 +99,7 @@ impl NamedWorkload {
             NamedWorkload::Zones => "zones",
             NamedWorkload::Rebalancer => "rebalancer",
             NamedWorkload::Gossip => "gossip",
+            NamedWorkload::Raft => "raft",
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
             NamedWorkload::MultiMaster => "multi-master",
@@ -117,7 +122,8 @@ impl NamedWorkload {
             NamedWorkload::Capacity
             | NamedWorkload::Zones
             | NamedWorkload::Rebalancer
-            | NamedWorkload::Gossip => 0..0,
+            | NamedWorkload::Gossip
+            | NamedWorkload::Raft => 0..0,
         }
     }
 
@@ -209,7 +215,7 @@ mod tests {
         for workload in NamedWorkload::ALL {
             let with: Vec<_> = all.iter().filter(|knobs| knobs.has_workload(workload)).collect();
             assert!((30..600).contains(&with.len()), "{workload:?}: {}", with.len());
-            assert!(with.iter().all(|knobs| !knobs.flushes));
+            assert!(with.iter().all(|knobs| !knobs.flushes || workload == NamedWorkload::Raft));
             let mut entries = with.iter().flat_map(|knobs| knobs.buggify_points());
             let points = buggify::names();
             assert!(entries.all(|it| points.contains(it) || NamedWorkload::is_entry(it)));

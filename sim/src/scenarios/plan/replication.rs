@@ -114,6 +114,18 @@ impl Replication {
     }
 }
 
+impl Plan {
+    /// Returns this plan with Raft in place of Paxos.
+    #[must_use]
+    pub fn on_raft(mut self) -> Plan {
+        // Only a replica that lacks entries reaches a quorum there, so Raft must wait for the end.
+        if let Some(file) = self.written.as_mut().filter(|it| it.name == "constrained-election") {
+            file.promises = Default::default();
+        }
+        Plan { knobs: self.knobs.with_workloads(&[NamedWorkload::Raft]), ..self }
+    }
+}
+
 fn with_faults_of(plan: Plan, file: Plan) -> Plan {
     let Plan { node_count, victim, duration, clocks, faults, knobs, .. } = file;
     // The times in a file assume the usual timeouts and disks.

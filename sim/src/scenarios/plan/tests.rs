@@ -12,7 +12,11 @@ fn plans(scenario: Scenario) -> impl Iterator<Item = Plan> {
 fn every_replication_mode_has_a_third_of_the_swarm_with_moves_and_full_disks() {
     for (name, mode) in Replication::ALL {
         let all = (0..900).map(|seed| plan(seed, Scenario::Swarm));
-        let own: Vec<Plan> = all.filter(|plan| *plan == mode.apply(plan.clone())).collect();
+        let own: Vec<Plan> = all
+            .filter(|plan| plan.clone().on_raft() == mode.apply(plan.clone()).on_raft())
+            .collect();
+        let on_raft = own.iter().filter(|plan| plan.knobs.has_workload(NamedWorkload::Raft));
+        assert_eq!(on_raft.count(), if *mode == Replication::Paxos { 150 } else { 0 });
         assert_eq!(own.len(), 300, "{name}");
         let has = |test: fn(&Fault) -> bool| {
             own.iter().flat_map(|plan| &plan.faults).any(|it| test(&it.fault))

@@ -75,8 +75,8 @@ impl Declared {
     pub(crate) fn warnings(&self, node_count: usize) -> impl Iterator<Item = String> {
         self.0.iter().filter_map(move |(name, settings)| {
             let replicas = usize::from(settings.alterable.replicas?);
-            let is_paxos = settings.replication == Some(Mode::Paxos);
-            let least = if is_paxos { VOTER_COUNT_WANTED.min(node_count) } else { 1 };
+            let has_voters = settings.replication.is_some_and(Mode::uses_consensus);
+            let least = if has_voters { VOTER_COUNT_WANTED.min(node_count) } else { 1 };
             (!(least..=node_count).contains(&replicas)).then(|| {
                 format!(
                     "`keyspaces.{name}.replicas` is {replicas}, but with the {node_count} node(s) in \

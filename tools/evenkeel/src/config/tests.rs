@@ -365,7 +365,7 @@ fn a_declared_keyspace_keeps_its_name_and_is_rendered() {
 #[test]
 fn an_invalid_declared_keyspace_is_refused_with_its_cause() {
     for (keyspaces, cause) in [
-        ("a: { replication: raft }", "use one of paxos, multi-master, primary-replica, local"),
+        ("a: { replication: zab }", "use one of paxos, multi-master, primary-replica, local"),
         ("a: {}", "`keyspaces.a.replication` is missing"),
         ("cahce: { memory_max: 1gb }", "did you mean `keyspaces.cache`?"),
         ("1st: { replication: local }", "invalid keyspace name `1st`"),

@@ -62,6 +62,10 @@ impl Keyspace {
         self.replication == mode.name()
     }
 
+    pub(crate) fn uses_consensus(&self) -> bool {
+        self.replication.parse().is_ok_and(Mode::uses_consensus)
+    }
+
     /// Returns the number of shards that need a leader or a primary and have none.
     pub(crate) fn shards_without_leader(&self) -> u16 {
         if self.is(Mode::MultiMaster) {

@@ -79,7 +79,7 @@ async fn balance(node: &Rc<Node>) {
 }
 
 async fn is_settled(node: &Rc<Node>) -> bool {
-    for keyspace in node.keyspaces().into_iter().filter(|keyspace| keyspace.mode == Mode::Paxos) {
+    for keyspace in node.keyspaces().into_iter().filter(|keyspace| keyspace.mode.uses_consensus()) {
         let states = Rc::clone(node).keyspace_shard_states(keyspace.number).await;
         if !states.is_ok_and(|states| states.iter().all(ShardState::is_settled)) {
             return false;

@@ -116,7 +116,7 @@ fn new_entry(
     let id = map.catalog().last_id.0.checked_add(1);
     let id = id.ok_or_else(|| invalid("the cluster has used all of its 65535 keyspace ids"))?;
     let (replicas, shard_count) = match mode {
-        Mode::Paxos => (VOTER_COUNT_WANTED as u8, PAXOS_SHARD_COUNT_DEFAULT),
+        Mode::Paxos | Mode::Raft => (VOTER_COUNT_WANTED as u8, PAXOS_SHARD_COUNT_DEFAULT),
         Mode::PrimaryReplica => {
             (PRIMARY_REPLICA_COPIES_DEFAULT, PRIMARY_REPLICA_SHARD_COUNT_DEFAULT)
         }
@@ -293,7 +293,7 @@ fn check_options(
         return Err(CatalogError::TooFewNodes { replicas, nodes }.into());
     }
     // With fewer voters, a node that loses its disk could be neither repaired nor replaced.
-    let least = if mode == Mode::Paxos { VOTER_COUNT_WANTED.min(nodes) } else { 1 };
+    let least = if mode.uses_consensus() { VOTER_COUNT_WANTED.min(nodes) } else { 1 };
     if !(least..=VOTER_COUNT_MAX).contains(&usize::from(replicas)) {
         return Err(invalid(format!(
             "a {mode} keyspace of this cluster needs {least} to {} replicas, not {replicas}",
@@ -319,7 +319,11 @@ fn place(map: &PlacementMap, keyspace: &KeyspaceEntry, shard: u16) -> Shard {
     let primary =
         Primary { node: chosen[0], run_id: 0, epoch: 1, inherited_epoch: 0, in_sync: none.clone() };
     Shard {
-        initial_voters: if keyspace.mode == Mode::Paxos { replicas.clone() } else { none.clone() },
+        initial_voters: if keyspace.mode.uses_consensus() {
+            replicas.clone()
+        } else {
+            none.clone()
+        },
         replicas,
         primary: (!keyspace.mode.is_durable()).then_some(primary),
         preferred_primary: None,
@@ -331,7 +335,7 @@ fn place(map: &PlacementMap, keyspace: &KeyspaceEntry, shard: u16) -> Shard {
 /// Adds or removes replicas until each shard has the keyspace's target number, as far as the nodes
 /// allow. A primary is never removed.
 fn resized(map: &PlacementMap, keyspace: &KeyspaceEntry, planner: &mut Planner<'_>) -> Layout {
-    let least = if keyspace.mode == Mode::Paxos { VOTER_COUNT_WANTED } else { 1 };
+    let least = if keyspace.mode.uses_consensus() { VOTER_COUNT_WANTED } else { 1 };
     let (target, mut layout) =
         (usize::from(keyspace.replicas).max(least), Layout::of_keyspace(map, keyspace));
     planner.grow(&mut layout, target);
@@ -368,7 +372,7 @@ fn balanced(
         if let Some(primary) = shard.primary.as_mut().filter(|it| !replicas.contains(it.node)) {
             primary.node = replicas.voters[0];
         }
-        if keyspace.mode == Mode::Paxos {
+        if keyspace.mode.uses_consensus() {
             shard.initial_voters = replicas.clone();
         }
         shard.replicas = replicas;

@@ -1,6 +1,6 @@
 use super::MemberState::{Down, Full, Lost, Ready, Stalled};
 use super::*;
-use crate::placement::catalog::{self, Change, KeyspaceOptions, Primary, Rebalancing};
+use crate::placement::catalog::{self, Change, KeyspaceOptions, Mode, Primary, Rebalancing};
 use crate::placement::plan;
 use crate::placement::planner::tests::{
     apply, assert_is_separated, cluster, create, drain, totals,

@@ -37,7 +37,7 @@ impl<'a> View<'a> {
             view.paxos(ShardId { keyspace: DEFAULT_ID, shard }, &placed.voters)
         });
         let others = map.catalog().shards().map(|(id, entry, shard)| match entry.mode {
-            Mode::Paxos => view.paxos(id, &shard.replicas),
+            Mode::Paxos | Mode::Raft => view.paxos(id, &shard.replicas),
             Mode::MultiMaster => view.multi_master(id, shard),
             Mode::PrimaryReplica | Mode::Local => cache(id, shard),
         });

@@ -99,7 +99,7 @@ impl Admin {
             Ok(Some(Change::Create(entry)))
         })
         .await?;
-        if let Some(entry) = planned.filter(|entry| entry.mode == Mode::Paxos) {
+        if let Some(entry) = planned.filter(|entry| entry.mode.uses_consensus()) {
             self.shard_states_of(Shards::of(&entry)).await; // Waits for the first elections.
         }
         Ok(())

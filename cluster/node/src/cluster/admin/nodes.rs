@@ -6,7 +6,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_core::consensus::{Consensus, ReplicaId};
+use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{Primary, VERSION_PROFILES};
 use evenkeel_core::placement::{MapCommand, PlacementMap};
 use evenkeel_runtime as runtime;

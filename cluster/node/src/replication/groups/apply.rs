@@ -8,8 +8,9 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Consensus, Input, LogIndex, Payload};
+use evenkeel_core::consensus::{Input, LogIndex, Payload};
 use evenkeel_core::placement::slots;
+use evenkeel_core::raft::term_of;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::store;
 use evenkeel_runtime as runtime;
@@ -122,6 +123,7 @@ impl Groups {
         let index = group.machine.applied.next();
         let entry = group.core.entry(index).expect("the core retains unapplied entries");
         let payload = entry::encode(&entry.payload);
+        group.machine.term = term_of(entry.ballot);
         if let Payload::Configuration(voters) = &entry.payload {
             let voters = voters.clone();
             observe(self.context.replica(), group.number, || Fact::Voters { slot: index, voters });
@@ -144,6 +146,7 @@ impl Groups {
             self.context.cached_locations_max(),
             retain_from,
         );
+        group.entry_locations.record_term(index, group.machine.term);
         group.copy_on_write(&payload, &self.storage.store_of(group.number));
         let outcome = group.machine.apply(
             index,

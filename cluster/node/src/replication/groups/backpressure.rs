@@ -6,9 +6,9 @@
 
 use std::rc::Rc;
 
-use evenkeel_core::consensus::{
-    Ballot, Consensus, Entry, Input, LogIndex, Message, Payload, ReplicaId,
-};
+use evenkeel_core::consensus::{Ballot, Entry, Input, LogIndex, Message, Payload, ReplicaId};
+use evenkeel_core::raft::Terms;
+use evenkeel_core::replica::Algorithm;
 use evenkeel_engine::compaction;
 use evenkeel_engine::limits::{PENDING_SIZE_MAX, RECORD_OVERHEAD_MAX};
 
@@ -21,7 +21,13 @@ const STALLED_ENTRY_COUNT_MAX: u64 = 4_096;
 
 impl Groups {
     /// Passes a peer's message to a group, without the entries that the log has no space for.
-    pub(crate) fn receive(self: &Rc<Self>, number: u32, from: ReplicaId, mut message: Message) {
+    pub(crate) fn receive(
+        self: &Rc<Self>,
+        number: u32,
+        from: ReplicaId,
+        mut message: Message,
+        terms: Terms,
+    ) {
         if let Message::Accept { ballot, after, payloads, .. } = &mut message {
             self.trim_to_free_space(number, *ballot, after.next(), payloads);
         }
@@ -30,7 +36,7 @@ impl Groups {
         {
             return; // Treated as lost, so that a replica which has these entries becomes leader.
         }
-        self.step(number, Input::Receive { from, message });
+        self.step_with(number, Input::Receive { from, message }, terms);
     }
 
     /// Truncates the payloads of an `Accept` to those that fit. `first` is the index of the first
@@ -110,7 +116,10 @@ impl Groups {
     /// stay full.
     fn replaces_unapplied(&self, number: u32, ballot: Ballot, index: LogIndex) -> bool {
         let group = self.get(number);
-        let is_older = |entry: &Entry| entry.ballot < ballot;
+        let is_older = |entry: &Entry| entry.ballot.round < ballot.round;
+        // In Raft, such entries stay, and are committed with the new leader's first entry.
+        let is_raft = group.core.algorithm() == Algorithm::Raft;
+        let index = if is_raft { index.min(group.core.last()) } else { index };
         group.unapplied.contains(index) && group.core.entry(index).is_some_and(is_older)
     }
 }

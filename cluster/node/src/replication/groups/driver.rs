@@ -10,8 +10,9 @@ use std::time::Duration;
 
 use evenkeel_core::bugs as core_bugs;
 use evenkeel_core::consensus::{
-    Consensus, Effect, Entry, HardState, Input, LogIndex, Micros, Refusal, Role, Token,
+    Effect, Entry, HardState, Input, LogIndex, Micros, Refusal, Role, Token,
 };
+use evenkeel_core::raft::Terms;
 use evenkeel_engine::{Record, RecordKind, Sequence};
 use evenkeel_runtime as runtime;
 
@@ -85,6 +86,11 @@ impl Groups {
     /// Passes an input to a group and executes its effects. Drops the input if the group cannot
     /// take it now.
     pub(crate) fn step(self: &Rc<Self>, group: u32, input: Input) {
+        self.step_with(group, input, Terms::None);
+    }
+
+    /// Like `step`, for an input that refers to entries.
+    pub(crate) fn step_with(self: &Rc<Self>, group: u32, input: Input, terms: Terms) {
         if self.context.is_closing() {
             return; // Equivalent to a crash before this input.
         }
@@ -95,24 +101,35 @@ impl Groups {
         if group.must_ignore(&input) {
             return;
         }
-        self.step_group(&mut group, input);
+        self.step_group_with(&mut group, input, terms);
     }
 
     /// Steps a borrowed group without the checks of `step`, until its effects produce no further
     /// input.
     pub(crate) fn step_group(self: &Rc<Self>, group: &mut Group, input: Input) {
+        self.step_group_with(group, input, Terms::None);
+    }
+
+    /// Like `step_group`, for an input that refers to entries.
+    pub(crate) fn step_group_with(
+        self: &Rc<Self>,
+        group: &mut Group,
+        input: Input,
+        mut terms: Terms,
+    ) {
         let (mut effects, mut inputs) = self.scratch.take();
         let mut next = Some(input);
         while let Some(input) = next {
-            group.core.step(now(), input, &mut effects);
+            group.core.step(now(), input, std::mem::take(&mut terms), &mut effects);
             if buggify(BuggifyPoint::SendsFirst) {
-                effects.sort_by_key(|effect| !matches!(effect, Effect::Send { .. }));
+                effects.put_sends_first();
             }
-            for effect in effects.drain(..) {
+            for effect in effects.drain() {
                 self.execute_effect(group, effect, &mut inputs);
             }
             next = inputs.pop_front();
         }
+        group.unapplied.remove_after(group.core.last());
         self.scratch.set((effects, inputs));
     }
 
@@ -199,9 +216,9 @@ impl Groups {
             let mut group = self.get_mut(number);
             let token = group.persisted;
             while group.held_messages.front().is_some_and(|(held, ..)| *held <= token) {
-                let (_, to, message) =
+                let (_, to, message, terms) =
                     group.held_messages.pop_front().expect("the queue is not empty");
-                self.peers.consensus(to, number, message);
+                self.peers.consensus(to, number, message, terms);
             }
             if !self.context.is_closing() {
                 // Skipped during shutdown, because the step may append to the closing log.
@@ -232,7 +249,7 @@ impl Groups {
     fn execute_effect(
         self: &Rc<Self>,
         group: &mut Group,
-        effect: Effect,
+        (effect, terms): (Effect, Terms),
         inputs: &mut VecDeque<Input>,
     ) {
         match effect {
@@ -251,9 +268,9 @@ impl Groups {
             }
             Effect::Send { to, message, after } => match after {
                 Some(token) if group.persisted < token && !planted(Bug::AckBeforeFlush) => {
-                    group.hold_message(token, to, message);
+                    group.hold_message(token, to, message, terms);
                 }
-                Some(_) | None => self.peers.consensus(to, group.number, message),
+                Some(_) | None => self.peers.consensus(to, group.number, message, terms),
             },
             Effect::Commit(upto) => {
                 let was_stalled = group.is_stalled();

@@ -4,7 +4,7 @@
 //! configuration, and records in `StateMachine::discarded_upto` how much it must receive again
 //! before it votes freely (see `replication::fencing`).
 
-use evenkeel_core::consensus::{Consensus, HardState, LogIndex, Recovered, SnapshotMark};
+use evenkeel_core::consensus::{HardState, LogIndex, Recovered, SnapshotMark};
 use evenkeel_runtime as runtime;
 
 use crate::diagnostics::observe::{Fact, observe};
@@ -58,14 +58,8 @@ impl SnapshotReceiver {
             return;
         }
         let voters = recovered.snapshot.configuration.clone();
-        let core = build_core(
-            number,
-            self.context.replica(),
-            voters,
-            self.context.config(),
-            runtime::random_u64(),
-            Some(recovered),
-        );
+        let core =
+            build_core(number, &self.context, voters, runtime::random_u64(), Some((recovered, 0)));
         let mut group = self.groups.get_mut(number);
         group.reset(core, machine);
         tracing::info!(group = number, "discarded the local replica of a shard");

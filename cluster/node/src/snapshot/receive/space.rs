@@ -17,7 +17,7 @@ use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use evenkeel_core::consensus::{Consensus, LogIndex};
+use evenkeel_core::consensus::LogIndex;
 use evenkeel_engine::compaction::{self, HEADROOM_LOW_SEGMENTS, Plan};
 use evenkeel_runtime as runtime;
 

@@ -131,7 +131,9 @@ fn every_batch_carries_the_durable_sequence_number() {
     for durable in [7, 8] {
         peers.durable.set(durable);
         let mut bytes = BytesMut::new();
-        close_batch(&peers, &link, &mut vec![Envelope::default()], &mut bytes);
+        let mut frame = RaftBatch::default();
+        frame.batch.messages.push(Envelope::default());
+        close_batch(&peers, &link, &mut frame, &mut bytes);
         let frame = peer::decode(&mut bytes).unwrap();
         assert!(matches!(frame, Some(Frame::Consensus(batch)) if batch.durable == durable));
     }

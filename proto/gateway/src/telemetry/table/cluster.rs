@@ -176,6 +176,6 @@ pub(super) const GATEWAY: &[Figure] = &[
 
 /// Counts shards of a keyspace, if its shards have leaders or primaries.
 fn count_led(keyspace: &KeyspaceInfo, filter: impl Fn(&&KeyspaceShard) -> bool) -> Option<usize> {
-    let has_leaders = matches!(keyspace.mode, Mode::Paxos | Mode::PrimaryReplica);
+    let has_leaders = matches!(keyspace.mode, Mode::Paxos | Mode::Raft | Mode::PrimaryReplica);
     has_leaders.then(|| keyspace.shards.iter().filter(filter).count())
 }
