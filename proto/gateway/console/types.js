@@ -97,12 +97,23 @@
  * @property {number} memory_max_bytes
  * @property {string} eviction
  * @property {number} default_ttl_ms
- * @property {"slots" | "ring" | null} [partitioner]
+ * @property {"slots" | "ring" | "range" | null} [partitioner]
+ * @property {number | null} [split_size_bytes]
  * @property {string | null} [acks]
  * @property {string | null} [conflicts]
  * @property {string | null} [consistency]
  * @property {number} node_keys
  * @property {number} node_memory_bytes
+ */
+
+/**
+ * @typedef {object} KeyRange
+ * @property {number} shard
+ * @property {string} [start]
+ * @property {string} [start_base64]
+ * @property {boolean} filling
+ * @property {number | null} keys
+ * @property {number | null} bytes
  */
 
 /**

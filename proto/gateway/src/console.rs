@@ -66,6 +66,7 @@ const FILES: &[(&str, &str)] = embed![
     "pages/keyspaces.js",
     "pages/nodes.js",
     "pages/overview.js",
+    "pages/ranges.js",
     "pages/sign-in.js",
 ];
 

@@ -2,6 +2,7 @@
 
 /** @import { Keyspace } from "../types.js" */
 import { path, request } from "../lib/api.js";
+import { usesConsensus } from "../lib/cluster.js";
 import { h, replace } from "../lib/dom.js";
 import { formDialog } from "./dialog.js";
 import { SIZE_UNITS, TIME_UNITS, field, input, quantity, select, uniqueId } from "./fields.js";
@@ -9,32 +10,44 @@ import { notice, toast } from "./widgets.js";
 
 const MODES = {
   paxos: "Durable and linearizable. For data that must not be lost.",
+  raft: "The same guarantees as paxos, with the Raft algorithm.",
   "primary-replica": "In memory and replicated. For a cache that all nodes share.",
   "multi-master": "Durable, and writable during a partition. Writes can conflict.",
   local: "In memory and separate on each node. For values that never change.",
 };
 const EVICTION_POLICIES = ["s3-fifo", "lru", "lfu", "fifo", "auto", "none"];
-const SHARDED = ["paxos", "primary-replica", "multi-master"];
+const SHARDED = ["paxos", "raft", "primary-replica", "multi-master"];
+const HASH_PARTITIONERS = ["slots", "ring"];
 
 /**
  * @typedef {object} Setting
- * @property {keyof Keyspace} name
+ * @property {keyof Keyspace | "split_at"} name
  * @property {HTMLElement} element
- * @property {() => string | number | null} read Null leaves the choice to the node.
+ * @property {() => string | string[] | number | null} read Null leaves the choice to the node.
  * @property {string[]} [modes] The modes that have the setting, if not all do.
+ * @property {string[]} [partitioners] The partitioners that have it, if not all do.
  * @property {boolean} [isFixed] Whether it can be set only at creation.
  */
 
 export async function createKeyspace() {
   const name = input({ required: true, maxlength: 64, pattern: "[A-Za-z][A-Za-z0-9_\\-]*" });
-  const [all, grid, group] = [settings(), h("div", { class: "field-grid" }), uniqueId()];
+  const partitioner = select(HASH_PARTITIONERS);
+  const rangeOption = h("option", { value: "range" }, "range");
+  const [all, grid, group] = [settings(partitioner), h("div", { class: "field-grid" }), uniqueId()];
   let replication = "paxos";
-  const current = () => all.filter(({ modes }) => modes?.includes(replication) ?? true);
-  const showSettings = () =>
+  const current = () => all.filter((it) => applies(it, replication, partitioner.value));
+  const showSettings = () => {
+    if (!usesConsensus(replication)) rangeOption.remove();
+    else if (!rangeOption.parentNode) partitioner.append(rangeOption);
     replace(
       grid,
       current().map((setting) => setting.element),
     );
+  };
+  partitioner.onchange = () => {
+    showSettings();
+    partitioner.focus();
+  };
   const options = Object.entries(MODES).map(([mode, text]) => {
     const radio = h("input", { type: "radio", name: group, checked: mode === replication });
     radio.onchange = () => {
@@ -68,15 +81,17 @@ export async function createKeyspace() {
 
 /** @param {Keyspace} keyspace */
 export async function alterKeyspace(keyspace) {
-  const { name, replication } = keyspace;
-  const shown = settings(keyspace).filter(
-    ({ modes, isFixed }) => !isFixed && (modes?.includes(replication) ?? true),
+  const { name, replication, partitioner } = keyspace;
+  const shown = settings(select([]), keyspace).filter(
+    (it) => !it.isFixed && applies(it, replication, partitioner ?? ""),
   );
   const content = [
     h(
       "p",
       { class: "muted" },
-      "The replication mode, the partitioner, the shards and the eviction policy are fixed.",
+      partitioner === "range"
+        ? "The replication mode, the partitioner and the eviction policy are fixed."
+        : "The replication mode, the partitioner, the shards and the eviction policy are fixed.",
     ),
     h(
       "div",
@@ -85,7 +100,9 @@ export async function alterKeyspace(keyspace) {
     ),
   ];
   const submit = async () => {
-    const json = valuesOf(shown.filter((setting) => setting.read() !== keyspace[setting.name]));
+    /** @type {Record<string, unknown>} */
+    const previous = keyspace;
+    const json = valuesOf(shown.filter((setting) => setting.read() !== previous[setting.name]));
     if (Object.keys(json).length > 0) await request("PATCH", path`/keyspaces/${name}`, { json });
   };
   if (await formDialog({ title: `Alter ${name}`, content, action: "Save", submit, isWide: true })) {
@@ -121,6 +138,15 @@ export async function dropKeyspace({ name }) {
   }
 }
 
+/**
+ * @param {Setting} setting
+ * @param {string} replication
+ * @param {string} partitioner
+ */
+function applies({ modes, partitioners }, replication, partitioner) {
+  return (modes?.includes(replication) ?? true) && (partitioners?.includes(partitioner) ?? true);
+}
+
 /** @param {Setting[]} shown */
 function valuesOf(shown) {
   return Object.fromEntries(
@@ -129,10 +155,11 @@ function valuesOf(shown) {
 }
 
 /**
+ * @param {HTMLSelectElement} partitioner
  * @param {Keyspace} [keyspace] Supplies the initial values.
  * @returns {Setting[]}
  */
-function settings(keyspace) {
+function settings(partitioner, keyspace) {
   const { number, choice } = builders(keyspace);
   const budget = keyspace?.memory_max_bytes ?? 256 * 2 ** 20;
   const memory = quantity("the memory budget", SIZE_UNITS, budget, "MiB");
@@ -141,19 +168,22 @@ function settings(keyspace) {
   return [
     number("replicas", "Replicas", 9, "Copies of each key, at most one per node."),
     {
-      ...number("shards", "Shards", 256, "Fixed at creation. With ring, the default is 128."),
-      isFixed: true,
-    },
-    {
-      ...choice(
-        "partitioner",
+      name: "partitioner",
+      element: field(
         "Partitioner",
-        ["slots", "ring"],
-        "Fixed at creation. Ring is consistent hashing.",
+        partitioner,
+        "Fixed at creation. Ring is consistent hashing; range orders the keys, in paxos and raft.",
       ),
+      read: () => partitioner.value,
       modes: SHARDED,
       isFixed: true,
     },
+    {
+      ...number("shards", "Shards", 256, "Fixed at creation. With ring, the default is 128."),
+      partitioners: HASH_PARTITIONERS,
+      isFixed: true,
+    },
+    ...rangeSettings(keyspace),
     {
       name: "memory_max_bytes",
       element: field("Memory budget", memory.element, "On each node."),
@@ -195,6 +225,32 @@ function settings(keyspace) {
       ),
       modes: ["multi-master"],
       isFixed: true,
+    },
+  ];
+}
+
+/**
+ * @param {Keyspace} [keyspace] Supplies the initial values.
+ * @returns {Setting[]}
+ */
+function rangeSettings(keyspace) {
+  const keys = h("textarea", { class: "mono", rows: 3, spellcheck: "false" });
+  const initialSize = keyspace?.split_size_bytes ?? 256 * 2 ** 20;
+  const size = quantity("the split size", SIZE_UNITS, initialSize, "MiB");
+  size.amount.placeholder = "None";
+  return [
+    {
+      name: "split_at",
+      element: field("Split keys", keys, "Optional, one per line. A range begins at each."),
+      read: () => keys.value.split("\n").filter((key) => key !== ""),
+      partitioners: ["range"],
+      isFixed: true,
+    },
+    {
+      name: "split_size_bytes",
+      element: field("Split size", size.element, "A larger range splits automatically."),
+      read: () => size.read() ?? 0,
+      partitioners: ["range"],
     },
   ];
 }

@@ -2,7 +2,7 @@
 
 /** @import { Keyspace, Member, Placement, Shard } from "../types.js" */
 import { explain, path, request } from "../lib/api.js";
-import { cluster, isDown } from "../lib/cluster.js";
+import { cluster, isDown, usesConsensus } from "../lib/cluster.js";
 import { h, patch } from "../lib/dom.js";
 import { count, integer } from "../lib/format.js";
 import { sleep } from "../lib/poll.js";
@@ -187,7 +187,7 @@ async function settle(report, signal, drained = "") {
       const { keyspaces } = await request("GET", "/keyspaces", { signal });
       const shards = [];
       for (const { name, replication } of keyspaces) {
-        if (replication === "paxos" || replication === "multi-master")
+        if (usesConsensus(replication) || replication === "multi-master")
           shards.push(...(await loadShards(name, signal)));
         else if (drained && replication === "primary-replica")
           shards.push(...(await loadShards(name, signal)).filter(isLeaving));

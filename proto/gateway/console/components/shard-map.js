@@ -32,7 +32,9 @@ export function shardMap(signal, keyspace, onSelect) {
       .forEach((it) => it.setAttribute("d", marked ? grid.cell(marked.shard) : ""));
     patch(
       caption,
-      marked ? describe(marked, leaderTitle) : "Select a cell to find its shard in the table.",
+      marked
+        ? describe(marked, leaderTitle, keyspace.partitioner !== "range")
+        : "Select a cell to find its shard in the table.",
     );
   };
   const draw = () => {
@@ -147,8 +149,10 @@ function roleOf(shard, node, isDown) {
 /**
  * @param {Shard} shard
  * @param {string} leaderTitle
+ * @param {boolean} hasSlots
  */
-function describe({ shard, first_slot, last_slot, leader, replicas }, leaderTitle) {
+function describe({ shard, first_slot, last_slot, leader, replicas }, leaderTitle, hasSlots) {
   const led = leader ? ` ${leaderTitle}: ${leader}.` : "";
-  return `Shard ${shard}, hash slots ${first_slot}–${last_slot}.${led} Replicas: ${replicas.join(", ")}.`;
+  const slots = hasSlots ? `, hash slots ${first_slot}–${last_slot}` : "";
+  return `Shard ${shard}${slots}.${led} Replicas: ${replicas.join(", ")}.`;
 }

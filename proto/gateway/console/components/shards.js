@@ -2,7 +2,7 @@
 
 /** @import { Keyspace, Shard } from "../types.js" */
 /** @import { Region } from "./live.js" */
-import { isDown, onClusterChange } from "../lib/cluster.js";
+import { isDown, onClusterChange, usesConsensus } from "../lib/cluster.js";
 import { h } from "../lib/dom.js";
 import { integer } from "../lib/format.js";
 import { allows } from "../lib/session.js";
@@ -24,7 +24,7 @@ export function shardPanel(signal, keyspace) {
   let selected = null;
   let [page, showsAll] = [0, true];
   const goTo = (/** @type {number} */ shard) => {
-    selected = shard >= 0 && shard < keyspace.shards ? Math.floor(shard) : null;
+    selected = shard >= 0 && shard <= Number(number.max) ? Math.floor(shard) : null;
     filter.querySelector("input")?.click();
     page = Math.floor((selected ?? 0) / PAGE_SIZE);
     region.redraw();
@@ -40,6 +40,7 @@ export function shardPanel(signal, keyspace) {
     region.redraw();
   });
   const render = (/** @type {Shard[]} */ shards) => {
+    number.max = String(shards.length - 1); // A split adds a shard.
     map.show(shards, selected);
     const listed = shards.filter((shard) => showsAll || problemOf(shard, keyspace));
     const { rows, controls } = paginate(listed, page, PAGE_SIZE, (next) => {
@@ -86,14 +87,18 @@ function shardTable(keyspace, shards, selected, refresh) {
     shards,
     [
       { title: "Shard", cell: (it) => h("strong", {}, String(it.shard)) },
-      { title: "Hash slots", kind: "nowrap", cell: (it) => `${it.first_slot}–${it.last_slot}` },
+      keyspace.partitioner !== "range" && {
+        title: "Hash slots",
+        kind: "nowrap",
+        cell: (it) => `${it.first_slot}–${it.last_slot}`,
+      },
       { title: "State", cell: state },
       keyspace.replication !== "multi-master" && {
-        title: keyspace.replication === "paxos" ? "Leader" : "Primary",
+        title: usesConsensus(keyspace.replication) ? "Leader" : "Primary",
         cell: (it) => it.leader ?? "None",
       },
       { title: "Replicas", cell: (it) => h("div", { class: "badges" }, replicas(it)) },
-      keyspace.replication === "paxos" && {
+      usesConsensus(keyspace.replication) && {
         title: "Lag (entries)",
         kind: "number",
         cell: (it) => integer(it.lag),

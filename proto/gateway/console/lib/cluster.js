@@ -96,3 +96,8 @@ export function colorOf(name) {
   const index = cluster.members.findIndex((member) => member.name === name);
   return `series-${Math.max(index, 0) % COLOR_COUNT}`;
 }
+
+/** @param {string} replication A keyspace's replication mode. */
+export function usesConsensus(replication) {
+  return replication === "paxos" || replication === "raft";
+}

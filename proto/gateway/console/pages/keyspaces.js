@@ -1,6 +1,6 @@
 // The list of keyspaces.
 
-/** @import { Keyspace, View } from "../types.js" */
+/** @import { Keyspace, Route, View } from "../types.js" */
 /** @import { Region } from "../components/live.js" */
 import { alterKeyspace, createKeyspace, dropKeyspace } from "../components/keyspace-forms.js";
 import { live } from "../components/live.js";
@@ -11,12 +11,16 @@ import { h } from "../lib/dom.js";
 import { NONE, duration, integer, size } from "../lib/format.js";
 import { link } from "../lib/route.js";
 import { allows, allowsBrowsing } from "../lib/session.js";
+import { rangesPage } from "./ranges.js";
 
 /**
  * @param {AbortSignal} signal
+ * @param {Route} route
  * @returns {View}
  */
-export function keyspacesPage(signal) {
+export function keyspacesPage(signal, route) {
+  const chosen = route.query.get("ranges");
+  if (chosen && allows("admin", chosen)) return rangesPage(signal, chosen);
   const load = () => request("GET", "/keyspaces", { signal });
   /** @type {Region} */
   const region = live(signal, load, (body) => keyspaceTable(body.keyspaces, region.refresh));
@@ -46,6 +50,10 @@ function keyspaceTable(keyspaces, refresh) {
           "Built in",
         )
       : allows("admin", it.name) && [
+          it.partitioner === "range" &&
+            rowButton("Ranges", `of ${it.name}`, () => {
+              location.hash = link("keyspaces", { ranges: it.name });
+            }),
           rowButton("Alter", it.name, () => alterKeyspace(it).then(refresh)),
           rowButton("Drop", it.name, () => dropKeyspace(it).then(refresh)),
         ];
