@@ -126,6 +126,11 @@ keyspaces:
   #   replication: multi-master
   #   conflicts: siblings
   #   consistency: quorum
+  # orders:
+  #   replication: raft
+  #   partitioner: range
+  #   split_at: ["eu:", "us:"]
+  #   split_size: 256 MiB
 
 limits:
   # Maximum number of client connections. The open file limit (`ulimit -Hn`) can reduce it.
