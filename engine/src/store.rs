@@ -190,6 +190,8 @@ pub struct Store {
     segment_usage: SegmentUsage,
     /// `None` unless range queries are enabled.
     ordered_index: Option<OrderedIndex>,
+    /// See `Store::ordered_data_bytes`.
+    ordered_data_bytes: u64,
     listener: Option<EvictionListener>,
 }
 
@@ -222,6 +224,7 @@ impl Store {
             lag: Histogram::default(),
             segment_usage: SegmentUsage::default(),
             ordered_index: None,
+            ordered_data_bytes: 0,
             listener: None,
         }
     }
@@ -233,7 +236,7 @@ impl Store {
     /// If the store is not empty.
     pub fn enable_ordered_index(&mut self) {
         assert!(self.is_empty(), "the ordered index is enabled on an empty store");
-        self.ordered_index = Some(OrderedIndex::default());
+        (self.ordered_index, self.ordered_data_bytes) = (Some(OrderedIndex::default()), 0);
     }
 
     /// Sets the callback that a `MemoryOnly` store calls for every evicted key.

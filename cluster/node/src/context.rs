@@ -6,13 +6,13 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
-use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
+use evenkeel_core::placement::catalog::{Boundary, KeyspaceEntry, KeyspaceId, Mode};
 use evenkeel_core::replica::Algorithm;
 use evenkeel_engine::store::Eviction;
 use evenkeel_runtime as runtime;
 
 pub(crate) use self::shards::{
-    DEFAULT_ID, PLACEMENT_GROUP, Shards, group_of, keyspace_of, shard_of,
+    DEFAULT_ID, PLACEMENT_GROUP, Shards, StoreId, group_of, keyspace_of, shard_of,
 };
 pub(crate) use self::tables::{CellMap, PerGroup};
 use crate::config::NodeConfig;
@@ -40,6 +40,8 @@ struct OpenKeyspace {
     name: String,
     mode: Mode,
     default_ttl_ms: u64,
+    memory_bytes_max: u64,
+    intervals: Vec<Range<Boundary>>,
 }
 
 impl NodeContext {
@@ -80,7 +82,7 @@ impl NodeContext {
         if keyspace == DEFAULT_ID {
             return self.default_shards();
         }
-        self.keyspaces.borrow().get(&keyspace).map_or(Shards { keyspace, count: 0 }, |it| it.shards)
+        self.keyspaces.borrow().get(&keyspace).map_or(Shards::by_hash(keyspace, 0), |it| it.shards)
     }
 
     /// Returns the open Paxos keyspaces of the catalog.
@@ -110,16 +112,35 @@ impl NodeContext {
         self.keyspaces.borrow().get(&keyspace).map_or(0, |it| it.default_ttl_ms)
     }
 
-    /// Records that a keyspace is open, or updates its settings.
-    pub(crate) fn set_keyspace(&self, entry: &KeyspaceEntry) {
+    /// Returns the keys that a range held when it was created, or `None` for any other group.
+    pub(crate) fn initial_interval(&self, group: u32) -> Option<Range<Boundary>> {
+        let id = shard_of(group).filter(|id| id.keyspace != DEFAULT_ID)?;
+        self.keyspaces.borrow().get(&id.keyspace)?.intervals.get(usize::from(id.shard)).cloned()
+    }
+
+    /// Returns the memory budget of an open keyspace of the catalog.
+    pub(crate) fn memory_bytes_max(&self, keyspace: KeyspaceId) -> u64 {
+        self.keyspaces.borrow().get(&keyspace).map_or(0, |it| it.memory_bytes_max)
+    }
+
+    /// Records that the shards of a keyspace are open up to the end of `open`, and updates its settings.
+    pub(crate) fn set_keyspace(&self, entry: &KeyspaceEntry, open: Shards) {
         self.remove_keyspace(entry.id);
-        let (name, shards, mut default_ttl_ms) =
-            (entry.name.clone(), Shards::of(entry), entry.default_ttl_ms);
+        let all = Shards::of(entry);
+        let shards = Shards { count: open.groups().end - all.groups().start, ..all };
+        let mut default_ttl_ms = entry.default_ttl_ms;
         if entry.mode == Mode::MultiMaster {
             default_ttl_ms = 0; // Each sibling has its own expiry time.
             observe::ignore_group(shards.groups().start);
         }
-        let keyspace = OpenKeyspace { shards, name, mode: entry.mode, default_ttl_ms };
+        let keyspace = OpenKeyspace {
+            shards,
+            name: entry.name.clone(),
+            mode: entry.mode,
+            default_ttl_ms,
+            memory_bytes_max: entry.memory_bytes_max,
+            intervals: entry.initial_intervals(),
+        };
         self.catalog_group_count.update(|count| count + shards.count as usize);
         self.keyspaces.borrow_mut().insert(entry.id, keyspace);
     }

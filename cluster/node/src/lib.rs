@@ -59,7 +59,7 @@ mod transport;
 
 pub use self::compat::root::*;
 pub use self::diagnostics::{
-    buggify, bugs, command_bugs, membership_bugs, multi_master_bugs, observe,
+    buggify, bugs, command_bugs, membership_bugs, multi_master_bugs, observe, range_bugs,
 };
 
 /// Reading the keys of a stopped node.

@@ -106,6 +106,7 @@ impl Store {
         self.add_deadline(slot, tag, header.expires_at_ms);
         if let Some(ordered_index) = &mut self.ordered_index {
             ordered_index.insert(key);
+            self.ordered_data_bytes += header.data_size();
         }
         if self.tier == Tier::BackedByLog {
             self.segment_usage.add_value(&header);
@@ -140,6 +141,10 @@ impl Store {
         let is_moved = old.version == header.version && old.pointer != header.pointer;
         if old_queue.has_values() && value.is_some() && !is_moved {
             header.usage = self.policy.rule().used(old.usage);
+        }
+        if self.is_ordered() {
+            self.ordered_data_bytes =
+                self.ordered_data_bytes + header.data_size() - old.data_size();
         }
         if old.expires_at_ms != header.expires_at_ms {
             self.remove_deadline(slot, tag, old.expires_at_ms, address);
@@ -219,6 +224,7 @@ impl Store {
         self.remove_deadline(slot, tag, header.expires_at_ms, address);
         if let Some(ordered_index) = &mut self.ordered_index {
             ordered_index.remove(item::key(self.tier, self.arena.item(address)));
+            self.ordered_data_bytes -= header.data_size();
         }
         if self.tier == Tier::BackedByLog {
             self.segment_usage.remove_value(&header);

@@ -77,6 +77,11 @@ impl Header {
         }
     }
 
+    /// Returns the size of the key and the value, in bytes.
+    pub(super) fn data_size(&self) -> u64 {
+        u64::from(self.key_size) + u64::from(self.value_size)
+    }
+
     /// Returns the item's size in memory, in bytes.
     pub(super) fn item_size(&self, tier: Tier, is_resident: bool) -> usize {
         let is_short = self.key_size < u32::from(KEY_SIZE_FOLLOWS);

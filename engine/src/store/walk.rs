@@ -188,6 +188,11 @@ impl Store {
         self.index.addresses(slot).nth(left).map(|address| (slot, self.key(address)))
     }
 
+    /// Returns the uncompressed size of all keys and values in bytes, or 0 without the ordered index.
+    pub fn ordered_data_bytes(&self) -> u64 {
+        self.ordered_data_bytes
+    }
+
     /// Returns whether the ordered index is enabled; see `enable_ordered_index`.
     pub fn is_ordered(&self) -> bool {
         self.ordered_index.is_some()
@@ -268,7 +273,7 @@ impl Store {
         self.index = Index::new(usize::from(SLOT_COUNT));
         self.arena = Arena::new(self.tier);
         self.deadlines = Deadlines::default();
-        self.volatile = 0;
+        (self.volatile, self.ordered_data_bytes) = (0, 0);
         self.group_lens.fill(0);
         self.clear_count = self.clear_count.wrapping_add(1);
         self.ordered_index = self.ordered_index.take().map(|_| OrderedIndex::default());

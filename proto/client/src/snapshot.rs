@@ -335,7 +335,9 @@ fn parse_keyspace(reply: &Reply) -> Option<Keyspace> {
         conflicts: text("conflicts").unwrap_or_default(),
         consistency: text("consistency").unwrap_or_default(),
     };
-    let keyspace = keyspace.with_partitioner(&text("partitioner").unwrap_or_default());
+    let keyspace = keyspace
+        .with_partitioner(&text("partitioner").unwrap_or_default())
+        .with_split_size(number("split_size"));
     (keyspace.replication.len() <= 255).then_some(keyspace)
 }
 

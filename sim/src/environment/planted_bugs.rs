@@ -8,6 +8,7 @@ use evenkeel_node::bugs::{self as node_bugs, Bug as NodeBug};
 use evenkeel_node::command_bugs::{self, CommandBug};
 use evenkeel_node::membership_bugs::{self, MembershipBug};
 use evenkeel_node::multi_master_bugs::{self, MultiMasterBug};
+use evenkeel_node::range_bugs::{self, RangeBug};
 use evenkeel_runtime::simulated::bugs::{self as runtime_bugs, Bug as RuntimeBug};
 
 /// Bugs that need a particular fault, each with a scenario that injects it. `cargo sim bugs` uses
@@ -51,7 +52,9 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/end-not-kept", "expiry-on-a-hung-disk"),
     ("node/evaluated-too-early", "impatient-pipelines"),
     ("node/expired-key-served", "short-lives"),
+    ("node/filling-range-skipped", "splits"),
     ("node/first-answer-counts", "asked-twice"),
+    ("node/frozen-key-written", "splits"),
     ("node/gains-unseen", "compaction-behind"),
     ("node/generation-not-renewed", "gossip"),
     ("node/ghost-chain-applied", "ghost-chain"),
@@ -122,6 +125,7 @@ pub fn names() -> Vec<String> {
     let command = CommandBug::ALL.iter().map(|(_, name)| (*name).to_owned());
     let replication = ReplicationBug::ALL.iter().map(|bug| format!("core/{}", bug.name()));
     let node = node.chain(RaftBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
+    let node = node.chain(RangeBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(MembershipBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(MultiMasterBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     core.chain(replication).chain(engine).chain(node).chain(runtime).chain(command).collect()
@@ -151,7 +155,10 @@ pub fn plant(name: &str) -> bool {
     membership_bugs::plant(membership.map(|(bug, _)| *bug));
     let raft = RaftBug::ALL.iter().find(|(_, known)| *known == name);
     raft_bugs::plant(raft.map(|(bug, _)| *bug));
+    let range = RangeBug::ALL.iter().find(|(_, known)| *known == name);
+    range_bugs::plant(range.map(|(bug, _)| *bug));
     core.is_some()
+        || range.is_some()
         || raft.is_some()
         || membership.is_some()
         || multi_master.is_some()
@@ -181,6 +188,8 @@ pub fn passed() -> Vec<String> {
     let membership = MembershipBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
     let raft = RaftBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
     let node = node.chain(raft.map(|(_, name)| (*name).to_owned()));
+    let range = RangeBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
+    let node = node.chain(range.map(|(_, name)| (*name).to_owned()));
     let node = node.chain(membership.map(|(_, name)| (*name).to_owned()));
     let node = node.chain(multi_master.map(|(_, name)| (*name).to_owned()));
     core.chain(replication).chain(engine).chain(node).chain(runtime).chain(command).collect()

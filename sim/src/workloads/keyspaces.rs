@@ -34,6 +34,7 @@ mod primary_replica;
 mod probe;
 pub(crate) mod rebalancer;
 mod session;
+pub(crate) mod splits;
 pub(crate) mod zones;
 
 /// No keyspace has more keys.
@@ -104,7 +105,13 @@ async fn run_random(world: &World, client: &mut Client, number: u32) {
                 && multi_master::missing_keyspace(world).is_some()
         };
         let waits_long = is_admin && connection.is_some() && !is_creating();
-        let think_us = if waits_long { ADMIN_THINK_US } else { THINK_US };
+        let think_us = match waits_long {
+            true if workload == NamedWorkload::PaxosKeyspaces && splits::is_enabled(world) => {
+                ADMIN_THINK_US / 3
+            }
+            true => ADMIN_THINK_US,
+            false => THINK_US,
+        };
         let rest = Duration::from_micros(1 + random.below(think_us));
         let due_ns = simulated::now_ns() + rest.as_nanos() as u64;
         let decide = |node, steps: &str| {
@@ -145,7 +152,12 @@ fn draw_step(world: &World, workload: NamedWorkload, number: u32, random: &mut R
         }
         (NamedWorkload::PaxosKeyspaces, true) => admin(shared.paxos.draw_change(world, random)),
         (NamedWorkload::PaxosKeyspaces, false) => {
-            draw_pipeline(shared.paxos.draw_keyspace(random), random)
+            let keyspace = shared.paxos.draw_keyspace(random);
+            let scans = splits::is_enabled(world) && !is_typed(world, workload, number);
+            match scans && random.below(4) == 0 {
+                true => format!("{} {}", keyspace.0, random.pick(&splits::SCANS).0),
+                false => draw_pipeline(keyspace, random),
+            }
         }
         (_, true) => admin(shared.primary_replica.draw_change(world, random)),
         (_, false) => draw_pipeline(shared.primary_replica.draw_keyspace(random), random),

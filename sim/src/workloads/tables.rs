@@ -54,6 +54,13 @@ impl Settings {
         Settings(settings)
     }
 
+    /// Replaces the partitioner by key ranges.
+    pub(crate) fn with_ranges(mut self, split_size: u64, split_at: &str) -> Settings {
+        self.0.retain(|(option, _)| *option != "SHARDS");
+        self.0.extend([("SPLIT-SIZE", split_size.to_string()), ("SPLIT-AT", split_at.to_owned())]);
+        self.with("PARTITIONER", "range")
+    }
+
     /// Fixes a setting on which a checker depends, if the mode has it.
     pub(crate) fn with(mut self, option: &str, value: impl ToString) -> Settings {
         self.0.iter_mut().filter(|it| it.0 == option).for_each(|it| it.1 = value.to_string());
@@ -67,8 +74,9 @@ impl Settings {
 
     /// Returns the arguments that give a keyspace those of the settings that can change.
     pub(crate) fn alter(&self, name: &str) -> String {
-        let is_mutable =
-            |option: &str| !["SHARDS", "PARTITIONER", "EVICTION", "CONFLICTS"].contains(&option);
+        let is_mutable = |option: &str| {
+            !["SHARDS", "PARTITIONER", "EVICTION", "CONFLICTS", "SPLIT-AT"].contains(&option)
+        };
         format!("ALTER {name} {}", self.words(is_mutable))
     }
 
@@ -91,6 +99,7 @@ mod tests {
     #[test]
     fn every_keyspace_option_is_drawn() {
         let drawn: String = Replication::ALL.iter().map(|it| draw(it.1).create("a", 3)).collect();
+        let drawn = drawn + &draw(Replication::Paxos).with_ranges(0, "k").create("a", 3);
         let fields = format!("{:#?}", KeyspaceOptions::default());
         let fields =
             Vec::from_iter(fields.lines().filter_map(|it| Some(it.trim().split_once(':')?.0)));

@@ -123,6 +123,13 @@ impl Checker {
         self.forget(keys);
     }
 
+    /// Allows the next `EXEC` to abort if it watches a key, as it does when a split has moved the key.
+    pub fn allow_abort(&mut self) {
+        self.update(|State { connection: Connection { watch, .. }, .. }| {
+            watch.may_abort |= !watch.keys.is_empty()
+        });
+    }
+
     /// Returns whether replies that depend on this key are no longer checked.
     pub fn is_unknown(&self, key: &[u8]) -> bool {
         self.context.unknown.contains(key)

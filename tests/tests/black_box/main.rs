@@ -30,6 +30,7 @@ mod grpc;
 mod health;
 mod http;
 mod initial_keyspace;
+mod key_ranges;
 mod keyspaces;
 mod lifecycle;
 mod logging;

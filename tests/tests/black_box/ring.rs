@@ -5,7 +5,7 @@ use crate::cluster::{Cluster, wait_until};
 use crate::resp::Reply;
 use crate::zones::administer;
 
-const MODES: [&str; 3] = ["paxos", "multi-master", "primary-replica"];
+const MODES: [&str; 4] = ["paxos", "raft", "multi-master", "primary-replica"];
 
 #[test]
 fn a_backup_restores_the_ring_keyspaces_of_each_mode() {

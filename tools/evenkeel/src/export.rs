@@ -112,7 +112,8 @@ async fn write_backup(
     for keyspace in manifest.with_keys() {
         let entry = entries.iter().find(|entry| entry.name == keyspace.name);
         let entry = entry.expect("the manifest was made from the entries");
-        let shard_count = if entry.mode == Mode::MultiMaster { 1 } else { keyspace.shards.into() };
+        let shard_count =
+            if entry.mode == Mode::MultiMaster { 1 } else { entry.shards.len() as u32 };
         streams.push((&keyspace.name, entry.id, shard_count));
     }
     let mut header = Header {
@@ -195,6 +196,7 @@ fn definition(entry: &KeyspaceEntry) -> Keyspace {
         consistency: if_mode(Mode::MultiMaster, entry.consistency.name()),
     }
     .with_partitioner(entry.partitioner.name())
+    .with_split_size(entry.ranges().next().map(|_| entry.split_size))
 }
 
 fn format_text(report: &Report) -> String {

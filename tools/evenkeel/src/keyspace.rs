@@ -1,9 +1,11 @@
 //! `evenkeel keyspace`: lists, creates, alters and drops keyspaces through `EVENKEEL KEYSPACE`.
 
+use std::ffi::OsString;
 use std::io::{IsTerminal, Write};
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use evenkeel_client::Denial;
 use evenkeel_node::api::{Mode, check_name};
 use evenkeel_runtime::block_on;
 use serde::Serialize;
@@ -20,6 +22,7 @@ use crate::status::{Info, write_table};
 use crate::{memory, print_notice};
 
 pub(crate) mod listing;
+mod ranges;
 pub(crate) mod settings;
 
 #[derive(Debug, Subcommand)]
@@ -57,6 +60,15 @@ pub(crate) enum KeyspaceCommand {
         #[command(flatten)]
         target: KeyspaceAdminTarget,
     },
+    /// Split a range of a keyspace with the range partitioner, and wait until its keys have moved.
+    Split {
+        /// Name or number of the keyspace.
+        keyspace: String,
+        /// Key at which the new range begins (arbitrary bytes).
+        key: OsString,
+        #[command(flatten)]
+        target: KeyspaceAdminTarget,
+    },
     /// Delete a keyspace with all of its keys. Asks for confirmation.
     Drop {
         /// Name or number of the keyspace.
@@ -88,6 +100,8 @@ struct Details<'a> {
     #[serde(flatten)]
     keyspace: &'a Keyspace,
     placement: Vec<Placement>,
+    /// In key order. Empty without the range partitioner or the permission `admin`.
+    ranges: Vec<ranges::KeyRange>,
 }
 
 pub(crate) fn run(command: &KeyspaceCommand) -> Result<(), Failure> {
@@ -102,10 +116,14 @@ async fn execute(command: &KeyspaceCommand) -> Result<(), Failure> {
         }
         KeyspaceCommand::Show { keyspace, target } => {
             let (mut connection, keyspaces) = open(target).await?;
-            let keyspace = listing::find(&keyspaces, keyspace)?;
-            let placement = listing::placement(&mut connection, &keyspace.name).await?;
-            let details = Details { keyspace, placement };
-            show(target.output, &details, &format_details(&details))
+            show_details(&mut connection, listing::find(&keyspaces, keyspace)?, target).await
+        }
+        KeyspaceCommand::Split { keyspace, key, target } => {
+            let (mut connection, keyspaces) = open(target).await?;
+            let name = &listing::find(&keyspaces, keyspace)?.name;
+            ranges::split(&mut connection, name, key.as_encoded_bytes(), target.timeout_s).await?;
+            let keyspaces = listing::fetch(&mut connection).await?;
+            show_details(&mut connection, listing::find(&keyspaces, name)?, target).await
         }
         KeyspaceCommand::Create { name, settings, target } => {
             let (mut connection, _) = open(target).await?;
@@ -115,7 +133,7 @@ async fn execute(command: &KeyspaceCommand) -> Result<(), Failure> {
         KeyspaceCommand::Alter { keyspace, settings, target } => {
             if *settings == Alterable::default() {
                 return Err(Failure::new(Exit::Usage, "no setting to change was given").hint(
-                    "Use --replicas, --memory-max, --default-ttl, --acks or --consistency.",
+                    "Use --replicas, --memory-max, --default-ttl, --acks, --consistency or --split-size.",
                 ));
             }
             let (mut connection, keyspaces) = open(target).await?;
@@ -135,6 +153,23 @@ async fn execute(command: &KeyspaceCommand) -> Result<(), Failure> {
             show(target.output, keyspace, &format!("dropped the keyspace `{}`\n", keyspace.name))
         }
     }
+}
+
+async fn show_details(
+    connection: &mut Connection,
+    keyspace: &Keyspace,
+    target: &KeyspaceAdminTarget,
+) -> Result<(), Failure> {
+    let mut ranges = Vec::new();
+    if keyspace.split_size_bytes.is_some() {
+        match ranges::fetch(connection, &keyspace.name).await {
+            Err(failure) if failure.denial == Some(Denial::Forbidden) => (),
+            result => ranges = result?,
+        }
+    }
+    let placement = listing::placement(connection, &keyspace.name).await?;
+    let details = Details { keyspace, placement, ranges };
+    show(target.output, &details, &format_details(&details))
 }
 
 fn name(text: &str) -> Result<String, String> {
@@ -241,7 +276,7 @@ fn format_list(keyspaces: &[Keyspace]) -> String {
     text
 }
 
-fn format_details(Details { keyspace, placement }: &Details<'_>) -> String {
+fn format_details(Details { keyspace, placement, ranges }: &Details<'_>) -> String {
     let mut text = format_list(std::slice::from_ref(keyspace));
     text.push_str(&match keyspace.id {
         Some(id) => format!("\nid {id}\n"),
@@ -250,8 +285,15 @@ fn format_details(Details { keyspace, placement }: &Details<'_>) -> String {
     if placement.is_empty() {
         return text;
     }
+    text.extend(keyspace.split_size_bytes.map(|size| match size {
+        0 => "ranges split only on request\n".to_owned(),
+        _ => format!("ranges split above {}\n", ByteSize(size)),
+    }));
     text.push('\n');
-    if keyspace.is(Mode::MultiMaster) {
+    if !ranges.is_empty() {
+        ranges::write(&mut text, ranges, placement);
+        return text;
+    } else if keyspace.is(Mode::MultiMaster) {
         write_multi_master_shards(&mut text, placement);
         return text;
     }

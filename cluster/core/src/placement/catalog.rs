@@ -22,6 +22,10 @@ pub use self::multi_master::{Conflicts, Consistency};
 pub use self::options::KeyspaceOptions;
 pub use self::partitioner::Partitioner;
 pub use self::profile::NodeProfile;
+pub use self::ranges::{
+    Boundary, KeyRange, RANGE_COUNT_MAX, RANGE_TOTAL_MAX, SPLIT_KEY_SIZE_MAX, SPLIT_SIZE_DEFAULT,
+    SPLIT_SIZE_MIN,
+};
 pub use self::rebalancing::Rebalancing;
 use super::slots::SLOT_COUNT;
 use super::{MapError, NAME_SIZE_MAX, NodeInfo, PlacementMap, VOTER_COUNT_MAX};
@@ -35,6 +39,7 @@ mod options;
 mod partitioner;
 pub mod plan;
 mod profile;
+mod ranges;
 mod rebalancing;
 #[cfg(test)]
 mod tests;
@@ -56,6 +61,8 @@ pub const VERSION_REBALANCER: u32 = 3;
 pub const VERSION_RING: u32 = 3;
 /// The cluster version that adds `Mode::Raft`.
 pub const VERSION_RAFT: u32 = 3;
+/// The cluster version that adds `Partitioner::Range`.
+pub const VERSION_RANGES: u32 = 3;
 /// The cluster version from which the members gossip.
 pub const VERSION_GOSSIP: u32 = 3;
 /// The highest cluster version that this release supports.
@@ -159,7 +166,9 @@ pub struct KeyspaceEntry {
     pub consistency: Consistency,
     /// How the shards are assigned to nodes.
     pub partitioner: Partitioner,
-    /// The shards, in hash slot order. A local keyspace has none.
+    /// The size in bytes above which a range splits, or 0 for none.
+    pub split_size: u64,
+    /// The shards, in hash slot order unless they are ranges. A local keyspace has none.
     pub shards: Vec<Shard>,
 }
 
@@ -181,6 +190,8 @@ pub struct Shard {
     pub previous_replicas: Configuration,
     /// In a multi-master keyspace, the number of changes to `replicas` and `previous_replicas`.
     pub generation: u64,
+    /// With the range partitioner, the keys of the shard.
+    pub range: Option<KeyRange>,
 }
 
 /// The primary of a shard. It and the in-sync replicas may have left the map since.
@@ -403,6 +414,7 @@ impl KeyspaceEntry {
         if self.mode == Mode::Raft && map.catalog.version < VERSION_RAFT {
             return Err(CatalogError::VersionTooLow { needed: VERSION_RAFT }.into());
         }
+        self.validate_ranges(&map.catalog)?;
         if DEFAULT_TTL_MS_MAX < self.default_ttl_ms {
             return Err(invalid("the default TTL must not exceed 100 years"));
         }

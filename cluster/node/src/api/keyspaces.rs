@@ -1,5 +1,6 @@
 //! The types with which an operator lists, creates, alters and drops keyspaces.
 
+use bytes::Bytes;
 pub use evenkeel_core::placement::catalog::{
     Acks, CatalogError, KeyspaceOptions, Mode, Partitioner, SHARED_NAME, VERSION_SUPPORTED,
     check_name, printable,
@@ -14,7 +15,8 @@ pub mod keyspace_limits {
         PRIMARY_REPLICA_COPIES_DEFAULT, PRIMARY_REPLICA_SHARD_COUNT_DEFAULT,
     };
     pub use evenkeel_core::placement::catalog::{
-        DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, SHARD_COUNT_MAX, VERSION_KEYSPACES,
+        DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, RANGE_COUNT_MAX, SHARD_COUNT_MAX,
+        SPLIT_KEY_SIZE_MAX, SPLIT_SIZE_MIN, VERSION_KEYSPACES,
     };
     pub use evenkeel_core::placement::{VOTER_COUNT_MAX, VOTER_COUNT_WANTED};
 
@@ -48,6 +50,29 @@ pub enum KeyspaceChange {
         /// The keyspace's name.
         name: String,
     },
+    /// Begins to split a range, unless one begins at this key already.
+    Split {
+        /// The keyspace's name.
+        name: String,
+        /// The key at which the new range begins.
+        key: Bytes,
+    },
+}
+
+/// A range of a keyspace with the range partitioner. It ends where the next one begins.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct RangeInfo {
+    /// The number of its shard.
+    pub shard: u16,
+    /// The lowest key that it can have.
+    pub start: Bytes,
+    /// Whether a split is still moving keys into it.
+    pub is_filling: bool,
+    /// The number of its keys, if its leader has answered.
+    pub keys: Option<u64>,
+    /// Their uncompressed size in bytes, with their values.
+    pub bytes: Option<u64>,
 }
 
 /// A keyspace as one node sees it.
@@ -75,7 +100,9 @@ pub struct KeyspaceInfo {
     pub consistency: Option<Consistency>,
     /// How the shards are assigned to nodes. A local keyspace has none.
     pub partitioner: Option<Partitioner>,
-    /// The shards, in hash slot order. A local keyspace has none.
+    /// With the range partitioner, the size in bytes above which a range splits, or 0 for none.
+    pub split_size: Option<u64>,
+    /// The shards, by number. A local keyspace has none.
     pub shards: Vec<KeyspaceShard>,
     /// The memory budget, the eviction policy, and the keys and counters of this node.
     pub status: KeyspaceStatus,
@@ -108,6 +135,7 @@ impl KeyspaceInfo {
             conflicts: None,
             consistency: None,
             partitioner: (mode != Mode::Local).then_some(Partitioner::Slots),
+            split_size: None,
             shards: Vec::new(),
             status,
         }

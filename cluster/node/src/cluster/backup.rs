@@ -14,10 +14,13 @@ use evenkeel_wire::reply::Reply;
 use crate::api::SnapshotBegun;
 use crate::command::{Request, Task};
 use crate::context::{NodeContext, Shards};
+use crate::encoding::bounds::Bounds;
 use crate::placement::{Placement, group_of_shard};
-use crate::router::{GroupClient, LocalExecutor};
+use crate::router::{GroupClient, LocalExecutor, Router};
 use crate::snapshot::snapshot_gone;
 use crate::transport::{ForwardResult, Forwarder};
+
+mod ranges;
 
 /// A holder that is unreachable for this long is considered lost.
 const HOLDER_TIMEOUT: Duration = Duration::from_secs(3);
@@ -32,6 +35,17 @@ pub(crate) struct BackupClient {
     placement: Rc<Placement>,
     local: Rc<LocalExecutor>,
     client: Rc<GroupClient>,
+    router: Rc<Router>,
+    chains: ranges::Chains,
+}
+
+/// An open snapshot of one group.
+#[derive(Clone)]
+struct Snapshot {
+    token: Token,
+    position: u64,
+    taken_ms: u64,
+    bounds: Option<Bounds>,
 }
 
 /// Identifies a snapshot and the node that holds it. The text form is `shard.holder.id`, where
@@ -50,6 +64,7 @@ impl BackupClient {
         placement: &Rc<Placement>,
         local: &Rc<LocalExecutor>,
         client: &Rc<GroupClient>,
+        router: &Rc<Router>,
     ) -> Rc<BackupClient> {
         Rc::new(BackupClient {
             context: Rc::clone(context),
@@ -57,6 +72,8 @@ impl BackupClient {
             placement: Rc::clone(placement),
             local: Rc::clone(local),
             client: Rc::clone(client),
+            router: Rc::clone(router),
+            chains: ranges::Chains::default(),
         })
     }
 
@@ -67,26 +84,19 @@ impl BackupClient {
         shards: Shards,
         shard: u16,
     ) -> Result<SnapshotBegun, RequestError> {
-        let number = group_of_shard(shards, shard)?;
-        let id = runtime::random_u64() >> 1;
-        let Reply::Array(parts) = self.client.try_call(number, Task::BackupBegin { id }).await?
-        else {
-            return Err(ErrorKind::InvalidPeerReply.error("a malformed reply"));
+        let shard_count = if shards.are_ranges() { 1 } else { shards.count };
+        let number = group_of_shard(Shards { count: shard_count, ..shards }, shard)?;
+        let (token, Snapshot { position, taken_ms, .. }) = match shards.are_ranges() {
+            true => self.begin_ranges(shards.keyspace).await?,
+            false => self.open(number).await.map(|it| (it.token.to_string(), it))?,
         };
-        let [Reply::Integer(holder), Reply::Integer(position), Reply::Integer(taken_ms)] =
-            parts[..]
-        else {
-            return Err(ErrorKind::InvalidPeerReply.error("a malformed reply"));
-        };
-        let holder = ReplicaId(holder as u64);
-        let (epoch, shard_count) = (self.placement.map().epoch(), shards.count);
         Ok(SnapshotBegun {
-            token: Token { group: number, holder, id }.to_string(),
+            token,
             shard,
-            position: position as u64,
-            taken_ms: taken_ms as u64,
+            position,
+            taken_ms,
             cluster: self.context.config().cluster.id,
-            epoch,
+            epoch: self.placement.map().epoch(),
             shard_count,
         })
     }
@@ -100,8 +110,11 @@ impl BackupClient {
         token: &str,
         index: u64,
     ) -> Result<Reply, RequestError> {
+        if token.starts_with(ranges::TOKEN_PREFIX) {
+            return self.next_of_ranges(token, index).await;
+        }
         let token = self.parse_token(token)?;
-        self.call_holder(token, Task::BackupNext { id: token.id, index }).await
+        self.fetch(token, index).await
     }
 
     /// Releases a snapshot.
@@ -109,7 +122,36 @@ impl BackupClient {
     /// # Errors
     /// Fails if the holder is unreachable. The holder then releases the snapshot after a timeout.
     pub(crate) async fn end_backup(&self, token: &str) -> Result<Reply, RequestError> {
-        let token = self.parse_token(token)?;
+        if token.starts_with(ranges::TOKEN_PREFIX) {
+            self.end_ranges(token).await;
+            return Ok(Reply::OK);
+        }
+        self.release(self.parse_token(token)?).await
+    }
+
+    async fn open(&self, group: u32) -> Result<Snapshot, RequestError> {
+        use Reply::{Array, Bulk, Integer};
+        let id = runtime::random_u64() >> 1;
+        if let Array(parts) = self.client.try_call(group, Task::BackupBegin { id }).await?
+            && let [Integer(holder), Integer(position), Integer(taken_ms), rest @ ..] = &parts[..]
+        {
+            let token = Token { group, holder: ReplicaId(*holder as u64), id };
+            let bounds = if let [Bulk(bounds)] = rest { Bounds::decode(bounds) } else { None };
+            return Ok(Snapshot {
+                token,
+                position: *position as u64,
+                taken_ms: *taken_ms as u64,
+                bounds,
+            });
+        }
+        Err(ErrorKind::InvalidPeerReply.error("a malformed reply"))
+    }
+
+    async fn fetch(&self, token: Token, index: u64) -> Result<Reply, RequestError> {
+        self.call_holder(token, Task::BackupNext { id: token.id, index }).await
+    }
+
+    async fn release(&self, token: Token) -> Result<Reply, RequestError> {
         self.call_holder(token, Task::BackupEnd { id: token.id }).await
     }
 

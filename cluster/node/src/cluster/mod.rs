@@ -6,9 +6,11 @@ pub(crate) use self::backup::BackupClient;
 pub(crate) use self::bootstrap::{Bootstrap, bootstrap_node};
 pub(crate) use self::membership::Membership;
 pub(crate) use self::replica_gc::ReplicaGc;
+pub(crate) use self::splitter::Splitter;
 
 mod admin;
 mod backup;
 mod bootstrap;
 mod membership;
 mod replica_gc;
+mod splitter;

@@ -32,6 +32,7 @@ pub(crate) use self::request::{
 
 mod keys;
 mod number;
+pub(crate) mod range_task;
 mod reply_size;
 mod request;
 pub mod scan;

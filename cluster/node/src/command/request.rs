@@ -8,6 +8,7 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::is_write;
+use crate::command::range_task::RangeTask;
 use crate::encoding::entry::RequestId;
 
 /// The error for a value that is corrupt and has no other replica.
@@ -64,6 +65,8 @@ pub(crate) enum Task {
     /// Run `KEYRANGE` in those of `groups` that the receiving node leads. See
     /// `state_machine::range`.
     Range { command: OwnedCommand, groups: Vec<u32> },
+    /// A task for a shard of the range partitioner.
+    InRange(Box<RangeTask>),
     /// Read the `WATCH` tokens of these keys. The reply is an array of integers.
     Versions(Vec<Bytes>),
     /// Open a client session. The reply is its id.
@@ -131,6 +134,7 @@ impl Request {
             }
             Task::Transaction { commands, .. } => !commands.first().is_some_and(is_token_query),
             Task::FlushDb { .. } => true,
+            Task::InRange(task) => task.is_write(),
             Task::Range { .. }
             | Task::Versions(_)
             | Task::OpenSession { .. }
@@ -158,7 +162,30 @@ impl Request {
     }
 }
 
+impl From<RangeTask> for Task {
+    fn from(task: RangeTask) -> Task {
+        Task::InRange(Box::new(task))
+    }
+}
+
 impl Task {
+    /// Calls `visit` with each key that a command, a transaction or a `WATCH` names.
+    pub(crate) fn for_each_key(&self, mut visit: impl FnMut(&[u8])) {
+        let commands = match self {
+            Task::Command(owned) => std::slice::from_ref(owned),
+            Task::Transaction { commands, watches } => {
+                watches.iter().for_each(|(key, _)| visit(key));
+                commands
+            }
+            Task::Versions(keys) => return keys.iter().for_each(|key| visit(key)),
+            _ => return,
+        };
+        for arguments in commands.iter().map(OwnedCommand::arguments) {
+            let command = evenkeel_wire::command::parse(&arguments);
+            command.iter().flat_map(crate::command::keys).for_each(&mut visit);
+        }
+    }
+
     /// Returns whether only the group's leader can execute the task.
     pub(crate) fn needs_leader(&self) -> bool {
         match self {
@@ -166,6 +193,7 @@ impl Task {
             | Task::Transaction { .. }
             | Task::FlushDb { .. }
             | Task::Range { .. }
+            | Task::InRange(_)
             | Task::Versions(_)
             | Task::OpenSession { .. }
             | Task::ChangePlacement(_)

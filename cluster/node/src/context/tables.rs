@@ -74,6 +74,10 @@ impl<K: Ord + Copy, V> CellMap<K, V> {
         self.cell(index).take()
     }
 
+    pub(crate) fn contains(&self, key: K) -> bool {
+        self.indexes.borrow().contains_key(&key)
+    }
+
     pub(crate) fn get(&self, key: K) -> Option<Ref<'_, V>> {
         let index = *self.indexes.borrow().get(&key)?;
         Ref::filter_map(self.cell(index).borrow(), Option::as_ref).ok()

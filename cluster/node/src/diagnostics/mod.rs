@@ -9,5 +9,6 @@ pub(crate) mod latency;
 pub mod membership_bugs;
 pub mod multi_master_bugs;
 pub mod observe;
+pub mod range_bugs;
 pub(crate) mod recent;
 pub(crate) mod status;

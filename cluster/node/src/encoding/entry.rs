@@ -5,7 +5,8 @@
 //!
 //! ```text
 //! size     field
-//!    1     kind             0 no-op, 1 or 6 write, 2 or 7 open session, 3 voters, 4 placement command
+//!    1     kind             0 no-op, 1, 6 or 8 write, 2 or 7 open session, 3 voters, 4 placement command
+//! kind 8:  4 size, then the new bounds of a key range, followed by the fields of kind 6
 //! kind 6:
 //!    8     round            of the ballot in which the write was evaluated
 //!    8     replica          the leader of that ballot
@@ -30,6 +31,7 @@ use bytes::Bytes;
 use evenkeel_core::consensus::{Ballot, Configuration, Payload, ReplicaId};
 use evenkeel_engine::batch::{Batch, BatchBuilder};
 
+use crate::encoding::bounds::Bounds;
 use crate::encoding::reader::Reader;
 
 const KIND_NOOP: u8 = 0;
@@ -45,6 +47,8 @@ const KIND_PLACEMENT: u8 = 4;
 const KIND_WRITE_OF_BALLOT: u8 = 6;
 
 const KIND_OPEN_SESSION_KEEPING: u8 = 7;
+
+const KIND_WRITE_WITH_BOUNDS: u8 = 8;
 
 /// Maximum number of keys whose versions one entry may depend on.
 pub(crate) const CONDITION_COUNT_MAX: usize = 8192;
@@ -68,6 +72,8 @@ pub(crate) struct WriteContext<'a> {
     pub(crate) reply: &'a [u8],
     /// The versions that keys must have for the write to take effect; 0 means absent.
     pub(crate) conditions: Conditions<'a>,
+    /// The encoded bounds that a key range has after this write, if it changes them.
+    pub(crate) bounds: Option<&'a [u8]>,
 }
 
 /// An iterator over the (key, version) conditions of a write.
@@ -129,7 +135,10 @@ impl WriteContext<'_> {
         let count = self.conditions.clone().count();
         assert!(count <= CONDITION_COUNT_MAX, "too many conditions");
         let mut target = Vec::with_capacity(65 + self.reply.len() + count * 32);
-        target.push(KIND_WRITE_OF_BALLOT);
+        target.push(self.bounds.map_or(KIND_WRITE_OF_BALLOT, |_| KIND_WRITE_WITH_BOUNDS));
+        if let Some(bounds) = self.bounds {
+            put_bytes(&mut target, bounds);
+        }
         put_ballot(&mut target, self.term_of_evaluation.ballot);
         target.extend_from_slice(&self.term_of_evaluation.start_index.to_le_bytes());
         target.extend_from_slice(&self.time_ms.to_le_bytes());
@@ -205,7 +214,13 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
     let mut reader = Reader::new(bytes);
     match reader.u8()? {
         KIND_NOOP => Some(Context::Noop),
-        kind @ (KIND_WRITE | KIND_WRITE_OF_BALLOT) => {
+        kind @ (KIND_WRITE | KIND_WRITE_OF_BALLOT | KIND_WRITE_WITH_BOUNDS) => {
+            let bounds = match kind {
+                KIND_WRITE_WITH_BOUNDS => {
+                    Some(reader.sized().filter(|it| Bounds::decode(it).is_some())?)
+                }
+                _ => None,
+            };
             let term_of_evaluation = match kind {
                 KIND_WRITE => LeaderTerm::default(),
                 _ => LeaderTerm { ballot: ballot(&mut reader)?, start_index: reader.u64()? },
@@ -228,6 +243,7 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
                 request_id: session,
                 reply,
                 conditions,
+                bounds,
             };
             Some(Context::Write(write))
         }

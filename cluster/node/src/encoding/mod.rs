@@ -5,6 +5,7 @@
 
 pub(crate) use self::reader::Reader;
 
+pub(crate) mod bounds;
 pub(crate) mod entry;
 mod reader;
 pub(crate) mod reply;

@@ -4,6 +4,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use crate::api::NodeStatus;
+use crate::context::DEFAULT_ID;
 use crate::context::NodeContext;
 use crate::diagnostics::conditions::{ConditionKind, Finding};
 use crate::maintenance::Scrubber;
@@ -94,12 +95,10 @@ impl StorageChecks {
 
     /// The condition begins with a refused write, and lasts until the keys fit in the budget.
     fn check_memory(&self, has_refused: bool) -> Option<Finding> {
-        let stores = self.storage.stores();
-        let usage = |id| (id, stores.get(id).bytes_used(), stores.get(id).memory_bytes_max());
-        let (keyspace, used, max) = stores
-            .ids()
-            .map(usage)
-            .max_by_key(|(id, used, max)| (used.saturating_sub(*max), std::cmp::Reverse(*id)))?;
+        let ids = self.context.keyspaces().into_iter().map(|it| it.keyspace).chain([DEFAULT_ID]);
+        let (keyspace, (used, max)) = ids
+            .map(|id| (id, self.storage.memory_use(id)))
+            .max_by_key(|(id, (used, max))| (used.saturating_sub(*max), std::cmp::Reverse(*id)))?;
         let is_full = has_refused || self.was_memory_full.get() && max < used;
         self.was_memory_full.set(is_full);
         is_full.then(|| {

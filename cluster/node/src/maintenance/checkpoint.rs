@@ -124,8 +124,8 @@ impl Checkpointer {
         let mut upto = Sequence(0);
         let (stores, reserved) = (self.storage.stores(), self.quota.reserved_bytes());
         let allowance = compaction::allowance(&self.storage.engine(), stores, reserved, &plan);
-        let ids = keyspaces.iter().map(|shards| shards.keyspace);
-        stores.choose_bases([DEFAULT_ID].into_iter().chain(ids).collect(), allowance);
+        let ids = keyspaces.iter().map(|shards| shards.store());
+        stores.choose_bases([DEFAULT_ID.into()].into_iter().chain(ids).collect(), allowance);
         let mut victims = plan.victims;
         let built_in = PLACEMENT_GROUP..self.context.default_shards().groups().end;
         for number in built_in.chain(keyspaces.into_iter().flat_map(Shards::groups)) {

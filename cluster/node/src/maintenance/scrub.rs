@@ -276,7 +276,10 @@ impl Scrubber {
         let pages: usize = stores.ids().map(replace).sum();
         let (mut intact, mut repaired, mut unrepaired) = (0, 0, 0);
         for id in stores.ids().filter(|id| stores.get(*id).live().contains_key(&segment)) {
-            let Some(counts) = self.repair_values(self.context.shards(id), check).await else {
+            let shards = id
+                .range
+                .map_or(self.context.shards(id.keyspace), |it| Shards::one_range(id.keyspace, it));
+            let Some(counts) = self.repair_values(shards, check).await else {
                 return;
             };
             (intact, repaired, unrepaired) =
@@ -313,7 +316,7 @@ impl Scrubber {
         let (mut next, mut hold) = ((0, Rank::default()), Hold::default());
         while next.0 < SLOT_COUNT {
             let found = {
-                let store = self.storage.stores().get(shards.keyspace);
+                let store = self.storage.stores().get(shards.store());
                 keys += store.len_in(next.0);
                 let count = if buggify(BuggifyPoint::KeyByKey) { 1 } else { KEYS_PER_YIELD };
                 check.lost_in(&store, next, count)

@@ -39,7 +39,7 @@ impl LocalStore {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
             client: Rc::clone(client),
-            group: Shards { keyspace, count: 1 }.groups().start,
+            group: Shards::by_hash(keyspace, 1).groups().start,
         }
     }
 

@@ -241,6 +241,12 @@ impl Placement {
         is_private(&self.map(), number)
     }
 
+    /// Returns whether a group replicates a key range.
+    pub(crate) fn is_range(&self, number: u32) -> bool {
+        let map = self.map();
+        shard_of(number).and_then(|id| map.catalog().shard(id)).is_some_and(|it| it.range.is_some())
+    }
+
     /// Names a group in a message.
     pub(crate) fn describe_group(&self, number: u32) -> String {
         let Some(id) = shard_of(number) else { return "the placement group".to_owned() };

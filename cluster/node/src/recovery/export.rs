@@ -21,7 +21,7 @@ use evenkeel_engine::{DamagedRange, EngineError, Identity, Location, ReadOnlyLog
 use evenkeel_wire::backup::{Entry, PartBuilder};
 
 use self::rebuild::LatestWrites;
-use crate::context::{DEFAULT_ID, Shards, keyspace_of};
+use crate::context::{DEFAULT_ID, Shards, StoreId};
 use crate::placement::shard_voters;
 use crate::recovery::KeyspaceStores;
 use crate::recovery::replay::{RecoveredGroup, Recovery};
@@ -29,6 +29,7 @@ use crate::state_machine::is_expired;
 use crate::storage;
 
 mod multi_master;
+mod ranges;
 mod rebuild;
 mod shard_count;
 
@@ -48,6 +49,7 @@ pub struct Export {
     groups: BTreeMap<u32, RecoveredGroup>,
     /// The result of the scan, for each group whose index is corrupt.
     rebuilt: BTreeMap<u32, LatestWrites>,
+    ranges: BTreeMap<KeyspaceId, ranges::ExportedRanges>,
     report: LogReport,
 }
 
@@ -121,12 +123,12 @@ impl Export {
         let Recovery { groups, map, stores, unreadable_record: skipped_record, .. } = recovery;
         let mut stores = stores.others;
         stores.values_mut().for_each(|(_, store)| store.set_memory_bytes_max(STORE_BYTES_MAX));
-        stores.insert(DEFAULT_ID, (Shards::of_default(shard_count), store));
+        stores.insert(DEFAULT_ID.into(), (Shards::of_default(shard_count), store));
         corrupt.extend(groups.keys().filter(|number| groups[number].has_damaged_page(&damaged)));
         let rebuilt = rebuild::scan(&mut log, corrupt).await;
         let (identity, epoch) = (log.identity().clone(), map.as_ref().map(PlacementMap::epoch));
         let report = LogReport { identity, shard_count, epoch, damaged, skipped_record };
-        Ok(Export { log, stores, map, groups, rebuilt, report })
+        Ok(Export { log, stores, map, groups, rebuilt, ranges: BTreeMap::new(), report })
     }
 
     /// Returns what is known about the log as a whole.
@@ -163,7 +165,7 @@ impl Export {
         shard: u32,
         mut write: impl FnMut(&[u8]) -> Result<(), E>,
     ) -> Result<ShardReport, E> {
-        let number = Shards { keyspace, count: 0 }.groups().start + shard;
+        let number = Shards::by_hash(keyspace, 0).groups().start + shard;
         let entry = self
             .keyspaces()
             .into_iter()
@@ -172,12 +174,12 @@ impl Export {
         if let Some((map, entry)) = self.map.as_ref().zip(entry.as_ref()) {
             report = multi_master::placement_of(map, entry, ReplicaId(self.report.identity.node));
         }
-        if !self.stores.contains_key(&keyspace) {
+        if !self.stores.contains_key(&self.store_of(number)) {
             return Ok(report);
         }
-        let group = self.groups.remove(&number).expect("each shard is exported once");
-        self.load(number, group, &mut report).await;
-        let (shards, store) = self.stores.get_mut(&keyspace).expect("checked above");
+        let mut group = self.groups.remove(&number).expect("each shard is exported once");
+        self.load(number, &mut group, &mut report).await;
+        let (shards, store) = self.stores.get_mut(&self.store_of(number)).expect("checked above");
         let slots = shards.slots_of(number);
         let indexed = slots.clone().flat_map(|slot| store.all_from(slot, Rank::default()));
         let indexed = indexed.map(|(_, key)| key.expect("an export spills no keys"));
@@ -194,6 +196,16 @@ impl Export {
             keys = writes.merge(keys);
         }
         store.clear_slots(slots);
+        if let Some(entry) = self.map.as_ref().and_then(|map| map.catalog().get(keyspace)) {
+            let held = group.machine.bounds.map(|it| it.held);
+            self.ranges.entry(keyspace).or_default().add(
+                entry,
+                shard as u16,
+                held,
+                &mut keys,
+                &mut report,
+            );
+        }
         keys.retain(|key| !is_expired(key.expires_at_ms, report.time_ms));
         keys.sort_unstable_by_key(|key| key.pointer);
         if entry.is_some() {
@@ -201,6 +213,10 @@ impl Export {
         }
         self.copy_values(shard, entry.as_ref(), &keys, &mut report, &mut write).await?;
         Ok(report)
+    }
+
+    fn store_of(&self, number: u32) -> StoreId {
+        StoreId::of(number, |id| self.stores.contains_key(&id))
     }
 
     /// Returns a report that holds only the shard's voters.
@@ -216,8 +232,8 @@ impl Export {
     }
 
     /// Loads a shard's index pages into the store and applies all of its entries.
-    async fn load(&mut self, number: u32, mut group: RecoveredGroup, report: &mut ShardReport) {
-        let (_, store) = self.stores.get_mut(&keyspace_of(number)).expect("the keyspace is open");
+    async fn load(&mut self, number: u32, group: &mut RecoveredGroup, report: &mut ShardReport) {
+        let (_, store) = self.stores.get_mut(&self.store_of(number)).expect("the keyspace is open");
         // An entry in the log of the only voter is committed.
         let is_only_voter = report.is_voter == Some(true) && report.voters.len() == 1;
         report.uncommitted_count = if is_only_voter { 0 } else { group.uncommitted_count() };

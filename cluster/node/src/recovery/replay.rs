@@ -178,7 +178,7 @@ impl<'a> Recovery<'a> {
     pub(crate) fn discard_dropped(&mut self) {
         let Some(map) = &self.map else { return };
         let exists = |id| id == DEFAULT_ID || map.catalog().get(id).is_some();
-        self.stores.others.retain(|id, _| exists(*id));
+        self.stores.others.retain(|id, _| exists(id.keyspace));
         self.groups.retain(|number, _| exists(keyspace_of(*number)));
     }
 
@@ -194,10 +194,15 @@ impl<'a> Recovery<'a> {
     /// Creates the store and the groups of a keyspace, unless they exist.
     fn open_keyspace(&mut self, opened: &OpenedKeyspace) {
         let OpenedKeyspace { shards, start, .. } = *opened;
-        if self.stores.others.contains_key(&shards.keyspace) {
+        if self.stores.others.contains_key(&shards.store()) {
             return;
         }
-        self.stores.others.insert(shards.keyspace, (shards, opened.new_store()));
+        // Ranges open in order. Corruption may have erased the record of an earlier one.
+        if let Some(range @ 1..) = shards.first_range {
+            let shards = Shards::one_range(shards.keyspace, range - 1);
+            self.open_keyspace(&OpenedKeyspace { shards, start: Start::Checkpoint, ..*opened });
+        }
+        self.stores.others.insert(shards.store(), (shards, opened.new_store()));
         for number in shards.groups() {
             // A keyspace that starts here needs no checkpoint state.
             let has_checkpoint = start != Start::Checkpoint;
@@ -218,7 +223,10 @@ impl<'a> Recovery<'a> {
         }
         let entry = self.map.as_ref().and_then(|map| map.catalog().get(keyspace_of(stream)));
         if let Some(entry) = entry.filter(|entry| entry.mode.is_durable()) {
-            self.open_keyspace(&OpenedKeyspace::of(entry, Start::Checkpoint));
+            let stores = OpenedKeyspace::of(entry, Start::Checkpoint);
+            stores
+                .filter(|it| it.shards.groups().contains(&stream))
+                .for_each(|it| self.open_keyspace(&it));
         }
         self.groups.contains_key(&stream)
     }

@@ -4,13 +4,12 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
-use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_engine::store::Store;
 
-use crate::context::{Shards, keyspace_of};
+use crate::context::{Shards, StoreId};
 
 /// The stores of the Paxos keyspaces in the catalog, each with its shards.
-pub(crate) type KeyspaceStores = BTreeMap<KeyspaceId, (Shards, Store)>;
+pub(crate) type KeyspaceStores = BTreeMap<StoreId, (Shards, Store)>;
 
 pub(crate) struct ReplayStores<'a> {
     pub(crate) default: &'a mut Store,
@@ -21,7 +20,7 @@ pub(crate) struct ReplayStores<'a> {
 impl ReplayStores<'_> {
     /// Returns the store and the hash slots of a group. The placement group has no slots.
     pub(crate) fn of(&mut self, group: u32) -> (&mut Store, Range<u16>) {
-        match self.others.get_mut(&keyspace_of(group)) {
+        match self.others.get_mut(&StoreId::of(group, |id| self.others.contains_key(&id))) {
             Some((shards, store)) => (store, shards.slots_of(group)),
             None => (self.default, self.default_shards.slots_of(group)),
         }

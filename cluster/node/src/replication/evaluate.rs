@@ -3,6 +3,7 @@
 //! Evaluation changes no state. A request with a request id sees the leader's pending writes, and
 //! any other request sees only applied state.
 
+use crate::encoding::bounds::Bounds;
 use crate::state_machine::TimeMapping;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -20,7 +21,7 @@ use crate::command::{
     self, Outcome as Evaluation, REPLY_SIZE_MAX, Request, Task, View, check_transaction_reply_size,
     is_token_query,
 };
-use crate::context::{DEFAULT_ID, NodeContext, keyspace_of};
+use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::entry::{CONDITION_COUNT_MAX, Conditions, RequestId, WriteContext};
@@ -31,6 +32,12 @@ use crate::state_machine::{
     ABSENT, Fetched, GroupView, Missing, SAVED_REPLY_SIZE_MAX, Write, flushdb, key_scan, touch_keys,
 };
 use crate::storage::{Quota, Storage};
+
+mod key_range;
+
+/// A key range adds its number to watch tokens at this bit, so that no token matches after its key has
+/// moved. The log index is below it, and `server::items` puts the keyspace id above it.
+const RANGE_TOKEN_SHIFT: u32 = 41;
 
 /// Maximum total size of the writes of one transaction, including overwritten ones. Evaluation
 /// blocks the node's only thread.
@@ -58,6 +65,8 @@ pub(crate) struct Evaluated {
     /// Whether the result depends on a key that has expired by the leader's clock, but not by the
     /// time of any applied entry.
     pub(crate) sees_unlogged_expiry: bool,
+    /// The encoded bounds of the key range, if the task changes them.
+    pub(crate) new_bounds: Option<Vec<u8>>,
 }
 
 /// Collects the writes and conditions of the commands of one request.
@@ -71,6 +80,8 @@ struct Draft<'a> {
     time_mapping: TimeMapping,
     writes: Vec<Write>,
     conditions: Vec<(Bytes, u64)>,
+    bounds: Option<Bounds>,
+    new_bounds: Option<Vec<u8>>,
 }
 
 /// Tracks the size of a transaction's writes.
@@ -128,21 +139,23 @@ impl Evaluator {
             time_mapping,
             writes: vec![],
             conditions: vec![],
+            bounds: group.bounds(&self.context),
+            new_bounds: None,
         };
         let reply = draft.run_task(group, &request.task, &mut view);
         view.check()?;
-        let (reply, Draft { writes, mut conditions, .. }) = (reply?, draft);
+        let (reply, Draft { writes, mut conditions, new_bounds, .. }) = (reply?, draft);
         // Keep the first condition on each key. Watches were added in reverse, so the last watch of
         // a key wins.
         conditions.sort_by(|(one, _), (other, _)| one.cmp(other));
         conditions.dedup_by(|(later, _), (earlier, _)| later == earlier);
         let (speculative, sees_unlogged_expiry) =
             (view.was_speculative(), view.saw_unlogged_expiry());
-        Ok(Evaluated { reply, writes, conditions, speculative, sees_unlogged_expiry })
+        Ok(Evaluated { reply, writes, conditions, speculative, sees_unlogged_expiry, new_bounds })
     }
 
     /// Evaluates a read on the applied state at `now_ms`. Returns `None` if the reply depends on an
-    /// expiry that the leader must commit first. Fails with the data that must be fetched from the
+    /// expiry that the leader must commit first, or on keys that are in another range. Fails with the data that must be fetched from the
     /// log first.
     pub(crate) fn read(
         &self,
@@ -152,6 +165,9 @@ impl Evaluator {
         now_ms: u64,
     ) -> Result<Option<Reply>, Missing> {
         assert!(request.request_id.is_none(), "a read has no request id");
+        if self.check_bounds(group, request).is_some() {
+            return Ok(None);
+        }
         let evaluated = self.evaluate_task(group, request, fetched, now_ms)?;
         Ok(self.is_valid_after_failover(request, &evaluated).then_some(evaluated.reply))
     }
@@ -182,6 +198,7 @@ impl Evaluator {
             request_id,
             reply: if is_short { &encoded } else { &[] },
             conditions: Conditions::Borrowed(&evaluated.conditions),
+            bounds: evaluated.new_bounds.as_deref(),
         };
         let context = context.encode();
         let size: usize = evaluated.writes.iter().map(operation_size).sum();
@@ -242,9 +259,10 @@ impl Draft<'_> {
         task: &Task,
         view: &mut GroupView<'_>,
     ) -> Result<Reply, Missing> {
-        let now_ms = self.now_ms;
-        let token = |key: &Bytes| view.token(&group.machine.delete_watermarks, key, now_ms);
+        let (now_ms, salt) = (self.now_ms, self.token_salt(group));
+        let token = |key: &Bytes| view.token(&group.machine.delete_watermarks, key, now_ms) ^ salt;
         match task {
+            Task::InRange(task) => self.run_in_range(group, task, view),
             Task::Command(owned) => self.run(owned, view),
             Task::FlushDb { upto, from } => {
                 let reply;
@@ -265,7 +283,8 @@ impl Draft<'_> {
                 {
                     return Ok(refusal);
                 }
-                self.conditions.extend(watches.iter().rev().cloned());
+                self.conditions
+                    .extend(watches.iter().rev().map(|(key, it)| (key.clone(), it ^ salt)));
                 self.run_all(group, commands, view)
             }
             Task::OpenSession { .. }
@@ -328,11 +347,17 @@ impl Draft<'_> {
     /// Answers a token query in a transaction on one key. A put takes the index of the entry that is
     /// proposed next as its version.
     fn token(&self, group: &Group, key: &[u8], view: &GroupView<'_>) -> u64 {
-        match self.writes.last() {
+        let token = match self.writes.last() {
             Some(Write::Put { .. }) => group.core.status().last.next().0,
             Some(Write::Delete { .. }) => ABSENT,
             None => view.token(&group.machine.delete_watermarks, key, self.now_ms),
-        }
+        };
+        token ^ self.token_salt(group)
+    }
+
+    fn token_salt(&self, group: &Group) -> u64 {
+        let range = shard_of(group.number).filter(|_| self.bounds.is_some());
+        range.map_or(0, |id| u64::from(id.shard) << RANGE_TOKEN_SHIFT)
     }
 
     /// Discards all writes and conditions, and returns `refusal`.

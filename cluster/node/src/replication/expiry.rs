@@ -21,11 +21,10 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
-use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_engine::store::Due;
 
-use crate::context::{NodeContext, Shards};
+use crate::context::{NodeContext, Shards, StoreId};
 use crate::encoding::entry::CONDITION_COUNT_MAX;
 use crate::replication::group::Group;
 use crate::replication::groups::Groups;
@@ -51,7 +50,7 @@ pub(crate) struct Expiry {
     groups: Rc<Groups>,
     leader: Rc<Leader>,
     /// The cursors of the keyspaces in the catalog.
-    cursors: RefCell<BTreeMap<KeyspaceId, ExpiryCursor>>,
+    cursors: RefCell<BTreeMap<StoreId, ExpiryCursor>>,
 }
 
 /// The positions in the expiry index after which the next scans start. Both stay at the start while
@@ -107,9 +106,9 @@ impl Expiry {
     pub(crate) fn expire_keys(&self, cursor: &mut ExpiryCursor) -> bool {
         let mut has_more = self.expire_in(self.context.default_shards(), cursor);
         let mut cursors = self.cursors.borrow_mut();
-        cursors.retain(|keyspace, _| self.context.is_open(*keyspace));
-        for shards in self.context.keyspaces() {
-            has_more |= self.expire_in(shards, cursors.entry(shards.keyspace).or_default());
+        cursors.retain(|store, _| self.context.is_open(store.keyspace));
+        for shards in self.context.keyspaces().into_iter().flat_map(Shards::by_store) {
+            has_more |= self.expire_in(shards, cursors.entry(shards.store()).or_default());
         }
         has_more
     }
@@ -167,7 +166,7 @@ impl Expiry {
         until_ms: u64,
         times_ms: &[Option<u64>],
     ) -> Scan {
-        let store = self.storage.stores().get(shards.keyspace);
+        let store = self.storage.stores().get(shards.store());
         let mut scan = Scan { last: after, ..Scan::default() };
         for (count, due) in (1..=SCAN_COUNT_MAX).zip(store.due(after, until_ms)) {
             (scan.last, scan.is_full) = (due, count == SCAN_COUNT_MAX);

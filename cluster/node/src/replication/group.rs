@@ -3,6 +3,8 @@
 //!
 //! A `Group` does no I/O. `Groups` steps the core and executes its effects.
 
+use crate::context::NodeContext;
+use crate::encoding::bounds::Bounds;
 use crate::state_machine::TimeMapping;
 use crate::transport::MajorityClock;
 use std::collections::{BTreeMap, VecDeque};
@@ -238,6 +240,20 @@ impl Group {
     /// Returns this replica's current or latest term as leader.
     pub(crate) fn term(&self) -> LeaderTerm {
         self.term
+    }
+
+    /// Returns the applied bounds, if the group replicates a key range.
+    pub(crate) fn bounds(&self, context: &NodeContext) -> Option<Bounds> {
+        self.machine
+            .bounds
+            .as_deref()
+            .cloned()
+            .or_else(|| context.initial_interval(self.number).map(Bounds::of))
+    }
+
+    /// Replaces the bounds without a log entry. Only for the single replica of a corrupt log.
+    pub(crate) fn restore_bounds(&mut self, bounds: Bounds) {
+        self.machine.bounds = Some(Box::new(bounds));
     }
 
     pub(crate) fn unapplied(&self) -> &Unapplied {

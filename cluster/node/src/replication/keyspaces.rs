@@ -12,7 +12,7 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{HardState, LogIndex, Recovered, SnapshotMark};
-use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId};
+use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
 use evenkeel_runtime as runtime;
 
@@ -70,10 +70,12 @@ impl PaxosKeyspaces {
             self.reconciled_epoch.set(epoch);
         }
         let map = self.placement.map();
-        for entry in self.context.keyspaces().iter().filter_map(|it| map.catalog().get(it.keyspace))
-        {
-            self.context.set_keyspace(entry);
-            self.storage.stores().get_mut(entry.id).resize(entry.memory_bytes_max);
+        for open in self.context.keyspaces() {
+            let Some(entry) = map.catalog().get(open.keyspace) else { continue };
+            self.context.set_keyspace(entry, open);
+            if !open.are_ranges() {
+                self.storage.stores().get_mut(entry.id).resize(entry.memory_bytes_max);
+            }
         }
     }
 
@@ -88,8 +90,11 @@ impl PaxosKeyspaces {
     pub(crate) fn checkpoint_record(&self) -> KeyspacesRecord {
         let (map, open) = (self.placement.map(), self.context.keyspaces());
         let entries = open.iter().filter_map(|shards| map.catalog().get(shards.keyspace));
-        let keyspaces = entries.map(|entry| OpenedKeyspace::of(entry, Start::Checkpoint));
-        KeyspacesRecord { map: Vec::new(), keyspaces: keyspaces.collect() }
+        let keyspaces = entries.flat_map(|entry| OpenedKeyspace::of(entry, Start::Checkpoint));
+        KeyspacesRecord {
+            map: Vec::new(),
+            keyspaces: keyspaces.filter(|it| self.is_open(it)).collect(),
+        }
     }
 
     /// Makes space in the log for a record. Returns `false` if it cannot be appended now.
@@ -100,18 +105,23 @@ impl PaxosKeyspaces {
             && !self.storage.engine().device_lacks_space_for([size as u32].into_iter())
     }
 
+    fn is_open(&self, opened: &OpenedKeyspace) -> bool {
+        self.context.has_group(opened.shards.groups().start)
+    }
+
     /// Returns whether all durable keyspaces of the map are open afterwards.
     fn open_new(&self) -> bool {
         let map = self.placement.map();
-        let is_new =
-            |entry: &&KeyspaceEntry| entry.mode.is_durable() && !self.context.is_open(entry.id);
         let is_lost = self.may_have_lost.get() && !planted(Bug::LeaderDespiteCorruption);
         let mut encoded_map = Some(|| map.encode());
-        for entry in map.catalog().keyspaces().iter().filter(is_new) {
+        let durable = map.catalog().keyspaces().iter().filter(|entry| entry.mode.is_durable());
+        let stores = durable.flat_map(|entry| {
             // No other node can repair a private group. Anti-entropy refills it.
             let start =
                 if is_lost && entry.mode.uses_consensus() { Start::Lost } else { Start::Empty };
-            let opened = OpenedKeyspace::of(entry, start);
+            OpenedKeyspace::of(entry, start).map(move |opened| (entry, opened))
+        });
+        for (entry, opened) in stores.filter(|(_, it)| !self.is_open(it)) {
             // The first record carries the map for all keyspaces that are opened with it.
             let map = encoded_map.take().map_or(Vec::new(), |encode| encode());
             let record = MetaRecord::Keyspaces(KeyspacesRecord { map, keyspaces: vec![opened] });
@@ -120,13 +130,17 @@ impl PaxosKeyspaces {
                 return false;
             }
             record.append(&self.storage, PLACEMENT_GROUP);
-            self.context.set_keyspace(entry);
-            self.storage.stores().insert(entry.id, opened.new_store());
+            self.context.set_keyspace(entry, opened.shards);
+            self.storage.stores().insert(opened.shards.store(), opened.new_store());
             opened
                 .shards
                 .groups()
-                .for_each(|number| self.groups.insert(self.new_group(number, start)));
-            tracing::info!(keyspace = entry.name, "opened a keyspace");
+                .for_each(|number| self.groups.insert(self.new_group(number, opened.start)));
+            tracing::info!(
+                keyspace = entry.name,
+                range = opened.shards.first_range,
+                "opened a keyspace"
+            );
         }
         if !self.groups.get(PLACEMENT_GROUP).is_missing_accepted_entries() {
             self.may_have_lost.set(false);
@@ -175,7 +189,7 @@ impl PaxosKeyspaces {
             );
             self.context.remove_keyspace(shards.keyspace);
             shards.groups().for_each(|number| self.groups.remove(number));
-            self.storage.stores().remove(shards.keyspace);
+            shards.by_store().for_each(|it| self.storage.stores().remove(it.store()));
         }
         busy.is_empty()
     }

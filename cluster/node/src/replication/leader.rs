@@ -19,6 +19,7 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
+use crate::command::range_task::RangeTask;
 use crate::command::{Request, Task, Unserved, WriteClass};
 use crate::config::NODE_COUNT_MAX_OLD;
 use crate::context::{NodeContext, keyspace_of, now};
@@ -147,6 +148,15 @@ impl Leader {
         {
             return attempt;
         }
+        if let Some(refusal) = self.evaluator.check_bounds(group, request) {
+            return refusal;
+        }
+        // A moved key that has expired in its source must not reappear.
+        if let Task::InRange(task) = &request.task
+            && let RangeTask::Ingest { time_ms, .. } | RangeTask::Activate { time_ms, .. } = **task
+        {
+            group.clock.observe(time_ms, now().0);
+        }
         let now_ms = match request.request_id {
             Some(_) => group.time_ms(),
             None => group.time_of_read(since_ms),
@@ -196,6 +206,9 @@ impl Leader {
         ) {
             Ok(proposal) => {
                 let attempt = self.propose_at(group, now_ms, proposal);
+                if evaluated.new_bounds.is_some() {
+                    group.invalidate_speculation(); // Later writes must see the new bounds.
+                }
                 if planted(Bug::ReplyBeforeCommit) && matches!(attempt, Attempt::Proposed { .. }) {
                     return Attempt::Answered(evaluated.reply);
                 }
@@ -276,6 +289,7 @@ impl Leader {
             | Task::Transaction { .. }
             | Task::FlushDb { .. }
             | Task::Range { .. }
+            | Task::InRange(_)
             | Task::Versions(_)
             | Task::ReadIndex
             | Task::BackupBegin { .. }
@@ -387,7 +401,7 @@ impl Leader {
             && !planted(Bug::SpeculativeWriteTreatedAsFinal);
         let is_behind = request.has_earlier_write && !planted(Bug::NoOpOvertakes);
         let needs_log = evaluated.speculative || request.is_retry || is_behind || depends_on_expiry;
-        needs_log && !planted(Bug::SpeculativeReply)
+        needs_log && !planted(Bug::SpeculativeReply) || evaluated.new_bounds.is_some()
     }
 
     /// Proposes an entry that only advances the group's time. The request is retried after it is
@@ -398,6 +412,7 @@ impl Leader {
     /// reply. This is rare, because expired keys are deleted promptly.
     fn propose_time_advance(&self, group: &mut Group, now_ms: u64) -> Attempt<LogIndex> {
         let context = WriteContext {
+            bounds: None,
             term_of_evaluation: group.term,
             time_ms: now_ms,
             request_id: RequestId::default(),
@@ -422,7 +437,12 @@ impl Leader {
             return None;
         }
         let puts = writes.iter().any(|write| matches!(write, Write::Put { .. }));
-        let class = if puts { request.put_class } else { WriteClass::Delete };
+        // Moved keys are frozen until they are stored, and their source then deletes them.
+        let class = if puts && !matches!(request.task, Task::InRange(_)) {
+            request.put_class
+        } else {
+            WriteClass::Delete
+        };
         self.quota.check_write(keyspace_of(request.group), class).map(|refusal| match refusal {
             WriteRefusal::Wait => Attempt::Unserved(Unserved::Busy),
             WriteRefusal::Error(error) => Attempt::Answered(error),

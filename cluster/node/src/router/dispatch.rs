@@ -1,4 +1,4 @@
-//! Dispatches the client commands of a Paxos keyspace: splits a command by shard, acquires its
+//! Dispatches the client commands of a Paxos or Raft keyspace: splits a command by shard, acquires its
 //! pipeline permit and merges the replies.
 //!
 //! **Invariant.** An error says that nothing was changed only if that holds for every part of the
@@ -8,6 +8,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::limits;
 use evenkeel_runtime as runtime;
@@ -34,8 +35,10 @@ use crate::storage::Storage;
 
 mod all_keys;
 mod fast_path;
+mod key_ranges;
 mod large_mget;
 mod range;
+mod range_walk;
 
 /// The same text as in Redis. Cluster clients match on the error code in front of it.
 pub(crate) const CROSS_SLOT: &str = "Keys in request don't hash to the same slot";
@@ -51,6 +54,7 @@ pub(crate) struct Router {
     follower_reads: Rc<FollowerReads>,
     reply_sizes: Rc<ReplySizes>,
     client: Rc<GroupClient>,
+    splits: key_ranges::SplitProgress,
 }
 
 /// A validated command, as the work to do in one or several groups.
@@ -60,12 +64,24 @@ enum Job {
     /// One request for each group, and the plan for merging their replies.
     Many(Vec<Request>, Plan),
     /// `KEYRANGE`, across all shards.
-    Range(OwnedCommand),
+    Range(Shards, OwnedCommand),
+    /// A task whose keys are in key ranges. Which ones is decided when it runs, and may change.
+    InRanges(KeyspaceId, Task),
     /// `DBSIZE`, `RANDOMKEY`, `KEYS`, or a `SCAN` whose shard this node may have to skip.
     ReadAll(Shards, OwnedCommand),
     FlushDb(Shards),
     /// `FLUSHALL`, across all keyspaces.
     FlushAll,
+}
+
+impl Job {
+    fn of(shards: Shards, request: Request) -> Job {
+        if shards.are_ranges() {
+            Job::InRanges(shards.keyspace, request.task)
+        } else {
+            Job::One(request)
+        }
+    }
 }
 
 impl Router {
@@ -91,6 +107,7 @@ impl Router {
             follower_reads: Rc::clone(follower_reads),
             reply_sizes: Rc::clone(reply_sizes),
             client: Rc::clone(client),
+            splits: Default::default(),
         })
     }
 
@@ -140,7 +157,7 @@ impl Router {
             // Without keys there is no shard to send the transaction to.
             return Execution::Done(Reply::Array(vec![Reply::Null; commands.len()]));
         };
-        if slots.iter().any(|slot| shards.group_of(*slot) != group) {
+        if !shards.are_ranges() && slots.iter().any(|slot| shards.group_of(*slot) != group) {
             return Execution::Done(ErrorKind::CrossSlot.reply(CROSS_SLOT));
         }
         let request = Request::new(group, Task::Transaction { commands, watches });
@@ -148,7 +165,7 @@ impl Router {
             true => (Kind::Write, Slots::from_iter(slots)),
             false => (Kind::Read, Slots::None),
         };
-        self.begin(Job::One(request), kind, slots, leader_only_caller(order))
+        self.begin(Job::of(shards, request), kind, slots, leader_only_caller(order))
     }
 
     /// Reads the versions of keys for `WATCH`. Returns one for each key, or the error reply.
@@ -162,7 +179,7 @@ impl Router {
         for key in keys {
             let request =
                 Request::new(shards.group_of(slots::slot(key)), Task::Versions(vec![key.clone()]));
-            let (job, caller) = (Job::One(request), leader_only_caller(order));
+            let (job, caller) = (Job::of(shards, request), leader_only_caller(order));
             let reply = match self.begin(job, Kind::Read, Slots::None, caller) {
                 Execution::Done(reply) => reply,
                 Execution::Pending(reply) => reply.await,
@@ -189,6 +206,8 @@ impl Router {
         let owned = || OwnedCommand::new(arguments);
         let one = |group| Job::One(Request::new(group, Task::Command(owned())));
         match command {
+            Command::Scan { .. } if shards.are_ranges() => Ok(Job::ReadAll(shards, owned())),
+            Command::KeyRange(_) if shards.are_ranges() => Ok(Job::Range(shards, owned())),
             Command::Scan { cursor, .. } => {
                 let place = scan::Place::of(*cursor);
                 let place = place.ok_or_else(key_scan::invalid_cursor)?;
@@ -197,10 +216,11 @@ impl Router {
             }
             Command::KeyRange(_) if shards.keyspace != DEFAULT_ID => Err(ErrorKind::Rejected
                 .reply(
-                    "KEYRANGE needs an ordered index, which only `default` and `cache` can have",
+                    "KEYRANGE needs an ordered index, which only `default` and `cache` can have, \
+                     or a keyspace with the range partitioner",
                 )),
             Command::KeyRange(_) if self.context.config().default_ordered => {
-                Ok(Job::Range(owned()))
+                Ok(Job::Range(shards, owned()))
             }
             Command::KeyRange(_) => {
                 Err(no_ordered_index_error(KEYSPACE_DEFAULT, &self.context.config().name))
@@ -210,6 +230,10 @@ impl Router {
             }
             Command::FlushDb => Ok(Job::FlushDb(shards)),
             Command::FlushAll => Ok(Job::FlushAll),
+            _ if shards.are_ranges() => {
+                slots.replace(command::keys(command).map(slots::slot).collect());
+                Ok(Job::InRanges(shards.keyspace, Task::Command(owned())))
+            }
             _ => match scatter::split(command, |key| {
                 let slot = slots::slot(key);
                 slots.borrow_mut().add(slot);
@@ -280,7 +304,7 @@ impl Router {
         }
         // The copy is for a retry, which can only be needed if earlier reads are running.
         let mut retry_job = permit.has_earlier_reads().then(|| job.clone());
-        let mut job = job;
+        let (mut job, routing) = (job, self.routing_version());
         loop {
             let parts = Rc::new(PartIntervals::default());
             let caller = Caller { parts: Some(Rc::clone(&parts)), ..caller.clone() };
@@ -288,7 +312,9 @@ impl Router {
             while let Some(earlier) = permit.wait_for_earlier_reads() {
                 let _woken = earlier.await;
             }
-            let is_in_order = permit.finish_read_parts(&parts.borrow());
+            // The intervals are compared by group, so they say nothing if a key has moved to another.
+            let is_in_order =
+                permit.finish_read_parts(&parts.borrow()) && routing == self.routing_version();
             match retry_job.take() {
                 Some(copy) if !is_in_order => job = copy,
                 // One retry suffices: it starts after all earlier reads finished.
@@ -315,11 +341,10 @@ impl Router {
                 for part in parts {
                     replies.push(part.await.unwrap_or_else(stopping_error));
                 }
-                let may_have_changed = writes
-                    && !replies.iter().all(|reply| had_no_effect(reply) || is_rejected(reply));
-                combine_outcome(scatter::merge(&plan, replies), may_have_changed)
+                merge_parts(&plan, replies, writes)
             }
-            Job::Range(command) => self.range(command, caller).await,
+            Job::InRanges(keyspace, task) => self.run_in_ranges(keyspace, task, &caller).await,
+            Job::Range(shards, command) => self.range(shards, command, caller).await,
             Job::ReadAll(shards, command) => self.read_all(shards, &command, &caller).await,
             Job::FlushDb(shards) => self.flush(shards, &caller).await,
             Job::FlushAll => self.flush_all(&caller).await,
@@ -331,6 +356,12 @@ impl Router {
 /// state.
 fn leader_only_caller(order: &PipelineOrder) -> Caller {
     Caller { order: order.clone(), reads_replicas: false, queued_us: 0, parts: None }
+}
+
+fn merge_parts(plan: &Plan, replies: Vec<Reply>, writes: bool) -> Reply {
+    let may_have_changed =
+        writes && !replies.iter().all(|reply| had_no_effect(reply) || is_rejected(reply));
+    combine_outcome(scatter::merge(plan, replies), may_have_changed)
 }
 
 /// Returns the reply for a whole multi-part write, given the reply of one part. If another part may

@@ -9,7 +9,7 @@ use evenkeel_wire::command::{Command, OwnedCommand, parse};
 
 use crate::cache::LocalCache;
 use crate::command::{self, REPLY_SIZE_MAX, returns_values};
-use crate::context::{NodeContext, keyspace_of};
+use crate::context::{NodeContext, Shards, keyspace_of};
 use crate::placement::{Placement, Route};
 use crate::state_machine::PAGE_SIZE_MAX;
 use crate::storage::Storage;
@@ -66,12 +66,24 @@ impl ReplySizes {
     /// if this node has no replica of the key.
     pub(super) fn value_size(&self, route: Route, key: &[u8]) -> Option<usize> {
         let shards = match route {
+            Route::Consensus(ranges) if ranges.are_ranges() => {
+                let map = self.placement.map();
+                let found = map.catalog().get(ranges.keyspace)?.find_range(|start| start <= key);
+                let (shard, range) = found?;
+                let size_in = |it| self.stored_size(Shards::one_range(ranges.keyspace, it), key);
+                let source = range.source.filter(|_| range.is_filling);
+                return Some(size_in(shard)?.max(source.map_or(Some(0), size_in)?));
+            }
             Route::Consensus(shards) => shards,
             Route::Cache => return self.cache.value_size(key),
             Route::Local(_) | Route::PrimaryReplica(_) | Route::MultiMaster(_) => return None,
         };
+        self.stored_size(shards, key)
+    }
+
+    fn stored_size(&self, shards: Shards, key: &[u8]) -> Option<usize> {
         let slot = slots::slot(key);
-        let store = self.storage.stores().get(shards.keyspace);
+        let store = self.storage.stores().get(shards.store());
         let found = store.peek_unspilled(slot, key).map(|found| found.size).or_else(|| {
             store.spilled_at(slot, store.rank(key)).map(|spilled| spilled.value_size_max).max()
         });

@@ -57,9 +57,11 @@ impl Node {
             self.cache.tick();
             self.record_memory_usage();
             self.leader_reports.tick();
+            self.storage.share_range_budgets();
             has_more = self.shrink_stores().await | self.expire(&mut cursor).await;
             if !self.context.is_stopping() {
                 self.paxos_keyspaces.reconcile();
+                self.splitter.tick();
                 self.multi_master.reconcile();
                 self.client.forget_dropped();
                 self.context.groups().for_each(|group| self.membership.reconcile(group));

@@ -89,10 +89,12 @@ impl Node {
 
     /// Returns this node's copy of a key, if it has one. The value is `None` unless it is in memory.
     pub fn stored_value(&self, keyspace: u8, key: &[u8]) -> Option<Option<Vec<u8>>> {
-        self.with_store(keyspace, |store| match store.peek(slots::slot(key), key)?.value {
+        self.with_stores(keyspace, |store| match store.peek(slots::slot(key), key)?.value {
             Value::Memory(value) => Some(Some(value.to_vec())),
             _ => Some(None),
-        })?
+        })
+        .flatten()
+        .next()
     }
 
     /// Returns the sequence number up to which the engine reports the log as durable.

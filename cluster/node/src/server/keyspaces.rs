@@ -3,13 +3,14 @@
 use std::rc::Rc;
 
 use evenkeel_core::placement::VOTER_COUNT_WANTED;
-use evenkeel_core::placement::catalog::{KeyspaceEntry, Shard};
+use evenkeel_core::placement::catalog::{KeyspaceEntry, Partitioner, Shard, ShardId};
 use evenkeel_engine::store::Store;
 use evenkeel_wire::error::{ErrorKind, RequestError};
+use futures_util::future::join_all;
 
 use crate::api::{
     KEYSPACE_CACHE, KEYSPACE_DEFAULT, KEYSPACE_NAMES, KeyspaceChange, KeyspaceInfo, KeyspaceShard,
-    KeyspaceStatus, Mode, ShardState, SnapshotBegun,
+    KeyspaceStatus, Mode, RangeInfo, ShardState, SnapshotBegun,
 };
 use crate::command::unknown_keyspace_error;
 use crate::context::{Shards, eviction_of};
@@ -48,6 +49,7 @@ impl Node {
         let config = self.context.config();
         (number == KEYSPACE_DEFAULT && config.default_ordered)
             || (number == KEYSPACE_CACHE && config.cache_ordered)
+            || matches!(self.placement.route(number), Some(Route::Consensus(it)) if it.are_ranges())
     }
 
     /// Returns the number of the keyspace with this name.
@@ -96,8 +98,38 @@ impl Node {
         Ok(self.admin.confirmed_shard_states(self.durable_shards(keyspace)?).await)
     }
 
+    /// Returns the ranges of a keyspace in key order, with the sizes that their leaders report.
+    ///
+    /// # Errors
+    /// The keyspace does not have the range partitioner.
+    pub async fn keyspace_ranges(
+        self: Rc<Node>,
+        keyspace: u8,
+    ) -> Result<Vec<RangeInfo>, RequestError> {
+        let entry = self.placement.map().catalog().numbered(keyspace).cloned();
+        let entry = entry.filter(|it| it.partitioner == Partitioner::Range).ok_or_else(|| {
+            ErrorKind::Rejected.error("the keyspace does not have the range partitioner")
+        })?;
+        let states = entry
+            .ranges()
+            .map(|(shard, _)| self.splitter.describe(ShardId { keyspace: entry.id, shard }));
+        let described = entry.ranges().zip(join_all(states).await);
+        let mut ranges = Vec::from_iter(described.map(|((shard, range), state)| {
+            let (keys, bytes) = state.ok().map(|it| (it.keys, it.bytes)).unzip();
+            RangeInfo {
+                shard,
+                start: range.start.clone(),
+                is_filling: range.is_filling,
+                keys,
+                bytes,
+            }
+        }));
+        ranges.sort_unstable_by(|one, other| one.start.cmp(&other.start));
+        Ok(ranges)
+    }
+
     /// Like `Operation::SnapshotBegin`, for a shard of any Paxos keyspace. The token works with
-    /// `Operation::SnapshotNext` and `Operation::SnapshotEnd`.
+    /// `Operation::SnapshotNext` and `Operation::SnapshotEnd`. All key ranges together are shard 0.
     ///
     /// # Errors
     /// The keyspace or the shard does not exist, the keyspace is in memory only, or no leader
@@ -133,10 +165,9 @@ impl Node {
 
     fn describe_keyspace(&self, entry: &KeyspaceEntry) -> KeyspaceInfo {
         let (shards, status) = match entry.mode {
-            Mode::Paxos | Mode::Raft => (
-                self.consensus_shards(Shards::of(entry)),
-                keyspace_status(&entry.name, &self.storage.stores().get(entry.id)),
-            ),
+            Mode::Paxos | Mode::Raft => {
+                (self.consensus_shards(Shards::of(entry)), self.consensus_status(entry))
+            }
             Mode::MultiMaster => (
                 entry.shards.iter().map(|shard| self.multi_master_shard(shard)).collect(),
                 self.multi_master.report(
@@ -159,6 +190,7 @@ impl Node {
             conflicts: (entry.mode == Mode::MultiMaster).then_some(entry.conflicts),
             consistency: (entry.mode == Mode::MultiMaster).then_some(entry.consistency),
             partitioner: (entry.mode != Mode::Local).then_some(entry.partitioner),
+            split_size: (entry.partitioner == Partitioner::Range).then_some(entry.split_size),
             shards,
             ..KeyspaceInfo::new(
                 entry.number,
@@ -166,6 +198,22 @@ impl Node {
                 KeyspaceStatus { bytes_max, eviction, ..status },
             )
         }
+    }
+
+    fn consensus_status(&self, entry: &KeyspaceEntry) -> KeyspaceStatus {
+        let stores = Shards::of(entry).by_store().map(|it| self.storage.stores().get(it.store()));
+        let add = |sum: KeyspaceStatus, range: KeyspaceStatus| KeyspaceStatus {
+            keys: sum.keys + range.keys,
+            volatile_keys: sum.volatile_keys + range.volatile_keys,
+            bytes_used: sum.bytes_used + range.bytes_used,
+            hits: sum.hits + range.hits,
+            misses: sum.misses + range.misses,
+            evicted: sum.evicted + range.evicted,
+            expired: sum.expired + range.expired,
+            // Quantiles cannot be added.
+            ..if sum.expired < range.expired { range } else { sum }
+        };
+        stores.map(|it| keyspace_status(&entry.name, &it)).reduce(add).unwrap_or_default()
     }
 
     fn consensus_shards(&self, shards: Shards) -> Vec<KeyspaceShard> {

@@ -11,7 +11,7 @@ use evenkeel_core::consensus::Input;
 use evenkeel_runtime as runtime;
 
 use crate::cache::{LocalCache, MemoryKeyspaces};
-use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc};
+use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc, Splitter};
 use crate::context::NodeContext;
 use crate::gossip::Gossip;
 use crate::health::{Health, LeaderReports, SettingsReports, Summaries};
@@ -92,6 +92,7 @@ pub struct Node {
     health: Rc<Health>,
     rebalancer_reports: Rc<RebalancerReports>,
     rebalancer: Rc<Rebalancer>,
+    splitter: Rc<Splitter>,
     memory_bytes_peak: Cell<u64>,
     started_us: u64,
     /// Masks the versions of local keyspaces. It is drawn at its first use.

@@ -123,6 +123,8 @@ impl Node {
         listener_state.set_phase(Phase::Running(Rc::clone(&node)));
         if node.context.config().engine.serve_with_holes {
             node.spawn_background_tasks(Vec::new());
+            node.loader.load_all().await;
+            node.paxos_keyspaces.reconcile(); // The record that opened a key range may be lost.
             node.log_repair.accept_data_loss(&damaged).await;
         } else {
             node.spawn_background_tasks(damaged);

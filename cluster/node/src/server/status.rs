@@ -252,19 +252,17 @@ impl Node {
             return Execution::Done(Reply::Array(keys.map(Reply::Bulk).collect()));
         }
         let list = move |store: &Store| {
-            Reply::Array(store.keys_in(slot).take(limit).map(|(key, _)| Reply::bulk(key)).collect())
+            Vec::from_iter(store.keys_in(slot).take(limit).map(|(key, _)| Reply::bulk(key)))
         };
-        let list_resident =
-            |store: &Store| (store.spilled_in_bucket(slot) == 0).then(|| list(store));
-        if let Some(reply) =
-            self.with_store(keyspace, list_resident).unwrap_or(Some(Reply::Array(Vec::new())))
-        {
-            return Execution::Done(reply);
+        if self.with_stores(keyspace, |store| store.spilled_in_bucket(slot)).all(|it| it == 0) {
+            return Execution::Done(Reply::Array(
+                self.with_stores(keyspace, list).flatten().take(limit).collect(),
+            ));
         }
         let node = Rc::clone(self);
         Execution::Pending(Box::pin(async move {
             match node.spill.reload_bucket(slot, &mut Hold::default()).await {
-                Some(()) => list(&node.storage.store()),
+                Some(()) => Reply::Array(list(&node.storage.store())),
                 None => ErrorKind::TryAgain.reply("this node is shutting down: try another node"),
             }
         }))
@@ -274,7 +272,7 @@ impl Node {
     pub fn count_keys_in_slot(&self, keyspace: u8, slot: u16) -> usize {
         match self.placement.route(keyspace) {
             Some(Route::MultiMaster(id)) => self.multi_master.keys_in_slot(id, slot).len(),
-            _ => self.with_store(keyspace, |store| store.len_in(slot)).unwrap_or(0),
+            _ => self.with_stores(keyspace, |store| store.len_in(slot)).sum(),
         }
     }
 
@@ -297,13 +295,23 @@ impl Node {
         format!("{id:016x}{second_id:016x}{:08x}", cluster as u32)
     }
 
-    /// Calls `read` with this node's store of a keyspace, if the keyspace exists.
-    pub(super) fn with_store<T>(&self, keyspace: u8, read: impl FnOnce(&Store) -> T) -> Option<T> {
-        Some(match self.placement.route(keyspace)? {
-            Route::Consensus(shards) => read(&self.storage.stores().get(shards.keyspace)),
-            Route::Cache => read(&self.cache.store()),
-            Route::MultiMaster(id) => read(&self.storage.stores().get(id)),
-            Route::Local(id) | Route::PrimaryReplica(id) => read(&self.memory_keyspace(id).store()),
-        })
+    /// Calls `read` with each store that this node has of a keyspace.
+    pub(super) fn with_stores<T>(
+        &self,
+        keyspace: u8,
+        read: impl Fn(&Store) -> T,
+    ) -> impl Iterator<Item = T> {
+        let stores = self.storage.stores();
+        let results = self.placement.route(keyspace).map(|route| match route {
+            Route::Consensus(shards) => {
+                shards.by_store().map(|it| read(&stores.get(it.store()))).collect()
+            }
+            Route::Cache => vec![read(&self.cache.store())],
+            Route::MultiMaster(id) => vec![read(&stores.get(id))],
+            Route::Local(id) | Route::PrimaryReplica(id) => {
+                vec![read(&self.memory_keyspace(id).store())]
+            }
+        });
+        results.into_iter().flatten()
     }
 }

@@ -9,7 +9,7 @@ use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 
 use crate::cache::{LocalCache, MemoryKeyspaces};
-use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc};
+use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc, Splitter};
 use crate::config::{NodeConfig, NodeProfile};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::gossip::Gossip;
@@ -57,8 +57,11 @@ pub(super) fn assemble(
     let shards = recovered.keys().copied().filter(|number| *number != PLACEMENT_GROUP);
     let loading = Loading::new(shards.collect());
     let storage = Storage::new(&context, engine, store, loading);
-    for (id, (_, store)) in keyspace_stores {
-        context.set_keyspace(map.catalog().get(id).expect("replay discards dropped keyspaces"));
+    for (id, (shards, store)) in keyspace_stores {
+        context.set_keyspace(
+            map.catalog().get(id.keyspace).expect("replay discards dropped keyspaces"),
+            shards,
+        );
         storage.stores().insert(id, store);
     }
     let quota = Quota::new(&context, &storage);
@@ -152,7 +155,8 @@ pub(super) fn assemble(
     let membership =
         Membership::new(&context, &peers, &placement, &members, &groups, &client, profile);
     let replica_gc = ReplicaGc::new(&context, &placement, &groups, &snapshot_receiver, &admin);
-    let backup_client = BackupClient::new(&context, &forwarder, &placement, &local, &client);
+    let backup_client =
+        BackupClient::new(&context, &forwarder, &placement, &local, &client, &router);
     let leader_reports = LeaderReports::new(&context, &peers, &placement, &groups);
     let summaries = Summaries::new(&placement);
     let settings_reports =
@@ -181,6 +185,7 @@ pub(super) fn assemble(
     );
     let rebalancer =
         Rebalancer::new(&context, &placement, &admin, &leader_reports, &rebalancer_reports);
+    let splitter = Splitter::new(&storage, &quota, &placement, &groups, &client, &admin);
     connect_callbacks(&spill, &groups, &catch_up);
     Rc::new(Node {
         version_salt: Default::default(),
@@ -226,6 +231,7 @@ pub(super) fn assemble(
         health,
         rebalancer_reports,
         rebalancer,
+        splitter,
         memory_bytes_peak: Cell::default(),
         started_us: runtime::clock::monotonic_us(),
     })

@@ -16,6 +16,7 @@
 //! and no write after its log index. If the client is idle, the pin holds space that the log needs,
 //! or too many keys change, the whole snapshot is dropped and the client gets `NOSNAPSHOT`.
 
+use crate::encoding::bounds::Bounds;
 use crate::state_machine::TimeMapping;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -73,6 +74,8 @@ struct Backup {
     pin: Cell<Option<Pin>>,
     /// The applied index at which the snapshot was taken.
     log_index: LogIndex,
+    /// The bounds at that index, if the shard is a key range.
+    bounds: Option<Bounds>,
     /// The group's time when it was taken. Keys that had expired by then are left out.
     taken_ms: u64,
     /// A backup holds wall times, so that it can be restored into any cluster.
@@ -162,6 +165,7 @@ impl Backups {
             group: group.number(),
             view,
             pin: Cell::new(pin),
+            bounds: group.bounds(&self.context),
             log_index: group.machine().applied,
             taken_ms,
             time_mapping: group.time_mapping(taken_ms),
@@ -194,10 +198,11 @@ impl Backups {
         status.snapshots_held = self.backups.borrow().len();
     }
 
-    /// Builds the reply to `Task::BackupBegin`: the holder, the log index and the time.
+    /// Builds the reply to `Task::BackupBegin`: the holder, the log index, the time and any bounds.
     fn begin_reply(&self, backup: &Backup) -> Reply {
         let numbers = [self.context.replica().0, backup.log_index.0, backup.time_mapping.wall_ms()];
-        Reply::Array(numbers.map(|number| Reply::Integer(number as i64)).to_vec())
+        let bounds = backup.bounds.iter().map(|bounds| Reply::bulk(bounds.encode()));
+        Reply::Array(numbers.iter().map(|it| Reply::Integer(*it as i64)).chain(bounds).collect())
     }
 
     /// Drops the snapshot when its client is idle, its view is invalid, its pin holds space that

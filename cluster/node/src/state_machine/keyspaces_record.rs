@@ -6,6 +6,8 @@
 //! 4 + placement map (empty in a checkpoint), then for each keyspace:
 //! 2 id, 2 shard count, 1 start (0 empty, 1 lost, 2 checkpoint), 8 memory budget, 4 + eviction policy
 //! ```
+//!
+//! Each key range is listed like a keyspace, with `RANGE_FLAG` plus its number as the shard count.
 
 use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, SHARD_COUNT_MAX};
 use evenkeel_engine::store::{Eviction, Store};
@@ -14,6 +16,8 @@ use crate::context::{DEFAULT_ID, Shards, eviction_of};
 use crate::encoding::Reader;
 use crate::encoding::entry::put_bytes;
 use crate::storage::new_store;
+
+const RANGE_FLAG: u16 = 1 << 15;
 
 /// The payload of `MetaRecord::Keyspaces`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -45,9 +49,19 @@ pub(crate) enum Start {
 }
 
 impl OpenedKeyspace {
-    pub(crate) fn of(entry: &KeyspaceEntry, start: Start) -> OpenedKeyspace {
-        let (shards, memory_bytes_max) = (Shards::of(entry), entry.memory_bytes_max);
-        OpenedKeyspace { shards, start, memory_bytes_max, eviction: eviction_of(entry) }
+    /// Returns one for each store of the keyspace.
+    pub(crate) fn of(
+        entry: &KeyspaceEntry,
+        start: Start,
+    ) -> impl Iterator<Item = OpenedKeyspace> + use<> {
+        let (all, eviction) = (Shards::of(entry), eviction_of(entry));
+        let memory_bytes_max = entry.memory_bytes_max / all.by_store().count() as u64;
+        all.by_store().map(move |shards| OpenedKeyspace {
+            shards,
+            start,
+            memory_bytes_max,
+            eviction,
+        })
     }
 
     pub(crate) fn new_store(&self) -> Store {
@@ -57,17 +71,18 @@ impl OpenedKeyspace {
     fn decode(reader: &mut Reader<'_>) -> Option<OpenedKeyspace> {
         let mut u16 = || Some(u16::from_le_bytes([reader.u8()?, reader.u8()?]));
         let keyspace = Some(KeyspaceId(u16()?)).filter(|id| *id != DEFAULT_ID)?;
-        let count = u16().filter(|count| (1..=SHARD_COUNT_MAX).contains(count))?.into();
+        let shards = match u16()? {
+            count @ 1..=SHARD_COUNT_MAX => Shards::by_hash(keyspace, count.into()),
+            flagged if flagged ^ RANGE_FLAG < SHARD_COUNT_MAX => {
+                Shards::one_range(keyspace, flagged ^ RANGE_FLAG)
+            }
+            _ => return None,
+        };
         let start =
             *[Start::Empty, Start::Lost, Start::Checkpoint].get(usize::from(reader.u8()?))?;
         let (memory_bytes_max, name) = (reader.u64()?, reader.sized()?);
         let eviction = *Eviction::ALL.iter().find(|policy| policy.name().as_bytes() == name)?;
-        Some(OpenedKeyspace {
-            shards: Shards { keyspace, count },
-            start,
-            memory_bytes_max,
-            eviction,
-        })
+        Some(OpenedKeyspace { shards, start, memory_bytes_max, eviction })
     }
 }
 
@@ -76,7 +91,8 @@ impl KeyspacesRecord {
         put_bytes(target, &self.map);
         for opened in &self.keyspaces {
             target.extend_from_slice(&opened.shards.keyspace.0.to_le_bytes());
-            target.extend_from_slice(&(opened.shards.count as u16).to_le_bytes());
+            let range = opened.shards.first_range.map(|range| RANGE_FLAG | range);
+            target.extend_from_slice(&range.unwrap_or(opened.shards.count as u16).to_le_bytes());
             target.push(opened.start as u8);
             target.extend_from_slice(&opened.memory_bytes_max.to_le_bytes());
             put_bytes(target, opened.eviction.name().as_bytes());

@@ -17,7 +17,10 @@ use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::command_bugs::CommandBug;
 use crate::diagnostics::observe::{digest, observed};
 use crate::encoding::Reader;
-use crate::encoding::entry::{Context, LeaderTerm, WriteContext, ballot, context, put_ballot};
+use crate::encoding::bounds::Bounds;
+use crate::encoding::entry::{
+    Context, LeaderTerm, WriteContext, ballot, context, put_ballot, put_bytes,
+};
 use crate::state_machine::sessions::{SessionLookup, Sessions};
 
 /// For each hash slot, the log index of the latest entry that deleted one of its keys.
@@ -56,6 +59,8 @@ pub(crate) struct StateMachine {
     /// The last log index that is missing because of corruption. Set only while a damaged log is
     /// replayed; see `recovery::log_repair::salvage`.
     pub(crate) lost_upto: LogIndex,
+    /// The bounds of a key range, once a split has changed those in the catalog.
+    pub(crate) bounds: Option<Box<Bounds>>,
 }
 
 /// The result of applying an entry.
@@ -157,6 +162,9 @@ impl StateMachine {
                 self.delete_watermarks.insert(slots::slot(key), index.0);
             }
         }
+        if let Some(bounds) = write.bounds {
+            self.bounds = Bounds::decode(bounds).map(Box::new);
+        }
         self.sessions.applied(write.request_id, index.0, write.reply);
         None
     }
@@ -206,8 +214,11 @@ impl StateMachine {
         target.extend_from_slice(&self.last_write_index.to_le_bytes());
         target.extend_from_slice(&self.discarded_upto.0.to_le_bytes());
         target.extend_from_slice(&self.term_start_index.0.to_le_bytes());
-        if self.term != 0 {
+        if self.term != 0 || self.bounds.is_some() {
             target.extend_from_slice(&self.term.to_le_bytes());
+        }
+        if let Some(bounds) = &self.bounds {
+            put_bytes(&mut target, &bounds.encode());
         }
         target
     }
@@ -237,6 +248,10 @@ impl StateMachine {
             discarded_upto,
             term_start_index,
             term: reader.u64().unwrap_or(0),
+            bounds: match reader.sized() {
+                Some(bytes) => Some(Box::new(Bounds::decode(bytes)?)),
+                None => None,
+            },
             lost_upto: LogIndex(0),
         })
     }

@@ -22,7 +22,9 @@ pub(crate) use self::keyspaces_record::{KeyspacesRecord, OpenedKeyspace, Start};
 pub(crate) use self::machine::{ABSENT, Outcome, StateMachine, VERSION_IMPOSSIBLE, watch_token};
 pub(crate) use self::meta_record::{CheckpointState, MetaRecord, Parts};
 pub(crate) use self::overlay::{Overlay, PendingWrite};
-pub(crate) use self::range::{PAGE_SIZE_MAX, Part, no_ordered_index_error, range_from, read_range};
+pub(crate) use self::range::{
+    PAGE_SIZE_MAX, Part, no_ordered_index_error, range_from, read_range, value_of,
+};
 pub(crate) use self::sessions::{SAVED_REPLY_SIZE_MAX, SESSION_WINDOW_MAX, SessionLookup};
 pub(crate) use self::snapshot_view::{SnapshotView, ViewEntry};
 pub(crate) use self::time_mapping::TimeMapping;

@@ -1,5 +1,5 @@
-//! `KEYRANGE`: returns keys in byte order. Keys are distributed by hash, so every range spans all
-//! shards.
+//! `KEYRANGE`: returns keys in byte order. Where keys are distributed by hash, every range spans
+//! all shards.
 //!
 //! ```text
 //!   coordinator ──▶ each leader once, for all its shards ──▶ one part each ──▶ merged
@@ -66,6 +66,11 @@ impl Part {
             bytes -= size((&key, &value));
             self.resume_key = Some(key);
         }
+    }
+
+    /// Returns whether later keys could not be added.
+    pub(crate) fn is_full(&self, range: &KeyRange<'_>) -> bool {
+        self.resume_key.is_some() || range.count <= self.items.len()
     }
 
     /// Converts the part to the reply for the client.
@@ -156,7 +161,7 @@ pub(crate) fn read_range(
 }
 
 /// Returns the value if it is in memory or has been fetched at this version.
-fn value_of(found: &Found<'_>, fetched: Option<&(u64, Bytes)>) -> Option<Bytes> {
+pub(crate) fn value_of(found: &Found<'_>, fetched: Option<&(u64, Bytes)>) -> Option<Bytes> {
     match found.value {
         Value::Memory(value) => Some(Bytes::copy_from_slice(value)),
         Value::Log(..) => {

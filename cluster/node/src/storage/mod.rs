@@ -2,6 +2,7 @@
 //!
 //! | module | responsibility |
 //! | --- | --- |
+//! | `range_budget` | the memory budget that the ranges of a keyspace share |
 //! | `stores` | the store of each keyspace |
 //! | `read` | reads of records and values from the log |
 //! | `quota` | admission of writes by free disk space and memory |
@@ -34,7 +35,7 @@ use self::damage::Damage;
 use self::read::ReadSender;
 use self::uncommitted::Uncommitted;
 use crate::api::{LatencyHistogram, NodeStatus};
-use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, now};
+use crate::context::{DEFAULT_ID, NodeContext, now};
 use crate::diagnostics::counters::{Throttle, quantiles};
 
 pub(crate) use self::key_spill::{Hold, KeySpill, RETRY_COUNT_MAX, RETRY_PAUSE};
@@ -48,6 +49,7 @@ mod damage;
 mod key_spill;
 mod loading;
 mod quota;
+mod range_budget;
 mod read;
 mod stores;
 mod uncommitted;
@@ -168,11 +170,11 @@ impl Storage {
 
     /// Returns the store that holds the keys of a group.
     pub(crate) fn store_of(&self, group: u32) -> Ref<'_, Store> {
-        self.stores.get(keyspace_of(group))
+        self.stores.get(self.stores.id_of(group))
     }
 
     pub(crate) fn store_of_mut(&self, group: u32) -> RefMut<'_, Store> {
-        self.stores.get_mut(keyspace_of(group))
+        self.stores.get_mut(self.stores.id_of(group))
     }
 
     pub(crate) fn stores(&self) -> &Stores {

@@ -11,7 +11,6 @@ use std::rc::Rc;
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_engine::compaction::{self, HEADROOM_MOVE_SEGMENTS, Headroom, Plan, WriteReserve};
 use evenkeel_engine::disk::BLOCK_SIZE;
-use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
@@ -109,9 +108,9 @@ impl Quota {
 
     /// Returns whether puts to a keyspace will soon be refused, for lack of disk space or memory.
     pub(crate) fn is_nearly_full(&self, keyspace: KeyspaceId) -> bool {
-        let store = self.storage.stores().get(keyspace);
+        let (used, max) = self.storage.memory_use(keyspace);
         // Values fill the rest of a budget, so only an excess shows that the keys need all of it.
-        keys_bytes_max(&store) < store.bytes_used() || self.is_low_on_space()
+        max.max(KEYS_BYTES_MIN) < used || self.is_low_on_space()
     }
 
     /// Checks whether a write may be proposed now, and returns `None` if so.
@@ -289,9 +288,8 @@ impl Quota {
     /// only keys remain. Every replica holds the same keys, so without this check all of them would
     /// run out of memory together, and again after a restart.
     fn memory_full_error(&self, keyspace: KeyspaceId) -> Option<Reply> {
-        let store = self.storage.stores().get(keyspace);
-        let (used, max) = (store.bytes_used(), store.memory_bytes_max());
-        if used <= keys_bytes_max(&store) {
+        let (used, max) = self.storage.memory_use(keyspace);
+        if used <= max.max(KEYS_BYTES_MIN) {
             return None;
         }
         count(&self.memory_refusals);
@@ -305,11 +303,6 @@ impl Quota {
             budget_setting(keyspace),
         )))
     }
-}
-
-fn keys_bytes_max(store: &Store) -> u64 {
-    // A store that is shrinking to a lower budget still has values to evict.
-    store.enforced_bytes_max().max(KEYS_BYTES_MIN)
 }
 
 /// Returns where an operator sets the memory budget of a keyspace.

@@ -2,20 +2,20 @@
 
 use std::cell::{OnceCell, Ref, RefCell, RefMut};
 
-use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::placement::catalog::RANGE_TOTAL_MAX;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::store::{Allowance, Eviction, Store, StoreOptions, StoreSet, Tier};
 
-use crate::context::{CellMap, DEFAULT_ID, Shards};
+use crate::context::{CellMap, DEFAULT_ID, Shards, StoreId};
 
-/// Maximum number of stores besides that of `default`: one for each keyspace number, and as many for
+/// Maximum number of stores besides that of `default`: one for each keyspace number and range, and as many for
 /// dropped keyspaces that are not closed yet.
-const STORE_COUNT_MAX: usize = 512;
+const STORE_COUNT_MAX: usize = 2 * (256 + RANGE_TOTAL_MAX);
 
 /// The store of `default` and those of the Paxos keyspaces in the catalog.
 pub(crate) struct Stores {
     default: RefCell<Store>,
-    others: CellMap<KeyspaceId, Store>,
+    others: CellMap<StoreId, Store>,
     /// Stands in for a closed keyspace, which tasks in flight may still look up. It stays empty.
     closed: OnceCell<RefCell<Store>>,
 }
@@ -26,49 +26,56 @@ impl Stores {
         Stores { default: RefCell::new(default), others, closed: OnceCell::new() }
     }
 
-    pub(crate) fn get(&self, keyspace: KeyspaceId) -> Ref<'_, Store> {
-        if keyspace == DEFAULT_ID {
+    pub(crate) fn get(&self, id: impl Into<StoreId>) -> Ref<'_, Store> {
+        let id = id.into();
+        if id.keyspace == DEFAULT_ID {
             return self.default.borrow();
         }
-        self.others.get(keyspace).unwrap_or_else(|| self.closed().borrow())
+        self.others.get(id).unwrap_or_else(|| self.closed().borrow())
     }
 
-    pub(crate) fn get_mut(&self, keyspace: KeyspaceId) -> RefMut<'_, Store> {
-        if keyspace == DEFAULT_ID {
+    pub(crate) fn get_mut(&self, id: impl Into<StoreId>) -> RefMut<'_, Store> {
+        let id = id.into();
+        if id.keyspace == DEFAULT_ID {
             return self.default.borrow_mut();
         }
-        self.others.get_mut(keyspace).unwrap_or_else(|| self.closed().borrow_mut())
+        self.others.get_mut(id).unwrap_or_else(|| self.closed().borrow_mut())
     }
 
-    /// Iterates over the ids of the keyspaces, beginning with `default`.
-    pub(crate) fn ids(&self) -> impl Iterator<Item = KeyspaceId> {
-        std::iter::once(DEFAULT_ID).chain(self.others.keys())
+    /// Iterates over the ids of the stores, beginning with `default`.
+    pub(crate) fn ids(&self) -> impl Iterator<Item = StoreId> {
+        std::iter::once(DEFAULT_ID.into()).chain(self.others.keys())
+    }
+
+    #[inline]
+    pub(super) fn id_of(&self, group: u32) -> StoreId {
+        StoreId::of(group, |id| self.others.contains(id))
     }
 
     pub(crate) fn has_room(&self) -> bool {
         self.others.room() != 0
     }
 
-    pub(crate) fn insert(&self, keyspace: KeyspaceId, store: Store) {
-        self.others.insert(keyspace, store);
+    pub(crate) fn insert(&self, id: StoreId, store: Store) {
+        self.others.insert(id, store);
     }
 
     /// Drops a store. Its records become garbage, which the next checkpoints free.
-    pub(crate) fn remove(&self, keyspace: KeyspaceId) {
-        drop(self.others.remove(keyspace));
+    pub(crate) fn remove(&self, id: StoreId) {
+        drop(self.others.remove(id));
     }
 
     /// Evicts a batch from the first store that is still above a lowered budget. Returns whether
     /// more remains.
     pub(crate) fn shrink_step(&self) -> bool {
-        self.ids().any(|keyspace| self.get_mut(keyspace).shrink_step())
+        self.ids().any(|id| self.get_mut(id).shrink_step())
     }
 
-    /// Divides a checkpoint's allowance among these keyspaces. Those with a corrupt page go first.
-    pub(crate) fn choose_bases(&self, mut keyspaces: Vec<KeyspaceId>, mut allowance: Allowance) {
-        keyspaces.sort_by_key(|keyspace| !self.get(*keyspace).has_corrupt_pages());
-        for keyspace in keyspaces {
-            let mut store = self.get_mut(keyspace);
+    /// Divides a checkpoint's allowance among these stores. Those with a corrupt page go first.
+    pub(crate) fn choose_bases(&self, mut ids: Vec<StoreId>, mut allowance: Allowance) {
+        ids.sort_by_key(|id| !self.get(*id).has_corrupt_pages());
+        for id in ids {
+            let mut store = self.get_mut(id);
             store.choose_bases(allowance);
             allowance.room = allowance.room.saturating_sub(store.chosen_bytes());
             allowance.usual = allowance.usual.saturating_sub(store.chosen_bytes());
@@ -93,6 +100,9 @@ pub(crate) fn new_store(shards: Shards, memory_bytes_max: u64, eviction: Evictio
     let tier = Tier::BackedByLog;
     let mut store =
         Store::new(StoreOptions { tier, memory_bytes_max, eviction, slot_of: slots::slot });
+    if shards.are_ranges() {
+        store.enable_ordered_index();
+    }
     store.track_changes(&shards.groups().map(|group| shards.slots_of(group)).collect::<Vec<_>>());
     store
 }

@@ -6,13 +6,14 @@ use std::time::Duration;
 
 use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_engine::disk::{Area, BLOCK_SIZE};
+use evenkeel_node::api::{KeyspaceChange, KeyspaceOptions, Mode, Partitioner};
 use evenkeel_node::config::{ClusterConfig, NodeConfig};
 use evenkeel_node::error::NodeError;
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
-use crate::common::{self, cluster, config, run, serving};
+use crate::common::{self, cluster, config, run, run_in, serving};
 
 async fn start_all(cluster: &ClusterConfig, disks: &[MemoryDisk]) -> Vec<Rc<Node>> {
     let start = |(index, disk): (usize, &MemoryDisk)| {
@@ -261,4 +262,51 @@ fn salvage_loses_only_the_corrupt_range() {
     let sizes: Vec<Reply> = sizes.map(|([size, _], _)| size).collect();
     let lost_many_keys = |size: &Reply| matches!(size, Reply::Integer(..ROUNDS));
     assert!(sizes.iter().any(lost_many_keys), "no index page was corrupted: {sizes:?}");
+}
+
+#[test]
+fn salvage_leaves_each_key_in_one_range_whichever_step_of_a_split_is_lost() {
+    let (cluster, disk) = (cluster(1, 1), MemoryDisk::new());
+    let is_splitting = async |node: &Rc<Node>, number| {
+        Rc::clone(node).keyspace_ranges(number).await.unwrap().iter().any(|it| it.is_filling)
+    };
+    let (number, earlier) = runtime::block_on(async {
+        let node = Node::start(config(&cluster, 0), Box::new(disk.clone())).await.unwrap();
+        let (name, mut options) = ("events".to_owned(), KeyspaceOptions::default());
+        options.partitioner = Some(Partitioner::Range);
+        let create = KeyspaceChange::Create { name: name.clone(), mode: Mode::Raft, options };
+        Rc::clone(&node).change_keyspace(create).await.unwrap();
+        let number = node.keyspace_number(&name).unwrap();
+        assert_eq!(run_in(&node, number, &["MSET", "a", "1", "z", "1"]).await, Reply::OK);
+        let earlier = corrupt_each_block(&disk).len();
+        Rc::clone(&node)
+            .change_keyspace(KeyspaceChange::Split { name, key: "m".into() })
+            .await
+            .unwrap();
+        while is_splitting(&node, number).await {
+            runtime::sleep(Duration::from_millis(5)).await;
+        }
+        assert!(node.stop().await);
+        (number, earlier)
+    });
+    let corrupted = corrupt_each_block(&disk).split_off(earlier);
+    assert!(4 < corrupted.len());
+    for (block, disk) in corrupted.iter().enumerate() {
+        let (_, disk) = salvage(&cluster, disk, "later").unwrap();
+        runtime::block_on(async {
+            let node = Node::start(config(&cluster, 0), Box::new(disk)).await.unwrap();
+            assert_eq!(run_in(&node, number, &["SET", "z", "2"]).await, Reply::OK, "block {block}");
+            let found = run_in(&node, number, &["KEYRANGE", "-", "+", "WITHVALUES"]).await;
+            assert_eq!(
+                found,
+                Reply::Array(["a", "1", "z", "2"].map(Reply::bulk).into()),
+                "block {block}"
+            );
+            assert_eq!(
+                run_in(&node, number, &["DBSIZE"]).await,
+                Reply::Integer(2),
+                "block {block}"
+            );
+        });
+    }
 }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel_node::api::Partitioner;
 use evenkeel_node::api::{Decided, Mode, NodeState, Operated, Operation as Command, slots};
 use serde::Serialize;
 use utoipa::ToSchema;
@@ -208,7 +209,12 @@ impl Caller {
         self.call(Operation { name: "evenkeel|shards", class: Class::Monitor }, async move |call| {
             let node = call.authorize(MONITOR)?;
             let info = call.keyspace_info(node, keyspace)?;
-            let count = info.shards.len() as u32;
+            // Every key range has keys of all hash slots.
+            let count = if info.partitioner == Some(Partitioner::Range) {
+                1
+            } else {
+                info.shards.len() as u32
+            };
             let describe = |(number, shard): (u32, &evenkeel_node::api::KeyspaceShard)| {
                 let current: BTreeSet<&String> =
                     shard.in_sync.iter().chain(&shard.leader).collect();
@@ -216,8 +222,8 @@ impl Caller {
                     |shard: u32| (shard * u32::from(slots::SLOT_COUNT)).div_ceil(count) as u16;
                 Shard {
                     shard: number as u16,
-                    first_slot: start(number),
-                    last_slot: start(number + 1) - 1,
+                    first_slot: start(number % count),
+                    last_slot: start(number % count + 1) - 1,
                     leader: shard.leader.clone(),
                     replicas: shard.replicas.clone(),
                     lag: 0,

@@ -150,7 +150,7 @@ impl Backup {
         for (stream, keyspace) in keyspaces.iter().enumerate() {
             let is_scanned = keyspace.mode == Mode::MultiMaster;
             header.id = manifest.stream_id(stream);
-            header.shard_count = if is_scanned { 1 } else { keyspace.shards.len() as u32 };
+            header.shard_count = if is_scanned { 1 } else { define(keyspace).shards.into() };
             let mut writer = Writer::begin(&header, &mut self.frames);
             for shard in 0..header.shard_count as u16 {
                 match is_scanned {
@@ -306,6 +306,7 @@ fn define(info: &KeyspaceInfo) -> Keyspace {
         consistency: info.consistency.map_or("", |level| level.name()).to_owned(),
     }
     .with_partitioner(info.partitioner.unwrap_or_default().name())
+    .with_split_size(info.split_size)
 }
 
 /// Returns the siblings of a key as a backup holds them.

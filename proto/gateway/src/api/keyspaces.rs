@@ -2,13 +2,14 @@
 
 use std::str::FromStr;
 
-use evenkeel_node::api::{KeyspaceChange, KeyspaceInfo, KeyspaceOptions};
+use bytes::Bytes;
+use evenkeel_node::api::{KeyspaceChange, KeyspaceInfo, KeyspaceOptions, RangeInfo};
 use evenkeel_node::node::Node;
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Call, Caller, Code, Operation, Result};
-use crate::security::{Access, audit};
+use crate::security::{Access, Permission, audit};
 use crate::telemetry::requests::Class;
 
 /// A keyspace and its settings.
@@ -20,7 +21,7 @@ pub(crate) struct Keyspace {
     pub(crate) number: u8,
     /// True for `default` and `cache`, which cannot be altered or dropped.
     pub(crate) built_in: bool,
-    /// `paxos`, `primary-replica`, `multi-master` or `local`.
+    /// `paxos`, `raft`, `primary-replica`, `multi-master` or `local`.
     pub(crate) replication: &'static str,
     /// The number of copies of each shard.
     pub(crate) replicas: u8,
@@ -38,8 +39,10 @@ pub(crate) struct Keyspace {
     pub(crate) conflicts: Option<&'static str>,
     /// `one`, `quorum` or `all`, in a multi-master keyspace.
     pub(crate) consistency: Option<&'static str>,
-    /// `slots` or `ring`, except in a local keyspace.
+    /// `slots`, `ring` or `range`, except in a local keyspace.
     pub(crate) partitioner: Option<&'static str>,
+    /// With the range partitioner, the size above which a range splits, or 0 for none.
+    pub(crate) split_size_bytes: Option<u64>,
     /// The number of keys on the node that answers.
     pub(crate) node_keys: u64,
     /// The memory that they use.
@@ -50,7 +53,7 @@ pub(crate) struct Keyspace {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct KeyspaceSettings {
-    /// `paxos`, `primary-replica`, `multi-master` or `local`. Required at creation, and fixed.
+    /// `paxos`, `raft`, `primary-replica`, `multi-master` or `local`. Required at creation, and fixed.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) replication: Option<String>,
     /// The number that `SELECT` takes, from 2 to 255. Fixed at creation.
@@ -80,8 +83,15 @@ pub(crate) struct KeyspaceSettings {
     /// `one`, `quorum` or `all`, in a multi-master keyspace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) consistency: Option<String>,
-    /// `slots` (the default) or `ring` (consistent hashing). It cannot be changed.
+    /// `slots` (the default), `ring` (consistent hashing) or `range` (ordered keys). Fixed at creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) partitioner: Option<String>,
+    /// With the range partitioner, the size above which a range splits, or 0 for none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) split_size_bytes: Option<u64>,
+    /// With the range partitioner, the keys at which further ranges begin. Only at creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) split_at: Option<Vec<String>>,
 }
 
 impl Caller {
@@ -156,6 +166,29 @@ impl Caller {
         })
     }
 
+    pub(crate) fn ranges(&self, name: &str) -> impl Future<Output = Result<Vec<RangeInfo>>> + Send {
+        let operation = Operation { name: "evenkeel|keyspace|ranges", class: Class::Monitor };
+        self.call(operation, async move |call| {
+            let number = call.keyspace(name)?;
+            let node = call.authorize(Access::Keyspace(Permission::Admin, number))?;
+            Ok(node.clone().keyspace_ranges(number).await?)
+        })
+    }
+
+    pub(crate) fn split_range(
+        &self,
+        name: &str,
+        key: Bytes,
+    ) -> impl Future<Output = Result<()>> + Send {
+        let operation = Operation { name: "evenkeel|keyspace|split", class: Class::Admin };
+        self.call(operation, async move |call| {
+            let node =
+                call.authorize_admin(Some(call.keyspace(name)?), &[name, &audit::quote(&key)])?;
+            let name = call.keyspace_info(node, name)?.name;
+            Ok(node.clone().change_keyspace(KeyspaceChange::Split { name, key }).await?)
+        })
+    }
+
     /// Deletes a keyspace with all of its keys.
     pub(crate) fn drop_keyspace(&self, name: &str) -> impl Future<Output = Result<()>> + Send {
         let operation = Operation { name: "evenkeel|keyspace|drop", class: Class::Admin };
@@ -192,6 +225,8 @@ impl KeyspaceSettings {
         if i64::try_from(self.memory_max_bytes.unwrap_or(0)).is_err() {
             return Err(Code::InvalidArgument.error("`memory_max_bytes` is out of range"));
         }
+        options.split_size = self.split_size_bytes.map(|size| size.min(i64::MAX as u64));
+        options.split_at = self.split_at.iter().flatten().cloned().map(Bytes::from).collect();
         Ok(options)
     }
 
@@ -224,6 +259,7 @@ fn describe(info: &KeyspaceInfo) -> Keyspace {
         conflicts: info.conflicts.map(|conflicts| conflicts.name()),
         consistency: info.consistency.map(|consistency| consistency.name()),
         partitioner: info.partitioner.map(|partitioner| partitioner.name()),
+        split_size_bytes: info.split_size,
         node_keys: info.status.keys,
         node_memory_bytes: info.status.bytes_used,
     }

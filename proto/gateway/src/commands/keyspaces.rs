@@ -4,8 +4,10 @@
 use std::rc::Rc;
 use std::str::FromStr;
 
+use bytes::Bytes;
+use evenkeel_node::api::keyspace_limits::{RANGE_COUNT_MAX, SPLIT_KEY_SIZE_MAX};
 use evenkeel_node::api::{
-    KeyspaceChange, KeyspaceInfo, KeyspaceOptions, KeyspaceShard, Mode, printable,
+    KeyspaceChange, KeyspaceInfo, KeyspaceOptions, KeyspaceShard, Mode, RangeInfo, printable,
 };
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::error::ErrorKind;
@@ -25,15 +27,19 @@ const USAGE: &[&str] = &[
     "CREATE <name> REPLICATION paxos|raft|primary-replica|multi-master|local [<option> <value> ...]",
     "    Creates a keyspace.",
     "ALTER <name> <option> <value> [<option> <value> ...]",
-    "    Changes REPLICAS, MEMORY-MAX, DEFAULT-TTL-MS, ACKS or CONSISTENCY.",
+    "    Changes REPLICAS, MEMORY-MAX, DEFAULT-TTL-MS, ACKS, CONSISTENCY or SPLIT-SIZE.",
     "DROP <name>",
     "    Deletes a keyspace with all of its keys.",
+    "RANGES <name>",
+    "    Lists the ranges of a keyspace with the range partitioner.",
+    "SPLIT <name> <key>",
+    "    Begins to split the range that has this key.",
     "SHARDS <name>",
     "    Like EVENKEEL SHARDS, for a Paxos or Raft keyspace.",
     "SNAPSHOT <name> <shard>",
     "    Like EVENKEEL SNAPSHOT BEGIN, for a Paxos or Raft keyspace.",
     "The options are NUMBER, REPLICAS, SHARDS, MEMORY-MAX (bytes), EVICTION, DEFAULT-TTL-MS, ACKS,",
-    "CONFLICTS, CONSISTENCY and PARTITIONER.",
+    "CONFLICTS, CONSISTENCY, PARTITIONER, SPLIT-SIZE (bytes) and, last, SPLIT-AT <key> [<key> ...].",
 ];
 
 /// More arguments than any valid command has.
@@ -110,20 +116,29 @@ fn subcommand<S: Service>(
         }
         ("SHOW", [name]) => Outcome::Reply(show(&find(&**service, name)?)),
         ("CREATE", [name, rest @ ..]) => {
-            let (mode, options) = options(rest)?;
+            let (mode, options) = options(rest, ctx.arguments)?;
             let mode = mode.ok_or(
                 "REPLICATION is required: paxos, raft, primary-replica, multi-master or local",
             )?;
             change(service, KeyspaceChange::Create { name: name.clone(), mode, options })
         }
         ("ALTER", [name, rest @ ..]) if !rest.is_empty() => {
-            let (mode, options) = options(rest)?;
+            let (mode, options) = options(rest, ctx.arguments)?;
             if mode.is_some() && mode != Some(find(&**service, name)?.mode) {
                 return Err("the replication mode of a keyspace cannot be changed".to_owned());
             }
             change(service, KeyspaceChange::Alter { name: name.clone(), options })
         }
         ("DROP", [name]) => change(service, KeyspaceChange::Drop { name: name.clone() }),
+        ("SPLIT", [name, _]) => {
+            let key = split_keys(ctx.arguments, 4).remove(0);
+            change(service, KeyspaceChange::Split { name: name.clone(), key })
+        }
+        ("RANGES", [name]) => {
+            let node = service.node().ok_or("this server has no ranges")?;
+            let ranges = node.keyspace_ranges(find(&**service, name)?.number);
+            Outcome::pending(async { ranges.await.map_or_else(Reply::from, ranges_reply) })
+        }
         ("SHARDS", [name]) => {
             let states = service.keyspace_shard_states(find(&**service, name)?.number);
             Outcome::pending(async {
@@ -157,9 +172,19 @@ pub(super) fn words(arguments: &Arguments<'_>) -> Vec<String> {
     arguments.list(0).iter().take(ARGUMENT_COUNT_MAX).map(word).collect()
 }
 
-fn options(words: &[String]) -> Result<(Option<Mode>, KeyspaceOptions), String> {
+/// Copies the arguments from `first` on, only as far as the node needs to tell that they exceed a limit.
+fn split_keys(arguments: &Arguments<'_>, first: usize) -> Vec<Bytes> {
+    let copy = |key: &[u8]| Bytes::copy_from_slice(&key[..key.len().min(SPLIT_KEY_SIZE_MAX + 1)]);
+    arguments.list(first).iter().take(RANGE_COUNT_MAX).map(copy).collect()
+}
+
+/// `words` are the arguments after the keyspace's name.
+fn options(
+    words: &[String],
+    arguments: &Arguments<'_>,
+) -> Result<(Option<Mode>, KeyspaceOptions), String> {
     let (mut mode, mut options) = (None, KeyspaceOptions::default());
-    for pair in words.chunks(2) {
+    for (position, pair) in (4..).step_by(2).zip(words.chunks(2)) {
         let [option, value] = pair else { return Err(format!("`{}` needs a value", pair[0])) };
         let option = option.to_ascii_uppercase();
         let is_repeated = match option.as_str() {
@@ -176,6 +201,13 @@ fn options(words: &[String]) -> Result<(Option<Mode>, KeyspaceOptions), String> 
             "CONFLICTS" => options.conflicts.replace(choice(value)?).is_some(),
             "CONSISTENCY" => options.consistency.replace(choice(value)?).is_some(),
             "PARTITIONER" => options.partitioner.replace(choice(value)?).is_some(),
+            "SPLIT-SIZE" => {
+                options.split_size.replace(size("SPLIT-SIZE (bytes)", value)?).is_some()
+            }
+            "SPLIT-AT" => {
+                options.split_at = split_keys(arguments, position + 1);
+                break;
+            }
             _ => return Err(format!("unknown option `{option}`: try EVENKEEL KEYSPACE HELP")),
         };
         if is_repeated {
@@ -236,7 +268,10 @@ fn fields(keyspace: &KeyspaceInfo, placement: Option<Reply>) -> Vec<(Reply, Repl
     let partitioner = keyspace.partitioner.map_or(Reply::Null, |it| Reply::bulk(it.name()));
     let fields = fields.into_iter().chain(placement.map(|it| ("placement", it)));
     fields
-        .chain([("partitioner", partitioner)])
+        .chain([
+            ("partitioner", partitioner),
+            ("split_size", keyspace.split_size.map_or(Reply::Null, number)),
+        ])
         .map(|(name, value)| (Reply::text(name), value))
         .collect()
 }
@@ -250,4 +285,18 @@ fn show(keyspace: &KeyspaceInfo) -> Reply {
         ])
     };
     Reply::Map(fields(keyspace, Some(Reply::Array(keyspace.shards.iter().map(shard).collect()))))
+}
+
+fn ranges_reply(ranges: Vec<RangeInfo>) -> Reply {
+    let number = |number: Option<u64>| number.map_or(Reply::Null, |it| Reply::Integer(it as i64));
+    let fields = |range: RangeInfo| {
+        Reply::Map(vec![
+            (Reply::text("shard"), Reply::Integer(range.shard.into())),
+            (Reply::text("start"), Reply::Bulk(range.start)),
+            (Reply::text("filling"), Reply::Integer(range.is_filling.into())),
+            (Reply::text("keys"), number(range.keys)),
+            (Reply::text("bytes"), number(range.bytes)),
+        ])
+    };
+    Reply::Array(ranges.into_iter().map(fields).collect())
 }

@@ -203,7 +203,7 @@ fn settings(settings: Option<v1::KeyspaceSettings>) -> Result<KeyspaceSettings> 
         acks: settings.acks,
         conflicts: settings.conflicts,
         consistency: settings.consistency,
-        partitioner: None,
+        ..KeyspaceSettings::default()
     })
 }
 

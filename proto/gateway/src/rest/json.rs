@@ -70,10 +70,10 @@ pub(super) struct Sibling {
 
 /// Bytes that are valid UTF-8.
 #[derive(Debug)]
-struct Text(Bytes);
+pub(super) struct Text(Bytes);
 
 #[derive(Debug)]
-struct Base64(Bytes);
+pub(super) struct Base64(Bytes);
 
 impl Item {
     /// Describes a key, with its value if there is one.
@@ -139,7 +139,7 @@ pub(super) fn decode(name: &str, text: Option<String>, base64: Option<String>) -
 
 /// Text is UTF-8 without the control characters that JSON escapes with six bytes each. The JSON
 /// form is therefore at most twice as large as the bytes.
-fn encode(bytes: Option<Bytes>) -> (Option<Text>, Option<Base64>) {
+pub(super) fn encode(bytes: Option<Bytes>) -> (Option<Text>, Option<Base64>) {
     let is_control = |byte: &u8| *byte < b' ' && !matches!(byte, b'\t' | b'\n' | b'\r');
     match bytes {
         Some(bytes) if !bytes.iter().any(is_control) && str::from_utf8(&bytes).is_ok() => {

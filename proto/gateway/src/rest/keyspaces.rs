@@ -16,6 +16,8 @@ use super::{Authenticated, JsonBody, PathOf};
 use crate::api::keyspaces::{Keyspace, KeyspaceSettings};
 use crate::api::{Code, Result};
 
+mod ranges;
+
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Path)]
 pub(super) struct KeyspacePath {
@@ -36,11 +38,10 @@ struct KeyspaceList {
 struct NewKeyspace(Map<String, Value>);
 
 pub(super) fn routes() -> OpenApiRouter {
-    OpenApiRouter::default().routes(routes!(list_keyspaces, create_keyspace)).routes(routes!(
-        get_keyspace,
-        alter_keyspace,
-        drop_keyspace
-    ))
+    OpenApiRouter::default()
+        .routes(routes!(list_keyspaces, create_keyspace))
+        .routes(routes!(get_keyspace, alter_keyspace, drop_keyspace))
+        .merge(ranges::routes())
 }
 
 /// List the keyspaces

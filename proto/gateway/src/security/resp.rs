@@ -22,7 +22,7 @@ use crate::shared::Shared;
 use crate::table;
 
 /// The subcommands of `EVENKEEL` that the command table lacks.
-const EXTRA_NAMES: [&str; 14] = [
+const EXTRA_NAMES: [&str; 16] = [
     "evenkeel|auth",
     "evenkeel|keyspace",
     "evenkeel|keyspace|alter",
@@ -30,9 +30,11 @@ const EXTRA_NAMES: [&str; 14] = [
     "evenkeel|keyspace|drop",
     "evenkeel|keyspace|help",
     "evenkeel|keyspace|list",
+    "evenkeel|keyspace|ranges",
     "evenkeel|keyspace|shards",
     "evenkeel|keyspace|show",
     "evenkeel|keyspace|snapshot",
+    "evenkeel|keyspace|split",
     "evenkeel|rebalancer",
     "evenkeel|rebalancer|set",
     "evenkeel|rebalancer|status",
@@ -321,6 +323,8 @@ fn check_unparsed(
         (_, "evenkeel|keyspace|show") => on_named(3, Access::Visible, Monitor),
         (_, "evenkeel|keyspace|shards" | "evenkeel|rebalancer|status") => Access::Cluster(Monitor),
         (_, "evenkeel|keyspace|alter" | "evenkeel|keyspace|drop") => on_named(3, admin_of, Admin),
+        // The start of a range is part of a key.
+        (_, "evenkeel|keyspace|ranges" | "evenkeel|keyspace|split") => on_named(3, admin_of, Admin),
         (_, "evenkeel|auth") if is(2, "whoami") || is(2, "help") => Access::Authenticated,
         (_, "acl") if is(1, "genpass") => Access::Authenticated,
         (_, "client") if !is(1, "pause") && !is(1, "unpause") && !is(1, "unblock") => {

@@ -36,7 +36,8 @@ pub struct Keyspace {
     pub number: u8,
     /// Whether a backup holds the keyspace's keys. Only a durable keyspace has them there.
     pub has_keys: bool,
-    /// The replication mode, followed by `+` and the partitioner unless that is the default.
+    /// The replication mode, followed by `+` and the partitioner unless that is the default, and by
+    /// `+` and the split size if there is one.
     pub replication: String,
     /// The target number of copies of each shard.
     pub replicas: u8,
@@ -82,7 +83,22 @@ impl Keyspace {
 
     /// Returns the partitioner.
     pub fn partitioner(&self) -> &str {
-        self.replication.split_once('+').map_or(PARTITIONER_DEFAULT, |(_, partitioner)| partitioner)
+        self.replication.split('+').nth(1).unwrap_or(PARTITIONER_DEFAULT)
+    }
+
+    /// Adds the split size after the range partitioner. All ranges together count as one shard.
+    #[must_use]
+    pub fn with_split_size(mut self, size: Option<u64>) -> Keyspace {
+        if let Some(size) = size {
+            self.replication += &alloc::format!("+{size}");
+            self.shards = 1;
+        }
+        self
+    }
+
+    /// Returns the split size, which only the range partitioner has.
+    pub fn split_size(&self) -> Option<&str> {
+        self.replication.split('+').nth(2)
     }
 }
 

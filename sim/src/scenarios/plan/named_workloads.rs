@@ -47,10 +47,12 @@ pub enum NamedWorkload {
     Gossip,
     /// The shards of `default` and of the other consensus keyspaces run Raft instead of Paxos.
     Raft,
+    /// The consensus keyspaces besides `default` have key ranges, which split during the run.
+    Splits,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 14] = [
+    pub(crate) const ALL: [NamedWorkload; 15] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -65,6 +67,7 @@ impl NamedWorkload {
         NamedWorkload::Rebalancer,
         NamedWorkload::Gossip,
         NamedWorkload::Raft,
+        NamedWorkload::Splits,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -84,6 +87,7 @@ impl NamedWorkload {
             NamedWorkload::Rebalancer => "rebalancer",
             NamedWorkload::Gossip => "gossip",
             NamedWorkload::Raft => "raft",
+            NamedWorkload::Splits => "splits",
         }
     }
 
@@ -100,6 +104,7 @@ impl NamedWorkload {
             NamedWorkload::Rebalancer => "rebalancer",
             NamedWorkload::Gossip => "gossip",
             NamedWorkload::Raft => "raft",
+            NamedWorkload::Splits => "splits",
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
             NamedWorkload::MultiMaster => "multi-master",
@@ -123,7 +128,8 @@ impl NamedWorkload {
             | NamedWorkload::Zones
             | NamedWorkload::Rebalancer
             | NamedWorkload::Gossip
-            | NamedWorkload::Raft => 0..0,
+            | NamedWorkload::Raft
+            | NamedWorkload::Splits => 0..0,
         }
     }
 
@@ -180,6 +186,9 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     let loses_flushes = plan.faults.iter().any(|it| matches!(it.fault, Fault::FlushLies { .. }));
     if knobs.log_size_max == 0 && !loses_flushes && is_drawn(NamedWorkload::MultiMaster, 4) {
         knobs.enable(NamedWorkload::MultiMaster.entry());
+    }
+    if is_drawn(NamedWorkload::Splits, 2) {
+        knobs.enable(NamedWorkload::Splits.entry());
     }
     if is_drawn(NamedWorkload::TypedClients, 3) {
         knobs.enable(NamedWorkload::TypedClients.entry());

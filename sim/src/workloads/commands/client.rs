@@ -15,6 +15,7 @@ use crate::environment::fault::{Fault, NodeIndex};
 use crate::scenarios::plan::{NamedWorkload, Plan, Replication};
 use crate::simulation::World;
 use crate::workloads::clients::{Session, moved_to};
+use crate::workloads::keyspaces::splits;
 use crate::workloads::requests;
 
 /// Tolerance for clocks that count whole milliseconds.
@@ -134,6 +135,9 @@ impl Client {
         let has_log = self.keyspace.is_none_or(|it| it.mode == Replication::Paxos);
         if world.commands.borrow().has_unlogged_expiry || !has_log && self.clock_error_ms != 0 {
             self.checker.forget_expiring_keys();
+        }
+        if has_log && self.keyspace.is_some() && splits::is_enabled(world) {
+            self.checker.allow_abort();
         }
         // The model predicts `EXECABORT`, and rejects the errors that no client expects.
         let failure = match reply {

@@ -9,7 +9,7 @@ use crate::random::Random;
 use crate::scenarios::plan::Replication;
 use crate::simulation::World;
 use crate::workloads::clients::Session;
-use crate::workloads::keyspaces::{draw_settings, words};
+use crate::workloads::keyspaces::{draw_settings, splits, words};
 
 /// The keyspaces are numbered from here on.
 const FIRST_NUMBER: u8 = 5;
@@ -37,7 +37,11 @@ impl Keyspace {
             return Some(session);
         }
         let name = format!("model-{number}");
-        let settings = draw_settings(world, self.mode, &mut Random::new(world.plan.seed, &name));
+        let mut settings =
+            draw_settings(world, self.mode, &mut Random::new(world.plan.seed, &name));
+        if self.mode == Replication::Paxos && splits::is_enabled(world) {
+            settings = settings.with_ranges(0, &splits::model_key(2));
+        }
         // The model has neither default TTLs nor stale reads.
         let create = settings.with("DEFAULT-TTL-MS", 0).with("ACKS", "sync").create(&name, number);
         let _retried = session.exchange(&[words(&format!("EVENKEEL KEYSPACE {create}"))]).await;

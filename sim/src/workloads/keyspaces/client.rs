@@ -4,11 +4,11 @@ use evenkeel_core::placement::catalog::DEFAULT_TTL_MS_MAX;
 use evenkeel_wire::error::Outcome;
 use evenkeel_wire::reply::Reply;
 
-use super::paxos::is_paxos;
+use super::paxos::{self, is_paxos};
 use super::primary_replica::{FIRST_SMALL, SHARED, is_async};
 use super::probe::Probe;
 use super::session::Session;
-use super::{KEY_COUNT_MAX, Shared, fail, losses, multi_master, words};
+use super::{KEY_COUNT_MAX, Shared, fail, losses, multi_master, splits, words};
 use crate::checkers::stale_reads::{Key, Sent, StaleReadChecker, WriteId};
 use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
@@ -133,11 +133,12 @@ impl Client {
             }
             _ => true,
         };
+        let scanned = splits::values_of(verb, reply).map_err(of(keys[0]))?;
         let values = match (*verb, reply) {
             (_, Reply::Error(_)) => &[],
             ("MGET", Reply::Array(values)) if values.len() == keys.len() => &values[..],
             ("GET" | "MGET" | "SCAN" | "GETSET" | "GETDEL", _) => std::slice::from_ref(reply),
-            _ => &[],
+            _ => &scanned,
         };
         for (key, value) in keys.iter().zip(values) {
             if *value == Reply::Null {
@@ -173,10 +174,14 @@ impl<'a> Request<'a> {
         let verb = parts.next().unwrap_or_default();
         let keys: Vec<Key> = match verb {
             "FLUSHDB" => (0..KEY_COUNT_MAX as u32).map(|key| (keyspace, key)).collect(),
+            _ if splits::scan_of(verb).is_some() => {
+                (0..paxos::KEY_COUNT as u32).map(|key| (keyspace, key)).collect()
+            }
             _ => parts.filter_map(|key| Some((keyspace, key.parse().ok()?))).collect(),
         };
         let is_delete = matches!(verb, "DEL" | "GETDEL" | "FLUSHDB");
-        let written = keys.iter().filter(|_| !matches!(verb, "GET" | "MGET" | "SCAN"));
+        let is_read = matches!(verb, "GET" | "MGET" | "SCAN") || splits::scan_of(verb).is_some();
+        let written = keys.iter().filter(|_| !is_read);
         let writes: Vec<WriteId> =
             written.map(|key| checker.begin_write(*key, is_delete, sent)).collect();
         if verb == "PSETEX" && !is_paxos(keyspace) {
@@ -189,7 +194,11 @@ impl<'a> Request<'a> {
     fn text(&self) -> String {
         let names: Vec<String> = self.keys.iter().map(|(_, key)| format!("key:{key}")).collect();
         let value = |index: usize| {
-            let padding = if self.keys[index].0 < FIRST_SMALL { 0 } else { PADDING_BYTES };
+            let padding = match self.keys[index].0 {
+                FIRST_SMALL.. => PADDING_BYTES,
+                number if is_paxos(number) => splits::PADDING_BYTES,
+                _ => 0,
+            };
             format!("{}{}", self.writes[index], ".".repeat(padding))
         };
         let pair = |index: usize| format!("{} {}", names[index], value(index));
@@ -203,7 +212,9 @@ impl<'a> Request<'a> {
             }
             "PSETEX" => format!("SET {} PX 100", pair(0)),
             "MSET" => format!("MSET {} {}", pair(0), pair(1)),
-            verb => format!("{verb} {}", names.join(" ")),
+            verb => {
+                splits::scan_of(verb).map_or(format!("{verb} {}", names.join(" ")), str::to_owned)
+            }
         }
     }
 }

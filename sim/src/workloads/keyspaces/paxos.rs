@@ -6,8 +6,8 @@
 use std::ops::Range;
 
 use super::client::Client;
-use super::draw_settings;
 use super::probe::{self, Probe};
+use super::{draw_settings, splits};
 use crate::random::Random;
 use crate::scenarios::plan::{NamedWorkload, Replication};
 use crate::simulation::check_phase::SERVE_TIMEOUT;
@@ -17,7 +17,7 @@ const WORKLOAD: NamedWorkload = NamedWorkload::PaxosKeyspaces;
 const NUMBERS: Range<u8> = 10..100;
 /// Number of keyspaces that are meant to exist at one time.
 const LIVE_COUNT_MAX: usize = 2;
-const KEY_COUNT: u64 = 16;
+pub(super) const KEY_COUNT: u64 = 16;
 
 #[derive(Debug, Default)]
 pub(super) struct Keyspaces {
@@ -41,13 +41,19 @@ impl Keyspaces {
     /// Returns the arguments of an `EVENKEEL KEYSPACE` command.
     pub(super) fn draw_change(&mut self, world: &World, random: &mut Random) -> String {
         let next = NUMBERS.start + self.created_count;
-        let settings = draw_settings(world, Replication::Paxos, random);
+        let mut settings = draw_settings(world, Replication::Paxos, random);
+        if splits::is_enabled(world) {
+            settings = settings.with_ranges(*random.pick(&[0, 1_024]), &splits::draw_key(random));
+        }
         if self.live.len() < LIVE_COUNT_MAX && is_paxos(next) {
             self.created_count += 1;
             self.live.push(next);
             return settings.create(&format!("durable-{next}"), next);
         }
         let index = random.below(self.live.len() as u64) as usize;
+        if splits::is_enabled(world) && random.below(4) != 0 {
+            return splits::draw_split(&format!("durable-{}", self.live[index]), random);
+        }
         match random.below(3) != 0 && is_paxos(next) {
             true => format!("DROP durable-{}", self.live.remove(index)),
             false => settings.alter(&format!("durable-{}", self.live[index])),
@@ -75,6 +81,9 @@ async fn read_all(numbers: Vec<u8>) -> bool {
     let mut client = Client::new(WORKLOAD);
     for number in numbers {
         let mut probe = Probe::new(world, number);
+        if splits::is_enabled(world) {
+            splits::check(world, &mut probe).await;
+        }
         for key in 0..KEY_COUNT {
             client.read_with(world, &mut probe, key as u32).await;
         }

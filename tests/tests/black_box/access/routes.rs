@@ -25,6 +25,8 @@ const ROUTES: &str = r#"
     GET /v1/keyspaces/{keyspace} any null
     PATCH /v1/keyspaces/{keyspace} admin {}
     DELETE /v1/keyspaces/{keyspace} admin null
+    GET /v1/keyspaces/{keyspace}/ranges admin null
+    POST /v1/keyspaces/{keyspace}/split admin {"key":"k"}
     GET /v1/keyspaces/{keyspace}/shards monitor null
     POST /v1/keyspaces/{keyspace}/shards/{shard}/transfer admin {}
     GET /v1/status monitor null

@@ -61,6 +61,11 @@ impl Declared {
                     format!("`keyspaces.{name}.{key}` does not apply to a {mode} keyspace")
                 })?;
             }
+            let checked = settings
+                .options()
+                .check_partitioner(mode, settings.partitioner.unwrap_or_default());
+            checked
+                .map_err(|error| ConfigError::Invalid(format!("`keyspaces.{name}`: {error}")))?;
             if let Some(other) = settings.number.and_then(|number| numbers.insert(number, name)) {
                 let message =
                     format!("`keyspaces.{other}` and `keyspaces.{name}` have the same `number`");

@@ -36,6 +36,8 @@ pub(crate) struct Keyspace {
     pub conflicts: Option<String>,
     pub consistency: Option<String>,
     pub partitioner: Option<String>,
+    /// Set only with the range partitioner.
+    pub split_size_bytes: Option<u64>,
 }
 
 /// The nodes of one shard.
@@ -85,7 +87,9 @@ impl Keyspace {
             eviction: Some(self.eviction.clone()),
             conflicts: self.conflicts.as_ref().and_then(|name| name.parse().ok()),
             partitioner: self.partitioner.as_ref().and_then(|name| name.parse().ok()),
+            split_at: Vec::new(),
             alterable: Alterable {
+                split_size: self.split_size_bytes.map(ByteSize),
                 replicas: has_shards.then_some(self.replicas),
                 memory_max: Some(ByteSize(self.memory_bytes_max)),
                 default_ttl: Some(Ttl(self.default_ttl_ms)),
@@ -174,11 +178,16 @@ pub(crate) fn parse(reply: &Reply) -> Vec<Keyspace> {
         conflicts: optional(reply, "conflicts"),
         consistency: optional(reply, "consistency"),
         partitioner: optional(reply, "partitioner"),
+        split_size_bytes: optional_number(reply, "split_size"),
     })
 }
 
 fn number<T: TryFrom<i64> + Default>(reply: &Reply, name: &str) -> T {
     T::try_from(field(reply, name).map_or(0, integer)).unwrap_or_default()
+}
+
+pub(super) fn optional_number(reply: &Reply, name: &str) -> Option<u64> {
+    field(reply, name).filter(|it| **it != Reply::Null).map(|it| integer(it) as u64)
 }
 
 fn optional(reply: &Reply, name: &str) -> Option<String> {

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use clap::Args;
 use evenkeel_node::api::keyspace_limits::{
-    DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, SHARD_COUNT_MAX, VOTER_COUNT_MAX,
+    DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, SHARD_COUNT_MAX, SPLIT_KEY_SIZE_MAX,
+    SPLIT_SIZE_MIN, VOTER_COUNT_MAX,
 };
 use evenkeel_node::api::{
     Acks, CatalogError, Conflicts, Consistency, KeyspaceInfo, KeyspaceOptions, Mode, Partitioner,
@@ -16,7 +17,7 @@ use crate::config::eviction_policy;
 use crate::input::{self, ByteSize, MILLISECONDS};
 
 /// The names of the settings in the configuration file.
-pub(crate) const KEYS: [&str; 11] = [
+pub(crate) const KEYS: [&str; 13] = [
     "replication",
     "number",
     "replicas",
@@ -28,12 +29,14 @@ pub(crate) const KEYS: [&str; 11] = [
     "conflicts",
     "consistency",
     "partitioner",
+    "split_size",
+    "split_at",
 ];
 
 /// The settings that are given. The others have their default, or keep their value.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(crate) struct Settings {
-    /// Replication mode: paxos (durable and linearizable), primary-replica (a distributed cache in
+    /// Replication mode: paxos or raft (durable and linearizable), primary-replica (a distributed cache in
     /// memory), multi-master (durable, and writable on every replica) or local (a separate cache on
     /// each node).
     #[arg(long, required = true, value_name = "MODE", value_parser = mode)]
@@ -41,14 +44,17 @@ pub(crate) struct Settings {
     /// Number for SELECT, 2 to 255. Defaults to the lowest free one.
     #[arg(long, value_name = "N", value_parser = number)]
     pub number: Option<u8>,
-    /// Number of shards, 1 to 256. Defaults to 8 for paxos, 32 for primary-replica and 16 for
+    /// Number of shards, 1 to 256. Defaults to 8 for paxos and raft, 32 for primary-replica and 16 for
     /// multi-master, and to 128 with the ring partitioner.
     #[arg(long, value_name = "N", value_parser = shards)]
     pub shards: Option<u16>,
-    /// How shards are assigned to nodes: slots (to the nodes with the fewest replicas) or ring
-    /// (consistent hashing with bounded loads). Defaults to slots.
-    #[arg(long, value_name = "slots|ring", value_parser = choice::<Partitioner>)]
+    /// How keys are spread: slots (by hash), ring (consistent hashing with bounded loads) or range
+    /// (in key order; for paxos and raft). Defaults to slots.
+    #[arg(long, value_name = "slots|ring|range", value_parser = choice::<Partitioner>)]
     pub partitioner: Option<Partitioner>,
+    /// With the range partitioner, the keys at which further ranges begin. At most 63.
+    #[arg(long, value_name = "KEY,…", value_delimiter = ',', value_parser = split_key)]
+    pub split_at: Vec<String>,
     /// Eviction policy: fifo, lru, lfu, s3-fifo, auto or none. Defaults to s3-fifo.
     #[arg(long, value_name = "POLICY", value_parser = eviction_policy)]
     pub eviction: Option<String>,
@@ -63,7 +69,7 @@ pub(crate) struct Settings {
 /// The settings that can change after a keyspace is created.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
 pub(crate) struct Alterable {
-    /// Number of copies of each key, including the primary's. A new keyspace has 3 for paxos and
+    /// Number of copies of each key, including the primary's. A new keyspace has 3 for paxos, raft and
     /// multi-master, and 2 for primary-replica.
     #[arg(long, value_name = "N", value_parser = replicas)]
     pub replicas: Option<u8>,
@@ -82,6 +88,10 @@ pub(crate) struct Alterable {
     /// sends CONSISTENCY. A new keyspace has quorum.
     #[arg(long, value_name = "one|quorum|all", value_parser = choice::<Consistency>)]
     pub consistency: Option<Consistency>,
+    /// With the range partitioner, the size above which a range splits, or 0 for none. A new keyspace
+    /// has 256 MiB.
+    #[arg(long, value_name = "SIZE", value_parser = split_size)]
+    pub split_size: Option<ByteSize>,
 }
 
 /// A default TTL in milliseconds, or 0 for none.
@@ -108,7 +118,9 @@ impl Settings {
             eviction: Some(keyspace.status.eviction.to_owned()),
             conflicts: keyspace.conflicts,
             partitioner: keyspace.partitioner,
+            split_at: Vec::new(),
             alterable: Alterable {
+                split_size: keyspace.split_size.map(ByteSize),
                 replicas: has_shards.then_some(keyspace.replicas),
                 memory_max: Some(ByteSize(keyspace.status.bytes_max)),
                 default_ttl: Some(Ttl(keyspace.default_ttl_ms)),
@@ -131,6 +143,8 @@ impl Settings {
             "default_ttl" => alterable.default_ttl = text.map(default_ttl).transpose()?,
             "acks" => alterable.acks = text.map(choice).transpose()?,
             "partitioner" => self.partitioner = text.map(choice).transpose()?,
+            "split_size" => alterable.split_size = text.map(split_size).transpose()?,
+            "split_at" => self.split_at = text.map(split_keys).transpose()?.unwrap_or_default(),
             "conflicts" => self.conflicts = text.map(choice).transpose()?,
             "consistency" => alterable.consistency = text.map(choice).transpose()?,
             _ => return Err(format!("a keyspace has only the keys {}", KEYS.join(", "))),
@@ -140,7 +154,8 @@ impl Settings {
 
     /// Returns the settings that are given, in the form that `set` reads.
     pub(crate) fn entries(&self) -> Vec<(&'static str, String)> {
-        let Alterable { replicas, memory_max, default_ttl, acks, consistency } = self.alterable;
+        let Alterable { replicas, memory_max, default_ttl, acks, consistency, split_size } =
+            self.alterable;
         let values = [
             text(self.replication),
             text(self.number),
@@ -153,6 +168,8 @@ impl Settings {
             text(self.conflicts.map(Conflicts::name)),
             text(consistency.map(Consistency::name)),
             text(self.partitioner.map(Partitioner::name)),
+            text(split_size),
+            serde_json::to_string(&self.split_at).ok().filter(|_| !self.split_at.is_empty()),
         ];
         KEYS.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?))).collect()
     }
@@ -169,7 +186,8 @@ impl Settings {
 
     /// Returns the options of `EVENKEEL KEYSPACE CREATE` or `ALTER`.
     pub(crate) fn arguments(&self) -> Vec<String> {
-        let Alterable { replicas, memory_max, default_ttl, acks, consistency } = self.alterable;
+        let Alterable { replicas, memory_max, default_ttl, acks, consistency, split_size } =
+            self.alterable;
         let options = [
             ("REPLICATION", text(self.replication)),
             ("NUMBER", text(self.number)),
@@ -182,9 +200,11 @@ impl Settings {
             ("PARTITIONER", text(self.partitioner.map(Partitioner::name))),
             ("CONFLICTS", text(self.conflicts.map(Conflicts::name))),
             ("CONSISTENCY", text(consistency.map(Consistency::name))),
+            ("SPLIT-SIZE", text(split_size.map(|size| size.0))),
+            ("SPLIT-AT", self.split_at.first().cloned()),
         ];
         let given = options.into_iter().filter_map(|(name, value)| Some([name.to_owned(), value?]));
-        given.flatten().collect()
+        given.flatten().chain(self.split_at.iter().skip(1).cloned()).collect()
     }
 
     /// Returns the options for a node in this process.
@@ -200,6 +220,8 @@ impl Settings {
         options.conflicts = self.conflicts;
         options.partitioner = self.partitioner;
         options.consistency = self.alterable.consistency;
+        options.split_size = self.alterable.split_size.map(|size| size.0);
+        options.split_at = self.split_at.iter().cloned().map(Into::into).collect();
         options
     }
 }
@@ -237,11 +259,38 @@ where
     number.ok_or_else(|| format!("expected a whole number from {min} to {max}"))
 }
 
+fn split_key(text: &str) -> Result<String, String> {
+    let is_valid = (1..=SPLIT_KEY_SIZE_MAX).contains(&text.len());
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or(format!("a split key has 1 to {SPLIT_KEY_SIZE_MAX} bytes"))
+}
+
+/// Parses a list of texts, or keys that are separated by commas.
+fn split_keys(text: &str) -> Result<Vec<String>, String> {
+    if !text.starts_with('[') {
+        return text.split(',').map(split_key).collect();
+    }
+    let keys: Vec<String> =
+        serde_json::from_str(text).map_err(|_| "expected a list of keys: quote each number")?;
+    keys.iter().map(|key| split_key(key)).collect()
+}
+
+fn split_size(text: &str) -> Result<ByteSize, String> {
+    ByteSize::parse(text)
+        .filter(|size| size.0 == 0)
+        .map_or_else(|| size_from(text, SPLIT_SIZE_MIN), Ok)
+}
+
 fn memory_max(text: &str) -> Result<ByteSize, String> {
+    size_from(text, MEMORY_BYTES_MIN)
+}
+
+fn size_from(text: &str, min: u64) -> Result<ByteSize, String> {
     let size = ByteSize::parse(text).filter(|size| i64::try_from(size.0).is_ok());
     match size.ok_or("expected a size such as 256 MiB, 1.5 GiB or 1048576")? {
-        size if size.0 < MEMORY_BYTES_MIN => {
-            Err(format!("{size} is less than the minimum of {}", ByteSize(MEMORY_BYTES_MIN)))
+        size if size.0 < min => {
+            Err(format!("{size} is less than the minimum of {}", ByteSize(min)))
         }
         size => Ok(size),
     }

@@ -5,7 +5,7 @@ use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_node::api::{Mode, ShardState};
+use evenkeel_node::api::ShardState;
 use evenkeel_node::node::Node;
 use evenkeel_runtime::{either, sleep};
 use tracing::{debug, info, warn};

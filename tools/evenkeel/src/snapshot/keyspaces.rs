@@ -57,7 +57,7 @@ pub(super) async fn check_target(
         let replication = keyspace.mode();
         let owner = existing.iter().find(|other| other.number == *number);
         match (named(&existing, name), owner) {
-            (Some(found), _) if *has_keys && found.mode() != replication => {
+            (Some(found), _) if *has_keys && !has_same_values(found, keyspace) => {
                 return Err(refusal(format!(
                     "the keyspace `{name}` is {replication} in the backup but {} in the cluster",
                     found.mode()
@@ -75,6 +75,12 @@ pub(super) async fn check_target(
         }
     }
     Ok(existing)
+}
+
+/// Returns whether the keys of one keyspace can be restored into the other.
+fn has_same_values(one: &Keyspace, other: &Keyspace) -> bool {
+    one.mode() == other.mode()
+        || [one, other].iter().all(|it| it.mode().parse().is_ok_and(Mode::uses_consensus))
 }
 
 /// Creates the `wanted` keyspaces that are not among the `existing` ones. If `may_alter`, an
@@ -162,14 +168,20 @@ async fn define(
 }
 
 /// Returns the options of `EVENKEEL KEYSPACE CREATE`. A value is empty if the mode lacks the option.
-fn settings(keyspace: &Keyspace) -> [(&'static str, String); 11] {
+fn settings(keyspace: &Keyspace) -> [(&'static str, String); 12] {
     let if_sharded = |value: String| if keyspace.shards == 0 { String::new() } else { value };
     [
         ("REPLICATION", keyspace.mode().to_owned()),
         ("PARTITIONER", if_sharded(keyspace.partitioner().to_owned())),
         ("NUMBER", keyspace.number.to_string()),
         ("REPLICAS", if_sharded(keyspace.replicas.to_string())),
-        ("SHARDS", if_sharded(keyspace.shards.to_string())),
+        (
+            "SHARDS",
+            keyspace
+                .split_size()
+                .map_or(if_sharded(keyspace.shards.to_string()), |_| String::new()),
+        ),
+        ("SPLIT-SIZE", keyspace.split_size().unwrap_or_default().to_owned()),
         ("MEMORY-MAX", keyspace.memory_bytes_max.to_string()),
         ("EVICTION", keyspace.eviction.clone()),
         ("DEFAULT-TTL-MS", keyspace.default_ttl_ms.to_string()),

@@ -10,11 +10,12 @@ use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use bytes::Bytes;
 use prost::Message;
 
 use super::{
-    Catalog, CatalogCommand, Change, KeyspaceEntry, KeyspaceId, NodeProfile, Partitioner, Primary,
-    Rebalancing, Shard, ShardId,
+    Catalog, CatalogCommand, Change, KeyRange, KeyspaceEntry, KeyspaceId, NodeProfile, Partitioner,
+    Primary, Rebalancing, Shard, ShardId,
 };
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::MapError;
@@ -97,6 +98,8 @@ struct KeyspaceProto {
     /// Absent for the default.
     #[prost(string, optional, tag = "13")]
     partitioner: Option<String>,
+    #[prost(uint64, tag = "14")]
+    split_size: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -113,6 +116,20 @@ struct ShardProto {
     generation: u64,
     #[prost(fixed64, optional, tag = "6")]
     preferred_primary: Option<u64>,
+    #[prost(bytes = "bytes", optional, tag = "7")]
+    range_start: Option<Bytes>,
+    #[prost(uint32, optional, tag = "8")]
+    range_source: Option<u32>,
+    #[prost(bool, tag = "9")]
+    is_filling: bool,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct SplitProto {
+    #[prost(uint32, tag = "1")]
+    keyspace: u32,
+    #[prost(bytes = "bytes", tag = "2")]
+    key: Bytes,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -133,7 +150,7 @@ struct PrimaryProto {
 struct CommandProto {
     #[prost(uint64, tag = "1")]
     at_epoch: u64,
-    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
+    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
     change: Option<ChangeProto>,
 }
 
@@ -161,6 +178,10 @@ enum ChangeProto {
     SetRebalancing(RebalancingProto),
     #[prost(message, tag = "12")]
     PreferPrimaries(UpdatesProto),
+    #[prost(message, tag = "13")]
+    Split(SplitProto),
+    #[prost(uint32, tag = "14")]
+    FinishSplit(u32),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -223,6 +244,10 @@ impl CatalogCommand {
             Change::PreferPrimaries(shards) => {
                 ChangeProto::PreferPrimaries(UpdatesProto::of(shards, |it| ([it.0].into(), None)))
             }
+            Change::Split(id, key) => {
+                ChangeProto::Split(SplitProto { keyspace: id.0.into(), key: key.clone() })
+            }
+            Change::FinishSplit(id) => ChangeProto::FinishSplit(id.0.into()),
             Change::CountFlush => ChangeProto::CountFlush(()),
             Change::Drop(id) => ChangeProto::Drop(id.0.into()),
             Change::SetReplicas(shards) => {
@@ -263,6 +288,8 @@ impl CommandProto {
             ChangeProto::PreferPrimaries(updates) => {
                 Change::PreferPrimaries(updates.parse(|it| nodes(it.replicas).voters.pop())?)
             }
+            ChangeProto::Split(it) => Change::Split(keyspace_id(it.keyspace)?, it.key),
+            ChangeProto::FinishSplit(id) => Change::FinishSplit(keyspace_id(id)?),
             ChangeProto::CountFlush(()) => Change::CountFlush,
             ChangeProto::Drop(id) => Change::Drop(keyspace_id(id)?),
             ChangeProto::SetReplicas(updates) => {
@@ -353,6 +380,9 @@ impl KeyspaceProto {
             primary: shard.primary.as_ref().map(PrimaryProto::of),
             preferred_primary: shard.preferred_primary.map(|node| node.0),
             previous_replicas: ids(&shard.previous_replicas),
+            range_start: shard.range.as_ref().map(|it| it.start.clone()),
+            range_source: shard.range.as_ref().and_then(|it| it.source).map(u32::from),
+            is_filling: shard.range.as_ref().is_some_and(|it| it.is_filling),
             generation: shard.generation,
         };
         KeyspaceProto {
@@ -369,6 +399,7 @@ impl KeyspaceProto {
             consistency: keyspace.consistency.name().into(),
             partitioner: (keyspace.partitioner != Partitioner::Slots)
                 .then(|| keyspace.partitioner.name().into()),
+            split_size: keyspace.split_size,
             shards: keyspace.shards.iter().map(shard).collect(),
         }
     }
@@ -380,6 +411,11 @@ impl KeyspaceProto {
             primary: shard.primary.map(PrimaryProto::parse),
             preferred_primary: shard.preferred_primary.map(ReplicaId),
             previous_replicas: nodes(shard.previous_replicas),
+            range: shard.range_start.map(|start| KeyRange {
+                start,
+                source: shard.range_source.map(|it| it as u16),
+                is_filling: shard.is_filling,
+            }),
             generation: shard.generation,
         };
         Some(KeyspaceEntry {
@@ -395,6 +431,7 @@ impl KeyspaceProto {
             conflicts: self.conflicts.parse().ok()?,
             consistency: self.consistency.parse().ok()?,
             partitioner: self.partitioner.map_or(Ok(Partitioner::Slots), |it| it.parse()).ok()?,
+            split_size: self.split_size,
             shards: self.shards.into_iter().map(shard).collect(),
         })
     }

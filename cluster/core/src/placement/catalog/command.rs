@@ -6,6 +6,8 @@
 use alloc::string::String;
 use alloc::vec::Vec;
 
+use bytes::Bytes;
+
 use super::{
     Catalog, CatalogError, KeyspaceEntry, KeyspaceId, NodeProfile, Primary, Rebalancing, Shard,
     ShardId, VERSION_KEYSPACES, invalid,
@@ -48,6 +50,10 @@ pub enum Change {
     SetRebalancing(Rebalancing),
     /// Sets `Shard::preferred_primary`.
     PreferPrimaries(Vec<(ShardId, ReplicaId)>),
+    /// Adds a range that begins at this key, and is still to be filled.
+    Split(KeyspaceId, Bytes),
+    /// Records that the new range has all of its keys.
+    FinishSplit(KeyspaceId),
 }
 
 impl PlacementMap {
@@ -100,6 +106,8 @@ impl Catalog {
                     self.shard_mut(*id)?.preferred_primary = Some(*node);
                 }
             }
+            Change::Split(id, key) => self.get_mut(*id)?.split(key)?,
+            Change::FinishSplit(id) => self.get_mut(*id)?.finish_split(),
             Change::CountFlush => self.flush_count = self.flush_count.saturating_add(1),
             Change::Drop(id) => {
                 let index = self.index_of(*id).ok_or(CatalogError::UnknownKeyspace(*id))?;

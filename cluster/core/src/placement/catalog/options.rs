@@ -1,6 +1,9 @@
 //! The settings that an operator gives when creating or altering a keyspace.
 
 use alloc::string::String;
+use alloc::vec::Vec;
+
+use bytes::Bytes;
 
 use super::{Acks, Conflicts, Consistency, Partitioner};
 
@@ -29,4 +32,8 @@ pub struct KeyspaceOptions {
     pub consistency: Option<Consistency>,
     /// How the shards are assigned to nodes.
     pub partitioner: Option<Partitioner>,
+    /// The size in bytes above which a range splits, or 0 for none.
+    pub split_size: Option<u64>,
+    /// The keys at which the ranges of a new keyspace begin, besides the empty key.
+    pub split_at: Vec<Bytes>,
 }

@@ -5,7 +5,7 @@ use core::str::FromStr;
 
 use super::{CatalogError, printable};
 
-/// How a keyspace's shards are assigned to nodes. With either, a key's hash slot decides its shard.
+/// How a keyspace's shards are assigned to nodes. Except with `Range`, a key's hash slot decides its shard.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Default)]
 #[non_exhaustive]
 pub enum Partitioner {
@@ -14,6 +14,8 @@ pub enum Partitioner {
     Slots,
     /// By consistent hashing with weighted virtual nodes and bounded loads.
     Ring,
+    /// Like `Slots`, but each shard is a range of keys.
+    Range,
 }
 
 impl Partitioner {
@@ -22,6 +24,7 @@ impl Partitioner {
         match self {
             Partitioner::Slots => "slots",
             Partitioner::Ring => "ring",
+            Partitioner::Range => "range",
         }
     }
 }
@@ -30,10 +33,10 @@ impl FromStr for Partitioner {
     type Err = CatalogError;
 
     fn from_str(text: &str) -> Result<Partitioner, CatalogError> {
-        let mut all = [Partitioner::Slots, Partitioner::Ring].into_iter();
+        let mut all = [Partitioner::Slots, Partitioner::Ring, Partitioner::Range].into_iter();
         all.find(|it| it.name().eq_ignore_ascii_case(text)).ok_or_else(|| {
             let text = printable(text);
-            CatalogError::Invalid(format!("unknown partitioner `{text}`: use slots or ring"))
+            CatalogError::Invalid(format!("unknown partitioner `{text}`: use slots, ring or range"))
         })
     }
 }

@@ -7,8 +7,8 @@ use alloc::vec::Vec;
 
 use super::{
     CatalogError, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, Mode, NUMBER_MIN,
-    Partitioner, Primary, SHARD_COUNT_MAX, SHARED_NAME, SYSTEM_NAME, Shard, ShardId,
-    VERSION_KEYSPACES, VERSION_REBALANCER, check_name, check_unused, invalid,
+    Partitioner, Primary, SHARD_COUNT_MAX, SHARED_NAME, SPLIT_SIZE_DEFAULT, SYSTEM_NAME, Shard,
+    ShardId, VERSION_KEYSPACES, VERSION_REBALANCER, check_name, check_unused, invalid,
 };
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::plan::{ShardLeader, spread_leaders_by_weight};
@@ -78,6 +78,7 @@ fn client_entry(
 ) -> Result<KeyspaceEntry, MapError> {
     check_name(name)?;
     check_options(map, mode, options)?;
+    options.check_partitioner(mode, options.partitioner.unwrap_or_default())?;
     let catalog = map.catalog();
     let free = (NUMBER_MIN..=u8::MAX).find(|number| catalog.numbered(*number).is_none());
     let number = options.number.or(free);
@@ -136,14 +137,21 @@ fn new_entry(
         conflicts: options.conflicts.unwrap_or_default(),
         consistency: options.consistency.unwrap_or_default(),
         partitioner: options.partitioner.unwrap_or_default(),
+        split_size: 0,
         shards: Vec::new(),
     };
     let shard_count = match keyspace.partitioner {
         Partitioner::Slots => shard_count,
         Partitioner::Ring => RING_SHARD_COUNT_DEFAULT,
+        Partitioner::Range => options.split_at.len() as u16 + 1,
     };
     let shards = 0..options.shards.unwrap_or(shard_count);
     keyspace.shards = shards.map(|shard| place(map, &keyspace, shard)).collect();
+    if keyspace.partitioner == Partitioner::Range {
+        keyspace.split_size = options.split_size.unwrap_or(SPLIT_SIZE_DEFAULT);
+        let ranges = keyspace.shards.iter_mut().zip(options.initial_ranges());
+        ranges.for_each(|(shard, range)| shard.range = Some(range));
+    }
     keyspace.validate(map)?;
     Ok(keyspace)
 }
@@ -183,7 +191,14 @@ pub fn alter_among(
             "the {what} of a keyspace cannot be changed: create another keyspace"
         )));
     }
+    options.check_partitioner(old.mode, old.partitioner)?;
+    if !options.split_at.is_empty() {
+        return Err(invalid(
+            "use `evenkeel keyspace split` to add a range to an existing keyspace",
+        ));
+    }
     let mut new = old.clone();
+    new.split_size = options.split_size.unwrap_or(old.split_size);
     new.replicas = options.replicas.unwrap_or(old.replicas);
     new.memory_bytes_max = options.memory_bytes_max.unwrap_or(old.memory_bytes_max);
     new.default_ttl_ms = options.default_ttl_ms.unwrap_or(old.default_ttl_ms);
@@ -329,6 +344,7 @@ fn place(map: &PlacementMap, keyspace: &KeyspaceEntry, shard: u16) -> Shard {
         preferred_primary: None,
         previous_replicas: none,
         generation: 0,
+        range: None,
     }
 }
 

@@ -21,6 +21,7 @@ struct Inputs {
     profiles: Vec<(ReplicaId, NodeProfile)>,
     without: Vec<ReplicaId>,
     replica_counts: Vec<(KeyspaceId, u8)>,
+    shard_count: usize,
     pinned: BTreeSet<u16>,
 }
 
@@ -33,6 +34,7 @@ impl Goal {
             profiles: map.nodes().iter().map(|it| (it.replica, map.profile_of(it))).collect(),
             without: view.members().filter(|it| !view.is_up(*it) || map.is_excluded(*it)).collect(),
             replica_counts: catalog.keyspaces().iter().map(|it| (it.id, it.replicas)).collect(),
+            shard_count: view.shards.len(),
             pinned: catalog.rebalancing().pinned_shards.clone(),
         };
         let mut shards = view.shards.iter().zip(&self.shards);

@@ -3,9 +3,11 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use evenkeel_core::placement::catalog::plan::{self, Moves};
 use evenkeel_core::placement::catalog::{
-    CatalogCommand, Change, KeyspaceEntry, KeyspaceOptions, Mode, printable,
+    CatalogCommand, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, Mode, Partitioner, ShardId,
+    printable,
 };
 use evenkeel_core::placement::{MapError, PlacementMap};
 use evenkeel_engine::store::Eviction;
@@ -14,7 +16,8 @@ use evenkeel_wire::error::{ErrorKind, RequestError};
 
 use crate::api::KeyspaceChange;
 use crate::cluster::admin::{Admin, COMMAND_TIMEOUT, MapChange, POLL_INTERVAL};
-use crate::context::Shards;
+use crate::config::ClusterMode;
+use crate::context::{Shards, group_of};
 
 /// How long a change waits for the connected members to learn of it.
 const SPREAD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -42,6 +45,14 @@ impl Admin {
                 })
                 .await?;
             }
+            KeyspaceChange::Split { name, key } => {
+                self.change_catalog(|map| {
+                    let entry = find(map, name, "split")?;
+                    let exists = entry.ranges().skip(1).any(|(_, range)| range.start == key);
+                    Ok((!exists).then(|| Change::Split(entry.id, key.clone())))
+                })
+                .await?;
+            }
             KeyspaceChange::Drop { name } => {
                 let id = find(&self.placement.map(), name, "dropped")?.id;
                 // By id, so that a retry does not drop a later keyspace with the same name.
@@ -50,6 +61,30 @@ impl Admin {
             }
         }
         self.wait_for_spread().await;
+        Ok(())
+    }
+
+    /// Begins a split, unless another has begun since the keyspace had `count` ranges.
+    pub(crate) async fn split_if_unchanged(
+        &self,
+        id: KeyspaceId,
+        count: usize,
+        key: &Bytes,
+    ) -> Result<(), RequestError> {
+        self.change_catalog(|map| {
+            let entry = map.catalog().get(id).filter(|entry| entry.shards.len() == count);
+            Ok(entry.map(|_| Change::Split(id, key.clone())))
+        })
+        .await
+    }
+
+    pub(crate) async fn finish_split(&self, range: ShardId) -> Result<(), RequestError> {
+        self.change_catalog(|map| {
+            let found = map.catalog().shard(range).and_then(|shard| shard.range.as_ref());
+            Ok(found.filter(|it| it.is_filling).map(|_| Change::FinishSplit(range.keyspace)))
+        })
+        .await?;
+        tracing::info!("a split has filled {}", self.placement.describe_group(group_of(range)));
         Ok(())
     }
 
@@ -83,6 +118,11 @@ impl Admin {
         options: &KeyspaceOptions,
     ) -> Result<(), RequestError> {
         check_eviction(options)?;
+        if options.partitioner == Some(Partitioner::Range)
+            && self.context.config().mode == ClusterMode::Redirect
+        {
+            return Err(ErrorKind::Rejected.error("the range partitioner needs `cluster.mode: proxy`, because clients route by hash slot"));
+        }
         // Validate first, so that an invalid request does not raise the version.
         plan::create(&self.placement.map(), name, mode, options).map_err(rejected)?;
         self.wait_for_profiles().await;

@@ -3,18 +3,18 @@
 //! **Invariant.** A single node loses the records in the corrupt ranges but none that follow them.
 //! Before it serves, a checkpoint has passed those ranges, so that the next start is a normal one.
 
-use evenkeel_core::placement::catalog::ShardId;
+use evenkeel_core::placement::catalog::{KeyRange, KeyspaceEntry, ShardId};
 use evenkeel_engine::DamagedRange;
 
-use crate::context::shard_of;
+use crate::context::{group_of, shard_of};
+use crate::encoding::bounds::Bounds;
 use crate::recovery::log_repair::LogRepair;
 use crate::recovery::replay::{RecoveredGroup, Recovery};
 
 impl LogRepair {
     /// Accepts the loss of the ranges in `lost`, and abandons any repair in progress. The operator
-    /// has declared that no other node has the data.
+    /// has declared that no other node has the data. All groups must be loaded.
     pub(crate) async fn accept_data_loss(&self, lost: &[DamagedRange]) {
-        self.loader.load_all().await;
         let mut count = 0;
         for number in self.context.groups() {
             let mut group = self.groups.get_mut(number);
@@ -30,8 +30,33 @@ impl LogRepair {
             );
         }
         if count != 0 || !lost.is_empty() {
+            if self.placement.map().nodes().len() == 1 {
+                let map = self.placement.map();
+                map.catalog().client_keyspaces().for_each(|entry| self.restore_bounds(entry));
+            }
             self.checkpoint_past_damage(lost).await;
         }
+    }
+
+    /// Makes the ranges of a keyspace cover every key once, although steps of splits may be lost.
+    fn restore_bounds(&self, entry: &KeyspaceEntry) {
+        let group = |shard| self.groups.get_mut(group_of(ShardId { keyspace: entry.id, shard }));
+        let found: Option<Vec<Bounds>> =
+            entry.ranges().map(|(shard, _)| group(shard).bounds(&self.context)).collect();
+        let Some(found) = found else { return };
+        let mut all = Vec::from_iter(
+            entry.ranges().map(|(_, range)| Bounds::of(entry.final_interval(range))),
+        );
+        if let Some((new, KeyRange { source: Some(source), .. })) = entry.filling_range() {
+            // The split resumes from the latest step that either range has recorded.
+            let (source, new) = (usize::from(*source), usize::from(new));
+            let (from, to) = (&found[source], &found[new]);
+            let released = (&from.held.end).min(&to.writable.start);
+            let ingested = released.min(&to.held.start);
+            (all[source].writable.end, all[source].held.end) = (ingested.clone(), released.clone());
+            (all[new].held.start, all[new].writable.start) = (ingested.clone(), released.clone());
+        }
+        (0..).zip(all).for_each(|(shard, bounds)| group(shard).restore_bounds(bounds));
     }
 
     /// Takes a checkpoint and returns once replay no longer reads the corrupt ranges.

@@ -179,6 +179,7 @@ fn entries_over_the_memory_limit_are_applied_immediately() {
     let mut store = store();
     let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
     let context = entry::WriteContext {
+        bounds: None,
         term_of_evaluation: entry::LeaderTerm::default(),
         time_ms: 1,
         request_id: RequestId::default(),
@@ -249,7 +250,7 @@ fn map_with_keyspace() -> (PlacementMap, u32) {
 fn keyspace_that_was_opened_during_log_repair_is_still_fenced_after_a_restart() {
     let ((map, group), mut store) = (map_with_keyspace(), store());
     let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
-    let keyspaces = vec![OpenedKeyspace::of(map.catalog().named("a").unwrap(), Start::Lost)];
+    let keyspaces = OpenedKeyspace::of(map.catalog().named("a").unwrap(), Start::Lost).collect();
     let older = placement::initial_map(&crate::common::cluster(1, SHARD_COUNT)).unwrap();
     for record in [
         MetaRecord::Bootstrap { is_initial_member: true, map: older.encode() },

@@ -21,6 +21,7 @@ use crate::context::Shards;
 use crate::pipeline::Caller;
 use crate::replication::ReadIndex;
 use crate::router::all_keys::{self, ShardReader};
+use crate::router::dispatch::range_walk::RangeWalk;
 use crate::router::dispatch::{Router, combine_outcome};
 use crate::router::group_client::retry::RetryLoop;
 
@@ -60,17 +61,41 @@ impl Router {
         command: &OwnedCommand,
         caller: &Caller,
     ) -> Reply {
-        all_keys::read(&Reader { router: self, shards, caller }, command).await
+        match shards.are_ranges() {
+            true => {
+                all_keys::read(
+                    &RangeWalk { router: self, keyspace: shards.keyspace, caller },
+                    command,
+                )
+                .await
+            }
+            false => all_keys::read(&Reader { router: self, shards, caller }, command).await,
+        }
     }
 
-    /// Runs `FLUSHDB`. It begins at a random shard, so that retries get past one that is unavailable.
+    /// Runs `FLUSHDB`.
     pub(super) async fn flush(&self, shards: Shards, caller: &Caller) -> Reply {
-        let (groups, mut has_deleted) = (shards.groups(), false);
-        let (count, random) = (groups.len(), runtime::random_u64() as usize);
-        for group in groups.cycle().skip(random % count).take(count) {
-            let reply = self.flush_group(group, caller, &mut has_deleted).await;
+        let mut has_deleted = false;
+        let reply = self.flush_keyspace(shards, caller, &mut has_deleted).await;
+        combine_outcome(reply, has_deleted)
+    }
+
+    /// With hash slots, it begins at a random shard, so that retries get past one that is unavailable.
+    async fn flush_keyspace(
+        &self,
+        shards: Shards,
+        caller: &Caller,
+        has_deleted: &mut bool,
+    ) -> Reply {
+        if shards.are_ranges() {
+            let walk = RangeWalk { router: self, keyspace: shards.keyspace, caller };
+            return walk.flush(has_deleted).await.err().unwrap_or(Reply::OK);
+        }
+        let (count, random) = (shards.groups().len(), runtime::random_u64() as usize);
+        for group in shards.groups().cycle().skip(random % count).take(count) {
+            let reply = self.flush_group(group, caller, has_deleted).await;
             if reply.is_error() {
-                return combine_outcome(reply, has_deleted);
+                return reply;
             }
         }
         Reply::OK
@@ -82,9 +107,10 @@ impl Router {
         let mut has_deleted = false;
         let mut keyspaces = self.placement.consensus_keyspaces();
         keyspaces.retain(|shards| Some(*shards) != self.placement.system_shards());
-        for group in keyspaces.into_iter().flat_map(Shards::groups) {
-            let reply = self.flush_group(group, caller, &mut has_deleted).await;
-            if matches!(reply, Reply::Error(_)) && !self.placement.is_dropped(group) {
+        for shards in keyspaces {
+            let reply = self.flush_keyspace(shards, caller, &mut has_deleted).await;
+            if matches!(reply, Reply::Error(_)) && !self.placement.is_dropped(shards.groups().start)
+            {
                 return combine_outcome(reply, has_deleted);
             }
         }
@@ -145,7 +171,7 @@ impl Router {
     }
 
     /// Sends a task to a group's leader on behalf of a client, with retries.
-    async fn call_shard(&self, group: u32, task: Task, caller: &Caller) -> Reply {
+    pub(super) async fn call_shard(&self, group: u32, task: Task, caller: &Caller) -> Reply {
         let request = Request::new(group, task);
         let writes = request.needs_session();
         RetryLoop::new(&self.client, request, writes).with_caller(caller.clone()).run().await

@@ -28,14 +28,18 @@ impl Router {
             return None; // This read must finish after earlier commands, which may be retried.
         }
         let slot = slots::slot(key);
-        let group = self.groups.get(shards.group_of(slot));
+        let group = self.groups.get(self.group_of_key(shards, slot, key));
+        if shards.are_ranges() {
+            let held = group.bounds(&self.context)?.held;
+            (!held.start.is_after(key) && held.end.is_after(key)).then_some(())?;
+        }
         let now = Moment::now();
         let has_lease = group.lease_holds(now.micros());
         let now_ms = match has_lease {
             true => group.time_ms_at(now),
             false => self.follower_reads.stale_read_time_ms(&group, order)?,
         };
-        let mut store = self.storage.stores().get_mut(shards.keyspace);
+        let mut store = self.storage.store_of_mut(group.number());
         if store.may_be_spilled(slot, key) {
             return None;
         }
@@ -58,6 +62,14 @@ impl Router {
             self.follower_reads.count_local_read();
         }
         Some(take(value))
+    }
+
+    #[inline]
+    pub(super) fn group_of_key(&self, shards: Shards, slot: u16, key: &[u8]) -> u32 {
+        match shards.are_ranges() {
+            true => self.locate(shards.keyspace, |start| start <= key),
+            false => shards.group_of(slot),
+        }
     }
 
     /// Returns the prefetch hint for a key, or `None` if this node does not execute commands for

@@ -37,7 +37,7 @@ impl Router {
         if keys.count() <= VALUE_COUNT_SAFE || self.context.config().mode == ClusterMode::Redirect {
             return None;
         }
-        let mut groups = keys.iter().map(|key| shards.group_of(slots::slot(key)));
+        let mut groups = keys.iter().map(|key| self.group_of_key(shards, slots::slot(key), key));
         let first = groups.next();
         if groups.all(|group| Some(group) == first) {
             return None; // One leader reads all keys atomically and checks the size itself.

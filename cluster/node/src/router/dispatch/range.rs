@@ -11,7 +11,9 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::{Request, Task};
+use crate::context::Shards;
 use crate::pipeline::Caller;
+use crate::router::dispatch::range_walk::RangeWalk;
 use crate::router::dispatch::{Router, stopping_error};
 use crate::router::group_client::retry::RetryLoop;
 use crate::state_machine::{Part, range_from};
@@ -21,14 +23,24 @@ const CONCURRENT_REQUESTS_MAX: usize = 16;
 
 impl Router {
     /// Returns the first page of a range, across all shards.
-    pub(super) async fn range(self: Rc<Self>, mut command: OwnedCommand, caller: Caller) -> Reply {
+    pub(super) async fn range(
+        self: Rc<Self>,
+        shards: Shards,
+        mut command: OwnedCommand,
+        caller: Caller,
+    ) -> Reply {
         loop {
             let next = {
                 let arguments = command.arguments();
                 let Ok(Command::KeyRange(range)) = parse(&arguments) else {
                     return Reply::error("ERR the command is not a valid KEYRANGE");
                 };
-                let part = match self.query_all_shards(&command, &range, &caller).await {
+                let walk = RangeWalk { router: &self, keyspace: shards.keyspace, caller: &caller };
+                let part = match shards.are_ranges() {
+                    true => walk.page(&command, &range).await,
+                    false => self.query_all_shards(&command, &range, &caller).await,
+                };
+                let part = match part {
                     Ok(part) => part,
                     Err(error) => return error,
                 };

@@ -158,7 +158,10 @@ impl ForwardServer {
                     .iter()
                     .map(|owned| self.reply_sizes.reply_size_of(request.group, owned))
                     .sum(),
-                Task::Range { .. } | Task::BackupNext { .. } | Task::Value { .. } => VALUE_SIZE_MAX,
+                Task::Range { .. }
+                | Task::InRange(_)
+                | Task::BackupNext { .. }
+                | Task::Value { .. } => VALUE_SIZE_MAX,
                 Task::FlushDb { .. }
                 | Task::Versions(_)
                 | Task::OpenSession { .. }
@@ -176,6 +179,10 @@ impl ForwardServer {
 fn is_order_sensitive(task: &Task) -> bool {
     matches!(
         task,
-        Task::Command(_) | Task::Transaction { .. } | Task::FlushDb { .. } | Task::Range { .. }
+        Task::Command(_)
+            | Task::Transaction { .. }
+            | Task::FlushDb { .. }
+            | Task::Range { .. }
+            | Task::InRange(_)
     )
 }

@@ -349,6 +349,7 @@ impl RetryLoop {
     /// Returns a `MOVED` reply, if the task has a key and the leader's client address is known.
     fn moved(&self, leader: ReplicaId) -> Option<Reply> {
         let slot = match &self.request.task {
+            _ if self.client.placement.is_range(self.request.group) => return None,
             Task::Command(owned) => {
                 let arguments = owned.arguments();
                 let command = evenkeel_wire::command::parse(&arguments).ok()?;
@@ -361,6 +362,7 @@ impl RetryLoop {
             // These tasks are always forwarded.
             Task::FlushDb { .. }
             | Task::Range { .. }
+            | Task::InRange(_)
             | Task::OpenSession { .. }
             | Task::ChangePlacement(_)
             | Task::Transfer(_)

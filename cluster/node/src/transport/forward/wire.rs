@@ -8,10 +8,14 @@ use evenkeel_wire::peer::messages::{
 };
 use evenkeel_wire::reply::Reply;
 
+use crate::command::range_task::RangeTask;
 use crate::command::{Request, Task, Unserved};
 use crate::encoding::entry::RequestId;
 use crate::encoding::reply;
 use crate::transport::forward::ForwardResult;
+
+/// As `Forward::range_of`, marks a `RangeTask`. No shard has this group number.
+const IN_RANGE: [u32; 1] = [0];
 
 pub(super) fn from_outcome(outcome: ForwardOutcome) -> ForwardResult {
     match outcome {
@@ -58,6 +62,10 @@ pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
         Task::Range { command, groups } => {
             forward.commands.push(to_wire(command));
             forward.range_of.clone_from(groups);
+        }
+        Task::InRange(task) => {
+            forward.commands.push(ForwardedCommand { arguments: task.encode() });
+            forward.range_of = IN_RANGE.into();
         }
         Task::Versions(keys) => forward.versions_of.clone_from(keys),
         Task::OpenSession { nonce } => forward.open_session = Some(*nonce),
@@ -114,6 +122,8 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
     } else if forward.transaction {
         let watches = forward.watches.into_iter().map(|watch| (watch.key, watch.version));
         Task::Transaction { commands, watches: watches.collect() }
+    } else if forward.range_of == IN_RANGE {
+        RangeTask::decode(&commands.first()?.arguments)?.into()
     } else if commands.len() == 1 && !forward.range_of.is_empty() {
         Task::Range { command: commands.remove(0), groups: forward.range_of }
     } else if commands.len() == 1 {

@@ -54,7 +54,7 @@ pub(super) const CLUSTER: &[Figure] = &[
     field("shards_in_repair", Number(|it| it.status.shards_in_repair as u64))
         .gauge("evenkeel_shards_in_repair", "Shards in which this node cannot vote until its log is repaired."),
     field("lag_max", Number(|it| it.status.lag_max))
-        .gauge("evenkeel_replication_lag_entries", "The most log entries that a follower lacks, over the Paxos shards that this node leads."),
+        .gauge("evenkeel_replication_lag_entries", "The most log entries that a follower lacks, over the Paxos and Raft shards that this node leads."),
     field("leader_changes", Number(|it| it.status.leader_changes))
         .counter("evenkeel_leader_changes_total", "Leaderships that this node gained or lost."),
     unnamed(Samples(|family, it| family.sample(&[], it.node.elections_started)))

@@ -1,0 +1,101 @@
+//! What the `splits` workload adds to the consensus keyspaces: key ranges, splits and ordered scans.
+//!
+//! A scan counts as a read of every key, so it must miss none and return no replaced value.
+
+use evenkeel_runtime as runtime;
+use evenkeel_wire::reply::Reply;
+
+use super::paxos::KEY_COUNT;
+use super::probe::{Probe, RETRY_PAUSE};
+use crate::random::Random;
+use crate::scenarios::plan::NamedWorkload;
+use crate::simulation::World;
+use crate::workloads::commands::PREFIX;
+
+/// The padding of a value, with which a few keys reach the smallest split size.
+pub(super) const PADDING_BYTES: usize = 100;
+/// The steps that scan, with their commands.
+pub(super) const SCANS: [(&str, &str); 2] =
+    [("UP", "KEYRANGE - + COUNT 99 WITHVALUES"), ("DOWN", "KEYRANGE - + COUNT 99 WITHVALUES REV")];
+
+/// Ranges need proxy mode.
+pub(crate) fn is_enabled(world: &World) -> bool {
+    let knobs = &world.plan.knobs;
+    knobs.has_workload(NamedWorkload::Splits) && !knobs.redirect
+}
+
+/// Returns a key that separates the hash tags of the `paxos-commands` client.
+pub(crate) fn model_key(tag: u64) -> String {
+    format!("{PREFIX}{}:{{{tag}", NamedWorkload::PaxosCommands.clients().start)
+}
+
+pub(super) fn draw_key(random: &mut Random) -> String {
+    format!("key:{}", random.below(KEY_COUNT))
+}
+
+/// Returns the arguments that split this keyspace, or sometimes that of `paxos-commands`.
+pub(super) fn draw_split(name: &str, random: &mut Random) -> String {
+    match random.below(5) {
+        0 => format!("SPLIT model-6 {}", model_key(random.below(4))),
+        _ => format!("SPLIT {name} {}", draw_key(random)),
+    }
+}
+
+pub(super) fn scan_of(step: &str) -> Option<&'static str> {
+    SCANS.iter().find(|(name, _)| *name == step).map(|(_, command)| *command)
+}
+
+/// Converts the reply of a scan to the value of each key. Any other reply has none.
+pub(super) fn values_of(step: &str, reply: &Reply) -> Result<Vec<Reply>, String> {
+    let (Some(command), Reply::Array(items)) = (scan_of(step), reply) else {
+        return Ok(Vec::new());
+    };
+    let (mut values, mut keys) = (vec![Reply::Null; KEY_COUNT as usize], Vec::new());
+    for item in items.chunks(2) {
+        let number = (0..values.len()).find(|it| item[0] == Reply::bulk(format!("key:{it}")));
+        let (Some(number), [Reply::Bulk(key), value]) = (number, item) else {
+            return Err(format!("a scan returned {item:?}"));
+        };
+        values[number] = value.clone();
+        keys.push(key);
+    }
+    let is_ordered = keys.is_sorted_by(|a, b| if command.ends_with("REV") { b < a } else { a < b });
+    is_ordered.then_some(values).ok_or(format!("a scan returned the keys {keys:?}"))
+}
+
+/// Waits for the splits to end, and checks that each key is then in exactly one range.
+pub(super) async fn check(world: &World, probe: &mut Probe<'_>) {
+    let list = format!("EVENKEEL KEYSPACE RANGES {}", probe.keyspace);
+    loop {
+        let ranges = probe.ask(&list).await;
+        let (size, keys) = (probe.ask("DBSIZE").await, probe.ask("KEYS *").await);
+        if let (Some(0), Some(stored)) = (sum(&ranges, "filling"), sum(&ranges, "keys")) {
+            let is_listed = matches!(&keys, Reply::Array(keys) if keys.len() as i64 == stored);
+            if is_listed && size == Reply::Integer(stored) {
+                return;
+            } else if ranges == probe.ask(&list).await {
+                let claim = format!(
+                    "the ranges of keyspace {} store {stored} keys, but it reports {size:?}: {keys:?}",
+                    probe.keyspace
+                );
+                return world.fail(NamedWorkload::Splits.oracle(), claim, Vec::new());
+            }
+        }
+        runtime::sleep(RETRY_PAUSE).await;
+    }
+}
+
+/// Adds up a field of all ranges.
+fn sum(ranges: &Reply, name: &str) -> Option<i64> {
+    let Reply::Array(ranges) = ranges else { return None };
+    let field = |range: &Reply| {
+        let name = Reply::bulk(name.to_owned());
+        let value = match range {
+            Reply::Array(fields) => fields.chunks(2).find(|pair| pair[0] == name)?.get(1)?,
+            Reply::Map(fields) => &fields.iter().find(|pair| pair.0 == name)?.1,
+            _ => return None,
+        };
+        if let Reply::Integer(value) = value { Some(*value) } else { None }
+    };
+    ranges.iter().map(field).sum()
+}
