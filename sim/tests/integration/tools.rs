@@ -168,9 +168,10 @@ fn the_documented_example_fails() {
     let manual = std::fs::read_to_string("../docs/simulation.md").unwrap();
     let after = |mark: &str| manual.split_once(mark).expect(mark).1.split_whitespace();
     let seed = after("$ cargo sim ").next().unwrap();
+    let mode = after("--mode ").next().unwrap();
     let bug = after("--planted ").next().unwrap();
     let oracle = after("shrink: oracle=").next().unwrap();
-    let (is_ok, text) = sim(&["run", seed, "--planted", bug]);
+    let (is_ok, text) = sim(&["run", seed, "--mode", mode, "--planted", bug]);
     assert!(!is_ok && value(&text, "oracle") == oracle, "{text}");
 }
 

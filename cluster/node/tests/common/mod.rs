@@ -6,6 +6,7 @@ use std::net::{SocketAddr, TcpListener};
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::BytesMut;
 use evenkeel_node::api::{Execution, KEYSPACE_DEFAULT, PipelineOrder};
 use evenkeel_node::config::{
     ClusterConfig, ClusterMode, Endpoint, HISTORY_MAX, Member, NodeConfig, RETAINED_MAX,
@@ -13,6 +14,7 @@ use evenkeel_node::config::{
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{OwnedCommand, parse};
+use evenkeel_wire::peer;
 use evenkeel_wire::reply::Reply;
 
 pub(crate) mod slow;
@@ -102,5 +104,14 @@ pub(crate) async fn reply(execution: Execution) -> Reply {
     match execution {
         Execution::Done(reply) => reply,
         Execution::Pending(reply) => reply.await,
+    }
+}
+
+/// Takes the next frame for a fake peer, which ignores gossip.
+pub(crate) fn next_frame(buffer: &mut BytesMut) -> Option<peer::Message> {
+    loop {
+        if let peer::AnyMessage::Base(frame) = peer::decode_any(buffer).unwrap()? {
+            return Some(frame);
+        }
     }
 }

@@ -181,7 +181,7 @@ impl PeerConnection {
         self.send(&Frame::Join(Join { id: 1, name: FAKE_PEER.to_owned(), ..Join::default() }))
             .await;
         loop {
-            match peer::decode(&mut self.buffer).unwrap() {
+            match common::next_frame(&mut self.buffer) {
                 Some(Frame::JoinReply(reply)) => return reply,
                 Some(other) => panic!("expected a JoinReply, got {other:?}"),
                 None => assert_ne!(self.reader.read(&mut self.buffer).await.unwrap(), 0),
@@ -340,7 +340,7 @@ async fn answer_joins(stream: TcpStream, is_map_requested: Rc<Cell<bool>>) {
     let (mut reader, mut writer) = stream.into_split();
     let mut buffer = BytesMut::new();
     while matches!(reader.read(&mut buffer).await, Ok(1..)) {
-        while let Some(frame) = peer::decode(&mut buffer).unwrap() {
+        while let Some(frame) = common::next_frame(&mut buffer) {
             is_map_requested.update(|earlier| earlier || matches!(frame, Frame::MapRequest(_)));
             if let Frame::Join(join) = frame {
                 let reply = JoinReply { id: join.id, ..JoinReply::default() };

@@ -218,7 +218,7 @@ impl Connection {
 
     async fn next(&mut self) -> Frame {
         loop {
-            if let Some(frame) = peer::decode(&mut self.buffer).unwrap() {
+            if let Some(frame) = common::next_frame(&mut self.buffer) {
                 return frame;
             }
             assert_ne!(self.reader.read(&mut self.buffer).await.unwrap(), 0);
