@@ -123,7 +123,7 @@ fn bad_input_gets_a_clear_error_and_changes_nothing() {
     let (port, before) = (cluster.port, definitions(cluster.port));
     for (arguments, code, words) in [
         (
-            "create a --replication raft",
+            "create a --replication chain",
             2,
             "use one of paxos, multi-master, primary-replica, local",
         ),
@@ -145,7 +145,7 @@ fn bad_input_gets_a_clear_error_and_changes_nothing() {
     for (command, words) in [
         ("SELECT 7", "evenkeel keyspace create NAME --number 7"),
         ("SELECT absent", "there is no keyspace `absent`"),
-        ("EVENKEEL KEYSPACE CREATE a REPLICATION raft", "unknown replication mode"),
+        ("EVENKEEL KEYSPACE CREATE a REPLICATION chain", "unknown replication mode"),
         ("EVENKEEL KEYSPACE CREATE a\r\n+OK REPLICATION local", "invalid keyspace name"),
         ("EVENKEEL KEYSPACE CREATE a REPLICATION local MEMORY-MAX -1", "must not be negative"),
         ("EVENKEEL KEYSPACE CREATE a REPLICATION local EVICTION random", "unknown eviction"),
