@@ -161,6 +161,14 @@ impl Cluster {
         processes_with_argument(&config).first().copied()
     }
 
+    /// Makes every node lead shards, which elections alone do not ensure.
+    pub(crate) fn balance(&self) {
+        let address = format!("127.0.0.1:{}", self.port);
+        wait_until("the leaders are balanced", || {
+            crate::binary::run(&["cluster", "balance", "--address", &address]).code == Some(0)
+        });
+    }
+
     pub(crate) fn config_of(&self, node: u16) -> PathBuf {
         self.dir.join(format!("node-{node}")).join("evenkeel.yaml")
     }

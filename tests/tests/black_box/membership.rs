@@ -168,6 +168,7 @@ fn a_node_restored_from_an_old_copy_is_refused() {
     assert!(Command::new("cp").arg("-a").args([&data, &copy]).status().unwrap().success());
     with_third(&|| {
         wait_until("the node is connected", is_connected);
+        cluster.balance(); // Two followers exchange no messages, so they learn nothing of each other.
         for _ in 0..25 {
             assert!(matches!(cluster.connect(1).ask("INCR count"), Reply::Integer(_)));
             std::thread::sleep(Duration::from_millis(100));

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::sync::OnceLock;
 
-use crate::binary::{self, TempDir};
-use crate::cluster::{Cluster, wait_until};
+use crate::binary::TempDir;
+use crate::cluster::Cluster;
 
 /// Relative to the package directory, where Cargo runs the tests.
 const SCRIPTS: &str = "clients";
@@ -179,7 +179,7 @@ fn the_redis_tools_follow_a_cluster_that_redirects() {
         return;
     }
     let temp = TempDir::new();
-    let cluster = Cluster::start_with(&temp.path, 3, &["--mode", "redirect"]);
+    let cluster = start_redirecting(&temp);
     for index in 0..20 {
         assert_eq!(redis_cli(&cluster, &["-c"], &format!("SET key:{index} {index}")), "OK");
         assert_eq!(redis_cli(&cluster, &["-c"], &format!("GET key:{index}")), index.to_string());
@@ -209,13 +209,14 @@ fn redis_py_pages_through_a_range_that_it_writes_to() {
 #[test]
 fn redis_py_and_ioredis_work_as_with_a_cluster() {
     let temp = TempDir::new();
-    let cluster = Cluster::start_with(&temp.path, 3, &["--mode", "redirect"]);
-    // Clients only learn of nodes that lead a shard, and a node may win no initial election.
-    let address = format!("127.0.0.1:{}", cluster.port);
-    wait_until("the leaders are balanced", || {
-        binary::run(&["cluster", "balance", "--address", &address]).code == Some(0)
-    });
+    let cluster = start_redirecting(&temp);
     redis_py(&cluster, "cluster");
     run_ioredis(&cluster, "cluster");
     assert_eq!(cluster.stop().code(), Some(0));
+}
+
+fn start_redirecting(temp: &TempDir) -> Cluster {
+    let cluster = Cluster::start_with(&temp.path, 3, &["--mode", "redirect"]);
+    cluster.balance(); // Clients only learn of nodes that lead a shard.
+    cluster
 }
