@@ -124,7 +124,7 @@ fn missing_mode(name: &str) -> ConfigError {
         .map(|near| format!("; or did you mean `keyspaces.{near}`?"))
         .unwrap_or_default();
     ConfigError::Invalid(format!(
-        "`keyspaces.{name}.replication` is missing: set it to paxos, primary-replica, \
+        "`keyspaces.{name}.replication` is missing: set it to paxos, raft, primary-replica, \
          multi-master or local{suggestion}"
     ))
 }
