@@ -113,7 +113,7 @@ fn keys_expire_on_every_replica_by_the_leaders_clock() {
     runtime::block_on(async {
         let nodes = nodes(ClusterMode::Proxy, Duration::ZERO).await;
         assert_eq!(
-            run(&nodes[0], &PipelineOrder::new(), &["SET", "k", "v", "PX", "300"]).await,
+            run(&nodes[0], &PipelineOrder::new(), &["SET", "k", "v", "PX", "3000"]).await,
             Reply::OK
         );
         for node in &nodes {

@@ -1,3 +1,4 @@
+use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_engine::disk::memory::MemoryDisk;
@@ -8,6 +9,17 @@ use super::*;
 use crate::common;
 use crate::encoding::entry::CONDITION_COUNT_MAX;
 use crate::server::Node;
+
+/// Returns the key's expiry time. On a busy machine the key can expire before that time is read.
+async fn set_with_short_ttl(node: &Rc<Node>, key: &str) -> u64 {
+    for ttl_ms in ["5", "50", "500", "5000"] {
+        assert_eq!(common::run(node, &["SET", key, "v", "PX", ttl_ms]).await, Reply::OK);
+        if let Reply::Integer(time_ms @ 0..) = common::run(node, &["PEXPIRETIME", key]).await {
+            return time_ms as u64;
+        }
+    }
+    panic!("the key has no expiry time");
+}
 
 /// A key that was reported as expired must stay expired under any later leader. Keys are polled
 /// through the normal and the fast path until they expire, and by then the applied time must have
@@ -20,11 +32,7 @@ fn key_is_reported_expired_only_after_the_time_is_committed() {
         common::serving(&[&node]).await;
         for index in 0..20 {
             let key = format!("key-{index}");
-            assert_eq!(common::run(&node, &["SET", &key, "v", "PX", "5"]).await, Reply::OK);
-            let Reply::Integer(expires_at_ms) = common::run(&node, &["PEXPIRETIME", &key]).await
-            else {
-                panic!("the key has an expiry time");
-            };
+            let expires_at_ms = set_with_short_ttl(&node, &key).await;
             let fast_path =
                 || node.get_now(key.as_bytes(), &PipelineOrder::new(), |value| value.is_none());
             loop {
@@ -37,7 +45,7 @@ fn key_is_reported_expired_only_after_the_time_is_committed() {
                 }
                 runtime::sleep(Duration::from_millis(1)).await;
             }
-            assert!(expires_at_ms as u64 <= node.groups.get(1).machine.time_ms);
+            assert!(expires_at_ms <= node.groups.get(1).machine.time_ms);
         }
     });
 }

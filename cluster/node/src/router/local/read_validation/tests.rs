@@ -46,10 +46,12 @@ fn writes_and_expiries_invalidate_a_read_set() {
         common::run(&node, &["SET", "b", "2"]).await;
         assert!(local.has_changed_since(&both, &read_set));
 
-        common::run(&node, &["SET", "b", "3", "PX", "20"]).await;
+        common::run(&node, &["SET", "b", "3", "PX", "2000"]).await;
         let read_set = local.current_read_set(&both);
         assert!(!local.has_changed_since(&both, &read_set));
-        while common::run(&node, &["GET", "b"]).await != Reply::Null {}
+        while common::run(&node, &["GET", "b"]).await != Reply::Null {
+            runtime::sleep(std::time::Duration::from_millis(1)).await;
+        }
         assert!(
             local.has_changed_since(&both, &read_set),
             "expiry counts even before the deletion"
