@@ -3,6 +3,35 @@
 rule_files: [alerts.yml]
 evaluation_interval: 1m
 tests:
+  - name: EvenkeelClusterDown
+    interval: 1m
+    input_series:
+      - {series: 'up{job="evenkeel", instance="a"}', values: 0x60}
+      - {series: 'up{job="evenkeel", instance="b"}', values: 1x60}
+      - {series: 'up{job="evenkeel-down", instance="c"}', values: 1 0x59}
+      - {series: 'up{job="evenkeel-gone", instance="d"}', values: 1 stale}
+      - {series: 'up{job="other", instance="e"}', values: 0x60}
+    alert_rule_test:
+      - {alertname: EvenkeelClusterDown, eval_time: 2m, exp_alerts: []}
+      - alertname: EvenkeelClusterDown
+        eval_time: 30m
+        exp_alerts:
+          - exp_labels: {severity: critical, job: evenkeel-down}
+            exp_annotations: &cluster-down
+              summary: Prometheus cannot scrape any node of the cluster.
+              runbook_url: docs/operations/runbook.md#evenkeelclusterdown
+          - exp_labels: {severity: critical, job: evenkeel-gone}
+            exp_annotations: *cluster-down
+
+  - name: EvenkeelClusterDown without any target
+    interval: 1m
+    alert_rule_test:
+      - alertname: EvenkeelClusterDown
+        eval_time: 3m
+        exp_alerts:
+          - exp_labels: {severity: critical}
+            exp_annotations: *cluster-down
+
   - name: EvenkeelNodeDown
     interval: 1m
     input_series:
@@ -18,6 +47,24 @@ tests:
             exp_annotations:
               summary: Prometheus cannot scrape a.
               runbook_url: docs/operations/runbook.md#evenkeelnodedown
+
+  - name: EvenkeelMemberNotScraped
+    interval: 1m
+    input_series:
+      - {series: 'up{job="evenkeel", instance="a"}', values: 1x60}
+      - {series: 'evenkeel_members_connected{job="evenkeel", instance="a"}', values: 2x60}
+      - {series: 'up{job="evenkeel-2", instance="b"}', values: 1x60}
+      - {series: 'up{job="evenkeel-2", instance="c"}', values: 0x60}
+      - {series: 'evenkeel_members_connected{job="evenkeel-2", instance="b"}', values: 2x60}
+    alert_rule_test:
+      - {alertname: EvenkeelMemberNotScraped, eval_time: 14m, exp_alerts: []}
+      - alertname: EvenkeelMemberNotScraped
+        eval_time: 16m
+        exp_alerts:
+          - exp_labels: {severity: warning, job: evenkeel}
+            exp_annotations:
+              summary: The cluster has more running members than Prometheus has targets.
+              runbook_url: docs/operations/runbook.md#evenkeelmembernotscraped
 
   - name: EvenkeelMemberUnreachable
     interval: 1m
@@ -431,6 +478,9 @@ tests:
     input_series:
       - {series: 'evenkeel_certificate_expiry_timestamp_seconds{job="evenkeel", instance="a", certificate="node"}', values: 1000000x60}
       - {series: 'evenkeel_certificate_expiry_timestamp_seconds{job="evenkeel", instance="b", certificate="node"}', values: 2000000x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="a", kind="certificate_expiring"}', values: 1x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="b", kind="certificate_expiring"}', values: 0x60}
+      - {series: 'evenkeel_conditions{job="evenkeel", instance="c", kind="certificate_expiring"}', values: 1x60}
     alert_rule_test:
       - {alertname: EvenkeelCertificateExpiring, eval_time: 9m, exp_alerts: []}
       - alertname: EvenkeelCertificateExpiring
@@ -438,7 +488,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: evenkeel, instance: a, certificate: node}
             exp_annotations:
-              summary: The certificate node of a expires in less than 14 days.
+              summary: A certificate that a uses expires soon.
+              runbook_url: docs/operations/runbook.md#evenkeelcertificateexpiring
+          - exp_labels: {severity: warning, job: evenkeel, instance: c, kind: certificate_expiring}
+            exp_annotations:
+              summary: A certificate that c uses expires soon.
               runbook_url: docs/operations/runbook.md#evenkeelcertificateexpiring
 
   - name: EvenkeelLoginFailures

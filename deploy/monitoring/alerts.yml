@@ -2,6 +2,16 @@
 groups:
   - name: evenkeel-availability
     rules:
+      # A target that leaves service discovery has no `up` series, not one with the value 0.
+      - alert: EvenkeelClusterDown
+        expr: |-
+          (group by (job) (last_over_time(up{job=~"evenkeel.*"}[1d])) or absent_over_time(up{job=~"evenkeel.*"}[1d]))
+          unless on (job) up{job=~"evenkeel.*"} == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus cannot scrape any node of the cluster."
+          runbook_url: docs/operations/runbook.md#evenkeelclusterdown
       - alert: EvenkeelNodeDown
         expr: up{job=~"evenkeel.*"} == 0
         for: 2m
@@ -9,6 +19,13 @@ groups:
         annotations:
           summary: "Prometheus cannot scrape {{ $labels.instance }}."
           runbook_url: docs/operations/runbook.md#evenkeelnodedown
+      - alert: EvenkeelMemberNotScraped
+        expr: max by (job) (evenkeel_members_connected) > count by (job) (up{job=~"evenkeel.*"})
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The cluster has more running members than Prometheus has targets."
+          runbook_url: docs/operations/runbook.md#evenkeelmembernotscraped
       - alert: EvenkeelMemberUnreachable
         expr: min by (job, member) (evenkeel_member_up) == 0
         for: 2m
@@ -188,11 +205,13 @@ groups:
   - name: evenkeel-security
     rules:
       - alert: EvenkeelCertificateExpiring
-        expr: evenkeel_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+        expr: |-
+          evenkeel_certificate_expiry_timestamp_seconds - time() < 14 * 86400
+          or on (job, instance) evenkeel_conditions{kind="certificate_expiring"} > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The certificate {{ $labels.certificate }} of {{ $labels.instance }} expires in less than 14 days."
+          summary: "A certificate that {{ $labels.instance }} uses expires soon."
           runbook_url: docs/operations/runbook.md#evenkeelcertificateexpiring
       - alert: EvenkeelLoginFailures
         expr: rate(evenkeel_denials_total{reason="login_failed"}[5m]) > 0.1
