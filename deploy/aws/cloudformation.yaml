@@ -67,6 +67,14 @@ Parameters:
     Type: String
     Description: The network that may reach SSH.
     AllowedPattern: ^([0-9]{1,3}\.){3}[0-9]{1,3}/(1[6-9]|2[0-9]|3[0-2])$
+  EgressCidr:
+    Type: String
+    Description: A network that the nodes may reach on any port, such as that of a syslog server or an OTLP collector.
+    Default: ""
+    AllowedPattern: ^(([0-9]{1,3}\.){3}[0-9]{1,3}/([12]?[0-9]|3[0-2]))?$
+
+Conditions:
+  HasEgressCidr: !Not [!Equals [!Ref EgressCidr, ""]]
 
 Rules:
   ThreeZones:
@@ -117,6 +125,33 @@ Resources:
       IpProtocol: tcp
       FromPort: 17001
       ToPort: 17001
+
+  # The command-line tool on a node connects to every member.
+  ToolIngress:
+    Type: AWS::EC2::SecurityGroupIngress
+    Properties:
+      GroupId: !Ref NodeSecurityGroup
+      SourceSecurityGroupId: !Ref NodeSecurityGroup
+      IpProtocol: tcp
+      FromPort: 7001
+      ToPort: 7001
+
+  ToolEgress:
+    Type: AWS::EC2::SecurityGroupEgress
+    Properties:
+      GroupId: !Ref NodeSecurityGroup
+      DestinationSecurityGroupId: !Ref NodeSecurityGroup
+      IpProtocol: tcp
+      FromPort: 7001
+      ToPort: 7001
+
+  ServiceEgress:
+    Type: AWS::EC2::SecurityGroupEgress
+    Condition: HasEgressCidr
+    Properties:
+      GroupId: !Ref NodeSecurityGroup
+      CidrIp: !Ref EgressCidr
+      IpProtocol: "-1"
 
   Zone:
     Type: AWS::Route53::HostedZone
@@ -259,7 +294,7 @@ Resources:
           Port: !Ref Port
           HealthCheckProtocol: HTTPS
           HealthCheckPort: "8001"
-          HealthCheckPath: /readyz
+          HealthCheckPath: /readyz?scope=node
           HealthCheckIntervalSeconds: 5
           HealthCheckTimeoutSeconds: 3
           HealthyThresholdCount: 2

@@ -75,6 +75,33 @@ resource "aws_vpc_security_group_egress_rule" "peers" {
   to_port                      = local.peer_port
 }
 
+# The command-line tool on a node connects to every member.
+resource "aws_vpc_security_group_ingress_rule" "tool" {
+  description                  = "From other nodes"
+  security_group_id            = aws_security_group.node.id
+  referenced_security_group_id = aws_security_group.node.id
+  ip_protocol                  = "tcp"
+  from_port                    = local.client_ports.resp
+  to_port                      = local.client_ports.resp
+}
+
+resource "aws_vpc_security_group_egress_rule" "tool" {
+  description                  = "To other nodes"
+  security_group_id            = aws_security_group.node.id
+  referenced_security_group_id = aws_security_group.node.id
+  ip_protocol                  = "tcp"
+  from_port                    = local.client_ports.resp
+  to_port                      = local.client_ports.resp
+}
+
+resource "aws_vpc_security_group_egress_rule" "services" {
+  for_each          = toset(var.egress_cidrs)
+  description       = "Log receivers and token issuers"
+  security_group_id = aws_security_group.node.id
+  cidr_ipv4         = each.value
+  ip_protocol       = "-1"
+}
+
 resource "aws_vpc_security_group_egress_rule" "https" {
   description       = "The package and Secrets Manager"
   security_group_id = aws_security_group.node.id
@@ -105,7 +132,7 @@ resource "aws_lb_target_group" "cluster" {
   health_check {
     protocol            = "HTTPS"
     port                = local.client_ports.http
-    path                = "/readyz"
+    path                = "/readyz?scope=node"
     interval            = 5
     timeout             = 3
     healthy_threshold   = 2

@@ -29,6 +29,17 @@ variable "client_cidrs" {
   }
 }
 
+variable "egress_cidrs" {
+  description = "Networks that the nodes may reach on any port, such as those of a syslog server or an OTLP collector."
+  type        = list(string)
+  default     = []
+
+  validation {
+    condition     = alltrue([for cidr in var.egress_cidrs : can(cidrnetmask(cidr))])
+    error_message = "Give IPv4 CIDR blocks."
+  }
+}
+
 variable "package_url" {
   description = "HTTPS URL of the Debian package. It appears in the user data, so it must have no credential."
   type        = string

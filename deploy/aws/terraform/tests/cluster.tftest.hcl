@@ -56,6 +56,20 @@ run "two_subnets_in_one_zone_are_refused" {
 }
 
 run "three_private_nodes_with_encrypted_volumes" {
+  variables {
+    egress_cidrs = ["10.1.0.5/32"]
+  }
+
+  assert {
+    condition     = [for rule in aws_vpc_security_group_egress_rule.services : rule.cidr_ipv4] == ["10.1.0.5/32"]
+    error_message = "The nodes cannot reach the log receiver."
+  }
+
+  assert {
+    condition     = aws_vpc_security_group_egress_rule.tool.to_port == 7001 && aws_vpc_security_group_ingress_rule.tool.to_port == 7001
+    error_message = "The command-line tool on a node cannot reach the other nodes."
+  }
+
   assert {
     condition     = length(distinct(aws_ebs_volume.data[*].availability_zone)) == 3
     error_message = "The volumes are not in three zones."
