@@ -12,7 +12,8 @@ import { icon } from "./icons.js";
 import { badge, button } from "./widgets.js";
 
 export function brand() {
-  return h("div", { class: "brand" }, h("img", { src: "/console/icon.svg", alt: "" }), "Evenkeel");
+  const src = new URL("../icon.svg", import.meta.url).href;
+  return h("div", { class: "brand" }, h("img", { src, alt: "" }), "Evenkeel");
 }
 
 /**

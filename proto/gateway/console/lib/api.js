@@ -1,6 +1,9 @@
 // Sends requests to the REST API of the node that served the page.
 
-const TOKEN_ITEM = "evenkeel.token";
+/** The URL of the API, including the path prefix of a reverse proxy. */
+const API_URL = new URL("../../v1", import.meta.url);
+/** One origin may serve several clusters, and none must be sent the credential of another. */
+const TOKEN_ITEM = `evenkeel.token:${API_URL.pathname}`;
 const TIMEOUT_MS = 30_000;
 
 /** Fires `unauthenticated` when the node rejects the stored credential. */
@@ -47,6 +50,8 @@ export function path(parts, ...values) {
   return String.raw({ raw: parts }, ...values.map(encodeURIComponent));
 }
 
+/** @typedef {"GET" | "PUT" | "POST" | "PATCH" | "DELETE"} Method */
+
 /**
  * @typedef {object} Options
  * @property {unknown} [json] The body, as JSON.
@@ -60,12 +65,23 @@ export function path(parts, ...values) {
 
 /**
  * Sends a request, and returns the parsed body if there is one.
- * @param {"GET" | "PUT" | "POST" | "PATCH" | "DELETE"} method
+ * @param {Method} method
  * @param {string} resource
  * @param {Options} [options]
  * @returns {Promise<any>}
  */
-export async function request(method, resource, options = {}) {
+export async function request(method, resource, options) {
+  return (await send(method, resource, options)).body;
+}
+
+/**
+ * Sends a request, and returns the parsed body and the entity tag.
+ * @param {Method} method
+ * @param {string} resource
+ * @param {Options} [options]
+ * @returns {Promise<{body: any, etag: string | null}>}
+ */
+export async function send(method, resource, options = {}) {
   const token = options.token ?? storedToken();
   const headers = new Headers({ accept: "application/json", ...options.headers });
   if (token) headers.set("authorization", `Bearer ${token}`);
@@ -76,9 +92,10 @@ export async function request(method, resource, options = {}) {
   const query = Object.entries(options.query ?? {})
     .flatMap(([name, value]) => (value == null ? [] : path`${name}=${value}`))
     .join("&");
-  const url = `/v1${resource}${query && (resource.includes("?") ? "&" : "?")}${query}`;
+  const url = `${API_URL}${resource}${query && (resource.includes("?") ? "&" : "?")}${query}`;
   const timeout = AbortSignal.timeout(options.timeoutMs ?? TIMEOUT_MS);
   const signal = options.signal ? AbortSignal.any([options.signal, timeout]) : timeout;
+  const outcome = method === "GET" ? "not_applied" : "unknown";
   let response, text;
   try {
     response = await fetch(url, { method, headers, body, signal, cache: "no-store" });
@@ -86,11 +103,14 @@ export async function request(method, resource, options = {}) {
   } catch {
     options.signal?.throwIfAborted();
     const detail = timeout.aborted ? "the node did not answer in time" : "the node is unreachable";
-    throw new ApiError(0, { detail, outcome: method === "GET" ? "not_applied" : "unknown" });
+    throw new ApiError(0, { detail, outcome });
   }
   const isJson = text !== "" && response.headers.get("content-type")?.includes("json");
   const parsed = isJson ? JSON.parse(text) : {};
-  if (response.ok) return parsed;
+  if (response.ok) return { body: parsed, etag: response.headers.get("etag") };
+  if ([502, 504].includes(response.status) && !parsed.code) {
+    throw new ApiError(0, { detail: "the proxy got no answer from the node", outcome });
+  }
   const error = new ApiError(response.status, parsed);
   if (response.status === 401 && options.token === undefined && token === storedToken()) {
     apiEvents.dispatchEvent(new Event("unauthenticated"));

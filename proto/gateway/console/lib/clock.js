@@ -11,7 +11,8 @@ export function now() {
 /** Reads the node's clock. If the node does not answer, the last offset stays in use. */
 export async function synchronizeClock() {
   const signal = AbortSignal.timeout(5000);
-  const response = await fetch("/", { method: "HEAD", cache: "no-store", signal }).catch(
+  const page = new URL("../", import.meta.url);
+  const response = await fetch(page, { method: "HEAD", cache: "no-store", signal }).catch(
     () => null,
   );
   const timeMs = Number(response?.headers.get("evenkeel-time-ms"));
