@@ -4,6 +4,7 @@
 //! load only these files, and lets no script turn a string into markup or code.
 
 use std::hash::{DefaultHasher, Hasher};
+use std::sync::LazyLock;
 
 use axum::Router;
 use axum::response::{IntoResponse, Response};
@@ -16,7 +17,11 @@ const CONTENT_SECURITY_POLICY: &str = "default-src 'none'; script-src 'self'; st
     img-src 'self'; connect-src 'self'; base-uri 'none'; form-action 'none'; \
     frame-ancestors 'none'; require-trusted-types-for 'script'; trusted-types 'none'";
 
+/// The page's URLs are relative, so that a reverse proxy can serve it under a path prefix.
 const PAGE: &str = include_str!("../console/index.html");
+
+/// The page with URLs that are relative to `/console/`.
+static NESTED_PAGE: LazyLock<String> = LazyLock::new(|| PAGE.replace("\"console/", "\""));
 
 /// Pairs the path of each file with its content.
 macro_rules! embed {
@@ -59,6 +64,7 @@ const FILES: &[(&str, &str)] = embed![
     "lib/keys.js",
     "lib/poll.js",
     "lib/route.js",
+    "lib/search.js",
     "lib/session.js",
     "pages/access.js",
     "pages/activity.js",
@@ -72,7 +78,7 @@ const FILES: &[(&str, &str)] = embed![
 
 /// Returns the routes of the console.
 pub(crate) fn router() -> Router {
-    let pages = [("/", PAGE), ("/console", PAGE), ("/console/", PAGE)];
+    let pages = [("/", PAGE), ("/console", PAGE), ("/console/", NESTED_PAGE.as_str())];
     pages.iter().chain(FILES).fold(Router::new(), |router, &(path, content)| {
         router.route(path, get(async move |headers: HeaderMap| respond(path, content, &headers)))
     })

@@ -48,6 +48,18 @@ export function bytesField(object, name) {
   return Uint8Array.from(atob(base64), (character) => character.charCodeAt(0));
 }
 
+/**
+ * Compares in byte order, which is the order of an ordered index.
+ * @param {Bytes} a
+ * @param {Bytes} b
+ */
+export function compareBytes(a, b) {
+  for (let at = 0; at < a.length && at < b.length; at++) {
+    if (a[at] !== b[at]) return a[at] - b[at];
+  }
+  return a.length - b.length;
+}
+
 /** @param {Bytes} bytes */
 export function toBase64(bytes) {
   return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""));
@@ -116,14 +128,16 @@ export function escapeKey(bytes) {
 
 /**
  * The inverse of `escapeKey`. A backslash that starts no escape sequence stands for itself.
+ * The special characters of a pattern may be escaped too.
  * @param {string} text
  */
 export function parseKey(text) {
   const parts = text.split(
-    /(\\(?:[\\nrt]|x[0-9a-fA-F]{2}|u\{(?:10|[0-9a-fA-F])?[0-9a-fA-F]{1,4}\}))/,
+    /(\\(?:[\\nrt*?[\]]|x[0-9a-fA-F]{2}|u\{(?:10|[0-9a-fA-F])?[0-9a-fA-F]{1,4}\}))/,
   );
   const bytes = parts.flatMap((part, index) => {
     if (index % 2 === 0) return [...encode(part)];
+    if ("*?[]".includes(part[1])) return [...encode(part[1])];
     if (part[1] === "x") return [parseInt(part.slice(2), 16)];
     if (part[1] === "u") return [...encode(String.fromCodePoint(parseInt(part.slice(3), 16)))];
     return [...encode(Object.keys(SHORT_ESCAPES).find((it) => SHORT_ESCAPES[it] === part) ?? "")];
