@@ -18,9 +18,9 @@ import { button, empty, errorNotice, loading, notice } from "./widgets.js";
 /**
  * @param {AbortSignal} signal
  * @param {Keyspace} keyspace
- * @param {(key: Bytes) => void} onAbsent Called when a key turns out not to exist.
+ * @param {(item: Item) => void} onRead Called after each read, also if the key does not exist.
  */
-export function keyDetail(signal, keyspace, onAbsent) {
+export function keyDetail(signal, keyspace, onRead) {
   const element = h("section", { class: "card key-detail", "aria-label": "Selected key" });
   let stop = new AbortController();
   /** @type {(key: Bytes | null, takesFocus: boolean) => Promise<void>} */
@@ -52,7 +52,7 @@ export function keyDetail(signal, keyspace, onAbsent) {
       const item = await readItem(keyspace.name, key, current);
       replace(actions, reload, itemActions(keyspace, item, after));
       replace(body, content(keyspace, item, after));
-      if (!item.value && !item.siblings.some((sibling) => sibling.value)) onAbsent(key);
+      onRead(item);
     } catch (error) {
       replace(actions, reload);
       replace(body, errorNotice(error));

@@ -1,31 +1,37 @@
-// One page of the keys that have a prefix. Without an ordered index the node examines the keyspace
-// in parts, so filling a page can take many requests. They stop after a time limit.
+// The keys that match a search, in byte order. Without an ordered index the node returns them in any
+// order and over many requests, so the list sorts those found within a count and a time limit.
 
 /** @import { Bytes } from "../lib/bytes.js" */
-import { escapeKey } from "../lib/bytes.js";
+/** @import { Entry, Item } from "../lib/keys.js" */
+import { compareBytes, escapeKey } from "../lib/bytes.js";
+import { now } from "../lib/clock.js";
 import { h, patch } from "../lib/dom.js";
-import { count } from "../lib/format.js";
+import { NONE, count, duration, size } from "../lib/format.js";
 import { listKeys } from "../lib/keys.js";
-import { button, empty, errorNotice, loading } from "./widgets.js";
+import { parseSearch } from "../lib/search.js";
+import { paginate, table } from "./table.js";
+import { empty, errorNotice, loading } from "./widgets.js";
 
 const PAGE_SIZE = 50;
+/** A search pauses when it has found this many more keys. */
+const SEARCH_KEY_COUNT = 500;
 const SEARCH_MS_MAX = 10_000;
+const TTL_INTERVAL_MS = 1000;
 
 export class KeyList {
-  /** @type {Bytes} */
-  #prefix = new Uint8Array();
-  /** The token at which each page up to the current one starts. */
-  #starts = [""];
+  #text = "";
+  #search = parseSearch("");
   /** @type {string | null} Where the search continues, or null at the end of the keyspace. */
   #next = null;
-  /** @type {string[]} Escaped. */
-  #keys = [];
+  /** @type {Entry[]} Sorted by key. */
+  #entries = [];
+  #page = 0;
   /** @type {string | null} */
   #selected = null;
   /** @type {unknown} */
   #error = null;
   /** @type {AbortController | null} Set while a search runs. */
-  #search = null;
+  #running = null;
   #signal;
   #keyspace;
   #href;
@@ -41,12 +47,18 @@ export class KeyList {
     this.#signal = signal;
     this.#keyspace = keyspace;
     this.#href = href;
+    const timer = setInterval(() => this.#draw(), TTL_INTERVAL_MS);
+    signal.addEventListener("abort", () => clearInterval(timer));
   }
 
-  /** @param {Bytes} prefix */
-  search(prefix) {
-    this.#prefix = prefix;
-    this.#open([""]);
+  /** @param {string} text A prefix or a pattern. */
+  search(text) {
+    this.#text = text;
+    this.#search = parseSearch(text);
+    this.#next = "";
+    this.#entries = [];
+    this.#page = 0;
+    void this.#fill();
   }
 
   /** @param {string | null} key */
@@ -57,105 +69,109 @@ export class KeyList {
 
   /** @param {Bytes} key A key that the user has created. */
   add(key) {
-    if (this.#prefix.every((byte, index) => key[index] === byte)) {
-      this.#keys = [...new Set([escapeKey(key), ...this.#keys])];
-      this.#draw();
-    }
-  }
-
-  /** @param {Bytes} key A key that the user has deleted. */
-  remove(key) {
-    this.#keys = this.#keys.filter((it) => it !== escapeKey(key));
+    if (this.#search.matches(key)) this.#merge([{ key }]);
     this.#draw();
   }
 
-  /** @param {string[]} starts */
-  #open(starts) {
-    this.#starts = starts;
-    this.#next = starts[starts.length - 1];
-    this.#keys = [];
-    void this.#fill();
+  /** @param {Item} item A key that was just read. Its row is updated or removed. */
+  update(item) {
+    const { key } = item;
+    const { value, expiresAtMs } = item.siblings.find((sibling) => sibling.value) ?? item;
+    const index = this.#entries.findIndex((it) => compareBytes(it.key, key) === 0);
+    if (index < 0) return;
+    if (value) this.#entries[index] = { key, metadata: { size: value.length, expiresAtMs } };
+    else this.#entries.splice(index, 1);
+    this.#draw();
+  }
+
+  /** @param {Entry[]} entries They replace those with the same key, which a scan may list twice. */
+  #merge(entries) {
+    this.#entries = [...entries, ...this.#entries]
+      .sort((a, b) => compareBytes(a.key, b.key))
+      .filter((it, index, all) => index === 0 || compareBytes(all[index - 1].key, it.key) !== 0);
   }
 
   async #fill() {
-    this.#search?.abort();
-    const search = new AbortController();
-    const signal = AbortSignal.any([this.#signal, search.signal]);
+    this.#running?.abort();
+    const running = new AbortController();
+    const signal = AbortSignal.any([this.#signal, running.signal]);
     const deadline = performance.now() + SEARCH_MS_MAX;
-    this.#search = search;
+    const wanted = this.#entries.length + SEARCH_KEY_COUNT;
+    this.#running = running;
     this.#error = null;
     try {
-      while (this.#next !== null && this.#keys.length < PAGE_SIZE && performance.now() < deadline) {
+      while (this.#next !== null && this.#entries.length < wanted && performance.now() < deadline) {
         this.#draw();
-        const wanted = {
-          prefix: this.#prefix,
-          limit: PAGE_SIZE - this.#keys.length,
-          token: this.#next,
-        };
-        const { keys, next } = await listKeys(this.#keyspace, wanted, signal);
+        const { entries, next } = await listKeys(this.#keyspace, this.#search, this.#next, signal);
         signal.throwIfAborted();
-        // A scan may list a key twice.
-        this.#keys = [...new Set([...this.#keys, ...keys.map(escapeKey)])];
+        this.#merge(entries);
         this.#next = next;
-        // Sorting one of several pages would suggest that the keys between its entries do not exist.
-        if (next === null && this.#starts.length === 1) this.#keys.sort();
       }
     } catch (error) {
       if (!signal.aborted) this.#error = error;
     }
-    if (this.#search !== search) return;
-    this.#search = null;
+    if (this.#running !== running) return;
+    this.#running = null;
     this.#draw();
   }
 
   #draw() {
-    const [keys, next, starts, search] = [this.#keys, this.#next, this.#starts, this.#search];
-    const isPaused = !search && next !== null && keys.length < PAGE_SIZE;
-    const state = search ? "Searching… " : isPaused ? "Search paused. " : "";
-    const item = (/** @type {string} */ key) => {
-      const attributes = {
-        href: this.#href(key),
-        "aria-current": key === this.#selected && "true",
-      };
-      return h("li", { "data-key": key }, h("a", attributes, key || h("em", {}, "empty key")));
-    };
+    const [running, isPartial] = [this.#running, this.#next !== null];
+    const found = count(this.#entries.length, "key");
+    const state = running ? "Searching…" : "Search paused.";
+    const caveat = this.#entries.length > 1 ? "; others may sort between them" : "";
+    const status = isPartial ? `${state} ${found} so far${caveat}.` : found;
     // One button stops and continues the search, so that it keeps the focus.
+    const onclick = () => (running ? running.abort() : this.#fill());
     const toggle = h(
       "button",
-      { type: "button", class: "small", onclick: () => (search ? search.abort() : this.#fill()) },
-      search ? "Stop" : "Continue",
+      { type: "button", class: "small", onclick },
+      running ? "Stop" : "Continue",
     );
-    const status = h(
-      "span",
-      { class: "muted", role: "status" },
-      `${state}${count(keys.length, "key")}`,
-    );
+    const { rows, controls } = paginate(this.#entries, this.#page, PAGE_SIZE, (page) => {
+      this.#page = page;
+      this.#draw();
+    });
     patch(
       this.element,
-      h("header", {}, status, (search || isPaused) && toggle),
-      this.#error ? errorNotice(this.#error) : keys.length === 0 && this.#placeholder(),
-      keys.length > 0 && h("ul", { "data-key": starts.length }, keys.map(item)),
+      h("header", {}, h("span", { class: "muted", role: "status" }, status), isPartial && toggle),
+      this.#error ? errorNotice(this.#error) : rows.length === 0 && this.#placeholder(),
+      rows.length > 0 && h("div", { "data-key": this.#page }, this.#table(rows)),
+      controls,
+    );
+  }
+
+  /** @param {Entry[]} entries */
+  #table(entries) {
+    const link = (/** @type {string} */ name) =>
       h(
-        "footer",
-        {},
-        h("span", { class: "muted" }, `Page ${starts.length}`),
-        button("Previous", () => this.#open(starts.slice(0, -1)), {
-          kind: "small",
-          disabled: starts.length === 1,
-        }),
-        button("Next", () => this.#open([...starts, next ?? ""]), {
-          kind: "small",
-          disabled: next === null || keys.length < PAGE_SIZE,
-        }),
-      ),
+        "a",
+        { href: this.#href(name), title: name, "aria-current": name === this.#selected && "true" },
+        name || h("em", {}, "empty key"),
+      );
+    return table(
+      entries.map(({ key, metadata }) => ({ name: escapeKey(key), ...metadata })),
+      [
+        { title: "Key", kind: "wide", cell: (it) => link(it.name) },
+        { title: "TTL", kind: "number", cell: (it) => ttl(it.expiresAtMs) },
+        { title: "Size", kind: "number", cell: (it) => (it.size == null ? NONE : size(it.size)) },
+      ],
+      ({ name }) => ({ key: name, kind: name === this.#selected && "selected" }),
     );
   }
 
   #placeholder() {
-    if (this.#search) return loading("Searching…");
+    if (this.#running) return loading("Searching…");
     if (this.#next !== null)
       return empty("No match so far", "Continue to search the rest of the keyspace.");
-    if (this.#starts.length > 1) return empty("No more keys");
-    return empty(this.#prefix.length > 0 ? "No key has this prefix" : "No keys");
+    if (this.#text === "") return empty("No keys");
+    return empty("No key matches", "Enter a prefix or a pattern. Write \\* for a literal *.");
   }
+}
+
+/** @param {number | null | undefined} expiresAtMs Undefined if it is not known. */
+function ttl(expiresAtMs) {
+  if (expiresAtMs === undefined) return NONE;
+  if (expiresAtMs === null) return "None";
+  return expiresAtMs <= now() ? "Expired" : duration(expiresAtMs - now());
 }

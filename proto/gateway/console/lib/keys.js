@@ -1,8 +1,19 @@
 // Reads, writes and lists keys through the REST API.
 
 /** @import { Bytes } from "./bytes.js" */
-import { hasStatus, path, request } from "./api.js";
-import { bytesField, hexByte, toBase64Url } from "./bytes.js";
+/** @import { Search } from "./search.js" */
+import { ApiError, hasStatus, path, request, send } from "./api.js";
+import { bytesField, hexByte, toBase64, toBase64Url } from "./bytes.js";
+import { allowsKey } from "./session.js";
+
+const LIST_LIMIT = 500;
+/** The node ends a page of metadata early if the values are large. This bounds what it reads. */
+const METADATA_REQUEST_COUNT_MAX = 8;
+
+/**
+ * A listed key.
+ * @typedef {{key: Bytes, metadata?: {size: number, expiresAtMs: number | null}}} Entry
+ */
 
 /**
  * @typedef {object} Sibling
@@ -18,6 +29,7 @@ import { bytesField, hexByte, toBase64Url } from "./bytes.js";
  * @property {Bytes} key
  * @property {Bytes | null} value Null if the key does not exist.
  * @property {string | null} version
+ * @property {string | null} etag Opaque, and sent back as it was received.
  * @property {string | null} context The causal context, in a multi-master keyspace.
  * @property {number | null} expiresAtMs
  * @property {Sibling[]} siblings
@@ -35,6 +47,7 @@ export function absentItem(keyspace, key) {
     key,
     value: null,
     version: null,
+    etag: null,
     context: null,
     expiresAtMs: null,
     siblings: [],
@@ -48,9 +61,9 @@ export function absentItem(keyspace, key) {
  * @returns {Promise<Item>}
  */
 export async function readItem(keyspace, key, signal) {
-  const body = await request("GET", resource(keyspace, key), { signal }).catch((error) => {
-    if (hasStatus(error, 404) && error.problem.code === "not_found") return error.problem;
-    throw error;
+  const { body, etag } = await send("GET", resource(keyspace, key), { signal }).catch((error) => {
+    if (!hasStatus(error, 404) || error.problem.code !== "not_found") throw error;
+    return { body: /** @type {any} */ (error.problem), etag: null };
   });
   const sibling = (/** @type {any} */ it) => ({
     value: it.deleted ? null : bytesField(it, "value"),
@@ -62,6 +75,7 @@ export async function readItem(keyspace, key, signal) {
     key,
     value: bytesField(body, "value"),
     version: body.version ?? null,
+    etag,
     context: body.context ?? null,
     expiresAtMs: body.expires_at_ms ?? null,
     siblings: (body.siblings ?? []).map(sibling),
@@ -90,18 +104,54 @@ export async function deleteItem(item) {
 }
 
 /**
- * Returns one page of keys, which may be short or empty although more follow.
+ * Returns the matching keys of one page, which may be none although more follow.
+ *
+ * The metadata takes a second listing, because that omits the keys which the user may not read, and
+ * costs too much for a page without a match. If it fails, the entries have no metadata.
  * @param {string} keyspace
- * @param {{prefix: Bytes, limit: number, token: string}} page The first page has an empty token.
+ * @param {Search} search
+ * @param {string} token Empty for the first page.
  * @param {AbortSignal} signal
- * @returns {Promise<{keys: Bytes[], next: string | null}>}
+ * @returns {Promise<{entries: Entry[], next: string | null}>}
  */
-export async function listKeys(keyspace, { prefix, limit, token }, signal) {
+export async function listKeys(keyspace, { prefix, matches }, token, signal) {
+  const page = await listPage(keyspace, { prefix, token, hasMetadata: false }, signal);
+  const entries = page.entries.filter(({ key }) => matches(key));
+  const readable = entries.filter(({ key }) => allowsKey("read", keyspace, key));
+  const missing = new Map(readable.map((entry) => [toBase64(entry.key), entry]));
+  try {
+    for (let sent = 0; missing.size > 0 && sent < METADATA_REQUEST_COUNT_MAX; sent++) {
+      const part = await listPage(keyspace, { prefix, token, hasMetadata: true }, signal);
+      for (const { key, metadata } of part.entries) {
+        const entry = missing.get(toBase64(key));
+        if (entry) entry.metadata = metadata;
+        missing.delete(toBase64(key));
+      }
+      if (part.next === null || part.next === page.next) break;
+      token = part.next;
+    }
+  } catch (error) {
+    if (!(error instanceof ApiError)) throw error;
+  }
+  return { entries, next: page.next };
+}
+
+/**
+ * @param {string} keyspace
+ * @param {{prefix: Bytes, token: string, hasMetadata: boolean}} page
+ * @param {AbortSignal} signal
+ * @returns {Promise<{entries: Entry[], next: string | null}>}
+ */
+async function listPage(keyspace, { prefix, token, hasMetadata }, signal) {
   const encoded = Array.from(prefix, (byte) => `%${hexByte(byte)}`).join("");
-  const options = { query: { limit, page_token: token || null }, signal };
+  const metadata = hasMetadata ? "true" : null;
+  const options = { query: { limit: LIST_LIMIT, page_token: token || null, metadata }, signal };
   const body = await request("GET", path`/keyspaces/${keyspace}/keys?prefix=` + encoded, options);
-  const keys = body.keys.map((/** @type {any} */ entry) => bytesField(entry, "key"));
-  return { keys, next: body.next_page_token || null };
+  const entries = body.keys.map((/** @type {any} */ it) => ({
+    key: bytesField(it, "key"),
+    metadata: hasMetadata ? { size: it.size, expiresAtMs: it.expires_at_ms ?? null } : undefined,
+  }));
+  return { entries, next: body.next_page_token || null };
 }
 
 /**
@@ -116,8 +166,11 @@ function resource(keyspace, key) {
  * @param {Item} item
  * @returns {Record<string, string>}
  */
-function conditionOf({ value, version, context }) {
+function conditionOf({ value, version, etag, context }) {
   if (context !== null) return {};
   if (value === null) return { "if-none-match": "*" };
-  return { "if-match": version === null ? "*" : `"${version}"` };
+  if (etag === null && version !== null) {
+    throw new Error("the key was read without an `ETag`, so nothing was changed. Check the proxy");
+  }
+  return { "if-match": etag ?? "*" };
 }

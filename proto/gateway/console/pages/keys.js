@@ -1,4 +1,4 @@
-// The key browser: a search by prefix beside the selected key. The URL's query holds both.
+// The key browser: a search beside the selected key. The URL's query holds both.
 
 /** @import { Keyspace, Route, View } from "../types.js" */
 /** @import { Bytes } from "../lib/bytes.js" */
@@ -12,6 +12,7 @@ import { request } from "../lib/api.js";
 import { escapeKey, parseKey } from "../lib/bytes.js";
 import { h, patch, replace } from "../lib/dom.js";
 import { link } from "../lib/route.js";
+import { parseSearch } from "../lib/search.js";
 import { allowsBrowsing, allowsSomeKeys } from "../lib/session.js";
 
 /**
@@ -92,7 +93,7 @@ function browser(signal, keyspace) {
   const href = (key, prefix = shown.prefix) =>
     link("keys", { keyspace: name, prefix: prefix || null, key });
   const list = new KeyList(signal, name, href);
-  const detail = keyDetail(signal, keyspace, (key) => list.remove(key));
+  const detail = keyDetail(signal, keyspace, (item) => list.update(item));
   const open = (/** @type {string} */ key) => {
     if (key === shown.key) detail.show(parseKey(key), true);
     else location.hash = href(key);
@@ -103,19 +104,20 @@ function browser(signal, keyspace) {
     list.add(key);
     open(escapeKey(key));
   };
+  const typedPrefix = () => (canScan ? escapeKey(parseSearch(text.value).prefix) : text.value);
   const form = h(
     "form",
     { class: "card search", role: "search" },
-    field(canScan ? "Key prefix" : "Key", text),
+    field(canScan ? "Key prefix or pattern" : "Key", text),
     canScan && h("button", {}, "Search"),
     canRead && button("Open exact key", () => open(escapeKey(parseKey(text.value)))),
     allowsSomeKeys("write", name) &&
-      createButton("Create key", () => createKey(keyspace, text.value, onCreated)),
+      createButton("Create key", () => createKey(keyspace, typedPrefix(), onCreated)),
   );
   form.onsubmit = (event) => {
     event.preventDefault();
     if (!canScan) open(text.value);
-    else if (text.value === shown.prefix) list.search(parseKey(text.value));
+    else if (text.value === shown.prefix) list.search(text.value);
     else location.hash = href(null, text.value);
   };
   const update = (/** @type {Route} */ { query }) => {
@@ -123,7 +125,7 @@ function browser(signal, keyspace) {
     Object.assign(shown, { prefix, key });
     if (prefix !== before.prefix) {
       text.value = prefix;
-      if (canScan) list.search(parseKey(prefix));
+      if (canScan) list.search(prefix);
     }
     if (key !== before.key)
       detail.show(key === null ? null : parseKey(key), before.key !== undefined);
