@@ -18,11 +18,20 @@
  */
 
 /**
+ * @typedef {object} Condition
+ * @property {string} node The node that reports it.
+ * @property {string} kind
+ * @property {string | null} [peer]
+ * @property {string} message
+ * @property {number} duration_ms
+ */
+
+/**
  * @typedef {object} Status
  * @property {string} node
  * @property {string} version
  * @property {boolean} healthy
- * @property {{kind: string, peer?: string | null, message: string, duration_ms: number}[]} conditions
+ * @property {Condition[]} conditions
  * @property {number} nodes
  * @property {number} nodes_connected
  * @property {number} shards
