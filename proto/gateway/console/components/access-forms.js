@@ -1,12 +1,12 @@
 // The dialogs that change users, roles and API keys.
 
 /** @import { ApiKey, Grant, Role, User } from "../types.js" */
-import { path, request } from "../lib/api.js";
+import { path, request, sentence } from "../lib/api.js";
 import { escapeText } from "../lib/bytes.js";
 import { h } from "../lib/dom.js";
 import { formDialog, messageDialog } from "./dialog.js";
 import { TIME_UNITS, checkboxes, field, input, quantity, select } from "./fields.js";
-import { button, copyButton, createButton, notice, toast } from "./widgets.js";
+import { button, copyButton, createButton, message, notice, toast } from "./widgets.js";
 
 const PERMISSIONS = ["read", "write", "delete", "scan", "monitor", "admin"];
 
@@ -58,13 +58,18 @@ export async function editRole(role, roles) {
   const initial = { permissions: ["read"], keyspace: "", prefix: "" };
   const addButton = createButton("Add grant", () => add(initial), "small");
   (role?.grants ?? [initial]).forEach(add);
+  /** @type {string[]} */
+  let warnings = [];
   const submit = async () => {
     const grants = [...editors].map((editor) => editor.read());
-    await request("PUT", path`/auth/roles/${name.read()}`, { json: { grants } });
+    const reply = await request("PUT", path`/auth/roles/${name.read()}`, { json: { grants } });
+    warnings = reply.warnings ?? [];
   };
   const content = [name.element, list, h("div", {}, addButton)];
-  if (await formDialog({ ...name.labels, content, submit, isWide: true }))
-    toast("The role was saved.");
+  if (!(await formDialog({ ...name.labels, content, submit, isWide: true }))) return;
+  if (warnings.length === 0) return toast("The role was saved.");
+  const notices = warnings.map((warning) => notice("warn", message(sentence(warning))));
+  messageDialog("The role was saved with warnings", notices);
 }
 
 /** @param {User[]} users */
