@@ -5,11 +5,15 @@ Usage: console.py CHROMIUM URL ADMIN_KEY_FILE NODE_1_PID NODE_3_PID
 URL is the HTTP listener of node 1. The last steps kill nodes 3 and 1.
 """
 
+import contextlib
+import http.client
+import http.server
 import json
 import os
 import re
 import signal
 import sys
+import threading
 import time
 import urllib.error
 import urllib.parse
@@ -46,6 +50,48 @@ def api(method, path, body=None):
             time.sleep(0.2)
 
 
+class PrefixProxy(http.server.BaseHTTPRequestHandler):
+    """Serves node 1 under /store/ and /other/. Makes entity tags weak, as compression does."""
+
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def handle(self):
+        # The browser abandons requests when it leaves a page.
+        with contextlib.suppress(ConnectionError):
+            super().handle()
+
+    def do_GET(self):
+        match = re.fullmatch("/(?:store|other)(/.*)", self.path)
+        if not match:
+            self.send_error(404)
+            return
+        body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        address = urllib.parse.urlsplit(URL).netloc
+        with contextlib.closing(http.client.HTTPConnection(address, timeout=TIMEOUT_S)) as node:
+            node.request(self.command, match[1], body or None, dict(self.headers))
+            response = node.getresponse()
+            content = response.read()
+        self.send_response_only(response.status)
+        for name, value in response.getheaders():
+            if name not in ("content-length", "transfer-encoding"):
+                self.send_header(name, f"W/{value}" if name == "etag" else value)
+        self.send_header("content-length", str(len(content)))
+        self.end_headers()
+        self.wfile.write(content)
+
+    def do_HEAD(self):
+        self.do_GET()
+
+    def do_PUT(self):
+        self.do_GET()
+
+
+def put_keys(keyspace, keys):
+    puts = [{"op": "put", "key": key, "value": ""} for key in keys]
+    api("POST", f"/keyspaces/{keyspace}/batch", {"operations": puts})
+
+
 def key_path(keyspace, key):
     return f"/keyspaces/{keyspace}/keys/{urllib.parse.quote(key, safe='')}"
 
@@ -75,6 +121,12 @@ def open_key(page, keyspace, key):
     detail = page.get_by_role("region", name="Selected key")
     expect(detail.get_by_role("heading", level=2)).to_have_text(key)
     return detail
+
+
+def search(page, text):
+    fill(page, "Key prefix or pattern", text)
+    click(page, "Search")
+    return page.get_by_role("region", name="Matching keys")
 
 
 def value_of(detail):
@@ -131,8 +183,7 @@ def refuses_to_overwrite_a_concurrent_change(page):
 def shows_markup_and_invisible_characters_as_text(page):
     key = MARKUP.encode() + b"\xff\n" + "\u202e".encode()
     api("PUT", key_path("default", key), MARKUP.encode())
-    fill(page, "Key prefix", "<img")
-    click(page, "Search")
+    search(page, "<img")
     page.get_by_role("link", name=MARKUP + r"\xff\n\u{202e}").click()
     detail = page.get_by_role("region", name="Selected key")
     expect(value_of(detail)).to_have_text(MARKUP)
@@ -154,18 +205,80 @@ def creates_a_binary_key(page):
     assert api("GET", key_path("default", b"..\x00"))["value_base64"] == "/w0KAA=="
 
 
-def pages_through_keys(page):
-    keys = [f"item:{number}" for number in range(70)]
-    puts = [{"op": "put", "key": key, "value": ""} for key in keys]
-    api("POST", "/keyspaces/cache/batch", {"operations": puts})
+def sorts_keys_across_pages_and_continues_a_paused_search(page):
+    keys = sorted(f"item:{number}" for number in range(1001))
+    put_keys("cache", keys[:500])
+    put_keys("cache", keys[500:])
     page.get_by_label("Keyspace", exact=True).select_option("cache")
     listing = page.get_by_role("region", name="Matching keys")
-    links = listing.get_by_role("link")
-    expect(listing.get_by_role("status")).to_have_text("50 keys")
-    seen = links.all_inner_texts()
+    status = listing.get_by_role("status")
+    expect(status).to_contain_text("Search paused")
+    while status.inner_text() != "1,001 keys":
+        click(listing, "Continue")
+        expect(status).not_to_contain_text("Searching")
+    expect(listing.get_by_role("link")).to_have_text(keys[:50])
     click(listing, "Next")
-    expect(listing.get_by_role("status")).to_have_text("20 keys")
-    assert sorted(seen + links.all_inner_texts()) == sorted(keys)
+    expect(listing.get_by_role("link")).to_have_text(keys[50:100])
+
+
+def finds_keys_by_pattern_and_shows_their_ttl_and_size(page):
+    put_keys("cache", ["user:*", "user:2:cart", "users?[1]"])
+    api("PUT", key_path("cache", "user:1") + "?ttl_ms=178200000", b"x" * 2048)
+    for text, keys in [
+        (r"user:\*", ["user:*"]),
+        ("*:cart", ["user:2:cart"]),
+        ("u*:?", ["user:*", "user:1"]),
+        ("users?[", ["users?[1]"]),
+        ("user:[0-9]*", ["user:1", "user:2:cart"]),
+        (r"user[^:]\?\[*", ["users?[1]"]),
+        ("user:*", ["user:*", "user:1", "user:2:cart"]),
+    ]:
+        listing = search(page, text)
+        expect(listing.get_by_role("link")).to_have_text(keys)
+    cells = listing.get_by_role("row", name="user:1").get_by_role("cell")
+    expect(cells).to_have_text(["user:1", "2 d 1 h", "2 KiB"])
+
+    cells = listing.get_by_role("row", name="user:*").get_by_role("cell")
+    expect(cells).to_have_text(["user:*", "None", "0 B"])
+    click(page, "Open exact key")
+    click(page, "Edit")
+    page.get_by_role("textbox", name="Value").fill("star")
+    submit(page, "Save")
+    expect(cells).to_have_text(["user:*", "None", "4 B"])
+
+
+def works_behind_a_proxy_with_a_path_prefix_and_weak_entity_tags(page):
+    proxy = http.server.ThreadingHTTPServer(("127.0.0.1", 0), PrefixProxy)
+    # The browser opens more connections at once than the default backlog holds.
+    proxy.socket.listen(64)
+    threading.Thread(target=proxy.serve_forever, daemon=True).start()
+    origin = f"http://127.0.0.1:{proxy.server_port}"
+    api("PUT", key_path("default", "proxied"), b"old")
+    for path in ["/store/", "/store/console", "/store/console/"]:
+        page.goto(origin + path)
+        if path == "/store/":
+            sign_in(page, ADMIN_KEY)
+        visit(page, "Keys")
+        expect(page).to_have_url(f"{origin}{path}#/keys")
+    with page.expect_response(re.compile("/keys/~")) as read:
+        page.get_by_role("link", name="proxied").click()
+    version = page.get_by_role("definition").get_by_text(read.value.json()["version"], exact=True)
+    expect(version).to_be_visible()
+    click(page, "Edit")
+    page.get_by_role("textbox", name="Value").fill("new")
+    with page.expect_request(lambda request: request.method == "PUT") as write:
+        submit(page, "Save")
+    assert write.value.headers["if-match"] == read.value.headers["etag"]
+    expect(value_of(page)).to_have_text("new")
+
+    # Another prefix may be another cluster, which must not get the credential.
+    page.goto(f"{origin}/other/")
+    expect(page).to_have_title("Sign in · Evenkeel")
+    page.route("**/v1/auth/whoami", lambda route: route.fulfill(status=502))
+    sign_in(page, ADMIN_KEY)
+    expect(page.get_by_text("The proxy got no answer from the node")).to_be_visible()
+    page.unroute_all(behavior="wait")
+    page.goto(URL)
 
 
 def creates_and_alters_a_keyspace(page):
@@ -210,6 +323,56 @@ def drops_a_keyspace_only_after_its_name_is_typed(page):
     fill(page, "Type carts to confirm", "carts")
     submit(page, "Drop keyspace")
     expect(page.get_by_role("row", name="carts")).to_have_count(0)
+
+
+def lists_and_splits_key_ranges(page):
+    click(page, "Create keyspace")
+    dialog = page.get_by_role("dialog")
+    fill(dialog, "Name", "orders")
+    dialog.get_by_role("radio", name=re.compile("^raft")).check()
+    dialog.get_by_label("Partitioner").select_option("range")
+    fill(dialog, "Split keys", MARKUP)
+    submit(page, "Create")
+    for key in ["1", "a", "b", "z"]:
+        api("PUT", key_path("orders", key), b"value")
+    click(page, "Ranges of orders")
+    starts, states, counts = (page.locator(f"td[data-label='{title}']") for title in ["Begins at", "State", "Keys"])
+    expect(starts).to_have_text(["The lowest key", MARKUP])
+    expect(counts).to_have_text(["1", "3"])
+    click(page, "Split")
+    fill(dialog, "Split key", r"m\xff")
+    submit(page, "Split")
+    expect(starts).to_have_text(["The lowest key", MARKUP, r"m\xff"])
+    expect(states).to_have_text(["Ready"] * 3)
+    expect(counts).to_have_text(["1", "2", "1"])
+    visit(page, "Nodes")
+    api("DELETE", "/keyspaces/orders")
+
+
+def groups_the_conditions_of_all_nodes(page):
+    def condition(number, kind, message, peer=None):
+        node = f"node-{number}"
+        return {"node": node, "kind": kind, "peer": peer, "message": message, "duration_ms": 5000}
+
+    conditions = [condition(number, "peer_down", "silent", "node-1") for number in range(2, 33)]
+    conditions += [condition(number, "certificate_expiring", "renew it") for number in [10, 4]]
+    conditions.append(condition(5, "disk_full", MARKUP))
+    status = api("GET", "/status") | {"healthy": False, "conditions": conditions}
+    status["shards_with_leader"] = status["shards"]
+    page.route("**/v1/status", lambda route: route.fulfill(json=status))
+    visit(page, "Overview")
+    problems = page.get_by_role("region", name="Health").get_by_role("listitem")
+    expect(problems).to_contain_text(
+        ["31 nodes have no link to node-1", "A certificate is about to expire", "A disk is full"]
+    )
+    expect(problems).to_contain_text(["by 31 nodes.", "Reported by node-4, node-10.", f"{MARKUP}. Reported by node-5."])
+    names = problems.get_by_text("node-31, node-32")
+    expect(names).to_be_hidden()
+    problems.get_by_text("All 31 reports").click()
+    conditions.pop()
+    expect(problems).to_have_count(2)
+    expect(names).to_be_visible()
+    page.unroute_all(behavior="wait")
 
 
 def rebalances_the_leaders(page):
@@ -271,6 +434,42 @@ def fits_every_page_into_400_pixels(page):
     page.set_viewport_size({"width": 1280, "height": 720})
 
 
+def warns_of_a_star_in_a_grant_and_lists_keys_that_a_user_cannot_read(page):
+    visit(page, "Access")
+    click(page, "Create role")
+    dialog = page.get_by_role("dialog")
+    fill(dialog, "Name", "star")
+    fill(dialog, "Keyspace", "cache")
+    fill(dialog, "Key prefix", "user:*")
+    submit(page, "Create")
+    expect(dialog.locator(".notice.warn")).to_contain_text(["*"])
+    click(dialog, "Close")
+
+    grant = {"permissions": ["scan"], "keyspace": "cache", "prefix": "user:"}
+    api("PUT", "/auth/roles/lister", {"grants": [grant]})
+    click(page, "Reload")
+    expect(page.get_by_role("row", name="lister")).to_be_visible()
+    user = "repo:shop/api"
+    click(page, "Create user")
+    fill(dialog, "Name", user)
+    for role in ["star", "lister"]:
+        dialog.get_by_role("checkbox", name=role).check()
+    submit(page, "Create")
+    click(page, "Sign out")
+    sign_in(page, api("POST", "/auth/keys", {"user": user})["secret"])
+    visit(page, "Keys")
+    unknown = ["\N{EN DASH}"] * 2
+    expect(search(page, "user:*").get_by_role("cell")).to_have_text(
+        ["user:*", "None", "4 B", "user:1", *unknown, "user:2:cart", *unknown]
+    )
+    click(page, "Sign out")
+    sign_in(page, ADMIN_KEY)
+    visit(page, "Access")
+    click(page, f"Delete user {user}")
+    submit(page, "Delete")
+    expect(page.get_by_role("row", name=user)).to_have_count(0)
+
+
 def gives_a_reader_no_admin_controls_and_signs_it_out_when_revoked(page):
     visit(page, "Access")
     click(page, "Create user")
@@ -316,7 +515,9 @@ def shows_a_killed_node_in_red_without_moving_the_focus(page):
     expect(row).to_contain_text("Gossip: dead")
     expect(drain).to_be_focused()
     visit(page, "Overview")
-    expect(page.get_by_role("region", name="Health")).to_contain_text("node-3 is down")
+    problems = page.get_by_role("region", name="Health").get_by_role("listitem")
+    down = problems.filter(has_text="node-3 is down")
+    expect(down).to_contain_text(re.compile("Reported by node-1.*node-2"))
 
 
 def says_when_its_own_node_is_unreachable_and_recovers(page):
@@ -363,14 +564,19 @@ STEPS = [
     refuses_to_overwrite_a_concurrent_change,
     shows_markup_and_invisible_characters_as_text,
     creates_a_binary_key,
-    pages_through_keys,
+    sorts_keys_across_pages_and_continues_a_paused_search,
+    finds_keys_by_pattern_and_shows_their_ttl_and_size,
+    works_behind_a_proxy_with_a_path_prefix_and_weak_entity_tags,
     creates_and_alters_a_keyspace,
     resolves_siblings,
     drops_a_keyspace_only_after_its_name_is_typed,
+    lists_and_splits_key_ranges,
+    groups_the_conditions_of_all_nodes,
     rebalances_the_leaders,
     pauses_configures_and_resumes_the_rebalancer,
     shows_32_nodes_with_a_blocked_or_failing_rebalancer,
     fits_every_page_into_400_pixels,
+    warns_of_a_star_in_a_grant_and_lists_keys_that_a_user_cannot_read,
     gives_a_reader_no_admin_controls_and_signs_it_out_when_revoked,
     shows_a_killed_node_in_red_without_moving_the_focus,
     says_when_its_own_node_is_unreachable_and_recovers,
