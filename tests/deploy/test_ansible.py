@@ -25,7 +25,7 @@ def test_the_role_installs_is_idempotent_and_upgrades_one_node_at_a_time(package
         "evenkeel_listen_address": "{{ evenkeel_host }}",
         "evenkeel_disk_max": "1 GiB",
         "evenkeel_wait_s": 120,
-        "evenkeel_config": {"cluster": {"shards": 4}},
+        "evenkeel_config": {"cluster": {"shards": 4}, "tls": {"client_certificates": "required"}},
         **{
             f"evenkeel_{it}_dir": f"{tmp_path}/{{{{ inventory_hostname }}}}/{it}"
             for it in ("install", "config", "data")
@@ -35,9 +35,13 @@ def test_the_role_installs_is_idempotent_and_upgrades_one_node_at_a_time(package
         "evenkeel": {"vars": variables, "hosts": {name: {"evenkeel_host": host} for name, host in hosts.items()}}
     }
     (tmp_path / "inventory.yaml").write_text(yaml.safe_dump(inventory))
-    # The same release in a file with other bytes counts as a new one.
-    upgrade = tmp_path / "upgrade.tar.gz"
-    upgrade.write_bytes(packages[0].read_bytes() + bytes(512))
+    # The second release lacks `cluster ready`, as in a rollback.
+    older = tmp_path / "older"
+    older.mkdir()
+    (older / "evenkeel.service").touch()
+    (older / "evenkeel").write_text(f'#!/bin/sh\n[ "$1 $2" != "cluster ready" ] || exit 2\nexec "{BINARY}" "$@"\n')
+    (older / "evenkeel").chmod(0o755)
+    run("tar", "--create", "--gzip", "--file=older.tar.gz", "older", cwd=tmp_path)
 
     def play(tarball):
         playbook = ("ansible-playbook", "--inventory", tmp_path / "inventory.yaml", ROOT / "deploy/ansible/site.yaml")
@@ -49,6 +53,7 @@ def test_the_role_installs_is_idempotent_and_upgrades_one_node_at_a_time(package
 
     def client(*arguments):
         options = (f"--ca-file={tmp_path}/secrets/ca.pem", f"--token-file={tmp_path}/secrets/admin.key")
+        options += (f"--cert-file={tmp_path}/secrets/node-1.pem", f"--key-file={tmp_path}/secrets/node-1.key")
         return run(BINARY, *arguments, f"--address={hosts['node-2']}:7001", *options)
 
     running_counts, is_done = set(), threading.Event()
@@ -63,7 +68,7 @@ def test_the_role_installs_is_idempotent_and_upgrades_one_node_at_a_time(package
         first = process_ids()
         assert play(packages[0]).count("changed=0 ") == 3 and process_ids() == first
         threading.Thread(target=count_running_nodes).start()
-        play(upgrade)
+        assert "item=cluster ready" in play(tmp_path / "older.tar.gz")
         assert min(running_counts) == 2 and len(process_ids() - first) == 3
         assert client("get", "key").stdout == "value"
     finally:

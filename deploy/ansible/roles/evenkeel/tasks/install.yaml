@@ -36,6 +36,14 @@
     - { path: "{{ evenkeel_config_dir }}", mode: "0755" }
     - { path: "{{ evenkeel_data_dir }}", mode: "0700", owner: "{{ evenkeel_user }}" }
 
+- name: Create the unit's log directory, which the configuration check may need
+  ansible.builtin.file:
+    path: /var/log/evenkeel
+    state: directory
+    owner: "{{ evenkeel_user }}"
+    mode: "0750"
+  when: evenkeel_service_manager == "systemd"
+
 - name: Unpack the release
   ansible.builtin.unarchive:
     src: "{{ evenkeel_tarball }}"
@@ -112,4 +120,14 @@
   register: evenkeel_started_state
   changed_when: false
   failed_when: false
+  check_mode: false
+
+# After a rollback to a release without the command, the release that it replaces still has it.
+- name: Find a release that has `cluster ready`
+  ansible.builtin.shell: |
+    for binary in {{ evenkeel_binary | quote }} {{ evenkeel_install_dir | quote }}/releases/*/evenkeel; do
+      if "$binary" cluster ready --help >/dev/null 2>&1; then echo "$binary"; break; fi
+    done
+  register: evenkeel_ready_binary
+  changed_when: false
   check_mode: false

@@ -1,13 +1,10 @@
 ---
-- name: Wait until this node is ready, all members are connected and all shards have settled
+- name: Wait until all members are connected and have their data, and all shards have settled
   ansible.builtin.command:
-    argv: "{{ [evenkeel_binary] + item }}"
-  loop:
-    - [health, --config, "{{ evenkeel_config_file }}"]
-    - "{{ ['cluster', 'nodes'] + evenkeel_client_options }}"
-    - "{{ ['cluster', 'status'] + evenkeel_client_options }}"
+    argv: "{{ item }}"
+  loop: "{{ evenkeel_checks if evenkeel_ready_binary.stdout else evenkeel_fallback_checks }}"
   loop_control:
-    label: "{{ item[:2] | join(' ') }}"
+    label: "{{ item[1:3] | join(' ') }}"
   register: evenkeel_check
   until: evenkeel_check.rc == 0
   retries: "{{ evenkeel_wait_s }}"

@@ -8,6 +8,16 @@ evenkeel_client_options:
   - --address={{ evenkeel_own_host }}:{{ evenkeel_resp_port }}
   - --ca-file={{ evenkeel_config_dir }}/ca.pem
   - --token-file={{ evenkeel_config_dir }}/admin.key
+  # In case the nodes require client certificates.
+  - --cert-file={{ evenkeel_config_dir }}/node.pem
+  - --key-file={{ evenkeel_config_dir }}/node.key
+evenkeel_checks:
+  - "{{ [evenkeel_ready_binary.stdout, 'cluster', 'ready'] + evenkeel_client_options }}"
+# For a host on which no release has `cluster ready`.
+evenkeel_fallback_checks:
+  - ["{{ evenkeel_binary }}", health, --config, "{{ evenkeel_config_file }}"]
+  - "{{ [evenkeel_binary, 'cluster', 'nodes'] + evenkeel_client_options }}"
+  - "{{ [evenkeel_binary, 'cluster', 'status'] + evenkeel_client_options }}"
 # Identifies what a node runs. It is recorded at each start, so that a run that was interrupted
 # still restarts the remaining nodes next time.
 evenkeel_wanted_state: "{{ evenkeel_release_dir }} {{ evenkeel_config_result.checksum }} {{ evenkeel_unit_result.checksum | default('none') }}"
