@@ -35,6 +35,7 @@ render_manifests() {
 
 check_chart() {
     local all=(--set "replicas=5,thrift.enabled=true,backup.enabled=true,encryption.secretName=key,scaleDown.forceJob=true")
+    all+=(--set "ipv6=true,config.tls.client_certificates=required")
     helm lint --quiet --strict --kube-version "$KUBERNETES.0" "$CHART"
     render_manifests | diff --unified --ignore-blank-lines "$MANIFESTS" -
     render "${all[@]}" >"$work/all.yaml"

@@ -244,27 +244,28 @@ spec:
             # For `kubectl exec POD -- evenkeel status`.
             - name: EVENKEEL_ADDRESS
               value: $(EVENKEEL_NODE_HOST):7001
-            - name: EVENKEEL_CA_FILE
-              value: /etc/evenkeel/tls/ca.pem
             - name: EVENKEEL_TOKEN_FILE
               value: /etc/evenkeel/auth/admin.key
+            - name: EVENKEEL_CA_FILE
+              value: /etc/evenkeel/tls/ca.pem
           ports:
             - { name: resp, containerPort: 7001 }
             - { name: http, containerPort: 8001 }
             - { name: peer, containerPort: 17001 }
           # The port opens once the node has read its log or, on the first start, met the others.
           startupProbe:
-            httpGet: { path: /livez, port: http, scheme: HTTPS }
+            httpGet: { path: "/livez", port: http, scheme: HTTPS }
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 1800
           livenessProbe:
-            httpGet: { path: /livez, port: http, scheme: HTTPS }
+            httpGet: { path: "/livez", port: http, scheme: HTTPS }
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # A shard without a leader must not take every pod out of the Service.
           readinessProbe:
-            httpGet: { path: /readyz, port: http, scheme: HTTPS }
+            httpGet: { path: "/readyz?scope=node", port: http, scheme: HTTPS }
             periodSeconds: 2
             timeoutSeconds: 2
             # A restarted node gets ten seconds to catch up before the next one stops.
@@ -285,6 +286,8 @@ spec:
             - { name: config, mountPath: /etc/evenkeel/config, readOnly: true }
             - { name: tls, mountPath: /etc/evenkeel/tls, readOnly: true }
             - { name: auth, mountPath: /etc/evenkeel/auth, readOnly: true }
+            # `evenkeel snapshot` buffers a piped backup here.
+            - { name: tmp, mountPath: /tmp }
       # Mode 288 is 0440.
       volumes:
         - name: config
@@ -293,6 +296,8 @@ spec:
           secret: { secretName: evenkeel-tls, defaultMode: 288 }
         - name: auth
           secret: { secretName: evenkeel-admin, defaultMode: 288 }
+        - name: tmp
+          emptyDir: {}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -351,16 +356,17 @@ spec:
               env:
                 - name: EVENKEEL_ADDRESS
                   value: evenkeel.evenkeel.svc:7001
-                - name: EVENKEEL_CA_FILE
-                  value: /etc/evenkeel/tls/ca.pem
                 - name: EVENKEEL_TOKEN_FILE
                   value: /etc/evenkeel/auth/admin.key
+                - name: EVENKEEL_CA_FILE
+                  value: /etc/evenkeel/tls/ca.pem
               resources:
                 requests: { cpu: 100m, memory: 128Mi }
                 limits: { memory: 512Mi }
               volumeMounts:
                 - { name: tls, mountPath: /etc/evenkeel/tls, readOnly: true }
                 - { name: auth, mountPath: /etc/evenkeel/auth, readOnly: true }
+                - { name: tmp, mountPath: /tmp }
                 - { name: backups, mountPath: /backups }
           volumes:
             - name: tls
@@ -370,5 +376,7 @@ spec:
                   - { key: ca.pem, path: ca.pem }
             - name: auth
               secret: { secretName: evenkeel-admin, defaultMode: 288 }
+            - name: tmp
+              emptyDir: {}
             - name: backups
               persistentVolumeClaim: { claimName: evenkeel-backup }

@@ -17,11 +17,26 @@ CHART = ROOT / "deploy/helm/evenkeel"
 DOMAIN = "evenkeel-nodes.test.svc.cluster.local"
 
 
-def render(*settings):
+def render(*settings, namespace="test", chart=CHART):
     """Returns the resources by kind and name."""
-    options = [f"--set={setting}" for setting in settings]
-    text = run("helm", "template", "evenkeel", CHART, "--namespace=test", "--kube-version=1.33.0", *options).stdout
+    options = [f"--namespace={namespace}", *(f"--set={setting}" for setting in settings)]
+    text = run("helm", "template", "evenkeel", chart, "--kube-version=1.33.0", *options).stdout
     return {(it["kind"], it["metadata"]["name"]): it for it in yaml.safe_load_all(text) if it}
+
+
+def render_upgrade(directory, running, *settings):
+    """Renders a copy of the chart in which `lookup` finds the resources in `running`."""
+    chart = shutil.copytree(CHART, directory / "chart", dirs_exist_ok=True)
+    for kind in ("StatefulSet", "ConfigMap"):
+        (chart / kind).write_text(json.dumps(running[kind, "evenkeel"]))
+    hook = chart / "templates/pre-upgrade.yaml"
+    hook.write_text(re.sub(r"lookup \S+ (\S+) \S+ \$name", r".Files.Get \1 | fromJson", hook.read_text()))
+    return render(*settings, chart=chart)
+
+
+def pod_of(resources, kind):
+    (spec,) = [it["spec"] for it in resources.values() if it["kind"] == kind]
+    return (spec["jobTemplate"]["spec"] if kind == "CronJob" else spec)["template"]["spec"]
 
 
 class Kubelet:
@@ -35,10 +50,15 @@ class Kubelet:
         create_secrets(directory / "certs", self.addresses)
         run(BINARY, "key", "new", directory / "root.key")
         files = [path for path in (directory / "certs").iterdir() if path.name not in ("ca.key", "admin.key")]
+        run(BINARY, "certs", "client", "jobs", "--dir", directory / "certs")
         generated = resources["Secret", "evenkeel-admin"]["data"]
         self.secrets = {
             "evenkeel-tls": {path.name: path.read_bytes() for path in files},
             "evenkeel-admin": {name: base64.b64decode(value) for name, value in generated.items()},
+            "evenkeel-client": {
+                "tls.crt": (directory / "certs/jobs.pem").read_bytes(),
+                "tls.key": (directory / "certs/jobs.key").read_bytes(),
+            },
             "root-key": {"root.key": (directory / "root.key").read_bytes()},
         }
 
@@ -82,7 +102,9 @@ class Kubelet:
             variables[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], value)
         arguments = [self.adapt(argument, pod, mounts) for argument in container["args"]]
         variables = {name: self.adapt(value, pod, mounts) for name, value in variables.items()}
-        return arguments, variables, self.adapt(container.get("workingDir", str(self.directory)), pod, mounts)
+        # The root file system is read-only: this directory exists only if it is a volume.
+        variables["TMPDIR"] = str(self.directory / pod / "tmp")
+        return arguments, variables, f"{self.directory / pod}{container.get('workingDir', '')}"
 
     def start(self, pod, spec):
         self.mount(pod, spec, spec["containers"][0]["volumeMounts"])
@@ -94,7 +116,26 @@ class Kubelet:
         return self.processes[pod]
 
     def run_job(self, pod, spec):
-        assert self.start(pod, spec).wait(300) == 0, (self.directory / f"{pod}.log").read_text()
+        """Makes one attempt, and returns the first exit code other than 0, or 0."""
+        for container in spec.get("initContainers", []) + spec["containers"]:
+            if code := self.start(pod, {**spec, "containers": [container]}).wait(300):
+                print((self.directory / f"{pod}.log").read_text().splitlines()[-3:])
+                return code
+        return 0
+
+    def start_nodes(self, pods, spec):
+        for pod in pods:
+            self.start(pod, spec)
+        for pod in pods:
+            for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
+                wait_until(f"{pod} passes its {probe}", lambda pod=pod, probe=probe: self.passes(pod, spec, probe))
+
+    def execute(self, pod, spec, command, **options):
+        """Runs a shell command in the pod's container."""
+        _, variables, directory = self.command(pod, spec)
+        command = self.adapt(command, pod, spec["containers"][0]["volumeMounts"])
+        script = f'evenkeel() {{ "$0" "$@"; }}; {command}'
+        return run("sh", "-ec", script, BINARY, env=variables, cwd=directory, **options)
 
     def stop(self, pod):
         self.processes[pod].send_signal(signal.SIGTERM)
@@ -102,6 +143,9 @@ class Kubelet:
 
     def passes(self, pod, spec, probe):
         container = spec["containers"][0]
+        assert self.processes[pod].poll() is None, (self.directory / f"{pod}.log").read_text()
+        if "exec" in container[probe]:
+            return self.execute(pod, spec, " ".join(container[probe]["exec"]["command"]), check=False).returncode == 0
         request = container[probe]["httpGet"]
         (port,) = [port["containerPort"] for port in container["ports"] if port["name"] == request["port"]]
         url = f"{request['scheme'].lower()}://{self.addresses[pod]}:{port}{request['path']}"
@@ -109,7 +153,6 @@ class Kubelet:
         opener = urllib.request.build_opener(
             urllib.request.ProxyHandler({}), urllib.request.HTTPSHandler(context=context)
         )
-        assert self.processes[pod].poll() is None, (self.directory / f"{pod}.log").read_text()
         try:
             return opener.open(url, timeout=10).status == 200
         except OSError:
@@ -133,6 +176,7 @@ SETTINGS = (
     "backup.keep=1",
     "encryption.secretName=root-key",
 )
+MUTUAL_TLS = "config.tls.client_certificates=required"
 
 
 def test_the_chart_forms_a_cluster_scales_and_updates(kubelet):
@@ -145,13 +189,6 @@ def test_the_chart_forms_a_cluster_scales_and_updates(kubelet):
     def execute(*arguments, pod="evenkeel-0", check=True):
         return run(BINARY, *arguments, env=kubelet.command(pod, spec)[1], check=check)
 
-    def start(names):
-        for pod in names:
-            kubelet.start(pod, spec)
-        for pod in names:
-            for probe in ("startupProbe", "livenessProbe", "readinessProbe"):
-                wait_until(f"{pod} passes its {probe}", lambda pod=pod, probe=probe: kubelet.passes(pod, spec, probe))
-
     def replicas():
         nodes = execute("cluster", "nodes", "--output=json", check=False).stdout
         return {node["name"]: node["votes"] for node in json.loads(nodes or "[]")}
@@ -159,39 +196,133 @@ def test_the_chart_forms_a_cluster_scales_and_updates(kubelet):
     def write(key, pod):
         wait_until("a write succeeds", lambda: execute("set", key, key, pod=pod, check=False).returncode == 0, 30)
 
-    start(pods[:3])
+    kubelet.start_nodes(pods[:3], spec)
     keys = [f"key-{number}" for number in range(20)]
     for key in keys:
         write(key, "evenkeel-0")
     anonymous = {name: value for name, value in kubelet.command("evenkeel-0", spec)[1].items() if "TOKEN" not in name}
     assert run(BINARY, "get", keys[0], env=anonymous, check=False).returncode != 0
 
-    start(pods[3:])
+    kubelet.start_nodes(pods[3:], spec)
     wait_until("five nodes share the replicas", lambda: replicas() == dict.fromkeys(pods, 6))
     wait_until("the shards have settled", lambda: execute("cluster", "status", check=False).returncode == 0)
 
     for pod in reversed(pods):
         kubelet.stop(pod)
         write(f"while-{pod}-restarts", pods[pods.index(pod) - 1])
-        start([pod])
+        kubelet.start_nodes([pod], spec)
 
-    backup = three["CronJob", "evenkeel-backup"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
+    backup = pod_of(three, "CronJob")
     backups = kubelet.directory / "backup/backups"
     backups.mkdir(parents=True)
     (backups / "evenkeel-20200101T000000Z.backup").touch()
-    kubelet.run_job("backup", backup)
+    assert kubelet.run_job("backup", backup) == 0
     (file,) = backups.glob("*.backup")
     assert keys[0].encode() not in file.read_bytes()
     assert (
         "25 keys" in run(BINARY, "snapshot", "verify", file, "--backup-key-file", kubelet.directory / "root.key").stdout
     )
 
-    shrink = render(*SETTINGS, "scaleDown.forceJob=true")["Job", "evenkeel-pre-upgrade"]
-    kubelet.run_job("scale-down", shrink["spec"]["template"]["spec"])
+    shrink = pod_of(render_upgrade(kubelet.directory, five, *SETTINGS), "Job")
+    wait_until("the job succeeds", lambda: kubelet.run_job("scale-down", shrink) == 0)
+    assert kubelet.run_job("scale-down", {**shrink, "containers": []}) == 0, "a retry would fail"
     for pod in pods[3:]:
         kubelet.stop(pod)
     assert replicas() == dict.fromkeys(pods[:3], 10)
     assert [execute("get", key, pod="evenkeel-2").stdout for key in keys] == keys
+
+
+def test_probes_jobs_backup_and_restore_work_in_a_hardened_cluster(kubelet):
+    resources = render(
+        *SETTINGS,
+        MUTUAL_TLS,
+        "cluster.shards=2",
+        "config.listen.http_hosts={cache.example.org}",
+        "config.firewall.resp.allow={127.0.0.0/8}",
+        "config.firewall.user_request_rate_max=50000",
+        "config.firewall.disabled_commands={FLUSHALL,KEYS,CONFIG SET}",
+        "extraVolumes[0].name=logs,extraVolumes[0].emptyDir.sizeLimit=1Gi",
+        "extraVolumeMounts[0].name=logs,extraVolumeMounts[0].mountPath=/logs",
+        "config.log.audit_file.path=/logs/audit.log",
+    )
+    kubelet.config = resources["ConfigMap", "evenkeel"]["data"]
+    node, backup = pod_of(resources, "StatefulSet"), pod_of(resources, "CronJob")
+    # This upgrade turns client certificates off, but the running nodes still require them.
+    check = pod_of(render_upgrade(kubelet.directory, resources, *SETTINGS), "Job")
+    kubelet.start_nodes(list(kubelet.addresses)[:3], node)
+    wait_until("the check passes", lambda: kubelet.run_job("check", check) == 0)
+    assert (kubelet.directory / "evenkeel-0/logs/audit.log").exists()
+
+    kubelet.execute("evenkeel-0", node, "evenkeel set key value; evenkeel snapshot create --to - >piped")
+    assert kubelet.run_job("backup", backup) == 0
+    for pod, spec, restore in (
+        ("evenkeel-0", node, "cat piped | evenkeel snapshot restore -"),
+        ("backup", backup, "cat *.backup | evenkeel snapshot restore - --backup-key-file /etc/evenkeel/encryption/*"),
+    ):
+        kubelet.execute(pod, spec, f"evenkeel del key; {restore}")
+        assert kubelet.execute(pod, spec, "evenkeel get key").stdout == "value"
+    assert not list(kubelet.directory.glob("backup/**/evenkeel-*.key")), "a job has a node's private key"
+
+    kubelet.stop("evenkeel-2")
+    assert kubelet.run_job("check", check) == 69
+
+
+def test_the_upgrade_that_requires_client_certificates_does_not_wait_for_its_own_secret(tmp_path):
+    job = pod_of(render_upgrade(tmp_path, render(), MUTUAL_TLS), "Job")
+    assert job["containers"][0]["args"][:2] == ["cluster", "ready"] and "evenkeel-client" not in str(job)
+
+
+def test_a_forced_job_without_the_check_only_shrinks():
+    job = pod_of(render("scaleDown.forceJob=true", "checkBeforeUpgrade=false"), "Job")
+    assert [it["args"][1] for it in job["containers"]] == ["shrink"] and "initContainers" not in job
+
+
+def test_the_readiness_probe_has_the_node_scope_with_every_transport():
+    def probe(*settings):
+        return pod_of(render(*settings), "StatefulSet")["containers"][0]["readinessProbe"]
+
+    request = {"path": "/readyz?scope=node", "port": "http"}
+    assert probe()["httpGet"] == {**request, "scheme": "HTTPS"}
+    assert probe(MUTUAL_TLS, "config.tls.listeners={resp}")["httpGet"] == {**request, "scheme": "HTTP"}
+    assert "--node" in probe(MUTUAL_TLS)["exec"]["command"]
+
+
+def test_every_listener_can_use_ipv6():
+    config = render("ipv6=true", "thrift.enabled=true")["ConfigMap", "evenkeel"]["data"]["evenkeel.yaml"]
+    listen = yaml.safe_load(config)["listen"]
+    assert all(listen[name].startswith("[::]:") for name in ("resp", "http", "thrift", "peer"))
+
+
+@pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not installed")
+def test_each_release_alerts_on_its_own_cluster_only(tmp_path):
+    series, groups = [], []
+    for namespace, leaderless in (("broken", 20), ("healthy", 0), ("pending", None)):
+        resources = render("metrics.serviceMonitor=true", "metrics.alertRules=true", namespace=namespace)
+        job = resources["ServiceMonitor", "evenkeel"]["spec"]["endpoints"][0]["relabelings"][0]["replacement"]
+        rules = [rule for it in resources["PrometheusRule", "evenkeel"]["spec"]["groups"] for rule in it["rules"]]
+        for rule in rules:
+            selectors = re.findall(r"\b(?:up|evenkeel_\w+|process_\w+)\b(\{.*?\})?", rule["expr"])
+            assert selectors and all(f'job="{job}"' in it for it in selectors), rule
+            rule["labels"]["release"] = namespace
+        groups.append({"name": namespace, "rules": rules})
+        if leaderless is not None:
+            values = {"up": 1, "evenkeel_keyspace_shards_leaderless": leaderless}
+            series += [{"series": f'{name}{{job="{job}"}}', "values": f"{it}x5"} for name, it in values.items()]
+    expected = [
+        {"labels": f'{{alertname="{alert}", release="{it}", job="evenkeel/{it}/evenkeel"}}', "value": 1}
+        for it, alert in (("broken", "EvenkeelShardWithoutLeader"), ("pending", "EvenkeelClusterDown"))
+    ]
+    query = {"expr": "count by (alertname, release, job) (ALERTS)", "eval_time": "5m", "exp_samples": expected}
+    test = {"interval": "1m", "input_series": series, "promql_expr_test": [query]}
+    (tmp_path / "rules.yml").write_text(yaml.safe_dump({"groups": groups}))
+    (tmp_path / "test.yml").write_text(yaml.safe_dump({"rule_files": ["rules.yml"], "tests": [test]}))
+    run("promtool", "test", "rules", "test.yml", cwd=tmp_path)
+
+
+def test_without_the_service_monitor_the_rules_select_the_named_job_or_all():
+    rules = yaml.safe_load((ROOT / "deploy/monitoring/alerts.yml").read_text())
+    assert render("metrics.alertRules=true")["PrometheusRule", "evenkeel"]["spec"] == rules
+    assert 'up{job="cache"}' in str(render("metrics.alertRules=true", "metrics.job=cache"))
 
 
 @pytest.mark.parametrize("setting", ["replicas=33", "replicas=2", "persistence.size=20GB", "replica=3"])
@@ -205,11 +336,12 @@ def test_the_zone_is_passed_only_on_request():
 
 
 def test_the_operator_resources_fit_the_rest_of_the_chart():
-    resources = render("tls.certManager.enabled=true", "metrics.serviceMonitor=true", "metrics.alertRules=true")
-    rules = yaml.safe_load((ROOT / "deploy/monitoring/alerts.yml").read_text())
-    assert resources["PrometheusRule", "evenkeel"]["spec"] == rules
+    resources = render("tls.certManager.enabled=true", "metrics.serviceMonitor=true", MUTUAL_TLS)
     monitor = resources["ServiceMonitor", "evenkeel"]["spec"]
     assert monitor["selector"]["matchLabels"] == resources["Service", "evenkeel-nodes"]["metadata"]["labels"]
     certificate = resources["Certificate", "evenkeel"]["spec"]
     assert monitor["endpoints"][0]["tlsConfig"]["serverName"] in certificate["dnsNames"]
     assert "urn:evenkeel:node:evenkeel-31" in certificate["uris"] and f"*.{DOMAIN}" in certificate["dnsNames"]
+    client = resources["Certificate", "evenkeel-client"]["spec"]
+    assert client["issuerRef"] == certificate["issuerRef"] and "uris" not in client
+    assert monitor["endpoints"][0]["tlsConfig"]["keySecret"]["name"] == client["secretName"]

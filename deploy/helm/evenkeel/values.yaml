@@ -44,6 +44,9 @@ tls:
   # Without cert-manager, a Secret with ca.pem, and POD.pem and POD.key for each pod. Empty means
   # NAME-tls.
   secretName: ""
+  # If `config.tls.client_certificates` is `required`, a Secret with tls.crt and tls.key for the jobs
+  # and Prometheus. cert-manager creates it if it is enabled. Empty means NAME-client.
+  clientSecretName: ""
   certManager:
     # Let cert-manager issue and renew the certificate.
     enabled: false
@@ -79,6 +82,9 @@ networkPolicy:
 metrics:
   serviceMonitor: false
   alertRules: false
+  # The label `job` that the ServiceMonitor sets and the rules select. Empty means
+  # evenkeel/NAMESPACE/NAME, or without the ServiceMonitor that the rules cover every job.
+  job: ""
   # A Secret with the entry token: an API key with the role `monitor`. Empty means NAME-metrics.
   secretName: ""
   # Labels by which your Prometheus selects both resources.
@@ -104,8 +110,8 @@ scaleDown:
   forceJob: false
   timeoutSeconds: 3600
 
-# Refuse `helm upgrade` while a node is down, because restarting another could lose the quorum. Turn
-# it off for an upgrade that repairs the node.
+# Refuse `helm upgrade` unless `evenkeel cluster ready` passes, because restarting a node could
+# otherwise lose a quorum. Turn it off for an upgrade that repairs a node.
 checkBeforeUpgrade: true
 # DoNotSchedule keeps a pod pending rather than leave the zones uneven.
 zoneSpread: ScheduleAnyway
@@ -115,12 +121,18 @@ zoneFromPodLabel: false
 # Put each pod on a Kubernetes node of its own. Turn it off only for a trial.
 onePodPerNode: true
 
+# Listen on IPv6 as well as IPv4. Required if the pods' primary addresses are IPv6.
+ipv6: false
 clusterDomain: cluster.local
 fullnameOverride: ""
 podAnnotations: {}
 nodeSelector: {}
 tolerations: []
 priorityClassName: ""
+
+# Further volumes of the nodes' pods, for files that `config` names.
+extraVolumes: []
+extraVolumeMounts: []
 
 # Further keys of the node configuration. They take precedence over those that the chart sets.
 config: {}

@@ -36,6 +36,33 @@ app.kubernetes.io/component: node
 {{ default (printf "%s-admin" (include "evenkeel.name" .)) .Values.auth.secretName }}
 {{- end }}
 
+{{- define "evenkeel.clientSecret" -}}
+{{ default (printf "%s-client" (include "evenkeel.name" .)) .Values.tls.clientSecretName }}
+{{- end }}
+
+{{/* Takes the context and a listener's name. Returns `plain`, `tls`, or `mutual` if a client needs a certificate. */}}
+{{- define "evenkeel.transport" -}}
+{{- $tls := default dict (get (default dict (first .).Values.config) "tls") -}}
+{{- if not (has (last .) (dig "listeners" (rest .) $tls)) -}}
+plain
+{{- else if eq (toString $tls.client_certificates) "required" -}}
+mutual
+{{- else -}}
+tls
+{{- end -}}
+{{- end }}
+
+{{/* Takes the context and `live` or `node`. The kubelet has no client certificate; `evenkeel health` presents the node's. */}}
+{{- define "evenkeel.probe" -}}
+{{- $transport := include "evenkeel.transport" (list (first .) "http") -}}
+{{- $path := get (dict "live" "/livez" "node" "/readyz?scope=node") (last .) -}}
+{{- if eq $transport "mutual" -}}
+exec: { command: [evenkeel, health, --{{ last . }}, --config, /etc/evenkeel/config/evenkeel.yaml] }
+{{- else -}}
+httpGet: { path: {{ quote $path }}, port: http, scheme: {{ ternary "HTTP" "HTTPS" (eq $transport "plain") }} }
+{{- end -}}
+{{- end }}
+
 {{/* The fields that all pods share. */}}
 {{- define "evenkeel.pod" -}}
 automountServiceAccountToken: false
@@ -68,25 +95,38 @@ securityContext:
 
 {{/* The variables with which the command-line tool connects as the admin, without its address. */}}
 {{- define "evenkeel.clientVariables" -}}
-- name: EVENKEEL_CA_FILE
-  value: /etc/evenkeel/tls/{{ include "evenkeel.caEntry" . }}
 - name: EVENKEEL_TOKEN_FILE
   value: /etc/evenkeel/auth/admin.key
+{{- if ne (include "evenkeel.transport" (list . "resp")) "plain" }}
+- name: EVENKEEL_CA_FILE
+  value: /etc/evenkeel/tls/{{ include "evenkeel.caEntry" . }}
+{{- end }}
 {{- end }}
 
 {{/* The fields that the containers of the jobs share. `volumeMounts` comes last and may continue. */}}
 {{- define "evenkeel.jobContainer" -}}
+{{- $isMutual := eq (include "evenkeel.transport" (list . "resp")) "mutual" -}}
 {{ include "evenkeel.container" . }}
 env:
   - name: EVENKEEL_ADDRESS
     value: {{ include "evenkeel.host" . }}:7001
   {{- include "evenkeel.clientVariables" . | nindent 2 }}
+  {{- if $isMutual }}
+  - name: EVENKEEL_CERT_FILE
+    value: /etc/evenkeel/client/tls.crt
+  - name: EVENKEEL_KEY_FILE
+    value: /etc/evenkeel/client/tls.key
+  {{- end }}
 resources:
   requests: { cpu: 100m, memory: 128Mi }
   limits: { memory: 512Mi }
 volumeMounts:
   - { name: tls, mountPath: /etc/evenkeel/tls, readOnly: true }
   - { name: auth, mountPath: /etc/evenkeel/auth, readOnly: true }
+  {{- if $isMutual }}
+  - { name: client, mountPath: /etc/evenkeel/client, readOnly: true }
+  {{- end }}
+  - { name: tmp, mountPath: /tmp }
 {{- end }}
 
 {{/* A job gets the CA certificate, and no private key of a node. */}}
@@ -98,6 +138,12 @@ volumeMounts:
       - { key: {{ include "evenkeel.caEntry" . }}, path: {{ include "evenkeel.caEntry" . }} }
 - name: auth
   secret: { secretName: {{ include "evenkeel.adminSecret" . }}, defaultMode: 288 }
+{{- if eq (include "evenkeel.transport" (list . "resp")) "mutual" }}
+- name: client
+  secret: { secretName: {{ include "evenkeel.clientSecret" . }}, defaultMode: 288 }
+{{- end }}
+- name: tmp
+  emptyDir: {}
 {{- end }}
 
 {{/* The configuration of all nodes. It does not depend on `replicas`, so scaling restarts no pod. */}}
@@ -105,15 +151,16 @@ volumeMounts:
 {{- $name := include "evenkeel.name" . }}
 {{- $size := .Values.persistence.size }}
 {{- $sizeMib := mul (regexFind "^[0-9]+" $size | atoi) (ternary 1048576 1024 (hasSuffix "Ti" $size)) }}
+{{- $any := ternary "0.0.0.0" "[::]" (not .Values.ipv6) }}
 node:
   dir: /var/lib/evenkeel/data
 listen:
-  resp: 0.0.0.0:7001
-  http: 0.0.0.0:8001
+  resp: "{{ $any }}:7001"
+  http: "{{ $any }}:8001"
   {{- if .Values.thrift.enabled }}
-  thrift: 0.0.0.0:9001
+  thrift: "{{ $any }}:9001"
   {{- end }}
-  peer: 0.0.0.0:17001
+  peer: "{{ $any }}:17001"
   exposed: true
 cluster:
   id: {{ default (printf "%s/%s" .Release.Namespace $name | adler32sum) (int64 .Values.cluster.id) | quote }}

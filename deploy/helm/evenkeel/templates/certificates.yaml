@@ -1,5 +1,6 @@
 {{- if .Values.tls.certManager.enabled }}
 {{- $name := include "evenkeel.name" . }}
+{{- $issuer := default (dict "name" (printf "%s-ca" $name)) .Values.tls.certManager.issuerRef | toJson }}
 {{- if not .Values.tls.certManager.issuerRef }}
 apiVersion: cert-manager.io/v1
 kind: Issuer
@@ -39,7 +40,7 @@ spec:
   commonName: {{ $name }}
   usages: [digital signature, server auth, client auth]
   privateKey: { algorithm: ECDSA, size: 256 }
-  issuerRef: {{ default (dict "name" (printf "%s-ca" $name)) .Values.tls.certManager.issuerRef | toJson }}
+  issuerRef: {{ $issuer }}
   dnsNames:
     - evenkeel-node
     - localhost
@@ -54,4 +55,19 @@ spec:
     {{- range until 32 }}
     - urn:evenkeel:node:{{ $name }}-{{ . }}
     {{- end }}
+{{- $transports := list (include "evenkeel.transport" (list . "resp")) (include "evenkeel.transport" (list . "http")) }}
+{{- if has "mutual" $transports }}
+---
+# For the jobs and Prometheus. It names no node, so the peer port refuses it.
+apiVersion: cert-manager.io/v1
+kind: Certificate
+metadata:
+  name: {{ $name }}-client
+spec:
+  secretName: {{ include "evenkeel.clientSecret" . }}
+  commonName: {{ $name }}-client
+  usages: [digital signature, client auth]
+  privateKey: { algorithm: ECDSA, size: 256 }
+  issuerRef: {{ $issuer }}
+{{- end }}
 {{- end }}

@@ -6,8 +6,14 @@
 {{- range until (int .Values.replicas) }}
 {{- $keep = append $keep (printf "%s-%d" $name .) }}
 {{- end }}
-# Removes the nodes that go, or checks that all are connected. If this job fails, so does the
-# upgrade, and no pod is deleted.
+{{- /* The job connects to the running nodes, so it follows their TLS settings, not the new ones. */}}
+{{- $current := dict "Chart" .Chart "Release" .Release "Values" (deepCopy .Values) }}
+{{- with lookup "v1" "ConfigMap" .Release.Namespace $name | dig "data" "evenkeel.yaml" "" }}
+{{- $_ := set $current.Values "config" (fromYaml .) }}
+{{- end }}
+{{- $address := printf "--address=%s-0.%s:7001" $name (include "evenkeel.domain" .) }}
+# Removes the nodes that go, and checks that any one of the others may stop. If this job fails, so
+# does the upgrade, and no pod is deleted.
 apiVersion: batch/v1
 kind: Job
 metadata:
@@ -18,7 +24,7 @@ metadata:
     helm.sh/hook: pre-upgrade
     helm.sh/hook-delete-policy: before-hook-creation,hook-succeeded
 spec:
-  backoffLimit: 3
+  backoffLimit: 4
   template:
     metadata:
       labels:
@@ -27,19 +33,23 @@ spec:
     spec:
       {{- include "evenkeel.pod" . | nindent 6 }}
       restartPolicy: Never
-      containers:
-        - name: pre-upgrade
+      {{- if $shrinks }}
+      {{ ternary "containers" "initContainers" (not .Values.checkBeforeUpgrade) }}:
+        - name: shrink
           args:
             - cluster
-            {{- if $shrinks }}
             - shrink
             - --keep={{ join "," $keep }}
-            - --address={{ $name }}-0.{{ include "evenkeel.domain" . }}:7001
+            - {{ $address }}
             - --timeout-s={{ int .Values.scaleDown.timeoutSeconds }}
-            {{- else }}
-            - nodes
-            {{- end }}
-          {{- include "evenkeel.jobContainer" . | nindent 10 }}
+          {{- include "evenkeel.jobContainer" $current | nindent 10 }}
+      {{- end }}
+      {{- if .Values.checkBeforeUpgrade }}
+      containers:
+        - name: check
+          args: [cluster, ready, {{ quote $address }}]
+          {{- include "evenkeel.jobContainer" $current | nindent 10 }}
+      {{- end }}
       volumes:
-        {{- include "evenkeel.jobVolumes" . | nindent 8 }}
+        {{- include "evenkeel.jobVolumes" $current | nindent 8 }}
 {{- end }}

@@ -76,6 +76,12 @@ spec:
             - name: EVENKEEL_ADDRESS
               value: $(EVENKEEL_NODE_HOST):7001
             {{- include "evenkeel.clientVariables" . | nindent 12 }}
+            {{- if eq (include "evenkeel.transport" (list . "resp")) "mutual" }}
+            - name: EVENKEEL_CERT_FILE
+              value: $(EVENKEEL_TLS_CERT_FILE)
+            - name: EVENKEEL_KEY_FILE
+              value: $(EVENKEEL_TLS_KEY_FILE)
+            {{- end }}
           ports:
             - { name: resp, containerPort: 7001 }
             - { name: http, containerPort: 8001 }
@@ -85,17 +91,18 @@ spec:
             - { name: peer, containerPort: 17001 }
           # The port opens once the node has read its log or, on the first start, met the others.
           startupProbe:
-            httpGet: { path: /livez, port: http, scheme: HTTPS }
+            {{- include "evenkeel.probe" (list . "live") | nindent 12 }}
             periodSeconds: 2
             timeoutSeconds: 2
             failureThreshold: 1800
           livenessProbe:
-            httpGet: { path: /livez, port: http, scheme: HTTPS }
+            {{- include "evenkeel.probe" (list . "live") | nindent 12 }}
             periodSeconds: 10
             timeoutSeconds: 5
             failureThreshold: 6
+          # A shard without a leader must not take every pod out of the Service.
           readinessProbe:
-            httpGet: { path: /readyz, port: http, scheme: HTTPS }
+            {{- include "evenkeel.probe" (list . "node") | nindent 12 }}
             periodSeconds: 2
             timeoutSeconds: 2
             # A restarted node gets ten seconds to catch up before the next one stops.
@@ -115,6 +122,11 @@ spec:
             {{- if .Values.encryption.secretName }}
             - { name: encryption, mountPath: /etc/evenkeel/encryption, readOnly: true }
             {{- end }}
+            # `evenkeel snapshot` buffers a piped backup here.
+            - { name: tmp, mountPath: /tmp }
+            {{- with .Values.extraVolumeMounts }}
+            {{- toYaml . | nindent 12 }}
+            {{- end }}
       # Mode 288 is 0440.
       volumes:
         - name: config
@@ -126,6 +138,11 @@ spec:
         {{- with .Values.encryption.secretName }}
         - name: encryption
           secret: { secretName: {{ . }}, defaultMode: 288 }
+        {{- end }}
+        - name: tmp
+          emptyDir: {}
+        {{- with .Values.extraVolumes }}
+        {{- toYaml . | nindent 8 }}
         {{- end }}
   volumeClaimTemplates:
     - metadata:
