@@ -26,6 +26,6 @@ WORKDIR /var/lib/evenkeel
 VOLUME /var/lib/evenkeel
 EXPOSE 7001 8001 9001 17001
 HEALTHCHECK --interval=10s --timeout=5s --start-period=60s \
-    CMD ["evenkeel", "health", "--config", "/etc/evenkeel/evenkeel.yaml"]
+    CMD ["evenkeel", "health", "--node", "--config", "/etc/evenkeel/evenkeel.yaml"]
 ENTRYPOINT ["evenkeel"]
 CMD ["serve", "--config", "/etc/evenkeel/evenkeel.yaml"]

@@ -36,7 +36,7 @@ services:
       EVENKEEL_TLS_CERT_FILE: /secrets/node-1.pem
       EVENKEEL_TLS_KEY_FILE: /secrets/node-1.key
     ports: ["127.0.0.1:7001:7001", "127.0.0.1:8001:8001", "127.0.0.1:9001:9001"]
-    volumes: ["./cluster.yaml:/etc/evenkeel/evenkeel.yaml:ro", "secrets:/secrets:ro", "node-1:/var/lib/evenkeel"]
+    volumes: ["./cluster.yaml:/etc/evenkeel/evenkeel.yaml:ro", "secrets:/secrets:ro", "node-1:/var/lib/evenkeel", /tmp]
 
   node-2:
     <<: *node
@@ -46,7 +46,7 @@ services:
       EVENKEEL_TLS_CERT_FILE: /secrets/node-2.pem
       EVENKEEL_TLS_KEY_FILE: /secrets/node-2.key
     ports: ["127.0.0.1:7002:7001", "127.0.0.1:8002:8001", "127.0.0.1:9002:9001"]
-    volumes: ["./cluster.yaml:/etc/evenkeel/evenkeel.yaml:ro", "secrets:/secrets:ro", "node-2:/var/lib/evenkeel"]
+    volumes: ["./cluster.yaml:/etc/evenkeel/evenkeel.yaml:ro", "secrets:/secrets:ro", "node-2:/var/lib/evenkeel", /tmp]
 
   node-3:
     <<: *node
@@ -56,7 +56,7 @@ services:
       EVENKEEL_TLS_CERT_FILE: /secrets/node-3.pem
       EVENKEEL_TLS_KEY_FILE: /secrets/node-3.key
     ports: ["127.0.0.1:7003:7001", "127.0.0.1:8003:8001", "127.0.0.1:9003:9001"]
-    volumes: ["./cluster.yaml:/etc/evenkeel/evenkeel.yaml:ro", "secrets:/secrets:ro", "node-3:/var/lib/evenkeel"]
+    volumes: ["./cluster.yaml:/etc/evenkeel/evenkeel.yaml:ro", "secrets:/secrets:ro", "node-3:/var/lib/evenkeel", /tmp]
 
   # Creates the API key with which Prometheus reads the metrics.
   monitoring-key:

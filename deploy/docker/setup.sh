@@ -17,6 +17,11 @@ secrets)
     ;;
 monitoring)
     if [ ! -f /monitoring/token ]; then
+        # The nodes can be healthy before they have elected their leaders.
+        for _ in $(seq 60); do
+            if evenkeel cluster ready; then break; fi
+            sleep 1
+        done
         evenkeel auth user set prometheus --role monitor
         evenkeel auth key create prometheus >/monitoring/token.new
         mv /monitoring/token.new /monitoring/token

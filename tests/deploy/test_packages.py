@@ -78,7 +78,9 @@ def test_the_compose_services_form_a_cluster_that_prometheus_may_scrape(tmp_path
             command = [BINARY, "serve", "--config", tmp_path / f"{node}.yaml"]
             processes.append(subprocess.Popen(command, env=variables(node), stdout=subprocess.DEVNULL))
         health = (BINARY, "health", "--config", tmp_path / "node-1.yaml")
-        wait_until("node-1 is ready", lambda: run(*health, env=variables("node-1"), check=False).returncode == 0)
+        wait_until(
+            "node-1 is ready", lambda: run(*health, "--node", env=variables("node-1"), check=False).returncode == 0
+        )
         client = variables("monitoring-key")
         wait_until("all nodes answer", lambda: run(BINARY, "status", env=client, check=False).returncode == 0, 60)
         set_up("monitoring-key")
@@ -88,7 +90,9 @@ def test_the_compose_services_form_a_cluster_that_prometheus_may_scrape(tmp_path
         assert "evenkeel_" in run(*curl).stdout
         for process in processes[1:]:
             process.kill()
-        wait_until("node-1 is not ready", lambda: run(*health, env=variables("node-1"), check=False).returncode == 69)
+        wait_until(
+            "node-1 is not ready", lambda: run(*health, "--node", env=variables("node-1"), check=False).returncode == 69
+        )
         run(*health, "--live", env=variables("node-1"))
     finally:
         for process in processes:
