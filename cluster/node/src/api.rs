@@ -17,7 +17,7 @@ pub use self::multi_master::{
 };
 pub use self::rebalancer::{RebalancerChange, RebalancerState, RebalancerStatus, Rebalancing};
 pub use crate::compat::api::*;
-pub use crate::diagnostics::conditions::{Condition, ConditionKind};
+pub use crate::diagnostics::conditions::{Condition, ConditionKind, ReportedCondition};
 pub use crate::diagnostics::latency::LatencyHistogram;
 pub use crate::diagnostics::status::{
     KeySpillStatus, KeyspaceStatus, MemoryUsage, NodeMetrics, NodeStatus, PeerSummary, ScrubStatus,

@@ -152,6 +152,7 @@ impl<S: Service> Shared<S> {
         self.run.record_memory(self.service.memory_usage(), &self.metrics);
         let data = InfoData {
             conditions: &self.service.conditions(),
+            is_node_ready: self.service.node().is_none_or(|node| node.own_readiness().is_ok()),
             colocations: &self.service.node().map(|node| node.colocations()).unwrap_or_default(),
             rebalancer: &self.service.node().map(|it| it.rebalancer_status()).unwrap_or_default(),
             time_ahead_ms: self.service.time_ahead_ms(),

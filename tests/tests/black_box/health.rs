@@ -8,6 +8,8 @@ use crate::binary::{CommandResult, Process, TempDir, command, incompressible, ru
 use crate::cluster::{Cluster, free_ports, wait_until};
 use crate::resp::{Reply, Resp};
 
+mod readiness;
+
 const UNAVAILABLE: Option<i32> = Some(69);
 
 /// The configuration of a cluster whose nodes, `n1` and so on, are started one by one.
@@ -46,15 +48,21 @@ impl Nodes {
             let (client, peer) = addresses(member);
             config += &format!("  - {{ name: n{member}, peer: {peer:?}, client: {client:?} }}\n");
         }
+        let http = format!("listen.http=127.0.0.1:{}", self.port(node) + 1000);
         fs::write(self.path(node, "yaml"), config).unwrap();
         Process::spawn(
             command()
                 .args(["serve", "--config"])
                 .arg(self.path(node, "yaml"))
-                .args(settings.iter().flat_map(|setting| ["--set", setting]))
+                .args([&*http].iter().chain(settings).flat_map(|setting| ["--set", setting]))
                 .stdin(Stdio::null())
                 .stderr(fs::File::create(self.path(node, "log")).unwrap()),
         )
+    }
+
+    fn get(&self, node: u16, path: &str) -> crate::http::Response {
+        wait_until("the node listens", || Resp::connect(self.port(node) + 1000).is_ok());
+        crate::http::get(self.port(node) + 1000, path)
     }
 
     fn status(&self) -> CommandResult {
@@ -266,5 +274,36 @@ fn all_nodes_agree_on_the_leaders_of_shards_that_they_do_not_hold() {
     cluster.kill_node(4);
     wait_until("the remaining nodes report leaderless shards", || {
         (1..=3).all(|node| field(cluster.port_of(node), "CLUSTER INFO", "cluster_state") == "fail")
+    });
+}
+
+#[test]
+fn a_node_without_authentication_is_reported_by_every_node() {
+    let nodes = Nodes::new(2);
+    let key = nodes.path(2, "key").display().to_string();
+    assert_eq!(run(&["auth", "key", "new-admin", &key]).code, Some(0));
+    let secured = ["auth.enabled=true", &format!("auth.admin_key_file={key}")];
+    let _running = (nodes.start(1, &[]), nodes.start(2, &secured));
+    nodes.wait_for_condition("settings_differ", "`auth.enabled` is false on `n1` and true on `n2`");
+    nodes.wait_for_log(2, &["settings_differ", "`auth.enabled` is true on `n2`"]);
+}
+
+#[test]
+fn the_status_of_one_node_has_the_conditions_of_another() {
+    let nodes = Nodes::new(3);
+    let small = ["storage.disk_bytes_max=64 MiB"];
+    let _running = [nodes.start(1, &[]), nodes.start(2, &[]), nodes.start(3, &small)];
+    nodes.wait_until_healthy();
+    let (mut resp, mut number) = (Resp::connect(nodes.port(1)).unwrap(), 0);
+    wait_until("`n1` knows that the disk of `n3` is full", || {
+        if number < 200 {
+            number += 1;
+            resp.call(&[b"SET", number.to_string().as_bytes(), &incompressible(number, 500_000)])
+                .unwrap();
+        }
+        let status = nodes.get(1, "/v1/status").json();
+        let mut conditions = status["conditions"].as_array().unwrap().iter();
+        conditions.any(|it| it["node"] == "n3" && it["kind"] == "disk_full")
+            && status["healthy"] == false
     });
 }

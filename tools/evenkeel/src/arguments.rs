@@ -295,6 +295,12 @@ pub(crate) enum ClusterCommand {
         #[command(flatten)]
         target: ClusterTarget,
     },
+    /// Check that one node may stop. Exits 69 unless every member is connected and has its data, and
+    /// every shard has its leader and all its replicas.
+    Ready {
+        #[command(flatten)]
+        target: ClusterTarget,
+    },
     /// Allow a new node to join and wait until it connects. Start the node while this command
     /// waits.
     Join {

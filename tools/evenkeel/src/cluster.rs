@@ -24,6 +24,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 pub(crate) mod members;
+mod ready;
 pub(crate) mod rebalancer;
 mod shrink;
 mod upgrade;
@@ -86,6 +87,7 @@ pub(crate) fn run(command: &ClusterCommand) -> Result<(), Failure> {
             report.check_settled()
         }
         ClusterCommand::Nodes { target } => members::nodes(target),
+        ClusterCommand::Ready { target } => ready::run(target),
         ClusterCommand::Join { node, target } => members::join(target, node),
         ClusterCommand::Remove { node, target } => members::remove(target, node),
         ClusterCommand::Replace { old, new, target } => members::replace(target, old, new),

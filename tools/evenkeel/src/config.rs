@@ -28,6 +28,7 @@ mod firewall;
 mod keys;
 mod listen;
 pub(crate) mod log;
+mod security;
 mod sources;
 pub(crate) mod tls;
 mod value;
@@ -110,6 +111,8 @@ pub(crate) struct Cluster {
     pub nodes: Vec<Member>,
     #[serde(deserialize_with = "value::endpoints", serialize_with = "value::write_endpoints")]
     pub join: Vec<Endpoint>,
+    #[serde(deserialize_with = "value::endpoints", serialize_with = "value::write_endpoints")]
+    pub added_nodes: Vec<Endpoint>,
     pub auto_join: bool,
     #[serde(deserialize_with = "value::milliseconds")]
     pub request_timeout_ms: u64,

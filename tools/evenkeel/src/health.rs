@@ -30,6 +30,9 @@ pub(crate) struct HealthArguments {
     /// Check only that the node responds (/livez), not that it can serve requests (/readyz).
     #[arg(long)]
     live: bool,
+    /// Pass even if some shards have no leader (/readyz?scope=node).
+    #[arg(long, conflicts_with = "live")]
+    node: bool,
 }
 
 pub(crate) fn run(arguments: &HealthArguments) -> Result<(), Failure> {
@@ -44,7 +47,11 @@ pub(crate) fn run(arguments: &HealthArguments) -> Result<(), Failure> {
         address.set_ip(loopback);
     }
     let tls = config.tls.covers("http").then(|| connector(&config)).transpose()?;
-    let path = if arguments.live { "/livez" } else { "/readyz" };
+    let path = match (arguments.live, arguments.node) {
+        (true, _) => "/livez",
+        (_, true) => "/readyz?scope=node",
+        _ => "/readyz",
+    };
     let request =
         async { timeout(TIMEOUT, get(address, tls.as_ref(), &own_host(&config), path)).await };
     let response = block_on(request).unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()));

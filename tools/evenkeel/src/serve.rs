@@ -39,6 +39,7 @@ use crate::{descriptors, memory};
 mod auth;
 mod auto_join;
 mod blocking;
+mod expiry;
 mod https;
 mod keyspaces;
 mod listeners;
@@ -107,7 +108,9 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
         std::future::pending::<Infallible>().await
     };
     let keyspaces = either(create_declared, keyspaces::watch_budgets(&running.node, config));
-    let background = either(reloader.run(&running.gateway, &certificates), keyspaces);
+    let background =
+        either(reloader.run(&running.node, &running.gateway, &certificates), keyspaces);
+    let background = either(background, expiry::report(config, &certificates, &running.node));
     let background = either(background, auth::run(config, &running.gateway));
     let background = either(background, auto_join::run(config, &running.node, was_empty));
     let Either::Left(stop) = either(stop_requested, background).await;
@@ -162,6 +165,7 @@ async fn start(
     options.cache_disk = cache_disk(config, encryption.as_ref())?;
     options.profile = config.node.profile();
     options.join.clone_from(&config.cluster.join);
+    options.added_nodes.clone_from(&config.cluster.added_nodes);
     options.peer_security = certificates.peer_security();
     options.peer_security.set_address_filter(listeners::peer_filter(config));
     let node = Node::start_with_options(node_config(config, encryption), disk, options).await;

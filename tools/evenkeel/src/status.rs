@@ -234,7 +234,7 @@ async fn fetch_node(first: &Connection, id: String, advertised: String) -> NodeS
     }
 }
 
-async fn fetch_info(first: &Connection, address: SocketAddr) -> Result<Info, Failure> {
+pub(crate) async fn fetch_info(first: &Connection, address: SocketAddr) -> Result<Info, Failure> {
     let mut connection = first.open_other(address).await?;
     Info::of(connection.call(&[b"INFO"]).await?)
 }

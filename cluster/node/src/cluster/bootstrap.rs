@@ -103,11 +103,12 @@ enum Verdict {
 pub(crate) async fn bootstrap_node(
     config: &NodeConfig,
     join_addresses: &[Endpoint],
+    added_nodes: &[Endpoint],
     security: &Security,
 ) -> Result<Bootstrap, NodeError> {
     let mut log = WaitLog { security, tracker: ConditionTracker::default() };
     let bootstrap = match join_addresses {
-        [] => determine_identity(config, &mut log).await?,
+        [] => determine_identity(config, added_nodes, &mut log).await?,
         _ => by_address::join_at(config, join_addresses, &mut log).await?,
     };
     log.tracker.update(runtime::clock::monotonic_us(), []);
@@ -116,6 +117,7 @@ pub(crate) async fn bootstrap_node(
 
 async fn determine_identity(
     config: &NodeConfig,
+    added_nodes: &[Endpoint],
     log: &mut WaitLog<'_>,
 ) -> Result<Bootstrap, NodeError> {
     let cluster = &config.cluster;
@@ -128,7 +130,8 @@ async fn determine_identity(
         security: log.security.clone(),
         has_answered: false,
     };
-    let mut others: Vec<OtherMember> = others.map(other).collect();
+    let added = added_nodes.iter().map(|peer| OtherMember::at(peer, log.security));
+    let mut others: Vec<OtherMember> = others.map(other).chain(added).collect();
     loop {
         let (verdict, earliest_map) = query_all(config, &mut others).await;
         let verdict = match verdict {
@@ -327,6 +330,9 @@ async fn query_all(
     };
     for other in others {
         let answer = other.send_join(config, join_request(config, ReplicaId(0), addresses)).await;
+        if other.member.name.is_empty() && answer.as_ref().is_some_and(|reply| reply.epoch == 0) {
+            continue; // An added node that is empty knows no cluster, and has its own member list.
+        }
         let map = answer.as_ref().and_then(|reply| {
             Some((reply.epoch == 0, PlacementMap::decode(&reply.placement).ok()?))
         });
@@ -395,6 +401,16 @@ fn join_request(config: &NodeConfig, replica: ReplicaId, addresses: OwnAddresses
 }
 
 impl OtherMember {
+    fn at(peer: &Endpoint, security: &Security) -> OtherMember {
+        OtherMember {
+            responder: String::new(),
+            member: Member { name: String::new(), peer: peer.clone(), client: peer.clone() },
+            lookup: Lookup::new(peer),
+            security: security.clone(),
+            has_answered: false,
+        }
+    }
+
     async fn send_join(&mut self, config: &NodeConfig, join: Join) -> Option<JoinReply> {
         self.has_answered = false;
         for address in self.lookup.addresses().await {
@@ -415,7 +431,7 @@ impl OtherMember {
 
     /// Returns a finding if the member did not answer the latest request.
     fn finding(&self) -> Option<Finding> {
-        let Member { name, peer, .. } = &self.member;
+        let (name, peer) = (&self.label(), &self.member.peer);
         let message = format!(
             "waiting for `{name}`, which does not answer at {peer}: a node with an empty data \
              directory needs an answer from every member; start it, or check its log messages"

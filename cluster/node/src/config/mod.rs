@@ -92,6 +92,9 @@ pub struct StartOptions {
     /// Peer addresses of any members. With these, an empty node joins their cluster, and never
     /// bootstraps one.
     pub join: Vec<Endpoint>,
+    /// The peer addresses of the nodes that are not initial members. With an empty disk, this node
+    /// creates a cluster only if they too answer that they have never seen it.
+    pub added_nodes: Vec<Endpoint>,
     /// The node takes no part in rebalancing. Set it on all nodes of a test that places shards itself.
     pub without_rebalancer: bool,
 }

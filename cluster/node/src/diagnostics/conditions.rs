@@ -22,6 +22,24 @@ pub struct Condition {
     pub duration_us: u64,
 }
 
+/// A condition of any member, which may run a release with other kinds.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[non_exhaustive]
+pub struct ReportedCondition {
+    /// The name of the kind.
+    #[prost(string, tag = "1")]
+    pub kind: String,
+    /// See [`Condition::peer`].
+    #[prost(string, optional, tag = "2")]
+    pub peer: Option<String>,
+    /// See [`Condition::message`].
+    #[prost(string, tag = "3")]
+    pub message: String,
+    /// See [`Condition::duration_us`].
+    #[prost(uint64, tag = "4")]
+    pub duration_us: u64,
+}
+
 /// The kinds of condition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
@@ -50,6 +68,8 @@ pub enum ConditionKind {
     ClockSkew,
     /// A member has another value for a setting that must be the same on all nodes.
     SettingsDiffer,
+    /// A certificate that this node uses expires soon or has expired.
+    CertificateExpiring,
 }
 
 /// A state that one check has found. It becomes a condition if it persists.
@@ -81,6 +101,12 @@ impl Condition {
     }
 }
 
+impl From<Condition> for ReportedCondition {
+    fn from(Condition { kind, peer, message, duration_us }: Condition) -> ReportedCondition {
+        ReportedCondition { kind: kind.name().to_owned(), peer, message, duration_us }
+    }
+}
+
 impl ConditionKind {
     /// Returns the name that log messages and `INFO` use. Names never change.
     pub fn name(self) -> &'static str {
@@ -97,6 +123,7 @@ impl ConditionKind {
             ConditionKind::DataDamaged => "data_damaged",
             ConditionKind::ClockSkew => "clock_skew",
             ConditionKind::SettingsDiffer => "settings_differ",
+            ConditionKind::CertificateExpiring => "certificate_expiring",
         }
     }
 }

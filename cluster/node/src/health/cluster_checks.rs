@@ -54,15 +54,20 @@ impl ClusterChecks {
         findings
     }
 
-    /// Checks the quorum and the leaders of the placement group and of `default`. The reason names no
-    /// node, because clients see it without a login.
-    pub(super) fn check_availability(&self) -> Result<(), String> {
+    /// Checks that this node reaches a majority. The reason names no node, because clients see it
+    /// without a login.
+    pub(crate) fn check_quorum(&self) -> Result<(), String> {
         let map = self.placement.map();
         let reachable = map.nodes().iter().filter(|it| self.placement.is_responsive(it.replica));
         let (reachable, count) = (reachable.count(), map.nodes().len());
         if reachable <= count / 2 {
             return Err(format!("no quorum: the node reaches {reachable} of {count} members"));
         }
+        Ok(())
+    }
+
+    /// Checks that the placement group and the shards of `default` have leaders.
+    pub(crate) fn check_default_leaders(&self) -> Result<(), String> {
         let groups = PLACEMENT_GROUP..self.context.default_shards().groups().end;
         let leaderless: Vec<u32> = groups.filter(|number| self.is_leaderless(*number)).collect();
         if leaderless.is_empty() {

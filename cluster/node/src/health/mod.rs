@@ -7,6 +7,7 @@
 //! | `storage_checks` | this node's disk and memory |
 //! | `leaders` | the exchange of leaderships, so that every node knows the leader of every shard |
 //! | `settings` | the exchange and comparison of settings |
+//! | `peer_health` | the peers' conditions, and the voters that lag |
 //! | `summaries` | the latest summary of each peer's load |
 //!
 //! **Invariant.** This module only observes. Neither consensus nor request routing depends on it.
@@ -16,11 +17,12 @@ use std::rc::Rc;
 
 use evenkeel_runtime as runtime;
 
-use crate::diagnostics::conditions::{Condition, ConditionTracker};
+use crate::diagnostics::conditions::{Condition, ConditionKind, ConditionTracker, Finding};
 
 pub(crate) use self::clock_checks::ClockChecks;
 pub(crate) use self::cluster_checks::ClusterChecks;
 pub(crate) use self::leaders::LeaderReports;
+pub(crate) use self::peer_health::PeerHealth;
 pub(crate) use self::settings::SettingsReports;
 pub(crate) use self::storage_checks::StorageChecks;
 pub(crate) use self::summaries::Summaries;
@@ -28,6 +30,7 @@ pub(crate) use self::summaries::Summaries;
 mod clock_checks;
 mod cluster_checks;
 mod leaders;
+mod peer_health;
 mod settings;
 mod storage_checks;
 mod summaries;
@@ -39,7 +42,7 @@ const CHECK_INTERVAL_US: u64 = 250_000;
 const REPORT_INTERVAL_US: u64 = 1_000_000;
 
 /// A peer's report is discarded at this age.
-const REPORT_AGE_US_MAX: u64 = 3 * REPORT_INTERVAL_US;
+pub(crate) const REPORT_AGE_US_MAX: u64 = 3 * REPORT_INTERVAL_US;
 
 /// Runs all checks and keeps the active conditions.
 pub(crate) struct Health {
@@ -47,6 +50,7 @@ pub(crate) struct Health {
     clocks: ClockChecks,
     storage: StorageChecks,
     settings: Rc<SettingsReports>,
+    certificate_finding: RefCell<Option<Finding>>,
     tracker: RefCell<ConditionTracker>,
     next_check_us: Cell<u64>,
 }
@@ -63,14 +67,16 @@ impl Health {
             clocks,
             storage,
             settings: Rc::clone(settings),
+            certificate_finding: RefCell::default(),
             tracker: RefCell::default(),
             next_check_us: Cell::default(),
         })
     }
 
-    /// Runs the checks if they are due.
+    /// Sends the report and runs the checks, if they are due.
     pub(crate) fn tick(&self) {
         let now_us = runtime::clock::monotonic_us();
+        self.settings.tick(|| self.tracker.borrow().active(now_us));
         if self.next_check_us.get() <= now_us {
             self.check(now_us);
         }
@@ -83,9 +89,13 @@ impl Health {
         self.tracker.borrow().active(now_us)
     }
 
-    /// Returns the reason why the cluster cannot serve this node's clients, if there is one.
-    pub(crate) fn check_availability(&self) -> Result<(), String> {
-        self.cluster.check_availability()
+    pub(crate) fn set_certificate_warnings(&self, warnings: &[String]) {
+        let finding = Finding::new(ConditionKind::CertificateExpiring, warnings.join("; "));
+        self.certificate_finding.replace((!warnings.is_empty()).then(|| finding.immediate()));
+    }
+
+    pub(crate) fn cluster(&self) -> &ClusterChecks {
+        &self.cluster
     }
 
     /// Returns whether this node's disk or memory is full, stalled or damaged.
@@ -99,6 +109,7 @@ impl Health {
         findings.extend(self.clocks.check());
         findings.extend(self.storage.check(now_us));
         findings.extend(self.settings.check(now_us));
+        findings.extend(self.certificate_finding.borrow().clone());
         self.tracker.borrow_mut().update(now_us, findings);
     }
 }

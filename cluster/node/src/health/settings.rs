@@ -2,12 +2,12 @@
 //!
 //! Once a second, each node sends its peers the command `SETTINGS name value ...` in a `Forward`
 //! frame for the placement group. The command has no reply. It goes only to peers that report their
-//! leaderships, because release 0.1.0 would reject it as an invalid request. The name `summary`
-//! carries the summary of the node's load, and is not compared.
+//! leaderships, because release 0.1.0 would reject it as an invalid request. The names `summary`
+//! and `health` carry the node's load and health, and are not compared.
 //!
 //! **Invariant.** Only names that both nodes know are compared, so a later release can add names.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -17,20 +17,21 @@ use evenkeel_wire::peer::messages::{Forward, ForwardedCommand};
 
 use crate::config::ClusterMode;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
-use crate::diagnostics::conditions::{ConditionKind, Finding};
+use crate::diagnostics::conditions::{Condition, ConditionKind, Finding};
 use crate::diagnostics::recent::RecentEvents;
-use crate::health::{LeaderReports, REPORT_AGE_US_MAX, Summaries, next_report_us};
+use crate::health::{LeaderReports, PeerHealth, REPORT_AGE_US_MAX, Summaries, next_report_us};
 use crate::storage::Storage;
 use crate::transport::Peers;
 
 /// The name of the command. Part of the wire format.
 const COMMAND: &[u8] = b"SETTINGS";
 
-/// The name of the pair that carries the summary. Part of the wire format.
+/// The names of the pairs that are not settings. Part of the wire format.
 const SUMMARY: &str = "summary";
+const HEALTH: &str = "health";
 
 /// Maximum length of a peer's value in a message, in bytes.
-const VALUE_SIZE_MAX: usize = 64;
+const VALUE_SIZE_MAX: usize = 128;
 
 /// A setting's configuration key and value.
 type Setting = (&'static str, String);
@@ -42,6 +43,9 @@ pub(crate) struct SettingsReports {
     peers: Rc<Peers>,
     leaders: Rc<LeaderReports>,
     summaries: Rc<Summaries>,
+    health: Rc<PeerHealth>,
+    /// The settings that are not in `NodeConfig`.
+    security: RefCell<Vec<Setting>>,
     /// For each peer, a description of each setting that differed in its latest report.
     differences: RecentEvents<Vec<String>>,
     next_report_us: Cell<u64>,
@@ -54,6 +58,7 @@ impl SettingsReports {
         peers: &Rc<Peers>,
         leaders: &Rc<LeaderReports>,
         summaries: &Rc<Summaries>,
+        health: &Rc<PeerHealth>,
     ) -> Rc<SettingsReports> {
         Rc::new(SettingsReports {
             context: Rc::clone(context),
@@ -61,6 +66,8 @@ impl SettingsReports {
             peers: Rc::clone(peers),
             leaders: Rc::clone(leaders),
             summaries: Rc::clone(summaries),
+            health: Rc::clone(health),
+            security: RefCell::default(),
             differences: RecentEvents::new(REPORT_AGE_US_MAX),
             next_report_us: Cell::default(),
         })
@@ -76,13 +83,18 @@ impl SettingsReports {
         let theirs = reported_pairs(report).unwrap_or_default();
         let found = differences((&self.context.config().name, &self.settings()), (peer, theirs));
         self.differences.record(runtime::clock::monotonic_us(), peer, found);
-        if let Some(pair) = theirs.chunks_exact(2).find(|pair| pair[0] == SUMMARY.as_bytes()) {
-            self.summaries.record(peer, &pair[1]);
+        if let Some(summary) = value_of(SUMMARY, theirs) {
+            self.summaries.record(peer, summary);
         }
+        self.health.record(peer, value_of(HEALTH, theirs).unwrap_or_default());
+    }
+
+    pub(crate) fn set_security_settings(&self, settings: Vec<Setting>) {
+        self.security.replace(settings);
     }
 
     /// Sends this node's report if it is due.
-    pub(crate) fn tick(&self) {
+    pub(super) fn tick(&self, conditions: impl FnOnce() -> Vec<Condition>) {
         let now_us = runtime::clock::monotonic_us();
         if self.next_report_us.get() <= now_us {
             self.next_report_us.set(next_report_us(now_us));
@@ -90,7 +102,12 @@ impl SettingsReports {
             if !peers.is_empty() {
                 pairs.extend(self.summaries.own().map(|summary| (SUMMARY, summary)));
             }
-            let report = Frame::Forward(Box::new(encode_report(pairs, self.peers.map_epoch())));
+            let mut report = encode_report(pairs, self.peers.map_epoch());
+            let health = self.health.next_report(&conditions());
+            if !health.is_empty() {
+                report.commands[0].arguments.extend([HEALTH.into(), health.into()]);
+            }
+            let report = Frame::Forward(Box::new(report));
             for peer in peers {
                 self.peers.send(peer, &report);
             }
@@ -115,14 +132,15 @@ impl SettingsReports {
         };
         let staleness_ms = config.replica_staleness_max.as_millis();
         let jitter_percent = config.default_ttl_jitter_percent;
-        vec![
+        let own = [
             ("cluster.mode", mode.to_owned()),
             ("cluster.request_timeout_ms", config.request_timeout.as_millis().to_string()),
             ("cluster.replica_staleness_ms_max", staleness_ms.to_string()),
             ("keyspaces.default.memory_max", self.storage.store().memory_bytes_max().to_string()),
             ("keyspaces.default.ordered", config.default_ordered.to_string()),
             ("keyspaces.default.ttl_jitter_percent", jitter_percent.to_string()),
-        ]
+        ];
+        own.into_iter().chain(self.security.borrow().iter().cloned()).collect()
     }
 }
 
@@ -139,12 +157,16 @@ fn reported_pairs(forward: &Forward) -> Option<&[Bytes]> {
     (name == COMMAND).then_some(pairs)
 }
 
+fn value_of<'a>(name: &str, pairs: &'a [Bytes]) -> Option<&'a [u8]> {
+    Some(&pairs.chunks_exact(2).find(|pair| pair[0] == name.as_bytes())?[1])
+}
+
 /// Describes each setting that the two nodes both know and that differs.
 fn differences((me, ours): (&str, &[Setting]), (peer, theirs): (&str, &[Bytes])) -> Vec<String> {
     let describe = |(name, our_value): &Setting| {
-        let their_value = &theirs.chunks_exact(2).find(|pair| pair[0] == name.as_bytes())?[1];
+        let their_value = value_of(name, theirs)?;
         let shown = String::from_utf8_lossy(&their_value[..their_value.len().min(VALUE_SIZE_MAX)]);
-        (their_value != our_value)
+        (their_value != our_value.as_bytes())
             .then(|| format!("`{name}` is {our_value} on `{me}` and {shown} on `{peer}`"))
     };
     ours.iter().filter_map(describe).collect()

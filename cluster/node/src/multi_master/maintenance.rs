@@ -29,6 +29,16 @@ const WINDOW: usize = 256;
 const REPAIR_TIMEOUT: Duration = Duration::from_secs(3_600);
 
 impl MultiMaster {
+    /// Returns whether this node's replica of a shard needs no filling by a move or a repair.
+    pub(crate) fn is_complete(&self, id: ShardId) -> bool {
+        let layout = Layout::of(&self.placement.map(), id);
+        layout.is_some_and(|layout| layout.has_data(self.context.replica()))
+            && self.replica(id.keyspace).is_some_and(|replica| {
+                replica.has_tree.get()
+                    && !replica.shards[usize::from(id.shard)].stored().is_incomplete
+            })
+    }
+
     /// Repairs a shard now, on one of its replicas.
     pub(crate) async fn repair_shard(
         self: &Rc<Self>,

@@ -166,6 +166,14 @@ impl PrimaryReplica {
         self.core.borrow().holds(id).then_some(self.me)
     }
 
+    /// Returns whether this process is a shard's primary or an in-sync replica.
+    pub(crate) fn is_in_sync(&self, id: ShardId) -> bool {
+        let core = self.core.borrow();
+        let is_listed =
+            |it: &Primary| Process::of(it) == self.me || it.in_sync.contains(self.me.node);
+        core.holds(id) && core.primary_of(id).is_some_and(is_listed)
+    }
+
     /// Returns a shard's primary, if its process is running.
     pub(crate) fn running_primary(&self, shard: &Shard) -> Option<ReplicaId> {
         let is_running =

@@ -72,8 +72,8 @@ impl Node {
                 self.log_repair.query_leaders();
                 self.spill.spill_if_needed();
                 self.groups.limit_entry_locations(RETAINED_LOCATIONS_MAX);
-                self.settings_reports.tick();
                 self.health.tick();
+                self.track_catch_up();
             }
         }
     }

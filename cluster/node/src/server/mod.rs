@@ -14,7 +14,7 @@ use crate::cache::{LocalCache, MemoryKeyspaces};
 use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc, Splitter};
 use crate::context::NodeContext;
 use crate::gossip::Gossip;
-use crate::health::{Health, LeaderReports, SettingsReports, Summaries};
+use crate::health::{Health, LeaderReports, PeerHealth, SettingsReports, Summaries};
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::multi_master::MultiMaster;
 use crate::placement::{KnownMembers, Placement};
@@ -35,6 +35,7 @@ mod inspect;
 mod items;
 mod keyspaces;
 mod multi_master;
+mod readiness;
 mod startup;
 mod status;
 mod system;
@@ -42,8 +43,8 @@ mod wiring;
 
 /// A running member of a cluster.
 ///
-/// It holds one handle to each module and no state of its own, apart from its start time and its
-/// peak memory usage.
+/// It holds one handle to each module and no state of its own, apart from its start time, its
+/// peak memory usage and whether it has caught up.
 pub struct Node {
     pub(crate) context: Rc<NodeContext>,
     pub(crate) storage: Rc<Storage>,
@@ -89,12 +90,14 @@ pub struct Node {
     leader_reports: Rc<LeaderReports>,
     settings_reports: Rc<SettingsReports>,
     summaries: Rc<Summaries>,
+    peer_health: Rc<PeerHealth>,
     health: Rc<Health>,
     rebalancer_reports: Rc<RebalancerReports>,
     rebalancer: Rc<Rebalancer>,
     splitter: Rc<Splitter>,
     memory_bytes_peak: Cell<u64>,
     started_us: u64,
+    has_caught_up: Cell<bool>,
     /// Masks the versions of local keyspaces. It is drawn at its first use.
     version_salt: std::cell::OnceCell<u64>,
 }

@@ -103,7 +103,8 @@ impl Node {
         let mut startup_state = if areas.is_empty() {
             let encoded_map = initial_map(&config.cluster)?.encode().into();
             listener_state.set_phase(Phase::Forming(encoded_map));
-            let bootstrap = bootstrap_node(&config, &options.join, &security).await?;
+            let bootstrap =
+                bootstrap_node(&config, &options.join, &options.added_nodes, &security).await?;
             initialize(&config, disk, bootstrap).await?
         } else {
             recover(&config, disk, &mut store).await?

@@ -11,7 +11,8 @@ use evenkeel_wire::reply::Reply;
 
 use crate::api::{
     Colocation, Condition, Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, Liveness, MemoryUsage,
-    NodeMetrics, NodeStatus, PeerSummary, SummarySource, Topology, TopologyMember, TopologyShard,
+    NodeMetrics, NodeStatus, PeerSummary, ReportedCondition, SummarySource, Topology,
+    TopologyMember, TopologyShard,
 };
 use crate::config::{ClusterMode, NodeProfile};
 use crate::context::Shards;
@@ -187,23 +188,6 @@ impl Node {
         NodeMetrics { read_latency: self.storage.read_latency(), ..self.groups.metrics() }
     }
 
-    /// Checks that this node should get requests. Takes time linear in the number of shards.
-    ///
-    /// # Errors
-    /// The node is stopping, loading or catching up, it reaches no majority of the members, or it knows no leader
-    /// for the placement group or a shard of `default`. The text says which.
-    pub fn readiness(&self) -> Result<(), String> {
-        if self.context.is_stopping() {
-            return Err("the node is stopping".to_owned());
-        }
-        // A rolling restart must not stop the next node while this one cannot complete a quorum.
-        match (self.storage.loading().count(), self.snapshot_receiver.lagging_voter_count()) {
-            (0, 0) => self.health.check_availability(),
-            (0, count) => Err(format!("the node is catching up (snapshots arriving: {count})")),
-            (count, _) => Err(format!("the node is loading its data (shards left: {count})")),
-        }
-    }
-
     /// Sets the source of the summary that this node sends its peers once a second.
     pub fn set_summary_source(&self, source: SummarySource) {
         self.summaries.set_source(source);
@@ -217,6 +201,25 @@ impl Node {
     /// Returns the states of this node and its cluster that currently need an operator.
     pub fn conditions(&self) -> Vec<Condition> {
         self.health.conditions()
+    }
+
+    /// Returns the conditions of this node and of the members that it hears from, each with the name
+    /// of the node that reports it.
+    pub fn cluster_conditions(&self) -> Vec<(String, ReportedCondition)> {
+        let name = &self.context.config().name;
+        let own = self.conditions().into_iter().map(|it| (name.clone(), it.into()));
+        own.chain(self.peer_health.conditions()).collect()
+    }
+
+    /// Sets further configuration keys and values that must be the same on all members. They are
+    /// sent to the peers, so they must not be secret.
+    pub fn set_security_settings(&self, settings: Vec<(&'static str, String)>) {
+        self.settings_reports.set_security_settings(settings);
+    }
+
+    /// Sets the causes of the condition `certificate_expiring`. Without any, it ends.
+    pub fn set_certificate_warnings(&self, warnings: &[String]) {
+        self.health.set_certificate_warnings(warnings);
     }
 
     /// Returns how far the time of any shard is ahead of the wall clock, in milliseconds.

@@ -14,7 +14,8 @@ use crate::config::{NodeConfig, NodeProfile};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::gossip::Gossip;
 use crate::health::{
-    ClockChecks, ClusterChecks, Health, LeaderReports, SettingsReports, StorageChecks, Summaries,
+    ClockChecks, ClusterChecks, Health, LeaderReports, PeerHealth, SettingsReports, StorageChecks,
+    Summaries,
 };
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::multi_master::MultiMaster;
@@ -159,8 +160,9 @@ pub(super) fn assemble(
         BackupClient::new(&context, &forwarder, &placement, &local, &client, &router);
     let leader_reports = LeaderReports::new(&context, &peers, &placement, &groups);
     let summaries = Summaries::new(&placement);
+    let peer_health = PeerHealth::new(&groups);
     let settings_reports =
-        SettingsReports::new(&context, &storage, &peers, &leader_reports, &summaries);
+        SettingsReports::new(&context, &storage, &peers, &leader_reports, &summaries, &peer_health);
     let health = Health::new(
         ClusterChecks::new(
             &context,
@@ -228,6 +230,8 @@ pub(super) fn assemble(
         leader_reports,
         settings_reports,
         summaries,
+        peer_health,
+        has_caught_up: Cell::default(),
         health,
         rebalancer_reports,
         rebalancer,

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use evenkeel_node::api::Partitioner;
 use evenkeel_node::api::{Decided, Mode, NodeState, Operated, Operation as Command, slots};
+use evenkeel_node::api::{Partitioner, ReportedCondition};
 use serde::Serialize;
 use utoipa::ToSchema;
 
@@ -25,9 +25,9 @@ pub(crate) struct Status {
     pub(crate) cluster_version: u32,
     /// The time since the node started.
     pub(crate) uptime_ms: u64,
-    /// True if all members are connected, all shards have a leader and there is no condition.
+    /// True if all members are connected, all shards have a leader and no member has a condition.
     pub(crate) healthy: bool,
-    /// The states that need an operator.
+    /// The states that need an operator, on this node and on the members that it hears from.
     pub(crate) conditions: Vec<Condition>,
     /// The number of members.
     pub(crate) nodes: usize,
@@ -42,6 +42,8 @@ pub(crate) struct Status {
 /// A state that needs an operator.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
 pub(crate) struct Condition {
+    /// The node that reports the condition.
+    pub(crate) node: String,
     /// The kind, such as `no_quorum` or `disk_full`.
     pub(crate) kind: String,
     /// The other node that the condition concerns.
@@ -154,13 +156,15 @@ impl Caller {
                 .flat_map(|it| &it.shards);
             let shards_with_leader = shards.clone().filter(|shard| shard.leader.is_some()).count();
             let nodes_connected = members.iter().filter(|member| member.connected).count();
-            let condition = |found: evenkeel_node::api::Condition| Condition {
-                kind: found.kind.name().to_owned(),
+            let condition = |(node, found): (String, ReportedCondition)| Condition {
+                node,
+                kind: found.kind,
                 peer: found.peer,
                 message: found.message,
                 duration_ms: found.duration_us / 1000,
             };
-            let conditions: Vec<Condition> = node.conditions().into_iter().map(condition).collect();
+            let conditions: Vec<Condition> =
+                node.cluster_conditions().into_iter().map(condition).collect();
             let (nodes, shards) = (members.len(), shards.count());
             Ok(Status {
                 node: status.name,

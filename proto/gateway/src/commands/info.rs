@@ -31,6 +31,7 @@ pub(crate) struct InfoData<'a> {
     pub(crate) multi_master: &'a MultiMasterStatus,
     pub(crate) topology: &'a Topology,
     pub(crate) conditions: &'a [Condition],
+    pub(crate) is_node_ready: bool,
     pub(crate) colocations: &'a [Colocation],
     pub(crate) rebalancer: &'a RebalancerStatus,
     pub(crate) time_ahead_ms: u64,

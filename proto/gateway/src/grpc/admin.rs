@@ -29,16 +29,20 @@ impl Admin for AdminService {
         let conditions = status.conditions.into_iter().map(|condition| v1::Condition {
             kind: condition.kind,
             peer: condition.peer.unwrap_or_default(),
-            message: condition.message,
+            message: match condition.node == status.node {
+                true => condition.message,
+                false => format!("on `{}`: {}", condition.node, condition.message),
+            },
             duration_ms: condition.duration_ms,
         });
+        let conditions = conditions.collect();
         Ok(Response::new(v1::ClusterStatus {
             node: status.node,
             version: status.version,
             cluster_version: status.cluster_version,
             uptime_ms: status.uptime_ms,
             healthy: status.healthy,
-            conditions: conditions.collect(),
+            conditions,
             nodes: status.nodes as u32,
             nodes_connected: status.nodes_connected as u32,
             shards: status.shards as u32,

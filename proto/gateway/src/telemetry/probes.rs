@@ -2,7 +2,7 @@
 
 use axum::Extension;
 use evenkeel_node::node::Node;
-use http::StatusCode;
+use http::{StatusCode, Uri};
 
 use crate::api::Caller;
 use crate::shared::Shared;
@@ -19,9 +19,14 @@ pub(super) async fn live() -> &'static str {
     "ok\n"
 }
 
-/// Answers `/readyz`.
-pub(super) async fn ready(Extension(caller): Extension<Caller>) -> (StatusCode, String) {
-    match readiness(caller.shared()) {
+/// Answers `/readyz`. With `scope=node`, shards without a leader do not count.
+pub(super) async fn ready(Extension(caller): Extension<Caller>, uri: Uri) -> (StatusCode, String) {
+    let mut pairs = uri.query().unwrap_or_default().split('&');
+    let result = match pairs.any(|pair| pair == "scope=node") {
+        true => caller.shared().service.own_readiness(),
+        false => readiness(caller.shared()),
+    };
+    match result {
         Ok(()) => (StatusCode::OK, "ok\n".to_owned()),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, reason + "\n"),
     }

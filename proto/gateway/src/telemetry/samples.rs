@@ -10,7 +10,7 @@ use crate::commands::info::{self, EVENKEEL_VERSION};
 use crate::metrics::CommandCounters;
 
 /// The conditions that have a series even while they are not active.
-const CONDITION_KINDS: [ConditionKind; 12] = [
+const CONDITION_KINDS: [ConditionKind; 13] = [
     ConditionKind::NoQuorum,
     ConditionKind::NoLeader,
     ConditionKind::PeerDown,
@@ -23,6 +23,7 @@ const CONDITION_KINDS: [ConditionKind; 12] = [
     ConditionKind::DataDamaged,
     ConditionKind::ClockSkew,
     ConditionKind::SettingsDiffer,
+    ConditionKind::CertificateExpiring,
 ];
 
 pub(super) fn build(family: &mut Family<'_>, _: &Scrape<'_>) {

@@ -144,6 +144,21 @@ fn an_expired_certificate_is_an_error_and_an_expiring_one_a_warning() {
     move_to_2020(&ca, 0, "old.pem");
     let warnings = check(&ca, "tls.cert_file=old.pem tls.key_file=n1.key");
     assert_contains(&warnings, "renew `tls.cert_file`: the certificate expires at");
+    // Any certificate of the chain counts.
+    fs::write(ca.file("chain.pem"), ca.read("n1.pem") + &ca.read("old.pem")).unwrap();
+    let (port, chain, key) =
+        (crate::cluster::free_ports(1), ca.file("chain.pem"), ca.file("n1.key"));
+    let (data, address) = (TempDir::new(), format!("127.0.0.1:{port}"));
+    let _node = crate::serve::serve(
+        &data,
+        port,
+        &[("EVENKEEL_TLS_CERT_FILE", &chain), ("EVENKEEL_TLS_KEY_FILE", &key)],
+    );
+    crate::cluster::wait_until("`status` reports the certificate", || {
+        let status =
+            crate::binary::run(&["status", "--address", &address, "--ca-file", &ca.file("ca.pem")]);
+        status.err.contains("certificate_expiring")
+    });
     move_to_2020(&ca, 1, "expired.pem");
     let expected = "`expired.pem` (`tls.cert_file`): the certificate expired at 2020-01-01";
     assert_rejected(&ca, "tls.cert_file=expired.pem tls.key_file=n1.key", expected);

@@ -44,6 +44,10 @@ impl Node {
 pub(super) fn nodes(target: &ClusterTarget) -> Result<(), Failure> {
     let nodes = block_on(async { list_nodes(&mut open(target).await?).await })?;
     write_nodes(target, &nodes)?;
+    check_connected(&nodes)
+}
+
+pub(super) fn check_connected(nodes: &[Node]) -> Result<(), Failure> {
     match nodes.iter().find(|node| node.id.is_some() && !node.connected) {
         None => Ok(()),
         Some(disconnected) => Err(not_connected(&disconnected.name)),

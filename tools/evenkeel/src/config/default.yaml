@@ -66,6 +66,9 @@ cluster:
   # Peer addresses of one or more members, such as ["10.0.0.1:17001"]. With an empty data directory,
   # this node joins their cluster and never creates one. Once it has data, the list is not used.
   join: []
+  # Peer addresses of the nodes that are not in `nodes`. If all of `nodes` have lost their data, they
+  # then join these nodes or wait for them, instead of creating a second cluster.
+  added_nodes: []
   # Admit every new node that asks, without `evenkeel cluster join`. Use it with `tls.peer: require`,
   # so that only nodes with a certificate can ask.
   auto_join: false

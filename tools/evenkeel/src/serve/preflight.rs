@@ -32,6 +32,7 @@ pub(crate) fn check(file: &Path, settings: &[String]) -> Result<(), Failure> {
     check_addresses(&config)?;
     warnings(&config).iter().for_each(|warning| print_notice(warning));
     certificates.expiry_warnings().iter().for_each(|warning| print_notice(warning));
+    super::expiry::outbound_warnings(&config).iter().for_each(|warning| print_notice(warning));
     write_out(format!("{}: ok\n", file.display()).as_bytes())
 }
 

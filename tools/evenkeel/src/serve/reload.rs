@@ -6,6 +6,7 @@ use std::convert::Infallible;
 
 use evenkeel_gateway::gateway::Gateway;
 use evenkeel_gateway::limits::Limits;
+use evenkeel_node::node::Node;
 use evenkeel_runtime::process::Hangups;
 use tracing::{error, info, warn};
 
@@ -60,17 +61,25 @@ impl Reloader {
     /// Reloads after each SIGHUP, including one that arrived during startup.
     pub(super) async fn run(
         mut self,
+        node: &Node,
         gateway: &Gateway,
         certificates: &Certificates,
     ) -> Infallible {
         self.logger.attach(gateway);
         loop {
+            node.set_security_settings(self.security_settings());
             self.hangups.next().await;
             self.logger.reopen();
             if let Err(failure) = self.reload(gateway, certificates).await {
                 error!("the configuration was not reloaded: {failure}");
             }
         }
+    }
+
+    /// Returns the settings that are in effect.
+    fn security_settings(&self) -> Vec<(&'static str, String)> {
+        let Config { tls, firewall, .. } = self.latest.clone();
+        Config { tls, firewall, ..self.initial.clone() }.security_settings()
     }
 
     async fn reload(

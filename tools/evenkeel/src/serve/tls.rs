@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use evenkeel_gateway::security::TlsOptions;
 use evenkeel_node::config::PeerSecurity;
+use evenkeel_runtime::tls::CertificateInfo;
 use evenkeel_runtime::{clock, next_tick, spawn};
 use tracing::{error, info, warn};
 
@@ -119,15 +120,7 @@ impl Certificates {
     /// Returns a warning for each certificate in use that expires soon or has expired.
     pub(super) fn expiry_warnings(&self) -> Vec<String> {
         let loaded = &self.0.state.borrow().loaded;
-        let all = [("cert_file", &loaded.certificate), ("ca_file", &loaded.authority)];
-        let expiring = all.into_iter().filter_map(|(key, info)| {
-            let info = info.as_ref().filter(|info| expires_soon(info))?;
-            let problem = validity_problem(info).unwrap_or_else(|| {
-                format!("the certificate expires at {}", format_time(info.not_after))
-            });
-            Some(format!("renew `tls.{key}`: {problem}, and new connections fail from then on"))
-        });
-        expiring.collect()
+        loaded.in_use.iter().filter_map(|(key, info)| expiry_warning(key, info)).collect()
     }
 
     async fn poll(&self) -> Result<(), Failure> {
@@ -166,6 +159,19 @@ impl Certificates {
         let mut state = self.0.state.borrow_mut();
         *state = State { settings, loaded, generation: state.generation + 1 };
     }
+}
+
+/// Returns a warning if a certificate in the file of a configuration key expires soon or has expired.
+pub(super) fn expiry_warning(key: &str, info: &CertificateInfo) -> Option<String> {
+    expires_soon(info).then(|| {
+        let problem = validity_problem(info).unwrap_or_else(|| {
+            format!("the certificate expires at {}", format_time(info.not_after))
+        });
+        format!(
+            "renew `{key}`: {problem}, and new connections fail from then on ({})",
+            info.subject
+        )
+    })
 }
 
 fn log_failure(failure: &str) {

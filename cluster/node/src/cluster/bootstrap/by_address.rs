@@ -15,7 +15,7 @@ use super::{
     check_name_is_unused, check_shard_count, join, join_request, not_a_member,
     resolve_own_addresses, send_join,
 };
-use crate::config::{Endpoint, Lookup, Member, NodeConfig};
+use crate::config::{Endpoint, NodeConfig};
 use crate::diagnostics::conditions::{ConditionKind, Finding, quoted};
 use crate::error::NodeError;
 use crate::transport::Security;
@@ -25,14 +25,7 @@ pub(super) async fn join_at(
     endpoints: &[Endpoint],
     log: &mut WaitLog<'_>,
 ) -> Result<Bootstrap, NodeError> {
-    let other = |peer: &Endpoint| OtherMember {
-        responder: String::new(),
-        member: Member { name: String::new(), peer: peer.clone(), client: peer.clone() },
-        lookup: Lookup::new(peer),
-        security: log.security.clone(),
-        has_answered: false,
-    };
-    let mut others: Vec<OtherMember> = endpoints.iter().map(other).collect();
+    let mut others = Vec::from_iter(endpoints.iter().map(|it| OtherMember::at(it, log.security)));
     let addresses = resolve_own_addresses(config).await;
     loop {
         let map = fetch_map(config, addresses, &mut others, log).await;

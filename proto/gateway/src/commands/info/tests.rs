@@ -49,6 +49,7 @@ fn show_with(sections: &[&str], conditions: &[Condition]) -> String {
         topology: &topology,
         conditions,
         time_ahead_ms: 0,
+        is_node_ready: true,
         run: &RunInfo {
             id: "b".repeat(40),
             allocator: "libc".into(),

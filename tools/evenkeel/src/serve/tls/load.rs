@@ -24,8 +24,8 @@ pub(in crate::serve) struct Loaded {
     pub(super) peer: PeerTls,
     /// The node's certificate.
     pub(super) certificate: Option<CertificateInfo>,
-    /// The CA certificate whose expiry matters most.
-    pub(super) authority: Option<CertificateInfo>,
+    /// The certificates whose expiry matters, each with the configuration key of its file.
+    pub(super) in_use: Vec<(&'static str, CertificateInfo)>,
 }
 
 /// A file and the configuration key that names it.
@@ -86,11 +86,16 @@ pub(super) fn load(tls: &Tls, node: &str, known: Option<u64>) -> Result<Option<L
     listeners.resp = acceptor("resp", &[]);
     listeners.http = acceptor("http", &ListenerTls::HTTP_PROTOCOLS);
     listeners.thrift = acceptor("thrift", &[]);
-    let certificate = identity.certificate().clone();
-    let authority = roots.as_ref().and_then(|roots| authority(&identity, roots));
-    listeners.expiries.push(("node", certificate.not_after));
-    listeners.expiries.extend(authority.as_ref().map(|info| ("ca", info.not_after)));
-    Ok(Some(Loaded { fingerprint, listeners, peer, certificate: Some(certificate), authority }))
+    let authorities = roots.as_ref().map_or(Vec::new(), |it| authorities(tls, &identity, it));
+    let mut in_use = Vec::new();
+    for (name, key, all) in
+        [("node", "tls.cert_file", identity.chain()), ("ca", "tls.ca_file", &authorities)]
+    {
+        listeners.expiries.extend(all.iter().map(|info| (name, info.not_after)).min());
+        in_use.extend(all.iter().map(|info| (key, info.clone())));
+    }
+    let certificate = Some(identity.certificate().clone());
+    Ok(Some(Loaded { fingerprint, listeners, peer, certificate, in_use }))
 }
 
 fn identity(chain: &File<'_>, key: Option<&File<'_>>) -> Result<Identity, Failure> {
@@ -155,10 +160,15 @@ fn node_tls(
     })
 }
 
-/// Returns the CA of the node's own certificate, or else the valid CA that expires first.
-fn authority(identity: &Identity, roots: &Roots) -> Option<CertificateInfo> {
+/// Returns the CA of the node's own certificate. If clients have certificates, or there is no such CA,
+/// returns every valid CA. A CA is left out if a later certificate has its subject.
+fn authorities(tls: &Tls, identity: &Identity, roots: &Roots) -> Vec<CertificateInfo> {
     let valid = || roots.certificates().iter().filter(|root| validity_problem(root).is_none());
-    let own = valid().filter(|root| identity.chain().iter().any(|it| it.issuer == root.subject));
-    let own = own.max_by_key(|root| root.not_after);
-    own.or_else(|| valid().min_by_key(|root| root.not_after)).cloned()
+    let is_own =
+        |root: &CertificateInfo| identity.chain().iter().any(|it| it.issuer == root.subject);
+    let is_renewed = |root: &CertificateInfo| {
+        valid().any(|other| other.subject == root.subject && root.not_after < other.not_after)
+    };
+    let uses_all = tls.client_certificates != ClientCertificates::Off || !valid().any(is_own);
+    valid().filter(|root| (uses_all || is_own(root)) && !is_renewed(root)).cloned().collect()
 }

@@ -1,0 +1,76 @@
+//! What members tell each other about their health: their conditions, and the voters that lag in the
+//! groups that they lead. It travels in the reports of `settings`.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use evenkeel_core::consensus::{LogIndex, ReplicaId};
+use evenkeel_runtime::clock::monotonic_us;
+use prost::Message;
+
+use crate::diagnostics::conditions::{Condition, ReportedCondition};
+use crate::diagnostics::recent::RecentEvents;
+use crate::health::REPORT_AGE_US_MAX;
+use crate::replication::Groups;
+
+/// Maximum number of conditions of one kind in a report. There can be one for each member.
+const SAME_KIND_COUNT_MAX: usize = 4;
+
+#[derive(Clone, PartialEq, Message)]
+struct Report {
+    #[prost(message, repeated, tag = "1")]
+    conditions: Vec<ReportedCondition>,
+    /// The replica ids of the voters that lack an entry which was committed at the previous report.
+    #[prost(fixed64, repeated, tag = "2")]
+    lagging: Vec<u64>,
+}
+
+pub(crate) struct PeerHealth {
+    groups: Rc<Groups>,
+    /// The commit index of each group that this node led at its previous report.
+    commits: RefCell<BTreeMap<u32, LogIndex>>,
+    received: RecentEvents<Report>,
+}
+
+impl PeerHealth {
+    pub(crate) fn new(groups: &Rc<Groups>) -> Rc<PeerHealth> {
+        let (groups, received) = (Rc::clone(groups), RecentEvents::new(REPORT_AGE_US_MAX));
+        Rc::new(PeerHealth { groups, commits: RefCell::default(), received })
+    }
+
+    /// Returns the peers' conditions, each with the name of the peer that reports it.
+    pub(crate) fn conditions(&self) -> impl Iterator<Item = (String, ReportedCondition)> {
+        self.received.current(monotonic_us()).into_iter().flat_map(|(name, report)| {
+            report.conditions.into_iter().map(move |condition| (name.clone(), condition))
+        })
+    }
+
+    pub(crate) fn reporter_count(&self) -> usize {
+        self.received.current(monotonic_us()).len()
+    }
+
+    pub(crate) fn is_lagging(&self, voter: ReplicaId) -> bool {
+        self.received.current(monotonic_us()).iter().any(|(_, it)| it.lagging.contains(&voter.0))
+    }
+
+    /// Encodes this node's next report. `conditions` are sorted by kind.
+    pub(super) fn next_report(&self, conditions: &[Condition]) -> Vec<u8> {
+        let (previous, mut lagging) = (self.commits.take(), BTreeSet::new());
+        for group in self.groups.iter().filter(|group| group.is_leader()) {
+            let status = group.core().status();
+            let commit = previous.get(&group.number()).unwrap_or(&status.commit);
+            let voters = status.progress.iter().filter(|it| Some(it.0) != status.learner);
+            lagging.extend(voters.filter(|(_, matched)| matched < commit).map(|(id, _)| id.0));
+            self.commits.borrow_mut().insert(group.number(), status.commit);
+        }
+        let kinds = conditions.chunk_by(|one, other| one.kind == other.kind);
+        let listed = kinds.flat_map(|kind| kind.iter().take(SAME_KIND_COUNT_MAX));
+        let conditions = listed.cloned().map(ReportedCondition::from).collect();
+        Report { conditions, lagging: lagging.into_iter().collect() }.encode_to_vec()
+    }
+
+    pub(super) fn record(&self, peer: &str, report: &[u8]) {
+        self.received.record(monotonic_us(), peer, Report::decode(report).unwrap_or_default());
+    }
+}

@@ -1,0 +1,96 @@
+//! Decides whether this node is ready. A rolling restart stops the next node as soon as it is.
+//!
+//! **Invariant.** After its start, a node is not ready until it holds every replica that the map
+//! assigns to it. Replicas that move to it later do not make it unready, because their previous
+//! holders keep them until the copy is complete.
+
+use evenkeel_core::placement::catalog::ShardId;
+use evenkeel_runtime::clock::monotonic_us;
+
+use crate::api::Mode;
+use crate::health::REPORT_AGE_US_MAX;
+use crate::server::Node;
+
+impl Node {
+    /// Checks that this node can serve every key of `default`. Takes time linear in the number of
+    /// shards.
+    ///
+    /// # Errors
+    /// As [`Node::own_readiness`], or the node knows no leader for the placement group or a shard of
+    /// `default`. The text says which.
+    pub fn readiness(&self) -> Result<(), String> {
+        self.own_readiness()?;
+        self.health.cluster().check_default_leaders()
+    }
+
+    /// Checks that this node should get requests, even if some shards have no leader.
+    ///
+    /// # Errors
+    /// The node is stopping, loading or catching up, or it reaches no majority of the members. The
+    /// text says which.
+    pub fn own_readiness(&self) -> Result<(), String> {
+        if self.context.is_stopping() {
+            return Err("the node is stopping".to_owned());
+        }
+        if let count @ 1.. = self.storage.loading().count() {
+            return Err(format!("the node is loading its data (shards left: {count})"));
+        }
+        if let count @ 1.. = self.snapshot_receiver.lagging_voter_count() {
+            return Err(format!("the node is catching up (snapshots arriving: {count})"));
+        }
+        self.health.cluster().check_quorum()?;
+        if !self.has_caught_up.get() {
+            self.check_replicas().map_err(|cause| format!("the node is catching up ({cause})"))?;
+            self.has_caught_up.set(true);
+        }
+        Ok(())
+    }
+
+    /// Notices that the node has caught up, even if no client asks.
+    pub(super) fn track_catch_up(&self) {
+        if !self.has_caught_up.get() {
+            self.own_readiness().ok();
+        }
+    }
+
+    fn check_replicas(&self) -> Result<(), String> {
+        let is_heard = self.placement.map().nodes().len() <= self.peer_health.reporter_count() + 1;
+        if !is_heard && monotonic_us() < self.started_us + REPORT_AGE_US_MAX {
+            return Err("waiting for the reports of the members".to_owned());
+        }
+        if self.peer_health.is_lagging(self.context.replica()) {
+            return Err("a leader has entries that it lacks".to_owned());
+        }
+        match self.missing_vote_count() + self.log_repair.repair_count() + self.missing_copy_count()
+        {
+            0 => Ok(()),
+            count => Err(format!("shards left to copy: {count}")),
+        }
+    }
+
+    /// Counts the groups in which this node should vote and does not yet.
+    fn missing_vote_count(&self) -> usize {
+        let me = self.context.replica();
+        let missing = self.groups.iter().filter(|group| {
+            self.placement.is_voter(group.number()) && !group.core().configuration().contains(me)
+        });
+        missing.count()
+    }
+
+    /// Counts the other shards that this node should hold and does not yet.
+    fn missing_copy_count(&self) -> usize {
+        let (map, me, mut count) = (self.placement.map(), self.context.replica(), 0);
+        for entry in map.catalog().keyspaces() {
+            for (number, shard) in (0..).zip(&entry.shards) {
+                let id = ShardId { keyspace: entry.id, shard: number };
+                let is_held = || match entry.mode {
+                    Mode::PrimaryReplica => self.primary_replica.is_in_sync(id),
+                    Mode::MultiMaster => self.multi_master.is_complete(id),
+                    _ => self.context.is_open(entry.id),
+                };
+                count += usize::from(shard.replicas.contains(me) && !is_held());
+            }
+        }
+        count
+    }
+}
