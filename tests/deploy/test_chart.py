@@ -345,3 +345,10 @@ def test_the_operator_resources_fit_the_rest_of_the_chart():
     client = resources["Certificate", "evenkeel-client"]["spec"]
     assert client["issuerRef"] == certificate["issuerRef"] and "uris" not in client
     assert monitor["endpoints"][0]["tlsConfig"]["keySecret"]["name"] == client["secretName"]
+
+
+def test_an_emptied_initial_pod_knows_the_added_ones():
+    one, three = (render("cluster.initialReplicas=1", f"replicas={count}") for count in (1, 3))
+    config = yaml.safe_load(three["ConfigMap", "evenkeel"]["data"]["evenkeel.yaml"])
+    assert config["cluster"]["added_nodes"] == [f"evenkeel-{number}.{DOMAIN}:17001" for number in (1, 2)]
+    assert one["StatefulSet", "evenkeel"]["spec"]["template"] == three["StatefulSet", "evenkeel"]["spec"]["template"]

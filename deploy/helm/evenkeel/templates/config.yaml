@@ -6,7 +6,16 @@ metadata:
     {{- include "evenkeel.labels" . | nindent 4 }}
 data:
   evenkeel.yaml: |
-    {{- include "evenkeel.config" . | nindent 4 }}
+    {{- /* `added_nodes` is not in the checksum, so that scaling restarts no pod. */}}
+    {{- $config := include "evenkeel.config" . }}
+    {{- $added := list }}
+    {{- range untilStep (int .Values.cluster.initialReplicas) (int .Values.replicas) 1 }}
+    {{- $added = append $added (printf "%s-%d.%s:17001" (include "evenkeel.name" $) . (include "evenkeel.domain" $)) }}
+    {{- end }}
+    {{- if $added }}
+    {{- $config = replace "\ncluster:\n" (printf "\ncluster:\n  added_nodes: %s\n" (toJson $added)) $config }}
+    {{- end }}
+    {{- $config | nindent 4 }}
 {{- if not .Values.auth.secretName }}
 {{- $existing := lookup "v1" "Secret" .Release.Namespace (include "evenkeel.adminSecret" .) }}
 ---
