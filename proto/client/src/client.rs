@@ -10,7 +10,7 @@ use evenkeel_wire::reply::{Protocol, Reply};
 
 use crate::codec::Codec;
 use crate::error::ClientError;
-use crate::security::Security;
+use crate::security::{Denial, Security};
 
 /// The timeouts and the protocol version of a client.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -150,6 +150,49 @@ impl Client {
             replies.push(self.receive().await?);
         }
         Ok(replies)
+    }
+
+    /// Like `pipeline`, for commands whose order does not matter. It repeats those that a rate limit
+    /// refuses, unless none passes within the reply timeout.
+    ///
+    /// # Errors
+    ///
+    /// The same as for `pipeline`.
+    pub async fn paced_pipeline(
+        &mut self,
+        commands: &[&[&[u8]]],
+    ) -> Result<Vec<Reply>, ClientError> {
+        const PAUSE: Duration = Duration::from_millis(100);
+        let is_limited = |reply: &Reply| matches!(reply, Reply::Error(text) if Denial::of(text) == Some(Denial::RateLimited));
+        let mut replies = self.pipeline(commands).await?;
+        let (mut window, mut stalled) = (8, Duration::ZERO);
+        loop {
+            let limited = Vec::from_iter(
+                (0..replies.len()).filter(|it| is_limited(&replies[*it])).take(window),
+            );
+            if limited.is_empty() || self.options.reply_timeout < stalled {
+                return Ok(replies);
+            }
+            evenkeel_runtime::sleep(PAUSE).await;
+            let again =
+                self.pipeline(&Vec::from_iter(limited.iter().map(|it| commands[*it]))).await?;
+            let passed = again.iter().filter(|it| !is_limited(it)).count();
+            (window, stalled) =
+                (2 * passed + 1, if passed == 0 { stalled + PAUSE } else { Duration::ZERO });
+            limited.into_iter().zip(again).for_each(|(index, reply)| replies[index] = reply);
+        }
+    }
+
+    /// Like `ask`, but waits for a rate limit as `paced_pipeline` does.
+    ///
+    /// # Errors
+    ///
+    /// The same as for `ask`.
+    pub async fn ask_paced(&mut self, arguments: &[&[u8]]) -> Result<Reply, ClientError> {
+        match self.paced_pipeline(&[arguments]).await?.remove(0) {
+            Reply::Error(text) => Err(ClientError::Server(text)),
+            reply => Ok(reply),
+        }
     }
 
     /// Buffers a command without sending it. Call `flush` to send it and `receive` to read its

@@ -102,7 +102,11 @@ impl SnapshotClient {
     /// # Errors
     /// The same as for `begin`.
     pub async fn discover_nodes(&mut self) -> Result<(), ClientError> {
-        let reply = self.request(&[b"CLUSTER", b"NODES"]).await?;
+        let reply = match self.request(&[b"CLUSTER", b"NODES"]).await {
+            // The command is disabled, so the given nodes have to do.
+            Err(ClientError::Server(text)) if text.starts_with("NOPERM") => return Ok(()),
+            reply => reply?,
+        };
         let (Reply::Bulk(text) | Reply::Verbatim { text, .. }) = reply else {
             return Err(unexpected_reply());
         };
@@ -129,7 +133,7 @@ impl SnapshotClient {
     pub async fn connect(&self, address: SocketAddr) -> Result<Client, ClientError> {
         let mut client = Client::connect_secure(address, self.options, &self.security).await?;
         let Some(cluster) = &self.cluster else { return Ok(client) };
-        match client.ask(&[b"CLUSTER", b"MYID"]).await? {
+        match client.ask_paced(&[b"CLUSTER", b"MYID"]).await? {
             Reply::Bulk(id) if id.ends_with(cluster) => Ok(client),
             _ => {
                 let source =
@@ -137,6 +141,26 @@ impl SnapshotClient {
                 Err(ClientError::Refused { address, source })
             }
         }
+    }
+
+    /// Hands over the connection to a node that answers, so that the caller needs no second one.
+    ///
+    /// # Errors
+    /// The same as for `begin`.
+    pub async fn take_connection(&mut self) -> Result<Client, ClientError> {
+        let asked = self.request(&[b"PING"]).await;
+        self.client.take().ok_or_else(|| asked.err().unwrap_or_else(unexpected_reply))
+    }
+
+    /// Closes the connection. The next request tries the next node first.
+    pub fn use_next_node(&mut self) {
+        self.client = None;
+        self.current = (self.current + 1) % self.nodes.len();
+    }
+
+    /// Closes the connection until the next request.
+    pub fn disconnect(&mut self) {
+        self.client = None;
     }
 
     /// Takes a snapshot of a shard. The snapshot reflects a point in time during this call.
@@ -223,14 +247,17 @@ impl SnapshotClient {
     pub async fn end(&mut self, snapshot: &SnapshotInfo) {
         if let Some(client) = &mut self.client {
             let arguments: [&[u8]; 4] = [b"EVENKEEL", b"SNAPSHOT", b"END", &snapshot.token];
-            if client.command(&arguments).await.is_err() {
+            if client.paced_pipeline(&[&arguments]).await.is_err() {
                 self.client = None;
             }
         }
     }
 
     /// Sends a command. After a transient error, retries on the next node until the retry timeout.
-    async fn request(&mut self, arguments: &[&[u8]]) -> Result<Reply, ClientError> {
+    ///
+    /// # Errors
+    /// The same as for `begin`.
+    pub async fn request(&mut self, arguments: &[&[u8]]) -> Result<Reply, ClientError> {
         let deadline = clock::monotonic_us() + self.retry_timeout.as_micros() as u64;
         loop {
             let error = match self.request_once(arguments).await {
@@ -250,8 +277,7 @@ impl SnapshotClient {
                 }
                 Err(error) => error,
             };
-            self.client = None;
-            self.current = (self.current + 1) % self.nodes.len();
+            self.use_next_node();
             if deadline <= clock::monotonic_us() {
                 return Err(error);
             }
@@ -264,7 +290,7 @@ impl SnapshotClient {
             Some(client) => client,
             None => self.connect(self.nodes[self.current]).await?,
         };
-        let reply = client.command(arguments).await?;
+        let reply = client.paced_pipeline(&[arguments]).await?.remove(0);
         self.client = Some(client);
         Ok(reply)
     }

@@ -7,6 +7,7 @@
 //! | `http`, `rest`, `grpc`, `console` | the HTTP listener and what it serves |
 //! | `thrift` | the Thrift listener |
 //! | `api` | the typed operations under REST, gRPC and Thrift |
+//! | `backup` | writes a backup, for `api` and for the `evenkeel` command; not a stable interface |
 //! | `security` | TLS, the firewall, authentication, authorization and the audit log |
 //! | `telemetry` | the metrics and the probes |
 //! | `service` | the node's interface as the RESP front end sees it |
@@ -14,6 +15,8 @@
 //! Client connections are not visible to any layer below this crate.
 
 mod api;
+#[doc(hidden)]
+pub mod backup;
 mod clients;
 mod commands;
 mod connection;

@@ -43,6 +43,7 @@ mod primary_replica;
 mod programs;
 mod ranges;
 mod rebalancer;
+mod recovery;
 mod reference;
 mod refusals;
 mod replicas;

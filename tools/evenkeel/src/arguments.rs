@@ -439,6 +439,9 @@ pub(crate) struct CreateArguments {
     /// 500KiB.
     #[arg(long, value_name = "MIB", value_parser = rate)]
     pub rate: Option<ByteSize>,
+    /// Leave out the users, roles and API keys.
+    #[arg(long)]
+    pub no_accounts: bool,
     #[command(flatten)]
     pub target: SnapshotTarget,
     /// Output format.
@@ -473,6 +476,9 @@ pub(crate) struct RestoreArguments {
     /// Allow a non-empty cluster. Keys in the backup overwrite existing keys; other keys are kept.
     #[arg(long)]
     pub replace: bool,
+    /// What to do with the backup's users, roles and API keys.
+    #[arg(long, value_enum, value_name = "POLICY", default_value = "if-none")]
+    pub accounts: crate::snapshot::accounts::Policy,
     #[command(flatten)]
     pub target: SnapshotTarget,
     /// Output format.

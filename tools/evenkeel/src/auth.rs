@@ -37,7 +37,7 @@ pub(crate) enum AuthCommand {
     /// List, create or revoke API keys.
     #[command(subcommand)]
     Key(KeyCommand),
-    /// Write all users, roles and hashed API keys to stdout as JSON. Backups do not have them.
+    /// Write all users, roles and hashed API keys to stdout as JSON.
     Export(Target),
     /// Load the output of `export` into a cluster.
     Import {

@@ -8,6 +8,7 @@ use clap::Args;
 use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
 use evenkeel_engine::EngineError;
 use evenkeel_engine::inspect::open_read_only;
+use evenkeel_gateway::backup::{ACCOUNTS_KEY, encode_manifest};
 use evenkeel_node::export::{Export, ShardReport};
 use evenkeel_runtime::{block_on, clock};
 use evenkeel_wire::backup::{Header, Keyspace, Writer};
@@ -107,7 +108,8 @@ async fn write_backup(
     let log = export.report().clone();
     let entries = export.keyspaces();
     let manifest = keyspaces::manifest(entries.iter().map(definition).collect());
-    target.write(&manifest.encode())?;
+    let accounts = read_accounts(&mut export).await;
+    target.write(&encode_manifest(&manifest, &accounts))?;
     let mut streams = vec![(DEFAULT_NAME, KeyspaceId(0), log.shard_count)];
     for keyspace in manifest.with_keys() {
         let entry = entries.iter().find(|entry| entry.name == keyspace.name);
@@ -133,8 +135,26 @@ async fn write_backup(
     }
     let (file, file_bytes) = (target.path().display().to_string(), target.finish()?);
     let keys = shards.iter().map(|shard| shard.keys).sum();
-    let warnings = warnings::list(&log, &found);
+    let mut warnings = warnings::list(&log, &found);
+    if accounts.is_empty() && export.system_keyspace().is_some() {
+        warnings.push(
+            "this node's log has no users, roles and API keys: export other nodes too".to_owned(),
+        );
+    }
     Ok(Report { file, file_bytes, node: log.identity.name, keys, shards, warnings, encryption_key })
+}
+
+/// Returns the document with the accounts, or nothing if the node has no replica of it.
+async fn read_accounts(export: &mut Export) -> Vec<u8> {
+    let mut document = Vec::new();
+    let Some(id) = export.system_keyspace() else { return document };
+    let find = |part: &[u8]| -> Result<(), std::convert::Infallible> {
+        let (_, entries) = evenkeel_wire::backup::part(part).expect("an export builds valid parts");
+        document.extend(entries.iter().filter(|it| it.key == ACCOUNTS_KEY).flat_map(|it| it.value));
+        Ok(())
+    };
+    let Ok(_report) = export.keyspace_shard(id, 0, find).await;
+    document
 }
 
 /// Writes the keys of one keyspace, and appends a summary of each shard to `shards`.

@@ -18,11 +18,13 @@ use crate::arguments::{Output, SnapshotCommand};
 use crate::failure::Failure;
 use crate::{print_notice, write_out};
 
+pub(crate) mod accounts;
 mod contents;
 mod create;
 pub(crate) mod encryption;
 pub(crate) mod keyspaces;
 mod multi_master;
+mod remote;
 mod restore;
 mod retention;
 mod siblings;

@@ -65,6 +65,8 @@ pub const VERSION_RAFT: u32 = 3;
 pub const VERSION_RANGES: u32 = 3;
 /// The cluster version from which the members gossip.
 pub const VERSION_GOSSIP: u32 = 3;
+/// The cluster version from which key versions depend on the cluster id and `Catalog::version_salt`.
+pub const VERSION_SALT: u32 = 3;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = VERSION_RENEWALS;
 
@@ -131,6 +133,7 @@ pub struct Catalog {
     /// The id of the latest keyspace that was created.
     last_id: KeyspaceId,
     flush_count: u64,
+    version_salt: u64,
     /// Sorted by id.
     keyspaces: Vec<KeyspaceEntry>,
     /// By the name of a member.
@@ -216,6 +219,7 @@ impl Default for Catalog {
             version: VERSION_FIRST,
             last_id: KeyspaceId(0),
             flush_count: 0,
+            version_salt: 0,
             keyspaces: Vec::new(),
             profiles: BTreeMap::new(),
             rebalancing: Rebalancing::default(),
@@ -233,6 +237,11 @@ impl Catalog {
     /// it increases.
     pub fn flush_count(&self) -> u64 {
         self.flush_count
+    }
+
+    /// Returns the number that a restore replaces, so that no earlier version of a key matches.
+    pub fn version_salt(&self) -> u64 {
+        self.version_salt
     }
 
     /// Returns the profile that a member has published.

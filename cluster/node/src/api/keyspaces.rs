@@ -57,6 +57,8 @@ pub enum KeyspaceChange {
         /// The key at which the new range begins.
         key: Bytes,
     },
+    /// Gives every replicated key a new version.
+    RenewVersions,
 }
 
 /// A range of a keyspace with the range partitioner. It ends where the next one begins.

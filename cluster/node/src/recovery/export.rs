@@ -142,6 +142,11 @@ impl Export {
         self.map.iter().flat_map(|map| map.catalog().client_keyspaces()).cloned().collect()
     }
 
+    /// Returns the id of the system keyspace, if the cluster has one. It has one shard.
+    pub fn system_keyspace(&self) -> Option<KeyspaceId> {
+        Some(self.map.as_ref()?.catalog().keyspaces().iter().find(|it| it.is_system())?.id)
+    }
+
     /// Passes the keys of a shard of `default` to `write`, as parts of a backup.
     ///
     /// # Errors

@@ -2,12 +2,13 @@
 //!
 //! Clients cannot queue `WATCH` in a transaction, so the node uses it there to ask for a key's
 //! watch token. A version is that token, masked so that a keyspace never repeats the versions of an
-//! earlier one with the same name. A condition on the version is a watch.
+//! earlier one with the same name, or those of another cluster. A condition on the version is a watch.
 
 use std::pin::Pin;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use evenkeel_core::placement::catalog::VERSION_SALT;
 use evenkeel_runtime::random_u64;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::{ErrorKind, RequestError};
@@ -25,6 +26,29 @@ use crate::state_machine::ABSENT;
 const INDEX_BITS: u32 = 47;
 
 type PendingItem = Pin<Box<dyn Future<Output = Result<ItemReply, RequestError>>>>;
+
+/// A one-to-one mapping between the watch tokens of existing keys and their versions.
+#[derive(Clone, Copy, Default)]
+pub(super) struct VersionMask {
+    bits: u64,
+    /// It is added, so that versions from a log still increase.
+    offset: u64,
+}
+
+impl VersionMask {
+    fn version(self, token: u64) -> u64 {
+        add_below_absent(token ^ self.bits, self.offset)
+    }
+
+    fn token(self, version: u64) -> u64 {
+        add_below_absent(version, self.offset.wrapping_neg()) ^ self.bits
+    }
+}
+
+/// Adds without changing the bit `ABSENT` or the one above it.
+fn add_below_absent(number: u64, addend: u64) -> u64 {
+    (number & !(ABSENT - 1)) | (number.wrapping_add(addend) & (ABSENT - 1))
+}
 
 impl Node {
     /// Starts an operation on one key. Dropping the future does not cancel it.
@@ -45,8 +69,8 @@ impl Node {
             }
             ItemCondition::Version(version) => {
                 let token = match route {
-                    Route::Local(id) => salt_token(version ^ mask, id.0.into()),
-                    _ => version ^ mask,
+                    Route::Local(id) => salt_token(mask.token(version), id.0.into()),
+                    _ => mask.token(version),
                 };
                 Some(Watched { keyspace, key: key.clone(), version: token })
             }
@@ -74,15 +98,21 @@ impl Node {
         })
     }
 
-    fn version_mask(&self, route: Route) -> u64 {
+    fn version_mask(&self, route: Route) -> VersionMask {
         // The counter of a local keyspace starts again with each process.
         let process = || *self.version_salt.get_or_init(random_u64);
-        match route {
+        let bits = match route {
             Route::Consensus(shards) => u64::from(shards.keyspace.0) << INDEX_BITS,
             Route::Cache => salt_token(0, process()),
             Route::Local(id) => salt_token(0, process() ^ u64::from(id.0)),
             Route::PrimaryReplica(_) | Route::MultiMaster(_) => 0, // The primary adds its epoch.
-        }
+        };
+        let (map, cluster) = (self.placement.map(), self.context.config().cluster.id);
+        let offset = match VERSION_SALT <= map.catalog().version() {
+            true => salt_token(map.catalog().version_salt(), cluster) % (1 << (INDEX_BITS - 1)),
+            false => 0, // Members of earlier releases must give the same versions.
+        };
+        VersionMask { bits, offset }
     }
 }
 
@@ -117,7 +147,7 @@ pub(super) fn transaction_of(command: &ItemCommand) -> (&Bytes, ItemCondition, V
 pub(super) fn interpret(
     command: &ItemCommand,
     reply: Reply,
-    mask: u64,
+    mask: VersionMask,
 ) -> Result<ItemReply, RequestError> {
     let replies = match reply.into_result()? {
         Reply::NullArray => return Ok(ItemReply::ConditionFailed),
@@ -126,7 +156,7 @@ pub(super) fn interpret(
     };
     let version = |token: &Reply| match token {
         // A salted token uses all 64 bits. A key that is not in memory has the token of an absent one.
-        Reply::Integer(token) if *token as u64 & ABSENT == 0 => Some(*token as u64 ^ mask),
+        Reply::Integer(token) if *token as u64 & ABSENT == 0 => Some(mask.version(*token as u64)),
         _ => None,
     };
     Ok(match (command, &replies[..]) {

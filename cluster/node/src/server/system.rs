@@ -11,7 +11,7 @@ use crate::api::{ItemCommand, ItemCondition, ItemReply};
 use crate::context::{PLACEMENT_GROUP, Shards};
 use crate::pipeline::PipelineOrder;
 use crate::server::Node;
-use crate::server::items::{interpret, transaction_of};
+use crate::server::items::{VersionMask, interpret, transaction_of};
 use crate::state_machine::ABSENT;
 
 impl Node {
@@ -40,7 +40,7 @@ impl Node {
             _ => Vec::new(),
         };
         let execution = self.router.transaction(shards, commands, watches, &order());
-        interpret(&command, execution.reply().await, 0)
+        interpret(&command, execution.reply().await, VersionMask::default())
     }
 
     /// Returns the version of a key of the system keyspace without transferring its value, or `None`

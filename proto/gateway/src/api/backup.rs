@@ -1,5 +1,4 @@
-//! Streams a backup file: a snapshot of each Paxos shard in turn, and a scan of each multi-master
-//! keyspace. `evenkeel_wire::backup` describes the format.
+//! Streams a backup file, which `crate::backup` writes.
 //!
 //! A task writes the file one chunk ahead of the client. Unlike `evenkeel snapshot create`, it cannot
 //! take back what it has sent, so it fails if a snapshot is lost halfway.
@@ -14,15 +13,13 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_node::api::{
-    Consistency, KEYSPACE_DEFAULT, KeyspaceInfo, Mode, Operated, Operation as Command,
+    Consistency, Execution, KeyspaceInfo, Mode, Operated, Operation as Command, PipelineOrder,
     SnapshotBegun,
 };
 use evenkeel_node::command::scan;
 use evenkeel_node::node::Node;
-use evenkeel_runtime::{clock, random_u64, sleep, spawn, yield_now};
-use evenkeel_wire::backup::{
-    BODY_SIZE_MAX, Header, Keyspace, Manifest, PART_SIZE, SIBLINGS_SIZE_MAX, Sibling, Writer,
-};
+use evenkeel_runtime::{clock, sleep, spawn};
+use evenkeel_wire::backup::{BODY_SIZE_MAX, Keyspace, PART_SIZE, Sibling};
 use futures_util::Stream;
 use tokio::sync::mpsc;
 
@@ -30,12 +27,11 @@ use super::kv::{self, BatchOperation, BatchResult, execute, finish};
 use super::memory::Reservation;
 use super::scan::bulk_strings;
 use super::{ApiError, Call, Caller, Code, Operation, Result};
-use crate::security::{Access, Permission, audit};
+use crate::backup::{self, SCAN_COUNT, Sink, Source, Step, Stop};
+use crate::security::{Access, Permission};
 use crate::telemetry::requests::Class;
 
 const BACKUP: Operation = Operation { name: "evenkeel|snapshot", class: Class::Admin };
-/// The `COUNT` of each `SCAN` in a multi-master keyspace.
-const SCAN_COUNT: &[u8] = b"128";
 /// The memory that is reserved for a backup, in bytes: a part, the chunk that is being written and
 /// the chunk that waits for the client.
 const BUFFER_SIZE: usize = 3 * BODY_SIZE_MAX;
@@ -50,21 +46,25 @@ pub(crate) struct BackupStream {
     has_ended: bool,
 }
 
-/// The state of the task that writes a backup.
-struct Backup {
+type Sender = mpsc::Sender<Result<Option<Bytes>>>;
+
+/// Reads the cluster through this node.
+struct NodeSource {
     call: Call,
     node: Rc<Node>,
-    sender: mpsc::Sender<Result<Option<Bytes>>>,
+    /// The keyspaces at the start of the backup.
+    keyspaces: Vec<KeyspaceInfo>,
+    /// `None` until the response has begun. Only then are steps retried.
+    client: Option<Sender>,
+}
+
+/// Sends the file to the client.
+struct Response {
+    call: Call,
+    sender: Sender,
     /// The frames that are not sent yet.
     frames: Vec<u8>,
     _reservation: Reservation,
-}
-
-/// A backup's keyspaces, in file order, and the fields that their headers share.
-struct Plan {
-    manifest: Manifest,
-    keyspaces: Vec<KeyspaceInfo>,
-    header: Header,
 }
 
 impl Caller {
@@ -74,25 +74,41 @@ impl Caller {
             let node = Rc::clone(call.authorize_admin(None, &[])?);
             let mut reservation = call.reservation();
             reservation.grow(BUFFER_SIZE).await?;
-            // Only a snapshot has the cluster's id. Taking one also reports a lost quorum while the
-            // request can still fail as a whole.
-            let begun = Rc::clone(&node).begin_backup(KEYSPACE_DEFAULT, 0).await;
-            let first = begun.map_err(|error| ApiError::from(error).for_read())?;
-            let plan = Plan::new(&node, &first);
-            let call = Call {
+            let detach = || Call {
                 origin: Rc::clone(&call.origin),
                 operation: BACKUP,
                 consistency: Some(Consistency::Quorum),
                 keyspace: Cell::new(None),
                 argument: Cell::default(),
             };
+            let mut source =
+                NodeSource { call: detach(), keyspaces: node.keyspaces(), node, client: None };
+            // These report a lost quorum while the request can still fail as a whole.
+            let header = backup::read_header(&mut source).await.map_err(to_error)?;
+            let store = &call.shared().security.authenticator.store;
+            let accounts = store.read(&source.node).await.map_err(ApiError::for_read)?.encode();
+            let created =
+                source.keyspaces.iter().filter(|it| it.id.is_some()).map(define).collect();
             let (sender, receiver) = mpsc::channel(1);
-            let backup =
-                Backup { call, node, sender, frames: Vec::new(), _reservation: reservation };
-            spawn(backup.run(plan, first));
+            source.client = Some(sender.clone());
+            let mut response =
+                Response { call: detach(), sender, frames: Vec::new(), _reservation: reservation };
+            spawn(async move {
+                let written =
+                    backup::write(&mut source, &mut response, header, created, &accounts).await;
+                response.end(written).await;
+            });
             Ok(BackupStream { receiver, has_ended: false })
         })
     }
+}
+
+/// Starts a `SCAN` of a multi-master keyspace at the level `quorum`.
+pub(crate) fn scan_page(node: &Rc<Node>, keyspace: u8, cursor: u64) -> Execution {
+    let order = PipelineOrder::default();
+    order.set_never_redirects();
+    order.set_consistency(Some(Consistency::Quorum));
+    execute(node, keyspace, &[b"SCAN", cursor.to_string().as_bytes(), b"COUNT", SCAN_COUNT], &order)
 }
 
 impl Stream for BackupStream {
@@ -109,130 +125,68 @@ impl Stream for BackupStream {
     }
 }
 
-impl Plan {
-    fn new(node: &Node, first: &SnapshotBegun) -> Plan {
-        let mut keyspaces = node.keyspaces();
-        keyspaces.sort_by_key(|keyspace| keyspace.number);
-        let created = keyspaces.iter().filter(|keyspace| keyspace.id.is_some());
-        let manifest =
-            Manifest { id: random_u64().max(1), keyspaces: created.map(define).collect() };
-        keyspaces.retain(is_durable);
-        let header = Header {
-            id: manifest.id,
-            cluster: first.cluster,
-            epoch: first.epoch,
-            started_ms: clock::wall_ms(),
-            shard_count: first.shard_count,
-            software: concat!("evenkeel ", env!("CARGO_PKG_VERSION")).to_owned(),
+impl Source<ApiError> for NodeSource {
+    async fn begin(&mut self, keyspace: &Keyspace, shard: u16) -> Step<SnapshotBegun, ApiError> {
+        let begin = async || Ok(Rc::clone(&self.node).begin_backup(keyspace.number, shard).await?);
+        Ok(self.retry(begin).await?)
+    }
+
+    async fn part(
+        &mut self,
+        snapshot: &SnapshotBegun,
+        index: u64,
+    ) -> Step<Option<Bytes>, ApiError> {
+        let fetch = async || {
+            let next = Command::SnapshotNext { token: snapshot.token.clone(), index };
+            Ok(Rc::clone(&self.node).run_admin_command(next).await?)
         };
-        Plan { manifest, keyspaces, header }
+        match self.retry(fetch).await {
+            Ok(Operated::Part(part)) => Ok(part),
+            Ok(_) => Err(ApiError::unexpected_reply().into()),
+            Err(lost) if lost.code == Code::NotFound => Err(Stop::Lost(lost.message)),
+            Err(error) => Err(error.into()),
+        }
+    }
+
+    async fn release(&mut self, snapshot: &SnapshotBegun) {
+        let end = Command::SnapshotEnd { token: snapshot.token.clone() };
+        let _lost = Rc::clone(&self.node).run_admin_command(end).await;
+    }
+
+    async fn scan(
+        &mut self,
+        keyspace: &Keyspace,
+        cursor: u64,
+    ) -> Step<(u64, Vec<Bytes>), ApiError> {
+        let reply = self
+            .retry(async || finish(scan_page(&self.node, keyspace.number, cursor)).await)
+            .await?;
+        let (next, keys) = scan::parts(reply).ok_or_else(ApiError::unexpected_reply)?;
+        Ok((next, bulk_strings(keys).collect()))
+    }
+
+    async fn siblings(
+        &mut self,
+        keyspace: &Keyspace,
+        keys: &[Bytes],
+    ) -> Step<Vec<Vec<Sibling>>, ApiError> {
+        let lookups = self.retry(async || self.read_some(keyspace.number, keys).await).await?;
+        Ok(lookups.into_iter().map(siblings_of).collect())
+    }
+
+    /// The requests name the keyspace by its number, which a new keyspace can take over.
+    fn finish(&mut self, keyspace: &Keyspace) -> Result<()> {
+        let id = |all: &[KeyspaceInfo]| all.iter().find(|it| it.number == keyspace.number)?.id;
+        if id(&self.keyspaces) != id(&self.node.keyspaces()) {
+            return Err(
+                Code::Unavailable.error(format!("the keyspace `{}` was dropped", keyspace.name))
+            );
+        }
+        Ok(())
     }
 }
 
-impl Backup {
-    async fn run(mut self, plan: Plan, first: SnapshotBegun) {
-        self.release(&first).await;
-        let result = self.copy_keyspaces(plan).await.map_err(|error| {
-            let message = format!("the backup is incomplete: {}", error.message);
-            ApiError { message, ..error }.for_read()
-        });
-        if let (Err(error), false) = (&result, self.sender.is_closed()) {
-            tracing::warn!(reason = error.message, "a backup failed");
-        }
-        let _disconnected = self.sender.send(result.map(|()| None)).await;
-    }
-
-    async fn copy_keyspaces(
-        &mut self,
-        Plan { manifest, keyspaces, mut header }: Plan,
-    ) -> Result<()> {
-        self.frames = manifest.encode();
-        for (stream, keyspace) in keyspaces.iter().enumerate() {
-            let is_scanned = keyspace.mode == Mode::MultiMaster;
-            header.id = manifest.stream_id(stream);
-            header.shard_count = if is_scanned { 1 } else { define(keyspace).shards.into() };
-            let mut writer = Writer::begin(&header, &mut self.frames);
-            for shard in 0..header.shard_count as u16 {
-                match is_scanned {
-                    true => self.copy_by_scan(keyspace.number, &mut writer).await?,
-                    false => self.copy_shard(keyspace.number, shard, &mut writer).await?,
-                }
-            }
-            // The requests name the keyspace by its number, which a new keyspace can take over.
-            let is_same = |it: &KeyspaceInfo| (it.number, it.id) == (keyspace.number, keyspace.id);
-            if !self.node.keyspaces().iter().any(is_same) {
-                let message = format!("the keyspace `{}` was dropped", keyspace.name);
-                return Err(Code::Unavailable.error(message));
-            }
-            writer.end(clock::wall_ms(), &mut self.frames);
-        }
-        self.send().await
-    }
-
-    async fn copy_shard(&mut self, keyspace: u8, shard: u16, writer: &mut Writer) -> Result<()> {
-        let begin = async || Ok(Rc::clone(&self.node).begin_backup(keyspace, shard).await?);
-        let snapshot = self.retry(begin).await?;
-        let copied = self.copy_parts(&snapshot, writer).await;
-        self.release(&snapshot).await;
-        copied?;
-        writer.end_shard(snapshot.position, snapshot.taken_ms, &mut self.frames);
-        Ok(())
-    }
-
-    async fn copy_parts(&mut self, snapshot: &SnapshotBegun, writer: &mut Writer) -> Result<()> {
-        for index in 0.. {
-            let fetch = async || {
-                let next = Command::SnapshotNext { token: snapshot.token.clone(), index };
-                Ok(Rc::clone(&self.node).run_admin_command(next).await?)
-            };
-            match self.retry(fetch).await {
-                Ok(Operated::Part(Some(part))) => self.append(&part, writer).await?,
-                Ok(Operated::Part(None)) => break,
-                Ok(_) => return Err(ApiError::unexpected_reply()),
-                Err(lost) if lost.code == Code::NotFound => {
-                    return Err(Code::Unavailable.error(lost.message));
-                }
-                Err(error) => return Err(error),
-            }
-        }
-        Ok(())
-    }
-
-    /// Copies a multi-master keyspace as one shard. Each key is read at its own point in time.
-    async fn copy_by_scan(&mut self, keyspace: u8, writer: &mut Writer) -> Result<()> {
-        let (taken_ms, mut cursor) = (clock::wall_ms(), 0);
-        loop {
-            let start = cursor.to_string();
-            let words: [&[u8]; 4] = [b"SCAN", start.as_bytes(), b"COUNT", SCAN_COUNT];
-            let list =
-                async || finish(execute(&self.node, keyspace, &words, &self.call.order())).await;
-            let reply = self.retry(list).await?;
-            let (next, keys) = scan::parts(reply).ok_or_else(ApiError::unexpected_reply)?;
-            let mut keys: Vec<Bytes> = bulk_strings(keys).collect();
-            while !keys.is_empty() {
-                let lookups = self.retry(async || self.read_some(keyspace, &keys).await).await?;
-                let mut parts = Vec::new();
-                for (key, lookup) in keys.drain(..lookups.len()).zip(lookups) {
-                    if !Sibling::append_key(&mut parts, &key, &visible(lookup, taken_ms)) {
-                        return Err(Code::FailedPrecondition.error(format!(
-                            "the siblings of `{}` exceed {SIBLINGS_SIZE_MAX} bytes: resolve them",
-                            audit::quote(&key)
-                        )));
-                    }
-                }
-                for part in parts {
-                    self.append(&part.finish(), writer).await?;
-                }
-            }
-            if next == 0 {
-                writer.end_shard(0, taken_ms, &mut self.frames);
-                return Ok(());
-            }
-            cursor = next;
-            yield_now().await;
-        }
-    }
-
+impl NodeSource {
     /// Reads the first of the keys, as many as fit in memory and at least one.
     async fn read_some(&self, keyspace: u8, keys: &[Bytes]) -> Result<Vec<kv::Lookup>> {
         let gets = keys.iter().map(|key| Ok(BatchOperation::Get { key: key.clone() })).collect();
@@ -251,10 +205,12 @@ impl Backup {
     /// Repeats a step that changes nothing while its error is transient and the client waits.
     async fn retry<T>(&self, step: impl AsyncFn() -> Result<T>) -> Result<T> {
         let deadline_us = clock::monotonic_us() + RETRY_US_MAX;
-        while !self.sender.is_closed() {
+        let Some(client) = &self.client else { return step().await };
+        while !client.is_closed() {
             match step().await.map_err(ApiError::for_read) {
                 Err(error)
-                    if error.code == Code::Unavailable && clock::monotonic_us() < deadline_us =>
+                    if matches!(error.code, Code::Unavailable | Code::RateLimited)
+                        && clock::monotonic_us() < deadline_us =>
                 {
                     sleep(RETRY_DELAY).await;
                 }
@@ -263,12 +219,38 @@ impl Backup {
         }
         Err(disconnected())
     }
+}
 
-    async fn append(&mut self, part: &[u8], writer: &mut Writer) -> Result<()> {
-        if !writer.part(part, &mut self.frames) {
-            return Err(ApiError::unexpected_reply());
-        }
+impl Sink<ApiError> for Response {
+    async fn write(&mut self, frames: Vec<u8>) -> Result<()> {
+        self.frames.extend(frames);
         if self.frames.len() < PART_SIZE / 2 { Ok(()) } else { self.send().await }
+    }
+
+    fn commit(&mut self) -> Result<()> {
+        Ok(())
+    }
+
+    async fn roll_back(&mut self, reason: String) -> Result<()> {
+        Err(Code::Unavailable.error(reason))
+    }
+}
+
+impl Response {
+    async fn end(mut self, written: Step<(), ApiError>) {
+        let result = match written {
+            Ok(()) if self.frames.is_empty() => Ok(()),
+            Ok(()) => self.send().await,
+            Err(stop) => Err(to_error(stop)),
+        };
+        let result = result.map_err(|error| ApiError {
+            message: format!("the backup is incomplete: {}", error.message),
+            ..error
+        });
+        if let (Err(error), false) = (&result, self.sender.is_closed()) {
+            tracing::warn!(reason = error.message, "a backup failed");
+        }
+        let _disconnected = self.sender.send(result.map(|()| None)).await;
     }
 
     async fn send(&mut self) -> Result<()> {
@@ -278,11 +260,13 @@ impl Backup {
         let chunk = Bytes::from(std::mem::take(&mut self.frames));
         self.sender.send(Ok(Some(chunk))).await.map_err(|_| disconnected())
     }
+}
 
-    /// If this request is lost, the holder releases the snapshot once it has been idle.
-    async fn release(&self, snapshot: &SnapshotBegun) {
-        let end = Command::SnapshotEnd { token: snapshot.token.clone() };
-        let _lost = Rc::clone(&self.node).run_admin_command(end).await;
+fn to_error(stop: Stop<ApiError>) -> ApiError {
+    match stop {
+        Stop::Lost(reason) => Code::Unavailable.error(reason),
+        Stop::Invalid(reason) => Code::FailedPrecondition.error(reason),
+        Stop::Failed(error) => error.for_read(),
     }
 }
 
@@ -310,14 +294,14 @@ fn define(info: &KeyspaceInfo) -> Keyspace {
 }
 
 /// Returns the siblings of a key as a backup holds them.
-fn visible(lookup: kv::Lookup, now_ms: u64) -> Vec<Sibling> {
+fn siblings_of(lookup: kv::Lookup) -> Vec<Sibling> {
     let oldest_first = lookup.siblings.into_iter().rev().map(|sibling| match sibling.value {
         Some(value) => {
             Sibling { value: value.into(), expires_at_ms: sibling.expires_at_ms.unwrap_or(0) }
         }
         None => Sibling::DELETED,
     });
-    Sibling::visible(oldest_first.collect(), now_ms)
+    oldest_first.collect()
 }
 
 fn disconnected() -> ApiError {

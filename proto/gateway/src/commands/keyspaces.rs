@@ -38,6 +38,10 @@ const USAGE: &[&str] = &[
     "    Like EVENKEEL SHARDS, for a Paxos or Raft keyspace.",
     "SNAPSHOT <name> <shard>",
     "    Like EVENKEEL SNAPSHOT BEGIN, for a Paxos or Raft keyspace.",
+    "SCAN <name> <cursor>",
+    "    Like SCAN, for the backup of a multi-master keyspace where SCAN is disabled.",
+    "RENEW-VERSIONS",
+    "    Gives every key a new version and ETag, as a restore does.",
     "The options are NUMBER, REPLICAS, SHARDS, MEMORY-MAX (bytes), EVICTION, DEFAULT-TTL-MS, ACKS,",
     "CONFLICTS, CONSISTENCY, PARTITIONER, SPLIT-SIZE (bytes) and, last, SPLIT-AT <key> [<key> ...].",
 ];
@@ -130,6 +134,8 @@ fn subcommand<S: Service>(
             change(service, KeyspaceChange::Alter { name: name.clone(), options })
         }
         ("DROP", [name]) => change(service, KeyspaceChange::Drop { name: name.clone() }),
+        ("RENEW-VERSIONS", []) => change(service, KeyspaceChange::RenewVersions),
+        ("SCAN", [name, cursor]) => scan(service, name, cursor)?,
         ("SPLIT", [name, _]) => {
             let key = split_keys(ctx.arguments, 4).remove(0);
             change(service, KeyspaceChange::Split { name: name.clone(), key })
@@ -159,6 +165,14 @@ fn subcommand<S: Service>(
             );
         }
     })
+}
+
+fn scan<S: Service>(service: &Rc<S>, name: &str, cursor: &str) -> Result<Outcome, String> {
+    let keyspace = find(&**service, name)?;
+    let node = service.node().filter(|_| keyspace.mode == Mode::MultiMaster);
+    let node = node.ok_or("the keyspace is not multi-master: use EVENKEEL KEYSPACE SNAPSHOT")?;
+    let page = crate::api::backup::scan_page(&node, keyspace.number, number("the cursor", cursor)?);
+    Ok(Outcome::pending(page.reply()))
 }
 
 fn change<S: Service>(service: &Rc<S>, change: KeyspaceChange) -> Outcome {

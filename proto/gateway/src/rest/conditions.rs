@@ -97,10 +97,8 @@ impl Tags {
                 let quoted =
                     weak.unwrap_or(&rest[start..]).strip_prefix(b"\"").ok_or_else(invalid)?;
                 let end = quoted.iter().position(|byte| *byte == b'"').ok_or_else(invalid)?;
-                // `If-Match` compares strongly, so a weak tag matches nothing.
-                if weak.is_none() || name != IF_MATCH {
-                    versions.extend(parse_version(&quoted[..end]));
-                }
+                // A compressing proxy makes a tag weak, but it still names exactly one version.
+                versions.extend(parse_version(&quoted[..end]));
                 (rest, count) = (&quoted[end + 1..], count + 1);
             }
         }

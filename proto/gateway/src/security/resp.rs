@@ -22,7 +22,7 @@ use crate::shared::Shared;
 use crate::table;
 
 /// The subcommands of `EVENKEEL` that the command table lacks.
-const EXTRA_NAMES: [&str; 16] = [
+const EXTRA_NAMES: [&str; 18] = [
     "evenkeel|auth",
     "evenkeel|keyspace",
     "evenkeel|keyspace|alter",
@@ -31,6 +31,8 @@ const EXTRA_NAMES: [&str; 16] = [
     "evenkeel|keyspace|help",
     "evenkeel|keyspace|list",
     "evenkeel|keyspace|ranges",
+    "evenkeel|keyspace|renew-versions",
+    "evenkeel|keyspace|scan",
     "evenkeel|keyspace|shards",
     "evenkeel|keyspace|show",
     "evenkeel|keyspace|snapshot",
@@ -72,7 +74,9 @@ pub(crate) fn check<S: Service>(
         Some(command) => check_parsed(command, keyspace, &mut need)?,
         None => check_unparsed(service, name, arguments, keyspace, &mut need)?,
     }
-    if is_admin_action && !command.is_some_and(is_routine) {
+    let is_later_page =
+        is_admin_action && name == "evenkeel|keyspace|scan" && arguments.get(4) != Some(b"0");
+    if is_admin_action && !command.is_some_and(is_routine) && !is_later_page {
         // The arguments of an unknown subcommand may have a password, as in `ACL SETUSER`.
         let is_known = command.is_some() || name.starts_with("evenkeel|");
         let count = if is_known { arguments.count() } else { 2 };

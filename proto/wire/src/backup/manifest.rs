@@ -11,11 +11,14 @@
 //!            printable ASCII
 //! ```
 //!
+//! Format 3 has version 3 in that frame, and the rest of its body is the document with the accounts.
+//!
 //! Offsets and frame numbers restart at 0 in each stream. A stream's id is derived from the
 //! manifest's, so a stream that was moved or taken from another backup is invalid. The stream of a
 //! multi-master keyspace has one shard, and each of its values is a list of `Sibling`s.
 
 use alloc::string::String;
+use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use super::{
@@ -24,6 +27,9 @@ use super::{
 
 /// The format version of a backup that starts with a manifest.
 pub const MANIFEST_VERSION: u8 = 2;
+
+/// The format version of a backup whose manifest frame also has the users, roles and API keys.
+const ACCOUNTS_VERSION: u8 = 3;
 
 const PARTITIONER_DEFAULT: &str = "slots";
 
@@ -118,7 +124,15 @@ impl Manifest {
     /// # Panics
     /// If a text is longer than 255 bytes.
     pub fn encode(&self) -> Vec<u8> {
-        if self.keyspaces.is_empty() {
+        self.encode_with_accounts(&[])
+    }
+
+    /// Like `encode`, with the document that has the users, roles and API keys, unless it is empty.
+    ///
+    /// # Panics
+    /// Also if the frame's body exceeds `BODY_SIZE_MAX`.
+    pub fn encode_with_accounts(&self, accounts: &[u8]) -> Vec<u8> {
+        if self.keyspaces.is_empty() && accounts.is_empty() {
             return Vec::new();
         }
         let mut body = self.id.to_le_bytes().to_vec();
@@ -135,29 +149,37 @@ impl Manifest {
                 body.extend(text.bytes());
             }
         }
-        [&head(body.len() as u32, crc32fast::hash(&body))[..], &body].concat()
+        body.extend(accounts);
+        assert!(body.len() <= BODY_SIZE_MAX, "the manifest is too large");
+        let version = if accounts.is_empty() { MANIFEST_VERSION } else { ACCOUNTS_VERSION };
+        [&head(version, body.len() as u32, crc32fast::hash(&body))[..], &body].concat()
     }
 
-    /// Decodes the manifest frame and returns it with its size, or `None` if it is incomplete.
-    fn decode(bytes: &[u8]) -> Result<Option<(Manifest, usize)>, Fault> {
+    /// Decodes the manifest frame and returns a reader of what follows, or `None` if it is incomplete.
+    fn decode(bytes: &[u8]) -> Result<Option<FileReader>, Fault> {
         let Some((found, rest)) = bytes.split_at_checked(HEAD_SIZE) else { return Ok(None) };
         let number = |at: usize| u32::from_le_bytes(core::array::from_fn(|i| found[at + i]));
         let (size, checksum) = (number(8), number(12));
-        if found != head(size, checksum) || BODY_SIZE_MAX < size as usize {
+        if found != head(found[4], size, checksum) || BODY_SIZE_MAX < size as usize {
             return Err(Fault::Head);
         }
         let Some(body) = rest.get(..size as usize) else { return Ok(None) };
         if crc32fast::hash(body) != checksum {
             return Err(Fault::Body);
         }
-        let manifest = Fields(body).manifest().ok_or(Fault::Malformed)?;
-        Ok(Some((manifest, HEAD_SIZE + body.len())))
+        let mut fields = Fields(body);
+        let manifest = Some(fields.manifest().ok_or(Fault::Malformed)?);
+        if fields.0.is_empty() != (found[4] == MANIFEST_VERSION) {
+            return Err(Fault::Malformed);
+        }
+        let (accounts, start) = (Arc::from(fields.0), (HEAD_SIZE + body.len()) as u64);
+        Ok(Some(FileReader { manifest, accounts, start, ..FileReader::default() }))
     }
 }
 
-fn head(body_size: u32, body_checksum: u32) -> Vec<u8> {
+fn head(version: u8, body_size: u32, body_checksum: u32) -> Vec<u8> {
     let mut head = MAGIC.to_le_bytes().to_vec();
-    head.extend([MANIFEST_VERSION, KIND_MANIFEST, 0, 0]);
+    head.extend([version, KIND_MANIFEST, 0, 0]);
     head.extend(body_size.to_le_bytes());
     head.extend(body_checksum.to_le_bytes());
     head.extend(0_u64.to_le_bytes());
@@ -169,10 +191,10 @@ fn head(body_size: u32, body_checksum: u32) -> Vec<u8> {
 struct Fields<'a>(&'a [u8]);
 
 impl Fields<'_> {
-    fn manifest(mut self) -> Option<Manifest> {
+    fn manifest(&mut self) -> Option<Manifest> {
         let (id, count) = (u64::from_le_bytes(self.array()?), u32::from_le_bytes(self.array()?));
         let keyspaces = (0..count).map(|_| self.keyspace()).collect::<Option<_>>()?;
-        (id != 0 && self.0.is_empty()).then_some(Manifest { id, keyspaces })
+        (id != 0).then_some(Manifest { id, keyspaces })
     }
 
     fn keyspace(&mut self) -> Option<Keyspace> {
@@ -204,11 +226,12 @@ impl Fields<'_> {
     }
 }
 
-/// Reads a backup of format 1 or 2. It works like `Reader`, and returns the frames of each stream
+/// Reads a backup of format 1, 2 or 3. It works like `Reader`, and returns the frames of each stream
 /// in turn, from `Frame::Header` to `Frame::End`.
 #[derive(Debug, Clone, Default)]
 pub struct FileReader {
     manifest: Option<Manifest>,
+    accounts: Arc<[u8]>,
     stream: usize,
     /// File offset of the current stream.
     start: u64,
@@ -219,6 +242,11 @@ impl FileReader {
     /// Returns the manifest of a format-2 backup, once the first frame has been read.
     pub fn manifest(&self) -> Option<&Manifest> {
         self.manifest.as_ref()
+    }
+
+    /// Returns the document with the users, roles and API keys, or nothing if the backup has none.
+    pub fn accounts(&self) -> &[u8] {
+        &self.accounts
     }
 
     /// Returns the file offset of the next frame.
@@ -237,14 +265,16 @@ impl FileReader {
     /// See `Fault`. The rest of the file cannot be read after an error.
     pub fn next<'a>(&mut self, bytes: &'a [u8]) -> Result<Option<(Frame<'a>, usize)>, Damage> {
         let has_manifest = bytes.starts_with(&MAGIC.to_le_bytes())
-            && bytes.get(4..6) == Some(&[MANIFEST_VERSION, KIND_MANIFEST]);
+            && matches!(
+                bytes.get(4..6),
+                Some([MANIFEST_VERSION | ACCOUNTS_VERSION, KIND_MANIFEST])
+            );
         if self.offset() != 0 || !has_manifest {
             return self.next_in_stream(bytes);
         }
         let decoded = Manifest::decode(bytes).map_err(|fault| Damage { offset: 0, fault })?;
-        let Some((manifest, skipped)) = decoded else { return Ok(None) };
-        let mut after =
-            FileReader { manifest: Some(manifest), start: skipped as u64, ..FileReader::default() };
+        let Some(mut after) = decoded else { return Ok(None) };
+        let skipped = after.start as usize;
         let Some((frame, size)) = after.next_in_stream(&bytes[skipped..])? else { return Ok(None) };
         *self = after;
         Ok(Some((frame, skipped + size)))

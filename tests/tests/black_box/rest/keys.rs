@@ -111,7 +111,7 @@ fn conditional_headers_follow_http() {
     send("GET", "if-none-match", &old).expect(200);
     send("GET", "if-match", &new).expect(200);
     for method in ["GET", "PUT", "DELETE"] {
-        for tags in [&old, &format!("W/{new}"), "\"a,b\""] {
+        for tags in [&old, &format!("W/{old}"), "\"a,b\""] {
             send(method, "if-match", tags).problem(412, "condition_failed");
         }
         let detail =

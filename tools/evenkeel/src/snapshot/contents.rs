@@ -3,9 +3,10 @@
 use std::fmt::Write;
 
 use evenkeel_runtime::clock;
-use evenkeel_wire::backup::{End, Frame, Header, Keyspace, ShardEnd};
+use evenkeel_wire::backup::{End, FileReader, Frame, Header, Keyspace, ShardEnd};
 use serde::Serialize;
 
+use super::accounts::Counts;
 use super::encryption_note;
 use super::keyspaces::DEFAULT_NAME;
 use super::source::Source;
@@ -38,6 +39,11 @@ pub(super) struct Contents {
     pub keyspaces: Vec<Definition>,
     /// The ID of the root key, if the backup is encrypted.
     pub encryption_key: Option<String>,
+    /// `None` if the backup has no users and roles.
+    pub accounts: Option<Counts>,
+    /// The number of keyspaces whose keys have been read.
+    #[serde(skip)]
+    stream: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -59,9 +65,35 @@ pub(super) struct Shard {
 }
 
 impl Contents {
-    pub(super) fn begin(file: String, header: &Header) -> Contents {
+    /// Adds the frame that `reader` has just returned.
+    pub(super) fn record(&mut self, frame: &Frame<'_>, reader: &FileReader, now_ms: u64) {
+        match frame {
+            Frame::Header(header) if self.stream == 0 => {
+                *self =
+                    Contents { accounts: Counts::of(reader.accounts()), ..Contents::begin(header) };
+                self.define(reader.manifest().map_or(&[], |it| &it.keyspaces));
+            }
+            Frame::Header(_) => (),
+            Frame::Part(_, entries) => {
+                entries.iter().for_each(|entry| self.count_expiry(entry.expires_at_ms, now_ms));
+            }
+            Frame::ShardEnd(end) => {
+                let keyspace = reader
+                    .manifest()
+                    .and_then(|it| it.with_keys().nth(self.stream.checked_sub(1)?));
+                self.add_shard(keyspace.map_or(DEFAULT_NAME, |it| &it.name), end);
+            }
+            Frame::End(end) => self.end(end),
+        }
+    }
+
+    /// Returns a line about the accounts, if there are any.
+    pub(super) fn describe_accounts(&self) -> String {
+        self.accounts.map_or_else(String::new, |counts| format!("the backup has {counts}\n"))
+    }
+
+    fn begin(header: &Header) -> Contents {
         Contents {
-            file,
             id: format!("{:016x}", header.id),
             cluster: format!("{:016x}", header.cluster),
             epoch: header.epoch,
@@ -71,12 +103,12 @@ impl Contents {
         }
     }
 
-    pub(super) fn count_expiry(&mut self, expires_at_ms: u64, now_ms: u64) {
+    fn count_expiry(&mut self, expires_at_ms: u64, now_ms: u64) {
         self.keys_volatile += u64::from(expires_at_ms != 0);
         self.keys_expired += u64::from(expires_at_ms != 0 && expires_at_ms <= now_ms);
     }
 
-    pub(super) fn define(&mut self, keyspaces: &[Keyspace]) {
+    fn define(&mut self, keyspaces: &[Keyspace]) {
         self.keyspaces.extend(keyspaces.iter().map(|keyspace| Definition {
             name: keyspace.name.clone(),
             number: keyspace.number,
@@ -84,7 +116,7 @@ impl Contents {
         }));
     }
 
-    pub(super) fn add_shard(&mut self, keyspace: &str, end: &ShardEnd) {
+    fn add_shard(&mut self, keyspace: &str, end: &ShardEnd) {
         self.shards.push(Shard {
             keyspace: keyspace.to_owned(),
             shard: end.shard,
@@ -96,7 +128,8 @@ impl Contents {
     }
 
     /// Adds the totals of one keyspace.
-    pub(super) fn end(&mut self, end: &End) {
+    fn end(&mut self, end: &End) {
+        self.stream += 1;
         self.finished_ms = end.finished_ms;
         self.keys += end.size.key_count;
         self.entry_bytes += end.size.entry_bytes;
@@ -145,7 +178,7 @@ impl Contents {
             ]
         }));
         write_table(&mut text, &table);
-        writeln!(text, "\nok: all checksums and counts match").ok();
+        writeln!(text, "\n{}ok: all checksums and counts match", self.describe_accounts()).ok();
         text
     }
 }
@@ -156,38 +189,20 @@ pub(super) fn read(source: &mut Source) -> Result<Contents, Failure> {
     let mut contents = Contents::default();
     let mut progress = Progress::new();
     let now_ms = clock::wall_ms();
-    let mut stream = 0;
     loop {
         let offset = source.offset();
         progress.at(|seconds| {
             let rate = mib((offset as f64 / seconds) as u64);
             format!("verifying: {} read, {rate}/s", mib(offset))
         });
-        let keyspace =
-            source.manifest().and_then(|it| it.with_keys().nth(usize::checked_sub(stream, 1)?));
-        let keyspace = keyspace.map_or(DEFAULT_NAME, |it| &it.name).to_owned();
-        let read = source.next(|frame| match frame {
-            Frame::Header(header) if stream == 0 => {
-                contents = Contents::begin(file.clone(), &header)
-            }
-            Frame::Header(_) => (),
-            Frame::Part(_, entries) => {
-                entries.iter().for_each(|entry| contents.count_expiry(entry.expires_at_ms, now_ms));
-            }
-            Frame::ShardEnd(end) => contents.add_shard(&keyspace, &end),
-            Frame::End(end) => {
-                contents.end(&end);
-                stream += 1;
-            }
-        })?;
+        let read = source.next(|frame, reader| contents.record(&frame, reader, now_ms))?;
         if read.is_none() {
             contents.file_bytes = source.offset();
             contents.encryption_key = source.key_id().map(|id| id.to_string());
-            contents.define(source.manifest().map_or(&[], |it| &it.keyspaces));
             if contents.shards.is_empty() {
                 return Err(Failure::new(Exit::Failed, format!("{file} contains no shards")));
             }
-            return Ok(contents);
+            return Ok(Contents { file, ..contents });
         }
     }
 }

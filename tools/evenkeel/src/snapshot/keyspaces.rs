@@ -1,43 +1,14 @@
-//! Keyspace definitions: which ones a backup records, and how a restore creates them.
+//! How a restore creates the keyspaces of a backup.
 
 use evenkeel_client::ClientError;
 use evenkeel_client::snapshot::{SnapshotClient, is_retryable};
-use evenkeel_core::placement::catalog::{Acks, Mode, NUMBER_MIN, Partitioner, SHARED_NAME, plan};
-use evenkeel_runtime::random_u64;
-use evenkeel_wire::backup::{Keyspace, Manifest};
+use evenkeel_core::placement::catalog::{Mode, Partitioner};
+use evenkeel_gateway::backup::initial_shared;
+pub(crate) use evenkeel_gateway::backup::{DEFAULT_NAME, manifest};
+use evenkeel_wire::backup::Keyspace;
 
 use crate::connection::failure;
 use crate::failure::{Exit, Failure};
-
-/// The name of the built-in keyspace whose keys come first in every backup.
-pub(crate) const DEFAULT_NAME: &str = "default";
-
-/// Returns the manifest of a new backup. It omits `shared` if that is the only keyspace and is
-/// unaltered, so that the backup has format 1.
-pub(crate) fn manifest(mut keyspaces: Vec<Keyspace>) -> Manifest {
-    if keyspaces == [initial_shared()] {
-        keyspaces.clear();
-    }
-    keyspaces.sort_by_key(|keyspace| keyspace.number);
-    Manifest { id: random_u64().max(1), keyspaces }
-}
-
-/// Returns `shared` as a new cluster has it.
-fn initial_shared() -> Keyspace {
-    Keyspace {
-        name: SHARED_NAME.to_owned(),
-        number: NUMBER_MIN,
-        has_keys: false,
-        replication: Mode::PrimaryReplica.name().to_owned(),
-        replicas: plan::PRIMARY_REPLICA_COPIES_DEFAULT,
-        shards: plan::PRIMARY_REPLICA_SHARD_COUNT_DEFAULT,
-        memory_bytes_max: plan::MEMORY_BYTES_DEFAULT,
-        eviction: plan::EVICTION_DEFAULT.to_owned(),
-        default_ttl_ms: 0,
-        acks: Acks::default().name().to_owned(),
-        ..Keyspace::default()
-    }
-}
 
 pub(super) fn named<'a>(keyspaces: &'a [Keyspace], name: &str) -> Option<&'a Keyspace> {
     keyspaces.iter().find(|keyspace| keyspace.name == name)

@@ -2,80 +2,74 @@
 //!
 //! Such a keyspace has no log to take a snapshot of, so each key is read at its own point in time.
 
+use bytes::Bytes;
 use evenkeel_client::snapshot::SnapshotClient;
 use evenkeel_client::{Client, ClientError};
-use evenkeel_node::api::Mode;
-use evenkeel_wire::backup::{Keyspace, PartBuilder, SIBLINGS_SIZE_MAX, Sibling};
+use evenkeel_gateway::backup::SCAN_COUNT;
+pub(super) use evenkeel_gateway::backup::is_multi_master;
+use evenkeel_node::command::scan;
+use evenkeel_wire::backup::Sibling;
 use evenkeel_wire::reply::Reply;
-
-/// The `COUNT` of each `SCAN`. The siblings of that many keys are in memory together.
-const PAGE_KEY_COUNT: &[u8] = b"128";
 
 /// A scan of a keyspace through one node.
 pub(super) struct Scan {
     client: Client,
-    /// `None` after the last page.
-    cursor: Option<Vec<u8>>,
+    keyspace: String,
+    is_scan_disabled: bool,
 }
 
 impl Scan {
-    /// Starts a scan. Consecutive values of `attempt` use different nodes.
     pub(super) async fn begin(
-        cluster: &SnapshotClient,
+        cluster: &mut SnapshotClient,
         keyspace: &str,
-        attempt: usize,
     ) -> Result<Scan, ClientError> {
-        let nodes = cluster.nodes();
-        let mut client = cluster.connect(nodes[attempt % nodes.len()]).await?;
+        let mut client = cluster.take_connection().await?;
         select(&mut client, keyspace).await?;
-        Ok(Scan { client, cursor: Some(b"0".to_vec()) })
+        Ok(Scan { client, keyspace: keyspace.to_owned(), is_scan_disabled: false })
     }
 
-    /// Returns the next keys, or `None` at the end of the keyspace.
-    pub(super) async fn next_keys(&mut self) -> Result<Option<Vec<Vec<u8>>>, ClientError> {
-        while let Some(cursor) = &self.cursor {
-            let reply = self.client.ask(&[b"SCAN", cursor, b"COUNT", PAGE_KEY_COUNT]).await?;
-            let Some([Reply::Bulk(cursor), Reply::Array(keys)]) = elements(&reply) else {
-                return Err(unexpected_reply());
+    /// Returns the next cursor and a page of keys.
+    pub(super) async fn page(&mut self, cursor: u64) -> Result<(u64, Vec<Bytes>), ClientError> {
+        let cursor = cursor.to_string();
+        let reply = loop {
+            // Earlier releases have only the second form.
+            let words: &[&[u8]] = match self.is_scan_disabled {
+                true => &[
+                    b"EVENKEEL",
+                    b"KEYSPACE",
+                    b"SCAN",
+                    self.keyspace.as_bytes(),
+                    cursor.as_bytes(),
+                ],
+                false => &[b"SCAN", cursor.as_bytes(), b"COUNT", SCAN_COUNT],
             };
-            self.cursor = Some(cursor.to_vec()).filter(|cursor| cursor != b"0");
-            let keys: Option<Vec<Vec<u8>>> = keys.iter().map(bulk).collect();
-            if let keys @ [_, ..] = &keys.ok_or_else(unexpected_reply)?[..] {
-                return Ok(Some(keys.to_vec()));
+            match self.client.ask_paced(words).await {
+                Err(ClientError::Server(text))
+                    if text.starts_with("NOPERM") && !self.is_scan_disabled =>
+                {
+                    self.is_scan_disabled = true;
+                }
+                reply => break reply?,
             }
-        }
-        Ok(None)
+        };
+        let (next, keys) = scan::parts(reply).ok_or_else(unexpected_reply)?;
+        let keys: Option<Vec<Bytes>> = keys.iter().map(|key| bulk(key).map(Bytes::from)).collect();
+        Ok((next, keys.ok_or_else(unexpected_reply)?))
     }
 
-    /// Returns the next keys with their siblings as parts of shard 0, or `None` at the end of the
-    /// keyspace. Keys without a live sibling at `now_ms` are left out.
-    pub(super) async fn next_parts(
+    /// Returns the siblings of each key, oldest first.
+    pub(super) async fn siblings(
         &mut self,
-        now_ms: u64,
-    ) -> Result<Option<Vec<PartBuilder>>, ClientError> {
-        let Some(keys) = self.next_keys().await? else { return Ok(None) };
+        keys: &[Bytes],
+    ) -> Result<Vec<Vec<Sibling>>, ClientError> {
         let words: Vec<[&[u8]; 3]> = keys.iter().map(|key| read_command(key)).collect();
         let commands: Vec<&[&[u8]]> = words.iter().map(|words| &words[..]).collect();
-        let mut parts = Vec::new();
-        for (key, reply) in keys.iter().zip(self.client.pipeline(&commands).await?) {
-            if let Reply::Error(text) = reply {
-                return Err(ClientError::Server(text));
-            }
-            let (_, siblings) = parse_siblings(&reply).ok_or_else(unexpected_reply)?;
-            if !Sibling::append_key(&mut parts, key, &Sibling::visible(siblings, now_ms)) {
-                return Err(ClientError::Server(format!(
-                    "ERR the siblings of `{}` exceed {SIBLINGS_SIZE_MAX} bytes: resolve them with VSET",
-                    key.escape_ascii()
-                )));
-            }
-        }
-        Ok(Some(parts))
+        let parse = |reply: Reply| match reply {
+            Reply::Error(text) => Err(ClientError::Server(text)),
+            reply => Ok(parse_siblings(&reply).ok_or_else(unexpected_reply)?.1),
+        };
+        self.client.paced_pipeline(&commands).await?.into_iter().map(parse).collect()
     }
-}
-
-/// Returns whether a keyspace is multi-master.
-pub(super) fn is_multi_master(keyspace: &Keyspace) -> bool {
-    keyspace.mode() == Mode::MultiMaster.name()
 }
 
 /// Makes a connection use a multi-master keyspace at the level `quorum`.

@@ -3,10 +3,12 @@
 //! Each key is an ordinary write with the usual guarantees: a key counted as restored is durable on
 //! a majority of its replicas. An interrupted restore can be run again.
 
+use evenkeel_client::snapshot::is_retryable;
 use evenkeel_runtime::{block_on, clock};
 use evenkeel_wire::backup::{Entry, Frame, Keyspace};
 use serde::Serialize;
 
+use super::accounts::{self, Counts};
 use super::contents::{self, Contents};
 use super::encryption::BackupKey;
 use super::keyspaces::{self, DEFAULT_NAME};
@@ -43,6 +45,8 @@ struct Report {
     keyspaces_created: Vec<String>,
     /// The settings in which the cluster differs from the backup, one sentence each.
     warnings: Vec<String>,
+    /// `None` unless the cluster now has the accounts of the backup.
+    accounts: Option<Counts>,
 }
 
 pub(super) fn run(arguments: &RestoreArguments) -> Result<(), Failure> {
@@ -89,6 +93,7 @@ async fn restore(
         warnings: keyspaces::differences(wanted, &after),
         ..Report::default()
     };
+    report.warnings.extend(renew_versions(&mut client).await?);
     let (mut remaining, mut current) = (with_keys(), None);
     loop {
         let has_default_ttl = current.is_some_and(|it: &Keyspace| it.default_ttl_ms != 0);
@@ -121,8 +126,28 @@ async fn restore(
             current = Some(keyspace);
         }
     }
+    // Last, so that applications cannot log in before their data is there.
+    report.accounts = accounts::restore(
+        client.cluster(),
+        source.accounts(),
+        arguments.accounts,
+        &mut report.warnings,
+    )
+    .await?;
     report.seconds = progress.seconds();
     Ok(report)
+}
+
+/// A rebuilt cluster may have the id of the lost one, and would repeat its versions. Returns a warning
+/// if the cluster refuses.
+async fn renew_versions(client: &mut RestoreClient) -> Result<Option<String>, Failure> {
+    match client.cluster().keyspace_command(&["RENEW-VERSIONS"]).await {
+        Ok(_) => Ok(None),
+        Err(error) if is_retryable(&error) => Err(crate::connection::failure(error)),
+        Err(error) => {
+            Ok(Some(format!("versions and ETags from before the restore may match again: {error}")))
+        }
+    }
 }
 
 fn unlisted(name: &str, arguments: &RestoreArguments) -> Failure {
@@ -153,7 +178,7 @@ fn read_batch<T: Restorable>(
     let mut batch = Batch { items: Vec::new(), is_last: false };
     let (mut bytes, now_ms) = (0, clock::wall_ms());
     while bytes < BATCH_BYTES && batch.items.len() < BATCH_COUNT {
-        let read = source.next(|frame| {
+        let read = source.next(|frame, _| {
             batch.is_last = matches!(frame, Frame::End(_));
             let Frame::Part(_, entries) = frame else { return };
             bytes += entries.size();
@@ -220,6 +245,7 @@ fn format_text(report: &Report) -> String {
          value, {refused} refused, in {seconds:.1} s\n"
     );
     text.extend(report.keyspaces_created.iter().map(|name| format!("created keyspace `{name}`\n")));
+    text.extend(report.accounts.map(|counts| format!("restored {counts}\n")));
     text.extend(report.warnings.iter().map(|warning| format!("warning: {warning}\n")));
     text
 }

@@ -84,6 +84,10 @@ impl Source {
         self.reader.manifest()
     }
 
+    pub(super) fn accounts(&self) -> &[u8] {
+        self.reader.accounts()
+    }
+
     /// Returns the number of bytes read and verified so far.
     pub(super) fn offset(&self) -> u64 {
         match &self.layer {
@@ -99,13 +103,13 @@ impl Source {
     /// Passes the next frame to `take`. Returns `None` at the end of a complete, valid backup.
     pub(super) fn next<T>(
         &mut self,
-        take: impl FnOnce(Frame<'_>) -> T,
+        take: impl FnOnce(Frame<'_>, &FileReader) -> T,
     ) -> Result<Option<T>, Failure> {
         loop {
             let Source { reader, buffer, used, path, .. } = self;
             match reader.next(&buffer[*used..]) {
                 Ok(Some((frame, size))) => {
-                    let taken = take(frame);
+                    let taken = take(frame, reader);
                     *used += size;
                     return Ok(Some(taken));
                 }

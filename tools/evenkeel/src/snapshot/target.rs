@@ -154,6 +154,7 @@ impl AtomicFile {
                 .because(&error)
                 .hint("The target directory must exist and be writable.")
         })?;
+        file.try_lock().ok(); // See `retention::delete_partial`.
         Ok(AtomicFile { path: path.to_owned(), part, file, may_replace, is_done: false })
     }
 

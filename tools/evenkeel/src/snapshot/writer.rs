@@ -180,6 +180,7 @@ impl RestoreClient {
     }
 
     pub(super) fn cluster(&mut self) -> &mut SnapshotClient {
+        self.clients.clear(); // The firewall may allow only one connection.
         &mut self.cluster
     }
 
@@ -191,9 +192,19 @@ impl RestoreClient {
     }
 
     /// Returns any key in a multi-master keyspace.
-    pub(super) async fn any_scanned_key(&self, keyspace: &str) -> Result<Option<Vec<u8>>, Failure> {
-        let mut scan = Scan::begin(&self.cluster, keyspace, 0).await.map_err(failure)?;
-        Ok(scan.next_keys().await.map_err(failure)?.and_then(|mut keys| keys.pop()))
+    pub(super) async fn any_scanned_key(
+        &mut self,
+        keyspace: &str,
+    ) -> Result<Option<Vec<u8>>, Failure> {
+        let (mut scan, mut cursor) =
+            (Scan::begin(&mut self.cluster, keyspace).await.map_err(failure)?, 0);
+        loop {
+            let (next, mut keys) = scan.page(cursor).await.map_err(failure)?;
+            if next == 0 || !keys.is_empty() {
+                return Ok(keys.pop().map(Vec::from));
+            }
+            cursor = next;
+        }
     }
 
     /// Returns any key in a Paxos keyspace, or `None` if every shard's leader reports an empty
@@ -336,6 +347,7 @@ impl RestoreClient {
         let mut client = match self.clients.remove(&address) {
             Some(client) => client,
             None => {
+                self.cluster.disconnect();
                 let mut client = self.cluster.connect(address).await?;
                 match &self.keyspace {
                     Some(keyspace) if is_multi_master(keyspace) => {
@@ -349,7 +361,7 @@ impl RestoreClient {
                 client
             }
         };
-        let replies = client.pipeline(commands).await?;
+        let replies = client.paced_pipeline(commands).await?;
         self.clients.insert(address, client);
         Ok(replies)
     }

@@ -37,6 +37,8 @@ struct CatalogProto {
     profiles: Vec<ProfileProto>,
     #[prost(message, optional, tag = "6")]
     rebalancing: Option<RebalancingProto>,
+    #[prost(fixed64, tag = "7")]
+    version_salt: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -150,7 +152,7 @@ struct PrimaryProto {
 struct CommandProto {
     #[prost(uint64, tag = "1")]
     at_epoch: u64,
-    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14")]
+    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
     change: Option<ChangeProto>,
 }
 
@@ -182,6 +184,8 @@ enum ChangeProto {
     Split(SplitProto),
     #[prost(uint32, tag = "14")]
     FinishSplit(u32),
+    #[prost(fixed64, tag = "15")]
+    SetVersionSalt(u64),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -206,23 +210,46 @@ struct UpdateProto {
 impl Catalog {
     pub(in crate::placement) fn encode(&self) -> Vec<u8> {
         let keyspaces = self.keyspaces.iter().map(KeyspaceProto::of).collect();
-        let (version, flush_count) = (self.version, self.flush_count);
+        let Catalog { version, flush_count, version_salt, .. } = *self;
         let profiles = self.profiles.iter().map(|(name, it)| ProfileProto::of(name, it)).collect();
         let rebalancing = Some(&self.rebalancing).filter(|it| **it != Rebalancing::default());
         let (last_id, rebalancing) = (self.last_id.0.into(), rebalancing.map(RebalancingProto::of));
-        CatalogProto { version, last_id, keyspaces, flush_count, profiles, rebalancing }
-            .encode_to_vec()
+        CatalogProto {
+            version,
+            last_id,
+            keyspaces,
+            flush_count,
+            profiles,
+            rebalancing,
+            version_salt,
+        }
+        .encode_to_vec()
     }
 
     /// Decodes a catalog. The caller validates it.
     pub(in crate::placement) fn decode(bytes: &[u8]) -> Option<Catalog> {
-        let CatalogProto { version, last_id, keyspaces, flush_count, profiles, rebalancing } =
-            CatalogProto::decode(bytes).ok()?;
+        let CatalogProto {
+            version,
+            last_id,
+            keyspaces,
+            flush_count,
+            profiles,
+            rebalancing,
+            version_salt,
+        } = CatalogProto::decode(bytes).ok()?;
         let keyspaces = keyspaces.into_iter().map(KeyspaceProto::parse).collect::<Option<_>>()?;
         let profiles = profiles.into_iter().map(ProfileProto::parse).collect();
         let rebalancing = rebalancing.map(RebalancingProto::parse).unwrap_or_default();
         let last_id = keyspace_id(last_id)?;
-        let catalog = Catalog { version, last_id, flush_count, keyspaces, profiles, rebalancing };
+        let catalog = Catalog {
+            version,
+            last_id,
+            flush_count,
+            keyspaces,
+            profiles,
+            rebalancing,
+            version_salt,
+        };
         (catalog.encode() == bytes).then_some(catalog)
     }
 }
@@ -248,6 +275,7 @@ impl CatalogCommand {
                 ChangeProto::Split(SplitProto { keyspace: id.0.into(), key: key.clone() })
             }
             Change::FinishSplit(id) => ChangeProto::FinishSplit(id.0.into()),
+            Change::SetVersionSalt(salt) => ChangeProto::SetVersionSalt(*salt),
             Change::CountFlush => ChangeProto::CountFlush(()),
             Change::Drop(id) => ChangeProto::Drop(id.0.into()),
             Change::SetReplicas(shards) => {
@@ -290,6 +318,7 @@ impl CommandProto {
             }
             ChangeProto::Split(it) => Change::Split(keyspace_id(it.keyspace)?, it.key),
             ChangeProto::FinishSplit(id) => Change::FinishSplit(keyspace_id(id)?),
+            ChangeProto::SetVersionSalt(salt) => Change::SetVersionSalt(salt),
             ChangeProto::CountFlush(()) => Change::CountFlush,
             ChangeProto::Drop(id) => Change::Drop(keyspace_id(id)?),
             ChangeProto::SetReplicas(updates) => {

@@ -54,6 +54,8 @@ pub enum Change {
     Split(KeyspaceId, Bytes),
     /// Records that the new range has all of its keys.
     FinishSplit(KeyspaceId),
+    /// Sets `Catalog::version_salt`.
+    SetVersionSalt(u64),
 }
 
 impl PlacementMap {
@@ -108,6 +110,7 @@ impl Catalog {
             }
             Change::Split(id, key) => self.get_mut(*id)?.split(key)?,
             Change::FinishSplit(id) => self.get_mut(*id)?.finish_split(),
+            Change::SetVersionSalt(salt) => self.version_salt = *salt,
             Change::CountFlush => self.flush_count = self.flush_count.saturating_add(1),
             Change::Drop(id) => {
                 let index = self.index_of(*id).ok_or(CatalogError::UnknownKeyspace(*id))?;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use evenkeel_core::placement::catalog::plan::{self, Moves};
 use evenkeel_core::placement::catalog::{
     CatalogCommand, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, Mode, Partitioner, ShardId,
-    printable,
+    VERSION_SALT, printable,
 };
 use evenkeel_core::placement::{MapError, PlacementMap};
 use evenkeel_engine::store::Eviction;
@@ -50,6 +50,18 @@ impl Admin {
                     let entry = find(map, name, "split")?;
                     let exists = entry.ranges().skip(1).any(|(_, range)| range.start == key);
                     Ok((!exists).then(|| Change::Split(entry.id, key.clone())))
+                })
+                .await?;
+            }
+            KeyspaceChange::RenewVersions => {
+                let salt = runtime::random_u64();
+                self.change_catalog(|map| {
+                    if map.catalog().version() < VERSION_SALT {
+                        return Err(ErrorKind::FailedPrecondition.error(format_args!(
+                            "this needs cluster version {VERSION_SALT}: run `evenkeel cluster upgrade`"
+                        )));
+                    }
+                    Ok((map.catalog().version_salt() != salt).then_some(Change::SetVersionSalt(salt)))
                 })
                 .await?;
             }

@@ -220,7 +220,8 @@ impl Accounts {
 
     /// Replaces everything with the contents of an export, which must obey the same rules.
     pub(crate) fn import(&mut self, exported: &Accounts, may_replace: bool) -> Result<()> {
-        if !(may_replace || self.users.is_empty() && self.roles.is_empty()) {
+        let is_same = *self == Accounts { revision: self.revision, ..exported.clone() };
+        if !(may_replace || is_same || self.users.is_empty() && self.roles.is_empty()) {
             return Err(Code::FailedPrecondition.error(
                 "the cluster already has users or roles: to replace them, use `evenkeel auth \
                  import --force`",

@@ -18,7 +18,7 @@ use super::accounts::Accounts;
 use crate::api::{ApiError, Code, Result};
 
 /// The key of the document.
-const DOCUMENT_KEY: Bytes = Bytes::from_static(b"auth");
+const DOCUMENT_KEY: Bytes = Bytes::from_static(crate::backup::ACCOUNTS_KEY);
 /// How often a node asks for the document's version.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a change waits for the connected nodes to report that they have it.

@@ -1,0 +1,261 @@
+//! Writes a backup file: the keyspace definitions and the accounts, a snapshot of each Paxos or Raft
+//! shard in turn, and a scan of each multi-master keyspace. `evenkeel_wire::backup` has the format.
+//!
+//! The API and the command-line tool differ only in their `Source` and their `Sink`.
+#![expect(async_fn_in_trait, reason = "a backup runs on one thread")]
+
+use bytes::Bytes;
+use evenkeel_core::placement::catalog::{Acks, Mode, NUMBER_MIN, SHARED_NAME, plan};
+use evenkeel_node::api::SnapshotBegun;
+use evenkeel_runtime::{clock, random_u64, yield_now};
+use evenkeel_wire::backup::{Header, Keyspace, Manifest, SIBLINGS_SIZE_MAX, Sibling, Writer};
+
+use crate::security::audit::quote;
+use crate::security::credentials::accounts::Accounts;
+
+/// The `COUNT` of each `SCAN`. The siblings of that many keys may be in memory together.
+pub const SCAN_COUNT: &[u8] = b"128";
+
+/// The key of the system keyspace that has the accounts.
+pub const ACCOUNTS_KEY: &[u8] = b"auth";
+
+/// Why a step of a backup did not complete.
+#[derive(Debug)]
+pub enum Stop<E> {
+    /// The current shard must be read again from its start.
+    Lost(String),
+    /// The data cannot be put in a backup.
+    Invalid(String),
+    /// An error of the source or the sink.
+    Failed(E),
+}
+
+/// The result of a step.
+pub type Step<T, E> = Result<T, Stop<E>>;
+
+/// The cluster that is read.
+pub trait Source<E> {
+    /// Takes a snapshot of a shard.
+    async fn begin(&mut self, keyspace: &Keyspace, shard: u16) -> Step<SnapshotBegun, E>;
+
+    /// Returns a part of a snapshot, or `None` after the last.
+    async fn part(&mut self, snapshot: &SnapshotBegun, index: u64) -> Step<Option<Bytes>, E>;
+
+    /// If this request is lost, the holder releases the snapshot once it has been idle.
+    async fn release(&mut self, snapshot: &SnapshotBegun);
+
+    /// Returns the next cursor and a page of the keys of a multi-master keyspace.
+    async fn scan(&mut self, keyspace: &Keyspace, cursor: u64) -> Step<(u64, Vec<Bytes>), E>;
+
+    /// Returns the siblings, oldest first, of at least the first of the keys.
+    async fn siblings(&mut self, keyspace: &Keyspace, keys: &[Bytes])
+    -> Step<Vec<Vec<Sibling>>, E>;
+
+    /// Ends the reading of a keyspace.
+    fn finish(&mut self, keyspace: &Keyspace) -> Result<(), E>;
+}
+
+/// The destination of the file.
+pub trait Sink<E> {
+    /// Appends whole frames.
+    async fn write(&mut self, frames: Vec<u8>) -> Result<(), E>;
+
+    /// Declares that the frames so far will not be discarded.
+    fn commit(&mut self) -> Result<(), E>;
+
+    /// Discards the frames since the last `commit`, or gives up.
+    async fn roll_back(&mut self, reason: String) -> Result<(), E>;
+}
+
+/// Returns the header of the first stream. Only a snapshot has the cluster's id.
+pub async fn read_header<E>(source: &mut impl Source<E>) -> Step<Header, E> {
+    let started_ms = clock::wall_ms();
+    let first = source.begin(&default_keyspace(0), 0).await?;
+    source.release(&first).await;
+    let SnapshotBegun { cluster, epoch, shard_count, .. } = first;
+    let software = concat!("evenkeel ", env!("CARGO_PKG_VERSION")).to_owned();
+    Ok(Header { id: 1, cluster, epoch, started_ms, shard_count, software })
+}
+
+/// Writes the whole file. `keyspaces` are those that are not built in.
+pub async fn write<E>(
+    source: &mut impl Source<E>,
+    sink: &mut impl Sink<E>,
+    mut header: Header,
+    keyspaces: Vec<Keyspace>,
+    accounts: &[u8],
+) -> Step<(), E> {
+    let (manifest, default) = (manifest(keyspaces), default_keyspace(header.shard_count as u16));
+    let mut frames = encode_manifest(&manifest, accounts);
+    for (stream, keyspace) in [&default].into_iter().chain(manifest.with_keys()).enumerate() {
+        header.id = manifest.stream_id(stream);
+        header.shard_count = if is_multi_master(keyspace) { 1 } else { keyspace.shards.into() };
+        let writer = Writer::begin(&header, &mut frames);
+        sink.write(std::mem::take(&mut frames)).await?;
+        let mut stream = Stream { source, sink, header: &header, keyspace, writer };
+        for shard in 0..header.shard_count as u16 {
+            stream.copy_shard(shard).await?;
+        }
+        stream.writer.end(clock::wall_ms(), &mut frames);
+        source.finish(keyspace)?;
+    }
+    Ok(sink.write(frames).await?)
+}
+
+/// Leaves out a document without accounts, so that earlier releases can read the backup.
+pub fn encode_manifest(manifest: &Manifest, accounts: &[u8]) -> Vec<u8> {
+    let is_empty =
+        Accounts::decode(accounts).is_ok_and(|it| it.users.is_empty() && it.roles.is_empty());
+    manifest.encode_with_accounts(if is_empty { &[] } else { accounts })
+}
+
+/// Returns whether a keyspace is multi-master.
+pub fn is_multi_master(keyspace: &Keyspace) -> bool {
+    keyspace.mode() == Mode::MultiMaster.name()
+}
+
+/// The name of the built-in keyspace whose keys come first in every backup.
+pub const DEFAULT_NAME: &str = "default";
+
+/// Returns the manifest of a new backup. It omits `shared` if that is the only keyspace and is
+/// unaltered, so that the backup has format 1.
+pub fn manifest(mut keyspaces: Vec<Keyspace>) -> Manifest {
+    if keyspaces == [initial_shared()] {
+        keyspaces.clear();
+    }
+    keyspaces.sort_by_key(|keyspace| keyspace.number);
+    Manifest { id: random_u64().max(1), keyspaces }
+}
+
+/// Returns `shared` as a new cluster has it.
+pub fn initial_shared() -> Keyspace {
+    Keyspace {
+        name: SHARED_NAME.to_owned(),
+        number: NUMBER_MIN,
+        has_keys: false,
+        replication: Mode::PrimaryReplica.name().to_owned(),
+        replicas: plan::PRIMARY_REPLICA_COPIES_DEFAULT,
+        shards: plan::PRIMARY_REPLICA_SHARD_COUNT_DEFAULT,
+        memory_bytes_max: plan::MEMORY_BYTES_DEFAULT,
+        eviction: plan::EVICTION_DEFAULT.to_owned(),
+        default_ttl_ms: 0,
+        acks: Acks::default().name().to_owned(),
+        ..Keyspace::default()
+    }
+}
+
+fn default_keyspace(shards: u16) -> Keyspace {
+    Keyspace { name: DEFAULT_NAME.to_owned(), shards, ..Keyspace::default() }
+}
+
+impl<E> From<E> for Stop<E> {
+    fn from(error: E) -> Stop<E> {
+        Stop::Failed(error)
+    }
+}
+
+/// The part of the file that has the keys of one keyspace.
+struct Stream<'a, R, W> {
+    source: &'a mut R,
+    sink: &'a mut W,
+    header: &'a Header,
+    keyspace: &'a Keyspace,
+    writer: Writer,
+}
+
+impl<R, W> Stream<'_, R, W> {
+    async fn copy_shard<E>(&mut self, shard: u16) -> Step<(), E>
+    where
+        R: Source<E>,
+        W: Sink<E>,
+    {
+        self.sink.commit()?;
+        let before = self.writer.progress().clone();
+        let (position, taken_ms) = loop {
+            let copied = match is_multi_master(self.keyspace) {
+                true => self.copy_by_scan().await,
+                false => self.copy_snapshot(shard).await,
+            };
+            let Err(Stop::Lost(reason)) = copied else { break copied? };
+            self.sink
+                .roll_back(format!("shard {shard} of `{}`: {reason}", self.keyspace.name))
+                .await?;
+            self.writer.rollback(before.clone());
+        };
+        let mut frames = Vec::new();
+        self.writer.end_shard(position, taken_ms, &mut frames);
+        Ok(self.sink.write(frames).await?)
+    }
+
+    /// Returns the log index and the time of the snapshot.
+    async fn copy_snapshot<E>(&mut self, shard: u16) -> Step<(u64, u64), E>
+    where
+        R: Source<E>,
+        W: Sink<E>,
+    {
+        let snapshot = self.source.begin(self.keyspace, shard).await?;
+        let copied = async {
+            if (snapshot.cluster, snapshot.shard_count)
+                != (self.header.cluster, self.header.shard_count)
+            {
+                let reason =
+                    "the node belongs to a different cluster, or the keyspace was replaced";
+                return Err(Stop::Lost(reason.to_owned()));
+            }
+            for index in 0.. {
+                let Some(part) = self.source.part(&snapshot, index).await? else { break };
+                self.append(&part).await?;
+            }
+            Ok((snapshot.position, snapshot.taken_ms))
+        };
+        let copied = copied.await;
+        self.source.release(&snapshot).await;
+        copied
+    }
+
+    /// Copies a multi-master keyspace as one shard. Each key is read at its own point in time.
+    async fn copy_by_scan<E>(&mut self) -> Step<(u64, u64), E>
+    where
+        R: Source<E>,
+        W: Sink<E>,
+    {
+        let (taken_ms, mut cursor) = (clock::wall_ms(), 0);
+        loop {
+            let (next, mut keys) = self.source.scan(self.keyspace, cursor).await?;
+            while !keys.is_empty() {
+                let (found, mut parts) =
+                    (self.source.siblings(self.keyspace, &keys).await?, Vec::new());
+                for (key, siblings) in keys.drain(..found.len()).zip(found) {
+                    if !Sibling::append_key(&mut parts, &key, &Sibling::visible(siblings, taken_ms))
+                    {
+                        return Err(Stop::Invalid(format!(
+                            "the siblings of `{}` exceed {SIBLINGS_SIZE_MAX} bytes: resolve them with VSET",
+                            quote(&key)
+                        )));
+                    }
+                }
+                for part in parts {
+                    self.append(&part.finish()).await?;
+                }
+            }
+            if next == 0 {
+                return Ok((0, taken_ms));
+            }
+            cursor = next;
+            yield_now().await;
+        }
+    }
+
+    async fn append<E>(&mut self, part: &[u8]) -> Step<(), E>
+    where
+        W: Sink<E>,
+    {
+        let mut frames = Vec::new();
+        if !self.writer.part(part, &mut frames) {
+            let reason =
+                "a node sent an invalid snapshot part: check that it runs a compatible release";
+            return Err(Stop::Invalid(reason.to_owned()));
+        }
+        Ok(self.sink.write(frames).await?)
+    }
+}

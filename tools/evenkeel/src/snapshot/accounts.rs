@@ -1,0 +1,120 @@
+//! The users, roles and API keys in a backup.
+//!
+//! **Invariant.** A restore changes the accounts of a cluster that has ever had any only on request.
+//! Even adding the missing ones could bring back a revoked key.
+
+use std::fmt;
+
+use clap::ValueEnum;
+use evenkeel_client::ClientError;
+use evenkeel_client::snapshot::{SnapshotClient, is_retryable};
+use evenkeel_wire::reply::Reply;
+use serde::Serialize;
+use serde_json::Value;
+
+use crate::connection::failure;
+use crate::failure::Failure;
+use crate::print_notice;
+
+const FIELDS: [&str; 3] = ["users", "roles", "keys"];
+
+/// What a restore does with the backup's accounts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Policy {
+    /// Restore them if the cluster has never had any, and otherwise warn.
+    IfNone,
+    /// Replace all of the cluster's with them.
+    Replace,
+    /// Leave them out.
+    Skip,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+pub(crate) struct Counts {
+    users: usize,
+    roles: usize,
+    keys: usize,
+}
+
+impl Counts {
+    pub(super) fn of(document: &[u8]) -> Option<Counts> {
+        let document: Value = serde_json::from_slice(document).ok()?;
+        let [users, roles, keys] =
+            FIELDS.map(|it| document[it].as_object().map_or(0, |all| all.len()));
+        Some(Counts { users, roles, keys })
+    }
+}
+
+impl fmt::Display for Counts {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(formatter, "{} users, {} roles and {} API keys", self.users, self.roles, self.keys)
+    }
+}
+
+/// Returns the cluster's accounts for a backup.
+pub(super) async fn read(cluster: &mut SnapshotClient) -> Result<Vec<u8>, Failure> {
+    match export(cluster).await {
+        // Release 0.1.0 has no accounts.
+        Err(ClientError::Server(text)) if text.starts_with("ERR unknown subcommand") => {
+            Ok(Vec::new())
+        }
+        Err(ClientError::Server(text)) if text.starts_with("NOPERM") => {
+            print_notice(&format!(
+                "warning: the backup has no users, roles and API keys ({text}); save them with \
+                 `evenkeel auth export` at a node that allows it"
+            ));
+            Ok(Vec::new())
+        }
+        result => result.map_err(|error| {
+            failure(error)
+                .hint("To back up without the users, roles and API keys, pass --no-accounts.")
+        }),
+    }
+}
+
+/// Returns the counts if the cluster has the backup's accounts afterwards.
+pub(super) async fn restore(
+    cluster: &mut SnapshotClient,
+    document: &[u8],
+    policy: Policy,
+    warnings: &mut Vec<String>,
+) -> Result<Option<Counts>, Failure> {
+    if document.is_empty() || policy == Policy::Skip {
+        return Ok(None);
+    }
+    let reason = match import(cluster, document, policy == Policy::Replace).await {
+        Ok(true) => return Ok(Counts::of(document)),
+        Ok(false) => {
+            "the cluster has its own; to replace them, rerun with --merge --accounts replace"
+                .to_owned()
+        }
+        Err(error) if policy == Policy::IfNone && !is_retryable(&error) => error.to_string(),
+        Err(error) => {
+            return Err(failure(error)
+                .hint("The keys are restored, but not the accounts: rerun with --merge."));
+        }
+    };
+    warnings.push(format!("the backup's users, roles and API keys were not restored: {reason}"));
+    Ok(None)
+}
+
+async fn import(
+    cluster: &mut SnapshotClient,
+    document: &[u8],
+    may_replace: bool,
+) -> Result<bool, ClientError> {
+    let parse = |bytes: &[u8]| serde_json::from_slice::<Value>(bytes).unwrap_or_default();
+    let (existing, wanted) = (parse(&export(cluster).await?), parse(document));
+    if !may_replace && existing["revision"] != 0 {
+        return Ok(FIELDS.iter().all(|field| existing[field] == wanted[field]));
+    }
+    let words: [&[u8]; 5] = [b"EVENKEEL", b"AUTH", b"IMPORT", document, b"REPLACE"];
+    cluster.request(&words[..4 + usize::from(may_replace)]).await.map(|_| true)
+}
+
+async fn export(cluster: &mut SnapshotClient) -> Result<Vec<u8>, ClientError> {
+    match cluster.request(&[b"EVENKEEL", b"AUTH", b"EXPORT"]).await? {
+        Reply::Bulk(document) => Ok(document.into()),
+        _ => Err(ClientError::Server("ERR unexpected reply to EVENKEEL AUTH EXPORT".to_owned())),
+    }
+}

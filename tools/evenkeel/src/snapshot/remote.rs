@@ -1,0 +1,90 @@
+//! Reads a cluster for a backup, over one RESP connection at a time.
+
+use bytes::Bytes;
+use evenkeel_client::ClientError;
+use evenkeel_client::snapshot::{self, SnapshotClient, SnapshotInfo, is_retryable};
+use evenkeel_gateway::backup::{DEFAULT_NAME, Source, Step, Stop};
+use evenkeel_node::api::SnapshotBegun;
+use evenkeel_wire::backup::{Keyspace, Sibling};
+
+use super::multi_master::Scan;
+use crate::connection::failure;
+use crate::failure::Failure;
+
+pub(super) struct RemoteSource {
+    pub(super) client: SnapshotClient,
+    scan: Option<Scan>,
+}
+
+impl RemoteSource {
+    pub(super) fn new(client: SnapshotClient) -> RemoteSource {
+        RemoteSource { client, scan: None }
+    }
+
+    /// Runs a step of a scan. After a transient error, the scan starts again at another node.
+    async fn in_scan<T>(
+        &mut self,
+        keyspace: &Keyspace,
+        step: impl AsyncFnOnce(&mut Scan) -> Result<T, ClientError>,
+    ) -> Step<T, Failure> {
+        let result = async {
+            let mut scan = match self.scan.take() {
+                Some(scan) => scan,
+                None => Scan::begin(&mut self.client, &keyspace.name).await?,
+            };
+            step(&mut scan).await.inspect(|_| self.scan = Some(scan))
+        };
+        result.await.map_err(|error| {
+            self.client.use_next_node();
+            if is_retryable(&error) { Stop::Lost(error.to_string()) } else { failure(error).into() }
+        })
+    }
+}
+
+impl Source<Failure> for RemoteSource {
+    async fn begin(&mut self, keyspace: &Keyspace, shard: u16) -> Step<SnapshotBegun, Failure> {
+        let begun = match keyspace.name.as_str() {
+            DEFAULT_NAME => self.client.begin(shard).await,
+            name => self.client.begin_in(name, shard).await,
+        };
+        let SnapshotInfo { token, shard, position, taken_ms, cluster, epoch, shard_count } =
+            begun.map_err(failure)?;
+        let token = String::from_utf8_lossy(&token).into_owned();
+        Ok(SnapshotBegun { token, shard, position, taken_ms, cluster, epoch, shard_count })
+    }
+
+    async fn part(&mut self, snapshot: &SnapshotBegun, index: u64) -> Step<Option<Bytes>, Failure> {
+        match self.client.next(&info(snapshot), index).await.map_err(failure)? {
+            snapshot::Step::Part(part) => Ok(Some(part)),
+            snapshot::Step::Done => Ok(None),
+            snapshot::Step::Gone(reason) => Err(Stop::Lost(reason)),
+        }
+    }
+
+    async fn release(&mut self, snapshot: &SnapshotBegun) {
+        self.client.end(&info(snapshot)).await;
+    }
+
+    async fn scan(&mut self, keyspace: &Keyspace, cursor: u64) -> Step<(u64, Vec<Bytes>), Failure> {
+        self.in_scan(keyspace, async |scan| scan.page(cursor).await).await
+    }
+
+    async fn siblings(
+        &mut self,
+        keyspace: &Keyspace,
+        keys: &[Bytes],
+    ) -> Step<Vec<Vec<Sibling>>, Failure> {
+        self.in_scan(keyspace, async |scan| scan.siblings(keys).await).await
+    }
+
+    fn finish(&mut self, _: &Keyspace) -> Result<(), Failure> {
+        self.scan = None;
+        Ok(())
+    }
+}
+
+fn info(snapshot: &SnapshotBegun) -> SnapshotInfo {
+    let SnapshotBegun { token, shard, position, taken_ms, cluster, epoch, shard_count } =
+        snapshot.clone();
+    SnapshotInfo { token: token.into(), shard, position, taken_ms, cluster, epoch, shard_count }
+}
