@@ -9,6 +9,8 @@ use std::pin::Pin;
 use bytes::Bytes;
 use evenkeel_wire::reply::Reply;
 
+#[doc(hidden)]
+pub use self::backup::initial_shared;
 pub use self::items::{ItemCommand, ItemCondition, ItemReply};
 pub use self::keyspaces::*;
 pub use self::liveness::Liveness;
@@ -28,6 +30,7 @@ pub use evenkeel_core::placement::domains::Colocation;
 pub use evenkeel_core::placement::slots;
 pub use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
+mod backup;
 mod items;
 mod keyspaces;
 mod liveness;

@@ -5,8 +5,7 @@
 #![expect(async_fn_in_trait, reason = "a backup runs on one thread")]
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::{Acks, Mode, NUMBER_MIN, SHARED_NAME, plan};
-use evenkeel_node::api::SnapshotBegun;
+use evenkeel_node::api::{Mode, SnapshotBegun, initial_shared};
 use evenkeel_runtime::{clock, random_u64, yield_now};
 use evenkeel_wire::backup::{Header, Keyspace, Manifest, SIBLINGS_SIZE_MAX, Sibling, Writer};
 
@@ -125,23 +124,6 @@ pub fn manifest(mut keyspaces: Vec<Keyspace>) -> Manifest {
     }
     keyspaces.sort_by_key(|keyspace| keyspace.number);
     Manifest { id: random_u64().max(1), keyspaces }
-}
-
-/// Returns `shared` as a new cluster has it.
-pub fn initial_shared() -> Keyspace {
-    Keyspace {
-        name: SHARED_NAME.to_owned(),
-        number: NUMBER_MIN,
-        has_keys: false,
-        replication: Mode::PrimaryReplica.name().to_owned(),
-        replicas: plan::PRIMARY_REPLICA_COPIES_DEFAULT,
-        shards: plan::PRIMARY_REPLICA_SHARD_COUNT_DEFAULT,
-        memory_bytes_max: plan::MEMORY_BYTES_DEFAULT,
-        eviction: plan::EVICTION_DEFAULT.to_owned(),
-        default_ttl_ms: 0,
-        acks: Acks::default().name().to_owned(),
-        ..Keyspace::default()
-    }
 }
 
 fn default_keyspace(shards: u16) -> Keyspace {

@@ -97,7 +97,8 @@ fn a_grant_on_a_prefix_limits_listings_batches_and_backups() {
     ann("GET", "/v1/backup", json!({})).problem(403, "permission_denied");
 
     let backup = send(ADMIN_KEY, "GET", "/v1/backup", json!({})).expect(200).text();
-    assert!(backup.contains("us:1") && !backup.contains(key["id"].as_str().unwrap()));
+    assert!(backup.contains("us:1") && backup.contains(key["id"].as_str().unwrap()));
+    assert!(!backup.contains(key["secret"].as_str().unwrap()));
 }
 
 #[test]

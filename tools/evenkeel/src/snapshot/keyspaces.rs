@@ -3,8 +3,8 @@
 use evenkeel_client::ClientError;
 use evenkeel_client::snapshot::{SnapshotClient, is_retryable};
 use evenkeel_core::placement::catalog::{Mode, Partitioner};
-use evenkeel_gateway::backup::initial_shared;
 pub(crate) use evenkeel_gateway::backup::{DEFAULT_NAME, manifest};
+use evenkeel_node::api::initial_shared;
 use evenkeel_wire::backup::Keyspace;
 
 use crate::connection::failure;

@@ -1,0 +1,21 @@
+//! What a backup needs to know of the catalog.
+
+use evenkeel_core::placement::catalog::{Acks, Mode, NUMBER_MIN, SHARED_NAME, plan};
+use evenkeel_wire::backup::Keyspace;
+
+/// Returns `shared` as a new cluster has it.
+pub fn initial_shared() -> Keyspace {
+    Keyspace {
+        name: SHARED_NAME.to_owned(),
+        number: NUMBER_MIN,
+        has_keys: false,
+        replication: Mode::PrimaryReplica.name().to_owned(),
+        replicas: plan::PRIMARY_REPLICA_COPIES_DEFAULT,
+        shards: plan::PRIMARY_REPLICA_SHARD_COUNT_DEFAULT,
+        memory_bytes_max: plan::MEMORY_BYTES_DEFAULT,
+        eviction: plan::EVICTION_DEFAULT.to_owned(),
+        default_ttl_ms: 0,
+        acks: Acks::default().name().to_owned(),
+        ..Keyspace::default()
+    }
+}
