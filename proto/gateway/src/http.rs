@@ -4,20 +4,22 @@
 //! A handler finds the request's `Caller` in its extensions. Its body is already in memory and
 //! within the limits, except for gRPC reflection, which is a stream.
 
+use std::cell::RefCell;
 use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
 use std::task::Poll;
+use std::time::{Duration, UNIX_EPOCH};
 
 use axum::Router;
 use axum::body::Body;
 use evenkeel_node::node::Node;
 use evenkeel_runtime::net::TcpStream;
 use evenkeel_runtime::{clock, spawn};
-use http::header::{AUTHORIZATION, CONTENT_TYPE};
+use http::header::{AUTHORIZATION, CONTENT_TYPE, DATE};
 use http::request::Parts;
-use http::{HeaderMap, Method, Request, Response};
+use http::{HeaderMap, HeaderValue, Method, Request, Response, Version};
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
@@ -40,6 +42,8 @@ mod socket;
 const HEAD_SIZE_MAX: usize = 48 * 1024;
 /// Maximum number of concurrent requests on an HTTP/2 connection.
 const STREAM_COUNT_MAX: u32 = 256;
+/// The last second of the year 9999, where HTTP dates end.
+const DATE_S_MAX: u64 = 253_402_300_799;
 
 /// The settings of the HTTP listener.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -56,6 +60,8 @@ pub(crate) struct Server {
     options: HttpOptions,
     grpc: Router,
     web: Router,
+    /// The latest `Date` header, with its time in Unix seconds.
+    date: RefCell<Option<(u64, HeaderValue)>>,
 }
 
 /// Runs the tasks of HTTP/2 streams on the node's thread.
@@ -69,13 +75,19 @@ impl Server {
     pub(crate) fn new(shared: &Rc<Shared<Node>>, options: HttpOptions) -> Rc<Server> {
         let web = rest::router().merge(telemetry::router()).merge(console::router());
         let web = rest::with_fallbacks(web);
-        Rc::new(Server { shared: Rc::clone(shared), options, grpc: grpc::router(), web })
+        Rc::new(Server {
+            shared: Rc::clone(shared),
+            options,
+            grpc: grpc::router(),
+            web,
+            date: RefCell::default(),
+        })
     }
 
     /// Serves a client until either side closes the connection.
     pub(crate) async fn serve(self: Rc<Self>, client: Rc<Client>, stream: TcpStream) {
         let mut builder = Builder::new(Executor);
-        // The `Date` header would come from a clock that the simulator does not control.
+        // The library's `Date` would come from a clock that the simulator does not control.
         builder.http1().max_buf_size(HEAD_SIZE_MAX).auto_date_header(false);
         builder
             .http2()
@@ -86,7 +98,7 @@ impl Server {
         let handler = Rc::clone(&client);
         let service = service_fn(move |request| {
             let (this, client) = (Rc::clone(&self), Rc::clone(&handler));
-            async move { Ok::<_, Infallible>(this.handle(&client, request).await) }
+            async move { Ok::<_, Infallible>(this.respond(&client, request).await) }
         });
         let mut connection = pin!(builder.serve_connection(socket, service));
         let mut is_stopping = false;
@@ -108,6 +120,25 @@ impl Server {
         .await;
     }
 
+    async fn respond(&self, client: &Rc<Client>, request: Request<Incoming>) -> Response<Body> {
+        let is_head = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
+        let mut response = self.handle(client, request).await;
+        response.headers_mut().insert(DATE, self.date());
+        // The library drops the body only in HTTP/1.1.
+        if is_head { response.map(|_| Body::empty()) } else { response }
+    }
+
+    fn date(&self) -> HeaderValue {
+        let (now_s, mut cached) =
+            ((clock::wall_ms() / 1000).min(DATE_S_MAX), self.date.borrow_mut());
+        cached.take_if(|(time_s, _)| *time_s != now_s);
+        let format = || {
+            let text = httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(now_s));
+            (now_s, HeaderValue::try_from(text).expect("a date is ASCII"))
+        };
+        cached.get_or_insert_with(format).1.clone()
+    }
+
     async fn handle(&self, client: &Rc<Client>, request: Request<Incoming>) -> Response<Body> {
         let _in_flight = InFlight::new(&self.shared, client);
         let (mut head, incoming) = request.into_parts();
@@ -125,7 +156,8 @@ impl Server {
         }
         let caller =
             Caller::with_credential(&self.shared, client, front_end, bearer(&head.headers));
-        match caller.is_authenticated() {
+        // A health check may share its connection with calls that have a login.
+        match caller.is_authenticated() || client.identity.login().is_some() {
             true => client.identity.clear_deadline(),
             false => client.identity.restart_deadline(),
         }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use evenkeel_runtime::clock;
 
 pub use self::credentials::AuthOptions;
-use self::credentials::Authenticator;
+use self::credentials::{Authenticator, key_id};
 use self::firewall::{Address, Bucket, Firewall};
 pub use self::firewall::{AddressFilter, FirewallOptions};
 pub(crate) use self::roles::{Access, Permission, Principal};
@@ -156,9 +156,14 @@ impl Security {
         let subject = Subject { client, front_end, login: None };
         let (address, now_us) = (client.identity.address.borrow().clone(), clock::monotonic_us());
         let address = address.unwrap_or_default();
-        if !self.firewall.may_try_login(&address, secret, now_us) {
+        // An application may pass the contents of a file unchanged.
+        let secret = secret.strip_prefix("\u{feff}".as_bytes()).unwrap_or(secret).trim_ascii();
+        let too_many = || {
             let reason = "too many failed logins from this address: try again later";
-            return Err(self.deny(subject, "auth", Denial::RateLimited(reason.to_owned())));
+            Err(self.deny(subject, "auth", Denial::RateLimited(reason.to_owned())))
+        };
+        if !self.firewall.may_try_login(&address, secret, now_us) {
+            return too_many();
         }
         let login = self.check(Bytes::copy_from_slice(secret)).and_then(|login| match user {
             Some(user) if user != b"default" && user != login.principal.name.as_bytes() => {
@@ -181,12 +186,12 @@ impl Security {
                 client.identity.deadline_us.set(None);
                 Ok(login)
             }
-            Err(denial) => {
-                if matches!(denial, Denial::WrongCredential(_)) {
-                    self.firewall.record_failed_login(&address, secret, now_us);
-                }
-                Err(self.deny(subject, "auth", denial))
+            Err(Denial::WrongCredential(_))
+                if !self.firewall.record_failed_login(&address, secret, now_us) =>
+            {
+                too_many()
             }
+            Err(denial) => Err(self.deny_with_key(subject, key_id(secret), "auth", denial)),
         }
     }
 
@@ -243,7 +248,7 @@ impl Security {
         match self.renew(&login, wall_ms) {
             Ok(renewed) => drop(identity.login.replace(Some(renewed))),
             Err(denial) => {
-                audit::login_ended(client, &login.principal, denial.reason());
+                audit::login_ended(client, &login, denial.reason());
                 self.log_out(client);
             }
         }
@@ -327,6 +332,16 @@ impl Security {
     /// Counts and logs a denial.
     #[cold]
     fn deny(&self, subject: Subject<'_>, command: &str, denial: Denial) -> Denial {
+        self.deny_with_key(subject, subject.login.and_then(Login::key_id), command, denial)
+    }
+
+    fn deny_with_key(
+        &self,
+        subject: Subject<'_>,
+        key_id: Option<&str>,
+        command: &str,
+        denial: Denial,
+    ) -> Denial {
         let counter = match denial {
             Denial::NotAuthenticated => &self.denials.unauthenticated,
             Denial::WrongCredential(_) | Denial::Unavailable(_) => &self.denials.login_failed,
@@ -335,7 +350,7 @@ impl Security {
         };
         counter.add(1);
         if self.firewall.may_log_denial(clock::monotonic_us()) {
-            audit::denial(subject, command, &denial);
+            audit::denial(subject, key_id, command, &denial);
         }
         denial
     }
@@ -345,6 +360,13 @@ impl Security {
         let principal = self.authenticator.authenticate(&secret, clock::wall_ms())?;
         let requests = self.firewall.principal_bucket(&principal.name);
         Ok(Rc::new(Login { principal, secret, generation, requests }))
+    }
+}
+
+impl Login {
+    /// Returns the id of the API key, unless the credential is of another kind.
+    fn key_id(&self) -> Option<&str> {
+        key_id(&self.secret)
     }
 }
 

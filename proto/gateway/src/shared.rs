@@ -129,6 +129,8 @@ impl<S: Service> Shared<S> {
     ) -> Bytes {
         let generation = self.service.topology_generation();
         let topology = || -> Topology { self.service.keyspace_topology(keyspace) };
+        let node = self.service.node().filter(|_| self.security.tls.needs_host_name(local_ip));
+        self.topology.borrow_mut().set_hosts(node.map(|it| it.client_hosts()).unwrap_or_default());
         self.topology.borrow_mut().encoded(
             (view, keyspace, protocol, local_ip),
             generation,

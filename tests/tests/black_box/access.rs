@@ -12,6 +12,7 @@ use crate::standalone::Standalone;
 
 mod commands;
 mod firewall;
+mod mistakes;
 mod routes;
 
 const ADMIN_KEY: &str = "an-admin-key-that-only-this-test-uses";
@@ -106,6 +107,7 @@ fn the_audit_log_has_logins_denials_and_admin_actions_but_no_secret_or_forged_li
     };
     assert!(has("login", "user", "reader") && has("login_failed", "protocol", "resp"), "{log}");
     assert!(has("denied", "command", "set") && has("admin", "command", "config|set"), "{log}");
+    assert!(has("login", "key_id", &key[3..19]) && has("denied", "key_id", &key[3..19]), "{log}");
     assert!(has("admin", "protocol", "rest"), "{log}");
     assert!(lines.iter().all(|line| line["fields"]["event"] != "forged"), "{log}");
     let slow_log = rest(&node, Some(ADMIN_KEY), "GET", "/v1/slow-requests", &Value::Null).text();

@@ -358,7 +358,7 @@ fn no_client_can_see_or_change_the_system_keyspace() {
 }
 
 #[test]
-fn accounts_stay_out_of_backups_and_move_with_an_export() {
+fn accounts_can_stay_out_of_a_backup_and_move_on_their_own() {
     let (mut old, mut new) = (Nodes::new(1), Nodes::new(1));
     old.start(0, &[]);
     new.start(0, &[]);
@@ -367,13 +367,13 @@ fn accounts_stay_out_of_backups_and_move_with_an_export() {
     let file = old.path("accounts.json");
     fs::write(&file, stdout(cli(old.port, "auth export"))).unwrap();
     let [backup, export] = ["backup", "export"].map(|name| old.path(name));
-    stdout(cli(old.port, &format!("snapshot create --to {backup}")));
+    stdout(cli(old.port, &format!("snapshot create --to {backup} --no-accounts")));
     old.kill(0);
     stdout(run(&["export", &old.path("n0"), "--to", &export]));
     stdout(run(&["inspect", &old.path("n0")]));
-    for file in [backup, export] {
+    for (file, has_accounts) in [(backup, false), (export, true)] {
         let contents = String::from_utf8_lossy(&fs::read(file).unwrap()).into_owned();
-        assert!(!contents.contains("warehouse") && !contents.contains("_system"));
+        assert!(contents.contains("warehouse") == has_accounts && !contents.contains("_system"));
     }
 
     manage(&mut new.connect(0), "USER SET other");

@@ -58,7 +58,7 @@ pub(crate) enum UserCommand {
     List(AuthTarget),
     /// Create a user, or replace its roles.
     Set {
-        /// Name of the user: up to 64 letters, digits, `-`, `_`, `.` and `@`.
+        /// Name of the user: up to 64 letters, digits, `-`, `_`, `.`, `@`, `:` and `/`.
         name: String,
         /// A role of the user; may be repeated. The built-in roles are admin, read-write, read-only
         /// and monitor.
@@ -88,7 +88,7 @@ pub(crate) enum RoleCommand {
     List(AuthTarget),
     /// Create a role, or replace its grants.
     Set {
-        /// Name of the role: up to 64 letters, digits, `-`, `_`, `.` and `@`.
+        /// Name of the role: up to 64 letters, digits, `-`, `_`, `.`, `@`, `:` and `/`.
         name: String,
         /// A grant such as `read,write:default:cart:`; may be repeated. The permissions are read,
         /// write, delete, scan, monitor and admin. The keyspace `*` stands for all.
@@ -174,7 +174,12 @@ pub(crate) fn run(command: &AuthCommand) -> Result<(), Failure> {
         }
         AuthCommand::Role(RoleCommand::Set { name, grants, target }) => {
             let words = ["ROLE", "SET", name].into_iter().chain(grants.iter().map(String::as_str));
-            target.report(&Vec::from_iter(words), |role| tables::roles(std::slice::from_ref(role)))
+            target.report(&Vec::from_iter(words), |role| {
+                for warning in tables::items(&role["warnings"]) {
+                    print_notice(&format!("warning: {}", tables::text(warning)));
+                }
+                tables::roles(std::slice::from_ref(role))
+            })
         }
         AuthCommand::Role(RoleCommand::Delete { name, target }) => {
             call(&target.target, &["ROLE", "DELETE", name])?;

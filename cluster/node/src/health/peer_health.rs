@@ -1,5 +1,5 @@
-//! What members tell each other about their health: their conditions, and the voters that lag in the
-//! groups that they lead. It travels in the reports of `settings`.
+//! What members tell each other about their state: their conditions, their host names, and the
+//! voters that lag in the groups that they lead. It travels in the reports of `settings`.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,6 +9,7 @@ use evenkeel_core::consensus::{LogIndex, ReplicaId};
 use evenkeel_runtime::clock::monotonic_us;
 use prost::Message;
 
+use crate::config::{Endpoint, NodeConfig};
 use crate::diagnostics::conditions::{Condition, ReportedCondition};
 use crate::diagnostics::recent::RecentEvents;
 use crate::health::REPORT_AGE_US_MAX;
@@ -24,6 +25,9 @@ struct Report {
     /// The replica ids of the voters that lack an entry which was committed at the previous report.
     #[prost(fixed64, repeated, tag = "2")]
     lagging: Vec<u64>,
+    /// The host name for clients. The map has only the address that it resolves to.
+    #[prost(string, optional, tag = "3")]
+    client_host: Option<String>,
 }
 
 pub(crate) struct PeerHealth {
@@ -46,6 +50,11 @@ impl PeerHealth {
         })
     }
 
+    pub(crate) fn client_hosts(&self) -> impl Iterator<Item = (String, String)> {
+        let reports = self.received.current(monotonic_us()).into_iter();
+        reports.filter_map(|(name, report)| Some((name, report.client_host?)))
+    }
+
     pub(crate) fn reporter_count(&self) -> usize {
         self.received.current(monotonic_us()).len()
     }
@@ -55,7 +64,11 @@ impl PeerHealth {
     }
 
     /// Encodes this node's next report. `conditions` are sorted by kind.
-    pub(super) fn next_report(&self, conditions: &[Condition]) -> Vec<u8> {
+    pub(super) fn next_report(
+        &self,
+        conditions: &[Condition],
+        client_host: Option<String>,
+    ) -> Vec<u8> {
         let (previous, mut lagging) = (self.commits.take(), BTreeSet::new());
         for group in self.groups.iter().filter(|group| group.is_leader()) {
             let status = group.core().status();
@@ -67,10 +80,19 @@ impl PeerHealth {
         let kinds = conditions.chunk_by(|one, other| one.kind == other.kind);
         let listed = kinds.flat_map(|kind| kind.iter().take(SAME_KIND_COUNT_MAX));
         let conditions = listed.cloned().map(ReportedCondition::from).collect();
-        Report { conditions, lagging: lagging.into_iter().collect() }.encode_to_vec()
+        Report { conditions, lagging: lagging.into_iter().collect(), client_host }.encode_to_vec()
     }
 
     pub(super) fn record(&self, peer: &str, report: &[u8]) {
         self.received.record(monotonic_us(), peer, Report::decode(report).unwrap_or_default());
     }
+}
+
+/// Returns the client host name of each configured member that has one.
+pub(crate) fn configured_hosts(config: &NodeConfig) -> BTreeMap<String, String> {
+    let hosts = config.cluster.members.iter().filter_map(|member| match &member.client {
+        Endpoint::Name { host, .. } => Some((member.name.clone(), host.clone())),
+        Endpoint::Address(_) => None,
+    });
+    hosts.collect()
 }

@@ -19,7 +19,9 @@ use crate::config::ClusterMode;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::diagnostics::conditions::{Condition, ConditionKind, Finding};
 use crate::diagnostics::recent::RecentEvents;
-use crate::health::{LeaderReports, PeerHealth, REPORT_AGE_US_MAX, Summaries, next_report_us};
+use crate::health::{
+    LeaderReports, PeerHealth, REPORT_AGE_US_MAX, Summaries, configured_hosts, next_report_us,
+};
 use crate::storage::Storage;
 use crate::transport::Peers;
 
@@ -103,7 +105,10 @@ impl SettingsReports {
                 pairs.extend(self.summaries.own().map(|summary| (SUMMARY, summary)));
             }
             let mut report = encode_report(pairs, self.peers.map_epoch());
-            let health = self.health.next_report(&conditions());
+            let config = self.context.config();
+            let health = self
+                .health
+                .next_report(&conditions(), configured_hosts(config).remove(&config.name));
             if !health.is_empty() {
                 report.commands[0].arguments.extend([HEALTH.into(), health.into()]);
             }

@@ -16,6 +16,7 @@ use crate::api::{
 };
 use crate::config::{ClusterMode, NodeProfile};
 use crate::context::Shards;
+use crate::health::configured_hosts;
 use crate::placement::{Route, initial_replica_id, placement_voters};
 use crate::server::Node;
 use crate::storage::Hold;
@@ -112,6 +113,13 @@ impl Node {
             let holders = voters.saturating_sub(lagging.max().unwrap_or(0)).max(voters / 2 + 1);
             holders.min(connected).saturating_sub(1)
         })
+    }
+
+    /// Returns the host names under which clients reach the members, by member name.
+    pub fn client_hosts(&self) -> BTreeMap<String, String> {
+        let mut hosts = configured_hosts(self.context.config());
+        hosts.extend(self.peer_health.client_hosts());
+        hosts
     }
 
     /// Returns the zone, host and weight by which a member gets its replicas.

@@ -10,10 +10,11 @@ use utoipa::ToSchema;
 
 use super::{Caller, Code, Operation, Result};
 use crate::security::Login;
+use crate::security::audit::quote;
 use crate::security::credentials::accounts::{Accounts, StoredKey, StoredUser};
 use crate::security::credentials::store::Store;
 use crate::security::credentials::{ADMIN, KeyHash, generate_key, key_id};
-use crate::security::roles::{BUILT_IN_ROLES, Grant};
+use crate::security::roles::{ALL_KEYSPACES, BUILT_IN_ROLES, Grant};
 use crate::telemetry::requests::Class;
 
 const LIST: Operation = Operation { name: "evenkeel|auth", class: Class::Monitor };
@@ -61,6 +62,9 @@ pub(crate) struct Role {
     /// A built-in role cannot be changed or deleted.
     built_in: bool,
     grants: Vec<Grant>,
+    /// Likely mistakes in the grants. Only the reply to a change has them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    warnings: Vec<String>,
 }
 
 /// The built-in roles, and then the others, sorted by name.
@@ -172,7 +176,20 @@ impl Manager {
 
     pub(crate) async fn set_role(self, name: String, grants: Vec<Grant>) -> Result<Role> {
         let accounts = self.store.update(&self.node, |it| it.set_role(&name, &grants)).await?;
-        Ok(role(&accounts, &name))
+        let mut warnings = Vec::new();
+        for Grant { keyspace, prefix, .. } in &grants {
+            if prefix.contains(['*', '?']) || prefix.starts_with('~') {
+                let prefix = quote(prefix.as_bytes());
+                warnings.push(format!(
+                    "the prefix `{prefix}` is not a pattern, so `*`, `?` and `~` are taken literally: \
+                     give only the start of the keys, such as `cart:`"
+                ));
+            }
+            if keyspace != ALL_KEYSPACES && self.node.keyspace_number(keyspace).is_none() {
+                warnings.push(format!("there is no keyspace `{keyspace}` yet"));
+            }
+        }
+        Ok(Role { warnings, ..role(&accounts, &name) })
     }
 
     pub(crate) async fn delete_role(self, name: String) -> Result<()> {
@@ -322,7 +339,12 @@ fn user(accounts: &Accounts, name: &str) -> User {
 
 fn role(accounts: &Accounts, name: &str) -> Role {
     let grants = accounts.grants_of(name).unwrap_or_default();
-    Role { name: name.to_owned(), built_in: !accounts.roles.contains_key(name), grants }
+    Role {
+        name: name.to_owned(),
+        built_in: !accounts.roles.contains_key(name),
+        grants,
+        warnings: Vec::new(),
+    }
 }
 
 fn api_key(id: &str, key: &StoredKey) -> ApiKey {

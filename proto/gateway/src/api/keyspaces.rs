@@ -9,7 +9,9 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Call, Caller, Code, Operation, Result};
-use crate::security::{Access, Permission, audit};
+use crate::security::{Access, Login, Permission, audit};
+use crate::service::Service;
+use crate::shared::Shared;
 use crate::telemetry::requests::Class;
 
 /// A keyspace and its settings.
@@ -160,7 +162,10 @@ impl Caller {
                 let message = "the replication mode of a keyspace cannot be changed";
                 return Err(Code::InvalidArgument.error(message));
             }
-            let change = KeyspaceChange::Alter { name: name.clone(), options: settings.options()? };
+            let options = settings.options()?;
+            check_budget(call.shared(), call.login(), &name, &options)
+                .map_err(|reason| Code::PermissionDenied.error(reason))?;
+            let change = KeyspaceChange::Alter { name: name.clone(), options };
             node.clone().change_keyspace(change).await?;
             Ok(describe(&call.keyspace_info(node, &name)?))
         })
@@ -263,4 +268,26 @@ fn describe(info: &KeyspaceInfo) -> Keyspace {
         node_keys: info.status.keys,
         node_memory_bytes: info.status.bytes_used,
     }
+}
+
+/// Lets only an admin of the cluster raise the sum of the memory budgets past this node's memory.
+pub(crate) fn check_budget<S: Service>(
+    shared: &Shared<S>,
+    login: Option<&Login>,
+    name: &str,
+    options: &KeyspaceOptions,
+) -> std::result::Result<(), String> {
+    let (keyspaces, limit) = (shared.service.keyspaces(), shared.run.memory_limit());
+    let old = keyspaces.iter().find(|it| it.name == name).map_or(0, |it| it.status.bytes_max);
+    let added = options.memory_bytes_max.unwrap_or(0).saturating_sub(old);
+    let total = crate::commands::info::sum(&keyspaces, |it| it.bytes_max).saturating_add(added);
+    let is_admin =
+        shared.security.allows(&*shared.service, login, Access::Cluster(Permission::Admin));
+    if is_admin || added == 0 || limit == 0 || total <= limit {
+        return Ok(());
+    }
+    Err(format!(
+        "the memory budgets would add up to {total} bytes, and the node has {limit}: this needs the \
+         `admin` permission on all keyspaces"
+    ))
 }

@@ -11,11 +11,13 @@
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use bytes::Bytes;
+use evenkeel_node::api::Mode;
 use evenkeel_node::command::scan;
 use evenkeel_wire::limits::{KEY_SIZE_MAX, PATTERN_SIZE_MAX};
 use evenkeel_wire::reply::Reply;
+use futures_util::future::try_join_all;
 
-use super::kv::{BatchOperation, BatchResult, Item, execute, finish};
+use super::kv::{BatchOperation, BatchResult, Item, Lookup, execute, finish};
 use super::{ApiError, Call, Caller, Code, Operation, Result};
 use crate::security::{Access, Permission};
 use crate::telemetry::requests::Class;
@@ -26,8 +28,13 @@ pub(crate) const LIMIT_DEFAULT: usize = 100;
 pub(crate) const LIMIT_MAX: usize = 1_000;
 /// Maximum number of `SCAN` or `KEYRANGE` calls for one page.
 const CALL_COUNT_MAX: usize = 128;
+/// Number of keys whose metadata is read at one time.
+const METADATA_WINDOW: usize = 16;
 /// Time after which a page ends although it is not full, in microseconds.
 const DURATION_US_MAX: u64 = 250_000;
+
+/// Maximum size of the keys and values in a page, in bytes. gRPC clients accept 4 MiB by default.
+const PAGE_SIZE_MAX: usize = 3840 * 1024;
 
 /// A request for one page.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -39,6 +46,7 @@ pub(crate) struct Scan {
     /// The `next_page_token` of the previous page, or empty for the first.
     pub(crate) page_token: String,
     pub(crate) with_values: bool,
+    pub(crate) with_metadata: bool,
 }
 
 /// A page of keys. It may have fewer than the limit, or none, although more follow.
@@ -55,6 +63,14 @@ pub(crate) struct Entry {
     pub(crate) key: Bytes,
     /// Set if the request asked for values.
     pub(crate) item: Option<Item>,
+    /// Set if the request asked for metadata or values.
+    pub(crate) metadata: Option<Metadata>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Metadata {
+    pub(crate) size: u64,
+    pub(crate) expires_at_ms: Option<u64>,
 }
 
 /// Where a scan continues.
@@ -78,7 +94,7 @@ impl Caller {
         self.call(Operation { name: "scan", class: Class::Scan }, async move |call| {
             let keyspace = call.keyspace(keyspace)?;
             let node = call.authorize(Access::SomeKeys(Permission::Scan, keyspace))?;
-            if scan.with_values {
+            if scan.with_values || scan.with_metadata {
                 call.authorize(Access::SomeKeys(Permission::Read, keyspace))?;
             }
             let limit = scan.check()?;
@@ -102,10 +118,16 @@ impl Caller {
                 }
             };
             drop(reservation);
-            if scan.with_values {
+            let is_multi_master = node.keyspace_mode(keyspace) == Some(Mode::MultiMaster);
+            if scan.with_values || scan.with_metadata && is_multi_master {
                 return call.add_values(keyspace, (keys, next)).await;
+            } else if scan.with_metadata {
+                return call.add_metadata(keyspace, (keys, next)).await;
             }
-            let entries = keys.into_iter().map(|(key, _)| Entry { key, item: None }).collect();
+            let entries = keys
+                .into_iter()
+                .map(|(key, _)| Entry { key, item: None, metadata: None })
+                .collect();
             Ok(Page { entries, next_page_token: next.as_ref().map(Position::encode) })
         })
     }
@@ -190,17 +212,56 @@ impl Call {
         Ok((listed, Some(Position::Cursor { cursor, after: None })))
     }
 
+    /// Like `add_values`, without transferring the values.
+    async fn add_metadata(&self, keyspace: u8, (mut keys, next): Listed) -> Result<Page> {
+        let node = self.authorize(Access::SomeKeys(Permission::Read, keyspace))?;
+        keys.retain(|(key, _)| self.allows(Access::Key(Permission::Read, keyspace, key)));
+        let read = async |name: &str, key: &[u8]| match finish(execute(
+            node,
+            keyspace,
+            &[name.as_bytes(), key],
+            &self.order(),
+        ))
+        .await?
+        {
+            Reply::Integer(number) => Ok(number),
+            _ => Err(ApiError::unexpected_reply()),
+        };
+        let describe = async |(key, _): &(Bytes, Position)| -> Result<Option<Entry>> {
+            let (size, expiry) =
+                (read("STRLEN", key).await? as u64, read("PEXPIRETIME", key).await?);
+            let metadata = Some(Metadata { size, expires_at_ms: expiry.try_into().ok() });
+            Ok((expiry != -2).then(|| Entry { key: key.clone(), item: None, metadata }))
+        };
+        let mut entries = Vec::new();
+        for window in keys.chunks(METADATA_WINDOW) {
+            entries.extend(
+                try_join_all(window.iter().map(|it| describe(it))).await?.into_iter().flatten(),
+            );
+        }
+        Ok(Page { entries, next_page_token: next.as_ref().map(Position::encode) })
+    }
+
     /// Reads the values of listed keys. It omits keys that are gone or that the caller may not read,
     /// and ends the page when the response is full.
     async fn add_values(&self, keyspace: u8, (mut keys, mut next): Listed) -> Result<Page> {
         keys.retain(|(key, _)| self.allows(Access::Key(Permission::Read, keyspace, key)));
         let gets =
             keys.iter().map(|(key, _)| Ok(BatchOperation::Get { key: key.clone() })).collect();
-        let (mut entries, mut last) = (Vec::new(), None);
+        let (mut entries, mut last, mut size) = (Vec::new(), None, 0);
         for ((key, position), result) in keys.into_iter().zip(self.run_all(keyspace, gets).await) {
             match result {
-                Ok(BatchResult::Get(lookup)) if lookup.item.is_some() => {
-                    entries.push(Entry { key, item: lookup.item });
+                Ok(BatchResult::Get(Lookup { item: Some(item), .. })) => {
+                    size += key.len() + item.value.len();
+                    if PAGE_SIZE_MAX < size && last.is_some() {
+                        next = last;
+                        break;
+                    }
+                    let metadata = Metadata {
+                        size: item.value.len() as u64,
+                        expires_at_ms: item.expires_at_ms,
+                    };
+                    entries.push(Entry { key, item: Some(item), metadata: Some(metadata) });
                 }
                 Ok(_) => (),
                 Err(error) if error.code == Code::TooLarge && last.is_some() => {

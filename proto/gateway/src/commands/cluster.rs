@@ -15,6 +15,9 @@ use evenkeel_node::api::slots::SLOT_COUNT;
 use evenkeel_node::api::{Topology, TopologyMember, TopologyShard};
 use evenkeel_wire::reply::{Protocol, Reply};
 
+/// The host names that are announced instead of IP addresses, by member name.
+type Hosts = std::collections::BTreeMap<String, String>;
+
 /// A range of hash slots as clients see it. Adjacent shards with the same members form one range.
 #[derive(Debug, Clone, PartialEq, Eq)]
 struct SlotRange {
@@ -27,11 +30,11 @@ struct SlotRange {
 /// If a node is listed as a replica of one range, redis-py does not treat it as the primary of
 /// another and skips it in commands for all primaries, such as `SCAN`. ioredis treats it as a
 /// primary everywhere and reads from it without `READONLY`.
-pub(crate) fn slots(topology: &Topology) -> Reply {
+pub(crate) fn slots(topology: &Topology, hosts: &Hosts) -> Reply {
     let address = |index: usize| {
         let member = &topology.members[index];
         Reply::Array(vec![
-            Reply::bulk(member.client_address.ip().to_string()),
+            Reply::bulk(endpoint(member, hosts)),
             Reply::Integer(i64::from(member.client_address.port())),
             Reply::bulk(&member.id),
             Reply::Array(Vec::new()),
@@ -48,7 +51,7 @@ pub(crate) fn slots(topology: &Topology) -> Reply {
 }
 
 /// Builds the reply to `CLUSTER SHARDS`. Ranges with the same primary and replicas form one entry.
-pub(crate) fn shards(topology: &Topology) -> Reply {
+pub(crate) fn shards(topology: &Topology, hosts: &Hosts) -> Reply {
     let mut groups: Vec<(usize, Vec<usize>, Vec<Reply>)> = Vec::new();
     for SlotRange { slots, primary, replicas } in slot_ranges(topology) {
         let bounds =
@@ -59,9 +62,11 @@ pub(crate) fn shards(topology: &Topology) -> Reply {
         }
     }
     let shard = |(primary, replicas, slots): (usize, Vec<usize>, Vec<Reply>)| {
-        let mut nodes = vec![shard_node(&topology.members[primary], "master")];
+        let mut nodes = vec![shard_node(&topology.members[primary], "master", hosts)];
         nodes.extend(
-            replicas.into_iter().map(|index| shard_node(&topology.members[index], "replica")),
+            replicas
+                .into_iter()
+                .map(|index| shard_node(&topology.members[index], "replica", hosts)),
         );
         Reply::Map(vec![
             (Reply::text("slots"), Reply::Array(slots)),
@@ -71,15 +76,19 @@ pub(crate) fn shards(topology: &Topology) -> Reply {
     Reply::Array(groups.into_iter().map(shard).collect())
 }
 
-fn shard_node(member: &TopologyMember, role: &'static str) -> Reply {
+fn endpoint(member: &TopologyMember, hosts: &Hosts) -> String {
+    hosts.get(&member.name).cloned().unwrap_or_else(|| member.client_address.ip().to_string())
+}
+
+fn shard_node(member: &TopologyMember, role: &'static str, hosts: &Hosts) -> Reply {
     let host = member.client_address.ip().to_string();
     let health = if member.connected { "online" } else { "fail" };
     Reply::Map(vec![
         (Reply::text("id"), Reply::bulk(&member.id)),
         (Reply::text("port"), Reply::Integer(i64::from(member.client_address.port()))),
         (Reply::text("ip"), Reply::bulk(&host)),
-        (Reply::text("endpoint"), Reply::bulk(&host)),
-        (Reply::text("hostname"), Reply::text("")),
+        (Reply::text("endpoint"), Reply::bulk(endpoint(member, hosts))),
+        (Reply::text("hostname"), Reply::bulk(hosts.get(&member.name).map_or("", String::as_str))),
         (Reply::text("role"), Reply::text(role)),
         (Reply::text("replication-offset"), Reply::Integer(0)),
         (Reply::text("health"), Reply::text(health)),
@@ -87,24 +96,25 @@ fn shard_node(member: &TopologyMember, role: &'static str) -> Reply {
 }
 
 /// Builds the text of `CLUSTER NODES`, with one line per member.
-pub(crate) fn nodes(topology: &Topology) -> String {
+pub(crate) fn nodes(topology: &Topology, hosts: &Hosts) -> String {
     let ranges = slot_ranges(topology);
     let mut text = String::new();
     for index in 0..topology.members.len() {
-        text.push_str(&node_line(topology, &ranges, index));
+        text.push_str(&node_line(topology, &ranges, index, hosts));
         text.push('\n');
     }
     text
 }
 
-fn node_line(topology: &Topology, ranges: &[SlotRange], index: usize) -> String {
+fn node_line(topology: &Topology, ranges: &[SlotRange], index: usize, hosts: &Hosts) -> String {
     let member = &topology.members[index];
     let mut line = format!(
-        "{} {}:{}@{} {}{} - 0 0 {} {}",
+        "{} {}:{}@{}{} {}{} - 0 0 {} {}",
         member.id,
         member.client_address.ip(), // IPv6 addresses have no brackets, as in Redis.
         member.client_address.port(),
         member.peer_address.port(),
+        hosts.get(&member.name).map_or_else(String::new, |host| format!(",{host}")),
         if index == topology.me { "myself," } else { "" },
         if member.connected { "master" } else { "master,fail?" },
         topology.epoch,
@@ -128,7 +138,7 @@ pub(crate) fn replicas(topology: &Topology, id: &[u8]) -> Option<Reply> {
     };
     let lines = (0..topology.members.len())
         .filter(follows)
-        .map(|other| Reply::bulk(node_line(topology, &ranges, other)))
+        .map(|other| Reply::bulk(node_line(topology, &ranges, other, &Hosts::new())))
         .collect();
     Some(Reply::Array(lines))
 }
@@ -229,6 +239,7 @@ const CACHE_COUNT_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(crate) struct Cache {
     generation: u64,
+    hosts: Hosts,
     entries: Vec<(CacheKey, Bytes)>,
 }
 
@@ -245,6 +256,13 @@ pub(crate) enum View {
 }
 
 impl Cache {
+    pub(crate) fn set_hosts(&mut self, hosts: Hosts) {
+        if self.hosts != hosts {
+            self.entries.clear();
+            self.hosts = hosts;
+        }
+    }
+
     /// Returns the encoded reply. Builds it if it is not cached for this generation.
     pub(crate) fn encoded(
         &mut self,
@@ -263,9 +281,9 @@ impl Cache {
         let mut topology = topology();
         make_dialable(&mut topology, local_ip);
         let reply = match view {
-            View::Slots => slots(&topology),
-            View::Shards => shards(&topology),
-            View::Nodes => text(nodes(&topology)),
+            View::Slots => slots(&topology, &self.hosts),
+            View::Shards => shards(&topology, &self.hosts),
+            View::Nodes => text(nodes(&topology, &self.hosts)),
             View::Info => text(info(&topology)),
         };
         let mut encoded = BytesMut::new();

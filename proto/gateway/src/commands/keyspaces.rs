@@ -15,7 +15,8 @@ use evenkeel_wire::reply::Reply;
 
 use super::transaction::NOT_ALLOWED_IN_MULTI;
 use super::{CommandContext, Outcome, admin};
-use crate::security::Access;
+use crate::api::keyspaces::check_budget;
+use crate::security::{Access, Denial, resp};
 use crate::service::Service;
 
 const USAGE: &[&str] = &[
@@ -126,13 +127,7 @@ fn subcommand<S: Service>(
             )?;
             change(service, KeyspaceChange::Create { name: name.clone(), mode, options })
         }
-        ("ALTER", [name, rest @ ..]) if !rest.is_empty() => {
-            let (mode, options) = options(rest, ctx.arguments)?;
-            if mode.is_some() && mode != Some(find(&**service, name)?.mode) {
-                return Err("the replication mode of a keyspace cannot be changed".to_owned());
-            }
-            change(service, KeyspaceChange::Alter { name: name.clone(), options })
-        }
+        ("ALTER", [name, rest @ ..]) if !rest.is_empty() => alter(ctx, name, rest)?,
         ("DROP", [name]) => change(service, KeyspaceChange::Drop { name: name.clone() }),
         ("RENEW-VERSIONS", []) => change(service, KeyspaceChange::RenewVersions),
         ("SCAN", [name, cursor]) => scan(service, name, cursor)?,
@@ -164,6 +159,22 @@ fn subcommand<S: Service>(
                     .to_owned(),
             );
         }
+    })
+}
+
+fn alter<S: Service>(
+    ctx: &CommandContext<'_, S>,
+    name: &str,
+    rest: &[String],
+) -> Result<Outcome, String> {
+    let (service, login) = (&ctx.shared.service, ctx.client.identity.login());
+    let (mode, options) = options(rest, ctx.arguments)?;
+    if mode.is_some() && mode != Some(find(&**service, name)?.mode) {
+        return Err("the replication mode of a keyspace cannot be changed".to_owned());
+    }
+    Ok(match check_budget(ctx.shared, login.as_deref(), name, &options) {
+        Ok(()) => change(service, KeyspaceChange::Alter { name: name.to_owned(), options }),
+        Err(reason) => Outcome::error(resp::error_text(&Denial::Forbidden(reason))),
     })
 }
 

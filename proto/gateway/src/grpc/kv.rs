@@ -73,7 +73,8 @@ impl Kv for KvService {
         let (caller, request) = split(request);
         let caller = caller.with_consistency(consistency(request.consistency)?);
         let v1::ScanRequest { keyspace, prefix, limit, page_token, with_values, .. } = request;
-        let scan = Scan { prefix, limit: limit as usize, page_token, with_values };
+        let scan =
+            Scan { prefix, limit: limit as usize, page_token, with_values, ..Scan::default() };
         let page = caller.scan(&keyspace, scan).await?;
         let entries = page.entries.into_iter();
         Ok(Response::new(v1::ScanResponse {

@@ -39,7 +39,10 @@ pub(super) struct Item {
     pub(super) version: Option<String>,
     /// When the key expires, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
-    expires_at_ms: Option<u64>,
+    pub(super) expires_at_ms: Option<u64>,
+    /// The size of the value in bytes, in a listing with `metadata=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) size: Option<u64>,
     /// The causal context, in a multi-master keyspace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) context: Option<String>,

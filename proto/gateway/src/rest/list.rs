@@ -12,7 +12,7 @@ use super::json::{Item, json_response};
 use super::keyspaces::KeyspacePath;
 use super::{Authenticated, PathOf, QueryOf};
 use crate::api::Result;
-use crate::api::scan::Scan;
+use crate::api::scan::{Entry, Scan};
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
@@ -26,6 +26,8 @@ struct ListQuery {
     page_token: Option<String>,
     /// Whether to return each key's value, version and expiry time.
     values: Option<bool>,
+    /// Whether to return each key's size and expiry time.
+    metadata: Option<bool>,
     /// `one`, `quorum` or `all`. Only multi-master keyspaces use it, to read the values.
     #[param(pattern = "^(one|quorum|all)$")]
     consistency: Option<String>,
@@ -62,14 +64,23 @@ async fn list_keys(
     let encoded = query.prefix.and(uri.query()).and_then(|query| {
         query_pairs(query).find_map(|(name, value)| (name == "prefix").then_some(value))
     });
+    let (with_values, with_metadata) = (query.values == Some(true), query.metadata == Some(true));
     let scan = Scan {
         prefix: percent_decode(&encoded.unwrap_or_default().replace('+', " "))?.into(),
         limit: query.limit.unwrap_or_default(),
         page_token: query.page_token.unwrap_or_default(),
-        with_values: query.values.unwrap_or_default(),
+        with_values,
+        with_metadata,
     };
     let consistency = crate::api::keyspaces::choice(query.consistency.as_deref())?;
     let page = caller.with_consistency(consistency).scan(&keyspace, scan).await?;
-    let keys = page.entries.into_iter().map(|entry| Item::new(entry.key, entry.item)).collect();
+    let describe = |entry: Entry| {
+        let mut item = Item::new(entry.key, entry.item.filter(|_| with_values));
+        if let Some(metadata) = entry.metadata.filter(|_| with_metadata) {
+            (item.size, item.expires_at_ms) = (Some(metadata.size), metadata.expires_at_ms);
+        }
+        item
+    };
+    let keys = page.entries.into_iter().map(describe).collect();
     Ok(json_response(&KeyPage { keys, next_page_token: page.next_page_token }))
 }

@@ -5,7 +5,7 @@
 use std::net::SocketAddr;
 
 use super::credentials::api_key::without_secret;
-use super::{Denial, Principal, Subject};
+use super::{Denial, Login, Subject};
 use crate::clients::Client;
 use crate::protocol::Listener;
 
@@ -23,18 +23,20 @@ pub(crate) fn quote(bytes: &[u8]) -> String {
 pub(super) fn login(subject: Subject<'_>) {
     tracing::info!(
         target: "audit", event = "login", user = user(subject), address = %subject.client.address,
+        key_id = subject.login.and_then(Login::key_id),
         protocol = subject.front_end.name(), "a client logged in"
     );
 }
 
-pub(super) fn login_ended(client: &Client, principal: &Principal, reason: &str) {
+pub(super) fn login_ended(client: &Client, login: &Login, reason: &str) {
     tracing::info!(
-        target: "audit", event = "login_ended", user = quote(principal.name.as_bytes()),
+        target: "audit", event = "login_ended", user = quote(login.principal.name.as_bytes()),
+        key_id = login.key_id(),
         address = %client.address, reason, "the credential of an open connection is no longer valid"
     );
 }
 
-pub(super) fn denial(subject: Subject<'_>, command: &str, denial: &Denial) {
+pub(super) fn denial(subject: Subject<'_>, key_id: Option<&str>, command: &str, denial: &Denial) {
     let event = match denial {
         Denial::WrongCredential(_) | Denial::Unavailable(_) => "login_failed",
         Denial::NotAuthenticated | Denial::Forbidden(_) => "denied",
@@ -42,7 +44,7 @@ pub(super) fn denial(subject: Subject<'_>, command: &str, denial: &Denial) {
     };
     tracing::warn!(
         target: "audit", event, user = user(subject), address = %subject.client.address,
-        protocol = subject.front_end.name(), command, reason = denial.reason(),
+        protocol = subject.front_end.name(), key_id, command, reason = denial.reason(),
         "a request was refused"
     );
 }
@@ -63,6 +65,7 @@ pub(crate) fn admin_action<'a>(
     let arguments = arguments.take(ARGUMENT_COUNT_MAX).map(quote).collect::<Vec<_>>().join(" ");
     tracing::info!(
         target: "audit", event = "admin", user = user(subject), address = %subject.client.address,
+        key_id = subject.login.and_then(Login::key_id),
         protocol = subject.front_end.name(), command, arguments, "an admin action was requested"
     );
 }

@@ -12,6 +12,7 @@ use aws_lc_rs::digest::{SHA256, digest};
 use ipnet::IpNet;
 
 use super::Denial;
+use super::credentials::key_id;
 use crate::protocol::Listener;
 
 const SECOND_US: u64 = 1_000_000;
@@ -20,8 +21,10 @@ const MINUTE_US: u64 = 60 * SECOND_US;
 const ADDRESS_COUNT_MAX: usize = 65_536;
 /// How long the record of an address without connections is kept.
 const ADDRESS_RETENTION_US: u64 = 10 * MINUTE_US;
-/// Number of accepted credentials that are remembered for each address.
+/// Number of accepted credentials, and of failed ones, that are remembered for each address.
 const KNOWN_SECRET_COUNT_MAX: usize = 16;
+/// The start of a JSON object in Base64.
+const TOKEN_PREFIX: &[u8] = b"eyJ";
 /// Maximum number of denials per second in the audit log. The metrics count all of them.
 const LOGGED_DENIALS_PER_S: u32 = 100;
 
@@ -80,6 +83,11 @@ pub(crate) struct Address {
     connections: Bucket,
     requests: Bucket,
     failed_logins: Bucket,
+    /// The failed API keys and tokens beyond that limit. They cannot be guessed, so this allows as
+    /// many per second, and only bounds the work of checking them.
+    excess_failures: Bucket,
+    /// Hashes of the credentials that failed. Repeating one is no further guess.
+    failed_secrets: RefCell<VecDeque<[u8; 32]>>,
     /// Hashes of the credentials that were accepted from this address. They are exempt from the
     /// limit on failed logins, so that one misconfigured client does not lock out the others.
     known_secrets: RefCell<VecDeque<[u8; 32]>>,
@@ -212,23 +220,32 @@ impl Firewall {
     /// Returns false if the address has failed too often to have this credential checked.
     pub(super) fn may_try_login(&self, address: &Address, secret: &[u8], now_us: u64) -> bool {
         let rate = self.options.borrow().login_failure_rate_max;
+        let is_generated = key_id(secret).is_some() || secret.starts_with(TOKEN_PREFIX);
         address.failed_logins.has_room(rate, MINUTE_US, now_us)
+            || is_generated && address.excess_failures.has_room(rate, SECOND_US, now_us)
             || address.known_secrets.borrow().contains(&hash(secret))
     }
 
     pub(super) fn record_login(&self, address: &Address, secret: &[u8]) {
-        let (hash, mut known) = (hash(secret), address.known_secrets.borrow_mut());
-        known.retain(|other| *other != hash);
-        known.push_front(hash);
-        known.truncate(KNOWN_SECRET_COUNT_MAX);
+        remember(&address.known_secrets, secret);
     }
 
-    pub(super) fn record_failed_login(&self, address: &Address, secret: &[u8], now_us: u64) {
+    /// Returns false if the failure exceeds the limit.
+    pub(super) fn record_failed_login(
+        &self,
+        address: &Address,
+        secret: &[u8],
+        now_us: u64,
+    ) -> bool {
+        let rate = self.options.borrow().login_failure_rate_max;
         // A revoked or expired credential that was accepted earlier is not a guess.
-        if !address.known_secrets.borrow().contains(&hash(secret)) {
-            let rate = self.options.borrow().login_failure_rate_max;
-            address.failed_logins.take(rate, MINUTE_US, now_us);
+        let is_allowed = address.known_secrets.borrow().contains(&hash(secret))
+            || remember(&address.failed_secrets, secret)
+            || address.failed_logins.take(rate, MINUTE_US, now_us);
+        if !is_allowed {
+            address.excess_failures.take(rate, SECOND_US, now_us);
         }
+        is_allowed
     }
 
     /// Returns the request limit that the logins of a user share.
@@ -304,6 +321,16 @@ impl Bucket {
 /// Returns whether a record has more than `max` holders besides its table.
 fn exceeds<T>(record: &Rc<T>, max: usize) -> bool {
     max != 0 && max < Rc::strong_count(record) - 1
+}
+
+/// Makes a secret the latest of a list. Returns whether the list had it.
+fn remember(list: &RefCell<VecDeque<[u8; 32]>>, secret: &[u8]) -> bool {
+    let (hash, mut list) = (hash(secret), list.borrow_mut());
+    let was_listed = list.contains(&hash);
+    list.retain(|other| *other != hash);
+    list.push_front(hash);
+    list.truncate(KNOWN_SECRET_COUNT_MAX);
+    was_listed
 }
 
 fn hash(secret: &[u8]) -> [u8; 32] {

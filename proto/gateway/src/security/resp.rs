@@ -249,6 +249,15 @@ fn keyless_access(command: &Command<'_>, keyspace: u8) -> Access<'static> {
             ClusterCommand::CountKeysInSlot { .. } | ClusterCommand::GetKeysInSlot { .. },
         ) => Access::Keyspace(Scan, keyspace),
         Command::FlushDb => Access::Keyspace(Delete, keyspace),
+        // Client libraries send these when they connect, and in their health checks.
+        Command::Info { sections } if are_among(sections.iter(), &["server", "replication"]) => {
+            Access::Authenticated
+        }
+        Command::Config(ConfigCommand::Get { patterns })
+            if are_among(patterns.iter(), &["databases"]) =>
+        {
+            Access::Authenticated
+        }
         Command::Info { .. }
         | Command::LastSave
         | Command::ModuleList
@@ -287,6 +296,13 @@ fn keyless_access(command: &Command<'_>, keyspace: u8) -> Access<'static> {
         | Command::Help { .. } => Access::Authenticated,
         _ => Access::Cluster(Admin),
     }
+}
+
+/// Returns whether there are words, and all are in `allowed`.
+fn are_among<'a>(words: impl Iterator<Item = &'a [u8]>, allowed: &[&str]) -> bool {
+    let is_allowed =
+        |word: &[u8]| allowed.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()));
+    words.map(is_allowed).min() == Some(true)
 }
 
 /// Checks a command that is read from its raw arguments. This includes invalid commands, which need

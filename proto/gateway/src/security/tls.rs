@@ -40,6 +40,8 @@ pub struct ListenerTls {
     pub thrift: Option<Acceptor>,
     /// The name and the expiry time, in Unix seconds, of each certificate, for the metrics.
     pub expiries: Vec<(&'static str, i64)>,
+    /// The host names and IP addresses for which the node's certificate is valid.
+    pub hosts: Vec<String>,
 }
 
 impl ListenerTls {
@@ -85,6 +87,14 @@ impl Acceptors {
     /// Returns the name and the expiry time, in Unix seconds, of each certificate that the node uses.
     pub(crate) fn certificate_expiries(&self) -> Vec<(&'static str, i64)> {
         self.0.0.borrow().expiries.clone()
+    }
+
+    /// Returns whether a RESP client that dials this address would refuse the certificate.
+    pub(crate) fn needs_host_name(&self, ip: std::net::IpAddr) -> bool {
+        let ListenerTls { resp, hosts, .. } = &*self.0.0.borrow();
+        resp.is_some()
+            && !hosts.is_empty()
+            && !hosts.iter().any(|it| it.parse() == Ok(ip.to_canonical()))
     }
 
     fn acceptor(&self, listener: Listener) -> Option<Acceptor> {

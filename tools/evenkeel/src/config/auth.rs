@@ -3,6 +3,7 @@
 use std::net::IpAddr;
 use std::path::PathBuf;
 
+use evenkeel_gateway::security::credentials::RoleMapping;
 use serde::{Deserialize, Serialize};
 use ureq::http::Uri;
 
@@ -32,10 +33,13 @@ pub(crate) struct Jwt {
     pub jwks_url: Option<String>,
     #[serde(deserialize_with = "value::optional_path")]
     pub jwks_ca_file: Option<PathBuf>,
+    #[serde(deserialize_with = "value::optional_path")]
+    pub jwks_token_file: Option<PathBuf>,
     #[serde(deserialize_with = "value::milliseconds")]
     pub jwks_refresh_ms: u64,
     pub user_claim: String,
-    pub roles_claim: String,
+    pub roles_claim: Option<String>,
+    pub role_mappings: Vec<RoleMapping>,
     #[serde(deserialize_with = "value::milliseconds")]
     pub leeway_ms: u64,
 }
@@ -61,7 +65,13 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
             None => format!("`auth.jwt.{name}` must be set, because every token is checked for it"),
         })?;
     }
-    for (name, value) in [("user_claim", &jwt.user_claim), ("roles_claim", &jwt.roles_claim)] {
+    for RoleMapping { claim, value, roles, .. } in &jwt.role_mappings {
+        ensure(!claim.is_empty() && !value.is_empty() && !roles.is_empty(), || {
+            "each of `auth.jwt.role_mappings` needs a `claim`, a `value` and `roles`".to_owned()
+        })?;
+    }
+    let roles_claim = jwt.roles_claim.iter().map(|claim| ("roles_claim", claim));
+    for (name, value) in roles_claim.chain([("user_claim", &jwt.user_claim)]) {
         ensure(!value.is_empty(), || format!("`auth.jwt.{name}` is empty, must name a claim"))?;
     }
     ensure(*leeway_ms <= LEEWAY_MS_MAX, || {
@@ -71,9 +81,11 @@ pub(super) fn check(config: &Config) -> Result<(), ConfigError> {
         let (min, max) = (REFRESH_MS.start(), REFRESH_MS.end());
         format!("`auth.jwt.jwks_refresh_ms` is {jwks_refresh_ms}, must be {min} to {max}")
     })?;
-    ensure(jwt.jwks_ca_file.is_none() || jwt.jwks_url.is_some(), || {
-        "`auth.jwt.jwks_ca_file` needs `auth.jwt.jwks_url`".to_owned()
-    })?;
+    for (name, file) in [("ca", &jwt.jwks_ca_file), ("token", &jwt.jwks_token_file)] {
+        ensure(file.is_none() || jwt.jwks_url.is_some(), || {
+            format!("`auth.jwt.jwks_{name}_file` needs `auth.jwt.jwks_url`")
+        })?;
+    }
     let problem = jwt.jwks_url.as_deref().and_then(|url| check_url(url).err());
     problem.map_or(Ok(()), |it| Err(ConfigError::Invalid(format!("`auth.jwt.jwks_url` {it}"))))
 }

@@ -19,11 +19,17 @@ auth:
     jwks_url: null
     # The CA certificates (PEM) that verify the server of `jwks_url`. The default is the system's.
     jwks_ca_file: null
+    # A file with a bearer token for `jwks_url`. It is read for each fetch.
+    jwks_token_file: null
     # How often `jwks_url` is fetched. A token with an unknown `kid` also causes a fetch.
     jwks_refresh_ms: 300000
     # The claim with the user's name. Dots separate the names of nested claims.
     user_claim: sub
     # The claim with the user's roles: a list, or a string with spaces between the names.
+    # With null, only `role_mappings` gives roles.
     roles_claim: roles
+    # Roles for the tokens in which a claim has a value, such as
+    # [{ claim: groups, value: /shop/developers, roles: [read-only] }].
+    role_mappings: []
     # How long a token is accepted before its `nbf` and after its `exp`, at most 4000.
     leeway_ms: 2000

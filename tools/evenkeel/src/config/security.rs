@@ -10,6 +10,7 @@ const VALUES: &[&str] = &[
     "auth.jwt.audience",
     "auth.jwt.user_claim",
     "auth.jwt.roles_claim",
+    "auth.jwt.role_mappings",
     "tls.client_certificates",
     "tls.peer",
     "firewall.disabled_commands",

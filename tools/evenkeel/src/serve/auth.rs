@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::fs::File;
 use std::io::{self, Read};
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,6 +47,35 @@ pub(super) fn options(config: &Config) -> Result<AuthOptions, Failure> {
     options.admin_key = config.auth.admin_key_file.as_deref().map(admin_key::load).transpose()?;
     options.tokens = token_keys::options(&config.auth.jwt)?;
     Ok(options)
+}
+
+/// Warns of files through which every user of the machine could log in.
+pub(super) fn warnings(config: &Config) -> Vec<String> {
+    let Config { auth, tls, .. } = config;
+    let files = [
+        ("auth.admin_key_file", &auth.admin_key_file, true),
+        ("auth.jwt.keys_file", &auth.jwt.keys_file, true),
+        ("auth.jwt.jwks_ca_file", &auth.jwt.jwks_ca_file, false),
+        ("tls.ca_file", &tls.ca_file, false),
+    ];
+    let has_secret = |bytes: Vec<u8>| {
+        let text = String::from_utf8_lossy(&bytes);
+        text.contains("\"oct\"")
+            || !["sha256:", "-----BEGIN", "\"keys\""].iter().any(|it| text.contains(it))
+    };
+    let warnings = files.into_iter().filter_map(|(key, path, may_be_secret)| {
+        let path = path.as_ref()?;
+        let access = match path.metadata().ok()?.mode() {
+            mode if mode & 0o002 != 0 => "write",
+            mode if mode & 0o004 != 0 && may_be_secret && read_file(path).is_ok_and(has_secret) => {
+                "read"
+            }
+            _ => return None,
+        };
+        let path = path.display();
+        Some(format!("other users can {access} `{path}` (`{key}`); run `chmod o-rw {path}`"))
+    });
+    warnings.collect()
 }
 
 /// Keeps the credentials current while the node runs.
@@ -108,7 +138,7 @@ fn needs_api_keys(config: &Config) -> bool {
     auth.enabled && auth.admin_key_file.is_none() && !auth.jwt.has_keys()
 }
 
-/// Reads a small regular file. A pipe could not be read a second time.
+/// Reads a small regular text file as UTF-8. A pipe could not be read a second time.
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let invalid = |problem: &str| Err(io::Error::new(io::ErrorKind::InvalidData, problem));
     if !path.metadata()?.is_file() {
@@ -118,5 +148,7 @@ fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     if FILE_SIZE_MAX < File::open(path)?.take(FILE_SIZE_MAX + 1).read_to_end(&mut bytes)? as u64 {
         return invalid("it is larger than 1 MiB");
     }
-    Ok(bytes)
+    // Replacing invalid bytes would weaken a secret, so they are left for the caller to refuse.
+    let text = crate::input::decode(&bytes);
+    Ok(if text.contains(char::REPLACEMENT_CHARACTER) { bytes } else { text.into_bytes() })
 }

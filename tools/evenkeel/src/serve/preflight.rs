@@ -65,6 +65,7 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
     all.into_iter()
         .flatten()
         .chain(tls::warnings(config))
+        .chain(super::auth::warnings(config))
         .chain(declared.warnings(config.cluster.node_count().unwrap_or(usize::MAX)))
         .collect()
 }

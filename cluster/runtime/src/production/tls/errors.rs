@@ -58,6 +58,10 @@ fn describe_certificate(error: &CertificateError) -> String {
         CertificateError::InvalidPurposeContext { required, .. } => {
             return format!("the extended key usage of the certificate does not allow {required}");
         }
+        CertificateError::Other(cause) if cause.to_string().contains("CaUsedAsEndEntity") => {
+            "is marked as a CA's (CA:TRUE), as OpenSSL does with a self-signed one: create it with \
+             `-addext basicConstraints=critical,CA:FALSE`, or with `evenkeel certs`"
+        }
         CertificateError::Other(cause) => return format!("the certificate is invalid ({cause})"),
         error => return format!("the certificate is invalid ({error})"),
     };

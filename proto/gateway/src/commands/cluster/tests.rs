@@ -31,7 +31,7 @@ fn topology() -> Topology {
 #[test]
 fn slots_merge_adjacent_shards_and_list_only_the_primary() {
     let mut encoded = BytesMut::new();
-    slots(&topology()).encode(Protocol::Resp2, &mut encoded);
+    slots(&topology(), &Hosts::new()).encode(Protocol::Resp2, &mut encoded);
     let text = String::from_utf8_lossy(&encoded).replace("\r\n", " ");
     let node = |number: u8| {
         format!("*4 $9 127.0.0.1 :{} $40 {:040x} *0 ", 7000 + u16::from(number), number)
@@ -57,7 +57,7 @@ fn shards_of_a_member_without_an_address_map_to_this_node() {
 
 #[test]
 fn shards_have_the_fields_that_clients_read() {
-    let Reply::Array(shards) = shards(&topology()) else { panic!("an array") };
+    let Reply::Array(shards) = shards(&topology(), &Hosts::new()) else { panic!("an array") };
     assert_eq!(shards.len(), 2);
     let Reply::Map(fields) = &shards[0] else { panic!("a map") };
     assert_eq!(fields[0].1, Reply::Array(vec![Reply::Integer(0), Reply::Integer(8191)]));
@@ -69,7 +69,7 @@ fn shards_have_the_fields_that_clients_read() {
 
 #[test]
 fn node_lines_have_the_redis_format() {
-    let text = nodes(&topology());
+    let text = nodes(&topology(), &Hosts::new());
     let lines: Vec<&str> = text.lines().collect();
     assert_eq!(lines.len(), 3);
     let id = |number: u8| format!("{number:040x}");
@@ -86,7 +86,11 @@ fn node_lines_have_the_redis_format() {
 fn ipv6_addresses_have_no_brackets() {
     let mut topology = topology();
     topology.members[0].client_address = "[2001:db8::1]:7001".parse().expect("an address");
-    assert!(nodes(&topology).contains(" 2001:db8::1:7001@8001 "), "{}", nodes(&topology));
+    assert!(
+        nodes(&topology, &Hosts::new()).contains(" 2001:db8::1:7001@8001 "),
+        "{}",
+        nodes(&topology, &Hosts::new())
+    );
 }
 
 #[test]
@@ -148,5 +152,19 @@ fn wildcard_listener_reports_the_address_the_client_used() {
         let slots = String::from_utf8_lossy(&slots);
         assert!(slots.contains(&format!("\r\n{local_ip}\r\n:7001\r\n")), "{slots}");
         assert!(slots.contains("\r\n127.0.0.1\r\n:7002\r\n"), "{slots}");
+    }
+}
+
+#[test]
+fn host_names_replace_the_cached_addresses() {
+    let mut cache = Cache::default();
+    let hosts = topology().members.into_iter().map(|it| (it.name, "db.test".to_owned())).collect();
+    for (hosts, has_name) in [(Hosts::new(), false), (hosts, true)] {
+        cache.set_hosts(hosts);
+        for view in [View::Slots, View::Shards, View::Nodes] {
+            let reply =
+                cache.encoded((view, 0, Protocol::Resp2, [127, 0, 0, 1].into()), 1, topology);
+            assert_eq!(String::from_utf8_lossy(&reply).contains("db.test"), has_name);
+        }
     }
 }

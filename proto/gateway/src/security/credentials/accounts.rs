@@ -278,7 +278,7 @@ fn checked_grant(grant: &Grant) -> Result<Grant> {
 }
 
 fn check_account_name(kind: &str, name: &str) -> Result<()> {
-    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@".contains(&byte);
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.@:/".contains(&byte);
     if name.len() <= NAME_SIZE_MAX
         && name.starts_with(|first: char| first.is_ascii_alphanumeric())
         && name.bytes().all(is_allowed)
@@ -286,7 +286,7 @@ fn check_account_name(kind: &str, name: &str) -> Result<()> {
         return Ok(());
     }
     Err(invalid(format!(
-        "invalid {kind} name `{}`: use 1 to {NAME_SIZE_MAX} letters, digits, `-`, `_`, `.` or `@`, \
+        "invalid {kind} name `{}`: use 1 to {NAME_SIZE_MAX} letters, digits, or any of `-_.@:/`, \
          and start with a letter or a digit",
         quote(name.as_bytes())
     )))

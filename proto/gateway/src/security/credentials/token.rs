@@ -33,12 +33,43 @@ pub struct TokenOptions {
     pub audience: String,
     /// The claim with the user's name. Dots separate the names of nested claims.
     pub user_claim: String,
-    /// The claim with the user's roles.
+    /// The claim with the user's roles, or empty for none.
     pub roles_claim: String,
+    /// Further roles for tokens with certain claims.
+    pub role_mappings: Vec<RoleMapping>,
     /// How far the issuer's clock may differ from this node's, in milliseconds.
     pub leeway_ms: u64,
     /// The keys, or `None` if they are still to be fetched.
     pub keys: Option<TokenKeys>,
+}
+
+/// Gives roles to the tokens in which a claim has a value.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize, serde::Serialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct RoleMapping {
+    /// The claim, as a dotted path.
+    pub claim: String,
+    /// The whole value of the claim, one element of a list, or one scope of `scope` or `scp`.
+    pub value: String,
+    /// The names of the roles.
+    pub roles: Vec<String>,
+}
+
+impl RoleMapping {
+    fn matches(&self, payload: &Value) -> bool {
+        match claim(payload, &self.claim) {
+            Some(Value::Array(values)) => values.iter().any(|value| *value == self.value),
+            Some(Value::String(scopes)) if ["scope", "scp"].contains(&&*self.claim) => {
+                scopes.split(' ').any(|scope| scope == self.value)
+            }
+            Some(Value::String(value)) => *value == self.value,
+            Some(value @ (Value::Bool(_) | Value::Number(_))) => {
+                self.value.parse::<Value>().is_ok_and(|it| it == *value)
+            }
+            _ => false,
+        }
+    }
 }
 
 /// What a valid token says.
@@ -181,7 +212,9 @@ fn read_claims(payload: &Value, options: &TokenOptions, signer: KeyHash) -> Resu
     if payload["iss"] != options.issuer {
         return Err(wrong("the token's issuer (`iss`) is not `auth.jwt.issuer`"));
     }
-    let audiences = &payload["aud"];
+    // An access token of Amazon Cognito has no audience, and names its client instead.
+    let is_cognito = payload["aud"].is_null() && payload["token_use"] == "access";
+    let audiences = &payload[if is_cognito { "client_id" } else { "aud" }];
     let audiences = audiences.as_array().map_or(std::slice::from_ref(audiences), Vec::as_slice);
     if !audiences.iter().any(|audience| *audience == options.audience) {
         return Err(wrong("the token's audience (`aud`) does not include `auth.jwt.audience`"));
@@ -203,6 +236,7 @@ fn read_claims(payload: &Value, options: &TokenOptions, signer: KeyHash) -> Resu
         ))
     })?;
     let mut roles: Vec<&str> = match claim(payload, &options.roles_claim) {
+        _ if options.roles_claim.is_empty() => Vec::new(),
         None | Some(Value::Null) => Vec::new(),
         Some(Value::String(names)) => names.split_whitespace().collect(),
         Some(Value::Array(names)) => names.iter().filter_map(Value::as_str).collect(),
@@ -211,6 +245,8 @@ fn read_claims(payload: &Value, options: &TokenOptions, signer: KeyHash) -> Resu
             return Err(wrong(format!("the token's claim `{name}` is not a list or a string")));
         }
     };
+    let mappings = options.role_mappings.iter().filter(|mapping| mapping.matches(payload));
+    roles.extend(mappings.flat_map(|mapping| &mapping.roles).map(String::as_str));
     roles.sort_unstable();
     roles.dedup();
     Ok(Claims {
@@ -245,4 +281,50 @@ fn malformed() -> Denial {
 
 fn fetching() -> Denial {
     Denial::Unavailable("this node is fetching the keys that verify tokens: try again".to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    fn roles_of(more: &Value) -> Option<String> {
+        let mapping = |claim: &str, value: &str| RoleMapping {
+            claim: claim.into(),
+            value: value.into(),
+            roles: vec![claim.into()],
+        };
+        let options = TokenOptions {
+            audience: "app".into(),
+            user_claim: "sub".into(),
+            role_mappings: vec![
+                mapping("sub", "ns:web"),
+                mapping("groups", "/ops"),
+                mapping("scope", "kv/read"),
+            ],
+            ..TokenOptions::default()
+        };
+        let mut payload = json!({ "iss": "", "aud": "app", "exp": 1, "sub": "user" });
+        payload.as_object_mut()?.extend(more.as_object()?.clone());
+        Some(read_claims(&payload, &options, KeyHash::of(b"")).ok()?.roles.join(" "))
+    }
+
+    #[test]
+    fn a_mapping_needs_a_whole_value() {
+        let all = json!({ "sub": "ns:web", "groups": ["/dev", "/ops"], "scope": "openid kv/read" });
+        assert_eq!(roles_of(&all).unwrap(), "groups scope sub");
+        let similar =
+            json!({ "sub": "ns:web2", "groups": "not /ops", "scope": "kv/reads", "": "admin" });
+        assert_eq!(roles_of(&similar).unwrap(), "");
+    }
+
+    #[test]
+    fn the_client_id_counts_only_in_an_access_token_without_an_audience() {
+        let accepts = |aud: Option<&str>, usage, client| {
+            roles_of(&json!({ "aud": aud, "token_use": usage, "client_id": client })).is_some()
+        };
+        assert!(accepts(None, "access", "app") && !accepts(None, "access", "other"));
+        assert!(!accepts(Some("other"), "access", "app") && !accepts(None, "id", "app"));
+    }
 }

@@ -78,3 +78,19 @@ fn a_rate_limit_does_not_refuse_the_commands_that_later_ones_depend_on() {
     let runs = |command| firewall.admit(None, Some(&bucket), command, 0).is_ok();
     assert_eq!(["get", "get", "select", "multi"].map(runs), [true, false, true, true]);
 }
+
+#[test]
+fn a_repeated_failure_counts_once_and_tokens_have_a_limit_per_second() {
+    let firewall =
+        Firewall::new(FirewallOptions { login_failure_rate_max: 2, ..Default::default() });
+    let address = Address::default();
+    assert!((0..100).all(|_| firewall.record_failed_login(&address, b"eyJ-expired", 0)));
+    assert!(firewall.record_failed_login(&address, b"guess", 0));
+    for token in [b"eyJ1", b"eyJ2"] {
+        assert!(firewall.may_try_login(&address, token, 0));
+        assert!(!firewall.record_failed_login(&address, token, 0));
+    }
+    assert!(!firewall.may_try_login(&address, b"eyJ3", 0));
+    assert!(firewall.may_try_login(&address, b"eyJ3", SECOND_US));
+    assert!(!firewall.may_try_login(&address, b"another guess", SECOND_US));
+}

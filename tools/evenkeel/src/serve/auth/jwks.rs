@@ -1,7 +1,6 @@
 //! Fetches a JSON Web Key Set (JWKS) over HTTP. The functions block.
 
 use std::io;
-use std::path::Path;
 use std::time::Duration;
 
 use evenkeel_gateway::security::credentials::TokenKeys;
@@ -9,14 +8,15 @@ use ureq::Agent;
 use ureq::http::{StatusCode, Uri};
 
 use super::FILE_SIZE_MAX;
-use crate::config::auth::is_loopback;
+use crate::config::auth::{Jwt, is_loopback};
+use crate::connection::read_token;
 use crate::serve::https::tls_config;
 
 /// The time limit of one fetch, from the name lookup to the end of the body.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Fetches the keys. It follows no redirect, so they come from the configured host.
-pub(super) fn fetch(url: &str, ca_file: Option<&Path>) -> io::Result<TokenKeys> {
+pub(super) fn fetch(url: &str, settings: &Jwt) -> io::Result<TokenKeys> {
     let url: Uri = url.parse().map_err(io::Error::other)?;
     let mut config = Agent::config_builder()
         .timeout_global(Some(FETCH_TIMEOUT))
@@ -27,9 +27,14 @@ pub(super) fn fetch(url: &str, ca_file: Option<&Path>) -> io::Result<TokenKeys> 
         config = config.proxy(None);
     }
     if url.scheme_str() == Some("https") {
-        config = config.tls_config(tls_config(ca_file)?);
+        config = config.tls_config(tls_config(settings.jwks_ca_file.as_deref())?);
     }
-    let mut response = config.build().new_agent().get(url).call().map_err(io::Error::other)?;
+    let mut request = config.build().new_agent().get(url);
+    if let Some(path) = &settings.jwks_token_file {
+        let token = read_token(path).map_err(|failure| io::Error::other(failure.to_string()))?;
+        request = request.header("authorization", format!("Bearer {}", *token));
+    }
+    let mut response = request.call().map_err(io::Error::other)?;
     if response.status() != StatusCode::OK {
         return Err(io::Error::other(format!("the server answered {}", response.status())));
     }

@@ -14,6 +14,7 @@ use tracing::{info, warn};
 
 use super::{FILE_POLL_INTERVAL, jwks, read_file};
 use crate::config::auth::Jwt;
+use crate::connection::read_token;
 use crate::failure::{Exit, Failure};
 use crate::serve::blocking::on_thread;
 
@@ -32,6 +33,7 @@ pub(super) fn options(jwt: &Jwt) -> Result<Option<TokenOptions>, Failure> {
         crate::serve::https::tls_config(Some(path))
             .map_err(|error| failure("jwks_ca_file", path, error))?;
     }
+    jwt.jwks_token_file.as_deref().map(read_token).transpose()?;
     let mut options = TokenOptions::default();
     if let Some(path) = &jwt.keys_file {
         let keys = read(path).and_then(|keys| match keys.count() {
@@ -41,7 +43,9 @@ pub(super) fn options(jwt: &Jwt) -> Result<Option<TokenOptions>, Failure> {
         options.keys = Some(keys.map_err(|error| failure("keys_file", path, error))?);
     }
     (options.issuer, options.audience) = (issuer.clone(), audience.clone());
-    (options.user_claim, options.roles_claim) = (jwt.user_claim.clone(), jwt.roles_claim.clone());
+    (options.user_claim, options.roles_claim) =
+        (jwt.user_claim.clone(), jwt.roles_claim.clone().unwrap_or_default());
+    options.role_mappings.clone_from(&jwt.role_mappings);
     options.leeway_ms = jwt.leeway_ms;
     Ok(Some(options))
 }
@@ -56,8 +60,8 @@ pub(super) async fn watch(jwt: &Jwt, gateway: &Gateway) -> Infallible {
             source.apply(&path.display().to_string(), on_thread(move || read(&owned)).await);
         },
         (None, Some(url)) => loop {
-            let (owned, ca_file) = (url.clone(), jwt.jwks_ca_file.clone());
-            source.apply(url, on_thread(move || jwks::fetch(&owned, ca_file.as_deref())).await);
+            let (owned, settings) = (url.clone(), jwt.clone());
+            source.apply(url, on_thread(move || jwks::fetch(&owned, &settings)).await);
             let interval = Duration::from_millis(jwt.jwks_refresh_ms);
             sleep(FETCH_PAUSE.min(interval)).await;
             if source.last_error.is_none() {

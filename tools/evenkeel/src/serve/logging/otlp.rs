@@ -34,6 +34,9 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The statuses after which the OTLP specification lets a client send the same request again.
 const RETRYABLE_STATUSES: [u16; 4] = [429, 502, 503, 504];
 
+/// The longest `Retry-After` that is obeyed.
+const RETRY_AFTER_MAX: Duration = Duration::from_secs(3600);
+
 pub(super) struct Otlp {
     url: Uri,
     settings: log::Otlp,
@@ -94,9 +97,12 @@ impl Output for Otlp {
         let body = response.body_mut().with_config().limit(RESPONSE_SIZE_MAX).read_to_vec();
         if !status.is_success() {
             let reason = format!("the receiver answered {status}");
-            return Err(match RETRYABLE_STATUSES.contains(&status.as_u16()) {
-                true => WriteError::Temporary(reason),
-                false => WriteError::Rejected { count: records.len(), reason },
+            let header = response.headers().get("retry-after").and_then(|it| it.to_str().ok());
+            let delay = header.and_then(|it| retry_delay(it, evenkeel_runtime::clock::wall_ms()));
+            return Err(match (RETRYABLE_STATUSES.contains(&status.as_u16()), delay) {
+                (true, Some(delay)) => WriteError::Throttled { delay, reason },
+                (true, None) => WriteError::Temporary(reason),
+                (false, _) => WriteError::Rejected { count: records.len(), reason },
             });
         }
         let response = ExportResponse::decode(&body.unwrap_or_default()[..]).unwrap_or_default();
@@ -186,4 +192,22 @@ fn attribute(key: &str, value: &Value) -> KeyValue {
         Value::Text(_) | Value::Formatted(_) => text(),
     };
     KeyValue { key: key.to_owned(), value: Some(AnyValue { value: Some(scalar) }) }
+}
+
+/// Reads `Retry-After`, which has seconds or a date.
+fn retry_delay(header: &str, now_ms: u64) -> Option<Duration> {
+    let now = std::time::UNIX_EPOCH + Duration::from_millis(now_ms);
+    let until_date = || httpdate::parse_http_date(header).ok()?.duration_since(now).ok();
+    let delay = header.parse().ok().map(Duration::from_secs).or_else(until_date)?;
+    (!delay.is_zero()).then_some(delay.min(RETRY_AFTER_MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn retry_after_has_seconds_or_a_date() {
+        let headers = ["30", "Thu, 01 Jan 1970 00:01:00 GMT", "999999", "0", "soon"];
+        let delays = headers.map(|it| super::retry_delay(it, 20_000).map(|it| it.as_secs()));
+        assert_eq!(delays, [Some(30), Some(40), Some(3600), None, None]);
+    }
 }

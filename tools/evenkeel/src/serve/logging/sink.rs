@@ -45,6 +45,8 @@ pub(super) trait Output: Send {
 pub(super) enum WriteError {
     /// Writing the same records again may succeed.
     Temporary(String),
+    /// The same, but the destination asks for a delay.
+    Throttled { delay: Duration, reason: String },
     /// The destination will never accept `count` of the records.
     Rejected { count: usize, reason: String },
 }
@@ -196,6 +198,10 @@ impl Writer {
                     lock(&self.sink.queue).dropped_count += count as u64;
                     self.report_failure(&reason, "a log sink rejects lines; dropping them");
                     return false;
+                }
+                Err(WriteError::Throttled { delay, reason }) => {
+                    self.report_failure(&reason, "cannot write to a log sink; retrying");
+                    self.sink.back_off(delay);
                 }
                 Err(WriteError::Temporary(reason)) => {
                     self.report_failure(&reason, "cannot write to a log sink; retrying");

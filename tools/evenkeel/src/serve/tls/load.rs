@@ -94,6 +94,7 @@ pub(super) fn load(tls: &Tls, node: &str, known: Option<u64>) -> Result<Option<L
         listeners.expiries.extend(all.iter().map(|info| (name, info.not_after)).min());
         in_use.extend(all.iter().map(|info| (key, info.clone())));
     }
+    listeners.hosts.clone_from(&identity.certificate().hosts);
     let certificate = Some(identity.certificate().clone());
     Ok(Some(Loaded { fingerprint, listeners, peer, certificate, in_use }))
 }
