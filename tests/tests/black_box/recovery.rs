@@ -48,7 +48,8 @@ fn an_old_api_key_reads_its_data_in_a_rebuilt_cluster() {
     for mode in DURABLE {
         cli(&old, &key, &format!("set cart in-{mode} --keyspace {mode}"));
     }
-    let accounts = "1 users, 1 roles and 1 API keys";
+    let key_count = admin(&old, "auth key list").matches("shop").count();
+    let accounts = &format!("1 users, 1 roles and {key_count} API keys");
     assert!(admin(&old, &format!("snapshot create --to {file}")).contains(accounts));
     old.stop();
     let data = temp.path.join("old/node-1/data");

@@ -108,7 +108,7 @@ async fn write_backup(
     let log = export.report().clone();
     let entries = export.keyspaces();
     let manifest = keyspaces::manifest(entries.iter().map(definition).collect());
-    let accounts = read_accounts(&mut export).await;
+    let (accounts, system) = read_accounts(&mut export).await;
     target.write(&encode_manifest(&manifest, &accounts))?;
     let mut streams = vec![(DEFAULT_NAME, KeyspaceId(0), log.shard_count)];
     for keyspace in manifest.with_keys() {
@@ -135,6 +135,7 @@ async fn write_backup(
     }
     let (file, file_bytes) = (target.path().display().to_string(), target.finish()?);
     let keys = shards.iter().map(|shard| shard.keys).sum();
+    found.extend(system.filter(|_| !accounts.is_empty()).map(|it| ("(accounts)", vec![it])));
     let mut warnings = warnings::list(&log, &found);
     if accounts.is_empty() && export.system_keyspace().is_some() {
         warnings.push(
@@ -145,16 +146,16 @@ async fn write_backup(
 }
 
 /// Returns the document with the accounts, or nothing if the node has no replica of it.
-async fn read_accounts(export: &mut Export) -> Vec<u8> {
+async fn read_accounts(export: &mut Export) -> (Vec<u8>, Option<ShardReport>) {
     let mut document = Vec::new();
-    let Some(id) = export.system_keyspace() else { return document };
+    let Some(id) = export.system_keyspace() else { return (document, None) };
     let find = |part: &[u8]| -> Result<(), std::convert::Infallible> {
         let (_, entries) = evenkeel_wire::backup::part(part).expect("an export builds valid parts");
         document.extend(entries.iter().filter(|it| it.key == ACCOUNTS_KEY).flat_map(|it| it.value));
         Ok(())
     };
-    let Ok(_report) = export.keyspace_shard(id, 0, find).await;
-    document
+    let Ok(report) = export.keyspace_shard(id, 0, find).await;
+    (document, Some(report))
 }
 
 /// Writes the keys of one keyspace, and appends a summary of each shard to `shards`.

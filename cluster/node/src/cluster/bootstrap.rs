@@ -130,7 +130,10 @@ async fn determine_identity(
         security: log.security.clone(),
         has_answered: false,
     };
-    let added = added_nodes.iter().map(|peer| OtherMember::at(peer, log.security));
+    let added = added_nodes
+        .iter()
+        .filter(|peer| cluster.members.iter().all(|it| it.peer != **peer))
+        .map(|peer| OtherMember::at(peer, log.security));
     let mut others: Vec<OtherMember> = others.map(other).chain(added).collect();
     loop {
         let (verdict, earliest_map) = query_all(config, &mut others).await;
@@ -330,12 +333,20 @@ async fn query_all(
     };
     for other in others {
         let answer = other.send_join(config, join_request(config, ReplicaId(0), addresses)).await;
-        if other.member.name.is_empty() && answer.as_ref().is_some_and(|reply| reply.epoch == 0) {
-            continue; // An added node that is empty knows no cluster, and has its own member list.
-        }
         let map = answer.as_ref().and_then(|reply| {
             Some((reply.epoch == 0, PlacementMap::decode(&reply.placement).ok()?))
         });
+        if let (true, Some((true, theirs))) = (other.member.name.is_empty(), &map) {
+            // An empty added node knows no cluster, and lists itself. Otherwise a stale host name
+            // has led to an initial member.
+            let is_added =
+                theirs.nodes().iter().any(|it| config.cluster.member(&it.name).is_none());
+            other.has_answered = is_added;
+            if !is_added && verdict == Verdict::InitialMember {
+                verdict = Verdict::Unknown;
+            }
+            continue;
+        }
         earliest = earliest
             .into_iter()
             .chain(map)

@@ -98,6 +98,7 @@ pub struct Node {
     memory_bytes_peak: Cell<u64>,
     started_us: u64,
     has_caught_up: Cell<bool>,
+    quorum_since_us: Cell<Option<u64>>,
     /// Masks the versions of local keyspaces. It is drawn at its first use.
     version_salt: std::cell::OnceCell<u64>,
 }

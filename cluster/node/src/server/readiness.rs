@@ -38,7 +38,7 @@ impl Node {
         if let count @ 1.. = self.snapshot_receiver.lagging_voter_count() {
             return Err(format!("the node is catching up (snapshots arriving: {count})"));
         }
-        self.health.cluster().check_quorum()?;
+        self.health.cluster().check_quorum().inspect_err(|_| self.quorum_since_us.set(None))?;
         if !self.has_caught_up.get() {
             self.check_replicas().map_err(|cause| format!("the node is catching up ({cause})"))?;
             self.has_caught_up.set(true);
@@ -54,8 +54,10 @@ impl Node {
     }
 
     fn check_replicas(&self) -> Result<(), String> {
+        let since_us = self.quorum_since_us.get().unwrap_or_else(monotonic_us);
+        self.quorum_since_us.set(Some(since_us));
         let is_heard = self.placement.map().nodes().len() <= self.peer_health.reporter_count() + 1;
-        if !is_heard && monotonic_us() < self.started_us + REPORT_AGE_US_MAX {
+        if !is_heard && monotonic_us() < since_us + REPORT_AGE_US_MAX {
             return Err("waiting for the reports of the members".to_owned());
         }
         if self.peer_health.is_lagging(self.context.replica()) {
@@ -68,11 +70,20 @@ impl Node {
         }
     }
 
-    /// Counts the groups in which this node should vote and does not yet.
+    /// Counts the groups in which this node should vote and does not yet. Without a majority, a
+    /// group cannot add this node, and stopping another node makes it no less available.
     fn missing_vote_count(&self) -> usize {
         let me = self.context.replica();
+        let has_majority = |number: u32| {
+            let voters = self.placement.wanted_voters(number);
+            let others = voters.iter().filter(|it| **it != me && !self.placement.is_down(**it));
+            (voters.len() - 1) / 2 < others.count()
+                || self.leader_reports.leader_of(number).is_some()
+        };
         let missing = self.groups.iter().filter(|group| {
-            self.placement.is_voter(group.number()) && !group.core().configuration().contains(me)
+            self.placement.is_voter(group.number())
+                && !group.core().configuration().contains(me)
+                && has_majority(group.number())
         });
         missing.count()
     }

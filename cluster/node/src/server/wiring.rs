@@ -232,6 +232,7 @@ pub(super) fn assemble(
         summaries,
         peer_health,
         has_caught_up: Cell::default(),
+        quorum_since_us: Cell::default(),
         health,
         rebalancer_reports,
         rebalancer,

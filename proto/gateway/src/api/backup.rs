@@ -86,7 +86,13 @@ impl Caller {
             // These report a lost quorum while the request can still fail as a whole.
             let header = backup::read_header(&mut source).await.map_err(to_error)?;
             let store = &call.shared().security.authenticator.store;
-            let accounts = store.read(&source.node).await.map_err(ApiError::for_read)?.encode();
+            let accounts = if call.shared().security.firewall.disabled_as("evenkeel|auth").is_some()
+            {
+                tracing::warn!("a backup has no accounts, because EVENKEEL AUTH is disabled");
+                Bytes::new()
+            } else {
+                store.read(&source.node).await.map_err(ApiError::for_read)?.encode()
+            };
             let created =
                 source.keyspaces.iter().filter(|it| it.id.is_some()).map(define).collect();
             let (sender, receiver) = mpsc::channel(1);

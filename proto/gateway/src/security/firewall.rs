@@ -88,6 +88,8 @@ pub(crate) struct Address {
     excess_failures: Bucket,
     /// Hashes of the credentials that failed. Repeating one is no further guess.
     failed_secrets: RefCell<VecDeque<[u8; 32]>>,
+    /// Bounds the work of checking those again, per second.
+    repeated_failures: Bucket,
     /// Hashes of the credentials that were accepted from this address. They are exempt from the
     /// limit on failed logins, so that one misconfigured client does not lock out the others.
     known_secrets: RefCell<VecDeque<[u8; 32]>>,
@@ -203,12 +205,7 @@ impl Firewall {
                 )));
             }
         }
-        let covers = |name: &&&str| {
-            command
-                .strip_prefix(**name)
-                .is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
-        };
-        match options.disabled_commands.iter().find(covers) {
+        match self.disabled_as(command) {
             Some(name) => Err(Denial::Forbidden(format!(
                 "`{}` is disabled on this node (`firewall.disabled_commands`)",
                 name.to_uppercase().replace('|', " ")
@@ -217,13 +214,27 @@ impl Firewall {
         }
     }
 
+    /// Returns the entry of `disabled_commands` that covers a command.
+    pub(crate) fn disabled_as(&self, command: &str) -> Option<&'static str> {
+        let covers = |name: &&&str| {
+            command
+                .strip_prefix(**name)
+                .is_some_and(|rest| rest.is_empty() || rest.starts_with('|'))
+        };
+        self.options.borrow().disabled_commands.iter().find(covers).copied()
+    }
+
     /// Returns false if the address has failed too often to have this credential checked.
     pub(super) fn may_try_login(&self, address: &Address, secret: &[u8], now_us: u64) -> bool {
         let rate = self.options.borrow().login_failure_rate_max;
+        if address.known_secrets.borrow().contains(&hash(secret)) {
+            return true;
+        } else if address.failed_secrets.borrow().contains(&hash(secret)) {
+            return address.repeated_failures.take(rate, SECOND_US, now_us);
+        }
         let is_generated = key_id(secret).is_some() || secret.starts_with(TOKEN_PREFIX);
         address.failed_logins.has_room(rate, MINUTE_US, now_us)
             || is_generated && address.excess_failures.has_room(rate, SECOND_US, now_us)
-            || address.known_secrets.borrow().contains(&hash(secret))
     }
 
     pub(super) fn record_login(&self, address: &Address, secret: &[u8]) {

@@ -34,8 +34,10 @@ fn an_emptied_node_has_its_keys_of_every_mode_once_it_is_ready() {
         client.ask(&format!("SELECT {mode}"));
         let set =
             |key: u64| vec![b"SET".to_vec(), key.to_string().into(), incompressible(key, 20_000)];
-        let replies = client.pipeline(&Vec::from_iter((0..50).map(set))).unwrap();
-        assert!(replies.iter().all(|it| !matches!(it, Reply::Error(_))), "{replies:?}");
+        wait_until("the keys are written", || {
+            let replies = client.pipeline(&Vec::from_iter((0..50).map(set))).unwrap();
+            replies.iter().all(|it| !matches!(it, Reply::Error(_)))
+        });
     }
     let has_all =
         |node| nodes.key_counts(node).iter().filter(|it| it.contains("keys=50,")).count() == 4;

@@ -84,14 +84,15 @@ pub(super) async fn restore(
     }
     let reason = match import(cluster, document, policy == Policy::Replace).await {
         Ok(true) => return Ok(Counts::of(document)),
-        Ok(false) => {
-            "the cluster has its own; to replace them, rerun with --merge --accounts replace"
-                .to_owned()
-        }
+        Ok(false) => "the cluster has its own; to replace them, rerun with --merge --accounts \
+                      replace, which also restores keys that were deleted meanwhile"
+            .to_owned(),
         Err(error) if policy == Policy::IfNone && !is_retryable(&error) => error.to_string(),
         Err(error) => {
-            return Err(failure(error)
-                .hint("The keys are restored, but not the accounts: rerun with --merge."));
+            return Err(failure(error).hint(
+                "The keys are restored, but not the accounts: rerun with --merge and the same \
+                 --accounts.",
+            ));
         }
     };
     warnings.push(format!("the backup's users, roles and API keys were not restored: {reason}"));

@@ -85,6 +85,7 @@ fn a_repeated_failure_counts_once_and_tokens_have_a_limit_per_second() {
         Firewall::new(FirewallOptions { login_failure_rate_max: 2, ..Default::default() });
     let address = Address::default();
     assert!((0..100).all(|_| firewall.record_failed_login(&address, b"eyJ-expired", 0)));
+    assert_eq!((0..100).filter(|_| firewall.may_try_login(&address, b"eyJ-expired", 0)).count(), 2);
     assert!(firewall.record_failed_login(&address, b"guess", 0));
     for token in [b"eyJ1", b"eyJ2"] {
         assert!(firewall.may_try_login(&address, token, 0));
