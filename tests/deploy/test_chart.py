@@ -183,7 +183,6 @@ def test_the_chart_forms_a_cluster_scales_and_updates(kubelet):
     three, five = render(*SETTINGS), render(*SETTINGS, "replicas=5")
     template = three["StatefulSet", "evenkeel"]["spec"]["template"]
     assert five["StatefulSet", "evenkeel"]["spec"]["template"] == template, "scaling would restart the pods"
-    assert five["ConfigMap", "evenkeel"] == three["ConfigMap", "evenkeel"]
     spec, pods = template["spec"], list(kubelet.addresses)
 
     def execute(*arguments, pod="evenkeel-0", check=True):
@@ -203,6 +202,7 @@ def test_the_chart_forms_a_cluster_scales_and_updates(kubelet):
     anonymous = {name: value for name, value in kubelet.command("evenkeel-0", spec)[1].items() if "TOKEN" not in name}
     assert run(BINARY, "get", keys[0], env=anonymous, check=False).returncode != 0
 
+    kubelet.config = five["ConfigMap", "evenkeel"]["data"]
     kubelet.start_nodes(pods[3:], spec)
     wait_until("five nodes share the replicas", lambda: replicas() == dict.fromkeys(pods, 6))
     wait_until("the shards have settled", lambda: execute("cluster", "status", check=False).returncode == 0)
