@@ -218,6 +218,7 @@ fn stalled_clients_do_not_hold_the_memory_that_others_need() {
         write!(stream, "POST {BATCH} HTTP/1.1\r\ncontent-length: {size}\r\n\r\n{body}").unwrap();
         stream
     };
+    resp.set_timeout(Duration::from_secs(60)); // A debug build encodes these responses slowly.
     let _downloads: Vec<TcpStream> = (0..8).map(start_download).collect();
     wait_until("a client that reads nothing is disconnected", || {
         assert!(info(&mut resp, "mem_clients_normal") <= 64 * MIB);
