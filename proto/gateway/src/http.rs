@@ -15,15 +15,15 @@ use std::time::{Duration, UNIX_EPOCH};
 use axum::Router;
 use axum::body::Body;
 use evenkeel_node::node::Node;
+use evenkeel_runtime::clock;
 use evenkeel_runtime::net::TcpStream;
-use evenkeel_runtime::{clock, spawn};
 use http::header::{AUTHORIZATION, CONTENT_TYPE, DATE};
 use http::request::Parts;
-use http::{HeaderMap, HeaderValue, Method, Request, Response, Version};
+use http::{HeaderMap, HeaderValue, Method, Request, Response};
 use hyper::body::Incoming;
+use hyper::server::conn::http1::Builder;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use hyper_util::server::conn::auto::Builder;
 use tower_service::Service;
 
 use self::socket::Socket;
@@ -35,13 +35,12 @@ use crate::shared::Shared;
 use crate::{console, grpc, rest, telemetry};
 
 mod body;
+mod http2;
 pub(crate) mod origin;
 mod socket;
 
 /// Maximum size of a request's line and headers, in bytes. It holds the longest key in a URL.
 const HEAD_SIZE_MAX: usize = 48 * 1024;
-/// Maximum number of concurrent requests on an HTTP/2 connection.
-const STREAM_COUNT_MAX: u32 = 256;
 /// The last second of the year 9999, where HTTP dates end.
 const DATE_S_MAX: u64 = 253_402_300_799;
 
@@ -64,9 +63,11 @@ pub(crate) struct Server {
     date: RefCell<Option<(u64, HeaderValue)>>,
 }
 
-/// Runs the tasks of HTTP/2 streams on the node's thread.
-#[derive(Clone, Copy)]
-struct Executor;
+/// Tells a connection once that the node is stopping.
+#[derive(Default)]
+struct StopSignal {
+    is_taken: bool,
+}
 
 /// Counts a request as in flight until it is dropped.
 pub(crate) struct InFlight(Rc<Shared<Node>>, Rc<Client>);
@@ -86,46 +87,50 @@ impl Server {
 
     /// Serves a client until either side closes the connection.
     pub(crate) async fn serve(self: Rc<Self>, client: Rc<Client>, stream: TcpStream) {
-        let mut builder = Builder::new(Executor);
-        // The library's `Date` would come from a clock that the simulator does not control.
-        builder.http1().max_buf_size(HEAD_SIZE_MAX).auto_date_header(false);
-        builder
-            .http2()
-            .max_header_list_size(HEAD_SIZE_MAX as u32)
-            .max_concurrent_streams(STREAM_COUNT_MAX)
-            .auto_date_header(false);
-        let socket = TokioIo::new(Socket::new(&self.shared, &client, stream));
-        let handler = Rc::clone(&client);
-        let service = service_fn(move |request| {
-            let (this, client) = (Rc::clone(&self), Rc::clone(&handler));
-            async move { Ok::<_, Infallible>(this.respond(&client, request).await) }
-        });
-        let mut connection = pin!(builder.serve_connection(socket, service));
-        let mut is_stopping = false;
-        poll_fn(|context| {
+        let mut connection = pin!(self.serve_either_version(&client, stream));
+        let result = poll_fn(|context| {
             client.register(context);
             match client.close_reason() {
-                Some(CloseReason::Killed) => return Poll::Ready(()),
-                Some(CloseReason::Stopping) if !std::mem::replace(&mut is_stopping, true) => {
-                    connection.as_mut().graceful_shutdown();
-                }
-                _ => (),
+                Some(CloseReason::Killed) => Poll::Ready(Ok(())),
+                Some(CloseReason::Stopping) if client.in_bytes.get() == 0 => Poll::Ready(Ok(())),
+                _ => connection.as_mut().poll(context),
             }
-            connection.as_mut().poll(context).map(|result| {
-                if let Err(error) = result {
-                    tracing::debug!(id = client.id, %error, "an HTTP connection failed");
-                }
-            })
-        })
-        .await;
+        });
+        if let Err(error) = result.await {
+            tracing::debug!(id = client.id, %error, "an HTTP connection failed");
+        }
     }
 
-    async fn respond(&self, client: &Rc<Client>, request: Request<Incoming>) -> Response<Body> {
-        let is_head = request.method() == Method::HEAD && request.version() == Version::HTTP_2;
+    async fn serve_either_version(
+        self: &Rc<Self>,
+        client: &Rc<Client>,
+        stream: TcpStream,
+    ) -> Result<(), Box<dyn std::error::Error>> {
+        let mut socket = Socket::new(&self.shared, client, stream);
+        if socket.is_http2().await? {
+            return Ok(http2::serve(self, client, socket).await?);
+        }
+        let service = service_fn(|request: Request<Incoming>| async {
+            Ok::<_, Infallible>(self.respond(client, request.map(Body::new)).await)
+        });
+        let mut builder = Builder::new();
+        // The library's `Date` would come from a clock that the simulator does not control.
+        builder.max_buf_size(HEAD_SIZE_MAX).max_header_size(HEAD_SIZE_MAX).auto_date_header(false);
+        let mut connection = pin!(builder.serve_connection(TokioIo::new(socket), service));
+        let mut stop = StopSignal::default();
+        poll_fn(|context| {
+            if stop.take(client) {
+                connection.as_mut().graceful_shutdown();
+            }
+            connection.as_mut().poll(context).map_err(Into::into)
+        })
+        .await
+    }
+
+    async fn respond(&self, client: &Rc<Client>, request: Request<Body>) -> Response<Body> {
         let mut response = self.handle(client, request).await;
         response.headers_mut().insert(DATE, self.date());
-        // The library drops the body only in HTTP/1.1.
-        if is_head { response.map(|_| Body::empty()) } else { response }
+        response
     }
 
     fn date(&self) -> HeaderValue {
@@ -139,7 +144,7 @@ impl Server {
         cached.get_or_insert_with(format).1.clone()
     }
 
-    async fn handle(&self, client: &Rc<Client>, request: Request<Incoming>) -> Response<Body> {
+    async fn handle(&self, client: &Rc<Client>, request: Request<Body>) -> Response<Body> {
         let _in_flight = InFlight::new(&self.shared, client);
         let (mut head, incoming) = request.into_parts();
         let front_end = if is_grpc(&head) { FrontEnd::Grpc } else { FrontEnd::Rest };
@@ -164,7 +169,7 @@ impl Server {
         let mut input = Reservation::new(&self.shared, client, Use::Input);
         let body =
             if front_end == FrontEnd::Grpc && head.uri.path().starts_with("/grpc.reflection.") {
-                Body::new(incoming)
+                incoming
             } else {
                 match body::read(incoming, &caller, client, &mut input).await {
                     Ok(bytes) => Body::from(bytes),
@@ -178,9 +183,10 @@ impl Server {
     }
 }
 
-impl<F: Future + 'static> hyper::rt::Executor<F> for Executor {
-    fn execute(&self, future: F) {
-        spawn(future);
+impl StopSignal {
+    fn take(&mut self, client: &Client) -> bool {
+        matches!(client.close_reason(), Some(CloseReason::Stopping))
+            && !std::mem::replace(&mut self.is_taken, true)
     }
 }
 

@@ -8,7 +8,6 @@ use evenkeel_node::node::Node;
 use evenkeel_runtime::{clock, timeout};
 use http_body::{Body as _, Frame, SizeHint};
 use http_body_util::BodyExt;
-use hyper::body::Incoming;
 use send_wrapper::SendWrapper;
 
 use crate::api::memory::{Reservation, Use};
@@ -35,7 +34,7 @@ struct InputWait<'a>(&'a Client);
 
 /// Reads a whole request body, and counts it in `reservation`.
 pub(super) async fn read(
-    mut incoming: Incoming,
+    mut incoming: Body,
     caller: &Caller,
     client: &Client,
     reservation: &mut Reservation,
@@ -49,7 +48,7 @@ pub(super) async fn read(
 
 /// Reads the rest of a refused request in the background. Closing the connection at once would
 /// reset it, and the client could lose the error.
-pub(super) fn discard(mut incoming: Incoming) {
+pub(super) fn discard(mut incoming: Body) {
     evenkeel_runtime::spawn(timeout(LINGER_MAX, async move {
         // Reading before the error is sent would answer `Expect: 100-continue`.
         evenkeel_runtime::sleep(std::time::Duration::from_millis(1)).await;
@@ -63,7 +62,7 @@ pub(super) fn count_output(body: Body, shared: &Rc<Shared<Node>>, client: &Rc<Cl
 }
 
 async fn collect(
-    incoming: &mut Incoming,
+    incoming: &mut Body,
     caller: &Caller,
     client: &Client,
     reservation: &mut Reservation,

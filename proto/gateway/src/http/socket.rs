@@ -8,23 +8,39 @@ use std::task::{Context, Poll, ready};
 use evenkeel_node::node::Node;
 use evenkeel_runtime::clock;
 use evenkeel_runtime::net::TcpStream;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
 use crate::clients::Client;
 use crate::shared::Shared;
 
 /// A write of this many bytes shows that the client is reading. HTTP/2 control frames are smaller.
 const PROGRESS_SIZE_MIN: usize = 512;
+const PREFACE_START: &[u8] = b"PRI * HTTP/2.0";
 
 pub(super) struct Socket {
     shared: Rc<Shared<Node>>,
     client: Rc<Client>,
     stream: TcpStream,
+    /// Bytes that `is_http2` has read, and that the next read returns.
+    peeked: Vec<u8>,
 }
 
 impl Socket {
     pub(super) fn new(shared: &Rc<Shared<Node>>, client: &Rc<Client>, stream: TcpStream) -> Socket {
-        Socket { shared: Rc::clone(shared), client: Rc::clone(client), stream }
+        Socket { shared: Rc::clone(shared), client: Rc::clone(client), stream, peeked: Vec::new() }
+    }
+
+    /// Returns whether the input starts as the HTTP/2 preface does. It consumes nothing.
+    pub(super) async fn is_http2(&mut self) -> io::Result<bool> {
+        let (mut start, mut size) = ([0; PREFACE_START.len()], 0);
+        while size < start.len() && PREFACE_START.starts_with(&start[..size]) {
+            match self.read(&mut start[size..]).await? {
+                0 => break,
+                count => size += count,
+            }
+        }
+        self.peeked = start[..size].to_vec();
+        Ok(self.peeked == PREFACE_START)
     }
 
     fn record_write(&self, size: usize) -> usize {
@@ -45,6 +61,11 @@ impl AsyncRead for Socket {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        if !self.peeked.is_empty() {
+            let size = self.peeked.len().min(buffer.remaining());
+            buffer.put_slice(self.peeked.drain(..size).as_slice());
+            return Poll::Ready(Ok(()));
+        }
         let before = buffer.filled().len();
         ready!(Pin::new(&mut self.stream).poll_read(context, buffer))?;
         let size = (buffer.filled().len() - before) as u64;

@@ -48,7 +48,8 @@ fn curl_stores_exactly_the_bytes_that_it_sends() {
         run(&[version, "-X", "PUT", "--data-binary", "@file.json", "-H", json]);
         assert_eq!(run(&[version, "--etag-save", "etag"]), document);
         assert_eq!(run(&[version, "--etag-compare", "etag", "-w", "%{http_code}"]), "304");
-        run(&[version, "-T", "large", "-H", "expect: 100-continue"]);
+        let heads = run(&[version, "-T", "large", "-H", "expect: 100-continue", "-D", "-"]);
+        assert_eq!(heads.split(' ').nth(1), Some("100"), "{heads}");
         assert!(api.get(&path).body == large);
     }
     run(&["-T", "file.json", "-H", "transfer-encoding: chunked"]);
