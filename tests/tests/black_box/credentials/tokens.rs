@@ -41,21 +41,22 @@ fn try_login(node: &Standalone, token: &str) -> String {
 /// An HTTP server on loopback that gives every request the same response.
 struct Issuer {
     url: String,
-    /// The response, and the number of requests so far.
-    state: Arc<Mutex<(String, usize)>>,
+    /// The response, and the headers of the requests so far.
+    state: Arc<Mutex<(String, Vec<Vec<String>>)>>,
 }
 
 impl Issuer {
     fn start() -> Issuer {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("http://{}/keys", listener.local_addr().unwrap());
-        let state = Arc::new(Mutex::new((String::new(), 0)));
+        let state = Arc::new(Mutex::new((String::new(), Vec::new())));
         let shared = Arc::clone(&state);
         std::thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
-                BufReader::new(&stream).lines().map_while(Result::ok).find(String::is_empty);
+                let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+                let head = lines.take_while(|line| !line.is_empty()).collect();
                 let mut state = shared.lock().unwrap();
-                state.1 += 1;
+                state.1.push(head);
                 stream.write_all(state.0.as_bytes()).ok();
             }
         });
@@ -70,7 +71,7 @@ impl Issuer {
     }
 
     fn request_count(&self) -> usize {
-        self.state.lock().unwrap().1
+        self.state.lock().unwrap().1.len()
     }
 }
 
@@ -206,4 +207,32 @@ fn the_jwks_is_fetched_periodically_and_a_failure_keeps_the_keys() {
     assert_eq!(elsewhere.request_count(), 0);
     issuer.answer("200 OK", &other);
     wait_for_logout(&mut client);
+}
+
+/// The setup for Kubernetes service accounts.
+#[test]
+fn the_jwks_is_fetched_with_a_rotating_token_and_a_subject_is_mapped_to_roles() {
+    let Some((temp, tokens)) = generate() else { return };
+    let (issuer, token_file) = (Issuer::start(), temp.path.join("bearer"));
+    issuer.answer("200 OK", &fs::read_to_string(temp.path.join("all.jwks")).unwrap());
+    fs::write(&token_file, "first\n").unwrap();
+    let node = start(
+        temp,
+        &[
+            &format!("auth.jwt.jwks_url={}", issuer.url),
+            &format!("auth.jwt.jwks_token_file={}", token_file.display()),
+            "auth.jwt.jwks_refresh_ms=1s",
+            "auth.jwt.roles_claim=null",
+            "auth.jwt.role_mappings=[{claim: sub, value: shop, roles: [monitor]}]",
+        ],
+    );
+    let mut client = log_in(node.connect(), &tokens["RS256"]);
+    assert_eq!(manage(&mut client, "WHOAMI")["roles"], json!(["monitor"]));
+    let was_sent = |token: &str| {
+        let heads = issuer.state.lock().unwrap().1.concat();
+        heads.iter().any(|it| it.eq_ignore_ascii_case(&format!("authorization: Bearer {token}")))
+    };
+    assert!(was_sent("first"));
+    fs::write(&token_file, "second").unwrap();
+    wait_until("the new token is sent", || was_sent("second"));
 }
