@@ -3,6 +3,8 @@
 
 #[cfg(any(madsim, test))]
 pub(crate) mod causality;
+#[cfg(any(madsim, test))]
+pub(crate) mod connection_order;
 pub mod flushdb;
 #[cfg(madsim)]
 pub(crate) mod full_device;

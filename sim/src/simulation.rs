@@ -25,6 +25,7 @@ use evenkeel_runtime::simulated::record::record;
 use evenkeel_runtime::simulated::{self, NodeId};
 
 use self::signal::Signal;
+use crate::checkers::connection_order::ConnectionOrderChecker;
 use crate::checkers::flushdb::FlushChecker;
 use crate::checkers::history::{History, OPERATION_COUNT_USUAL};
 use crate::checkers::invariants::Invariants;
@@ -152,6 +153,7 @@ pub(crate) struct World {
     /// The expected state of each key of the expiry workload.
     pub(crate) expiring_keys: RefCell<Vec<expiry::Key>>,
     pub(crate) increments: RefCell<Vec<counters::AttemptCount>>,
+    pub(crate) connection_order: RefCell<ConnectionOrderChecker>,
     pub(crate) flush_checker: RefCell<FlushChecker>,
     pub(crate) commands: RefCell<commands::Shared>,
     pub(crate) keyspaces: RefCell<keyspaces::Shared>,
@@ -315,6 +317,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         script: run_options.script,
         expiring_keys: RefCell::default(),
         increments: RefCell::default(),
+        connection_order: RefCell::default(),
         flush_checker: RefCell::default(),
         commands: RefCell::default(),
         keyspaces: RefCell::default(),

@@ -15,8 +15,9 @@ pub(crate) use self::shards::{
     DEFAULT_ID, PLACEMENT_GROUP, Shards, StoreId, group_of, keyspace_of, shard_of,
 };
 pub(crate) use self::tables::{CellMap, PerGroup};
-use crate::config::NodeConfig;
+use crate::config::{NodeConfig, PipelineOrdering};
 use crate::diagnostics::observe;
+use crate::diagnostics::pipeline_bugs::PipelineBug;
 
 mod shards;
 mod tables;
@@ -33,6 +34,7 @@ pub(crate) struct NodeContext {
     keyspaces: RefCell<BTreeMap<KeyspaceId, OpenKeyspace>>,
     /// The number of their groups.
     catalog_group_count: Cell<usize>,
+    pipeline_ordering: Cell<PipelineOrdering>,
 }
 
 struct OpenKeyspace {
@@ -53,7 +55,18 @@ impl NodeContext {
             closing: Cell::default(),
             keyspaces: RefCell::default(),
             catalog_group_count: Cell::default(),
+            pipeline_ordering: Cell::default(),
         })
+    }
+
+    pub(crate) fn set_pipeline_ordering(&self, ordering: PipelineOrdering) {
+        self.pipeline_ordering.set(ordering);
+    }
+
+    /// Returns whether a pipelined read is ordered only against commands on its own hash slots.
+    pub(crate) fn orders_reads_by_key(&self) -> bool {
+        self.pipeline_ordering.get() == PipelineOrdering::Key
+            || PipelineBug::KeyOrderByDefault.is_planted()
     }
 
     /// Returns whether `replica` is this node.

@@ -8,6 +8,7 @@ use evenkeel_node::bugs::{self as node_bugs, Bug as NodeBug};
 use evenkeel_node::command_bugs::{self, CommandBug};
 use evenkeel_node::membership_bugs::{self, MembershipBug};
 use evenkeel_node::multi_master_bugs::{self, MultiMasterBug};
+use evenkeel_node::pipeline_bugs::{self, PipelineBug};
 use evenkeel_node::range_bugs::{self, RangeBug};
 use evenkeel_runtime::simulated::bugs::{self as runtime_bugs, Bug as RuntimeBug};
 
@@ -60,6 +61,7 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/ghost-chain-applied", "ghost-chain"),
     ("node/gone-client-awaited", "lonely-start"),
     ("node/hint-counts-toward-quorum", "multi-master-split-brain"),
+    ("node/key-order-by-default", "connection-order"),
     ("node/late-taken-for-new", "late-tallies"),
     ("node/leader-despite-holes", "damaged-witness"),
     ("node/lease-by-wall-clock", "set-back-and-cut-off"),
@@ -75,6 +77,7 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/old-map-adopted", "new-addresses"),
     ("node/oldest-sibling-wins", "multi-master-split-brain"),
     ("node/own-time-unheard", "twitching-clock"),
+    ("node/read-overtakes-logged-write", "key-order"),
     ("node/read-unsays-read", "tallies"),
     ("node/removed-lives-on", "readmit"),
     ("node/renewal-rewrites-value", "multi-master-split-brain"),
@@ -125,6 +128,7 @@ pub fn names() -> Vec<String> {
     let command = CommandBug::ALL.iter().map(|(_, name)| (*name).to_owned());
     let replication = ReplicationBug::ALL.iter().map(|bug| format!("core/{}", bug.name()));
     let node = node.chain(RaftBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
+    let node = node.chain(PipelineBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(RangeBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(MembershipBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(MultiMasterBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
@@ -157,7 +161,10 @@ pub fn plant(name: &str) -> bool {
     raft_bugs::plant(raft.map(|(bug, _)| *bug));
     let range = RangeBug::ALL.iter().find(|(_, known)| *known == name);
     range_bugs::plant(range.map(|(bug, _)| *bug));
+    let pipeline = PipelineBug::ALL.iter().find(|(_, known)| *known == name);
+    pipeline_bugs::plant(pipeline.map(|(bug, _)| *bug));
     core.is_some()
+        || pipeline.is_some()
         || range.is_some()
         || raft.is_some()
         || membership.is_some()
@@ -188,6 +195,8 @@ pub fn passed() -> Vec<String> {
     let membership = MembershipBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
     let raft = RaftBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
     let node = node.chain(raft.map(|(_, name)| (*name).to_owned()));
+    let pipeline = PipelineBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
+    let node = node.chain(pipeline.map(|(_, name)| (*name).to_owned()));
     let range = RangeBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
     let node = node.chain(range.map(|(_, name)| (*name).to_owned()));
     let node = node.chain(membership.map(|(_, name)| (*name).to_owned()));

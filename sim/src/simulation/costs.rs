@@ -78,6 +78,7 @@ const CASES: &[Case] = &[
     ("MULTI, SET, GET, EXEC, sent to the leader", At::Leader, 1, |_| transaction(), 1, 3),
     ("100 SETs in one pipeline, sent to the leader", At::Leader, 1, |_| pipeline(100), 1, 3),
     ("30 concurrent SETs, sent to the leader", At::Leader, 30, one_each, 1, 6),
+    ("50 pairs of SET and EXPIRE, sent to another node", At::Other, 1, |_| with_ttls(50), 4, 12),
 ];
 
 fn words(words: &[&str]) -> Command {
@@ -94,6 +95,11 @@ fn transaction() -> Vec<Command> {
 
 fn pipeline(count: usize) -> Vec<Command> {
     (0..count).map(|number| words(&["SET", &format!("p{number}"), "x"])).collect()
+}
+
+fn with_ttls(count: usize) -> Vec<Command> {
+    let expire = |set: &Command| vec![b"EXPIRE".to_vec(), set[1].clone(), b"1000".to_vec()];
+    pipeline(count).iter().flat_map(|set| [set.clone(), expire(set)]).collect()
 }
 
 fn one_each(client: usize) -> Vec<Command> {

@@ -5,7 +5,7 @@
 //! and leader changes. As many readers as `Knobs::replica_readers` use replica reads.
 //!
 //! There is no such ordering between two counters with different leaders, because both are read
-//! concurrently.
+//! concurrently. Reads and writes of different counters are ordered; see `checkers::connection_order`.
 
 use std::time::Duration;
 
@@ -15,8 +15,10 @@ use super::auxiliary::{self, AuxiliaryClient};
 use super::clients::Session;
 use super::operation::{Role, WorkloadOp};
 use super::requests;
+use crate::checkers::connection_order::Increment;
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
+use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::{World, host_name};
 
 /// The prefix of all keys of this workload.
@@ -25,6 +27,8 @@ pub(crate) const PREFIX: &str = "tally:";
 const COUNT: usize = 3;
 /// Number of writers. With several, some writes wait alongside the reads for a shard's new leader.
 const WRITER_COUNT: usize = 6;
+/// Number of further writers, which read the other counters before and after each increment.
+const READING_WRITER_COUNT: usize = 2;
 /// Maximum pause between two requests.
 const THINK_US: u64 = 10_000;
 /// Maximum number of reads in a pipeline.
@@ -38,18 +42,20 @@ pub(crate) fn start_all(world: &World) {
         return;
     }
     world.increments.borrow_mut().resize(COUNT, 0);
-    auxiliary::start::<CounterWriter>(WRITER_COUNT);
+    auxiliary::start::<CounterWriter>(WRITER_COUNT + READING_WRITER_COUNT);
     auxiliary::start::<Reader>(world.hosts.len());
 }
 
-struct CounterWriter;
+struct CounterWriter {
+    reads: bool,
+}
 
 impl AuxiliaryClient for CounterWriter {
     const ROLE: Role = Role::CounterWriter;
     type Session = Session;
 
-    fn new(_: &World, _: usize) -> CounterWriter {
-        CounterWriter
+    fn new(_: &World, number: usize) -> CounterWriter {
+        CounterWriter { reads: WRITER_COUNT <= number }
     }
 
     fn rest_us(&mut self, random: &mut Random) -> u64 {
@@ -77,9 +83,28 @@ impl AuxiliaryClient for CounterWriter {
         let WorkloadOp::Count { key } = *op else { unreachable!("the operation matches the role") };
         let index = key % COUNT;
         world.increments.borrow_mut()[index] += 1;
-        let replies = session.exchange(&[vec![b"INCR".to_vec(), name(index)]]).await.ok()?;
+        let others: Vec<usize> = (0..COUNT).filter(|it| self.reads && *it != index).collect();
+        let reads = || others.iter().map(|other| read(&[*other]).0);
+        let commands = reads().chain([vec![b"INCR".to_vec(), name(index)]]).chain(reads());
+        let replies = session.exchange(&commands.collect::<Vec<_>>()).await.ok()?;
         // After an error, reconnect: another node may be the leader or be reachable.
-        matches!(replies[..], [Reply::Integer(_)]).then_some(session)
+        let (before, [Reply::Integer(value), after @ ..]) = replies.split_at(others.len()) else {
+            return None;
+        };
+        if self.reads && !world.plan.knobs.has_workload(NamedWorkload::KeyOrder) {
+            let [before, after] = [before, after].map(|replies| {
+                others
+                    .iter()
+                    .zip(replies)
+                    .filter_map(|(at, it)| Some((*at, value_of(it)?)))
+                    .collect()
+            });
+            let increment = Increment { counter: index, value: *value as usize, before, after };
+            if let Err(claim) = world.connection_order.borrow_mut().check(increment) {
+                world.fail("tallies", claim, Vec::new());
+            }
+        }
+        Some(session)
     }
 }
 
@@ -172,17 +197,21 @@ impl AuxiliaryClient for Reader {
 
 impl Reader {
     fn check_reply(&mut self, world: &World, index: usize, reply: &Reply) {
-        let value = match reply {
-            Reply::Null => 0,
-            Reply::Bulk(text) => String::from_utf8_lossy(text).parse().unwrap_or(usize::MAX),
-            _ => return,
-        };
+        let Some(value) = value_of(reply) else { return };
         self.answer_count += 1;
         let latest = std::mem::replace(&mut self.latest[index], value);
         if let Err(wrong) = verify(world.increments.borrow()[index], value, latest) {
             let claim = format!("{PREFIX}{index}, read from {}, {wrong}", host_name(self.node));
             world.fail("tallies", claim, Vec::new());
         }
+    }
+}
+
+fn value_of(reply: &Reply) -> Option<usize> {
+    match reply {
+        Reply::Null => Some(0),
+        Reply::Bulk(text) => Some(String::from_utf8_lossy(text).parse().unwrap_or(usize::MAX)),
+        _ => None,
     }
 }
 

@@ -30,6 +30,19 @@ fn the_model_finds_every_planted_command_bug() {
 }
 
 #[test]
+fn both_pipeline_orders_are_checked() {
+    for (scenario, bug, oracle) in [
+        ("connection-order", "node/key-order-by-default", "tallies"),
+        ("key-order", "node/read-overtakes-logged-write", "pipelines"),
+    ] {
+        let text = run(&["run", "1", "--scenario", scenario]);
+        assert!(text.contains("seed=1 ok"), "{text}");
+        let text = run(&["run", "1", "--scenario", scenario, "--planted", bug]);
+        assert_eq!(value(&text, "oracle"), oracle, "{text}");
+    }
+}
+
+#[test]
 fn many_keys_make_checkpoints_write_slices() {
     let text = run(&["run", "1", "--scenario", "many-keys", "--log"]);
     assert!(text.contains("seed=1 ok"), "{text}");

@@ -108,6 +108,7 @@ pub(crate) struct Cluster {
     pub id: u64,
     pub shards: u32,
     pub mode: Mode,
+    pub pipeline_order: PipelineOrder,
     pub nodes: Vec<Member>,
     #[serde(deserialize_with = "value::endpoints", serialize_with = "value::write_endpoints")]
     pub join: Vec<Endpoint>,
@@ -137,6 +138,13 @@ pub(crate) enum Mode {
     Proxy,
     /// Reply with MOVED, as Redis Cluster does.
     Redirect,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum PipelineOrder {
+    Connection,
+    Key,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]

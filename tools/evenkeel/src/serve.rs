@@ -17,8 +17,8 @@ use evenkeel_engine::keys::Encryption;
 use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
 use evenkeel_gateway::limits::Limits;
 use evenkeel_node::config::{
-    CacheDisk, ClusterConfig, ClusterMode, HISTORY_MAX, Member, NodeConfig, RETAINED_MAX,
-    StartOptions,
+    CacheDisk, ClusterConfig, ClusterMode, HISTORY_MAX, Member, NodeConfig, PipelineOrdering,
+    RETAINED_MAX, StartOptions,
 };
 use evenkeel_node::error::NodeError;
 use evenkeel_node::node::Node;
@@ -32,7 +32,7 @@ pub(crate) use self::preflight::check;
 use self::reload::Reloader;
 use self::tls::Certificates;
 use crate::arguments::ServeArguments;
-use crate::config::{ByteSize, Compression, Config, DiskIo, Mode, Sources};
+use crate::config::{ByteSize, Compression, Config, DiskIo, Mode, PipelineOrder, Sources};
 use crate::failure::{Exit, Failure};
 use crate::{descriptors, memory};
 
@@ -166,6 +166,10 @@ async fn start(
     options.profile = config.node.profile();
     options.join.clone_from(&config.cluster.join);
     options.added_nodes.clone_from(&config.cluster.added_nodes);
+    options.pipeline_ordering = match config.cluster.pipeline_order {
+        PipelineOrder::Connection => PipelineOrdering::Connection,
+        PipelineOrder::Key => PipelineOrdering::Key,
+    };
     options.peer_security = certificates.peer_security();
     options.peer_security.set_address_filter(listeners::peer_filter(config));
     let node = Node::start_with_options(node_config(config, encryption), disk, options).await;

@@ -97,6 +97,19 @@ pub struct StartOptions {
     pub added_nodes: Vec<Endpoint>,
     /// The node takes no part in rebalancing. Set it on all nodes of a test that places shards itself.
     pub without_rebalancer: bool,
+    /// The order that this node keeps between the pipelined reads and writes of a connection.
+    pub pipeline_ordering: PipelineOrdering,
+}
+
+/// Which pipelined reads and writes of a connection wait for each other.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PipelineOrdering {
+    /// A read waits for all earlier writes, and a write for all earlier reads.
+    #[default]
+    Connection,
+    /// Only commands on the same key wait for each other.
+    Key,
 }
 
 /// The disk tier of the `cache` keyspace.

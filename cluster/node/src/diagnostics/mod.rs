@@ -9,6 +9,7 @@ pub(crate) mod latency;
 pub mod membership_bugs;
 pub mod multi_master_bugs;
 pub mod observe;
+pub mod pipeline_bugs;
 pub mod range_bugs;
 pub(crate) mod recent;
 pub(crate) mod status;

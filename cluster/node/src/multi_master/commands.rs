@@ -82,14 +82,12 @@ impl MultiMaster {
         command: &Command<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        let mut written = Slots::None;
-        let kind = match command::access(command) {
-            Access::Read => Kind::Read,
-            Access::Elsewhere => Kind::Exclusive,
-            Access::Write if is_supported(command) => {
-                command::keys(command).for_each(|key| written.add(slots::slot(key)));
-                Kind::Write
-            }
+        let slots = || command::keys(command).map(slots::slot).collect();
+        let (kind, slots) = match command::access(command) {
+            Access::Read if self.context.orders_reads_by_key() => (Kind::Read, slots()),
+            Access::Read => (Kind::Read, Slots::None),
+            Access::Elsewhere => (Kind::Exclusive, Slots::None),
+            Access::Write if is_supported(command) => (Kind::Write, slots()),
             Access::Write => {
                 let name = String::from_utf8_lossy(arguments.get(0).unwrap_or_default());
                 let name = name.to_ascii_uppercase();
@@ -102,7 +100,7 @@ impl MultiMaster {
             }
         };
         let (this, owned) = (Rc::clone(self), OwnedCommand::new(arguments));
-        self.start(keyspace, order, order.enter(kind, written), async move |call| {
+        self.start(keyspace, order, order.enter(kind, slots), async move |call| {
             let arguments = owned.arguments();
             let command = parse(&arguments).map_err(|it| RequestError::decode(it.to_string()))?;
             match kind {

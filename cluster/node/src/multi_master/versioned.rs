@@ -42,7 +42,8 @@ impl MultiMaster {
         let this = Rc::clone(self);
         let (key, value, context, expiry) = match command {
             VersionedCommand::Get { key, details } => {
-                let entry = order.enter(Kind::Read, Slots::None);
+                let slot = self.context.orders_reads_by_key().then(|| slots::slot(&key));
+                let entry = order.enter(Kind::Read, Slots::from_iter(slot));
                 return self.start(keyspace, order, entry, async move |call| {
                     this.get(call, key, details).await
                 });

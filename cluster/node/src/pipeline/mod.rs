@@ -2,23 +2,25 @@
 //! they were sent.
 //!
 //! A command may start before earlier ones have finished, once it holds a [`Permit`]. Permits are
-//! granted first come, first served, under these rules:
+//! granted under these rules:
 //!
-//! - Reads run concurrently with reads, and writes with writes. A read waits for all earlier
-//!   writes, and a write for all earlier reads.
+//! - Commands enter a [`Phase`] first come, first served, and a phase begins when the previous one
+//!   has finished. A read therefore waits for all earlier writes, and a write for all earlier reads.
+//! - With `PipelineOrdering::Key`, a read of given keys shares the phase of the writes. It then waits
+//!   only for the writes to its hash slots, and only those wait for it.
 //! - A write may start once every earlier write to the same hash slot is *logged*: it has a
 //!   position in this node's replication log, which orders the two from then on. Until then (a
 //!   value is being read from disk, another node is the leader, too many proposals are in flight)
-//!   the later write waits. Logged writes that lose their positions are retried in their original
-//!   order. The `cache` keyspace has no replication log, so its writes run exclusively.
+//!   the later write waits, and writes to other slots pass it. Logged writes that lose their
+//!   positions are retried in their original order.
+//! - The `cache` keyspace has no replication log, so its writes run exclusively.
 //! - Concurrent reads usually observe states in the order of sending, but a retry or a multi-part
 //!   read can observe a newer state than a later read did. A read therefore finishes only after all
 //!   earlier reads, and is retried if one of them may have seen a newer state of the same shard
 //!   (see `read_order`). Later reads that need a retry for the same reason retry concurrently.
 
 use std::cell::{RefCell, RefMut};
-use std::collections::{BTreeMap, VecDeque};
-use std::ops::Range;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::rc::Rc;
 
 use evenkeel_core::placement::catalog::Consistency;
@@ -26,12 +28,14 @@ use evenkeel_runtime as runtime;
 use tokio::sync::oneshot;
 
 use self::read_order::FinishedReads;
+use self::slot_queues::{SlotQueues, Stage};
 use self::written_shards::WrittenShards;
 use crate::diagnostics::bugs::{Bug, planted};
 
 pub(crate) use self::read_order::{LogicalTime, ReadInterval};
 
 mod read_order;
+mod slot_queues;
 mod written_shards;
 
 /// Per-connection state that keeps pipelined commands in order and records whether replicas may
@@ -46,21 +50,24 @@ pub struct PipelineOrder {
 
 #[derive(Debug, Default)]
 struct State {
-    /// The kind of the running commands. Meaningless while `running` is 0.
-    phase: Option<Kind>,
-    running: u32,
+    /// Meaningless while `unfinished` is 0.
+    phase: Option<Phase>,
+    /// Number of commands in the phase, whether they run or are blocked.
+    unfinished: u32,
+    /// The commands of later phases.
     queue: VecDeque<Waiter>,
-    /// The running writes, sorted by hash slot and then by permit id.
-    writes: Vec<RunningWrite>,
-    /// The permit ids of the running reads, oldest first. A read that has its reply and waits for
+    /// The commands of the phase that wait for a hash slot, by id.
+    blocked: BTreeMap<u64, Waiter>,
+    slot_queues: SlotQueues,
+    /// The read ids of the running reads, oldest first. A read that has its reply and waits for
     /// earlier reads also has a sender that wakes it.
     reads: VecDeque<(u64, Option<oneshot::Sender<()>>)>,
     /// The latest logical time that `tick` returned.
     logical_time: LogicalTime,
     /// The reads that finished while other reads were still running.
     finished_reads: FinishedReads,
-    /// The id of the latest permit.
-    last_permit_id: u64,
+    /// The latest id of a command or a read.
+    last_id: u64,
     reads_replicas: bool,
     never_redirects: bool,
     consistency: Option<Consistency>,
@@ -81,15 +88,28 @@ struct Waiter {
     sender: oneshot::Sender<Permit>,
 }
 
-/// A running write. A write to several hash slots has one of these for each slot.
-#[derive(Debug)]
-struct RunningWrite {
-    slot: u16,
-    permit_id: u64,
-    is_logged: bool,
+/// Consecutive commands that may overlap.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    /// Reads without hash slots.
+    Reads,
+    /// Commands that are ordered by their hash slots.
+    BySlot,
+    /// One command.
+    Exclusive,
 }
 
-/// The hash slots that a write touches. Other commands use `None`.
+impl Phase {
+    fn of(kind: Kind, slots: &Slots) -> Phase {
+        match (kind, slots) {
+            (Kind::Read, Slots::None) => Phase::Reads,
+            (Kind::Read | Kind::Write, _) => Phase::BySlot,
+            (Kind::Exclusive, _) => Phase::Exclusive,
+        }
+    }
+}
+
+/// The hash slots by which a command is ordered. A read with `None` is ordered against all writes.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub(crate) enum Slots {
     #[default]
@@ -171,9 +191,11 @@ impl Caller {
 #[derive(Debug)]
 pub(crate) struct Permit {
     state: Rc<RefCell<State>>,
+    /// Ascends in the order of sending.
     id: u64,
-    /// The hash slot of a single-slot write; `None` for any other command.
-    slot: Option<u16>,
+    /// For a read, an id that ascends in the order of starting.
+    read_id: Option<u64>,
+    slots: Slots,
 }
 
 /// A permit that is either granted at once or delivered when the command may run.
@@ -218,20 +240,21 @@ impl PipelineOrder {
         self.state.borrow().never_redirects
     }
 
-    /// Grants a permit if the command may run now and none is queued. Otherwise queues the command.
+    /// Grants a permit if the command may run now. Otherwise queues the command.
     pub(crate) fn enter(&self, kind: Kind, mut slots: Slots) -> Entry {
         if let Slots::Several(all) = &mut slots {
-            // Each entry is compared with all other entries of its slot, so duplicates would cost
-            // quadratic time. A command may have half a million keys.
+            // A command may have half a million keys, and is in each queue only once.
             all.sort_unstable();
             all.dedup();
         }
         let mut state = self.state.borrow_mut();
         if state.queue.is_empty() && state.may_run(kind, &slots) {
-            return Entry::Now(state.grant(kind, slots, &self.state));
+            let id = state.join(Phase::of(kind, &slots));
+            return Entry::Now(state.grant(id, kind, slots, &self.state));
         }
         let (sender, receiver) = oneshot::channel();
         state.queue.push_back(Waiter { kind, slots, sender });
+        state.admit_waiters(&self.state);
         Entry::Later(receiver)
     }
 
@@ -249,7 +272,7 @@ impl PipelineOrder {
     /// Returns whether a read would be granted its permit at once.
     pub(crate) fn reads_may_run(&self) -> bool {
         let state = self.state.borrow();
-        state.queue.is_empty() && (state.running == 0 || state.phase == Some(Kind::Read))
+        state.queue.is_empty() && state.may_join(Phase::Reads)
     }
 
     /// Returns whether a write to a hash slot would be granted its permit at once.
@@ -257,7 +280,7 @@ impl PipelineOrder {
     pub(crate) fn write_may_run(&self, slot: u16) -> bool {
         let state = self.state.borrow();
         state.queue.is_empty()
-            && (state.running == 0 || state.may_run(Kind::Write, &Slots::One(slot)))
+            && (state.unfinished == 0 || state.may_run(Kind::Write, &Slots::One(slot)))
     }
 
     /// Records that a remote leader has just replied to this connection. Later follower reads must
@@ -290,18 +313,18 @@ impl PipelineOrder {
     /// Returns whether no command is running or queued.
     pub(crate) fn is_idle(&self) -> bool {
         let state = self.state.borrow();
-        state.queue.is_empty() && state.running == 0
+        state.queue.is_empty() && state.unfinished == 0
     }
 }
 
 impl State {
+    fn may_join(&self, phase: Phase) -> bool {
+        self.unfinished == 0 || self.phase == Some(phase) && phase != Phase::Exclusive
+    }
+
+    /// Returns whether the commands of the phase allow a new one to run.
     fn may_run(&self, kind: Kind, slots: &Slots) -> bool {
-        let is_compatible =
-            self.running == 0 || self.phase == Some(kind) && kind != Kind::Exclusive;
-        let is_multi_slot = matches!(slots, Slots::Several(_));
-        let mut earlier = slots.as_slice().iter().flat_map(|slot| self.writes_to(*slot));
-        let is_ordered = |write: &RunningWrite| write.is_logged && !is_multi_slot;
-        is_compatible && earlier.all(|write| is_ordered(write) || planted(Bug::WriteOvertakes))
+        self.may_join(Phase::of(kind, slots)) && self.slot_queues.allow(u64::MAX, kind, slots)
     }
 
     fn tick(&mut self) -> LogicalTime {
@@ -309,42 +332,37 @@ impl State {
         self.logical_time
     }
 
-    /// Returns the running writes to a hash slot, oldest first.
-    fn writes_to(&self, slot: u16) -> impl Iterator<Item = &RunningWrite> {
-        let start = self.writes.partition_point(|write| write.slot < slot);
-        self.writes[start..].iter().take_while(move |write| write.slot == slot)
+    /// Adds a command to the phase and returns its id.
+    fn join(&mut self, phase: Phase) -> u64 {
+        self.phase = Some(phase);
+        self.unfinished += 1;
+        self.last_id += 1;
+        self.last_id
     }
 
-    fn grant(&mut self, kind: Kind, slots: Slots, state: &Rc<RefCell<State>>) -> Permit {
-        self.phase = Some(kind);
-        self.running += 1;
-        self.last_permit_id += 1;
-        let permit_id = self.last_permit_id;
-        if kind == Kind::Read {
-            self.reads.push_back((permit_id, None));
-        }
-        let running = |slot| RunningWrite { slot, permit_id, is_logged: false };
-        match &slots {
-            Slots::None => (),
-            Slots::One(slot) => {
-                let position = self.writes.partition_point(|write| write.slot <= *slot);
-                self.writes.insert(position, running(*slot));
-            }
-            Slots::Several(all) => {
-                self.writes.extend(all.iter().map(|&slot| running(slot)));
-                self.writes.sort_by_key(|write| (write.slot, write.permit_id));
-            }
-        }
-        let slot = if let Slots::One(slot) = slots { Some(slot) } else { None };
-        Permit { state: Rc::clone(state), id: permit_id, slot }
+    fn leave(&mut self, id: u64, slots: &Slots) {
+        assert!(0 < self.unfinished, "a command finishes once");
+        self.unfinished -= 1;
+        self.slot_queues.remove(id, slots);
     }
 
-    /// Removes the permit from the running reads, if it is among them, and wakes the oldest
-    /// remaining read.
-    fn remove_read(&mut self, permit_id: u64) {
-        if let Ok(at) = self.reads.binary_search_by_key(&permit_id, |(permit_id, _)| *permit_id) {
-            self.reads.remove(at);
-        }
+    fn grant(&mut self, id: u64, kind: Kind, slots: Slots, state: &Rc<RefCell<State>>) -> Permit {
+        let read_id = (kind == Kind::Read).then(|| {
+            self.last_id += 1;
+            self.reads.push_back((self.last_id, None));
+            self.last_id
+        });
+        self.slot_queues.set(id, &slots, read_id.map_or(Stage::Writing, |_| Stage::Reading));
+        Permit { state: Rc::clone(state), id, read_id, slots }
+    }
+
+    fn position_of_read(&self, read_id: u64) -> usize {
+        self.reads.binary_search_by_key(&read_id, |(id, _)| *id).expect("the read is running")
+    }
+
+    /// Removes a running read, and wakes the oldest remaining one.
+    fn remove_read(&mut self, read_id: u64) {
+        self.reads.remove(self.position_of_read(read_id));
         if self.reads.is_empty() {
             self.finished_reads.clear(); // Any future read starts after all of these.
         }
@@ -355,66 +373,91 @@ impl State {
         }
     }
 
-    /// Grants permits from the front of the queue until a command has to wait. Skips cancelled
-    /// commands.
+    /// Moves commands from the front of the queue into the phase. Skips cancelled commands.
     fn admit_waiters(&mut self, state: &Rc<RefCell<State>>) {
         while let Some(first) = self.queue.front() {
-            let is_cancelled = first.sender.is_closed();
-            if !is_cancelled && !self.may_run(first.kind, &first.slots) {
+            let (is_cancelled, phase) =
+                (first.sender.is_closed(), Phase::of(first.kind, &first.slots));
+            if !is_cancelled && !self.may_join(phase) {
                 return;
             }
-            let Waiter { kind, slots, sender } =
-                self.queue.pop_front().expect("the queue has a front");
-            if !is_cancelled {
-                let sent = sender.send(self.grant(kind, slots, state));
-                assert!(sent.is_ok(), "the receiver was open at the check above");
+            let waiter = self.queue.pop_front().expect("the queue has a front");
+            if is_cancelled {
+                continue;
+            }
+            let id = self.join(phase);
+            if self.slot_queues.allow(id, waiter.kind, &waiter.slots) {
+                deliver(self.grant(id, waiter.kind, waiter.slots, state), waiter.sender);
+            } else {
+                self.slot_queues.set(id, &waiter.slots, Stage::Waiting);
+                self.blocked.insert(id, waiter);
+            }
+        }
+    }
+
+    /// Grants the permits that a change in these hash slots allows, oldest first.
+    fn unblock(&mut self, changed: &Slots, state: &Rc<RefCell<State>>) {
+        if self.blocked.is_empty() {
+            return;
+        }
+        let mut candidates = BTreeSet::new();
+        candidates.extend(self.slot_queues.first_waiting(changed));
+        while let Some(id) = candidates.pop_first() {
+            let Waiter { kind, slots, .. } = &self.blocked[&id];
+            if !self.slot_queues.allow(id, *kind, slots) {
+                continue;
+            }
+            let Waiter { kind, slots, sender } = self.blocked.remove(&id).expect("it was found");
+            if sender.is_closed() {
+                self.leave(id, &slots);
+                candidates.extend(self.slot_queues.first_waiting(&slots));
+            } else {
+                let permit = self.grant(id, kind, slots, state);
+                candidates.extend(self.slot_queues.first_waiting(&permit.slots));
+                deliver(permit, sender);
             }
         }
     }
 }
 
+fn deliver(permit: Permit, sender: oneshot::Sender<Permit>) {
+    assert!(sender.send(permit).is_ok(), "the caller has checked that the receiver is open");
+}
+
 impl Permit {
     /// Records that the write has a position in this node's replication log, or has lost it.
     pub(crate) fn set_logged(&self, is_logged: bool) {
-        let mut state = self.state.borrow_mut();
-        let range = self.write_range(&state);
-        state.writes[range].iter_mut().for_each(|write| {
-            if write.permit_id == self.id {
-                write.is_logged = is_logged;
-            }
-        });
-        state.admit_waiters(&self.state);
+        if !self.is_read() {
+            let mut state = self.state.borrow_mut();
+            let stage = if is_logged { Stage::Logged } else { Stage::Writing };
+            state.slot_queues.set(self.id, &self.slots, stage);
+            state.unblock(&self.slots, &self.state);
+        }
     }
 
     /// Returns whether an earlier write to one of this write's hash slots is still running.
     pub(crate) fn has_earlier_write(&self) -> bool {
-        let state = self.state.borrow();
-        let mut own = state.writes[self.write_range(&state)].iter();
-        let is_earlier = |write: &RunningWrite| write.permit_id < self.id;
-        own.any(|own| own.permit_id == self.id && state.writes_to(own.slot).any(is_earlier))
+        !self.is_read() && self.state.borrow().slot_queues.has_earlier(self.id, &self.slots)
     }
 
     /// Returns whether this permit is of `Kind::Read`.
     pub(crate) fn is_read(&self) -> bool {
-        let state = self.state.borrow();
-        state.reads.binary_search_by_key(&self.id, |(permit_id, _)| *permit_id).is_ok()
+        self.read_id.is_some()
     }
 
-    /// Returns whether earlier reads are still running.
+    /// Returns whether this is a read, and reads that started earlier are still running.
     pub(crate) fn has_earlier_reads(&self) -> bool {
-        self.state.borrow().reads.front().is_some_and(|(first, _)| *first < self.id)
+        self.read_id.is_some_and(|id| self.state.borrow().reads[0].0 < id)
     }
 
     /// Returns a receiver that completes when all earlier reads have finished, or when one of them
     /// has to be retried. Returns `None` if no earlier read is running.
     pub(crate) fn wait_for_earlier_reads(&self) -> Option<oneshot::Receiver<()>> {
-        if !self.has_earlier_reads() {
-            return None;
-        }
+        let read_id = self.read_id.filter(|_| self.has_earlier_reads())?;
         let (sender, receiver) = oneshot::channel();
         let mut state = self.state.borrow_mut();
-        let own = state.reads.binary_search_by_key(&self.id, |(permit_id, _)| *permit_id);
-        state.reads[own.expect("the read is running")].1 = Some(sender);
+        let own = state.position_of_read(read_id);
+        state.reads[own].1 = Some(sender);
         Some(receiver)
     }
 
@@ -453,26 +496,16 @@ impl Permit {
         self.state.borrow().finished_reads.may_be_newer_than(interval)
             && !planted(Bug::PipelinedReadRegresses)
     }
-
-    /// Returns a range of `State::writes` that contains all entries of this permit.
-    fn write_range(&self, state: &State) -> Range<usize> {
-        let Some(slot) = self.slot else { return 0..state.writes.len() };
-        let start = state.writes.partition_point(|write| write.slot < slot);
-        start..start + state.writes_to(slot).count()
-    }
 }
 
 impl Drop for Permit {
     fn drop(&mut self) {
         let mut state = self.state.borrow_mut();
-        assert!(state.running > 0, "a permit is released once");
-        state.running -= 1;
-        let range = self.write_range(&state);
-        match range.len() {
-            1 if self.slot.is_some() => _ = state.writes.remove(range.start),
-            _ => state.writes.retain(|write| write.permit_id != self.id),
+        state.leave(self.id, &self.slots);
+        if let Some(read_id) = self.read_id {
+            state.remove_read(read_id);
         }
-        state.remove_read(self.id);
+        state.unblock(&self.slots, &self.state);
         state.admit_waiters(&self.state);
     }
 }

@@ -126,7 +126,7 @@ fn a_multi_slot_write_waits_until_earlier_writes_finish() {
     assert!(third.try_recv().is_err());
     drop(second);
     drop(third.try_recv().expect("the second write has finished"));
-    assert!(order.is_idle() && order.state.borrow().writes.is_empty());
+    assert!(order.is_idle() && order.state.borrow().slot_queues.len() == 0);
 }
 
 /// Without a leader, a whole pipeline takes as long to time out as a single command.
@@ -178,11 +178,47 @@ fn only_reads_of_the_same_group_are_retried_and_concurrently() {
     assert!(fourth.finish_read(of_fourth));
 }
 
-/// Otherwise the cost of ordering a write would be quadratic in its number of keys.
 #[test]
 fn duplicate_slots_of_a_write_are_tracked_once() {
     let (order, mut slots) = (PipelineOrder::new(), Slots::None);
     (0..1_000).for_each(|key| slots.add(key % 2));
     let _permit = granted(order.enter(Kind::Write, slots));
-    assert_eq!(order.state.borrow().writes.len(), 2);
+    assert_eq!(order.state.borrow().slot_queues.len(), 2);
+}
+
+#[test]
+fn a_blocked_write_holds_up_later_reads_but_no_write_to_another_slot() {
+    let order = PipelineOrder::new();
+    let first = granted(order.enter(Kind::Write, Slots::One(1)));
+    let mut blocked = queued(order.enter(Kind::Write, Slots::One(1)));
+    assert!(order.write_may_run(2) && !order.write_may_run(1));
+    drop(granted(order.enter(Kind::Write, Slots::One(2))));
+    let mut read = queued(order.enter(Kind::Read, Slots::None));
+    assert!(!order.write_may_run(2), "it would pass the read");
+    drop(first);
+    assert!(read.try_recv().is_err());
+    drop(blocked.try_recv().expect("the slot is free"));
+    assert!(read.try_recv().is_ok());
+}
+
+#[test]
+fn a_read_with_slots_is_ordered_only_within_them() {
+    let order = PipelineOrder::new();
+    let write = granted(order.enter(Kind::Write, Slots::One(1)));
+    write.set_logged(true);
+    let mut both = queued(order.enter(Kind::Read, Slots::from_iter([1, 2])));
+    let mut second = queued(order.enter(Kind::Read, Slots::One(2)));
+    let mut overwrite = queued(order.enter(Kind::Write, Slots::One(2)));
+    let other = granted(order.enter(Kind::Read, Slots::One(3)));
+    assert!(!other.has_earlier_reads() && !write.has_earlier_reads());
+    let mut scan = queued(order.enter(Kind::Read, Slots::None));
+    drop((other, write));
+    let (both, second) = (both.try_recv().unwrap(), second.try_recv().unwrap());
+    assert!(!both.has_earlier_reads() && second.has_earlier_reads() && !second.has_earlier_write());
+    drop(both);
+    assert!(overwrite.try_recv().is_err());
+    drop(second);
+    assert!(scan.try_recv().is_err());
+    drop(overwrite.try_recv().expect("the reads have finished"));
+    assert!(scan.try_recv().is_ok() && order.is_idle());
 }

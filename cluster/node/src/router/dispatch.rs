@@ -132,7 +132,8 @@ impl Router {
         let slots = RefCell::default();
         match self.job(shards, arguments, command, &slots) {
             Ok(job) => {
-                let slots = if kind == Kind::Write { slots.take() } else { Slots::None };
+                let is_by_slot = kind == Kind::Write || self.context.orders_reads_by_key();
+                let slots = if is_by_slot { slots.take() } else { Slots::None };
                 let caller = Caller { reads_replicas, ..leader_only_caller(order) };
                 self.begin(job, kind, slots, caller)
             }

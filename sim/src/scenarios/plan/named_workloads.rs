@@ -49,10 +49,12 @@ pub enum NamedWorkload {
     Raft,
     /// The consensus keyspaces besides `default` have key ranges, which split during the run.
     Splits,
+    /// The nodes keep the order of pipelined commands only for each key.
+    KeyOrder,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 15] = [
+    pub(crate) const ALL: [NamedWorkload; 16] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -68,6 +70,7 @@ impl NamedWorkload {
         NamedWorkload::Gossip,
         NamedWorkload::Raft,
         NamedWorkload::Splits,
+        NamedWorkload::KeyOrder,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -88,6 +91,7 @@ impl NamedWorkload {
             NamedWorkload::Gossip => "gossip",
             NamedWorkload::Raft => "raft",
             NamedWorkload::Splits => "splits",
+            NamedWorkload::KeyOrder => "key-order",
         }
     }
 
@@ -105,6 +109,7 @@ impl NamedWorkload {
             NamedWorkload::Gossip => "gossip",
             NamedWorkload::Raft => "raft",
             NamedWorkload::Splits => "splits",
+            NamedWorkload::KeyOrder => "pipelines",
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
             NamedWorkload::MultiMaster => "multi-master",
@@ -129,7 +134,8 @@ impl NamedWorkload {
             | NamedWorkload::Rebalancer
             | NamedWorkload::Gossip
             | NamedWorkload::Raft
-            | NamedWorkload::Splits => 0..0,
+            | NamedWorkload::Splits
+            | NamedWorkload::KeyOrder => 0..0,
         }
     }
 
@@ -186,6 +192,9 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     let loses_flushes = plan.faults.iter().any(|it| matches!(it.fault, Fault::FlushLies { .. }));
     if knobs.log_size_max == 0 && !loses_flushes && is_drawn(NamedWorkload::MultiMaster, 4) {
         knobs.enable(NamedWorkload::MultiMaster.entry());
+    }
+    if is_drawn(NamedWorkload::KeyOrder, 3) {
+        knobs.enable(NamedWorkload::KeyOrder.entry());
     }
     if is_drawn(NamedWorkload::Splits, 2) {
         knobs.enable(NamedWorkload::Splits.entry());

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
-use evenkeel_node::config::{NodeConfig, NodeProfile, StartOptions};
+use evenkeel_node::config::{NodeConfig, NodeProfile, PipelineOrdering, StartOptions};
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
 
@@ -19,6 +19,9 @@ const ZONE_COUNT: usize = 3;
 
 pub(crate) fn start_options(world: &World, index: NodeIndex, config: &NodeConfig) -> StartOptions {
     let mut options = StartOptions::default();
+    if world.plan.knobs.has_workload(NamedWorkload::KeyOrder) {
+        options.pipeline_ordering = PipelineOrdering::Key;
+    }
     if world.plan.knobs.has_workload(WORKLOAD) {
         options.profile = profile(index);
         // Until every node has started, the cluster may still have to bootstrap.
