@@ -140,7 +140,7 @@ impl<S: Source> Load<S> {
                 let found = self.service.get(channel, key).await?;
                 Ok(if found { Outcome::Done } else { Outcome::Miss })
             }
-            Verb::Increment => Err("gRPC has no increment".into()),
+            Verb::Increment | Verb::Expire => Err("the gRPC load has only gets and puts".into()),
         }
     }
 }

@@ -25,6 +25,7 @@ pub use crate::load::LoadArguments;
 pub use crate::overflow::OverflowArguments;
 pub use crate::pauses::PausesArguments;
 pub use crate::restart::RestartArguments;
+pub use crate::suite::SuiteArguments;
 pub use crate::trace::TraceArguments;
 
 mod at_rest;
@@ -54,10 +55,35 @@ mod report;
 mod resp;
 mod restart;
 mod security;
+mod suite;
 mod talk;
 mod target;
 mod trace;
 mod workload;
+
+/// The suite or a single benchmark.
+#[derive(Debug, Subcommand)]
+#[non_exhaustive]
+pub enum Benchmark {
+    /// Compare Evenkeel with whichever of Valkey, Redis and etcd are installed, in about ten minutes.
+    Suite(SuiteArguments),
+    /// A single benchmark.
+    #[command(flatten)]
+    Single(Experiment),
+}
+
+impl Benchmark {
+    /// Runs the benchmark and prints its results to stdout.
+    ///
+    /// # Errors
+    /// As for [`run`].
+    pub fn run(&self) -> Result<(), BenchError> {
+        match self {
+            Benchmark::Suite(arguments) => suite::run(arguments),
+            Benchmark::Single(experiment) => run(experiment),
+        }
+    }
+}
 
 /// A benchmark and its command-line arguments.
 #[derive(Debug, Subcommand)]

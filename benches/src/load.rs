@@ -33,6 +33,7 @@ pub(crate) enum Verb {
     Get,
     Set,
     Increment,
+    Expire,
 }
 
 /// One request. `workload::key` converts the key number to the key that is sent.
@@ -73,10 +74,10 @@ pub(crate) struct PaceArguments {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u16).range(1..=64))]
     pub(crate) threads: u16,
     /// Measurement time in seconds.
-    #[arg(long, default_value_t = 5.0)]
+    #[arg(long, default_value_t = 5.0, value_parser = parse_seconds)]
     pub(crate) seconds: f64,
     /// Warm-up time before the measurement, in seconds.
-    #[arg(long, default_value_t = 1.0)]
+    #[arg(long, default_value_t = 1.0, value_parser = parse_seconds)]
     pub(crate) warm_up: f64,
 }
 
@@ -102,6 +103,12 @@ fn resolve(text: &str) -> std::io::Result<Resolved> {
     let address = address.ok_or_else(|| std::io::Error::other("the host name has no address"))?;
     let host = text.rsplit_once(':').filter(|_| text.parse::<SocketAddr>().is_err());
     Ok((address, host.map(|(host, _)| host.to_owned())))
+}
+
+/// Parses a duration of at most a year.
+pub(crate) fn parse_seconds(text: &str) -> Result<f64, &'static str> {
+    let seconds = text.parse().ok().filter(|it| (0.0..=31_536_000.0).contains(it));
+    seconds.ok_or("expected 0 to 31536000 seconds")
 }
 
 /// Arguments of `load`.
@@ -193,9 +200,11 @@ pub(crate) fn check(
     workload: &WorkloadArguments,
     pace: &PaceArguments,
 ) -> Result<(), BenchError> {
-    let needs_resp = pace.rate.is_some() || 1 < pace.pipeline || workload.mix.has(Verb::Increment);
+    let needs_resp = pace.rate.is_some() || 1 < pace.pipeline || workload.mix.needs_resp();
     match protocol != Protocol::Resp && needs_resp {
-        true => Err(BenchError::Usage("gRPC supports neither --rate, --pipeline nor incr".into())),
+        true => Err(BenchError::Usage(
+            "gRPC supports neither --rate, --pipeline, pairs nor incr".into(),
+        )),
         false => Ok(()),
     }
 }

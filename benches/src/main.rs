@@ -4,7 +4,7 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use evenkeel_bench::Experiment;
+use evenkeel_bench::Benchmark;
 
 /// The same allocator as the `evenkeel` binary, used for all engines and caches.
 #[cfg(feature = "peers")]
@@ -16,12 +16,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[command(name = "evenkeel-bench", version, max_term_width = 100)]
 struct Arguments {
     #[command(subcommand)]
-    experiment: Experiment,
+    benchmark: Benchmark,
 }
 
 #[expect(clippy::print_stderr, reason = "errors go to stderr")]
 fn main() -> ExitCode {
-    match evenkeel_bench::run(&Arguments::parse().experiment) {
+    match Arguments::parse().benchmark.run() {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("evenkeel-bench: {error}");

@@ -202,6 +202,7 @@ pub(crate) fn write(path: &Path, reports: &[(&str, &Report)]) -> Result<(), Benc
         std::path::PathBuf::from(name)
     };
     for (name, report) in reports {
+        let name = name.to_lowercase().replace([' ', '/'], "-");
         let name = if reports.len() == 1 { String::new() } else { format!("-{name}") };
         let file = with(&format!("{name}.hgrm"));
         create(&file)

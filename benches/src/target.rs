@@ -4,7 +4,7 @@
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
-use std::net::SocketAddr;
+use std::net::{SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
@@ -21,6 +21,12 @@ pub(crate) mod variant;
 /// Maximum startup time of a server.
 const START_NS_MAX: u64 = 60_000_000_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// Number of consecutive ports that a target may use.
+const PORT_COUNT: u16 = 6;
+/// `evenkeel up` listens for peers at this distance from its client ports.
+const PEER_PORT_OFFSET: u16 = 10_000;
+/// An error shows this many lines from the end of the servers' log.
+const LOG_LINE_COUNT: usize = 30;
 
 /// The server configurations that can be benchmarked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -37,10 +43,14 @@ pub(crate) enum Kind {
     ClusterCache,
     /// Evenkeel, three nodes, keyspace `shared`: in memory, with two copies.
     ClusterShared,
+    /// Evenkeel, three nodes, a multi-master keyspace at `quorum`.
+    ClusterMultiMaster,
     /// redis-server without persistence.
     Redis,
     /// redis-server with `appendfsync always`.
     RedisDurable,
+    /// redis-server without persistence, with one replica.
+    RedisReplicated,
     /// A three-node etcd cluster.
     Etcd,
 }
@@ -54,7 +64,7 @@ pub(crate) struct ServerArguments {
     /// Directory for the servers' temporary data. Put it on the disk that you want to measure.
     #[arg(long, default_value = "./evenkeel-bench-data")]
     pub(crate) dir: PathBuf,
-    /// First port to assign to servers.
+    /// First port to assign to servers. Busy ports are skipped.
     #[arg(long, default_value_t = 17_000)]
     pub(crate) port: u16,
     /// CPUs for the servers, in `taskset -c` syntax.
@@ -70,6 +80,9 @@ pub(crate) struct ServerArguments {
     /// Set a configuration key on the Evenkeel nodes, as with `evenkeel up --set`.
     #[arg(long = "set", value_name = "SECTION.KEY=VALUE")]
     pub(crate) settings: Vec<String>,
+    /// The program to start instead of `redis-server`.
+    #[arg(skip)]
+    pub(crate) redis_program: Option<&'static str>,
 }
 
 /// Running servers, which are stopped on drop.
@@ -125,7 +138,7 @@ impl Target {
         let (kind, place) = (variant.kind, Place::default());
         let binary = binary(arguments)?;
         let mut target = Target { kind, place, binary, children: Vec::new(), dir };
-        let port = arguments.port + 20 * index;
+        let port = free_ports(arguments.port.saturating_add(20 * index))?;
         let arguments = &target.configure(variant, port, arguments)?;
         match kind {
             Kind::Cache => target.start_evenkeel(1, 1, port, arguments)?,
@@ -141,6 +154,12 @@ impl Target {
                 target.start_evenkeel(3, 2, port, &others)?;
                 prepare_shared(&target.place, arguments.memory_mib)?;
             }
+            Kind::ClusterMultiMaster => {
+                let others = ServerArguments { memory_mib: None, ..arguments.clone() };
+                target.start_evenkeel(3, 3, port, &others)?;
+                create_multi_master(&target.place, arguments.memory_mib)?;
+            }
+            Kind::RedisReplicated => target.start_replicated_redis(port, arguments)?,
             Kind::Redis => target.start_redis("no", port, arguments)?,
             Kind::RedisDurable => target.start_redis("yes", port, arguments)?,
             Kind::Etcd => target.start_etcd(port, arguments)?,
@@ -186,8 +205,7 @@ impl Target {
         let mut line = String::new();
         BufReader::new(output).read_line(&mut line).map_err(BenchError::file("evenkeel up"))?;
         if !line.starts_with("ready") {
-            let log = std::fs::read_to_string(self.dir.join("log")).unwrap_or_default();
-            return Err(BenchError::server("`evenkeel up` failed to start", log.trim()));
+            return Err(self.start_failure("evenkeel up"));
         }
         let parent = child.id();
         self.place.addresses = (0..nodes).map(|node| loopback(port + node)).collect();
@@ -202,7 +220,8 @@ impl Target {
         port: u16,
         arguments: &ServerArguments,
     ) -> Result<(), BenchError> {
-        let mut command = pinned(Path::new("redis-server"), arguments);
+        let program = arguments.redis_program.unwrap_or("redis-server");
+        let mut command = pinned(Path::new(program), arguments);
         command.args(["--bind", "127.0.0.1", "--save", "", "--daemonize", "no"]);
         command.args(["--appendonly", append, "--appendfsync", "always"]);
         // Disable AOF rewrites: the forked child would outlive a killed server and keep its port.
@@ -223,11 +242,24 @@ impl Target {
             command.arg("--maxmemory").arg(format!("{mib}mb"));
             command.args(["--maxmemory-policy", "allkeys-lru"]);
         }
-        command.stdout(Stdio::null());
-        self.spawn(command, "redis-server")?;
+        command.args(["--repl-diskless-sync-delay", "0"]).stdout(self.open_log()?);
+        self.spawn(command, program)?;
         self.place.addresses = vec![loopback(port)];
         self.place.processes = self.children.iter().map(Child::id).collect();
-        wait_until("redis-server serves", || accepts(loopback(port), &self.place.security))
+        self.wait_for_start(program, |place| accepts(loopback(port), &place.security))
+    }
+
+    fn start_replicated_redis(
+        &mut self,
+        port: u16,
+        arguments: &ServerArguments,
+    ) -> Result<(), BenchError> {
+        self.start_redis("no", port + 1, arguments)?;
+        self.start_redis("no", port, arguments)?;
+        let open = |port| Setup::open(loopback(port), &self.place.security);
+        expect(&mut open(port + 1)?, &format!("REPLICAOF 127.0.0.1 {port}"), "+OK")?;
+        let mut primary = open(port)?;
+        wait_until("the replica is in sync", || expect(&mut primary, "WAIT 1 100", ":1").is_ok())
     }
 
     fn start_etcd(&mut self, port: u16, arguments: &ServerArguments) -> Result<(), BenchError> {
@@ -250,13 +282,40 @@ impl Target {
         }
         self.place.processes = self.children.iter().map(Child::id).collect();
         self.place.protocol = Protocol::Etcd;
-        wait_until("etcd serves", || grpc::probe_etcd(&self.place))
+        self.wait_for_start("etcd", grpc::probe_etcd)
+    }
+
+    /// Waits until the servers answer. Fails as soon as one has exited.
+    fn wait_for_start(
+        &mut self,
+        program: &str,
+        serves: impl Fn(&Place) -> bool,
+    ) -> Result<(), BenchError> {
+        let mut has_exited = false;
+        let waited = wait_until(program, || {
+            has_exited = self.children.iter_mut().any(|it| !matches!(it.try_wait(), Ok(None)));
+            has_exited || serves(&self.place)
+        });
+        if has_exited || waited.is_err() { Err(self.start_failure(program)) } else { Ok(()) }
+    }
+
+    /// The error quotes the log, because the directory is about to be removed.
+    fn start_failure(&self, program: &str) -> BenchError {
+        let log = std::fs::read(self.dir.join("log")).unwrap_or_default();
+        let log = String::from_utf8_lossy(&log);
+        let lines: Vec<&str> = log.trim().lines().collect();
+        let end = lines[lines.len().saturating_sub(LOG_LINE_COUNT)..].join("\n");
+        let reason = if end.is_empty() { "its log is empty" } else { &end };
+        BenchError::server(format!("`{program}` failed to start"), reason)
+    }
+
+    fn open_log(&self) -> Result<File, BenchError> {
+        let log = self.dir.join("log");
+        File::options().create(true).append(true).open(&log).map_err(BenchError::file(log))
     }
 
     fn spawn(&mut self, mut command: Command, what: &str) -> Result<(), BenchError> {
-        let log = self.dir.join("log");
-        let file = File::options().create(true).append(true).open(&log);
-        command.stdin(Stdio::null()).stderr(file.map_err(BenchError::file(log))?);
+        command.stdin(Stdio::null()).stderr(self.open_log()?);
         let failed = |error| BenchError::server(format!("cannot start `{what}`"), error);
         self.children.push(command.spawn().map_err(failed)?);
         Ok(())
@@ -266,6 +325,8 @@ impl Target {
 impl Drop for Target {
     /// Stops every server, waits for it to exit, and removes the directory.
     fn drop(&mut self) {
+        // The id of a process that has been waited for may belong to another by now.
+        self.children.retain_mut(|child| matches!(child.try_wait(), Ok(None)));
         for child in &mut self.children {
             signal("TERM", child.id());
         }
@@ -310,14 +371,46 @@ pub(crate) fn wait_until(
 /// Sets the budget of the keyspace `shared`, and waits until its replicas are in sync.
 fn prepare_shared(place: &Place, memory_mib: Option<u64>) -> Result<(), BenchError> {
     let mut setup = Setup::open(place.addresses[0], &place.security)?;
-    let mut expect = |command: &str, reply| {
-        setup.expect(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>(), reply)
-    };
+    let mut expect = |command: &str, reply| expect(&mut setup, command, reply);
     if let Some(mib) = memory_mib {
         expect(&format!("EVENKEEL KEYSPACE ALTER shared MEMORY-MAX {}", mib << 20), "+OK")?;
     }
     expect("SELECT 2", "+OK")?;
     wait_until("`shared` has two copies", || expect("WAIT 1 100", ":1").is_ok())
+}
+
+/// Creates the keyspace of `place`, and waits until every node reaches all its replicas.
+fn create_multi_master(place: &Place, memory_mib: Option<u64>) -> Result<(), BenchError> {
+    let mut create = format!(
+        "EVENKEEL KEYSPACE CREATE bench REPLICATION multi-master CONSISTENCY quorum NUMBER {}",
+        place.keyspace
+    );
+    create.extend(memory_mib.map(|mib| format!(" MEMORY-MAX {}", mib << 20)));
+    expect(&mut Setup::open(place.addresses[0], &place.security)?, &create, "+OK")?;
+    for &address in &place.addresses {
+        let mut setup = Setup::open(address, &place.security)?;
+        let steps = [("SELECT bench", "+OK"), ("CONSISTENCY all", "+OK"), ("DBSIZE", ":0")];
+        wait_until("the multi-master keyspace is ready", || {
+            steps.iter().all(|(command, reply)| expect(&mut setup, command, reply).is_ok())
+        })?;
+    }
+    Ok(())
+}
+
+fn expect(setup: &mut Setup, command: &str, reply: &str) -> Result<(), BenchError> {
+    setup.expect(&command.split(' ').map(str::as_bytes).collect::<Vec<_>>(), reply)
+}
+
+/// Returns the lowest port from `first` on at which all ports of a target are free.
+fn free_ports(first: u16) -> Result<u16, BenchError> {
+    let is_free = |port: u16| TcpListener::bind(loopback(port)).is_ok();
+    let is_usable =
+        |port: u16| is_free(port) && port.checked_add(PEER_PORT_OFFSET).is_none_or(is_free);
+    (first.max(1)..=u16::MAX - PORT_COUNT)
+        .find(|start| (*start..start + PORT_COUNT).all(is_usable))
+        .ok_or_else(|| {
+            BenchError::Usage(format!("no ports from {first} on are free: lower --port"))
+        })
 }
 
 pub(crate) fn loopback(port: u16) -> SocketAddr {

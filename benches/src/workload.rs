@@ -1,5 +1,6 @@
 //! Workload generation: operation mix, key distribution and values.
 
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::str::FromStr;
 
@@ -13,6 +14,8 @@ use crate::resp::Outcome;
 pub(crate) struct Mix {
     weights: Vec<(Verb, u64)>,
     total: u64,
+    /// The operation that follows each other one, on the same key and connection.
+    follow_up: Option<Verb>,
 }
 
 /// The key distribution.
@@ -28,7 +31,7 @@ pub(crate) enum Distribution {
 /// Command-line arguments that define a workload.
 #[derive(Debug, Clone, Args)]
 pub(crate) struct WorkloadArguments {
-    /// Operations and their weights: `set`, `get`, `incr`.
+    /// Operations and their weights: `set`, `get`, `incr`. Or pairs on one key: `set+expire`, `set+get`.
     #[arg(long, default_value = "get=1", value_name = "NAME=WEIGHT,…")]
     pub(crate) mix: Mix,
     /// Number of keys.
@@ -49,6 +52,12 @@ impl FromStr for Mix {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Mix, String> {
+        let pair = |verb| Ok(Mix { follow_up: Some(verb), ..Mix::only(Verb::Set) });
+        match text {
+            "set+expire" => return pair(Verb::Expire),
+            "set+get" => return pair(Verb::Get),
+            _ => (),
+        }
         let weight = |part: &str| -> Option<(Verb, u64)> {
             let (name, weight) = part.split_once('=').unwrap_or((part, "1"));
             let verb = match name {
@@ -65,7 +74,7 @@ impl FromStr for Mix {
         if total == 0 {
             Err("no operation has a weight".to_owned())
         } else {
-            Ok(Mix { weights, total })
+            Ok(Mix { weights, total, follow_up: None })
         }
     }
 }
@@ -73,7 +82,11 @@ impl FromStr for Mix {
 impl Mix {
     /// Returns a mix of a single operation.
     pub(crate) fn only(verb: Verb) -> Mix {
-        Mix { weights: vec![(verb, 1)], total: 1 }
+        Mix { weights: vec![(verb, 1)], total: 1, follow_up: None }
+    }
+
+    pub(crate) fn needs_resp(&self) -> bool {
+        self.has(Verb::Increment) || self.follow_up.is_some()
     }
 
     pub(crate) fn has(&self, verb: Verb) -> bool {
@@ -170,6 +183,8 @@ pub(crate) struct Workload {
     zipf: Option<Zipf>,
     value: Vec<u8>,
     random: Random,
+    /// The second half of each connection's pair.
+    follow_ups: BTreeMap<usize, Operation>,
 }
 
 impl Workload {
@@ -184,6 +199,7 @@ impl Workload {
             zipf,
             value: value(arguments.value_size),
             random: Random::new(mixed(arguments.seed).wrapping_add(mixed(stream))),
+            follow_ups: BTreeMap::new(),
         }
     }
 
@@ -198,8 +214,13 @@ impl Workload {
 }
 
 impl Source for Workload {
-    fn next(&mut self, _connection: usize) -> Option<Operation> {
-        Some(self.draw())
+    fn next(&mut self, connection: usize) -> Option<Operation> {
+        self.follow_ups.remove(&connection).or_else(|| {
+            let first = self.draw();
+            let second = self.mix.follow_up.map(|verb| (connection, Operation { verb, ..first }));
+            self.follow_ups.extend(second);
+            Some(first)
+        })
     }
 
     fn encode(&self, operation: Operation, output: &mut Vec<u8>) {
@@ -265,11 +286,14 @@ pub(crate) fn encode(operation: Operation, value: &[u8], output: &mut Vec<u8>) {
     match verb {
         Verb::Get => output.extend_from_slice(b"*2\r\n$3\r\nGET\r\n$16\r\n"),
         Verb::Set => output.extend_from_slice(b"*3\r\n$3\r\nSET\r\n$16\r\n"),
+        Verb::Expire => output.extend_from_slice(b"*3\r\n$6\r\nEXPIRE\r\n$16\r\n"),
         Verb::Increment => output.extend_from_slice(b"*2\r\n$4\r\nINCR\r\n$16\r\n"),
     }
     output.extend_from_slice(&key);
     output.extend_from_slice(b"\r\n");
-    if verb == Verb::Set {
+    if verb == Verb::Expire {
+        output.extend_from_slice(b"$4\r\n3600\r\n");
+    } else if verb == Verb::Set {
         write!(output, "${}\r\n", value.len()).expect("writing to a Vec cannot fail");
         output.extend_from_slice(value);
         output.extend_from_slice(b"\r\n");

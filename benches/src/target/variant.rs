@@ -41,7 +41,7 @@ impl FromStr for Variant {
             format!("expected one of {}", names.join(", "))
         })?;
         let is_redis = matches!(kind, Kind::Redis | Kind::RedisDurable);
-        let is_evenkeel = !is_redis && kind != Kind::Etcd;
+        let is_evenkeel = !is_redis && !matches!(kind, Kind::Etcd | Kind::RedisReplicated);
         let mut variant = Variant::from(kind);
         for option in parts {
             match option {

@@ -50,3 +50,13 @@ fn operations_encode_as_resp_commands() {
     encode(Operation { verb: Verb::Increment, key: 7 }, b"", &mut output);
     assert_eq!(output, b"*2\r\n$4\r\nINCR\r\n$16\r\nnum:000000000007\r\n");
 }
+
+#[test]
+fn a_pair_has_one_key_and_one_connection() {
+    let (mix, distribution) = ("set+expire".parse().unwrap(), Distribution::Uniform);
+    let arguments = WorkloadArguments { mix, keys: 1 << 30, distribution, value_size: 1, seed: 1 };
+    let mut workload = Workload::new(&arguments, 0);
+    let [set, other, expire] = [0, 1, 0].map(|connection| workload.next(connection).unwrap());
+    assert_eq!([set.verb, other.verb, expire.verb], [Verb::Set, Verb::Set, Verb::Expire]);
+    assert!(set.key == expire.key && set.key != other.key);
+}

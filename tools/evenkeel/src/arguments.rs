@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Args, Parser, Subcommand, ValueEnum};
-use evenkeel_bench::Experiment;
+use evenkeel_bench::Benchmark;
 use evenkeel_node::config::NODE_COUNT_MAX;
 
 use crate::config::Mode;
@@ -81,7 +81,7 @@ pub(crate) enum Command {
     Certs(crate::certs::CertsCommand),
     /// Run benchmarks: load generation, comparisons with other systems, failover, trace replay.
     #[command(subcommand)]
-    Bench(Experiment),
+    Bench(Benchmark),
     /// Print a script that completes commands and options in a shell.
     Completions(crate::completions::CompletionsArguments),
     /// Show how to run the deterministic simulator.

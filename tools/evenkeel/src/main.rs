@@ -7,7 +7,7 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Parser;
-use evenkeel_bench::{BenchError, Experiment};
+use evenkeel_bench::{BenchError, Benchmark};
 
 use crate::arguments::{Arguments, Command, ConfigCommand};
 use crate::config::Sources;
@@ -89,7 +89,7 @@ fn run(command: &Command) -> Result<(), Failure> {
         Command::Inspect(arguments) => inspect::run(arguments),
         Command::Key(command) => key::run(command),
         Command::Certs(command) => certs::run(command),
-        Command::Bench(experiment) => bench(experiment),
+        Command::Bench(benchmark) => bench(benchmark),
         Command::Completions(arguments) => completions::run(arguments),
         Command::Sim => write_out(format!("{SIM_HELP}\n").as_bytes()),
     }
@@ -103,8 +103,8 @@ fn show_config(sources: Sources) -> Result<(), Failure> {
     write_out(text.as_bytes())
 }
 
-fn bench(experiment: &Experiment) -> Result<(), Failure> {
-    evenkeel_bench::run(experiment).map_err(|error| match error {
+fn bench(benchmark: &Benchmark) -> Result<(), Failure> {
+    benchmark.run().map_err(|error| match error {
         BenchError::Usage(message) => Failure::new(Exit::Usage, message),
         BenchError::Broken(message) => Failure::new(Exit::Failed, message),
         error => Failure::new(Exit::Unavailable, "the benchmark failed").because(&error),

@@ -1,5 +1,7 @@
 //! Tests that `evenkeel bench` completes operations over each protocol. Speed is ignored.
 
+use std::fs;
+use std::net::TcpListener;
 use std::sync::PoisonError;
 
 use crate::backup_keyspaces::exits_with;
@@ -48,4 +50,33 @@ fn a_comparison_starts_each_variant() {
         let output = compare.arg("--dir").arg(&temp.path).output().unwrap();
         check_row(&exits_with(0, to_result(output)), target);
     }
+}
+
+#[test]
+fn the_suite_skips_a_busy_port_and_writes_its_reports() {
+    let _guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let Some(_) = program("redis-server") else { return };
+    let (temp, port) = (TempDir::new(), free_ports(7));
+    let _busy = TcpListener::bind(("127.0.0.1", port)).unwrap();
+    let words = format!(
+        "bench suite --case memory-get --rounds 1 --seconds 1 --keys 2000 \
+         --set cluster.shards=4 --port {port} --report out"
+    );
+    let output = command().current_dir(&temp.path).args(words.split(' ')).output().unwrap();
+    let output = exits_with(0, to_result(output));
+    let read = |name: &str| fs::read_to_string(temp.path.join("out").join(name)).unwrap();
+    let table = read("table.md");
+    assert!(output.contains(&table) && table.lines().count() == 3, "{output}");
+    assert!(table.contains("| CPU µs/op |") && !table.contains("Not installed"), "{table}");
+    assert!(read("memory-get.svg").contains(">Evenkeel<"));
+    assert!(read("memory-get-evenkeel.hgrm").contains("1.000000000000"));
+}
+
+#[test]
+fn the_suite_shows_why_a_server_does_not_start() {
+    let (temp, port) = (TempDir::new(), free_ports(6));
+    let words = format!("bench suite --case durable --set cluster.shard=4 --port {port}");
+    let output = command().current_dir(&temp.path).args(words.split(' ')).output().unwrap();
+    let error = to_result(output).err;
+    assert!(error.contains("failed to start") && error.contains("cluster.shard"), "{error}");
 }
