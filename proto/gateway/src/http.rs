@@ -41,6 +41,7 @@ mod socket;
 
 /// Maximum size of a request's line and headers, in bytes. It holds the longest key in a URL.
 const HEAD_SIZE_MAX: usize = 48 * 1024;
+const HTTP2_PREFACE_SIZE: u64 = 24;
 /// The last second of the year 9999, where HTTP dates end.
 const DATE_S_MAX: u64 = 253_402_300_799;
 
@@ -92,7 +93,7 @@ impl Server {
             client.register(context);
             match client.close_reason() {
                 Some(CloseReason::Killed) => Poll::Ready(Ok(())),
-                Some(CloseReason::Stopping) if client.in_bytes.get() == 0 => Poll::Ready(Ok(())),
+                Some(CloseReason::Stopping) if !has_begun(&client) => Poll::Ready(Ok(())),
                 _ => connection.as_mut().poll(context),
             }
         });
@@ -205,6 +206,11 @@ impl Drop for InFlight {
         client.pending_count.set(client.pending_count.get() - 1);
         shared.metrics.commands_pending.subtract(1);
     }
+}
+
+/// Returns whether a connection has got far enough to need a graceful shutdown.
+fn has_begun(client: &Client) -> bool {
+    HTTP2_PREFACE_SIZE <= client.in_bytes.get() || client.pending_count.get() != 0
 }
 
 /// gRPC clients send no `Origin`. A browser does with every POST, so its requests always pass the
