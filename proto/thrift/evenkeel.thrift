@@ -241,7 +241,7 @@ service Kv {
   /** Writes a key if it has the expected version, and fails with `CONDITION_FAILED` otherwise. */
   PutResponse compare_and_set(1: CompareAndSetRequest request) throws (1: RequestError error),
 
-  /** Runs operations in order. Each succeeds or fails on its own: a batch is not atomic. */
+  /** Runs operations, in order for each key. Each succeeds or fails on its own. */
   BatchResponse batch(1: BatchRequest request) throws (1: RequestError error),
 
   /**

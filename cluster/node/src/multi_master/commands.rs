@@ -84,8 +84,7 @@ impl MultiMaster {
     ) -> Execution {
         let slots = || command::keys(command).map(slots::slot).collect();
         let (kind, slots) = match command::access(command) {
-            Access::Read if self.context.orders_reads_by_key() => (Kind::Read, slots()),
-            Access::Read => (Kind::Read, Slots::None),
+            Access::Read => (self.read_kind(), slots()),
             Access::Elsewhere => (Kind::Exclusive, Slots::None),
             Access::Write if is_supported(command) => (Kind::Write, slots()),
             Access::Write => {
@@ -104,10 +103,15 @@ impl MultiMaster {
             let arguments = owned.arguments();
             let command = parse(&arguments).map_err(|it| RequestError::decode(it.to_string()))?;
             match kind {
-                Kind::Exclusive => this.run_on_all_keys(call, &command, &owned).await,
+                Kind::Exclusive => Box::pin(this.run_on_all_keys(call, &command, &owned)).await,
                 _ => this.run(call, &command).await,
             }
         })
+    }
+
+    /// Concurrent reads of a key could ask different replicas, and the later one return the older value.
+    pub(super) fn read_kind(&self) -> Kind {
+        if self.context.orders_reads_by_key() { Kind::Write } else { Kind::SerialRead }
     }
 
     /// Estimates the size of a key's value in a reply.
@@ -176,7 +180,9 @@ impl MultiMaster {
                     if changes_only_ttl && self.has_renewals() =>
                 {
                     let read = view.by_key.pop_first().expect("the command has one key");
-                    return self.renew(call, read, now_ms, expires_at_ms).await.map(|()| reply);
+                    return Box::pin(self.renew(call, read, now_ms, expires_at_ms))
+                        .await
+                        .map(|()| reply);
                 }
                 command::Write::Put { key, value, expires_at_ms } => {
                     check(key, value.len())?;

@@ -42,8 +42,7 @@ impl MultiMaster {
         let this = Rc::clone(self);
         let (key, value, context, expiry) = match command {
             VersionedCommand::Get { key, details } => {
-                let slot = self.context.orders_reads_by_key().then(|| slots::slot(&key));
-                let entry = order.enter(Kind::Read, Slots::from_iter(slot));
+                let entry = order.enter(self.read_kind(), Slots::One(slots::slot(&key)));
                 return self.start(keyspace, order, entry, async move |call| {
                     this.get(call, key, details).await
                 });

@@ -91,7 +91,7 @@ struct Waiter {
 /// Consecutive commands that may overlap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Phase {
-    /// Reads without hash slots.
+    /// Reads that are ordered against all writes.
     Reads,
     /// Commands that are ordered by their hash slots.
     BySlot,
@@ -102,7 +102,7 @@ enum Phase {
 impl Phase {
     fn of(kind: Kind, slots: &Slots) -> Phase {
         match (kind, slots) {
-            (Kind::Read, Slots::None) => Phase::Reads,
+            (Kind::Read, Slots::None) | (Kind::SerialRead, _) => Phase::Reads,
             (Kind::Read | Kind::Write, _) => Phase::BySlot,
             (Kind::Exclusive, _) => Phase::Exclusive,
         }
@@ -152,6 +152,8 @@ impl FromIterator<u16> for Slots {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Kind {
     Read,
+    /// A read that cannot be retried by `read_order`, and so waits for earlier reads of its hash slots.
+    SerialRead,
     Write,
     /// Runs only while no other command does.
     Exclusive,

@@ -222,3 +222,17 @@ fn a_read_with_slots_is_ordered_only_within_them() {
     drop(overwrite.try_recv().expect("the reads have finished"));
     assert!(scan.try_recv().is_ok() && order.is_idle());
 }
+
+#[test]
+fn serial_reads_overlap_only_in_different_slots() {
+    let order = PipelineOrder::new();
+    let first = granted(order.enter(Kind::SerialRead, Slots::One(1)));
+    let mut second = queued(order.enter(Kind::SerialRead, Slots::One(1)));
+    drop(granted(order.enter(Kind::SerialRead, Slots::One(2))));
+    let mut write = queued(order.enter(Kind::Write, Slots::One(3)));
+    assert!(second.try_recv().is_err());
+    drop(first);
+    assert!(write.try_recv().is_err());
+    drop(second.try_recv().expect("the first read has finished"));
+    assert!(write.try_recv().is_ok());
+}
