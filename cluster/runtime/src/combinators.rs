@@ -73,11 +73,11 @@ pub fn timeout<F: Future>(
 pin_project! {
     /// Implemented by hand because an async function would store the future twice: as its argument
     /// and as the awaited value.
-    struct Timeout<F, S> {
+    pub(crate) struct Timeout<F, S> {
         #[pin]
-        future: F,
+        pub(crate) future: F,
         #[pin]
-        sleep: S,
+        pub(crate) sleep: S,
     }
 }
 

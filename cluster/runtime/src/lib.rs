@@ -16,6 +16,7 @@ use crate::simulated::backend;
 pub use crate::backend::{Task, clock, net, process, random_u64, sleep, spawn, yield_now};
 pub use crate::combinators::{Either, Elapsed, either, next_tick, timeout};
 pub use crate::compat::*;
+pub use crate::deadlines::Deadlines;
 pub use crate::digest::digest;
 
 #[cfg(not(madsim))]
@@ -26,6 +27,7 @@ pub const KEEPALIVE: std::time::Duration = std::time::Duration::from_secs(60);
 
 mod combinators;
 mod compat;
+mod deadlines;
 mod digest;
 #[cfg(not(madsim))]
 mod production;

@@ -17,6 +17,9 @@ use super::{Dot, Sibling, Timestamp, VersionSet, VersionVector};
 const FORMAT: u8 = 1;
 const FORMAT_WITH_RENEWALS: u8 = 2;
 
+/// Bytes that hold the metadata of most sets.
+const METADATA_CAPACITY: usize = 80;
+
 impl VersionVector {
     /// Appends the vector to `target`.
     pub fn encode(&self, target: &mut Vec<u8>) {
@@ -42,7 +45,9 @@ impl VersionSet {
         let own: VersionVector = self.siblings.iter().map(|sibling| sibling.dot).collect();
         let rest = self.context.dots().filter(|dot| !known.contains(*dot) && !own.contains(*dot));
         let format = if self.renewals.is_empty() { FORMAT } else { FORMAT_WITH_RENEWALS };
-        let mut target = vec![format];
+        let values = self.siblings.iter().flat_map(|it| &it.value).map(Bytes::len).sum::<usize>();
+        let mut target = Vec::with_capacity(values + METADATA_CAPACITY);
+        target.push(format);
         rest.collect::<VersionVector>().encode(&mut target);
         for sibling in &self.siblings {
             put_dot(sibling.dot, &mut target);

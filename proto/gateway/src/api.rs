@@ -300,6 +300,7 @@ impl Call {
             shared.record_slow(
                 duration_us,
                 slowlog::shorten(words.into_iter().take(count)),
+                0,
                 client,
             );
         }

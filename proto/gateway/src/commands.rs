@@ -293,8 +293,8 @@ fn slow_log<S: Service>(shared: &Shared<S>, command: &SlowLogCommand) -> Outcome
                     Reply::Integer(entry.id as i64),
                     Reply::Integer(entry.ended_at_s as i64),
                     Reply::Integer(entry.duration_us as i64),
-                    Reply::Array(entry.arguments.iter().cloned().map(Reply::Bulk).collect()),
-                    Reply::bulk(&entry.address),
+                    Reply::Array(entry.shown_arguments().map(Reply::Bulk).collect()),
+                    Reply::bulk(entry.address.to_string()),
                     Reply::bulk(&entry.name),
                 ])
             });

@@ -156,6 +156,7 @@ impl<S: Service> Connection<S> {
     ) -> Poll<bool> {
         self.client.register(context);
         self.busy_since_us.set(None);
+        let mut is_first_pass = true;
         loop {
             self.progress.set(false);
             match self.client.close_reason() {
@@ -166,7 +167,10 @@ impl<S: Service> Connection<S> {
             if *reading && read_half.as_mut().poll(context).is_ready() {
                 *reading = false;
             }
-            self.poll_replies(context);
+            // A reply that becomes ready after the first pass wakes the task again.
+            if std::mem::take(&mut is_first_pass) || self.replies.borrow().has_unpolled() {
+                self.poll_replies(context);
+            }
             if write_half.as_mut().poll(context).is_ready() {
                 return Poll::Ready(false);
             }

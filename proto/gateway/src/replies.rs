@@ -77,6 +77,8 @@ pub(crate) struct Replies {
     ready_size: usize,
     /// `output` has all replies to some batch.
     has_whole_batch: bool,
+    /// A reply was queued after the last `poll`.
+    has_unpolled: bool,
 }
 
 /// Output buffers that wait for the socket, oldest first.
@@ -146,6 +148,7 @@ impl Replies {
         {
             self.spare = buffer;
         }
+        self.has_unpolled = true;
         self.pending_count += 1;
         self.pending_size += record.size;
         self.queue.push_back(Entry::Pending(Pending { future, protocol, suppressed, record }));
@@ -163,6 +166,7 @@ impl Replies {
         if self.pending_count == 0 {
             return false;
         }
+        self.has_unpolled = false;
         let pending_before = self.pending_count;
         // Replies at the head of the queue are encoded directly into `output`.
         while let Some(front) = self.queue.front_mut() {
@@ -202,6 +206,11 @@ impl Replies {
             *entry = Entry::Ready(buffer);
         }
         self.pending_count != pending_before
+    }
+
+    /// Returns whether some pending reply has no waker yet.
+    pub(crate) fn has_unpolled(&self) -> bool {
+        self.has_unpolled
     }
 
     /// Marks the end of the commands that were read together.

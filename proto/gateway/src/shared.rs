@@ -231,6 +231,7 @@ impl<S: Service> Shared<S> {
         &self,
         duration_us: u64,
         arguments: Vec<Bytes>,
+        omitted_count: usize,
         client: &crate::clients::Client,
     ) {
         self.slowlog.borrow_mut().push(SlowCommand {
@@ -238,7 +239,8 @@ impl<S: Service> Shared<S> {
             ended_at_s: clock::wall_ms() / 1000,
             duration_us,
             arguments,
-            address: client.address.to_string(),
+            omitted_count,
+            address: client.address,
             name: client.name.borrow().clone(),
         });
     }
@@ -257,15 +259,15 @@ impl<S: Service> Shared<S> {
         self.metrics.commands_pending.subtract(1);
         self.metrics.pending_bytes.subtract(record.size as u64);
         if self.is_slow(duration_us) && self.command_names[record.command] != "wait" {
-            let mut arguments = vec![Bytes::from(self.command_names[record.command])];
-            if record.argument_count > 1 {
-                arguments.push(record.argument.clone());
-            }
-            if record.argument_count > 2 {
-                let more = record.argument_count - 2;
-                arguments.push(Bytes::from(format!("... ({more} more arguments)")));
-            }
-            self.record_slow(duration_us, arguments, client);
+            let name = Bytes::from(self.command_names[record.command]);
+            let mut arguments = vec![name, record.argument.clone()];
+            arguments.truncate(record.argument_count);
+            self.record_slow(
+                duration_us,
+                arguments,
+                record.argument_count.saturating_sub(2),
+                client,
+            );
         }
     }
 

@@ -1,6 +1,7 @@
 //! The slow log: a bounded list of the most recent slow commands.
 
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 
 use bytes::Bytes;
 
@@ -17,8 +18,10 @@ pub(crate) struct SlowCommand {
     pub(crate) duration_us: u64,
     /// The arguments, truncated.
     pub(crate) arguments: Vec<Bytes>,
+    /// Number of further arguments, unless `arguments` ends with a note about them.
+    pub(crate) omitted_count: usize,
     /// The client's address.
-    pub(crate) address: String,
+    pub(crate) address: SocketAddr,
     /// The client's name, or empty if it has none.
     pub(crate) name: String,
 }
@@ -29,6 +32,14 @@ pub(crate) struct SlowLog {
     entries: VecDeque<SlowCommand>,
     id_next: u64,
     count_max: usize,
+}
+
+impl SlowCommand {
+    /// The note is formatted only here, because under load every command can be slow.
+    pub(crate) fn shown_arguments(&self) -> impl Iterator<Item = Bytes> {
+        let note = (self.omitted_count != 0).then(|| omission_note(self.omitted_count));
+        self.arguments.iter().cloned().chain(note)
+    }
 }
 
 impl SlowLog {
@@ -79,9 +90,13 @@ pub(crate) fn shorten<'a>(arguments: impl ExactSizeIterator<Item = &'a [u8]>) ->
         if count <= SLOWLOG_ARGUMENT_COUNT_MAX { count } else { SLOWLOG_ARGUMENT_COUNT_MAX - 1 };
     let mut shortened: Vec<Bytes> = arguments.take(kept).map(shorten_argument).collect();
     if kept < count {
-        shortened.push(Bytes::from(format!("... ({} more arguments)", count - kept)));
+        shortened.push(omission_note(count - kept));
     }
     shortened
+}
+
+fn omission_note(count: usize) -> Bytes {
+    Bytes::from(format!("... ({count} more arguments)"))
 }
 
 fn shorten_argument(argument: &[u8]) -> Bytes {

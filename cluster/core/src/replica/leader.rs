@@ -154,9 +154,7 @@ impl Replica {
         for (id, value) in proposals {
             let payload = Payload::Application(value);
             let size = bytes_of(&payload);
-            let full = self.limits.window_count_max <= count
-                || (0 < count && self.limits.window_bytes_max < bytes + size);
-            if full {
+            if self.is_window_full(count, bytes + size) {
                 effects.push(Effect::Refused(id, Refusal::Busy));
                 continue;
             }
@@ -165,6 +163,28 @@ impl Replica {
             entries.push(self.new_entry(index, payload));
         }
         self.propose(now, entries, effects);
+    }
+
+    /// Returns the index that the last of `count` proposals would get, if they were the next input.
+    /// `size` is their total size in bytes. The earlier ones must have passed this check.
+    ///
+    /// # Errors
+    /// The last proposal would be refused.
+    pub fn check_proposals(&self, count: u64, size: u64) -> Result<LogIndex, Refusal> {
+        if let Some(leader) = self.proposal_redirect() {
+            return Err(Refusal::NotLeader { leader });
+        }
+        let (in_window, bytes) = self.log.window();
+        let overhead = count * bytes_of(&Payload::Noop);
+        match self.is_window_full(in_window + count.saturating_sub(1), bytes + size + overhead) {
+            true => Err(Refusal::Busy),
+            false => Ok(LogIndex(self.log.last().0 + count)),
+        }
+    }
+
+    /// `count` excludes the new entry, and `bytes` includes it.
+    fn is_window_full(&self, count: u64, bytes: u64) -> bool {
+        self.limits.window_count_max <= count || (0 < count && self.limits.window_bytes_max < bytes)
     }
 
     pub(super) fn new_entry(&self, index: LogIndex, payload: Payload) -> Entry {

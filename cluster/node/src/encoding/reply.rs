@@ -1,16 +1,25 @@
 //! Encodes replies as RESP3, for the session table and for forwarded requests.
 
+use bytes::Bytes;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::{Limits, Protocol, Reply};
 
 /// Initial buffer capacity. Most replies fit without reallocation.
 const INITIAL_CAPACITY: usize = 64;
 
+/// The most common reply to a write.
+pub(crate) const OK: &[u8] = b"+OK\r\n";
+
 /// Encodes a reply as RESP3, except for the null array, which keeps its RESP2 form.
 pub(crate) fn encode(reply: &Reply) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(INITIAL_CAPACITY);
     append(reply, &mut bytes);
     bytes
+}
+
+/// Like `encode`, without an allocation for `OK`.
+pub(crate) fn encode_shared(reply: &Reply) -> Bytes {
+    if *reply == Reply::OK { Bytes::from_static(OK) } else { encode(reply).into() }
 }
 
 /// Like `encode`, into an existing buffer.
@@ -24,7 +33,9 @@ pub(crate) fn append(reply: &Reply, target: &mut Vec<u8>) {
 
 /// Decodes a reply. Empty input stands for a reply that the session table did not keep.
 pub(crate) fn decode(bytes: &[u8]) -> Reply {
-    if bytes.is_empty() {
+    if bytes == OK {
+        return Reply::OK;
+    } else if bytes.is_empty() {
         return ErrorKind::ReplyLost.reply("");
     }
     match evenkeel_wire::reply::decode(bytes, &Limits::default()) {

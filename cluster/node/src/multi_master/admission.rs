@@ -25,7 +25,8 @@ pub(super) struct Admission {
     stripes: Vec<Semaphore>,
     /// A request stops counting after this time, so that those which wait for a failed replica do
     /// not block the others.
-    counted_for: Duration,
+    counted_for_us: u64,
+    deadlines: runtime::Deadlines,
 }
 
 impl Admission {
@@ -33,7 +34,8 @@ impl Admission {
         Rc::new(Admission {
             bytes: Semaphore::new(BYTES_MAX),
             stripes: (0..STRIPE_COUNT).map(|_| Semaphore::new(COUNT_PER_SLOT_MAX)).collect(),
-            counted_for: request_timeout / 2,
+            counted_for_us: request_timeout.as_micros() as u64 / 2,
+            deadlines: runtime::Deadlines::default(),
         })
     }
 
@@ -55,7 +57,8 @@ impl Admission {
                 return;
             }
             let mut request = pin!(request);
-            let early = runtime::timeout(self.counted_for, &mut request).await;
+            let until_us = runtime::clock::monotonic_us() + self.counted_for_us;
+            let early = self.deadlines.timeout_at(until_us, &mut request).await;
             drop(permits);
             let _gone = sender.send(if let Ok(result) = early { result } else { request.await });
         }));

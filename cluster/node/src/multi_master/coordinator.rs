@@ -3,7 +3,9 @@
 //! **Invariant.** A read above `one` answers only when enough replicas have its result, so a later
 //! read cannot return an earlier one. A hint never counts as an acknowledgement.
 
+use std::future::poll_fn;
 use std::rc::Rc;
+use std::task::Poll;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
@@ -13,7 +15,6 @@ use evenkeel_engine::version::{Timestamp, VersionSet};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
 use evenkeel_wire::peer::multi_master::{Merge, Operation, Response, Write};
-use tokio::sync::mpsc;
 
 use super::layout::Layout;
 use super::{
@@ -214,7 +215,7 @@ impl MultiMaster {
     }
 
     /// Sends an operation to all replicas that are not in `done`, and adds those that answer until the
-    /// level is met. The other requests continue, and a merge that fails becomes a hint. Also returns the
+    /// level is met. The other merges continue, and one that fails becomes a hint. Also returns the
     /// error of a replica that has refused the operation, such as one with a full disk.
     async fn call_all(
         self: &Rc<Self>,
@@ -223,42 +224,57 @@ impl MultiMaster {
         operation: &Operation,
         done: &mut Vec<ReplicaId>,
     ) -> (Answers, Option<RequestError>) {
-        let (sender, mut receiver) = mpsc::unbounded_channel();
-        for node in layout.members().into_iter().filter(|node| !done.contains(node)) {
-            let (this, layout, sender) = (Rc::clone(self), layout.clone(), sender.clone());
-            let operation = operation.clone();
-            drop(runtime::spawn(async move {
-                let mut result =
-                    this.call(node, &layout, operation.clone(), call.deadline_us).await;
-                match (&result, operation) {
-                    (Ok(_), Operation::Merge(_)) => (),
-                    (Err(_), Operation::Merge(merge)) => {
-                        this.add_hint(node, layout.shard, merge);
-                        if MultiMasterBug::HintCountsTowardQuorum.is_planted() {
-                            result = Ok(Response::default());
-                        }
-                    }
-                    (Ok(response), _) if response.is_incomplete => return,
-                    _ => (),
-                }
-                let _is_awaited = sender.send((node, result));
-            }));
-        }
-        drop(sender);
+        let shared = Rc::new((layout.clone(), operation.clone()));
+        let start = |node| {
+            let (this, shared) = (Rc::clone(self), Rc::clone(&shared));
+            (
+                node,
+                Box::pin(async move { this.call_or_hint(call, node, &shared.0, &shared.1).await }),
+            )
+        };
+        let mut calls: Vec<_> =
+            layout.members().into_iter().filter(|node| !done.contains(node)).map(start).collect();
+        let is_merge = matches!(operation, Operation::Merge(_));
         let (mut answers, mut refusal) = (Vec::new(), None);
-        while !layout.is_satisfied(call.level, done)
-            && let Some((node, result)) = receiver.recv().await
-        {
-            match result {
-                Ok(response) => {
-                    done.push(node);
-                    answers.push((node, response));
+        poll_fn(|context| {
+            calls.retain_mut(|(node, result)| {
+                match result.as_mut().poll(context) {
+                    Poll::Pending => return true,
+                    Poll::Ready(Ok(response)) if response.is_incomplete && !is_merge => (),
+                    Poll::Ready(Ok(response)) => {
+                        done.push(*node);
+                        answers.push((*node, response));
+                    }
+                    Poll::Ready(Err(error)) if error.kind().is_transient() => (),
+                    Poll::Ready(Err(error)) => refusal = Some(error),
                 }
-                Err(error) if error.kind().is_transient() => (),
-                Err(error) => refusal = Some(error),
-            }
+                false
+            });
+            let is_over = calls.is_empty() || layout.is_satisfied(call.level, done);
+            if is_over { Poll::Ready(()) } else { Poll::Pending }
+        })
+        .await;
+        if is_merge {
+            calls.into_iter().for_each(|(_, rest)| drop(runtime::spawn(rest)));
         }
         (answers, refusal)
+    }
+
+    async fn call_or_hint(
+        self: &Rc<Self>,
+        call: Call,
+        node: ReplicaId,
+        layout: &Layout,
+        operation: &Operation,
+    ) -> Result<Response> {
+        let result = self.call(node, layout, operation.clone(), call.deadline_us).await;
+        if let (Err(_), Operation::Merge(merge)) = (&result, operation) {
+            self.add_hint(node, layout.shard, merge.clone());
+            if MultiMasterBug::HintCountsTowardQuorum.is_planted() {
+                return Ok(Response::default());
+            }
+        }
+        result
     }
 
     /// Returns the reachable replicas. This node is the first, unless a move has yet to fill it.

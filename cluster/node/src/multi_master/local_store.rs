@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::placement::slots;
+use evenkeel_engine::store::Value;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::{ErrorKind, Outcome};
@@ -48,6 +50,25 @@ impl LocalStore {
     }
 
     pub(super) async fn get(&self, key: &[u8]) -> Result<Option<Bytes>> {
+        match self.get_from_memory(key) {
+            Some(value) => Ok(value),
+            None => Box::pin(self.get_through_group(key)).await,
+        }
+    }
+
+    /// Returns `None` if the group is not ready or the disk is needed. The stored keys have no TTL.
+    fn get_from_memory(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        self.client.has_lease(self.group).then_some(())?;
+        let (slot, mut store) = (slots::slot(key), self.storage.store_of_mut(self.group));
+        (!store.may_be_spilled(slot, key)).then_some(())?;
+        match store.get(slot, key).map(|found| found.value) {
+            None => Some(None),
+            Some(Value::Memory(value)) => Some(Some(Bytes::copy_from_slice(value))),
+            Some(Value::Log(..)) => None,
+        }
+    }
+
+    async fn get_through_group(&self, key: &[u8]) -> Result<Option<Bytes>> {
         let mut attempt_count = 0;
         loop {
             attempt_count += 1;
@@ -74,13 +95,13 @@ impl LocalStore {
         value: Option<&[u8]>,
         class: WriteClass,
     ) -> Result<()> {
-        let command = match value {
+        let command = || match value {
             Some(value) => OwnedCommand::of(&[b"SET", key, value]),
             None => OwnedCommand::of(&[b"DEL", key]),
         };
         let mut is_in_doubt = false;
         loop {
-            let task = Task::Command(command.clone());
+            let task = Task::Command(command());
             // The caller holds a lock that a delete may need, so a retry must not wait for space.
             let class = if is_in_doubt { WriteClass::Delete } else { class };
             let Err(error) = self.client.write(self.group, task, class).await.into_result() else {

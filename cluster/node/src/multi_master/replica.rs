@@ -196,7 +196,11 @@ impl Replica {
     }
 
     async fn guard(&self, slot: u16) -> MutexGuard<'_, ()> {
-        self.locks[usize::from(slot) % LOCK_COUNT].lock().await
+        let lock = &self.locks[usize::from(slot) % LOCK_COUNT];
+        match lock.try_lock() {
+            Ok(guard) => guard,
+            Err(_) => lock.lock().await,
+        }
     }
 
     /// Reads a key whose slot is locked. A corrupt key is discarded, and anti-entropy restores it.
@@ -215,7 +219,7 @@ impl Replica {
             slot,
             "a multi-master key is corrupt and will be copied from other replicas"
         );
-        shard.reset(&self.store, true).await?;
+        Box::pin(shard.reset(&self.store, true)).await?;
         self.store.put(key, None, WriteClass::Delete).await?;
         shard.dead.borrow_mut().retain(|(_, dead), _| dead != key);
         self.discards.borrow_mut().retain(|(_, listed)| listed != key);

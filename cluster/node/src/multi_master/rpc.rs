@@ -6,9 +6,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_runtime as runtime;
+use evenkeel_runtime::{self as runtime, Either, Task};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::peer::multi_master::{Message, Operation, Request, Response};
+use futures_util::FutureExt;
 use tokio::sync::Mutex;
 
 use super::layout::Layout;
@@ -27,6 +28,7 @@ const RECENT_WRITE_COUNT: usize = 256;
 #[derive(Default)]
 pub(super) struct Calls {
     waiting: PendingRequests<(), Response>,
+    deadlines: runtime::Deadlines,
     served_count: Cell<usize>,
     /// Orders the requests, and separately the responses, that wait for room in a peer's send queue.
     turns: RefCell<BTreeMap<ReplicaId, Rc<[Mutex<()>; 2]>>>,
@@ -56,7 +58,7 @@ impl MultiMaster {
             Message::Request(request) if !self.calls.is_duplicate_write(from, &request) => {
                 self.placement.compare_maps(from, name, request.map_epoch);
                 let this = Rc::clone(self);
-                drop(runtime::spawn(async move {
+                drop(start(is_read(&request), async move {
                     let response = this.respond(request, true).await;
                     let deadline_us = this.deadline_us();
                     this.send(from, Message::Response(response), deadline_us).await;
@@ -64,7 +66,7 @@ impl MultiMaster {
             }
             Message::Response(response) => {
                 self.placement.compare_maps(from, name, response.map_epoch);
-                self.complete(response);
+                self.calls.waiting.complete(response.id, response);
             }
             _ => (),
         }
@@ -125,21 +127,27 @@ impl MultiMaster {
         request: Request,
         deadline_us: u64,
     ) -> Result<Response> {
-        let (id, receiver) = self.calls.waiting.register(());
-        let _guard = self.calls.waiting.guard(id);
-        let request = Request { id, map_epoch: self.peers.map_epoch(), ..request };
-        if self.context.is_self(node) {
+        let request = Request { map_epoch: self.peers.map_epoch(), ..request };
+        let Calls { waiting, deadlines, .. } = &self.calls;
+        let response = if self.context.is_self(node) {
             // In its own task, so that a timeout does not interrupt a write.
             let this = Rc::clone(self);
-            drop(runtime::spawn(async move { this.complete(this.respond(request, false).await) }));
-        } else if !self.send(node, Message::Request(request), deadline_us).await {
-            return Err(self.not_reachable(node));
-        }
-        let left = Duration::from_micros(deadline_us.saturating_sub(now().0));
-        match runtime::timeout(left, receiver).await {
-            Ok(Ok(response)) if response.error.is_empty() => Ok(response),
-            Ok(Ok(response)) => Err(RequestError::decode(response.error)),
-            _ => {
+            match start(is_read(&request), async move { this.respond(request, false).await }) {
+                Either::Left(response) => Some(response),
+                Either::Right(task) => deadlines.timeout_at(deadline_us, task).await.ok().flatten(),
+            }
+        } else {
+            let (id, receiver) = waiting.register(());
+            let _guard = waiting.guard(id);
+            if !self.send(node, Message::Request(Request { id, ..request }), deadline_us).await {
+                return Err(self.not_reachable(node));
+            }
+            deadlines.timeout_at(deadline_us, receiver).await.ok().and_then(|it| it.ok())
+        };
+        match response {
+            Some(response) if response.error.is_empty() => Ok(response),
+            Some(response) => Err(RequestError::decode(response.error)),
+            None => {
                 let name = self.placement.name_of(node);
                 Err(ErrorKind::Timeout.error(format_args!("`{name}` did not answer in time")))
             }
@@ -147,22 +155,28 @@ impl MultiMaster {
     }
 
     /// Queues a message once the peer's send queue has room. Returns `false` if it was not sent.
-    async fn send(&self, to: ReplicaId, message: Message, deadline_us: u64) -> bool {
+    async fn send(self: &Rc<Self>, to: ReplicaId, message: Message, deadline_us: u64) -> bool {
         let turn = Rc::clone(self.calls.turns.borrow_mut().entry(to).or_default());
         let is_response = matches!(message, Message::Response(_));
-        let _turn = turn[usize::from(is_response)].lock().await;
         // Responses go first, and some room stays for the frames that cannot wait.
-        while self.peers.is_filled_to(to, if is_response { 75 } else { 25 }) {
-            if deadline_us <= now().0 || !self.is_reachable(to) {
-                return false;
-            }
-            runtime::sleep(QUEUE_POLL_INTERVAL).await;
+        let (lane, percent) = if is_response { (1, 75) } else { (0, 25) };
+        let is_waited_for = 2 < Rc::strong_count(&turn);
+        if !is_waited_for && !self.peers.is_filled_to(to, percent) {
+            return now().0 < deadline_us && self.peers.send_multi_master(to, &message);
         }
-        now().0 < deadline_us && self.peers.send_multi_master(to, &message)
-    }
-
-    fn complete(&self, response: Response) {
-        self.calls.waiting.complete(response.id, response);
+        // In its own task, so that a caller which is not being polled cannot keep the turn.
+        let this = Rc::clone(self);
+        let task = runtime::spawn(async move {
+            let _turn = turn[lane].lock().await;
+            while this.peers.is_filled_to(to, percent) {
+                if deadline_us <= now().0 || !this.is_reachable(to) {
+                    return false;
+                }
+                runtime::sleep(QUEUE_POLL_INTERVAL).await;
+            }
+            now().0 < deadline_us && this.peers.send_multi_master(to, &message)
+        });
+        task.await.unwrap_or(false)
     }
 
     async fn respond(self: &Rc<Self>, request: Request, is_remote: bool) -> Response {
@@ -176,5 +190,21 @@ impl MultiMaster {
         let failed =
             |error: RequestError| Response { error: error.to_string(), ..Response::default() };
         Response { id, map_epoch: self.peers.map_epoch(), ..result.unwrap_or_else(failed) }
+    }
+}
+
+fn is_read(request: &Request) -> bool {
+    matches!(request.operation, Some(Operation::Read(_)))
+}
+
+/// Spawns `work`. If it `may_be_ready`, it is polled first, and needs a task only if it has to wait.
+fn start<T: 'static>(
+    may_be_ready: bool,
+    work: impl Future<Output = T> + 'static,
+) -> Either<T, Task<T>> {
+    let mut work = Box::pin(work);
+    match may_be_ready.then(|| work.as_mut().now_or_never()).flatten() {
+        Some(output) => Either::Left(output),
+        None => Either::Right(runtime::spawn(work)),
     }
 }

@@ -58,8 +58,8 @@ impl MultiMaster {
             Operation::Merge(merge) => {
                 self.merge(&replica, shard, &layout, merge).await.map(versions)
             }
-            Operation::List(range) => list(&replica, shard, &layout, range).await,
-            Operation::Hashes(range) => hashes(&replica, shard, &layout, range).await,
+            Operation::List(range) => Box::pin(list(&replica, shard, &layout, range)).await,
+            Operation::Hashes(range) => Box::pin(hashes(&replica, shard, &layout, range)).await,
             Operation::Advance(advance) => {
                 let floor = decode_vector(&advance.floor)?;
                 let extend = shard.update(&replica.store, |stored| {
@@ -67,7 +67,7 @@ impl MultiMaster {
                         stored.floor.join(&floor);
                     }
                 });
-                extend.await.map(|()| Response::default())
+                Box::pin(extend).await.map(|()| Response::default())
             }
             Operation::Repair(()) => Box::pin(self.repair(&replica, &layout)).await,
         };

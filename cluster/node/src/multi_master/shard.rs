@@ -177,7 +177,7 @@ impl Shard {
     pub(super) async fn next_dot(&self, store: &LocalStore, _: &Ticket<'_>) -> Result<Dot> {
         while self.stored().reserved <= self.last_counter.get() {
             let reserved = self.last_counter.get() + RESERVED_COUNT;
-            self.update(store, |stored| stored.reserved = stored.reserved.max(reserved)).await?;
+            Box::pin(self.update(store, |it| it.reserved = it.reserved.max(reserved))).await?;
         }
         self.last_counter.update(|counter| counter + 1);
         Ok(Dot { actor: self.stored().actor, counter: self.last_counter.get() })

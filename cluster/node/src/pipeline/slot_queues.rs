@@ -3,9 +3,8 @@
 //! **Invariant.** In each queue, the running commands precede the waiting ones, and are either all
 //! reads or all writes.
 
-use std::collections::VecDeque;
-
 use hashbrown::HashTable;
+use smallvec::SmallVec;
 
 use super::{Kind, Slots};
 use crate::diagnostics::bugs::{Bug, planted};
@@ -19,6 +18,7 @@ const RETAINED_SLOT_COUNT: usize = 128;
 pub(super) enum Stage {
     Waiting,
     Reading,
+    /// A write or a `Kind::SerialRead`.
     Writing,
     /// A write that has a position in this node's replication log.
     Logged,
@@ -31,7 +31,7 @@ pub(super) struct SlotQueues(HashTable<Queue>);
 struct Queue {
     slot: u16,
     /// By ascending id. Never empty.
-    commands: VecDeque<(u64, Stage)>,
+    commands: SmallVec<[(u64, Stage); 1]>,
 }
 
 impl SlotQueues {
@@ -45,7 +45,7 @@ impl SlotQueues {
             (Stage::Logged, _) if matches!(slots, Slots::One(_)) => true,
             (Stage::Logged | Stage::Writing, _) => planted(Bug::WriteOvertakes),
         };
-        self.of(slots).all(|queue| queue.commands.range(..queue.position(id)).rev().all(allows))
+        self.of(slots).all(|queue| queue.commands[..queue.position(id)].iter().rev().all(allows))
     }
 
     pub(super) fn has_earlier(&self, id: u64, slots: &Slots) -> bool {
@@ -63,11 +63,11 @@ impl SlotQueues {
     pub(super) fn set(&mut self, id: u64, slots: &Slots, stage: Stage) {
         for &slot in slots.as_slice() {
             let entry = self.0.entry(hash(slot), |it| it.slot == slot, |it| hash(it.slot));
-            let queue = entry.or_insert(Queue { slot, commands: VecDeque::new() }).into_mut();
+            let queue = entry.or_insert(Queue { slot, commands: SmallVec::new() }).into_mut();
             let position = queue.position(id);
             match queue.commands.get_mut(position) {
                 Some(command) => command.1 = stage,
-                None => queue.commands.push_back((id, stage)),
+                None => queue.commands.push((id, stage)),
             }
         }
     }

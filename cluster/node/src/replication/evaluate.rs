@@ -29,7 +29,8 @@ use crate::encoding::reply;
 use crate::replication::group::Group;
 use crate::replication::leader::Proposal;
 use crate::state_machine::{
-    ABSENT, Fetched, GroupView, Missing, SAVED_REPLY_SIZE_MAX, Write, flushdb, key_scan, touch_keys,
+    ABSENT, Fetched, GroupView, Missing, Moment, SAVED_REPLY_SIZE_MAX, Write, flushdb, key_scan,
+    touch_keys,
 };
 use crate::storage::{Quota, Storage};
 
@@ -120,6 +121,7 @@ impl Evaluator {
         request: &Request,
         fetched: &Fetched,
         now_ms: u64,
+        now: Moment,
     ) -> Result<Evaluated, Missing> {
         let store = self.storage.store_of(group.number);
         let overlay = request.request_id.is_some().then_some(&group.overlay);
@@ -130,7 +132,7 @@ impl Evaluator {
         };
         let mut view = view.at(now_ms, group.machine.time_ms);
         let (store, slots) = (&*store, self.context.slots_of(group.number));
-        let time_mapping = group.time_mapping(now_ms);
+        let time_mapping = group.time_mapping(now_ms, now);
         let mut draft = Draft {
             store,
             fetched,
@@ -168,7 +170,7 @@ impl Evaluator {
         if self.check_bounds(group, request).is_some() {
             return Ok(None);
         }
-        let evaluated = self.evaluate_task(group, request, fetched, now_ms)?;
+        let evaluated = self.evaluate_task(group, request, fetched, now_ms, Moment::now())?;
         Ok(self.is_valid_after_failover(request, &evaluated).then_some(evaluated.reply))
     }
 
@@ -188,7 +190,7 @@ impl Evaluator {
                 evaluated.conditions.len()
             )));
         }
-        let encoded = reply::encode(&evaluated.reply);
+        let encoded = reply::encode_shared(&evaluated.reply);
         // Sessions do not save larger replies, so the entry need not carry one. The leader keeps it
         // in memory for the client, and a retry learns only that the write was applied.
         let is_short = encoded.len() <= SAVED_REPLY_SIZE_MAX;
@@ -215,7 +217,7 @@ impl Evaluator {
         Ok(Proposal {
             payload: batch.finish(),
             writes: &evaluated.writes,
-            reply: (!is_short).then(|| encoded.into()),
+            reply: (!is_short).then_some(encoded),
             is_final: !is_retry, // An earlier attempt may be applied first.
         })
     }
@@ -348,7 +350,7 @@ impl Draft<'_> {
     /// proposed next as its version.
     fn token(&self, group: &Group, key: &[u8], view: &GroupView<'_>) -> u64 {
         let token = match self.writes.last() {
-            Some(Write::Put { .. }) => group.core.status().last.next().0,
+            Some(Write::Put { .. }) => group.last_proposed().next().0,
             Some(Write::Delete { .. }) => ABSENT,
             None => view.token(&group.machine.delete_watermarks, key, self.now_ms),
         };

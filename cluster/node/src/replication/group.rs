@@ -29,6 +29,7 @@ use crate::replication::entry_locations::EntryLocations;
 use crate::replication::fencing::Repair;
 use crate::replication::follower_read::FollowerState;
 use crate::replication::lagging::LaggingFollower;
+use crate::replication::staging::Staged;
 use crate::replication::stall::Stall;
 use crate::replication::unapplied::Unapplied;
 use crate::state_machine::{Clock, Moment, Outcome, Overlay, SnapshotView, StateMachine};
@@ -53,9 +54,7 @@ pub(crate) struct Group {
     pub(super) held_messages: VecDeque<(Token, ReplicaId, Message, Terms)>,
     /// The highest token that the disk has reported durable.
     pub(super) persisted: Token,
-    /// The core's answer to the latest proposal. The step sets it, and the proposer takes it right
-    /// after.
-    pub(super) proposed: Option<Proposed>,
+    pub(super) staged: Staged,
     /// Index of the last proposed write that may fail even without a leader change, such as a
     /// retry. Until it is applied, later proposals may depend on it and fail with it.
     pub(super) speculative_index: LogIndex,
@@ -90,13 +89,6 @@ pub(crate) struct Group {
     pub(super) checkpoints: u64,
     /// State for serving reads as a follower.
     pub(super) follower_state: FollowerState,
-}
-
-/// The core's answer to a proposal.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Proposed {
-    At(LogIndex),
-    Refused { leader: Option<ReplicaId>, busy: bool },
 }
 
 /// A proposal of this leader that is not applied yet.
@@ -177,7 +169,7 @@ impl Group {
             stall: Stall::default(),
             held_messages: VecDeque::new(),
             persisted: Token::default(),
-            proposed: None,
+            staged: Staged::default(),
             speculative_index: LogIndex(0),
             barrier: LogIndex(0),
             barrier_waiters: Vec::new(),
@@ -330,13 +322,17 @@ impl Group {
 
     /// Returns how far the group's time is ahead of the wall time, in milliseconds.
     pub(crate) fn time_lead_ms(&self) -> u64 {
-        let now = self.majority_clock.correct(Moment::now());
+        self.time_lead_ms_at(Moment::now())
+    }
+
+    fn time_lead_ms_at(&self, now: Moment) -> u64 {
+        let now = self.majority_clock.correct(now);
         self.clock.time_ms(now) - now.wall_ms
     }
 
     /// Returns the mapping to wall time for a request that is evaluated at `time_ms`.
-    pub(crate) fn time_mapping(&self, time_ms: u64) -> TimeMapping {
-        TimeMapping::new(time_ms, self.time_lead_ms())
+    pub(crate) fn time_mapping(&self, time_ms: u64, now: Moment) -> TimeMapping {
+        TimeMapping::new(time_ms, self.time_lead_ms_at(now))
     }
 
     /// Returns the time at which to evaluate a read that was first attempted at `since_ms`.
@@ -438,6 +434,11 @@ impl Group {
         }
     }
 
+    /// Returns the index of the last entry, counting the staged proposals.
+    pub(crate) fn last_proposed(&self) -> LogIndex {
+        LogIndex(self.core.last().0 + self.staged.count())
+    }
+
     pub(crate) fn next_proposal(&mut self) -> ProposalId {
         self.next_id += 1;
         ProposalId(self.next_id)
@@ -459,7 +460,7 @@ impl Group {
     /// it fail too. Without the barrier, their retries would be evaluated on top of other failing
     /// writes, and under load the failures would never end.
     pub(crate) fn invalidate_speculation(&mut self) {
-        self.barrier = self.core.status().last;
+        self.barrier = self.last_proposed();
     }
 
     /// Returns a receiver that completes when the barrier is applied or leadership is lost. `None`

@@ -26,6 +26,7 @@ use crate::placement::Placement;
 use crate::replication::group::{Group, ProposalResult};
 use crate::replication::lagging::LaggingFollower;
 use crate::replication::restore::build_core;
+use crate::replication::staging::StagedGroups;
 use crate::storage::{KeySpill, Quota, Storage};
 use crate::transport::{Forwarder, Peers};
 
@@ -56,6 +57,7 @@ pub(crate) struct Groups {
     closed: OnceCell<RefCell<Group>>,
     /// Buffers that `step_group` reuses; empty between steps.
     scratch: Cell<(Effects, VecDeque<Input>)>,
+    staged: StagedGroups,
     /// Appended batches that are not durable yet, oldest first.
     unflushed: RefCell<VecDeque<Unflushed>>,
     /// Facts to report to the simulator's observer when their batch in `unflushed` is durable.
@@ -108,6 +110,7 @@ impl Groups {
             others,
             closed: OnceCell::new(),
             scratch: Cell::default(),
+            staged: StagedGroups::default(),
             unflushed: RefCell::default(),
             unflushed_facts: RefCell::default(),
             elected: Notify::default(),
@@ -203,7 +206,6 @@ impl Groups {
     pub(crate) fn reconfigure(self: &Rc<Self>, group: &mut Group, voters: Configuration) {
         let id = group.next_proposal();
         self.step_group(group, Input::Reconfigure(id, voters));
-        group.proposed = None;
     }
 
     /// Waits until this node becomes the leader of some group, for at most `limit`.

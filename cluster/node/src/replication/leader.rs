@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Input, LogIndex, ReplicaId};
+use evenkeel_core::consensus::{Input, LogIndex, Refusal, ReplicaId};
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -31,10 +31,10 @@ use crate::encoding::reply;
 use crate::placement::{self, Placement};
 use crate::replication::evaluate::{Evaluated, Evaluator};
 use crate::replication::follower_read::ReadIndex;
-use crate::replication::group::{Group, ProposalResult, Proposed, ReadOutcome, Recipient, Waiter};
+use crate::replication::group::{Group, ProposalResult, ReadOutcome, Recipient, Waiter};
 use crate::replication::groups::Groups;
 use crate::state_machine::{
-    Fetched, Missing, Outcome, PendingWrite, SessionLookup, VERSION_IMPOSSIBLE, Write,
+    Fetched, Missing, Moment, Outcome, PendingWrite, SessionLookup, VERSION_IMPOSSIBLE, Write,
 };
 use crate::storage::{Quota, Storage, WriteRefusal};
 
@@ -157,11 +157,12 @@ impl Leader {
         {
             group.clock.observe(time_ms, now().0);
         }
+        let now = Moment::now();
         let now_ms = match request.request_id {
-            Some(_) => group.time_ms(),
+            Some(_) => group.time_ms_at(now),
             None => group.time_of_read(since_ms),
         };
-        let evaluated = match self.evaluator.evaluate_task(group, request, fetched, now_ms) {
+        let evaluated = match self.evaluator.evaluate_task(group, request, fetched, now_ms, now) {
             Ok(evaluated) => evaluated,
             Err(missing) => return Attempt::Fetch(missing),
         };
@@ -312,12 +313,10 @@ impl Leader {
             return Attempt::Unserved(Unserved::Busy);
         }
         count(&self.proposals);
-        let id = group.next_proposal();
-        self.groups.step_group(group, Input::Propose(vec![(id, payload.clone())]));
-        match group.proposed.take().expect("the core answers a proposal within the step") {
-            Proposed::Refused { busy: true, .. } => Attempt::Unserved(Unserved::Busy),
-            Proposed::Refused { leader, .. } => Attempt::Unserved(Unserved::NotLeader(leader)),
-            Proposed::At(index) => {
+        match self.groups.propose(group, payload.clone()) {
+            Err(Refusal::NotLeader { leader }) => Attempt::Unserved(Unserved::NotLeader(leader)),
+            Err(_) => Attempt::Unserved(Unserved::Busy),
+            Ok(index) => {
                 let may_fail = !is_final && !planted(Bug::SpeculativeWriteTreatedAsFinal);
                 let is_final = !may_fail && group.has_no_speculation();
                 if may_fail && !writes.is_empty() {

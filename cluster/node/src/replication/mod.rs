@@ -43,5 +43,6 @@ mod keyspaces;
 mod lagging;
 mod leader;
 mod restore;
+mod staging;
 mod stall;
 mod unapplied;

@@ -164,6 +164,7 @@ impl Router {
         let request = Request::new(group, Task::Transaction { commands, watches });
         let (kind, slots) = match request.needs_session() {
             true => (Kind::Write, Slots::from_iter(slots)),
+            false if self.context.orders_reads_by_key() => (Kind::Read, Slots::from_iter(slots)),
             false => (Kind::Read, Slots::None),
         };
         self.begin(Job::of(shards, request), kind, slots, leader_only_caller(order))
@@ -271,22 +272,18 @@ impl Router {
                 let caller = Caller { queued_us: runtime::clock::monotonic_us(), ..caller };
                 Execution::Pending(Box::pin(async move {
                     let permit = receiver.await.ok();
-                    this.run_job(job, caller, permit).await
+                    Box::pin(this.run_job(job, caller, permit)).await
                 }))
             }
         }
     }
 
-    /// Runs a single-group request that has its permit. The first attempt is synchronous, so a
-    /// lease read is answered without creating a future.
+    /// Runs a single-group request that has its permit.
     fn start_one(&self, request: Request, kind: Kind, caller: Caller, permit: Permit) -> Execution {
         let mut retry_loop =
             RetryLoop::new(&self.client, request, kind == Kind::Write).with_caller(caller);
         retry_loop.permit = Some(permit);
-        match retry_loop.try_now() {
-            Some(reply) => Execution::Done(reply),
-            None => Execution::Pending(Box::pin(retry_loop.run())),
-        }
+        retry_loop.start()
     }
 
     /// Runs a job to completion, including the pipeline order check of a multi-part read.

@@ -8,14 +8,15 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_runtime::Deadlines;
 use evenkeel_wire::error::RequestError;
 use evenkeel_wire::reply::Reply;
 
 use self::client_session::ClientSession;
 use self::retry::RetryLoop;
-use crate::api::NodeStatus;
+use crate::api::{NodeStatus, PendingReply};
 use crate::command::{Request, Task, WriteClass};
-use crate::context::{NodeContext, PerGroup};
+use crate::context::{NodeContext, PerGroup, now};
 use crate::placement::Placement;
 use crate::replication::{FollowerReads, Groups};
 use crate::router::local::LocalExecutor;
@@ -37,6 +38,7 @@ pub(crate) struct GroupClient {
     /// This node's session with each group.
     client_sessions: RefCell<PerGroup<ClientSession>>,
     forwarded: Cell<u64>,
+    deadlines: Deadlines,
 }
 
 impl GroupClient {
@@ -59,6 +61,7 @@ impl GroupClient {
             local: Rc::clone(local),
             client_sessions: RefCell::default(),
             forwarded: Cell::default(),
+            deadlines: Deadlines::default(),
         })
     }
 
@@ -68,13 +71,19 @@ impl GroupClient {
     }
 
     /// Like `call`, for a write, which is applied at most once.
-    pub(crate) async fn write(
+    pub(crate) fn write(
         self: &Rc<Self>,
         number: u32,
         task: Task,
         put_class: WriteClass,
-    ) -> Reply {
-        RetryLoop::new(self, Request { put_class, ..Request::new(number, task) }, true).run().await
+    ) -> PendingReply {
+        RetryLoop::new(self, Request { put_class, ..Request::new(number, task) }, true)
+            .start_pending()
+    }
+
+    /// Returns whether this node may serve reads of the group from its applied state.
+    pub(crate) fn has_lease(&self, number: u32) -> bool {
+        !self.context.is_closing() && self.groups.get(number).lease_holds(now())
     }
 
     /// Like `call`, but returns an error reply as `Err`.

@@ -36,7 +36,7 @@ use crate::command::{Task, Unserved};
 use crate::context::{NodeContext, now, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::{Attempt, Groups, Leader, ValueFetcher};
-use crate::state_machine::{SnapshotView, ViewEntry, is_expired};
+use crate::state_machine::{Moment, SnapshotView, ViewEntry, is_expired};
 use crate::storage::{Quota, Storage};
 
 /// Maximum number of backup snapshots that are open on one node.
@@ -168,7 +168,7 @@ impl Backups {
             bounds: group.bounds(&self.context),
             log_index: group.machine().applied,
             taken_ms,
-            time_mapping: group.time_mapping(taken_ms),
+            time_mapping: group.time_mapping(taken_ms, Moment::now()),
             last_request_us: Cell::new(runtime::clock::monotonic_us()),
             parts: RefCell::default(),
         });

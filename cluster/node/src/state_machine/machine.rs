@@ -21,6 +21,7 @@ use crate::encoding::bounds::Bounds;
 use crate::encoding::entry::{
     Context, LeaderTerm, WriteContext, ballot, context, put_ballot, put_bytes,
 };
+use crate::encoding::reply::OK;
 use crate::state_machine::sessions::{SessionLookup, Sessions};
 
 /// For each hash slot, the log index of the latest entry that deleted one of its keys.
@@ -92,9 +93,20 @@ impl StateMachine {
         location: Location,
         store: &mut Store,
     ) -> Outcome {
+        let batch = Batch::decode(payload).expect("validated before it was logged");
+        self.apply_decoded(index, (payload, &batch), location, store)
+    }
+
+    /// Like `apply`, for a caller that has decoded the payload.
+    pub(crate) fn apply_decoded(
+        &mut self,
+        index: LogIndex,
+        (payload, batch): (&Bytes, &Batch<'_>),
+        location: Location,
+        store: &mut Store,
+    ) -> Outcome {
         assert!(index.0 == self.applied.0 + 1, "entries are applied in order, once each");
         self.applied = index;
-        let batch = Batch::decode(payload).expect("validated before it was logged");
         let outcome = match context(batch.context()).expect("validated before it was logged") {
             Context::Noop => {
                 self.term_start_index = index;
@@ -107,11 +119,13 @@ impl StateMachine {
                 self.sessions.open_keeping(index.0, kept_count);
                 Outcome::SessionOpened(index.0)
             }
-            Context::Write(write) => match self.apply_write(index, &write, &batch, location, store)
-            {
-                Some(outcome) => outcome,
-                None => Outcome::Applied(payload.slice_ref(write.reply)),
-            },
+            Context::Write(write) => {
+                match self.apply_write(index, &write, batch, location, store) {
+                    Some(outcome) => outcome,
+                    None if write.reply == OK => Outcome::Applied(Bytes::from_static(OK)),
+                    None => Outcome::Applied(payload.slice_ref(write.reply)),
+                }
+            }
         };
         if observed() {
             self.update_digest(index, payload, &outcome);

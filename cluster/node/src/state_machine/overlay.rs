@@ -6,11 +6,17 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::slots;
+use foldhash::fast::FixedState;
+use hashbrown::HashMap;
+use hashbrown::hash_map::EntryRef;
+
+/// An empty overlay keeps room for this many keys.
+const RETAINED_KEY_COUNT: usize = 64;
 
 /// The newest unapplied write to each key.
 #[derive(Debug, Default)]
 pub(crate) struct Overlay {
-    keys: BTreeMap<Bytes, PendingWrite>,
+    keys: HashMap<Bytes, PendingWrite, FixedState>,
     /// For each hash slot, the newest unapplied entry that deletes one of its keys; see
     /// `watch_token`.
     pending_deletes: BTreeMap<u16, LogIndex>,
@@ -29,7 +35,7 @@ impl Overlay {
         self.keys.get(key)
     }
 
-    /// Returns the keys whose newest pending write is a put.
+    /// Returns the keys whose newest pending write is a put, in no particular order.
     pub(crate) fn puts(&self) -> impl Iterator<Item = &[u8]> {
         self.keys.iter().filter(|(_, write)| write.value.is_some()).map(|(key, _)| &key[..])
     }
@@ -61,13 +67,17 @@ impl Overlay {
                 self.pending_deletes.remove(&slot);
             }
         }
-        if self.keys.get(key).is_some_and(|write| write.index <= upto) {
-            self.keys.remove(key);
+        if let EntryRef::Occupied(write) = self.keys.entry_ref(key)
+            && write.get().index <= upto
+        {
+            write.remove();
+        }
+        if self.keys.is_empty() {
+            self.keys.shrink_to(RETAINED_KEY_COUNT);
         }
     }
 
     pub(crate) fn clear(&mut self) {
-        self.keys.clear();
-        self.pending_deletes.clear();
+        *self = Overlay::default();
     }
 }

@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, VecDeque};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::encoding::Reader;
 use crate::encoding::entry::{RequestId, put_bytes};
+use crate::encoding::reply::OK;
 
 /// Maximum number of sessions in a group. Beyond it, the least recently used one is evicted.
 const SESSION_COUNT_MAX: usize = 1024;
@@ -46,8 +47,6 @@ struct Session {
 /// A saved reply. The most common one, `OK`, is not allocated.
 type SavedReply = Cow<'static, [u8]>;
 
-const OK: &[u8] = b"+OK\r\n";
-
 fn saved(reply: &[u8]) -> SavedReply {
     if reply == OK { Cow::Borrowed(OK) } else { Cow::Owned(reply.to_vec()) }
 }
@@ -55,6 +54,9 @@ fn saved(reply: &[u8]) -> SavedReply {
 impl Session {
     /// Finds a sequence in `applied`, with the result of a binary search.
     fn position_of(&self, sequence: u64) -> Result<usize, usize> {
+        if self.applied.back().is_none_or(|(last, _)| *last < sequence) {
+            return Err(self.applied.len());
+        }
         self.applied.binary_search_by_key(&sequence, |(applied, _)| *applied)
     }
 

@@ -28,6 +28,7 @@ pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_millis(1000);
 pub(crate) struct Forwarder {
     peers: Rc<Peers>,
     in_flight: PendingRequests<PendingForward, (ForwardOutcome, IsLate)>,
+    deadlines: runtime::Deadlines,
 }
 
 /// A forwarded request in flight.
@@ -53,7 +54,11 @@ pub(crate) enum ForwardResult {
 
 impl Forwarder {
     pub(crate) fn new(peers: &Rc<Peers>) -> Rc<Forwarder> {
-        Rc::new(Forwarder { peers: Rc::clone(peers), in_flight: PendingRequests::default() })
+        Rc::new(Forwarder {
+            peers: Rc::clone(peers),
+            in_flight: PendingRequests::default(),
+            deadlines: runtime::Deadlines::default(),
+        })
     }
 
     /// Sends a request to the presumed leader of its group and waits for the result until
@@ -84,9 +89,8 @@ impl Forwarder {
         }
         let mut was_retried = false;
         loop {
-            let remaining_us = deadline.saturating_sub(runtime::clock::monotonic_us());
-            let wait = REPLY_TIMEOUT.min(Duration::from_micros(remaining_us));
-            match runtime::timeout(wait, &mut receiver).await {
+            let resend_us = runtime::clock::monotonic_us() + REPLY_TIMEOUT.as_micros() as u64;
+            match self.deadlines.timeout_at(deadline.min(resend_us), &mut receiver).await {
                 Ok(Ok((outcome, is_late))) => {
                     return (
                         from_outcome(outcome).after_retry(was_retried),
@@ -97,7 +101,7 @@ impl Forwarder {
                 // The reply may only be delayed, and may hold data that cannot be produced again,
                 // such as the result of `GETDEL`. Resend under the same id and accept the first
                 // reply; see `handle_reply`.
-                Err(_) if REPLY_TIMEOUT.as_micros() < u128::from(remaining_us) => {
+                Err(_) if resend_us < deadline => {
                     was_retried = true;
                     self.in_flight.with(id, |pending| pending.was_retried = true);
                     if !self.peers.is_responsive(leader)

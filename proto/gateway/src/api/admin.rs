@@ -289,14 +289,14 @@ impl Caller {
             let log = call.shared().slowlog.borrow();
             let requests = log.newest(usize::MAX).map(|entry| {
                 let mut words =
-                    entry.arguments.iter().take(shown).map(|it| it.escape_ascii().to_string());
+                    entry.shown_arguments().take(shown).map(|it| it.escape_ascii().to_string());
                 SlowRequest {
                     id: entry.id,
                     ended_at_ms: entry.ended_at_s * 1000,
                     duration_us: entry.duration_us,
                     command: words.next().unwrap_or_default().to_lowercase(),
                     arguments: words.collect(),
-                    client: entry.address.clone(),
+                    client: entry.address.to_string(),
                 }
             });
             Ok(requests.collect())

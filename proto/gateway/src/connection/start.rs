@@ -173,7 +173,7 @@ impl<S: Service> Connection<S> {
                 let name = self.shared.command_names[request.number];
                 let count = if matches!(name, "auth" | "hello") { 1 } else { usize::MAX };
                 let arguments = slowlog::shorten(request.arguments.iter().take(count));
-                self.shared.record_slow(duration_us, arguments, &self.client);
+                self.shared.record_slow(duration_us, arguments, 0, &self.client);
             }
         }
         stopwatch.start(end_us);

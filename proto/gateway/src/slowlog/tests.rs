@@ -6,7 +6,8 @@ fn slow(duration_us: u64) -> SlowCommand {
         ended_at_s: 1,
         duration_us,
         arguments: vec![Bytes::from_static(b"GET")],
-        address: "127.0.0.1:1".to_owned(),
+        address: "127.0.0.1:1".parse().unwrap(),
+        omitted_count: 0,
         name: String::new(),
     }
 }

@@ -148,9 +148,11 @@ impl Groups {
         );
         group.entry_locations.record_term(index, group.machine.term);
         group.copy_on_write(&payload, &self.storage.store_of(group.number));
-        let outcome = group.machine.apply(
+        let batch =
+            Batch::decode(&payload).expect("entries are validated before they are appended");
+        let outcome = group.machine.apply_decoded(
             index,
-            &payload,
+            (&payload, &batch),
             location,
             &mut self.storage.store_of_mut(group.number),
         );
@@ -166,7 +168,7 @@ impl Groups {
             }
             outcome => outcome,
         };
-        prune_overlay(group, index, &payload);
+        prune_overlay(group, index, &batch);
         self.complete_waiter(group, index, &payload, outcome);
     }
 
@@ -258,11 +260,10 @@ impl Groups {
 }
 
 /// Removes the writes of an applied entry from the leader's overlay.
-fn prune_overlay(group: &mut Group, index: LogIndex, payload: &Bytes) {
+fn prune_overlay(group: &mut Group, index: LogIndex, batch: &Batch<'_>) {
     if group.number == PLACEMENT_GROUP || !group.is_leader() {
         return;
     }
-    let batch = Batch::decode(payload).expect("entries are validated before they are appended");
     for operation in batch.operations() {
         let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
         group.overlay.remove_upto(key, index);

@@ -8,11 +8,14 @@ use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use evenkeel_core::bugs as core_bugs;
 use evenkeel_core::consensus::{
     Effect, Entry, HardState, Input, LogIndex, Micros, Refusal, Role, Token,
 };
 use evenkeel_core::raft::Terms;
+use evenkeel_engine::compaction::HEADROOM_DELETE_SEGMENTS;
+use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
 use evenkeel_engine::{Record, RecordKind, Sequence};
 use evenkeel_runtime as runtime;
 
@@ -22,10 +25,15 @@ use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, digest, observe, observed};
 use crate::encoding::entry::{self, LeaderTerm};
-use crate::replication::group::{Group, ProposalResult, Proposed, ReadOutcome};
+use crate::replication::group::{Group, ProposalResult, ReadOutcome};
 use crate::replication::groups::Groups;
 use crate::state_machine::MetaRecord;
 use crate::storage::to_log_record;
+
+/// Maximum size of the staged proposals of all groups, in bytes.
+const STAGED_SIZE_MAX: u64 = 512 * 1024;
+/// Proposals are staged only while the log has this many segments of headroom.
+const STAGING_SEGMENTS_MIN: u64 = HEADROOM_DELETE_SEGMENTS + 4;
 
 /// The records of one `Effect::Persist`, appended but not durable yet.
 pub(super) struct Unflushed {
@@ -45,6 +53,9 @@ impl Groups {
         let (mut events, mut flushed) = (Vec::new(), Vec::new());
         loop {
             let polled = std::future::poll_fn(|context| {
+                for number in self.staged.take(context.waker()) {
+                    self.submit_staged(&mut self.get_mut(number));
+                }
                 self.storage.engine_mut().poll(context, &mut events)
             });
             if let Err(error) = polled.await {
@@ -111,12 +122,45 @@ impl Groups {
     }
 
     /// Like `step_group`, for an input that refers to entries.
-    pub(crate) fn step_group_with(
+    pub(crate) fn step_group_with(self: &Rc<Self>, group: &mut Group, input: Input, terms: Terms) {
+        self.submit_staged(group);
+        self.step_core(group, input, terms);
+    }
+
+    /// Proposes an entry and returns its log index. See `staging`.
+    pub(crate) fn propose(
         self: &Rc<Self>,
         group: &mut Group,
-        input: Input,
-        mut terms: Terms,
-    ) {
+        payload: Bytes,
+    ) -> Result<LogIndex, Refusal> {
+        let (id, size) = (group.next_proposal(), payload.len() + RECORD_OVERHEAD_MAX);
+        let index = group.staged.push(&group.core, id, payload)?;
+        if group.staged.count() == 1 {
+            self.staged.add(group.number, || self.staging_budget());
+        }
+        if !self.staged.try_charge(size) {
+            self.submit_staged(group);
+        }
+        Ok(index)
+    }
+
+    /// The disk quota does not see staged proposals, so they must be small relative to the free space.
+    fn staging_budget(&self) -> usize {
+        let segment = self.storage.engine().segment_size();
+        let has_space = STAGING_SEGMENTS_MIN * segment <= self.quota.headroom().to_move;
+        if has_space { STAGED_SIZE_MAX.min(segment / 8) as usize } else { 0 }
+    }
+
+    fn submit_staged(self: &Rc<Self>, group: &mut Group) {
+        // A closing log takes no records. To the proposers that is a crash.
+        if group.staged.count() != 0 && !self.context.is_closing() {
+            let (predicted, proposals) = (group.last_proposed(), group.staged.take());
+            self.step_core(group, Input::Propose(proposals), Terms::None);
+            assert!(group.core.last() == predicted, "the core accepts all staged proposals");
+        }
+    }
+
+    fn step_core(self: &Rc<Self>, group: &mut Group, input: Input, mut terms: Terms) {
         let (mut effects, mut inputs) = self.scratch.take();
         let mut next = Some(input);
         while let Some(input) = next {
@@ -280,14 +324,8 @@ impl Groups {
                     inputs.push_back(Input::Applied(group.machine.applied));
                 }
             }
-            Effect::Proposed(_, index, _) => group.proposed = Some(Proposed::At(index)),
-            Effect::Refused(_, refusal) => {
-                let (leader, busy) = match refusal {
-                    Refusal::NotLeader { leader } => (leader, false),
-                    Refusal::Busy | Refusal::BadConfiguration | Refusal::CatchingUp => (None, true),
-                };
-                group.proposed = Some(Proposed::Refused { leader, busy });
-            }
+            // `propose` has asked the core in advance, and a refused reconfiguration is repeated.
+            Effect::Proposed(..) | Effect::Refused(..) => (),
             Effect::ReadReady(id, index, _) => group.allow_read(id, index),
             Effect::ReadRefused(id, _) => {
                 if let Some(sender) = group.reads.remove(&id) {

@@ -1,7 +1,7 @@
 //! This node's client sessions, which assign a request id to each write so that a group applies it
 //! at most once. `state_machine::sessions` is the group's side.
 
-use std::collections::BTreeSet;
+use std::collections::VecDeque;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
@@ -22,38 +22,50 @@ pub(crate) struct ClientSession {
     /// voter of the group.
     pub(crate) leader: Option<ReplicaId>,
     last_sequence: u64,
-    outstanding: BTreeSet<(u64, u64)>,
+    /// The session that `window` belongs to.
+    window_session: u64,
+    /// Whether each write is complete, from the session's oldest outstanding one to `last_sequence`.
+    window: VecDeque<bool>,
+    /// Includes the writes of earlier sessions.
+    in_flight: usize,
 }
 
 impl ClientSession {
     /// Assigns the next request id. Returns `None` if a session must be opened first.
     pub(crate) fn next_request_id(&mut self) -> Option<RequestId> {
         let session = self.session?;
+        if std::mem::replace(&mut self.window_session, session) != session {
+            self.window.clear();
+        }
         // The group remembers `SESSION_WINDOW_MAX` writes of a session and treats older ones as
         // applied. Abandon the session before an outstanding write can fall out of that window.
-        let oldest = self.outstanding.range((session, 0)..=(session, u64::MAX)).next();
-        if oldest
-            .is_some_and(|(_, oldest)| oldest + SESSION_WINDOW_MAX as u64 <= self.last_sequence)
-        {
+        if SESSION_WINDOW_MAX < self.window.len() {
             self.session = None;
             return None;
         }
         self.last_sequence += 1;
-        let sequence = self.last_sequence;
-        self.outstanding.insert((session, sequence));
-        let oldest = self.outstanding.range((session, 0)..).next();
-        let acknowledged_below = oldest.expect("an id was just inserted").1;
+        self.in_flight += 1;
+        self.window.push_back(false);
+        let (sequence, acknowledged_below) = (self.last_sequence, self.window_start());
         Some(RequestId { session, sequence, acknowledged_below })
     }
 
     /// Marks a write as complete: it has its reply or will not be retried.
     pub(crate) fn complete(&mut self, request_id: RequestId) {
-        self.outstanding.remove(&(request_id.session, request_id.sequence));
+        self.in_flight -= 1;
+        if let Some(position) = request_id.sequence.checked_sub(self.window_start()) {
+            self.window[position as usize] = true;
+            while self.window.pop_front_if(|is_complete| *is_complete).is_some() {}
+        }
+    }
+
+    fn window_start(&self) -> u64 {
+        self.last_sequence + 1 - self.window.len() as u64
     }
 
     /// Returns the number of writes that are not complete.
     pub(crate) fn in_flight(&self) -> usize {
-        self.outstanding.len()
+        self.in_flight
     }
 
     /// Stops using `session`, which the group no longer knows.

@@ -16,18 +16,21 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
+use crate::api::{Execution, PendingReply};
 use crate::command::{Request, Task, Unserved, VALUE_LOST_ERROR, is_capacity_error, key_slots};
 use crate::config::ClusterMode;
 use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
+use crate::encoding::reply;
 use crate::pipeline::{Caller, LogicalTime, Permit, ReadInterval};
-use crate::replication::Attempt;
+use crate::replication::{Attempt, ProposalResult};
 use crate::router::group_client::GroupClient;
 use crate::router::group_client::client_session::OpeningGuard;
 use crate::router::local::read_validation::ReadSet;
 use crate::router::transaction;
+use crate::state_machine::Outcome;
 use crate::transport::ForwardResult;
 
 /// Pause between two attempts.
@@ -109,8 +112,27 @@ impl RetryLoop {
         self
     }
 
+    /// Makes the first attempt at once, so a lease read is answered without creating a future.
+    pub(crate) fn start(mut self) -> Execution {
+        if let Some(reply) = self.try_now() {
+            return Execution::Done(reply);
+        }
+        Execution::Pending(match self.is_write && self.has_proposal() {
+            true => Box::pin(self.await_proposal()),
+            false => Box::pin(self.run()),
+        })
+    }
+
+    /// Like `start`, for a caller that awaits the reply in any case.
+    pub(crate) fn start_pending(self) -> PendingReply {
+        match self.start() {
+            Execution::Done(reply) => Box::pin(std::future::ready(reply)),
+            Execution::Pending(reply) => reply,
+        }
+    }
+
     /// Makes the first attempt without waiting. If that gives no reply, `run` continues from it.
-    pub(crate) fn try_now(&mut self) -> Option<Reply> {
+    fn try_now(&mut self) -> Option<Reply> {
         if self.is_write && self.request.request_id.is_none() {
             return None;
         }
@@ -128,18 +150,54 @@ impl RetryLoop {
         }
     }
 
+    /// Waits for a write that `try_now` has proposed. Only one that is not applied at once pays for
+    /// the large future of `run`.
+    #[expect(clippy::manual_async_fn, reason = "as for `run_until`")]
+    fn await_proposal(mut self) -> impl Future<Output = Reply> {
+        async move {
+            let deadline = self.deadline();
+            if let Some((Attempt::Proposed { result, .. }, _)) = &mut self.pending_attempt
+                && let Ok(received) = self.client.deadlines.timeout_at(deadline, &mut *result).await
+            {
+                if let Ok(ProposalResult::Applied(Outcome::Applied(bytes))) = &received {
+                    self.release_request_id();
+                    return reply::decode(bytes);
+                }
+                let sender;
+                (sender, *result) = oneshot::channel();
+                let _is_open = sender.send(received.unwrap_or(ProposalResult::Unknown));
+            }
+            Box::pin(self.run_until(deadline)).await
+        }
+    }
+
+    fn has_proposal(&self) -> bool {
+        matches!(self.pending_attempt, Some((Attempt::Proposed { .. }, _)))
+    }
+
+    fn may_be_applied(&self) -> bool {
+        self.is_write && (self.may_be_logged || self.has_proposal())
+    }
+
+    fn deadline(&self) -> u64 {
+        let (now, group) = (runtime::clock::monotonic_us(), self.request.group);
+        let start = self.caller.as_ref().map_or(now, |caller| caller.timeout_start_us(group, now));
+        start + self.client.context.config().request_timeout.as_micros() as u64
+    }
+
     /// Retries until the request has a reply or `request_timeout` has passed.
+    pub(crate) fn run(self) -> impl Future<Output = Reply> {
+        let deadline = self.deadline();
+        self.run_until(deadline)
+    }
+
     #[expect(
         clippy::manual_async_fn,
         reason = "an async fn would store `self` twice in its future, as argument and as local"
     )]
-    pub(crate) fn run(mut self) -> impl Future<Output = Reply> {
+    fn run_until(mut self, deadline: u64) -> impl Future<Output = Reply> {
         async move {
-            let limit = self.client.context.config().request_timeout.as_micros() as u64;
-            let now = runtime::clock::monotonic_us();
             let group = self.request.group;
-            let deadline = limit
-                + self.caller.as_ref().map_or(now, |caller| caller.timeout_start_us(group, now));
             let reply = loop {
                 let has_reply = matches!(self.pending_attempt, Some((Attempt::Answered(_), _)));
                 if has_reply && let Some(earlier) = self.wait_for_earlier_reads() {
@@ -148,10 +206,10 @@ impl RetryLoop {
                 let now = runtime::clock::monotonic_us();
                 if deadline <= now && !has_reply {
                     self.caller.iter().for_each(|caller| caller.order.record_timeout(group, now));
-                    break timed_out(self.is_write && self.may_be_logged);
+                    break timed_out(self.may_be_applied());
                 }
                 if !has_reply && self.client.placement.is_dropped(group) {
-                    break keyspace_dropped(self.is_write && self.may_be_logged);
+                    break keyspace_dropped(self.may_be_applied());
                 }
                 if 0 < self.attempt_count && self.has_earlier_write() {
                     runtime::sleep(RETRY_PAUSE).await;
@@ -289,9 +347,8 @@ impl RetryLoop {
         attempt: Attempt,
         deadline: u64,
     ) -> Result<Reply, Unserved> {
-        let remaining_us = deadline.saturating_sub(runtime::clock::monotonic_us());
         let attempt_result = pin!(self.client.local.lead(&self.request, attempt));
-        match runtime::timeout(Duration::from_micros(remaining_us), attempt_result).await {
+        match self.client.deadlines.timeout_at(deadline, attempt_result).await {
             Ok(result) => result,
             Err(_) => Err(Unserved::OutcomeUnknown),
         }
