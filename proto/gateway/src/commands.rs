@@ -7,16 +7,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_node::api::{Execution, PendingReply, slots};
 use evenkeel_node::command::REPLY_SIZE_MAX;
+use evenkeel_node::command::registry::Registered;
 use evenkeel_runtime::{clock, sleep};
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{
     ClusterCommand, Command, ConfigCommand, LatencyCommand, SlowLogCommand,
 };
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
-use evenkeel_wire::table;
+use evenkeel_wire::table::{FLAG_ADMIN, FLAG_DANGEROUS, FLAG_LOADING, FLAG_NO_MULTI, Spec};
 
 use crate::clients::Client;
 use crate::commands::cluster::View;
+use crate::registry::Row;
 use crate::service::Service;
 use crate::session::Session;
 use crate::settings;
@@ -30,11 +33,13 @@ mod connect;
 mod extras;
 pub(crate) mod info;
 mod keyspaces;
-pub(crate) mod multi_master;
+mod multi_master;
 mod rebalancer;
 pub(crate) mod transaction;
 mod upgrade;
 mod wait;
+
+const NEEDS_NODE: &str = "ERR this service is not a node of a cluster";
 
 /// The result of a command that the gateway handles.
 pub(crate) enum Outcome {
@@ -49,8 +54,12 @@ pub(crate) enum Outcome {
 }
 
 impl Outcome {
-    fn error(text: impl Into<String>) -> Outcome {
+    pub(crate) fn error(text: impl Into<String>) -> Outcome {
         Outcome::Reply(Reply::error(text))
+    }
+
+    fn or_rejected(result: Result<Outcome, String>) -> Outcome {
+        result.unwrap_or_else(|problem| Outcome::Reply(ErrorKind::Rejected.reply(problem)))
     }
 
     /// Creates a pending reply of negligible size.
@@ -64,7 +73,7 @@ pub(crate) struct CommandContext<'a, S> {
     pub(crate) shared: &'a Shared<S>,
     pub(crate) client: &'a Rc<Client>,
     pub(crate) session: &'a mut Session,
-    /// The raw arguments, for the few commands whose parsed form omits a needed detail.
+    /// The raw arguments.
     pub(crate) arguments: &'a Arguments<'a>,
 }
 
@@ -126,7 +135,6 @@ pub(crate) fn execute<S: Service>(
         }
         Command::Hello(hello) => connect::hello(ctx, hello),
         Command::Auth { user, password } => connect::auth(ctx, user, password),
-        Command::Select { index } => connect::select(ctx, *index),
         Command::Quit => {
             ctx.session.closing = true;
             Outcome::Reply(Reply::OK)
@@ -138,7 +146,7 @@ pub(crate) fn execute<S: Service>(
             Outcome::Reply(Reply::OK)
         }
         Command::Asking => Outcome::Reply(Reply::OK),
-        Command::Command(query) => Outcome::Reply(table::command_reply(query)),
+        Command::Command(query) => Outcome::Reply(ctx.shared.registry.specs().command_reply(query)),
         Command::Config(command) => config(ctx, command),
         Command::Info { sections } => {
             Outcome::Reply(cluster::text(ctx.shared.info(sections.iter())))
@@ -162,33 +170,49 @@ pub(crate) fn execute<S: Service>(
                 Reply::OK
             })
         }
-        Command::Help { command } => {
-            Outcome::Reply(keyspaces::extend_help(command, table::help(command)))
-        }
-        _ => unreachable!("data commands go to the service"),
+        Command::Help { command } => Outcome::Reply(ctx.shared.registry.specs().help(command)),
+        _ => unreachable!("data commands go to the service, and `SELECT` has its own row"),
     }
 }
 
-/// Handles a command that the parser rejected. Executes it if it is one of the commands in
-/// `multi_master`, `keyspaces`, `auth`, `upgrade`, `rebalancer` or `extras`, and otherwise replies with the parse
-/// error.
-pub(crate) fn execute_unparsed<S: Service>(
-    ctx: &mut CommandContext<'_, S>,
-    error: String,
+/// Returns the rows of the commands that the gateway answers from their raw arguments.
+pub(crate) fn rows<S: Service>() -> impl Iterator<Item = Row<S>> {
+    [
+        keyspaces::rows(),
+        multi_master::rows(),
+        auth::rows(),
+        upgrade::rows(),
+        rebalancer::rows(),
+        extras::rows(),
+    ]
+    .into_iter()
+    .flatten()
+}
+
+/// Describes a subcommand of `EVENKEEL`.
+fn admin_spec(name: &'static str, arity: i8, summary: &'static str) -> Spec {
+    let flags = FLAG_LOADING | FLAG_ADMIN | FLAG_DANGEROUS | FLAG_NO_MULTI;
+    Spec::new(name, arity, flags, summary).in_group("cluster", "7.2.0")
+}
+
+/// Returns whether an argument is this word, ignoring case.
+fn is(arguments: &Arguments<'_>, index: usize, word: &str) -> bool {
+    arguments.get(index).is_some_and(|argument| argument.eq_ignore_ascii_case(word.as_bytes()))
+}
+
+/// Starts a data command of the node's registry.
+pub(crate) fn execute_registered<S: Service>(
+    ctx: &CommandContext<'_, S>,
+    command: Registered<'_>,
 ) -> Outcome {
-    // `WATCH` without a key is harmless, as in Redis.
-    if 1 < ctx.arguments.count()
-        && ctx.arguments.get(0).is_some_and(|name| name.eq_ignore_ascii_case(b"WATCH"))
-    {
-        ctx.session.watches.was_rejected = true;
+    let Some(node) = ctx.shared.service.node() else { return Outcome::error(NEEDS_NODE) };
+    let keyspace = ctx.session.keyspace;
+    match node.execute_registered(keyspace, command, &ctx.session.order) {
+        Execution::Done(reply) => Outcome::Reply(reply),
+        Execution::Pending(reply) => {
+            Outcome::Pending { reply, reply_size: node.registered_reply_size(keyspace, command) }
+        }
     }
-    multi_master::execute(ctx)
-        .or_else(|| keyspaces::execute(ctx))
-        .or_else(|| auth::execute(ctx))
-        .or_else(|| upgrade::execute(ctx))
-        .or_else(|| rebalancer::execute(ctx))
-        .or_else(|| extras::execute(ctx))
-        .unwrap_or_else(|| Outcome::error(error))
 }
 
 fn config<S: Service>(ctx: &CommandContext<'_, S>, command: &ConfigCommand<'_>) -> Outcome {

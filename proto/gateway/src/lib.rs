@@ -32,6 +32,7 @@ mod node;
 mod prefetch;
 pub mod process;
 mod protocol;
+mod registry;
 mod replies;
 mod rest;
 pub mod security;
@@ -41,7 +42,6 @@ mod settings;
 mod shared;
 mod slowlog;
 mod stopwatch;
-mod table;
 pub mod telemetry;
 mod thrift;
 

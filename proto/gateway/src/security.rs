@@ -28,6 +28,7 @@ pub mod credentials;
 pub(crate) mod firewall;
 pub(crate) mod resp;
 pub(crate) mod roles;
+pub(crate) mod rules;
 pub(crate) mod tls;
 
 /// The security settings of a gateway. The default lets every client do everything, in plain text.

@@ -19,13 +19,13 @@ use crate::metrics::Metrics;
 use crate::prefetch::PrefetchBatch;
 use crate::process::Usage;
 use crate::protocol::FrontEnd;
+use crate::registry::Registry;
 use crate::replies::CommandRecord;
 use crate::security::{Security, SecurityOptions};
 use crate::service::Service;
 use crate::session::InitialKeyspace;
 use crate::settings::{self, Environment, Settings};
 use crate::slowlog::{SlowCommand, SlowLog};
-use crate::table;
 use crate::telemetry::requests::{Class, RequestMetrics, SeriesKey};
 use crate::telemetry::resp;
 
@@ -36,6 +36,7 @@ pub(crate) struct Shared<S> {
     pub(crate) security: Security,
     pub(crate) metrics: Metrics,
     pub(crate) requests: RequestMetrics,
+    pub(crate) registry: Registry<S>,
     /// The name of each entry in `metrics.commands`. The last entry counts unknown commands.
     pub(crate) command_names: Vec<&'static str>,
     /// The class of each entry in `metrics.commands`.
@@ -64,14 +65,16 @@ impl<S: Service> Shared<S> {
     ) -> Shared<S> {
         let settings = Settings::new(limits);
         let slowlog = SlowLog::new(settings.slowlog_count_max);
-        let command_names = table::names();
+        let registry = Registry::new(service.node().is_some());
+        let command_names: Vec<&str> = registry.rows().iter().map(|row| row.spec.name).collect();
         Shared {
             service,
             settings: RefCell::new(settings),
             metrics: Metrics::new(command_names.len()),
             security: Security::new(security),
             requests: RequestMetrics::default(),
-            command_classes: command_names.iter().map(|name| resp::class_of(name)).collect(),
+            command_classes: registry.rows().iter().map(|row| resp::class_of(&row.spec)).collect(),
+            registry,
             command_names,
             clients: Clients::default(),
             memory: MemoryQueues::default(),

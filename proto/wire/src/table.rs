@@ -1,4 +1,5 @@
-//! The command table: the name, arity, key positions and flags of every supported command.
+//! The command table: the name, arity, key positions and flags of the commands that `Command`
+//! represents. Both are closed; other commands are described by a `Spec`.
 //!
 //! `rows` has one entry per command. Lookup is case-insensitive and does not allocate. It uses a
 //! hash table that is built at compile time.
@@ -8,11 +9,13 @@ use crate::arguments::List;
 mod names;
 mod replies;
 mod rows;
+mod spec;
 
 pub use names::Name;
 pub(crate) use replies::printable;
-pub use replies::{categories, command_reply, help};
+pub use replies::{Specs, categories, command_reply, help};
 pub use rows::COMMANDS;
+pub use spec::Spec;
 
 pub use crate::compat::table::*;
 
@@ -97,21 +100,12 @@ impl CommandInfo {
 
     /// Returns true if the arity allows `count` arguments, including the names.
     pub const fn takes(&self, count: usize) -> bool {
-        let arity = self.arity.unsigned_abs() as usize;
-        if self.arity < 0 { arity <= count } else { arity == count }
+        allows(self.arity, count)
     }
 
     /// Returns the keys among the arguments in `command`, whose name is at index 0.
     pub fn keys_of<'a>(&self, command: List<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let KeyPositions { first, last, step } = self.keys;
-        let count = command.count();
-        let end = match last {
-            0.. => usize::from(last.unsigned_abs()) + 1,
-            ..0 => (count + 1).saturating_sub(usize::from(last.unsigned_abs())),
-        };
-        let end = if first == 0 { 0 } else { end.min(count) };
-        let positions = (usize::from(first)..end).step_by(usize::from(step.max(1)));
-        positions.filter_map(move |position| command.get(position))
+        self.keys.select(command)
     }
 
     /// Looks up a subcommand by name, ignoring case.
@@ -121,6 +115,25 @@ impl CommandInfo {
             .iter()
             .find(|info| info.name.as_bytes()[prefix..].eq_ignore_ascii_case(name))
     }
+}
+
+impl KeyPositions {
+    fn select(self, command: List<'_>) -> impl Iterator<Item = &[u8]> {
+        let KeyPositions { first, last, step } = self;
+        let count = command.count();
+        let end = match last {
+            0.. => usize::from(last.unsigned_abs()) + 1,
+            ..0 => (count + 1).saturating_sub(usize::from(last.unsigned_abs())),
+        };
+        let end = if first == 0 { 0 } else { end.min(count) };
+        let positions = (usize::from(first)..end).step_by(usize::from(step.max(1)));
+        positions.filter_map(move |position| command.get(position))
+    }
+}
+
+const fn allows(arity: i8, count: usize) -> bool {
+    let needed = arity.unsigned_abs() as usize;
+    if arity < 0 { needed <= count } else { needed == count }
 }
 
 /// Looks up a command by name, ignoring case. Takes about 12 ns.

@@ -2,12 +2,15 @@
 //!
 //! **Invariant.** Every data command in the command table has a model; a test checks this.
 
-use evenkeel_wire::table::{self, CommandInfo, FLAG_READONLY, FLAG_WRITE, Group};
+use evenkeel_wire::table::{
+    self, CommandInfo, FLAG_READONLY, FLAG_WRITE, Group, KeyPositions, Name,
+};
 
 use crate::Difference;
 use crate::reply::Expected;
 use crate::state::{Choices, Evaluation, State};
 
+mod bits;
 mod expiry;
 mod glob;
 mod keys;
@@ -15,8 +18,17 @@ mod keyspace;
 mod strings;
 pub(crate) mod transactions;
 
-const FAMILIES: &[&[Model]] =
-    &[strings::MODELS, keys::MODELS, expiry::MODELS, keyspace::MODELS, transactions::MODELS];
+const FAMILIES: &[&[Model]] = &[
+    strings::MODELS,
+    bits::MODELS,
+    keys::MODELS,
+    expiry::MODELS,
+    keyspace::MODELS,
+    transactions::MODELS,
+];
+
+/// The data commands outside the command table. A black-box test compares them with `COMMAND`.
+const DECLARED: &[&[CommandInfo]] = &[bits::DECLARED];
 
 /// The model of one command.
 pub(crate) struct Model {
@@ -25,7 +37,8 @@ pub(crate) struct Model {
     /// The required arguments, as placeholders of `generator::arguments`. A trailing `...` repeats
     /// the whole list.
     pub(crate) arguments: &'static str,
-    /// The options, each as a keyword in upper case followed by its placeholders.
+    /// The options, each as a keyword in upper case followed by its placeholders, or as
+    /// placeholders alone.
     pub(crate) options: &'static [&'static str],
     apply: Apply,
 }
@@ -44,6 +57,26 @@ const fn model(name: &'static str, arguments: &'static str, apply: Apply) -> Mod
     Model { name, arguments, options: &[], apply }
 }
 
+/// The model uses neither the id, the version nor the summary.
+const fn declare(
+    name: &'static str,
+    arity: i8,
+    flags: u16,
+    (first, last): (u8, i8),
+) -> CommandInfo {
+    let (id, keys, group) = (Name::Get, KeyPositions { first, last, step: 1 }, Group::String);
+    CommandInfo { name, id, arity, flags, keys, group, since: "", summary: "", subcommands: &[] }
+}
+
+fn declared(name: &[u8]) -> Option<&'static CommandInfo> {
+    DECLARED.iter().copied().flatten().find(|info| info.name.as_bytes().eq_ignore_ascii_case(name))
+}
+
+/// Returns whether a command or subcommand, such as `get`, has a model.
+pub fn has_model(name: &str) -> bool {
+    data_commands().filter_map(model_of).any(|model| model.name == name)
+}
+
 impl Model {
     const fn with(mut self, options: &'static [&'static str]) -> Model {
         self.options = options;
@@ -54,7 +87,7 @@ impl Model {
 /// Returns the commands and subcommands that read or write keys, and those of transactions.
 pub(crate) fn data_commands() -> impl Iterator<Item = &'static CommandInfo> {
     let all = table::COMMANDS.iter().flat_map(|info| [info].into_iter().chain(info.subcommands));
-    all.filter(|info| {
+    all.chain(DECLARED.iter().copied().flatten()).filter(|info| {
         info.has(FLAG_READONLY) || info.has(FLAG_WRITE) || info.group == Group::Transactions
     })
 }
@@ -65,7 +98,7 @@ pub(crate) fn model_of(info: &CommandInfo) -> Option<&'static Model> {
 
 /// Returns the table entry of a command, or of its subcommand if it has one.
 pub(crate) fn info_of(command: &[Vec<u8>]) -> Option<&'static CommandInfo> {
-    let info = table::lookup(command.first()?)?;
+    let info = table::lookup(command.first()?).or_else(|| declared(&command[0]))?;
     if info.subcommands.is_empty() { Some(info) } else { info.subcommand(command.get(1)?) }
 }
 
@@ -113,6 +146,7 @@ fn can_be_queued(evaluation: &Evaluation<'_>, command: &[Vec<u8>]) -> bool {
     let (state, choices) = (State::default(), &mut Choices::default());
     let mut without_keys = Evaluation { state, choices, ..*evaluation };
     !evaluation.has(Difference::ArgumentsCheckedWhenQueued)
+        || declared(&command[0]).is_some()
         || apply(&mut without_keys, command).is_ok()
 }
 

@@ -206,8 +206,9 @@ impl Generator {
         // Options come in any order, and may repeat or conflict.
         let count = if model.options.is_empty() { 0 } else { self.pick(&[0, 1, 1, 1, 2, 2, 3]) };
         for _ in 0..count {
-            let mut words = self.pick(model.options).split(' ');
-            command.extend(words.next().map(|keyword| self.keyword(keyword)));
+            let mut words = self.pick(model.options).split(' ').peekable();
+            let keyword = words.next_if(|word| word.starts_with(char::is_uppercase));
+            command.extend(keyword.map(|keyword| self.keyword(keyword)));
             command.extend(words.map(|name| self.argument(name)));
         }
         if info.group != Group::Transactions {

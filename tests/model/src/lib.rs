@@ -24,7 +24,7 @@ mod state;
 pub mod text;
 
 pub use self::checker::{Checker, Mismatch};
-pub use self::commands::covers_keyspace;
+pub use self::commands::{covers_keyspace, has_model};
 pub use self::difference::{Difference, Server};
 pub use self::generator::{Generator, GeneratorOptions};
 pub use self::reply::Reply;

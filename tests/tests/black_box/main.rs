@@ -12,6 +12,7 @@ mod backup;
 mod backup_encryption;
 mod backup_keyspaces;
 mod binary;
+mod bitmaps;
 mod budgets;
 mod cli;
 mod cluster;

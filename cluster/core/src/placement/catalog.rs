@@ -67,6 +67,8 @@ pub const VERSION_RANGES: u32 = 3;
 pub const VERSION_GOSSIP: u32 = 3;
 /// The cluster version from which key versions depend on the cluster id and `Catalog::version_salt`.
 pub const VERSION_SALT: u32 = 3;
+/// The first version whose nodes can evaluate the bit commands.
+pub const VERSION_BITS: u32 = 3;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = VERSION_RENEWALS;
 

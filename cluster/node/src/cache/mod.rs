@@ -16,14 +16,15 @@ use evenkeel_engine::flash::KeyHash;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_engine::store::{Eviction, Store, StoreOptions, Tier, Value};
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{Command, Expiry, KeyRange, OwnedCommand, SetOptions, parse};
+use evenkeel_wire::command::{Command, Expiry, KeyRange, OwnedCommand, SetOptions};
 use evenkeel_wire::reply::Reply;
 
 use self::disk_tier::fetched::FetchedValues;
 use self::disk_tier::{DiskTier, access};
 use crate::api::{KEYSPACE_CACHE, KEYSPACE_NAMES, NodeStatus};
 use crate::command::{
-    self, Access, Outcome, REPLY_SIZE_MAX, Seen, View, Write, check_transaction_reply_size,
+    self, Access, Invocation, Outcome, REPLY_SIZE_MAX, Seen, View, Write,
+    check_transaction_reply_size,
 };
 use crate::context::{NodeContext, eviction_of};
 use crate::diagnostics::observe::digest;
@@ -195,7 +196,7 @@ impl LocalCache {
     }
 
     /// Executes a command in a keyspace without a disk tier.
-    pub(crate) fn execute_now(&self, command: &Command<'_>) -> Reply {
+    pub(crate) fn execute_now(&self, command: &Invocation<'_>) -> Reply {
         self.execute_in_memory(command, &FetchedValues::default())
     }
 
@@ -304,12 +305,12 @@ impl LocalCache {
 
     /// Returns an upper bound on the bytes that a command reads from the disk tier, even if its
     /// reply contains no value.
-    pub(crate) fn disk_read_size(&self, command: &Command<'_>) -> usize {
+    pub(crate) fn disk_read_size(&self, command: &Invocation<'_>) -> usize {
         if !access::inspects(command) {
             return 0;
         }
         let is_on_disk = |key: &&[u8]| self.value_size(key).is_none();
-        REPLY_SIZE_MAX.min(command::keys(command).filter(is_on_disk).count() * VALUE_SIZE_MAX)
+        REPLY_SIZE_MAX.min(command.keys().filter(is_on_disk).count() * VALUE_SIZE_MAX)
     }
 
     /// Fills in this module's fields of the node's status.
@@ -318,10 +319,10 @@ impl LocalCache {
     }
 
     /// Executes a command on the keys in memory and the values that were fetched for it from disk.
-    fn execute_in_memory(&self, command: &Command<'_>, fetched: &FetchedValues) -> Reply {
+    fn execute_in_memory(&self, command: &Invocation<'_>, fetched: &FetchedValues) -> Reply {
         let now_ms = runtime::clock::wall_ms();
         let store = &mut *self.store_mut();
-        if let Command::Get { key } = *command
+        if let Invocation::Table(Command::Get { key }) = *command
             && fetched.is_empty()
         {
             return get_unexpired(store, slots::slot(key), key).map_or(Reply::Null, Reply::bulk);
@@ -332,17 +333,17 @@ impl LocalCache {
     fn evaluate(
         &self,
         store: &mut Store,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         fetched: &FetchedValues,
         now_ms: u64,
     ) -> Reply {
-        if key_scan::covers_all_keys(command) {
+        if let Some(command) = command.over_all_keys() {
             return self.evaluate_on_all_keys(store, command, now_ms);
         }
         let (ttl_jitter_percent, default_ttl_ms) =
             (self.ttl_jitter_percent, self.default_ttl_ms.get());
         let view = CacheView { store, fetched, ttl_jitter_percent, default_ttl_ms };
-        match command::evaluate(command, &view, now_ms) {
+        match command.evaluate(&view, now_ms) {
             Outcome::NeedValues { .. } => {
                 Reply::error("ERR internal error: a cached value is not in memory")
             }
@@ -366,7 +367,7 @@ impl LocalCache {
                 }
                 // Touch after the writes: touching a key can evict it, and the evicted value must
                 // be the new one.
-                if command::is_use(command) && fetched.is_empty() {
+                if command.is_use() && fetched.is_empty() {
                     touch_keys(store, command);
                 }
                 reply
@@ -428,7 +429,7 @@ impl LocalCache {
         if let Some(refusal) = self.check_reply_size(commands, fetched) {
             return refusal;
         }
-        let run = |owned: &OwnedCommand| match parse(&owned.arguments()) {
+        let run = |owned: &OwnedCommand| match Invocation::parse(&owned.arguments()) {
             Ok(_) if command::is_token_query(owned) => {
                 Reply::Integer(self.watch_token(&owned.arguments[1]) as i64)
             }
@@ -552,16 +553,16 @@ fn get_unexpired<'a>(store: &'a mut Store, slot: u16, key: &[u8]) -> Option<&'a 
     }
 }
 
-fn hashes<'a>(command: &Command<'a>) -> impl Iterator<Item = KeyHash> + use<'a> {
-    command::keys(command).map(KeyHash::of)
+fn hashes<'a>(command: &Invocation<'a>) -> impl Iterator<Item = KeyHash> + use<'a> {
+    command.keys().map(KeyHash::of)
 }
 
 /// Returns the hashes of the keys that a transaction may change.
 fn changed_by(commands: &[OwnedCommand]) -> BTreeSet<KeyHash> {
     let mut changed = BTreeSet::new();
     for owned in commands {
-        if let Ok(command) = parse(&owned.arguments())
-            && command::access(&command) == Access::Write
+        if let Ok(command) = Invocation::parse(&owned.arguments())
+            && command.access() == Access::Write
         {
             changed.extend(hashes(&command));
         }

@@ -1,6 +1,7 @@
 //! Command evaluation: turns a command and a view of the keys into a reply and a list of writes.
 //!
-//! Start at `evaluate`. `scatter` splits commands whose keys are in several shards, `scan` defines
+//! Start at `Invocation`. A new command is a row of `registry`.
+//! `scatter` splits commands whose keys are in several shards, `scan` defines
 //! the `SCAN` cursor, `reply_size` bounds the replies of transactions, and `request` defines the
 //! requests that are sent to a consensus group.
 //!
@@ -10,29 +11,32 @@
 //! keys that the command read are unchanged.
 
 use std::borrow::Cow;
-use std::cell::RefCell;
-use std::collections::BTreeSet;
 
-use evenkeel_core::placement::slots::{self, SLOT_COUNT};
+use evenkeel_core::placement::slots::SLOT_COUNT;
 use evenkeel_engine::batch::OPERATION_COUNT_MAX;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_engine::store;
 use evenkeel_wire::arguments::{List, Pairs};
-use evenkeel_wire::command::{Command, Deadline, Expiry};
+use evenkeel_wire::command::{Command, CommandError, Deadline, Expiry};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::limits::{self, ARGUMENT_COUNT_MAX, FRAME_BODY_SIZE_MAX};
 use evenkeel_wire::reply::Reply;
 
 use crate::diagnostics::observe::digest;
 
-pub(crate) use self::reply_size::{VALUE_COUNT_SAFE, check_transaction_reply_size, returns_values};
+pub(crate) use self::invocation::Invocation;
+pub(crate) use self::reply_size::{VALUE_COUNT_SAFE, check_transaction_reply_size};
 pub(crate) use self::request::{
     Request, Task, Unserved, VALUE_LOST_ERROR, WriteClass, is_capacity_error, is_token_query,
 };
 
+mod arguments;
+mod bits;
+mod invocation;
 mod keys;
 mod number;
 pub(crate) mod range_task;
+pub mod registry;
 mod reply_size;
 mod request;
 pub mod scan;
@@ -176,18 +180,7 @@ pub fn evaluate<'a>(command: &Command<'a>, view: &dyn View, now_ms: u64) -> Outc
         Some(error) => Ok(error),
         None => evaluation.run(command),
     };
-    let Evaluation { writes, reads, .. } = evaluation;
-    match result {
-        Ok(reply) => Outcome::Done { reply, writes, reads },
-        Err(EvalError::Rejected(text)) => {
-            Outcome::Done { reply: Reply::error(text), writes: Vec::new(), reads }
-        }
-        Err(EvalError::NeedValues(mut keys)) => {
-            keys.sort_unstable();
-            keys.dedup();
-            Outcome::NeedValues { keys }
-        }
-    }
+    evaluation.finish(result)
 }
 
 /// Returns an error reply if the command has a value that exceeds the engine's size limit.
@@ -291,21 +284,6 @@ pub(crate) fn unknown_keyspace_error(number: i64) -> RequestError {
         .error(format_args!("DB index is out of range: there is no keyspace {number}; {remedy}"))
 }
 
-/// Returns whether a command may modify data. Such a command needs a client session.
-pub(crate) fn is_write(command: &Command<'_>) -> bool {
-    access(command) == Access::Write || matches!(command, Command::FlushDb | Command::FlushAll)
-}
-
-/// Returns the hash slots of a command's keys.
-pub(crate) fn key_slots(command: &Command<'_>) -> BTreeSet<u16> {
-    let slots = RefCell::new(BTreeSet::new());
-    let _split = scatter::split(command, |key| {
-        slots.borrow_mut().insert(slots::slot(key));
-        0
-    });
-    slots.into_inner()
-}
-
 /// Returns the approximate encoded size in bytes of one value in a reply.
 pub(crate) fn value_size(value: &Reply) -> usize {
     VALUE_FRAMING_SIZE + if let Reply::Bulk(value) = value { value.len() } else { 0 }
@@ -330,6 +308,21 @@ struct Evaluation<'v, 'a> {
 impl<'v, 'a> Evaluation<'v, 'a> {
     fn new(view: &'v dyn View, now_ms: u64) -> Evaluation<'v, 'a> {
         Evaluation { view, now_ms, reads: Vec::new(), writes: Vec::new() }
+    }
+
+    fn finish(self, result: EvalResult<'a>) -> Outcome<'a> {
+        let Evaluation { writes, reads, .. } = self;
+        match result {
+            Ok(reply) => Outcome::Done { reply, writes, reads },
+            Err(EvalError::Rejected(text)) => {
+                Outcome::Done { reply: Reply::error(text), writes: Vec::new(), reads }
+            }
+            Err(EvalError::NeedValues(mut keys)) => {
+                keys.sort_unstable();
+                keys.dedup();
+                Outcome::NeedValues { keys }
+            }
+        }
     }
 
     /// Converts `deadline` to Unix milliseconds. A relative TTL is shortened by the keyspace's
@@ -445,6 +438,12 @@ enum EvalError<'a> {
     Rejected(Cow<'static, str>),
     /// The values of these keys must be read from disk first.
     NeedValues(Vec<&'a [u8]>),
+}
+
+impl From<CommandError> for EvalError<'_> {
+    fn from(error: CommandError) -> Self {
+        rejected(error.to_string())
+    }
 }
 
 type EvalResult<'a> = Result<Reply, EvalError<'a>>;

@@ -7,21 +7,26 @@
 use std::collections::BTreeMap;
 
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
-use evenkeel_wire::command::{Command, OwnedCommand, SetOptions, parse};
+use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
 use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::{FLAG_FAST, FLAG_WRITE};
 
-use crate::command::{self, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, reply_too_large};
+use crate::command::{self, Invocation, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, reply_too_large};
 
 /// Number of values that always fit in a reply, even at the maximum value size.
 pub(crate) const VALUE_COUNT_SAFE: usize = 14;
+
+/// Maximum total size of the values that the commands of a transaction process whole, as `BITCOUNT`
+/// does. Their replies are small, but evaluation blocks the node's only thread.
+const PROCESSED_SIZE_MAX: usize = 256 * 1024 * 1024;
 
 /// Upper bound on the length in bytes of an `INCRBYFLOAT` result.
 const NUMBER_SIZE_MAX: usize = 512;
 
 const _: () = assert!(VALUE_COUNT_SAFE * (VALUE_SIZE_MAX + VALUE_FRAMING_SIZE) <= REPLY_SIZE_MAX);
 
-/// Returns an error reply if the transaction's reply could exceed `REPLY_SIZE_MAX`. `size_before`
-/// returns the size of a key's value before the transaction.
+/// Returns an error reply if the transaction's reply could exceed `REPLY_SIZE_MAX`, or its work
+/// `PROCESSED_SIZE_MAX`. `size_before` returns the size of a key's value before the transaction.
 pub(crate) fn check_transaction_reply_size(
     commands: &[OwnedCommand],
     size_before: impl Fn(&[u8]) -> usize,
@@ -29,11 +34,24 @@ pub(crate) fn check_transaction_reply_size(
     if commands.iter().map(|owned| owned.arguments.len()).sum::<usize>() <= VALUE_COUNT_SAFE {
         return None;
     }
-    let (mut size, mut changed) = (0, BTreeMap::new());
+    let (mut size, mut processed, mut changed) = (0, 0, BTreeMap::new());
     for owned in commands {
         let arguments = owned.arguments();
-        let Ok(command) = parse(&arguments) else { continue };
         let size_now = |key: &[u8]| changed.get(key).copied().unwrap_or_else(|| size_before(key));
+        let command = match Invocation::parse(&arguments) {
+            Ok(Invocation::Table(command)) => command,
+            Ok(Invocation::Registered(command)) => {
+                let spec = command.row.spec();
+                let size = if spec.has(FLAG_WRITE) { command.written_size(size_now) } else { 0 };
+                if !spec.has(FLAG_FAST) {
+                    processed += size.max(command.keys().map(|(key, _)| size_now(key)).sum());
+                }
+                let written = command.keys().filter(|(_, permissions)| permissions.write);
+                changed.extend(written.map(|(key, _)| (key.to_vec(), size)));
+                continue;
+            }
+            Err(_) => continue,
+        };
         if returns_values(&command) {
             let size_max = part_size_max(&command);
             let values =
@@ -43,11 +61,17 @@ pub(crate) fn check_transaction_reply_size(
         let changes = changes(&command, size_now);
         changed.extend(changes.into_iter().map(|(key, size)| (key.to_vec(), size)));
     }
+    if PROCESSED_SIZE_MAX < processed {
+        return Some(Reply::error(format!(
+            "ERR the transaction would process {processed} bytes of values, but the limit is \
+             {PROCESSED_SIZE_MAX}: split it"
+        )));
+    }
     (REPLY_SIZE_MAX < size).then(reply_too_large)
 }
 
 /// Returns whether the command's reply contains the values of its keys, or parts of them.
-pub(crate) fn returns_values(command: &Command<'_>) -> bool {
+pub(super) fn returns_values(command: &Command<'_>) -> bool {
     use Command as C;
     match command {
         C::Set { options: SetOptions { get, .. }, .. } => *get,

@@ -7,7 +7,7 @@ use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use crate::command::is_write;
+use crate::command::Invocation;
 use crate::command::range_task::RangeTask;
 use crate::encoding::entry::RequestId;
 
@@ -130,7 +130,7 @@ impl Request {
         match &self.task {
             Task::Command(owned) => {
                 let arguments = owned.arguments();
-                evenkeel_wire::command::parse(&arguments).is_ok_and(|command| is_write(&command))
+                Invocation::parse(&arguments).is_ok_and(|command| command.is_write())
             }
             Task::Transaction { commands, .. } => !commands.first().is_some_and(is_token_query),
             Task::FlushDb { .. } => true,
@@ -181,8 +181,8 @@ impl Task {
             _ => return,
         };
         for arguments in commands.iter().map(OwnedCommand::arguments) {
-            let command = evenkeel_wire::command::parse(&arguments);
-            command.iter().flat_map(crate::command::keys).for_each(&mut visit);
+            let command = Invocation::parse(&arguments);
+            command.iter().flat_map(Invocation::keys).for_each(&mut visit);
         }
     }
 

@@ -174,7 +174,7 @@ impl PartBuilder<'_> {
 }
 
 /// Routes a command whose keys must all be in one shard.
-fn require_one_shard<'a>(
+pub(super) fn require_one_shard<'a>(
     mut keys: impl Iterator<Item = &'a [u8]>,
     shard_of: &impl Fn(&[u8]) -> u32,
 ) -> Split {

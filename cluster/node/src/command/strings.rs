@@ -206,7 +206,7 @@ fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
     if end < start { &[] } else { &value[start as usize..=end as usize] }
 }
 
-fn check_size<'a>(size: usize) -> Result<(), EvalError<'a>> {
+pub(super) fn check_size<'a>(size: usize) -> Result<(), EvalError<'a>> {
     if size <= VALUE_SIZE_MAX {
         return Ok(());
     }

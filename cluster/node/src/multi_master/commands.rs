@@ -10,7 +10,7 @@ use evenkeel_core::placement::catalog::{Consistency, KeyspaceId, VERSION_RENEWAL
 use evenkeel_core::placement::slots;
 use evenkeel_engine::version::VersionSet;
 use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{Command, Expiry, OwnedCommand, SetOptions, parse};
+use evenkeel_wire::command::{Command, Expiry, OwnedCommand, SetOptions};
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
 use evenkeel_wire::peer::multi_master::Write;
 use evenkeel_wire::reply::Reply;
@@ -21,7 +21,7 @@ use super::{
     join_all,
 };
 use crate::api::Execution;
-use crate::command::{self, Access, REPLY_SIZE_MAX, Seen, View};
+use crate::command::{self, Access, Invocation, REPLY_SIZE_MAX, Seen, View};
 use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 
@@ -79,19 +79,19 @@ impl MultiMaster {
         self: &Rc<Self>,
         keyspace: KeyspaceId,
         arguments: &Arguments<'_>,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        let slots = || command::keys(command).map(slots::slot).collect();
-        let (kind, slots) = match command::access(command) {
-            Access::Read => (self.read_kind(), slots()),
+        let slots = || command.keys().map(slots::slot).collect();
+        let (kind, slots) = match command.access() {
+            Access::Read if is_supported(command) => (self.read_kind(), slots()),
             Access::Elsewhere => (Kind::Exclusive, Slots::None),
             Access::Write if is_supported(command) => (Kind::Write, slots()),
-            Access::Write => {
+            Access::Read | Access::Write => {
                 let name = String::from_utf8_lossy(arguments.get(0).unwrap_or_default());
                 let name = name.to_ascii_uppercase();
-                return Execution::Done(match command {
-                    Command::Set { .. } | Command::Expire { .. } => {
+                return Execution::Done(match command.as_table() {
+                    Some(Command::Set { .. } | Command::Expire { .. }) => {
                         needs_consensus(&format!("{name} with a condition or GET"))
                     }
                     _ => needs_consensus(&name),
@@ -101,9 +101,12 @@ impl MultiMaster {
         let (this, owned) = (Rc::clone(self), OwnedCommand::new(arguments));
         self.start(keyspace, order, order.enter(kind, slots), async move |call| {
             let arguments = owned.arguments();
-            let command = parse(&arguments).map_err(|it| RequestError::decode(it.to_string()))?;
-            match kind {
-                Kind::Exclusive => Box::pin(this.run_on_all_keys(call, &command, &owned)).await,
+            let command =
+                Invocation::parse(&arguments).map_err(|it| RequestError::decode(it.to_string()))?;
+            match (kind, command) {
+                (Kind::Exclusive, Invocation::Table(command)) => {
+                    Box::pin(this.run_on_all_keys(call, &command, &owned)).await
+                }
                 _ => this.run(call, &command).await,
             }
         })
@@ -146,32 +149,33 @@ impl MultiMaster {
         self.placement.map().catalog().get(keyspace).map_or(0, |it| it.default_ttl_ms)
     }
 
-    pub(super) async fn run(self: &Rc<Self>, call: Call, command: &Command<'_>) -> Result<Reply> {
-        command::keys(command).try_for_each(|key| check(key, 0))?;
-        let is_blind = match command {
-            Command::Set { options, .. } => options.expiry != Expiry::Keep,
-            _ => matches!(command, Command::MSet { .. }),
+    pub(super) async fn run(
+        self: &Rc<Self>,
+        call: Call,
+        command: &Invocation<'_>,
+    ) -> Result<Reply> {
+        command.keys().try_for_each(|key| check(key, 0))?;
+        let is_blind = match command.as_table() {
+            Some(Command::Set { options, .. }) => options.expiry != Expiry::Keep,
+            other => matches!(other, Some(Command::MSet { .. })),
         };
-        let is_replaced = is_blind || matches!(command, Command::Del { .. });
+        let is_replaced = is_blind || matches!(command.as_table(), Some(Command::Del { .. }));
         let default_ttl_ms = self.default_ttl_ms(call.keyspace);
         let mut view = Versions { by_key: BTreeMap::new(), default_ttl_ms };
         if !(is_blind && call.level == Consistency::One) {
-            let keeps_values =
-                command::returns_values(command) || command::keys(command).count() == 1;
+            let keeps_values = command.returns_values() || command.keys().count() == 1;
             view.by_key = self.read_all(call, command, is_replaced, keeps_values).await?;
         }
         let now_ms = self.now_ms();
-        let command::Outcome::Done { reply, writes, .. } =
-            command::evaluate(command, &view, now_ms)
-        else {
+        let command::Outcome::Done { reply, writes, .. } = command.evaluate(&view, now_ms) else {
             unreachable!("the view has all values");
         };
-        if command::access(command) == Access::Read {
+        if command.access() == Access::Read {
             view.by_key.values().for_each(|it| self.count_read(call.keyspace, it, now_ms));
         }
         let changes_only_ttl = matches!(
-            command,
-            Command::Expire { .. } | Command::Persist { .. } | Command::GetEx { .. }
+            command.as_table(),
+            Some(Command::Expire { .. } | Command::Persist { .. } | Command::GetEx { .. })
         );
         let mut changes: BTreeMap<&[u8], (Option<Bytes>, u64)> = BTreeMap::new();
         for write in writes {
@@ -193,7 +197,7 @@ impl MultiMaster {
         }
         // `DEL` also covers values that a later delete hides, and `SET` with a past expiry time
         // replaces a value that it has not read.
-        for key in command::keys(command).filter(|_| is_replaced && !reply.is_error()) {
+        for key in command.keys().filter(|_| is_replaced && !reply.is_error()) {
             if !view.by_key.get(key).is_some_and(is_deleted) {
                 changes.entry(key).or_insert((None, 0));
             }
@@ -228,11 +232,11 @@ impl MultiMaster {
     async fn read_all(
         self: &Rc<Self>,
         call: Call,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         is_replaced: bool,
         keeps_values: bool,
     ) -> Result<BTreeMap<Bytes, VersionSet>> {
-        let keys: Vec<Bytes> = command::keys(command).map(Bytes::copy_from_slice).collect();
+        let keys: Vec<Bytes> = command.keys().map(Bytes::copy_from_slice).collect();
         let (mut by_key, mut size) = (BTreeMap::new(), 0);
         for keys in keys.chunks(WINDOW) {
             let reads = keys.iter().map(|key| Rc::clone(self).read(call, key.clone(), is_replaced));
@@ -283,8 +287,13 @@ pub(super) fn partial(error: RequestError) -> RequestError {
     ErrorKind::Incomplete.error(format_args!("only some keys may have been written: {detail}"))
 }
 
-/// Returns whether a write has a meaning without consensus.
-fn is_supported(command: &Command<'_>) -> bool {
+/// Returns whether a command has a meaning without consensus.
+fn is_supported(command: &Invocation<'_>) -> bool {
+    let command = match command {
+        Invocation::Registered(command) => return command.row.runs_in_multi_master,
+        Invocation::Table(_) if !command.is_write() => return true,
+        Invocation::Table(command) => command,
+    };
     matches!(
         command,
         Command::Set { options: SetOptions { condition: None, get: false, .. }, .. }

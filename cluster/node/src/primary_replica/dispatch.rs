@@ -16,7 +16,7 @@ use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{Command, OwnedCommand};
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::primary_replica::EncodedWork;
 use evenkeel_wire::reply::Reply;
@@ -32,13 +32,12 @@ use super::uncommitted::Recipient;
 use super::value_sizes::expect_values;
 use super::work::Work;
 use crate::api::Execution;
-use crate::command::scatter::{self, Part, Split};
-use crate::command::{self, is_write};
+use crate::command::scatter::{Part, Split};
+use crate::command::{self, Invocation};
 use crate::config::ClusterMode;
 use crate::context::now;
 use crate::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
 use crate::router::CROSS_SLOT;
-use crate::state_machine::key_scan;
 
 /// Pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
@@ -62,24 +61,24 @@ impl PrimaryReplica {
         self: &Rc<Self>,
         id: KeyspaceId,
         arguments: &Arguments<'_>,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
         let Some(keyspace) = self.keyspace(id) else { return Execution::Done(dropped()) };
-        if key_scan::covers_all_keys(command) {
+        if command.over_all_keys().is_some() {
             return self.execute_on_all_keys(keyspace, OwnedCommand::new(arguments), order);
         }
-        if let Some(error) = command::check_limits(command) {
+        if let Some(error) = command.as_table().and_then(command::check_limits) {
             return Execution::Done(error);
         }
         expect_values(&keyspace, command);
         let slots = RefCell::new(Slots::None);
-        let split = scatter::split(command, |key| {
+        let split = command.split(|key| {
             let slot = slots::slot(key);
             slots.borrow_mut().add(slot);
             keyspace.shard_of(slot).shard.into()
         });
-        let is_repeatable = !is_write(command);
+        let is_repeatable = !command.is_write();
         match split {
             Split::NoKeys => Execution::Done(Reply::error("ERR this is not a data command")),
             Split::Refused(error) => Execution::Done(error),
@@ -112,10 +111,10 @@ impl PrimaryReplica {
         keyspace: &Keyspace,
         slots: Slots,
         arguments: &Arguments<'_>,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        let (slot, is_write) = (slots.as_slice()[0], is_write(command));
+        let (slot, is_write) = (slots.as_slice()[0], command.is_write());
         let shard = keyspace.shard_of(slot);
         if keyspace.is_primary(slot)
             && slots.as_slice().iter().all(|slot| order.write_may_run(*slot))

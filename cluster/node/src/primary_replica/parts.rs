@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{OwnedCommand, parse};
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::reply::Reply;
 
@@ -11,7 +11,7 @@ use super::PrimaryReplica;
 use super::dispatch::Call;
 use super::primary::unanswered;
 use crate::command::scatter::{self, Plan};
-use crate::command::{REPLY_SIZE_MAX, reply_too_large, returns_values, value_size};
+use crate::command::{Invocation, REPLY_SIZE_MAX, reply_too_large, value_size};
 use crate::pipeline::Caller;
 use crate::router::values_size;
 
@@ -51,8 +51,8 @@ impl PrimaryReplica {
     }
 
     fn estimate_reply_size(&self, call: &Call) -> usize {
-        let size = |owned: &OwnedCommand| match parse(&owned.arguments()) {
-            Ok(command) if returns_values(&command) => {
+        let size = |owned: &OwnedCommand| match Invocation::parse(&owned.arguments()) {
+            Ok(command) if command.returns_values() => {
                 values_size(&command, |key| self.value_size(call.shard.keyspace, key))
             }
             _ => 0,

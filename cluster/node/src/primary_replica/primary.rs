@@ -4,6 +4,8 @@
 //! replicas, even if the command changed nothing. The primary may have evicted a key that a replica
 //! still has, and a failover must not bring it back after `DEL` was acknowledged.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 use evenkeel_core::consensus::Micros;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
@@ -11,7 +13,7 @@ use evenkeel_core::placement::slots;
 use evenkeel_core::primary_replica::{Input, Round, Serving};
 use evenkeel_engine::store::Value;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{Command, OwnedCommand, SetOptions, parse};
+use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::primary_replica::Entry;
 use evenkeel_wire::reply::Reply;
@@ -21,7 +23,7 @@ use super::keyspace::Keyspace;
 use super::uncommitted::{Held, Recipient};
 use super::work::Work;
 use crate::cache::salt_token;
-use crate::command::{self, is_write};
+use crate::command::{self, Invocation};
 use crate::context::now;
 use crate::pipeline::PipelineOrder;
 use crate::state_machine::{is_expired, key_scan};
@@ -113,7 +115,7 @@ impl PrimaryReplica {
         work: &Work,
     ) -> Option<Executed> {
         match work {
-            Work::Command(owned) => match parse(&owned.arguments()) {
+            Work::Command(owned) => match Invocation::parse(&owned.arguments()) {
                 Ok(command) => self.execute_command(keyspace, id, &command, now()),
                 Err(error) => Some(Executed::at_once(Reply::error(error.to_string()))),
             },
@@ -128,12 +130,12 @@ impl PrimaryReplica {
         &self,
         keyspace: &Keyspace,
         id: ShardId,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         now: Micros,
     ) -> Option<Executed> {
-        let (is_write, cache) = (is_write(command), keyspace.cache());
+        let (is_write, cache) = (command.is_write(), keyspace.cache());
         let serving = self.serving(keyspace, id, is_write, now)?;
-        if let Command::Set { key, value, options } = *command
+        if let Invocation::Table(Command::Set { key, value, options }) = *command
             && serving.has_followers
         {
             let slot = slots::slot(key);
@@ -143,24 +145,24 @@ impl PrimaryReplica {
             }
         }
         let version_before = cache.last_version();
-        let reply = match command {
-            Command::Watch { keys } => {
+        let reply = match command.as_table() {
+            Some(Command::Watch { keys }) => {
                 let token = |key| salt_token(cache.watch(key), serving.epoch) as i64;
                 let tokens = keys.iter().map(|key| Reply::Integer(token(key)));
                 return Some(Executed::at_once(Reply::Array(tokens.collect())));
             }
-            Command::Wait { .. } => {
+            Some(Command::Wait { .. }) => {
                 let awaits = (serving.committed < serving.written).then_some(serving.written);
                 return Some(Executed { reply: Reply::OK, awaits, is_write });
             }
-            Command::FlushDb | Command::FlushAll => {
+            Some(Command::FlushDb | Command::FlushAll) => {
                 self.discard(id);
                 self.replicate(id, &Entry::Clear { shard: id.shard });
                 Reply::OK
             }
-            _ if key_scan::covers_all_keys(command) => {
+            Some(scan) if command.over_all_keys().is_some() => {
                 let (slots, now_ms) = (keyspace.slots_of(id.shard), runtime::clock::wall_ms());
-                let evaluated = key_scan::evaluate(command, &cache.store(), slots, now_ms, None);
+                let evaluated = key_scan::evaluate(scan, &cache.store(), slots, now_ms, None);
                 evaluated.expect("keys of an in-memory keyspace are never spilled").0
             }
             _ => cache.execute_now(command),
@@ -169,11 +171,19 @@ impl PrimaryReplica {
             return Some(Executed::at_once(reply));
         }
         if is_write {
-            self.replicate_keys(keyspace, id, command, version_before);
+            match command.keys().nth(1) {
+                None => self.replicate_keys(keyspace, id, command.keys(), version_before),
+                Some(_) => self.replicate_keys(
+                    keyspace,
+                    id,
+                    BTreeSet::from_iter(command.keys()),
+                    version_before,
+                ),
+            }
             return Some(self.finish_write(keyspace, id, reply, now));
         }
         let uncommitted = self.uncommitted.borrow();
-        let rounds = command::keys(command).map(|key| {
+        let rounds = command.keys().map(|key| {
             let slot = slots::slot(key);
             self.report_read(keyspace, &serving, slot, key);
             uncommitted.last_write(slot, &serving)
@@ -244,14 +254,17 @@ impl PrimaryReplica {
         if !serving.has_followers {
             return Some(Executed::at_once(reply));
         }
+        let mut written = BTreeSet::new();
         for owned in commands {
-            match parse(&owned.arguments()) {
-                Ok(it) if is_write(&it) => self.replicate_keys(keyspace, id, &it, version_before),
-                Ok(read) => command::keys(&read)
+            match Invocation::parse(&owned.arguments()) {
+                Ok(it) if it.is_write() => written.extend(it.keys().map(|key| owned.share(key))),
+                Ok(read) => read
+                    .keys()
                     .for_each(|key| self.report_read(keyspace, &serving, slots::slot(key), key)),
                 Err(_) => (),
             }
         }
+        self.replicate_keys(keyspace, id, written.iter().map(|key| &key[..]), version_before);
         Some(self.finish_write(keyspace, id, reply, now))
     }
 
@@ -278,12 +291,12 @@ impl PrimaryReplica {
     }
 
     /// Sends the replicas each key of a write command that is absent, or was written after
-    /// `version_before`.
-    fn replicate_keys(
+    /// `version_before`. The keys must be distinct: copies of a large value could overflow the batch.
+    fn replicate_keys<'a>(
         &self,
         keyspace: &Keyspace,
         id: ShardId,
-        command: &Command<'_>,
+        keys: impl IntoIterator<Item = &'a [u8]>,
         version_before: u64,
     ) {
         let (store, round) = (keyspace.cache().store(), self.core.borrow().round());
@@ -294,7 +307,7 @@ impl PrimaryReplica {
                 < write_count
         };
         let is_live = |at_ms: u64| at_ms == 0 || !is_expired(at_ms, runtime::clock::wall_ms());
-        for key in command::keys(command) {
+        for key in keys {
             let slot = slots::slot(key);
             let entry = match store.peek(slot, key).filter(|found| is_live(found.expires_at_ms)) {
                 Some(found) if !is_new(found.version) => continue,

@@ -10,7 +10,7 @@ use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
 use evenkeel_core::primary_replica::Process;
-use evenkeel_wire::command::{Command, parse};
+use evenkeel_wire::command::Command;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::primary_replica::{Request, Requests};
 use evenkeel_wire::reply::{Protocol, Reply, write_bulk, write_null};
@@ -19,7 +19,7 @@ use super::PrimaryReplica;
 use super::keyspace::Keyspace;
 use super::uncommitted::Recipient;
 use super::work::Work;
-use crate::command::{self, REPLY_SIZE_MAX};
+use crate::command::{Invocation, REPLY_SIZE_MAX};
 use crate::context::now;
 use crate::encoding;
 use crate::router::transaction;
@@ -106,13 +106,13 @@ impl PrimaryReplica {
         let (id, work) = (request.id, Work::decode(request));
         let is_within = |slot| keyspace.shard_of(slot) == shard;
         let executed = match &work {
-            Work::Command(owned) => match parse(&owned.arguments()) {
-                Ok(Command::Get { key })
+            Work::Command(owned) => match Invocation::parse(&owned.arguments()) {
+                Ok(Invocation::Table(Command::Get { key }))
                     if self.serve_get((from, id), &keyspace, shard, key, now).is_some() =>
                 {
                     return Some(());
                 }
-                Ok(command) if command::keys(&command).map(slots::slot).all(is_within) => {
+                Ok(command) if command.keys().map(slots::slot).all(is_within) => {
                     Some(self.execute_command(&keyspace, shard, &command, now)?)
                 }
                 _ => None,

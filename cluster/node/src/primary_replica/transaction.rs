@@ -7,7 +7,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::placement::slots;
-use evenkeel_wire::command::{OwnedCommand, parse};
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
@@ -17,6 +17,7 @@ use super::parts::merge;
 use super::value_sizes::expect_values;
 use super::work::Work;
 use crate::api::Execution;
+use crate::command::Invocation;
 use crate::command::scatter::Plan;
 use crate::pipeline::{Kind, PipelineOrder, Slots};
 use crate::router::{CROSS_SLOT, transaction};
@@ -39,7 +40,9 @@ impl PrimaryReplica {
             return refuse(": run `evenkeel cluster upgrade` to allow that");
         }
         for owned in &commands {
-            parse(&owned.arguments()).iter().for_each(|command| expect_values(&keyspace, command));
+            Invocation::parse(&owned.arguments())
+                .iter()
+                .for_each(|command| expect_values(&keyspace, command));
         }
         let shard = keyspace.shard_of(first);
         if slots.iter().all(|slot| keyspace.shard_of(*slot) == shard) {

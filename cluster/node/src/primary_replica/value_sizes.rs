@@ -15,6 +15,7 @@ use evenkeel_wire::peer::primary_replica::Message;
 
 use super::PrimaryReplica;
 use super::keyspace::Keyspace;
+use crate::command::Invocation;
 use crate::context::now;
 
 /// A bound up to this size is used without looking up the key.
@@ -78,7 +79,14 @@ impl PrimaryReplica {
 
 /// Counts the values of a command that has not run yet, for the reads behind it in its pipeline.
 #[inline]
-pub(super) fn expect_values(keyspace: &Keyspace, command: &Command<'_>) {
+pub(super) fn expect_values(keyspace: &Keyspace, command: &Invocation<'_>) {
+    let command = match command {
+        Invocation::Table(command) => command,
+        Invocation::Registered(_) if !command.is_write() => return,
+        Invocation::Registered(it) => {
+            return keyspace.cache().record_value_size(it.written_size(|_| 0));
+        }
+    };
     keyspace.cache().record_value_size(match *command {
         Command::Set { value, .. }
         | Command::SetNx { value, .. }

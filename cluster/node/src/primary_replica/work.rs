@@ -1,11 +1,11 @@
 //! A command or a transaction for one shard, and its wire form.
 
 use bytes::Bytes;
-use evenkeel_wire::command::{OwnedCommand, parse};
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::peer::messages::Watch;
 use evenkeel_wire::peer::primary_replica::{EncodedWork, QueuedCommand, Request};
 
-use crate::command::is_write;
+use crate::command::Invocation;
 
 /// What a request asks of one shard.
 #[derive(Debug, Clone)]
@@ -55,6 +55,6 @@ impl Work {
 
     pub(super) fn is_write(&self) -> bool {
         let Work::Command(owned) = self else { return true };
-        parse(&owned.arguments()).is_ok_and(|command| is_write(&command))
+        Invocation::parse(&owned.arguments()).is_ok_and(|command| command.is_write())
     }
 }

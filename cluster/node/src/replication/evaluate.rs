@@ -14,12 +14,12 @@ use evenkeel_core::placement::slots;
 use evenkeel_engine::batch::{BatchBuilder, operation_size_max};
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_engine::store::Store;
-use evenkeel_wire::command::{OwnedCommand, parse};
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::{
-    self, Outcome as Evaluation, REPLY_SIZE_MAX, Request, Task, View, check_transaction_reply_size,
-    is_token_query,
+    self, Invocation, Outcome as Evaluation, REPLY_SIZE_MAX, Request, Task, View,
+    check_transaction_reply_size, is_token_query,
 };
 use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
@@ -246,8 +246,8 @@ impl Evaluator {
         };
         // Fetched values were counted when they were loaded into memory.
         if fetched.values.is_empty()
-            && let Ok(command) = parse(&owned.arguments())
-            && command::is_use(&command)
+            && let Ok(command) = Invocation::parse(&owned.arguments())
+            && command.is_use()
         {
             touch_keys(&mut self.storage.store_of_mut(request.group), &command);
         }
@@ -372,20 +372,20 @@ impl Draft<'_> {
     /// Evaluates one command.
     fn run(&mut self, owned: &OwnedCommand, view: &GroupView<'_>) -> Result<Reply, Missing> {
         let arguments = owned.arguments();
-        let command = match parse(&arguments) {
+        let command = match Invocation::parse(&arguments) {
             Ok(command) => command,
             Err(error) => return Ok(Reply::error(error.to_string())),
         };
-        if key_scan::covers_all_keys(&command) {
+        if let Some(command) = command.over_all_keys() {
             let time_ms = view.scan_time_ms(&self.slots);
             let (slots, random) = (self.slots.clone(), self.fetched.random);
             let (reply, scan_writes) =
-                key_scan::evaluate(&command, self.store, slots, time_ms, random)?;
+                key_scan::evaluate(command, self.store, slots, time_ms, random)?;
             self.writes.extend(scan_writes);
             return Ok(reply);
         }
         let mapping = self.time_mapping;
-        match command::evaluate(&command, &mapping.view(view), mapping.wall_ms()) {
+        match command.evaluate(&mapping.view(view), mapping.wall_ms()) {
             Evaluation::NeedValues { keys } => {
                 Err(Missing::Values(keys.into_iter().map(Bytes::copy_from_slice).collect()))
             }

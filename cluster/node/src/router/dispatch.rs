@@ -20,7 +20,7 @@ use evenkeel_wire::reply::Reply;
 use crate::api::{Execution, KEYSPACE_DEFAULT};
 use crate::cache::LocalCache;
 use crate::command::scatter::{self, Plan, Split};
-use crate::command::{self, Access, Request, Task, is_capacity_error, is_write, scan};
+use crate::command::{Access, Invocation, Request, Task, is_capacity_error, scan};
 use crate::config::ClusterMode;
 use crate::context::{DEFAULT_ID, NodeContext, Shards};
 use crate::pipeline::{Caller, Entry, Kind, PartIntervals, Permit, PipelineOrder, Slots};
@@ -118,16 +118,16 @@ impl Router {
         self: &Rc<Self>,
         shards: Shards,
         arguments: &Arguments<'_>,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        let kind = match (is_write(command), key_scan::covers_all_keys(command)) {
+        let kind = match (command.is_write(), command.over_all_keys().is_some()) {
             // `FLUSHDB` and `FLUSHALL` must follow all earlier writes and precede all later commands.
             (true, true) => Kind::Exclusive,
             (true, false) => Kind::Write,
             (false, _) => Kind::Read,
         };
-        let is_read = command::access(command) == Access::Read;
+        let is_read = command.access() == Access::Read;
         let reads_replicas = is_read && order.reads_replicas();
         let slots = RefCell::default();
         match self.job(shards, arguments, command, &slots) {
@@ -201,42 +201,42 @@ impl Router {
         &self,
         shards: Shards,
         arguments: &Arguments<'_>,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         slots: &RefCell<Slots>,
     ) -> Result<Job, Reply> {
         check_limits(arguments)?;
         let owned = || OwnedCommand::new(arguments);
         let one = |group| Job::One(Request::new(group, Task::Command(owned())));
-        match command {
-            Command::Scan { .. } if shards.are_ranges() => Ok(Job::ReadAll(shards, owned())),
-            Command::KeyRange(_) if shards.are_ranges() => Ok(Job::Range(shards, owned())),
-            Command::Scan { cursor, .. } => {
+        match command.as_table() {
+            Some(Command::Scan { .. }) if shards.are_ranges() => Ok(Job::ReadAll(shards, owned())),
+            Some(Command::KeyRange(_)) if shards.are_ranges() => Ok(Job::Range(shards, owned())),
+            Some(Command::Scan { cursor, .. }) => {
                 let place = scan::Place::of(*cursor);
                 let place = place.ok_or_else(key_scan::invalid_cursor)?;
                 let group = shards.group_of(place.slot);
                 Ok(if self.is_covered(group) { one(group) } else { Job::ReadAll(shards, owned()) })
             }
-            Command::KeyRange(_) if shards.keyspace != DEFAULT_ID => Err(ErrorKind::Rejected
+            Some(Command::KeyRange(_)) if shards.keyspace != DEFAULT_ID => Err(ErrorKind::Rejected
                 .reply(
                     "KEYRANGE needs an ordered index, which only `default` and `cache` can have, \
                      or a keyspace with the range partitioner",
                 )),
-            Command::KeyRange(_) if self.context.config().default_ordered => {
+            Some(Command::KeyRange(_)) if self.context.config().default_ordered => {
                 Ok(Job::Range(shards, owned()))
             }
-            Command::KeyRange(_) => {
+            Some(Command::KeyRange(_)) => {
                 Err(no_ordered_index_error(KEYSPACE_DEFAULT, &self.context.config().name))
             }
-            Command::DbSize | Command::Keys { .. } | Command::RandomKey => {
+            Some(Command::DbSize | Command::Keys { .. } | Command::RandomKey) => {
                 Ok(Job::ReadAll(shards, owned()))
             }
-            Command::FlushDb => Ok(Job::FlushDb(shards)),
-            Command::FlushAll => Ok(Job::FlushAll),
+            Some(Command::FlushDb) => Ok(Job::FlushDb(shards)),
+            Some(Command::FlushAll) => Ok(Job::FlushAll),
             _ if shards.are_ranges() => {
-                slots.replace(command::keys(command).map(slots::slot).collect());
+                slots.replace(command.keys().map(slots::slot).collect());
                 Ok(Job::InRanges(shards.keyspace, Task::Command(owned())))
             }
-            _ => match scatter::split(command, |key| {
+            _ => match command.split(|key| {
                 let slot = slots::slot(key);
                 slots.borrow_mut().add(slot);
                 shards.group_of(slot)

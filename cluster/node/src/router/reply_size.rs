@@ -5,10 +5,10 @@ use std::rc::Rc;
 
 use evenkeel_core::placement::slots;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
-use evenkeel_wire::command::{Command, OwnedCommand, parse};
+use evenkeel_wire::command::{Command, OwnedCommand};
 
 use crate::cache::LocalCache;
-use crate::command::{self, REPLY_SIZE_MAX, returns_values};
+use crate::command::{Invocation, REPLY_SIZE_MAX};
 use crate::context::{NodeContext, Shards, keyspace_of};
 use crate::placement::{Placement, Route};
 use crate::state_machine::PAGE_SIZE_MAX;
@@ -42,14 +42,14 @@ impl ReplySizes {
     ///
     /// A value that this node has no replica of counts with the maximum size. Values that must be
     /// read from the cache's disk tier count even if they are not returned.
-    pub(crate) fn reply_size(&self, route: Route, command: &Command<'_>) -> usize {
-        if matches!(command, Command::Keys { .. }) {
+    pub(crate) fn reply_size(&self, route: Route, command: &Invocation<'_>) -> usize {
+        if matches!(command.as_table(), Some(Command::Keys { .. })) {
             return REPLY_SIZE_MAX;
         }
-        if matches!(command, Command::KeyRange(_)) {
+        if matches!(command.as_table(), Some(Command::KeyRange(_))) {
             return PAGE_SIZE_MAX;
         }
-        if !returns_values(command) {
+        if !command.returns_values() {
             return if route == Route::Cache { self.cache.disk_read_size(command) } else { 0 };
         }
         values_size(command, |key| self.value_size(route, key))
@@ -59,7 +59,7 @@ impl ReplySizes {
     pub(crate) fn reply_size_of(&self, group: u32, owned: &OwnedCommand) -> usize {
         let route = Route::Consensus(self.context.shards(keyspace_of(group)));
         let arguments = owned.arguments();
-        parse(&arguments).map_or(0, |command| self.reply_size(route, &command))
+        Invocation::parse(&arguments).map_or(0, |command| self.reply_size(route, &command))
     }
 
     /// Returns the size of a key's value, or an upper bound if the key is spilled. Returns `None`
@@ -95,10 +95,10 @@ impl ReplySizes {
 /// Returns an upper bound on the size of a command's values in its reply. `size_of` returns `None`
 /// for a value of unknown size.
 pub(crate) fn values_size(
-    command: &Command<'_>,
+    command: &Invocation<'_>,
     size_of: impl Fn(&[u8]) -> Option<usize>,
 ) -> usize {
-    let sizes = command::keys(command).map(|key| size_of(key).unwrap_or(VALUE_SIZE_MAX));
+    let sizes = command.keys().map(|key| size_of(key).unwrap_or(VALUE_SIZE_MAX));
     sizes.sum::<usize>().min(REPLY_SIZE_MAX)
 }
 

@@ -4,14 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
-use evenkeel_wire::command::{OwnedCommand, parse};
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::dispatch::check_limits;
-use crate::command::key_slots;
-use crate::command::scatter::{self, Part, Plan, Split};
-use crate::state_machine::key_scan::covers_all_keys;
+use crate::command::Invocation;
+use crate::command::scatter::{Part, Plan, Split};
 
 /// The commands of a transaction for each shard, in their original order.
 pub(crate) type Parts = BTreeMap<u32, Vec<OwnedCommand>>;
@@ -27,12 +26,13 @@ pub(crate) fn slots_of(
     let mut slots: BTreeSet<u16> = watches.iter().map(|(key, _)| slots::slot(key)).collect();
     for owned in commands {
         let arguments = owned.arguments();
-        let command = parse(&arguments).map_err(|error| Reply::error(error.to_string()))?;
-        if covers_all_keys(&command) {
+        let command =
+            Invocation::parse(&arguments).map_err(|error| Reply::error(error.to_string()))?;
+        if command.over_all_keys().is_some() {
             return Err(not_routable());
         }
         check_limits(&arguments)?;
-        slots.extend(key_slots(&command));
+        slots.extend(command.key_slots());
     }
     Ok(slots)
 }
@@ -45,8 +45,9 @@ pub(crate) fn split(
     let (mut by_shard, mut layout) = (Parts::new(), Vec::with_capacity(commands.len()));
     for owned in commands {
         let arguments = owned.arguments();
-        let command = parse(&arguments).map_err(|error| Reply::error(error.to_string()))?;
-        let (parts, plan) = match scatter::split(&command, &shard_of) {
+        let command =
+            Invocation::parse(&arguments).map_err(|error| Reply::error(error.to_string()))?;
+        let (parts, plan) = match command.split(&shard_of) {
             Split::One { shard } => (vec![Part { shard, command: owned.clone() }], None),
             Split::Many { parts, plan } => (parts, Some(plan)),
             Split::Refused(error) => return Err(error),

@@ -8,11 +8,13 @@ use evenkeel_core::placement::slots;
 use evenkeel_engine::store;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{Execution, Hint, Watched};
 use crate::cache::{LocalCache, salt_token};
-use crate::command::{is_write, returns_values, unknown_keyspace};
+use crate::command::registry::{self, DataCommand, Registered};
+use crate::command::{Invocation, unknown_keyspace};
 use crate::multi_master::needs_consensus;
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
@@ -30,18 +32,63 @@ impl Node {
         command: &Command<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        if is_write(command) {
+        self.invoke(keyspace, arguments, &Invocation::Table(*command), order)
+    }
+
+    /// Like `execute`, for a command of the registry.
+    pub fn execute_registered(
+        self: &Rc<Node>,
+        keyspace: u8,
+        command: Registered<'_>,
+        order: &PipelineOrder,
+    ) -> Execution {
+        match self.version_refusal(keyspace, command.row) {
+            Some(refusal) => Execution::Done(refusal),
+            None => {
+                self.invoke(keyspace, command.arguments, &Invocation::Registered(command), order)
+            }
+        }
+    }
+
+    /// Refuses a command that could reach a leader which does not know it.
+    fn version_refusal(&self, keyspace: u8, row: &DataCommand) -> Option<Reply> {
+        let (map, version) = (self.placement.map(), row.version_min);
+        let is_forwarded = matches!(
+            self.placement.route(keyspace)?,
+            Route::Consensus(_) | Route::PrimaryReplica(_)
+        );
+        if version <= map.catalog().version() || !is_forwarded {
+            return None;
+        }
+        let mut others = map.nodes().iter().filter(|node| !self.context.is_self(node.replica));
+        let older = others.find(|node| self.peers.supported_version(&node.name) < Some(version))?;
+        Some(ErrorKind::FailedPrecondition.reply(format_args!(
+            "{} needs cluster version {version}, and `{}` is not known to support it: upgrade all \
+             nodes, and then run `evenkeel cluster upgrade`",
+            row.spec().name.to_ascii_uppercase(),
+            older.name
+        )))
+    }
+
+    fn invoke(
+        self: &Rc<Node>,
+        keyspace: u8,
+        arguments: &Arguments<'_>,
+        command: &Invocation<'_>,
+        order: &PipelineOrder,
+    ) -> Execution {
+        if command.is_write() {
             self.record_memory_usage();
         }
         let route = self.placement.route(keyspace);
         match route {
             // `FLUSHALL` covers all keyspaces, whichever one is selected.
-            Some(_) if matches!(command, Command::FlushAll) => {
+            Some(_) if matches!(command.as_table(), Some(Command::FlushAll)) => {
                 self.flush_all(arguments, command, order)
             }
-            Some(Route::Consensus(shards)) => self
-                .router
-                .mget_in_pieces(shards, command, order)
+            Some(Route::Consensus(shards)) => command
+                .as_table()
+                .and_then(|command| self.router.mget_in_pieces(shards, command, order))
                 .unwrap_or_else(|| self.router.execute(shards, arguments, command, order)),
             Some(Route::Cache) => {
                 self.cache.execute_command(command, || OwnedCommand::new(arguments), order)
@@ -74,6 +121,10 @@ impl Node {
             return Execution::Done(Reply::error(
                 "ERR WATCH and EXEC must be in the same keyspace: SELECT it before WATCH",
             ));
+        }
+        let mut rows = commands.iter().filter_map(|it| registry::find(it.arguments.first()?));
+        if let Some(refusal) = rows.find_map(|row| self.version_refusal(keyspace, row)) {
+            return Execution::Done(refusal);
         }
         let watches = watches.iter().map(|watch| (watch.key.clone(), watch.version)).collect();
         match self.placement.route(keyspace) {
@@ -143,15 +194,24 @@ impl Node {
     /// be read from the disk tier count even if they are not returned. Costs one lookup per key for
     /// commands that return values.
     pub fn reply_size(&self, keyspace: u8, command: &Command<'_>) -> usize {
+        self.reply_size_of(keyspace, &Invocation::Table(*command))
+    }
+
+    /// Like `reply_size`, for a command of the registry.
+    pub fn registered_reply_size(&self, keyspace: u8, command: Registered<'_>) -> usize {
+        self.reply_size_of(keyspace, &Invocation::Registered(command))
+    }
+
+    fn reply_size_of(&self, keyspace: u8, command: &Invocation<'_>) -> usize {
         let Some(route) = self.placement.route(keyspace) else { return 0 };
         match route {
-            Route::Local(id) if returns_values(command) => {
+            Route::Local(id) if command.returns_values() => {
                 values_size(command, |key| self.memory_keyspace(id).value_size(key))
             }
-            Route::PrimaryReplica(id) if returns_values(command) => {
+            Route::PrimaryReplica(id) if command.returns_values() => {
                 values_size(command, |key| self.primary_replica.value_size(id, key))
             }
-            Route::MultiMaster(id) if returns_values(command) => {
+            Route::MultiMaster(id) if command.returns_values() => {
                 values_size(command, |key| Some(self.multi_master.value_size(id, key)))
             }
             _ => self.reply_sizes.reply_size(route, command),
@@ -279,7 +339,7 @@ impl Node {
     fn flush_all(
         self: &Rc<Node>,
         arguments: &Arguments<'_>,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
         let durable = self.router.execute(self.context.default_shards(), arguments, command, order);

@@ -43,20 +43,6 @@ const RETURNED_BYTES_MAX: usize = 1024 * 1024;
 /// milliseconds.
 const MATCHING_STEPS_MAX: usize = 8 << 20;
 
-/// Returns whether a command covers the whole keyspace instead of naming its keys.
-pub(crate) fn covers_all_keys(command: &Command<'_>) -> bool {
-    matches!(
-        command,
-        Command::Scan { .. }
-            | Command::KeyRange(_)
-            | Command::Keys { .. }
-            | Command::RandomKey
-            | Command::DbSize
-            | Command::FlushDb
-            | Command::FlushAll
-    )
-}
-
 /// Evaluates a command over the keys in `slots` and returns its reply and writes. `random` is the
 /// number that an earlier attempt of `RANDOMKEY` drew, if any.
 pub(crate) fn evaluate(

@@ -12,9 +12,9 @@ use std::ops::Range;
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::store::{Found, Rank, Store, Value};
-use evenkeel_wire::command::{Command, OwnedCommand};
+use evenkeel_wire::command::OwnedCommand;
 
-use crate::command::{self, Seen, View};
+use crate::command::{self, Invocation, Seen, View};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::state_machine::machine::{ABSENT, DeleteWatermarks, watch_token};
 use crate::state_machine::overlay::Overlay;
@@ -301,8 +301,8 @@ impl View for GroupView<'_> {
 
 /// Records an access to each key of a command, for the eviction policy and the hit and miss
 /// counters.
-pub(crate) fn touch_keys(store: &mut Store, command: &Command<'_>) {
-    for key in command::keys(command) {
+pub(crate) fn touch_keys(store: &mut Store, command: &Invocation<'_>) {
+    for key in command.keys() {
         let slot = slots::slot(key);
         if !store.may_be_spilled(slot, key) {
             let _found = store.get(slot, key);

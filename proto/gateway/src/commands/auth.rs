@@ -1,5 +1,5 @@
-//! `EVENKEEL AUTH`, which manages users, roles and API keys. The command parser does not know it,
-//! so it is read from the raw arguments. A result is the JSON document that the REST API returns.
+//! `EVENKEEL AUTH`, which manages users, roles and API keys. A result is the JSON document that
+//! the REST API returns.
 
 use std::rc::Rc;
 
@@ -8,13 +8,13 @@ use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
 pub(super) use self::acl::execute_parsed as acl;
-use super::transaction::NOT_ALLOWED_IN_MULTI;
-use super::{CommandContext, Outcome};
+use super::{CommandContext, Outcome, admin_spec, is};
 use crate::api::auth::{Manager, NewApiKey, WhoAmI};
 use crate::api::{self, ApiError, Code};
-use crate::security::Permission;
+use crate::registry::{AccessRule, Row};
 use crate::security::audit::quote;
 use crate::security::roles::Grant;
+use crate::security::{Access, Permission};
 use crate::service::Service;
 
 mod acl;
@@ -40,19 +40,17 @@ const ARGUMENT_COUNT_MAX: usize = 128;
 /// The estimated size of a reply that may hold all accounts, in bytes.
 const LIST_SIZE: usize = 1 << 20;
 
-/// Executes the command if it is one of this module's, and otherwise returns `None`.
-pub(super) fn execute<S: Service>(ctx: &mut CommandContext<'_, S>) -> Option<Outcome> {
-    if !is(ctx, 0, "evenkeel") || !is(ctx, 1, "auth") {
-        return acl::execute_unparsed(ctx);
-    }
-    if ctx.session.transaction.is_some() {
-        return Some(Outcome::error(NOT_ALLOWED_IN_MULTI));
-    }
-    Some(subcommand(ctx).unwrap_or_else(|it| Outcome::Reply(ErrorKind::Rejected.reply(it))))
-}
-
-fn is<S>(ctx: &CommandContext<'_, S>, index: usize, word: &str) -> bool {
-    ctx.arguments.get(index).is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()))
+pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
+    let summary = "Manages users, roles and API keys; see EVENKEEL AUTH HELP.";
+    let access: AccessRule<S> =
+        |_, _, arguments| match is(arguments, 2, "whoami") || is(arguments, 2, "help") {
+            true => Access::Authenticated,
+            false => Access::Cluster(Permission::Admin),
+        };
+    let row = Row::new(admin_spec("evenkeel|auth", -2, summary), access, |ctx| {
+        Outcome::or_rejected(subcommand(ctx))
+    });
+    std::iter::once(row.grouped()).chain(acl::rows()).collect()
 }
 
 fn subcommand<S: Service>(ctx: &CommandContext<'_, S>) -> Result<Outcome, String> {

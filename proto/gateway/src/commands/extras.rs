@@ -1,11 +1,14 @@
-//! Subcommands outside the command table, matched on their raw arguments. Most are stubs that let
-//! existing clients and tools proceed. The others return an error that explains what is not
-//! supported.
+//! Subcommands without an effect. Most let existing clients and tools proceed. The others return an
+//! error that explains what is not supported.
 
 use evenkeel_wire::arguments::Arguments;
+use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::Spec;
 
-use super::{CommandContext, Outcome};
+use super::{CommandContext, Outcome, is};
+use crate::registry::{AccessRule, Row, Run};
+use crate::security::rules::{admin, any_user, monitor};
 use crate::service::Service;
 
 /// Default number of bits for `ACL GENPASS`, as in Redis.
@@ -13,16 +16,67 @@ const PASSWORD_BITS_DEFAULT: usize = 256;
 /// Maximum number of bits for `ACL GENPASS`, as in Redis.
 const PASSWORD_BITS_MAX: usize = 4096;
 
-/// Executes the command if this module implements it, and otherwise returns `None`.
-pub(super) fn execute<S: Service>(ctx: &CommandContext<'_, S>) -> Option<Outcome> {
-    let keyword = |index: usize| -> String {
-        let bytes = ctx.arguments.get(index).unwrap_or_default();
-        String::from_utf8_lossy(&bytes[..bytes.len().min(32)]).to_ascii_uppercase()
-    };
-    if (keyword(0), keyword(1)) == ("ACL".to_owned(), "GENPASS".to_owned()) {
-        return Some(Outcome::Reply(password(ctx.arguments)));
+const NO_REWRITE: &str =
+    "ERR CONFIG REWRITE is not supported: change the node's configuration file instead";
+const LATENCY_ADVICE: &str =
+    "The latency monitor is off. Latencies are in INFO commandstats and in SLOWLOG GET.";
+const MEMORY_ADVICE: &str = "See INFO memory and INFO evenkeel for memory usage and limits.";
+
+pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
+    vec![
+        stub("acl|genpass", -2, any_user, |ctx| Outcome::Reply(password(ctx.arguments))),
+        stub("client|caching", -2, any_user, |_| {
+            Outcome::error(
+                "ERR CLIENT CACHING can be called only when the client is in tracking mode",
+            )
+        }),
+        stub("client|getredir", 2, any_user, |_| Outcome::Reply(Reply::Integer(-1))),
+        stub("client|pause", -2, admin, |_| {
+            Outcome::error("ERR CLIENT PAUSE is not supported: one node cannot pause a cluster")
+        }),
+        stub("client|tracking", -3, any_user, tracking),
+        stub("client|trackinginfo", 2, any_user, tracking_info),
+        stub("client|unblock", -3, admin, |_| Outcome::Reply(Reply::Integer(0))),
+        stub("client|unpause", 2, admin, |_| Outcome::Reply(Reply::OK)),
+        stub("config|rewrite", 2, admin, |_| Outcome::error(NO_REWRITE)),
+        stub("debug|set-active-expire", -3, admin, |ctx| accept(ctx, &["0", "1"])),
+        stub("latency|doctor", -2, monitor, |_| Outcome::Reply(Reply::text(LATENCY_ADVICE))),
+        stub("latency|graph", -2, monitor, |_| Outcome::Reply(Reply::text(LATENCY_ADVICE))),
+        stub("memory|doctor", 2, monitor, |_| Outcome::Reply(Reply::text(MEMORY_ADVICE))),
+        stub("memory|purge", 2, admin, |_| Outcome::Reply(Reply::OK)),
+        // Test suites and tools use these for cleanup. There is nothing to delete.
+        stub("function|flush", -2, admin, |ctx| accept(ctx, &["sync", "async"])),
+        stub("script|flush", -2, admin, |ctx| accept(ctx, &["sync", "async"])),
+    ]
+}
+
+pub(super) fn stub<S>(name: &'static str, arity: i8, access: AccessRule<S>, run: Run<S>) -> Row<S> {
+    Row::new(Spec::new(name, arity, 0, ""), access, run).stub()
+}
+
+/// Replies `OK` if the subcommand has no argument, or one of these.
+fn accept<S>(ctx: &CommandContext<'_, S>, options: &[&str]) -> Outcome {
+    match ctx.arguments.count() == 2 || options.iter().any(|it| is(ctx.arguments, 2, it)) {
+        true => Outcome::Reply(Reply::OK),
+        false => Outcome::error(CommandError::Syntax.to_string()),
     }
-    reply(&keyword(0), &keyword(1), &keyword(2), ctx.arguments.count()).map(Outcome::Reply)
+}
+
+fn tracking<S>(ctx: &mut CommandContext<'_, S>) -> Outcome {
+    if is(ctx.arguments, 2, "on") {
+        return Outcome::error(
+            "ERR client-side caching is not supported: CLIENT TRACKING can only be OFF",
+        );
+    }
+    accept(ctx, &["off"])
+}
+
+fn tracking_info<S>(_: &mut CommandContext<'_, S>) -> Outcome {
+    Outcome::Reply(Reply::Map(vec![
+        (Reply::text("flags"), Reply::Array(vec![Reply::text("off")])),
+        (Reply::text("redirect"), Reply::Integer(-1)),
+        (Reply::text("prefixes"), Reply::Array(Vec::new())),
+    ]))
 }
 
 /// `ACL GENPASS [bits]`: returns that many random bits in hexadecimal, rounded up to whole digits.
@@ -46,69 +100,9 @@ fn password(arguments: &Arguments<'_>) -> Reply {
     Reply::bulk(digits)
 }
 
-fn reply(command: &str, subcommand: &str, option: &str, count: usize) -> Option<Reply> {
-    Some(match (command, subcommand, option) {
-        ("CLIENT", "TRACKING", "OFF") => Reply::OK,
-        ("CLIENT", "TRACKING", "ON") => Reply::error(
-            "ERR client-side caching is not supported: CLIENT TRACKING can only be OFF",
-        ),
-        ("CLIENT", "TRACKINGINFO", "") => Reply::Map(vec![
-            (Reply::text("flags"), Reply::Array(vec![Reply::text("off")])),
-            (Reply::text("redirect"), Reply::Integer(-1)),
-            (Reply::text("prefixes"), Reply::Array(Vec::new())),
-        ]),
-        ("CLIENT", "GETREDIR", "") => Reply::Integer(-1),
-        ("CLIENT", "CACHING", _) => Reply::error(
-            "ERR CLIENT CACHING can be called only when the client is in tracking mode",
-        ),
-        ("CLIENT", "UNPAUSE", "") => Reply::OK,
-        ("CLIENT", "PAUSE", _) => {
-            Reply::error("ERR CLIENT PAUSE is not supported: one node cannot pause a cluster")
-        }
-        ("CLIENT", "UNBLOCK", _) if count >= 3 => Reply::Integer(0),
-        ("CONFIG", "REWRITE", "") => Reply::error(
-            "ERR CONFIG REWRITE is not supported: change the node's configuration file instead",
-        ),
-        ("DEBUG", "SET-ACTIVE-EXPIRE", "0" | "1") => Reply::OK,
-        ("LATENCY", "DOCTOR" | "GRAPH", _) => Reply::text(
-            "The latency monitor is off. Latencies are in INFO commandstats and in SLOWLOG GET.",
-        ),
-        ("MEMORY", "DOCTOR", "") => {
-            Reply::text("See INFO memory and INFO evenkeel for memory usage and limits.")
-        }
-        ("MEMORY", "PURGE", "") => Reply::OK,
-        ("ACL", "GETUSER", "DEFAULT") => Reply::Map(vec![
-            (Reply::text("flags"), Reply::Array(vec![Reply::text("on"), Reply::text("nopass")])),
-            (Reply::text("passwords"), Reply::Array(Vec::new())),
-            (Reply::text("commands"), Reply::text("+@all")),
-            (Reply::text("keys"), Reply::text("~*")),
-            (Reply::text("channels"), Reply::text("&*")),
-            (Reply::text("selectors"), Reply::Array(Vec::new())),
-        ]),
-        ("ACL", "GETUSER", _) if count == 3 => Reply::Null,
-        ("ACL", "SETUSER" | "DELUSER" | "SAVE" | "LOAD", _) => Reply::error(
-            "ERR user accounts are not supported: every client is the user 'default', \
-             with all permissions",
-        ),
-        // Test suites and tools use these for cleanup. There are no scripts, so there is nothing to
-        // delete.
-        ("FUNCTION" | "SCRIPT", "FLUSH", "" | "SYNC" | "ASYNC") => Reply::OK,
-        _ => return None,
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn tracking_off_succeeds_and_on_is_unsupported() {
-        assert_eq!(reply("CLIENT", "TRACKING", "OFF", 3), Some(Reply::OK));
-        let Some(Reply::Error(text)) = reply("CLIENT", "TRACKING", "ON", 3) else {
-            panic!("an error")
-        };
-        assert!(text.contains("not supported"), "{text}");
-    }
 
     #[test]
     fn password_length_matches_the_requested_bits() {
@@ -125,18 +119,5 @@ mod tests {
             assert!(generate(&[b"ACL", b"GENPASS", bits.as_bytes()]).is_error(), "{bits}");
         }
         assert!(generate(&[b"ACL", b"GENPASS", b"1", b"2"]).is_error());
-    }
-
-    #[test]
-    fn script_and_function_flush_succeed() {
-        assert_eq!(reply("FUNCTION", "FLUSH", "", 2), Some(Reply::OK));
-        assert_eq!(reply("SCRIPT", "FLUSH", "SYNC", 3), Some(Reply::OK));
-        assert_eq!(reply("FUNCTION", "LOAD", "X", 3), None);
-    }
-
-    #[test]
-    fn other_commands_are_not_handled() {
-        assert_eq!(reply("CLIENT", "MAINT_NOTIFICATIONS", "ON", 3), None);
-        assert_eq!(reply("GET", "", "", 1), None);
     }
 }

@@ -1,5 +1,4 @@
-//! `EVENKEEL KEYSPACE`, and `SELECT` with a keyspace name. The command parser does not know these
-//! forms, so they are read from the raw arguments.
+//! `EVENKEEL KEYSPACE`, and `SELECT` by number or name.
 
 use std::rc::Rc;
 use std::str::FromStr;
@@ -10,13 +9,14 @@ use evenkeel_node::api::{
     KeyspaceChange, KeyspaceInfo, KeyspaceOptions, KeyspaceShard, Mode, RangeInfo, printable,
 };
 use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::command::{self, Command, CommandError};
 use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::FLAG_NO_MULTI;
 
-use super::transaction::NOT_ALLOWED_IN_MULTI;
-use super::{CommandContext, Outcome, admin};
+use super::{CommandContext, Outcome, admin, admin_spec, connect};
 use crate::api::keyspaces::check_budget;
-use crate::security::{Access, Denial, resp};
+use crate::registry::{AccessRule, Row, Run, published};
+use crate::security::{Access, Denial, Permission, resp, rules};
 use crate::service::Service;
 
 const USAGE: &[&str] = &[
@@ -50,54 +50,53 @@ const USAGE: &[&str] = &[
 /// More arguments than any valid command has.
 const ARGUMENT_COUNT_MAX: usize = 32;
 
-/// Executes the command if it is one of this module's, and otherwise returns `None`.
-pub(super) fn execute<S: Service>(ctx: &mut CommandContext<'_, S>) -> Option<Outcome> {
-    let is = |index, word: &[u8]| {
-        ctx.arguments.get(index).is_some_and(|it| it.eq_ignore_ascii_case(word))
+pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
+    let summary = "Lists, creates, alters and drops keyspaces; see EVENKEEL KEYSPACE HELP.";
+    let row = |name, access: AccessRule<S>| {
+        let run: Run<S> = |ctx| Outcome::or_rejected(subcommand(ctx, &words(ctx.arguments)[2..]));
+        Row::new(admin_spec(name, -2, summary), access, run).grouped()
     };
-    let is_in_transaction = ctx.session.transaction.is_some();
-    let result = if is(0, b"SELECT") && ctx.arguments.count() == 2 {
-        // Text that cannot be a name keeps the error that Redis gives.
-        let name =
-            words(ctx.arguments).pop().filter(|it| evenkeel_node::api::check_name(it).is_ok())?;
-        if is_in_transaction {
-            return Some(Outcome::error(NOT_ALLOWED_IN_MULTI));
-        }
-        ctx.shared.service.keyspace_number(&name).map_or_else(
-            || Err(format!("value is not an integer or out of range, and {}", unknown_name(&name))),
-            |number| {
-                ctx.session.select(number);
-                Ok(Outcome::Reply(Reply::OK))
-            },
-        )
-    } else if is(0, b"EVENKEEL") && is(1, b"KEYSPACE") {
-        if is_in_transaction {
-            return Some(Outcome::error(NOT_ALLOWED_IN_MULTI));
-        }
-        subcommand(ctx, &words(ctx.arguments)[2..])
-    } else {
-        return None;
-    };
-    Some(result.unwrap_or_else(|problem| Outcome::Reply(ErrorKind::Rejected.reply(problem))))
+    let (mut select_spec, its_admin) = (published("select"), rules::keyspace_admin::<S, 3>);
+    select_spec.flags |= FLAG_NO_MULTI;
+    vec![
+        Row::new(select_spec, rules::any_user, select),
+        // This row has its own handler, so that a subcommand without a row cannot run unchecked.
+        Row::new(admin_spec("evenkeel|keyspace", -2, summary), rules::any_user, |ctx| {
+            Outcome::or_rejected(subcommand(ctx, &[]))
+        })
+        .grouped(),
+        row("evenkeel|keyspace|alter", its_admin),
+        row("evenkeel|keyspace|create", rules::admin),
+        row("evenkeel|keyspace|drop", its_admin),
+        row("evenkeel|keyspace|help", rules::any_user),
+        // It filters its reply.
+        row("evenkeel|keyspace|list", rules::any_user),
+        // The start of a range is part of a key.
+        row("evenkeel|keyspace|ranges", its_admin),
+        row("evenkeel|keyspace|renew-versions", rules::admin),
+        row("evenkeel|keyspace|scan", rules::admin),
+        row("evenkeel|keyspace|shards", rules::monitor),
+        row("evenkeel|keyspace|show", |service, _, arguments| {
+            let number = rules::named_keyspace(service, arguments.get(3));
+            number.map_or(Access::Cluster(Permission::Monitor), Access::Visible)
+        }),
+        row("evenkeel|keyspace|snapshot", rules::admin),
+        row("evenkeel|keyspace|split", its_admin),
+    ]
 }
 
-/// Adds the subcommands that the command table lacks to the help of `EVENKEEL`.
-pub(super) fn extend_help(command: &str, mut help: Reply) -> Reply {
-    if let Reply::Array(lines) = &mut help
-        && command.eq_ignore_ascii_case("evenkeel")
-    {
-        let summary = "    Lists, creates, alters and drops keyspaces; see EVENKEEL KEYSPACE HELP.";
-        lines.extend(["KEYSPACE", summary].map(Reply::simple));
-        let summary = "    Synchronizes the replicas of a shard of a multi-master keyspace.";
-        lines.extend(["REPAIR", summary].map(Reply::simple));
-        let summary = "    Manages users, roles and API keys; see EVENKEEL AUTH HELP.";
-        lines.extend(["AUTH", summary].map(Reply::simple));
-        let summary = "    Raises the cluster version once every member supports it.";
-        lines.extend(["UPGRADE", summary].map(Reply::simple));
-        let summary = "    Shows, pauses and configures the rebalancer.";
-        lines.extend([super::rebalancer::USAGE, summary].map(Reply::simple));
+fn select<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
+    let error = match command::parse(ctx.arguments) {
+        Ok(Command::Select { index }) => return connect::select(ctx, index),
+        other => other.err().unwrap_or(CommandError::NotInteger),
+    };
+    // Text that cannot be a name keeps the error that Redis gives.
+    let name = words(ctx.arguments).pop().filter(|it| evenkeel_node::api::check_name(it).is_ok());
+    let Some(name) = name else { return Outcome::error(error.to_string()) };
+    match ctx.shared.service.keyspace_number(&name) {
+        Some(number) => connect::select(ctx, number.into()),
+        None => Outcome::error(format!("{error}, and {}", unknown_name(&name))),
     }
-    help
 }
 
 fn subcommand<S: Service>(

@@ -1,6 +1,5 @@
 //! The commands of multi-master keyspaces: `VGET`, `VSET`, `VDEL`, `CONSISTENCY` and
-//! `EVENKEEL REPAIR`. The command parser does not know them, so they are read from the raw
-//! arguments.
+//! `EVENKEEL REPAIR`.
 
 use bytes::Bytes;
 use evenkeel_node::api::{Consistency, Execution, RepairReport, VersionedCommand, VersionedExpiry};
@@ -10,8 +9,9 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::limits::KEY_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
 
-use super::transaction::NOT_ALLOWED_IN_MULTI;
-use super::{CommandContext, Outcome, keyspaces};
+use super::{CommandContext, Outcome, admin_spec, is, keyspaces};
+use crate::registry::{Local, Row, published};
+use crate::security::{Access, Permission, rules};
 use crate::service::Service;
 use crate::session::Session;
 
@@ -19,76 +19,74 @@ use crate::session::Session;
 /// node has not seen, so it covers the most that all nodes of a cluster can write to one key.
 const SIBLINGS_SIZE_MAX: usize = 1024 * 1024;
 
-/// The commands of this module.
+/// The commands on the siblings of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+enum Kind {
     Get,
     Set,
     Delete,
-    Consistency,
-    Repair,
+}
+
+pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
+    let get: Local<S> = Local {
+        access: |_, keyspace, words| Kind::Get.access(Permission::Read, keyspace, words),
+        run: |ctx| execute(ctx, Kind::Get),
+        reply_size: SIBLINGS_SIZE_MAX,
+    };
+    let mut delete = published("vdel");
+    delete.arity = -3; // For `RESTORE`.
+    let summary = "Synchronizes the replicas of a shard of a multi-master keyspace.";
+    vec![
+        Row::local(published("vget"), get),
+        Row::new(
+            published("vset"),
+            |_, keyspace, words| Kind::Set.access(Permission::Write, keyspace, words),
+            |ctx| execute(ctx, Kind::Set),
+        ),
+        Row::new(
+            delete,
+            |_, keyspace, words| Kind::Delete.access(Permission::Delete, keyspace, words),
+            |ctx| execute(ctx, Kind::Delete),
+        ),
+        Row::new(published("consistency"), rules::any_user, |ctx| {
+            or_error(consistency(ctx.session, ctx.arguments))
+        }),
+        Row::new(admin_spec("evenkeel|repair", 4, summary), rules::keyspace_admin::<S, 2>, repair),
+    ]
 }
 
 impl Kind {
-    /// All kinds, in the order of their discriminants.
-    pub(crate) const ALL: [Kind; 5] =
-        [Kind::Get, Kind::Set, Kind::Delete, Kind::Consistency, Kind::Repair];
-
-    /// Recognizes a command by its name.
-    pub(crate) fn of(arguments: &Arguments<'_>) -> Option<Kind> {
-        Kind::ALL.into_iter().find(|kind| {
-            kind.name().split('|').enumerate().all(|(index, word)| is(arguments, index, word))
-        })
-    }
-
-    /// Returns the name in `INFO commandstats` and in errors.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Kind::Get => "vget",
-            Kind::Set => "vset",
-            Kind::Delete => "vdel",
-            Kind::Consistency => "consistency",
-            Kind::Repair => "evenkeel|repair",
-        }
-    }
-
-    /// Returns the bytes that count against the pipeline limits until the reply is ready.
-    pub(crate) fn reply_size(self) -> usize {
-        if self == Kind::Get { SIBLINGS_SIZE_MAX } else { 0 }
+    fn access<'a>(
+        self,
+        usual: Permission,
+        keyspace: u8,
+        arguments: &'a Arguments<'_>,
+    ) -> Access<'a> {
+        let permission = if self.is_restore(arguments) { Permission::Admin } else { usual };
+        Access::Key(permission, keyspace, arguments.get(1).unwrap_or_default())
     }
 
     /// Returns whether this is a `VSET` or `VDEL` whose last argument is the option `RESTORE`.
-    pub(crate) fn is_restore(self, arguments: &Arguments<'_>) -> bool {
+    fn is_restore(self, arguments: &Arguments<'_>) -> bool {
         let count = arguments.count();
         matches!((self, count), (Kind::Set, 5 | 7) | (Kind::Delete, 4))
             && is(arguments, count - 1, "restore")
     }
-
-    fn wrong_count(self) -> CommandError {
-        CommandError::ArgumentCount { name: self.name().to_owned() }
-    }
 }
 
-/// Executes the command if it is one of this module's, and otherwise returns `None`.
-pub(super) fn execute<S: Service>(ctx: &mut CommandContext<'_, S>) -> Option<Outcome> {
-    let kind = Kind::of(ctx.arguments)?;
-    if ctx.session.transaction.is_some() {
-        return Some(Outcome::error(NOT_ALLOWED_IN_MULTI));
-    }
-    let result = match kind {
-        Kind::Consistency => consistency(ctx.session, ctx.arguments),
-        Kind::Repair => repair(ctx),
-        Kind::Get | Kind::Set | Kind::Delete => parse(kind, ctx.arguments).map(|command| {
-            let Session { keyspace, order, .. } = &*ctx.session;
-            match ctx.shared.service.execute_versioned(*keyspace, command, order) {
-                Execution::Done(reply) => Outcome::Reply(reply),
-                Execution::Pending(reply) => {
-                    Outcome::Pending { reply, reply_size: kind.reply_size() }
-                }
-            }
-        }),
-    };
-    Some(result.unwrap_or_else(|error| Outcome::error(error.to_string())))
+fn execute<S: Service>(ctx: &CommandContext<'_, S>, kind: Kind) -> Outcome {
+    let Session { keyspace, order, .. } = &*ctx.session;
+    let reply_size = if kind == Kind::Get { SIBLINGS_SIZE_MAX } else { 0 };
+    or_error(parse(kind, ctx.arguments).map(|command| {
+        match ctx.shared.service.execute_versioned(*keyspace, command, order) {
+            Execution::Done(reply) => Outcome::Reply(reply),
+            Execution::Pending(reply) => Outcome::Pending { reply, reply_size },
+        }
+    }))
+}
+
+fn or_error(result: Result<Outcome, CommandError>) -> Outcome {
+    result.unwrap_or_else(|error| Outcome::error(error.to_string()))
 }
 
 /// Parses `VGET`, `VSET` or `VDEL`.
@@ -111,13 +109,13 @@ fn parse(kind: Kind, arguments: &Arguments<'_>) -> Result<VersionedCommand, Comm
         (Kind::Get, 3) if is(arguments, 2, "details") => {
             Ok(VersionedCommand::Get { key, details: true })
         }
-        (Kind::Get, 3..) => Err(CommandError::Syntax),
-        (Kind::Set, 4..) => {
+        (Kind::Get, _) => Err(CommandError::Syntax),
+        (Kind::Set, _) => {
             let expiry = expiry(arguments)?;
             Ok(VersionedCommand::Set { key, value: bytes(2), context: bytes(3), expiry })
         }
         (Kind::Delete, 3) => Ok(VersionedCommand::Delete { key, context: bytes(2) }),
-        _ => Err(kind.wrong_count()),
+        (Kind::Delete, _) => Err(CommandError::ArgumentCount { name: "vdel".into() }),
     }
 }
 
@@ -136,7 +134,7 @@ fn expiry(arguments: &Arguments<'_>) -> Result<Option<VersionedExpiry>, CommandE
         },
         Ok(_) => Err(CommandError::Syntax),
         Err(CommandError::InvalidExpire { .. }) => {
-            Err(CommandError::InvalidExpire { command: Kind::Set.name() })
+            Err(CommandError::InvalidExpire { command: "vset" })
         }
         Err(error) => Err(error),
     }
@@ -158,26 +156,24 @@ fn consistency(session: &Session, arguments: &Arguments<'_>) -> Result<Outcome, 
             session.order.set_consistency(level);
             Reply::OK
         }
-        _ => return Err(Kind::Consistency.wrong_count()),
+        _ => return Err(CommandError::ArgumentCount { name: "consistency".into() }),
     };
     Ok(Outcome::Reply(reply))
 }
 
 /// `EVENKEEL REPAIR keyspace shard`.
-fn repair<S: Service>(ctx: &CommandContext<'_, S>) -> Result<Outcome, CommandError> {
-    let service = &ctx.shared.service;
-    let [_, _, name, shard] = &keyspaces::words(ctx.arguments)[..] else {
-        return Err(Kind::Repair.wrong_count());
-    };
+fn repair<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
+    let (service, words) = (&ctx.shared.service, keyspaces::words(ctx.arguments));
+    let (name, shard) = (&words[2], &words[3]);
     let started = keyspaces::find(&**service, name).and_then(|keyspace| {
         Ok(service.repair_shard(keyspace.number, keyspaces::number("the shard", shard)?))
     });
-    Ok(match started {
+    match started {
         Ok(repair) => Outcome::pending(async {
             repair.await.map_or_else(Reply::from, |report| repair_reply(&report))
         }),
         Err(problem) => Outcome::Reply(ErrorKind::Rejected.reply(problem)),
-    })
+    }
 }
 
 fn repair_reply(report: &RepairReport) -> Reply {
@@ -190,8 +186,4 @@ fn repair_reply(report: &RepairReport) -> Reply {
         (Reply::text(name), Reply::Integer(count.try_into().unwrap_or(i64::MAX)))
     };
     Reply::Map(fields.map(row).into())
-}
-
-pub(super) fn is(arguments: &Arguments<'_>, index: usize, word: &str) -> bool {
-    arguments.get(index).is_some_and(|argument| argument.eq_ignore_ascii_case(word.as_bytes()))
 }

@@ -6,30 +6,36 @@ use evenkeel_wire::reply::Reply;
 
 use super::admin::bulk_array;
 use super::keyspaces::{number, words};
-use super::multi_master::is;
-use super::transaction::NOT_ALLOWED_IN_MULTI;
-use super::{CommandContext, Outcome};
+use super::{CommandContext, NEEDS_NODE, Outcome, admin_spec};
 use crate::api::rebalancer::Rebalancer;
+use crate::registry::{AccessRule, Row};
+use crate::security::rules;
 use crate::service::Service;
 
-pub(super) const USAGE: &str =
+const USAGE: &str =
     "REBALANCER STATUS | SET [PAUSED yes|no] [DELAY-MS <milliseconds>] [MOVES-MAX <count>]";
 
-/// Executes the command if it is this module's, and otherwise returns `None`.
-pub(super) fn execute<S: Service>(ctx: &CommandContext<'_, S>) -> Option<Outcome> {
-    if !is(ctx.arguments, 0, "evenkeel") || !is(ctx.arguments, 1, "rebalancer") {
-        return None;
-    } else if ctx.session.transaction.is_some() {
-        return Some(Outcome::error(NOT_ALLOWED_IN_MULTI));
-    }
-    let node = ctx.shared.service.node()?;
-    Some(match parse(&words(ctx.arguments)[2..]) {
+pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
+    let summary = "Shows the rebalancer with STATUS, and pauses or configures it with SET.";
+    let row = |name, access: AccessRule<S>| {
+        Row::new(admin_spec(name, -2, summary), access, execute).grouped()
+    };
+    vec![
+        row("evenkeel|rebalancer", rules::admin),
+        row("evenkeel|rebalancer|set", rules::admin),
+        row("evenkeel|rebalancer|status", rules::monitor),
+    ]
+}
+
+fn execute<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
+    let Some(node) = ctx.shared.service.node() else { return Outcome::error(NEEDS_NODE) };
+    match parse(&words(ctx.arguments)[2..]) {
         Err(problem) => Outcome::Reply(ErrorKind::Rejected.reply(problem)),
         Ok(None) => Outcome::Reply(reply(&node.rebalancer_status().into())),
         Ok(Some(change)) => Outcome::pending(async move {
             node.configure_rebalancer(change).await.map_or_else(Reply::from, |it| reply(&it.into()))
         }),
-    })
+    }
 }
 
 /// Returns `None` for `STATUS`.

@@ -18,16 +18,17 @@ use evenkeel_node::api::Execution;
 use evenkeel_node::command::REPLY_SIZE_MAX;
 use evenkeel_node::command_bugs::CommandBug;
 use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{self, ClientCommand, Command, OwnedCommand};
+use evenkeel_wire::command::{ClientCommand, Command, OwnedCommand};
 use evenkeel_wire::reply::{Protocol, Reply};
 
 use super::{CommandContext, Outcome};
 use crate::limits::{Limits, RETAINED_BUFFER_SIZE};
+use crate::registry::Parsed;
 use crate::security::resp::{check_queued, error_text};
 use crate::service::Service;
 use crate::session::{Queued, Session, Transaction, Watches};
 
-pub(super) const NOT_ALLOWED_IN_MULTI: &str = "ERR Command not allowed inside a transaction";
+pub(crate) const NOT_ALLOWED_IN_MULTI: &str = "ERR Command not allowed inside a transaction";
 
 pub(super) fn multi(session: &mut Session) -> Outcome {
     if session.transaction.is_some() {
@@ -113,20 +114,19 @@ pub(crate) fn must_wait(session: &Session) -> bool {
     *count != 0 && versions.borrow().len() + failed_count.get() < *count
 }
 
-/// Queues a command in the open transaction. `command` is `None` for a subcommand from `extras`,
-/// which has no parsed form. `size` is the size of the request, `reply_size` the estimated size of
-/// the reply, and `total` the size of all clients' large query buffers and transactions, all in
-/// bytes.
-pub(crate) fn queue(
+/// Queues a command in the open transaction. `size` is the size of the request, `reply_size` the
+/// estimated size of the reply, and `total` the size of all clients' large query buffers and
+/// transactions, all in bytes.
+pub(crate) fn queue<S: Service>(
     session: &mut Session,
-    command: Option<&Command<'_>>,
+    command: &Parsed<'_, S>,
     arguments: &Arguments<'_>,
     (size, reply_size): (usize, usize),
     (limits, total): (&Limits, u64),
 ) -> Outcome {
     let transaction = session.transaction.as_mut().expect("the caller checked `is_queueing`");
     let all = transaction.size.max(total as usize) + size;
-    let check = command.map_or(Ok(()), check_allowed);
+    let check = command.as_table().map_or(Ok(()), check_allowed);
     let check = check.and_then(|()| check_limits(transaction, size, all, limits));
     if let Err(text) = check {
         transaction.aborted = true;
@@ -136,7 +136,7 @@ pub(crate) fn queue(
         let owned = OwnedCommand::new(arguments);
         transaction.size += size;
         transaction.reply_size += reply_size;
-        transaction.commands.push(if command.is_some_and(super::is_data) {
+        transaction.commands.push(if command.is_data() {
             Queued::Data(owned)
         } else {
             Queued::Local(owned)
@@ -189,7 +189,6 @@ fn check_allowed(command: &Command<'_>) -> Result<(), String> {
         )),
         Command::Hello(_)
         | Command::Auth { .. }
-        | Command::Select { .. }
         | Command::Client(ClientCommand::Reply(_))
         | Command::Evenkeel(_)
         | Command::DebugSleep { .. } => Err(NOT_ALLOWED_IN_MULTI.to_owned()),
@@ -263,10 +262,11 @@ fn execute_local<S: Service>(ctx: &mut CommandContext<'_, S>, owned: &OwnedComma
         session: &mut *ctx.session,
         arguments: &arguments,
     };
-    let outcome = match command::parse(&arguments) {
-        Ok(Command::Wait { .. }) => super::wait::current_count(&ctx),
-        Ok(command) => super::execute(&mut ctx, &command),
-        Err(error) => super::execute_unparsed(&mut ctx, error.to_string()),
+    let outcome = match ctx.shared.registry.find(&arguments).parse(&arguments) {
+        Parsed::Table(Command::Wait { .. }) => super::wait::current_count(&ctx),
+        Parsed::Table(command) => super::execute(&mut ctx, &command),
+        Parsed::Local(local) => (local.run)(&mut ctx),
+        Parsed::Data(_) | Parsed::Invalid(_) => Outcome::error(NOT_ALLOWED_IN_MULTI),
     };
     match outcome {
         Outcome::Reply(reply) => reply,

@@ -4,13 +4,13 @@
 use bytes::BytesMut;
 use evenkeel_node::command::REPLY_SIZE_MAX;
 use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{self, Command};
+use evenkeel_wire::command::Command;
 
 use super::Connection;
-use crate::commands::{self, multi_master};
 use crate::limits::{LARGE_READ_SIZE_MAX, Limits, RETAINED_BUFFER_SIZE};
 use crate::memory::QueueEntry;
 use crate::metrics::Counter;
+use crate::registry::Parsed;
 use crate::service::Service;
 use crate::session::Session;
 
@@ -118,18 +118,12 @@ impl<S: Service> Connection<S> {
     /// Returns the bytes that a command holds while it is in flight, including its reply.
     #[cold]
     fn estimate(&self, session: &Session, arguments: &Arguments<'_>, size: usize) -> usize {
-        match (command::parse(arguments), &session.transaction) {
-            (Ok(Command::Exec), Some(transaction)) => {
+        match (self.shared.registry.find(arguments).parse(arguments), &session.transaction) {
+            (Parsed::Table(Command::Exec), Some(transaction)) => {
                 transaction.size + transaction.reply_size.min(REPLY_SIZE_MAX)
             }
             (_, Some(_)) => 0, // A queued command counts as input.
-            (Ok(command), None) if commands::is_data(&command) => {
-                size + self.shared.service.reply_size(session.keyspace, &command)
-            }
-            (Ok(_), None) => size,
-            (Err(_), None) => {
-                size + multi_master::Kind::of(arguments).map_or(0, multi_master::Kind::reply_size)
-            }
+            (parsed, None) => size + parsed.reply_size(&self.shared.service, session.keyspace),
         }
     }
 }

@@ -8,22 +8,23 @@ use evenkeel_runtime::clock;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self, ClientCommand, Command, CommandError, ReplyMode};
 use evenkeel_wire::reply::{Reply, write_error};
-use evenkeel_wire::table::Name;
+use evenkeel_wire::table::{FLAG_BLOCKING, FLAG_NO_MULTI};
 
 use super::Connection;
 use crate::commands::{self, CommandContext, Outcome, transaction};
 use crate::limits::{ARGUMENT_OVERHEAD, Limits, SLOWLOG_ARGUMENT_SIZE_MAX, WATCH_OVERHEAD};
+use crate::registry::{Local, Parsed, Row};
 use crate::replies::{CommandRecord, encode};
 use crate::security;
 use crate::service::{ReplyWriter, Service};
 use crate::session::{Mute, Session};
+use crate::slowlog;
 use crate::stopwatch::Stopwatch;
-use crate::{slowlog, table};
 
 /// The data needed to reply to a command and to record its statistics.
 #[derive(Clone, Copy)]
 struct Request<'a> {
-    /// The command's number; see `table`.
+    /// The command's number; see `Row::number`.
     number: usize,
     /// The keyspace that is selected when the command starts.
     keyspace: u8,
@@ -47,9 +48,9 @@ impl<S: Service> Connection<S> {
         size: usize,
         limits: &Limits,
     ) -> bool {
-        let info = command::recognise(arguments);
+        let row = self.shared.registry.find(arguments);
         // `WAIT` counts the replicas that have the earlier writes, so those must have completed.
-        let is_wait = info.as_ref().is_ok_and(|info| info.id == Name::Wait);
+        let is_wait = row.spec.has(FLAG_BLOCKING);
         if is_wait || transaction::must_wait(session) || session.flushall_pending {
             if self.replies.borrow().pending_count() > 0 {
                 return false;
@@ -57,10 +58,7 @@ impl<S: Service> Connection<S> {
             session.flushall_pending = false;
         }
         let names = &self.shared.command_names;
-        let number = match info {
-            Ok(info) => table::number_of(info),
-            Err(_) => table::number(arguments).unwrap_or(names.len() - 1),
-        };
+        let number = row.number;
         self.shared.metrics.commands_processed.add(1);
         self.client.command_count.set(self.client.command_count.get() + 1);
         self.client.last_command.set(names[number]);
@@ -70,34 +68,36 @@ impl<S: Service> Connection<S> {
         }
         let (keyspace, started_us) = (session.keyspace, stopwatch.since_us());
         let request = Request { number, keyspace, arguments, size, started_us, suppressed };
-        let parsed = info.and_then(|info| command::parse_as(info, arguments));
-        if let Some(text) = self.refusal(session, parsed.as_ref().ok(), &request) {
+        let parsed = row.parse(arguments);
+        if let Some(text) = self.refusal(session, (row, &parsed), &request) {
             self.deny(session, &request, &text);
             return true;
         }
-        match parsed {
-            Ok(Command::Copy { keyspace: Some(other), .. })
-                if other != i64::from(session.keyspace) =>
+        match &parsed {
+            Parsed::Table(Command::Copy { keyspace: Some(other), .. })
+                if *other != i64::from(session.keyspace) =>
             {
                 let error = CommandError::Other("ERR COPY to another database is not supported");
                 self.run_timed(stopwatch, request, |request| {
-                    self.execute_local(session, Err(error), request, limits)
+                    self.execute_local(session, (row, &Parsed::Invalid(error)), request, limits)
                 });
             }
-            Ok(command) if commands::is_data(&command) && session.transaction.is_none() => {
+            Parsed::Table(command)
+                if commands::is_data(command) && session.transaction.is_none() =>
+            {
                 session.flushall_pending = matches!(command, Command::FlushAll);
                 // With a slow log threshold of 0, fast commands must be timed individually too.
-                if !is_fast(&command) || self.shared.is_slow(0) {
+                if !is_fast(command) || self.shared.is_slow(0) {
                     self.run_timed(stopwatch, request, |request| {
-                        self.execute(session, &command, request)
+                        self.execute(session, command, request)
                     });
-                } else if self.execute(session, &command, &request) && !stopwatch.tick(number) {
+                } else if self.execute(session, command, &request) && !stopwatch.tick(number) {
                     self.end_batch(stopwatch, keyspace, clock::monotonic_us());
                     stopwatch.tick(number);
                 }
             }
             parsed => self.run_timed(stopwatch, request, |request| {
-                self.execute_local(session, parsed, request, limits)
+                self.execute_local(session, (row, parsed), request, limits)
             }),
         }
         true
@@ -116,14 +116,14 @@ impl<S: Service> Connection<S> {
     fn refusal(
         &self,
         session: &Session,
-        command: Option<&Command<'_>>,
+        (row, parsed): (&Row<S>, &Parsed<'_, S>),
         request: &Request<'_>,
     ) -> Option<String> {
-        let (shared, client) = (&self.shared, &self.client);
+        let (shared, client, command) = (&self.shared, &self.client, parsed.as_table());
         // This comes first, because no grant can be checked against a missing keyspace.
         if let Some(missing) = session.missing_keyspace()
             && !shared.security.must_log_in(client)
-            && let Some(text) = missing.refusal(command, request.arguments)
+            && let Some(text) = missing.refusal(command, &row.spec)
         {
             return Some(text);
         }
@@ -131,8 +131,13 @@ impl<S: Service> Connection<S> {
         if !shared.security.checks_requests() && command.is_some_and(is_fast) {
             return None;
         }
-        let target = (shared.command_names[request.number], session.keyspace);
-        let checked = security::resp::check(shared, client, target, command, request.arguments);
+        let checked = security::resp::check(
+            shared,
+            client,
+            session.keyspace,
+            (row, parsed),
+            request.arguments,
+        );
         checked.err().map(|denial| security::resp::error_text(&denial))
     }
 
@@ -256,43 +261,46 @@ impl<S: Service> Connection<S> {
         false
     }
 
-    /// Handles non-data commands, commands inside `MULTI` and parse errors. Returns true if the
+    /// Handles all but the data commands of the command table outside `MULTI`. Returns true if the
     /// command was executed and has completed.
     fn execute_local(
         &self,
         session: &mut Session,
-        parsed: Result<Command<'_>, CommandError>,
+        (row, parsed): (&Row<S>, &Parsed<'_, S>),
         request: &Request<'_>,
         limits: &Limits,
     ) -> bool {
-        let mut is_rejected = false;
         // Only `EXEC` is pending inside a transaction. It holds the queued commands until it completes.
         let queued_size = session.transaction.as_ref().map_or(0, |transaction| transaction.size);
-        let outcome = match &parsed {
-            Ok(command) if transaction::is_queueing(session, command) => {
-                self.queue(session, Some(command), request, limits)
+        let outcome = match parsed {
+            Parsed::Table(command) if !transaction::is_queueing(session, command) => {
+                commands::execute(&mut self.command_context(session, request), command)
             }
-            Ok(command) => commands::execute(&mut self.command_context(session, request), command),
-            Err(error) => {
-                let text = error.to_string();
-                let outcome =
-                    commands::execute_unparsed(&mut self.command_context(session, request), text);
-                if matches!(outcome, Outcome::Reply(Reply::Error(_))) {
-                    session.record_rejection();
-                    is_rejected = true;
-                    outcome
-                } else if session.transaction.is_some() {
-                    self.queue(session, None, request, limits) // `EXEC` evaluates it again.
-                } else {
-                    outcome
-                }
+            Parsed::Data(command) if session.transaction.is_none() => {
+                commands::execute_registered(&self.command_context(session, request), *command)
+            }
+            Parsed::Table(_) | Parsed::Data(_) => self.queue(session, parsed, request, limits),
+            Parsed::Local(local) => self.run_or_queue(session, (row, local), request, limits),
+            Parsed::Invalid(error) => {
+                // `WATCH` without a key is harmless, as in Redis.
+                session.watches.was_rejected |=
+                    row.spec.name == "watch" && 1 < request.arguments.count();
+                Outcome::error(error.to_string())
             }
         };
+        let is_rejected = matches!(parsed, Parsed::Local(_) | Parsed::Invalid(_))
+            && matches!(outcome, Outcome::Reply(Reply::Error(_)));
+        if is_rejected {
+            session.record_rejection();
+        }
+        // `SELECT` of an absent number is well formed, and counts as a failed call.
+        let is_rejected = is_rejected
+            && (matches!(parsed, Parsed::Invalid(_)) || command::parse(request.arguments).is_err());
         self.publish(session);
         // A command that re-enables replies gets a reply itself.
         let enables_replies = matches!(
             parsed,
-            Ok(Command::Client(ClientCommand::Reply(ReplyMode::On)) | Command::Reset)
+            Parsed::Table(Command::Client(ClientCommand::Reply(ReplyMode::On)) | Command::Reset)
         );
         let request = &Request { suppressed: request.suppressed && !enables_replies, ..*request };
         // Read the protocol after execution, so that `HELLO` replies in the new protocol.
@@ -326,16 +334,35 @@ impl<S: Service> Connection<S> {
         !is_rejected
     }
 
+    fn run_or_queue(
+        &self,
+        session: &mut Session,
+        (row, local): (&Row<S>, &Local<S>),
+        request: &Request<'_>,
+        limits: &Limits,
+    ) -> Outcome {
+        let run = |session: &mut Session| (local.run)(&mut self.command_context(session, request));
+        if session.transaction.is_none() {
+            return run(session);
+        } else if row.spec.has(FLAG_NO_MULTI) {
+            return Outcome::error(transaction::NOT_ALLOWED_IN_MULTI);
+        }
+        // A stub has no effect, so it is tried now, and its error aborts the transaction.
+        match row.is_stub().then(|| run(session)) {
+            Some(refusal @ Outcome::Reply(Reply::Error(_))) => refusal,
+            _ => self.queue(session, &Parsed::Local(local), request, limits),
+        }
+    }
+
     /// Queues a command for `EXEC`; see `transaction::queue`.
     fn queue(
         &self,
         session: &mut Session,
-        command: Option<&Command<'_>>,
+        command: &Parsed<'_, S>,
         request: &Request<'_>,
         limits: &Limits,
     ) -> Outcome {
-        let service = &self.shared.service;
-        let reply_size = command.map_or(0, |command| service.reply_size(session.keyspace, command));
+        let reply_size = command.reply_size(&self.shared.service, session.keyspace);
         let total = self.shared.metrics.query_bytes.get();
         let sizes = (request.size, reply_size);
         let outcome =

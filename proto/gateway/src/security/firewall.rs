@@ -113,7 +113,7 @@ impl FirewallOptions {
     pub fn command_name(text: &str) -> Option<&'static str> {
         let words: Vec<&str> = text.split([' ', '|']).filter(|word| !word.is_empty()).collect();
         let wanted = words.join("|");
-        super::resp::command_names().find(|name| name.eq_ignore_ascii_case(&wanted))
+        super::resp::command_names().into_iter().find(|name| name.eq_ignore_ascii_case(&wanted))
     }
 }
 

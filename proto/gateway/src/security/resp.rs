@@ -4,82 +4,57 @@ use std::ops::Bound;
 use std::rc::Rc;
 
 use evenkeel_node::api::Execution;
+use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{
     AclCommand, ClientCommand, ClusterCommand, Command, ConfigCommand, EvenkeelCommand, KeyRange,
-    LatencyCommand, SlowLogCommand, SnapshotCommand, parse,
+    LatencyCommand, SlowLogCommand, SnapshotCommand,
 };
 use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::FLAG_NO_AUTH;
 
 use super::Permission::{Admin, Delete, Monitor, Read, Scan, Write};
 use super::{Access, Denial, Login, Permission, Subject, audit};
 use crate::clients::Client;
-use crate::commands::multi_master::Kind;
 use crate::protocol::FrontEnd;
+use crate::registry::{Parsed, Registry, Row};
 use crate::service::Service;
 use crate::session::Queued;
 use crate::shared::Shared;
-use crate::table;
-
-/// The subcommands of `EVENKEEL` that the command table lacks.
-const EXTRA_NAMES: [&str; 18] = [
-    "evenkeel|auth",
-    "evenkeel|keyspace",
-    "evenkeel|keyspace|alter",
-    "evenkeel|keyspace|create",
-    "evenkeel|keyspace|drop",
-    "evenkeel|keyspace|help",
-    "evenkeel|keyspace|list",
-    "evenkeel|keyspace|ranges",
-    "evenkeel|keyspace|renew-versions",
-    "evenkeel|keyspace|scan",
-    "evenkeel|keyspace|shards",
-    "evenkeel|keyspace|show",
-    "evenkeel|keyspace|snapshot",
-    "evenkeel|keyspace|split",
-    "evenkeel|rebalancer",
-    "evenkeel|rebalancer|set",
-    "evenkeel|rebalancer|status",
-    "evenkeel|upgrade",
-];
 
 /// Checks one access.
 type Need<'a> = &'a mut dyn FnMut(Access<'_>) -> Result<(), Denial>;
 
-/// Returns the names of all commands and subcommands.
-pub(super) fn command_names() -> impl Iterator<Item = &'static str> {
-    table::names().into_iter().filter(|name| *name != table::UNKNOWN).chain(EXTRA_NAMES)
+/// Returns the names of the commands and subcommands that can be disabled.
+pub(super) fn command_names() -> Vec<&'static str> {
+    let registry = Registry::<Node>::new(true);
+    registry.rows().iter().filter(|row| !row.is_stub()).map(|row| row.spec.name).collect()
 }
 
 /// Decides whether a client may run a command in a keyspace, and logs it if it is an admin action.
-/// `command` is `None` if the parser rejected the arguments.
 pub(crate) fn check<S: Service>(
     shared: &Shared<S>,
     client: &Client,
-    (name, keyspace): (&'static str, u8),
-    command: Option<&Command<'_>>,
+    keyspace: u8,
+    (row, parsed): (&Row<S>, &Parsed<'_, S>),
     arguments: &Arguments<'_>,
 ) -> Result<(), Denial> {
     let (security, service) = (&shared.security, &*shared.service);
     let login = client.identity.login.borrow();
     let subject = Subject { client, front_end: FrontEnd::Resp, login: login.as_deref() };
-    let name = if command.is_none() { extra_name(arguments).unwrap_or(name) } else { name };
+    let (name, command) = (shared.registry.name_of(row), parsed.as_table());
     security.admit(subject, name)?;
     let mut is_admin_action = matches!(command, Some(Command::FlushDb));
     let mut need = |access: Access<'_>| {
         is_admin_action |= matches!(access, Access::Cluster(Admin) | Access::Keyspace(Admin, _));
         security.authorize(service, subject, name, access)
     };
-    match command {
-        Some(command) => check_parsed(command, keyspace, &mut need)?,
-        None => check_unparsed(service, name, arguments, keyspace, &mut need)?,
-    }
+    check_request(service, keyspace, (row, parsed), arguments, &mut need)?;
     let is_later_page =
         is_admin_action && name == "evenkeel|keyspace|scan" && arguments.get(4) != Some(b"0");
     if is_admin_action && !command.is_some_and(is_routine) && !is_later_page {
-        // The arguments of an unknown subcommand may have a password, as in `ACL SETUSER`.
-        let is_known = command.is_some() || name.starts_with("evenkeel|");
-        let count = if is_known { arguments.count() } else { 2 };
+        // The arguments of a stub may have a password, as in `ACL SETUSER`.
+        let count = if row.is_stub() { 2 } else { arguments.count() };
         audit::admin_action(subject, name, arguments.iter().take(count));
     }
     Ok(())
@@ -99,14 +74,14 @@ pub(crate) fn check_queued<S: Service>(
         |access: Access<'_>| shared.security.authorize(&*shared.service, subject, "exec", access);
     for Queued::Data(owned) | Queued::Local(owned) in queued {
         let arguments = owned.arguments();
-        match parse(&arguments) {
-            Ok(command) => check_parsed(&command, keyspace, &mut need)?,
-            Err(_) => {
-                let name = table::number(&arguments).map_or("", |it| shared.command_names[it]);
-                let name = extra_name(&arguments).unwrap_or(name);
-                check_unparsed(&*shared.service, name, &arguments, keyspace, &mut need)?;
-            }
-        }
+        let row = shared.registry.find(&arguments);
+        check_request(
+            &*shared.service,
+            keyspace,
+            (row, &row.parse(&arguments)),
+            &arguments,
+            &mut need,
+        )?;
     }
     Ok(())
 }
@@ -178,7 +153,31 @@ fn is_routine(command: &Command<'_>) -> bool {
     )
 }
 
-/// Checks every key of a command.
+#[inline]
+fn check_request<S>(
+    service: &S,
+    keyspace: u8,
+    (row, parsed): (&Row<S>, &Parsed<'_, S>),
+    arguments: &Arguments<'_>,
+    need: Need<'_>,
+) -> Result<(), Denial> {
+    match parsed {
+        Parsed::Table(command) => check_parsed(command, keyspace, need),
+        Parsed::Data(command) => command.keys().try_for_each(|(key, needed)| {
+            let permissions = [needed.read.then_some(Read), needed.write.then_some(Write)];
+            permissions
+                .into_iter()
+                .flatten()
+                .try_for_each(|it| need(Access::Key(it, keyspace, key)))
+        }),
+        Parsed::Local(local) => need((local.access)(service, keyspace, arguments)),
+        // An invalid command has no effect, and needs at most a login to get its error.
+        Parsed::Invalid(_) if row.spec.has(FLAG_NO_AUTH) => need(Access::Public),
+        Parsed::Invalid(_) => need(Access::Authenticated),
+    }
+}
+
+/// Checks every key of a command of the command table.
 #[inline]
 fn check_parsed(command: &Command<'_>, keyspace: u8, need: Need<'_>) -> Result<(), Denial> {
     let permissions: &[Permission] = match *command {
@@ -282,7 +281,6 @@ fn keyless_access(command: &Command<'_>, keyspace: u8) -> Access<'static> {
         | Command::Unwatch
         | Command::Ping { .. }
         | Command::Echo { .. }
-        | Command::Select { .. }
         | Command::Client(_)
         | Command::ReadOnly
         | Command::ReadWrite
@@ -303,68 +301,6 @@ fn are_among<'a>(words: impl Iterator<Item = &'a [u8]>, allowed: &[&str]) -> boo
     let is_allowed =
         |word: &[u8]| allowed.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()));
     words.map(is_allowed).min() == Some(true)
-}
-
-/// Checks a command that is read from its raw arguments. This includes invalid commands, which need
-/// only a login to get their error.
-fn check_unparsed(
-    service: &impl Service,
-    name: &str,
-    arguments: &Arguments<'_>,
-    keyspace: u8,
-    need: Need<'_>,
-) -> Result<(), Denial> {
-    let key = arguments.get(1).unwrap_or_default();
-    // A name that is no keyspace's needs the permission on all keyspaces.
-    let on_named = |index: usize, access: fn(u8) -> Access<'static>, permission| {
-        let text =
-            std::str::from_utf8(arguments.get(index).unwrap_or_default()).unwrap_or_default();
-        // The command itself cuts a long argument, and would then read another number.
-        let number =
-            service.keyspace_number(text).or_else(|| text.parse().ok().filter(|_| text.len() <= 3));
-        number.map_or(Access::Cluster(permission), access)
-    };
-    let admin_of = |number| Access::Keyspace(Admin, number);
-    let is = |index, word: &str| {
-        arguments.get(index).is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()))
-    };
-    need(match (Kind::of(arguments), name) {
-        (Some(kind), _) if kind.is_restore(arguments) => Access::Key(Admin, keyspace, key),
-        (Some(Kind::Get), _) => Access::Key(Read, keyspace, key),
-        (Some(Kind::Set), _) => Access::Key(Write, keyspace, key),
-        (Some(Kind::Delete), _) => Access::Key(Delete, keyspace, key),
-        (Some(Kind::Consistency), _) => Access::Authenticated,
-        (Some(Kind::Repair), _) => on_named(2, admin_of, Admin),
-        (_, "auth" | "hello") => Access::Public,
-        // `LIST` filters its reply.
-        (_, "evenkeel|keyspace" | "evenkeel|keyspace|help" | "evenkeel|keyspace|list") => {
-            Access::Authenticated
-        }
-        (_, "evenkeel|keyspace|show") => on_named(3, Access::Visible, Monitor),
-        (_, "evenkeel|keyspace|shards" | "evenkeel|rebalancer|status") => Access::Cluster(Monitor),
-        (_, "evenkeel|keyspace|alter" | "evenkeel|keyspace|drop") => on_named(3, admin_of, Admin),
-        // The start of a range is part of a key.
-        (_, "evenkeel|keyspace|ranges" | "evenkeel|keyspace|split") => on_named(3, admin_of, Admin),
-        (_, "evenkeel|auth") if is(2, "whoami") || is(2, "help") => Access::Authenticated,
-        (_, "acl") if is(1, "genpass") => Access::Authenticated,
-        (_, "client") if !is(1, "pause") && !is(1, "unpause") && !is(1, "unblock") => {
-            Access::Authenticated
-        }
-        (_, "latency" | "memory") if !is(1, "purge") => Access::Cluster(Monitor),
-        (_, "acl" | "client" | "config" | "debug" | "memory") => Access::Cluster(Admin),
-        _ if is(0, "evenkeel") || is(0, "function") || is(0, "script") => Access::Cluster(Admin),
-        _ => Access::Authenticated,
-    })
-}
-
-/// Returns the longest of `EXTRA_NAMES` that the arguments start with.
-fn extra_name(arguments: &Arguments<'_>) -> Option<&'static str> {
-    let matches = |name: &&str| {
-        name.split('|').enumerate().all(|(index, word)| {
-            arguments.get(index).is_some_and(|it| it.eq_ignore_ascii_case(word.as_bytes()))
-        })
-    };
-    EXTRA_NAMES.into_iter().filter(matches).max_by_key(|name| name.len())
 }
 
 /// Returns a prefix that all keys of a range have. Filtering the reply instead could leave a page

@@ -6,12 +6,11 @@
 use std::rc::Rc;
 
 use evenkeel_node::api::KEYSPACE_DEFAULT;
-use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{ClusterCommand, Command};
+use evenkeel_wire::table::Spec;
 
 use super::Session;
 use crate::commands::is_data;
-use crate::commands::multi_master::Kind;
 use crate::service::Service;
 
 /// The keyspace that the listener or a user names.
@@ -88,11 +87,7 @@ impl InitialKeyspace {
     ///
     /// The topology commands still work, because cluster clients hide the text of their errors.
     #[cold]
-    pub(crate) fn refusal(
-        &self,
-        command: Option<&Command<'_>>,
-        arguments: &Arguments<'_>,
-    ) -> Option<String> {
+    pub(crate) fn refusal(&self, command: Option<&Command<'_>>, spec: &Spec) -> Option<String> {
         let needs_keyspace = match command {
             Some(
                 Command::Watch { .. }
@@ -103,7 +98,7 @@ impl InitialKeyspace {
                 ),
             ) => true,
             Some(command) => is_data(command),
-            None => matches!(Kind::of(arguments), Some(Kind::Get | Kind::Set | Kind::Delete)),
+            None => spec.keys.first != 0,
         };
         needs_keyspace.then(|| {
             let setting = match &self.user {

@@ -1,26 +1,26 @@
 //! Gives RESP commands and errors the classes and the codes that the other protocols have.
 
 use evenkeel_wire::error::ErrorKind;
-use evenkeel_wire::table::{COMMANDS, FLAG_ADMIN, FLAG_READONLY, FLAG_WRITE, Group};
+use evenkeel_wire::table::{FLAG_ADMIN, FLAG_READONLY, FLAG_WRITE, Spec};
 
 use super::requests::Class;
 use crate::api::{ApiError, Code};
 
 /// Returns the class of a command or subcommand, such as `get` or `client|kill`.
-pub(crate) fn class_of(name: &str) -> Class {
-    let mut infos = COMMANDS.iter().flat_map(|info| std::iter::once(info).chain(info.subcommands));
-    match (name, infos.find(|info| info.name == name)) {
-        ("scan" | "keys" | "keyrange", _) => Class::Scan,
-        ("vget" | "watch", _) => Class::Read,
-        ("vset" | "vdel" | "exec", _) => Class::Write,
-        ("evenkeel" | "evenkeel|repair" | "client|kill" | "slowlog|reset", _) => Class::Admin,
-        ("config|set" | "config|resetstat", _) => Class::Admin,
-        ("client|list", _) => Class::Monitor,
-        ("asking" | "readonly" | "readwrite", _) | (_, None) => Class::Other,
-        (_, Some(info)) if info.has(FLAG_WRITE) => Class::Write,
-        (_, Some(info)) if info.has(FLAG_READONLY) => Class::Read,
-        (_, Some(info)) if info.has(FLAG_ADMIN) && name.starts_with("evenkeel|") => Class::Admin,
-        (_, Some(info)) if matches!(info.group, Group::Server | Group::Cluster) => Class::Monitor,
+pub(crate) fn class_of(spec: &Spec) -> Class {
+    match spec.name {
+        "scan" | "keys" | "keyrange" => Class::Scan,
+        "watch" => Class::Read,
+        "exec" => Class::Write,
+        "evenkeel" | "client|kill" | "slowlog|reset" | "config|set" | "config|resetstat" => {
+            Class::Admin
+        }
+        "client|list" => Class::Monitor,
+        "asking" | "readonly" | "readwrite" | "unknown" => Class::Other,
+        _ if spec.has(FLAG_WRITE) => Class::Write,
+        _ if spec.has(FLAG_READONLY) => Class::Read,
+        name if spec.has(FLAG_ADMIN) && name.starts_with("evenkeel|") => Class::Admin,
+        _ if matches!(spec.group, "server" | "cluster") => Class::Monitor,
         _ => Class::Other,
     }
 }
@@ -49,6 +49,10 @@ mod tests {
 
     #[test]
     fn commands_have_the_class_of_what_they_do() {
+        let registry = crate::registry::Registry::<evenkeel_node::node::Node>::new(true);
+        let class_of = |name: &str| {
+            class_of(&registry.rows().iter().find(|row| row.spec.name == name).unwrap().spec)
+        };
         for (class, names) in [
             (Class::Read, ["get", "vget", "memory|usage"]),
             (Class::Write, ["set", "exec", "flushdb"]),

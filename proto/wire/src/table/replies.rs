@@ -1,6 +1,7 @@
 //! Builds the replies to `COMMAND`, `ACL CAT` and the `HELP` subcommands, in the formats that Redis
 //! clients expect.
 
+use alloc::collections::BTreeSet;
 use alloc::format;
 use alloc::string::{String, ToString};
 use alloc::vec;
@@ -8,8 +9,8 @@ use alloc::vec::Vec;
 
 use super::rows::MULTI_MASTER_COMMANDS;
 use super::{
-    COMMANDS, CommandInfo, FLAG_ADMIN, FLAG_BLOCKING, FLAG_DANGEROUS, FLAG_DENYOOM, FLAG_FAST,
-    FLAG_LOADING, FLAG_NO_AUTH, FLAG_NO_MULTI, FLAG_READONLY, FLAG_WRITE, Group, find, lookup,
+    COMMANDS, FLAG_ADMIN, FLAG_BLOCKING, FLAG_DANGEROUS, FLAG_DENYOOM, FLAG_FAST, FLAG_LOADING,
+    FLAG_NO_AUTH, FLAG_NO_MULTI, FLAG_READONLY, FLAG_WRITE, Spec,
 };
 use crate::arguments::List;
 use crate::command::{CommandQuery, ListFilter};
@@ -34,7 +35,7 @@ const FLAG_NAMES: [(u16, &str); 10] = [
     (FLAG_BLOCKING, "blocking"),
 ];
 
-/// The ACL categories that contain at least one command.
+/// The ACL categories of the command table, in the order of `ACL CAT`. Other groups follow.
 const CATEGORIES: [&str; 11] = [
     "keyspace",
     "read",
@@ -49,91 +50,188 @@ const CATEGORIES: [&str; 11] = [
     "transaction",
 ];
 
-/// Builds the reply to `COMMAND` or one of its subcommands.
+/// The commands and subcommands that a server lists. The default is the command table.
+#[derive(Debug, Clone)]
+pub struct Specs(Vec<Spec>);
+
+/// Builds the reply to `COMMAND` or one of its subcommands, for the command table.
 pub fn command_reply(query: &CommandQuery<'_>) -> Reply {
-    match query {
-        CommandQuery::Info { names } | CommandQuery::Docs { names }
-            if NAME_COUNT_MAX < names.count() =>
-        {
-            Reply::error(format!("ERR at most {NAME_COUNT_MAX} command names are allowed"))
-        }
-        CommandQuery::All => Reply::Array(commands().map(entry).collect()),
-        CommandQuery::Count => Reply::Integer(commands().count() as i64),
-        CommandQuery::Info { names } if names.is_empty() => command_reply(&CommandQuery::All),
-        CommandQuery::Info { names } => Reply::Array(
-            names.iter().map(|name| by_name(name).map_or(Reply::Null, entry)).collect(),
-        ),
-        CommandQuery::Docs { names } if names.is_empty() => {
-            Reply::Map(commands().map(documentation).collect())
-        }
-        CommandQuery::Docs { names } => {
-            Reply::Map(names.iter().filter_map(by_name).map(documentation).collect())
-        }
-        CommandQuery::List { filter } => list(*filter),
-        CommandQuery::GetKeys { command } => keys(*command),
-    }
+    Specs::default().command_reply(query)
 }
 
-/// Builds the reply to `ACL CAT`.
+/// Builds the reply to `ACL CAT`, for the command table.
 pub fn categories(category: Option<&[u8]>) -> Reply {
-    let Some(name) = category else {
-        return Reply::Array(CATEGORIES.iter().map(|name| Reply::text(name)).collect());
-    };
-    let Some(category) = category_named(name) else {
-        return Reply::error(format!("ERR Unknown category '{}'", name.escape_ascii()));
-    };
-    Reply::Array(names_where(&|info| categories_of(info).contains(&category)))
+    Specs::default().categories(category)
 }
 
-/// Builds the reply to `<command> HELP`, which lists the subcommands with their summaries.
+/// Builds the reply to `<command> HELP`, for the command table.
 pub fn help(command: &str) -> Reply {
-    let subcommands = lookup(command.as_bytes()).map_or(&[][..], |info| info.subcommands);
-    let title = format!("{} <subcommand> [<argument> ...]:", command.to_ascii_uppercase());
-    let lines = subcommands.iter().flat_map(|info| {
-        let name = info.name.split_once('|').map_or(info.name, |(_, name)| name);
-        [name.to_ascii_uppercase(), format!("    {}", info.summary)]
-    });
-    let lines = core::iter::once(title).chain(lines);
-    Reply::Array(lines.map(|line| Reply::Simple(line.into())).collect())
+    Specs::default().help(command)
 }
 
-/// Iterates over all top-level commands.
-fn commands() -> impl Iterator<Item = &'static CommandInfo> {
-    COMMANDS.iter().chain(&MULTI_MASTER_COMMANDS)
-}
-
-fn multi_master_command(name: &[u8]) -> Option<&'static CommandInfo> {
-    MULTI_MASTER_COMMANDS.iter().find(|info| info.name.as_bytes().eq_ignore_ascii_case(name))
-}
-
-/// Looks up a name such as `get` or `client|id`.
-fn by_name(name: &[u8]) -> Option<&'static CommandInfo> {
-    match name.iter().position(|&byte| byte == b'|') {
-        Some(at) => lookup(&name[..at])?.subcommand(&name[at + 1..]),
-        None => lookup(name).or_else(|| multi_master_command(name)),
+impl Default for Specs {
+    fn default() -> Specs {
+        let commands = COMMANDS.iter().chain(&MULTI_MASTER_COMMANDS);
+        let all = commands.flat_map(|info| core::iter::once(info).chain(info.subcommands));
+        Specs(all.map(Spec::from).collect())
     }
 }
 
-/// Builds a `COMMAND INFO` entry in the Redis 7 format: name, arity, flags, first key, last key,
-/// step, categories, tips, key specifications and subcommands.
-fn entry(info: &CommandInfo) -> Reply {
-    let flags = FLAG_NAMES.iter().filter(|(flag, _)| info.has(*flag));
-    let categories = categories_of(info).into_iter();
-    Reply::Array(vec![
-        Reply::text(info.name),
-        Reply::Integer(i64::from(info.arity)),
-        Reply::Set(flags.map(|(_, name)| Reply::simple(name)).collect()),
-        Reply::Integer(i64::from(info.keys.first)),
-        Reply::Integer(i64::from(info.keys.last)),
-        Reply::Integer(i64::from(info.keys.step)),
-        Reply::Set(categories.map(|name| Reply::Simple(format!("@{name}").into())).collect()),
-        Reply::Array(vec![]),
-        Reply::Array(key_specification(info).into_iter().collect()),
-        Reply::Array(info.subcommands.iter().map(entry).collect()),
-    ])
+impl Specs {
+    /// Adds a command, or replaces the one with its name.
+    pub fn insert(&mut self, spec: Spec) {
+        match self.0.iter_mut().find(|known| known.name == spec.name) {
+            Some(known) => *known = spec,
+            None => self.0.push(spec),
+        }
+    }
+
+    /// Looks up a name such as `get` or `client|id`, ignoring case.
+    pub fn get(&self, name: &[u8]) -> Option<&Spec> {
+        self.0.iter().find(|spec| spec.name.as_bytes().eq_ignore_ascii_case(name))
+    }
+
+    /// Builds the reply to `COMMAND` or one of its subcommands.
+    pub fn command_reply(&self, query: &CommandQuery<'_>) -> Reply {
+        let (entry, documentation) = (|it| self.entry(it), |it| self.documentation(it));
+        match query {
+            CommandQuery::Info { names } | CommandQuery::Docs { names }
+                if NAME_COUNT_MAX < names.count() =>
+            {
+                Reply::error(format!("ERR at most {NAME_COUNT_MAX} command names are allowed"))
+            }
+            CommandQuery::All => Reply::Array(self.commands().map(entry).collect()),
+            CommandQuery::Count => Reply::Integer(self.commands().count() as i64),
+            CommandQuery::Info { names } if names.is_empty() => {
+                self.command_reply(&CommandQuery::All)
+            }
+            CommandQuery::Info { names } => Reply::Array(
+                names.iter().map(|name| self.get(name).map_or(Reply::Null, entry)).collect(),
+            ),
+            CommandQuery::Docs { names } if names.is_empty() => {
+                Reply::Map(self.commands().map(documentation).collect())
+            }
+            CommandQuery::Docs { names } => {
+                Reply::Map(names.iter().filter_map(|it| self.get(it)).map(documentation).collect())
+            }
+            CommandQuery::List { filter } => Reply::Array(self.list(*filter)),
+            CommandQuery::GetKeys { command } => self.keys(*command),
+        }
+    }
+
+    /// Builds the reply to `ACL CAT`.
+    pub fn categories(&self, category: Option<&[u8]>) -> Reply {
+        let Some(name) = category else {
+            let all = self.0.iter().flat_map(categories_of);
+            let others: BTreeSet<&str> = all.filter(|it| !CATEGORIES.contains(it)).collect();
+            return Reply::Array(CATEGORIES.into_iter().chain(others).map(Reply::text).collect());
+        };
+        match self.list(Some(ListFilter::Category(name))) {
+            names if names.is_empty() => {
+                Reply::error(format!("ERR Unknown category '{}'", name.escape_ascii()))
+            }
+            names => Reply::Array(names),
+        }
+    }
+
+    /// Builds the reply to `<command> HELP`, which lists the subcommands with their summaries.
+    pub fn help(&self, command: &str) -> Reply {
+        let subcommands =
+            self.get(command.as_bytes()).into_iter().flat_map(|it| self.subcommands(it));
+        let title = format!("{} <subcommand> [<argument> ...]:", command.to_ascii_uppercase());
+        let lines = subcommands.flat_map(|spec| {
+            [spec.name[command.len() + 1..].to_ascii_uppercase(), format!("    {}", spec.summary)]
+        });
+        let lines = core::iter::once(title).chain(lines);
+        Reply::Array(lines.map(|line| Reply::Simple(line.into())).collect())
+    }
+
+    fn commands(&self) -> impl Iterator<Item = &Spec> {
+        self.0.iter().filter(|spec| spec.parent().is_none())
+    }
+
+    /// Only a command without keys has subcommands, and only one level of them is listed.
+    fn subcommands(&self, parent: &Spec) -> impl Iterator<Item = &Spec> {
+        let may_have_some = parent.keys.first == 0 && parent.arity < 0 && parent.parent().is_none();
+        let candidates = if may_have_some { &self.0[..] } else { &[] };
+        candidates
+            .iter()
+            .filter(|it| it.name.starts_with(parent.name) && it.parent() == Some(parent.name))
+    }
+
+    /// Builds a `COMMAND INFO` entry in the Redis 7 format: name, arity, flags, first key, last key,
+    /// step, categories, tips, key specifications and subcommands.
+    fn entry(&self, info: &Spec) -> Reply {
+        let flags = FLAG_NAMES.iter().filter(|(flag, _)| info.has(*flag));
+        let categories = categories_of(info).into_iter();
+        Reply::Array(vec![
+            Reply::text(info.name),
+            Reply::Integer(i64::from(info.arity)),
+            Reply::Set(flags.map(|(_, name)| Reply::simple(name)).collect()),
+            Reply::Integer(i64::from(info.keys.first)),
+            Reply::Integer(i64::from(info.keys.last)),
+            Reply::Integer(i64::from(info.keys.step)),
+            Reply::Set(categories.map(|name| Reply::Simple(format!("@{name}").into())).collect()),
+            Reply::Array(vec![]),
+            Reply::Array(key_specification(info).into_iter().collect()),
+            Reply::Array(self.subcommands(info).map(|it| self.entry(it)).collect()),
+        ])
+    }
+
+    fn documentation(&self, info: &Spec) -> (Reply, Reply) {
+        let mut fields = vec![
+            (Reply::text("summary"), Reply::text(info.summary)),
+            (Reply::text("since"), Reply::text(info.since)),
+            (Reply::text("group"), Reply::text(info.group)),
+        ];
+        let subcommands: Vec<_> = self.subcommands(info).map(|it| self.documentation(it)).collect();
+        if !subcommands.is_empty() {
+            fields.push((Reply::text("subcommands"), Reply::Map(subcommands)));
+        }
+        (Reply::text(info.name), Reply::Map(fields))
+    }
+
+    fn list(&self, filter: Option<ListFilter<'_>>) -> Vec<Reply> {
+        match filter {
+            None => self.names_where(&|_| true),
+            Some(ListFilter::Module) => vec![],
+            Some(ListFilter::Category(name)) => self.names_where(&|info| {
+                categories_of(info).iter().any(|it| it.as_bytes().eq_ignore_ascii_case(name))
+            }),
+            Some(ListFilter::Pattern(pattern)) => {
+                let pattern = pattern.to_ascii_lowercase();
+                self.names_where(&|info| glob::matches(&pattern, info.name.as_bytes()))
+            }
+        }
+    }
+
+    fn names_where(&self, predicate: &dyn Fn(&Spec) -> bool) -> Vec<Reply> {
+        self.0.iter().filter(|info| predicate(info)).map(|info| Reply::text(info.name)).collect()
+    }
+
+    fn find(&self, command: List<'_>) -> Option<&Spec> {
+        let spec = self.get(command.get(0)?).filter(|spec| spec.parent().is_none())?;
+        match (self.subcommands(spec).next(), command.get(1)) {
+            (Some(_), Some(name)) => self.get(&[spec.name.as_bytes(), b"|", name].concat()),
+            _ => Some(spec),
+        }
+    }
+
+    fn keys(&self, command: List<'_>) -> Reply {
+        let Some(info) = self.find(command) else {
+            return Reply::error("ERR Invalid command specified");
+        };
+        if info.keys.first == 0 {
+            return Reply::error("ERR The command has no key arguments");
+        }
+        if !info.takes(command.count()) {
+            return Reply::error("ERR Invalid number of arguments specified for command");
+        }
+        Reply::Array(info.keys_of(command).map(Reply::bulk).collect())
+    }
 }
 
-fn key_specification(info: &CommandInfo) -> Option<Reply> {
+fn key_specification(info: &Spec) -> Option<Reply> {
     if info.keys.first == 0 {
         return None;
     }
@@ -158,73 +256,14 @@ fn map<const N: usize>(fields: [(&'static str, Reply); N]) -> Reply {
     Reply::Map(fields.map(|(name, value)| (Reply::text(name), value)).into())
 }
 
-fn documentation(info: &'static CommandInfo) -> (Reply, Reply) {
-    let group = match info.group {
-        Group::String => "string",
-        Group::Generic => "generic",
-        Group::Transactions => "transactions",
-        Group::Connection => "connection",
-        Group::Server => "server",
-        Group::Cluster => "cluster",
-    };
-    let mut fields = vec![
-        (Reply::text("summary"), Reply::text(info.summary)),
-        (Reply::text("since"), Reply::text(info.since)),
-        (Reply::text("group"), Reply::text(group)),
-    ];
-    if !info.subcommands.is_empty() {
-        let subcommands = info.subcommands.iter().map(documentation).collect();
-        fields.push((Reply::text("subcommands"), Reply::Map(subcommands)));
-    }
-    (Reply::text(info.name), Reply::Map(fields))
-}
-
-fn list(filter: Option<ListFilter<'_>>) -> Reply {
-    Reply::Array(match filter {
-        None => names_where(&|_| true),
-        Some(ListFilter::Module) => vec![],
-        Some(ListFilter::Category(name)) => match category_named(name) {
-            Some(category) => names_where(&|info| categories_of(info).contains(&category)),
-            None => vec![],
-        },
-        Some(ListFilter::Pattern(pattern)) => {
-            let pattern = pattern.to_ascii_lowercase();
-            names_where(&|info| glob::matches(&pattern, info.name.as_bytes()))
-        }
-    })
-}
-
-/// Returns the names of the commands that satisfy `predicate`. Subcommands follow their parent.
-fn names_where(predicate: &dyn Fn(&CommandInfo) -> bool) -> Vec<Reply> {
-    let all = commands().flat_map(|info| core::iter::once(info).chain(info.subcommands));
-    all.filter(|info| predicate(info)).map(|info| Reply::text(info.name)).collect()
-}
-
-fn keys(command: List<'_>) -> Reply {
-    let info = find(command).or_else(|| multi_master_command(command.get(0)?));
-    let Some(info) = info else { return Reply::error("ERR Invalid command specified") };
-    if info.keys.first == 0 {
-        return Reply::error("ERR The command has no key arguments");
-    }
-    if !info.takes(command.count()) {
-        return Reply::error("ERR Invalid number of arguments specified for command");
-    }
-    Reply::Array(info.keys_of(command).map(Reply::bulk).collect())
-}
-
-fn category_named(name: &[u8]) -> Option<&'static str> {
-    CATEGORIES.into_iter().find(|category| category.as_bytes().eq_ignore_ascii_case(name))
-}
-
 /// Returns a command's ACL categories, derived from its group and its own flags. A container
 /// command does not inherit the flags of its subcommands.
-fn categories_of(info: &CommandInfo) -> Vec<&'static str> {
+fn categories_of(info: &Spec) -> Vec<&'static str> {
     let group = match info.group {
-        Group::String => Some("string"),
-        Group::Generic => Some("keyspace"),
-        Group::Transactions => Some("transaction"),
-        Group::Connection => Some("connection"),
-        Group::Server | Group::Cluster => None,
+        "generic" => Some("keyspace"),
+        "transactions" => Some("transaction"),
+        "server" | "cluster" => None,
+        group => Some(group),
     };
     let flags = [
         (FLAG_READONLY, "read"),

@@ -141,6 +141,9 @@ impl Client {
         }
         // The model predicts `EXECABORT`, and rejects the errors that no client expects.
         let failure = match reply {
+            model::Reply::Error(text) if text.contains("needs cluster version") => {
+                Some(Outcome::Refused(text.clone()))
+            }
             model::Reply::Error(text) if ErrorKind::of(text) != ErrorKind::TransactionAborted => {
                 requests::failure(text).ok().or_else(|| self.keyspace?.failure(text))
             }
@@ -181,7 +184,7 @@ impl Client {
                 continue;
             }
             // These commands bring in the history of their other key.
-            if is_part || exchange.is(&["RENAME", "RENAMENX", "COPY"]) {
+            if is_part || exchange.is(&["RENAME", "RENAMENX", "COPY", "BITOP"]) {
                 keys.extend(own);
             }
             related.extend(end.take_if(|_| exchange.reply.to_string() == "QUEUED"));

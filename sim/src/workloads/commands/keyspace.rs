@@ -50,7 +50,7 @@ impl Keyspace {
 
     /// Returns false for the commands whose refusal the model cannot follow.
     pub(super) fn can_check(self, command: &Command) -> bool {
-        table::lookup(&command[0]).is_some_and(|info| {
+        table::lookup(&command[0]).is_none_or(|info| {
             info.name != "keyrange"
                 && (info.group, self.mode) != (Group::Transactions, Replication::MultiMaster)
         })

@@ -41,6 +41,7 @@ fn every_data_command_is_drawn_with_each_of_its_options() {
     }
     for info in data_commands() {
         let options = model_of(info).unwrap().options.iter();
+        let options = options.filter(|option| option.starts_with(char::is_uppercase));
         for keyword in options.map(|option| option.split(' ').next().unwrap()).chain([""]) {
             assert!(drawn.contains(&(info.name, keyword.into())), "{} {keyword}", info.name);
         }

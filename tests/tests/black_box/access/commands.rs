@@ -28,7 +28,8 @@ const COMMANDS: [(&[&str], &str); 10] = [
         &["read"],
         "GET k, MGET k l, STRLEN k, GETRANGE k 0 1, SUBSTR k 0 1, EXISTS k, TOUCH k, TTL k, PTTL k, \
          EXPIRETIME k, PEXPIRETIME k, TYPE k, OBJECT ENCODING k, OBJECT FREQ k, OBJECT IDLETIME k, \
-         OBJECT REFCOUNT k, MEMORY USAGE k, WATCH k, VGET k",
+         OBJECT REFCOUNT k, MEMORY USAGE k, WATCH k, VGET k, GETBIT k 0, BITCOUNT k, BITPOS k 1, \
+         BITFIELD_RO k",
     ),
     (
         &["write"],
@@ -38,7 +39,7 @@ const COMMANDS: [(&[&str], &str); 10] = [
     (
         &["read", "write"],
         "SET k v GET, GETSET k v, GETEX k, INCR k, DECR k, INCRBY k 1, DECRBY k 1, INCRBYFLOAT k 1, \
-         COPY k l",
+         COPY k l, SETBIT k 0 1, BITFIELD k, BITOP NOT k l",
     ),
     (&["delete"], "DEL k, UNLINK k, VDEL k -, FLUSHDB"),
     (&["read", "delete"], "GETDEL k"),
@@ -53,7 +54,8 @@ const COMMANDS: [(&[&str], &str); 10] = [
         "INFO server keyspace, CONFIG GET databases *, \
          INFO, LASTSAVE, MODULE LIST, CLIENT LIST, CLUSTER LINKS, CONFIG GET *, SLOWLOG LEN, \
          LATENCY LATEST, LATENCY HISTORY x, LATENCY HISTOGRAM, MEMORY DOCTOR, EVENKEEL NODES, \
-         EVENKEEL SHARDS, EVENKEEL SCRUB STATUS, EVENKEEL KEYSPACE SHARDS default",
+         EVENKEEL SHARDS, EVENKEEL SCRUB STATUS, EVENKEEL KEYSPACE SHARDS default, \
+         EVENKEEL REBALANCER STATUS",
     ),
     (
         &["admin"],

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use evenkeel_wire::command::{Command, Expiry, OwnedCommand, SetOptions, parse};
+use evenkeel_wire::command::{Command, Expiry, OwnedCommand, SetOptions};
 
-use crate::command::{self, Access};
+use crate::command::{Access, Invocation};
 
 /// How commands access their keys, or one particular key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -21,33 +21,34 @@ pub(super) struct AccessIntent {
 }
 
 /// Returns whether a command's keys must be fetched from the disk tier before it runs.
-pub(crate) fn inspects(command: &Command<'_>) -> bool {
+pub(crate) fn inspects(command: &Invocation<'_>) -> bool {
     AccessIntent::of(command).inspects
 }
 
 impl AccessIntent {
-    pub(super) fn of(command: &Command<'_>) -> AccessIntent {
-        let is_blind_write = match command {
-            Command::Set {
-                options: SetOptions { condition: None, get: false, expiry }, ..
-            } => *expiry != Expiry::Keep,
-            Command::MSet { .. } => true,
+    pub(super) fn of(command: &Invocation<'_>) -> AccessIntent {
+        let is_blind_write = match command.as_table() {
+            Some(Command::Set {
+                options: SetOptions { condition: None, get: false, expiry },
+                ..
+            }) => *expiry != Expiry::Keep,
+            Some(Command::MSet { .. }) => true,
             _ => false,
         };
         // A command on a single key fetches the value anyway, because it is often read next.
-        let only_counts = match command {
-            Command::Del { keys } | Command::Exists { keys } | Command::Touch { keys } => {
+        let only_counts = match command.as_table() {
+            Some(Command::Del { keys } | Command::Exists { keys } | Command::Touch { keys }) => {
                 1 < keys.count()
             }
             _ => false,
         };
-        let access = command::access(command);
+        let access = command.access();
         let inspects = access != Access::Elsewhere && !is_blind_write;
         AccessIntent {
             inspects,
             reads: inspects && !only_counts,
             changes: access == Access::Write,
-            clears: matches!(command, Command::FlushDb | Command::FlushAll),
+            clears: matches!(command.as_table(), Some(Command::FlushDb | Command::FlushAll)),
         }
     }
 
@@ -66,8 +67,8 @@ pub(super) fn intents_of(commands: &[OwnedCommand]) -> BTreeMap<Bytes, AccessInt
     let mut intents: BTreeMap<Bytes, AccessIntent> = BTreeMap::new();
     for owned in commands {
         let arguments = owned.arguments();
-        let Ok(command) = parse(&arguments) else { continue };
-        for key in command::keys(&command) {
+        let Ok(command) = Invocation::parse(&arguments) else { continue };
+        for key in command.keys() {
             let intent = intents.entry(Bytes::copy_from_slice(key)).or_default();
             *intent = intent.union(AccessIntent::of(&command));
         }

@@ -14,7 +14,7 @@ use evenkeel_engine::EngineError;
 use evenkeel_engine::flash::{Flash, Taken};
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{Command, OwnedCommand, parse};
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::Execution;
@@ -23,7 +23,7 @@ use crate::cache::disk_tier::access::{AccessIntent, intents_of};
 use crate::cache::disk_tier::dirty::DirtyKeys;
 use crate::cache::disk_tier::fetched::FetchedValues;
 use crate::cache::disk_tier::{DiskTier, Stage, has_expired, reads_overtake};
-use crate::command;
+use crate::command::Invocation;
 use crate::config::CacheDisk;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 
@@ -39,7 +39,7 @@ impl LocalCache {
     /// connection, needs the disk.
     pub(crate) fn execute_command(
         self: &Rc<Self>,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         to_owned: impl FnOnce() -> OwnedCommand,
         order: &PipelineOrder,
     ) -> Execution {
@@ -52,7 +52,7 @@ impl LocalCache {
             .first()
             .map(|owned| owned.arguments())
         {
-            Some(arguments) => match parse(&arguments) {
+            Some(arguments) => match Invocation::parse(&arguments) {
                 Ok(command) => this.execute_in_memory(&command, fetched),
                 Err(error) => Reply::error(error.to_string()),
             },
@@ -71,7 +71,7 @@ impl LocalCache {
         let mut intent = AccessIntent::default();
         let mut waits = false;
         for owned in &commands {
-            if let Ok(command) = parse(&owned.arguments()) {
+            if let Ok(command) = Invocation::parse(&owned.arguments()) {
                 intent = intent.union(AccessIntent::of(&command));
                 waits |= self.disk_tier.is_enabled.get()
                     && self.must_wait(&command, AccessIntent::of(&command), order);
@@ -139,14 +139,14 @@ impl LocalCache {
 
     fn must_wait(
         &self,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         intent: AccessIntent,
         order: &PipelineOrder,
     ) -> bool {
         let disk_tier = &self.disk_tier;
         if intent.changes || intent.clears {
             let mut waits = disk_tier.waiting.get() != 0 && !order.is_idle();
-            for key in command::keys(command) {
+            for key in command.keys() {
                 waits |= disk_tier.blocks_write(key, order);
             }
             return waits || intent.clears;
@@ -155,7 +155,7 @@ impl LocalCache {
         // An expired key counts as not in memory: its disk copy must be invalidated before a client
         // sees it as expired.
         let needs_disk = |key: &[u8]| disk_tier.has(key) && !is_live_in_memory(&store, key);
-        disk_tier.blocks_read(order) || command::keys(command).any(needs_disk)
+        disk_tier.blocks_read(order) || command.keys().any(needs_disk)
     }
 
     /// Returns a future that waits for a pipeline permit, prepares the keys, and calls `run`.

@@ -10,15 +10,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::parse;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
 
 use super::{Router, merge_parts};
 use crate::command::range_task::decode_moved_on;
-use crate::command::scatter::{self, Split};
-use crate::command::{Task, is_write, key_slots};
+use crate::command::scatter::Split;
+use crate::command::{Invocation, Task};
 use crate::context::{group_of, now, shard_of};
 use crate::pipeline::Caller;
 use crate::router::group_client::retry::timed_out;
@@ -123,12 +122,12 @@ impl Router {
         let locate = |key: &[u8]| self.locate(keyspace, |start| start <= key);
         let mut divided = (Split::Refused(Reply::Null), false);
         if let Task::Command(owned) = task
-            && let Ok(command) = parse(&owned.arguments())
+            && let Ok(command) = Invocation::parse(&owned.arguments())
         {
-            divided = (scatter::split(&command, locate), is_write(&command));
+            divided = (command.split(locate), command.is_write());
             match divided.0 {
                 Split::Refused(_) => (),
-                Split::Many { .. } if key_slots(&command).len() == 1 => (),
+                Split::Many { .. } if command.key_slots().len() == 1 => (),
                 _ => return divided,
             }
         }

@@ -5,11 +5,11 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
-use evenkeel_wire::command::{Command, OwnedCommand, parse};
+use evenkeel_wire::command::{Command, OwnedCommand};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::Execution;
-use crate::command::{REPLY_SIZE_MAX, VALUE_COUNT_SAFE, reply_too_large, value_size};
+use crate::command::{Invocation, REPLY_SIZE_MAX, VALUE_COUNT_SAFE, reply_too_large, value_size};
 use crate::config::ClusterMode;
 use crate::context::Shards;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
@@ -100,7 +100,7 @@ impl Router {
         let owned = OwnedCommand { arguments: name.chain(keys.cloned()).collect() };
         let execution = {
             let arguments = owned.arguments();
-            let command = parse(&arguments).expect("the keys were parsed before");
+            let command = Invocation::parse(&arguments).expect("the keys were parsed before");
             // The whole command already holds the connection's permit.
             self.execute(shards, &arguments, &command, &PipelineOrder::new())
         };

@@ -17,7 +17,7 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::api::{Execution, PendingReply};
-use crate::command::{Request, Task, Unserved, VALUE_LOST_ERROR, is_capacity_error, key_slots};
+use crate::command::{Invocation, Request, Task, Unserved, VALUE_LOST_ERROR, is_capacity_error};
 use crate::config::ClusterMode;
 use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
@@ -409,8 +409,8 @@ impl RetryLoop {
             _ if self.client.placement.is_range(self.request.group) => return None,
             Task::Command(owned) => {
                 let arguments = owned.arguments();
-                let command = evenkeel_wire::command::parse(&arguments).ok()?;
-                *key_slots(&command).first()?
+                let command = Invocation::parse(&arguments).ok()?;
+                *command.key_slots().first()?
             }
             Task::Transaction { commands, watches } => {
                 *transaction::slots_of(commands, watches).ok()?.first()?

@@ -6,9 +6,8 @@
 //! be moved.
 
 use evenkeel_core::placement::slots;
-use evenkeel_wire::command::parse;
 
-use crate::command::{self, Request, Task};
+use crate::command::{Invocation, Request, Task};
 use crate::context::now;
 use crate::replication::Attempt;
 use crate::router::local::LocalExecutor;
@@ -54,7 +53,7 @@ impl LocalExecutor {
     pub(crate) fn current_read_set(&self, request: &Request) -> ReadSet {
         let Task::Command(owned) = &request.task else { return ReadSet::Unknown };
         let arguments = owned.arguments();
-        let Ok(command) = parse(&arguments) else { return ReadSet::Unknown };
+        let Ok(command) = Invocation::parse(&arguments) else { return ReadSet::Unknown };
         let (group, store) = (self.groups.get(request.group), self.storage.store_of(request.group));
         let machine = group.machine();
         let is_unknown = |slot, key| {
@@ -69,7 +68,7 @@ impl LocalExecutor {
                 machine.time_ms,
             )),
         };
-        let versions: Box<[Version]> = command::keys(&command).map(version).collect();
+        let versions: Box<[Version]> = command.keys().map(version).collect();
         // A command over all keys names none.
         if versions.is_empty() { ReadSet::Unknown } else { ReadSet::Versions(versions) }
     }

@@ -76,7 +76,10 @@ fn the_reply_limit_applies_to_merged_replies() {
         let mget = async |words: &[&[u8]]| {
             let owned = OwnedCommand::of(words);
             let arguments = owned.arguments();
-            match node.mget_in_pieces(&parse(&arguments).unwrap(), &PipelineOrder::new()) {
+            match node.mget_in_pieces(
+                &evenkeel_wire::command::parse(&arguments).unwrap(),
+                &PipelineOrder::new(),
+            ) {
                 Some(Execution::Pending(reply)) => Some(reply.await),
                 Some(Execution::Done(_)) => panic!("expected a pending reply"),
                 None => None,

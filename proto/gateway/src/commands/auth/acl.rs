@@ -8,13 +8,13 @@ use std::collections::BTreeSet;
 use evenkeel_runtime::clock;
 use evenkeel_wire::command::AclCommand;
 use evenkeel_wire::reply::Reply;
-use evenkeel_wire::table;
 
-use super::is;
-use crate::commands::{CommandContext, Outcome};
-use crate::security::Principal;
+use crate::commands::extras::stub;
+use crate::commands::{CommandContext, Outcome, is};
+use crate::registry::Row;
 use crate::security::resp::error_text;
 use crate::security::roles::Grant;
+use crate::security::{Principal, rules};
 use crate::service::Service;
 
 /// A user, and `on` if it has a key that works or `off` if it has none.
@@ -35,24 +35,39 @@ pub(in crate::commands) fn execute_parsed<S: Service>(
         AclCommand::Users => Reply::Array(vec![Reply::text("default")]),
         AclCommand::List if is_enabled => list(rules),
         AclCommand::List => Reply::Array(vec![Reply::text("user default on nopass ~* &* +@all")]),
-        AclCommand::Cat { category } => table::categories(*category),
+        AclCommand::Cat { category } => ctx.shared.registry.specs().categories(*category),
     })
 }
 
-/// Executes the other subcommands if authentication is on. Otherwise `extras` answers them.
-pub(super) fn execute_unparsed<S: Service>(ctx: &CommandContext<'_, S>) -> Option<Outcome> {
-    if !ctx.shared.security.authenticator.is_enabled() || !is(ctx, 0, "acl") {
-        return None;
-    }
-    if is(ctx, 1, "getuser") && ctx.arguments.count() == 3 {
-        let is_meant = |(user, _): &&User| Some(user.name.as_bytes()) == ctx.arguments.get(2);
-        let reply = |users: &[User]| users.iter().find(is_meant).map_or(Reply::Null, details);
-        return Some(Outcome::Reply(with_users(ctx, reply)));
-    }
-    ["setuser", "deluser", "save", "load"].iter().any(|word| is(ctx, 1, word)).then(|| {
-        Outcome::error(
-            "ERR ACL cannot change users: use `evenkeel auth`, or see EVENKEEL AUTH HELP",
-        )
+pub(super) fn rows<S: Service>() -> impl Iterator<Item = Row<S>> {
+    let changes = ["acl|setuser", "acl|deluser", "acl|save", "acl|load"];
+    let changes = changes.map(|name| stub(name, -2, rules::admin, refuse_change));
+    changes.into_iter().chain([stub("acl|getuser", 3, rules::admin, get_user)])
+}
+
+fn refuse_change<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
+    Outcome::error(match ctx.shared.security.authenticator.is_enabled() {
+        true => "ERR ACL cannot change users: use `evenkeel auth`, or see EVENKEEL AUTH HELP",
+        false => {
+            "ERR user accounts are not supported: every client is the user 'default', \
+                  with all permissions"
+        }
+    })
+}
+
+fn get_user<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
+    let is_meant = |(user, _): &&User| Some(user.name.as_bytes()) == ctx.arguments.get(2);
+    Outcome::Reply(match ctx.shared.security.authenticator.is_enabled() {
+        true => with_users(ctx, |users| users.iter().find(is_meant).map_or(Reply::Null, details)),
+        false if is(ctx.arguments, 2, "default") => Reply::Map(vec![
+            (Reply::text("flags"), Reply::Array(vec![Reply::text("on"), Reply::text("nopass")])),
+            (Reply::text("passwords"), Reply::Array(Vec::new())),
+            (Reply::text("commands"), Reply::text("+@all")),
+            (Reply::text("keys"), Reply::text("~*")),
+            (Reply::text("channels"), Reply::text("&*")),
+            (Reply::text("selectors"), Reply::Array(Vec::new())),
+        ]),
+        false => Reply::Null,
     })
 }
 

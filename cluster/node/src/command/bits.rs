@@ -1,0 +1,222 @@
+//! Commands on the bits of string values. Bit 0 is the most significant bit of the first byte.
+
+use std::ops::Range;
+
+use evenkeel_core::placement::catalog::VERSION_BITS;
+use evenkeel_wire::arguments::List;
+use evenkeel_wire::command::CommandError;
+use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::{FLAG_DENYOOM, FLAG_FAST, FLAG_READONLY, FLAG_WRITE, Spec};
+
+use self::field::{Field, Operation, parse_offset};
+use super::arguments::{integer, keyword, word};
+use super::registry::{DataCommand, READ, UPDATE, WRITE};
+use super::strings::check_size;
+use super::{EvalError, EvalResult, Evaluation, REPLY_SIZE_MAX, ValueLocation, rejected};
+
+mod field;
+
+const READS: u16 = FLAG_READONLY;
+const WRITES: u16 = FLAG_WRITE | FLAG_DENYOOM;
+
+#[rustfmt::skip] // One row per line.
+pub(super) const COMMANDS: &[DataCommand] = &[
+    DataCommand::new(spec("bitcount", -2, READS, "2.6.0", "Counts the set bits of a value."), &[READ], VERSION_BITS, bit_count).in_multi_master(),
+    DataCommand::new(spec("bitfield", -2, WRITES, "3.2.0", "Reads and changes integers of any width in a value."), &[UPDATE], VERSION_BITS, bit_field).extending_to(bit_field_extent),
+    DataCommand::new(spec("bitfield_ro", -2, READS | FLAG_FAST, "6.0.0", "Reads integers of any width in a value."), &[READ], VERSION_BITS, bit_field_ro).in_multi_master(),
+    DataCommand::new(spec("bitop", -4, WRITES, "2.6.0", "Combines values of one shard bit by bit.").with_keys(2, -1), &[WRITE, READ], VERSION_BITS, bit_op).extending_to(|_| 0),
+    DataCommand::new(spec("bitpos", -3, READS, "2.8.7", "Finds the first set or clear bit of a value."), &[READ], VERSION_BITS, bit_pos).in_multi_master(),
+    DataCommand::new(spec("getbit", 3, READS | FLAG_FAST, "2.2.0", "Returns one bit of a value."), &[READ], VERSION_BITS, get_bit).in_multi_master(),
+    DataCommand::new(spec("setbit", 4, WRITES, "2.2.0", "Sets or clears one bit, and returns its old state."), &[UPDATE], VERSION_BITS, set_bit).extending_to(set_bit_extent),
+];
+
+/// Maximum total size of the sources of `BITOP`, which must be in memory together, as for `MGET`.
+const SOURCES_SIZE_MAX: usize = REPLY_SIZE_MAX;
+
+/// The optional `start end BYTE|BIT` of a command.
+struct Span {
+    start: i64,
+    end: Option<i64>,
+    bits_per_unit: usize,
+}
+
+const fn spec(
+    name: &'static str,
+    arity: i8,
+    flags: u16,
+    since: &'static str,
+    summary: &'static str,
+) -> Spec {
+    Spec::new(name, arity, flags, summary).in_group("bitmap", since).with_keys(1, 1)
+}
+
+fn get_bit<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
+    let field = Field::bit(parse_offset(word(words, 1)?, 1)?);
+    Ok(apply(it, word(words, 0)?, &[Operation::get(field)])?.remove(0))
+}
+
+fn set_bit<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
+    let field = Field::bit(parse_offset(word(words, 1)?, 1)?);
+    let Ok(bit @ 0..=1) = integer(words, 2) else {
+        return Err(rejected("ERR bit is not an integer or out of range"));
+    };
+    Ok(apply(it, word(words, 0)?, &[Operation::set(field, bit)])?.remove(0))
+}
+
+fn set_bit_extent(words: List<'_>) -> usize {
+    word(words, 1).and_then(|it| parse_offset(it, 1)).map_or(0, |offset| offset / 8 + 1)
+}
+
+fn bit_field<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
+    apply(it, word(words, 0)?, &field::parse(words)?).map(Reply::Array)
+}
+
+fn bit_field_extent(words: List<'_>) -> usize {
+    field::parse(words).map_or(0, |operations| field::extent(&operations))
+}
+
+fn bit_field_ro<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
+    let operations = field::parse(words)?;
+    if field::extent(&operations) != 0 {
+        return Err(rejected("ERR BITFIELD_RO only supports the GET subcommand"));
+    }
+    apply(it, word(words, 0)?, &operations).map(Reply::Array)
+}
+
+/// Runs operations on a key, and writes it if its value has changed or grown.
+fn apply<'a>(
+    it: &mut Evaluation<'_, 'a>,
+    key: &'a [u8],
+    operations: &[Operation],
+) -> Result<Vec<Reply>, EvalError<'a>> {
+    let extent = field::extent(operations);
+    check_size(extent)?;
+    let (old, expires_at_ms) = match it.lookup_value(key)? {
+        Some(loaded) => (loaded.value, loaded.expires_at_ms),
+        None => (&[][..], it.default_expiry(key)),
+    };
+    if extent == 0 {
+        return Ok(operations.iter().map(|it| Reply::Integer(it.field.read(old))).collect());
+    }
+    let mut new = old.to_vec();
+    new.resize(old.len().max(extent), 0);
+    let replies = operations
+        .iter()
+        .map(|it| it.apply(&mut new).map_or(Reply::Null, Reply::Integer))
+        .collect();
+    if new != old {
+        it.put(key, new, expires_at_ms);
+    }
+    Ok(replies)
+}
+
+fn bit_count<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
+    let span = Span::parse(words, 1)?;
+    let value = it.lookup_value(word(words, 0)?)?.map_or(&[][..], |loaded| loaded.value);
+    // Both ends of such a span could be clamped to the first unit.
+    if span.start < 0 && span.end.is_some_and(|end| end < span.start) {
+        return Ok(Reply::Integer(0));
+    }
+    let (head, whole, tail) = split_at_words(value, span.bits(value));
+    let at_edges: i64 = head.chain(tail).map(|at| Field::bit(at).read(value)).sum();
+    let inside: u32 = whole.iter().map(|word| u64::from_le_bytes(*word).count_ones()).sum();
+    Ok(Reply::Integer(at_edges + i64::from(inside)))
+}
+
+fn bit_pos<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
+    let bit @ 0..=1 = integer(words, 1)? else {
+        return Err(rejected("ERR The bit argument must be 1 or 0."));
+    };
+    let span = Span::parse(words, 2)?;
+    let Some(value) = it.lookup_value(word(words, 0)?)?.map(|loaded| loaded.value) else {
+        return Ok(Reply::Integer(-bit));
+    };
+    let bits = span.bits(value);
+    let (head, whole, _) = split_at_words(value, bits.clone());
+    let without = [if bit == 1 { 0 } else { u8::MAX }; 8];
+    let rest = head.end + 64 * whole.iter().take_while(|word| **word == without).count()..bits.end;
+    let found = head.chain(rest).find(|at| Field::bit(*at).read(value) == bit);
+    // Without an end, the value counts as followed by zeros.
+    let padding = (bit == 0 && span.end.is_none() && !bits.is_empty()).then_some(bits.end);
+    Ok(Reply::Integer(found.or(padding).map_or(-1, |at| at as i64)))
+}
+
+/// Divides a range of bits into whole 64-bit words, and the bits before and after them.
+fn split_at_words(value: &[u8], bits: Range<usize>) -> (Range<usize>, &[[u8; 8]], Range<usize>) {
+    let start = bits.start.next_multiple_of(8).min(bits.end);
+    let (whole, _) = value[start / 8..bits.end / 8].as_chunks();
+    (bits.start..start, whole, start + 64 * whole.len()..bits.end)
+}
+
+fn bit_op<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
+    let (operator, target) = (keyword(words, 0, &["and", "or", "xor", "not"])?, word(words, 1)?);
+    if operator == "not" && words.count() != 3 {
+        return Err(rejected("ERR BITOP NOT must be called with a single source key."));
+    }
+    let sources = load_sources(it, words.iter().skip(2))?;
+    let size = sources.iter().map(|source| source.len()).max().unwrap_or(0);
+    let mut result = sources[0].to_vec();
+    result.resize(size, 0);
+    for source in &sources[usize::from(operator != "not")..] {
+        let pairs = result.iter_mut().zip(*source);
+        match operator {
+            "and" => pairs.for_each(|(byte, other)| *byte &= other),
+            "or" => pairs.for_each(|(byte, other)| *byte |= other),
+            "xor" => pairs.for_each(|(byte, other)| *byte ^= other),
+            _ => pairs.for_each(|(byte, other)| *byte = !other),
+        }
+    }
+    if operator == "and" {
+        result[sources.iter().map(|source| source.len()).min().unwrap_or(0)..].fill(0);
+    }
+    if size != 0 {
+        it.put(target, result, it.default_expiry(target));
+    } else if it.lookup(target).is_some() {
+        it.delete(target);
+    }
+    Ok(Reply::Integer(size as i64))
+}
+
+/// Returns the value of each key, or an empty one. Asks for all values on disk at once.
+fn load_sources<'v, 'a>(
+    it: &mut Evaluation<'v, 'a>,
+    keys: impl Iterator<Item = &'a [u8]>,
+) -> Result<Vec<&'v [u8]>, EvalError<'a>> {
+    let (mut values, mut on_disk, mut size) = (Vec::new(), Vec::new(), 0);
+    for key in keys {
+        let found = it.lookup(key);
+        size += found.as_ref().map_or(0, |found| found.size());
+        if SOURCES_SIZE_MAX < size {
+            return Err(rejected(format!(
+                "ERR the source values are more than {SOURCES_SIZE_MAX} bytes: combine fewer keys at once"
+            )));
+        }
+        match found.map(|found| found.location) {
+            None => values.push(&[][..]),
+            Some(ValueLocation::Memory(value)) => values.push(value),
+            Some(ValueLocation::Disk { .. }) => on_disk.push(key),
+        }
+    }
+    if on_disk.is_empty() { Ok(values) } else { Err(EvalError::NeedValues(on_disk)) }
+}
+
+impl Span {
+    fn parse(words: List<'_>, first: usize) -> Result<Span, CommandError> {
+        let optional = |index| (index < words.count()).then(|| integer(words, index)).transpose();
+        let bits_per_unit = match words.count() - first {
+            4.. => return Err(CommandError::Syntax),
+            3 if keyword(words, first + 2, &["byte", "bit"])? == "bit" => 1,
+            _ => 8,
+        };
+        Ok(Span { start: optional(first)?.unwrap_or(0), end: optional(first + 1)?, bits_per_unit })
+    }
+
+    /// Returns the bits of `value` in the span. A negative index counts from the end.
+    fn bits(&self, value: &[u8]) -> Range<usize> {
+        let count = (8 * value.len() / self.bits_per_unit) as i64;
+        let resolve = |index: i64| if index < 0 { (index + count).max(0) } else { index };
+        let end = resolve(self.end.unwrap_or(-1)).saturating_add(1).min(count);
+        let start = resolve(self.start).min(end);
+        start as usize * self.bits_per_unit..end as usize * self.bits_per_unit
+    }
+}

@@ -1,0 +1,121 @@
+//! A parsed command, from either the command table or the registry. The rest of the node asks this
+//! type about a command, so a new row needs no change there.
+
+use std::collections::BTreeSet;
+
+use evenkeel_core::placement::slots;
+use evenkeel_wire::arguments::Arguments;
+use evenkeel_wire::command::{self as wire, Command, CommandError};
+use evenkeel_wire::table::FLAG_WRITE;
+
+use super::registry::{self, Registered};
+use super::scatter::{self, Split};
+use super::{Access, Evaluation, Outcome, View, reply_size};
+
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Invocation<'a> {
+    Table(Command<'a>),
+    Registered(Registered<'a>),
+}
+
+impl<'a> Invocation<'a> {
+    #[inline]
+    pub(crate) fn parse(arguments: &'a Arguments<'_>) -> Result<Invocation<'a>, CommandError> {
+        let name = arguments.get(0).unwrap_or_default();
+        match evenkeel_wire::table::lookup(name) {
+            Some(info) if info.subcommands.is_empty() => {
+                wire::parse_as(info, arguments).map(Invocation::Table)
+            }
+            _ => match registry::find(name) {
+                Some(row) => row.bind(arguments).map(Invocation::Registered),
+                None => wire::parse(arguments).map(Invocation::Table),
+            },
+        }
+    }
+
+    pub(crate) fn as_table(&self) -> Option<&Command<'a>> {
+        match self {
+            Invocation::Table(command) => Some(command),
+            Invocation::Registered(_) => None,
+        }
+    }
+
+    /// Returns the command if it covers the whole keyspace instead of naming its keys.
+    pub(crate) fn over_all_keys(&self) -> Option<&Command<'a>> {
+        use Command as C;
+        self.as_table().filter(|command| {
+            matches!(
+                command,
+                C::Scan { .. }
+                    | C::KeyRange(_)
+                    | C::Keys { .. }
+                    | C::RandomKey
+                    | C::DbSize
+                    | C::FlushDb
+                    | C::FlushAll
+            )
+        })
+    }
+
+    /// Returns the keys, including duplicates.
+    #[inline]
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let (mut table, mut registered) = match self {
+            Invocation::Table(command) => (Some(super::keys(command)), None),
+            Invocation::Registered(command) => (None, Some(command.keys())),
+        };
+        std::iter::from_fn(move || match &mut table {
+            Some(keys) => keys.next(),
+            None => Some(registered.as_mut()?.next()?.0),
+        })
+    }
+
+    pub(crate) fn key_slots(&self) -> BTreeSet<u16> {
+        self.keys().filter(|_| self.access() != Access::Elsewhere).map(slots::slot).collect()
+    }
+
+    pub(crate) fn access(&self) -> Access {
+        match self {
+            Invocation::Table(command) => super::access(command),
+            Invocation::Registered(it) if it.row.spec().has(FLAG_WRITE) => Access::Write,
+            Invocation::Registered(_) => Access::Read,
+        }
+    }
+
+    /// Returns whether the command may modify data. Such a command needs a client session.
+    pub(crate) fn is_write(&self) -> bool {
+        self.access() == Access::Write
+            || matches!(self, Invocation::Table(Command::FlushDb | Command::FlushAll))
+    }
+
+    /// See `command::is_use`.
+    pub(crate) fn is_use(&self) -> bool {
+        self.as_table().map_or_else(|| !self.is_write(), super::is_use)
+    }
+
+    /// Returns whether the reply contains the values of the keys. The reply of a registered command
+    /// is no larger than its request.
+    pub(crate) fn returns_values(&self) -> bool {
+        self.as_table().is_some_and(reply_size::returns_values)
+    }
+
+    /// See `scatter::split`. A registered command is atomic.
+    pub(crate) fn split(&self, shard_of: impl Fn(&[u8]) -> u32) -> Split {
+        match self {
+            Invocation::Table(command) => scatter::split(command, shard_of),
+            Invocation::Registered(_) => scatter::require_one_shard(self.keys(), &shard_of),
+        }
+    }
+
+    /// See `command::evaluate`.
+    pub(crate) fn evaluate(&self, view: &dyn View, now_ms: u64) -> Outcome<'a> {
+        match self {
+            Invocation::Table(command) => super::evaluate(command, view, now_ms),
+            Invocation::Registered(Registered { row, arguments }) => {
+                let mut evaluation = Evaluation::new(view, now_ms);
+                let result = (row.handler)(&mut evaluation, arguments.list(1));
+                evaluation.finish(result)
+            }
+        }
+    }
+}

@@ -1,0 +1,80 @@
+//! Describes a command independently of the command table, whose types cannot be extended.
+
+use super::{CommandInfo, Group, KeyPositions};
+use crate::arguments::List;
+
+/// What `COMMAND` reports about a command or a subcommand. The fields are those of `CommandInfo`.
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub struct Spec {
+    /// The name in lower case, as in `get` or `client|id`.
+    pub name: &'static str,
+    /// Number of arguments, including the names. A negative value `-n` means at least `n`.
+    pub arity: i8,
+    /// A bit set of the `FLAG_*` constants.
+    pub flags: u16,
+    /// The positions of the key arguments.
+    pub keys: KeyPositions,
+    /// The group in `COMMAND DOCS`, such as `bitmap`. It also gives an ACL category.
+    pub group: &'static str,
+    /// The Redis version that introduced the command.
+    pub since: &'static str,
+    /// A one-line description.
+    pub summary: &'static str,
+}
+
+impl Spec {
+    /// Describes a server command without keys.
+    pub const fn new(name: &'static str, arity: i8, flags: u16, summary: &'static str) -> Spec {
+        let keys = KeyPositions { first: 0, last: 0, step: 0 };
+        Spec { name, arity, flags, keys, group: "server", since: "7.2.0", summary }
+    }
+
+    /// Sets the group, and the Redis version that introduced the command.
+    #[must_use]
+    pub const fn in_group(self, group: &'static str, since: &'static str) -> Spec {
+        Spec { group, since, ..self }
+    }
+
+    /// Makes the arguments from `first` to `last` keys. A negative index counts from the end.
+    #[must_use]
+    pub const fn with_keys(self, first: u8, last: i8) -> Spec {
+        Spec { keys: KeyPositions { first, last, step: 1 }, ..self }
+    }
+
+    /// Returns true if all of `flags` are set.
+    pub const fn has(&self, flags: u16) -> bool {
+        self.flags & flags == flags
+    }
+
+    /// Returns true if the arity allows `count` arguments, including the names.
+    pub const fn takes(&self, count: usize) -> bool {
+        super::allows(self.arity, count)
+    }
+
+    /// Returns the keys among the arguments in `command`, whose name is at index 0.
+    pub fn keys_of<'a>(&self, command: List<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        self.keys.select(command)
+    }
+
+    /// Returns the name of the command that this is a subcommand of.
+    pub fn parent(&self) -> Option<&'static str> {
+        self.name.rsplit_once('|').map(|(parent, _)| parent)
+    }
+}
+
+impl From<&CommandInfo> for Spec {
+    fn from(
+        &CommandInfo { name, arity, flags, keys, group, since, summary, .. }: &CommandInfo,
+    ) -> Spec {
+        let group = match group {
+            Group::String => "string",
+            Group::Generic => "generic",
+            Group::Transactions => "transactions",
+            Group::Connection => "connection",
+            Group::Server => "server",
+            Group::Cluster => "cluster",
+        };
+        Spec { name, arity, flags, keys, group, since, summary }
+    }
+}
