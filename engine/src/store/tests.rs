@@ -379,7 +379,8 @@ impl Model {
         if is_over_budget && may_evict {
             let [dead, bytes] = [Arena::dead, Arena::bytes]
                 .map(|of| QUEUES.map(|queue| of(&store.arena, queue)).into_iter().sum::<u64>());
-            assert!(dead * 4 <= bytes, "{dead} of {bytes} bytes could be freed");
+            // A removal compacts one segment, which need not be that of its key.
+            assert!(dead <= bytes / 4 + 256, "{dead} of {bytes} bytes could be freed");
         }
         assert!(store.allocated_bytes() <= store.bytes_used() + SLACK_BYTES);
         if store.tier == Tier::BackedByLog {
