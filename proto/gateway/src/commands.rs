@@ -11,7 +11,7 @@ use evenkeel_node::command::registry::Registered;
 use evenkeel_runtime::{clock, sleep};
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{
-    ClusterCommand, Command, ConfigCommand, LatencyCommand, SlowLogCommand,
+    ClusterCommand, Command, CommandError, ConfigCommand, LatencyCommand, SlowLogCommand,
 };
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -20,6 +20,8 @@ use evenkeel_wire::table::{FLAG_ADMIN, FLAG_DANGEROUS, FLAG_LOADING, FLAG_NO_MUL
 use crate::clients::Client;
 use crate::commands::cluster::View;
 use crate::registry::Row;
+use crate::security::audit;
+use crate::security::rules::any_user;
 use crate::service::Service;
 use crate::session::Session;
 use crate::settings;
@@ -30,11 +32,13 @@ mod auth;
 mod client;
 pub(crate) mod cluster;
 mod connect;
+mod exec;
 mod extras;
 pub(crate) mod info;
 mod keyspaces;
 mod multi_master;
 mod rebalancer;
+pub(crate) mod scripts;
 pub(crate) mod transaction;
 mod upgrade;
 mod wait;
@@ -70,11 +74,13 @@ impl Outcome {
 
 /// The state that a command handler can read and modify.
 pub(crate) struct CommandContext<'a, S> {
-    pub(crate) shared: &'a Shared<S>,
+    pub(crate) shared: &'a Rc<Shared<S>>,
     pub(crate) client: &'a Rc<Client>,
     pub(crate) session: &'a mut Session,
     /// The raw arguments.
     pub(crate) arguments: &'a Arguments<'a>,
+    /// The transaction, while `EXEC` runs a queued command.
+    pub(crate) exec: Option<&'a mut exec::Exec>,
 }
 
 /// Returns true for a data command, which the service executes.
@@ -183,6 +189,7 @@ pub(crate) fn rows<S: Service>() -> impl Iterator<Item = Row<S>> {
         auth::rows(),
         upgrade::rows(),
         rebalancer::rows(),
+        scripts::rows(),
         extras::rows(),
     ]
     .into_iter()
@@ -193,6 +200,23 @@ pub(crate) fn rows<S: Service>() -> impl Iterator<Item = Row<S>> {
 fn admin_spec(name: &'static str, arity: i8, summary: &'static str) -> Spec {
     let flags = FLAG_LOADING | FLAG_ADMIN | FLAG_DANGEROUS | FLAG_NO_MULTI;
     Spec::new(name, arity, flags, summary).in_group("cluster", "7.2.0")
+}
+
+/// Returns the rows of a command that has subcommands, and of its `HELP`.
+fn container<S: Service>(spec: Spec, help_name: &'static str) -> [Row<S>; 2] {
+    fn word<S>(ctx: &CommandContext<'_, S>, index: usize) -> String {
+        audit::quote(ctx.arguments.get(index).unwrap_or_default())
+    }
+    let help = Spec::new(help_name, 2, FLAG_LOADING, "Lists the subcommands.");
+    [
+        Row::new(spec, any_user, |ctx| {
+            let (name, command) = (word(ctx, 1), word(ctx, 0).to_uppercase());
+            Outcome::error(CommandError::UnknownSubcommand { name, command }.to_string())
+        }),
+        Row::new(help.in_group(spec.group, spec.since), any_user, |ctx| {
+            Outcome::Reply(ctx.shared.registry.specs().help(&word(ctx, 0)))
+        }),
+    ]
 }
 
 /// Returns whether an argument is this word, ignoring case.

@@ -129,6 +129,10 @@ impl Metrics {
     pub(crate) fn count_error(&self, text: &str) {
         self.error_replies.add(1);
         let kind = text.split(' ').next().unwrap_or_default();
+        // A script chooses the text of its errors, and `INFO` shows the code in a field's name.
+        let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
+        let is_code = (1..=32).contains(&kind.len()) && kind.bytes().all(is_plain);
+        let kind = if is_code { kind } else { ERROR_KIND_OTHER };
         let mut errors = self.errors.borrow_mut();
         if let Some(count) = errors.get_mut(kind) {
             *count += 1;

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use evenkeel_node::command::registry::{self as data, DataCommand, Registered};
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self, Command, CommandError};
-use evenkeel_wire::table::{self, COMMANDS, CommandInfo, Spec, Specs};
+use evenkeel_wire::table::{self, COMMANDS, CommandInfo, FLAG_BLOCKING, Spec, Specs};
 
 use crate::commands::{self, CommandContext, Outcome};
 use crate::security::Access;
@@ -34,8 +34,21 @@ pub(crate) struct Row<S> {
     pub(crate) spec: Spec,
     /// The position of the row under which the command is counted.
     pub(crate) number: usize,
+    pub(crate) order: Order,
     standing: Standing,
     handler: Handler<S>,
+}
+
+/// How a command is ordered against the others of its pipeline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(crate) enum Order {
+    /// It starts at once. The service orders the commands on keys.
+    #[default]
+    Free,
+    /// It starts when all earlier commands have completed.
+    AfterEarlier,
+    /// Later commands also wait for it.
+    Alone,
 }
 
 /// How a row appears to clients and operators.
@@ -136,7 +149,7 @@ impl<S: Service> Registry<S> {
         for word in arguments.iter().take(3).take_while(is_word) {
             name.extend(word.iter().map(u8::to_ascii_lowercase));
             found = self.by_name.get(&name[..]).map_or(found, |it| *it);
-            if self.rows[found].spec.keys.first != 0 {
+            if self.rows[found].spec.has_keys() {
                 break;
             }
             name.push(b'|');
@@ -169,7 +182,13 @@ impl<S> Row<S> {
     }
 
     fn with_handler(spec: Spec, handler: Handler<S>) -> Row<S> {
-        Row { spec, number: 0, standing: Standing::Own, handler }
+        // `WAIT` counts the replicas that have the earlier writes, so those must have completed.
+        let order = if spec.has(FLAG_BLOCKING) { Order::AfterEarlier } else { Order::Free };
+        Row { spec, number: 0, order, standing: Standing::Own, handler }
+    }
+
+    pub(crate) fn ordered(self, order: Order) -> Row<S> {
+        Row { order, ..self }
     }
 
     pub(crate) fn grouped(self) -> Row<S> {

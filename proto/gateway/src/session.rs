@@ -9,6 +9,7 @@ use evenkeel_wire::reply::Protocol;
 
 pub(crate) use self::initial_keyspace::InitialKeyspace;
 use self::initial_keyspace::KeyspaceChoice;
+use crate::registry::Order;
 
 mod initial_keyspace;
 
@@ -37,9 +38,9 @@ pub(crate) struct Session {
     pub(crate) transaction: Option<Transaction>,
     /// The watched keys. Their versions are filled in as the `WATCH` commands complete.
     pub(crate) watches: Watches,
-    /// A `FLUSHALL` is in flight. It empties the keyspaces one after another, so later commands
-    /// wait for it.
-    pub(crate) flushall_pending: bool,
+    /// Later commands must wait for the one in flight: one with `Order::Alone`, or `FLUSHALL`, which
+    /// empties the keyspaces one after another.
+    pub(crate) is_barrier_pending: bool,
     /// A `WAIT` has just started, and blocks later commands. Setting the flag makes it reply. It
     /// clears the flag if it has its result anyway.
     pub(crate) cancel_wait: Option<Rc<Cell<bool>>>,
@@ -80,6 +81,8 @@ pub(crate) struct Transaction {
     pub(crate) reply_size: usize,
     /// A command was rejected, so `EXEC` will abort.
     pub(crate) aborted: bool,
+    /// The strictest order of the commands.
+    pub(crate) order: Order,
 }
 
 /// A queued command.

@@ -13,6 +13,7 @@ use crate::api::logs::Logs;
 use crate::clients::{Clients, CloseReason};
 use crate::commands::cluster::{Cache, View};
 use crate::commands::info::{self, InfoData, RunInfo};
+use crate::commands::scripts::ScriptCache;
 use crate::limits::Limits;
 use crate::memory::MemoryQueues;
 use crate::metrics::Metrics;
@@ -44,6 +45,7 @@ pub(crate) struct Shared<S> {
     pub(crate) clients: Clients,
     pub(crate) memory: MemoryQueues,
     pub(crate) slowlog: RefCell<SlowLog>,
+    pub(crate) scripts: RefCell<ScriptCache>,
     pub(crate) logs: Logs,
     pub(crate) listen: SocketAddr,
     /// The keyspace in which RESP connections start, unless it is `default`.
@@ -79,6 +81,7 @@ impl<S: Service> Shared<S> {
             clients: Clients::default(),
             memory: MemoryQueues::default(),
             slowlog: RefCell::new(slowlog),
+            scripts: RefCell::default(),
             logs: Logs::default(),
             listen,
             initial_keyspace: RefCell::default(),
@@ -174,6 +177,7 @@ impl<S: Service> Shared<S> {
             connection_count_max: self.limits().connection_count_max,
             wall_ms: clock::wall_ms(),
             uptime_us: now_us.saturating_sub(self.started_us),
+            script_bytes: self.scripts.borrow().size(),
             client_output_max,
             client_query_max,
         };

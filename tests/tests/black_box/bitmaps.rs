@@ -3,14 +3,8 @@
 
 use crate::binary::TempDir;
 use crate::cluster::{Cluster, wait_until};
-use crate::resp::{Reply, Resp};
+use crate::resp::{Reply, check};
 use crate::standalone::Standalone;
-
-#[track_caller]
-fn check(client: &mut Resp, command: &str, expected: &str) {
-    let reply = format!("{:?}", client.ask(command));
-    assert!(reply.contains(expected), "{command}: {reply}");
-}
 
 #[test]
 fn work_past_a_limit_is_refused_and_changes_nothing() {
@@ -80,9 +74,10 @@ fn every_listed_data_command_has_a_model() {
         for name in names {
             let Reply::Bulk(name) = name else { panic!("{name:?}") };
             let name = str::from_utf8(&name).unwrap();
-            // The causality checker covers the commands on siblings.
+            // The causality checker covers the commands on siblings. A script calls other commands.
             assert!(
-                evenkeel_model::has_model(name) || matches!(name, "vget" | "vset" | "vdel"),
+                evenkeel_model::has_model(name)
+                    || matches!(name, "vget" | "vset" | "vdel" | "eval_ro" | "evalsha_ro"),
                 "{name}"
             );
         }

@@ -16,6 +16,8 @@ use crate::cluster::{Cluster, free_ports, wait_until};
 use crate::resp::{Reply, Resp};
 use crate::third_party_clients::{skipped, works};
 
+mod transcripts;
+
 const SEED: u64 = 1;
 /// Number of command sequences for each keyspace.
 const SEQUENCE_COUNT: u64 = 1_000;

@@ -51,6 +51,7 @@ mod replicas;
 mod resp;
 mod rest;
 mod ring;
+mod scripts;
 mod scrub;
 mod serve;
 mod standalone;

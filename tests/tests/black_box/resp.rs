@@ -105,3 +105,10 @@ fn encoded(arguments: &[impl AsRef<[u8]>]) -> Vec<u8> {
 fn number(text: &str) -> io::Result<i64> {
     text.parse().map_err(|_| io::Error::other(format!("not a number: {text:?}")))
 }
+
+/// Asserts that the `Debug` form of the reply contains `expected`.
+#[track_caller]
+pub(crate) fn check(client: &mut Resp, command: &str, expected: &str) {
+    let reply = format!("{:?}", client.ask(command));
+    assert!(reply.contains(expected), "{command}: {reply}");
+}

@@ -69,6 +69,9 @@ pub const VERSION_GOSSIP: u32 = 3;
 pub const VERSION_SALT: u32 = 3;
 /// The first version whose nodes can evaluate the bit commands.
 pub const VERSION_BITS: u32 = 3;
+
+/// The cluster version whose nodes run scripts.
+pub const VERSION_SCRIPTS: u32 = 3;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = VERSION_RENEWALS;
 

@@ -31,6 +31,7 @@ mod dirty;
 mod execute;
 pub(super) mod fetched;
 mod prepare;
+mod scripts;
 
 /// Number of index parts that are checked for stale keys between yields at startup.
 const PARTS_PER_YIELD: u16 = 16;

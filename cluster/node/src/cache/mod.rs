@@ -37,6 +37,7 @@ pub(crate) use self::keyspaces::MemoryKeyspaces;
 
 mod disk_tier;
 mod keyspaces;
+mod scripts;
 
 /// Maximum number of expired keys removed per call, a few milliseconds of work.
 const EXPIRED_COUNT_MAX: usize = 2000;
@@ -340,10 +341,7 @@ impl LocalCache {
         if let Some(command) = command.over_all_keys() {
             return self.evaluate_on_all_keys(store, command, now_ms);
         }
-        let (ttl_jitter_percent, default_ttl_ms) =
-            (self.ttl_jitter_percent, self.default_ttl_ms.get());
-        let view = CacheView { store, fetched, ttl_jitter_percent, default_ttl_ms };
-        match command.evaluate(&view, now_ms) {
+        match command.evaluate(&self.view(store, fetched), now_ms) {
             Outcome::NeedValues { .. } => {
                 Reply::error("ERR internal error: a cached value is not in memory")
             }
@@ -352,18 +350,9 @@ impl LocalCache {
                 // fetched for them must not be promoted later.
                 let absent = reads.iter().filter(|(_, version)| *version == 0);
                 absent.for_each(|(key, _)| self.disk_tier.record_change(key));
-                if let Some(size) = too_large(store, &writes) {
-                    store.reclaim(memory_needed(&writes));
-                    if too_large(store, &writes).is_some() {
-                        return self.out_of_memory(store, size);
-                    }
-                }
-                let has_several = 1 < writes.len();
-                let write_all =
-                    || writes.into_iter().for_each(|write| self.apply_write(store, write));
-                match has_several {
-                    true => self.disk_tier.while_changing(|| hashes(command).collect(), write_all),
-                    false => write_all(),
+                if let Err(refusal) = self.apply_writes(store, writes, || hashes(command).collect())
+                {
+                    return refusal;
                 }
                 // Touch after the writes: touching a key can evict it, and the evicted value must
                 // be the new one.
@@ -373,6 +362,33 @@ impl LocalCache {
                 reply
             }
         }
+    }
+
+    fn view<'a>(&self, store: &'a Store, fetched: &'a FetchedValues) -> CacheView<'a> {
+        let default_ttl_ms = self.default_ttl_ms.get();
+        CacheView { store, fetched, ttl_jitter_percent: self.ttl_jitter_percent, default_ttl_ms }
+    }
+
+    /// Applies all writes, or none if they do not fit. `hashes` covers their keys.
+    fn apply_writes(
+        &self,
+        store: &mut Store,
+        writes: Vec<Write<'_>>,
+        hashes: impl FnOnce() -> BTreeSet<KeyHash>,
+    ) -> Result<(), Reply> {
+        if let Some(size) = too_large(store, &writes) {
+            store.reclaim(memory_needed(&writes));
+            if too_large(store, &writes).is_some() {
+                return Err(self.out_of_memory(store, size));
+            }
+        }
+        let has_several = 1 < writes.len();
+        let write_all = || writes.into_iter().for_each(|write| self.apply_write(store, write));
+        match has_several {
+            true => self.disk_tier.while_changing(hashes, write_all),
+            false => write_all(),
+        }
+        Ok(())
     }
 
     fn apply_write(&self, store: &mut Store, write: Write<'_>) {
@@ -446,7 +462,7 @@ impl LocalCache {
         fetched: &FetchedValues,
     ) -> Option<Reply> {
         let store = &*self.store();
-        let view = CacheView { store, fetched, ttl_jitter_percent: 0, default_ttl_ms: 0 };
+        let view = self.view(store, fetched);
         check_transaction_reply_size(commands, |key| view.get(key).size())
     }
 

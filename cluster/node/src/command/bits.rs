@@ -10,7 +10,8 @@ use evenkeel_wire::table::{FLAG_DENYOOM, FLAG_FAST, FLAG_READONLY, FLAG_WRITE, S
 
 use self::field::{Field, Operation, parse_offset};
 use super::arguments::{integer, keyword, word};
-use super::registry::{DataCommand, READ, UPDATE, WRITE};
+use super::permissions::{READ, UPDATE, WRITE};
+use super::registry::DataCommand;
 use super::strings::check_size;
 use super::{EvalError, EvalResult, Evaluation, REPLY_SIZE_MAX, ValueLocation, rejected};
 

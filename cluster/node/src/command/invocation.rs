@@ -8,14 +8,18 @@ use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self as wire, Command, CommandError};
 use evenkeel_wire::table::FLAG_WRITE;
 
+use super::permissions::{self, KeyPermissions};
 use super::registry::{self, Registered};
 use super::scatter::{self, Split};
-use super::{Access, Evaluation, Outcome, View, reply_size};
+use super::script::Script;
+use super::{Access, Evaluation, Outcome, View, rejected, reply_size};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Invocation<'a> {
     Table(Command<'a>),
     Registered(Registered<'a>),
+    /// Occurs only in a transaction, which `script::evaluate` evaluates as a whole.
+    Script(Script<'a>),
 }
 
 impl<'a> Invocation<'a> {
@@ -28,7 +32,10 @@ impl<'a> Invocation<'a> {
             }
             _ => match registry::find(name) {
                 Some(row) => row.bind(arguments).map(Invocation::Registered),
-                None => wire::parse(arguments).map(Invocation::Table),
+                None => match Script::parse(arguments) {
+                    Some(script) => Ok(Invocation::Script(script)),
+                    None => wire::parse(arguments).map(Invocation::Table),
+                },
             },
         }
     }
@@ -36,7 +43,7 @@ impl<'a> Invocation<'a> {
     pub(crate) fn as_table(&self) -> Option<&Command<'a>> {
         match self {
             Invocation::Table(command) => Some(command),
-            Invocation::Registered(_) => None,
+            Invocation::Registered(_) | Invocation::Script(_) => None,
         }
     }
 
@@ -60,14 +67,26 @@ impl<'a> Invocation<'a> {
     /// Returns the keys, including duplicates.
     #[inline]
     pub(crate) fn keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let (mut table, mut registered) = match self {
-            Invocation::Table(command) => (Some(super::keys(command)), None),
-            Invocation::Registered(command) => (None, Some(command.keys())),
+        let (mut table, mut registered, mut script) = match self {
+            Invocation::Table(command) => (Some(super::keys(command)), None, None),
+            Invocation::Registered(command) => (None, Some(command.keys()), None),
+            Invocation::Script(script) => (None, None, Some(script.routing_keys())),
         };
-        std::iter::from_fn(move || match &mut table {
-            Some(keys) => keys.next(),
-            None => Some(registered.as_mut()?.next()?.0),
+        std::iter::from_fn(move || match (&mut table, &mut script) {
+            (Some(keys), _) => keys.next(),
+            (_, Some(keys)) => keys.next(),
+            _ => Some(registered.as_mut()?.next()?.0),
         })
+    }
+
+    /// Returns each key with the permissions that the command needs on it.
+    pub(crate) fn key_permissions(&self) -> impl Iterator<Item = (&'a [u8], KeyPermissions)> {
+        let needed = match self {
+            Invocation::Table(command) => permissions::of_command(command),
+            Invocation::Registered(command) => command.row.permissions,
+            Invocation::Script(_) => &[permissions::UPDATE],
+        };
+        permissions::pair_with_keys(self.keys(), needed)
     }
 
     pub(crate) fn key_slots(&self) -> BTreeSet<u16> {
@@ -79,6 +98,7 @@ impl<'a> Invocation<'a> {
             Invocation::Table(command) => super::access(command),
             Invocation::Registered(it) if it.row.spec().has(FLAG_WRITE) => Access::Write,
             Invocation::Registered(_) => Access::Read,
+            Invocation::Script(_) => Access::Write,
         }
     }
 
@@ -94,16 +114,17 @@ impl<'a> Invocation<'a> {
     }
 
     /// Returns whether the reply contains the values of the keys. The reply of a registered command
-    /// is no larger than its request.
+    /// is no larger than its request. For a script, this is a guess.
     pub(crate) fn returns_values(&self) -> bool {
-        self.as_table().is_some_and(reply_size::returns_values)
+        matches!(self, Invocation::Script(_))
+            || self.as_table().is_some_and(reply_size::returns_values)
     }
 
-    /// See `scatter::split`. A registered command is atomic.
+    /// See `scatter::split`. Registered commands and scripts are atomic.
     pub(crate) fn split(&self, shard_of: impl Fn(&[u8]) -> u32) -> Split {
         match self {
             Invocation::Table(command) => scatter::split(command, shard_of),
-            Invocation::Registered(_) => scatter::require_one_shard(self.keys(), &shard_of),
+            _ => scatter::require_one_shard(self.keys(), &shard_of),
         }
     }
 
@@ -115,6 +136,9 @@ impl<'a> Invocation<'a> {
                 let mut evaluation = Evaluation::new(view, now_ms);
                 let result = (row.handler)(&mut evaluation, arguments.list(1));
                 evaluation.finish(result)
+            }
+            Invocation::Script(_) => {
+                Evaluation::new(view, now_ms).finish(Err(rejected("ERR a script cannot run here")))
             }
         }
     }

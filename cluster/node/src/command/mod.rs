@@ -1,6 +1,6 @@
 //! Command evaluation: turns a command and a view of the keys into a reply and a list of writes.
 //!
-//! Start at `Invocation`. A new command is a row of `registry`.
+//! Start at `Invocation`. A new command is a row of `registry`, and `script` runs Lua.
 //! `scatter` splits commands whose keys are in several shards, `scan` defines
 //! the `SCAN` cursor, `reply_size` bounds the replies of transactions, and `request` defines the
 //! requests that are sent to a consensus group.
@@ -25,6 +25,7 @@ use evenkeel_wire::reply::Reply;
 use crate::diagnostics::observe::digest;
 
 pub(crate) use self::invocation::Invocation;
+pub use self::permissions::key_permissions;
 pub(crate) use self::reply_size::{VALUE_COUNT_SAFE, check_transaction_reply_size};
 pub(crate) use self::request::{
     Request, Task, Unserved, VALUE_LOST_ERROR, WriteClass, is_capacity_error, is_token_query,
@@ -35,12 +36,14 @@ mod bits;
 mod invocation;
 mod keys;
 mod number;
+mod permissions;
 pub(crate) mod range_task;
 pub mod registry;
 mod reply_size;
 mod request;
 pub mod scan;
 pub mod scatter;
+pub mod script;
 mod strings;
 
 /// Maximum size in bytes of a reply, or of one shard's part of a reply.
@@ -286,7 +289,15 @@ pub(crate) fn unknown_keyspace_error(number: i64) -> RequestError {
 
 /// Returns the approximate encoded size in bytes of one value in a reply.
 pub(crate) fn value_size(value: &Reply) -> usize {
-    VALUE_FRAMING_SIZE + if let Reply::Bulk(value) = value { value.len() } else { 0 }
+    VALUE_FRAMING_SIZE
+        + match value {
+            Reply::Bulk(value) | Reply::Verbatim { text: value, .. } => value.len(),
+            Reply::Simple(text) => text.len(),
+            Reply::Error(text) | Reply::BigNumber(text) => text.len(),
+            Reply::Array(items) | Reply::Set(items) => items.iter().map(value_size).sum(),
+            Reply::Map(pairs) => pairs.iter().map(|it| value_size(&it.0) + value_size(&it.1)).sum(),
+            _ => 0,
+        }
 }
 
 /// Returns the error for a reply that would exceed `REPLY_SIZE_MAX`.

@@ -9,6 +9,8 @@ use evenkeel_wire::command::CommandError;
 use evenkeel_wire::limits::KEY_SIZE_MAX;
 use evenkeel_wire::table::Spec;
 
+pub use super::permissions::KeyPermissions;
+use super::permissions::pair_with_keys;
 use super::{EvalResult, Evaluation, bits};
 
 const FAMILIES: &[&[DataCommand]] = &[bits::COMMANDS];
@@ -22,7 +24,7 @@ pub(super) type Handler = for<'a> fn(&mut Evaluation<'_, 'a>, List<'a>) -> EvalR
 pub struct DataCommand {
     spec: Spec,
     /// The permissions for each key. The last one applies to all further keys.
-    permissions: &'static [KeyPermissions],
+    pub(super) permissions: &'static [KeyPermissions],
     /// An older node cannot evaluate the command, so every member must support this cluster version.
     pub(crate) version_min: u32,
     /// The command has a meaning without consensus.
@@ -31,20 +33,6 @@ pub struct DataCommand {
     extent: fn(List<'_>) -> usize,
     pub(super) handler: Handler,
 }
-
-/// The permissions that a command needs on one key.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct KeyPermissions {
-    /// The reply or another key reveals something of the value.
-    pub read: bool,
-    /// The key may change.
-    pub write: bool,
-}
-
-pub(super) const READ: KeyPermissions = KeyPermissions { read: true, write: false };
-pub(super) const WRITE: KeyPermissions = KeyPermissions { read: false, write: true };
-pub(super) const UPDATE: KeyPermissions = KeyPermissions { read: true, write: true };
 
 /// A command of the registry with its arguments, whose number and key sizes are valid.
 #[derive(Debug, Clone, Copy)]
@@ -109,8 +97,7 @@ impl DataCommand {
 impl<'a> Registered<'a> {
     /// Returns each key with the permissions that the command needs on it.
     pub fn keys(self) -> impl Iterator<Item = (&'a [u8], KeyPermissions)> {
-        let (keys, all) = (self.row.spec.keys_of(self.arguments.list(0)), self.row.permissions);
-        keys.enumerate().map(|(index, key)| (key, all[index.min(all.len() - 1)]))
+        pair_with_keys(self.row.spec.keys_of(self.arguments.list(0)), self.row.permissions)
     }
 
     /// Returns a bound on the size of the values that the command writes.

@@ -50,7 +50,7 @@ pub(crate) fn check_transaction_reply_size(
                 changed.extend(written.map(|(key, _)| (key.to_vec(), size)));
                 continue;
             }
-            Err(_) => continue,
+            Ok(Invocation::Script(_)) | Err(_) => continue,
         };
         if returns_values(&command) {
             let size_max = part_size_max(&command);

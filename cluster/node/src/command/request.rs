@@ -7,8 +7,8 @@ use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use crate::command::Invocation;
 use crate::command::range_task::RangeTask;
+use crate::command::{Invocation, script};
 use crate::encoding::entry::RequestId;
 
 /// The error for a value that is corrupt and has no other replica.
@@ -132,7 +132,9 @@ impl Request {
                 let arguments = owned.arguments();
                 Invocation::parse(&arguments).is_ok_and(|command| command.is_write())
             }
-            Task::Transaction { commands, .. } => !commands.first().is_some_and(is_token_query),
+            Task::Transaction { commands, .. } => {
+                !commands.first().is_some_and(is_token_query) && !script::only_reads(commands)
+            }
             Task::FlushDb { .. } => true,
             Task::InRange(task) => task.is_write(),
             Task::Range { .. }

@@ -12,4 +12,5 @@ pub mod observe;
 pub mod pipeline_bugs;
 pub mod range_bugs;
 pub(crate) mod recent;
+pub mod script_bugs;
 pub(crate) mod status;

@@ -291,6 +291,7 @@ pub(super) fn partial(error: RequestError) -> RequestError {
 fn is_supported(command: &Invocation<'_>) -> bool {
     let command = match command {
         Invocation::Registered(command) => return command.row.runs_in_multi_master,
+        Invocation::Script(_) => return false,
         Invocation::Table(_) if !command.is_write() => return true,
         Invocation::Table(command) => command,
     };

@@ -43,7 +43,7 @@ impl PrimaryReplica {
             };
             let count = calls.iter().take_while(fits).count().max(1);
             replies.extend(self.call_all(calls.drain(..count).collect(), caller).await);
-            if REPLY_SIZE_MAX < replies.iter().map(reply_size).sum() {
+            if REPLY_SIZE_MAX < replies.iter().map(value_size).sum() {
                 replies.push(reply_too_large());
             }
         }
@@ -58,13 +58,6 @@ impl PrimaryReplica {
             _ => 0,
         };
         call.work.commands().iter().map(size).sum()
-    }
-}
-
-fn reply_size(reply: &Reply) -> usize {
-    match reply {
-        Reply::Array(replies) => replies.iter().map(reply_size).sum(),
-        reply => value_size(reply),
     }
 }
 

@@ -23,7 +23,7 @@ use super::keyspace::Keyspace;
 use super::uncommitted::{Held, Recipient};
 use super::work::Work;
 use crate::cache::salt_token;
-use crate::command::{self, Invocation};
+use crate::command::{self, Invocation, script};
 use crate::context::now;
 use crate::pipeline::PipelineOrder;
 use crate::state_machine::{is_expired, key_scan};
@@ -237,12 +237,34 @@ impl PrimaryReplica {
         commands: &[OwnedCommand],
         watches: &[(Bytes, u64)],
     ) -> Option<Executed> {
-        let (now, cache) = (now(), keyspace.cache());
-        let serving = self.serving(keyspace, id, true, now)?;
+        let (now, cache, is_write) = (now(), keyspace.cache(), !script::only_reads(commands));
+        let serving =
+            self.serving(keyspace, id, is_write, now).filter(|_| !script::must_wait(commands))?;
         // A token of another epoch turns into a random number, which matches no key.
         let unsalt = |(key, token): &(Bytes, u64)| (key.clone(), salt_token(*token, serving.epoch));
         let watches: Vec<(Bytes, u64)> = watches.iter().map(unsalt).collect();
         let version_before = cache.last_version();
+        if script::is_among(commands) {
+            let is_in_shard = |key: &[u8]| keyspace.shard_of(slots::slot(key)) == id;
+            let (reply, effects) = cache.run_scripts_now(commands, &watches, &is_in_shard);
+            if !serving.has_followers {
+                return Some(Executed::at_once(reply));
+            }
+            for (key, _) in effects.keys.iter().filter(|(_, it)| !it.is_target) {
+                self.report_read(keyspace, &serving, slots::slot(key), key);
+            }
+            if !is_write {
+                let must_wait = keyspace.is_sync() && serving.committed < serving.written;
+                return Some(Executed {
+                    reply,
+                    awaits: must_wait.then_some(serving.written),
+                    is_write,
+                });
+            }
+            let targets = effects.keys.iter().filter(|(_, it)| it.is_target);
+            self.replicate_keys(keyspace, id, targets.map(|(key, _)| &key[..]), version_before);
+            return Some(self.finish_write(keyspace, id, reply, now));
+        }
         let mut reply = cache.execute_transaction_now(commands, &watches);
         if let Reply::Array(replies) = &mut reply {
             for (owned, reply) in commands.iter().zip(replies) {

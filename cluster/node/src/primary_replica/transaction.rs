@@ -17,8 +17,8 @@ use super::parts::merge;
 use super::value_sizes::expect_values;
 use super::work::Work;
 use crate::api::Execution;
-use crate::command::Invocation;
 use crate::command::scatter::Plan;
+use crate::command::{Invocation, script};
 use crate::pipeline::{Kind, PipelineOrder, Slots};
 use crate::router::{CROSS_SLOT, transaction};
 
@@ -46,8 +46,9 @@ impl PrimaryReplica {
         }
         let shard = keyspace.shard_of(first);
         if slots.iter().all(|slot| keyspace.shard_of(*slot) == shard) {
+            let is_repeatable = script::only_reads(&commands);
             let work = Work::Transaction { commands, watches };
-            let call = Call { shard, work, is_repeatable: false, slot: Some(first) };
+            let call = Call { shard, work, is_repeatable, slot: Some(first) };
             return Ok(self.start(call, order.enter(Kind::Write, Slots::from_iter(slots)), order));
         } else if self.redirects() {
             return refuse("");

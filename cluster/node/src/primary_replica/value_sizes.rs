@@ -82,6 +82,7 @@ impl PrimaryReplica {
 pub(super) fn expect_values(keyspace: &Keyspace, command: &Invocation<'_>) {
     let command = match command {
         Invocation::Table(command) => command,
+        Invocation::Script(_) => return,
         Invocation::Registered(_) if !command.is_write() => return,
         Invocation::Registered(it) => {
             return keyspace.cache().record_value_size(it.written_size(|_| 0));

@@ -19,7 +19,7 @@ use evenkeel_wire::reply::Reply;
 
 use crate::command::{
     self, Invocation, Outcome as Evaluation, REPLY_SIZE_MAX, Request, Task, View,
-    check_transaction_reply_size, is_token_query,
+    check_transaction_reply_size, is_token_query, script,
 };
 use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
@@ -35,6 +35,7 @@ use crate::state_machine::{
 use crate::storage::{Quota, Storage};
 
 mod key_range;
+mod scripts;
 
 /// A key range adds its number to watch tokens at this bit, so that no token matches after its key has
 /// moved. The log index is below it, and `server::items` puts the keyspace id above it.
@@ -280,14 +281,20 @@ impl Draft<'_> {
                 if watches.iter().filter(|(key, watched)| token(key) != *watched).count() != 0 {
                     return Ok(Reply::NullArray);
                 }
-                if let Some(refusal) =
-                    check_transaction_reply_size(commands, |key| view.get(key).size())
+                let has_scripts = script::is_among(commands);
+                if !has_scripts
+                    && let Some(refusal) =
+                        check_transaction_reply_size(commands, |key| view.get(key).size())
                 {
                     return Ok(refusal);
                 }
                 self.conditions
                     .extend(watches.iter().rev().map(|(key, it)| (key.clone(), it ^ salt)));
-                self.run_all(group, commands, view)
+                if has_scripts {
+                    self.run_scripts(commands, view)
+                } else {
+                    self.run_all(group, commands, view)
+                }
             }
             Task::OpenSession { .. }
             | Task::Range { .. }
@@ -331,9 +338,10 @@ impl Draft<'_> {
                 Err(_) => break, // The size may differ once the missing values are loaded.
             }
         }
-        if missing.is_empty() {
-            return Ok(Reply::Array(replies));
-        }
+        if missing.is_empty() { Ok(Reply::Array(replies)) } else { self.fetch_or_refuse(missing) }
+    }
+
+    fn fetch_or_refuse(&mut self, missing: BTreeSet<Bytes>) -> Result<Reply, Missing> {
         let size_of = |key: &Bytes| self.store.peek(slots::slot(key), key).map(|found| found.size);
         let size = self.fetched.bytes()
             + missing.iter().filter_map(size_of).map(|size| size as usize).sum::<usize>();

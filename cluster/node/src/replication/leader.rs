@@ -20,7 +20,7 @@ use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
 use crate::command::range_task::RangeTask;
-use crate::command::{Request, Task, Unserved, WriteClass};
+use crate::command::{Request, Task, Unserved, WriteClass, script};
 use crate::config::NODE_COUNT_MAX_OLD;
 use crate::context::{NodeContext, keyspace_of, now};
 use crate::diagnostics::bugs::{Bug, planted};
@@ -140,6 +140,9 @@ impl Leader {
             }
             Task::Range { .. } => {
                 return self.attempt_range(group, &request.task, state);
+            }
+            Task::Transaction { ref commands, .. } if script::must_wait(commands) => {
+                return Attempt::Unserved(Unserved::Busy);
             }
             _ => (),
         }

@@ -9,7 +9,7 @@ use evenkeel_core::consensus::LogIndex;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
-use crate::command::{Request, Task, Unserved};
+use crate::command::{Request, Task, Unserved, script};
 use crate::context::NodeContext;
 use crate::replication::{
     Attempt, AttemptState, Groups, Leader, ProposalResult, ReadOutcome, Recipient, ValueFetcher,
@@ -87,6 +87,11 @@ impl LocalExecutor {
                         return response;
                     }
                 }
+            }
+            // A refusal would discard what was confirmed and fetched.
+            if matches!(&request.task, Task::Transaction { commands, .. } if script::must_wait(commands))
+            {
+                Box::pin(script::wait_for_turn()).await;
             }
             attempt = self.subscribe_to_result(request.group, self.try_request(request, &known));
         }

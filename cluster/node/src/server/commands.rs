@@ -52,20 +52,30 @@ impl Node {
 
     /// Refuses a command that could reach a leader which does not know it.
     fn version_refusal(&self, keyspace: u8, row: &DataCommand) -> Option<Reply> {
-        let (map, version) = (self.placement.map(), row.version_min);
-        let is_forwarded = matches!(
-            self.placement.route(keyspace)?,
-            Route::Consensus(_) | Route::PrimaryReplica(_)
-        );
-        if version <= map.catalog().version() || !is_forwarded {
-            return None;
+        let name = row.spec().name;
+        self.is_forwarded(keyspace).then(|| self.require_version(name, row.version_min).err())?
+    }
+
+    pub(super) fn is_forwarded(&self, keyspace: u8) -> bool {
+        matches!(
+            self.placement.route(keyspace),
+            Some(Route::Consensus(_) | Route::PrimaryReplica(_))
+        )
+    }
+
+    /// Fails with the reply for a command unless all members support a cluster version.
+    pub(super) fn require_version(&self, name: &str, version: u32) -> Result<(), Reply> {
+        let map = self.placement.map();
+        if version <= map.catalog().version() {
+            return Ok(());
         }
         let mut others = map.nodes().iter().filter(|node| !self.context.is_self(node.replica));
-        let older = others.find(|node| self.peers.supported_version(&node.name) < Some(version))?;
-        Some(ErrorKind::FailedPrecondition.reply(format_args!(
+        let older = others.find(|node| self.peers.supported_version(&node.name) < Some(version));
+        let Some(older) = older else { return Ok(()) };
+        Err(ErrorKind::FailedPrecondition.reply(format_args!(
             "{} needs cluster version {version}, and `{}` is not known to support it: upgrade all \
              nodes, and then run `evenkeel cluster upgrade`",
-            row.spec().name.to_ascii_uppercase(),
+            name.to_ascii_uppercase(),
             older.name
         )))
     }
@@ -133,13 +143,9 @@ impl Node {
             }
             Some(Route::Cache) => self.cache.execute_transaction(commands, watches, order),
             Some(Route::Local(id)) => {
-                let watches: Vec<_> = watches
-                    .into_iter()
-                    .map(|(key, token)| (key, salt_token(token, id.0.into())))
-                    .collect();
-                Execution::Done(
-                    self.memory_keyspace(id).execute_transaction_now(&commands, &watches),
-                )
+                let unsalt = |(key, token)| (key, salt_token(token, id.0.into()));
+                let watches = watches.into_iter().map(unsalt).collect();
+                self.memory_keyspace(id).execute_transaction(commands, watches, order)
             }
             Some(Route::PrimaryReplica(id)) => self
                 .primary_replica

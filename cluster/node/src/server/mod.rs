@@ -36,6 +36,7 @@ mod items;
 mod keyspaces;
 mod multi_master;
 mod readiness;
+mod scripts;
 mod startup;
 mod status;
 mod system;

@@ -44,9 +44,8 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
         stub("latency|graph", -2, monitor, |_| Outcome::Reply(Reply::text(LATENCY_ADVICE))),
         stub("memory|doctor", 2, monitor, |_| Outcome::Reply(Reply::text(MEMORY_ADVICE))),
         stub("memory|purge", 2, admin, |_| Outcome::Reply(Reply::OK)),
-        // Test suites and tools use these for cleanup. There is nothing to delete.
+        // Test suites and tools use this for cleanup. There is nothing to delete.
         stub("function|flush", -2, admin, |ctx| accept(ctx, &["sync", "async"])),
-        stub("script|flush", -2, admin, |ctx| accept(ctx, &["sync", "async"])),
     ]
 }
 
@@ -55,7 +54,7 @@ pub(super) fn stub<S>(name: &'static str, arity: i8, access: AccessRule<S>, run:
 }
 
 /// Replies `OK` if the subcommand has no argument, or one of these.
-fn accept<S>(ctx: &CommandContext<'_, S>, options: &[&str]) -> Outcome {
+pub(super) fn accept<S>(ctx: &CommandContext<'_, S>, options: &[&str]) -> Outcome {
     match ctx.arguments.count() == 2 || options.iter().any(|it| is(ctx.arguments, 2, it)) {
         true => Outcome::Reply(Reply::OK),
         false => Outcome::error(CommandError::Syntax.to_string()),

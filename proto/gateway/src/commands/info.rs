@@ -48,6 +48,7 @@ pub(crate) struct InfoData<'a> {
     pub(crate) client_output_max: usize,
     /// The largest query buffer of any client, in bytes.
     pub(crate) client_query_max: usize,
+    pub(crate) script_bytes: usize,
 }
 
 /// What `INFO` reports about the current run of the process.

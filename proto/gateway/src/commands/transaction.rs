@@ -14,13 +14,13 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_node::api::Execution;
 use evenkeel_node::command::REPLY_SIZE_MAX;
 use evenkeel_node::command_bugs::CommandBug;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{ClientCommand, Command, OwnedCommand};
 use evenkeel_wire::reply::{Protocol, Reply};
 
+use super::exec::Exec;
 use super::{CommandContext, Outcome};
 use crate::limits::{Limits, RETAINED_BUFFER_SIZE};
 use crate::registry::Parsed;
@@ -212,39 +212,23 @@ pub(super) fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     {
         return Outcome::error(error_text(&denial));
     }
-    let (mut data, mut local) = (Vec::new(), Vec::new());
-    let reply_size = transaction.reply_size;
-    let (mut local_size, size_max) = (0, REPLY_SIZE_MAX);
-    for (position, queued) in transaction.commands.into_iter().enumerate() {
+    let (mut exec, mut local_size) = (Exec::default(), 0);
+    for queued in transaction.commands {
         match queued {
-            Queued::Data(command) => data.push(command),
+            Queued::Data(command) => exec.add_data(command),
             Queued::Local(command) => {
-                let reply = execute_local(ctx, &command);
+                let Some(reply) = execute_local(ctx, &command, &mut exec) else { continue };
                 local_size += encoded_size(&reply);
-                if size_max < local_size {
+                if REPLY_SIZE_MAX < local_size {
                     return Outcome::error(format!(
-                        "ERR the reply would be more than {size_max} bytes: no data command was executed"
+                        "ERR the reply would be more than {REPLY_SIZE_MAX} bytes: no data command was executed"
                     ));
                 }
-                local.push((position, reply));
+                exec.add_reply(reply);
             }
         }
     }
-    let watched = watches.versions.take();
-    if data.is_empty() && watched.is_empty() {
-        return Outcome::Reply(merge(Reply::Array(Vec::new()), local));
-    }
-    let session = &mut *ctx.session;
-    let execution =
-        ctx.shared.service.transaction(session.keyspace, data, &watched, &session.order);
-    match execution {
-        Execution::Done(reply) => Outcome::Reply(merge(reply, local)),
-        Execution::Pending(reply) if local.is_empty() => Outcome::Pending { reply, reply_size },
-        Execution::Pending(pending) => {
-            let reply = Box::pin(async move { merge(pending.await, local) });
-            Outcome::Pending { reply, reply_size }
-        }
-    }
+    exec.start(ctx, watches.versions.take(), transaction.reply_size)
 }
 
 /// Returns the encoded size of a reply, in bytes.
@@ -254,13 +238,19 @@ fn encoded_size(reply: &Reply) -> usize {
     bytes.len()
 }
 
-fn execute_local<S: Service>(ctx: &mut CommandContext<'_, S>, owned: &OwnedCommand) -> Reply {
+/// Returns `None` if the command has added itself to `exec`.
+fn execute_local<S: Service>(
+    ctx: &mut CommandContext<'_, S>,
+    owned: &OwnedCommand,
+    exec: &mut Exec,
+) -> Option<Reply> {
     let arguments = owned.arguments();
     let mut ctx = CommandContext {
         shared: ctx.shared,
         client: ctx.client,
         session: &mut *ctx.session,
         arguments: &arguments,
+        exec: Some(exec),
     };
     let outcome = match ctx.shared.registry.find(&arguments).parse(&arguments) {
         Parsed::Table(Command::Wait { .. }) => super::wait::current_count(&ctx),
@@ -268,13 +258,14 @@ fn execute_local<S: Service>(ctx: &mut CommandContext<'_, S>, owned: &OwnedComma
         Parsed::Local(local) => (local.run)(&mut ctx),
         Parsed::Data(_) | Parsed::Invalid(_) => Outcome::error(NOT_ALLOWED_IN_MULTI),
     };
-    match outcome {
+    Some(match outcome {
+        Outcome::Nothing => return None,
         Outcome::Reply(reply) => reply,
         Outcome::Encoded(encoded) => decoded(&encoded),
         // Such commands are rejected when they are queued. If one gets through, return an error
         // instead of crashing the node.
-        Outcome::Pending { .. } | Outcome::Nothing => Reply::error(NOT_ALLOWED_IN_MULTI),
-    }
+        Outcome::Pending { .. } => Reply::error(NOT_ALLOWED_IN_MULTI),
+    })
 }
 
 /// Decodes a cached reply. This is rare, so the extra pass does not matter.
@@ -283,29 +274,5 @@ fn decoded(encoded: &[u8]) -> Reply {
     match evenkeel_wire::reply::decode(encoded, &limits) {
         Ok(Some((reply, _))) => reply,
         Ok(None) | Err(_) => Reply::error(NOT_ALLOWED_IN_MULTI),
-    }
-}
-
-/// Inserts the gateway's replies at their positions among the service's replies. The reply of an
-/// aborted or failed transaction is returned unchanged.
-fn merge(reply: Reply, local: Vec<(usize, Reply)>) -> Reply {
-    let Reply::Array(mut replies) = reply else { return reply };
-    for (position, reply) in local {
-        replies.insert(position.min(replies.len()), reply);
-    }
-    Reply::Array(replies)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn local_replies_are_merged_at_their_positions() {
-        let data = Reply::Array(vec![Reply::Integer(1), Reply::Integer(3)]);
-        let local = vec![(0, Reply::Integer(0)), (2, Reply::Integer(2))];
-        let expected = Reply::Array((0..4).map(Reply::Integer).collect());
-        assert_eq!(merge(data, local.clone()), expected);
-        assert_eq!(merge(Reply::NullArray, local), Reply::NullArray);
     }
 }

@@ -8,12 +8,12 @@ use evenkeel_runtime::clock;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self, ClientCommand, Command, CommandError, ReplyMode};
 use evenkeel_wire::reply::{Reply, write_error};
-use evenkeel_wire::table::{FLAG_BLOCKING, FLAG_NO_MULTI};
+use evenkeel_wire::table::FLAG_NO_MULTI;
 
 use super::Connection;
 use crate::commands::{self, CommandContext, Outcome, transaction};
 use crate::limits::{ARGUMENT_OVERHEAD, Limits, SLOWLOG_ARGUMENT_SIZE_MAX, WATCH_OVERHEAD};
-use crate::registry::{Local, Parsed, Row};
+use crate::registry::{Local, Order, Parsed, Row};
 use crate::replies::{CommandRecord, encode};
 use crate::security;
 use crate::service::{ReplyWriter, Service};
@@ -49,13 +49,12 @@ impl<S: Service> Connection<S> {
         limits: &Limits,
     ) -> bool {
         let row = self.shared.registry.find(arguments);
-        // `WAIT` counts the replicas that have the earlier writes, so those must have completed.
-        let is_wait = row.spec.has(FLAG_BLOCKING);
-        if is_wait || transaction::must_wait(session) || session.flushall_pending {
+        let order = session.transaction.as_ref().map_or(row.order, |it| it.order);
+        if order != Order::Free || transaction::must_wait(session) || session.is_barrier_pending {
             if self.replies.borrow().pending_count() > 0 {
                 return false;
             }
-            session.flushall_pending = false;
+            session.is_barrier_pending = order == Order::Alone;
         }
         let names = &self.shared.command_names;
         let number = row.number;
@@ -85,7 +84,7 @@ impl<S: Service> Connection<S> {
             Parsed::Table(command)
                 if commands::is_data(command) && session.transaction.is_none() =>
             {
-                session.flushall_pending = matches!(command, Command::FlushAll);
+                session.is_barrier_pending = matches!(command, Command::FlushAll);
                 // With a slow log threshold of 0, fast commands must be timed individually too.
                 if !is_fast(command) || self.shared.is_slow(0) {
                     self.run_timed(stopwatch, request, |request| {
@@ -342,9 +341,9 @@ impl<S: Service> Connection<S> {
         limits: &Limits,
     ) -> Outcome {
         let run = |session: &mut Session| (local.run)(&mut self.command_context(session, request));
-        if session.transaction.is_none() {
-            return run(session);
-        } else if row.spec.has(FLAG_NO_MULTI) {
+        let Some(transaction) = &mut session.transaction else { return run(session) };
+        transaction.order = transaction.order.max(row.order);
+        if row.spec.has(FLAG_NO_MULTI) {
             return Outcome::error(transaction::NOT_ALLOWED_IN_MULTI);
         }
         // A stub has no effect, so it is tried now, and its error aborts the transaction.
@@ -384,6 +383,7 @@ impl<S: Service> Connection<S> {
             client: &self.client,
             session,
             arguments: request.arguments,
+            exec: None,
         }
     }
 

@@ -214,6 +214,10 @@ impl Firewall {
         }
     }
 
+    pub(super) fn disabled_commands(&self) -> Vec<String> {
+        self.options.borrow().disabled_commands.iter().copied().map(String::from).collect()
+    }
+
     /// Returns the entry of `disabled_commands` that covers a command.
     pub(crate) fn disabled_as(&self, command: &str) -> Option<&'static str> {
         let covers = |name: &&&str| {

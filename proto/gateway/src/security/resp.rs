@@ -4,6 +4,9 @@ use std::ops::Bound;
 use std::rc::Rc;
 
 use evenkeel_node::api::Execution;
+use evenkeel_node::command::registry::KeyPermissions;
+use evenkeel_node::command::script::Rights;
+use evenkeel_node::command::{key_permissions, keys};
 use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{
@@ -14,7 +17,7 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::FLAG_NO_AUTH;
 
 use super::Permission::{Admin, Delete, Monitor, Read, Scan, Write};
-use super::{Access, Denial, Login, Permission, Subject, audit};
+use super::{Access, Denial, Login, Subject, audit};
 use crate::clients::Client;
 use crate::protocol::FrontEnd;
 use crate::registry::{Parsed, Registry, Row};
@@ -84,6 +87,39 @@ pub(crate) fn check_queued<S: Service>(
         )?;
     }
     Ok(())
+}
+
+/// Returns what a client's scripts may do in a keyspace.
+pub(crate) fn script_rights<S: Service>(
+    shared: &Shared<S>,
+    client: &Client,
+    keyspace: u8,
+) -> Rights {
+    let login = client.identity.login();
+    let grants = login.iter().flat_map(|login| &login.principal.grants);
+    let prefixes = |access: &dyn Fn(&[u8]) -> Access<'_>| {
+        let allows = |prefix: &&str| {
+            shared.security.allows(&*shared.service, login.as_deref(), access(prefix.as_bytes()))
+        };
+        match allows(&"") {
+            true => vec![String::new()],
+            false => {
+                grants.clone().map(|it| &*it.prefix).filter(allows).map(String::from).collect()
+            }
+        }
+    };
+    let mut rights = Rights::default();
+    [rights.read, rights.write, rights.delete] =
+        [Read, Write, Delete].map(|it| prefixes(&|prefix| Access::Key(it, keyspace, prefix)));
+    rights.disabled = shared.security.firewall.disabled_commands();
+    rights
+}
+
+/// Counts and logs a command that a client's script was refused.
+pub(crate) fn record_script_denial<S>(shared: &Shared<S>, client: &Client, reason: &str) {
+    let login = client.identity.login();
+    let subject = Subject { client, front_end: FrontEnd::Resp, login: login.as_deref() };
+    shared.security.deny(subject, "eval", Denial::Forbidden(audit::quote(reason.as_bytes())));
 }
 
 /// Returns the error reply for a denial. Clients react to the error code.
@@ -163,13 +199,7 @@ fn check_request<S>(
 ) -> Result<(), Denial> {
     match parsed {
         Parsed::Table(command) => check_parsed(command, keyspace, need),
-        Parsed::Data(command) => command.keys().try_for_each(|(key, needed)| {
-            let permissions = [needed.read.then_some(Read), needed.write.then_some(Write)];
-            permissions
-                .into_iter()
-                .flatten()
-                .try_for_each(|it| need(Access::Key(it, keyspace, key)))
-        }),
+        Parsed::Data(command) => check_keys(command.keys(), keyspace, need),
         Parsed::Local(local) => need((local.access)(service, keyspace, arguments)),
         // An invalid command has no effect, and needs at most a login to get its error.
         Parsed::Invalid(_) if row.spec.has(FLAG_NO_AUTH) => need(Access::Public),
@@ -180,61 +210,28 @@ fn check_request<S>(
 /// Checks every key of a command of the command table.
 #[inline]
 fn check_parsed(command: &Command<'_>, keyspace: u8, need: Need<'_>) -> Result<(), Denial> {
-    let permissions: &[Permission] = match *command {
-        Command::Get { key } => return need(Access::Key(Read, keyspace, key)),
-        Command::StrLen { .. }
-        | Command::GetRange { .. }
-        | Command::MGet { .. }
-        | Command::Exists { .. }
-        | Command::Touch { .. }
-        | Command::Ttl { .. }
-        | Command::PTtl { .. }
-        | Command::ExpireTime { .. }
-        | Command::PExpireTime { .. }
-        | Command::Type { .. }
-        | Command::Object { .. }
-        | Command::MemoryUsage { .. } => &[Read],
-        Command::Set { options, .. } if options.get => &[Read, Write],
-        Command::GetEx { .. } | Command::IncrBy { .. } | Command::IncrByFloat { .. } => {
-            &[Read, Write]
-        }
-        Command::Set { .. }
-        | Command::SetNx { .. }
-        | Command::Append { .. }
-        | Command::SetRange { .. }
-        | Command::MSet { .. }
-        | Command::MSetNx { .. }
-        | Command::Expire { .. }
-        | Command::Persist { .. } => &[Write],
-        Command::GetDel { .. } => &[Read, Delete],
-        Command::Del { .. } => &[Delete],
-        Command::Watch { keys } => {
-            return keys.iter().try_for_each(|key| need(Access::Key(Read, keyspace, key)));
-        }
-        Command::Rename { from, to } | Command::RenameNx { from, to } => {
-            need(Access::Key(Read, keyspace, from))?;
-            need(Access::Key(Delete, keyspace, from))?;
-            return need(Access::Key(Write, keyspace, to));
-        }
-        Command::Copy { from, to, .. } => {
-            need(Access::Key(Read, keyspace, from))?;
-            return need(Access::Key(Write, keyspace, to));
-        }
+    match *command {
+        Command::Get { key } => need(Access::Key(Read, keyspace, key)),
         Command::KeyRange(range) => {
             let prefix = common_prefix(&range);
             need(Access::Key(Scan, keyspace, prefix))?;
-            return if range.with_values {
-                need(Access::Key(Read, keyspace, prefix))
-            } else {
-                Ok(())
-            };
+            if range.with_values { need(Access::Key(Read, keyspace, prefix)) } else { Ok(()) }
         }
-        _ => return need(keyless_access(command, keyspace)),
-    };
-    for key in evenkeel_node::command::keys(command) {
-        permissions.iter().try_for_each(|it| need(Access::Key(*it, keyspace, key)))?;
+        _ if keys(command).next().is_none() => need(keyless_access(command, keyspace)),
+        _ => check_keys(key_permissions(command), keyspace, need),
     }
-    Ok(())
+}
+
+#[inline]
+fn check_keys<'a>(
+    mut keys: impl Iterator<Item = (&'a [u8], KeyPermissions)>,
+    keyspace: u8,
+    need: Need<'_>,
+) -> Result<(), Denial> {
+    keys.try_for_each(|(key, it)| {
+        let all = [it.read.then_some(Read), it.write.then_some(Write), it.delete.then_some(Delete)];
+        all.into_iter().flatten().try_for_each(|it| need(Access::Key(it, keyspace, key)))
+    })
 }
 
 /// Returns the access of a command that names no key. A command that is not listed needs `admin`.

@@ -77,6 +77,8 @@ pub(crate) enum Access<'a> {
     Key(Permission, u8, &'a [u8]),
     /// Any permission on any part of a keyspace, which is needed to see that it exists.
     Visible(u8),
+    /// `read`, `write` or `delete` on some keys of a keyspace.
+    SomeData(u8),
 }
 
 impl Permission {
@@ -143,6 +145,10 @@ impl Principal {
                     grant.prefix.is_empty() || key.starts_with(grant.prefix.as_bytes());
                 has_prefix && grant.has(permission) && covers(grant, keyspace)
             }),
+            Access::SomeData(keyspace) => grants.any(|grant| {
+                let all = [Permission::Read, Permission::Write, Permission::Delete];
+                all.into_iter().any(|it| grant.has(it)) && covers(grant, keyspace)
+            }),
             Access::Visible(keyspace) => {
                 grants.any(|grant| !grant.permissions.is_empty() && covers(grant, keyspace))
             }
@@ -174,6 +180,10 @@ impl Access<'_> {
                 "the `{}` permission on key `{}` in keyspace `{}`",
                 permission.name(),
                 audit::quote(key),
+                name_of(keyspace)
+            ),
+            Access::SomeData(keyspace) => format!(
+                "the `read`, `write` or `delete` permission in keyspace `{}`",
                 name_of(keyspace)
             ),
             Access::Visible(keyspace) => {

@@ -98,7 +98,7 @@ impl InitialKeyspace {
                 ),
             ) => true,
             Some(command) => is_data(command),
-            None => spec.keys.first != 0,
+            None => spec.has_keys(),
         };
         needs_keyspace.then(|| {
             let setting = match &self.user {

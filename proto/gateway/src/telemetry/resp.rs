@@ -11,7 +11,7 @@ pub(crate) fn class_of(spec: &Spec) -> Class {
     match spec.name {
         "scan" | "keys" | "keyrange" => Class::Scan,
         "watch" => Class::Read,
-        "exec" => Class::Write,
+        "exec" | "eval" | "evalsha" => Class::Write,
         "evenkeel" | "client|kill" | "slowlog|reset" | "config|set" | "config|resetstat" => {
             Class::Admin
         }

@@ -163,11 +163,12 @@ impl Specs {
     /// step, categories, tips, key specifications and subcommands.
     fn entry(&self, info: &Spec) -> Reply {
         let flags = FLAG_NAMES.iter().filter(|(flag, _)| info.has(*flag));
+        let flags = flags.map(|(_, name)| *name).chain(info.key_count_index.map(|_| "movablekeys"));
         let categories = categories_of(info).into_iter();
         Reply::Array(vec![
             Reply::text(info.name),
             Reply::Integer(i64::from(info.arity)),
-            Reply::Set(flags.map(|(_, name)| Reply::simple(name)).collect()),
+            Reply::Set(flags.map(Reply::simple).collect()),
             Reply::Integer(i64::from(info.keys.first)),
             Reply::Integer(i64::from(info.keys.last)),
             Reply::Integer(i64::from(info.keys.step)),
@@ -221,7 +222,7 @@ impl Specs {
         let Some(info) = self.find(command) else {
             return Reply::error("ERR Invalid command specified");
         };
-        if info.keys.first == 0 {
+        if !info.has_keys() {
             return Reply::error("ERR The command has no key arguments");
         }
         if !info.takes(command.count()) {
@@ -232,19 +233,27 @@ impl Specs {
 }
 
 fn key_specification(info: &Spec) -> Option<Reply> {
-    if info.keys.first == 0 {
+    if !info.has_keys() {
         return None;
     }
     let (first, last) = (i64::from(info.keys.first), i64::from(info.keys.last));
-    let flags: &[&'static str] =
-        if info.has(FLAG_WRITE) { &["RW", "UPDATE"] } else { &["RO", "ACCESS"] };
+    let is_write =
+        info.has(FLAG_WRITE) || info.key_count_index.is_some() && !info.has(FLAG_READONLY);
+    let flags: &[&'static str] = if is_write { &["RW", "UPDATE"] } else { &["RO", "ACCESS"] };
     // `lastkey` is relative to the first key, unless it is negative.
     let last = if last < 0 { last } else { last - first };
-    let range = [("lastkey", last), ("keystep", i64::from(info.keys.step)), ("limit", 0)];
+    let (first, kind, fields) = match info.key_count_index {
+        Some(index) => {
+            (index.into(), "keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)])
+        }
+        None => {
+            (first, "range", [("lastkey", last), ("keystep", info.keys.step.into()), ("limit", 0)])
+        }
+    };
     Some(map([
         ("flags", Reply::Set(flags.iter().map(|flag| Reply::simple(flag)).collect())),
         ("begin_search", search("index", map([("index", Reply::Integer(first))]))),
-        ("find_keys", search("range", map(range.map(|(name, at)| (name, Reply::Integer(at)))))),
+        ("find_keys", search(kind, map(fields.map(|(name, at)| (name, Reply::Integer(at)))))),
     ]))
 }
 

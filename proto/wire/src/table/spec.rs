@@ -2,6 +2,7 @@
 
 use super::{CommandInfo, Group, KeyPositions};
 use crate::arguments::List;
+use crate::number::parse_integer;
 
 /// What `COMMAND` reports about a command or a subcommand. The fields are those of `CommandInfo`.
 #[derive(Debug, Clone, Copy)]
@@ -15,6 +16,8 @@ pub struct Spec {
     pub flags: u16,
     /// The positions of the key arguments.
     pub keys: KeyPositions,
+    /// The index of an argument that gives the number of keys after it.
+    pub key_count_index: Option<u8>,
     /// The group in `COMMAND DOCS`, such as `bitmap`. It also gives an ACL category.
     pub group: &'static str,
     /// The Redis version that introduced the command.
@@ -27,7 +30,16 @@ impl Spec {
     /// Describes a server command without keys.
     pub const fn new(name: &'static str, arity: i8, flags: u16, summary: &'static str) -> Spec {
         let keys = KeyPositions { first: 0, last: 0, step: 0 };
-        Spec { name, arity, flags, keys, group: "server", since: "7.2.0", summary }
+        Spec {
+            name,
+            arity,
+            flags,
+            keys,
+            key_count_index: None,
+            group: "server",
+            since: "7.2.0",
+            summary,
+        }
     }
 
     /// Sets the group, and the Redis version that introduced the command.
@@ -42,6 +54,17 @@ impl Spec {
         Spec { keys: KeyPositions { first, last, step: 1 }, ..self }
     }
 
+    /// Makes an argument the number of keys that follow it.
+    #[must_use]
+    pub const fn with_key_count(self, index: u8) -> Spec {
+        Spec { key_count_index: Some(index), ..self }
+    }
+
+    /// Returns true if the command can have keys.
+    pub const fn has_keys(&self) -> bool {
+        self.keys.first != 0 || self.key_count_index.is_some()
+    }
+
     /// Returns true if all of `flags` are set.
     pub const fn has(&self, flags: u16) -> bool {
         self.flags & flags == flags
@@ -54,7 +77,11 @@ impl Spec {
 
     /// Returns the keys among the arguments in `command`, whose name is at index 0.
     pub fn keys_of<'a>(&self, command: List<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        self.keys.select(command)
+        let counted = self.key_count_index.map(usize::from).and_then(|index| {
+            let count = usize::try_from(parse_integer(command.get(index)?)?).ok()?;
+            (count < command.count() - index).then(|| command.iter().skip(index + 1).take(count))
+        });
+        self.keys.select(command).chain(counted.into_iter().flatten())
     }
 
     /// Returns the name of the command that this is a subcommand of.
@@ -75,6 +102,6 @@ impl From<&CommandInfo> for Spec {
             Group::Server => "server",
             Group::Cluster => "cluster",
         };
-        Spec { name, arity, flags, keys, group, since, summary }
+        Spec { name, arity, flags, keys, key_count_index: None, group, since, summary }
     }
 }

@@ -6,9 +6,14 @@ use serde_json::json;
 
 use super::{ADMIN_KEY, PERMISSIONS, code, create_user, log_in, start, user_with, user_without};
 use crate::resp::Reply;
+use crate::scripts::eval;
 
 /// Commands that work before a login.
 const PUBLIC: &str = "AUTH wrong, HELLO 2 AUTH default wrong, QUIT, RESET";
+
+/// Commands that need any of `read`, `write` and `delete`.
+const SCRIPTS: &str = "EVAL return 0, EVAL_RO return 0, EVALSHA x 0, EVALSHA_RO x 0, \
+                       SCRIPT LOAD return, SCRIPT EXISTS x";
 
 /// The permissions that a command needs, and valid examples of the commands that need them.
 const COMMANDS: [(&[&str], &str); 10] = [
@@ -99,7 +104,7 @@ fn leaf_names(descriptions: &Reply) -> Vec<String> {
 #[test]
 fn every_command_needs_a_login_and_each_of_its_permissions() {
     let node = start(&["firewall.login_failure_rate_max=0"]);
-    let examples = || COMMANDS.iter().flat_map(|(_, examples)| examples.split(", "));
+    let examples = || COMMANDS.iter().map(|it| it.1).chain([SCRIPTS]).flat_map(|it| it.split(", "));
     let names = leaf_names(&log_in(&node, ADMIN_KEY).ask("COMMAND"));
     assert!(100 < names.len(), "{names:?}");
     for name in names.iter().map(|name| name.to_uppercase().replace('|', " ")) {
@@ -198,4 +203,25 @@ fn a_queued_command_does_not_run_after_its_permission_is_withdrawn() {
     crate::cluster::wait_until("the role has changed", || code(&witness.ask("GET key")).is_empty());
     assert_eq!(code(&client.ask("EXEC")), "NOPERM");
     assert_eq!(witness.ask("GET key"), Reply::Null);
+}
+
+#[test]
+fn a_script_has_the_permissions_of_its_caller() {
+    let node = start(&["firewall.disabled_commands=[APPEND]"]);
+    let monitor = &mut log_in(&node, &user_with(&node, &["monitor", "scan"]));
+    SCRIPTS.split(", ").for_each(|it| assert_eq!(code(&monitor.ask(it)), "NOPERM", "{it}"));
+    let grants = json!([
+        { "permissions": ["read", "write"], "keyspace": "default", "prefix": "{t}a" },
+        { "permissions": ["admin"], "keyspace": "cache" },
+    ]);
+    let tenant = &mut log_in(&node, &create_user(&node, "tenant", &grants));
+    eval(tenant, "return redis.call('incr', '{t}a1')", "Integer(1)");
+    eval(tenant, "return redis.acl_check_cmd('get', '{t}b')", "Null");
+    for call in
+        ["'get', '{t}b'", "'del', '{t}a1'", "'copy', '{t}a1', '{t}b'", "'append', '{t}a', 1"]
+    {
+        eval(tenant, &format!("return redis.call({call})"), "NOPERM");
+    }
+    assert_eq!(code(&tenant.call(&[b"\0script", b"", b"return", &[0; 4]]).unwrap()), "ERR");
+    crate::cluster::wait_until("the denial is logged", || node.log().contains("on `{t}b`"));
 }

@@ -68,9 +68,11 @@ pub(super) fn intents_of(commands: &[OwnedCommand]) -> BTreeMap<Bytes, AccessInt
     for owned in commands {
         let arguments = owned.arguments();
         let Ok(command) = Invocation::parse(&arguments) else { continue };
-        for key in command.keys() {
+        let all = AccessIntent::of(&command);
+        for (key, permissions) in command.key_permissions() {
+            let changes = all.changes && permissions.may_change();
             let intent = intents.entry(Bytes::copy_from_slice(key)).or_default();
-            *intent = intent.union(AccessIntent::of(&command));
+            *intent = intent.union(AccessIntent { changes, ..all });
         }
     }
     intents

@@ -23,7 +23,7 @@ use crate::cache::disk_tier::access::{AccessIntent, intents_of};
 use crate::cache::disk_tier::dirty::DirtyKeys;
 use crate::cache::disk_tier::fetched::FetchedValues;
 use crate::cache::disk_tier::{DiskTier, Stage, has_expired, reads_overtake};
-use crate::command::Invocation;
+use crate::command::{Invocation, script};
 use crate::config::CacheDisk;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 
@@ -68,6 +68,12 @@ impl LocalCache {
         watches: Vec<(Bytes, u64)>,
         order: &PipelineOrder,
     ) -> Execution {
+        if script::is_among(&commands) {
+            let this = Rc::clone(self);
+            return Execution::Pending(Box::pin(async move {
+                this.run_scripts(&commands, &watches).await.unwrap_or_else(|refusal| refusal)
+            }));
+        }
         let mut intent = AccessIntent::default();
         let mut waits = false;
         for owned in &commands {
@@ -233,7 +239,7 @@ impl Drop for Pause {
     }
 }
 
-fn is_live_in_memory(store: &Store, key: &[u8]) -> bool {
+pub(super) fn is_live_in_memory(store: &Store, key: &[u8]) -> bool {
     let found = store.peek(slots::slot(key), key);
     found.is_some_and(|found| !has_expired(found.expires_at_ms))
 }

@@ -69,7 +69,7 @@ impl LocalCache {
     ///
     /// # Errors
     /// Returns the error reply if the fetched values exceed `REPLY_SIZE_MAX`.
-    async fn prepare(
+    pub(super) async fn prepare(
         &self,
         intents: &BTreeMap<Bytes, AccessIntent>,
         mut fetched: FetchedValues,

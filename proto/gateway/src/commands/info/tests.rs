@@ -64,6 +64,7 @@ fn show_with(sections: &[&str], conditions: &[Condition]) -> String {
         wall_ms: 1_700_000_000_000,
         uptime_us: 61_000_000,
         client_output_max: 0,
+        script_bytes: 0,
         client_query_max: 0,
     };
     info(&data, sections.iter().map(|section| section.as_bytes()))

@@ -61,7 +61,7 @@ pub(super) const MEMORY: &[Figure] = &[
     field("total_system_memory", Number(|it| it.run.memory_limit()))
         .gauge("evenkeel_system_memory_bytes", "The memory of the machine, or the cgroup limit if that is lower; 0 if unknown."),
     field("used_memory_lua", Constant("0")),
-    field("used_memory_scripts", Constant("0")),
+    field("used_memory_scripts", Number(|it| it.script_bytes as u64)),
     field("maxmemory", Number(|it| it.sum(|keyspace| keyspace.bytes_max))),
     field("maxmemory_human", Text(|it| human(it.sum(|keyspace| keyspace.bytes_max)))),
     field("maxmemory_policy", Text(|it| settings::policy_name(it.status).to_owned())),

@@ -1,0 +1,149 @@
+//! Compiles and runs scripts in the thread's interpreter.
+
+use std::cell::Cell;
+
+use bytes::Bytes;
+use evenkeel_wire::reply::Reply;
+use mlua::chunk::ChunkMode;
+use mlua::debug::DebugEvent;
+use mlua::{Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState};
+
+use crate::library::errors::{CHUNK_NAME, message_of};
+use crate::{Budget, Host, MEMORY_MAX, Source, Stop, convert, library, meter};
+
+/// The budget is checked after this many instructions, and before each call.
+const HOOK_INTERVAL: u32 = 32;
+/// The instructions between two checks should process no more bytes than this.
+const HOOK_BYTES_MAX: usize = 8 * 1024 * 1024;
+
+/// A larger interpreter is discarded after use, with its garbage and its compiled scripts.
+const RETAINED_MEMORY_MAX: usize = 8 * 1024 * 1024;
+
+struct Interpreter {
+    /// The compiled scripts, by digest.
+    compiled: Table,
+    /// The results of `sandbox.lua`.
+    environment: Table,
+    enter: Function,
+    lua: Lua,
+}
+
+thread_local! {
+    static IDLE: Cell<Option<Interpreter>> = const { Cell::new(None) };
+}
+
+/// Compiles a script without running it.
+///
+/// # Errors
+/// The error reply for a syntax error.
+pub fn check_syntax(source: &Source, _: &Budget) -> Result<(), Reply> {
+    with_interpreter(|interpreter| interpreter.compile(source).map(drop))
+}
+
+/// Runs a script with these `KEYS` and `ARGV`. `seed` determines `math.random`. An error that the
+/// script raises is its reply.
+///
+/// # Errors
+/// The script was stopped.
+pub fn run(
+    source: &Source,
+    inputs: [&[Bytes]; 2],
+    seed: u32,
+    host: &mut dyn Host,
+    budget: &Budget,
+) -> Result<Reply, Stop> {
+    with_interpreter(|interpreter| match interpreter.compile(source) {
+        Ok(script) => budget.enforce(|| {
+            let reply = interpreter.call((script, source), inputs, seed, host);
+            reply.unwrap_or_else(|error| Reply::error(format!("ERR {}", message_of(&error))))
+        }),
+        Err(error) => Ok(error),
+    })
+}
+
+fn with_interpreter<T>(work: impl FnOnce(&Interpreter) -> T) -> T {
+    let interpreter = IDLE.take().map_or_else(Interpreter::new, Ok).expect("the sandbox is valid");
+    let lua = &interpreter.lua;
+    lua.set_memory_limit(lua.used_memory() + MEMORY_MAX).expect("mlua owns the allocator");
+    set_hook(lua, HOOK_INTERVAL).expect("a global hook allocates nothing in Lua");
+    let result = work(&interpreter);
+    IDLE.set(Some(interpreter).filter(|it| it.lua.used_memory() <= RETAINED_MEMORY_MAX));
+    result
+}
+
+/// One instruction can process a whole string, so the interval shrinks after a large allocation.
+fn set_hook(lua: &Lua, interval: u32) -> mlua::Result<()> {
+    let used = Cell::new(lua.used_memory());
+    lua.set_global_hook(
+        HookTriggers::ON_CALLS.every_nth_instruction(interval),
+        move |lua, frame| {
+            meter::charge(if frame.event() == DebugEvent::Count { interval.into() } else { 1 })?;
+            let before = used.replace(lua.used_memory());
+            let growth = used.get().saturating_sub(before);
+            if HOOK_BYTES_MAX < growth * interval as usize {
+                set_hook(lua, (HOOK_BYTES_MAX / growth).max(1) as u32)?;
+            }
+            Ok(VmState::Continue)
+        },
+    )
+}
+
+impl Interpreter {
+    fn new() -> mlua::Result<Interpreter> {
+        let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::new())?;
+        let sandbox = lua.load(include_str!("sandbox.lua")).set_name("=sandbox");
+        let (environment, enter) = sandbox.call(library::create(&lua)?)?;
+        Ok(Interpreter { compiled: lua.create_table()?, environment, enter, lua })
+    }
+
+    fn compile(&self, source: &Source) -> Result<Function, Reply> {
+        let compile = || {
+            let digest = self.lua.create_string(&source.digest)?;
+            if let Some(script) = self.compiled.raw_get(&digest)? {
+                return Ok(script);
+            }
+            // Lua 5.1 does not verify bytecode, and its parser does not protect the chunk's name
+            // from the collector.
+            let _name = self.lua.create_string(CHUNK_NAME)?;
+            let chunk = self.lua.load(source.code()).set_name(CHUNK_NAME).set_mode(ChunkMode::Text);
+            let script = chunk.set_environment(self.environment.clone()).into_function()?;
+            self.compiled.raw_set(digest, &script).map(|()| script)
+        };
+        compile().map_err(|error: Error| {
+            let message = message_of(&error);
+            Reply::error(format!("ERR Error compiling script (new function): {message}"))
+        })
+    }
+
+    fn call(
+        &self,
+        (script, source): (Function, &Source),
+        inputs: [&[Bytes]; 2],
+        seed: u32,
+        host: &mut dyn Host,
+    ) -> mlua::Result<Reply> {
+        let lua = &self.lua;
+        let [keys, values] =
+            inputs.map(|it| lua.create_sequence_from(it.iter().map(mlua::LuaString::wrap)));
+        let (value, is_resp3, error_line): (Value, bool, Option<u32>) = lua.scope(|scope| {
+            let execute = scope.create_function_mut(
+                |lua, (words, count, is_resp3, is_check): (Table, usize, bool, bool)| {
+                    let reply = match convert::to_command(&words, count)? {
+                        Ok(command) if is_check => host.allows(command),
+                        Ok(command) => host.call(command).ok_or_else(|| meter::stop(Stop::Host))?,
+                        Err(text) => Reply::error(text),
+                    };
+                    Ok((reply.is_error(), convert::to_value(lua, reply, is_resp3)?))
+                },
+            )?;
+            self.enter.call((script, keys?, values?, seed, execute))
+        })?;
+        Ok(match (convert::to_reply(value, is_resp3)?, error_line) {
+            (Reply::Error(text), Some(line)) => {
+                let digest = source.digest.escape_ascii();
+                Reply::Error(format!("{text} script: {digest}, on {CHUNK_NAME}:{line}."))
+            }
+            (reply, _) => reply,
+        })
+    }
+}

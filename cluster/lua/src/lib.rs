@@ -1,0 +1,63 @@
+//! A Lua 5.1 sandbox with the libraries and type conversions of Redis. It knows nothing of keys: a
+//! [`Host`] executes the commands of a script.
+//!
+//! Each thread has one interpreter. `sandbox.lua` builds the environment that scripts see.
+//!
+//! **Invariant.** A script leaves nothing behind that a later script can see, and it cannot catch a
+//! [`Stop`].
+
+use bytes::Bytes;
+use evenkeel_wire::reply::Reply;
+
+pub use self::interpreter::{check_syntax, run};
+pub use self::meter::{Budget, pause};
+pub use self::source::Source;
+
+mod convert;
+mod interpreter;
+mod library;
+mod meter;
+mod source;
+
+/// Maximum memory of one script, in bytes.
+const MEMORY_MAX: usize = 32 * 1024 * 1024;
+
+/// Maximum size of a reply, of a command, and of a string that a library builds, in bytes.
+const OUTPUT_SIZE_MAX: usize = evenkeel_wire::limits::BULK_SIZE_MAX;
+
+/// Executes the commands of a script.
+pub trait Host {
+    /// Returns the reply to a command, or `None` to stop the script.
+    fn call(&mut self, command: Vec<Bytes>) -> Option<Reply>;
+
+    /// Returns whether the script's caller may run a command, as a boolean or an error.
+    fn allows(&self, command: Vec<Bytes>) -> Reply;
+}
+
+/// Why a script was stopped. Its writes must be discarded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Stop {
+    /// The budget is used up.
+    #[error(
+        "the script exceeded its limit of {} ms or {} instructions",
+        meter::TIME_MAX_US / 1000,
+        meter::STEP_COUNT_MAX
+    )]
+    Work,
+    /// The script's values take too much memory.
+    #[error("the script exceeded its limit of {MEMORY_MAX} bytes of memory")]
+    Memory,
+    /// A reply, a command or a string is too large.
+    #[error("the script exceeded its limit of {OUTPUT_SIZE_MAX} bytes for one result")]
+    Size,
+    /// The reply is nested too deeply.
+    #[error("the script's reply exceeded its limit of {} nested tables", convert::DEPTH_MAX)]
+    Depth,
+    /// `Host::call` returned `None`.
+    #[error("the script was stopped")]
+    Host,
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,143 @@
+//! Limits the work of scripts, which run on the thread that also sends the node's heartbeats.
+//!
+//! Steps are counted because simulated time stands still while a script runs. Time is measured
+//! because one step on a large string is slow. It is CPU time, so a busy machine stops no script.
+
+use std::cell::Cell;
+use std::time::Duration;
+
+use evenkeel_runtime::clock::monotonic_us;
+use rustix::time::{ClockId, clock_gettime};
+
+use crate::{OUTPUT_SIZE_MAX, Stop};
+
+pub(crate) const STEP_COUNT_MAX: u64 = 20_000_000;
+pub(crate) const TIME_MAX_US: u64 = 100_000;
+
+/// Reading the CPU time is a system call. Most scripts end before the first one.
+const CPU_CHECK_INTERVAL_US: u64 = 1_000;
+
+/// Scripts pause once they have taken this much more than their share of the thread's time.
+const EXCESS_MAX_US: u64 = 20_000;
+/// That share, as a multiple of the time that is left for other work.
+const SHARE: u64 = 3;
+
+/// The work that the scripts of one request may do together. A thread has one budget at a time.
+#[derive(Debug)]
+pub struct Budget {
+    started_us: u64,
+}
+
+#[derive(Default)]
+struct Meter {
+    /// Work outside a script's own code must not fail.
+    is_enforcing: Cell<bool>,
+    stop: Cell<Option<Stop>>,
+    step_count: Cell<u64>,
+    next_cpu_check_us: Cell<u64>,
+    first_cpu_us: Cell<Option<u64>>,
+    /// The excess when the last budget ended, and the time of that.
+    excess_us: Cell<(u64, u64)>,
+}
+
+thread_local! {
+    static METER: Meter = Meter::default();
+}
+
+/// Returns how long the thread must do other work before it runs another script. Without that,
+/// consecutive slow scripts would cost the node its leaderships.
+pub fn pause() -> Option<Duration> {
+    METER.with(|meter| {
+        let left_us = meter.excess_at(monotonic_us()) / SHARE;
+        (EXCESS_MAX_US < meter.excess_us.get().0 && 0 < left_us)
+            .then(|| Duration::from_micros(left_us))
+    })
+}
+
+impl Budget {
+    /// Starts to measure.
+    pub fn start() -> Budget {
+        let started_us = monotonic_us();
+        METER.with(|meter| {
+            meter.stop.set(None);
+            meter.step_count.set(0);
+            meter.first_cpu_us.set(None);
+            meter.next_cpu_check_us.set(started_us + CPU_CHECK_INTERVAL_US);
+        });
+        Budget { started_us }
+    }
+
+    /// Checks the budget between scripts.
+    ///
+    /// # Errors
+    /// The budget is used up, or a script was stopped.
+    pub fn check(&self) -> Result<(), Stop> {
+        METER.with(|meter| meter.add(0))
+    }
+
+    /// Runs `work`, in which `charge` fails once the budget is used up.
+    pub(crate) fn enforce<T>(&self, work: impl FnOnce() -> T) -> Result<T, Stop> {
+        METER.with(|meter| {
+            meter.is_enforcing.set(true);
+            let result = work();
+            meter.is_enforcing.set(false);
+            meter.stop.get().map_or(Ok(result), Err)
+        })
+    }
+}
+
+impl Drop for Budget {
+    fn drop(&mut self) {
+        let now_us = monotonic_us();
+        // A longer time means that the process was suspended.
+        let used_us = now_us.saturating_sub(self.started_us).min(4 * TIME_MAX_US);
+        METER.with(|it| it.excess_us.set((it.excess_at(self.started_us) + used_us, now_us)));
+    }
+}
+
+/// Counts steps of the running script. After one failure, every call fails.
+pub(crate) fn charge(step_count: u64) -> mlua::Result<()> {
+    let result = METER.with(|it| if it.is_enforcing.get() { it.add(step_count) } else { Ok(()) });
+    result.map_err(mlua::Error::runtime)
+}
+
+/// Stops the running script if a buffer outside the interpreter's memory would be too large.
+pub(crate) fn check_size(size: usize) -> mlua::Result<()> {
+    if OUTPUT_SIZE_MAX < size { Err(stop(Stop::Size)) } else { Ok(()) }
+}
+
+/// Stops the running script, and returns the error to raise in it.
+pub(crate) fn stop(reason: Stop) -> mlua::Error {
+    METER.with(|meter| meter.stop.update(|earlier| earlier.or(Some(reason))));
+    mlua::Error::runtime(reason)
+}
+
+impl Meter {
+    fn add(&self, step_count: u64) -> Result<(), Stop> {
+        self.step_count.update(|count| count.saturating_add(step_count));
+        if STEP_COUNT_MAX < self.step_count.get() || self.is_out_of_time() {
+            self.stop.update(|earlier| earlier.or(Some(Stop::Work)));
+        }
+        self.stop.get().map_or(Ok(()), Err)
+    }
+
+    fn is_out_of_time(&self) -> bool {
+        let now_us = monotonic_us();
+        if now_us < self.next_cpu_check_us.get() {
+            return false;
+        }
+        let late_us = now_us - self.next_cpu_check_us.replace(now_us + CPU_CHECK_INTERVAL_US);
+        let time = clock_gettime(ClockId::ThreadCPUTime);
+        let cpu_us = time.tv_sec as u64 * 1_000_000 + time.tv_nsec as u64 / 1_000;
+        // The time before the first check may have been another process's, so only some of it counts.
+        let estimate_us = cpu_us.saturating_sub(late_us.min(TIME_MAX_US / 2));
+        let first_us = self.first_cpu_us.get().unwrap_or(estimate_us);
+        self.first_cpu_us.set(Some(first_us));
+        first_us + TIME_MAX_US < cpu_us
+    }
+
+    fn excess_at(&self, now_us: u64) -> u64 {
+        let (excess_us, ended_us) = self.excess_us.get();
+        excess_us.saturating_sub(SHARE * now_us.saturating_sub(ended_us))
+    }
+}

@@ -1,0 +1,73 @@
+//! Runs a transaction with scripts in a keyspace that may have a disk tier. Its keys are known only
+//! after an evaluation, so it is evaluated until all of them were prepared beforehand.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::reply::Reply;
+
+use super::access::AccessIntent;
+use super::execute::is_live_in_memory;
+use super::fetched::FetchedValues;
+use crate::cache::LocalCache;
+use crate::command::script::{self, Effects};
+
+/// Maximum number of evaluations of one transaction.
+const ROUND_COUNT_MAX: usize = 256;
+
+impl LocalCache {
+    /// The connection must have no other command in flight.
+    pub(crate) async fn run_scripts(
+        &self,
+        commands: &[OwnedCommand],
+        watches: &[(Bytes, u64)],
+    ) -> Result<Reply, Reply> {
+        let (mut intents, mut fetched) = (BTreeMap::new(), FetchedValues::default());
+        for _ in 0..ROUND_COUNT_MAX {
+            script::wait_for_turn().await;
+            fetched = self.prepare(&intents, fetched).await?;
+            if script::must_wait(commands) {
+                continue;
+            }
+            let (reply, mut effects) =
+                self.evaluate_scripts(commands, watches, &|_| true, &fetched);
+            // The writes of an evaluation that lacked a value mean nothing.
+            if ![false, true].into_iter().any(|it| self.add_intents(&effects, it, &mut intents)) {
+                let reply = self.commit(reply, &mut effects);
+                self.promote_unchanged(&fetched);
+                return Ok(reply);
+            }
+        }
+        self.promote_unchanged(&fetched);
+        Err(ErrorKind::FailedPrecondition.reply(format_args!(
+            "the script exceeded its limit of {ROUND_COUNT_MAX} consecutive reads from the disk tier"
+        )))
+    }
+
+    /// Adds the keys that need the disk tier and were not prepared. Returns whether there were any.
+    fn add_intents(
+        &self,
+        effects: &Effects,
+        with_writes: bool,
+        intents: &mut BTreeMap<Bytes, AccessIntent>,
+    ) -> bool {
+        let mut has_added = false;
+        for (key, it) in &effects.keys {
+            let changes = with_writes && it.is_target;
+            if changes {
+                self.disk_tier.mark_dirty(key);
+            }
+            if self.disk_tier.has(key)
+                && (changes || !is_live_in_memory(&self.store(), key))
+                && intents.get(key).is_none_or(|prepared| changes && !prepared.changes)
+            {
+                let intent = AccessIntent { inspects: true, reads: true, changes, clears: false };
+                intents.insert(key.clone(), intent);
+                has_added = true;
+            }
+        }
+        has_added
+    }
+}

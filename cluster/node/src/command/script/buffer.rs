@@ -1,0 +1,167 @@
+//! Collects the reads and the writes of a transaction with scripts, on top of a view.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::reply::Reply;
+
+use super::rights::shown;
+use crate::command::{Invocation, Outcome, Seen, View, Write};
+
+/// Maximum memory of the accessed keys and the new values, in bytes. They fit into a peer frame.
+const SIZE_MAX: usize = 8 * 1024 * 1024;
+
+/// What a transaction with scripts has done. None of it is applied yet.
+#[derive(Default)]
+pub(crate) struct Effects {
+    pub(crate) keys: BTreeMap<Bytes, KeyEffects>,
+    /// The keys whose values are on disk. If there are any, all other results are invalid.
+    pub(crate) missing: BTreeSet<Bytes>,
+    /// The key of another shard at which the transaction stopped.
+    pub(crate) foreign_key: Option<Bytes>,
+}
+
+#[derive(Default)]
+pub(crate) struct KeyEffects {
+    /// The version on which the result depends; 0 for an absent key.
+    pub(crate) version_read: Option<u64>,
+    /// A command could have changed the key.
+    pub(crate) is_target: bool,
+    /// See `command::is_use`.
+    pub(crate) is_used: bool,
+    /// The last value that was put, and its expiry time.
+    put: Option<(Vec<u8>, u64)>,
+    is_deleted: bool,
+}
+
+pub(super) struct Buffer<'a> {
+    base: &'a dyn View,
+    is_in_shard: &'a dyn Fn(&[u8]) -> bool,
+    pub(super) now_ms: u64,
+    pub(super) effects: Effects,
+    size: usize,
+}
+
+impl Effects {
+    /// Returns the writes. A put precedes the delete of a key that was written, because `WATCH` must
+    /// notice a key that was created and deleted again.
+    pub(crate) fn writes(&self) -> impl Iterator<Item = Write<'_>> {
+        self.keys.iter().flat_map(|(key, it)| {
+            let put = it.put.iter().map(|(value, expires_at_ms)| Write::Put {
+                key,
+                value: Cow::Borrowed(value),
+                expires_at_ms: *expires_at_ms,
+            });
+            put.chain(it.is_deleted.then_some(Write::Delete { key }))
+        })
+    }
+
+    /// Discards the writes.
+    pub(crate) fn roll_back(&mut self) {
+        for it in self.keys.values_mut() {
+            *it = KeyEffects { version_read: it.version_read, ..KeyEffects::default() };
+        }
+    }
+}
+
+impl<'a> Buffer<'a> {
+    pub(super) fn new(
+        base: &'a dyn View,
+        is_in_shard: &'a dyn Fn(&[u8]) -> bool,
+        now_ms: u64,
+    ) -> Buffer<'a> {
+        Buffer { base, is_in_shard, now_ms, effects: Effects::default(), size: 0 }
+    }
+
+    /// Evaluates a command on individual keys. An error ends the transaction.
+    pub(super) fn execute(&mut self, command: &Invocation<'_>) -> Result<Reply, Reply> {
+        for (key, permissions) in command.key_permissions() {
+            self.add_key(key)?;
+            let it = self.key_mut(key);
+            it.is_target |= command.is_write() && permissions.may_change();
+            it.is_used |= command.is_use();
+        }
+        match command.evaluate(self, self.now_ms) {
+            // The script continues, so that most of its values are found now and read concurrently.
+            Outcome::NeedValues { keys } => {
+                self.effects.missing.extend(keys.into_iter().map(Bytes::copy_from_slice));
+                Ok(Reply::Null)
+            }
+            Outcome::Done { reply, writes, reads } => {
+                for (key, version) in reads {
+                    let it = self.key_mut(key);
+                    if it.put.is_none() && !it.is_deleted {
+                        it.version_read = Some(version);
+                    }
+                }
+                writes.into_iter().try_for_each(|write| self.write(write)).map(|()| reply)
+            }
+        }
+    }
+
+    /// Counts memory that is held until the transaction ends.
+    pub(super) fn reserve(&mut self, size: usize) -> Result<(), Reply> {
+        self.size += size;
+        if self.size <= SIZE_MAX {
+            return Ok(());
+        }
+        Err(ErrorKind::FailedPrecondition.reply(format_args!(
+            "the script exceeded its limit of {SIZE_MAX} bytes of keys and written values"
+        )))
+    }
+
+    fn add_key(&mut self, key: &[u8]) -> Result<(), Reply> {
+        if self.effects.keys.contains_key(key) {
+            return Ok(());
+        } else if !(self.is_in_shard)(key) {
+            self.effects.foreign_key = Some(Bytes::copy_from_slice(key));
+            return Err(ErrorKind::CrossSlot.reply(format_args!(
+                "the script accessed `{}`, which is in another shard; nothing was changed: give \
+                 its keys the same {{tag}}, or use a keyspace with one shard",
+                shown(key)
+            )));
+        }
+        self.effects.keys.insert(Bytes::copy_from_slice(key), KeyEffects::default());
+        self.reserve(key.len() + size_of::<(Bytes, KeyEffects)>())
+    }
+
+    fn write(&mut self, write: Write<'_>) -> Result<(), Reply> {
+        let (Write::Put { key, .. } | Write::Delete { key }) = write;
+        let it = self.key_mut(key);
+        let freed = it.put.as_mut().map_or(0, |(value, _)| std::mem::take(value).len());
+        it.is_deleted = matches!(write, Write::Delete { .. });
+        if let Write::Put { value, expires_at_ms, .. } = write {
+            it.put = Some((value.into_owned(), expires_at_ms));
+        }
+        let size = it.put.as_ref().map_or(0, |(value, _)| value.len());
+        self.size -= freed;
+        self.reserve(size)
+    }
+
+    fn key_mut(&mut self, key: &[u8]) -> &mut KeyEffects {
+        self.effects.keys.get_mut(key).expect("a command accesses only the keys that it names")
+    }
+}
+
+impl View for Buffer<'_> {
+    fn get(&self, key: &[u8]) -> Seen<'_> {
+        match self.effects.keys.get(key) {
+            Some(KeyEffects { is_deleted: true, .. }) => Seen::Absent,
+            // The version of a buffered value is never used.
+            Some(KeyEffects { put: Some((value, expires_at_ms)), .. }) => {
+                Seen::Present { version: 1, expires_at_ms: *expires_at_ms, value }
+            }
+            _ => self.base.get(key),
+        }
+    }
+
+    fn ttl_jitter_percent(&self) -> u8 {
+        self.base.ttl_jitter_percent()
+    }
+
+    fn default_ttl_ms(&self) -> u64 {
+        self.base.default_ttl_ms()
+    }
+}

@@ -1,0 +1,64 @@
+//! Compares the replies to fixed commands, for which there is no model, with those of Redis and
+//! Valkey. Where those two differ, either reply is right. Of an error, only its code counts.
+//!
+//! A line of a transcript is an inline command if it starts with an upper-case letter, or else a
+//! script. Its output is all that arrives before the reply to a following `PING`.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::time::Duration;
+
+use super::start_references;
+use crate::binary::TempDir;
+use crate::cluster::Cluster;
+
+const END: &str = "end-of-output";
+
+fn exchange(stream: &mut BufReader<TcpStream>, line: &str) -> Vec<String> {
+    let request = match line.starts_with(char::is_uppercase) {
+        true => format!("{line}\r\nPING {END}\r\n"),
+        false => format!("EVAL {line:?} 2 {{t}}a {{t}}b text 7\r\nPING {END}\r\n"),
+    };
+    stream.get_mut().write_all(request.as_bytes()).unwrap();
+    let lines =
+        stream.split(b'\n').map(|it| it.unwrap().trim_ascii_end().escape_ascii().to_string());
+    let shorten = |text: String| match text.split_once(' ') {
+        Some((code, _)) if code.starts_with('-') => code.to_owned(),
+        _ => text,
+    };
+    lines.take_while(|text| text != END).map(shorten).collect()
+}
+
+fn compare(transcript: &str, node_count: u16) {
+    let (data, temp) = (TempDir::new(), TempDir::new());
+    let references = start_references(&temp);
+    if references.is_empty() {
+        return;
+    }
+    let cluster = Cluster::start(&data.path, node_count);
+    for (node, database, version) in [(1, 0, 2), (2, 0, 3), (1, 1, 3), (2, 2, 2), (3, 2, 3)] {
+        let connect = |port| {
+            let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();
+            stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+            let mut stream = BufReader::new(stream);
+            exchange(&mut stream, &format!("FLUSHALL\r\nSELECT {database}\r\nHELLO {version}"));
+            stream
+        };
+        let mut own = connect(cluster.port_of(node_count.min(node)));
+        let mut others: Vec<_> = references.iter().map(|it| connect(it.port)).collect();
+        let differences = transcript.lines().filter(|line| !line.is_empty()).filter_map(|line| {
+            // `;;` separates commands that are sent together.
+            let line = &line.replace(" ;; ", "\r\n");
+            let expected: Vec<_> = others.iter_mut().map(|it| exchange(it, line)).collect();
+            let output = exchange(&mut own, line);
+            (!expected.contains(&output)).then(|| format!("{line}\n  {output:?}\n {expected:?}\n"))
+        });
+        let differences: String = differences.collect();
+        assert!(differences.is_empty(), "database {database}, RESP{version}:\n{differences}");
+    }
+}
+
+#[test]
+fn scripts_reply_as_in_redis() {
+    compare(include_str!("scripts.txt"), 3);
+}

@@ -1,0 +1,117 @@
+//! The limits of scripts, and their use with other features. The differential test checks replies.
+
+use crate::binary::TempDir;
+use crate::cluster::{Cluster, wait_until};
+use crate::resp::{Reply, Resp, check};
+use crate::standalone::Standalone;
+
+/// Runs a script whose only declared key is `{t}a`.
+#[track_caller]
+pub(crate) fn eval(client: &mut Resp, script: &str, expected: &str) {
+    let reply = format!("{:?}", client.call(&[b"EVAL", script.as_bytes(), b"1", b"{t}a"]).unwrap());
+    assert!(reply.contains(expected), "{script:.200}: {reply:.400}");
+}
+
+fn create(client: &mut Resp, name: &str, options: &str) {
+    check(client, &format!("EVENKEEL KEYSPACE CREATE {name} REPLICATION {options}"), "OK");
+    check(client, &format!("SELECT {name}"), "OK");
+    wait_until("the keyspace is ready", || client.ask("GET a") == Reply::Null);
+}
+
+#[test]
+fn a_stopped_script_writes_nothing() {
+    let node = Standalone::start(&[]);
+    let client = &mut node.connect();
+    for keyspace in ["default", "cache", "shared"] {
+        check(client, &format!("SELECT {keyspace}"), "OK");
+        for (rest, error) in [
+            ("while true do end", "instructions"),
+            ("local s = ('x'):rep(4e6) s = s..s..s..s..s..s..s..s..s", "memory"),
+            ("for i = 1, 9 do redis.call('set', '{t}' .. i, ('x'):rep(1e6)) end", "its limit"),
+        ] {
+            let script = format!("redis.call('set', KEYS[1], 1) pcall(function() {rest} end)");
+            eval(client, &script, error);
+        }
+        if keyspace != "cache" {
+            check(client, "MULTI", "OK");
+            check(client, "SET {t}b 1", "QUEUED");
+            eval(client, "redis.call('set', KEYS[1], 1) redis.pcall('set', 'b', 1)", "QUEUED");
+            check(client, "EXEC", "CROSSSLOT the script accessed `b`");
+        }
+        eval(client, "redis.call('keys', '*')", "every shard");
+        eval(client, r"redis.call('\0script', '', '', '\0\0\0\0')", "not allowed");
+        check(client, "DBSIZE", "Integer(0)");
+    }
+    eval(client, &" ".repeat(300_000), "at most 262144");
+    eval(client, &format!("return 1{}", " or 1".repeat(5_000)), "more than 4096");
+    eval(client, &"function f(a, b, c, d) end ".repeat(5_000), "too many names");
+}
+
+#[test]
+fn each_keyspace_applies_its_mode_and_its_settings() {
+    let node = Standalone::start(&[]);
+    let client = &mut node.connect();
+    let write = "return redis.call('mset', 'b', 1, 'z', 2)";
+    for (name, options) in
+        [("one", "paxos SHARDS 1"), ("own", "local"), ("ranges", "raft PARTITIONER range")]
+    {
+        create(client, name, &format!("{options} DEFAULT-TTL-MS 900000"));
+        eval(client, write, "OK");
+        check(client, "PERSIST z", "Integer(1)");
+    }
+    check(client, "EVENKEEL KEYSPACE SPLIT ranges m", "OK");
+    wait_until("the keys are in two ranges", || {
+        format!("{:?}", client.ask("EVAL redis.call('get','b') 1 z")).contains("CROSSSLOT")
+    });
+    create(client, "small", "local MEMORY-MAX 2000000 EVICTION none");
+    eval(client, "for i = 1, 3 do redis.call('set', i, ('x'):rep(1e6)) end", "OOM");
+    check(client, "DBSIZE", "Integer(0)");
+    create(client, "any", "multi-master");
+    eval(client, write, "a script needs consensus");
+}
+
+#[test]
+fn a_script_finds_undeclared_keys_on_disk() {
+    let node = Standalone::start(&[
+        "keyspaces.default.memory_max=4MiB",
+        "keyspaces.cache.memory_max=4MiB",
+        "keyspaces.cache.disk_max=256MiB",
+        "keyspaces.cache.disk_write_rate_max=0",
+    ]);
+    let client = &mut node.connect();
+    let append = "local sum = 0 for i = 1, 20 do \
+                  sum = sum + redis.call('append', '{t}' .. i, 'x') end return sum";
+    for keyspace in ["default", "cache"] {
+        check(client, &format!("SELECT {keyspace}"), "OK");
+        for round in 1..=2 {
+            for number in if round == 1 { 1..=600 } else { 601..=1200 } {
+                check(client, &format!("SETRANGE {{t}}{number} 19999 x"), "20000");
+                check(client, &format!("STRLEN {{t}}{number}"), "20000");
+            }
+            eval(client, append, &format!("Integer({})", 20 * (20_000 + round)));
+        }
+    }
+}
+
+#[test]
+fn the_undeclared_writes_of_a_script_survive_a_failover() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4"]);
+    let client = &mut cluster.connect(1);
+    check(client, "SELECT shared", "OK");
+    wait_until("the replicas are in sync", || client.ask("WAIT 1 100") == Reply::Integer(1));
+    let (mut old, mut new) = ("EXISTS".to_owned(), "EXISTS".to_owned());
+    for tag in 0..30 {
+        check(client, &format!("SET {{{tag}}}old 1"), "OK");
+        check(
+            client,
+            &format!("EVAL redis.call('rename','{{{tag}}}old','{{{tag}}}new') 0"),
+            "Null",
+        );
+        (old, new) = (format!("{old} {{{tag}}}old"), format!("{new} {{{tag}}}new"));
+    }
+    check(client, "WAIT 1 20000", "Integer(1)");
+    cluster.kill_node(2);
+    wait_until("the keys are served again", || client.ask(&new) == Reply::Integer(30));
+    wait_until("the old keys are absent", || client.ask(&old) == Reply::Integer(0));
+}
