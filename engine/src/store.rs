@@ -144,6 +144,19 @@ pub struct Evicted<'a> {
 /// store.
 pub type EvictionListener = Box<dyn FnMut(&Evicted<'_>)>;
 
+/// Why the store has removed a key on its own.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Removal {
+    /// Its TTL has ended.
+    Expired,
+    /// Its memory was needed.
+    Evicted,
+}
+
+/// Receives a key that the store removes on its own.
+pub type RemovalListener = Box<dyn FnMut(&[u8], Removal)>;
+
 /// Counters since the store was created.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Stats {
@@ -193,6 +206,7 @@ pub struct Store {
     /// See `Store::ordered_data_bytes`.
     ordered_data_bytes: u64,
     listener: Option<EvictionListener>,
+    removal_listener: Option<RemovalListener>,
 }
 
 impl Store {
@@ -226,6 +240,7 @@ impl Store {
             ordered_index: None,
             ordered_data_bytes: 0,
             listener: None,
+            removal_listener: None,
         }
     }
 
@@ -242,6 +257,11 @@ impl Store {
     /// Sets the callback that a `MemoryOnly` store calls for every evicted key.
     pub fn set_eviction_listener(&mut self, listener: EvictionListener) {
         self.listener = Some(listener);
+    }
+
+    /// Sets the function that learns of each key that expiry or eviction removes.
+    pub fn set_removal_listener(&mut self, listener: RemovalListener) {
+        self.removal_listener = Some(listener);
     }
 
     /// Looks up a key and marks it as used. Does not allocate, and writes at most one byte of the

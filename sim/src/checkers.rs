@@ -4,6 +4,8 @@
 #[cfg(any(madsim, test))]
 pub(crate) mod causality;
 #[cfg(any(madsim, test))]
+pub(crate) mod client_cache;
+#[cfg(any(madsim, test))]
 pub(crate) mod connection_order;
 pub mod flushdb;
 #[cfg(madsim)]

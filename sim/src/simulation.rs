@@ -25,6 +25,7 @@ use evenkeel_runtime::simulated::record::record;
 use evenkeel_runtime::simulated::{self, NodeId};
 
 use self::signal::Signal;
+use crate::checkers::client_cache::WriteHistory;
 use crate::checkers::connection_order::ConnectionOrderChecker;
 use crate::checkers::flushdb::FlushChecker;
 use crate::checkers::history::{History, OPERATION_COUNT_USUAL};
@@ -49,8 +50,8 @@ use crate::reports::repro::DecisionRecord;
 use crate::scenarios::plan::{NamedWorkload, Plan};
 use crate::workloads::clients::Decision;
 use crate::workloads::{
-    cache, client_hosts, commands, counters, expiry, flushdb, keyspaces, pipelines, ranges,
-    renewals, typed,
+    cache, client_hosts, commands, counters, expiry, flushdb, keyspaces, named, pipelines, pubsub,
+    ranges, renewals, scripts, tracking, typed,
 };
 
 pub(crate) mod check_phase;
@@ -158,6 +159,7 @@ pub(crate) struct World {
     pub(crate) commands: RefCell<commands::Shared>,
     pub(crate) keyspaces: RefCell<keyspaces::Shared>,
     pub(crate) keyspace_trace: RefCell<Trace>,
+    pub(crate) tracked_writes: RefCell<WriteHistory>,
     pub(crate) versions: RefCell<VersionChecker>,
     /// The decision log of this run.
     pub(crate) decision_log: RefCell<Vec<Decision>>,
@@ -257,6 +259,9 @@ async fn run_phases(world: &Rc<World>) {
     commands::start_all(world);
     keyspaces::start_all(world);
     typed::start_all(world);
+    named::start::<scripts::Client>(world);
+    named::start::<pubsub::Client>(world);
+    named::start::<tracking::Client>(world);
     injector::start(world);
     simulated::sleep_true(world.plan.duration).await;
     check_phase::finish(world).await;
@@ -322,6 +327,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         commands: RefCell::default(),
         keyspaces: RefCell::default(),
         keyspace_trace: RefCell::default(),
+        tracked_writes: RefCell::default(),
         versions: RefCell::default(),
         decision_log: RefCell::new(Vec::with_capacity(OPERATION_COUNT_USUAL)),
         active: Cell::new(0),

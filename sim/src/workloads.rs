@@ -20,9 +20,15 @@ pub(crate) mod expiry;
 pub(crate) mod flushdb;
 #[cfg(madsim)]
 pub(crate) mod keyspaces;
+#[cfg(madsim)]
+pub(crate) mod named;
 pub mod operation;
 #[cfg(madsim)]
 pub(crate) mod pipelines;
+#[cfg(madsim)]
+pub(crate) mod pubsub;
+#[cfg(madsim)]
+pub(crate) mod push_session;
 #[cfg(madsim)]
 pub(crate) mod ranges;
 #[cfg(madsim)]
@@ -30,7 +36,11 @@ pub(crate) mod renewals;
 #[cfg(madsim)]
 pub(crate) mod replay;
 pub mod requests;
+#[cfg(madsim)]
+pub(crate) mod scripts;
 #[cfg(any(madsim, test))]
 pub(crate) mod tables;
+#[cfg(madsim)]
+pub(crate) mod tracking;
 #[cfg(madsim)]
 pub(crate) mod typed;

@@ -17,6 +17,7 @@
 //! | `snapshot` | follower catch-up, sending and receiving snapshots, backups |
 //! | `replication` | consensus groups: driver, leader, follower reads, expiry |
 //! | `cache` | stores of the in-memory keyspaces, and the disk tier of `cache` |
+//! | `pubsub` | subscriptions of all nodes; passes on publications and changes of keys |
 //! | `placement` | the placement map and the known members |
 //! | `gossip` | which members are alive, suspect or dead |
 //! | `transport` | connections to peers, request forwarding |
@@ -47,6 +48,7 @@ mod multi_master;
 mod pipeline;
 mod placement;
 mod primary_replica;
+pub mod pubsub;
 mod rebalancer;
 mod recovery;
 mod replication;
@@ -60,7 +62,7 @@ mod transport;
 pub use self::compat::root::*;
 pub use self::diagnostics::{
     buggify, bugs, command_bugs, membership_bugs, multi_master_bugs, observe, pipeline_bugs,
-    range_bugs, script_bugs,
+    pubsub_bugs, range_bugs, script_bugs,
 };
 
 /// Reading the keys of a stopped node.

@@ -6,7 +6,7 @@ use super::deadlines::Deadlines;
 use super::item::{self, Header};
 use super::policy::{Decision, QueueSizes, Rule};
 use super::{
-    CHANCES_MAX, DEAD_PARTS_MIN, Evicted, Eviction, Found, QUEUES, RECLAIMED_COUNT_MAX,
+    CHANCES_MAX, DEAD_PARTS_MIN, Evicted, Eviction, Found, QUEUES, RECLAIMED_COUNT_MAX, Removal,
     SLOTS_PER_GROUP, Store, Tier, URGENT, USUAL, Value,
 };
 use crate::bugs::{Bug, planted};
@@ -248,6 +248,7 @@ impl Store {
         let expires_at_ms = self.header(address).expires_at_ms;
         if expires_at_ms != 0 && expires_at_ms <= now_ms {
             self.stats.expired += 1;
+            self.notify_removed(address, Removal::Expired);
             self.lag.record(now_ms - expires_at_ms);
         }
         self.segment_usage.deleted(slot, item::key(self.tier, self.arena.item(address)));
@@ -312,6 +313,7 @@ impl Store {
                 match self.tier {
                     Tier::MemoryOnly => {
                         self.notify_evicted(address);
+                        self.notify_removed(address, Removal::Evicted);
                         self.drop_key(slot, Tag::of(hash), address);
                     }
                     Tier::BackedByLog => self.evict_value(slot, Tag::of(hash), address),
@@ -319,6 +321,12 @@ impl Store {
             }
         }
         Some(key_size as usize + value_size as usize)
+    }
+
+    fn notify_removed(&mut self, address: ItemAddress, removal: Removal) {
+        if let Some(listener) = &mut self.removal_listener {
+            listener(item::key(self.tier, self.arena.item(address)), removal);
+        }
     }
 
     /// Passes an item that is being evicted to the eviction listener.

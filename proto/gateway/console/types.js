@@ -1,7 +1,7 @@
 // The JSON bodies of the REST API that the console reads, and the interface of a page.
 
 /**
- * @typedef {"read" | "write" | "delete" | "scan" | "monitor" | "admin"} Permission
+ * @typedef {"read" | "write" | "delete" | "scan" | "publish" | "subscribe" | "monitor" | "admin"} Permission
  * @typedef {{permissions: Permission[], keyspace: string, prefix: string}} Grant
  * @typedef {{authentication: boolean, user: string, roles: string[], grants: Grant[]}} Identity
  * @typedef {{name: string, roles: string[], keyspace?: string}} User

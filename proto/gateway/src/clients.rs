@@ -9,6 +9,9 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 use crate::protocol::Listener;
+use crate::push::channels::{KINDS, Subscriptions};
+use crate::push::inbox::Inbox;
+use crate::push::tracking;
 use crate::security::{Identity, audit};
 
 /// Counts up from 1 and is never reused within a process.
@@ -61,6 +64,9 @@ pub(crate) struct Client {
     pub(crate) in_bytes: Cell<u64>,
     pub(crate) out_bytes: Cell<u64>,
     pub(crate) command_count: Cell<u64>,
+    pub(crate) inbox: Inbox,
+    pub(crate) subscriptions: Subscriptions,
+    pub(crate) tracking: Cell<Option<tracking::Options>>,
     pub(crate) signal: Signal,
 }
 
@@ -107,6 +113,9 @@ impl Client {
             in_bytes: Cell::new(0),
             out_bytes: Cell::new(0),
             command_count: Cell::new(0),
+            inbox: Inbox::default(),
+            subscriptions: Subscriptions::default(),
+            tracking: Cell::default(),
             signal: Signal::default(),
         }
     }
@@ -148,15 +157,31 @@ impl Client {
         }
     }
 
+    pub(crate) fn takes_pushes(&self) -> bool {
+        self.subscriptions.has_any() || self.tracking.get().is_some()
+    }
+
+    /// Such a client cannot tell replies from messages, so it may send few commands.
+    pub(crate) fn is_resp2_subscriber(&self) -> bool {
+        self.protocol_version.get() == 2 && self.subscriptions.has_any()
+    }
+
+    /// Returns the client that gets the invalidations: 0 for this one, and -1 without tracking.
+    pub(crate) fn redirect(&self) -> i64 {
+        self.tracking.get().map_or(-1, |options| options.redirect.unwrap_or(0) as i64)
+    }
+
     /// Formats the client's line in `CLIENT LIST`, without the line ending.
     pub(crate) fn line(&self, now_us: u64) -> String {
         let seconds = |since_us: u64| now_us.saturating_sub(since_us) / 1_000_000;
+        let [sub, psub, ssub] = KINDS.map(|kind| self.subscriptions.count(kind));
+        let redirect = self.redirect();
         let mut line = String::with_capacity(384);
         let _infallible = write!(
             line,
-            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={} sub=0 psub=0 \
-             ssub=0 multi={} watch={} qbuf={} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 \
-             obl={} oll={} omem={} tot-mem={} events=r cmd={} user={} redir=-1 resp={} \
+            "id={} addr={} laddr={} fd=-1 name={} age={} idle={} flags={} db={} sub={sub} psub={psub} \
+             ssub={ssub} multi={} watch={} qbuf={} qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 \
+             obl={} oll={} omem={} tot-mem={} events=r cmd={} user={} redir={redirect} resp={} \
              lib-name={} lib-ver={} tot-net-in={} tot-net-out={} tot-cmds={}",
             self.id,
             self.address,
@@ -187,7 +212,9 @@ impl Client {
 
     fn flags(&self) -> String {
         let flags: String = [
+            (self.subscriptions.has_any(), 'P'),
             (self.queued_count.get().is_some(), 'x'),
+            (self.tracking.get().is_some(), 't'),
             (self.no_evict.get(), 'e'),
             (self.no_touch.get(), 'T'),
             (self.read_only.get(), 'r'),
@@ -220,6 +247,10 @@ impl Clients {
     /// Removes a closed connection.
     pub(crate) fn remove(&self, id: ClientId) {
         self.by_id.borrow_mut().remove(&id);
+    }
+
+    pub(crate) fn get(&self, id: ClientId) -> Option<Rc<Client>> {
+        self.by_id.borrow().get(&id).cloned()
     }
 
     /// Returns all clients, oldest first.

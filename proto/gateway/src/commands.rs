@@ -16,6 +16,7 @@ use evenkeel_wire::command::{
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::{FLAG_ADMIN, FLAG_DANGEROUS, FLAG_LOADING, FLAG_NO_MULTI, Spec};
+use futures_util::FutureExt;
 
 use crate::clients::Client;
 use crate::commands::cluster::View;
@@ -37,8 +38,10 @@ mod extras;
 pub(crate) mod info;
 mod keyspaces;
 mod multi_master;
+pub(crate) mod pubsub;
 mod rebalancer;
 pub(crate) mod scripts;
+pub(crate) mod tracking;
 pub(crate) mod transaction;
 mod upgrade;
 mod wait;
@@ -53,6 +56,8 @@ pub(crate) enum Outcome {
     Encoded(Bytes),
     /// A pending reply and its estimated size in bytes.
     Pending { reply: PendingReply, reply_size: usize },
+    /// No reply, but later replies and push messages wait for this future.
+    Hold(PendingReply),
     /// No reply, as after `CLIENT REPLY OFF`.
     Nothing,
 }
@@ -66,9 +71,20 @@ impl Outcome {
         result.unwrap_or_else(|problem| Outcome::Reply(ErrorKind::Rejected.reply(problem)))
     }
 
+    fn hold(until: impl Future<Output = ()> + 'static) -> Outcome {
+        Outcome::Hold(Box::pin(until.map(|()| Reply::OK)))
+    }
+
     /// Creates a pending reply of negligible size.
     fn pending(reply: impl Future<Output = Reply> + 'static) -> Outcome {
         Outcome::Pending { reply: Box::pin(reply), reply_size: 0 }
+    }
+}
+
+impl From<Result<Outcome, String>> for Outcome {
+    /// An error is the whole text of the reply.
+    fn from(result: Result<Outcome, String>) -> Outcome {
+        result.unwrap_or_else(Outcome::error)
     }
 }
 
@@ -135,6 +151,10 @@ pub(crate) fn execute<S: Service>(
             transaction::watch(ctx, keys.iter().map(Bytes::copy_from_slice).collect())
         }
         Command::Unwatch => transaction::unwatch(ctx.session),
+        Command::Ping { message } if ctx.client.is_resp2_subscriber() => {
+            let message = Reply::bulk(message.unwrap_or_default());
+            Outcome::Reply(Reply::Array(vec![Reply::text("pong"), message]))
+        }
         Command::Ping { message: None } => Outcome::Reply(Reply::simple("PONG")),
         Command::Ping { message: Some(message) } | Command::Echo { message } => {
             Outcome::Reply(Reply::bulk(message))
@@ -190,6 +210,8 @@ pub(crate) fn rows<S: Service>() -> impl Iterator<Item = Row<S>> {
         upgrade::rows(),
         rebalancer::rows(),
         scripts::rows(),
+        pubsub::rows(),
+        tracking::rows(),
         extras::rows(),
     ]
     .into_iter()
@@ -256,6 +278,8 @@ fn config<S: Service>(ctx: &CommandContext<'_, S>, command: &ConfigCommand<'_>) 
             match settings::set(&mut settings, &pairs) {
                 Ok(()) => {
                     shared.slowlog.borrow_mut().set_count_max(settings.slowlog_count_max);
+                    drop(settings);
+                    shared.update_change_subscription();
                     Outcome::Reply(Reply::OK)
                 }
                 Err(error) => Outcome::error(format!("ERR {error}")),

@@ -42,6 +42,7 @@ use crate::shared::Shared;
 use crate::stopwatch::Stopwatch;
 
 mod admission;
+mod push;
 mod start;
 
 /// A `WAIT` ends its connection after the input buffer has been full for this long.
@@ -136,6 +137,7 @@ pub(crate) async fn serve<S: Service>(
         .await
     };
     connection.release_input();
+    connection.shared.stop_pushes(&connection.client);
     if all_sent {
         let _ignored = writer.shutdown().await;
         if connection.has_fatal_error.get() {
@@ -170,6 +172,9 @@ impl<S: Service> Connection<S> {
             // A reply that becomes ready after the first pass wakes the task again.
             if std::mem::take(&mut is_first_pass) || self.replies.borrow().has_unpolled() {
                 self.poll_replies(context);
+            }
+            if !self.client.inbox.is_empty() {
+                self.write_pushes_that_fit();
             }
             if write_half.as_mut().poll(context).is_ready() {
                 return Poll::Ready(false);

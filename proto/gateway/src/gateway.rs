@@ -15,6 +15,7 @@ use crate::http::{self, HttpOptions};
 use crate::limits::Limits;
 use crate::process::Usage;
 use crate::protocol::Listener;
+pub use crate::push::notifications::Notifications;
 use crate::security::{FirewallOptions, SecurityOptions};
 use crate::service::Service;
 use crate::session::InitialKeyspace;
@@ -66,6 +67,7 @@ impl<S: Service> Gateway<S> {
         let listen = listener.local_addr()?;
         let shared = Rc::new(Shared::new(service, listen, config.limits, security));
         crate::telemetry::stats::report_to_peers(&shared);
+        shared.broker().inspect(|broker| broker.listen(Rc::<Shared<S>>::downgrade(&shared)));
         let state = Rc::clone(&shared);
         let serve = move |client, stream| connection::serve(Rc::clone(&state), client, stream);
         let tasks = vec![
@@ -97,6 +99,12 @@ impl<S: Service> Gateway<S> {
         let is_default = self.shared.service.keyspace_number(name) == Some(KEYSPACE_DEFAULT);
         let initial = InitialKeyspace { name: printable(name), user: None };
         self.shared.initial_keyspace.replace((!is_default).then(|| Rc::new(initial)));
+    }
+
+    /// Selects the keyspace notifications, as `CONFIG SET notify-keyspace-events` does.
+    pub fn set_notifications(&self, notifications: Notifications) {
+        self.shared.settings.borrow_mut().notifications = notifications;
+        self.shared.update_change_subscription();
     }
 
     /// Changes the limits of the running gateway, as `CONFIG SET` does.

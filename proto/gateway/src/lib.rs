@@ -32,6 +32,7 @@ mod node;
 mod prefetch;
 pub mod process;
 mod protocol;
+mod push;
 mod registry;
 mod replies;
 mod rest;

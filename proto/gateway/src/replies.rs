@@ -287,11 +287,11 @@ pub(crate) fn encode(reply: &Reply, protocol: Protocol, size_max: usize, output:
 }
 
 /// Estimates the encoded size of a reply from the values in it, in bytes.
-fn values_size(reply: &Reply) -> usize {
+pub(crate) fn values_size(reply: &Reply) -> usize {
     FRAMING_SIZE_MAX
         + match reply {
             Reply::Bulk(value) => value.len(),
-            Reply::Array(replies) => replies.iter().map(values_size).sum(),
+            Reply::Array(replies) | Reply::Push(replies) => replies.iter().map(values_size).sum(),
             _ => 0,
         }
 }

@@ -41,6 +41,10 @@ pub(crate) struct Session {
     /// Later commands must wait for the one in flight: one with `Order::Alone`, or `FLUSHALL`, which
     /// empties the keyspaces one after another.
     pub(crate) is_barrier_pending: bool,
+    /// The client has subscriptions or tracks keys.
+    pub(crate) takes_pushes: bool,
+    /// `CLIENT CACHING` applies to the next command or transaction.
+    pub(crate) has_caching_choice: bool,
     /// A `WAIT` has just started, and blocks later commands. Setting the flag makes it reply. It
     /// clears the flag if it has its result anyway.
     pub(crate) cancel_wait: Option<Rc<Cell<bool>>>,

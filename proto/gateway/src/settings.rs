@@ -10,6 +10,7 @@ use evenkeel_node::api::{KEYSPACE_CACHE, NodeStatus};
 use evenkeel_wire::{glob, limits as wire_limits};
 
 use crate::limits::{Limits, OUTPUT_SIZE_MIN, SLOWLOG_COUNT_MAX, TOTAL_SIZE_MIN};
+use crate::push::notifications::Notifications;
 
 /// The settings that can change at run time.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -19,12 +20,18 @@ pub(crate) struct Settings {
     /// slow log.
     pub(crate) slowlog_slower_than_us: Option<u64>,
     pub(crate) slowlog_count_max: usize,
+    pub(crate) notifications: Notifications,
 }
 
 impl Settings {
     /// Returns the initial settings for a gateway with these limits.
     pub(crate) fn new(limits: Limits) -> Settings {
-        Settings { limits, slowlog_slower_than_us: Some(10_000), slowlog_count_max: 128 }
+        Settings {
+            limits,
+            slowlog_slower_than_us: Some(10_000),
+            slowlog_count_max: 128,
+            notifications: Notifications::default(),
+        }
     }
 }
 
@@ -160,7 +167,11 @@ static ROWS: &[Row] = &[
         },
     ),
     read_only("maxmemory-policy", |_, env| env.policy_name.clone()),
-    read_only("notify-keyspace-events", |_, _| String::new()),
+    writable(
+        "notify-keyspace-events",
+        |settings, _| settings.notifications.to_string(),
+        |settings, value| value.parse().map(|flags| settings.notifications = flags),
+    ),
     read_only("port", |_, env| env.listen.port().to_string()),
     writable(
         "proto-max-bulk-len",

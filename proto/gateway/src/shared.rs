@@ -20,6 +20,7 @@ use crate::metrics::Metrics;
 use crate::prefetch::PrefetchBatch;
 use crate::process::Usage;
 use crate::protocol::FrontEnd;
+use crate::push::PushState;
 use crate::registry::Registry;
 use crate::replies::CommandRecord;
 use crate::security::{Security, SecurityOptions};
@@ -46,6 +47,7 @@ pub(crate) struct Shared<S> {
     pub(crate) memory: MemoryQueues,
     pub(crate) slowlog: RefCell<SlowLog>,
     pub(crate) scripts: RefCell<ScriptCache>,
+    pub(crate) push: PushState,
     pub(crate) logs: Logs,
     pub(crate) listen: SocketAddr,
     /// The keyspace in which RESP connections start, unless it is `default`.
@@ -82,6 +84,7 @@ impl<S: Service> Shared<S> {
             memory: MemoryQueues::default(),
             slowlog: RefCell::new(slowlog),
             scripts: RefCell::default(),
+            push: PushState::default(),
             logs: Logs::default(),
             listen,
             initial_keyspace: RefCell::default(),
@@ -177,6 +180,7 @@ impl<S: Service> Shared<S> {
             connection_count_max: self.limits().connection_count_max,
             wall_ms: clock::wall_ms(),
             uptime_us: now_us.saturating_sub(self.started_us),
+            push: self.push_figures(),
             script_bytes: self.scripts.borrow().size(),
             client_output_max,
             client_query_max,
@@ -291,6 +295,11 @@ impl<S: Service> Shared<S> {
         self.security.firewall.prune(now_us);
         self.clients.for_each(|client| {
             self.security.review(client, now_us, wall_ms);
+            if client.takes_pushes() && self.security.must_log_in(client) {
+                client.close(CloseReason::Killed); // It would not notice that nothing arrives.
+            } else if !client.inbox.is_empty() {
+                client.wake(); // Its messages may have waited for memory.
+            }
             let stalled_us = client.stalled_us.get();
             if stalled_us != 0 && stall_us < now_us.saturating_sub(stalled_us) {
                 let unread_bytes = client.output_bytes.get();
@@ -305,6 +314,7 @@ impl<S: Service> Shared<S> {
             let inactive_us = now_us.saturating_sub(client.active_us.get());
             if idle_us.is_some_and(|idle_us| idle_us < inactive_us)
                 && client.pending_count.get() == 0
+                && !client.subscriptions.has_any()
                 && client.close_reason().is_none()
             {
                 self.metrics.connections_idle_closed.add(1);

@@ -28,6 +28,7 @@ pub mod membership;
 pub mod messages;
 pub mod multi_master;
 pub mod primary_replica;
+pub mod pubsub;
 pub mod raft;
 
 use consensus::ConsensusBatch;
@@ -94,6 +95,8 @@ pub enum AnyMessage {
     Membership(membership::Message),
     /// Consensus messages with Raft terms.
     Raft(raft::RaftBatch),
+    /// Subscriptions, a publication or changes of keys.
+    PubSub(Box<pubsub::Frame>),
 }
 
 /// A frame could not be encoded or decoded. After a decoding error, the caller should log the error
@@ -178,6 +181,7 @@ pub fn decode(source: &mut BytesMut) -> Result<Option<Message>, PeerError> {
     match decode_any(source)? {
         None => Ok(None),
         Some(AnyMessage::Raft(_)) => Err(PeerError::Kind { found: raft::KIND }),
+        Some(AnyMessage::PubSub(_)) => Err(PeerError::Kind { found: pubsub::KIND }),
         Some(AnyMessage::Base(message)) => Ok(Some(message)),
         Some(AnyMessage::Membership(message)) => Err(PeerError::Kind { found: message.kind() }),
         Some(AnyMessage::MultiMaster(message)) => Err(PeerError::Kind { found: message.kind() }),
@@ -222,6 +226,9 @@ pub fn decode_any(source: &mut BytesMut) -> Result<Option<AnyMessage>, PeerError
         false if membership::KINDS.contains(&kind) => {
             AnyMessage::Membership(membership::Message::decode(kind, body)?)
         }
+        false if kind == pubsub::KIND => AnyMessage::PubSub(
+            Box::decode(body).map_err(|source| PeerError::Body { kind, source })?,
+        ),
         false => AnyMessage::Base(decode_body(kind, body)?),
     }))
 }

@@ -9,7 +9,9 @@ use evenkeel_node::command_bugs::{self, CommandBug};
 use evenkeel_node::membership_bugs::{self, MembershipBug};
 use evenkeel_node::multi_master_bugs::{self, MultiMasterBug};
 use evenkeel_node::pipeline_bugs::{self, PipelineBug};
+use evenkeel_node::pubsub_bugs::{self, PubSubBug};
 use evenkeel_node::range_bugs::{self, RangeBug};
+use evenkeel_node::script_bugs::{self, ScriptBug};
 use evenkeel_runtime::simulated::bugs::{self as runtime_bugs, Bug as RuntimeBug};
 
 /// Bugs that need a particular fault, each with a scenario that injects it. `cargo sim bugs` uses
@@ -44,12 +46,14 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/backup-not-pinned", "stale-backup"),
     ("node/cached-read-overtakes", "cache-on-disk"),
     ("node/caught-up-taken-for-new", "replica-tallies"),
+    ("node/cold-value-treated-as-absent", "scripts"),
     ("node/conditions-ignored", "late-copies"),
     ("node/damaged-entry-nacked", "damaged-witness"),
     ("node/dead-after-direct-probe", "gossip"),
     ("node/delay-not-restarted", "self-healing"),
     ("node/dot-reused", "multi-master-long-absence"),
     ("node/drain-forgotten", "self-healing"),
+    ("node/duplicate-delivered", "pub-sub"),
     ("node/end-not-kept", "expiry-on-a-hung-disk"),
     ("node/evaluated-too-early", "impatient-pipelines"),
     ("node/expired-key-served", "short-lives"),
@@ -57,6 +61,7 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/first-answer-counts", "asked-twice"),
     ("node/frozen-key-written", "splits"),
     ("node/gains-unseen", "compaction-behind"),
+    ("node/gap-keeps-caches", "tracking-gaps"),
     ("node/generation-not-renewed", "gossip"),
     ("node/ghost-chain-applied", "ghost-chain"),
     ("node/gone-client-awaited", "lonely-start"),
@@ -91,11 +96,13 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/room-not-awaited", "compaction-behind"),
     ("node/shelved-not-scanned", "shelves-flushed"),
     ("node/shelved-taken-for-absent", "shelves"),
+    ("node/silence-keeps-caches", "tracking-silence"),
     ("node/snapshot-across-checkpoint", "split-snapshot"),
     ("node/stalled-lease-served", "stalled-leader"),
     ("node/stalled-read-answered", "stalled-leader"),
     ("node/state-is-never-enough", "written-meanwhile"),
     ("node/state-never-sent", "written-meanwhile"),
+    ("node/stopped-script-writes", "scripts"),
     ("node/strangers-folder-opened", "swapped-disks"),
     ("node/tail-kept-for-ever", "read-while-replaced"),
     ("node/time-stands-still", "clocks-set-right"),
@@ -129,6 +136,8 @@ pub fn names() -> Vec<String> {
     let replication = ReplicationBug::ALL.iter().map(|bug| format!("core/{}", bug.name()));
     let node = node.chain(RaftBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(PipelineBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
+    let node = node.chain(ScriptBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
+    let node = node.chain(PubSubBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(RangeBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(MembershipBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(MultiMasterBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
@@ -163,7 +172,13 @@ pub fn plant(name: &str) -> bool {
     range_bugs::plant(range.map(|(bug, _)| *bug));
     let pipeline = PipelineBug::ALL.iter().find(|(_, known)| *known == name);
     pipeline_bugs::plant(pipeline.map(|(bug, _)| *bug));
+    let script = ScriptBug::ALL.iter().find(|(_, known)| *known == name);
+    script_bugs::plant(script.map(|(bug, _)| *bug));
+    let pubsub = PubSubBug::ALL.iter().find(|(_, known)| *known == name);
+    pubsub_bugs::plant(pubsub.map(|(bug, _)| *bug));
     core.is_some()
+        || pubsub.is_some()
+        || script.is_some()
         || pipeline.is_some()
         || range.is_some()
         || raft.is_some()
@@ -197,6 +212,10 @@ pub fn passed() -> Vec<String> {
     let node = node.chain(raft.map(|(_, name)| (*name).to_owned()));
     let pipeline = PipelineBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
     let node = node.chain(pipeline.map(|(_, name)| (*name).to_owned()));
+    let script = ScriptBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
+    let node = node.chain(script.map(|(_, name)| (*name).to_owned()));
+    let pubsub = PubSubBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
+    let node = node.chain(pubsub.map(|(_, name)| (*name).to_owned()));
     let range = RangeBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
     let node = node.chain(range.map(|(_, name)| (*name).to_owned()));
     let node = node.chain(membership.map(|(_, name)| (*name).to_owned()));

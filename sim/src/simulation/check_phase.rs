@@ -14,7 +14,7 @@ use crate::checkers::invariants::names::ShardName;
 use crate::checkers::{full_device, gossip, log_reader, replicas, scrub, topology};
 use crate::environment::{injector, lost_flush, machine_faults, operator, readmission};
 use crate::workloads::requests::KEY_COUNT;
-use crate::workloads::{clients, flushdb, keyspaces, ranges};
+use crate::workloads::{clients, flushdb, keyspaces, pubsub, ranges};
 
 /// Time that a healed cluster has to serve every object through every node.
 pub(crate) const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -80,6 +80,7 @@ pub(super) async fn finish(world: &Rc<World>) {
         world.fail("work", claim, Vec::new());
         return;
     }
+    pubsub::check(world).await;
     gossip::check(world).await;
     topology::check(world).await;
     keyspaces::failover::check(world).await;

@@ -18,7 +18,7 @@ use evenkeel_wire::backup;
 use evenkeel_wire::reply::Protocol;
 
 use super::requests::{KEY_COUNT, KeyNames};
-use super::{commands, counters, expiry, flushdb, pipelines, ranges, renewals};
+use super::{commands, counters, expiry, flushdb, named, pipelines, ranges, renewals};
 use crate::checkers::history::{EntryId, LogicalTime, Outcome};
 use crate::checkers::model::{Action, Answer};
 use crate::environment::fault::NodeIndex;
@@ -163,6 +163,7 @@ fn check_part(world: &World, shard: u16, part: &[u8], contents: &mut Contents) {
             renewals::PREFIX,
             flushdb::PREFIX,
             commands::PREFIX,
+            named::PREFIX,
         ];
         let others = others.map(str::as_bytes);
         if others.iter().chain([&expiry::KEY_PREFIX]).any(|name| entry.key.starts_with(name)) {

@@ -4,7 +4,6 @@
 //! **Invariant.** The checker depends only on the commands and their replies, not on the generator,
 //! so any subset of a decision log is a valid run.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use evenkeel_model::{Command, Generator, GeneratorOptions, text};
@@ -15,7 +14,7 @@ use self::client::Client;
 pub(crate) use self::client::clock_error_ms;
 use self::keyspace::Keyspace;
 use super::clients::Session;
-use super::{auxiliary, replay};
+use super::{auxiliary, named, replay};
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
 use crate::reports::repro::DecisionRecord;
@@ -64,15 +63,7 @@ impl Shared {
 pub(crate) fn start_all(world: &World) {
     let of_modes = Replication::ALL.iter().map(|(_, mode)| mode.commands());
     for workload in [NamedWorkload::Commands, NamedWorkload::ManyKeys].into_iter().chain(of_modes) {
-        let mut recorded = world.script.iter().flatten().map(NamedWorkload::of);
-        if !world.plan.knobs.has_workload(workload) && !recorded.any(|it| it == Some(workload)) {
-            continue;
-        }
-        for number in workload.clients() {
-            let address = IpAddr::from([10, 2, (number >> 8) as u8, number as u8]);
-            let name = format!("client-{number}");
-            simulated::create_node(&name, address, move || run(workload, number));
-        }
+        named::start_hosts(world, workload, move |number| run(workload, number));
     }
 }
 

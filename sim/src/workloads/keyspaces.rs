@@ -7,7 +7,6 @@
 //! No keyspace number is used twice, because a node with an old map may still serve a dropped
 //! keyspace.
 
-use std::net::IpAddr;
 use std::time::Duration;
 
 use evenkeel_runtime as runtime;
@@ -15,8 +14,8 @@ use evenkeel_runtime::simulated;
 
 use self::client::Client;
 use self::session::{Session, is_typed};
-use super::replay;
 use super::tables::{Settings, TYPED_CALLS};
+use super::{named, replay};
 use crate::checkers::stale_reads::{Key, StaleReadChecker};
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
@@ -31,7 +30,7 @@ mod losses;
 pub(crate) mod multi_master;
 pub(crate) mod paxos;
 mod primary_replica;
-mod probe;
+pub(crate) mod probe;
 pub(crate) mod rebalancer;
 mod session;
 pub(crate) mod splits;
@@ -63,14 +62,7 @@ pub(crate) fn start_all(world: &World) {
     for workload in
         [NamedWorkload::PrimaryReplica, NamedWorkload::PaxosKeyspaces, NamedWorkload::MultiMaster]
     {
-        let mut recorded = world.script.iter().flatten().map(NamedWorkload::of);
-        if world.plan.knobs.has_workload(workload) || recorded.any(|it| it == Some(workload)) {
-            for number in workload.clients() {
-                let address = IpAddr::from([10, 2, (number >> 8) as u8, number as u8]);
-                let name = format!("client-{number}");
-                simulated::create_node(&name, address, move || run(workload, number));
-            }
-        }
+        named::start_hosts(world, workload, move |number| run(workload, number));
     }
 }
 

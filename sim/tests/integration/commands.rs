@@ -30,10 +30,15 @@ fn the_model_finds_every_planted_command_bug() {
 }
 
 #[test]
-fn both_pipeline_orders_are_checked() {
+fn pipeline_orders_scripts_and_pushes_are_checked() {
     for (scenario, bug, oracle) in [
         ("connection-order", "node/key-order-by-default", "tallies"),
         ("key-order", "node/read-overtakes-logged-write", "pipelines"),
+        ("scripts", "node/stopped-script-writes", "scripts"),
+        ("scripts", "node/cold-value-treated-as-absent", "scripts"),
+        ("pub-sub", "node/duplicate-delivered", "pub-sub"),
+        ("tracking-gaps", "node/gap-keeps-caches", "tracking"),
+        ("tracking-silence", "node/silence-keeps-caches", "tracking"),
     ] {
         let text = run(&["run", "1", "--scenario", scenario]);
         assert!(text.contains("seed=1 ok"), "{text}");

@@ -10,6 +10,7 @@ use crate::http::{Response, request};
 use crate::resp::{Reply, Resp};
 use crate::standalone::Standalone;
 
+mod channels;
 mod commands;
 mod firewall;
 mod mistakes;
@@ -17,7 +18,8 @@ mod routes;
 
 const ADMIN_KEY: &str = "an-admin-key-that-only-this-test-uses";
 /// Every permission but `admin`, which includes them.
-const PERMISSIONS: [&str; 5] = ["read", "write", "delete", "scan", "monitor"];
+const PERMISSIONS: [&str; 7] =
+    ["read", "write", "delete", "scan", "publish", "subscribe", "monitor"];
 
 /// Starts a node with authentication.
 fn start(settings: &[&str]) -> Standalone {

@@ -42,6 +42,7 @@ mod multi_master;
 mod partition;
 mod primary_replica;
 mod programs;
+mod pubsub;
 mod ranges;
 mod rebalancer;
 mod recovery;

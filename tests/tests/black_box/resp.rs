@@ -55,7 +55,7 @@ impl Resp {
         self.call(&arguments).unwrap_or_else(|error| panic!("`{words}` failed: {error}"))
     }
 
-    fn reply(&mut self) -> io::Result<Reply> {
+    pub(crate) fn reply(&mut self) -> io::Result<Reply> {
         let line = self.line()?;
         let rest = line.get(1..).unwrap_or_default();
         match line.as_bytes().first() {

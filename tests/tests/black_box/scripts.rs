@@ -80,7 +80,8 @@ fn a_script_finds_undeclared_keys_on_disk() {
     ]);
     let client = &mut node.connect();
     let append = "local sum = 0 for i = 1, 20 do \
-                  sum = sum + redis.call('append', '{t}' .. i, 'x') end return sum";
+                  redis.call('append', '{t}' .. i, 'x') \
+                  sum = sum + redis.call('strlen', '{t}' .. i) end return sum";
     for keyspace in ["default", "cache"] {
         check(client, &format!("SELECT {keyspace}"), "OK");
         for round in 1..=2 {

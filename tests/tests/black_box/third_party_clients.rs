@@ -69,15 +69,23 @@ fn python() -> Option<&'static PathBuf> {
     found.as_ref()
 }
 
-/// Returns a directory whose `node_modules` contains ioredis.
+/// Returns a directory whose `node_modules` contains ioredis and socket.io.
 fn ioredis() -> Option<&'static PathBuf> {
     static DIR: OnceLock<Option<PathBuf>> = OnceLock::new();
     let found = DIR.get_or_init(|| {
         let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("ioredis");
         std::fs::create_dir_all(&dir).unwrap();
-        let has_ioredis =
-            || works(Command::new("node").current_dir(&dir).args(["-e", "require('ioredis')"]));
-        let install = ["install", "--no-audit", "--no-fund", "--silent", "ioredis@5"];
+        let has_ioredis = || {
+            works(
+                Command::new("node")
+                    .current_dir(&dir)
+                    .args(["-e", "require('ioredis'), require('socket.io')"]),
+            )
+        };
+        let install =
+            "install --no-audit --no-fund --silent ioredis@5 socket.io@4 socket.io-client@4 \
+                       @socket.io/redis-adapter@8"
+                .split(' ');
         let installed = has_ioredis()
             || works(Command::new("npm").current_dir(&dir).arg("--prefix").arg(&dir).args(install))
                 && has_ioredis();
@@ -219,4 +227,27 @@ fn start_redirecting(temp: &TempDir) -> Cluster {
     let cluster = Cluster::start_with(&temp.path, 3, &["--mode", "redirect"]);
     cluster.balance(); // Clients only learn of nodes that lead a shard.
     cluster
+}
+
+fn run_on_three_nodes(interpreter: &mut Command, script: &str) {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
+    let ports = [1, 2, 3].map(|node| cluster.port_of(node).to_string());
+    let output = interpreter.arg(Path::new(SCRIPTS).join(script)).args(ports).output().unwrap();
+    assert!(succeeded(&output).ends_with("all passed\n"));
+}
+
+#[test]
+fn the_lock_and_the_cache_of_redis_py_work_across_nodes() {
+    let Some(python) = python() else { return };
+    run_on_three_nodes(&mut Command::new(python), "redis_py_locks.py");
+}
+
+#[test]
+fn the_adapter_of_socket_io_works_across_nodes() {
+    let Some(dir) = ioredis() else { return };
+    run_on_three_nodes(
+        Command::new("node").env("NODE_PATH", dir.join("node_modules")),
+        "socket_io.cjs",
+    );
 }

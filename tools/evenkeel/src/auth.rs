@@ -91,7 +91,7 @@ pub(crate) enum RoleCommand {
         /// Name of the role: up to 64 letters, digits, `-`, `_`, `.`, `@`, `:` and `/`.
         name: String,
         /// A grant such as `read,write:default:cart:`; may be repeated. The permissions are read,
-        /// write, delete, scan, monitor and admin. The keyspace `*` stands for all.
+        /// write, delete, scan, publish, subscribe, monitor and admin. The keyspace `*` stands for all.
         #[arg(long = "grant", value_name = "PERMISSIONS:KEYSPACE[:PREFIX]")]
         grants: Vec<String>,
         #[command(flatten)]

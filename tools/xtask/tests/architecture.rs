@@ -46,6 +46,7 @@ const NODE_MODULES: &[&str] = &[
     "snapshot",
     "replication",
     "cache",
+    "pubsub",
     "placement",
     "gossip",
     "transport",

@@ -72,6 +72,9 @@ pub const VERSION_BITS: u32 = 3;
 
 /// The cluster version whose nodes run scripts.
 pub const VERSION_SCRIPTS: u32 = 3;
+
+/// The cluster version whose nodes exchange publications and changes of keys.
+pub const VERSION_PUBSUB: u32 = 3;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = VERSION_RENEWALS;
 

@@ -13,10 +13,12 @@ use evenkeel_core::placement::catalog::{KeyspaceId, Mode};
 
 use crate::cache::LocalCache;
 use crate::placement::Placement;
+use crate::pubsub::ChangeFeed;
 
 /// The in-memory keyspaces of the catalog.
 pub(crate) struct MemoryKeyspaces {
     placement: Rc<Placement>,
+    feed: Rc<ChangeFeed>,
     /// The epoch and the flush count of the map that `stores` reflects.
     map_epoch: Cell<u64>,
     flush_count: Cell<u64>,
@@ -24,9 +26,10 @@ pub(crate) struct MemoryKeyspaces {
 }
 
 impl MemoryKeyspaces {
-    pub(crate) fn new(placement: &Rc<Placement>) -> Rc<MemoryKeyspaces> {
+    pub(crate) fn new(placement: &Rc<Placement>, feed: &Rc<ChangeFeed>) -> Rc<MemoryKeyspaces> {
         Rc::new(MemoryKeyspaces {
             placement: Rc::clone(placement),
+            feed: Rc::clone(feed),
             map_epoch: Cell::default(),
             flush_count: Cell::default(),
             stores: RefCell::default(),
@@ -73,7 +76,8 @@ impl MemoryKeyspaces {
         let is_flushed = self.flush_count.replace(catalog.flush_count()) < catalog.flush_count();
         stores.retain(|id, _| catalog.get(*id).is_some());
         for entry in catalog.keyspaces().iter().filter(|entry| !entry.mode.is_durable()) {
-            let cache = stores.entry(entry.id).or_insert_with(|| LocalCache::of_catalog(entry));
+            let cache =
+                stores.entry(entry.id).or_insert_with(|| LocalCache::of_catalog(entry, &self.feed));
             cache.alter(entry);
             if is_flushed && entry.mode == Mode::Local {
                 cache.clear_memory();

@@ -14,9 +14,12 @@ use evenkeel_core::placement::catalog::KeyspaceEntry;
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_engine::flash::KeyHash;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
-use evenkeel_engine::store::{Eviction, Store, StoreOptions, Tier, Value};
+use evenkeel_engine::store::{
+    Eviction, Removal, RemovalListener, Store, StoreOptions, Tier, Value,
+};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{Command, Expiry, KeyRange, OwnedCommand, SetOptions};
+use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
 use self::disk_tier::fetched::FetchedValues;
@@ -24,11 +27,12 @@ use self::disk_tier::{DiskTier, access};
 use crate::api::{KEYSPACE_CACHE, KEYSPACE_NAMES, NodeStatus};
 use crate::command::{
     self, Access, Invocation, Outcome, REPLY_SIZE_MAX, Seen, View, Write,
-    check_transaction_reply_size,
+    check_transaction_reply_size, events,
 };
 use crate::context::{NodeContext, eviction_of};
 use crate::diagnostics::observe::digest;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
+use crate::pubsub::ChangeFeed;
 use crate::state_machine::{
     ABSENT, Fetched, is_expired, key_scan, no_ordered_index_error, read_range, touch_keys,
 };
@@ -48,6 +52,8 @@ const RANDOM_TRIES_MAX: usize = 64;
 /// The keys of one in-memory keyspace on this node.
 pub(crate) struct LocalCache {
     origin: Origin,
+    number: u8,
+    feed: Rc<ChangeFeed>,
     ttl_jitter_percent: u8,
     default_ttl_ms: Cell<u64>,
     store: RefCell<Store>,
@@ -79,7 +85,7 @@ struct CacheView<'a> {
 
 impl LocalCache {
     /// Creates the keyspace `cache`.
-    pub(crate) fn new(context: &Rc<NodeContext>) -> Rc<LocalCache> {
+    pub(crate) fn new(context: &Rc<NodeContext>, feed: &Rc<ChangeFeed>) -> Rc<LocalCache> {
         let config = context.config();
         let mut store = Store::new(StoreOptions {
             tier: Tier::MemoryOnly,
@@ -91,29 +97,48 @@ impl LocalCache {
             store.enable_ordered_index();
         }
         let origin = Origin::Configuration { node: config.name.clone() };
-        LocalCache::with_store(store, origin, config.cache_ttl_jitter_percent)
+        LocalCache::with_store(
+            store,
+            (KEYSPACE_CACHE, origin),
+            config.cache_ttl_jitter_percent,
+            feed,
+        )
     }
 
     /// Creates the store of a keyspace of the catalog.
-    fn of_catalog(entry: &KeyspaceEntry) -> Rc<LocalCache> {
+    fn of_catalog(entry: &KeyspaceEntry, feed: &Rc<ChangeFeed>) -> Rc<LocalCache> {
         let store = Store::new(StoreOptions {
             tier: Tier::MemoryOnly,
             memory_bytes_max: entry.memory_bytes_max,
             eviction: eviction_of(entry),
             slot_of: slots::slot,
         });
-        LocalCache::with_store(store, Origin::Catalog { name: entry.name.clone() }, 0)
+        let origin = Origin::Catalog { name: entry.name.clone() };
+        LocalCache::with_store(store, (entry.number, origin), 0, feed)
     }
 
-    fn with_store(store: Store, origin: Origin, ttl_jitter_percent: u8) -> Rc<LocalCache> {
+    fn with_store(
+        mut store: Store,
+        (number, origin): (u8, Origin),
+        ttl_jitter_percent: u8,
+        feed: &Rc<ChangeFeed>,
+    ) -> Rc<LocalCache> {
+        let disk_tier = Rc::default();
+        store.set_removal_listener(removal_listener(
+            number,
+            Rc::clone(feed),
+            Rc::clone(&disk_tier),
+        ));
         Rc::new(LocalCache {
             origin,
+            number,
+            feed: Rc::clone(feed),
             ttl_jitter_percent,
             default_ttl_ms: Cell::default(),
             store: RefCell::new(store),
             last_version: Cell::default(),
             value_size_max: Cell::default(),
-            disk_tier: Rc::default(),
+            disk_tier,
         })
     }
 
@@ -228,6 +253,7 @@ impl LocalCache {
     #[inline]
     fn accepts(&self, key: &[u8], value: &[u8], options: SetOptions) -> bool {
         is_plain(options)
+            && !self.feed.is_wanted()
             && self.default_ttl_ms.get() == 0
             && key.len() <= KEY_SIZE_MAX
             && value.len() <= VALUE_SIZE_MAX
@@ -257,11 +283,7 @@ impl LocalCache {
     /// Returns the token for a new `WATCH`. Removes the key first if it has expired, because its later
     /// removal would count as a change.
     pub(crate) fn watch(&self, key: &[u8]) -> u64 {
-        let (slot, now_ms) = (slots::slot(key), runtime::clock::wall_ms());
-        let deadline = self.store().peek(slot, key).map(|found| found.expires_at_ms);
-        if deadline.is_some_and(|deadline| is_expired(deadline, now_ms)) {
-            self.store_mut().remove_expired(slot, key, now_ms);
-        }
+        remove_if_expired(&mut self.store_mut(), key);
         self.watch_token(key)
     }
 
@@ -350,10 +372,13 @@ impl LocalCache {
                 // fetched for them must not be promoted later.
                 let absent = reads.iter().filter(|(_, version)| *version == 0);
                 absent.for_each(|(key, _)| self.disk_tier.record_change(key));
+                let changes = self.feed.is_wanted().then(|| events::changes(command, &writes));
+                let changes = Vec::from_iter(changes.into_iter().flatten());
                 if let Err(refusal) = self.apply_writes(store, writes, || hashes(command).collect())
                 {
                     return refusal;
                 }
+                self.feed.report(self.number, &changes);
                 // Touch after the writes: touching a key can evict it, and the evicted value must
                 // be the new one.
                 if command.is_use() && fetched.is_empty() {
@@ -395,6 +420,9 @@ impl LocalCache {
         match write {
             Write::Put { key, value, expires_at_ms } => {
                 self.disk_tier.record_change(key);
+                if self.feed.is_wanted() {
+                    remove_if_expired(store, key); // This reports the expiry.
+                }
                 let version = self.record_put(&value);
                 store.put(slots::slot(key), key, &value, version, expires_at_ms, None);
             }
@@ -420,7 +448,7 @@ impl LocalCache {
             }
             Command::FlushDb | Command::FlushAll => {
                 store.clear_slots(0..SLOT_COUNT);
-                self.disk_tier.record_clear();
+                self.record_clear();
                 Reply::OK
             }
             Command::KeyRange(range) => self.key_range(store, range, now_ms),
@@ -469,7 +497,13 @@ impl LocalCache {
     /// Removes all keys from memory. The caller clears the disk tier.
     fn clear_memory(&self) {
         self.store_mut().clear_slots(0..SLOT_COUNT);
+        self.record_clear();
+    }
+
+    /// Records that all keys, or those of a shard, were deleted.
+    pub(crate) fn record_clear(&self) {
         self.disk_tier.record_clear();
+        self.feed.report(self.number, &[Change::of_all_keys()]);
     }
 
     /// Returns the version for a new value.
@@ -544,6 +578,27 @@ impl View for CacheView<'_> {
     fn default_ttl_ms(&self) -> u64 {
         self.default_ttl_ms
     }
+}
+
+fn remove_if_expired(store: &mut Store, key: &[u8]) {
+    let (slot, now_ms) = (slots::slot(key), runtime::clock::wall_ms());
+    if store.peek(slot, key).is_some_and(|found| is_expired(found.expires_at_ms, now_ms)) {
+        store.remove_expired(slot, key, now_ms);
+    }
+}
+
+fn removal_listener(
+    keyspace: u8,
+    feed: Rc<ChangeFeed>,
+    disk_tier: Rc<DiskTier>,
+) -> RemovalListener {
+    Box::new(move |key, removal| match removal {
+        _ if !feed.is_wanted() => (),
+        Removal::Expired => feed.report_removal(keyspace, key, events::EXPIRED),
+        // The key still exists, but the disk tier will not report its end.
+        _ if disk_tier.has(key) => feed.report_removal(keyspace, key, events::SILENT),
+        _ => feed.report_removal(keyspace, key, events::EVICTED),
+    })
 }
 
 /// Ties a `WATCH` token to `salt`, or unties it again. With another salt, the result is a random

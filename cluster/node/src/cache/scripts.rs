@@ -9,7 +9,7 @@ use evenkeel_wire::reply::Reply;
 
 use super::LocalCache;
 use super::disk_tier::fetched::FetchedValues;
-use crate::command::script::{self, Effects};
+use crate::command::script::{self, Effects, Environment};
 
 impl LocalCache {
     /// Runs a transaction in a keyspace without a disk tier.
@@ -34,8 +34,15 @@ impl LocalCache {
         if watches.iter().any(|(key, token)| self.watch_token(key) != *token) {
             return (Reply::NullArray, Effects::default());
         }
-        let (store, now_ms) = (self.store(), runtime::clock::wall_ms());
-        script::evaluate(commands, &self.view(&store, fetched), is_in_shard, now_ms)
+        let store = self.store();
+        let environment = Environment {
+            view: &self.view(&store, fetched),
+            is_in_shard,
+            count_receivers: &|it| self.feed.broker().count_receivers(it),
+            wants_changes: self.feed.is_wanted(),
+            now_ms: runtime::clock::wall_ms(),
+        };
+        script::evaluate(commands, &environment)
     }
 
     /// Applies the effects in the same way as `evaluate` does for one command.
@@ -49,6 +56,7 @@ impl LocalCache {
             effects.roll_back();
             return refusal;
         }
+        self.feed.report(self.number, &effects.changes);
         for (key, _) in effects.keys.iter().filter(|(_, it)| it.is_used) {
             let _found = store.get(slots::slot(key), key);
         }

@@ -23,12 +23,12 @@ const WRITES: u16 = FLAG_WRITE | FLAG_DENYOOM;
 #[rustfmt::skip] // One row per line.
 pub(super) const COMMANDS: &[DataCommand] = &[
     DataCommand::new(spec("bitcount", -2, READS, "2.6.0", "Counts the set bits of a value."), &[READ], VERSION_BITS, bit_count).in_multi_master(),
-    DataCommand::new(spec("bitfield", -2, WRITES, "3.2.0", "Reads and changes integers of any width in a value."), &[UPDATE], VERSION_BITS, bit_field).extending_to(bit_field_extent),
+    DataCommand::new(spec("bitfield", -2, WRITES, "3.2.0", "Reads and changes integers of any width in a value."), &[UPDATE], VERSION_BITS, bit_field).extending_to(bit_field_extent).notifying("$setbit"),
     DataCommand::new(spec("bitfield_ro", -2, READS | FLAG_FAST, "6.0.0", "Reads integers of any width in a value."), &[READ], VERSION_BITS, bit_field_ro).in_multi_master(),
     DataCommand::new(spec("bitop", -4, WRITES, "2.6.0", "Combines values of one shard bit by bit.").with_keys(2, -1), &[WRITE, READ], VERSION_BITS, bit_op).extending_to(|_| 0),
     DataCommand::new(spec("bitpos", -3, READS, "2.8.7", "Finds the first set or clear bit of a value."), &[READ], VERSION_BITS, bit_pos).in_multi_master(),
     DataCommand::new(spec("getbit", 3, READS | FLAG_FAST, "2.2.0", "Returns one bit of a value."), &[READ], VERSION_BITS, get_bit).in_multi_master(),
-    DataCommand::new(spec("setbit", 4, WRITES, "2.2.0", "Sets or clears one bit, and returns its old state."), &[UPDATE], VERSION_BITS, set_bit).extending_to(set_bit_extent),
+    DataCommand::new(spec("setbit", 4, WRITES, "2.2.0", "Sets or clears one bit, and returns its old state."), &[UPDATE], VERSION_BITS, set_bit).extending_to(set_bit_extent).notifying("$setbit"),
 ];
 
 /// Maximum total size of the sources of `BITOP`, which must be in memory together, as for `MGET`.

@@ -33,10 +33,12 @@ pub(crate) use self::request::{
 
 mod arguments;
 mod bits;
+pub(crate) mod events;
 mod invocation;
 mod keys;
 mod number;
 mod permissions;
+pub mod publish;
 pub(crate) mod range_task;
 pub mod registry;
 mod reply_size;

@@ -11,7 +11,7 @@ use evenkeel_wire::table::Spec;
 
 pub use super::permissions::KeyPermissions;
 use super::permissions::pair_with_keys;
-use super::{EvalResult, Evaluation, bits};
+use super::{EvalResult, Evaluation, bits, events};
 
 const FAMILIES: &[&[DataCommand]] = &[bits::COMMANDS];
 
@@ -31,6 +31,8 @@ pub struct DataCommand {
     pub(crate) runs_in_multi_master: bool,
     /// Returns the size to which the command may extend a value beyond the largest of its keys.
     extent: fn(List<'_>) -> usize,
+    /// The notification for a key that the command puts; see `events`.
+    pub(super) event: &'static str,
     pub(super) handler: Handler,
 }
 
@@ -59,11 +61,23 @@ impl DataCommand {
     ) -> DataCommand {
         assert!(spec.keys.first != 0 && !permissions.is_empty(), "a data command has keys");
         let extent = (|_| VALUE_SIZE_MAX) as fn(List<'_>) -> usize;
-        DataCommand { spec, permissions, version_min, runs_in_multi_master: false, extent, handler }
+        DataCommand {
+            spec,
+            permissions,
+            version_min,
+            runs_in_multi_master: false,
+            extent,
+            event: events::SET,
+            handler,
+        }
     }
 
     pub(super) const fn in_multi_master(self) -> DataCommand {
         DataCommand { runs_in_multi_master: true, ..self }
+    }
+
+    pub(super) const fn notifying(self, event: &'static str) -> DataCommand {
+        DataCommand { event, ..self }
     }
 
     pub(super) const fn extending_to(self, extent: fn(List<'_>) -> usize) -> DataCommand {

@@ -15,12 +15,14 @@ pub use evenkeel_lua::Source;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::arguments::{Arguments, List};
 use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::peer::pubsub::Publication;
 use evenkeel_wire::reply::Reply;
 use prost::Message as _;
 
 pub(crate) use self::buffer::Effects;
 pub(crate) use self::host::evaluate;
 pub use self::rights::Rights;
+use super::View;
 
 mod buffer;
 mod host;
@@ -52,6 +54,16 @@ pub(crate) struct Script<'a> {
     key_count: usize,
 }
 
+/// Where a transaction with scripts is evaluated.
+pub(crate) struct Environment<'a> {
+    pub(crate) view: &'a dyn View,
+    pub(crate) is_in_shard: &'a dyn Fn(&[u8]) -> bool,
+    pub(crate) count_receivers: &'a dyn Fn(&Publication) -> u64,
+    /// `Effects::changes` is needed.
+    pub(crate) wants_changes: bool,
+    pub(crate) now_ms: u64,
+}
+
 /// What a script returns to its client's node.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -60,6 +72,8 @@ pub struct ScriptReply {
     pub reply: Reply,
     /// Why the first command that the caller may not run was refused.
     pub denial: Option<String>,
+    /// The messages to publish, now that the writes are committed.
+    pub publications: Vec<Publication>,
 }
 
 /// Builds the command that runs a script in `Node::run_scripts`.
@@ -142,10 +156,16 @@ impl ScriptReply {
         };
         let reply = parts.next().unwrap_or(Reply::Null);
         let denial = parts.next().and_then(|it| it.into_result().err()).map(String::from);
-        ScriptReply { reply, denial }
+        let publications = parts.filter_map(|part| match part {
+            Reply::Bulk(bytes) => Publication::decode(bytes).ok(),
+            _ => None,
+        });
+        ScriptReply { reply, denial, publications: publications.collect() }
     }
 
     fn encode(self) -> Reply {
-        Reply::Array(vec![self.reply, self.denial.map_or(Reply::Null, Reply::Error)])
+        let mut parts = vec![self.reply, self.denial.map_or(Reply::Null, Reply::Error)];
+        parts.extend(self.publications.iter().map(|it| Reply::Bulk(it.encode_to_vec().into())));
+        Reply::Array(parts)
     }
 }

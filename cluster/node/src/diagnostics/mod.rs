@@ -10,6 +10,7 @@ pub mod membership_bugs;
 pub mod multi_master_bugs;
 pub mod observe;
 pub mod pipeline_bugs;
+pub mod pubsub_bugs;
 pub mod range_bugs;
 pub(crate) mod recent;
 pub mod script_bugs;

@@ -23,6 +23,13 @@ pub(crate) enum Route {
     MultiMaster(KeyspaceId),
 }
 
+impl Route {
+    /// Returns whether one node of the cluster executes the commands of each shard.
+    pub(crate) fn has_leaders(self) -> bool {
+        matches!(self, Route::Consensus(_) | Route::PrimaryReplica(_))
+    }
+}
+
 /// The route of each keyspace number.
 pub(super) struct Routes([Cell<Option<Route>>; 256]);
 

@@ -157,6 +157,7 @@ impl PrimaryReplica {
             }
             Some(Command::FlushDb | Command::FlushAll) => {
                 self.discard(id);
+                cache.record_clear();
                 self.replicate(id, &Entry::Clear { shard: id.shard });
                 Reply::OK
             }

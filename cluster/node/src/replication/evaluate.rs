@@ -15,17 +15,19 @@ use evenkeel_engine::batch::{BatchBuilder, operation_size_max};
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_engine::store::Store;
 use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::{
     self, Invocation, Outcome as Evaluation, REPLY_SIZE_MAX, Request, Task, View,
-    check_transaction_reply_size, is_token_query, script,
+    check_transaction_reply_size, events, is_token_query, script,
 };
 use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::entry::{CONDITION_COUNT_MAX, Conditions, RequestId, WriteContext};
 use crate::encoding::reply;
+use crate::pubsub::ChangeFeed;
 use crate::replication::group::Group;
 use crate::replication::leader::Proposal;
 use crate::state_machine::{
@@ -54,12 +56,15 @@ pub(crate) struct Evaluator {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
     quota: Rc<Quota>,
+    feed: Rc<ChangeFeed>,
 }
 
 /// The result of evaluating a task. Nothing is proposed yet.
 pub(crate) struct Evaluated {
     pub(crate) reply: Reply,
     pub(crate) writes: Vec<Write>,
+    /// The events of the writes, if any node wants them.
+    changes: Vec<Change>,
     /// The keys that were read and their versions, sorted by key and without duplicates.
     conditions: Vec<(Bytes, u64)>,
     /// Whether the result depends on a write that is not applied yet.
@@ -80,6 +85,8 @@ struct Draft<'a> {
     now_ms: u64,
     /// Commands are evaluated in wall time.
     time_mapping: TimeMapping,
+    feed: &'a ChangeFeed,
+    changes: Vec<Change>,
     writes: Vec<Write>,
     conditions: Vec<(Bytes, u64)>,
     bounds: Option<Bounds>,
@@ -106,11 +113,13 @@ impl Evaluator {
         context: &Rc<NodeContext>,
         storage: &Rc<Storage>,
         quota: &Rc<Quota>,
+        feed: &Rc<ChangeFeed>,
     ) -> Rc<Evaluator> {
         Rc::new(Evaluator {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
             quota: Rc::clone(quota),
+            feed: Rc::clone(feed),
         })
     }
 
@@ -140,6 +149,8 @@ impl Evaluator {
             slots,
             now_ms,
             time_mapping,
+            feed: &self.feed,
+            changes: vec![],
             writes: vec![],
             conditions: vec![],
             bounds: group.bounds(&self.context),
@@ -147,14 +158,22 @@ impl Evaluator {
         };
         let reply = draft.run_task(group, &request.task, &mut view);
         view.check()?;
-        let (reply, Draft { writes, mut conditions, new_bounds, .. }) = (reply?, draft);
+        let (reply, Draft { writes, changes, mut conditions, new_bounds, .. }) = (reply?, draft);
         // Keep the first condition on each key. Watches were added in reverse, so the last watch of
         // a key wins.
         conditions.sort_by(|(one, _), (other, _)| one.cmp(other));
         conditions.dedup_by(|(later, _), (earlier, _)| later == earlier);
         let (speculative, sees_unlogged_expiry) =
             (view.was_speculative(), view.saw_unlogged_expiry());
-        Ok(Evaluated { reply, writes, conditions, speculative, sees_unlogged_expiry, new_bounds })
+        Ok(Evaluated {
+            reply,
+            writes,
+            changes,
+            conditions,
+            speculative,
+            sees_unlogged_expiry,
+            new_bounds,
+        })
     }
 
     /// Evaluates a read on the applied state at `now_ms`. Returns `None` if the reply depends on an
@@ -218,6 +237,7 @@ impl Evaluator {
         Ok(Proposal {
             payload: batch.finish(),
             writes: &evaluated.writes,
+            changes: &evaluated.changes,
             reply: (!is_short).then_some(encoded),
             is_final: !is_retry, // An earlier attempt may be applied first.
         })
@@ -271,6 +291,7 @@ impl Draft<'_> {
                 let reply;
                 (reply, self.writes) =
                     flushdb::step(self.store, &group.overlay, self.slots.clone(), *upto, *from)?;
+                self.changes.push(Change::of_all_keys());
                 Ok(reply)
             }
             Task::Versions(keys) => {
@@ -373,6 +394,7 @@ impl Draft<'_> {
     /// Discards all writes and conditions, and returns `refusal`.
     fn refuse(&mut self, refusal: Reply) -> Reply {
         self.writes.clear();
+        self.changes.clear();
         self.conditions.clear();
         refusal
     }
@@ -398,6 +420,9 @@ impl Draft<'_> {
                 Err(Missing::Values(keys.into_iter().map(Bytes::copy_from_slice).collect()))
             }
             Evaluation::Done { reply, mut writes, reads } => {
+                if self.feed.is_wanted() {
+                    self.changes.extend(events::changes(&command, &writes));
+                }
                 for write in &mut writes {
                     if let command::Write::Put { expires_at_ms, .. } = write {
                         *expires_at_ms = mapping.to_group(*expires_at_ms);

@@ -23,6 +23,7 @@ use bytes::Bytes;
 
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_engine::store::Due;
+use evenkeel_wire::peer::pubsub::Change;
 
 use crate::context::{NodeContext, Shards, StoreId};
 use crate::encoding::entry::CONDITION_COUNT_MAX;
@@ -118,6 +119,11 @@ impl Expiry {
         let led = || times_ms.iter().flatten().copied();
         let Some((earliest_ms, latest_ms)) = led().min().zip(led().max()) else { return false };
         if self.quota.is_out_of_space() {
+            // The keys stay, but must leave the caches of clients.
+            let (feed, store) = (self.groups.feed(), self.storage.stores().get(shards.store()));
+            if feed.is_wanted() && store.due(Due::default(), latest_ms).next().is_some() {
+                feed.report_in_group(shards.groups().start, &[Change::of_all_keys()]);
+            }
             return false;
         }
         let mut scan = self.scan_deadlines(shards, cursor.rescan, latest_ms, &times_ms);

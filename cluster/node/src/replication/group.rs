@@ -21,6 +21,7 @@ use evenkeel_core::replica::Replica;
 use evenkeel_engine::batch::Batch;
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
+use evenkeel_wire::peer::pubsub::Change;
 use tokio::sync::{Notify, oneshot};
 
 use crate::diagnostics::bugs::{Bug, planted};
@@ -99,6 +100,8 @@ pub(crate) struct Waiter {
     pub(super) reply: Option<Bytes>,
     /// Whether the proposal writes any key.
     pub(super) has_writes: bool,
+    /// The events of its writes, which the log does not hold.
+    pub(super) changes: Box<[Change]>,
     pub(super) recipient: Recipient,
 }
 

@@ -23,6 +23,7 @@ use crate::context::{CellMap, DEFAULT_ID, NodeContext, Shards, keyspace_of};
 use crate::diagnostics::counters::quantiles;
 use crate::diagnostics::observe::Fact;
 use crate::placement::Placement;
+use crate::pubsub::ChangeFeed;
 use crate::replication::group::{Group, ProposalResult};
 use crate::replication::lagging::LaggingFollower;
 use crate::replication::restore::build_core;
@@ -47,6 +48,7 @@ pub(crate) struct Groups {
     peers: Rc<Peers>,
     forwarder: Rc<Forwarder>,
     placement: Rc<Placement>,
+    feed: Rc<ChangeFeed>,
     /// The placement group and the groups of `default`, indexed by group number.
     built_in: Vec<RefCell<Group>>,
     /// The groups of the open keyspaces in the catalog, including dropped ones that are not closed
@@ -88,6 +90,7 @@ impl Groups {
         peers: &Rc<Peers>,
         forwarder: &Rc<Forwarder>,
         placement: &Rc<Placement>,
+        feed: &Rc<ChangeFeed>,
         groups: Vec<Group>,
     ) -> Rc<Groups> {
         let (mut built_in, others) = (Vec::new(), CellMap::new(2 * SHARD_TOTAL_MAX));
@@ -106,6 +109,7 @@ impl Groups {
             peers: Rc::clone(peers),
             forwarder: Rc::clone(forwarder),
             placement: Rc::clone(placement),
+            feed: Rc::clone(feed),
             built_in,
             others,
             closed: OnceCell::new(),
@@ -122,6 +126,10 @@ impl Groups {
             durable_at: Cell::new(Micros(0)),
             metrics: RefCell::default(),
         })
+    }
+
+    pub(super) fn feed(&self) -> &ChangeFeed {
+        &self.feed
     }
 
     pub(crate) fn get(&self, number: u32) -> Ref<'_, Group> {

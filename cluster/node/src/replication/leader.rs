@@ -15,6 +15,7 @@ use bytes::Bytes;
 use evenkeel_core::consensus::{Input, LogIndex, Refusal, ReplicaId};
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
@@ -80,6 +81,7 @@ pub(crate) enum Attempt<P = oneshot::Receiver<ProposalResult>> {
 pub(crate) struct Proposal<'a> {
     pub(crate) payload: Bytes,
     pub(crate) writes: &'a [Write],
+    pub(crate) changes: &'a [Change],
     /// The reply, if it is too large to be stored in the entry.
     pub(crate) reply: Option<Bytes>,
     /// Whether the entry itself can fail only through a leader change.
@@ -305,7 +307,7 @@ impl Leader {
 
     /// Proposes an entry and adds its writes to the overlay.
     fn propose(&self, group: &mut Group, proposal: Proposal<'_>) -> Attempt<LogIndex> {
-        let Proposal { payload, writes, reply, is_final } = proposal;
+        let Proposal { payload, writes, changes, reply, is_final } = proposal;
         // The followers can form a quorum without this node's disk, so without this check entries
         // would pile up here until memory is exhausted.
         if self.storage.is_backlogged() || self.groups.is_far_behind(group) {
@@ -331,7 +333,9 @@ impl Leader {
                         group.overlay.push(write.key().clone(), pending);
                     }
                     let (has_writes, recipient) = (!writes.is_empty(), Recipient::None);
-                    group.waiters.insert(index.0, Waiter { payload, reply, has_writes, recipient });
+                    let changes = changes.into();
+                    let waiter = Waiter { payload, reply, has_writes, changes, recipient };
+                    group.waiters.insert(index.0, waiter);
                 }
                 Attempt::Proposed { result: index, is_final }
             }
@@ -455,7 +459,7 @@ impl Leader {
 impl Proposal<'_> {
     /// Creates a proposal that adds nothing to the overlay.
     pub(crate) fn from_payload(payload: Bytes) -> Proposal<'static> {
-        Proposal { payload, writes: &[], reply: None, is_final: false }
+        Proposal { payload, writes: &[], changes: &[], reply: None, is_final: false }
     }
 }
 

@@ -55,6 +55,8 @@ impl Node {
             }
             self.storage.engine_mut().tick();
             self.cache.tick();
+            self.broker.tick();
+            self.feed.follow_map();
             self.record_memory_usage();
             self.leader_reports.tick();
             self.storage.share_range_budgets();

@@ -57,10 +57,7 @@ impl Node {
     }
 
     pub(super) fn is_forwarded(&self, keyspace: u8) -> bool {
-        matches!(
-            self.placement.route(keyspace),
-            Some(Route::Consensus(_) | Route::PrimaryReplica(_))
-        )
+        self.placement.route(keyspace).is_some_and(Route::has_leaders)
     }
 
     /// Fails with the reply for a command unless all members support a cluster version.

@@ -4,7 +4,7 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::consensus::ConsensusBatch;
 use evenkeel_wire::peer::messages::{Hello, Join, JoinReply};
-use evenkeel_wire::peer::{membership, multi_master, primary_replica, raft};
+use evenkeel_wire::peer::{membership, multi_master, primary_replica, pubsub, raft};
 
 use crate::health::SettingsReports;
 use crate::server::Node;
@@ -49,6 +49,10 @@ impl PeerHandler for Node {
             membership::Message::Gossip(packet) => self.gossip.receive(from, packet),
             report => self.rebalancer_reports.receive(from, report),
         }
+    }
+
+    fn receive_pubsub(&self, from: ReplicaId, frame: &pubsub::Frame) {
+        self.broker.receive(from, frame);
     }
 
     fn receive_raft(&self, from: ReplicaId, name: &str, frame: raft::RaftBatch) {

@@ -19,6 +19,7 @@ use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::multi_master::MultiMaster;
 use crate::placement::{KnownMembers, Placement};
 use crate::primary_replica::PrimaryReplica;
+use crate::pubsub::{Broker, ChangeFeed};
 use crate::rebalancer::{Rebalancer, RebalancerReports};
 use crate::recovery::{Loader, LogRepair};
 use crate::replication::{Expiry, FollowerReads, Groups, Leader, PaxosKeyspaces, ValueFetcher};
@@ -35,6 +36,7 @@ mod inspect;
 mod items;
 mod keyspaces;
 mod multi_master;
+mod pubsub;
 mod readiness;
 mod scripts;
 mod startup;
@@ -56,6 +58,8 @@ pub struct Node {
     gossip: Rc<Gossip>,
     pub(crate) placement: Rc<Placement>,
     pub(crate) members: Rc<KnownMembers>,
+    broker: Rc<Broker>,
+    feed: Rc<ChangeFeed>,
     pub(crate) cache: Rc<LocalCache>,
     pub(crate) memory_keyspaces: Rc<MemoryKeyspaces>,
     pub(crate) groups: Rc<Groups>,

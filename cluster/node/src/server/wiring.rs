@@ -21,6 +21,7 @@ use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::multi_master::MultiMaster;
 use crate::placement::{KnownMembers, Placement};
 use crate::primary_replica::PrimaryReplica;
+use crate::pubsub::{Broker, ChangeFeed};
 use crate::rebalancer::{Rebalancer, RebalancerReports};
 use crate::recovery::{Loader, LogRepair, PendingShards, restore_groups};
 use crate::replication::{
@@ -73,14 +74,17 @@ pub(super) fn assemble(
     let placement =
         Placement::new(&context, &peers, &gossip, map, bootstrap_map, is_initial_member);
     let members = KnownMembers::new(&context, &storage, &peers, known_members);
-    let cache = LocalCache::new(&context);
-    let memory_keyspaces = MemoryKeyspaces::new(&placement);
+    let broker = Broker::new(&context, &peers, &placement);
+    let feed = ChangeFeed::new(&broker);
+    let cache = LocalCache::new(&context, &feed);
+    let memory_keyspaces = MemoryKeyspaces::new(&placement, &feed);
     let groups = restore_groups(&context, &storage, &placement, &mut recovered);
     let forwarder = Forwarder::new(&peers);
-    let groups =
-        Groups::new(&context, &storage, &quota, &spill, &peers, &forwarder, &placement, groups);
+    let groups = Groups::new(
+        &context, &storage, &quota, &spill, &peers, &forwarder, &placement, &feed, groups,
+    );
     let paxos_keyspaces = PaxosKeyspaces::new(&context, &storage, &quota, &placement, &groups);
-    let evaluator = Evaluator::new(&context, &storage, &quota);
+    let evaluator = Evaluator::new(&context, &storage, &quota, &feed);
     let leader = Leader::new(&context, &storage, &quota, &placement, &groups, &evaluator);
     let fetcher =
         ValueFetcher::new(&context, &storage, &quota, &spill, &forwarder, &placement, &groups);
@@ -200,6 +204,8 @@ pub(super) fn assemble(
         gossip,
         placement,
         members,
+        broker,
+        feed,
         cache,
         memory_keyspaces,
         groups,

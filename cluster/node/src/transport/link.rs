@@ -46,6 +46,7 @@ mod addresses;
 mod membership;
 mod multi_master;
 mod primary_replica;
+mod pubsub;
 pub(super) mod resolver;
 mod versions;
 mod wakeup;

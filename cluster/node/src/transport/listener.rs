@@ -15,7 +15,7 @@ use evenkeel_runtime::net::{TcpListener, TcpReader, TcpStream, TcpWriter};
 use evenkeel_wire::peer::messages::{Forward, Hello, Join, JoinReply};
 use evenkeel_wire::peer::raft::RaftBatch;
 use evenkeel_wire::peer::{
-    self, AnyMessage, Message as Frame, membership, multi_master, primary_replica,
+    self, AnyMessage, Message as Frame, membership, multi_master, primary_replica, pubsub,
 };
 
 use crate::context::PLACEMENT_GROUP;
@@ -137,6 +137,9 @@ pub(crate) trait PeerHandler: 'static {
     /// Handles a frame about the state of the members.
     fn receive_membership(&self, from: ReplicaId, message: membership::Message);
 
+    /// Handles a frame of pub/sub.
+    fn receive_pubsub(&self, from: ReplicaId, frame: &pubsub::Frame);
+
     /// Handles consensus messages with Raft terms.
     fn receive_raft(&self, from: ReplicaId, name: &str, frame: RaftBatch);
 
@@ -251,6 +254,7 @@ impl<H: PeerHandler> ListenerState<H> {
                 self.rollback_guard.record(from, connection, frame.batch.durable);
                 handler.receive_raft(from, &hello.name, frame);
             }
+            AnyMessage::PubSub(frame) => handler.receive_pubsub(from, &frame),
             AnyMessage::Membership(message) => handler.receive_membership(from, message),
             AnyMessage::MultiMaster(message) => {
                 handler.receive_multi_master(from, &hello.name, message)

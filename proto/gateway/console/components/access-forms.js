@@ -8,7 +8,7 @@ import { formDialog, messageDialog } from "./dialog.js";
 import { TIME_UNITS, checkboxes, field, input, quantity, select } from "./fields.js";
 import { button, copyButton, createButton, message, notice, toast } from "./widgets.js";
 
-const PERMISSIONS = ["read", "write", "delete", "scan", "monitor", "admin"];
+const PERMISSIONS = ["read", "write", "delete", "scan", "publish", "subscribe", "monitor", "admin"];
 
 /**
  * @param {User | null} user Null creates one.

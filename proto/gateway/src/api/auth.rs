@@ -20,8 +20,8 @@ use crate::telemetry::requests::Class;
 const LIST: Operation = Operation { name: "evenkeel|auth", class: Class::Monitor };
 const CHANGE: Operation = Operation { name: "evenkeel|auth", class: Class::Admin };
 
-/// The cluster version from which every member can read a user's keyspace.
-const VERSION_USER_KEYSPACE: u32 = 3;
+/// The cluster version from which every member can read a user's keyspace and permissions on channels.
+const VERSION_EXTENDED: u32 = 3;
 
 /// Who the caller is, and what it may do.
 #[derive(Debug, Serialize, ToSchema)]
@@ -154,7 +154,7 @@ impl Manager {
                 None => Ok(()),
                 Some("") => accounts.set_user_keyspace(&name, None),
                 keyspace => {
-                    self.check_user_keyspace_version()?;
+                    self.check_version("a user's keyspace")?;
                     accounts.set_user_keyspace(&name, keyspace)
                 }
             }
@@ -175,6 +175,7 @@ impl Manager {
     }
 
     pub(crate) async fn set_role(self, name: String, grants: Vec<Grant>) -> Result<Role> {
+        self.check_grants(&grants)?;
         let accounts = self.store.update(&self.node, |it| it.set_role(&name, &grants)).await?;
         let mut warnings = Vec::new();
         for Grant { keyspace, prefix, .. } in &grants {
@@ -234,15 +235,23 @@ impl Manager {
                 .error(format!("the input is not from `evenkeel auth export`: {problem}"))
         })?;
         if exported.users.values().any(|user| user.keyspace.is_some()) {
-            self.check_user_keyspace_version()?;
+            self.check_version("a user's keyspace")?;
         }
+        exported.roles.values().try_for_each(|role| self.check_grants(&role.grants))?;
         self.store.update(&self.node, |it| it.import(&exported, may_replace)).await.map(drop)
     }
 
-    fn check_user_keyspace_version(&self) -> Result<()> {
-        if self.node.cluster_version() < VERSION_USER_KEYSPACE {
+    fn check_grants(&self, grants: &[Grant]) -> Result<()> {
+        match grants.iter().any(Grant::names_channels) {
+            true => self.check_version("a permission on channels"),
+            false => Ok(()),
+        }
+    }
+
+    fn check_version(&self, feature: &str) -> Result<()> {
+        if self.node.cluster_version() < VERSION_EXTENDED {
             return Err(Code::FailedPrecondition.error(format!(
-                "a user's keyspace needs cluster version {VERSION_USER_KEYSPACE}: run `evenkeel \
+                "{feature} needs cluster version {VERSION_EXTENDED}: run `evenkeel \
                  cluster upgrade`"
             )));
         }

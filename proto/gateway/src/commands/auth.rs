@@ -27,7 +27,7 @@ const USAGE: &[&str] = &[
     "    Manages users. Deleting a user revokes its keys.",
     "    KEYSPACE= sets or removes the keyspace in which the user's connections start.",
     "ROLE LIST | ROLE SET <name> [<permission>,...:<keyspace>[:<prefix>] ...] | ROLE DELETE <name>",
-    "    Manages roles. The permissions are read, write, delete, scan, monitor and admin.",
+    "    Manages roles. The permissions are read, write, delete, scan, publish, subscribe, monitor and admin.",
     "KEY LIST | KEY CREATE <user> [TTL-MS <ms>] [DESCRIPTION <text>] | KEY REVOKE <id>",
     "    Manages API keys. Only the reply to CREATE has the key's secret.",
     "EXPORT | IMPORT <document> [REPLACE]",

@@ -23,10 +23,12 @@ pub(super) fn execute<S: Service>(
         ClientCommand::Info => Outcome::Reply(text(client.line(clock::monotonic_us()) + "\n")),
         ClientCommand::List => {
             let now_us = clock::monotonic_us();
-            let mut lines = String::new();
+            let (mut lines, has_type) = (String::new(), type_filter(ctx));
             ctx.shared.clients.for_each(|client| {
-                lines.push_str(&client.line(now_us));
-                lines.push('\n');
+                if has_type(client) {
+                    lines.push_str(&client.line(now_us));
+                    lines.push('\n');
+                }
             });
             Outcome::Reply(text(lines))
         }
@@ -100,13 +102,13 @@ fn checked_name(name: &[u8], label: &str) -> Result<String, String> {
 }
 
 fn kill<S: Service>(ctx: &mut CommandContext<'_, S>, filter: &KillFilter<'_>) -> Outcome {
-    let own_id = ctx.client.id;
+    let (own_id, has_type) = (ctx.client.id, type_filter(ctx));
     let targets: Vec<Rc<Client>> = ctx
         .shared
         .clients
         .all()
         .into_iter()
-        .filter(|client| matches(filter, client, own_id))
+        .filter(|client| matches(filter, client, own_id) && has_type(client))
         .collect();
     for client in &targets {
         if client.id == own_id {
@@ -120,6 +122,14 @@ fn kill<S: Service>(ctx: &mut CommandContext<'_, S>, filter: &KillFilter<'_>) ->
         KillFilter::AddressOnly(_) => Outcome::Reply(Reply::OK),
         KillFilter::All { .. } => Outcome::Reply(Reply::Integer(targets.len() as i64)),
     }
+}
+
+/// Returns the `TYPE` filter of `CLIENT LIST` and `CLIENT KILL`.
+fn type_filter<S>(ctx: &CommandContext<'_, S>) -> impl Fn(&Client) -> bool + use<S> {
+    let last =
+        (2..ctx.arguments.count()).step_by(2).rfind(|at| super::is(ctx.arguments, *at, "type"));
+    let wants_subscribers = last.map(|at| super::is(ctx.arguments, at + 1, "pubsub"));
+    move |client| wants_subscribers.is_none_or(|it| it == client.subscriptions.has_any())
 }
 
 fn matches(filter: &KillFilter<'_>, client: &Client, own_id: u64) -> bool {

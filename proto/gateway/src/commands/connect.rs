@@ -101,6 +101,7 @@ pub(super) fn select<S: Service>(ctx: &mut CommandContext<'_, S>, index: i64) ->
 
 pub(super) fn reset<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     ctx.session.reset();
+    ctx.shared.stop_pushes(ctx.client);
     ctx.shared.security.log_out(ctx.client);
     enter_initial_keyspace(ctx);
     let client = ctx.client;

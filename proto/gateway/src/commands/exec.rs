@@ -5,8 +5,12 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_node::api::{Execution, Watched};
 use evenkeel_node::command::script::ScriptReply;
+use evenkeel_runtime::spawn;
 use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::peer::pubsub::Publication;
 use evenkeel_wire::reply::Reply;
+use futures_util::FutureExt;
 
 use super::{CommandContext, NEEDS_NODE, Outcome};
 use crate::clients::Client;
@@ -28,6 +32,7 @@ enum Part {
     Data,
     Script,
     Local(Reply),
+    Publication(Publication),
 }
 
 impl Exec {
@@ -41,6 +46,10 @@ impl Exec {
 
     pub(super) fn add_reply(&mut self, reply: Reply) {
         self.parts.push(Part::Local(reply));
+    }
+
+    pub(super) fn add_publication(&mut self, publication: Publication) {
+        self.parts.push(Part::Publication(publication));
     }
 
     fn add(&mut self, command: OwnedCommand, part: Part) {
@@ -74,36 +83,50 @@ impl Exec {
         } else {
             service.transaction(keyspace, data, &watched, &ctx.session.order)
         };
-        match execution {
-            Execution::Done(reply) => {
-                Outcome::Reply(assemble(ctx.shared, ctx.client, parts, reply))
-            }
-            Execution::Pending(reply) => {
-                let (shared, client) = (Rc::clone(ctx.shared), Rc::clone(ctx.client));
-                let reply = Box::pin(async move { assemble(&shared, &client, parts, reply.await) });
-                Outcome::Pending { reply, reply_size }
-            }
+        let may_publish =
+            parts.iter().any(|part| matches!(part, Part::Script | Part::Publication(_)));
+        let (shared, client) = (Rc::clone(ctx.shared), Rc::clone(ctx.client));
+        let is_done = matches!(execution, Execution::Done(_));
+        let reply = async move { assemble(&shared, &client, parts, execution.reply().await).await };
+        if may_publish {
+            // The messages of a committed transaction are sent even if its client disconnects.
+            let task = spawn(reply).map(|it| it.unwrap_or_else(|| ErrorKind::Stopping.reply("")));
+            Outcome::Pending { reply: Box::pin(task), reply_size }
+        } else if is_done {
+            Outcome::Reply(reply.now_or_never().expect("only a publication waits"))
+        } else {
+            Outcome::Pending { reply: Box::pin(reply), reply_size }
         }
     }
 }
 
-/// The reply of an aborted or failed transaction is returned unchanged.
-fn assemble<S: Service>(
+/// Publishes the messages of a committed transaction. The reply of an aborted or failed one is
+/// returned unchanged.
+async fn assemble<S: Service>(
     shared: &Shared<S>,
     client: &Client,
     parts: Vec<Part>,
     reply: Reply,
 ) -> Reply {
     let Reply::Array(replies) = reply else { return reply };
-    let mut replies = replies.into_iter();
-    let assembled = parts.into_iter().filter_map(|part| match part {
-        Part::Local(reply) => Some(reply),
-        Part::Data => replies.next(),
-        Part::Script => {
-            let result = ScriptReply::decode(replies.next()?);
-            result.denial.iter().for_each(|reason| record_script_denial(shared, client, reason));
-            Some(result.reply)
+    let (mut replies, mut assembled) = (replies.into_iter(), Vec::with_capacity(parts.len()));
+    let publish = async |publication: Publication| {
+        Some(Reply::Integer(shared.broker()?.publish_paced(&publication).await as i64))
+    };
+    for part in parts {
+        match part {
+            Part::Local(reply) => assembled.push(reply),
+            Part::Publication(publication) => assembled.extend(publish(publication).await),
+            Part::Data => assembled.extend(replies.next()),
+            Part::Script => {
+                let Some(result) = replies.next().map(ScriptReply::decode) else { continue };
+                result.denial.iter().for_each(|it| record_script_denial(shared, client, it));
+                for publication in result.publications {
+                    publish(publication).await;
+                }
+                assembled.push(result.reply);
+            }
         }
-    });
-    Reply::Array(assembled.collect())
+    }
+    Reply::Array(assembled)
 }

@@ -25,17 +25,9 @@ const MEMORY_ADVICE: &str = "See INFO memory and INFO evenkeel for memory usage 
 pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
     vec![
         stub("acl|genpass", -2, any_user, |ctx| Outcome::Reply(password(ctx.arguments))),
-        stub("client|caching", -2, any_user, |_| {
-            Outcome::error(
-                "ERR CLIENT CACHING can be called only when the client is in tracking mode",
-            )
-        }),
-        stub("client|getredir", 2, any_user, |_| Outcome::Reply(Reply::Integer(-1))),
         stub("client|pause", -2, admin, |_| {
             Outcome::error("ERR CLIENT PAUSE is not supported: one node cannot pause a cluster")
         }),
-        stub("client|tracking", -3, any_user, tracking),
-        stub("client|trackinginfo", 2, any_user, tracking_info),
         stub("client|unblock", -3, admin, |_| Outcome::Reply(Reply::Integer(0))),
         stub("client|unpause", 2, admin, |_| Outcome::Reply(Reply::OK)),
         stub("config|rewrite", 2, admin, |_| Outcome::error(NO_REWRITE)),
@@ -59,23 +51,6 @@ pub(super) fn accept<S>(ctx: &CommandContext<'_, S>, options: &[&str]) -> Outcom
         true => Outcome::Reply(Reply::OK),
         false => Outcome::error(CommandError::Syntax.to_string()),
     }
-}
-
-fn tracking<S>(ctx: &mut CommandContext<'_, S>) -> Outcome {
-    if is(ctx.arguments, 2, "on") {
-        return Outcome::error(
-            "ERR client-side caching is not supported: CLIENT TRACKING can only be OFF",
-        );
-    }
-    accept(ctx, &["off"])
-}
-
-fn tracking_info<S>(_: &mut CommandContext<'_, S>) -> Outcome {
-    Outcome::Reply(Reply::Map(vec![
-        (Reply::text("flags"), Reply::Array(vec![Reply::text("off")])),
-        (Reply::text("redirect"), Reply::Integer(-1)),
-        (Reply::text("prefixes"), Reply::Array(Vec::new())),
-    ]))
 }
 
 /// `ACL GENPASS [bits]`: returns that many random bits in hexadecimal, rounded up to whole digits.

@@ -15,11 +15,13 @@ use evenkeel_runtime::random_u64;
 
 use crate::metrics::Metrics;
 use crate::process::Usage;
+use crate::push::PushFigures;
 use crate::telemetry::figure::{Figure, KeyspaceSource, Source};
 use crate::telemetry::table::SECTIONS;
 
 /// The version of Redis whose command set and reply shapes this server follows.
-pub(crate) const REDIS_VERSION: &str = "7.2.4";
+/// redis-py refuses client-side caching below 7.4.
+pub(crate) const REDIS_VERSION: &str = "7.4.0";
 /// This server's own version.
 pub(crate) const EVENKEEL_VERSION: &str = env!("CARGO_PKG_VERSION");
 
@@ -49,6 +51,7 @@ pub(crate) struct InfoData<'a> {
     /// The largest query buffer of any client, in bytes.
     pub(crate) client_query_max: usize,
     pub(crate) script_bytes: usize,
+    pub(crate) push: PushFigures,
 }
 
 /// What `INFO` reports about the current run of the process.

@@ -264,7 +264,7 @@ fn execute_local<S: Service>(
         Outcome::Encoded(encoded) => decoded(&encoded),
         // Such commands are rejected when they are queued. If one gets through, return an error
         // instead of crashing the node.
-        Outcome::Pending { .. } => Reply::error(NOT_ALLOWED_IN_MULTI),
+        Outcome::Pending { .. } | Outcome::Hold(_) => Reply::error(NOT_ALLOWED_IN_MULTI),
     })
 }
 

@@ -110,7 +110,7 @@ impl<S: Service> Connection<S> {
     }
 
     #[inline]
-    fn has_reply_memory(&self, needed: usize, limits: &Limits) -> bool {
+    pub(super) fn has_reply_memory(&self, needed: usize, limits: &Limits) -> bool {
         let used = self.shared.metrics.reply_bytes();
         used + needed <= limits.replies_total_max() || used == 0
     }

@@ -68,7 +68,14 @@ impl<S: Service> Connection<S> {
         let (keyspace, started_us) = (session.keyspace, stopwatch.since_us());
         let request = Request { number, keyspace, arguments, size, started_us, suppressed };
         let parsed = row.parse(arguments);
-        if let Some(text) = self.refusal(session, (row, &parsed), &request) {
+        if !self.client.inbox.is_empty() {
+            self.write_pushes(|_| true);
+        }
+        let mut refusal = self.refusal(session, (row, &parsed), &request);
+        if session.takes_pushes && refusal.is_none() {
+            refusal = self.prepare_for_pushes(session, &row.spec, arguments).err();
+        }
+        if let Some(text) = refusal {
             self.deny(session, &request, &text);
             return true;
         }
@@ -328,6 +335,11 @@ impl<S: Service> Connection<S> {
                 let size = queued_size + reply_size.min(REPLY_SIZE_MAX);
                 return self.defer_reply(session, reply, size, request);
             }
+            Outcome::Hold(until) => {
+                self.defer_reply(session, until, 0, &Request { suppressed: true, ..*request });
+                self.write_pushes(|_| true);
+                return false;
+            }
             Outcome::Encoded(_) | Outcome::Nothing => (),
         }
         !is_rejected
@@ -388,7 +400,8 @@ impl<S: Service> Connection<S> {
     }
 
     /// Publishes the session's state to `CLIENT LIST`, the buffer totals and the service.
-    fn publish(&self, session: &Session) {
+    fn publish(&self, session: &mut Session) {
+        session.takes_pushes = self.client.takes_pushes();
         let queued_size = session.transaction.as_ref().map_or(0, |transaction| transaction.size);
         if queued_size == 0 {
             self.queued_overhead.set(0);
@@ -400,8 +413,8 @@ impl<S: Service> Connection<S> {
         self.client.watched_count.set(session.watches.count);
         let queued = session.transaction.as_ref().map(|transaction| transaction.commands.len());
         self.client.queued_count.set(queued);
-        // Disable replica reads while keys are watched, because those reads must be current.
-        let watches = session.watches.count != 0;
+        // Disable replica reads while keys are watched or tracked, because those reads must be current.
+        let watches = session.watches.count != 0 || self.client.tracking.get().is_some();
         session.order.set_reads_replicas(self.client.read_only.get() && !watches);
     }
 

@@ -16,7 +16,7 @@ use evenkeel_wire::command::{
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::FLAG_NO_AUTH;
 
-use super::Permission::{Admin, Delete, Monitor, Read, Scan, Write};
+use super::Permission::{Admin, Delete, Monitor, Publish, Read, Scan, Write};
 use super::{Access, Denial, Login, Subject, audit};
 use crate::clients::Client;
 use crate::protocol::FrontEnd;
@@ -89,6 +89,18 @@ pub(crate) fn check_queued<S: Service>(
     Ok(())
 }
 
+/// Checks one more access of a command. An error is the text of its reply.
+pub(crate) fn authorize<S: Service>(
+    shared: &Shared<S>,
+    client: &Client,
+    name: &str,
+    access: Access<'_>,
+) -> Result<(), String> {
+    let login = client.identity.login();
+    let subject = Subject { client, front_end: FrontEnd::Resp, login: login.as_deref() };
+    shared.security.authorize(&*shared.service, subject, name, access).map_err(|it| error_text(&it))
+}
+
 /// Returns what a client's scripts may do in a keyspace.
 pub(crate) fn script_rights<S: Service>(
     shared: &Shared<S>,
@@ -111,6 +123,7 @@ pub(crate) fn script_rights<S: Service>(
     let mut rights = Rights::default();
     [rights.read, rights.write, rights.delete] =
         [Read, Write, Delete].map(|it| prefixes(&|prefix| Access::Key(it, keyspace, prefix)));
+    rights.publish = prefixes(&|prefix| Access::Channel(Publish, prefix));
     rights.disabled = shared.security.firewall.disabled_commands();
     rights
 }

@@ -11,8 +11,18 @@ pub(crate) const ALL_KEYSPACES: &str = "*";
 /// The roles that always exist, with their permissions on all keyspaces.
 pub(crate) const BUILT_IN_ROLES: [(&str, &[Permission]); 4] = [
     ("admin", &[Permission::Admin]),
-    ("read-write", &[Permission::Read, Permission::Write, Permission::Delete, Permission::Scan]),
-    ("read-only", &[Permission::Read, Permission::Scan]),
+    (
+        "read-write",
+        &[
+            Permission::Read,
+            Permission::Write,
+            Permission::Delete,
+            Permission::Scan,
+            Permission::Publish,
+            Permission::Subscribe,
+        ],
+    ),
+    ("read-only", &[Permission::Read, Permission::Scan, Permission::Subscribe]),
     ("monitor", &[Permission::Monitor]),
 ];
 
@@ -28,6 +38,10 @@ pub(crate) enum Permission {
     Delete,
     /// List keys.
     Scan,
+    /// Publish to a channel. Channels belong to no keyspace, so it needs a grant on all keyspaces.
+    Publish,
+    /// Subscribe to a channel. It also needs a grant on all keyspaces.
+    Subscribe,
     /// Read the status and the metrics. It needs a grant on all keyspaces, without a prefix.
     Monitor,
     /// All other permissions. On a whole keyspace it also allows altering and dropping it, and on
@@ -79,17 +93,25 @@ pub(crate) enum Access<'a> {
     Visible(u8),
     /// `read`, `write` or `delete` on some keys of a keyspace.
     SomeData(u8),
+    /// The permission on a channel, which implies it on all that start with its name.
+    Channel(Permission, &'a [u8]),
 }
 
 impl Permission {
-    pub(crate) const ALL: [Permission; 6] = [
+    pub(crate) const ALL: [Permission; 8] = [
         Permission::Read,
         Permission::Write,
         Permission::Delete,
         Permission::Scan,
+        Permission::Publish,
+        Permission::Subscribe,
         Permission::Monitor,
         Permission::Admin,
     ];
+
+    fn is_for_channels(self) -> bool {
+        matches!(self, Permission::Publish | Permission::Subscribe)
+    }
 
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -97,6 +119,8 @@ impl Permission {
             Permission::Write => "write",
             Permission::Delete => "delete",
             Permission::Scan => "scan",
+            Permission::Publish => "publish",
+            Permission::Subscribe => "subscribe",
             Permission::Monitor => "monitor",
             Permission::Admin => "admin",
         }
@@ -109,6 +133,10 @@ impl Grant {
         let (_, permissions) = BUILT_IN_ROLES.iter().find(|(known, _)| *known == name)?;
         let keyspace = ALL_KEYSPACES.to_owned();
         Some(Grant { permissions: permissions.to_vec(), keyspace, prefix: String::new() })
+    }
+
+    pub(crate) fn names_channels(&self) -> bool {
+        self.permissions.iter().any(|it| it.is_for_channels())
     }
 
     #[inline]
@@ -145,13 +173,17 @@ impl Principal {
                     grant.prefix.is_empty() || key.starts_with(grant.prefix.as_bytes());
                 has_prefix && grant.has(permission) && covers(grant, keyspace)
             }),
+            Access::Channel(permission, channel) => grants.any(|grant| {
+                let has_prefix = channel.starts_with(grant.prefix.as_bytes());
+                has_prefix && grant.has(permission) && grant.keyspace == ALL_KEYSPACES
+            }),
             Access::SomeData(keyspace) => grants.any(|grant| {
                 let all = [Permission::Read, Permission::Write, Permission::Delete];
                 all.into_iter().any(|it| grant.has(it)) && covers(grant, keyspace)
             }),
-            Access::Visible(keyspace) => {
-                grants.any(|grant| !grant.permissions.is_empty() && covers(grant, keyspace))
-            }
+            Access::Visible(keyspace) => grants.any(|grant| {
+                !grant.permissions.iter().all(|it| it.is_for_channels()) && covers(grant, keyspace)
+            }),
         }
     }
 }
@@ -181,6 +213,11 @@ impl Access<'_> {
                 permission.name(),
                 audit::quote(key),
                 name_of(keyspace)
+            ),
+            Access::Channel(permission, channel) => format!(
+                "the `{}` permission on channel `{}`",
+                permission.name(),
+                audit::quote(channel)
             ),
             Access::SomeData(keyspace) => format!(
                 "the `read`, `write` or `delete` permission in keyspace `{}`",

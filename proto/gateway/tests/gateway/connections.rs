@@ -122,7 +122,7 @@ fn hello_sets_the_protocol_of_its_own_and_later_replies() {
         let mut client = server.connect().await;
         let map = |marker: &str, count: u8, proto: u8| {
             format!(
-                "{marker}{count}|$6|server|$5|redis|$7|version|$5|7.2.4|$5|proto|:{proto}|$2|id|:1|\
+                "{marker}{count}|$6|server|$5|redis|$7|version|$5|7.4.0|$5|proto|:{proto}|$2|id|:1|\
                  $4|mode|$10|standalone|$4|role|$6|master|$7|modules|*0|"
             )
         };

@@ -51,10 +51,16 @@ pub enum NamedWorkload {
     Splits,
     /// The nodes keep the order of pipelined commands only for each key.
     KeyOrder,
+    /// Scripts transfer amounts between keys, and some are stopped halfway.
+    Scripts,
+    /// Messages arrive at most once, in order, and after the commit of their transaction.
+    PubSub,
+    /// Clients with `CLIENT TRACKING` keep no replaced value in their caches.
+    Tracking,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 16] = [
+    pub(crate) const ALL: [NamedWorkload; 19] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -71,6 +77,9 @@ impl NamedWorkload {
         NamedWorkload::Raft,
         NamedWorkload::Splits,
         NamedWorkload::KeyOrder,
+        NamedWorkload::Scripts,
+        NamedWorkload::PubSub,
+        NamedWorkload::Tracking,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -92,6 +101,9 @@ impl NamedWorkload {
             NamedWorkload::Raft => "raft",
             NamedWorkload::Splits => "splits",
             NamedWorkload::KeyOrder => "key-order",
+            NamedWorkload::Scripts => "scripts",
+            NamedWorkload::PubSub => "pub-sub",
+            NamedWorkload::Tracking => "tracking",
         }
     }
 
@@ -110,6 +122,7 @@ impl NamedWorkload {
             NamedWorkload::Raft => "raft",
             NamedWorkload::Splits => "splits",
             NamedWorkload::KeyOrder => "pipelines",
+            NamedWorkload::Scripts | NamedWorkload::PubSub | NamedWorkload::Tracking => self.name(),
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
             NamedWorkload::MultiMaster => "multi-master",
@@ -129,6 +142,9 @@ impl NamedWorkload {
             NamedWorkload::PaxosCommands => 1_060..1_061,
             NamedWorkload::PrimaryReplicaCommands => 1_070..1_072,
             NamedWorkload::MultiMasterCommands => 1_080..1_082,
+            NamedWorkload::Scripts => 1_090..1_093,
+            NamedWorkload::PubSub => 1_100..1_104,
+            NamedWorkload::Tracking => 1_110..1_116,
             NamedWorkload::Capacity
             | NamedWorkload::Zones
             | NamedWorkload::Rebalancer
@@ -181,6 +197,11 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     let is_drawn = |workload: NamedWorkload, count| random.child(workload.name()).below(count) == 0;
     if COMMANDS_BYTES_MIN <= knobs.memory_bytes && is_drawn(NamedWorkload::Commands, 2) {
         knobs.enable(NamedWorkload::Commands.entry());
+    }
+    for workload in [NamedWorkload::Scripts, NamedWorkload::PubSub, NamedWorkload::Tracking] {
+        if COMMANDS_BYTES_MIN <= knobs.memory_bytes && is_drawn(workload, 3) {
+            knobs.enable(workload.entry());
+        }
     }
     if is_drawn(NamedWorkload::PrimaryReplica, 6) {
         knobs.enable(NamedWorkload::PrimaryReplica.entry());

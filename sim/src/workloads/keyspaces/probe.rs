@@ -20,7 +20,7 @@ use crate::workloads::clients::{Session, moved_to};
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Runs `work` on a new client host, and returns whether it returned true within `SERVE_TIMEOUT`.
-pub(super) async fn run<F>(simulation: &World, work: impl Fn() -> F + Send + Sync + 'static) -> bool
+pub(crate) async fn run<F>(simulation: &World, work: impl Fn() -> F + Send + Sync + 'static) -> bool
 where
     F: Future<Output = bool> + 'static,
 {

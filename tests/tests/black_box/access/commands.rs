@@ -16,7 +16,7 @@ const SCRIPTS: &str = "EVAL return 0, EVAL_RO return 0, EVALSHA x 0, EVALSHA_RO 
                        SCRIPT LOAD return, SCRIPT EXISTS x";
 
 /// The permissions that a command needs, and valid examples of the commands that need them.
-const COMMANDS: [(&[&str], &str); 10] = [
+const COMMANDS: [(&[&str], &str); 12] = [
     (
         &[],
         "PING, ECHO x, SELECT 0, SELECT cache, TIME, ROLE, WAIT 0 0, MULTI, EXEC, DISCARD, UNWATCH, \
@@ -27,7 +27,9 @@ const COMMANDS: [(&[&str], &str); 10] = [
          COMMAND GETKEYS get k, COMMAND INFO get, COMMAND LIST, CLUSTER INFO, CLUSTER KEYSLOT k, \
          CLUSTER MYID, CLUSTER MYSHARDID, CLUSTER NODES, CLUSTER REPLICAS x, CLUSTER SLAVES x, \
          CLUSTER SHARDS, CLUSTER SLOTS, ACL WHOAMI, ACL CAT, ACL GENPASS, EVENKEEL KEYSPACE LIST, \
-         EVENKEEL AUTH WHOAMI",
+         EVENKEEL AUTH WHOAMI, UNSUBSCRIBE, PUNSUBSCRIBE, SUNSUBSCRIBE, PUBSUB CHANNELS, \
+         PUBSUB SHARDCHANNELS, PUBSUB NUMPAT, PUBSUB NUMSUB, PUBSUB SHARDNUMSUB, CLIENT CACHING yes, \
+         CLIENT GETREDIR, CLIENT TRACKINGINFO, SUBSCRIBE __redis__:invalidate",
     ),
     (
         &["read"],
@@ -46,6 +48,8 @@ const COMMANDS: [(&[&str], &str); 10] = [
         "SET k v GET, GETSET k v, GETEX k, INCR k, DECR k, INCRBY k 1, DECRBY k 1, INCRBYFLOAT k 1, \
          COPY k l, SETBIT k 0 1, BITFIELD k, BITOP NOT k l",
     ),
+    (&["publish"], "PUBLISH c m, SPUBLISH c m"),
+    (&["subscribe"], "SUBSCRIBE c, PSUBSCRIBE *, SSUBSCRIBE c"),
     (&["delete"], "DEL k, UNLINK k, VDEL k -, FLUSHDB"),
     (&["read", "delete"], "GETDEL k"),
     (&["read", "write", "delete"], "RENAME k l, RENAMENX k l"),
@@ -217,9 +221,13 @@ fn a_script_has_the_permissions_of_its_caller() {
     let tenant = &mut log_in(&node, &create_user(&node, "tenant", &grants));
     eval(tenant, "return redis.call('incr', '{t}a1')", "Integer(1)");
     eval(tenant, "return redis.acl_check_cmd('get', '{t}b')", "Null");
-    for call in
-        ["'get', '{t}b'", "'del', '{t}a1'", "'copy', '{t}a1', '{t}b'", "'append', '{t}a', 1"]
-    {
+    for call in [
+        "'publish', '{t}a', 1",
+        "'get', '{t}b'",
+        "'del', '{t}a1'",
+        "'copy', '{t}a1', '{t}b'",
+        "'append', '{t}a', 1",
+    ] {
         eval(tenant, &format!("return redis.call({call})"), "NOPERM");
     }
     assert_eq!(code(&tenant.call(&[b"\0script", b"", b"return", &[0; 4]]).unwrap()), "ERR");

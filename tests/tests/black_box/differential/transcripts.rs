@@ -62,3 +62,9 @@ fn compare(transcript: &str, node_count: u16) {
 fn scripts_reply_as_in_redis() {
     compare(include_str!("scripts.txt"), 3);
 }
+
+/// A push message may follow the replies to commands that have started. `WAIT` delays the next one.
+#[test]
+fn messages_notifications_and_invalidations_are_those_of_redis() {
+    compare(include_str!("pushes.txt"), 1);
+}

@@ -52,8 +52,12 @@ fn the_version_is_raised_only_once_every_member_supports_it() {
         assert!(status(&cluster)["upgrade_to"].is_null());
         let refusal = exits_with(1, cli(&cluster, "cluster upgrade"));
         assert!(refusal.contains("runs an older release"), "{refusal}");
-        let refusal = format!("{:?}", cluster.connect(1).ask("SETBIT bits 0 1"));
-        assert!(node == 1 || refusal.contains("needs cluster version 3"), "{refusal}");
+        for command in
+            ["SETBIT bits 0 1", "EVAL return 0", "SUBSCRIBE a", "PUBLISH a b", "CLIENT TRACKING ON"]
+        {
+            let refusal = format!("{:?}", cluster.connect(1).ask(command));
+            assert!(node == 1 || refusal.contains("needs cluster version 3"), "{refusal}");
+        }
         nodes.push(restart(&cluster, node, evenkeel()));
     }
     wait_until("the bit commands work", || {

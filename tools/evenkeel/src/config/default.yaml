@@ -32,6 +32,8 @@ listen:
   # Name of the keyspace in which a connection to `resp` starts, for clients that cannot send SELECT,
   # such as Redis Cluster clients. A user's keyspace overrides it. Use the same value on every node.
   resp_keyspace: default
+  # The keyspace notifications for this node's subscribers, in the letters of Redis, such as Ex.
+  notify_keyspace_events: ""
   # Address to listen on for REST, gRPC, the metrics and the console. null turns them off.
   http: null
   # Host names under which clients reach `http`, besides IP addresses and localhost, for example

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use evenkeel_gateway::gateway::Notifications;
 use evenkeel_node::api::{check_name, printable};
 use serde::{Deserialize, Serialize};
 
@@ -13,6 +14,7 @@ pub(crate) struct Listen {
     #[serde(deserialize_with = "value::address")]
     pub resp: SocketAddr,
     pub resp_keyspace: String,
+    pub notify_keyspace_events: String,
     #[serde(deserialize_with = "value::optional_address")]
     pub http: Option<SocketAddr>,
     #[serde(deserialize_with = "value::texts")]
@@ -37,6 +39,12 @@ impl Listen {
         all.into_iter().filter_map(|(name, address)| Some((name, address?))).collect()
     }
 
+    pub(crate) fn notifications(&self) -> Result<Notifications, ConfigError> {
+        self.notify_keyspace_events.parse().map_err(|reason| {
+            ConfigError::Invalid(format!("in `listen.notify_keyspace_events`, {reason}"))
+        })
+    }
+
     pub(super) fn check(&self) -> Result<(), ConfigError> {
         let addresses = self.addresses();
         for (index, (name, address)) in addresses.iter().enumerate() {
@@ -59,6 +67,7 @@ impl Listen {
                 "`listen.resp_keyspace` must be a keyspace's name, such as shared, not `{name}`"
             )
         })?;
+        self.notifications()?;
         for host in &self.http_hosts {
             let name = host.strip_prefix("*.").unwrap_or(host);
             let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);

@@ -41,6 +41,7 @@ pub(super) async fn start(
     let gateway = Gateway::start_with(Rc::clone(node), gateway_config, security).await;
     let gateway = gateway.map_err(|error| failure("clients", listen.resp, &error))?;
     gateway.set_initial_keyspace(&listen.resp_keyspace);
+    gateway.set_notifications(listen.notifications().expect("a loaded configuration is valid"));
     let check_bound = |clients: &str, address, bound: io::Result<SocketAddr>| match bound {
         Err(error) if listen.skip_busy && error.kind() == io::ErrorKind::AddrInUse => {
             tracing::warn!("not listening for {clients}, because {address} is in use");

@@ -153,6 +153,11 @@ impl FetchedValues {
         }
     }
 
+    /// Returns the keys that were found and are unchanged.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.keys.keys().filter(|key| self.item(key).is_some())
+    }
+
     /// Returns the fetched values that are still valid.
     pub(super) fn values(&self) -> impl Iterator<Item = (&Bytes, Found)> {
         self.keys.keys().filter_map(|key| {

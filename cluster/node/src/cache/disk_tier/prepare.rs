@@ -14,7 +14,7 @@ use crate::cache::LocalCache;
 use crate::cache::disk_tier::access::AccessIntent;
 use crate::cache::disk_tier::fetched::{ChangeWatch, FetchedValues};
 use crate::cache::disk_tier::has_expired;
-use crate::command::REPLY_SIZE_MAX;
+use crate::command::{REPLY_SIZE_MAX, events};
 use crate::pipeline::Permit;
 
 /// Maximum number of concurrent disk reads for one command.
@@ -51,6 +51,12 @@ impl LocalCache {
         for (key, found) in fetched.values() {
             if !self.disk_tier.has(key) {
                 self.promote(key, &found);
+            }
+        }
+        // Only a key in memory is reported when it ends, so clients must not cache the others.
+        for key in fetched.keys().filter(|_| self.feed.is_wanted()) {
+            if !is_in_memory(&self.store(), key) {
+                self.feed.report_removal(self.number, key, events::SILENT);
             }
         }
     }

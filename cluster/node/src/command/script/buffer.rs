@@ -5,10 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
+use super::Environment;
 use super::rights::shown;
-use crate::command::{Invocation, Outcome, Seen, View, Write};
+use crate::command::{Invocation, Outcome, Seen, View, Write, events};
 
 /// Maximum memory of the accessed keys and the new values, in bytes. They fit into a peer frame.
 const SIZE_MAX: usize = 8 * 1024 * 1024;
@@ -21,6 +23,7 @@ pub(crate) struct Effects {
     pub(crate) missing: BTreeSet<Bytes>,
     /// The key of another shard at which the transaction stopped.
     pub(crate) foreign_key: Option<Bytes>,
+    pub(crate) changes: Vec<Change>,
 }
 
 #[derive(Default)]
@@ -37,11 +40,10 @@ pub(crate) struct KeyEffects {
 }
 
 pub(super) struct Buffer<'a> {
-    base: &'a dyn View,
-    is_in_shard: &'a dyn Fn(&[u8]) -> bool,
-    pub(super) now_ms: u64,
+    pub(super) environment: &'a Environment<'a>,
     pub(super) effects: Effects,
     size: usize,
+    changes_size: usize,
 }
 
 impl Effects {
@@ -60,6 +62,7 @@ impl Effects {
 
     /// Discards the writes.
     pub(crate) fn roll_back(&mut self) {
+        self.changes.clear();
         for it in self.keys.values_mut() {
             *it = KeyEffects { version_read: it.version_read, ..KeyEffects::default() };
         }
@@ -67,12 +70,8 @@ impl Effects {
 }
 
 impl<'a> Buffer<'a> {
-    pub(super) fn new(
-        base: &'a dyn View,
-        is_in_shard: &'a dyn Fn(&[u8]) -> bool,
-        now_ms: u64,
-    ) -> Buffer<'a> {
-        Buffer { base, is_in_shard, now_ms, effects: Effects::default(), size: 0 }
+    pub(super) fn new(environment: &'a Environment<'a>) -> Buffer<'a> {
+        Buffer { environment, effects: Effects::default(), size: 0, changes_size: 0 }
     }
 
     /// Evaluates a command on individual keys. An error ends the transaction.
@@ -83,7 +82,7 @@ impl<'a> Buffer<'a> {
             it.is_target |= command.is_write() && permissions.may_change();
             it.is_used |= command.is_use();
         }
-        match command.evaluate(self, self.now_ms) {
+        match command.evaluate(self, self.environment.now_ms) {
             // The script continues, so that most of its values are found now and read concurrently.
             Outcome::NeedValues { keys } => {
                 self.effects.missing.extend(keys.into_iter().map(Bytes::copy_from_slice));
@@ -95,6 +94,9 @@ impl<'a> Buffer<'a> {
                     if it.put.is_none() && !it.is_deleted {
                         it.version_read = Some(version);
                     }
+                }
+                if self.environment.wants_changes {
+                    events::changes(command, &writes).for_each(|it| self.add_change(it));
                 }
                 writes.into_iter().try_for_each(|write| self.write(write)).map(|()| reply)
             }
@@ -108,14 +110,23 @@ impl<'a> Buffer<'a> {
             return Ok(());
         }
         Err(ErrorKind::FailedPrecondition.reply(format_args!(
-            "the script exceeded its limit of {SIZE_MAX} bytes of keys and written values"
+            "the script exceeded its limit of {SIZE_MAX} bytes of keys, written values and messages"
         )))
+    }
+
+    /// Too many changes are summed up, because other clients' subscriptions must not fail a script.
+    fn add_change(&mut self, change: Change) {
+        if self.changes_size <= SIZE_MAX {
+            self.changes_size += size_of::<Change>() + change.key.as_ref().map_or(0, Bytes::len);
+            let fits = self.changes_size <= SIZE_MAX;
+            self.effects.changes.push(if fits { change } else { Change::of_all_keys() });
+        }
     }
 
     fn add_key(&mut self, key: &[u8]) -> Result<(), Reply> {
         if self.effects.keys.contains_key(key) {
             return Ok(());
-        } else if !(self.is_in_shard)(key) {
+        } else if !(self.environment.is_in_shard)(key) {
             self.effects.foreign_key = Some(Bytes::copy_from_slice(key));
             return Err(ErrorKind::CrossSlot.reply(format_args!(
                 "the script accessed `{}`, which is in another shard; nothing was changed: give \
@@ -153,15 +164,15 @@ impl View for Buffer<'_> {
             Some(KeyEffects { put: Some((value, expires_at_ms)), .. }) => {
                 Seen::Present { version: 1, expires_at_ms: *expires_at_ms, value }
             }
-            _ => self.base.get(key),
+            _ => self.environment.view.get(key),
         }
     }
 
     fn ttl_jitter_percent(&self) -> u8 {
-        self.base.ttl_jitter_percent()
+        self.environment.view.ttl_jitter_percent()
     }
 
     fn default_ttl_ms(&self) -> u64 {
-        self.base.default_ttl_ms()
+        self.environment.view.default_ttl_ms()
     }
 }

@@ -5,14 +5,22 @@ use evenkeel_lua::{Budget, Host, Source, Stop};
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, CommandError, OwnedCommand};
 use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::peer::pubsub::Publication;
 use evenkeel_wire::reply::Reply;
 
 use super::buffer::{Buffer, Effects};
-use super::{FIRST_KEY_INDEX, Header, Script, ScriptReply, header_of};
-use crate::command::{Access, Invocation, REPLY_SIZE_MAX, View, reply_too_large, value_size};
+use super::{Environment, FIRST_KEY_INDEX, Header, Script, ScriptReply, header_of, rights};
+use crate::command::{Access, Invocation, REPLY_SIZE_MAX, publish, reply_too_large, value_size};
 use crate::diagnostics::script_bugs::ScriptBug;
 
 const NOT_ALLOWED: &str = "ERR This command is not allowed from script";
+const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
+
+/// A command that a script calls.
+enum Call<'a> {
+    Data(Invocation<'a>),
+    Publish(Publication),
+}
 
 struct ScriptHost<'a, 'b> {
     buffer: &'a mut Buffer<'b>,
@@ -22,14 +30,12 @@ struct ScriptHost<'a, 'b> {
     abort: Option<Reply>,
 }
 
-/// Evaluates a transaction at `now_ms`. The reply is an array, or an error if nothing may be written.
+/// Evaluates a transaction. The reply is an array, or an error if nothing may be written.
 pub(crate) fn evaluate(
     commands: &[OwnedCommand],
-    view: &dyn View,
-    is_in_shard: &dyn Fn(&[u8]) -> bool,
-    now_ms: u64,
+    environment: &Environment<'_>,
 ) -> (Reply, Effects) {
-    let (mut buffer, budget) = (Buffer::new(view, is_in_shard, now_ms), Budget::start());
+    let (mut buffer, budget) = (Buffer::new(environment), Budget::start());
     let mut size = 0;
     let replies = commands.iter().map(|owned| {
         budget.check().map_err(stopped)?;
@@ -59,7 +65,7 @@ fn run(
         Source::from_parts(owned.arguments[2].clone(), header.digest.clone(), header.is_read_only);
     let (keys, values) = owned.arguments[FIRST_KEY_INDEX..].split_at(script.key_count);
     let inputs = [if header.has_keys { keys } else { &[] }, values];
-    let result = ScriptReply { reply: Reply::Null, denial: None };
+    let result = ScriptReply { reply: Reply::Null, denial: None, publications: Vec::new() };
     let mut host = ScriptHost { buffer, header, result, abort: None };
     match evenkeel_lua::run(&source, inputs, header.seed, &mut host, budget) {
         Ok(reply) => Ok(ScriptReply { reply, ..host.result }.encode()),
@@ -74,32 +80,47 @@ fn stopped(stop: Stop) -> Reply {
 impl Host for ScriptHost<'_, '_> {
     fn call(&mut self, words: Vec<Bytes>) -> Option<Reply> {
         let arguments = Arguments::from_bytes(&words);
-        let command = Invocation::parse(&arguments);
-        if let Err(reason) = self.check(&words, command.as_ref().ok()) {
+        let call = match parse(&arguments) {
+            Ok(call) => call,
+            Err(text) => return Some(Reply::Error(text)),
+        };
+        if let Err(reason) = self.check(&words, &call) {
             let error = Reply::error(format!("NOPERM {reason}"));
             self.result.denial.get_or_insert(reason);
             return Some(error);
         }
-        let result = match command {
-            Ok(command) => self.execute(&command),
-            Err(error) => Ok(parse_error(&error)),
+        let result = match call {
+            Call::Data(command) => self.execute(&command),
+            Call::Publish(publication) => self.publish(publication),
         };
         result.map_err(|error| self.abort = Some(error)).ok()
     }
 
     fn allows(&self, words: Vec<Bytes>) -> Reply {
-        match Invocation::parse(&Arguments::from_bytes(&words)) {
-            Ok(command) => Reply::Boolean(self.check(&words, Some(&command)).is_ok()),
-            Err(error) => parse_error(&error),
-        }
+        let allows = |call: Call<'_>| Reply::Boolean(self.check(&words, &call).is_ok());
+        parse(&Arguments::from_bytes(&words)).map_or_else(Reply::Error, allows)
     }
 }
 
 impl ScriptHost<'_, '_> {
-    fn check(&self, words: &[Bytes], command: Option<&Invocation<'_>>) -> Result<(), String> {
+    fn check(&self, words: &[Bytes], call: &Call<'_>) -> Result<(), String> {
         let rights = &self.header.rights;
         rights.check_name(words)?;
-        command.map_or(Ok(()), |command| rights.check_keys(command))
+        match call {
+            Call::Data(command) => rights.check_keys(command),
+            Call::Publish(it) => rights::check("publish", &rights.publish, &it.channel),
+        }
+    }
+
+    fn publish(&mut self, publication: Publication) -> Result<Reply, Reply> {
+        if self.header.is_read_only {
+            return Ok(Reply::error(READ_ONLY));
+        }
+        let size = size_of::<Publication>() + publication.channel.len() + publication.message.len();
+        self.buffer.reserve(size)?;
+        let count = (self.buffer.environment.count_receivers)(&publication);
+        self.result.publications.push(publication);
+        Ok(Reply::Integer(count as i64))
     }
 
     fn execute(&mut self, command: &Invocation<'_>) -> Result<Reply, Reply> {
@@ -109,7 +130,8 @@ impl ScriptHost<'_, '_> {
                 Reply::bulk(message)
             }
             Some(Command::Time) => {
-                let parts = [self.buffer.now_ms / 1000, self.buffer.now_ms % 1000 * 1000];
+                let now_ms = self.buffer.environment.now_ms;
+                let parts = [now_ms / 1000, now_ms % 1000 * 1000];
                 Reply::Array(parts.map(|part| Reply::bulk(part.to_string())).into())
             }
             Some(Command::Copy { keyspace: Some(_), .. }) => {
@@ -120,16 +142,17 @@ impl ScriptHost<'_, '_> {
                 Reply::error(format!("{NOT_ALLOWED}: it accesses every shard"))
             }
             _ if command.access() == Access::Elsewhere => Reply::error(NOT_ALLOWED),
-            _ if command.is_write() && self.header.is_read_only => {
-                Reply::error("ERR Write commands are not allowed from read-only scripts.")
-            }
+            _ if command.is_write() && self.header.is_read_only => Reply::error(READ_ONLY),
             _ => return self.buffer.execute(command),
         })
     }
 }
 
-fn parse_error(error: &CommandError) -> Reply {
-    Reply::error(match error {
+fn parse<'a>(arguments: &'a Arguments<'_>) -> Result<Call<'a>, String> {
+    if let Some(publication) = publish::parse(arguments) {
+        return publication.map(Call::Publish);
+    }
+    Invocation::parse(arguments).map(Call::Data).map_err(|error| match error {
         CommandError::Unknown { name, .. } => {
             format!("ERR Unknown command called from script: '{name}'")
         }

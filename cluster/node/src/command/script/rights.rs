@@ -23,6 +23,9 @@ pub struct Rights {
     /// The commands that are disabled, such as `del` or `object|freq`.
     #[prost(string, repeated, tag = "4")]
     pub disabled: Vec<String>,
+    /// The channels to which messages may be published.
+    #[prost(string, repeated, tag = "5")]
+    pub publish: Vec<String>,
 }
 
 impl Rights {

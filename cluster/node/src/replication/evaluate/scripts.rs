@@ -5,7 +5,7 @@ use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use super::Draft;
-use crate::command::script;
+use crate::command::script::{self, Environment};
 use crate::diagnostics::script_bugs::ScriptBug;
 use crate::encoding::bounds::has_key;
 use crate::state_machine::{GroupView, Missing, Write};
@@ -22,8 +22,14 @@ impl Draft<'_> {
             Some(bounds) => has_key(if only_reads { &bounds.held } else { &bounds.writable }, key),
             None => self.slots.contains(&slots::slot(key)),
         };
-        let (reply, effects) =
-            script::evaluate(commands, &mapping.view(view), &is_in_shard, mapping.wall_ms());
+        let environment = Environment {
+            view: &mapping.view(view),
+            is_in_shard: &is_in_shard,
+            count_receivers: &|it| self.feed.broker().count_receivers(it),
+            wants_changes: self.feed.is_wanted(),
+            now_ms: mapping.wall_ms(),
+        };
+        let (reply, effects) = script::evaluate(commands, &environment);
         if !effects.missing.is_empty() && !ScriptBug::ColdValueTreatedAsAbsent.is_planted() {
             return self.fetch_or_refuse(effects.missing);
         }
@@ -36,6 +42,7 @@ impl Draft<'_> {
             }
             self.writes.push(write);
         }
+        self.changes = effects.changes;
         Ok(reply)
     }
 }

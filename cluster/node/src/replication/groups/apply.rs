@@ -14,15 +14,17 @@ use evenkeel_core::raft::term_of;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::store;
 use evenkeel_runtime as runtime;
+use evenkeel_wire::peer::pubsub::Change;
 
+use crate::command::events;
 use crate::context::{PLACEMENT_GROUP, now};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, digest, observe};
 use crate::encoding::entry::{self, Context, context};
 use crate::encoding::reply;
-use crate::replication::group::{Group, ProposalResult};
+use crate::replication::group::{Group, ProposalResult, Waiter};
 use crate::replication::groups::Groups;
-use crate::state_machine::{MetaRecord, Outcome, VERSION_IMPOSSIBLE};
+use crate::state_machine::{MetaRecord, Outcome, VERSION_IMPOSSIBLE, is_expired};
 use crate::storage::{Hold, to_log_record};
 
 /// Maximum number of committed entries whose keys are prefetched together. More would not stay in
@@ -150,6 +152,8 @@ impl Groups {
         group.copy_on_write(&payload, &self.storage.store_of(group.number));
         let batch =
             Batch::decode(&payload).expect("entries are validated before they are appended");
+        let reported =
+            (self.feed.is_wanted() && group.is_leader()).then(|| self.deadlines_of(group, &batch));
         let outcome = group.machine.apply_decoded(
             index,
             (&payload, &batch),
@@ -169,32 +173,42 @@ impl Groups {
             outcome => outcome,
         };
         prune_overlay(group, index, &batch);
-        self.complete_waiter(group, index, &payload, outcome);
+        let waiter = group.waiters.remove(index.0);
+        if let Some(keys) = reported {
+            self.report_changes(group, &keys, waiter.as_ref().filter(|it| it.payload == payload));
+        }
+        if let Some(waiter) = waiter {
+            complete_waiter(group, waiter, &payload, outcome);
+        }
     }
 
-    /// Reports the outcome of an applied entry if this leader has a proposal at its index.
-    fn complete_waiter(
-        &self,
-        group: &mut Group,
-        index: LogIndex,
-        payload: &Bytes,
-        outcome: Outcome,
-    ) {
-        if let Some(waiter) = group.waiters.remove(index.0) {
-            let is_own_entry = waiter.payload == *payload;
-            if is_own_entry && waiter.has_writes && !matches!(outcome, Outcome::Applied(_)) {
-                group.invalidate_speculation();
-            }
-            let outcome = match (outcome, waiter.reply) {
-                (Outcome::Applied(_), Some(reply)) => Outcome::Applied(reply),
-                (outcome, _) => outcome,
-            };
-            waiter.recipient.deliver(if is_own_entry {
-                ProposalResult::Applied(outcome)
-            } else {
-                ProposalResult::Displaced
+    /// Reports the changes of the entry that was just applied.
+    fn report_changes(&self, group: &Group, keys: &BTreeMap<&[u8], u64>, own: Option<&Waiter>) {
+        let report = |changes: &[Change]| self.feed.report_in_group(group.number, changes);
+        if group.machine.term_start_index == group.machine.applied {
+            // The previous leader may not have applied all earlier entries.
+            report(&[Change::of_all_keys()]);
+        } else if group.machine.last_write_index == group.machine.applied.0 {
+            let own = own.map_or(&[][..], |waiter| &waiter.changes);
+            // An expired key may also be replaced before it is deleted.
+            let others = keys.iter().filter_map(|(key, at_ms)| {
+                match is_expired(*at_ms, group.machine.time_ms) {
+                    true => Some(Change::new(key, events::EXPIRED)),
+                    false => own.is_empty().then(|| Change::new(key, events::SILENT)),
+                }
             });
+            report(&Vec::from_iter(others));
+            report(own);
         }
+    }
+
+    /// Returns the keys of an entry that is about to be applied, with their expiry times or 0.
+    fn deadlines_of<'a>(&self, group: &Group, batch: &Batch<'a>) -> BTreeMap<&'a [u8], u64> {
+        let store = self.storage.store_of(group.number);
+        BTreeMap::from_iter(batch.operations().map(|operation| {
+            let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
+            (key, store.peek(slots::slot(key), key).map_or(0, |found| found.expires_at_ms))
+        }))
     }
 
     /// Reloads one batch of keys and applies the entries that waited for them. Returns `None` when
@@ -257,6 +271,23 @@ impl Groups {
         counts.retain(is_cheaper);
         counts.into_keys().collect()
     }
+}
+
+/// Reports the outcome of an applied entry to the proposal that had its index.
+fn complete_waiter(group: &mut Group, waiter: Waiter, payload: &Bytes, outcome: Outcome) {
+    let is_own_entry = waiter.payload == *payload;
+    if is_own_entry && waiter.has_writes && !matches!(outcome, Outcome::Applied(_)) {
+        group.invalidate_speculation();
+    }
+    let outcome = match (outcome, waiter.reply) {
+        (Outcome::Applied(_), Some(reply)) => Outcome::Applied(reply),
+        (outcome, _) => outcome,
+    };
+    waiter.recipient.deliver(if is_own_entry {
+        ProposalResult::Applied(outcome)
+    } else {
+        ProposalResult::Displaced
+    });
 }
 
 /// Removes the writes of an applied entry from the leader's overlay.

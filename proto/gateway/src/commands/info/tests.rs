@@ -65,6 +65,7 @@ fn show_with(sections: &[&str], conditions: &[Condition]) -> String {
         uptime_us: 61_000_000,
         client_output_max: 0,
         script_bytes: 0,
+        push: PushFigures::default(),
         client_query_max: 0,
     };
     info(&data, sections.iter().map(|section| section.as_bytes()))

@@ -273,6 +273,11 @@ fn checked_grant(grant: &Grant) -> Result<Grant> {
     if grant.permissions.contains(&Permission::Monitor) && !covers_all {
         return Err(invalid("`monitor` can only be granted on the keyspace `*`, without a prefix"));
     }
+    if grant.names_channels() && grant.keyspace != ALL_KEYSPACES {
+        return Err(invalid(
+            "channels belong to no keyspace: grant `publish` and `subscribe` on the keyspace `*`",
+        ));
+    }
     let permissions = Permission::ALL.into_iter().filter(|it| grant.permissions.contains(it));
     Ok(Grant { permissions: permissions.collect(), ..grant.clone() })
 }

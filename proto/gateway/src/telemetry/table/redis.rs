@@ -39,7 +39,8 @@ pub(super) const CLIENTS: &[Figure] = &[
     field("client_recent_max_input_buffer", Number(|it| it.client_query_max as u64)),
     field("client_recent_max_output_buffer", Number(|it| it.client_output_max as u64)),
     field("blocked_clients", Number(|it| it.metrics.connections_blocked.get())),
-    field("tracking_clients", Constant("0")),
+    field("tracking_clients", Number(|it| it.push.tracking_clients))
+        .gauge("evenkeel_tracking_clients", "Connections with `CLIENT TRACKING` on."),
     field("pending_commands", Number(|it| it.metrics.commands_pending.get()))
         .gauge("evenkeel_requests_in_flight", "Requests that are waiting for their result."),
 ];
@@ -110,8 +111,14 @@ pub(super) const STATS: &[Figure] = &[
     field("evicted_keys", Number(|it| it.sum(|keyspace| keyspace.evicted))),
     field("keyspace_hits", Number(|it| it.sum(|keyspace| keyspace.hits))),
     field("keyspace_misses", Number(|it| it.sum(|keyspace| keyspace.misses))),
-    field("pubsub_channels", Constant("0")),
-    field("pubsub_patterns", Constant("0")),
+    field("pubsub_channels", Number(|it| it.push.channels))
+        .gauge("evenkeel_pubsub_channels", "Channels with subscribers on this node."),
+    field("pubsub_patterns", Number(|it| it.push.patterns))
+        .gauge("evenkeel_pubsub_patterns", "Patterns with subscribers on this node."),
+    unnamed(Number(|it| it.push.published))
+        .counter("evenkeel_pubsub_published_total", "Messages published through this node."),
+    unnamed(Number(|it| it.push.dropped))
+        .counter("evenkeel_pubsub_dropped_total", "Messages not sent to a node with subscribers, because its link was down or full."),
     field("latest_fork_usec", Constant("0")),
     field("total_error_replies", Number(|it| it.metrics.error_replies.get())),
     field("total_protocol_errors", Number(|it| it.metrics.protocol_errors.get()))

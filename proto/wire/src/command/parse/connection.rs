@@ -56,14 +56,15 @@ fn client<'a>(args: Args<'a>) -> Result<ClientCommand<'a>, CommandError> {
     })
 }
 
-/// All connections have the type `normal`, so that filter is accepted and ignored. Other filters
-/// are syntax errors.
+/// The parsed command has no place for this filter, so the gateway reads it from the arguments.
+fn is_client_type(word: &[u8]) -> bool {
+    is_keyword(word, "normal") || is_keyword(word, "pubsub")
+}
+
 fn client_list<'a>(args: Args<'a>) -> Result<ClientCommand<'a>, CommandError> {
     match (args.count(), args.list(2).get(0), args.list(3).get(0)) {
         (2, _, _) => Ok(ClientCommand::List),
-        (4, Some(option), Some(kind))
-            if is_keyword(option, "type") && is_keyword(kind, "normal") =>
-        {
+        (4, Some(option), Some(kind)) if is_keyword(option, "type") && is_client_type(kind) => {
             Ok(ClientCommand::List)
         }
         _ => Err(CommandError::Syntax),
@@ -106,7 +107,7 @@ fn kill_filter<'a>(args: Args<'a>) -> Result<KillFilter<'a>, CommandError> {
             arg if is_keyword(arg, "user") => user = Some(value),
             arg if is_keyword(arg, "skipme") && is_keyword(value, "yes") => skip_me = true,
             arg if is_keyword(arg, "skipme") && is_keyword(value, "no") => skip_me = false,
-            arg if is_keyword(arg, "type") && is_keyword(value, "normal") => (),
+            arg if is_keyword(arg, "type") && is_client_type(value) => (),
             _ => return Err(CommandError::Syntax),
         }
         index += 2;

@@ -1,0 +1,93 @@
+//! Takes the changes of keys from the code that applies them, and decides who must learn of them.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
+use evenkeel_core::placement::slots;
+use evenkeel_wire::peer::pubsub::Change;
+
+use super::Broker;
+use crate::api::KEYSPACE_DEFAULT;
+use crate::context::{DEFAULT_ID, shard_of};
+use crate::placement::Route;
+
+pub(crate) struct ChangeFeed {
+    broker: Rc<Broker>,
+    map_epoch: Cell<u64>,
+    /// The id of each keyspace in that map, and the sum of the epochs of its primaries.
+    generations: RefCell<BTreeMap<u8, (KeyspaceId, u64)>>,
+}
+
+impl ChangeFeed {
+    pub(crate) fn new(broker: &Rc<Broker>) -> Rc<ChangeFeed> {
+        let (map_epoch, generations) = Default::default();
+        let feed = ChangeFeed { broker: Rc::clone(broker), map_epoch, generations };
+        feed.follow_map();
+        Rc::new(feed)
+    }
+
+    pub(crate) fn broker(&self) -> &Broker {
+        &self.broker
+    }
+
+    /// Returns whether changes must be reported.
+    #[inline]
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.broker.wants_changes.get()
+    }
+
+    /// Reports changes that this node has applied. Call it before the writer gets its reply.
+    pub(crate) fn report(&self, keyspace: u8, changes: &[Change]) {
+        if self.is_wanted() && !changes.is_empty() {
+            if self.broker.placement.route(keyspace).is_some_and(Route::has_leaders) {
+                self.broker.send_changes(keyspace, changes);
+            }
+            self.broker.tell(|listener| listener.on_changes(keyspace, changes, true));
+        }
+    }
+
+    /// Like `report`, for the leader of a consensus group.
+    pub(crate) fn report_in_group(&self, group: u32, changes: &[Change]) {
+        let map = self.broker.placement.map();
+        let mut all = map.catalog().client_keyspaces().filter(|it| it.mode != Mode::MultiMaster);
+        let keyspace = shard_of(group).and_then(|shard| match shard.keyspace {
+            DEFAULT_ID => Some(KEYSPACE_DEFAULT),
+            id => all.find(|entry| entry.id == id).map(|entry| entry.number),
+        });
+        keyspace.into_iter().for_each(|keyspace| self.report(keyspace, changes));
+    }
+
+    /// Reports a key that an in-memory store has removed on its own, unless that store is a replica.
+    pub(crate) fn report_removal(&self, keyspace: u8, key: &[u8], event: &'static str) {
+        let Broker { placement, context, .. } = &*self.broker;
+        if let Some(Route::PrimaryReplica(id)) = placement.route(keyspace)
+            && let Some(entry) = placement.map().catalog().get(id)
+            && let primary = &entry.shards[usize::from(entry.shard_of(slots::slot(key)))].primary
+            && !primary.as_ref().is_some_and(|primary| context.is_self(primary.node))
+        {
+            return;
+        }
+        self.report(keyspace, &[Change::new(key, event)]);
+    }
+
+    /// Invalidates the keyspaces that were dropped, or whose new primaries may lack keys.
+    pub(crate) fn follow_map(&self) {
+        let map = self.broker.placement.map();
+        if self.map_epoch.replace(map.epoch()) == map.epoch() {
+            return;
+        }
+        let generation = |entry: &KeyspaceEntry| {
+            let primaries = entry.shards.iter().flat_map(|shard| &shard.primary);
+            (entry.number, (entry.id, primaries.map(|primary| primary.epoch).sum()))
+        };
+        let former =
+            self.generations.replace(map.catalog().client_keyspaces().map(generation).collect());
+        for (keyspace, generation) in former {
+            if self.generations.borrow().get(&keyspace) != Some(&generation) {
+                self.broker.invalidate(keyspace);
+            }
+        }
+    }
+}

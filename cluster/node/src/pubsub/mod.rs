@@ -1,0 +1,380 @@
+//! Passes publications and changes of keys to the nodes that have subscribers for them. The gateway
+//! knows the clients; this module knows only their number. See docs/design/pubsub.md.
+//!
+//! **Invariant.** A node gets another node's publications at most once, and in order. While it
+//! subscribes to changes, it learns of each one, or else that all keys may have changed.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::{Rc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::glob;
+use evenkeel_wire::peer::pubsub::{Change, Frame, Kind, Publication, Subscription};
+use tokio::sync::Notify;
+
+pub(crate) use self::changes::ChangeFeed;
+use self::stream::{PING_INTERVAL_US, SILENCE_US_MAX, Stream};
+use self::table::{NAME_OVERHEAD, Table};
+use crate::config::ClusterMode;
+use crate::context::{NodeContext, now};
+use crate::diagnostics::counters::count;
+use crate::placement::Placement;
+use crate::transport::Peers;
+
+mod changes;
+mod stream;
+mod table;
+
+/// Maximum size of a node's subscriptions, which travel in one frame, in bytes.
+const TABLE_SIZE_MAX: usize = 4 * 1024 * 1024;
+/// Maximum number of a node's patterns. Each publication is matched against all.
+const PATTERN_COUNT_MAX: usize = 4096;
+/// Maximum bytes after the first `*` of all those patterns. Each may be compared with a whole channel.
+const PATTERN_SUFFIX_SIZE_MAX: usize = 8192;
+/// With the longest keys, this many changes take 4 MiB.
+const FRAME_CHANGE_COUNT_MAX: usize = 1024;
+
+/// Publishers wait while the send queue to a peer is this full.
+const CONGESTED_PERCENT: usize = 15;
+const CONGESTION_PAUSE: Duration = Duration::from_millis(1);
+/// Maximum time that a command waits for peers.
+const WAIT_MAX: Duration = Duration::from_secs(1);
+
+/// Receives what this node's clients have subscribed to. It is called while stores and groups are
+/// borrowed, so it must not call the node, except to look up a keyspace.
+pub trait Listener {
+    /// Handles a publication.
+    fn on_publication(&self, publication: &Publication);
+
+    /// Handles changes in a keyspace. If `notifies` is false, another node sends their notifications.
+    fn on_changes(&self, keyspace: u8, changes: &[Change], notifies: bool);
+}
+
+/// A node's end of pub/sub.
+pub struct Broker {
+    context: Rc<NodeContext>,
+    peers: Rc<Peers>,
+    placement: Rc<Placement>,
+    /// It is drawn at its first use.
+    run_id: std::cell::OnceCell<u64>,
+    listeners: RefCell<Vec<Weak<dyn Listener>>>,
+    table: RefCell<Table>,
+    table_version: Cell<u64>,
+    /// One for each other member of the map with the epoch `map_epoch`.
+    streams: RefCell<BTreeMap<ReplicaId, Stream>>,
+    map_epoch: Cell<Option<u64>>,
+    /// Some node subscribes to changes. Every write checks this.
+    wants_changes: Cell<bool>,
+    acked: Notify,
+    next_ping_us: Cell<u64>,
+    next_silence_check_us: Cell<u64>,
+    published_count: Cell<u64>,
+    dropped_count: Cell<u64>,
+}
+
+impl Broker {
+    pub(crate) fn new(
+        context: &Rc<NodeContext>,
+        peers: &Rc<Peers>,
+        placement: &Rc<Placement>,
+    ) -> Rc<Broker> {
+        let broker = Broker {
+            context: Rc::clone(context),
+            peers: Rc::clone(peers),
+            placement: Rc::clone(placement),
+            run_id: Default::default(),
+            listeners: RefCell::default(),
+            table: RefCell::default(),
+            table_version: Cell::default(),
+            streams: RefCell::default(),
+            map_epoch: Cell::default(),
+            wants_changes: Cell::default(),
+            acked: Notify::new(),
+            next_ping_us: Cell::default(),
+            next_silence_check_us: Cell::default(),
+            published_count: Cell::default(),
+            dropped_count: Cell::default(),
+        };
+        broker.follow_map();
+        Rc::new(broker)
+    }
+
+    /// Adds a listener, until it is dropped.
+    pub fn listen(&self, listener: Weak<dyn Listener>) {
+        self.listeners.borrow_mut().push(listener);
+    }
+
+    /// Adds one subscriber to each of the distinct names.
+    ///
+    /// # Errors
+    /// The text of the error reply, if that would exceed a limit. Nothing is added.
+    pub fn subscribe(&self, kind: Kind, names: &[&[u8]]) -> Result<(), String> {
+        let table = self.table.borrow();
+        let new = names.iter().filter(|name| table.count(kind, name) == 0);
+        let size: usize = new.clone().map(|name| NAME_OVERHEAD + name.len()).sum();
+        if size != 0 && TABLE_SIZE_MAX < table.size() + size {
+            return Err(format!(
+                "ERR this node's subscriptions would exceed {TABLE_SIZE_MAX} bytes"
+            ));
+        } else if kind == Kind::Pattern {
+            check_patterns(table.entries(kind).map(|(name, _)| &name[..]).chain(new.copied()))?;
+        }
+        drop(table);
+        self.add_subscribers(kind, names, 1);
+        Ok(())
+    }
+
+    /// Reverses `subscribe`.
+    pub fn unsubscribe(&self, kind: Kind, names: &[&[u8]]) {
+        self.add_subscribers(kind, names, -1);
+    }
+
+    /// Adds or removes one subscriber to the changes of all keys.
+    pub fn subscribe_to_changes(&self, is_added: bool) {
+        if !self.table.borrow().wants_changes() {
+            self.next_silence_check_us.set(now().0 + SILENCE_US_MAX);
+        }
+        self.add_subscribers(Kind::Changes, &[b""], if is_added { 1 } else { -1 });
+        self.update_demand();
+    }
+
+    /// Waits until the peers that answer have this node's current subscriptions.
+    pub async fn wait_for_peers(&self) {
+        let version = self.table_version.get();
+        let wait = async {
+            while self.has_live_peer(|_, stream| !stream.has_acked(version)) {
+                self.acked.notified().await;
+            }
+        };
+        let _elapsed = runtime::timeout(WAIT_MAX, wait).await;
+    }
+
+    /// Sends a message to its subscribers, and returns their number.
+    pub fn publish(&self, publication: &Publication) -> u64 {
+        count(&self.published_count);
+        let mut frame = Frame::default();
+        frame.publication = Some(publication.clone());
+        let mut total = self.table.borrow().count_receivers(publication);
+        for (to, stream) in &mut *self.streams.borrow_mut() {
+            let receivers = stream.table().count_receivers(publication);
+            total = total.saturating_add(if self.redirects() { 0 } else { receivers });
+            // A peer whose subscriptions are unknown gets everything, and is asked for them.
+            frame.ping_us = (!stream.is_table_known()).then(|| now().0);
+            let is_wanted = receivers != 0 || !stream.is_table_known();
+            if is_wanted && !self.send(*to, stream, &mut frame) && receivers != 0 {
+                count(&self.dropped_count);
+            }
+        }
+        self.tell(|listener| listener.on_publication(publication));
+        total
+    }
+
+    /// Returns whether a link that a message must take is nearly full.
+    pub fn is_congested(&self, publication: &Publication) -> bool {
+        self.has_live_peer(|to, stream| {
+            self.peers.is_filled_to(to, CONGESTED_PERCENT)
+                && stream.table().count_receivers(publication) != 0
+        })
+    }
+
+    /// Like `publish`, but first waits for congested links.
+    pub async fn publish_paced(&self, publication: &Publication) -> u64 {
+        let until_us = now().0 + WAIT_MAX.as_micros() as u64;
+        while self.is_congested(publication) && now().0 < until_us {
+            runtime::sleep(CONGESTION_PAUSE).await;
+        }
+        self.publish(publication)
+    }
+
+    /// Returns the number of subscribers to a name.
+    pub fn count_subscribers(&self, kind: Kind, name: &[u8]) -> u64 {
+        self.fold_tables(0, |sum, table| table.count(kind, name).saturating_add(sum))
+    }
+
+    /// Returns the names that have subscribers and match a pattern.
+    pub fn names(&self, kind: Kind, pattern: Option<&[u8]>) -> BTreeSet<Bytes> {
+        let matches = |name: &&Bytes| pattern.is_none_or(|pattern| glob::matches(pattern, name));
+        self.fold_tables(BTreeSet::new(), |mut names, table| {
+            names.extend(table.entries(kind).map(|(name, _)| name).filter(matches).cloned());
+            names
+        })
+    }
+
+    /// Returns the number of messages that this node's clients have published.
+    pub fn published_count(&self) -> u64 {
+        self.published_count.get()
+    }
+
+    /// Returns the number of times that one could not be sent to a node with subscribers.
+    pub fn dropped_count(&self) -> u64 {
+        self.dropped_count.get()
+    }
+
+    pub(crate) fn count_receivers(&self, publication: &Publication) -> u64 {
+        self.fold_tables(0, |sum, table| table.count_receivers(publication).saturating_add(sum))
+    }
+
+    pub(crate) fn receive(&self, from: ReplicaId, frame: &Frame) {
+        self.follow_map();
+        let mut streams = self.streams.borrow_mut();
+        let Some(stream) = streams.get_mut(&from) else { return };
+        let Some(received) = stream.receive(frame, self.run_id(), now().0) else { return };
+        let mut reply = if received.needs_table { ping() } else { Frame::default() };
+        if received.needs_table {
+            (reply.is_whole_table, reply.subscriptions) = (true, self.table.borrow().encode());
+        }
+        reply.ack = received.ack;
+        if reply.ack.is_some() || reply.is_whole_table {
+            self.send(from, stream, &mut reply);
+        }
+        self.wants_changes.update(|others| others || stream.table().wants_changes());
+        drop(streams);
+        if received.follows_gap {
+            self.invalidate_all();
+        }
+        if frame.ack.is_some() {
+            self.acked.notify_waiters();
+        } else if let Some(publication) = &frame.publication {
+            self.tell(|listener| listener.on_publication(publication));
+        } else if let Ok(keyspace) = frame.keyspace.try_into() {
+            self.tell(|listener| listener.on_changes(keyspace, &frame.changes, !self.redirects()));
+        }
+    }
+
+    pub(crate) fn tick(&self) {
+        self.follow_map();
+        let now_us = now().0;
+        if now_us < self.next_ping_us.get() {
+            return;
+        }
+        self.next_ping_us.set(now_us + PING_INTERVAL_US);
+        let mut is_any_silent = false;
+        for (to, stream) in &mut *self.streams.borrow_mut() {
+            stream.expire(now_us);
+            is_any_silent |= self.table.borrow().wants_changes() && stream.is_silent(now_us);
+            if self.table.borrow().size() != 0 || !stream.has_acked(self.table_version.get()) {
+                self.send(*to, stream, &mut ping());
+            }
+        }
+        self.update_demand();
+        // This repeats, because the silent member may be cut off from this node alone.
+        if is_any_silent && self.next_silence_check_us.get() <= now_us {
+            self.next_silence_check_us.set(now_us + SILENCE_US_MAX);
+            self.invalidate_all();
+        }
+    }
+
+    fn send_changes(&self, keyspace: u8, changes: &[Change]) {
+        let mut frame = Frame::default();
+        for chunk in changes.chunks(FRAME_CHANGE_COUNT_MAX) {
+            (frame.keyspace, frame.changes) = (keyspace.into(), chunk.to_vec());
+            for (to, stream) in &mut *self.streams.borrow_mut() {
+                if stream.table().wants_changes() {
+                    self.send(*to, stream, &mut frame);
+                }
+            }
+        }
+    }
+
+    fn add_subscribers(&self, kind: Kind, names: &[&[u8]], amount: i64) {
+        if names.is_empty() {
+            return;
+        }
+        let (mut table, mut frame) = (self.table.borrow_mut(), ping());
+        for name in names {
+            let new = Subscription::new(
+                kind,
+                name,
+                table.count(kind, name).saturating_add_signed(amount),
+            );
+            table.set(&new);
+            frame.subscriptions.push(new);
+        }
+        count(&self.table_version);
+        for (to, stream) in &mut *self.streams.borrow_mut() {
+            self.send(*to, stream, &mut frame);
+        }
+    }
+
+    fn send(&self, to: ReplicaId, stream: &mut Stream, frame: &mut Frame) -> bool {
+        (frame.run_id, frame.sequence) = (self.run_id(), stream.next_sequence());
+        frame.table_version = self.table_version.get();
+        self.peers.send_pubsub(to, frame)
+    }
+
+    fn follow_map(&self) {
+        let map = self.placement.map();
+        if self.map_epoch.replace(Some(map.epoch())) == Some(map.epoch()) {
+            return;
+        }
+        let mut former = self.streams.take();
+        let others =
+            map.nodes().iter().map(|it| it.replica).filter(|it| !self.context.is_self(*it));
+        self.streams
+            .replace(others.map(|it| (it, former.remove(&it).unwrap_or_default())).collect());
+        if !former.is_empty() {
+            self.invalidate_all();
+        }
+    }
+
+    fn update_demand(&self) {
+        let of_peers = self.streams.borrow().values().any(|it| it.table().wants_changes());
+        self.wants_changes.set(of_peers || self.table.borrow().wants_changes());
+    }
+
+    /// Covers the keyspaces that other nodes can change.
+    fn invalidate_all(&self) {
+        let all =
+            (0..=u8::MAX).filter(|it| self.placement.route(*it).is_some_and(|it| it.has_leaders()));
+        all.for_each(|keyspace| self.invalidate(keyspace));
+    }
+
+    fn invalidate(&self, keyspace: u8) {
+        self.tell(|listener| listener.on_changes(keyspace, &[Change::of_all_keys()], false));
+    }
+
+    fn tell(&self, call: impl Fn(&dyn Listener)) {
+        self.listeners.borrow().iter().filter_map(Weak::upgrade).for_each(|it| call(&*it));
+    }
+
+    fn has_live_peer(&self, is_wanted: impl Fn(ReplicaId, &Stream) -> bool) -> bool {
+        self.streams.borrow().iter().any(|(to, stream)| {
+            is_wanted(*to, stream) && self.peers.takes_pubsub(*to) && self.peers.is_responsive(*to)
+        })
+    }
+
+    /// Visits the tables that this node's replies cover. A cluster client asks every node itself.
+    fn fold_tables<T>(&self, first: T, add: impl Fn(T, &Table) -> T) -> T {
+        let (own, streams) = (add(first, &self.table.borrow()), self.streams.borrow());
+        streams.values().filter(|_| !self.redirects()).map(Stream::table).fold(own, add)
+    }
+
+    fn redirects(&self) -> bool {
+        self.context.config().mode == ClusterMode::Redirect
+    }
+
+    fn run_id(&self) -> u64 {
+        *self.run_id.get_or_init(|| runtime::random_u64().max(1))
+    }
+}
+
+fn check_patterns<'a>(all: impl Iterator<Item = &'a [u8]>) -> Result<(), String> {
+    let suffix_size = |it: &[u8]| it.iter().skip_while(|byte| **byte != b'*').skip(1).count();
+    match all.fold((0, 0), |(count, size), it| (count + 1, size + suffix_size(it))) {
+        (..=PATTERN_COUNT_MAX, ..=PATTERN_SUFFIX_SIZE_MAX) => Ok(()),
+        _ => Err(format!(
+            "ERR a node can have {PATTERN_COUNT_MAX} patterns, with {PATTERN_SUFFIX_SIZE_MAX} bytes \
+             in total after their first `*`"
+        )),
+    }
+}
+
+fn ping() -> Frame {
+    let mut frame = Frame::default();
+    frame.ping_us = Some(now().0);
+    frame
+}

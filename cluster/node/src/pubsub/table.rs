@@ -1,0 +1,59 @@
+//! The number of subscribers that one node has for each name.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use evenkeel_wire::glob;
+use evenkeel_wire::peer::pubsub::{Kind, Publication, Subscription};
+
+/// What a name counts beyond its length, in bytes. This covers its encoding in a frame.
+pub(super) const NAME_OVERHEAD: usize = 32;
+
+#[derive(Default)]
+pub(super) struct Table {
+    counts: BTreeMap<Kind, BTreeMap<Bytes, u64>>,
+    size: usize,
+}
+
+impl Table {
+    pub(super) fn size(&self) -> usize {
+        self.size
+    }
+
+    pub(super) fn count(&self, kind: Kind, name: &[u8]) -> u64 {
+        self.counts.get(&kind).and_then(|names| names.get(name)).map_or(0, |count| *count)
+    }
+
+    pub(super) fn entries(&self, kind: Kind) -> impl Iterator<Item = (&Bytes, &u64)> {
+        self.counts.get(&kind).into_iter().flatten()
+    }
+
+    pub(super) fn wants_changes(&self) -> bool {
+        self.count(Kind::Changes, b"") != 0
+    }
+
+    pub(super) fn count_receivers(&self, publication: &Publication) -> u64 {
+        let (kind, channel) = (publication.kind(), &publication.channel);
+        let patterns = self.entries(Kind::Pattern).take_while(|_| kind == Kind::Channel);
+        let matching = patterns.filter(|(pattern, _)| glob::matches(pattern, channel));
+        matching.fold(self.count(kind, channel), |sum, (_, count)| sum.saturating_add(*count))
+    }
+
+    pub(super) fn set(&mut self, new: &Subscription) {
+        let (names, size) =
+            (self.counts.entry(new.kind()).or_default(), NAME_OVERHEAD + new.name.len());
+        self.size -= names.remove(&new.name).map_or(0, |_| size);
+        if new.count != 0 {
+            // The copy does not keep a frame in memory.
+            names.insert(Bytes::copy_from_slice(&new.name), new.count);
+            self.size += size;
+        }
+    }
+
+    pub(super) fn encode(&self) -> Vec<Subscription> {
+        let all = self.counts.iter().flat_map(|(kind, names)| {
+            names.iter().map(|(name, count)| Subscription::new(*kind, name, *count))
+        });
+        all.collect()
+    }
+}

@@ -1,0 +1,30 @@
+//! The node's interface for pub/sub and client tracking.
+
+use std::rc::Rc;
+
+use evenkeel_core::placement::catalog::VERSION_PUBSUB;
+use evenkeel_wire::reply::Reply;
+
+use crate::placement::Route;
+use crate::pubsub::Broker;
+use crate::server::Node;
+
+impl Node {
+    /// Returns this node's end of pub/sub.
+    pub fn broker(&self) -> &Rc<Broker> {
+        &self.broker
+    }
+
+    /// Checks that all members take part in pub/sub.
+    ///
+    /// # Errors
+    /// The reply to the command with this name.
+    pub fn check_pubsub_version(&self, name: &str) -> Result<(), Reply> {
+        self.require_version(name, VERSION_PUBSUB)
+    }
+
+    /// Returns whether the broker learns of the changes in a keyspace.
+    pub fn reports_changes(&self, keyspace: u8) -> bool {
+        !matches!(self.placement.route(keyspace), Some(Route::MultiMaster(_)))
+    }
+}

@@ -1,0 +1,31 @@
+//! Sends the frames of pub/sub.
+
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::catalog::VERSION_PUBSUB;
+use evenkeel_wire::peer::pubsub::Frame;
+
+use super::Peers;
+
+/// The share of the send queue from which these frames are dropped. The rest is for requests.
+const QUEUE_PERCENT_MAX: usize = 50;
+
+impl Peers {
+    /// Returns whether a peer is connected and understands these frames.
+    pub(crate) fn takes_pubsub(&self, to: ReplicaId) -> bool {
+        self.by_replica.borrow().get(&to).is_some_and(|link| {
+            let version = link.reported.version.get().max(self.cluster_version.get());
+            link.connected.get() && VERSION_PUBSUB <= version
+        })
+    }
+
+    /// Queues a frame. Returns `false` if it is dropped.
+    pub(crate) fn send_pubsub(&self, to: ReplicaId, frame: &Frame) -> bool {
+        if !self.takes_pubsub(to) || self.is_filled_to(to, QUEUE_PERCENT_MAX) {
+            return false;
+        }
+        let link = &self.by_replica.borrow()[&to];
+        let queued = link.send_queue.borrow_mut().frame_with(|to| frame.encode(to));
+        link.wakeup.notify();
+        queued.unwrap_or(false)
+    }
+}

@@ -1,0 +1,173 @@
+//! Which clients may have which keys in their caches.
+//!
+//! **Invariant.** A key is tracked before its read starts, and is forgotten only together with an
+//! invalidation. The connection sends that after the replies to all commands that it has started.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use bytes::Bytes;
+
+use crate::clients::{Client, ClientId};
+
+/// Maximum size of the table, and what an entry takes beyond its key, in bytes.
+const SIZE_MAX: usize = 32 * 1024 * 1024;
+const ENTRY_OVERHEAD: usize = 80;
+
+/// Which keys a client is told about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Mode {
+    /// Those that it has read.
+    #[default]
+    Reads,
+    /// Those that it has read after `CLIENT CACHING YES`.
+    OptIn,
+    /// Those that it has read, except after `CLIENT CACHING NO`.
+    OptOut,
+    /// All that have one of its prefixes.
+    Broadcast,
+}
+
+/// The options of `CLIENT TRACKING ON`, apart from the prefixes.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Options {
+    pub(crate) mode: Mode,
+    pub(crate) redirect: Option<ClientId>,
+    pub(crate) has_no_loop: bool,
+}
+
+pub(super) struct Invalidation<'a> {
+    pub(super) client: &'a Client,
+    pub(super) redirect: Option<ClientId>,
+    /// `None` for all keys.
+    pub(super) key: Option<&'a [u8]>,
+}
+
+#[derive(Default)]
+pub(crate) struct Tracking {
+    clients: BTreeMap<ClientId, Rc<Client>>,
+    prefixes: BTreeMap<ClientId, Vec<Bytes>>,
+    /// The entries of a client that has stopped stay until they are invalidated.
+    entries: BTreeSet<(u8, Bytes, ClientId)>,
+    size: usize,
+}
+
+impl Tracking {
+    pub(crate) fn start(&mut self, client: &Rc<Client>, options: Options) {
+        client.tracking.set(Some(options));
+        self.clients.insert(client.id, Rc::clone(client));
+    }
+
+    pub(crate) fn stop(&mut self, client: &Client) {
+        client.tracking.set(None);
+        self.prefixes.remove(&client.id);
+        if self.clients.remove(&client.id).is_some() && self.clients.is_empty() {
+            *self = Tracking::default();
+        }
+    }
+
+    pub(crate) fn prefixes_of(&self, client: ClientId) -> &[Bytes] {
+        self.prefixes.get(&client).map_or(&[], Vec::as_slice)
+    }
+
+    pub(crate) fn set_prefixes(&mut self, client: ClientId, prefixes: Vec<Bytes>) {
+        if !prefixes.is_empty() && self.clients.contains_key(&client) {
+            self.prefixes.insert(client, prefixes);
+        }
+    }
+
+    pub(super) fn client_count(&self) -> usize {
+        self.clients.len()
+    }
+
+    /// Adds a key. If the table is full, the keys that follow it are invalidated.
+    pub(super) fn track(
+        &mut self,
+        client: ClientId,
+        keyspace: u8,
+        key: &[u8],
+        send: impl Fn(Invalidation<'_>),
+    ) {
+        let entry = (keyspace, Bytes::copy_from_slice(key), client);
+        if self.entries.contains(&entry) {
+            return;
+        }
+        self.size += ENTRY_OVERHEAD + key.len();
+        while SIZE_MAX < self.size
+            && let Some(old) = self.entries.range(&entry..).chain(&self.entries).next().cloned()
+        {
+            self.entries.remove(&old);
+            self.size -= ENTRY_OVERHEAD + old.1.len();
+            self.tell(old.2, Some(&old.1), &send);
+        }
+        self.entries.insert(entry);
+    }
+
+    /// Handles the change of a key, or of all keys. A client that has not read the key learns of it
+    /// only if `may_see` allows that.
+    pub(super) fn invalidate(
+        &mut self,
+        keyspace: u8,
+        key: Option<&[u8]>,
+        may_see: impl Fn(&Client) -> bool,
+        send: impl Fn(Invalidation<'_>),
+    ) {
+        if self.clients.is_empty() {
+            return;
+        }
+        let first = (keyspace, Bytes::copy_from_slice(key.unwrap_or_default()), 0);
+        let from_first = self.entries.range(&first..);
+        let last = from_first
+            .take_while(|it| it.0 == keyspace && key.is_none_or(|key| it.1 == key))
+            .last();
+        let mut concerned = BTreeSet::new();
+        if let Some(last) = last.cloned() {
+            // On another connection, the invalidation can overtake a read that is in flight.
+            let may_overtake = |it: &Rc<Client>| 0 < it.redirect() && it.pending_count.get() != 0;
+            let is_forgotten = |(_, _, client): &(u8, Bytes, ClientId)| {
+                concerned.insert(*client);
+                !self.clients.get(client).is_some_and(may_overtake)
+            };
+            for (_, key, _) in self.entries.extract_if(first..=last, is_forgotten) {
+                self.size -= ENTRY_OVERHEAD + key.len();
+            }
+        }
+        for (client, prefixes) in &self.prefixes {
+            let has_prefix = key.is_none_or(|key| prefixes.iter().any(|it| key.starts_with(it)));
+            if has_prefix && may_see(&self.clients[client]) {
+                concerned.insert(*client);
+            }
+        }
+        concerned.into_iter().for_each(|client| self.tell(client, key, &send));
+    }
+
+    fn tell(&self, client: ClientId, key: Option<&[u8]>, send: impl Fn(Invalidation<'_>)) {
+        if let Some(client) = self.clients.get(&client) {
+            let redirect = client.tracking.get().and_then(|options| options.redirect);
+            send(Invalidation { client, redirect, key });
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    #[test]
+    fn a_full_table_invalidates_each_key_that_it_forgets() {
+        let (mut tracking, address) = (Tracking::default(), ([127, 0, 0, 1], 1).into());
+        tracking.start(&Rc::new(Client::new(1, address, address, 0)), Options::default());
+        let cached = RefCell::new(BTreeSet::new());
+        let forget = |it: Invalidation<'_>| assert!(cached.borrow_mut().remove(it.key.unwrap()));
+        for key in (0..10_000u32).map(|number| number.to_le_bytes().repeat(1000)) {
+            tracking.track(1, 0, &key, forget);
+            cached.borrow_mut().insert(key);
+        }
+        let left = cached.borrow().clone();
+        assert_eq!(left.len(), SIZE_MAX / (ENTRY_OVERHEAD + 4000));
+        left.iter().for_each(|key| tracking.invalidate(0, Some(key), |_| true, forget));
+        assert_eq!((cached.borrow().len(), tracking.size), (0, 0));
+    }
+}

@@ -1,0 +1,156 @@
+//! The frame that carries subscriptions, publications and changes of keys. It is never repeated.
+//! See docs/design/pubsub.md.
+
+use alloc::vec::Vec;
+
+use bytes::{Bytes, BytesMut};
+
+use super::{PeerError, encode_body};
+
+pub(super) const KIND: u8 = 30;
+
+/// One frame of the stream from a node to a peer.
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct Frame {
+    /// Identifies the sender's process.
+    #[prost(fixed64, tag = "1")]
+    pub run_id: u64,
+    /// Counts the frames of that process to this receiver.
+    #[prost(uint64, tag = "2")]
+    pub sequence: u64,
+    /// Counts the changes of the sender's subscriptions.
+    #[prost(uint64, tag = "3")]
+    pub table_version: u64,
+    /// Asks for an `Ack`. It is the time on the sender's monotonic clock, in microseconds.
+    #[prost(uint64, optional, tag = "4")]
+    pub ping_us: Option<u64>,
+    /// Answers a frame that had `ping_us`.
+    #[prost(message, optional, tag = "5")]
+    pub ack: Option<Ack>,
+    /// The subscriptions that `table_version` has changed.
+    #[prost(message, repeated, tag = "6")]
+    pub subscriptions: Vec<Subscription>,
+    /// `subscriptions` has all of the sender's subscriptions instead.
+    #[prost(bool, tag = "7")]
+    pub is_whole_table: bool,
+    /// A message for the receiver's subscribers.
+    #[prost(message, optional, tag = "8")]
+    pub publication: Option<Publication>,
+    /// The number of the keyspace of `changes`.
+    #[prost(uint32, tag = "9")]
+    pub keyspace: u32,
+    /// Changes that the sender has applied as a leader or a primary.
+    #[prost(message, repeated, tag = "10")]
+    pub changes: Vec<Change>,
+}
+
+/// What a node knows of the sender of a ping.
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct Ack {
+    /// The ping's `run_id`.
+    #[prost(fixed64, tag = "1")]
+    pub run_id: u64,
+    /// The ping's `ping_us`.
+    #[prost(uint64, tag = "2")]
+    pub ping_us: u64,
+    /// The version of its subscriptions. `None` asks for all of them.
+    #[prost(uint64, optional, tag = "3")]
+    pub table_version: Option<u64>,
+}
+
+/// What a client can subscribe to.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, prost::Enumeration)]
+#[non_exhaustive]
+#[repr(i32)]
+pub enum Kind {
+    /// A channel of `PUBLISH`.
+    Channel = 0,
+    /// The channels of `PUBLISH` that match a pattern.
+    Pattern = 1,
+    /// A channel of `SPUBLISH`.
+    Sharded = 2,
+    /// The changes of all keys. The name is empty.
+    Changes = 3,
+}
+
+/// The subscribers of one name on the sender.
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct Subscription {
+    /// What the name stands for.
+    #[prost(enumeration = "Kind", tag = "1")]
+    pub kind: i32,
+    /// The channel or the pattern.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub name: Bytes,
+    /// The number of subscribers, which may be 0.
+    #[prost(uint64, tag = "3")]
+    pub count: u64,
+}
+
+/// A published message.
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct Publication {
+    /// `Channel` or `Sharded`.
+    #[prost(enumeration = "Kind", tag = "1")]
+    pub kind: i32,
+    /// The channel.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub channel: Bytes,
+    /// The message.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub message: Bytes,
+}
+
+/// A change of a key.
+#[derive(Clone, PartialEq, prost::Message)]
+#[non_exhaustive]
+pub struct Change {
+    /// `None` if any key of the keyspace may have changed.
+    #[prost(bytes = "bytes", optional, tag = "1")]
+    pub key: Option<Bytes>,
+    /// The event's letter in `notify-keyspace-events`, followed by its name. Empty if it is unknown.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub event: Bytes,
+}
+
+impl Frame {
+    /// Appends the frame to `target`.
+    ///
+    /// # Errors
+    ///
+    /// `PeerError::Size` if the frame is too large. Nothing is appended in that case.
+    pub fn encode(&self, target: &mut BytesMut) -> Result<(), PeerError> {
+        encode_body(KIND, self, target)
+    }
+}
+
+impl Subscription {
+    /// Copies the name.
+    pub fn new(kind: Kind, name: &[u8], count: u64) -> Subscription {
+        Subscription { kind: kind.into(), name: Bytes::copy_from_slice(name), count }
+    }
+}
+
+impl Publication {
+    /// Copies the channel and the message.
+    pub fn new(kind: Kind, channel: &[u8], message: &[u8]) -> Publication {
+        let [channel, message] = [channel, message].map(Bytes::copy_from_slice);
+        Publication { kind: kind.into(), channel, message }
+    }
+}
+
+impl Change {
+    /// Copies the key.
+    pub fn new(key: &[u8], event: &'static str) -> Change {
+        Change { key: Some(Bytes::copy_from_slice(key)), event: event.into() }
+    }
+
+    /// Says that any key of the keyspace may have changed.
+    pub fn of_all_keys() -> Change {
+        Change::default()
+    }
+}

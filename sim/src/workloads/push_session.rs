@@ -1,0 +1,78 @@
+//! A RESP3 connection that keeps the push messages, which the production client discards.
+
+use std::time::Duration;
+
+use bytes::{Buf, BytesMut};
+use evenkeel_runtime as runtime;
+use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
+use evenkeel_runtime::simulated;
+use evenkeel_wire::reply::{self, Limits, Reply};
+
+use crate::environment::fault::NodeIndex;
+use crate::simulation::World;
+
+pub(crate) struct PushSession {
+    /// Tells the connection from the client's others.
+    pub(super) opened_ns: u64,
+    /// The push messages that arrived before the latest reply.
+    pub(super) pushes: Vec<Vec<Reply>>,
+    reader: TcpReader,
+    writer: TcpWriter,
+    input: BytesMut,
+    limit: Duration,
+}
+
+impl PushSession {
+    /// Returns `None` unless all commands of the greeting succeed.
+    pub(super) async fn connect(
+        world: &World,
+        node: NodeIndex,
+        greeting: &[String],
+    ) -> Option<PushSession> {
+        let (limit, opened_ns) = (world.plan.knobs.client_timeout, simulated::now_ns());
+        let stream = runtime::timeout(limit, TcpStream::connect(World::client_address(node))).await;
+        let ((reader, writer), (pushes, input)) =
+            (stream.ok()?.ok()?.into_split(), Default::default());
+        let mut session = PushSession { opened_ns, pushes, reader, writer, input, limit };
+        // `SUBSCRIBE` has no reply of its own.
+        session.ask(&format!("HELLO 3\n{}\nPING", greeting.join("\n")), 1).await?;
+        while session.ask("", 1).await?.into_result().ok()? != Reply::simple("PONG") {}
+        session.pushes.clear();
+        Some(session)
+    }
+
+    /// Sends lines with inline commands, reads `count` replies and returns the last.
+    pub(super) async fn ask(&mut self, lines: &str, count: usize) -> Option<Reply> {
+        let limit = self.limit;
+        let exchange = async {
+            self.writer.write_all(format!("{lines}\n").as_bytes()).await.ok()?;
+            for _ in 1..count {
+                self.receive().await?;
+            }
+            self.receive().await
+        };
+        runtime::timeout(limit, exchange).await.ok()?
+    }
+
+    async fn receive(&mut self) -> Option<Reply> {
+        loop {
+            let Some((reply, size)) = reply::decode(&self.input, &Limits::default()).ok()? else {
+                self.input.reserve(4096);
+                self.reader.read(&mut self.input).await.ok().filter(|size| *size != 0)?;
+                continue;
+            };
+            self.input.advance(size);
+            let Reply::Push(parts) = reply else { return Some(reply) };
+            self.pushes.push(parts);
+        }
+    }
+}
+
+/// Reads the reply to a `GET` of a number. An absent key is 0.
+pub(super) fn number_of(reply: &Reply) -> Option<u64> {
+    match reply {
+        Reply::Null => Some(0),
+        Reply::Bulk(text) => str::from_utf8(text).ok()?.parse().ok(),
+        _ => None,
+    }
+}

@@ -1,0 +1,131 @@
+//! Pub/sub, notifications and client tracking across nodes, and their limits. The differential test
+//! checks the replies, and the simulator checks them under faults.
+
+use crate::binary::TempDir;
+use crate::cluster::{Cluster, wait_until};
+use crate::resp::{Reply, Resp, check};
+use crate::standalone::Standalone;
+
+/// Returns the words of a subscriber's next message.
+pub(crate) fn next_message(subscriber: &mut Resp) -> String {
+    fn words(reply: &Reply) -> String {
+        match reply {
+            Reply::Array(parts) => Vec::from_iter(parts.iter().map(words)).join(" "),
+            Reply::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
+            other => format!("{other:?}"),
+        }
+    }
+    words(&subscriber.reply().unwrap())
+}
+
+pub(crate) fn redirect_tracking(tracker: &mut Resp, subscriber: &mut Resp, options: &str) {
+    let Reply::Integer(id) = subscriber.ask("CLIENT ID") else { panic!() };
+    check(subscriber, "SUBSCRIBE __redis__:invalidate", "Integer(1)");
+    check(tracker, &format!("CLIENT TRACKING ON REDIRECT {id}{options}"), "OK");
+}
+
+#[test]
+fn a_burst_reaches_another_node_whole_and_in_order() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
+    let [publisher, subscriber] = &mut [1, 2].map(|node| cluster.connect(node));
+    check(subscriber, "SUBSCRIBE news", "Integer(1)");
+    check(publisher, "PUBSUB NUMSUB news", "Integer(1)");
+    let message = |number: usize| format!("{number:010000}");
+    let publish = |number| ["PUBLISH", "news", &message(number)].map(Vec::from).to_vec();
+    let replies = publisher.pipeline(&Vec::from_iter((0..2000).map(publish))).unwrap();
+    for (number, reply) in replies.into_iter().enumerate() {
+        assert_eq!(reply, Reply::Integer(1));
+        assert!(next_message(subscriber).ends_with(&message(number)), "{number}");
+    }
+    check(publisher, "MULTI", "OK");
+    (0..15)
+        .for_each(|_| check(publisher, &format!("PUBLISH news {}", "m".repeat(1 << 20)), "QUEUED"));
+    check(publisher, "EXEC", "Integer(1)");
+    (0..15).for_each(|_| assert!(next_message(subscriber).ends_with('m')));
+    cluster.kill_node(2);
+    wait_until("the subscriber is forgotten", || {
+        publisher.ask("PUBLISH news m") == Reply::Integer(0)
+    });
+}
+
+#[test]
+fn a_subscriber_that_does_not_read_is_disconnected() {
+    let node = Standalone::start(&[]);
+    let [publisher, subscriber] = &mut [(); 2].map(|()| node.connect());
+    check(subscriber, &format!("SUBSCRIBE {}", "c".repeat(5000)), "at most 4128");
+    let patterns: String = (0..5000).map(|number| format!(" {number}")).collect();
+    check(subscriber, &format!("PSUBSCRIBE{patterns}"), "4096 patterns");
+    let patterns: String = (0..9).map(|number| format!(" *{number:01000}")).collect();
+    check(subscriber, &format!("PSUBSCRIBE{patterns}"), "8192 bytes");
+    check(subscriber, "SUBSCRIBE news", "Integer(1)");
+    check(publisher, "CLIENT KILL TYPE normal", "Integer(0)");
+    check(publisher, &format!("PUBLISH news {}", "m".repeat(5 << 20)), "at most 4194304");
+    let publish = format!("PUBLISH news {}", "m".repeat(1 << 20));
+    let count = (0..100).take_while(|_| publisher.ask(&publish) == Reply::Integer(1)).count();
+    assert!((31..100).contains(&count), "{count}");
+}
+
+#[test]
+fn an_expiry_on_any_node_is_notified_once() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
+    let [writer, subscriber] = &mut [1, 2].map(|node| cluster.connect(node));
+    check(subscriber, "CONFIG SET notify-keyspace-events Ex", "OK");
+    check(subscriber, "PSUBSCRIBE *", "Integer(1)");
+    for database in [2, 0] {
+        check(writer, &format!("SELECT {database}"), "OK");
+        for key in 0..12 {
+            check(writer, &format!("PSETEX {key} 20 value"), "OK");
+            // Half of the keys are replaced before they are deleted.
+            while key % 2 == 0 && writer.ask(&format!("SETNX {key} new")) == Reply::Integer(0) {}
+            let expected = format!("pmessage * __keyevent@{database}__:expired {key}");
+            assert_eq!(next_message(subscriber), expected);
+        }
+    }
+}
+
+#[test]
+fn every_way_in_which_a_key_ends_invalidates_it() {
+    let node = Standalone::start(&[]);
+    let [tracker, subscriber, writer] = &mut [(); 3].map(|()| node.connect());
+    redirect_tracking(tracker, subscriber, "");
+    let small = "MEMORY-MAX 2000000 EVICTION lru";
+    for mode in
+        ["raft PARTITIONER range", &format!("local {small}"), &format!("primary-replica {small}")]
+    {
+        check(tracker, &format!("EVENKEEL KEYSPACE CREATE own REPLICATION {mode}"), "OK");
+        check(tracker, "SELECT own", "OK");
+        let evict = &Vec::from_iter((0..2000).map(|it| format!("SETRANGE {it} 4000 x"))).join(";");
+        for commands in ["PING", evict, "FLUSHDB", "FLUSHALL", "EVENKEEL KEYSPACE DROP own"] {
+            if commands == evict && !mode.contains(small) {
+                continue;
+            }
+            let set = format!("PSETEX key {} 1", if commands == "PING" { 1000 } else { 900_000 });
+            wait_until("the keyspace is ready", || matches!(tracker.ask(&set), Reply::Simple(_)));
+            check(tracker, "EXISTS key", "Integer(1)");
+            check(writer, "SELECT own", "OK");
+            commands.split(';').for_each(|command| drop(writer.ask(command)));
+            if commands == evict {
+                check(writer, "EXISTS key", "Integer(0)");
+            }
+            let message = format!("{:?}", subscriber.reply());
+            assert!(message.starts_with("Ok(Array"), "{mode}, {commands:.20}: {message}");
+        }
+    }
+    check(tracker, "EVENKEEL KEYSPACE CREATE any REPLICATION multi-master", "OK");
+    check(tracker, "SELECT any", "OK");
+    check(tracker, "GET key", "does not work in a multi-master keyspace");
+}
+
+#[test]
+fn a_key_stays_tracked_if_a_redirected_invalidation_overtakes_its_read() {
+    let node = Standalone::start(&[]);
+    let [tracker, subscriber] = &mut [(); 2].map(|()| node.connect());
+    redirect_tracking(tracker, subscriber, "");
+    let words = |line: &str| line.split(' ').map(Vec::from).collect();
+    tracker.pipeline(&["SET key 1", "GET key"].map(words)).unwrap();
+    next_message(subscriber);
+    check(tracker, "SET key 2", "OK");
+    assert_eq!(next_message(subscriber), "message __redis__:invalidate key");
+}
