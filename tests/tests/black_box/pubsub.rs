@@ -19,6 +19,8 @@ pub(crate) fn next_message(subscriber: &mut Resp) -> String {
 }
 
 pub(crate) fn redirect_tracking(tracker: &mut Resp, subscriber: &mut Resp, options: &str) {
+    // A shard's first leader empties the caches. This read waits for all of them.
+    tracker.ask("DBSIZE");
     let Reply::Integer(id) = subscriber.ask("CLIENT ID") else { panic!() };
     check(subscriber, "SUBSCRIBE __redis__:invalidate", "Integer(1)");
     check(tracker, &format!("CLIENT TRACKING ON REDIRECT {id}{options}"), "OK");
