@@ -1,4 +1,4 @@
-//! `CLIENT TRACKING` and its companions, for client-side caches.
+//! `CLIENT TRACKING` and related commands, for client-side caches.
 
 use std::rc::Rc;
 
