@@ -129,14 +129,15 @@ fn a_secure_directory_stays_secure_and_gets_usable_certificates() {
     let refused = run(&[&up[..], &["--set", "auth.enabled=false"]].concat());
     assert!(exits_with(2, refused).contains("`auth.enabled`"));
 
-    // With a negative validity, `openssl` signs a certificate that has already expired.
+    // With a validity of 0 days, a certificate expires at the end of the current second.
     let Some(openssl) = program("openssl") else { return };
     let mut renewed = first;
     for (name, unchanged) in [("node-1", [true, true, false]), ("ca", [true, false, false])] {
-        let words = format!("x509 -in {name}.pem -key ca.key -days -1 -out expired.pem");
+        let words = format!("x509 -in {name}.pem -key ca.key -days 0 -out expired.pem");
         output_of(Command::new(&openssl).args(words.split(' ')).current_dir(temp.path.join("tls")));
         let file = temp.path.join(format!("tls/{name}.pem"));
         fs::rename(file.with_file_name("expired.pem"), file).unwrap();
+        std::thread::sleep(std::time::Duration::from_millis(1100));
         let before = renewed;
         renewed = check(Cluster::start_with(&temp.path, 1, &FEW_SHARDS));
         assert_eq!([0, 1, 2].map(|index| renewed[index] == before[index]), unchanged, "{name}");

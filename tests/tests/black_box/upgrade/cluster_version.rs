@@ -74,6 +74,15 @@ fn the_version_is_raised_only_once_every_member_supports_it() {
     assert_ne!(status(&cluster)["rebalancer"]["state"], "off");
 }
 
+/// Adds to a list of an earlier release what the built-in roles have gained since.
+fn with_channel_permissions(list: &Reply) -> Reply {
+    let Reply::Bulk(text) = list else { panic!("{list:?}") };
+    let text = String::from_utf8_lossy(text)
+        .replace(r#""delete","scan"]"#, r#""delete","scan","publish","subscribe"]"#)
+        .replace(r#"["read","scan"]"#, r#"["read","scan","subscribe"]"#);
+    Reply::Bulk(text.into_bytes())
+}
+
 #[test]
 fn a_rolling_upgrade_keeps_the_keyspaces_of_each_mode_and_the_accounts() {
     let Some(old) = old_binary(2) else { return };
@@ -124,7 +133,7 @@ fn a_rolling_upgrade_keeps_the_keyspaces_of_each_mode_and_the_accounts() {
     let history = load.stop();
     for node in 1..=3 {
         check_history(&history, &mut cluster.connect(node));
-        assert_eq!(accounts(node), accounts_before);
+        assert_eq!(accounts(node), accounts_before.each_ref().map(with_channel_permissions));
         for mode in DURABLE_MODES {
             check_keys(&mut select(&cluster, node, mode), "before");
             check_keys(&mut select(&cluster, node, mode), "mixed");
