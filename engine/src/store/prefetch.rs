@@ -76,9 +76,10 @@ impl Store {
 
         for item in items.iter().filter(|item| !item.is_empty()) {
             let end = Header::read(self.tier, item).end().min(item.len());
-            let lines = item[..end].iter().skip(LINE_SIZE).step_by(LINE_SIZE);
-            let lines = lines.take(LINE_COUNT_MAX - 1).chain(&item[end - 1..end]);
-            seen = lines.fold(seen, |seen, byte| seen ^ u64::from(*byte));
+            for line in 1..end.div_ceil(LINE_SIZE).min(LINE_COUNT_MAX) {
+                seen ^= u64::from(item[line * LINE_SIZE]);
+            }
+            seen ^= u64::from(item[end - 1]);
         }
         black_box(seen);
     }

@@ -295,7 +295,7 @@ const NUMBER_SIZE_MAX: usize = 32;
 /// Parses the length line that starts at `start`.
 #[inline]
 fn line(buffer: &[u8], start: usize) -> Line {
-    // Fast path: almost all lengths have one or two digits.
+    // Fast path: almost all lengths have at most three digits.
     match buffer.get(start..) {
         Some(&[digit @ b'0'..=b'9', b'\r', b'\n', ..]) => {
             Line::Complete { number: Some(i64::from(digit - b'0')), end: start + 3 }
@@ -303,6 +303,10 @@ fn line(buffer: &[u8], start: usize) -> Line {
         Some(&[tens @ b'1'..=b'9', digit @ b'0'..=b'9', b'\r', b'\n', ..]) => {
             let number = i64::from(tens - b'0') * 10 + i64::from(digit - b'0');
             Line::Complete { number: Some(number), end: start + 4 }
+        }
+        Some(&[first @ b'1'..=b'9', tens @ b'0'..=b'9', digit @ b'0'..=b'9', b'\r', b'\n', ..]) => {
+            let [first, tens, digit] = [first, tens, digit].map(|it| i64::from(it - b'0'));
+            Line::Complete { number: Some(first * 100 + tens * 10 + digit), end: start + 5 }
         }
         Some(rest) => long_line(rest, start),
         None => Line::Incomplete,

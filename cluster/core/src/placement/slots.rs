@@ -6,7 +6,17 @@ pub const SLOT_COUNT: u16 = 16_384;
 /// Returns the hash slot of a key. If the key has a non-empty hash tag (the bytes between the first
 /// `{` and the next `}`), only the tag is hashed.
 pub fn slot(key: &[u8]) -> u16 {
-    crc16(tag(key)) % SLOT_COUNT
+    crc16(if may_have_tag(key) { tag(key) } else { key }) % SLOT_COUNT
+}
+
+/// Searches for `{` eight bytes at a time. The last word may overlap the one before it.
+fn may_have_tag(key: &[u8]) -> bool {
+    const ONES: u64 = u64::from_le_bytes([1; 8]);
+    let has_brace = |word: &[u8; 8]| {
+        let difference = u64::from_le_bytes(*word) ^ u64::from_le_bytes([b'{'; 8]);
+        difference.wrapping_sub(ONES) & !difference & (ONES << 7) != 0 // A byte is zero.
+    };
+    key.last_chunk().is_none_or(has_brace) || key.as_chunks().0.iter().any(has_brace)
 }
 
 fn tag(key: &[u8]) -> &[u8] {
@@ -55,3 +65,16 @@ static CRC16: [[u16; 256]; 4] = {
     }
     tables
 };
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_tag_is_found_at_every_position() {
+        for (before, after) in (0..24).flat_map(|it| (0..24).map(move |after| (it, after))) {
+            let key = [&vec![0xfb; before][..], b"{t}", &vec![b'z'; after]].concat();
+            assert_eq!(slot(&key), slot(b"t"), "{before} {after}");
+        }
+    }
+}
