@@ -134,7 +134,7 @@ impl Evaluator {
         now: Moment,
     ) -> Result<Evaluated, Missing> {
         let store = self.storage.store_of(group.number);
-        let overlay = request.request_id.is_some().then_some(&group.overlay);
+        let overlay = request.request_id.is_some().then_some(group.proposals.overlay());
         let view = GroupView::new(&store, overlay, fetched);
         let view = match keyspace_of(group.number) {
             DEFAULT_ID => view.with_ttl_jitter(self.context.config().default_ttl_jitter_percent),
@@ -289,8 +289,13 @@ impl Draft<'_> {
             Task::Command(owned) => self.run(owned, view),
             Task::FlushDb { upto, from } => {
                 let reply;
-                (reply, self.writes) =
-                    flushdb::step(self.store, &group.overlay, self.slots.clone(), *upto, *from)?;
+                (reply, self.writes) = flushdb::step(
+                    self.store,
+                    group.proposals.overlay(),
+                    self.slots.clone(),
+                    *upto,
+                    *from,
+                )?;
                 self.changes.push(Change::of_all_keys());
                 Ok(reply)
             }

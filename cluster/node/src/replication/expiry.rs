@@ -184,7 +184,9 @@ impl Expiry {
             // An entry in flight may already delete the same keys.
             if !batch.is_full && !is_deleting(&group) {
                 // Skip keys that have a pending write.
-                let keys = store.keys_due(due).filter(|key| group.overlay.newest(key).is_none());
+                let keys = store
+                    .keys_due(due)
+                    .filter(|key| group.proposals.overlay().newest(key).is_none());
                 keys.for_each(|key| batch.push(key));
             }
         }

@@ -11,8 +11,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::rc::{Rc, Weak};
 
-use bytes::Bytes;
-use evenkeel_core::ascending::Ascending;
 use evenkeel_core::consensus::{
     LogIndex, Message, Micros, ProposalId, ReadId, ReplicaId, Role, Token,
 };
@@ -21,7 +19,6 @@ use evenkeel_core::replica::Replica;
 use evenkeel_engine::batch::Batch;
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::peer::pubsub::Change;
 use tokio::sync::{Notify, oneshot};
 
 use crate::diagnostics::bugs::{Bug, planted};
@@ -30,10 +27,11 @@ use crate::replication::entry_locations::EntryLocations;
 use crate::replication::fencing::Repair;
 use crate::replication::follower_read::FollowerState;
 use crate::replication::lagging::LaggingFollower;
+use crate::replication::proposals::{Proposals, Recipient};
 use crate::replication::staging::Staged;
 use crate::replication::stall::Stall;
 use crate::replication::unapplied::Unapplied;
-use crate::state_machine::{Clock, Moment, Outcome, Overlay, SnapshotView, StateMachine};
+use crate::state_machine::{Clock, Moment, SnapshotView, StateMachine};
 use crate::storage::UnappliedBytes;
 
 /// This node's replica of one consensus group.
@@ -44,7 +42,7 @@ pub(crate) struct Group {
     pub(super) clock: Clock,
     /// The node's corrected wall clock. `Groups` sets it when it takes the group.
     pub(super) majority_clock: Rc<MajorityClock>,
-    pub(super) overlay: Overlay,
+    pub(super) proposals: Proposals,
     pub(super) role: Role,
     /// This replica's current or latest term as leader.
     pub(super) term: LeaderTerm,
@@ -56,22 +54,11 @@ pub(crate) struct Group {
     /// The highest token that the disk has reported durable.
     pub(super) persisted: Token,
     pub(super) staged: Staged,
-    /// Index of the last proposed write that may fail even without a leader change, such as a
-    /// retry. Until it is applied, later proposals may depend on it and fail with it.
-    pub(super) speculative_index: LogIndex,
-    /// Set to the last log index when a proposed write fails. Entries up to here may have been
-    /// evaluated on top of that write, so `overlay` is unreliable and new writes wait until they
-    /// are applied.
-    pub(super) barrier: LogIndex,
-    /// Writes that wait for `barrier` to be applied.
-    pub(super) barrier_waiters: Vec<oneshot::Sender<()>>,
     /// Notified when this replica loses leadership. Each request that waits for a disk read holds a
     /// clone, so the reference count shows whether there is such a request.
     pub(super) deposed: Rc<Notify>,
     /// Index of the last proposed entry that deletes expired keys.
     pub(super) expiry_index: LogIndex,
-    /// This leader's proposals that are not applied yet, by log index.
-    pub(super) waiters: Ascending<Waiter>,
     /// Reads that wait for a quorum to confirm this leader.
     pub(super) reads: BTreeMap<ReadId, oneshot::Sender<ReadOutcome>>,
     pub(super) next_id: u64,
@@ -90,54 +77,6 @@ pub(crate) struct Group {
     pub(super) checkpoints: u64,
     /// State for serving reads as a follower.
     pub(super) follower_state: FollowerState,
-}
-
-/// A proposal of this leader that is not applied yet.
-pub(crate) struct Waiter {
-    /// Compared with the applied entry to detect that another proposal took the index.
-    pub(super) payload: Bytes,
-    /// The reply, if it is too large to be stored in the payload.
-    pub(super) reply: Option<Bytes>,
-    /// Whether the proposal writes any key.
-    pub(super) has_writes: bool,
-    /// The events of its writes, which the log does not hold.
-    pub(super) changes: Box<[Change]>,
-    pub(super) recipient: Recipient,
-}
-
-/// Where the result of a proposal is delivered.
-pub(crate) enum Recipient {
-    /// No recipient is set, so the result is dropped.
-    None,
-    /// A task on this node.
-    Task(oneshot::Sender<ProposalResult>),
-    /// The node that forwarded the request. The callback sends the reply, which saves spawning a
-    /// task.
-    Peer(Box<dyn FnOnce(ProposalResult)>),
-}
-
-impl Recipient {
-    /// Reports the result of the proposal.
-    pub(super) fn deliver(self, result: ProposalResult) {
-        match self {
-            Recipient::None => (),
-            Recipient::Task(sender) => {
-                let _gone = sender.send(result);
-            }
-            Recipient::Peer(answer) => answer(result),
-        }
-    }
-}
-
-/// The result of a proposal.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum ProposalResult {
-    /// The entry was applied, with this outcome.
-    Applied(Outcome),
-    /// Another entry was committed at its index, so the proposal had no effect.
-    Displaced,
-    /// This replica lost leadership. The entry may or may not be committed later.
-    Unknown,
 }
 
 /// The result of asking a quorum to confirm the leader for a linearizable read.
@@ -165,7 +104,7 @@ impl Group {
             machine,
             clock,
             majority_clock: Rc::default(),
-            overlay: Overlay::default(),
+            proposals: Proposals::default(),
             role,
             term: LeaderTerm::default(),
             unapplied,
@@ -173,12 +112,8 @@ impl Group {
             held_messages: VecDeque::new(),
             persisted: Token::default(),
             staged: Staged::default(),
-            speculative_index: LogIndex(0),
-            barrier: LogIndex(0),
-            barrier_waiters: Vec::new(),
             deposed: Rc::default(),
             expiry_index: LogIndex(0),
-            waiters: Ascending::default(),
             reads: BTreeMap::new(),
             next_id: 0,
             entry_locations: EntryLocations::default(),
@@ -208,7 +143,7 @@ impl Group {
     /// Panics if a proposal or a held message is pending.
     pub(crate) fn reset(&mut self, core: Replica, machine: StateMachine) {
         assert!(
-            self.waiters.is_empty() && self.held_messages.is_empty(),
+            self.proposals.is_empty() && self.held_messages.is_empty(),
             "only a non-leader with all writes durable is reset"
         );
         self.unapplied.clear();
@@ -349,14 +284,12 @@ impl Group {
 
     /// Whether the proposal at this index is still waiting to be applied.
     pub(crate) fn is_pending(&self, index: LogIndex) -> bool {
-        self.waiters.get(index.0).is_some()
+        self.proposals.contains(index)
     }
 
     /// Sets the recipient of a proposal's result. Drops `recipient` if the proposal is not pending.
     pub(crate) fn set_recipient(&mut self, index: LogIndex, recipient: Recipient) {
-        if let Some(waiter) = self.waiters.get_mut(index.0) {
-            waiter.recipient = recipient;
-        }
+        self.proposals.set_recipient(index, recipient);
     }
 
     pub(crate) fn lagging_follower(&self, follower: ReplicaId) -> Option<&LaggingFollower> {
@@ -452,53 +385,24 @@ impl Group {
         ReadId(self.next_id)
     }
 
-    /// Whether no pending write can fail without a leader change, so that a new proposal can rely
-    /// on all of them.
-    pub(crate) fn has_no_speculation(&self) -> bool {
-        self.speculative_index <= self.machine.applied
-            || planted(Bug::SpeculativeWriteTreatedAsFinal)
-    }
-
-    /// Sets the barrier after a proposed write has failed. The writes that were evaluated on top of
-    /// it fail too. Without the barrier, their retries would be evaluated on top of other failing
-    /// writes, and under load the failures would never end.
+    /// Makes new writes wait until all proposals are applied; see `Proposals::barrier`.
     pub(crate) fn invalidate_speculation(&mut self) {
-        self.barrier = self.last_proposed();
-    }
-
-    /// Returns a receiver that completes when the barrier is applied or leadership is lost. `None`
-    /// if the barrier is already applied.
-    pub(crate) fn wait_for_barrier(&mut self) -> Option<oneshot::Receiver<()>> {
-        if self.barrier <= self.machine.applied {
-            return None;
-        }
-        let (sender, receiver) = oneshot::channel();
-        self.barrier_waiters.push(sender);
-        Some(receiver)
+        self.proposals.set_barrier(self.last_proposed());
     }
 
     /// Wakes the reads and writes that wait for the applied index to advance.
     pub(crate) fn on_applied(&mut self) {
         self.follower_state.on_applied();
         self.release_reads();
-        if self.barrier <= self.machine.applied {
-            for sender in self.barrier_waiters.drain(..) {
-                let _gone = sender.send(());
-            }
-        }
+        self.proposals.on_applied(self.machine.applied);
     }
 
-    /// Clears the leader state after leadership was lost, and refuses the pending reads. Returns
-    /// the pending proposals, whose recipients the caller must notify.
-    #[must_use]
-    pub(crate) fn abandon_waiters(&mut self) -> Ascending<Waiter> {
-        self.overlay.clear();
-        self.barrier_waiters.clear();
+    /// Clears the leader state after leadership was lost, and ends the pending requests.
+    pub(crate) fn abandon_requests(&mut self) {
         self.deposed.notify_waiters();
-        (self.speculative_index, self.barrier) = (LogIndex(0), LogIndex(0));
         for (_, sender) in std::mem::take(&mut self.reads) {
             let _gone = sender.send(ReadOutcome::Refused);
         }
-        std::mem::take(&mut self.waiters)
+        std::mem::take(&mut self.proposals).abandon();
     }
 }

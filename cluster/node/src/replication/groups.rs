@@ -24,7 +24,7 @@ use crate::diagnostics::counters::quantiles;
 use crate::diagnostics::observe::Fact;
 use crate::placement::Placement;
 use crate::pubsub::ChangeFeed;
-use crate::replication::group::{Group, ProposalResult};
+use crate::replication::group::Group;
 use crate::replication::lagging::LaggingFollower;
 use crate::replication::restore::build_core;
 use crate::replication::staging::StagedGroups;
@@ -162,9 +162,7 @@ impl Groups {
         group.invalidate_views();
         group.unapplied.clear();
         self.storage.clear_uncommitted(number);
-        for waiter in group.abandon_waiters().into_values() {
-            waiter.recipient.deliver(ProposalResult::Unknown);
-        }
+        group.abandon_requests();
     }
 
     fn closed(&self) -> &RefCell<Group> {

@@ -32,10 +32,11 @@ use crate::encoding::reply;
 use crate::placement::{self, Placement};
 use crate::replication::evaluate::{Evaluated, Evaluator};
 use crate::replication::follower_read::ReadIndex;
-use crate::replication::group::{Group, ProposalResult, ReadOutcome, Recipient, Waiter};
+use crate::replication::group::{Group, ReadOutcome};
 use crate::replication::groups::Groups;
+use crate::replication::proposals::{ProposalResult, Recipient, Waiter};
 use crate::state_machine::{
-    Fetched, Missing, Moment, Outcome, PendingWrite, SessionLookup, VERSION_IMPOSSIBLE, Write,
+    Fetched, Missing, Moment, Outcome, SessionLookup, VERSION_IMPOSSIBLE, Write,
 };
 use crate::storage::{Quota, Storage, WriteRefusal};
 
@@ -323,19 +324,16 @@ impl Leader {
             Err(_) => Attempt::Unserved(Unserved::Busy),
             Ok(index) => {
                 let may_fail = !is_final && !planted(Bug::SpeculativeWriteTreatedAsFinal);
-                let is_final = !may_fail && group.has_no_speculation();
+                let is_final =
+                    !may_fail && group.proposals.has_no_speculation(group.machine.applied);
                 if may_fail && !writes.is_empty() {
-                    group.speculative_index = index;
+                    group.proposals.mark_speculative(index);
                 }
                 if group.machine.applied < index && group.is_leader() {
-                    for write in writes {
-                        let pending = PendingWrite { index, value: write.value() };
-                        group.overlay.push(write.key().clone(), pending);
-                    }
                     let (has_writes, recipient) = (!writes.is_empty(), Recipient::None);
                     let changes = changes.into();
                     let waiter = Waiter { payload, reply, has_writes, changes, recipient };
-                    group.waiters.insert(index.0, waiter);
+                    group.proposals.add(index, writes, waiter);
                 }
                 Attempt::Proposed { result: index, is_final }
             }
@@ -390,7 +388,10 @@ impl Leader {
             return Some(self.confirm(group));
         }
         match group.machine.sessions.lookup(request_id) {
-            SessionLookup::New => group.wait_for_barrier().map(Attempt::AwaitingBarrier),
+            SessionLookup::New => group
+                .proposals
+                .wait_for_barrier(group.machine.applied)
+                .map(Attempt::AwaitingBarrier),
             SessionLookup::Applied(reply) => Some(Attempt::Answered(reply::decode(&reply))),
             SessionLookup::NoSession => Some(Attempt::Unserved(Unserved::NoSession)),
         }

@@ -6,6 +6,7 @@
 //! | `group` | the state of one replica, extended by `stall` and `fencing` |
 //! | `keyspaces` | opens and closes the groups of the Paxos keyspaces in the catalog |
 //! | `leader` | serves reads and proposes writes on the leader |
+//! | `proposals` | the leader's unapplied entries and their recipients |
 //! | `evaluate` | turns a request into a reply, writes and conditions |
 //! | `follower_read` | serves reads on followers (ReadIndex and bounded staleness) |
 //! | `expiry` | deletes expired keys through the replication log |
@@ -23,11 +24,12 @@ pub(crate) use self::fencing::UNKNOWN_LOSS;
 pub(crate) use self::fetch::ValueFetcher;
 pub(crate) use self::fetch::repair::RepairOutcome;
 pub(crate) use self::follower_read::{FollowerReads, ReadIndex};
-pub(crate) use self::group::{Group, ProposalResult, ReadOutcome, Recipient};
+pub(crate) use self::group::{Group, ReadOutcome};
 pub(crate) use self::groups::Groups;
 pub(crate) use self::keyspaces::PaxosKeyspaces;
 pub(crate) use self::lagging::LaggingFollower;
 pub(crate) use self::leader::{Attempt, AttemptState, Leader, to_response};
+pub(crate) use self::proposals::{ProposalResult, Recipient};
 pub(crate) use self::restore::{RETAINED_BYTES_MAX, build_core};
 pub(crate) use self::unapplied::Unapplied;
 
@@ -42,6 +44,7 @@ mod groups;
 mod keyspaces;
 mod lagging;
 mod leader;
+mod proposals;
 mod restore;
 mod staging;
 mod stall;

@@ -76,8 +76,4 @@ impl Overlay {
             self.keys.shrink_to(RETAINED_KEY_COUNT);
         }
     }
-
-    pub(crate) fn clear(&mut self) {
-        *self = Overlay::default();
-    }
 }

@@ -166,7 +166,9 @@ impl Draft<'_> {
         let (mut keys, next) = self.chunk(interval, false, |_| 0);
         let mut stop = next.map_or(interval.end.clone(), Boundary::Before);
         let is_covered = |key: &&[u8]| !interval.start.is_after(key) && stop.is_after(key);
-        keys.extend(group.overlay.puts().filter(is_covered).map(Bytes::copy_from_slice));
+        keys.extend(
+            group.proposals.overlay().puts().filter(is_covered).map(Bytes::copy_from_slice),
+        );
         keys.sort_unstable();
         keys.dedup();
         let mut size = 0;

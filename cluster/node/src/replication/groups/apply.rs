@@ -22,8 +22,9 @@ use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, digest, observe};
 use crate::encoding::entry::{self, Context, context};
 use crate::encoding::reply;
-use crate::replication::group::{Group, ProposalResult, Waiter};
+use crate::replication::group::Group;
 use crate::replication::groups::Groups;
+use crate::replication::proposals::{ProposalResult, Waiter};
 use crate::state_machine::{MetaRecord, Outcome, VERSION_IMPOSSIBLE, is_expired};
 use crate::storage::{Hold, to_log_record};
 
@@ -172,8 +173,7 @@ impl Groups {
             }
             outcome => outcome,
         };
-        prune_overlay(group, index, &batch);
-        let waiter = group.waiters.remove(index.0);
+        let waiter = group.proposals.remove(index, &batch);
         if let Some(keys) = reported {
             self.report_changes(group, &keys, waiter.as_ref().filter(|it| it.payload == payload));
         }
@@ -288,17 +288,6 @@ fn complete_waiter(group: &mut Group, waiter: Waiter, payload: &Bytes, outcome: 
     } else {
         ProposalResult::Displaced
     });
-}
-
-/// Removes the writes of an applied entry from the leader's overlay.
-fn prune_overlay(group: &mut Group, index: LogIndex, batch: &Batch<'_>) {
-    if group.number == PLACEMENT_GROUP || !group.is_leader() {
-        return;
-    }
-    for operation in batch.operations() {
-        let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
-        group.overlay.remove_upto(key, index);
-    }
 }
 
 /// Returns all keys that applying the entry may look up: those of its conditions and its

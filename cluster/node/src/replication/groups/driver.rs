@@ -25,7 +25,7 @@ use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, digest, observe, observed};
 use crate::encoding::entry::{self, LeaderTerm};
-use crate::replication::group::{Group, ProposalResult, ReadOutcome};
+use crate::replication::group::{Group, ReadOutcome};
 use crate::replication::groups::Groups;
 use crate::state_machine::MetaRecord;
 use crate::storage::to_log_record;
@@ -409,9 +409,7 @@ impl Groups {
             Role::Follower { leader: None } | Role::Candidate => (),
         }
         if was_leader && !group.is_leader() {
-            for waiter in group.abandon_waiters().into_values() {
-                waiter.recipient.deliver(ProposalResult::Unknown);
-            }
+            group.abandon_requests();
         }
         if was_leader != group.is_leader() {
             group.follower_state.note_leadership_change();

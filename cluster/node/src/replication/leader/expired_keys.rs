@@ -20,7 +20,7 @@ impl Leader {
         };
         if group.machine.applied < index {
             group.expiry_index = index;
-            keys.iter().for_each(|key| group.overlay.note_pending_delete(key, index));
+            group.proposals.note_expiry(index, keys);
         }
         true
     }
@@ -31,7 +31,7 @@ impl Leader {
     pub(super) fn expire_watched(&self, group: &mut Group, keys: &[Bytes], time_ms: u64) -> bool {
         let has_expired = |key: &&Bytes| {
             let (store, slot) = (self.storage.store_of(group.number), slots::slot(key));
-            group.overlay.newest(key).is_none()
+            group.proposals.overlay().newest(key).is_none()
                 && self.context.slots_of(group.number).contains(&slot)
                 && store
                     .peek(slot, key)
