@@ -197,6 +197,20 @@ struct BatchResponse {
   1: required list<OperationResult> results,
 }
 
+/** A condition of a transaction. */
+struct Check {
+  1: required binary key,
+  4: required Condition condition,
+}
+
+/** At most 1,000 operations and checks together. */
+struct TxnRequest {
+  1: required list<Operation> operations,
+  /** Conditions in addition to those of the operations. */
+  2: optional list<Check> checks,
+  5: optional string keyspace,
+}
+
 struct ScanRequest {
   /** Only keys that start with these bytes are listed. */
   1: optional binary prefix,
@@ -243,6 +257,12 @@ service Kv {
 
   /** Runs operations, in order for each key. Each succeeds or fails on its own. */
   BatchResponse batch(1: BatchRequest request) throws (1: RequestError error),
+
+  /**
+   * Runs operations in order and atomically, in a Paxos or Raft keyspace. All conditions are tested
+   * first. If one does not hold, the call fails with `CONDITION_FAILED` and changes nothing.
+   */
+  BatchResponse txn(1: TxnRequest request) throws (1: RequestError error),
 
   /**
    * Returns one page of keys. A key that exists during the whole scan is listed at least once. The

@@ -1,4 +1,4 @@
-"""Django's cache backend and redis-py's pipelines against `shared`, with default settings."""
+"""Django's cache backend and redis-py's pipelines against one database, with default settings."""
 
 import sys
 
@@ -6,7 +6,7 @@ import redis
 from django.conf import settings
 from django.core.cache import cache
 
-URL = f"redis://127.0.0.1:{sys.argv[1]}/2"
+URL = f"redis://127.0.0.1:{sys.argv[1]}/{sys.argv[2]}"
 
 
 def django_cache():
@@ -34,7 +34,7 @@ def default_pipeline():
     *replies, values, pong, deleted = pipe.mget(keys).ping().delete(*keys, "absent").execute()
     assert replies[1::2] == [int(value) for value in values] == list(range(1, 51))
     assert (pong, deleted) == (True, 50)
-    assert client.wait(1, 0) == 1
+    assert client.wait(1, 0) >= 1
 
 
 django_cache()

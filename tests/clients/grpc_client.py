@@ -133,6 +133,7 @@ def keys(node, resp_port):
         single_keys(node, {"keyspace": keyspace})
     other_protocols(node, redis.Redis("127.0.0.1", int(resp_port)))
     batches(node)
+    transactions(node)
     scans(node)
     siblings(node)
 
@@ -171,6 +172,21 @@ def other_protocols(node, resp):
     aborted(lambda: node.cas(b"shared", b"late", expected_version=int(version)))
     node.put(b"large", b"x" * MIB)
     check(resp.strlen("large"), MIB)
+
+
+def transactions(node):
+    txn = kv_grpc.TransactionsStub(node.channel).Txn
+    keys = [b"{a}txn", b"{b}txn"]
+    puts = [{"put": {"key": key, "value": key}} for key in keys]
+    request = kv.TxnRequest(operations=puts, checks=[{"key": keys[0], "expected_exists": False}])
+    check(len(txn(request).results), 2)
+    check(txn.future(request).code(), grpc.StatusCode.ABORTED)
+    items = [node.get(key).item for key in keys]
+    operations = [{kind: {"key": key}} for kind in ["get", "delete"] for key in keys]
+    checks = [{"key": keys[1], "expected_version": items[1].version}]
+    results = txn(kv.TxnRequest(operations=operations, checks=checks)).results
+    check([result.get.item for result in results[:2]], items)
+    invalid(lambda: txn(kv.TxnRequest(checks=[{"key": b"a"}])), "checks[0]")
 
 
 def batches(node):

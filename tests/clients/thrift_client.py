@@ -125,6 +125,11 @@ def batches_and_scans(client):
     check(results[26].error.code, Code.CONDITION_FAILED)
     check(results[27].remove.existed, True)
 
+    request = t.TxnRequest(operations=puts[:24] + others[:1], checks=[t.Check(b"none", absent)])
+    check(client.txn(request).results[24].get.item, t.Item(value=keys[0]))
+    request = t.TxnRequest(operations=puts, checks=[t.Check(keys[0], absent)])
+    refused(Code.CONDITION_FAILED, client.txn, request)
+
     request = t.ScanRequest(prefix=b"page/", limit=7, with_values=True)
     found = {}
     while True:

@@ -18,6 +18,7 @@ pub use self::multi_master::{
     Conflicts, Consistency, MultiMasterStatus, RepairReport, VersionedCommand, VersionedExpiry,
 };
 pub use self::rebalancer::{RebalancerChange, RebalancerState, RebalancerStatus, Rebalancing};
+pub use self::transactions::TransactionStatus;
 pub use crate::compat::api::*;
 pub use crate::diagnostics::conditions::{Condition, ConditionKind, ReportedCondition};
 pub use crate::diagnostics::latency::LatencyHistogram;
@@ -36,6 +37,7 @@ mod keyspaces;
 mod liveness;
 mod multi_master;
 mod rebalancer;
+mod transactions;
 
 /// The keyspace of `SELECT 0`: replicated, linearizable and durable.
 pub const KEYSPACE_DEFAULT: u8 = 0;

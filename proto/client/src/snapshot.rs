@@ -192,6 +192,26 @@ impl SnapshotClient {
             .ok_or_else(unexpected_reply)
     }
 
+    /// Takes snapshots of all shards that hold each transaction whole or not at all. Ending the last
+    /// one ends all. Returns none if the keyspace has had no transaction across shards.
+    ///
+    /// # Errors
+    /// The same as for `begin`.
+    pub async fn begin_all(&mut self, keyspace: &str) -> Result<Vec<SnapshotInfo>, ClientError> {
+        // The earlier releases, which have no such transactions, reply with these errors.
+        let is_unknown = |text: &str| {
+            text.starts_with("ERR unknown subcommand") || text.starts_with("ERR the shard: ")
+        };
+        match self.keyspace_command(&["SNAPSHOT", keyspace, "ALL"]).await {
+            Ok(Reply::Array(all)) => {
+                all.iter().map(|it| parse_snapshot_info(it).ok_or_else(unexpected_reply)).collect()
+            }
+            Ok(_) => Err(unexpected_reply()),
+            Err(ClientError::Server(text)) if is_unknown(&text) => Ok(Vec::new()),
+            Err(error) => Err(error),
+        }
+    }
+
     /// Returns the keyspaces other than the built-in ones, or `None` if the node runs a release
     /// that has only those.
     ///

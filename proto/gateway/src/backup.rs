@@ -1,5 +1,5 @@
 //! Writes a backup file: the keyspace definitions and the accounts, a snapshot of each Paxos or Raft
-//! shard in turn, and a scan of each multi-master keyspace. `evenkeel_wire::backup` has the format.
+//! shard, and a scan of each multi-master keyspace. `evenkeel_wire::backup` has the format.
 //!
 //! The API and the command-line tool differ only in their `Source` and their `Sink`.
 #![expect(async_fn_in_trait, reason = "a backup runs on one thread")]
@@ -21,7 +21,7 @@ pub const ACCOUNTS_KEY: &[u8] = b"auth";
 /// Why a step of a backup did not complete.
 #[derive(Debug)]
 pub enum Stop<E> {
-    /// The current shard must be read again from its start.
+    /// What was read since the last commit must be read again. From `write`, it means the whole backup.
     Lost(String),
     /// The data cannot be put in a backup.
     Invalid(String),
@@ -36,6 +36,9 @@ pub type Step<T, E> = Result<T, Stop<E>>;
 pub trait Source<E> {
     /// Takes a snapshot of a shard.
     async fn begin(&mut self, keyspace: &Keyspace, shard: u16) -> Step<SnapshotBegun, E>;
+
+    /// See `Node::begin_keyspace_backup`.
+    async fn begin_all(&mut self, keyspace: &Keyspace) -> Step<Vec<SnapshotBegun>, E>;
 
     /// Returns a part of a snapshot, or `None` after the last.
     async fn part(&mut self, snapshot: &SnapshotBegun, index: u64) -> Step<Option<Bytes>, E>;
@@ -92,9 +95,7 @@ pub async fn write<E>(
         let writer = Writer::begin(&header, &mut frames);
         sink.write(std::mem::take(&mut frames)).await?;
         let mut stream = Stream { source, sink, header: &header, keyspace, writer };
-        for shard in 0..header.shard_count as u16 {
-            stream.copy_shard(shard).await?;
-        }
+        stream.copy_keyspace().await?;
         stream.writer.end(clock::wall_ms(), &mut frames);
         source.finish(keyspace)?;
     }
@@ -146,57 +147,104 @@ struct Stream<'a, R, W> {
 }
 
 impl<R, W> Stream<'_, R, W> {
-    async fn copy_shard<E>(&mut self, shard: u16) -> Step<(), E>
+    async fn copy_keyspace<E>(&mut self) -> Step<(), E>
     where
         R: Source<E>,
         W: Sink<E>,
     {
+        if is_multi_master(self.keyspace) {
+            return self.with_retries("shard 0", Self::copy_by_scan).await;
+        } else if self.with_retries("the shards", Self::copy_together).await? {
+            return Ok(());
+        }
+        // One snapshot at a time holds less memory and disk space, and is cheaper to repeat.
+        for shard in 0..self.header.shard_count as u16 {
+            let copy = async |this: &mut Self| {
+                let snapshot = this.source.begin(this.keyspace, shard).await?;
+                this.copy_snapshots(&[snapshot]).await
+            };
+            self.with_retries(&format!("shard {shard}"), copy).await?;
+        }
+        let Some(last) = self.source.begin_all(self.keyspace).await?.pop() else { return Ok(()) };
+        self.source.release(&last).await;
+        Err(Stop::Lost(format!(
+            "`{}` had its first transaction across shards while it was read: take the backup again",
+            self.keyspace.name
+        )))
+    }
+
+    /// Discards what `copy` has written and repeats it, for as long as the sink allows.
+    async fn with_retries<T, E>(
+        &mut self,
+        what: &str,
+        copy: impl AsyncFn(&mut Self) -> Step<T, E>,
+    ) -> Step<T, E>
+    where
+        W: Sink<E>,
+    {
         self.sink.commit()?;
         let before = self.writer.progress().clone();
-        let (position, taken_ms) = loop {
-            let copied = match is_multi_master(self.keyspace) {
-                true => self.copy_by_scan().await,
-                false => self.copy_snapshot(shard).await,
-            };
-            let Err(Stop::Lost(reason)) = copied else { break copied? };
-            self.sink
-                .roll_back(format!("shard {shard} of `{}`: {reason}", self.keyspace.name))
-                .await?;
+        loop {
+            let copied = copy(self).await;
+            let Err(Stop::Lost(reason)) = copied else { return copied };
+            self.sink.roll_back(format!("{what} of `{}`: {reason}", self.keyspace.name)).await?;
             self.writer.rollback(before.clone());
-        };
+        }
+    }
+
+    /// Copies all shards if transactions have spanned them. Returns whether it did.
+    async fn copy_together<E>(&mut self) -> Step<bool, E>
+    where
+        R: Source<E>,
+        W: Sink<E>,
+    {
+        let all = self.source.begin_all(self.keyspace).await?;
+        self.copy_snapshots(&all).await.map(|()| !all.is_empty())
+    }
+
+    async fn copy_snapshots<E>(&mut self, all: &[SnapshotBegun]) -> Step<(), E>
+    where
+        R: Source<E>,
+        W: Sink<E>,
+    {
+        for snapshot in all {
+            let copied = self.copy_snapshot(snapshot).await;
+            // Releasing the last snapshot releases all.
+            self.source.release(if copied.is_ok() { snapshot } else { &all[all.len() - 1] }).await;
+            copied?;
+        }
+        Ok(())
+    }
+
+    async fn copy_snapshot<E>(&mut self, snapshot: &SnapshotBegun) -> Step<(), E>
+    where
+        R: Source<E>,
+        W: Sink<E>,
+    {
+        if (snapshot.cluster, snapshot.shard_count)
+            != (self.header.cluster, self.header.shard_count)
+        {
+            let reason = "the node belongs to a different cluster, or the keyspace was replaced";
+            return Err(Stop::Lost(reason.to_owned()));
+        }
+        for index in 0.. {
+            let Some(part) = self.source.part(snapshot, index).await? else { break };
+            self.append(&part).await?;
+        }
+        self.end_shard(snapshot.position, snapshot.taken_ms).await
+    }
+
+    async fn end_shard<E>(&mut self, position: u64, taken_ms: u64) -> Step<(), E>
+    where
+        W: Sink<E>,
+    {
         let mut frames = Vec::new();
         self.writer.end_shard(position, taken_ms, &mut frames);
         Ok(self.sink.write(frames).await?)
     }
 
-    /// Returns the log index and the time of the snapshot.
-    async fn copy_snapshot<E>(&mut self, shard: u16) -> Step<(u64, u64), E>
-    where
-        R: Source<E>,
-        W: Sink<E>,
-    {
-        let snapshot = self.source.begin(self.keyspace, shard).await?;
-        let copied = async {
-            if (snapshot.cluster, snapshot.shard_count)
-                != (self.header.cluster, self.header.shard_count)
-            {
-                let reason =
-                    "the node belongs to a different cluster, or the keyspace was replaced";
-                return Err(Stop::Lost(reason.to_owned()));
-            }
-            for index in 0.. {
-                let Some(part) = self.source.part(&snapshot, index).await? else { break };
-                self.append(&part).await?;
-            }
-            Ok((snapshot.position, snapshot.taken_ms))
-        };
-        let copied = copied.await;
-        self.source.release(&snapshot).await;
-        copied
-    }
-
     /// Copies a multi-master keyspace as one shard. Each key is read at its own point in time.
-    async fn copy_by_scan<E>(&mut self) -> Step<(u64, u64), E>
+    async fn copy_by_scan<E>(&mut self) -> Step<(), E>
     where
         R: Source<E>,
         W: Sink<E>,
@@ -221,7 +269,7 @@ impl<R, W> Stream<'_, R, W> {
                 }
             }
             if next == 0 {
-                return Ok((0, taken_ms));
+                return self.end_shard(0, taken_ms).await;
             }
             cursor = next;
             yield_now().await;

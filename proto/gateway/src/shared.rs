@@ -166,6 +166,7 @@ impl<S: Service> Shared<S> {
             is_node_ready: self.service.node().is_none_or(|node| node.own_readiness().is_ok()),
             colocations: &self.service.node().map(|node| node.colocations()).unwrap_or_default(),
             rebalancer: &self.service.node().map(|it| it.rebalancer_status()).unwrap_or_default(),
+            transactions: self.service.node().map(|it| it.transaction_status()).unwrap_or_default(),
             time_ahead_ms: self.service.time_ahead_ms(),
             keyspaces: &self.service.keyspaces(),
             cluster_version: self.service.cluster_version(),

@@ -132,6 +132,9 @@ impl Connection {
                 Response::Remove { existed: caller.delete(keyspace, key, condition).await? }
             }
             Method::Batch(operations) => Response::Batch(caller.batch(keyspace, operations).await?),
+            Method::Txn(checks, operations) => Response::Batch(
+                caller.txn(keyspace, checks, operations).await?.into_iter().map(Ok).collect(),
+            ),
             Method::Scan(scan) => Response::Scan(caller.scan(keyspace, scan).await?),
         })
     }

@@ -51,6 +51,22 @@ impl v1::BatchRequest {
     }
 }
 
+/// Like `BatchOutline`, for a `TxnRequest`.
+#[derive(Message)]
+struct TxnOutline {
+    #[prost(message, repeated, tag = "2")]
+    operations: Vec<()>,
+    #[prost(message, repeated, tag = "3")]
+    checks: Vec<()>,
+}
+
+impl v1::TxnRequest {
+    /// Like `BatchRequest::count_operations`. The checks count too.
+    pub fn count_operations(encoded: Bytes) -> Result<usize, DecodeError> {
+        TxnOutline::decode(encoded).map(|it| it.operations.len() + it.checks.len())
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -81,7 +81,12 @@ fn grpcurl_finds_and_calls_the_services_by_reflection() {
         serde_json::from_str(&ask(&["-d", &request.to_string(), &address, method])).unwrap()
     };
     let services = ask(&[&address, "list"]);
-    assert!(services.starts_with("evenkeel.v1.Admin\nevenkeel.v1.Kv\ngrpc.health."), "{services}");
+    assert!(
+        services.starts_with(
+            "evenkeel.v1.Admin\nevenkeel.v1.Kv\nevenkeel.v1.Transactions\ngrpc.health."
+        ),
+        "{services}"
+    );
     let described = ask(&[&address, "describe", "evenkeel.v1.Kv.CompareAndSet"]);
     assert!(described.contains("fails with ABORTED"), "the comments are included: {described}");
     wait_until("the node serves", || {

@@ -105,9 +105,7 @@ fn a_split_keeps_values_and_ttls_fails_watches_and_is_exported() {
     assert_eq!(texts(client.ask("MGET z p g a")), ["4", "3", "2", "1"]);
     assert!(matches!(client.ask("TTL p"), Reply::Integer(900..=1_000)));
     assert_eq!(texts(client.ask("KEYRANGE (a [t REV")), ["p", "g"]);
-    assert!(
-        matches!(client.ask("RENAME g p"), Reply::Error(text) if text.starts_with("CROSSSLOT"))
-    );
+    assert_eq!(client.ask("RENAMENX g p"), Reply::Integer(0));
 
     let (data, export) = (cluster.config_of(1).with_file_name("data"), dir.path.join("export"));
     cluster.stop();

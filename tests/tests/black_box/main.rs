@@ -59,5 +59,6 @@ mod standalone;
 mod third_party_clients;
 mod thrift;
 mod tls;
+mod transactions;
 mod upgrade;
 mod zones;

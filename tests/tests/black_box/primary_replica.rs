@@ -247,7 +247,6 @@ fn a_transaction_spans_slots_and_in_a_cache_also_shards() {
         assert_eq!(replies[2], Reply::Array(vec![bulk("2"), bulk("1")]));
     }
     for reply in [
-        exec("default", &swap[1..]),
         exec("shared", &["WATCH a", "MULTI", "SET b 3"]),
         exec("shared", &["MULTI", "SET b 3", "RENAME a b"]),
     ] {
@@ -259,9 +258,13 @@ fn a_transaction_spans_slots_and_in_a_cache_also_shards() {
     let reply = exec("shared", &large);
     assert!(matches!(&reply, Reply::Error(it) if it.contains("other shards may have changed")));
     if let Some(python) = python_program("python") {
-        output_of(
-            Command::new(python).args(["clients/cache_clients.py", &cluster.port.to_string()]),
-        );
+        for database in ["0", "2"] {
+            output_of(Command::new(&python).args([
+                "clients/cache_clients.py",
+                &cluster.port.to_string(),
+                database,
+            ]));
+        }
     }
 }
 

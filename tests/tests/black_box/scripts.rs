@@ -12,7 +12,7 @@ pub(crate) fn eval(client: &mut Resp, script: &str, expected: &str) {
     assert!(reply.contains(expected), "{script:.200}: {reply:.400}");
 }
 
-fn create(client: &mut Resp, name: &str, options: &str) {
+pub(crate) fn create(client: &mut Resp, name: &str, options: &str) {
     check(client, &format!("EVENKEEL KEYSPACE CREATE {name} REPLICATION {options}"), "OK");
     check(client, &format!("SELECT {name}"), "OK");
     wait_until("the keyspace is ready", || client.ask("GET a") == Reply::Null);
@@ -32,7 +32,7 @@ fn a_stopped_script_writes_nothing() {
             let script = format!("redis.call('set', KEYS[1], 1) pcall(function() {rest} end)");
             eval(client, &script, error);
         }
-        if keyspace != "cache" {
+        if keyspace == "shared" {
             check(client, "MULTI", "OK");
             check(client, "SET {t}b 1", "QUEUED");
             eval(client, "redis.call('set', KEYS[1], 1) redis.pcall('set', 'b', 1)", "QUEUED");
@@ -60,9 +60,7 @@ fn each_keyspace_applies_its_mode_and_its_settings() {
         check(client, "PERSIST z", "Integer(1)");
     }
     check(client, "EVENKEEL KEYSPACE SPLIT ranges m", "OK");
-    wait_until("the keys are in two ranges", || {
-        format!("{:?}", client.ask("EVAL redis.call('get','b') 1 z")).contains("CROSSSLOT")
-    });
+    check(client, "EVAL return(redis.call('incr','b')) 1 z", "Integer(2)");
     create(client, "small", "local MEMORY-MAX 2000000 EVICTION none");
     eval(client, "for i = 1, 3 do redis.call('set', i, ('x'):rep(1e6)) end", "OOM");
     check(client, "DBSIZE", "Integer(0)");

@@ -73,6 +73,7 @@ struct Shard {
     voters: Vec<String>,
     uncommitted_entries: usize,
     unreadable_values: u64,
+    undecided_transactions: u64,
 }
 
 pub(crate) fn run(arguments: &ExportArguments) -> Result<(), Failure> {
@@ -192,6 +193,7 @@ async fn write_stream(
             voters: report.voters.clone(),
             uncommitted_entries: report.uncommitted_count,
             unreadable_values: report.unreadable_count,
+            undecided_transactions: report.undecided_count,
         });
         found.push(report);
     }

@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn a_tag_is_found_at_every_position() {
         for (before, after) in (0..24).flat_map(|it| (0..24).map(move |after| (it, after))) {
-            let key = [&vec![0xfb; before][..], b"{t}", &vec![b'z'; after]].concat();
+            let key = [&[0xfb; 24][..before], b"{t}", &[b'z'; 24][..after]].concat();
             assert_eq!(slot(&key), slot(b"t"), "{before} {after}");
         }
     }

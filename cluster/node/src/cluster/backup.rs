@@ -17,9 +17,10 @@ use crate::context::{NodeContext, Shards};
 use crate::encoding::bounds::Bounds;
 use crate::placement::{Placement, group_of_shard};
 use crate::router::{GroupClient, LocalExecutor, Router};
-use crate::snapshot::snapshot_gone;
+use crate::snapshot::{set_of, snapshot_gone};
 use crate::transport::{ForwardResult, Forwarder};
 
+mod keyspace;
 mod ranges;
 
 /// A holder that is unreachable for this long is considered lost.
@@ -37,6 +38,7 @@ pub(crate) struct BackupClient {
     client: Rc<GroupClient>,
     router: Rc<Router>,
     chains: ranges::Chains,
+    keepalives: keyspace::Keepalives,
 }
 
 /// An open snapshot of one group.
@@ -74,6 +76,7 @@ impl BackupClient {
             client: Rc::clone(client),
             router: Rc::clone(router),
             chains: ranges::Chains::default(),
+            keepalives: keyspace::Keepalives::default(),
         })
     }
 
@@ -86,19 +89,23 @@ impl BackupClient {
     ) -> Result<SnapshotBegun, RequestError> {
         let shard_count = if shards.are_ranges() { 1 } else { shards.count };
         let number = group_of_shard(Shards { count: shard_count, ..shards }, shard)?;
-        let (token, Snapshot { position, taken_ms, .. }) = match shards.are_ranges() {
-            true => self.begin_ranges(shards.keyspace).await?,
-            false => self.open(number).await.map(|it| (it.token.to_string(), it))?,
-        };
-        Ok(SnapshotBegun {
-            token,
+        if shards.are_ranges() {
+            return self.begin_ranges(shards.keyspace).await;
+        }
+        let snapshot = self.open(number, runtime::random_u64() >> 1).await?;
+        Ok(self.describe(&snapshot, shard, shard_count))
+    }
+
+    fn describe(&self, snapshot: &Snapshot, shard: u16, shard_count: u32) -> SnapshotBegun {
+        SnapshotBegun {
+            token: snapshot.token.to_string(),
             shard,
-            position,
-            taken_ms,
+            position: snapshot.position,
+            taken_ms: snapshot.taken_ms,
             cluster: self.context.config().cluster.id,
             epoch: self.placement.map().epoch(),
             shard_count,
-        })
+        }
     }
 
     /// Fetches part `index` as a bulk reply. Any other reply means that there are no more parts.
@@ -123,15 +130,19 @@ impl BackupClient {
     /// Fails if the holder is unreachable. The holder then releases the snapshot after a timeout.
     pub(crate) async fn end_backup(&self, token: &str) -> Result<Reply, RequestError> {
         if token.starts_with(ranges::TOKEN_PREFIX) {
-            self.end_ranges(token).await;
+            self.end_ranges(token);
             return Ok(Reply::OK);
         }
-        self.release(self.parse_token(token)?).await
+        let token = self.parse_token(token)?;
+        if token.is_in_set() && token.id == *set_of(token.id).end() {
+            self.release_set(token.id);
+            return Ok(Reply::OK);
+        }
+        self.release(token).await
     }
 
-    async fn open(&self, group: u32) -> Result<Snapshot, RequestError> {
+    async fn open(&self, group: u32, id: u64) -> Result<Snapshot, RequestError> {
         use Reply::{Array, Bulk, Integer};
-        let id = runtime::random_u64() >> 1;
         if let Array(parts) = self.client.try_call(group, Task::BackupBegin { id }).await?
             && let [Integer(holder), Integer(position), Integer(taken_ms), rest @ ..] = &parts[..]
         {
@@ -148,6 +159,7 @@ impl BackupClient {
     }
 
     async fn fetch(&self, token: Token, index: u64) -> Result<Reply, RequestError> {
+        self.keep_set_open(token);
         self.call_holder(token, Task::BackupNext { id: token.id, index }).await
     }
 
@@ -205,6 +217,10 @@ impl BackupClient {
 }
 
 impl Token {
+    fn is_in_set(self) -> bool {
+        set_of(self.id) != (self.id..=self.id)
+    }
+
     fn parse(text: &str) -> Option<Token> {
         let mut parts = text.split('.');
         let group = parts.next()?.parse::<u32>().ok()?.checked_add(1)?;

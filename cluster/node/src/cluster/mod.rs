@@ -6,6 +6,7 @@ pub(crate) use self::backup::BackupClient;
 pub(crate) use self::bootstrap::{Bootstrap, bootstrap_node};
 pub(crate) use self::membership::Membership;
 pub(crate) use self::replica_gc::ReplicaGc;
+pub(crate) use self::resolver::Resolver;
 pub(crate) use self::splitter::Splitter;
 
 mod admin;
@@ -13,4 +14,5 @@ mod backup;
 mod bootstrap;
 mod membership;
 mod replica_gc;
+mod resolver;
 mod splitter;

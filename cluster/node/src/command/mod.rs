@@ -14,7 +14,7 @@ use std::borrow::Cow;
 
 use evenkeel_core::placement::slots::SLOT_COUNT;
 use evenkeel_engine::batch::OPERATION_COUNT_MAX;
-use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
+use evenkeel_engine::limits::{KEY_SIZE_MAX, RECORD_PAYLOAD_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_engine::store;
 use evenkeel_wire::arguments::{List, Pairs};
 use evenkeel_wire::command::{Command, CommandError, Deadline, Expiry};
@@ -46,6 +46,7 @@ mod request;
 pub mod scan;
 pub mod scatter;
 pub mod script;
+pub(crate) mod step;
 mod strings;
 
 /// Maximum size in bytes of a reply, or of one shard's part of a reply.
@@ -54,6 +55,10 @@ pub const REPLY_SIZE_MAX: usize = 15 * 1024 * 1024;
 /// Maximum RESP overhead in bytes of one value in a reply: the type byte, the length and two line
 /// endings.
 pub(crate) const VALUE_FRAMING_SIZE: usize = 16;
+
+/// Maximum total size of the writes of one transaction, including overwritten ones. Evaluation
+/// blocks the node's only thread.
+const PRODUCED_BYTES_MAX: usize = 64 * RECORD_PAYLOAD_SIZE_MAX;
 
 const _: () = {
     assert!(limits::KEY_SIZE_MAX <= KEY_SIZE_MAX, "the engine accepts every parsed key");
@@ -308,6 +313,17 @@ pub(crate) fn reply_too_large() -> Reply {
         "ERR the reply would be more than {REPLY_SIZE_MAX} bytes: ask for fewer keys at \
          once"
     ))
+}
+
+/// Fails with the error for a transaction whose writes have exceeded `PRODUCED_BYTES_MAX`.
+pub(crate) fn check_produced(size: usize) -> Result<(), Reply> {
+    if size <= PRODUCED_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Reply::error(format!(
+        "ERR the transaction produces at least {size} bytes including overwritten values, but the \
+         limit is {PRODUCED_BYTES_MAX}: split it"
+    )))
 }
 
 /// An evaluation in progress. It records the read set and the writes.

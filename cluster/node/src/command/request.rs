@@ -8,6 +8,7 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::range_task::RangeTask;
+use crate::command::step::Step;
 use crate::command::{Invocation, script};
 use crate::encoding::entry::RequestId;
 
@@ -32,6 +33,9 @@ pub(crate) struct Request {
     pub(crate) has_earlier_write: bool,
     /// How the request's puts are admitted. It is not sent to other nodes.
     pub(crate) put_class: WriteClass,
+    /// If not 0, this read fails with `step::conflict` if a transaction across shards has committed in
+    /// the shard within so many milliseconds.
+    pub(crate) quiet_ms: u32,
 }
 
 /// Decides when a write is refused. As the log fills up, the classes are refused in this order.
@@ -41,7 +45,7 @@ pub(crate) enum WriteClass {
     Put,
     /// A copy of a value that another multi-master replica has accepted.
     Copy,
-    /// A multi-master tombstone that is larger than what it replaces.
+    /// A multi-master tombstone that is larger than what it replaces, or an intent without puts.
     Tombstone,
     /// A delete, or another write that frees space.
     Delete,
@@ -67,6 +71,8 @@ pub(crate) enum Task {
     Range { command: OwnedCommand, groups: Vec<u32> },
     /// A task for a shard of the range partitioner.
     InRange(Box<RangeTask>),
+    /// A step of a transaction across shards.
+    Step(Box<Step>),
     /// Read the `WATCH` tokens of these keys. The reply is an array of integers.
     Versions(Vec<Bytes>),
     /// Open a client session. The reply is its id.
@@ -122,6 +128,7 @@ impl Request {
             is_retry: false,
             has_earlier_write: false,
             put_class: WriteClass::Put,
+            quiet_ms: 0,
         }
     }
 
@@ -137,6 +144,7 @@ impl Request {
             }
             Task::FlushDb { .. } => true,
             Task::InRange(task) => task.is_write(),
+            Task::Step(step) => step.is_write(),
             Task::Range { .. }
             | Task::Versions(_)
             | Task::OpenSession { .. }
@@ -159,6 +167,7 @@ impl Request {
             Task::Transaction { commands, .. } => {
                 commands.iter().map(|owned| size(&owned.arguments)).sum()
             }
+            Task::Step(step) => prost::Message::encoded_len(step),
             _ => 0,
         }
     }
@@ -180,6 +189,7 @@ impl Task {
                 commands
             }
             Task::Versions(keys) => return keys.iter().for_each(|key| visit(key)),
+            Task::Step(step) => return step.for_each_key(visit),
             _ => return,
         };
         for arguments in commands.iter().map(OwnedCommand::arguments) {
@@ -196,6 +206,7 @@ impl Task {
             | Task::FlushDb { .. }
             | Task::Range { .. }
             | Task::InRange(_)
+            | Task::Step(_)
             | Task::Versions(_)
             | Task::OpenSession { .. }
             | Task::ChangePlacement(_)

@@ -2,7 +2,7 @@
 //!
 //! The parts run independently, so `MGET`, `MSET`, `DEL`, `EXISTS` and `TOUCH` are atomic within a
 //! shard but not across shards. Commands that must be atomic (`MSETNX`, `RENAME`, `RENAMENX`,
-//! `COPY`) are rejected if their keys span shards.
+//! `COPY`) are not split.
 
 use std::collections::BTreeMap;
 

@@ -15,3 +15,4 @@ pub mod range_bugs;
 pub(crate) mod recent;
 pub mod script_bugs;
 pub(crate) mod status;
+pub mod transaction_bugs;

@@ -5,7 +5,8 @@
 //!
 //! ```text
 //! size     field
-//!    1     kind             0 no-op, 1, 6 or 8 write, 2 or 7 open session, 3 voters, 4 placement command
+//!    1     kind             0 no-op, 1, 6, 8 or 9 write, 2 or 7 open session, 3 voters, 4 placement command
+//! kind 9:  4 size, then a `transaction::Record`, followed by the fields of kind 6
 //! kind 8:  4 size, then the new bounds of a key range, followed by the fields of kind 6
 //! kind 6:
 //!    8     round            of the ballot in which the write was evaluated
@@ -30,9 +31,11 @@
 use bytes::Bytes;
 use evenkeel_core::consensus::{Ballot, Configuration, Payload, ReplicaId};
 use evenkeel_engine::batch::{Batch, BatchBuilder};
+use prost::Message as _;
 
 use crate::encoding::bounds::Bounds;
 use crate::encoding::reader::Reader;
+use crate::encoding::transaction::Record;
 
 const KIND_NOOP: u8 = 0;
 
@@ -49,6 +52,8 @@ const KIND_WRITE_OF_BALLOT: u8 = 6;
 const KIND_OPEN_SESSION_KEEPING: u8 = 7;
 
 const KIND_WRITE_WITH_BOUNDS: u8 = 8;
+
+const KIND_WRITE_WITH_RECORD: u8 = 9;
 
 /// Maximum number of keys whose versions one entry may depend on.
 pub(crate) const CONDITION_COUNT_MAX: usize = 8192;
@@ -72,8 +77,16 @@ pub(crate) struct WriteContext<'a> {
     pub(crate) reply: &'a [u8],
     /// The versions that keys must have for the write to take effect; 0 means absent.
     pub(crate) conditions: Conditions<'a>,
-    /// The encoded bounds that a key range has after this write, if it changes them.
-    pub(crate) bounds: Option<&'a [u8]>,
+    pub(crate) attachment: Option<Attachment<'a>>,
+}
+
+/// What a write changes besides keys.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Attachment<'a> {
+    /// The encoded bounds that a key range has after this write.
+    Bounds(&'a [u8]),
+    /// An encoded `transaction::Record`.
+    Record(&'a [u8]),
 }
 
 /// An iterator over the (key, version) conditions of a write.
@@ -135,9 +148,13 @@ impl WriteContext<'_> {
         let count = self.conditions.clone().count();
         assert!(count <= CONDITION_COUNT_MAX, "too many conditions");
         let mut target = Vec::with_capacity(65 + self.reply.len() + count * 32);
-        target.push(self.bounds.map_or(KIND_WRITE_OF_BALLOT, |_| KIND_WRITE_WITH_BOUNDS));
-        if let Some(bounds) = self.bounds {
-            put_bytes(&mut target, bounds);
+        target.push(match self.attachment {
+            None => KIND_WRITE_OF_BALLOT,
+            Some(Attachment::Bounds(_)) => KIND_WRITE_WITH_BOUNDS,
+            Some(Attachment::Record(_)) => KIND_WRITE_WITH_RECORD,
+        });
+        if let Some(Attachment::Bounds(bytes) | Attachment::Record(bytes)) = self.attachment {
+            put_bytes(&mut target, bytes);
         }
         put_ballot(&mut target, self.term_of_evaluation.ballot);
         target.extend_from_slice(&self.term_of_evaluation.start_index.to_le_bytes());
@@ -214,10 +231,18 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
     let mut reader = Reader::new(bytes);
     match reader.u8()? {
         KIND_NOOP => Some(Context::Noop),
-        kind @ (KIND_WRITE | KIND_WRITE_OF_BALLOT | KIND_WRITE_WITH_BOUNDS) => {
-            let bounds = match kind {
-                KIND_WRITE_WITH_BOUNDS => {
-                    Some(reader.sized().filter(|it| Bounds::decode(it).is_some())?)
+        kind @ (KIND_WRITE
+        | KIND_WRITE_OF_BALLOT
+        | KIND_WRITE_WITH_BOUNDS
+        | KIND_WRITE_WITH_RECORD) => {
+            let attachment = match kind {
+                KIND_WRITE_WITH_BOUNDS => Some(Attachment::Bounds(
+                    reader.sized().filter(|it| Bounds::decode(it).is_some())?,
+                )),
+                KIND_WRITE_WITH_RECORD => {
+                    let is_known =
+                        |it: &&[u8]| Record::decode(*it).is_ok_and(|it| it.event.is_some());
+                    Some(Attachment::Record(reader.sized().filter(is_known)?))
                 }
                 _ => None,
             };
@@ -243,7 +268,7 @@ pub(crate) fn context(bytes: &[u8]) -> Option<Context<'_>> {
                 request_id: session,
                 reply,
                 conditions,
-                bounds,
+                attachment,
             };
             Some(Context::Write(write))
         }

@@ -9,3 +9,4 @@ pub(crate) mod bounds;
 pub(crate) mod entry;
 mod reader;
 pub(crate) mod reply;
+pub(crate) mod transaction;

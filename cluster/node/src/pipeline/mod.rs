@@ -170,6 +170,9 @@ pub(crate) struct Caller {
     pub(crate) queued_us: u64,
     /// Set if the request is one part of a multi-part read. Each part adds its read interval here.
     pub(crate) parts: Option<Rc<PartIntervals>>,
+    /// The read fails with `step::conflict` if a transaction across shards may have committed in its
+    /// shard since this monotonic time.
+    pub(crate) quiet_since_us: Option<u64>,
 }
 
 /// The read intervals of the parts of a multi-part read.

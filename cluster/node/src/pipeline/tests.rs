@@ -134,7 +134,13 @@ fn a_multi_slot_write_waits_until_earlier_writes_finish() {
 fn time_in_the_queue_counts_once_another_command_has_timed_out() {
     let order = PipelineOrder::new();
     let timeout_start_us = |queued_us, group, now_us| {
-        let caller = Caller { order: order.clone(), reads_replicas: false, queued_us, parts: None };
+        let caller = Caller {
+            order: order.clone(),
+            reads_replicas: false,
+            queued_us,
+            parts: None,
+            quiet_since_us: None,
+        };
         caller.timeout_start_us(group, now_us)
     };
     assert_eq!(timeout_start_us(5, 1, 900), 900);

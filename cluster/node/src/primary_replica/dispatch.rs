@@ -282,7 +282,13 @@ impl Call {
 }
 
 pub(super) fn caller(order: &PipelineOrder) -> Caller {
-    Caller { order: order.clone(), reads_replicas: false, queued_us: now().0, parts: None }
+    Caller {
+        order: order.clone(),
+        reads_replicas: false,
+        queued_us: now().0,
+        parts: None,
+        quiet_since_us: None,
+    }
 }
 
 pub(super) async fn permit(entry: Entry) -> Option<Permit> {

@@ -28,6 +28,7 @@ use crate::recovery::replay::{RecoveredGroup, Recovery};
 use crate::state_machine::is_expired;
 use crate::storage;
 
+mod intents;
 mod multi_master;
 mod ranges;
 mod rebuild;
@@ -50,6 +51,7 @@ pub struct Export {
     /// The result of the scan, for each group whose index is corrupt.
     rebuilt: BTreeMap<u32, LatestWrites>,
     ranges: BTreeMap<KeyspaceId, ranges::ExportedRanges>,
+    decisions: intents::Decisions,
     report: LogReport,
 }
 
@@ -93,6 +95,10 @@ pub struct ShardReport {
     pub unreadable_count: u64,
     /// The first few of those keys.
     pub unreadable_keys: Vec<Bytes>,
+    /// Number of prepared transactions that were left out because this node lacks their outcome.
+    pub undecided_count: u64,
+    /// The first few keys that they write.
+    pub undecided_keys: Vec<Bytes>,
 }
 
 /// A key whose value is still to be read.
@@ -128,7 +134,16 @@ impl Export {
         let rebuilt = rebuild::scan(&mut log, corrupt).await;
         let (identity, epoch) = (log.identity().clone(), map.as_ref().map(PlacementMap::epoch));
         let report = LogReport { identity, shard_count, epoch, damaged, skipped_record };
-        Ok(Export { log, stores, map, groups, rebuilt, ranges: BTreeMap::new(), report })
+        Ok(Export {
+            log,
+            stores,
+            map,
+            groups,
+            rebuilt,
+            ranges: BTreeMap::new(),
+            decisions: Default::default(),
+            report,
+        })
     }
 
     /// Returns what is known about the log as a whole.
@@ -201,6 +216,13 @@ impl Export {
             keys = writes.merge(keys);
         }
         store.clear_slots(slots);
+        let parts = self.decisions.apply(
+            (number, shard),
+            &group.machine.transactions,
+            &mut keys,
+            &mut report,
+        );
+        parts.into_iter().try_for_each(|part| write(&part.finish()))?;
         if let Some(entry) = self.map.as_ref().and_then(|map| map.catalog().get(keyspace)) {
             let held = group.machine.bounds.map(|it| it.held);
             self.ranges.entry(keyspace).or_default().add(
@@ -240,8 +262,8 @@ impl Export {
     async fn load(&mut self, number: u32, group: &mut RecoveredGroup, report: &mut ShardReport) {
         let (_, store) = self.stores.get_mut(&self.store_of(number)).expect("the keyspace is open");
         // An entry in the log of the only voter is committed.
-        let is_only_voter = report.is_voter == Some(true) && report.voters.len() == 1;
-        report.uncommitted_count = if is_only_voter { 0 } else { group.uncommitted_count() };
+        report.uncommitted_count =
+            if report.is_only_voter() { 0 } else { group.uncommitted_count() };
         group.skip_corrupt_ranges();
         loop {
             if let Some(&location) = group.pages_to_read(1).first() {
@@ -278,10 +300,11 @@ impl Export {
             for KeyPointer { key: wanted, expires_at_ms, pointer: (_, index), .. } in in_record {
                 match (operations.get(*index as usize), multi_master) {
                     (Some(&Operation::Put { key, value, .. }), None) if key == wanted => {
-                        let last = parts.pop_if(|part| part.has_space(key.len(), value.len()));
-                        let mut part = last.unwrap_or_else(|| PartBuilder::new(shard));
-                        part.push(&Entry { key, value, expires_at_ms: *expires_at_ms });
-                        parts.push(part);
+                        append(
+                            &mut parts,
+                            shard,
+                            &Entry { key, value, expires_at_ms: *expires_at_ms },
+                        );
                     }
                     (Some(&Operation::Put { key, value, .. }), Some(entry)) if key == wanted => {
                         multi_master::append(&mut parts, entry, (wanted, value), report);
@@ -304,12 +327,23 @@ impl std::fmt::Debug for Export {
 }
 
 impl ShardReport {
+    fn is_only_voter(&self) -> bool {
+        self.is_voter == Some(true) && self.voters.len() == 1
+    }
+
     fn add_unreadable(&mut self, key: &Bytes) {
         self.unreadable_count += 1;
         if self.unreadable_keys.len() < NAMED_KEY_COUNT_MAX {
             self.unreadable_keys.push(key.clone());
         }
     }
+}
+
+fn append(parts: &mut Vec<PartBuilder>, shard: u32, entry: &Entry<'_>) {
+    let last = parts.pop_if(|part| part.has_space(entry.key.len(), entry.value.len()));
+    let mut part = last.unwrap_or_else(|| PartBuilder::new(shard));
+    part.push(entry);
+    parts.push(part);
 }
 
 fn new_store(shard_count: u32) -> Store {

@@ -25,8 +25,11 @@ use crate::command::{
 use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
-use crate::encoding::entry::{CONDITION_COUNT_MAX, Conditions, RequestId, WriteContext};
+use crate::encoding::entry::{
+    Attachment, CONDITION_COUNT_MAX, Conditions, RequestId, WriteContext,
+};
 use crate::encoding::reply;
+use crate::encoding::transaction::Record;
 use crate::pubsub::ChangeFeed;
 use crate::replication::group::Group;
 use crate::replication::leader::Proposal;
@@ -38,14 +41,11 @@ use crate::storage::{Quota, Storage};
 
 mod key_range;
 mod scripts;
+mod steps;
 
 /// A key range adds its number to watch tokens at this bit, so that no token matches after its key has
 /// moved. The log index is below it, and `server::items` puts the keyspace id above it.
 const RANGE_TOKEN_SHIFT: u32 = 41;
-
-/// Maximum total size of the writes of one transaction, including overwritten ones. Evaluation
-/// blocks the node's only thread.
-const PRODUCED_BYTES_MAX: usize = 64 * RECORD_PAYLOAD_SIZE_MAX;
 
 /// Maximum size of the values that one transaction reads from disk. They stay in memory until it
 /// finishes, regardless of the memory budget.
@@ -74,6 +74,14 @@ pub(crate) struct Evaluated {
     pub(crate) sees_unlogged_expiry: bool,
     /// The encoded bounds of the key range, if the task changes them.
     pub(crate) new_bounds: Option<Vec<u8>>,
+    pub(crate) record: Option<Box<Record>>,
+}
+
+impl Evaluated {
+    /// Returns the keys that were read or written.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.conditions.iter().map(|(key, _)| key).chain(self.writes.iter().map(Write::key))
+    }
 }
 
 /// Collects the writes and conditions of the commands of one request.
@@ -91,6 +99,7 @@ struct Draft<'a> {
     conditions: Vec<(Bytes, u64)>,
     bounds: Option<Bounds>,
     new_bounds: Option<Vec<u8>>,
+    record: Option<Box<Record>>,
 }
 
 /// Tracks the size of a transaction's writes.
@@ -155,10 +164,12 @@ impl Evaluator {
             conditions: vec![],
             bounds: group.bounds(&self.context),
             new_bounds: None,
+            record: None,
         };
         let reply = draft.run_task(group, &request.task, &mut view);
         view.check()?;
-        let (reply, Draft { writes, changes, mut conditions, new_bounds, .. }) = (reply?, draft);
+        let (reply, Draft { writes, changes, mut conditions, new_bounds, record, .. }) =
+            (reply?, draft);
         // Keep the first condition on each key. Watches were added in reverse, so the last watch of
         // a key wins.
         conditions.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -173,12 +184,13 @@ impl Evaluator {
             speculative,
             sees_unlogged_expiry,
             new_bounds,
+            record,
         })
     }
 
     /// Evaluates a read on the applied state at `now_ms`. Returns `None` if the reply depends on an
-    /// expiry that the leader must commit first, or on keys that are in another range. Fails with the data that must be fetched from the
-    /// log first.
+    /// expiry that the leader must commit first, on a transaction, or on keys that are in another range.
+    /// Fails with the data that must be fetched from the log first.
     pub(crate) fn read(
         &self,
         group: &Group,
@@ -187,7 +199,8 @@ impl Evaluator {
         now_ms: u64,
     ) -> Result<Option<Reply>, Missing> {
         assert!(request.request_id.is_none(), "a read has no request id");
-        if self.check_bounds(group, request).is_some() {
+        let is_isolated = group.need_of(request).is_none() && group.is_quiet_for(request);
+        if !is_isolated || self.check_bounds(group, request).is_some() {
             return Ok(None);
         }
         let evaluated = self.evaluate_task(group, request, fetched, now_ms, Moment::now())?;
@@ -214,13 +227,15 @@ impl Evaluator {
         // Sessions do not save larger replies, so the entry need not carry one. The leader keeps it
         // in memory for the client, and a retry learns only that the write was applied.
         let is_short = encoded.len() <= SAVED_REPLY_SIZE_MAX;
+        let record = evaluated.record.as_ref().map(prost::Message::encode_to_vec);
+        let bounds = evaluated.new_bounds.as_deref().map(Attachment::Bounds);
         let context = WriteContext {
             term_of_evaluation: group.term,
             time_ms: now_ms,
             request_id,
             reply: if is_short { &encoded } else { &[] },
             conditions: Conditions::Borrowed(&evaluated.conditions),
-            bounds: evaluated.new_bounds.as_deref(),
+            attachment: bounds.or(record.as_deref().map(Attachment::Record)),
         };
         let context = context.encode();
         let size: usize = evaluated.writes.iter().map(operation_size).sum();
@@ -286,6 +301,7 @@ impl Draft<'_> {
         let token = |key: &Bytes| view.token(&group.machine.delete_watermarks, key, now_ms) ^ salt;
         match task {
             Task::InRange(task) => self.run_in_range(group, task, view),
+            Task::Step(step) => self.run_step(group, step, view),
             Task::Command(owned) => self.run(owned, view),
             Task::FlushDb { upto, from } => {
                 let reply;
@@ -458,14 +474,7 @@ impl TransactionSize {
         if RECORD_PAYLOAD_SIZE_MAX < self.size {
             return Err(write_too_large(self.size));
         }
-        if PRODUCED_BYTES_MAX < self.produced {
-            return Err(Reply::error(format!(
-                "ERR the transaction produces at least {} bytes including overwritten values, but \
-                 the limit is {PRODUCED_BYTES_MAX}: split it",
-                self.produced
-            )));
-        }
-        Ok(())
+        command::check_produced(self.produced)
     }
 }
 

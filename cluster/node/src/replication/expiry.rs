@@ -30,6 +30,7 @@ use crate::encoding::entry::CONDITION_COUNT_MAX;
 use crate::replication::group::Group;
 use crate::replication::groups::Groups;
 use crate::replication::leader::Leader;
+use crate::replication::locks::Need;
 use crate::state_machine::Moment;
 use crate::storage::{Quota, Storage};
 
@@ -182,7 +183,8 @@ impl Expiry {
             }
             let (batch, group) = (scan.expired.entry(number).or_default(), self.groups.get(number));
             // An entry in flight may already delete the same keys.
-            if !batch.is_full && !is_deleting(&group) {
+            let is_locked = || group.unmet(Need::Write(due.slot())).is_some();
+            if !batch.is_full && !is_deleting(&group) && !is_locked() {
                 // Skip keys that have a pending write.
                 let keys = store
                     .keys_due(due)

@@ -26,7 +26,9 @@ use crate::encoding::entry::LeaderTerm;
 use crate::replication::entry_locations::EntryLocations;
 use crate::replication::fencing::Repair;
 use crate::replication::follower_read::FollowerState;
+use crate::replication::isolation::LastCommit;
 use crate::replication::lagging::LaggingFollower;
+use crate::replication::locks::Locks;
 use crate::replication::proposals::{Proposals, Recipient};
 use crate::replication::staging::Staged;
 use crate::replication::stall::Stall;
@@ -43,6 +45,8 @@ pub(crate) struct Group {
     /// The node's corrected wall clock. `Groups` sets it when it takes the group.
     pub(super) majority_clock: Rc<MajorityClock>,
     pub(super) proposals: Proposals,
+    pub(super) locks: Locks,
+    pub(super) last_commit: LastCommit,
     pub(super) role: Role,
     /// This replica's current or latest term as leader.
     pub(super) term: LeaderTerm,
@@ -105,6 +109,8 @@ impl Group {
             clock,
             majority_clock: Rc::default(),
             proposals: Proposals::default(),
+            locks: Locks::default(),
+            last_commit: LastCommit::default(),
             role,
             term: LeaderTerm::default(),
             unapplied,
@@ -395,10 +401,12 @@ impl Group {
         self.follower_state.on_applied();
         self.release_reads();
         self.proposals.on_applied(self.machine.applied);
+        self.locks.on_applied(&self.machine.transactions, self.machine.applied);
     }
 
     /// Clears the leader state after leadership was lost, and ends the pending requests.
     pub(crate) fn abandon_requests(&mut self) {
+        self.locks = Locks::default();
         self.deposed.notify_waiters();
         for (_, sender) in std::mem::take(&mut self.reads) {
             let _gone = sender.send(ReadOutcome::Refused);

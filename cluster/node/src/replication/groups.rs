@@ -128,7 +128,7 @@ impl Groups {
         })
     }
 
-    pub(super) fn feed(&self) -> &ChangeFeed {
+    pub(crate) fn feed(&self) -> &ChangeFeed {
         &self.feed
     }
 

@@ -21,6 +21,7 @@ use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
 use crate::command::range_task::RangeTask;
+use crate::command::step::conflict;
 use crate::command::{Request, Task, Unserved, WriteClass, script};
 use crate::config::NODE_COUNT_MAX_OLD;
 use crate::context::{NodeContext, keyspace_of, now};
@@ -29,6 +30,7 @@ use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::entry::{self, Conditions, RequestId, WriteContext};
 use crate::encoding::reply;
+use crate::encoding::transaction::Event;
 use crate::placement::{self, Placement};
 use crate::replication::evaluate::{Evaluated, Evaluator};
 use crate::replication::follower_read::ReadIndex;
@@ -68,8 +70,8 @@ pub(crate) enum Attempt<P = oneshot::Receiver<ProposalResult>> {
     },
     /// A quorum is confirming the leader. Wait, then retry with `confirmed` set.
     Confirming(oneshot::Receiver<ReadOutcome>),
-    /// A proposed write failed, and pending entries may depend on it. Wait until they are applied,
-    /// then retry.
+    /// Pending entries may depend on a failed write, or a transaction has locked a key. Wait, then
+    /// retry.
     AwaitingBarrier(oneshot::Receiver<()>),
     /// The request needs data from the log. Fetch it, then retry.
     Fetch(Missing),
@@ -97,6 +99,8 @@ pub(crate) struct AttemptState {
     pub(crate) fetched: Fetched,
     /// The group's time at the first attempt of a read.
     pub(crate) since_ms: u64,
+    /// Number of earlier attempts that ended with `Attempt::AwaitingBarrier`.
+    pub(crate) wait_count: u32,
 }
 
 impl Leader {
@@ -121,7 +125,7 @@ impl Leader {
 
     /// Makes one attempt to serve a request, without waiting.
     pub(crate) fn try_request(&self, request: &Request, state: &AttemptState) -> Attempt<LogIndex> {
-        let AttemptState { confirmed, ref fetched, since_ms } = *state;
+        let AttemptState { confirmed, ref fetched, .. } = *state;
         let mut group = self.groups.get_mut(request.group);
         let group = &mut *group;
         let is_read = request.request_id.is_none() && matches!(request.task, Task::Command(_));
@@ -157,6 +161,24 @@ impl Leader {
         if let Some(refusal) = self.evaluator.check_bounds(group, request) {
             return refusal;
         }
+        if !group.is_quiet_for(request) {
+            return Attempt::Answered(conflict());
+        }
+        match group.wait_for_locks(request, state.wait_count, self.context.config().request_timeout)
+        {
+            Some(wait) => Attempt::AwaitingBarrier(wait),
+            None => self.serve(group, request, state),
+        }
+    }
+
+    /// Evaluates a request, and then answers or proposes it.
+    fn serve(
+        &self,
+        group: &mut Group,
+        request: &Request,
+        state: &AttemptState,
+    ) -> Attempt<LogIndex> {
+        let AttemptState { confirmed, ref fetched, since_ms, .. } = *state;
         // A moved key that has expired in its source must not reappear.
         if let Task::InRange(task) = &request.task
             && let RangeTask::Ingest { time_ms, .. } | RangeTask::Activate { time_ms, .. } = **task
@@ -172,6 +194,9 @@ impl Leader {
             Ok(evaluated) => evaluated,
             Err(missing) => return Attempt::Fetch(missing),
         };
+        if let Some(wait) = group.wait_for_accessed_keys(request, state.wait_count, &evaluated) {
+            return Attempt::AwaitingBarrier(wait);
+        }
         if let Task::Versions(keys) = &request.task
             && self.expire_watched(group, keys, now_ms)
         {
@@ -202,7 +227,7 @@ impl Leader {
             // Reads never get here: they see only applied state and need no entry.
             return Attempt::Answered(Reply::error("ERR write request has no client session"));
         };
-        if let Some(refusal) = self.check_quota(request, &evaluated.writes) {
+        if let Some(refusal) = self.check_quota(request, &evaluated) {
             return refusal;
         }
         match self.evaluator.write_proposal(
@@ -215,6 +240,12 @@ impl Leader {
                 let attempt = self.propose_at(group, now_ms, proposal);
                 if evaluated.new_bounds.is_some() {
                     group.invalidate_speculation(); // Later writes must see the new bounds.
+                }
+                if let (Some(record), Attempt::Proposed { result, .. }) =
+                    (evaluated.record, &attempt)
+                    && group.is_pending(*result)
+                {
+                    group.locks.on_proposed(&group.machine.transactions, *result, *record);
                 }
                 if planted(Bug::ReplyBeforeCommit) && matches!(attempt, Attempt::Proposed { .. }) {
                     return Attempt::Answered(evaluated.reply);
@@ -297,6 +328,7 @@ impl Leader {
             | Task::FlushDb { .. }
             | Task::Range { .. }
             | Task::InRange(_)
+            | Task::Step(_)
             | Task::Versions(_)
             | Task::ReadIndex
             | Task::BackupBegin { .. }
@@ -408,7 +440,9 @@ impl Leader {
             && !planted(Bug::SpeculativeWriteTreatedAsFinal);
         let is_behind = request.has_earlier_write && !planted(Bug::NoOpOvertakes);
         let needs_log = evaluated.speculative || request.is_retry || is_behind || depends_on_expiry;
-        needs_log && !planted(Bug::SpeculativeReply) || evaluated.new_bounds.is_some()
+        needs_log && !planted(Bug::SpeculativeReply)
+            || evaluated.new_bounds.is_some()
+            || evaluated.record.is_some()
     }
 
     /// Proposes an entry that only advances the group's time. The request is retried after it is
@@ -419,7 +453,7 @@ impl Leader {
     /// reply. This is rare, because expired keys are deleted promptly.
     fn propose_time_advance(&self, group: &mut Group, now_ms: u64) -> Attempt<LogIndex> {
         let context = WriteContext {
-            bounds: None,
+            attachment: None,
             term_of_evaluation: group.term,
             time_ms: now_ms,
             request_id: RequestId::default(),
@@ -433,20 +467,30 @@ impl Leader {
 
     /// Checks the disk and memory quotas. Returns the refusal if these writes cannot be proposed
     /// now.
-    fn check_quota(&self, request: &Request, writes: &[Write]) -> Option<Attempt<LogIndex>> {
-        if writes.is_empty() && self.quota.is_out_of_space() {
+    fn check_quota(&self, request: &Request, evaluated: &Evaluated) -> Option<Attempt<LogIndex>> {
+        let (writes, event) =
+            (&evaluated.writes, evaluated.record.as_ref().and_then(|it| it.event.as_ref()));
+        let is_reply_only = writes.is_empty() && event.is_none();
+        if is_reply_only && self.quota.is_out_of_space() {
             // The entry would hold only a reply, whose size depends on what was read. Wait instead:
             // once the pending writes are applied, the request may need no entry.
             self.quota.count_deferred(1);
             return Some(Attempt::Unserved(Unserved::Busy));
         }
-        if writes.is_empty() {
+        if is_reply_only {
             return None;
         }
-        let puts = writes.iter().any(|write| matches!(write, Write::Put { .. }));
+        let puts = match event {
+            Some(Event::Prepared(intent)) => intent.writes.iter().any(|it| it.value.is_some()),
+            // These puts were admitted when they were prepared, and their keys are locked.
+            Some(Event::Finished(_)) => false,
+            _ => writes.iter().any(|write| matches!(write, Write::Put { .. })),
+        };
         // Moved keys are frozen until they are stored, and their source then deletes them.
         let class = if puts && !matches!(request.task, Task::InRange(_)) {
             request.put_class
+        } else if let Some(Event::Prepared(_)) = event {
+            WriteClass::Tombstone // This leaves space to finish it.
         } else {
             WriteClass::Delete
         };
@@ -467,7 +511,12 @@ impl Proposal<'_> {
 impl Default for AttemptState {
     /// Returns the state for a first attempt.
     fn default() -> AttemptState {
-        AttemptState { confirmed: false, fetched: Fetched::default(), since_ms: u64::MAX }
+        AttemptState {
+            confirmed: false,
+            fetched: Fetched::default(),
+            since_ms: u64::MAX,
+            wait_count: 0,
+        }
     }
 }
 

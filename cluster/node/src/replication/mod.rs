@@ -7,6 +7,7 @@
 //! | `keyspaces` | opens and closes the groups of the Paxos keyspaces in the catalog |
 //! | `leader` | serves reads and proposes writes on the leader |
 //! | `proposals` | the leader's unapplied entries and their recipients |
+//! | `isolation`, `locks` | make requests wait for transactions across shards |
 //! | `evaluate` | turns a request into a reply, writes and conditions |
 //! | `follower_read` | serves reads on followers (ReadIndex and bounded staleness) |
 //! | `expiry` | deletes expired keys through the replication log |
@@ -26,6 +27,7 @@ pub(crate) use self::fetch::repair::RepairOutcome;
 pub(crate) use self::follower_read::{FollowerReads, ReadIndex};
 pub(crate) use self::group::{Group, ReadOutcome};
 pub(crate) use self::groups::Groups;
+pub(crate) use self::isolation::lock_timeout;
 pub(crate) use self::keyspaces::PaxosKeyspaces;
 pub(crate) use self::lagging::LaggingFollower;
 pub(crate) use self::leader::{Attempt, AttemptState, Leader, to_response};
@@ -41,9 +43,11 @@ mod fetch;
 mod follower_read;
 mod group;
 mod groups;
+mod isolation;
 mod keyspaces;
 mod lagging;
 mod leader;
+mod locks;
 mod proposals;
 mod restore;
 mod staging;

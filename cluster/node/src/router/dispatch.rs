@@ -5,10 +5,10 @@
 //! command.
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::limits;
 use evenkeel_runtime as runtime;
@@ -34,6 +34,7 @@ use crate::state_machine::{key_scan, no_ordered_index_error};
 use crate::storage::Storage;
 
 mod all_keys;
+pub(super) mod coordinator;
 mod fast_path;
 mod key_ranges;
 mod large_mget;
@@ -55,6 +56,7 @@ pub(crate) struct Router {
     reply_sizes: Rc<ReplySizes>,
     client: Rc<GroupClient>,
     splits: key_ranges::SplitProgress,
+    counters: coordinator::Counters,
 }
 
 /// A validated command, as the work to do in one or several groups.
@@ -63,10 +65,14 @@ enum Job {
     One(Request),
     /// One request for each group, and the plan for merging their replies.
     Many(Vec<Request>, Plan),
+    /// A read of several keys, which must not see half of a transaction.
+    Isolated(Shards, Box<Job>),
+    /// A command or a transaction that must be atomic across shards.
+    Atomic(Shards, Task),
     /// `KEYRANGE`, across all shards.
     Range(Shards, OwnedCommand),
     /// A task whose keys are in key ranges. Which ones is decided when it runs, and may change.
-    InRanges(KeyspaceId, Task),
+    InRanges(Shards, Task),
     /// `DBSIZE`, `RANDOMKEY`, `KEYS`, or a `SCAN` whose shard this node may have to skip.
     ReadAll(Shards, OwnedCommand),
     FlushDb(Shards),
@@ -76,11 +82,19 @@ enum Job {
 
 impl Job {
     fn of(shards: Shards, request: Request) -> Job {
-        if shards.are_ranges() {
-            Job::InRanges(shards.keyspace, request.task)
-        } else {
-            Job::One(request)
+        if shards.are_ranges() { Job::InRanges(shards, request.task) } else { Job::One(request) }
+    }
+
+    fn keys(&self) -> BTreeSet<Bytes> {
+        let mut keys = BTreeSet::new();
+        let mut add =
+            |task: &Task| task.for_each_key(|key| keys.extend([Bytes::copy_from_slice(key)]));
+        match self {
+            Job::Many(requests, _) => requests.iter().for_each(|it| add(&it.task)),
+            Job::InRanges(_, task) => add(task),
+            _ => (),
         }
+        keys
     }
 }
 
@@ -108,6 +122,7 @@ impl Router {
             reply_sizes: Rc::clone(reply_sizes),
             client: Rc::clone(client),
             splits: Default::default(),
+            counters: Default::default(),
         })
     }
 
@@ -135,14 +150,18 @@ impl Router {
                 let is_by_slot = kind == Kind::Write || self.context.orders_reads_by_key();
                 let slots = if is_by_slot { slots.take() } else { Slots::None };
                 let caller = Caller { reads_replicas, ..leader_only_caller(order) };
-                self.begin(job, kind, slots, caller)
+                let is_scattered = matches!(job, Job::Many(..) | Job::InRanges(..));
+                match is_read && is_scattered && command.keys().nth(1).is_some() {
+                    true => self.begin(Job::Isolated(shards, Box::new(job)), kind, slots, caller),
+                    false => self.begin(job, kind, slots, caller),
+                }
             }
             Err(rejection) => Execution::Done(rejection),
         }
     }
 
     /// Starts a transaction, which executes atomically. The reply is an array, or the null array if
-    /// a watched key has changed. All keys must be in one shard.
+    /// a watched key has changed.
     pub(crate) fn transaction(
         self: &Rc<Self>,
         shards: Shards,
@@ -158,7 +177,9 @@ impl Router {
             // Without keys there is no shard to send the transaction to.
             return Execution::Done(Reply::Array(vec![Reply::Null; commands.len()]));
         };
-        if !shards.are_ranges() && slots.iter().any(|slot| shards.group_of(*slot) != group) {
+        let spans_shards =
+            !shards.are_ranges() && slots.iter().any(|slot| shards.group_of(*slot) != group);
+        if spans_shards && !self.coordinates() {
             return Execution::Done(ErrorKind::CrossSlot.reply(CROSS_SLOT));
         }
         let request = Request::new(group, Task::Transaction { commands, watches });
@@ -167,7 +188,9 @@ impl Router {
             false if self.context.orders_reads_by_key() => (Kind::Read, Slots::from_iter(slots)),
             false => (Kind::Read, Slots::None),
         };
-        self.begin(Job::of(shards, request), kind, slots, leader_only_caller(order))
+        let job =
+            if spans_shards { Job::Atomic(shards, request.task) } else { Job::of(shards, request) };
+        self.begin(job, kind, slots, leader_only_caller(order))
     }
 
     /// Reads the versions of keys for `WATCH`. Returns one for each key, or the error reply.
@@ -234,7 +257,7 @@ impl Router {
             Some(Command::FlushAll) => Ok(Job::FlushAll),
             _ if shards.are_ranges() => {
                 slots.replace(command.keys().map(slots::slot).collect());
-                Ok(Job::InRanges(shards.keyspace, Task::Command(owned())))
+                Ok(Job::InRanges(shards, Task::Command(owned())))
             }
             _ => match command.split(|key| {
                 let slot = slots::slot(key);
@@ -243,6 +266,10 @@ impl Router {
             }) {
                 Split::NoKeys => Err(Reply::error("ERR this is not a data command")),
                 Split::One { shard } => Ok(one(shard)),
+                Split::Refused(_) if self.coordinates() => {
+                    slots.replace(command.keys().map(slots::slot).collect());
+                    Ok(Job::Atomic(shards, Task::Command(owned())))
+                }
                 Split::Refused(rejection) => Err(rejection),
                 // One part could get `MOVED` after another had taken effect.
                 Split::Many { .. } if self.context.config().mode == ClusterMode::Redirect => {
@@ -324,7 +351,16 @@ impl Router {
     /// Runs a job that involves several groups.
     async fn run_parts(self: Rc<Self>, job: Job, caller: Caller) -> Reply {
         match job {
-            Job::One(_) => unreachable!("`run_job` handles single requests"),
+            Job::One(request) => {
+                Box::pin(self.call_shard(request.group, request.task, &caller)).await
+            }
+            Job::Isolated(shards, job) => {
+                let read = async |caller| {
+                    Box::pin(Rc::clone(&self).run_parts((*job).clone(), caller)).await
+                };
+                self.read_isolated(shards, caller, || job.keys(), read).await
+            }
+            Job::Atomic(shards, task) => self.run_atomically(shards, task, caller).await,
             Job::Many(requests, plan) => {
                 let writes = requests.first().is_some_and(Request::needs_session);
                 let parts: Vec<_> = requests
@@ -341,7 +377,13 @@ impl Router {
                 }
                 merge_parts(&plan, replies, writes)
             }
-            Job::InRanges(keyspace, task) => self.run_in_ranges(keyspace, task, &caller).await,
+            Job::InRanges(shards, task) => {
+                let reply = self.run_in_ranges(shards.keyspace, &task, &caller).await;
+                match reply.error_kind() == Some(ErrorKind::CrossSlot) && self.coordinates() {
+                    true => self.run_atomically(shards, task, caller).await,
+                    false => reply,
+                }
+            }
             Job::Range(shards, command) => self.range(shards, command, caller).await,
             Job::ReadAll(shards, command) => self.read_all(shards, &command, &caller).await,
             Job::FlushDb(shards) => self.flush(shards, &caller).await,
@@ -352,8 +394,14 @@ impl Router {
 
 /// Returns a `Caller` that does not allow follower reads. `WATCH` and transactions need the current
 /// state.
-fn leader_only_caller(order: &PipelineOrder) -> Caller {
-    Caller { order: order.clone(), reads_replicas: false, queued_us: 0, parts: None }
+pub(crate) fn leader_only_caller(order: &PipelineOrder) -> Caller {
+    Caller {
+        order: order.clone(),
+        reads_replicas: false,
+        queued_us: 0,
+        parts: None,
+        quiet_since_us: None,
+    }
 }
 
 fn merge_parts(plan: &Plan, replies: Vec<Reply>, writes: bool) -> Reply {

@@ -79,7 +79,10 @@ impl LocalExecutor {
                     Ok(ReadOutcome::Refused) | Err(_) => return Err(Unserved::NotLeader(None)),
                 },
                 // The next attempt checks whether this node is still the leader.
-                Attempt::AwaitingBarrier(receiver) => drop(receiver.await),
+                Attempt::AwaitingBarrier(receiver) => {
+                    known.wait_count += 1;
+                    let _woken = receiver.await;
+                }
                 Attempt::Proposed { result, .. } => {
                     if let Some(response) =
                         to_response(result.await.unwrap_or(ProposalResult::Unknown))

@@ -2,7 +2,7 @@
 //!
 //! | module | responsibility |
 //! | --- | --- |
-//! | `dispatch` | turns a client command into one request for each group, and merges the replies |
+//! | `dispatch` | turns a client command into one request for each group, merges the replies, and coordinates transactions across shards |
 //! | `group_client` | finds a group's leader, assigns request ids, retries until the timeout |
 //! | `all_keys` | runs the reads that cover a whole keyspace, in every replication mode |
 //! | `transaction` | finds the shards of a transaction, and splits it |
@@ -10,7 +10,8 @@
 //! | `forward_server` | serves the requests that other nodes forward to this one |
 //! | `reply_size` | estimates the size of a reply before the command runs |
 
-pub(crate) use self::dispatch::{CROSS_SLOT, Router};
+pub(crate) use self::dispatch::coordinator::Transaction;
+pub(crate) use self::dispatch::{CROSS_SLOT, Router, leader_only_caller};
 pub(crate) use self::forward_server::{ForwardServer, SERVED_COUNT_MAX};
 pub(crate) use self::group_client::GroupClient;
 pub(crate) use self::local::LocalExecutor;

@@ -57,6 +57,7 @@ impl Node {
             self.cache.tick();
             self.broker.tick();
             self.feed.follow_map();
+            self.resolver.tick();
             self.record_memory_usage();
             self.leader_reports.tick();
             self.storage.share_range_budgets();

@@ -114,8 +114,8 @@ impl Node {
     }
 
     /// Starts a transaction, which applies all of its commands or none. The reply is an array, or
-    /// the null array if a watched key has changed. In a Paxos keyspace, all keys must be in one
-    /// shard. In a primary-replica keyspace, that holds for the commands of each shard separately.
+    /// the null array if a watched key has changed. In a primary-replica keyspace, that holds
+    /// for the commands of each shard separately.
     pub fn transaction(
         self: &Rc<Node>,
         keyspace: u8,

@@ -40,7 +40,7 @@ impl VersionMask {
         add_below_absent(token ^ self.bits, self.offset)
     }
 
-    fn token(self, version: u64) -> u64 {
+    pub(super) fn token(self, version: u64) -> u64 {
         add_below_absent(version, self.offset.wrapping_neg()) ^ self.bits
     }
 }
@@ -98,7 +98,7 @@ impl Node {
         })
     }
 
-    fn version_mask(&self, route: Route) -> VersionMask {
+    pub(super) fn version_mask(&self, route: Route) -> VersionMask {
         // The counter of a local keyspace starts again with each process.
         let process = || *self.version_salt.get_or_init(random_u64);
         let bits = match route {

@@ -142,6 +142,19 @@ impl Node {
         self.backup_client.begin_backup(self.durable_shards(keyspace)?, shard).await
     }
 
+    /// Like `begin_backup`, for all shards at once, so that the snapshots hold each transaction whole or
+    /// not at all. Ending the last snapshot ends all. Returns none if no transaction has ever committed
+    /// across the shards of this keyspace.
+    ///
+    /// # Errors
+    /// The same as for `begin_backup`.
+    pub async fn begin_keyspace_backup(
+        self: Rc<Node>,
+        keyspace: u8,
+    ) -> Result<Vec<SnapshotBegun>, RequestError> {
+        self.backup_client.begin_keyspace(self.durable_shards(keyspace)?).await
+    }
+
     /// Returns the status of `default` and of `cache`.
     pub(super) fn built_in_statuses(&self) -> [KeyspaceStatus; 2] {
         [

@@ -11,7 +11,7 @@ use evenkeel_core::consensus::Input;
 use evenkeel_runtime as runtime;
 
 use crate::cache::{LocalCache, MemoryKeyspaces};
-use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc, Splitter};
+use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc, Resolver, Splitter};
 use crate::context::NodeContext;
 use crate::gossip::Gossip;
 use crate::health::{Health, LeaderReports, PeerHealth, SettingsReports, Summaries};
@@ -42,6 +42,7 @@ mod scripts;
 mod startup;
 mod status;
 mod system;
+mod transactions;
 mod wiring;
 
 /// A running member of a cluster.
@@ -100,6 +101,7 @@ pub struct Node {
     rebalancer_reports: Rc<RebalancerReports>,
     rebalancer: Rc<Rebalancer>,
     splitter: Rc<Splitter>,
+    resolver: Rc<Resolver>,
     memory_bytes_peak: Cell<u64>,
     started_us: u64,
     has_caught_up: Cell<bool>,

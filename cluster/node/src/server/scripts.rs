@@ -4,13 +4,15 @@ use std::rc::Rc;
 
 use evenkeel_core::placement::catalog::VERSION_SCRIPTS;
 use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::Watched;
-use crate::command::{Invocation, script};
+use crate::command::{Invocation, Task, script};
 use crate::multi_master::needs_consensus;
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
+use crate::router::leader_only_caller;
 use crate::server::Node;
 
 impl Node {
@@ -45,6 +47,22 @@ impl Node {
             };
             script::route_by(&mut commands, &key);
         }
-        self.transaction(keyspace, commands, watches, order).reply().await
+        let shards = match self.placement.route(keyspace) {
+            Some(Route::Consensus(shards)) if self.router.coordinates() => shards,
+            _ => return self.transaction(keyspace, commands, watches, order).reply().await,
+        };
+        let reply = self.transaction(keyspace, commands.clone(), watches, order).reply().await;
+        if reply.error_kind() != Some(ErrorKind::CrossSlot) {
+            return reply;
+        }
+        // A script has stopped at an undeclared key of another shard, and nothing was written.
+        let watches = watches.iter().map(|it| (it.key.clone(), it.version)).collect();
+        self.router
+            .run_atomically(
+                shards,
+                Task::Transaction { commands, watches },
+                leader_only_caller(order),
+            )
+            .await
     }
 }

@@ -9,7 +9,7 @@ use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 
 use crate::cache::{LocalCache, MemoryKeyspaces};
-use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc, Splitter};
+use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc, Resolver, Splitter};
 use crate::config::{NodeConfig, NodeProfile};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::gossip::Gossip;
@@ -195,6 +195,7 @@ pub(super) fn assemble(
     connect_callbacks(&spill, &groups, &catch_up);
     Rc::new(Node {
         version_salt: Default::default(),
+        resolver: Resolver::new(&context, &groups, &client),
         context,
         storage,
         quota,

@@ -19,7 +19,8 @@
 use crate::encoding::bounds::Bounds;
 use crate::state_machine::TimeMapping;
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -39,7 +40,7 @@ use crate::replication::{Attempt, Groups, Leader, ValueFetcher};
 use crate::state_machine::{Moment, SnapshotView, ViewEntry, is_expired};
 use crate::storage::{Quota, Storage};
 
-/// Maximum number of backup snapshots that are open on one node.
+/// Maximum number of sets of snapshots that are open on one node.
 const BACKUP_COUNT_MAX: usize = 4;
 
 /// A snapshot is dropped if its client requests nothing for this long.
@@ -54,6 +55,21 @@ const COPY_ON_WRITE_BYTES_MAX: usize = 128 * 1024 * 1024;
 const _: () = {
     assert!(limits::KEY_SIZE_MAX + limits::VALUE_SIZE_MAX + ENTRY_OVERHEAD + 8 <= BODY_SIZE_MAX);
 };
+
+/// Marks the id of a snapshot that belongs to a set. The ids of a set differ only in `MEMBER_BITS`.
+const IN_SET: u64 = 1 << 63;
+const MEMBER_BITS: u64 = 0xffff;
+
+/// Returns the ids for a new set. Its snapshots count as one, a request for any of them keeps all open,
+/// and ending the last id ends all.
+pub(crate) fn new_set() -> RangeInclusive<u64> {
+    set_of(runtime::random_u64() | IN_SET)
+}
+
+/// Returns the ids of a snapshot's set, which may be only its own.
+pub(crate) fn set_of(id: u64) -> RangeInclusive<u64> {
+    if id & IN_SET == 0 { id..=id } else { id & !MEMBER_BITS..=id | MEMBER_BITS }
+}
 
 /// Serves shard snapshots to clients that take a backup.
 pub(crate) struct Backups {
@@ -135,7 +151,9 @@ impl Backups {
         if let Some(backup) = existing {
             return Attempt::Answered(self.begin_reply(&backup)); // A retry: the reply was lost.
         }
-        if BACKUP_COUNT_MAX <= self.backups.borrow().len() {
+        let sets = BTreeSet::from_iter(self.backups.borrow().keys().map(|id| *set_of(*id).end()));
+        let is_new_set = !sets.contains(set_of(id).end());
+        if is_new_set && BACKUP_COUNT_MAX <= sets.len() {
             return Attempt::Answered(ErrorKind::Busy.reply(format_args!(
                 "this node is already serving its maximum of {BACKUP_COUNT_MAX} snapshots: try \
                  again later"
@@ -146,6 +164,9 @@ impl Backups {
                 "the shard's leader is low on disk space, and a snapshot would keep it from \
                  freeing more: try again later",
             ));
+        }
+        if let Some(wait) = group.wait_for_intents() {
+            return Attempt::AwaitingBarrier(wait);
         }
         let leads = confirmed || group.lease_holds(now()) || planted(Bug::BackupUnconfirmed);
         if !leads {
@@ -173,7 +194,9 @@ impl Backups {
             parts: RefCell::default(),
         });
         self.backups.borrow_mut().insert(id, Rc::clone(&backup));
-        drop(runtime::spawn(Rc::clone(self).watch_backup(id)));
+        if is_new_set {
+            drop(runtime::spawn(Rc::clone(self).watch_set(id)));
+        }
         Attempt::Answered(self.begin_reply(&backup))
     }
 
@@ -205,30 +228,37 @@ impl Backups {
         Reply::Array(numbers.iter().map(|it| Reply::Integer(*it as i64)).chain(bounds).collect())
     }
 
-    /// Drops the snapshot when its client is idle, its view is invalid, its pin holds space that
+    /// Drops a set of snapshots when its client is idle, a view is invalid, the pins hold space that
     /// the log needs, or the node shuts down.
-    async fn watch_backup(self: Rc<Self>, id: u64) {
+    async fn watch_set(self: Rc<Self>, id: u64) {
         loop {
             runtime::sleep(POLL_INTERVAL).await;
-            let Some(backup) = self.backups.borrow().get(&id).cloned() else { return };
+            let all = self.members(id);
+            let Some(backup) = all.iter().max_by_key(|it| it.last_request_us.get()) else { return };
+            let copied: usize = all.iter().map(|it| it.view.pre_image_bytes()).sum();
             let idle_us =
                 runtime::clock::monotonic_us().saturating_sub(backup.last_request_us.get());
             let is_idle =
                 IDLE_TIMEOUT.as_micros() as u64 <= idle_us && !planted(Bug::BackupHeldForEver);
             if is_idle
-                || backup.view.is_invalidated()
+                || all.iter().any(|it| it.view.is_invalidated())
+                || BACKUP_COUNT_MAX * COPY_ON_WRITE_BYTES_MAX < copied
                 || self.quota.is_pressed_by_pins()
                 || self.context.is_closing()
             {
                 tracing::info!(shard = backup.shard(), is_idle, "dropped a backup snapshot");
-                self.close_backup(id);
+                self.close_backup(*set_of(id).end());
             }
         }
     }
 
+    fn members(&self, id: u64) -> Vec<Rc<Backup>> {
+        self.backups.borrow().range(set_of(id)).map(|(_, it)| Rc::clone(it)).collect()
+    }
+
     fn close_backup(&self, id: u64) {
-        let backup = self.backups.borrow_mut().remove(&id);
-        if let Some(backup) = backup {
+        let ids = if id == *set_of(id).end() { set_of(id) } else { id..=id };
+        for (_, backup) in self.backups.borrow_mut().extract_if(ids, |_, _| true) {
             backup.view.invalidate();
             if let Some(pin) = backup.pin.take() {
                 self.storage.engine_mut().unpin(pin);
@@ -242,6 +272,8 @@ impl Backups {
         id: u64,
         index: u64,
     ) -> Result<Attempt<LogIndex>, RequestError> {
+        let now_us = runtime::clock::monotonic_us();
+        self.members(id).iter().for_each(|it| it.last_request_us.set(now_us));
         let backup = self.backups.borrow().get(&id).cloned();
         let backup = backup.ok_or_else(|| {
             snapshot_gone(
@@ -249,7 +281,6 @@ impl Backups {
                  changed too much, or disk space was low",
             )
         })?;
-        backup.last_request_us.set(runtime::clock::monotonic_us());
         let mut parts = backup.parts.borrow_mut();
         if parts.built_count.checked_sub(1) == Some(index)
             && let Some(last) = &parts.last

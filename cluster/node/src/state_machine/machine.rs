@@ -12,6 +12,7 @@ use evenkeel_core::placement::slots;
 use evenkeel_engine::Location;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::store::Store;
+use prost::Message as _;
 
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::command_bugs::CommandBug;
@@ -19,10 +20,12 @@ use crate::diagnostics::observe::{digest, observed};
 use crate::encoding::Reader;
 use crate::encoding::bounds::Bounds;
 use crate::encoding::entry::{
-    Context, LeaderTerm, WriteContext, ballot, context, put_ballot, put_bytes,
+    Attachment, Context, LeaderTerm, WriteContext, ballot, context, put_ballot, put_bytes,
 };
 use crate::encoding::reply::OK;
+use crate::encoding::transaction::Record;
 use crate::state_machine::sessions::{SessionLookup, Sessions};
+use crate::state_machine::transactions::Transactions;
 
 /// For each hash slot, the log index of the latest entry that deleted one of its keys.
 pub(crate) type DeleteWatermarks = BTreeMap<u16, u64>;
@@ -62,6 +65,7 @@ pub(crate) struct StateMachine {
     pub(crate) lost_upto: LogIndex,
     /// The bounds of a key range, once a split has changed those in the catalog.
     pub(crate) bounds: Option<Box<Bounds>>,
+    pub(crate) transactions: Transactions,
 }
 
 /// The result of applying an entry.
@@ -176,8 +180,17 @@ impl StateMachine {
                 self.delete_watermarks.insert(slots::slot(key), index.0);
             }
         }
-        if let Some(bounds) = write.bounds {
-            self.bounds = Bounds::decode(bounds).map(Box::new);
+        if self.lost_upto.0 != 0 {
+            for Operation::Put { key, .. } | Operation::Delete { key } in batch.operations() {
+                self.transactions.discard_writes_to(key);
+            }
+        }
+        match write.attachment {
+            Some(Attachment::Bounds(bytes)) => self.bounds = Bounds::decode(bytes).map(Box::new),
+            Some(Attachment::Record(bytes)) => {
+                self.transactions.apply(Record::decode(bytes).expect("validated with the context"));
+            }
+            None => (),
         }
         self.sessions.applied(write.request_id, index.0, write.reply);
         None
@@ -228,12 +241,13 @@ impl StateMachine {
         target.extend_from_slice(&self.last_write_index.to_le_bytes());
         target.extend_from_slice(&self.discarded_upto.0.to_le_bytes());
         target.extend_from_slice(&self.term_start_index.0.to_le_bytes());
-        if self.term != 0 || self.bounds.is_some() {
+        let bounds = self.bounds.as_deref().map(Bounds::encode).unwrap_or_default();
+        let parts = [bounds, self.transactions.encode()];
+        let count = parts.iter().rposition(|part| !part.is_empty()).map_or(0, |last| last + 1);
+        if self.term != 0 || count != 0 {
             target.extend_from_slice(&self.term.to_le_bytes());
         }
-        if let Some(bounds) = &self.bounds {
-            put_bytes(&mut target, &bounds.encode());
-        }
+        parts[..count].iter().for_each(|part| put_bytes(&mut target, part));
         target
     }
 
@@ -263,9 +277,10 @@ impl StateMachine {
             term_start_index,
             term: reader.u64().unwrap_or(0),
             bounds: match reader.sized() {
+                None | Some([]) => None,
                 Some(bytes) => Some(Box::new(Bounds::decode(bytes)?)),
-                None => None,
             },
+            transactions: Transactions::decode(reader.sized().unwrap_or_default())?,
             lost_upto: LogIndex(0),
         })
     }

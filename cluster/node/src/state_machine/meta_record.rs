@@ -51,6 +51,7 @@ const PART_SIZE_MAX: usize = 512 * 1024;
 
 /// The payload of one metadata record.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[expect(clippy::large_enum_variant, reason = "records are handled one at a time")]
 pub(crate) enum MetaRecord {
     /// The group must not accept a ballot below this one.
     Promised(Ballot),

@@ -4,6 +4,7 @@
 //! | --- | --- |
 //! | `machine` | applies committed entries to the store |
 //! | `sessions` | deduplicates retried writes |
+//! | `transactions` | the intents and decisions of transactions across shards |
 //! | `clock` | the time by which a group's keys expire |
 //! | `overlay` | the leader's proposed but unapplied writes |
 //! | `view` | the state on which a command is evaluated |
@@ -28,6 +29,7 @@ pub(crate) use self::range::{
 pub(crate) use self::sessions::{SAVED_REPLY_SIZE_MAX, SESSION_WINDOW_MAX, SessionLookup};
 pub(crate) use self::snapshot_view::{SnapshotView, ViewEntry};
 pub(crate) use self::time_mapping::TimeMapping;
+pub(crate) use self::transactions::Transactions;
 pub(crate) use self::view::{
     EXPIRY_SLACK_MS, Fetched, GroupView, Missing, Write, is_expired, touch_keys,
 };
@@ -44,4 +46,5 @@ mod range;
 mod sessions;
 mod snapshot_view;
 mod time_mapping;
+mod transactions;
 mod view;

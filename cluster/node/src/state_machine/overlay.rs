@@ -59,6 +59,11 @@ impl Overlay {
         self.pending_deletes.get(&slot).copied()
     }
 
+    /// Returns the newest unapplied entry that may change the key's `WATCH` token.
+    pub(crate) fn last_token_change(&self, key: &[u8]) -> Option<LogIndex> {
+        self.newest(key).map(|write| write.index).max(self.pending_delete(slots::slot(key)))
+    }
+
     /// Forgets the key's pending writes up to `upto`, which have been applied or never will be.
     pub(crate) fn remove_upto(&mut self, key: &[u8], upto: LogIndex) {
         if !self.pending_deletes.is_empty() {

@@ -185,6 +185,10 @@ impl SnapshotView {
         self.remaining.replace(0..0);
     }
 
+    pub(crate) fn pre_image_bytes(&self) -> usize {
+        self.pre_image_bytes.get()
+    }
+
     pub(crate) fn is_invalidated(&self) -> bool {
         self.is_invalidated.get()
     }

@@ -355,7 +355,7 @@ impl Peers {
     pub(crate) fn reserve_reply(&self, to: ReplicaId, size: usize) -> Option<ReplyReservation> {
         let link = Rc::clone(self.by_replica.borrow().get(&to)?);
         let used = link.reserved_bytes.get() + link.send_queue.borrow().reply_bytes();
-        if used != 0 && REPLY_BYTES_MAX < used + size {
+        if used != 0 && size != 0 && REPLY_BYTES_MAX < used + size {
             return None;
         }
         link.reserved_bytes.set(link.reserved_bytes.get() + size);

@@ -137,6 +137,12 @@ impl Source<ApiError> for NodeSource {
         Ok(self.retry(begin).await?)
     }
 
+    async fn begin_all(&mut self, keyspace: &Keyspace) -> Step<Vec<SnapshotBegun>, ApiError> {
+        let begin =
+            async || Ok(Rc::clone(&self.node).begin_keyspace_backup(keyspace.number).await?);
+        Ok(self.retry(begin).await?)
+    }
+
     async fn part(
         &mut self,
         snapshot: &SnapshotBegun,

@@ -20,6 +20,10 @@ use super::{ApiError, Call, Caller, Code, Operation, Result};
 use crate::security::{Access, Permission};
 use crate::telemetry::requests::Class;
 
+pub(crate) use self::txn::check_txn_count;
+
+mod txn;
+
 /// Maximum size of a value, in bytes.
 pub(crate) const VALUE_SIZE_MAX: usize = evenkeel_node::api::VALUE_SIZE_MAX;
 /// Maximum number of operations in a batch.
@@ -91,6 +95,9 @@ pub(crate) enum BatchOperation {
     Put(Put),
     Delete { key: Bytes, condition: Condition },
 }
+
+/// A condition of a transaction on a key that it need not write.
+pub(crate) type Check = (Bytes, Condition);
 
 /// The result of a `BatchOperation`, as the method of the same name returns it.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -233,11 +240,7 @@ impl Call {
         operation: BatchOperation,
         order: &PipelineOrder,
     ) -> Result<Started> {
-        let permission = match operation {
-            BatchOperation::Get { .. } => Permission::Read,
-            BatchOperation::Put(_) => Permission::Write,
-            BatchOperation::Delete { .. } => Permission::Delete,
-        };
+        let permission = operation.permission();
         let node = self.authorize(Access::Key(permission, keyspace, operation.key()))?;
         let size_max = self.origin.shared.limits().bulk_size_max;
         if node.keyspace_mode(keyspace) == Some(Mode::MultiMaster) {
@@ -263,6 +266,14 @@ impl BatchOperation {
             BatchOperation::Get { .. } => GET,
             BatchOperation::Put(_) => PUT,
             BatchOperation::Delete { .. } => DELETE,
+        }
+    }
+
+    fn permission(&self) -> Permission {
+        match self {
+            BatchOperation::Get { .. } => Permission::Read,
+            BatchOperation::Put(_) => Permission::Write,
+            BatchOperation::Delete { .. } => Permission::Delete,
         }
     }
 
@@ -304,21 +315,13 @@ impl BatchOperation {
     }
 
     fn into_item_command(self) -> Result<ItemCommand> {
-        let convert = |condition| match condition {
-            Condition::Always => Ok(ItemCondition::Always),
-            Condition::Absent => Ok(ItemCondition::Absent),
-            Condition::Present => Ok(ItemCondition::Present),
-            Condition::Version(version) => Ok(ItemCondition::Version(version)),
-            Condition::Context(_) => Err(Code::InvalidArgument
-                .error("only multi-master keyspaces have causal contexts: use a version instead")),
-        };
         Ok(match self {
             BatchOperation::Get { key } => ItemCommand::Get { key },
             BatchOperation::Put(Put { key, value, ttl_ms, condition }) => {
-                ItemCommand::Put { key, value, ttl_ms, condition: convert(condition)? }
+                ItemCommand::Put { key, value, ttl_ms, condition: item_condition(condition)? }
             }
             BatchOperation::Delete { key, condition } => {
-                ItemCommand::Delete { key, condition: convert(condition)? }
+                ItemCommand::Delete { key, condition: item_condition(condition)? }
             }
         })
     }
@@ -341,6 +344,32 @@ pub(crate) fn check_batch_count(count: usize) -> Result<()> {
         )));
     }
     Ok(())
+}
+
+/// Converts the elements of a request's field. An error names the element.
+pub(crate) fn convert_all<T, U>(
+    field: &str,
+    all: Vec<T>,
+    convert: impl Fn(T) -> Result<U>,
+) -> Result<Vec<U>> {
+    let convert = |(index, element)| {
+        convert(element).map_err(|error| ApiError {
+            message: format!("{field}[{index}]: {}", error.message),
+            ..error
+        })
+    };
+    all.into_iter().enumerate().map(convert).collect()
+}
+
+fn item_condition(condition: Condition) -> Result<ItemCondition> {
+    match condition {
+        Condition::Always => Ok(ItemCondition::Always),
+        Condition::Absent => Ok(ItemCondition::Absent),
+        Condition::Present => Ok(ItemCondition::Present),
+        Condition::Version(version) => Ok(ItemCondition::Version(version)),
+        Condition::Context(_) => Err(Code::InvalidArgument
+            .error("only multi-master keyspaces have causal contexts: use a version instead")),
+    }
 }
 
 fn item_result(reply: ItemReply) -> Result<BatchResult> {

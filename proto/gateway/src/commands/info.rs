@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 
 use evenkeel_node::api::{
     Colocation, Condition, ConditionKind, KeyspaceInfo, KeyspaceStatus, MemoryUsage,
-    MultiMasterStatus, NodeStatus, RebalancerStatus, Topology,
+    MultiMasterStatus, NodeStatus, RebalancerStatus, Topology, TransactionStatus,
 };
 use evenkeel_runtime::random_u64;
 
@@ -36,6 +36,7 @@ pub(crate) struct InfoData<'a> {
     pub(crate) is_node_ready: bool,
     pub(crate) colocations: &'a [Colocation],
     pub(crate) rebalancer: &'a RebalancerStatus,
+    pub(crate) transactions: TransactionStatus,
     pub(crate) time_ahead_ms: u64,
     pub(crate) run: &'a RunInfo,
     pub(crate) metrics: &'a Metrics,

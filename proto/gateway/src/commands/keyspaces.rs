@@ -39,6 +39,8 @@ const USAGE: &[&str] = &[
     "    Like EVENKEEL SHARDS, for a Paxos or Raft keyspace.",
     "SNAPSHOT <name> <shard>",
     "    Like EVENKEEL SNAPSHOT BEGIN, for a Paxos or Raft keyspace.",
+    "SNAPSHOT <name> ALL",
+    "    Takes snapshots of all shards together if the keyspace has had transactions across shards.",
     "SCAN <name> <cursor>",
     "    Like SCAN, for the backup of a multi-master keyspace where SCAN is disabled.",
     "RENEW-VERSIONS",
@@ -145,6 +147,9 @@ fn subcommand<S: Service>(
                 states.await.map_or_else(Reply::from, |it| admin::shards_reply(&it))
             })
         }
+        ("SNAPSHOT", [name, all]) if all.eq_ignore_ascii_case("ALL") => {
+            snapshot_all(service, name)?
+        }
         ("SNAPSHOT", [name, shard]) => {
             let begun =
                 service.begin_backup(find(&**service, name)?.number, number("the shard", shard)?);
@@ -159,6 +164,13 @@ fn subcommand<S: Service>(
             );
         }
     })
+}
+
+fn snapshot_all<S: Service>(service: &Rc<S>, name: &str) -> Result<Outcome, String> {
+    let node = service.node().ok_or("this server has no transactions across shards")?;
+    let begun = node.begin_keyspace_backup(find(&**service, name)?.number);
+    let list = |all: Vec<_>| Reply::Array(all.iter().map(admin::snapshot_begin_reply).collect());
+    Ok(Outcome::pending(async move { begun.await.map_or_else(Reply::from, list) }))
 }
 
 fn alter<S: Service>(

@@ -1,15 +1,17 @@
-//! The service `evenkeel.v1.Kv`.
+//! The services `evenkeel.v1.Kv` and `evenkeel.v1.Transactions`.
 
 use bytes::Bytes;
 use evenkeel_grpc::v1::compare_and_set_request::Expected;
 use evenkeel_grpc::v1::kv_server::Kv;
-use evenkeel_grpc::v1::{self, operation, operation_result};
+use evenkeel_grpc::v1::transactions_server::Transactions;
+use evenkeel_grpc::v1::{self, check, operation, operation_result};
 use evenkeel_node::api::Consistency;
 use tonic::{Request, Response};
 
 use super::{Answer, split};
 use crate::api::kv::{
-    BatchOperation, BatchResult, Condition, Item, Lookup, Put, check_batch_count,
+    BatchOperation, BatchResult, Condition, Item, Lookup, Put, check_batch_count, check_txn_count,
+    convert_all,
 };
 use crate::api::scan::Scan;
 use crate::api::{ApiError, Code, Result};
@@ -54,16 +56,9 @@ impl Kv for KvService {
         let (caller, v1::BatchRequest { keyspace, operations, consistency: level }) =
             split(request);
         let caller = caller.with_consistency(consistency(level)?);
-        let compares: Vec<bool> = (operations.iter())
-            .map(|it| matches!(it.request, Some(operation::Request::CompareAndSet(_))))
-            .collect();
-        let convert = |(index, operation)| {
-            batch_operation(operation, &keyspace, level).map_err(|error| ApiError {
-                message: format!("operations[{index}]: {}", error.message),
-                ..error
-            })
-        };
-        let operations = operations.into_iter().enumerate().map(convert).collect::<Result<_>>()?;
+        let compares = Vec::from_iter(operations.iter().map(is_compare_and_set));
+        let operations =
+            convert_all("operations", operations, |it| batch_operation(it, &keyspace, level))?;
         let results = caller.batch(&keyspace, operations).await?;
         let results = results.into_iter().zip(compares).map(batch_result).collect();
         Ok(Response::new(v1::BatchResponse { results }))
@@ -84,13 +79,41 @@ impl Kv for KvService {
     }
 }
 
-/// Refuses an encoded batch with too many operations, which could take 70 times its size in memory.
-/// A malformed one is refused too, since the operations before the defect would be decoded.
-pub(super) fn check_batch(message: Bytes) -> Result<()> {
-    match v1::BatchRequest::count_operations(message) {
-        Ok(count) => check_batch_count(count),
-        Err(error) => Err(Code::InvalidArgument.error(error.to_string())),
+#[tonic::async_trait]
+impl Transactions for KvService {
+    async fn txn(&self, request: Request<v1::TxnRequest>) -> Answer<v1::TxnResponse> {
+        let (caller, v1::TxnRequest { keyspace, operations, checks }) = split(request);
+        let checks = convert_all("checks", checks, |it| match it.expected {
+            Some(check::Expected::ExpectedVersion(version)) => {
+                Ok((it.key, Condition::Version(version)))
+            }
+            Some(check::Expected::ExpectedExists(true)) => Ok((it.key, Condition::Present)),
+            Some(check::Expected::ExpectedExists(false)) => Ok((it.key, Condition::Absent)),
+            None => Err(invalid("set `expected_version` or `expected_exists`")),
+        })?;
+        let compares = Vec::from_iter(operations.iter().map(is_compare_and_set));
+        let operations =
+            convert_all("operations", operations, |it| batch_operation(it, &keyspace, 0))?;
+        let results = caller.txn(&keyspace, checks, operations).await?.into_iter().map(Ok);
+        Ok(Response::new(v1::TxnResponse {
+            results: results.zip(compares).map(batch_result).collect(),
+        }))
     }
+}
+
+/// Refuses an encoded request with too many operations, which could take 70 times its size in memory.
+/// A malformed one is refused too, since the operations before the defect would be decoded.
+pub(super) fn check_count(path: &str, message: Bytes) -> Result<()> {
+    let checked = match path.rsplit('/').next() {
+        Some("Batch") => v1::BatchRequest::count_operations(message).map(check_batch_count),
+        Some("Txn") => v1::TxnRequest::count_operations(message).map(check_txn_count),
+        _ => return Ok(()),
+    };
+    checked.map_err(|error| invalid(error.to_string()))?
+}
+
+fn is_compare_and_set(operation: &v1::Operation) -> bool {
+    matches!(operation.request, Some(operation::Request::CompareAndSet(_)))
 }
 
 impl From<v1::PutRequest> for Put {

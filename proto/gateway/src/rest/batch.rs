@@ -1,4 +1,4 @@
-//! Runs several gets, puts and deletes in one request.
+//! Runs several gets, puts and deletes in one request: a batch or a transaction.
 
 use axum::response::Response;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ use super::json::{self, Item, json_response};
 use super::keyspaces::KeyspacePath;
 use super::{Authenticated, PathOf, Problem, QueryOf};
 use crate::api::keyspaces::choice;
-use crate::api::kv::{self, BATCH_COUNT_MAX, Condition, Put};
+use crate::api::kv::{self, BATCH_COUNT_MAX, Condition, Put, convert_all};
 use crate::api::{ApiError, Code, Result};
 
 #[derive(Deserialize, IntoParams)]
@@ -31,13 +31,41 @@ struct BatchQuery {
 struct Batch {
     /// The operations, in the order in which they run.
     #[schema(value_type = Vec<BatchOperation>, max_items = 1000)]
-    operations: Operations,
+    operations: Bounded<BatchOperation>,
 }
 
-/// The operations up to the limit, and the number of all. The others are not kept in memory.
-#[derive(Default)]
-struct Operations {
-    kept: Vec<BatchOperation>,
+/// A transaction on the keys of one keyspace, with at most 1,000 checks and operations together.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct Txn {
+    /// Conditions in addition to those of the operations.
+    #[serde(default)]
+    #[schema(value_type = Vec<TxnCheck>, max_items = 1000)]
+    checks: Bounded<TxnCheck>,
+    /// The operations, in the order in which they run.
+    #[schema(value_type = Vec<BatchOperation>, max_items = 1000)]
+    operations: Bounded<BatchOperation>,
+}
+
+/// A condition on a key: one of `if_version`, `if_absent` and `if_present`.
+#[derive(Deserialize, ToSchema)]
+#[serde(deny_unknown_fields)]
+struct TxnCheck {
+    /// The key as text.
+    key: Option<String>,
+    /// The key in Base64, instead of `key`.
+    key_base64: Option<String>,
+    /// The key must have this version.
+    if_version: Option<String>,
+    /// The key must not exist.
+    if_absent: Option<bool>,
+    /// The key must exist.
+    if_present: Option<bool>,
+}
+
+/// The elements up to the limit, and the number of all. The others are not kept in memory.
+struct Bounded<T> {
+    kept: Vec<T>,
     count: usize,
 }
 
@@ -97,7 +125,7 @@ struct BatchResult {
 }
 
 pub(super) fn routes() -> OpenApiRouter {
-    OpenApiRouter::default().routes(routes!(run_batch))
+    OpenApiRouter::default().routes(routes!(run_batch)).routes(routes!(run_txn))
 }
 
 /// Run a batch
@@ -114,16 +142,10 @@ async fn run_batch(
     QueryOf(query): QueryOf<BatchQuery>,
     RawBody(body): RawBody,
 ) -> Result<Response> {
-    let Batch { operations: Operations { kept, count } } = parse_json(&body)?;
+    let Batch { operations: Bounded { kept, count } } = parse_json(&body)?;
     drop(body);
     kv::check_batch_count(count)?;
-    let convert = |(index, operation): (usize, BatchOperation)| {
-        operation.convert().map_err(|error| ApiError {
-            message: format!("operations[{index}]: {}", error.message),
-            ..error
-        })
-    };
-    let operations = kept.into_iter().enumerate().map(convert).collect::<Result<Vec<_>>>()?;
+    let operations = convert_all("operations", kept, BatchOperation::convert)?;
     let keys: Vec<Bytes> = operations.iter().map(|operation| operation.key().clone()).collect();
     let caller = caller.with_consistency(choice(query.consistency.as_deref())?);
     let results = caller.batch(&keyspace, operations).await?;
@@ -131,24 +153,66 @@ async fn run_batch(
     Ok(json_response(&BatchResults { results }))
 }
 
+/// Run a transaction
+///
+/// All operations take effect, or none. The checks and the conditions of all operations are tested
+/// first. The keyspace must use Paxos or Raft.
+#[utoipa::path(
+    post, path = "/v1/keyspaces/{keyspace}/txn", tag = "keys",
+    params(KeyspacePath), request_body = Txn,
+    responses((status = 200, description = "The transaction has committed.", body = BatchResults)),
+)]
+async fn run_txn(
+    Authenticated(caller): Authenticated,
+    PathOf(KeyspacePath { keyspace }): PathOf<KeyspacePath>,
+    RawBody(body): RawBody,
+) -> Result<Response> {
+    let Txn { checks, operations } = parse_json(&body)?;
+    drop(body);
+    kv::check_txn_count(checks.count + operations.count)?;
+    let checks = convert_all("checks", checks.kept, |it| {
+        let condition = condition_of(it.if_version, it.if_absent, it.if_present, None)?;
+        Ok((json::decode("key", it.key, it.key_base64)?, condition))
+    })?;
+    let operations = convert_all("operations", operations.kept, BatchOperation::convert)?;
+    let keys: Vec<Bytes> = operations.iter().map(|operation| operation.key().clone()).collect();
+    let results = caller.txn(&keyspace, checks, operations).await?.into_iter().map(Ok);
+    let results = keys.into_iter().zip(results).map(BatchResult::new).collect();
+    Ok(json_response(&BatchResults { results }))
+}
+
+fn condition_of(
+    if_version: Option<String>,
+    if_absent: Option<bool>,
+    if_present: Option<bool>,
+    context: Option<String>,
+) -> Result<Condition> {
+    let version = if_version.map(|text| {
+        parse_version(text.as_bytes()).ok_or_else(|| invalid("`if_version` is not a version"))
+    });
+    let conditions = [
+        version.transpose()?.map(Condition::Version),
+        (if_absent == Some(true)).then_some(Condition::Absent),
+        (if_present == Some(true)).then_some(Condition::Present),
+        context.map(Condition::Context),
+    ];
+    let mut conditions = conditions.into_iter().flatten();
+    let (condition, None) = (conditions.next().unwrap_or_default(), conditions.next()) else {
+        return Err(invalid(
+            "a write or a check takes only one of `if_version`, `if_absent`, `if_present` and `context`",
+        ));
+    };
+    Ok(condition)
+}
+
+fn invalid(message: &str) -> ApiError {
+    Code::InvalidArgument.error(message)
+}
+
 impl BatchOperation {
     fn convert(self) -> Result<kv::BatchOperation> {
-        let invalid = |message| Code::InvalidArgument.error(message);
-        let version = self.if_version.map(|text| {
-            parse_version(text.as_bytes()).ok_or_else(|| invalid("`if_version` is not a version"))
-        });
-        let conditions = [
-            version.transpose()?.map(Condition::Version),
-            (self.if_absent == Some(true)).then_some(Condition::Absent),
-            (self.if_present == Some(true)).then_some(Condition::Present),
-            self.context.map(Condition::Context),
-        ];
-        let mut conditions = conditions.into_iter().flatten();
-        let (condition, None) = (conditions.next().unwrap_or_default(), conditions.next()) else {
-            return Err(invalid(
-                "a write takes only one of `if_version`, `if_absent`, `if_present` and `context`",
-            ));
-        };
+        let condition =
+            condition_of(self.if_version, self.if_absent, self.if_present, self.context)?;
         let key = json::decode("key", self.key, self.key_base64)?;
         let has_value = self.value.is_some() || self.value_base64.is_some();
         match self.op {
@@ -186,17 +250,23 @@ impl BatchResult {
     }
 }
 
-impl<'de> Deserialize<'de> for Operations {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
-        deserializer.deserialize_seq(Operations::default())
+impl<T> Default for Bounded<T> {
+    fn default() -> Self {
+        Bounded { kept: Vec::new(), count: 0 }
     }
 }
 
-impl<'de> Visitor<'de> for Operations {
-    type Value = Operations;
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for Bounded<T> {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> std::result::Result<Self, D::Error> {
+        deserializer.deserialize_seq(Bounded::default())
+    }
+}
+
+impl<'de, T: Deserialize<'de>> Visitor<'de> for Bounded<T> {
+    type Value = Self;
 
     fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("an array of operations")
+        formatter.write_str("an array")
     }
 
     fn visit_seq<A: SeqAccess<'de>>(mut self, mut array: A) -> std::result::Result<Self, A::Error> {

@@ -16,7 +16,7 @@ use thrift::protocol::{
 };
 
 use super::frame::Protocol;
-use crate::api::kv::{BATCH_COUNT_MAX, BatchOperation, Condition, Put};
+use crate::api::kv::{BatchOperation, Check, Condition, Put, check_batch_count, check_txn_count};
 use crate::api::scan::Scan;
 use crate::api::{ApiError, Code};
 
@@ -60,6 +60,7 @@ pub(super) enum Method {
     Put(Put),
     Remove(Bytes, Condition),
     Batch(Vec<BatchOperation>),
+    Txn(Vec<Check>, Vec<BatchOperation>),
     Scan(Scan),
 }
 
@@ -74,6 +75,9 @@ pub(super) enum Failure {
 }
 
 type Result<T> = std::result::Result<T, Failure>;
+
+/// Refuses a list that is too long.
+type CheckCount = fn(usize) -> crate::api::Result<()>;
 
 /// The unread part of a message.
 struct Input<'a> {
@@ -192,6 +196,7 @@ impl Decoder<'_> {
                 fields.into_put(Condition::Absent).map(Method::Put)
             },
             "batch" => |it| it.batch().map(Method::Batch),
+            "txn" => Self::txn,
             "scan" => |it| it.scan().map(Method::Scan),
             _ => return Err(Failure::UnknownMethod),
         };
@@ -238,27 +243,47 @@ impl Decoder<'_> {
     fn batch(&mut self) -> Result<Vec<BatchOperation>> {
         let mut operations = None;
         self.fields(|it, id| match id {
-            1 => it.operations().map(|read| operations = Some(read)),
+            1 => it.operations(check_batch_count).map(|read| operations = Some(read)),
             _ => it.option(id),
         })?;
         operations.ok_or_else(|| malformed("the field `operations` is missing"))
     }
 
-    fn operations(&mut self) -> Result<Vec<BatchOperation>> {
+    fn txn(&mut self) -> Result<Method> {
+        let (mut checks, mut operations) = (Vec::new(), None);
+        let check = |it: &mut Self| {
+            let mut fields = it.key_fields(&[CONDITION])?;
+            Ok((fields.key()?, fields.condition.unwrap_or_default()))
+        };
+        self.fields(|it, id| match id {
+            1 => it.operations(check_txn_count).map(|read| operations = Some(read)),
+            2 => it.list(check_txn_count, check).map(|read| checks = read),
+            _ => it.option(id),
+        })?;
+        Ok(Method::Txn(
+            checks,
+            operations.ok_or_else(|| malformed("the field `operations` is missing"))?,
+        ))
+    }
+
+    fn operations(&mut self, check_count: CheckCount) -> Result<Vec<BatchOperation>> {
+        self.list(check_count, |it| it.union("Operation", Decoder::operation))
+    }
+
+    fn list<T>(
+        &mut self,
+        check_count: CheckCount,
+        read: impl Fn(&mut Self) -> Result<T>,
+    ) -> Result<Vec<T>> {
         let list = self.codec_for(TType::List)?.read_list_begin()?;
-        if BATCH_COUNT_MAX < list.size as usize {
-            return Err(Failure::Request(Code::TooLarge.error(format!(
-                "the batch has {} operations, but the limit is {BATCH_COUNT_MAX}: split it",
-                list.size
-            ))));
-        }
-        let mut operations = Vec::new();
+        check_count(list.size as usize).map_err(Failure::Request)?;
+        let mut elements = Vec::new();
         for _ in 0..list.size {
             self.field_type = list.element_type;
-            operations.push(self.union("Operation", Decoder::operation)?);
+            elements.push(read(self)?);
         }
         self.codec.read_list_end()?;
-        Ok(operations)
+        Ok(elements)
     }
 
     fn operation(&mut self, id: i16) -> Result<BatchOperation> {

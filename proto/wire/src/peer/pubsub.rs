@@ -106,7 +106,7 @@ pub struct Publication {
 }
 
 /// A change of a key.
-#[derive(Clone, PartialEq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message)]
 #[non_exhaustive]
 pub struct Change {
     /// `None` if any key of the keyspace may have changed.

@@ -20,6 +20,7 @@ const ROUTES: &str = r#"
     DELETE /v1/keyspaces/{keyspace}/keys/{key} delete null
     GET /v1/keyspaces/{keyspace}/keys scan null
     POST /v1/keyspaces/{keyspace}/batch any {"operations":[]}
+    POST /v1/keyspaces/{keyspace}/txn any {"operations":[]}
     GET /v1/keyspaces login null
     POST /v1/keyspaces admin {"name":"x","replication":"local"}
     GET /v1/keyspaces/{keyspace} any null
@@ -61,7 +62,7 @@ const METHODS: [(&str, &str); 7] = [
     ("write", "put compareandset"),
     ("delete", "delete remove"),
     ("scan", "scan"),
-    ("any", "batch getkeyspace"),
+    ("any", "batch txn getkeyspace"),
     ("monitor", "status getstatus listnodes listshards"),
     ("login", "listkeyspaces"),
 ];
@@ -201,7 +202,7 @@ fn every_thrift_method_needs_a_login_and_its_permission() {
         let mut stream = TcpStream::connect(("127.0.0.1", node.thrift_port)).unwrap();
         // A request with its required fields: empty strings, or an empty list of structs.
         let required: &[u8] = match method {
-            "batch" => &[15, 0, 1, 12, 0, 0, 0, 0],
+            "batch" | "txn" => &[15, 0, 1, 12, 0, 0, 0, 0],
             "put" | "compare_and_set" => &[11, 0, 1, 0, 0, 0, 0, 11, 0, 2, 0, 0, 0, 0],
             _ => &[11, 0, 1, 0, 0, 0, 0],
         };

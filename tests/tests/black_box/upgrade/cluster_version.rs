@@ -128,8 +128,12 @@ fn a_rolling_upgrade_keeps_the_keyspaces_of_each_mode_and_the_accounts() {
         let reply = format!("{:?}", cluster.connect(1).ask(&format!("EVENKEEL AUTH {change}")));
         assert!(reply.contains("run `evenkeel cluster upgrade`"), "{reply}");
     }
+    crate::resp::check(&mut cluster.connect(1), "MSETNX a 1 b 1", "CROSSSLOT");
     exits_with(0, cli(&cluster, "cluster upgrade"));
     assert!(has_newest_version(&cluster));
+    wait_until("a command spans shards", || {
+        cluster.connect(1).ask("MSETNX a 1 b 1") == Reply::Integer(1)
+    });
     let history = load.stop();
     for node in 1..=3 {
         check_history(&history, &mut cluster.connect(node));

@@ -106,6 +106,15 @@ fn about_shards(shards: &[ShardReport]) -> Vec<String> {
             "shard {shard}: {count} key(s) are missing because their values are corrupt: {keys}{more}"
         ));
     }
+    for (shard, report) in shards.iter().enumerate().filter(|(_, it)| it.undecided_count != 0) {
+        let keys =
+            join(report.undecided_keys.iter().map(|key| format!("`{}`", key.escape_ascii())));
+        warnings.push(format!(
+            "shard {shard}: this node does not know the outcome of {} transaction(s), so their writes \
+             to this shard are left out; the keys include {keys}",
+            report.undecided_count
+        ));
+    }
     warnings
 }
 

@@ -50,15 +50,24 @@ pub(super) fn run(arguments: &CreateArguments) -> Result<(), Failure> {
     // Create the file first, so that a bad path fails before the backup is taken.
     let key = BackupKey::read(arguments.backup_key_file.as_deref())?;
     retention::delete_partial(&path);
-    let target = Target::create(&path, arguments.force, key.as_ref())?;
-    let (reader, contents, committed) = Default::default();
-    let (progress, rate) = (Progress::new(), arguments.rate.map(|rate| rate.0));
-    let mut output = Output { target, reader, contents, committed, progress, rate };
-    block_on(write(arguments, &mut output)).map_err(|stop| match stop {
-        Stop::Lost(reason) => Failure::new(Exit::Unavailable, reason),
-        Stop::Invalid(reason) => Failure::new(Exit::Failed, reason),
-        Stop::Failed(failure) => failure,
-    })?;
+    let mut may_restart = !input::is_standard_stream(&path);
+    let output = loop {
+        let target = Target::create(&path, arguments.force, key.as_ref())?;
+        let (reader, contents, committed) = Default::default();
+        let (progress, rate) = (Progress::new(), arguments.rate.map(|rate| rate.0));
+        let mut output = Output { target, reader, contents, committed, progress, rate };
+        match block_on(write(arguments, &mut output)) {
+            Ok(()) => break output,
+            Err(Stop::Lost(_)) if std::mem::take(&mut may_restart) => {
+                output
+                    .progress
+                    .note("starting again: a keyspace had its first transaction across shards");
+            }
+            Err(Stop::Lost(reason)) => return Err(Failure::new(Exit::Unavailable, reason)),
+            Err(Stop::Invalid(reason)) => return Err(Failure::new(Exit::Failed, reason)),
+            Err(Stop::Failed(failure)) => return Err(failure),
+        }
+    };
     let (mut contents, seconds) = (output.contents, output.progress.seconds());
     contents.file = output.target.path().display().to_string();
     contents.file_bytes = output.target.finish()?;

@@ -47,10 +47,18 @@ impl Source<Failure> for RemoteSource {
             DEFAULT_NAME => self.client.begin(shard).await,
             name => self.client.begin_in(name, shard).await,
         };
-        let SnapshotInfo { token, shard, position, taken_ms, cluster, epoch, shard_count } =
-            begun.map_err(failure)?;
-        let token = String::from_utf8_lossy(&token).into_owned();
-        Ok(SnapshotBegun { token, shard, position, taken_ms, cluster, epoch, shard_count })
+        Ok(to_begun(begun.map_err(failure)?))
+    }
+
+    async fn begin_all(&mut self, keyspace: &Keyspace) -> Step<Vec<SnapshotBegun>, Failure> {
+        Ok(self
+            .client
+            .begin_all(&keyspace.name)
+            .await
+            .map_err(failure)?
+            .into_iter()
+            .map(to_begun)
+            .collect())
     }
 
     async fn part(&mut self, snapshot: &SnapshotBegun, index: u64) -> Step<Option<Bytes>, Failure> {
@@ -81,6 +89,12 @@ impl Source<Failure> for RemoteSource {
         self.scan = None;
         Ok(())
     }
+}
+
+fn to_begun(info: SnapshotInfo) -> SnapshotBegun {
+    let SnapshotInfo { token, shard, position, taken_ms, cluster, epoch, shard_count } = info;
+    let token = String::from_utf8_lossy(&token).into_owned();
+    SnapshotBegun { token, shard, position, taken_ms, cluster, epoch, shard_count }
 }
 
 fn info(snapshot: &SnapshotBegun) -> SnapshotInfo {

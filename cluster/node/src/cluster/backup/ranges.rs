@@ -3,7 +3,7 @@
 //! The node that the client asks reads a snapshot of each range in key order. From each it takes the
 //! keys that the previous one did not hold, so the backup has every key once.
 //!
-//! **Invariant.** No transaction spans two snapshots. If one ends where a split has got to, the next is
+//! **Invariant.** No entry spans two snapshots. If one ends where a split has got to, the next is
 //! taken before the keys on both sides of that position are writable in one range again.
 
 use std::cell::RefCell;
@@ -16,15 +16,14 @@ use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
 use super::{BackupClient, RETRY_PAUSE, Snapshot};
+use crate::api::SnapshotBegun;
 use crate::context::now;
 use crate::encoding::bounds::{Bounds, Interval, has_key};
-use crate::snapshot::snapshot_gone;
+use crate::snapshot::{new_set, snapshot_gone};
 
 pub(super) const TOKEN_PREFIX: &str = "ranges.";
 /// A backup whose client has been idle for this long is forgotten when another begins.
 const IDLE_US_MAX: u64 = 60_000_000;
-/// How often a snapshot that is yet to be read is used, so that its holder keeps it.
-const KEEPALIVE_US: u64 = 5_000_000;
 
 /// The backups in progress, by token.
 #[derive(Default)]
@@ -32,6 +31,9 @@ pub(super) struct Chains(RefCell<BTreeMap<String, Chain>>);
 
 /// Open snapshots in key order, each with the keys to take from it.
 type Open = VecDeque<(Snapshot, Interval)>;
+
+/// The unused ids of a set of snapshots.
+type Ids = std::ops::RangeInclusive<u64>;
 
 struct Chain {
     keyspace: KeyspaceId,
@@ -43,17 +45,34 @@ struct Chain {
     /// The number of replies to the client, and the last one.
     sent: (u64, Reply),
     used_us: u64,
-    keepalive_us: u64,
 }
 
 impl BackupClient {
-    /// Returns the client's token and the snapshot of the first range.
+    /// Begins a backup that takes the snapshot of each range when it gets there.
     pub(super) async fn begin_ranges(
         &self,
         keyspace: KeyspaceId,
-    ) -> Result<(String, Snapshot), RequestError> {
-        let open = self.open_from(keyspace, &Boundary::START).await?;
-        let (first, used_us) = (open[0].0.clone(), now().0);
+    ) -> Result<SnapshotBegun, RequestError> {
+        let open = self.open_from(keyspace, &Boundary::START, &mut new_set()).await?;
+        Ok(self.add_chain(keyspace, open))
+    }
+
+    /// Begins a backup with snapshots of all ranges.
+    pub(super) async fn begin_all_ranges(
+        &self,
+        keyspace: KeyspaceId,
+        mut ids: Ids,
+    ) -> Result<SnapshotBegun, RequestError> {
+        let mut open = self.open_from(keyspace, &Boundary::START, &mut ids).await?;
+        while let Some((_, last)) = open.back().filter(|(_, it)| it.end != Boundary::End) {
+            let next = self.open_from(keyspace, &last.end, &mut ids).await?;
+            open.extend(next);
+        }
+        Ok(self.add_chain(keyspace, open))
+    }
+
+    fn add_chain(&self, keyspace: KeyspaceId, open: Open) -> SnapshotBegun {
+        let (first, used_us) = (self.describe(&open[0].0, 0, 1), now().0);
         let name = format!("{TOKEN_PREFIX}{}", first.token);
         let chain = Chain {
             keyspace,
@@ -62,17 +81,18 @@ impl BackupClient {
             read_until: Boundary::START,
             sent: (0, Reply::Null),
             used_us,
-            keepalive_us: used_us,
         };
         let mut all = self.chains.0.borrow_mut();
         all.retain(|_, it| used_us < it.used_us + IDLE_US_MAX);
         all.insert(name.clone(), chain);
-        Ok((name, first))
+        SnapshotBegun { token: name, ..first }
     }
 
-    pub(super) async fn end_ranges(&self, name: &str) {
+    pub(super) fn end_ranges(&self, name: &str) {
         let chain = self.chains.0.borrow_mut().remove(name);
-        self.release_all(chain.into_iter().flat_map(|it| it.open)).await;
+        if let Some((first, _)) = chain.and_then(|mut it| it.open.pop_front()) {
+            self.release_set(first.token.id);
+        }
     }
 
     pub(super) async fn next_of_ranges(
@@ -96,19 +116,14 @@ impl BackupClient {
     }
 
     async fn next_part(&self, chain: &mut Chain) -> Result<Reply, RequestError> {
-        if chain.keepalive_us + KEEPALIVE_US < now().0 {
-            for (waiting, _) in chain.open.iter().skip(1) {
-                self.fetch(waiting.token, 0).await?;
-            }
-            chain.keepalive_us = now().0;
-        }
         let mut part = PartBuilder::new(0);
         while part.count() == 0 {
             let Some((snapshot, interval)) = chain.open.front() else {
                 if chain.read_until == Boundary::End {
                     return Ok(Reply::Null);
                 }
-                chain.open = self.open_from(chain.keyspace, &chain.read_until).await?;
+                chain.open =
+                    self.open_from(chain.keyspace, &chain.read_until, &mut new_set()).await?;
                 continue;
             };
             let Reply::Bulk(bytes) = self.fetch(snapshot.token, chain.next_part).await? else {
@@ -129,11 +144,12 @@ impl BackupClient {
         &self,
         keyspace: KeyspaceId,
         start: &Boundary,
+        ids: &mut Ids,
     ) -> Result<Open, RequestError> {
         let deadline_us = now().0 + self.context.config().request_timeout.as_micros() as u64;
         while now().0 < deadline_us {
             let mut open = Open::new();
-            let result = self.try_open_from(keyspace, start.clone(), &mut open).await;
+            let result = self.try_open_from(keyspace, start.clone(), ids, &mut open).await;
             if matches!(result, Ok(true)) {
                 return Ok(open);
             }
@@ -149,11 +165,13 @@ impl BackupClient {
         &self,
         keyspace: KeyspaceId,
         mut start: Boundary,
+        ids: &mut Ids,
         open: &mut Open,
     ) -> Result<bool, RequestError> {
         loop {
             let group = self.router.locate(keyspace, |key| Some(key) <= start.key());
-            let snapshot = self.open(group).await?;
+            let id = ids.next().ok_or_else(|| snapshot_gone("the ranges keep changing"))?;
+            let snapshot = self.open(group, id).await?;
             let Bounds { held, writable } =
                 snapshot.bounds.clone().ok_or_else(|| snapshot_gone("the shard is not a range"))?;
             let is_usable = held.contains(&start) && start <= writable.start;

@@ -44,6 +44,8 @@ pub(super) struct Buffer<'a> {
     pub(super) effects: Effects,
     size: usize,
     changes_size: usize,
+    /// The size of all values that were written, including overwritten ones.
+    pub(super) produced: usize,
 }
 
 impl Effects {
@@ -71,7 +73,7 @@ impl Effects {
 
 impl<'a> Buffer<'a> {
     pub(super) fn new(environment: &'a Environment<'a>) -> Buffer<'a> {
-        Buffer { environment, effects: Effects::default(), size: 0, changes_size: 0 }
+        Buffer { environment, effects: Effects::default(), size: 0, changes_size: 0, produced: 0 }
     }
 
     /// Evaluates a command on individual keys. An error ends the transaction.
@@ -110,7 +112,8 @@ impl<'a> Buffer<'a> {
             return Ok(());
         }
         Err(ErrorKind::FailedPrecondition.reply(format_args!(
-            "the script exceeded its limit of {SIZE_MAX} bytes of keys, written values and messages"
+            "the transaction or script exceeded its limit of {SIZE_MAX} bytes of keys, written values \
+             and messages"
         )))
     }
 
@@ -148,6 +151,7 @@ impl<'a> Buffer<'a> {
         }
         let size = it.put.as_ref().map_or(0, |(value, _)| value.len());
         self.size -= freed;
+        self.produced += size;
         self.reserve(size)
     }
 

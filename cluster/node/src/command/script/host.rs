@@ -10,7 +10,9 @@ use evenkeel_wire::reply::Reply;
 
 use super::buffer::{Buffer, Effects};
 use super::{Environment, FIRST_KEY_INDEX, Header, Script, ScriptReply, header_of, rights};
-use crate::command::{Access, Invocation, REPLY_SIZE_MAX, publish, reply_too_large, value_size};
+use crate::command::{
+    Access, Invocation, REPLY_SIZE_MAX, check_produced, publish, reply_too_large, value_size,
+};
 use crate::diagnostics::script_bugs::ScriptBug;
 
 const NOT_ALLOWED: &str = "ERR This command is not allowed from script";
@@ -36,9 +38,12 @@ pub(crate) fn evaluate(
     environment: &Environment<'_>,
 ) -> (Reply, Effects) {
     let (mut buffer, budget) = (Buffer::new(environment), Budget::start());
-    let mut size = 0;
+    let (mut size, has_scripts) = (0, super::is_among(commands));
     let replies = commands.iter().map(|owned| {
-        budget.check().map_err(stopped)?;
+        match has_scripts {
+            true => budget.check().map_err(stopped)?,
+            false => check_produced(buffer.produced)?,
+        }
         let reply = match Invocation::parse(&owned.arguments()) {
             Ok(Invocation::Script(script)) => run(script, owned, &mut buffer, &budget)?,
             Ok(command) => buffer.execute(&command)?,

@@ -5,7 +5,7 @@ static CONDITIONS: [(Bytes, u64); 2] =
 
 fn write() -> WriteContext<'static> {
     WriteContext {
-        bounds: None,
+        attachment: None,
         term_of_evaluation: LeaderTerm {
             ballot: Ballot { round: 3, replica: ReplicaId(8) },
             start_index: 4,

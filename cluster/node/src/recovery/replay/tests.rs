@@ -179,7 +179,7 @@ fn entries_over_the_memory_limit_are_applied_immediately() {
     let mut store = store();
     let mut recovery = Recovery::new(&mut store, SHARD_COUNT, 0);
     let context = entry::WriteContext {
-        bounds: None,
+        attachment: None,
         term_of_evaluation: entry::LeaderTerm::default(),
         time_ms: 1,
         request_id: RequestId::default(),

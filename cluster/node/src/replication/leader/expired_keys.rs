@@ -51,7 +51,7 @@ fn expiry_payload(term_of_evaluation: LeaderTerm, keys: &[Bytes], now_ms: u64) -
     let conditions = Conditions::Borrowed(&absent);
     let session = RequestId::default();
     let context = WriteContext {
-        bounds: None,
+        attachment: None,
         term_of_evaluation,
         time_ms: now_ms,
         request_id: session,

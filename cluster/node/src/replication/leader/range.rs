@@ -32,7 +32,7 @@ impl Leader {
         task: &Task,
         state: &AttemptState,
     ) -> Attempt<LogIndex> {
-        let AttemptState { confirmed, ref fetched, since_ms } = *state;
+        let AttemptState { confirmed, ref fetched, since_ms, .. } = *state;
         let Task::Range { command, groups } = task else {
             unreachable!("called only for `Task::Range`")
         };
@@ -40,6 +40,9 @@ impl Leader {
         let Ok(Command::KeyRange(range)) = parse(&arguments) else {
             return Attempt::Answered(Reply::error("ERR malformed range request from a peer"));
         };
+        if let Some(wait) = group.wait_for_intents() {
+            return Attempt::AwaitingBarrier(wait);
+        }
         if !confirmed {
             if !group.lease_holds(now()) {
                 return self.confirm(group);
@@ -57,8 +60,9 @@ impl Leader {
                 .groups()
                 .contains(number)
                 .then(|| self.groups.get(*number));
-            // Skip a group that needs a time-advance entry. It is requested separately.
+            // Skip a group that has intents or needs a time-advance entry. It is requested separately.
             if let Some(other) = other.filter(|other| other.lease_holds(now()))
+                && other.machine.transactions.intents().is_empty()
                 && let Some(time_ms) = self.time_for_range(&other, u64::MAX)
             {
                 self.observe_lease(&other);

@@ -40,7 +40,7 @@ impl Router {
             false => self.follower_reads.stale_read_time_ms(&group, order)?,
         };
         let mut store = self.storage.store_of_mut(group.number());
-        if store.may_be_spilled(slot, key) {
+        if store.may_be_spilled(slot, key) || group.machine().transactions.blocks_read(slot) {
             return None;
         }
         let value = match store.get(slot, key) {

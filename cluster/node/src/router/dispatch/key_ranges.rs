@@ -73,16 +73,17 @@ impl Router {
     pub(super) async fn run_in_ranges(
         &self,
         keyspace: KeyspaceId,
-        task: Task,
+        task: &Task,
         caller: &Caller,
     ) -> Reply {
         let began_us = now().0;
         loop {
-            let group = match self.divide(keyspace, &task) {
+            let group = match self.divide(keyspace, task) {
                 (Split::One { shard }, _) => shard,
                 (Split::Many { parts, plan }, writes) => {
-                    let parts = parts.into_iter().map(|part| {
-                        Box::pin(self.run_in_ranges(keyspace, Task::Command(part.command), caller))
+                    let parts = parts.into_iter().map(async |part| {
+                        Box::pin(self.run_in_ranges(keyspace, &Task::Command(part.command), caller))
+                            .await
                     });
                     return merge_parts(&plan, join_all(parts).await, writes);
                 }

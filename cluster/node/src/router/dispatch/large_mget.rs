@@ -1,6 +1,7 @@
 //! Runs a cross-shard `MGET` in batches if its reply may exceed the size limit, so that the node
-//! never holds much more than the limit in memory.
+//! holds at most about twice the limit in memory.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -12,11 +13,11 @@ use crate::api::Execution;
 use crate::command::{Invocation, REPLY_SIZE_MAX, VALUE_COUNT_SAFE, reply_too_large, value_size};
 use crate::config::ClusterMode;
 use crate::context::Shards;
-use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
+use crate::pipeline::{Caller, Entry, Kind, PipelineOrder, Slots};
 use crate::placement::Route;
-use crate::router::dispatch::Router;
+use crate::router::dispatch::{Router, leader_only_caller};
 
-/// Maximum estimated size of the values in one batch, in bytes.
+/// A batch takes no further shard once its values have this estimated size, in bytes.
 const BATCH_SIZE_MAX: usize = REPLY_SIZE_MAX / 4;
 
 /// Assumed size of a value that this node has no replica of. Assuming the maximum would make every
@@ -60,7 +61,11 @@ impl Router {
                 Entry::Now(permit) => Some(permit),
                 Entry::Later(receiver) => receiver.await.ok(),
             };
-            let reply = this.read_in_batches(shards, &keys).await;
+            // The whole command already holds the connection's permit.
+            let caller = leader_only_caller(&PipelineOrder::new());
+            let all = || keys.iter().map(|(key, _)| key.clone()).collect();
+            let read = async |caller| this.read_in_batches(shards, &keys, &caller).await;
+            let reply = this.read_isolated(shards, caller, all, read).await;
             order.record_remote_reply(); // Remote leaders may have served the batches.
             reply
         })))
@@ -71,23 +76,30 @@ impl Router {
     async fn read_in_batches(
         self: &Rc<Self>,
         shards: Shards,
-        mut keys: &[(Bytes, usize)],
+        keys: &[(Bytes, usize)],
+        caller: &Caller,
     ) -> Reply {
-        let (mut values, mut size) = (Vec::with_capacity(keys.len()), 0);
-        while !keys.is_empty() {
-            let (mut count, mut batch_size) = (0, 0);
-            while count < keys.len() && (count == 0 || batch_size + keys[count].1 <= BATCH_SIZE_MAX)
+        let mut by_group = BTreeMap::<u32, Vec<usize>>::new();
+        for (position, (key, _)) in keys.iter().enumerate() {
+            by_group
+                .entry(self.group_of_key(shards, slots::slot(key), key))
+                .or_default()
+                .push(position);
+        }
+        let (mut values, mut size) = (vec![Reply::Null; keys.len()], 0);
+        while !by_group.is_empty() {
+            // A shard's keys stay together, so that they are read at one point in time.
+            let (mut batch, mut batch_size) = (Vec::new(), 0);
+            while batch_size < BATCH_SIZE_MAX
+                && let Some((_, positions)) = by_group.pop_first()
             {
-                batch_size += keys[count].1;
-                count += 1;
+                batch_size += positions.iter().map(|it| keys[*it].1).sum::<usize>();
+                batch.extend(positions);
             }
-            let (batch, rest) = keys.split_at(count);
-            keys = rest;
-            match self.mget(shards, batch.iter().map(|(key, _)| key)).await {
-                Reply::Array(batch_values) => values.extend(batch_values),
-                error => return error,
-            }
-            size += values[values.len() - count..].iter().map(value_size).sum::<usize>();
+            let reply = self.mget(shards, batch.iter().map(|it| &keys[*it].0), caller).await;
+            let Reply::Array(found) = reply else { return reply };
+            size += found.iter().map(value_size).sum::<usize>();
+            batch.into_iter().zip(found).for_each(|(position, value)| values[position] = value);
             if REPLY_SIZE_MAX < size {
                 return reply_too_large();
             }
@@ -95,18 +107,19 @@ impl Router {
         Reply::Array(values)
     }
 
-    async fn mget(self: &Rc<Self>, shards: Shards, keys: impl Iterator<Item = &Bytes>) -> Reply {
+    async fn mget(
+        self: &Rc<Self>,
+        shards: Shards,
+        keys: impl Iterator<Item = &Bytes>,
+        caller: &Caller,
+    ) -> Reply {
         let name = std::iter::once(Bytes::from_static(b"MGET"));
         let owned = OwnedCommand { arguments: name.chain(keys.cloned()).collect() };
-        let execution = {
-            let arguments = owned.arguments();
-            let command = Invocation::parse(&arguments).expect("the keys were parsed before");
-            // The whole command already holds the connection's permit.
-            self.execute(shards, &arguments, &command, &PipelineOrder::new())
-        };
-        match execution {
-            Execution::Done(reply) => reply,
-            Execution::Pending(reply) => reply.await,
+        let arguments = owned.arguments();
+        let command = Invocation::parse(&arguments).expect("the keys were parsed before");
+        match self.job(shards, &arguments, &command, &Default::default()) {
+            Ok(job) => Rc::clone(self).run_parts(job, caller.clone()).await,
+            Err(rejection) => rejection,
         }
     }
 }

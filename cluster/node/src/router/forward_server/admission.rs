@@ -151,6 +151,10 @@ impl ForwardServer {
     }
 
     fn reservation_size(&self, request: &Request) -> usize {
+        // The requests that hold the space may wait for this step to release a lock.
+        if matches!(&request.task, Task::Step(step) if step.reply_size() == 0) {
+            return 0;
+        }
         REPLY_OVERHEAD
             + match &request.task {
                 Task::Command(owned) => self.reply_sizes.reply_size_of(request.group, owned),
@@ -162,6 +166,7 @@ impl ForwardServer {
                 | Task::InRange(_)
                 | Task::BackupNext { .. }
                 | Task::Value { .. } => VALUE_SIZE_MAX,
+                Task::Step(step) => step.reply_size(),
                 Task::FlushDb { .. }
                 | Task::Versions(_)
                 | Task::OpenSession { .. }

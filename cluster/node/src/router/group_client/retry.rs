@@ -17,6 +17,7 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::api::{Execution, PendingReply};
+use crate::command::step::conflict;
 use crate::command::{Invocation, Request, Task, Unserved, VALUE_LOST_ERROR, is_capacity_error};
 use crate::config::ClusterMode;
 use crate::context::PLACEMENT_GROUP;
@@ -109,7 +110,24 @@ impl RetryLoop {
     /// Associates the request with a client connection.
     pub(crate) fn with_caller(mut self, caller: Caller) -> RetryLoop {
         self.caller = Some(caller);
+        if let Some(needed) = self.quiet_needed() {
+            let quiet = 2 * (needed + self.client.context.config().request_timeout);
+            self.request.quiet_ms = quiet.as_millis().try_into().unwrap_or(u32::MAX);
+        }
         self
+    }
+
+    /// Returns for how long the shard must have been quiet by now; see `Caller::quiet_since_us`.
+    fn quiet_needed(&self) -> Option<Duration> {
+        let since_us = self.caller.as_ref()?.quiet_since_us?;
+        let elapsed = Duration::from_micros(runtime::clock::monotonic_us() - since_us);
+        Some(elapsed + self.client.context.config().replica_staleness_max)
+    }
+
+    /// Returns whether a reply comes too late for `Request::quiet_ms`, with a margin for clock drift.
+    fn has_outlasted_quiet(&self) -> bool {
+        self.quiet_needed()
+            .is_some_and(|it| u128::from(self.request.quiet_ms) < it.as_millis() * 4 / 3)
     }
 
     /// Makes the first attempt at once, so a lease read is answered without creating a future.
@@ -195,7 +213,7 @@ impl RetryLoop {
         clippy::manual_async_fn,
         reason = "an async fn would store `self` twice in its future, as argument and as local"
     )]
-    fn run_until(mut self, deadline: u64) -> impl Future<Output = Reply> {
+    pub(crate) fn run_until(mut self, deadline: u64) -> impl Future<Output = Reply> {
         async move {
             let group = self.request.group;
             let reply = loop {
@@ -261,7 +279,7 @@ impl RetryLoop {
                 }
             };
             self.release_request_id();
-            reply
+            if self.has_outlasted_quiet() && !reply.is_error() { conflict() } else { reply }
         }
     }
 
@@ -420,6 +438,7 @@ impl RetryLoop {
             Task::FlushDb { .. }
             | Task::Range { .. }
             | Task::InRange(_)
+            | Task::Step(_)
             | Task::OpenSession { .. }
             | Task::ChangePlacement(_)
             | Task::Transfer(_)

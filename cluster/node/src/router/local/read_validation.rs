@@ -37,7 +37,7 @@ impl LocalExecutor {
     /// Returns the read set of a request whose first attempt has just returned `attempt`.
     pub(crate) fn read_set(&self, request: &Request, attempt: &Attempt) -> ReadSet {
         match attempt {
-            Attempt::Confirming(_) => ReadSet::Unknown,
+            Attempt::Confirming(_) | Attempt::AwaitingBarrier(_) => ReadSet::Unknown,
             Attempt::Fetch(_) | Attempt::Proposed { .. } if request.request_id.is_none() => {
                 match self.groups.get(request.group).lease_holds(now()) {
                     true => self.current_read_set(request),

@@ -24,7 +24,7 @@ fn put(term_of_evaluation: LeaderTerm, conditions: Vec<(&[u8], u64)>, value: &[u
     let owned = |(key, version)| (Bytes::copy_from_slice(key), version);
     let conditions: Vec<_> = conditions.into_iter().map(owned).collect();
     let context = WriteContext {
-        bounds: None,
+        attachment: None,
         term_of_evaluation,
         time_ms: 1,
         request_id: RequestId::default(),

@@ -7,8 +7,10 @@ use evenkeel_wire::peer::messages::{
     BackupPart, Forward, ForwardOutcome, ForwardedCommand, NotLeader, Watch,
 };
 use evenkeel_wire::reply::Reply;
+use prost::Message as _;
 
 use crate::command::range_task::RangeTask;
+use crate::command::step::Step;
 use crate::command::{Request, Task, Unserved};
 use crate::encoding::entry::RequestId;
 use crate::encoding::reply;
@@ -16,6 +18,10 @@ use crate::transport::forward::ForwardResult;
 
 /// As `Forward::range_of`, marks a `RangeTask`. No shard has this group number.
 const IN_RANGE: [u32; 1] = [0];
+/// Likewise, marks a `Step`.
+const STEP: [u32; 2] = [0, 1];
+/// Likewise, precedes `Request::quiet_ms`.
+const QUIET: [u32; 2] = [0, 2];
 
 pub(super) fn from_outcome(outcome: ForwardOutcome) -> ForwardResult {
     match outcome {
@@ -45,7 +51,18 @@ pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
     let to_wire =
         |command: &OwnedCommand| ForwardedCommand { arguments: command.arguments.clone() };
     match &request.task {
-        Task::Command(command) => forward.commands = vec![to_wire(command)],
+        Task::Command(command) => {
+            forward.commands = vec![to_wire(command)];
+            if request.quiet_ms != 0 {
+                forward.range_of = [&QUIET[..], &[request.quiet_ms]].concat();
+            }
+        }
+        Task::Step(step) => {
+            forward
+                .commands
+                .push(ForwardedCommand { arguments: vec![step.encode_to_vec().into()] });
+            forward.range_of = STEP.into();
+        }
         Task::Transaction { commands, watches } => {
             forward.transaction = true;
             forward.commands = commands.iter().map(to_wire).collect();
@@ -97,6 +114,8 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
         .into_iter()
         .map(|command| OwnedCommand { arguments: command.arguments })
         .collect();
+    let quiet_ms =
+        forward.range_of.strip_prefix(&QUIET).and_then(<[u32]>::first).map_or(0, |it| *it);
     let task = if let Some(nonce) = forward.open_session {
         Task::OpenSession { nonce }
     } else if let Some(command) = forward.placement {
@@ -124,12 +143,19 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
         Task::Transaction { commands, watches: watches.collect() }
     } else if forward.range_of == IN_RANGE {
         RangeTask::decode(&commands.first()?.arguments)?.into()
-    } else if commands.len() == 1 && !forward.range_of.is_empty() {
+    } else if forward.range_of == STEP {
+        Task::Step(Box::new(Step::decode(commands.first()?.arguments.first()?.clone()).ok()?))
+    } else if commands.len() == 1 && !forward.range_of.is_empty() && quiet_ms == 0 {
         Task::Range { command: commands.remove(0), groups: forward.range_of }
     } else if commands.len() == 1 {
         Task::Command(commands.remove(0))
     } else {
         return None;
     };
-    Some(Request { request_id, is_retry: forward.is_copy, ..Request::new(forward.shard, task) })
+    Some(Request {
+        request_id,
+        is_retry: forward.is_copy,
+        quiet_ms,
+        ..Request::new(forward.shard, task)
+    })
 }

@@ -48,6 +48,16 @@ pub(super) const CLUSTER: &[Figure] = &[
         .gauge("evenkeel_rebalancer_shards_pending", "Shards that the rebalancer will move or give another leader."),
     field("rebalancer_shards_blocked", Number(|it| it.rebalancer.blocked))
         .gauge("evenkeel_rebalancer_shards_blocked", "Shards that the rebalancer should move and cannot."),
+    field("transaction_commits", Number(|it| it.transactions.commits))
+        .counter("evenkeel_transaction_commits_total", "Transactions with writes that this node has coordinated and committed."),
+    field("transaction_conflicts", Number(|it| it.transactions.conflicts))
+        .counter("evenkeel_transaction_conflicts_total", "Attempts at a transaction that this node has repeated after a conflict."),
+    field("transaction_resolved", Number(|it| it.transactions.resolved))
+        .counter("evenkeel_transaction_resolved_total", "Intents that this node has finished in place of their coordinators."),
+    field("transaction_intents", Number(|it| it.transactions.intents))
+        .gauge("evenkeel_transaction_intents", "Prepared transactions that lock keys in the shards that this node leads."),
+    field("transaction_decisions", Number(|it| it.transactions.decisions))
+        .gauge("evenkeel_transaction_decisions", "Commits that the shards which this node leads remember for other shards."),
     field("shards", Number(|it| it.status.shard_count as u64)),
     field("shards_led", Number(|it| it.status.shards_led as u64)),
     field("shards_with_leader", Number(|it| it.status.shards_with_leader as u64)),

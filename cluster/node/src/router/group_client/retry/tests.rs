@@ -49,8 +49,13 @@ fn a_confirmed_read_is_not_newer_than_a_remote_reply() {
         common::run(&node, &["SET", "key", "value"]).await;
         for has_remote_reply in [false, true] {
             let order = PipelineOrder::new();
-            let caller =
-                Caller { order: order.clone(), reads_replicas: false, queued_us: 0, parts: None };
+            let caller = Caller {
+                order: order.clone(),
+                reads_replicas: false,
+                queued_us: 0,
+                parts: None,
+                quiet_since_us: None,
+            };
             let read = Request::new(1, Task::Command(OwnedCommand::of(&[b"GET", b"key"])));
             let mut retry_loop = RetryLoop::new(&node.client, read, false).with_caller(caller);
             let (confirm, confirmed) = oneshot::channel();

@@ -1,0 +1,81 @@
+//! What a log entry records of a transaction across shards, as Protocol Buffers.
+
+use bytes::Bytes;
+use evenkeel_wire::peer::pubsub::Change;
+
+/// A random number that names one attempt at a transaction.
+pub(crate) type TransactionId = u64;
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Record {
+    #[prost(fixed64, tag = "1")]
+    pub(crate) id: TransactionId,
+    #[prost(oneof = "Event", tags = "2, 3, 4, 5, 6")]
+    pub(crate) event: Option<Event>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub(crate) enum Event {
+    #[prost(message, tag = "2")]
+    Prepared(Intent),
+    /// The transaction is committed. The entry has the writes of the primary shard.
+    #[prost(message, tag = "3")]
+    Decided(Decision),
+    /// The intent is removed. If `true`, the entry has its writes.
+    #[prost(bool, tag = "4")]
+    Finished(bool),
+    /// Undecided transactions that read this shard before this log index are aborted.
+    #[prost(uint64, tag = "5")]
+    Fenced(u64),
+    /// These decisions are no longer needed.
+    #[prost(message, tag = "6")]
+    Forgotten(Ids),
+}
+
+/// A shard's part of a prepared transaction.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Intent {
+    /// The group that decides.
+    #[prost(uint32, tag = "1")]
+    pub(crate) primary: u32,
+    /// The applied index of that group when the transaction read it.
+    #[prost(uint64, tag = "2")]
+    pub(crate) read_index: u64,
+    /// This shard's time when it prepared.
+    #[prost(uint64, tag = "3")]
+    pub(crate) time_ms: u64,
+    /// The locked hash slots.
+    #[prost(uint32, repeated, tag = "4")]
+    pub(crate) slots: Vec<u32>,
+    /// Their expiry times are in this shard's time.
+    #[prost(message, repeated, tag = "5")]
+    pub(crate) writes: Vec<KeyWrite>,
+    #[prost(message, repeated, tag = "6")]
+    pub(crate) changes: Vec<Change>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Decision {
+    /// The groups that have prepared.
+    #[prost(uint32, repeated, tag = "1")]
+    pub(crate) participants: Vec<u32>,
+    #[prost(uint64, tag = "2")]
+    pub(crate) time_ms: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct KeyWrite {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) key: Bytes,
+    /// `None` deletes the key.
+    #[prost(bytes = "bytes", optional, tag = "2")]
+    pub(crate) value: Option<Bytes>,
+    #[prost(uint64, tag = "3")]
+    pub(crate) expires_at_ms: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Ids {
+    #[prost(uint64, repeated, tag = "1")]
+    pub(crate) ids: Vec<u64>,
+}

@@ -1,0 +1,172 @@
+//! Evaluates the steps of a transaction across shards.
+//!
+//! **Invariant.** An entry with a record needs no conditions: a token that the coordinator read is that of
+//! a committed write, so it matches only if the key has no unapplied one.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use evenkeel_core::placement::slots;
+use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::reply::Reply;
+
+use super::{Draft, operation_size, write_too_large};
+use crate::command::step::{
+    Action, KeyState, KeyStates, Part, Read, Step, Summary, conflict, encode_reply,
+};
+use crate::command::{Seen, View};
+use crate::diagnostics::transaction_bugs::TransactionBug;
+use crate::encoding::transaction::{Decision, Event, Intent, KeyWrite, Record, TransactionId};
+use crate::replication::group::Group;
+use crate::state_machine::{GroupView, Missing, Write, is_expired};
+
+/// More than the size of the entry that commits an intent, without its writes.
+const FINISH_OVERHEAD: usize = 256;
+
+impl Draft<'_> {
+    pub(super) fn run_step(
+        &mut self,
+        group: &Group,
+        step: &Step,
+        view: &GroupView<'_>,
+    ) -> Result<Reply, Missing> {
+        let (id, applied) = (step.id, &group.machine.transactions);
+        Ok(match &step.action {
+            Some(Action::Read(read)) => encode_reply(&self.read_keys(group, id, read, view)?),
+            Some(Action::Prepare(part) | Action::Decide(part))
+                if !self.is_valid(group, step, part, view) =>
+            {
+                conflict()
+            }
+            Some(Action::Prepare(part)) => self.prepare(id, part),
+            Some(Action::Decide(part)) => {
+                self.writes = self.in_group_time(part).map(to_write).collect();
+                self.changes.clone_from(&part.changes);
+                let participants = part.participants.clone();
+                self.log(id, Event::Decided(Decision { participants, time_ms: self.now_ms }))
+            }
+            Some(Action::Finish(is_committed)) => {
+                let Some(intent) = applied.intents().get(&id) else { return Ok(Reply::OK) };
+                if *is_committed {
+                    self.writes = intent.writes.iter().cloned().map(to_write).collect();
+                    self.changes.clone_from(&intent.changes);
+                }
+                self.log(id, Event::Finished(*is_committed))
+            }
+            Some(Action::Resolve(read_index)) => {
+                let is_committed = applied.decisions().contains_key(&id);
+                if !is_committed && !applied.is_fenced(*read_index) {
+                    // Only a log that was repaired can be shorter than it was.
+                    self.log(id, Event::Fenced(group.machine.applied.0.min(*read_index) + 1));
+                }
+                Reply::Boolean(is_committed)
+            }
+            Some(Action::Forget(ids)) => self.log(id, Event::Forgotten(ids.clone())),
+            Some(Action::Describe(()) | Action::Pause(())) => encode_reply(&Summary {
+                commit_count: applied.commit_count(),
+                intents: applied.intents().keys().copied().collect(),
+            }),
+            Some(Action::Release(())) => Reply::OK,
+            None => {
+                ErrorKind::Rejected.reply("the leader does not support this step of a transaction")
+            }
+        })
+    }
+
+    fn read_keys(
+        &self,
+        group: &Group,
+        id: TransactionId,
+        read: &Read,
+        view: &GroupView<'_>,
+    ) -> Result<KeyStates, Missing> {
+        let (mut budget, mut missing) = (read.value_bytes_max as usize, Vec::new());
+        let state_of = |key: &Bytes| {
+            let (seen, token) = (view.get(key), self.token(group, key, view));
+            let mut state = KeyState { token, ..KeyState::default() };
+            if let Seen::Present { expires_at_ms, .. }
+            | Seen::PresentElsewhere { expires_at_ms, .. } = seen
+                && !is_expired(expires_at_ms, self.now_ms)
+            {
+                state.size = Some(seen.size() as u32);
+                state.expires_at_ms = self.time_mapping.to_wall(expires_at_ms);
+                let Some(rest) = budget.checked_sub(seen.size()) else { return state };
+                budget = rest;
+                match seen {
+                    Seen::Present { value, .. } => {
+                        state.value = Some(Bytes::copy_from_slice(value))
+                    }
+                    _ => missing.extend(read.reads_disk.then(|| key.clone())),
+                }
+            }
+            state
+        };
+        let states = KeyStates {
+            keys: read.keys.iter().map(state_of).collect(),
+            commit_count: group.machine.transactions.commit_count(),
+            applied_index: group.machine.applied.0,
+            wall_ms: self.time_mapping.wall_ms(),
+            is_contended: !read.keys.iter().all(|key| admits(group, id, key)),
+        };
+        if missing.is_empty() { Ok(states) } else { Err(Missing::Values(missing)) }
+    }
+
+    fn is_valid(&self, group: &Group, step: &Step, part: &Part, view: &GroupView<'_>) -> bool {
+        let applied = &group.machine.transactions;
+        // `count` visits every key, so that all spilled ones are reloaded in one batch.
+        let is_current =
+            part.reads.iter().filter(|it| self.token(group, &it.key, view) != it.token).count()
+                == 0;
+        let is_allowed = if let Some(Action::Prepare(_)) = step.action {
+            (is_current || TransactionBug::PrepareNotValidated.is_planted())
+                && group.locks.has_space_for_intent(applied)
+        } else {
+            is_current
+                && (!applied.is_fenced(part.read_index)
+                    || TransactionBug::AbortedTransactionCommits.is_planted())
+        };
+        is_allowed && part.keys().all(|key| admits(group, step.id, key))
+    }
+
+    fn prepare(&mut self, id: TransactionId, part: &Part) -> Reply {
+        let size: usize = part.writes.iter().map(|it| operation_size(&to_write(it.clone()))).sum();
+        if RECORD_PAYLOAD_SIZE_MAX < size + FINISH_OVERHEAD {
+            return write_too_large(size + FINISH_OVERHEAD);
+        }
+        let slots: BTreeSet<u32> = part.keys().map(|key| slots::slot(key).into()).collect();
+        let intent = Intent {
+            primary: part.primary,
+            read_index: part.read_index,
+            time_ms: self.now_ms,
+            slots: slots.into_iter().collect(),
+            writes: self.in_group_time(part).collect(),
+            changes: part.changes.clone(),
+        };
+        self.log(id, Event::Prepared(intent))
+    }
+
+    fn in_group_time(&self, part: &Part) -> impl Iterator<Item = KeyWrite> {
+        let convert = |it: KeyWrite| KeyWrite {
+            expires_at_ms: self.time_mapping.to_group(it.expires_at_ms),
+            ..it
+        };
+        part.writes.iter().cloned().map(convert)
+    }
+
+    fn log(&mut self, id: TransactionId, event: Event) -> Reply {
+        self.record = Some(Box::new(Record { id, event: Some(event) }));
+        Reply::OK
+    }
+}
+
+fn admits(group: &Group, id: TransactionId, key: &[u8]) -> bool {
+    group.locks.admits(&group.machine.transactions, id, slots::slot(key))
+}
+
+fn to_write(KeyWrite { key, value, expires_at_ms }: KeyWrite) -> Write {
+    match value {
+        Some(value) => Write::Put { key, value, expires_at_ms },
+        None => Write::Delete { key },
+    }
+}

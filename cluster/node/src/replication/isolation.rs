@@ -1,0 +1,182 @@
+//! Decides which requests must wait for a transaction across shards.
+//!
+//! **Invariant.** No request reads or writes a key while an intent locks it. A request that covers all
+//! keys of a shard runs only while the shard has no intents.
+
+use std::time::Duration;
+
+use evenkeel_core::placement::slots;
+use tokio::sync::oneshot;
+
+use crate::command::range_task::RangeTask;
+use crate::command::step::{Action, Step};
+use crate::command::{Invocation, Request, Task};
+use crate::context::now;
+use crate::encoding::transaction::{Event, Record};
+use crate::replication::evaluate::Evaluated;
+use crate::replication::group::Group;
+use crate::replication::locks::Need;
+
+/// Completes when the request should be tried again.
+type Wait = oneshot::Receiver<()>;
+
+/// See `Group::wait`.
+const WAIT_COUNT_MAX: u32 = 3;
+
+/// Upper limit of `lock_timeout`.
+const LOCK_TIMEOUT_MAX: Duration = Duration::from_secs(2);
+
+/// Returns for how long a coordinator may block keys. A request that waits for it still has time to run.
+pub(crate) fn lock_timeout(request_timeout: Duration) -> Duration {
+    LOCK_TIMEOUT_MAX.min(request_timeout / 2)
+}
+
+/// When this replica last saw its count of committed transactions change.
+#[derive(Default)]
+pub(super) struct LastCommit {
+    count: u64,
+    seen_us: u64,
+}
+
+impl Group {
+    /// Must be called periodically. `timeout_ms` is the `lock_timeout`.
+    pub(crate) fn tick_locks(&mut self, timeout_ms: u64) {
+        let mut intents = self.machine.transactions.intents().values();
+        let has_old_intent = intents.any(|it| it.time_ms + timeout_ms <= self.time_ms());
+        self.locks.tick(&self.machine.transactions, has_old_intent);
+        let count = self.machine.transactions.commit_count();
+        if count != self.last_commit.count {
+            self.last_commit = LastCommit { count, seen_us: now().0 };
+        }
+    }
+
+    /// See `Request::quiet_ms`.
+    pub(super) fn is_quiet_for(&self, request: &Request) -> bool {
+        let (count, last) = (self.machine.transactions.commit_count(), &self.last_commit);
+        request.quiet_ms == 0
+            || count == 0
+            || count == last.count && last.seen_us + u64::from(request.quiet_ms) * 1000 < now().0
+    }
+
+    /// Returns `None` if the shard has no intents.
+    pub(crate) fn wait_for_intents(&mut self) -> Option<Wait> {
+        self.unmet(Need::NoIntents).map(|need| self.locks.wait(need))
+    }
+
+    /// Returns `None` if the leader may evaluate the request now.
+    pub(super) fn wait_for_locks(
+        &mut self,
+        request: &Request,
+        wait_count: u32,
+        timeout: Duration,
+    ) -> Option<Wait> {
+        match &request.task {
+            Task::Step(step) => {
+                self.begin_step(step, wait_count, lock_timeout(timeout).as_micros() as u64)
+            }
+            _ => self.wait(self.need_of(request)?, wait_count),
+        }
+    }
+
+    /// Returns an unmet need of the keys that a request names.
+    pub(super) fn need_of(&self, request: &Request) -> Option<Need> {
+        if self.locks.is_idle(&self.machine.transactions) {
+            return None;
+        } else if covers_all_keys(&request.task) {
+            return self.unmet(Need::NoIntents);
+        }
+        let mut need = None;
+        request.task.for_each_key(|key| need = need.or_else(|| self.need_of_key(request, key)));
+        need
+    }
+
+    /// Like `wait_for_locks`, for the keys that a script has accessed.
+    pub(super) fn wait_for_accessed_keys(
+        &mut self,
+        request: &Request,
+        wait_count: u32,
+        result: &Evaluated,
+    ) -> Option<Wait> {
+        let is_transaction = matches!(request.task, Task::Transaction { .. });
+        if !is_transaction || self.locks.is_idle(&self.machine.transactions) {
+            return None;
+        }
+        self.wait(result.keys().find_map(|key| self.need_of_key(request, key))?, wait_count)
+    }
+
+    /// Several contended hash slots may never be free together. So a request that has waited a few times
+    /// waits until the shard has no intents instead, and then disregards reservations.
+    fn wait(&mut self, need: Need, wait_count: u32) -> Option<Wait> {
+        match wait_count < WAIT_COUNT_MAX || self.locks.has_old_intent() {
+            true => Some(self.locks.wait(need)),
+            false => self.wait_for_intents(),
+        }
+    }
+
+    /// `Prepare` and `Decide` never wait for a lock, so no holder of a lock waits for another.
+    fn begin_step(
+        &mut self,
+        Step { id, action }: &Step,
+        wait_count: u32,
+        timeout_us: u64,
+    ) -> Option<Wait> {
+        let applied = &self.machine.transactions;
+        let unapplied = match action.as_ref()? {
+            Action::Read(read) => {
+                let slots = || read.keys.iter().map(|key| slots::slot(key));
+                let reserve =
+                    || self.locks.reserve(applied, *id, slots().collect(), now().0 + timeout_us);
+                if let Some(need) = read.reserves.then(reserve).flatten() {
+                    return Some(self.locks.wait(need));
+                } else if let Some(need) = slots().find_map(|it| self.unmet(Need::Read(it))) {
+                    return self.wait(need, wait_count);
+                }
+                let reserved = read.keys.iter().filter(|_| read.reserves);
+                reserved.filter_map(|key| self.proposals.overlay().last_token_change(key)).max()
+            }
+            Action::Pause(()) => {
+                self.locks.pause(*id, now().0 + 2 * timeout_us);
+                if let Some(wait) = self.wait_for_intents() {
+                    return Some(wait);
+                }
+                self.locks.last_proposed(|it| matches!(it.event, Some(Event::Decided(_))))
+            }
+            Action::Release(()) => {
+                self.locks.release(applied, *id);
+                None
+            }
+            Action::Decide(_) => {
+                let is_fence = |it: &Record| matches!(it.event, Some(Event::Fenced(_)));
+                self.locks.last_proposed(|it| it.id == *id || is_fence(it))
+            }
+            // A fence also aborts other transactions, but none whose decision precedes it.
+            Action::Prepare(_) | Action::Finish(_) | Action::Resolve(_) => {
+                self.locks.last_proposed(|it| it.id == *id)
+            }
+            Action::Forget(_) | Action::Describe(()) => None,
+        };
+        unapplied.map(|index| self.proposals.wait_for(index))
+    }
+
+    fn need_of_key(&self, request: &Request, key: &[u8]) -> Option<Need> {
+        let slot = slots::slot(key);
+        self.unmet(if request.request_id.is_some() { Need::Write(slot) } else { Need::Read(slot) })
+    }
+
+    pub(super) fn unmet(&self, need: Need) -> Option<Need> {
+        (!self.locks.allows(&self.machine.transactions, need)).then_some(need)
+    }
+}
+
+fn covers_all_keys(task: &Task) -> bool {
+    match task {
+        Task::Command(owned) => {
+            Invocation::parse(&owned.arguments()).is_ok_and(|it| it.over_all_keys().is_some())
+        }
+        Task::FlushDb { .. } => true,
+        Task::InRange(task) => {
+            matches!(**task, RangeTask::Read { .. } | RangeTask::Flush(_) | RangeTask::Freeze(_))
+        }
+        _ => false,
+    }
+}

@@ -1,0 +1,256 @@
+//! Coordinates a transaction across shards, by optimistic two-phase commit.
+//!
+//! 1. Read the keys and their tokens, and evaluate the commands on this node. A script may need
+//!    several rounds, because it finds its keys as it runs.
+//! 2. *Prepare* in every shard but the primary one: validate the tokens, lock the keys, log the writes.
+//! 3. *Decide* in the primary shard: validate, write and record the commit in one entry. Then reply.
+//! 4. *Finish* in the other shards. If this node fails first, `cluster::resolver` does it.
+//!
+//! A transaction that writes nothing reads the tokens a second time instead. After a conflict, the next
+//! attempt reserves its keys in the order of their groups, so that contending transactions take turns.
+//!
+//! **Invariant.** A transaction takes effect at its decision. All that it has read is unchanged then, and
+//! nobody can read a key that it writes until the key has its new value.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_core::placement::catalog::VERSION_TRANSACTIONS;
+use evenkeel_core::placement::slots;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::reply::Reply;
+
+use self::attempt::{Attempt, Changes, Failure};
+use self::read_set::ReadSet;
+use super::{CROSS_SLOT, Router, stopping_error};
+use crate::api::{ItemCondition, TransactionStatus};
+use crate::command::script::{self, Effects, Environment};
+use crate::command::step::is_conflict;
+use crate::command::{Invocation, Task, View, check_transaction_reply_size};
+use crate::config::ClusterMode;
+use crate::context::{Shards, now};
+use crate::diagnostics::counters::count;
+use crate::diagnostics::transaction_bugs::TransactionBug;
+use crate::pipeline::Caller;
+
+mod attempt;
+mod read_set;
+
+/// Maximum pause after a conflict that reservations did not prevent, in microseconds.
+const BACKOFF_US_MAX: u64 = 10_000;
+
+/// Maximum number of evaluations in one attempt. Each runs the script from its start.
+const ROUND_COUNT_MAX: usize = 256;
+
+/// Commands that run if all conditions hold. A version in a condition is a `WATCH` token.
+pub(crate) struct Transaction {
+    pub(crate) commands: Vec<OwnedCommand>,
+    pub(crate) conditions: Vec<(Bytes, ItemCondition)>,
+}
+
+#[derive(Default)]
+pub(super) struct Counters {
+    commits: Cell<u64>,
+    conflicts: Cell<u64>,
+    /// The size of the values that the running attempts have loaded or are writing.
+    value_bytes: Cell<usize>,
+}
+
+impl Router {
+    /// Returns whether the cluster version allows transactions across shards.
+    pub(crate) fn has_transactions(&self) -> bool {
+        VERSION_TRANSACTIONS <= self.placement.map().catalog().version()
+    }
+
+    /// Returns whether this node coordinates the commands of RESP clients.
+    pub(crate) fn coordinates(&self) -> bool {
+        self.context.config().mode == ClusterMode::Proxy && self.has_transactions()
+    }
+
+    /// Fills in this module's fields of the status.
+    pub(crate) fn report(&self, status: &mut TransactionStatus) {
+        (status.commits, status.conflicts) =
+            (self.counters.commits.get(), self.counters.conflicts.get());
+    }
+
+    /// Runs a command or a transaction atomically, wherever its keys are.
+    pub(crate) async fn run_atomically(
+        self: &Rc<Self>,
+        shards: Shards,
+        task: Task,
+        caller: Caller,
+    ) -> Reply {
+        let is_single = matches!(task, Task::Command(_));
+        let (commands, watches) = match task {
+            Task::Command(command) => (vec![command], Vec::new()),
+            Task::Transaction { commands, watches } => (commands, watches),
+            _ => return ErrorKind::CrossSlot.reply(CROSS_SLOT),
+        };
+        let conditions =
+            watches.into_iter().map(|(key, it)| (key, ItemCondition::Version(it))).collect();
+        match self.coordinate(shards, Transaction { commands, conditions }, caller).await {
+            Ok((Reply::Array(mut replies), _)) if is_single => replies.swap_remove(0),
+            Ok((reply, _)) | Err(reply) => reply,
+        }
+    }
+
+    /// Returns the reply as to `EXEC`, and the keys as they were before the transaction. Dropping the
+    /// future does not cancel it, because that would leave keys locked.
+    pub(crate) async fn coordinate(
+        self: &Rc<Self>,
+        shards: Shards,
+        transaction: Transaction,
+        caller: Caller,
+    ) -> Result<(Reply, ReadSet), Reply> {
+        let this = Rc::clone(self);
+        let task = runtime::spawn(async move {
+            let run =
+                async |attempt: &mut Attempt<'_>| this.try_transaction(&transaction, attempt).await;
+            this.retry(shards, transaction.keys(), &caller, run).await
+        });
+        task.await.unwrap_or_else(|| Err(stopping_error()))
+    }
+
+    /// Runs a read whose parts go to several shards, so that it sees each transaction whole or not at all.
+    ///
+    /// It can see half of one only if that commits in one of its shards after the read has begun. So the
+    /// parts fail if their shard has had a recent commit, and only then are the keys validated.
+    pub(super) async fn read_isolated(
+        &self,
+        shards: Shards,
+        caller: Caller,
+        keys: impl Fn() -> BTreeSet<Bytes>,
+        read: impl AsyncFn(Caller) -> Reply,
+    ) -> Reply {
+        if !self.has_transactions() || TransactionBug::ScatteredReadNotIsolated.is_planted() {
+            return read(caller).await;
+        }
+        let (routing, group_of) =
+            (self.routing_version(), |key: &Bytes| self.group_of_key(shards, 0, key));
+        let is_one_range =
+            shards.are_ranges() && BTreeSet::from_iter(keys().iter().map(group_of)).len() == 1;
+        let reply =
+            read(Caller { quiet_since_us: (!is_one_range).then(|| now().0), ..caller.clone() })
+                .await;
+        // A new range knows nothing of the commits in its source.
+        let has_moved = shards.are_ranges() && routing != self.routing_version();
+        if !is_conflict(&reply) && (reply.is_error() || !has_moved) {
+            return reply;
+        }
+        let (keys, caller) = (keys(), Caller { reads_replicas: false, ..caller });
+        let run = async |attempt: &mut Attempt<'_>| {
+            attempt.begin(0).await?;
+            let reply = read(caller.clone()).await.into_result()?;
+            // A large read may take longer than one request timeout.
+            attempt
+                .set_deadline(now().0 + self.context.config().request_timeout.as_micros() as u64);
+            attempt.validate(keys.iter(), Changes::OfTransactions).await.map(|()| reply)
+        };
+        let (Ok((reply, _)) | Err(reply)) =
+            Box::pin(self.retry(shards, keys.clone(), &caller, run)).await;
+        reply
+    }
+
+    /// Makes attempts until one has no conflict or the request timeout has passed.
+    async fn retry(
+        &self,
+        shards: Shards,
+        keys: BTreeSet<Bytes>,
+        caller: &Caller,
+        run: impl AsyncFn(&mut Attempt<'_>) -> Result<Reply, Failure>,
+    ) -> Result<(Reply, ReadSet), Reply> {
+        let now_us = now().0;
+        let groups = keys.iter().map(|key| self.group_of_key(shards, slots::slot(key), key));
+        let start_us =
+            groups.map(|group| caller.timeout_start_us(group, now_us)).min().unwrap_or(now_us);
+        let deadline_us = start_us + self.context.config().request_timeout.as_micros() as u64;
+        let mut attempt = Attempt::first(self, shards, caller, keys, deadline_us);
+        loop {
+            let result = run(&mut attempt).await;
+            attempt.release();
+            match result {
+                Ok(reply) => return Ok((reply, attempt.into_read_set())),
+                Err(Failure::Error(error)) => return Err(error),
+                Err(Failure::Conflict) => count(&self.counters.conflicts),
+            }
+            if attempt.reserves() {
+                runtime::sleep(Duration::from_micros(runtime::random_u64() % BACKOFF_US_MAX)).await;
+            }
+            attempt.restart();
+            attempt.set_deadline(deadline_us);
+        }
+    }
+
+    async fn try_transaction(
+        &self,
+        transaction: &Transaction,
+        attempt: &mut Attempt<'_>,
+    ) -> Result<Reply, Failure> {
+        let Transaction { commands, conditions } = transaction;
+        attempt.begin(attempt::EARLY_VALUE_SIZE).await?;
+        for _ in 0..ROUND_COUNT_MAX {
+            if !conditions.iter().all(|(key, it)| attempt.read_set().satisfies(key, *it)) {
+                return Ok(Reply::NullArray);
+            } else if script::is_among(commands) {
+                script::wait_for_turn().await;
+            } else if let Some(refusal) =
+                check_transaction_reply_size(commands, |key| attempt.read_set().get(key).size())
+            {
+                return Err(Failure::Error(refusal));
+            }
+            let (reply, effects) = self.evaluate(commands, attempt.read_set());
+            if attempt.read_missing(&effects).await? {
+                continue;
+            }
+            let reads =
+                effects.keys.iter().filter(|(_, it)| it.version_read.is_some()).map(|it| it.0);
+            let reads =
+                BTreeSet::from_iter(reads.chain(conditions.iter().map(|it| &it.0))).into_iter();
+            if effects.writes().next().is_none() {
+                attempt.validate(reads, Changes::All).await?;
+            } else {
+                attempt.commit(reads, &effects).await?;
+                count(&self.counters.commits);
+            }
+            return Ok(reply);
+        }
+        Err(Failure::Error(ErrorKind::FailedPrecondition.reply(format_args!(
+            "the script needs more than {ROUND_COUNT_MAX} rounds to find its keys in several shards: \
+             declare them in KEYS, or read them with one MGET"
+        ))))
+    }
+
+    fn evaluate(&self, commands: &[OwnedCommand], read_set: &ReadSet) -> (Reply, Effects) {
+        let feed = self.groups.feed();
+        let environment = Environment {
+            view: read_set,
+            is_in_shard: &|_| true,
+            count_receivers: &|it| feed.broker().count_receivers(it),
+            wants_changes: feed.is_wanted(),
+            now_ms: read_set.wall_ms(),
+        };
+        script::evaluate(commands, &environment)
+    }
+}
+
+impl Transaction {
+    fn keys(&self) -> BTreeSet<Bytes> {
+        let mut keys: BTreeSet<Bytes> =
+            self.conditions.iter().map(|(key, _)| key.clone()).collect();
+        for owned in &self.commands {
+            let arguments = owned.arguments();
+            keys.extend(
+                Invocation::parse(&arguments)
+                    .iter()
+                    .flat_map(Invocation::keys)
+                    .map(Bytes::copy_from_slice),
+            );
+        }
+        keys
+    }
+}

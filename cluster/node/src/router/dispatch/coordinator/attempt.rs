@@ -1,0 +1,333 @@
+//! The requests of one attempt at a transaction across shards.
+//!
+//! **Invariant.** The coordinator aborts the prepared shards only if no decision can be in a log.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use evenkeel_core::placement::slots;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
+use evenkeel_wire::reply::Reply;
+use futures_util::future::{join_all, try_join_all};
+use prost::Message as _;
+
+use super::read_set::ReadSet;
+use crate::command::range_task::decode_moved_on;
+use crate::command::script::Effects;
+use crate::command::step::{
+    Action, KeyState, KeyStates, KeyToken, Part, Read, decode_reply, is_conflict,
+};
+use crate::command::{REPLY_SIZE_MAX, Request, View, Write};
+use crate::context::{Shards, now};
+use crate::encoding::transaction::{KeyWrite, TransactionId};
+use crate::pipeline::Caller;
+use crate::router::dispatch::Router;
+use crate::router::group_client::retry::{RetryLoop, timed_out};
+
+/// Values of about this size come with the first read of their keys, which may not need them.
+pub(super) const EARLY_VALUE_SIZE: usize = 4096;
+/// Maximum size of those values in one round of reads.
+const EARLY_BYTES_MAX: usize = 1024 * 1024;
+
+/// Maximum of `Counters::value_bytes`. Further attempts wait.
+const VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// The changes of keys that a validation must notice.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Changes {
+    All,
+    /// Those of transactions across shards.
+    OfTransactions,
+}
+
+pub(super) enum Failure {
+    /// Nothing was changed, and another attempt may succeed.
+    Conflict,
+    Error(Reply),
+}
+
+pub(super) struct Attempt<'a> {
+    router: &'a Router,
+    shards: Shards,
+    caller: &'a Caller,
+    deadline_us: u64,
+    id: TransactionId,
+    /// The keys that this attempt or an earlier one has found.
+    keys: BTreeSet<Bytes>,
+    reserves: bool,
+    /// The groups that may have a reservation.
+    reserved: BTreeSet<u32>,
+    read_set: ReadSet,
+    /// This attempt's share of `Counters::value_bytes`.
+    value_bytes: usize,
+}
+
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Failure {
+        Failure::Error(error.into())
+    }
+}
+
+impl Failure {
+    fn may_be_applied(&self) -> bool {
+        matches!(self, Failure::Error(reply) if reply.error_kind().map(ErrorKind::outcome) != Some(Outcome::NotApplied))
+    }
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn first(
+        router: &'a Router,
+        shards: Shards,
+        caller: &'a Caller,
+        keys: BTreeSet<Bytes>,
+        deadline_us: u64,
+    ) -> Attempt<'a> {
+        let (id, read_set) =
+            (runtime::random_u64(), ReadSet::new(&router.context, shards.keyspace));
+        Attempt {
+            router,
+            shards,
+            caller,
+            deadline_us,
+            id,
+            keys,
+            reserves: false,
+            value_bytes: 0,
+            reserved: BTreeSet::new(),
+            read_set,
+        }
+    }
+
+    /// Becomes the next attempt, which reserves all keys that are known by now.
+    pub(super) fn restart(&mut self) {
+        self.read_set = ReadSet::new(&self.router.context, self.shards.keyspace);
+        (self.id, self.reserves) = (runtime::random_u64(), true);
+    }
+
+    pub(super) fn set_deadline(&mut self, deadline_us: u64) {
+        self.deadline_us = deadline_us;
+    }
+
+    pub(super) fn reserves(&self) -> bool {
+        self.reserves
+    }
+
+    pub(super) fn read_set(&self) -> &ReadSet {
+        &self.read_set
+    }
+
+    pub(super) fn into_read_set(self) -> ReadSet {
+        self.read_set
+    }
+
+    /// Reads the known keys, with `value_size` bytes of values for each.
+    pub(super) async fn begin(&mut self, value_size: usize) -> Result<(), Failure> {
+        let value_size = value_size.min(EARLY_BYTES_MAX / self.keys.len().max(1));
+        let reads = self.by_group(self.keys.iter(), |_| value_size);
+        if !self.reserves {
+            let is_contended = self.read_all(reads).await?;
+            return if is_contended { Err(Failure::Conflict) } else { Ok(()) };
+        }
+        for (group, read) in reads {
+            self.reserved.insert(group);
+            self.read_all([(group, Read { reserves: true, ..read })].into()).await?;
+        }
+        Ok(())
+    }
+
+    /// Reads the keys and values that an evaluation lacked. Returns whether there were any.
+    pub(super) async fn read_missing(&mut self, effects: &Effects) -> Result<bool, Failure> {
+        let unknown =
+            Vec::from_iter(effects.keys.keys().filter(|key| !self.read_set.contains(key)));
+        let size_of = |key: &Bytes| self.read_set.get(key).size();
+        if REPLY_SIZE_MAX
+            < self.read_set.size() + effects.missing.iter().map(size_of).sum::<usize>()
+        {
+            return Err(too_large());
+        }
+        // The allowance also covers a value that has grown since its size was read.
+        let count = unknown.len() + effects.missing.len();
+        let Some(allowance) = EARLY_BYTES_MAX.checked_div(2 * count) else { return Ok(false) };
+        self.keys.extend(unknown.iter().copied().cloned());
+        let keys = unknown.into_iter().chain(&effects.missing);
+        let mut reads = self.by_group(keys, |key| size_of(key) + allowance.min(EARLY_VALUE_SIZE));
+        for read in reads.values_mut() {
+            read.reads_disk = read.keys.iter().all(|key| effects.missing.contains(key));
+        }
+        self.charge(reads.values().map(|it| it.value_bytes_max as usize).sum())?;
+        self.read_all(reads).await.map(|_| true)
+    }
+
+    /// Checks that keys are unchanged since they were read. If so, they all had those states at once.
+    pub(super) async fn validate(
+        &self,
+        keys: impl Iterator<Item = &Bytes>,
+        changes: Changes,
+    ) -> Result<(), Failure> {
+        let before = &self.read_set;
+        let checks = self.by_group(keys, |_| 0).into_iter().map(async |(group, read)| {
+            let KeyStates { keys, commit_count, .. } = self.read(group, &read).await?;
+            let is_unchanged = |(state, key): (&KeyState, &Bytes)| {
+                let is_quiet = || {
+                    before.group(key) == group && before.shard(group).commit_count == commit_count
+                };
+                state.token == before.token(key) || changes == Changes::OfTransactions && is_quiet()
+            };
+            keys.iter().zip(&read.keys).all(is_unchanged).then_some(()).ok_or(Failure::Conflict)
+        });
+        try_join_all(checks).await.map(drop)
+    }
+
+    /// Commits the writes if `reads` are unchanged. Panics if there are no writes.
+    pub(super) async fn commit(
+        &mut self,
+        reads: impl Iterator<Item = &Bytes>,
+        effects: &Effects,
+    ) -> Result<(), Failure> {
+        let mut parts = self.parts(reads, effects);
+        self.charge(parts.values().map(Part::encoded_len).sum())?;
+        // An export relies on reading the decision before any intent with writes.
+        let (primary, own) =
+            parts.extract_if(.., |_, it| !it.writes.is_empty()).next().expect("there is a write");
+        let (read_index, others) =
+            (self.read_set.shard(primary).applied_index, Vec::from_iter(parts.keys().copied()));
+        let prepare =
+            |(group, part)| self.call(group, Action::Prepare(Part { primary, read_index, ..part }));
+        let failure =
+            join_all(parts.into_iter().map(prepare)).await.into_iter().find_map(Result::err);
+        let decide = Action::Decide(Part { read_index, participants: others.clone(), ..own });
+        let result = match failure {
+            Some(failure) if failure.may_be_applied() => Err(Failure::Error(timed_out(false))),
+            Some(failure) => Err(failure),
+            None => self.call(primary, decide).await.map(drop),
+        };
+        if result.as_ref().is_err_and(Failure::may_be_applied) {
+            return Err(Failure::Error(timed_out(true)));
+        }
+        others.iter().for_each(|group| self.send(*group, Action::Finish(result.is_ok())));
+        // A record ends the reservation in its group.
+        result.inspect(|()| self.reserved.retain(|it| *it != primary && !others.contains(it)))
+    }
+
+    pub(super) fn release(&mut self) {
+        self.router.counters.value_bytes.update(|it| it - std::mem::take(&mut self.value_bytes));
+        for group in std::mem::take(&mut self.reserved) {
+            self.send(group, Action::Release(()));
+        }
+    }
+
+    fn charge(&mut self, size: usize) -> Result<(), Failure> {
+        let total = &self.router.counters.value_bytes;
+        if VALUE_BYTES_MAX < total.get() - self.value_bytes {
+            return Err(Failure::Conflict);
+        }
+        total.update(|it| it + size);
+        self.value_bytes += size;
+        Ok(())
+    }
+
+    fn parts<'k>(
+        &self,
+        reads: impl Iterator<Item = &'k Bytes>,
+        effects: &Effects,
+    ) -> BTreeMap<u32, Part> {
+        let mut parts = BTreeMap::<u32, Part>::new();
+        for key in reads {
+            let read = KeyToken { key: key.clone(), token: self.read_set.token(key) };
+            parts.entry(self.read_set.group(key)).or_default().reads.push(read);
+        }
+        for write in effects.writes() {
+            let (key, value, expires_at_ms) = match write {
+                Write::Put { key, value, expires_at_ms } => {
+                    (key, Some(value.into_owned().into()), expires_at_ms)
+                }
+                Write::Delete { key } => (key, None, 0),
+            };
+            let write = KeyWrite { key: Bytes::copy_from_slice(key), value, expires_at_ms };
+            parts.entry(self.read_set.group(key)).or_default().writes.push(write);
+        }
+        // Events that do not fit are left out. A shard then still invalidates the caches of clients.
+        if effects.changes.iter().all(|change| change.key.is_some()) {
+            for change in &effects.changes {
+                let group = self.read_set.group(change.key.as_deref().unwrap_or_default());
+                parts.entry(group).or_default().changes.push(change.clone());
+            }
+        }
+        parts
+            .values_mut()
+            .filter(|it| VALUE_SIZE_MAX < it.encoded_len())
+            .for_each(|it| it.changes.clear());
+        parts
+    }
+
+    fn by_group<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k Bytes>,
+        value_size: impl Fn(&Bytes) -> usize,
+    ) -> BTreeMap<u32, Read> {
+        let mut reads = BTreeMap::<u32, Read>::new();
+        for key in keys {
+            let read = reads
+                .entry(self.router.group_of_key(self.shards, slots::slot(key), key))
+                .or_default();
+            read.keys.push(key.clone());
+            read.value_bytes_max += value_size(key) as u64;
+        }
+        reads
+    }
+
+    /// Adds keys to the read set. Returns whether one of them is contended.
+    async fn read_all(&mut self, reads: BTreeMap<u32, Read>) -> Result<bool, Failure> {
+        let replies =
+            try_join_all(reads.iter().map(|(group, read)| self.read(*group, read))).await?;
+        let is_contended = replies.iter().any(|it| it.is_contended);
+        for ((group, read), states) in reads.into_iter().zip(replies) {
+            self.read_set.add(group, read.keys, states);
+        }
+        Ok(is_contended)
+    }
+
+    async fn read(&self, group: u32, read: &Read) -> Result<KeyStates, Failure> {
+        let states: KeyStates = decode_reply(self.call(group, Action::Read(read.clone())).await?)?;
+        if states.keys.len() != read.keys.len() {
+            return Err(ErrorKind::InvalidPeerReply.error("the wrong number of keys").into());
+        }
+        Ok(states)
+    }
+
+    async fn call(&self, group: u32, action: Action) -> Result<Reply, Failure> {
+        if self.deadline_us <= now().0 {
+            return Err(Failure::Error(ErrorKind::TryAgain.reply(
+                "the transaction did not finish within the request timeout; nothing was changed",
+            )));
+        } else if REPLY_SIZE_MAX < action.encoded_len() {
+            return Err(too_large());
+        }
+        let call = self.request(group, action).with_caller(self.caller.clone());
+        let reply = Box::pin(call.run_until(self.deadline_us)).await;
+        if let Some(end) = decode_moved_on(&reply) {
+            self.router.record_move(group, &end);
+            return Err(Failure::Conflict);
+        }
+        if is_conflict(&reply) { Err(Failure::Conflict) } else { Ok(reply.into_result()?) }
+    }
+
+    /// Sends a step whose loss only delays other requests.
+    fn send(&self, group: u32, action: Action) {
+        drop(runtime::spawn(self.request(group, action).start_pending()));
+    }
+
+    fn request(&self, group: u32, action: Action) -> RetryLoop {
+        let request = Request::new(group, action.of(self.id));
+        let is_write = request.needs_session();
+        RetryLoop::new(&self.router.client, request, is_write)
+    }
+}
+
+fn too_large() -> Failure {
+    Failure::Error(Reply::error(format!(
+        "ERR the transaction reads more than {REPLY_SIZE_MAX} bytes from several shards: split it"
+    )))
+}

@@ -1,0 +1,105 @@
+//! The keys that a coordinator has read, as a view on which it evaluates commands.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use evenkeel_core::placement::catalog::KeyspaceId;
+
+use crate::api::ItemCondition;
+use crate::command::step::{KeyState, KeyStates};
+use crate::command::{Seen, View};
+use crate::context::{DEFAULT_ID, NodeContext};
+
+#[derive(Default)]
+pub(crate) struct ReadSet {
+    /// The group and the state of each key.
+    keys: BTreeMap<Bytes, (u32, KeyState)>,
+    /// Each group's latest reply, without its keys.
+    shards: BTreeMap<u32, KeyStates>,
+    /// The earliest time of any reply, so that only a key's own shard decides that it has expired.
+    wall_ms: Option<u64>,
+    size: usize,
+    ttl_jitter_percent: u8,
+    default_ttl_ms: u64,
+}
+
+impl ReadSet {
+    pub(super) fn new(context: &NodeContext, keyspace: KeyspaceId) -> ReadSet {
+        let jitter = context.config().default_ttl_jitter_percent;
+        ReadSet {
+            ttl_jitter_percent: if keyspace == DEFAULT_ID { jitter } else { 0 },
+            default_ttl_ms: context.default_ttl_ms(keyspace),
+            ..ReadSet::default()
+        }
+    }
+
+    pub(super) fn add(&mut self, group: u32, keys: Vec<Bytes>, states: KeyStates) {
+        self.shards.insert(group, KeyStates { keys: Vec::new(), ..states });
+        self.wall_ms = Some(self.wall_ms.unwrap_or(u64::MAX).min(states.wall_ms));
+        for (key, state) in keys.into_iter().zip(states.keys) {
+            self.size += size_of::<(Bytes, KeyState)>()
+                + key.len()
+                + state.value.as_ref().map_or(0, Bytes::len);
+            self.keys.insert(key, (group, state));
+        }
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        self.keys.contains_key(key)
+    }
+
+    /// Panics if the key was not read.
+    pub(super) fn group(&self, key: &[u8]) -> u32 {
+        self.keys[key].0
+    }
+
+    /// Panics if the key was not read.
+    pub(crate) fn token(&self, key: &[u8]) -> u64 {
+        self.keys[key].1.token
+    }
+
+    pub(super) fn satisfies(&self, key: &[u8], condition: ItemCondition) -> bool {
+        match condition {
+            ItemCondition::Always => true,
+            ItemCondition::Absent => self.get(key) == Seen::Absent,
+            ItemCondition::Present => self.get(key) != Seen::Absent,
+            ItemCondition::Version(token) => self.token(key) == token,
+        }
+    }
+
+    pub(super) fn shard(&self, group: u32) -> &KeyStates {
+        &self.shards[&group]
+    }
+
+    pub(super) fn wall_ms(&self) -> u64 {
+        self.wall_ms.unwrap_or_default()
+    }
+
+    /// Returns the memory of all that was read, in bytes.
+    pub(super) fn size(&self) -> usize {
+        self.size
+    }
+}
+
+impl View for ReadSet {
+    /// A key that was not read appears absent, and the evaluation must then be repeated.
+    fn get(&self, key: &[u8]) -> Seen<'_> {
+        let Some(&(_, KeyState { token: version, size: Some(size), ref value, expires_at_ms })) =
+            self.keys.get(key)
+        else {
+            return Seen::Absent;
+        };
+        match value {
+            Some(value) => Seen::Present { version, expires_at_ms, value },
+            None => Seen::PresentElsewhere { version, expires_at_ms, size },
+        }
+    }
+
+    fn ttl_jitter_percent(&self) -> u8 {
+        self.ttl_jitter_percent
+    }
+
+    fn default_ttl_ms(&self) -> u64 {
+        self.default_ttl_ms
+    }
+}

@@ -1,0 +1,96 @@
+//! The node's interface for the transactions of the typed API.
+
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_core::placement::catalog::VERSION_TRANSACTIONS;
+use evenkeel_wire::error::{ErrorKind, RequestError};
+use evenkeel_wire::reply::Reply;
+
+use super::items::{interpret, transaction_of};
+use crate::api::{ItemCommand, ItemCondition, ItemReply, TransactionStatus};
+use crate::command::{is_token_query, unknown_keyspace_error};
+use crate::context::Shards;
+use crate::pipeline::PipelineOrder;
+use crate::placement::Route;
+use crate::router::{Transaction, leader_only_caller, transaction};
+use crate::server::Node;
+use crate::state_machine::ABSENT;
+
+impl Node {
+    /// Runs operations in order and atomically, in a Paxos or Raft keyspace. Returns `None`, and changes
+    /// nothing, unless `conditions` and those of the operations hold before the first operation.
+    ///
+    /// A value that the transaction writes has no version in the replies.
+    ///
+    /// # Errors
+    /// The keyspace has another mode, a limit is exceeded, or a shard is unavailable.
+    pub async fn execute_items(
+        self: &Rc<Node>,
+        keyspace: u8,
+        mut conditions: Vec<(Bytes, ItemCondition)>,
+        mut operations: Vec<ItemCommand>,
+    ) -> Result<Option<Vec<ItemReply>>, RequestError> {
+        let shards = self.transactional_shards(keyspace)?;
+        let mask = self.version_mask(Route::Consensus(shards));
+        for operation in &mut operations {
+            if let ItemCommand::Put { key, condition, .. }
+            | ItemCommand::Delete { key, condition } = operation
+            {
+                conditions.push((key.clone(), std::mem::replace(condition, ItemCondition::Always)));
+            }
+        }
+        conditions.retain(|(_, it)| *it != ItemCondition::Always);
+        for (_, condition) in &mut conditions {
+            match condition {
+                ItemCondition::Version(version) if *version & ABSENT != 0 => return Ok(None),
+                ItemCondition::Version(version) => *version = mask.token(*version),
+                _ => (),
+            }
+        }
+        let commands = operations.iter().flat_map(|it| transaction_of(it).2);
+        let commands = Vec::from_iter(commands.filter(|it| !is_token_query(it)));
+        transaction::slots_of(&commands, &[]).map_err(to_error)?;
+        let (all, caller) =
+            (Transaction { commands, conditions }, leader_only_caller(&PipelineOrder::new()));
+        let (reply, before) =
+            self.router.coordinate(shards, all, caller).await.map_err(to_error)?;
+        let Reply::Array(replies) = reply.into_result()? else { return Ok(None) };
+        let (mut replies, mut written) = (replies.into_iter(), BTreeSet::new());
+        let results = operations.iter().map(|operation| {
+            let (key, _, commands) = transaction_of(operation);
+            written.extend(matches!(operation, ItemCommand::Put { .. }).then_some(key));
+            let token = if written.contains(key) { ABSENT } else { before.token(key) };
+            let own = commands.iter().filter_map(|it| match is_token_query(it) {
+                true => Some(Reply::Integer(token as i64)),
+                false => replies.next(),
+            });
+            interpret(operation, Reply::Array(own.collect()), mask)
+        });
+        results.collect::<Result<_, _>>().map(Some)
+    }
+
+    /// Returns the counters of transactions across shards.
+    pub fn transaction_status(&self) -> TransactionStatus {
+        let mut status = TransactionStatus::default();
+        self.router.report(&mut status);
+        self.resolver.report(&mut status);
+        status
+    }
+
+    fn transactional_shards(&self, keyspace: u8) -> Result<Shards, RequestError> {
+        match self.placement.route(keyspace).ok_or_else(|| unknown_keyspace_error(keyspace.into()))? {
+            Route::Consensus(shards) if self.router.has_transactions() => Ok(shards),
+            Route::Consensus(_) => Err(ErrorKind::FailedPrecondition.error(format_args!(
+                "a transaction needs cluster version {VERSION_TRANSACTIONS}: upgrade all nodes, and \
+                 then run `evenkeel cluster upgrade`"
+            ))),
+            _ => Err(ErrorKind::FailedPrecondition.error("a transaction needs a Paxos or Raft keyspace")),
+        }
+    }
+}
+
+fn to_error(reply: Reply) -> RequestError {
+    reply.into_result().expect_err("a failure has an error reply")
+}
