@@ -31,6 +31,8 @@ pub(crate) mod replicas;
 #[cfg(madsim)]
 pub(crate) mod scrub;
 #[cfg(any(madsim, test))]
+pub(crate) mod serializability;
+#[cfg(any(madsim, test))]
 pub(crate) mod stale_reads;
 pub mod synthetic;
 #[cfg(madsim)]

@@ -50,8 +50,8 @@ use crate::reports::repro::DecisionRecord;
 use crate::scenarios::plan::{NamedWorkload, Plan};
 use crate::workloads::clients::Decision;
 use crate::workloads::{
-    cache, client_hosts, commands, counters, expiry, flushdb, keyspaces, named, pipelines, pubsub,
-    ranges, renewals, scripts, tracking, typed,
+    bank, cache, client_hosts, commands, counters, expiry, flushdb, keyspaces, named, pipelines,
+    pubsub, ranges, renewals, scripts, tracking, typed,
 };
 
 pub(crate) mod check_phase;
@@ -160,6 +160,7 @@ pub(crate) struct World {
     pub(crate) keyspaces: RefCell<keyspaces::Shared>,
     pub(crate) keyspace_trace: RefCell<Trace>,
     pub(crate) tracked_writes: RefCell<WriteHistory>,
+    pub(crate) ledger: RefCell<bank::Ledger>,
     pub(crate) versions: RefCell<VersionChecker>,
     /// The decision log of this run.
     pub(crate) decision_log: RefCell<Vec<Decision>>,
@@ -260,6 +261,7 @@ async fn run_phases(world: &Rc<World>) {
     keyspaces::start_all(world);
     typed::start_all(world);
     named::start::<scripts::Client>(world);
+    named::start::<bank::Client>(world);
     named::start::<pubsub::Client>(world);
     named::start::<tracking::Client>(world);
     injector::start(world);
@@ -328,6 +330,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         keyspaces: RefCell::default(),
         keyspace_trace: RefCell::default(),
         tracked_writes: RefCell::default(),
+        ledger: RefCell::default(),
         versions: RefCell::default(),
         decision_log: RefCell::new(Vec::with_capacity(OPERATION_COUNT_USUAL)),
         active: Cell::new(0),

@@ -6,6 +6,8 @@ pub(crate) mod auxiliary;
 #[cfg(madsim)]
 pub(crate) mod backup;
 #[cfg(madsim)]
+pub(crate) mod bank;
+#[cfg(madsim)]
 pub(crate) mod cache;
 #[cfg(madsim)]
 pub(crate) mod client_hosts;

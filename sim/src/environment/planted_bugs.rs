@@ -12,6 +12,7 @@ use evenkeel_node::pipeline_bugs::{self, PipelineBug};
 use evenkeel_node::pubsub_bugs::{self, PubSubBug};
 use evenkeel_node::range_bugs::{self, RangeBug};
 use evenkeel_node::script_bugs::{self, ScriptBug};
+use evenkeel_node::transaction_bugs::{self, TransactionBug};
 use evenkeel_runtime::simulated::bugs::{self as runtime_bugs, Bug as RuntimeBug};
 
 /// Bugs that need a particular fault, each with a scenario that injects it. `cargo sim bugs` uses
@@ -38,11 +39,13 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("engine/stale-name-unshelved", "shelves-flushed"),
     ("engine/victim-freed-early", "killed-again"),
     ("engine/wrong-tail-decision", "rot"),
+    ("node/aborted-transaction-commits", "bank-stalls"),
     ("node/ahead-clock-wins", "multi-master-clock-skew"),
     ("node/another-version-given", "stale-witness"),
     ("node/applied-holds-segments", "killed-in-a-small-log"),
     ("node/arrivals-crowd", "crowded-return"),
     ("node/arrivals-interleave", "sent-twice"),
+    ("node/backup-ignores-transactions", "bank"),
     ("node/backup-not-pinned", "stale-backup"),
     ("node/cached-read-overtakes", "cache-on-disk"),
     ("node/caught-up-taken-for-new", "replica-tallies"),
@@ -50,6 +53,7 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/conditions-ignored", "late-copies"),
     ("node/damaged-entry-nacked", "damaged-witness"),
     ("node/dead-after-direct-probe", "gossip"),
+    ("node/decision-forgotten-early", "bank-stalls"),
     ("node/delay-not-restarted", "self-healing"),
     ("node/dot-reused", "multi-master-long-absence"),
     ("node/drain-forgotten", "self-healing"),
@@ -70,6 +74,7 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/late-taken-for-new", "late-tallies"),
     ("node/leader-despite-holes", "damaged-witness"),
     ("node/lease-by-wall-clock", "set-back-and-cut-off"),
+    ("node/locked-key-read", "bank"),
     ("node/lost-actor-not-retired", "multi-master-lost-disk"),
     ("node/lost-promise-broken", "damaged-promise"),
     ("node/mend-not-kept", "rot"),
@@ -82,6 +87,7 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/old-map-adopted", "new-addresses"),
     ("node/oldest-sibling-wins", "multi-master-split-brain"),
     ("node/own-time-unheard", "twitching-clock"),
+    ("node/prepare-not-validated", "bank"),
     ("node/read-overtakes-logged-write", "key-order"),
     ("node/read-unsays-read", "tallies"),
     ("node/removed-lives-on", "readmit"),
@@ -94,6 +100,7 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/rest-of-slot-skipped", "flushes"),
     ("node/rewritten-key-spared", "flushes"),
     ("node/room-not-awaited", "compaction-behind"),
+    ("node/scattered-read-not-isolated", "bank"),
     ("node/shelved-not-scanned", "shelves-flushed"),
     ("node/shelved-taken-for-absent", "shelves"),
     ("node/silence-keeps-caches", "tracking-silence"),
@@ -137,6 +144,7 @@ pub fn names() -> Vec<String> {
     let node = node.chain(RaftBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(PipelineBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(ScriptBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
+    let node = node.chain(TransactionBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(PubSubBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(RangeBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(MembershipBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
@@ -174,11 +182,14 @@ pub fn plant(name: &str) -> bool {
     pipeline_bugs::plant(pipeline.map(|(bug, _)| *bug));
     let script = ScriptBug::ALL.iter().find(|(_, known)| *known == name);
     script_bugs::plant(script.map(|(bug, _)| *bug));
+    let transaction = TransactionBug::ALL.iter().find(|(_, known)| *known == name);
+    transaction_bugs::plant(transaction.map(|(bug, _)| *bug));
     let pubsub = PubSubBug::ALL.iter().find(|(_, known)| *known == name);
     pubsub_bugs::plant(pubsub.map(|(bug, _)| *bug));
     core.is_some()
         || pubsub.is_some()
         || script.is_some()
+        || transaction.is_some()
         || pipeline.is_some()
         || range.is_some()
         || raft.is_some()
@@ -214,6 +225,8 @@ pub fn passed() -> Vec<String> {
     let node = node.chain(pipeline.map(|(_, name)| (*name).to_owned()));
     let script = ScriptBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
     let node = node.chain(script.map(|(_, name)| (*name).to_owned()));
+    let transaction = TransactionBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
+    let node = node.chain(transaction.map(|(_, name)| (*name).to_owned()));
     let pubsub = PubSubBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
     let node = node.chain(pubsub.map(|(_, name)| (*name).to_owned()));
     let range = RangeBug::ALL.iter().filter(|(bug, _)| bug.was_reached());

@@ -48,6 +48,28 @@ fn pipeline_orders_scripts_and_pushes_are_checked() {
 }
 
 #[test]
+fn the_bank_workload_finds_each_bug_in_transactions() {
+    for scenario in ["bank", "bank-splits", "bank-stalls"] {
+        let text = run(&["run", "1", "--scenario", scenario]);
+        assert!(text.contains("seed=1 ok"), "{text}");
+    }
+    for (scenario, bug) in [
+        ("bank", "node/locked-key-read"),
+        ("bank", "node/prepare-not-validated"),
+        ("bank", "node/scattered-read-not-isolated"),
+        ("bank", "node/backup-ignores-transactions"),
+        ("bank-stalls", "node/aborted-transaction-commits"),
+        ("bank-stalls", "node/decision-forgotten-early"),
+    ] {
+        let finds = |seed: u32| {
+            run(&["run", &seed.to_string(), "--scenario", scenario, "--planted", bug])
+                .contains("oracle=bank")
+        };
+        assert!((1..=40).any(finds), "40 seeds did not find {bug}");
+    }
+}
+
+#[test]
 fn many_keys_make_checkpoints_write_slices() {
     let text = run(&["run", "1", "--scenario", "many-keys", "--log"]);
     assert!(text.contains("seed=1 ok"), "{text}");

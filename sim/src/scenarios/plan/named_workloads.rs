@@ -57,10 +57,12 @@ pub enum NamedWorkload {
     PubSub,
     /// Clients with `CLIENT TRACKING` keep no replaced value in their caches.
     Tracking,
+    /// Transactions transfer amounts across shards, and are strictly serializable.
+    Bank,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 19] = [
+    pub(crate) const ALL: [NamedWorkload; 20] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -80,6 +82,7 @@ impl NamedWorkload {
         NamedWorkload::Scripts,
         NamedWorkload::PubSub,
         NamedWorkload::Tracking,
+        NamedWorkload::Bank,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -104,6 +107,7 @@ impl NamedWorkload {
             NamedWorkload::Scripts => "scripts",
             NamedWorkload::PubSub => "pub-sub",
             NamedWorkload::Tracking => "tracking",
+            NamedWorkload::Bank => "bank",
         }
     }
 
@@ -122,7 +126,10 @@ impl NamedWorkload {
             NamedWorkload::Raft => "raft",
             NamedWorkload::Splits => "splits",
             NamedWorkload::KeyOrder => "pipelines",
-            NamedWorkload::Scripts | NamedWorkload::PubSub | NamedWorkload::Tracking => self.name(),
+            NamedWorkload::Scripts
+            | NamedWorkload::PubSub
+            | NamedWorkload::Tracking
+            | NamedWorkload::Bank => self.name(),
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
             NamedWorkload::MultiMaster => "multi-master",
@@ -145,6 +152,7 @@ impl NamedWorkload {
             NamedWorkload::Scripts => 1_090..1_093,
             NamedWorkload::PubSub => 1_100..1_104,
             NamedWorkload::Tracking => 1_110..1_116,
+            NamedWorkload::Bank => 1_120..1_125,
             NamedWorkload::Capacity
             | NamedWorkload::Zones
             | NamedWorkload::Rebalancer
@@ -202,6 +210,12 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
         if COMMANDS_BYTES_MIN <= knobs.memory_bytes && is_drawn(workload, 3) {
             knobs.enable(workload.entry());
         }
+    }
+    if COMMANDS_BYTES_MIN <= knobs.memory_bytes
+        && !knobs.redirect
+        && is_drawn(NamedWorkload::Bank, 2)
+    {
+        knobs.enable(NamedWorkload::Bank.entry());
     }
     if is_drawn(NamedWorkload::PrimaryReplica, 6) {
         knobs.enable(NamedWorkload::PrimaryReplica.entry());

@@ -1,0 +1,319 @@
+//! The `bank` workload: transactions and scripts transfer amounts between accounts in several shards.
+//! An account's value is its balance plus `VERSION` times the number of its writes.
+//!
+//! **Invariant.** Transactions are strictly serializable, and a refused one has no effect. Every read of
+//! all accounts and every backup has the total 0. No intent or decision outlasts the faults.
+
+use std::time::Duration;
+
+use evenkeel_runtime::simulated;
+use evenkeel_wire::backup;
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::reply::Reply;
+
+use super::named::{NamedClient, PREFIX};
+use super::push_session::{PushSession, number_of};
+use super::requests;
+use crate::checkers::history::Outcome;
+use crate::checkers::serializability::{Access, Transaction, Transactions};
+use crate::random::Random;
+use crate::scenarios::plan::NamedWorkload;
+use crate::simulation::check_phase::is_done_within;
+use crate::simulation::{Host, World};
+
+const ACCOUNT_COUNT: u64 = 8;
+const VERSION: i64 = 1 << 32;
+/// The keyspace of a bank with key ranges.
+const RANGES_NUMBER: u8 = 8;
+const RESOLVE_TIMEOUT: Duration = Duration::from_secs(20);
+const VERBS: &str =
+    "multi multi multi watch script script skew bump get get audit mget mget pair pair rare";
+
+/// The state that the clients share.
+#[derive(Debug, Default)]
+pub(crate) struct Ledger {
+    transactions: Transactions,
+    /// For each account, the number of writes that may have taken effect.
+    possible_writes: [u64; ACCOUNT_COUNT as usize],
+}
+
+pub(crate) struct Client {
+    index: u32,
+    /// When the connection that has selected the keyspace was opened.
+    selected_ns: Option<u64>,
+    checked_count: u64,
+}
+
+/// One step of a client.
+struct Step<'a> {
+    world: &'a World,
+    session: &'a mut PushSession,
+    sent_ns: u64,
+}
+
+impl NamedClient for Client {
+    const WORKLOAD: NamedWorkload = NamedWorkload::Bank;
+    const THINK_US: u64 = 60_000;
+
+    fn new(_: &World, index: u32) -> Client {
+        Client { index, selected_ns: None, checked_count: 0 }
+    }
+
+    fn greeting(&self) -> Vec<String> {
+        Vec::from_iter((self.index == 0).then(|| "READONLY".to_owned()))
+    }
+
+    fn draw(&self, random: &mut Random) -> (&'static str, u64) {
+        (*random.pick(&Vec::from_iter(VERBS.split(' '))), random.below(1_000))
+    }
+
+    async fn act(
+        &mut self,
+        world: &World,
+        session: &mut PushSession,
+        (verb, operand): (&str, u64),
+    ) -> Option<()> {
+        if has_ranges(world)
+            && self.selected_ns.replace(session.opened_ns) != Some(session.opened_ns)
+        {
+            select_ranges(world, session).await?;
+        }
+        let from = operand % ACCOUNT_COUNT;
+        let to = (from + 1 + operand / ACCOUNT_COUNT % (ACCOUNT_COUNT - 1)) % ACCOUNT_COUNT;
+        let (a, b) = (name(from), name(to));
+        let [debit, credit] = [VERSION - operand as i64, VERSION + operand as i64];
+        let all = Vec::from_iter(0..ACCOUNT_COUNT);
+        let mut step = Step { world, session, sent_ns: simulated::now_ns() };
+        match verb {
+            "multi" => {
+                step.run(
+                    &format!("MULTI\nINCRBY {a} {debit}\nINCRBY {b} {credit}\nEXEC"),
+                    &[],
+                    &[from, to],
+                )
+                .await?
+            }
+            "script" => {
+                let calls = format!(
+                    "redis.call('incrby', '{a}', {debit}), redis.call('incrby', '{b}', {credit})"
+                );
+                step.run(&format!("EVAL \"return {{{calls}}}\" 0"), &[], &[from, to]).await?;
+            }
+            "watch" => step.transfer_watched([(from, debit), (to, credit)]).await?,
+            "skew" => {
+                step.run(&format!("MULTI\nGET {a}\nINCRBY {b} {VERSION}\nEXEC"), &[from], &[to])
+                    .await?
+            }
+            "bump" => step.run(&format!("INCRBY {a} {VERSION}"), &[], &[from]).await?,
+            // The reads of the first client may be stale.
+            "get" if self.index != 0 => step.run(&format!("GET {a}"), &[from], &[]).await?,
+            "audit" => {
+                step.run(&format!("MULTI\nGET {}\nEXEC", names().join("\nGET ")), &all, &[]).await?
+            }
+            "pair" => step.use_pair(operand).await?,
+            "rare" if operand < 500 => step.back_up().await?,
+            "rare" if has_ranges(world) => {
+                drop(step.session.ask(&format!("EVENKEEL KEYSPACE SPLIT bank {a}"), 1).await?)
+            }
+            _ => check_total(
+                world,
+                "MGET",
+                &step.ask(&format!("MGET {}", names().join(" ")), &[]).await?,
+            ),
+        }
+        self.checked_count += 1;
+        Some(())
+    }
+
+    fn checked_count(&self) -> u64 {
+        self.checked_count
+    }
+}
+
+impl Step<'_> {
+    /// Runs a transaction that returns the values of `reads`, and then those of `writes`.
+    async fn run(&mut self, lines: &str, reads: &[u64], writes: &[u64]) -> Option<()> {
+        let values = self.ask(lines, writes).await?;
+        if values.len() != reads.len() + writes.len() {
+            Client::fail(self.world, format!("{lines:?} returned {values:?}"));
+        } else if reads.len() as u64 == ACCOUNT_COUNT {
+            check_total(self.world, "a transaction", &values);
+        }
+        self.record(reads, writes, &values);
+        Some(())
+    }
+
+    async fn transfer_watched(
+        &mut self,
+        [(from, debit), (to, credit)]: [(u64, i64); 2],
+    ) -> Option<()> {
+        let (a, b) = (name(from), name(to));
+        self.ask(&format!("WATCH {a} {b}"), &[]).await?;
+        // A script always runs on the current state.
+        let old = self
+            .ask(&format!("EVAL_RO \"return redis.call('mget', unpack(KEYS))\" 2 {a} {b}"), &[])
+            .await?;
+        let [left, right] = [old.first()? + debit, old.get(1)? + credit];
+        match self
+            .ask(&format!("MULTI\nSET {a} {left}\nSET {b} {right}\nEXEC"), &[from, to])
+            .await?
+            .len()
+        {
+            2 => self.record(&[], &[from, to], &[left, right]),
+            _ => self.count_writes(&[from, to], -1),
+        }
+        Some(())
+    }
+
+    /// Creates, deletes or counts two keys that exist only together.
+    async fn use_pair(&mut self, operand: u64) -> Option<()> {
+        let [a, b] = [0, ACCOUNT_COUNT - 1].map(|account| name(account) + "pair");
+        let lines = match operand % 3 {
+            0 => return self.ask(&format!("MSETNX {a} 1 {b} 1"), &[]).await.map(drop),
+            1 => format!("MULTI\nDEL {a} {b}\nEXEC"),
+            _ => format!("EXISTS {a} {b}"),
+        };
+        if self.ask(&lines, &[]).await? == [1] {
+            Client::fail(self.world, format!("{lines:?} found one of the two keys"));
+        }
+        Some(())
+    }
+
+    async fn back_up(&mut self) -> Option<()> {
+        let keyspace = if has_ranges(self.world) { "bank" } else { "default" };
+        let begin = format!("EVENKEEL KEYSPACE SNAPSHOT {keyspace} ALL");
+        let Reply::Array(snapshots) = self.session.ask(&begin, 1).await? else { return None };
+        let (names, mut values) = (names(), Vec::new());
+        for snapshot in snapshots {
+            let Reply::Map(fields) = snapshot else { panic!("a snapshot is a map") };
+            let Some((_, Reply::Bulk(token))) = fields.first() else {
+                panic!("its token comes first")
+            };
+            let token = token.escape_ascii();
+            for index in 0.. {
+                let reply =
+                    self.session.ask(&format!("EVENKEEL SNAPSHOT NEXT {token} {index}"), 1).await?;
+                let Reply::Bulk(part) = reply.into_result().ok()? else { break };
+                let (_, entries) = backup::part(&part).expect("a part is valid");
+                let accounts =
+                    entries.iter().filter(|it| names.iter().any(|name| name.as_bytes() == it.key));
+                values.extend(accounts.map(|it| value_of(&Reply::bulk(it.value))));
+            }
+            self.session.ask(&format!("EVENKEEL SNAPSHOT END {token}"), 1).await?;
+        }
+        check_total(self.world, "a backup", &values);
+        Some(())
+    }
+
+    /// Returns the numbers in the last reply to commands that write these accounts.
+    async fn ask(&mut self, lines: &str, writes: &[u64]) -> Option<Vec<i64>> {
+        self.count_writes(writes, 1);
+        let text = match self.session.ask(lines, lines.lines().count()).await? {
+            Reply::Error(text) => text,
+            Reply::Array(replies) => return Some(replies.iter().map(value_of).collect()),
+            reply => return Some(vec![value_of(&reply)]),
+        };
+        match requests::failure(&text) {
+            Ok(Outcome::Unknown(_)) => (),
+            Err(claim) if !ErrorKind::of(&text).is_out_of_capacity() => {
+                Client::fail(self.world, claim)
+            }
+            _ => self.count_writes(writes, -1),
+        }
+        None
+    }
+
+    fn count_writes(&self, accounts: &[u64], change: i64) {
+        for account in accounts {
+            let count = &mut self.world.ledger.borrow_mut().possible_writes[*account as usize];
+            *count = count.saturating_add_signed(change);
+        }
+    }
+
+    fn record(&self, reads: &[u64], writes: &[u64], values: &[i64]) {
+        let access = |(key, value): (&u64, &i64)| Access {
+            key: *key,
+            version: version_of(*value) as u64,
+            is_read: reads.contains(key),
+        };
+        let accesses = Vec::from_iter(reads.iter().chain(writes).zip(values).map(access));
+        let mut ledger = self.world.ledger.borrow_mut();
+        if let Some(access) =
+            accesses.iter().find(|it| ledger.possible_writes[it.key as usize] < it.version)
+        {
+            Client::fail(
+                self.world,
+                format!("{access:?} counts a refused write, or a write twice"),
+            );
+        }
+        ledger.transactions.add(Transaction {
+            sent_ns: self.sent_ns,
+            answered_ns: simulated::now_ns(),
+            accesses,
+        });
+    }
+}
+
+/// Checks the history, and that the healed cluster finishes all transactions.
+pub(crate) async fn check(world: &World) {
+    if let Err(claim) = world.ledger.borrow().transactions.check() {
+        return Client::fail(world, claim);
+    }
+    let status = |host: &Host| Some(host.node.borrow().upgrade()?.transaction_status());
+    let unfinished =
+        || world.hosts.iter().filter_map(status).find(|it| it.intents + it.decisions != 0);
+    let finishing = async {
+        while unfinished().is_some() {
+            simulated::sleep_true(Duration::from_millis(50)).await;
+        }
+    };
+    if unfinished().is_some() && !is_done_within(RESOLVE_TIMEOUT, finishing).await {
+        Client::fail(
+            world,
+            format!("a node still has {:?} after {RESOLVE_TIMEOUT:?}", unfinished()),
+        );
+    }
+}
+
+fn has_ranges(world: &World) -> bool {
+    let knobs = &world.plan.knobs;
+    knobs.has_workload(NamedWorkload::Splits) && knobs.log_size_max == 0
+}
+
+/// If the node does not know the keyspace, requests its creation and ends the session.
+async fn select_ranges(world: &World, session: &mut PushSession) -> Option<()> {
+    if !session.ask(&format!("SELECT {RANGES_NUMBER}"), 1).await?.is_error() {
+        return Some(());
+    }
+    let mode = if world.plan.knobs.has_workload(NamedWorkload::Raft) { "raft" } else { "paxos" };
+    let options =
+        format!("NUMBER {RANGES_NUMBER} PARTITIONER range SPLIT-AT {}", name(ACCOUNT_COUNT / 2));
+    session.ask(&format!("EVENKEEL KEYSPACE CREATE bank REPLICATION {mode} {options}"), 1).await;
+    None
+}
+
+fn check_total(world: &World, reader: &str, values: &[i64]) {
+    let balances = Vec::from_iter(values.iter().map(|it| it - version_of(*it) * VERSION));
+    if balances.iter().sum::<i64>() != 0 {
+        Client::fail(
+            world,
+            format!("{reader} saw the balances {balances:?}, whose total is not 0"),
+        );
+    }
+}
+
+fn version_of(value: i64) -> i64 {
+    (value + VERSION / 2) / VERSION
+}
+
+fn value_of(reply: &Reply) -> i64 {
+    if let Reply::Integer(value) = reply { *value } else { number_of(reply).unwrap_or(0) as i64 }
+}
+
+fn name(account: u64) -> String {
+    format!("{PREFIX}account{account}")
+}
+
+fn names() -> Vec<String> {
+    (0..ACCOUNT_COUNT).map(name).collect()
+}
