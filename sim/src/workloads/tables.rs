@@ -7,7 +7,8 @@ use evenkeel_engine::store::Eviction;
 use crate::random::Random;
 use crate::scenarios::plan::Replication;
 
-/// Each call of the typed API, with the steps that make it. Any pipeline becomes a `Batch`.
+/// Each call of the typed API, with the steps that make it. Any pipeline becomes a `Batch`, and
+/// the gRPC client sends every second read of `default` as a `Txn`.
 pub(crate) const TYPED_CALLS: &[(&str, &[&str])] = &[
     ("Get", &["GET", "GET", "GET", "GET", "GET"]),
     ("Put", &["SET", "SET", "PSETEX"]),
@@ -15,6 +16,7 @@ pub(crate) const TYPED_CALLS: &[(&str, &[&str])] = &[
     ("CompareAndSet", &["SETNX", "SETXX"]),
     ("Batch", &[]),
     ("Scan", &["SCAN"]),
+    ("Txn", &[]),
 ];
 
 /// The options of `EVENKEEL KEYSPACE CREATE`, with their values.

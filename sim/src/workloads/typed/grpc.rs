@@ -6,6 +6,7 @@ use evenkeel_grpc::v1::compare_and_set_request::Expected;
 use evenkeel_grpc::v1::kv_client::KvClient;
 use evenkeel_grpc::v1::operation::Request as Call;
 use evenkeel_grpc::v1::operation_result::Response as Reply;
+use evenkeel_grpc::v1::transactions_client::TransactionsClient;
 use evenkeel_grpc::{CODE_TRAILER, Channel, OUTCOME_TRAILER, v1};
 use evenkeel_runtime::net::TcpStream;
 use tonic::Status;
@@ -14,6 +15,9 @@ use super::session::{Condition, Error, Operation, Page, Response, Results, Targe
 
 pub(super) struct Client {
     client: KvClient<Channel>,
+    transactions: TransactionsClient<Channel>,
+    /// Whether the latest read of `default` was a `Txn`.
+    has_used_txn: bool,
     /// The `grpc-timeout` of every request.
     deadline: Duration,
 }
@@ -22,7 +26,8 @@ impl Client {
     pub(super) async fn start(stream: TcpStream, deadline: Duration) -> Option<Client> {
         let authority = stream.peer_addr().to_string();
         let channel = Channel::handshake(stream, &authority).await.ok()?;
-        Some(Client { client: KvClient::new(channel), deadline })
+        let transactions = TransactionsClient::new(channel.clone());
+        Some(Client { client: KvClient::new(channel), transactions, has_used_txn: false, deadline })
     }
 
     pub(super) async fn call(&mut self, target: Target<'_>, operations: Vec<Operation>) -> Results {
@@ -30,6 +35,16 @@ impl Client {
         let consistency = consistency_of(target);
         let encode = |operation| encode(operation, keyspace.clone(), consistency);
         let calls: Vec<Call> = operations.into_iter().map(encode).collect();
+        let reads_default = matches!(&keyspace[..], "0" | "default")
+            && calls.iter().all(|it| matches!(it, Call::Get(_)));
+        self.has_used_txn ^= reads_default;
+        if reads_default && self.has_used_txn && consistency == 0 {
+            let operations =
+                calls.into_iter().map(|it| v1::Operation { request: Some(it) }).collect();
+            let request = self.request(v1::TxnRequest { keyspace, operations, checks: Vec::new() });
+            let response = self.transactions.txn(request).await.map_err(error_of)?.into_inner();
+            return Ok(response.results.into_iter().map(|it| decode(it.response)).collect());
+        }
         let replies = match <[Call; 1]>::try_from(calls) {
             Ok([call]) => vec![Some(self.send(call).await.map_err(error_of)?)],
             Err(calls) => {
