@@ -56,17 +56,23 @@ impl Checker {
             self.record_unknown(command);
             return Ok(());
         }
-        let (mut states, mut others) = (BTreeSet::new(), BTreeSet::new());
+        let (mut states, mut others) = (BTreeSet::new(), Vec::new());
         for state in &self.states {
             let mut choices = Choices::default();
             loop {
                 let (state, context, choices) = (state.clone(), &self.context, &mut choices);
-                let mut evaluation = Evaluation { state, context, time, observed: reply, choices };
+                let (observed, is_unspecified) = (reply, false);
+                let mut evaluation =
+                    Evaluation { state, context, time, observed, choices, is_unspecified };
                 let expected = commands::receive(&mut evaluation, command);
+                if evaluation.is_unspecified {
+                    self.record_unknown(command);
+                    return Ok(());
+                }
                 if expected.allows(reply) {
                     states.insert(evaluation.state);
-                } else {
-                    others.insert(expected.to_string());
+                } else if states.is_empty() {
+                    others.push(expected);
                 }
                 if !choices.advance() {
                     break;
@@ -75,7 +81,8 @@ impl Checker {
         }
         if states.is_empty() {
             let (command, reply) = (command.clone(), reply.clone());
-            return Err(Mismatch { command, reply, expected: others });
+            let expected = others.iter().map(ToString::to_string).collect();
+            return Err(Mismatch { command, reply, expected });
         }
         self.states = states;
         self.checked_count += 1;

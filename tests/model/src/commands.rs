@@ -6,70 +6,95 @@ use evenkeel_wire::table::{
     self, CommandInfo, FLAG_READONLY, FLAG_WRITE, Group, KeyPositions, Name,
 };
 
+use self::Failure::{Rejected, WrongType};
 use crate::Difference;
 use crate::reply::Expected;
-use crate::state::{Choices, Evaluation, State};
+use crate::state::{Choices, Entry, Evaluation, State};
+use crate::value::{Contents, Type};
 
 mod bits;
+mod collections;
 mod expiry;
 mod glob;
+mod hashes;
 mod keys;
 mod keyspace;
+mod lists;
+mod sets;
+mod sorted_sets;
 mod strings;
 pub(crate) mod transactions;
 
-const FAMILIES: &[&[Model]] = &[
-    strings::MODELS,
-    bits::MODELS,
-    keys::MODELS,
-    expiry::MODELS,
-    keyspace::MODELS,
-    transactions::MODELS,
+/// The families, each with the type that its commands need.
+const FAMILIES: &[(Option<Type>, &[Model])] = &[
+    (Some(Type::String), strings::MODELS),
+    (Some(Type::String), bits::MODELS),
+    (None, keys::MODELS),
+    (None, expiry::MODELS),
+    (None, keyspace::MODELS),
+    (None, transactions::MODELS),
+    (Some(Type::Hash), hashes::MODELS),
+    (Some(Type::List), lists::MODELS),
+    (Some(Type::Set), sets::MODELS),
+    (Some(Type::SortedSet), sorted_sets::MODELS),
 ];
-
-/// The data commands outside the command table. A black-box test compares them with `COMMAND`.
-const DECLARED: &[&[CommandInfo]] = &[bits::DECLARED];
 
 /// The model of one command.
 pub(crate) struct Model {
     /// The name in the command table.
     pub(crate) name: &'static str,
     /// The required arguments, as placeholders of `generator::arguments`. A trailing `...` repeats
-    /// the whole list.
+    /// the whole list, and `|` separates alternatives.
     pub(crate) arguments: &'static str,
     /// The options, each as a keyword in upper case followed by its placeholders, or as
     /// placeholders alone.
     pub(crate) options: &'static [&'static str],
     apply: Apply,
+    /// The entry of a command that is not in the command table.
+    declared: Option<CommandInfo>,
 }
 
 /// Evaluates a command. It gets the arguments after the name and the subcommand, in a number that
 /// the arity allows.
 type Apply = fn(&mut Evaluation<'_>, &[Vec<u8>]) -> Outcome;
 
-type Outcome = Result<Expected, Rejected>;
+type Outcome = Result<Expected, Failure>;
 
-/// The command fails with `ERR`. When all keys are absent, only invalid arguments may cause this;
-/// other errors are then an `Expected::Error`. See `can_be_queued`.
-struct Rejected;
+/// Why a command fails without any effect.
+enum Failure {
+    /// `ERR`. When all keys are absent, only invalid arguments may cause this; other errors are then
+    /// an `Expected::Error`. See `has_valid_arguments`.
+    Rejected,
+    /// `WRONGTYPE`.
+    WrongType,
+}
 
 const fn model(name: &'static str, arguments: &'static str, apply: Apply) -> Model {
-    Model { name, arguments, options: &[], apply }
+    Model { name, arguments, options: &[], apply, declared: None }
+}
+
+/// Declares a read that is not in the command table. Its key is the first argument.
+const fn read(name: &'static str, arity: i8, arguments: &'static str, apply: Apply) -> Model {
+    Model { declared: Some(declare(name, arity, FLAG_READONLY)), ..model(name, arguments, apply) }
+}
+
+/// Like `read`, for a write.
+const fn write(name: &'static str, arity: i8, arguments: &'static str, apply: Apply) -> Model {
+    Model { declared: Some(declare(name, arity, FLAG_WRITE)), ..model(name, arguments, apply) }
 }
 
 /// The model uses neither the id, the version nor the summary.
-const fn declare(
-    name: &'static str,
-    arity: i8,
-    flags: u16,
-    (first, last): (u8, i8),
-) -> CommandInfo {
-    let (id, keys, group) = (Name::Get, KeyPositions { first, last, step: 1 }, Group::String);
+const fn declare(name: &'static str, arity: i8, flags: u16) -> CommandInfo {
+    let (id, keys, group) = (Name::Get, KeyPositions { first: 1, last: 1, step: 1 }, Group::String);
     CommandInfo { name, id, arity, flags, keys, group, since: "", summary: "", subcommands: &[] }
 }
 
+fn models() -> impl Iterator<Item = &'static Model> {
+    FAMILIES.iter().flat_map(|(_, models)| *models)
+}
+
 fn declared(name: &[u8]) -> Option<&'static CommandInfo> {
-    DECLARED.iter().copied().flatten().find(|info| info.name.as_bytes().eq_ignore_ascii_case(name))
+    models().find(|model| model.name.as_bytes().eq_ignore_ascii_case(name))?.declared.as_ref()
 }
 
 /// Returns whether a command or subcommand, such as `get`, has a model.
@@ -78,6 +103,13 @@ pub fn has_model(name: &str) -> bool {
 }
 
 impl Model {
+    /// Sets the key positions of a declared command. `keys_of` adds those of `counted-keys`.
+    const fn keys(mut self, first: u8, last: i8) -> Model {
+        self.declared.as_mut().expect("a declared command").keys =
+            KeyPositions { first, last, step: 1 };
+        self
+    }
+
     const fn with(mut self, options: &'static [&'static str]) -> Model {
         self.options = options;
         self
@@ -87,13 +119,24 @@ impl Model {
 /// Returns the commands and subcommands that read or write keys, and those of transactions.
 pub(crate) fn data_commands() -> impl Iterator<Item = &'static CommandInfo> {
     let all = table::COMMANDS.iter().flat_map(|info| [info].into_iter().chain(info.subcommands));
-    all.chain(DECLARED.iter().copied().flatten()).filter(|info| {
+    all.chain(models().filter_map(|model| model.declared.as_ref())).filter(|info| {
         info.has(FLAG_READONLY) || info.has(FLAG_WRITE) || info.group == Group::Transactions
     })
 }
 
 pub(crate) fn model_of(info: &CommandInfo) -> Option<&'static Model> {
-    FAMILIES.iter().copied().flatten().find(|model| model.name == info.name)
+    models().find(|model| model.name == info.name)
+}
+
+/// Returns the type of a command's family, or `None` if it takes keys of any type.
+pub(crate) fn type_of(info: &CommandInfo) -> Option<Type> {
+    FAMILIES.iter().find(|(_, models)| models.iter().any(|model| model.name == info.name))?.0
+}
+
+/// Returns the commands of a collection type.
+pub(crate) fn commands_of(kind: Type) -> Vec<&'static CommandInfo> {
+    let families = FAMILIES.iter().filter(|(found, _)| *found == Some(kind));
+    families.flat_map(|(_, models)| *models).filter_map(|model| model.declared.as_ref()).collect()
 }
 
 /// Returns the table entry of a command, or of its subcommand if it has one.
@@ -121,13 +164,23 @@ pub(crate) fn keys_of(command: &[Vec<u8>]) -> Vec<&[u8]> {
     };
     let last = if keys.last < 0 { command.len() as i64 } else { 0 } + i64::from(keys.last);
     let positions = (usize::from(keys.first)..=last.max(0) as usize).step_by(keys.step.into());
-    positions.filter_map(|position| command.get(position).map(Vec::as_slice)).collect()
+    let fixed = positions.filter_map(|position| command.get(position));
+    fixed.chain(counted_keys_of(command).unwrap_or_default()).map(Vec::as_slice).collect()
+}
+
+fn counted_keys_of(command: &[Vec<u8>]) -> Option<&[Vec<u8>]> {
+    let mut placeholders = model_of(info_of(command)?)?.arguments.split(' ');
+    let position = 1 + placeholders.position(|name| name == "counted-keys")?;
+    Some(collections::counted_keys(command.get(position..)?).ok()?.0)
 }
 
 /// Evaluates a command as the connection receives it: it is rejected, queued or executed.
 pub(crate) fn receive(evaluation: &mut Evaluation<'_>, command: &[Vec<u8>]) -> Expected {
     let is_in_transaction = evaluation.state.connection.queue.is_some();
-    match info_of(command).filter(|info| info.takes(command.len())) {
+    let info = info_of(command).filter(|info| info.takes(command.len())).filter(|info| {
+        !(sorted_sets::exceeds_old_arity(info.name, command.len()) && evaluation.choose_for_redis())
+    });
+    match info {
         Some(info) if !is_in_transaction || !transactions::is_queued(info) => {
             execute(evaluation, command)
         }
@@ -143,15 +196,34 @@ pub(crate) fn receive(evaluation: &mut Evaluation<'_>, command: &[Vec<u8>]) -> E
 }
 
 fn can_be_queued(evaluation: &Evaluation<'_>, command: &[Vec<u8>]) -> bool {
-    let (state, choices) = (State::default(), &mut Choices::default());
-    let mut without_keys = Evaluation { state, choices, ..*evaluation };
     !evaluation.has(Difference::ArgumentsCheckedWhenQueued)
         || declared(&command[0]).is_some()
-        || apply(&mut without_keys, command).is_ok()
+        || has_valid_arguments(evaluation, command)
 }
 
-fn execute(evaluation: &mut Evaluation<'_>, command: &[Vec<u8>]) -> Expected {
-    apply(evaluation, command).unwrap_or(Expected::Error("ERR"))
+fn has_valid_arguments(evaluation: &Evaluation<'_>, command: &[Vec<u8>]) -> bool {
+    let (state, choices) = (State::default(), &mut Choices::default());
+    apply(&mut Evaluation { state, choices, ..*evaluation }, command).is_ok()
+}
+
+fn has_key_of_other_type(state: &State, command: &[Vec<u8>]) -> bool {
+    let Some(kind) = info_of(command).and_then(type_of) else { return false };
+    let mut entries = keys_of(command).into_iter().filter_map(|key| state.keys.get(key));
+    entries.any(|entry| entry.value.kind() != kind)
+}
+
+fn execute(it: &mut Evaluation<'_>, command: &[Vec<u8>]) -> Expected {
+    match apply(it, command) {
+        Ok(expected) => expected,
+        // A server may check the arguments and the types in either order.
+        Err(_)
+            if has_key_of_other_type(&it.state, command) && !has_valid_arguments(it, command) =>
+        {
+            Expected::OneOf(vec![Expected::Error("ERR"), Expected::Error("WRONGTYPE")])
+        }
+        Err(Rejected) => Expected::Error("ERR"),
+        Err(WrongType) => Expected::Error("WRONGTYPE"),
+    }
 }
 
 fn apply(evaluation: &mut Evaluation<'_>, command: &[Vec<u8>]) -> Outcome {
@@ -159,8 +231,14 @@ fn apply(evaluation: &mut Evaluation<'_>, command: &[Vec<u8>]) -> Outcome {
     (model.apply)(evaluation, &command[model.name.split('|').count()..])
 }
 
+/// Returns a key's entry. Fails if it has another type.
+fn typed<T: Contents>(it: &mut Evaluation<'_>, key: &[u8]) -> Result<Option<Entry<T>>, Failure> {
+    let Some(Entry { value, deadline }) = it.get(key) else { return Ok(None) };
+    Ok(Some(Entry { value: T::of(value).ok_or(WrongType)?, deadline }))
+}
+
 /// Parses an integer, which must be in canonical form.
-fn integer(word: &[u8]) -> Result<i64, Rejected> {
+fn integer(word: &[u8]) -> Result<i64, Failure> {
     let number: i64 =
         str::from_utf8(word).ok().and_then(|text| text.parse().ok()).ok_or(Rejected)?;
     if number.to_string().as_bytes() == word { Ok(number) } else { Err(Rejected) }
@@ -171,7 +249,7 @@ struct Options<'a>(Vec<(&'static str, &'a [u8])>);
 
 impl<'a> Options<'a> {
     /// Parses `words` as any sequence of the options in `syntax`; see `Model::options`.
-    fn parse(words: &'a [Vec<u8>], syntax: &[&'static str]) -> Result<Options<'a>, Rejected> {
+    fn parse(words: &'a [Vec<u8>], syntax: &[&'static str]) -> Result<Options<'a>, Failure> {
         let (mut words, mut options) = (words.iter(), Vec::new());
         while let Some(word) = words.next() {
             let mut known = syntax.iter().map(|all| all.split_once(' ').unwrap_or((all, "")));
@@ -194,13 +272,13 @@ impl<'a> Options<'a> {
     }
 
     /// Parses every value of an option as an integer.
-    fn integers(&self, keyword: &str) -> Result<Vec<i64>, Rejected> {
+    fn integers(&self, keyword: &str) -> Result<Vec<i64>, Failure> {
         let values = self.0.iter().filter(|(found, _)| *found == keyword);
         values.map(|(_, value)| integer(value)).collect()
     }
 
     /// Returns which of these mutually exclusive options is present.
-    fn one_of(&self, keywords: &[&'static str]) -> Result<Option<&'static str>, Rejected> {
+    fn one_of(&self, keywords: &[&'static str]) -> Result<Option<&'static str>, Failure> {
         let mut present = keywords.iter().copied().filter(|keyword| self.has(keyword));
         let first = present.next();
         if present.next().is_some() { Err(Rejected) } else { Ok(first) }

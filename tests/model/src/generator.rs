@@ -5,10 +5,13 @@
 
 use evenkeel_wire::table::{CommandInfo, FLAG_WRITE, Group};
 
-use crate::commands::{data_commands, is_keyspace_command, model_of};
+use self::collections::Scope;
+use crate::commands::{data_commands, is_keyspace_command, model_of, type_of};
+use crate::value::Type;
 use crate::{Checker, Command};
 
 mod arguments;
+mod collections;
 #[cfg(test)]
 mod tests;
 
@@ -45,6 +48,11 @@ pub struct Generator {
     tag: usize,
     /// Whether `any-key` is limited to that tag.
     is_one_tag: bool,
+    scope: Scope,
+    /// Selects the collection type of each hash tag. Empty unless collections are enabled.
+    type_indexes: Vec<usize>,
+    /// The number of keys in the last `counted-keys`.
+    counted_key_count: usize,
     /// Makes the names of replacement keys unique.
     replaced_count: u64,
     /// Replaced keys that may still exist.
@@ -54,9 +62,10 @@ pub struct Generator {
 }
 
 impl Generator {
-    /// Creates a generator.
+    /// Creates a generator whose keys hold only strings. See `enable_collections`.
     pub fn new(seed: u64, options: GeneratorOptions) -> Generator {
         let commands = data_commands().filter(|info| info.group != Group::Transactions);
+        let commands = commands.filter(|info| matches!(type_of(info), None | Some(Type::String)));
         let (keyspace_commands, key_commands) = commands.partition(|it| is_keyspace_command(it));
         let mut generator = Generator {
             options: options.clone(),
@@ -64,6 +73,9 @@ impl Generator {
             keys: Vec::new(),
             tag: 0,
             is_one_tag: false,
+            scope: Scope::Strings,
+            type_indexes: Vec::new(),
+            counted_key_count: 0,
             replaced_count: 0,
             retired: Vec::new(),
             key_commands,
@@ -85,6 +97,10 @@ impl Generator {
     /// Draws a sequence of commands. A command that covers the keyspace is a sequence of its own.
     pub fn draw(&mut self) -> Vec<Command> {
         (self.tag, self.is_one_tag) = (self.below(self.keys.len()), false);
+        self.scope = Scope::Strings;
+        if self.has_collections() && self.below(5) < 2 {
+            return self.collection_sequence();
+        }
         let mut commands = match self.below(20) {
             0 => return self.keyspace_command().into_iter().collect(),
             1..=5 => self.transaction(),
@@ -141,8 +157,10 @@ impl Generator {
     fn key_commands(&mut self, count_min: usize) -> Vec<Command> {
         let mut commands = Vec::new();
         for _ in 0..count_min + self.below(LENGTH_MAX + 1 - count_min) {
-            let index = self.below(self.key_commands.len());
-            commands.push(self.command(self.key_commands[index]));
+            let info = self.pick_command();
+            let command = self.command(info);
+            commands.extend(self.equalize_scores(&command));
+            commands.push(command);
         }
         commands
     }
@@ -179,7 +197,8 @@ impl Generator {
     fn watch_and_change(&mut self, key: &[u8]) -> Vec<Command> {
         let on_key = |name: &str| vec![name.into(), key.to_vec()];
         let (watch, delete) = (on_key("WATCH"), on_key("DEL"));
-        let set = vec![b"SET".to_vec(), key.to_vec(), self.argument("value")];
+        let kind = if let Scope::Collections(kind) = self.scope { kind } else { Type::String };
+        let set = self.fill(key, kind);
         match self.below(6) {
             0 => vec![delete.clone(), watch, set, delete],
             1 => vec![set.clone(), watch, set],
@@ -201,19 +220,19 @@ impl Generator {
             None => (model.arguments, 1),
         };
         for _ in 0..count {
-            command.extend(arguments.split_whitespace().map(|name| self.argument(name)));
+            command.extend(self.words(arguments));
         }
         // Options come in any order, and may repeat or conflict.
         let count = if model.options.is_empty() { 0 } else { self.pick(&[0, 1, 1, 1, 2, 2, 3]) };
         for _ in 0..count {
-            let mut words = self.pick(model.options).split(' ').peekable();
-            let keyword = words.next_if(|word| word.starts_with(char::is_uppercase));
-            command.extend(keyword.map(|keyword| self.keyword(keyword)));
-            command.extend(words.map(|name| self.argument(name)));
+            let option = self.pick(model.options);
+            command.extend(self.words(option));
         }
         if info.group != Group::Transactions {
             match self.below(60) {
                 0 if name_count < command.len() => drop(command.pop()),
+                // The timeout would become a key with another hash tag.
+                1 if info.keys.last < -1 => (),
                 // The extra word is a key, because some commands take it as one.
                 1 => command.push(self.key()),
                 _ => (),
@@ -228,13 +247,21 @@ impl Generator {
 
     /// Returns a key with the hash tag of the current sequence.
     fn key(&mut self) -> Vec<u8> {
-        let index = self.below(self.options.keys_per_tag);
-        self.keys[self.tag][index].clone()
+        self.key_of(self.tag)
     }
 
     fn any_key(&mut self) -> Vec<u8> {
         let tag = if self.is_one_tag { self.tag } else { self.below(self.keys.len()) };
-        let index = self.below(self.options.keys_per_tag);
+        self.key_of(tag)
+    }
+
+    fn key_of(&mut self, tag: usize) -> Vec<u8> {
+        let (string_count, count) = (self.options.keys_per_tag, self.keys[tag].len());
+        let index = match self.scope {
+            Scope::Strings => self.below(string_count),
+            Scope::Collections(_) => string_count + self.below(count - string_count),
+            Scope::Mixed => self.below(count),
+        };
         self.keys[tag][index].clone()
     }
 

@@ -7,6 +7,7 @@
 //! | `generator` | draws commands from the command table |
 //! | `commands` | the syntax and the semantics of each command, one file per family |
 //! | `state` | the modelled keys, and one evaluation of a command |
+//! | `value` | the types of values |
 //! | `reply` | replies, and sets of allowed replies |
 //! | `difference` | the intended differences between Evenkeel and Redis |
 //! | `scan` | joins the pages of a `SCAN` |
@@ -22,6 +23,7 @@ mod reply;
 pub mod scan;
 mod state;
 pub mod text;
+mod value;
 
 pub use self::checker::{Checker, Mismatch};
 pub use self::commands::{covers_keyspace, has_model};

@@ -1,5 +1,6 @@
 //! Replies, and the sets of replies that the model allows.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::RangeInclusive;
 
@@ -33,6 +34,15 @@ pub(crate) enum Expected {
     Array(Vec<Expected>),
     /// An array of these bulk strings, in any order. They are sorted here.
     Unordered(Vec<Vec<u8>>),
+    /// A flat array of some of these groups, in any order. They are distinct and of equal length.
+    Sample {
+        groups: Vec<Vec<Expected>>,
+        counts: RangeInclusive<usize>,
+        may_repeat: bool,
+    },
+    /// A bulk string with exactly this value, in any notation.
+    Float(f64),
+    AnyBulk,
 }
 
 impl Expected {
@@ -62,21 +72,41 @@ impl Expected {
         bytes.map_or(Expected::NULL, Expected::bulk)
     }
 
+    pub(crate) fn bulks(all: impl IntoIterator<Item = Vec<u8>>) -> Expected {
+        Expected::Array(all.into_iter().map(Expected::bulk).collect())
+    }
+
+    pub(crate) fn unordered(all: impl IntoIterator<Item = Vec<u8>>) -> Expected {
+        let mut all = Vec::from_iter(all);
+        all.sort_unstable();
+        Expected::Unordered(all)
+    }
+
     pub(crate) fn allows(&self, reply: &Reply) -> bool {
         match (self, reply) {
             (Expected::Exactly(expected), _) => expected == reply,
             (Expected::Error(code), Reply::Error(text)) => text.split(' ').next() == Some(code),
             (Expected::Between(range), Reply::Integer(number)) => range.contains(number),
             (Expected::OneOf(all), _) => all.iter().any(|one| one.allows(reply)),
-            (Expected::Array(all), Reply::Array(replies)) => {
-                all.len() == replies.len()
-                    && all.iter().zip(replies).all(|(one, reply)| one.allows(reply))
-            }
+            (Expected::Array(all), Reply::Array(replies)) => allows_each(all, replies),
             (Expected::Unordered(all), Reply::Array(replies)) => {
                 let mut found: Vec<&[u8]> = replies.iter().filter_map(Reply::as_bulk).collect();
                 found.sort_unstable();
                 found.len() == replies.len() && found == *all
             }
+            (Expected::Sample { groups, counts, may_repeat }, Reply::Array(replies)) => {
+                let mut chunks = replies.chunks(groups.first().map_or(1, Vec::len));
+                let mut seen = BTreeSet::new();
+                counts.contains(&chunks.len())
+                    && chunks.all(|chunk| {
+                        let found = groups.iter().position(|group| allows_each(group, chunk));
+                        found.is_some_and(|at| seen.insert(at) || *may_repeat)
+                    })
+            }
+            (Expected::Float(number), Reply::Bulk(text)) => {
+                str::from_utf8(text).is_ok_and(|text| text.parse() == Ok(*number))
+            }
+            (Expected::AnyBulk, Reply::Bulk(_)) => true,
             _ => false,
         }
     }
@@ -117,12 +147,24 @@ impl fmt::Display for Expected {
             Expected::Between(range) => write!(formatter, "{} to {}", range.start(), range.end()),
             Expected::OneOf(all) => write!(formatter, "{}", joined(all, " or ")),
             Expected::Array(all) => write!(formatter, "[{}]", joined(all, ", ")),
+            Expected::Sample { groups, counts, may_repeat } => {
+                let groups: Vec<_> = groups.iter().map(|group| joined(group, " ")).collect();
+                let count = Expected::Between(*counts.start() as i64..=*counts.end() as i64);
+                let repeats = if *may_repeat { "with" } else { "without" };
+                write!(formatter, "{count} of [{}] {repeats} repetition", groups.join(", "))
+            }
+            Expected::Float(number) => write!(formatter, "'{number}'"),
+            Expected::AnyBulk => write!(formatter, "any bulk string"),
             Expected::Unordered(all) => {
                 let all: Vec<Reply> = all.iter().cloned().map(Reply::Bulk).collect();
                 write!(formatter, "[{}] in any order", joined(&all, ", "))
             }
         }
     }
+}
+
+fn allows_each(all: &[Expected], replies: &[Reply]) -> bool {
+    all.len() == replies.len() && all.iter().zip(replies).all(|(one, reply)| one.allows(reply))
 }
 
 fn joined(all: &[impl ToString], separator: &str) -> String {

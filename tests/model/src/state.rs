@@ -9,6 +9,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use crate::value::Value;
 use crate::{Command, Difference, Reply, Server};
 
 /// A point in time that is known only within bounds, in Unix milliseconds.
@@ -31,8 +32,8 @@ pub struct Time {
 
 /// A key's value and expiry time.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Entry {
-    pub(crate) value: Vec<u8>,
+pub(crate) struct Entry<T = Value> {
+    pub(crate) value: T,
     pub(crate) deadline: Option<Interval>,
 }
 
@@ -94,6 +95,8 @@ pub(crate) struct Evaluation<'a> {
     /// The server's reply, for commands in which the server is free to choose part of it.
     pub(crate) observed: &'a Reply,
     pub(crate) choices: &'a mut Choices,
+    /// Redis does not specify the result, so the command counts as one with an unknown outcome.
+    pub(crate) is_unspecified: bool,
 }
 
 impl Context {
@@ -152,11 +155,8 @@ impl Evaluation<'_> {
         Some(entry)
     }
 
-    pub(crate) fn value(&mut self, key: &[u8]) -> Option<Vec<u8>> {
-        self.get(key).map(|entry| entry.value)
-    }
-
-    pub(crate) fn put(&mut self, key: &[u8], entry: Entry) {
+    pub(crate) fn put(&mut self, key: &[u8], entry: Entry<impl Into<Value>>) {
+        let entry = Entry { value: entry.value.into(), deadline: entry.deadline };
         if !self.is_expired(&entry) {
             self.record_change(key);
             self.state.expired.remove(key);

@@ -128,3 +128,42 @@ fn an_inexact_float_sum_keeps_the_digits_of_the_server() {
     assert_replies(&[before[0], "INCRBYFLOAT a 0.2 -> $0.3"], "GET a", &close[..1], &close[1..]);
     assert_replies(&[], "INCRBYFLOAT a 2.50", &["$2.5"], &["$2.50"]);
 }
+
+#[test]
+fn a_key_has_one_type_until_it_is_replaced_or_empty() {
+    let push = "RPUSH a x -> :1";
+    assert_replies(&[push], "GET a", &["-WRONGTYPE"], &["_", "-ERR"]);
+    assert_replies(&[push], "HINCRBY a f one", &["-WRONGTYPE", "-ERR"], &[":1"]);
+    assert_replies(&[push], "LRANGE a 0 one", &["-ERR"], &["-WRONGTYPE"]);
+    assert_replies(&[push], "MGET a", &["*_"], &["-WRONGTYPE"]);
+    assert_replies(&[push, "SET a 1 -> +OK"], "TYPE a", &["+string"], &["+list"]);
+    assert_replies(&[push, "LPOP a -> $x"], "TYPE a", &["+none"], &["+list"]);
+}
+
+#[test]
+fn fields_come_in_any_order_but_with_their_values() {
+    let wrong = ["*$f $2 $g $1", "*$f $1", "*$f $1 $f $1", "*$f $1 $g"];
+    assert_replies(&["HSET a f 1 g 2 -> :2"], "HGETALL a", &["*$g $2 $f $1"], &wrong);
+}
+
+#[test]
+fn a_random_command_may_return_any_members() {
+    let add = "SADD a x y z -> :3";
+    assert_replies(&[add], "SRANDMEMBER a 2", &["*$z $x"], &["*$x $x", "*$x", "*$x $w"]);
+    assert_replies(&[add], "SRANDMEMBER a -2", &["*$x $x"], &["*$x", "*$x $w"]);
+    assert_replies(&[add, "SPOP a 2 -> *$z $x"], "SPOP a", &["$y"], &["$x", "_"]);
+}
+
+#[test]
+fn a_lexicographic_range_is_checked_only_if_all_scores_are_equal() {
+    let remove = "ZREMRANGEBYLEX a - [x -> :1";
+    assert_replies(&["ZADD a 1 x 1 y -> :2", remove], "ZRANGE a 0 -1", &["*$y"], &["*$x"]);
+    assert_replies(&["ZADD a 2 x 1 y -> :2", remove], "ZRANGE a 0 -1", &["*$y", "*$x"], &[]);
+}
+
+#[test]
+fn an_unknown_write_affects_all_of_its_counted_keys() {
+    let before = ["RPUSH b x -> :1", "LMPOP 2 a b LEFT -> unknown"];
+    assert_replies(&before, "LLEN b", &[":0", ":1"], &[]);
+    assert_replies(&before, "LLEN LEFT", &[":0"], &[":1"]);
+}

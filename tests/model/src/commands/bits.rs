@@ -1,33 +1,22 @@
 //! Commands on the bits of string values.
 
-use evenkeel_wire::table::{CommandInfo, FLAG_READONLY, FLAG_WRITE};
-
-use super::{Model, Outcome, Rejected, declare, integer, model};
+use super::strings::{string, string_entry};
+use super::{Failure, Model, Outcome, Rejected, integer, read, write};
 use crate::reply::Expected;
 use crate::state::{Entry, Evaluation};
 
-pub(super) const DECLARED: &[CommandInfo] = &[
-    declare("bitcount", -2, FLAG_READONLY, (1, 1)),
-    declare("bitfield", -2, FLAG_WRITE, (1, 1)),
-    declare("bitfield_ro", -2, FLAG_READONLY, (1, 1)),
-    declare("bitop", -4, FLAG_WRITE, (2, -1)),
-    declare("bitpos", -3, FLAG_READONLY, (1, 1)),
-    declare("getbit", 3, FLAG_READONLY, (1, 1)),
-    declare("setbit", 4, FLAG_WRITE, (1, 1)),
-];
-
 pub(super) const MODELS: &[Model] = &[
-    model("bitcount", "key", bit_count).with(SPANS),
-    model("bitfield", "key", |it, words| bit_field(it, words, true)).with(FIELD_OPERATIONS),
-    model("bitfield_ro", "key", |it, words| bit_field(it, words, false))
+    read("bitcount", -2, "key", bit_count).with(SPANS),
+    write("bitfield", -2, "key", |it, words| bit_field(it, words, true)).with(FIELD_OPERATIONS),
+    read("bitfield_ro", -2, "key", |it, words| bit_field(it, words, false))
         .with(FIELD_OPERATIONS.split_at(2).0),
-    model("bitop", "operator key key", bit_op).with(&["key"]),
-    model("bitpos", "key bit", bit_pos).with(SPANS),
-    model("getbit", "key offset", |it, words| {
+    write("bitop", -4, "operator key key", bit_op).keys(2, -1).with(&["key"]),
+    read("bitpos", -3, "key bit", bit_pos).with(SPANS),
+    read("getbit", 3, "key offset", |it, words| {
         let at = offset(&words[1], 1)?;
-        Ok(Expected::integer(bits_of(it, &words[0]).get(at) == Some(&true)))
+        Ok(Expected::integer(bits_of(it, &words[0])?.get(at) == Some(&true)))
     }),
-    model("setbit", "key offset bit", set_bit),
+    write("setbit", 4, "key offset bit", set_bit),
 ];
 
 const SPANS: &[&str] = &["index", "index index", "index index unit"];
@@ -40,7 +29,7 @@ const FIELD_OPERATIONS: &[&str] = &[
 
 fn set_bit(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     let (at, new) = (offset(&words[1], 1)?, bit(&words[2])?);
-    let old = it.get(&words[0]);
+    let old = string_entry(it, &words[0])?;
     let mut bits = to_bits(old.as_ref().map_or(&[], |it| &it.value));
     bits.resize(bits.len().max(at + 1), false);
     let reply = Expected::integer(std::mem::replace(&mut bits[at], new));
@@ -49,7 +38,7 @@ fn set_bit(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 }
 
 fn bit_count(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
-    let value = it.value(&words[0]);
+    let value = string(it, &words[0])?;
     let is_reversed = matches!(&words[1..], [start, end, ..]
         if integer(start).is_ok_and(|start| start < 0 && integer(end).is_ok_and(|end| end < start)));
     // Some releases answer before they check all arguments, and some need an end after a start.
@@ -64,7 +53,7 @@ fn bit_count(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 
 fn bit_pos(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     let wanted = bit(&words[1])?;
-    let Some(value) = it.value(&words[0]) else {
+    let Some(value) = string(it, &words[0])? else {
         if !it.choose_for_redis() {
             select(&[], &words[2..])?;
         }
@@ -78,7 +67,7 @@ fn bit_pos(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 }
 
 /// Returns the bits in `[start [end [BYTE|BIT]]]`, with their positions.
-fn select(value: &[u8], span: &[Vec<u8>]) -> Result<Vec<(i64, bool)>, Rejected> {
+fn select(value: &[u8], span: &[Vec<u8>]) -> Result<Vec<(i64, bool)>, Failure> {
     let unit = match span {
         [_, _, unit] if unit.eq_ignore_ascii_case(b"BIT") => 1,
         [_, _, unit] if unit.eq_ignore_ascii_case(b"BYTE") => 8,
@@ -101,7 +90,8 @@ fn bit_op(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
         b"NOT" if words.len() == 3 => |ones, _| ones == 0,
         _ => return Err(Rejected),
     };
-    let sources: Vec<Vec<bool>> = words[2..].iter().map(|key| bits_of(it, key)).collect();
+    let sources: Vec<Vec<bool>> =
+        words[2..].iter().map(|key| bits_of(it, key)).collect::<Result<_, _>>()?;
     let ones = |at| sources.iter().filter(|bits| bits.get(at) == Some(&true)).count();
     let count = sources.iter().map(Vec::len).max().unwrap_or(0);
     let bits: Vec<bool> = (0..count).map(|at| is_set(ones(at), sources.len())).collect();
@@ -114,7 +104,7 @@ fn bit_op(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 }
 
 fn bit_field(it: &mut Evaluation<'_>, words: &[Vec<u8>], may_write: bool) -> Outcome {
-    let old = it.get(&words[0]);
+    let old = string_entry(it, &words[0])?;
     let mut bits = to_bits(old.as_ref().map_or(&[], |it| &it.value));
     let mut rest = words[1..].iter().map(|word| word.to_ascii_uppercase());
     let (mut replies, mut overflow, mut has_written) = (Vec::new(), b"WRAP".to_vec(), false);
@@ -164,7 +154,7 @@ fn bit_field(it: &mut Evaluation<'_>, words: &[Vec<u8>], may_write: bool) -> Out
 }
 
 /// Returns the bits of a field, and its lowest value.
-fn field(kind: &[u8], position: &[u8]) -> Result<(std::ops::Range<usize>, i128), Rejected> {
+fn field(kind: &[u8], position: &[u8]) -> Result<(std::ops::Range<usize>, i128), Failure> {
     let (letter, width) = kind.split_first().ok_or(Rejected)?;
     let (width, min) = match (letter, integer(width)?) {
         (b'I', width @ 1..=64) => (width, -(1_i128 << width) / 2),
@@ -179,24 +169,24 @@ fn field(kind: &[u8], position: &[u8]) -> Result<(std::ops::Range<usize>, i128),
 }
 
 /// Writes the bits unless the key has them already.
-fn store(it: &mut Evaluation<'_>, key: &[u8], old: Option<Entry>, bits: &[bool]) {
+fn store(it: &mut Evaluation<'_>, key: &[u8], old: Option<Entry<Vec<u8>>>, bits: &[bool]) {
     let value = to_bytes(bits);
     if value != old.as_ref().map_or(&[][..], |old| &old.value) {
         it.put(key, Entry { value, deadline: old.and_then(|old| old.deadline) });
     }
 }
 
-fn offset(word: &[u8], scale: i64) -> Result<usize, Rejected> {
+fn offset(word: &[u8], scale: i64) -> Result<usize, Failure> {
     let offset = integer(word)?.saturating_mul(scale);
     if (0..1 << 32).contains(&offset) { Ok(offset as usize) } else { Err(Rejected) }
 }
 
-fn bit(word: &[u8]) -> Result<bool, Rejected> {
+fn bit(word: &[u8]) -> Result<bool, Failure> {
     if matches!(word, b"0" | b"1") { Ok(word == b"1") } else { Err(Rejected) }
 }
 
-fn bits_of(it: &mut Evaluation<'_>, key: &[u8]) -> Vec<bool> {
-    to_bits(&it.value(key).unwrap_or_default())
+fn bits_of(it: &mut Evaluation<'_>, key: &[u8]) -> Result<Vec<bool>, Failure> {
+    Ok(to_bits(&string(it, key)?.unwrap_or_default()))
 }
 
 fn to_bits(value: &[u8]) -> Vec<bool> {

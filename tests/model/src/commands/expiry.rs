@@ -1,6 +1,6 @@
 //! Commands that set, remove and read a key's expiry time.
 
-use super::{Model, Options, Outcome, Rejected, integer, model};
+use super::{Failure, Model, Options, Outcome, Rejected, integer, model};
 use crate::reply::Expected;
 use crate::state::{Entry, Evaluation, Interval};
 
@@ -42,7 +42,7 @@ impl Unit {
 }
 
 /// Converts an argument to an expiry time. Fails if that overflows.
-pub(super) fn deadline(it: &Evaluation<'_>, number: i64, unit: Unit) -> Result<Interval, Rejected> {
+pub(super) fn deadline(it: &Evaluation<'_>, number: i64, unit: Unit) -> Result<Interval, Failure> {
     let (ms, origin) = (number.checked_mul(unit.ms()).ok_or(Rejected)?, unit.origin(it));
     Ok(Interval {
         earliest_ms: ms.checked_add(origin.earliest_ms - it.time.skew_ms).ok_or(Rejected)?,

@@ -4,6 +4,7 @@ use super::{Model, Options, Outcome, Rejected, integer, model};
 use crate::Difference;
 use crate::reply::Expected;
 use crate::state::Evaluation;
+use crate::value::Value;
 
 pub(super) const MODELS: &[Model] = &[
     model("copy", "key key", copy).with(COPY_OPTIONS),
@@ -23,7 +24,7 @@ pub(super) const MODELS: &[Model] = &[
     }),
     model("touch", "any-key ...", count),
     model("type", "key", |it, words| {
-        Ok(Expected::simple(if it.get(&words[0]).is_some() { "string" } else { "none" }))
+        Ok(Expected::simple(it.get(&words[0]).map_or("none", |entry| entry.value.kind().name())))
     }),
     model("unlink", "any-key ...", delete),
 ];
@@ -88,7 +89,8 @@ fn memory_usage(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 }
 
 fn encoding(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
-    let Some(value) = it.value(&words[0]) else { return Ok(Expected::NULL) };
+    let Some(entry) = it.get(&words[0]) else { return Ok(Expected::NULL) };
+    let Value::String(value) = entry.value else { return Ok(Expected::AnyBulk) };
     if !it.has(Difference::EncodingFromValue) {
         return Ok(Expected::OneOf(["int", "embstr", "raw"].map(Expected::bulk).to_vec()));
     }

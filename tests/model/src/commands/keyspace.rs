@@ -6,17 +6,18 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeBounds};
 
-use super::{Model, Options, Outcome, Rejected, glob, model};
+use super::{Failure, Model, Options, Outcome, Rejected, glob, model};
 use crate::Difference;
 use crate::reply::{Expected, Reply};
 use crate::state::Evaluation;
+use crate::value::Value;
 
 pub(super) const MODELS: &[Model] = &[
     model("dbsize", "", size),
     model("flushall", "", flush).with(FLUSH_OPTIONS),
     model("flushdb", "", flush).with(FLUSH_OPTIONS),
     model("keyrange", "min max", key_range).with(KEYRANGE_OPTIONS),
-    model("keys", "pattern", |it, words| Ok(matching(it, &words[0], it.observed))),
+    model("keys", "pattern", |it, words| Ok(matching(it, &words[0], None, it.observed))),
     model("randomkey", "", random_key),
     model("scan", "cursor", scan).with(SCAN_OPTIONS),
 ];
@@ -32,25 +33,38 @@ const LISTING_DELAY_MS: i64 = 50;
 const KEYRANGE_COUNT_DEFAULT: i64 = 1_000;
 const KEYRANGE_COUNT_MAX: i64 = 10_000;
 
-/// Returns the present keys and their values. `listed` holds the keys in the server's reply, each
-/// followed by its value if `step` is 2.
-fn present(it: &mut Evaluation<'_>, listed: &[Reply], step: usize) -> BTreeMap<Vec<u8>, Vec<u8>> {
+/// Returns the present keys, with the values of those that the model tracks. `listed` holds the keys
+/// in the server's reply, each followed by its value if `step` is 2.
+fn present(
+    it: &mut Evaluation<'_>,
+    listed: &[Reply],
+    step: usize,
+) -> BTreeMap<Vec<u8>, Option<Value>> {
     let mut present = BTreeMap::new();
     for item in listed.chunks_exact(step) {
         if let Some(key) = item[0].as_bulk().filter(|key| !it.context.is_modelled(key)) {
-            present.insert(key.to_vec(), item[step - 1].as_bulk().unwrap_or_default().to_vec());
+            present.insert(key.to_vec(), None);
         }
     }
     it.time.now.earliest_ms -= LISTING_DELAY_MS;
     for key in it.state.keys.keys().cloned().collect::<Vec<_>>() {
-        present.extend(it.value(&key).map(|value| (key.to_vec(), value)));
+        present.extend(it.get(&key).map(|entry| (key.to_vec(), Some(entry.value))));
     }
     present
 }
 
-fn matching(it: &mut Evaluation<'_>, pattern: &[u8], listed: &Reply) -> Expected {
-    let keys = present(it, listed.elements(), 1).into_keys();
-    Expected::Unordered(keys.filter(|key| glob::matches(pattern, key)).collect())
+fn matching(
+    it: &mut Evaluation<'_>,
+    pattern: &[u8],
+    kind: Option<&[u8]>,
+    listed: &Reply,
+) -> Expected {
+    let has_type = |value: &Value| {
+        kind.is_none_or(|name| name.eq_ignore_ascii_case(value.kind().name().as_bytes()))
+    };
+    let mut keys = present(it, listed.elements(), 1);
+    keys.retain(|key, value| glob::matches(pattern, key) && value.as_ref().is_none_or(has_type));
+    Expected::unordered(keys.into_keys())
 }
 
 /// Models a complete iteration; see `crate::scan`.
@@ -60,10 +74,7 @@ fn scan(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
         return Err(Rejected);
     }
     let listed = it.observed.elements().get(1).unwrap_or(&Reply::Null);
-    let keys = match options.value("TYPE") {
-        Some(name) if !name.eq_ignore_ascii_case(b"string") => Expected::Array(Vec::new()),
-        _ => matching(it, options.value("MATCH").unwrap_or(b"*"), listed),
-    };
+    let keys = matching(it, options.value("MATCH").unwrap_or(b"*"), options.value("TYPE"), listed);
     Ok(Expected::Array(vec![Expected::bulk("0"), keys]))
 }
 
@@ -111,11 +122,15 @@ fn key_range(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
         items.reverse();
     }
     items.truncate(*counts.last().unwrap_or(&KEYRANGE_COUNT_DEFAULT) as usize);
-    let words = items.into_iter().flat_map(|(key, value)| [key, value].into_iter().take(step));
-    Ok(Expected::Array(words.map(Expected::bulk).collect()))
+    let expected = |value| match value {
+        Some(Value::String(value)) => Expected::bulk(value),
+        _ => Expected::OneOf(vec![Expected::AnyBulk, Expected::NULL]),
+    };
+    let pairs = items.into_iter().map(|(key, value)| [Expected::bulk(key), expected(value)]);
+    Ok(Expected::Array(pairs.flat_map(|pair| pair.into_iter().take(step)).collect()))
 }
 
-fn bound(word: &[u8], unbounded: &[u8]) -> Result<Bound<Vec<u8>>, Rejected> {
+fn bound(word: &[u8], unbounded: &[u8]) -> Result<Bound<Vec<u8>>, Failure> {
     match word {
         [b'[', key @ ..] => Ok(Bound::Included(key.to_vec())),
         [b'(', key @ ..] => Ok(Bound::Excluded(key.to_vec())),

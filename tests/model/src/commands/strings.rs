@@ -1,9 +1,10 @@
 //! Commands on string values.
 
 use super::expiry::{self, Unit};
-use super::{Model, Options, Outcome, Rejected, integer, model};
+use super::{Failure, Model, Options, Outcome, Rejected, WrongType, integer, model, typed};
 use crate::reply::Expected;
 use crate::state::{Entry, Evaluation, Interval};
+use crate::value::{Contents, Type};
 
 pub(super) const MODELS: &[Model] = &[
     model("append", "key value", append),
@@ -11,7 +12,7 @@ pub(super) const MODELS: &[Model] = &[
     model("decrby", "key integer", |it, words| {
         add(it, &words[0], integer(&words[1])?.checked_neg().ok_or(Rejected)?)
     }),
-    model("get", "key", |it, words| Ok(Expected::bulk_or_null(it.value(&words[0])))),
+    model("get", "key", |it, words| Ok(Expected::bulk_or_null(string(it, &words[0])?))),
     model("getdel", "key", get_del),
     model("getex", "key", get_ex).with(GETEX_OPTIONS),
     model("getrange", "key index index", get_range),
@@ -28,7 +29,7 @@ pub(super) const MODELS: &[Model] = &[
     model("setnx", "key value", m_set_nx),
     model("setrange", "key index value", set_range),
     model("strlen", "key", |it, words| {
-        Ok(Expected::count(it.value(&words[0]).unwrap_or_default().len()))
+        Ok(Expected::count(string(it, &words[0])?.unwrap_or_default().len()))
     }),
     model("substr", "key index index", get_range),
 ];
@@ -49,13 +50,16 @@ fn set(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     let condition = options.one_of(&["NX", "XX"])?;
     let deadline = deadline_option(it, &options)?;
     let old = it.get(&words[0]);
+    if options.has("GET") && old.as_ref().is_some_and(|old| old.value.kind() != Type::String) {
+        return Err(WrongType);
+    }
     let is_allowed = condition.is_none_or(|keyword| old.is_some() == (keyword == "XX"));
     if is_allowed {
         let kept = old.as_ref().and_then(|old| old.deadline).filter(|_| options.has("KEEPTTL"));
         it.put(&words[0], Entry { value: words[1].clone(), deadline: deadline.or(kept) });
     }
     Ok(match (options.has("GET"), is_allowed) {
-        (true, _) => Expected::bulk_or_null(old.map(|old| old.value)),
+        (true, _) => Expected::bulk_or_null(old.and_then(|old| Contents::of(old.value))),
         (false, true) => Expected::ok(),
         (false, false) => Expected::NULL,
     })
@@ -65,7 +69,7 @@ fn set(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 fn deadline_option(
     it: &Evaluation<'_>,
     options: &Options<'_>,
-) -> Result<Option<Interval>, Rejected> {
+) -> Result<Option<Interval>, Failure> {
     let (keyword, unit) = match options.one_of(EXPIRY_KEYWORDS)? {
         Some("EX") => ("EX", Unit::Seconds),
         Some("PX") => ("PX", Unit::Ms),
@@ -76,7 +80,7 @@ fn deadline_option(
     options.value(keyword).map(|word| positive_deadline(it, word, unit)).transpose()
 }
 
-fn positive_deadline(it: &Evaluation<'_>, word: &[u8], unit: Unit) -> Result<Interval, Rejected> {
+fn positive_deadline(it: &Evaluation<'_>, word: &[u8], unit: Unit) -> Result<Interval, Failure> {
     let number = integer(word)?;
     if number <= 0 { Err(Rejected) } else { expiry::deadline(it, number, unit) }
 }
@@ -88,13 +92,13 @@ fn set_ex(it: &mut Evaluation<'_>, words: &[Vec<u8>], unit: Unit) -> Outcome {
 }
 
 fn get_set(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
-    let old = it.value(&words[0]);
+    let old = string(it, &words[0])?;
     m_set(it, words)?;
     Ok(Expected::bulk_or_null(old))
 }
 
 fn get_del(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
-    let old = it.value(&words[0]);
+    let old = string(it, &words[0])?;
     it.remove(&words[0]);
     Ok(Expected::bulk_or_null(old))
 }
@@ -103,7 +107,7 @@ fn get_ex(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     let options = Options::parse(&words[1..], GETEX_OPTIONS)?;
     let keyword = options.one_of(EXPIRY_KEYWORDS)?;
     let deadline = deadline_option(it, &options);
-    let Some(old) = it.get(&words[0]) else {
+    let Some(old) = string_entry(it, &words[0])? else {
         // Some releases look up the key before they validate the time.
         let is_rejected = deadline.is_err() && !it.choose_for_redis();
         return if is_rejected { Err(Rejected) } else { Ok(Expected::NULL) };
@@ -123,7 +127,9 @@ fn get_ex(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 }
 
 fn m_get(it: &mut Evaluation<'_>, keys: &[Vec<u8>]) -> Outcome {
-    Ok(Expected::Array(keys.iter().map(|key| Expected::bulk_or_null(it.value(key))).collect()))
+    // A key of another type counts as absent.
+    let values = keys.iter().map(|key| string(it, key).unwrap_or_default());
+    Ok(Expected::Array(values.map(Expected::bulk_or_null).collect()))
 }
 
 fn m_set(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
@@ -141,12 +147,12 @@ fn m_set_nx(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     Ok(Expected::integer(are_absent))
 }
 
-fn pairs(words: &[Vec<u8>]) -> Result<&[[Vec<u8>; 2]], Rejected> {
+pub(super) fn pairs(words: &[Vec<u8>]) -> Result<&[[Vec<u8>; 2]], Failure> {
     if let (pairs, []) = words.as_chunks() { Ok(pairs) } else { Err(Rejected) }
 }
 
 fn append(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
-    let mut entry = it.get(&words[0]).unwrap_or_default();
+    let mut entry = string_entry(it, &words[0])?.unwrap_or_default();
     entry.value.extend(&words[1]);
     let size = entry.value.len();
     it.put(&words[0], entry);
@@ -155,7 +161,7 @@ fn append(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 
 fn get_range(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     let (first, last) = (integer(&words[1])?, integer(&words[2])?);
-    let value = it.value(&words[0]).unwrap_or_default();
+    let value = string(it, &words[0])?.unwrap_or_default();
     if last < first && first < 0 {
         return Ok(Expected::bulk(""));
     }
@@ -167,7 +173,7 @@ fn get_range(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 
 fn set_range(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     let offset = usize::try_from(integer(&words[1])?).map_err(|_| Rejected)?;
-    let mut entry = it.get(&words[0]).unwrap_or_default();
+    let mut entry = string_entry(it, &words[0])?.unwrap_or_default();
     if !words[2].is_empty() {
         let end = offset + words[2].len();
         entry.value.resize(entry.value.len().max(end), 0);
@@ -178,33 +184,52 @@ fn set_range(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 }
 
 fn add(it: &mut Evaluation<'_>, key: &[u8], amount: i64) -> Outcome {
-    let old = it.get(key).unwrap_or_else(zero);
+    let old = string_entry(it, key)?.unwrap_or_else(zero);
     let sum = integer(&old.value)?.checked_add(amount).ok_or(Rejected)?;
     it.put(key, Entry { value: sum.to_string().into_bytes(), ..old });
     Ok(Expected::integer(sum))
 }
 
-/// Servers round differently, so an inexact sum takes the server's digits if they are close.
 fn add_float(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
-    let old = it.get(&words[0]).unwrap_or_else(zero);
-    let operands = [float(&old.value)?, float(&words[1])?];
-    let sum = operands[0] + operands[1] + 0.0; // Adding zero turns -0 into 0.
-    let is_short = |number: f64, text: &[u8]| number.to_string().as_bytes() == text;
-    let is_exact = is_short(operands[0], &old.value)
-        && operands.iter().all(|it| it.abs() < EXACT_FLOAT_MAX && (4.0 * it).fract() == 0.0);
-    let error_max = FLOAT_TOLERANCE * (1.0 + operands[0].abs() + operands[1].abs());
-    let is_close = |text: &&[u8]| float(text).is_ok_and(|found| (found - sum).abs() <= error_max);
-    let observed = it.observed.as_bulk().filter(|text| !is_exact && is_close(text));
-    let value = observed.map_or_else(|| sum.to_string().into_bytes(), <[u8]>::to_vec);
+    let old = string_entry(it, &words[0])?.unwrap_or_else(zero);
+    let value = float_sum(it, &old.value, &words[1])?;
     it.put(&words[0], Entry { value: value.clone(), ..old });
     Ok(Expected::bulk(value))
 }
 
-fn float(word: &[u8]) -> Result<f64, Rejected> {
+/// Servers round differently, so an inexact sum takes the server's digits if they are close.
+pub(super) fn float_sum(
+    it: &Evaluation<'_>,
+    old: &[u8],
+    amount: &[u8],
+) -> Result<Vec<u8>, Failure> {
+    let operands = [float(old)?, float(amount)?];
+    let sum = operands[0] + operands[1] + 0.0; // Adding zero turns -0 into 0.
+    let is_short = |number: f64, text: &[u8]| number.to_string().as_bytes() == text;
+    let is_exact = is_short(operands[0], old)
+        && operands.iter().all(|it| it.abs() < EXACT_FLOAT_MAX && (4.0 * it).fract() == 0.0);
+    let error_max = FLOAT_TOLERANCE * (1.0 + operands[0].abs() + operands[1].abs());
+    let is_close = |text: &&[u8]| float(text).is_ok_and(|found| (found - sum).abs() <= error_max);
+    let observed = it.observed.as_bulk().filter(|text| !is_exact && is_close(text));
+    Ok(observed.map_or_else(|| sum.to_string().into_bytes(), <[u8]>::to_vec))
+}
+
+pub(super) fn string(it: &mut Evaluation<'_>, key: &[u8]) -> Result<Option<Vec<u8>>, Failure> {
+    Ok(string_entry(it, key)?.map(|entry| entry.value))
+}
+
+pub(super) fn string_entry(
+    it: &mut Evaluation<'_>,
+    key: &[u8],
+) -> Result<Option<Entry<Vec<u8>>>, Failure> {
+    typed(it, key)
+}
+
+pub(super) fn float(word: &[u8]) -> Result<f64, Failure> {
     let number = str::from_utf8(word).ok().and_then(|text| text.parse::<f64>().ok());
     number.filter(|number| number.is_finite()).ok_or(Rejected)
 }
 
-fn zero() -> Entry {
+fn zero() -> Entry<Vec<u8>> {
     Entry { value: b"0".to_vec(), deadline: None }
 }

@@ -7,7 +7,7 @@ use std::mem;
 
 use evenkeel_wire::table::{CommandInfo, Group};
 
-use super::{Model, Outcome, Rejected, execute, model};
+use super::{Failure, Model, Outcome, Rejected, execute, model};
 use crate::Difference;
 use crate::reply::{Expected, Reply};
 use crate::state::{Connection, Evaluation, Watch};
@@ -31,7 +31,7 @@ fn multi(it: &mut Evaluation<'_>, _: &[Vec<u8>]) -> Outcome {
     Ok(Expected::ok())
 }
 
-fn reject_in_transaction(it: &mut Evaluation<'_>) -> Result<(), Rejected> {
+fn reject_in_transaction(it: &mut Evaluation<'_>) -> Result<(), Failure> {
     if it.state.connection.queue.is_none() {
         return Ok(());
     }

@@ -1,7 +1,7 @@
 //! The values of the placeholders in a command's syntax. Each has usual values, which collide
 //! often, and rare ones that are extreme or invalid.
 
-use super::Generator;
+use super::{Generator, REPEAT_MAX};
 
 const MAX: &str = "9223372036854775807";
 const MIN: &str = "-9223372036854775808";
@@ -34,11 +34,75 @@ const INVALID_TIMES: &[&str] = &["0", "-1", "1.5", "", MAX];
 const PATTERNS: &[&str] =
     &["*", "*1", "*}?", "*}[01]*", "*}[^0]*", "{[1-4]*", "\\{*\\}2?", "*[0-4]}*", "none"];
 
+/// The members that commands name most often.
+const MEMBERS: &[&str] = &["", "a", "a\0", "ab", "b", "1", "01", "-7"];
+/// Number of other members. With them, a hash or a set still fits in one page of a scan.
+const NUMBERED_MEMBER_COUNT: usize = 72;
+/// The sizes of large elements in bytes. A few of them exceed a tree node of the server.
+const LARGE_SIZES: [usize; 6] = [300, 350, 500, 700, 1_000, 1_498];
+/// Maximum number of keys in `keys` and `counted-keys`.
+const KEY_COUNT_MAX: usize = 3;
+const SCORES: &[&str] = &["0", "1", "1", "2", "3", "-1", "1.5", "-2.25", "10", "1e2"];
+/// The arguments of `ZRANGE`.
+const RANGES: &str = "key first-rank last-rank | key first-rank last-rank REV \
+    | key score-min score-max BYSCORE | key score-max score-min REV BYSCORE \
+    | lex-key lex-min lex-max BYLEX | lex-key lex-max lex-min BYLEX REV";
+
 impl Generator {
+    /// Draws the words of one alternative of `syntax`. Placeholders start with a lower-case letter.
+    pub(super) fn words(&mut self, syntax: &str) -> Vec<Vec<u8>> {
+        let alternatives: Vec<&str> = syntax.split('|').collect();
+        let syntax = if alternatives.len() == 1 { syntax } else { self.pick(&alternatives) };
+        let mut words = Vec::new();
+        for name in syntax.split_whitespace() {
+            match self.expansion(name) {
+                Some(syntax) => words.extend(self.words(&syntax)),
+                None if name.starts_with(char::is_lowercase) => words.push(self.argument(name)),
+                None => words.push(self.keyword(name)),
+            }
+        }
+        words
+    }
+
+    /// Returns the syntax of a placeholder that stands for several words.
+    fn expansion(&mut self, placeholder: &str) -> Option<String> {
+        Some(match placeholder {
+            "keys" => "key ".repeat(1 + self.below(KEY_COUNT_MAX)),
+            "counted-keys" => {
+                let count = 1 + self.below(KEY_COUNT_MAX);
+                self.counted_key_count = count;
+                let stated = if self.one_in(30) { self.pick(&[0, -1, 99]) } else { count as i64 };
+                format!("{stated} {}", "key ".repeat(count))
+            }
+            "weights" => "weight ".repeat(self.counted_key_count),
+            "members" => "member ".repeat(1 + self.below(REPEAT_MAX)),
+            "field-values" => "member field-value ".repeat(1 + self.below(REPEAT_MAX)),
+            "scored-members" => "score member ".repeat(1 + self.below(REPEAT_MAX)),
+            "zadd-flags" => "zadd-flag ".repeat(self.below(3)),
+            "pop-option" => "| COUNT pop-count".to_owned(),
+            "any-range" => RANGES.to_owned(),
+            _ => return None,
+        })
+    }
+
     pub(super) fn argument(&mut self, placeholder: &str) -> Vec<u8> {
         match placeholder {
             "key" => self.key(),
             "any-key" => self.any_key(),
+            // One key takes all lexicographic ranges, so that the others keep distinct scores.
+            "lex-key" => self.keys[self.tag][self.options.keys_per_tag].clone(),
+            "member" => self.member(),
+            "field-value" if self.one_in(12) => vec![self.pick(b"vw"); self.pick(&LARGE_SIZES)],
+            "field-value" => self.argument("value"),
+            "rank" | "first-rank" | "last-rank" if self.one_in(3) => {
+                (self.below(60) as i64 - 30).to_string().into_bytes()
+            }
+            "lex-min" | "lex-max" if self.one_in(3) => {
+                [vec![self.pick(b"[(")], self.member()].concat()
+            }
+            "type" if self.has_collections() => {
+                self.pick(&["string", "STRING", "hash", "list", "set", "zset", "ZSET"]).into()
+            }
             "min" | "max" => self.bound(),
             "pattern" => (self.options.prefix.clone() + self.pick(PATTERNS)).into_bytes(),
             "database" => self.options.database.to_string().into_bytes(),
@@ -48,6 +112,23 @@ impl Generator {
                 let all = if self.one_in(8) { rare } else { usual };
                 self.pick(all).into()
             }
+        }
+    }
+
+    /// Returns a field, a member or an element of a list.
+    fn member(&mut self) -> Vec<u8> {
+        if self.one_in(3) {
+            return self.pick(MEMBERS).into();
+        }
+        let number = self.below(NUMBERED_MEMBER_COUNT);
+        let padding = || "m".repeat(LARGE_SIZES[number / 8 % LARGE_SIZES.len()]);
+        // Some large members differ at their start, and some only after a long prefix.
+        match number % 16 {
+            0 => format!("{number}{}", padding()).into_bytes(),
+            8 => format!("{}{number}", padding()).into_bytes(),
+            1 => vec![0xff, number as u8],
+            2..=5 => number.to_string().into_bytes(),
+            _ => format!("m{number}").into_bytes(),
         }
     }
 
@@ -104,6 +185,29 @@ fn constants(placeholder: &str) -> (&'static [&'static str], &'static [&'static 
         "overflow" => (&["WRAP", "SAT", "sat", "FAIL"], &["NONE"]),
         "cursor" => (&["0"], &["0", "start"]),
         "type" => (&["string", "STRING"], &["hash", "list"]),
+        "member-pattern" => (&["*", "m*", "*1", "?", "[a-b]*", "m[^1]?"], &["none", "a"]),
+        // Valkey, unlike Redis, accepts the largest integer as an index of `LSET`.
+        "rank" => (&["0", "1", "2", "-1", "-2"], &["200", "-200", "one"]),
+        "first-rank" => (&["0", "0", "1", "3", "-5", "-200"], &["200", "-1", MIN, "one"]),
+        "last-rank" => (&["-1", "-1", "-2", "-4", "9", "200"], &["0", "-200", MAX, "1.0"]),
+        "pop-count" => (&["0", "1", "2", "2", "3", "9"], &["200", "25", "-1", "many"]),
+        "signed-count" => (&["0", "1", "2", "5", "-1", "-2", "-5"], &["200", "-40", "many"]),
+        // Redis and Valkey disagree on negative offsets.
+        "limit-offset" => (&["0", "0", "1", "2", "7"], &["200", "one"]),
+        "list-end" => (&["LEFT", "RIGHT"], &["left", "right", "MIN"]),
+        "score-end" => (&["MIN", "MAX"], &["min", "max", "LEFT"]),
+        "side" => (&["BEFORE", "AFTER"], &["before", "after", "AT"]),
+        // A timeout of 0 would block forever.
+        "timeout" => (&["0.01"], &["0.002", "1e-2", "-1", "soon"]),
+        "valid-score" => (SCORES, &["inf", "-inf", "0.1", "-0", "1e20", "1700000000001"]),
+        "score" => (SCORES, &["+inf", "-inf", "0.1", "-0", "2.50", "nan", "1 ", ""]),
+        "score-min" => (&["-inf", "-1", "0", "(0", "1", "(1", "2"], &["(-inf", "inf", "-0", "[1"]),
+        "score-max" => (&["+inf", "0", "1", "1.5", "(2", "(10"], &["(inf", "-inf", "0.1", "nan"]),
+        "lex-min" => (&["-", "-", "[a", "(a", "[m2"], &["+", "(", "a"]),
+        "lex-max" => (&["+", "+", "[b", "(b", "(m5"], &["-", "[", "", "+a"]),
+        "zadd-flag" => (&["NX", "XX", "GT", "LT", "CH", "ch"], &["INCR", "xx"]),
+        "weight" => (&["1", "2", "-1", "0.5", "0"], &["3", "inf", "heavy"]),
+        "aggregate" => (&["SUM", "MIN", "MAX", "max"], &["sum", "AVG"]),
         _ => panic!("unknown placeholder `{placeholder}`"),
     }
 }

@@ -15,7 +15,9 @@ fn generator(seed: u64) -> Generator {
         key_padding: 0,
         database: 0,
     };
-    Generator::new(seed, options)
+    let mut generator = Generator::new(seed, options);
+    generator.enable_collections();
+    generator
 }
 
 fn commands(seed: u64, sequence_count: usize) -> Vec<Command> {
@@ -99,4 +101,22 @@ fn an_unknown_key_is_replaced_and_deleted() {
     assert_eq!(generator.retire_unknown_keys(&checker).as_ref(), Some(&deletion));
     generator.confirm_deletion(&deletion);
     assert_eq!(generator.retire_unknown_keys(&checker), None);
+}
+
+#[test]
+fn collections_are_drawn_only_if_enabled() {
+    let mut generator = Generator::new(SEED, generator(SEED).options);
+    for command in (0..1_000).flat_map(|_| generator.draw()) {
+        assert!(matches!(info_of(&command).and_then(type_of), None | Some(Type::String)));
+    }
+}
+
+#[test]
+fn no_other_argument_of_a_collection_command_is_taken_as_a_key() {
+    for command in commands(SEED, 5_000) {
+        if info_of(&command).and_then(type_of).is_some_and(|kind| kind != Type::String) {
+            let are_own = keys_of(&command).iter().all(|key| key.starts_with(b"p:"));
+            assert!(are_own, "{}", text::print_command(&command));
+        }
+    }
 }

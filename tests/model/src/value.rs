@@ -1,0 +1,90 @@
+//! The types of values.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(crate) type Hash = BTreeMap<Vec<u8>, Vec<u8>>;
+pub(crate) type List = Vec<Vec<u8>>;
+pub(crate) type Set = BTreeSet<Vec<u8>>;
+pub(crate) type SortedSet = BTreeMap<Vec<u8>, Score>;
+
+/// The value of a key. A stored collection is never empty.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Value {
+    String(Vec<u8>),
+    Hash(Hash),
+    List(List),
+    Set(Set),
+    SortedSet(SortedSet),
+}
+
+/// The type of a value.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Type {
+    String,
+    Hash,
+    List,
+    Set,
+    SortedSet,
+}
+
+/// The bits of a score. Their order serves to keep states in a set, and is not the numeric one.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Score(u64);
+
+/// The contents of one variant of `Value`.
+pub(crate) trait Contents: Into<Value> + Default + PartialEq {
+    fn of(value: Value) -> Option<Self>;
+}
+
+macro_rules! contents {
+    ($($variant:ident($contents:ty)),*) => {$(
+        impl From<$contents> for Value {
+            fn from(contents: $contents) -> Value {
+                Value::$variant(contents)
+            }
+        }
+
+        impl Contents for $contents {
+            fn of(value: Value) -> Option<Self> {
+                if let Value::$variant(contents) = value { Some(contents) } else { None }
+            }
+        }
+    )*};
+}
+
+contents!(String(Vec<u8>), Hash(Hash), List(List), Set(Set), SortedSet(SortedSet));
+
+impl Value {
+    pub(crate) fn kind(&self) -> Type {
+        match self {
+            Value::String(_) => Type::String,
+            Value::Hash(_) => Type::Hash,
+            Value::List(_) => Type::List,
+            Value::Set(_) => Type::Set,
+            Value::SortedSet(_) => Type::SortedSet,
+        }
+    }
+}
+
+impl Type {
+    /// Returns the reply of `TYPE`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Type::String => "string",
+            Type::Hash => "hash",
+            Type::List => "list",
+            Type::Set => "set",
+            Type::SortedSet => "zset",
+        }
+    }
+}
+
+impl Score {
+    pub(crate) fn new(number: f64) -> Score {
+        Score((number + 0.0).to_bits()) // Adding zero turns -0 into 0.
+    }
+
+    pub(crate) fn get(self) -> f64 {
+        f64::from_bits(self.0)
+    }
+}
