@@ -6,7 +6,7 @@
 //! every frame:
 //! offset  size  field
 //!      0     4  magic            0x4B42_4B45, "EKBK"
-//!      4     1  version          1
+//!      4     1  version          1, or 4 for a part with a value that is no string
 //!      5     1  kind             1 header, 2 part, 3 shard end, 4 end
 //!      6     2  zero
 //!      8     4  body_size        bytes, 0..=BODY_SIZE_MAX
@@ -60,8 +60,11 @@ pub const PART_SIZE: usize = 128 * 1024;
 pub const SHARD_COUNT_MAX: u32 = 16_384;
 /// Maximum size of `Header::software`, in bytes.
 pub const SOFTWARE_SIZE_MAX: usize = 256;
-/// The format version that `Writer` writes, and the newest that `Reader` can read.
+/// The format version of every frame, except for a part that needs a newer one.
 pub const VERSION: u8 = 1;
+
+/// The format version of a part with a value that is no string.
+const TYPES_VERSION: u8 = 4;
 
 const MAGIC: u32 = 0x4B42_4B45;
 const KIND_HEADER: u8 = 1;

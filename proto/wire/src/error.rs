@@ -57,6 +57,8 @@ pub enum ErrorKind {
     InvalidPeerReply,
     /// Too few replicas of a multi-master keyspace answered.
     NoReplicas,
+    /// The key's value has another type than the command needs.
+    WrongType,
 }
 
 /// What a failed request did to the data.
@@ -80,7 +82,8 @@ pub struct RequestError {
 
 impl ErrorKind {
     /// Every kind but `Rejected`, which is the default.
-    const DECODABLE: [ErrorKind; 19] = [
+    const DECODABLE: [ErrorKind; 20] = [
+        ErrorKind::WrongType,
         ErrorKind::NoReplicas,
         ErrorKind::TransactionAborted,
         ErrorKind::CrossSlot,
@@ -120,6 +123,7 @@ impl ErrorKind {
             ErrorKind::NoLeader => "CLUSTERDOWN ",
             ErrorKind::NoReplicas => "NOREPLICAS ",
             ErrorKind::Timeout => "TIMEOUT ",
+            ErrorKind::WrongType => "WRONGTYPE ",
             ErrorKind::DiskFull => "DISKFULL ",
             ErrorKind::OutOfMemory => "OOM ",
             ErrorKind::Busy => "BUSY ",
@@ -158,6 +162,7 @@ impl ErrorKind {
             | ErrorKind::Busy
             | ErrorKind::Loading
             | ErrorKind::TryAgain
+            | ErrorKind::WrongType
             | ErrorKind::SnapshotGone => Outcome::NotApplied,
             ErrorKind::Incomplete
             | ErrorKind::Timeout

@@ -31,8 +31,8 @@ mod encode;
 
 pub use decode::{Limits, ReplyError, Scanner, decode};
 pub use encode::{
-    write_array_header, write_bulk, write_double, write_error, write_integer, write_map_header,
-    write_null, write_push_header, write_simple,
+    double_text, write_array_header, write_bulk, write_double, write_error, write_integer,
+    write_map_header, write_null, write_push_header, write_simple,
 };
 
 /// The protocol version of a connection. `HELLO` changes it.

@@ -77,6 +77,8 @@ pub const VERSION_SCRIPTS: u32 = 3;
 pub const VERSION_PUBSUB: u32 = 3;
 /// The cluster version that adds transactions across shards, and their log entries.
 pub const VERSION_TRANSACTIONS: u32 = 3;
+/// The first cluster version whose values can be hashes, lists, sets and sorted sets.
+pub const VERSION_COLLECTIONS: u32 = 3;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = VERSION_RENEWALS;
 

@@ -3,7 +3,8 @@
 //! ```text
 //! size  field
 //!    4  key_size
-//!    4  value_size
+//!    3  value_size
+//!    1  value_type       0 for a string; bit 7 marks a chunk of another key's value
 //!    8  expires_at_ms    Unix milliseconds, 0 for no expiry
 //!    …  key, value
 //! ```
@@ -19,6 +20,10 @@ pub const ENTRY_OVERHEAD: usize = 16;
 
 /// Size of the fields that precede a part's entries, in bytes.
 const PART_HEAD_SIZE: usize = 8;
+
+/// Offset of `value_type` in an entry.
+const TYPE_AT: usize = 7;
+const TYPE_HIDDEN: u8 = 0x80;
 
 /// A key with its value and expiry.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -49,13 +54,22 @@ impl<'a> Entries<'a> {
         self.bytes.len()
     }
 
-    /// Iterates over the entries in order.
+    /// Returns the number of entries that are not chunks.
+    pub fn key_count(&self) -> u32 {
+        self.typed().filter(|(_, value_type)| value_type & TYPE_HIDDEN == 0).count() as u32
+    }
+
+    /// Iterates over the entries in order. Only `typed` tells strings from other values.
     pub fn iter(&self) -> impl Iterator<Item = Entry<'a>> + use<'a> {
+        self.typed().map(|(entry, _)| entry)
+    }
+
+    /// Like `iter`, with the type of each value.
+    pub fn typed(&self) -> impl Iterator<Item = (Entry<'a>, u8)> + use<'a> {
         let mut rest = self.bytes;
         core::iter::from_fn(move || {
             let (entry, after) = read_entry(rest)?;
-            rest = after;
-            Some(entry)
+            Some((entry, core::mem::replace(&mut rest, after)[TYPE_AT]))
         })
     }
 }
@@ -116,6 +130,13 @@ impl PartBuilder {
         self.count += 1;
     }
 
+    /// Like `push`, for a value of any type.
+    pub fn push_typed(&mut self, entry: &Entry<'_>, value_type: u8) {
+        let start = self.bytes.len();
+        self.push(entry);
+        self.bytes[start + TYPE_AT] = value_type;
+    }
+
     /// Returns the number of entries.
     pub fn count(&self) -> u32 {
         self.count
@@ -142,7 +163,7 @@ pub(super) fn read_entry(bytes: &[u8]) -> Option<(Entry<'_>, &[u8])> {
     let (value_size, rest) = read_u32(rest)?;
     let (expires_at_ms, rest) = rest.split_first_chunk()?;
     let (key, rest) = rest.split_at_checked(key_size as usize)?;
-    let (value, rest) = rest.split_at_checked(value_size as usize)?;
+    let (value, rest) = rest.split_at_checked(value_size as usize & 0xff_ffff)?;
     Some((Entry { key, value, expires_at_ms: u64::from_le_bytes(*expires_at_ms) }, rest))
 }
 

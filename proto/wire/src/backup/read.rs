@@ -6,8 +6,8 @@ use crc32fast::Hasher;
 
 use super::{
     BODY_SIZE_MAX, End, Entries, HEAD_SIZE, Header, KIND_END, KIND_HEADER, KIND_PART,
-    KIND_SHARD_END, MAGIC, SHARD_COUNT_MAX, SOFTWARE_SIZE_MAX, ShardEnd, Size, VERSION, entries,
-    head_checksum,
+    KIND_SHARD_END, MAGIC, SHARD_COUNT_MAX, SOFTWARE_SIZE_MAX, ShardEnd, Size, TYPES_VERSION,
+    VERSION, entries, head_checksum,
 };
 
 /// The location and kind of an error in a backup file.
@@ -164,7 +164,7 @@ impl Reader {
             return Err(Fault::Head);
         }
         let (version, kind, size) = (head[4], head[5], number(8) as usize);
-        if VERSION < version {
+        if VERSION < version && (version, kind) != (TYPES_VERSION, KIND_PART) {
             return Err(Fault::Newer(version));
         }
         let index = u64::from(number(16)) | u64::from(number(20)) << 32;
@@ -187,8 +187,9 @@ impl Reader {
             KIND_PART => {
                 let (shard, entries) = entries::part(body).ok_or(Fault::Malformed)?;
                 self.expect_shard(shard)?;
-                self.shard_total.add(entries.count(), entries.size());
-                self.file_total.add(entries.count(), entries.size());
+                let key_count = entries.key_count();
+                self.shard_total.add(key_count, entries.size());
+                self.file_total.add(key_count, entries.size());
                 Ok(Frame::Part(shard, entries))
             }
             KIND_SHARD_END => {

@@ -6,7 +6,8 @@ use crc32fast::Hasher;
 
 use super::{
     BODY_SIZE_MAX, End, HEAD_SIZE, Header, KIND_END, KIND_HEADER, KIND_PART, KIND_SHARD_END, MAGIC,
-    SHARD_COUNT_MAX, SOFTWARE_SIZE_MAX, ShardEnd, Size, VERSION, entries, head_checksum,
+    SHARD_COUNT_MAX, SOFTWARE_SIZE_MAX, ShardEnd, Size, TYPES_VERSION, VERSION, entries,
+    head_checksum,
 };
 
 /// The state of a `Writer` at a frame boundary. `Writer::rollback` can return to it.
@@ -79,9 +80,11 @@ impl Writer {
         if shard != self.progress.shard || self.shard_count <= shard || entries.count() == 0 {
             return false;
         }
-        self.progress.size.add(entries.count(), entries.size());
-        self.progress.shard_total.add(entries.count(), entries.size());
-        self.frame(KIND_PART, part, target);
+        let key_count = entries.key_count();
+        self.progress.size.add(key_count, entries.size());
+        self.progress.shard_total.add(key_count, entries.size());
+        let has_types = entries.typed().any(|(_, value_type)| value_type != 0);
+        self.frame_in(if has_types { TYPES_VERSION } else { VERSION }, KIND_PART, part, target);
         true
     }
 
@@ -117,10 +120,14 @@ impl Writer {
     }
 
     fn frame(&mut self, kind: u8, body: &[u8], target: &mut Vec<u8>) {
+        self.frame_in(VERSION, kind, body, target);
+    }
+
+    fn frame_in(&mut self, version: u8, kind: u8, body: &[u8], target: &mut Vec<u8>) {
         assert!(body.len() <= BODY_SIZE_MAX, "the frame body is too large");
         let start = target.len();
         target.extend_from_slice(&MAGIC.to_le_bytes());
-        target.extend_from_slice(&[VERSION, kind, 0, 0]);
+        target.extend_from_slice(&[version, kind, 0, 0]);
         target.extend_from_slice(&(body.len() as u32).to_le_bytes());
         target.extend_from_slice(&crc32fast::hash(body).to_le_bytes());
         target.extend_from_slice(&self.progress.index.to_le_bytes());

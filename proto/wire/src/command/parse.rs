@@ -99,7 +99,14 @@ fn unknown(name: &[u8], arguments: &Arguments<'_>) -> CommandError {
         let arg = table::printable(argument, ECHO_SIZE_MAX - beginning.len());
         beginning += &format!("'{arg}' ");
     }
-    CommandError::Unknown { name: table::printable(name, ECHO_SIZE_MAX), arguments: beginning }
+    let name = table::printable(name, ECHO_SIZE_MAX);
+    beginning += match name.to_ascii_lowercase().as_str() {
+        "pfadd" | "pfcount" | "pfmerge" => "(HyperLogLog is not supported)",
+        name if name.starts_with("geo") => "(geospatial indexes are not supported)",
+        name if name.contains('.') => "(modules are not supported)",
+        _ => "",
+    };
+    CommandError::Unknown { name, arguments: beginning }
 }
 
 /// A command's arguments and its entry in the command table.

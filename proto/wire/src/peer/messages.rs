@@ -306,7 +306,8 @@ pub struct SnapshotItem {
     /// The value.
     #[prost(bytes = "bytes", tag = "2")]
     pub value: Bytes,
-    /// The key's version, which is the log index of the entry that wrote it.
+    /// The key's version, which is the log index of the entry that wrote it. From cluster version 3 on,
+    /// the highest byte is the type of the value.
     #[prost(uint64, tag = "3")]
     pub version: u64,
     /// Expiry time in Unix milliseconds, or 0 for no expiry.

@@ -73,6 +73,8 @@ pub enum Kind {
     Sharded = 2,
     /// The changes of all keys. The name is empty.
     Changes = 3,
+    /// The elements of a key that blocked clients wait for. The name is the keyspace number and the key.
+    Elements = 4,
 }
 
 /// The subscribers of one name on the sender.
@@ -94,7 +96,7 @@ pub struct Subscription {
 #[derive(Clone, PartialEq, prost::Message)]
 #[non_exhaustive]
 pub struct Publication {
-    /// `Channel` or `Sharded`.
+    /// `Channel`, `Sharded` or `Elements`.
     #[prost(enumeration = "Kind", tag = "1")]
     pub kind: i32,
     /// The channel.

@@ -137,7 +137,8 @@ pub fn write_double<B: BufMut>(number: f64, protocol: Protocol, target: &mut B) 
     }
 }
 
-fn double_text(number: f64) -> String {
+/// Returns the text of a double in a reply.
+pub fn double_text(number: f64) -> String {
     let mut text = String::new();
     let size = number.abs();
     let result = if number.is_nan() {

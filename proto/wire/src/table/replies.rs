@@ -174,7 +174,7 @@ impl Specs {
             Reply::Integer(i64::from(info.keys.step)),
             Reply::Set(categories.map(|name| Reply::Simple(format!("@{name}").into())).collect()),
             Reply::Array(vec![]),
-            Reply::Array(key_specification(info).into_iter().collect()),
+            Reply::Array(key_specifications(info)),
             Reply::Array(self.subcommands(info).map(|it| self.entry(it)).collect()),
         ])
     }
@@ -232,6 +232,11 @@ impl Specs {
     }
 }
 
+fn key_specifications(info: &Spec) -> Vec<Reply> {
+    let fixed = info.key_count_index.map(|_| Spec { key_count_index: None, ..*info });
+    fixed.iter().chain([info]).filter_map(key_specification).collect()
+}
+
 fn key_specification(info: &Spec) -> Option<Reply> {
     if !info.has_keys() {
         return None;
@@ -270,6 +275,7 @@ fn map<const N: usize>(fields: [(&'static str, Reply); N]) -> Reply {
 fn categories_of(info: &Spec) -> Vec<&'static str> {
     let group = match info.group {
         "generic" => Some("keyspace"),
+        "sorted-set" => Some("sortedset"),
         "transactions" => Some("transaction"),
         "server" | "cluster" => None,
         group => Some(group),

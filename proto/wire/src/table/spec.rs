@@ -51,7 +51,7 @@ impl Spec {
     /// Makes the arguments from `first` to `last` keys. A negative index counts from the end.
     #[must_use]
     pub const fn with_keys(self, first: u8, last: i8) -> Spec {
-        Spec { keys: KeyPositions { first, last, step: 1 }, ..self }
+        Spec { keys: KeyPositions { first, last, step: if first == 0 { 0 } else { 1 } }, ..self }
     }
 
     /// Makes an argument the number of keys that follow it.

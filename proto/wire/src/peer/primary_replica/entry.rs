@@ -9,6 +9,7 @@
 //! | `Clear` | 4 | shard 2 |
 //! | `Refill` | 5 | shard 2, epoch 8 |
 //! | `Touch` | 6 | key size 2, key |
+//! | `PutTyped` | 7 | the fields of tag 2, then the value type 1 |
 //!
 //! Integers are little-endian.
 
@@ -20,6 +21,7 @@ const DELETE: u8 = 3;
 const CLEAR: u8 = 4;
 const REFILL: u8 = 5;
 const TOUCH: u8 = 6;
+const PUT_TYPED: u8 = 7;
 
 /// A change to a replica's copy of a keyspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -56,6 +58,17 @@ pub enum Entry<'a> {
         /// The key.
         key: &'a [u8],
     },
+    /// Sets a key to a value that is no string. Needs cluster version 3.
+    PutTyped {
+        /// The key.
+        key: &'a [u8],
+        /// The value.
+        value: &'a [u8],
+        /// The type of the value.
+        value_type: u8,
+        /// The expiry time in Unix milliseconds, or 0 for none.
+        expires_at_ms: u64,
+    },
 }
 
 /// Iterates over encoded entries, each with its keyspace id. Ends after the first error.
@@ -67,7 +80,15 @@ pub struct Entries<'a>(&'a [u8]);
 #[error("a replication entry is malformed")]
 pub struct MalformedEntry;
 
-impl Entry<'_> {
+impl<'a> Entry<'a> {
+    /// Returns a `Put` for the type 0, and otherwise a `PutTyped`.
+    pub fn put(key: &'a [u8], value: &'a [u8], value_type: u8, expires_at_ms: u64) -> Entry<'a> {
+        match value_type {
+            0 => Entry::Put { key, value, expires_at_ms },
+            _ => Entry::PutTyped { key, value, value_type, expires_at_ms },
+        }
+    }
+
     /// Appends the entry to `target`.
     ///
     /// # Panics
@@ -82,12 +103,16 @@ impl Entry<'_> {
         match *self {
             Entry::Put { key, value, expires_at_ms } => {
                 start(if expires_at_ms == 0 { PUT } else { PUT_EXPIRING }, key.len());
-                target.extend_from_slice(key);
-                target.put_u32_le(value.len().try_into().expect("the size of a value is limited"));
-                target.extend_from_slice(value);
+                put_pair(key, value, target);
                 if expires_at_ms != 0 {
                     target.put_u64_le(expires_at_ms);
                 }
+            }
+            Entry::PutTyped { key, value, value_type, expires_at_ms } => {
+                start(PUT_TYPED, key.len());
+                put_pair(key, value, target);
+                target.put_u64_le(expires_at_ms);
+                target.put_u8(value_type);
             }
             Entry::Delete { key } => {
                 start(DELETE, key.len());
@@ -116,12 +141,13 @@ impl<'a> Entries<'a> {
         let [tag, a, b, c, d] = self.array()?;
         let (keyspace, first) = (u16::from_le_bytes([a, b]), u16::from_le_bytes([c, d]));
         let entry = match tag {
-            PUT | PUT_EXPIRING => {
+            PUT | PUT_EXPIRING | PUT_TYPED => {
                 let key = self.0.split_off(..usize::from(first))?;
                 let size = u32::from_le_bytes(self.array()?);
                 let value = self.0.split_off(..size as usize)?;
                 let expires_at_ms = if tag == PUT { 0 } else { u64::from_le_bytes(self.array()?) };
-                Entry::Put { key, value, expires_at_ms }
+                let [value_type] = if tag == PUT_TYPED { self.array()? } else { [0] };
+                Entry::put(key, value, value_type, expires_at_ms)
             }
             DELETE => Entry::Delete { key: self.0.split_off(..usize::from(first))? },
             TOUCH => Entry::Touch { key: self.0.split_off(..usize::from(first))? },
@@ -151,4 +177,11 @@ impl<'a> Iterator for Entries<'a> {
         }
         Some(entry.ok_or(MalformedEntry))
     }
+}
+
+#[inline]
+fn put_pair(key: &[u8], value: &[u8], target: &mut BytesMut) {
+    target.extend_from_slice(key);
+    target.put_u32_le(value.len().try_into().expect("the size of a value is limited"));
+    target.extend_from_slice(value);
 }
