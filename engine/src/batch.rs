@@ -8,11 +8,12 @@
 //!      …     …  operations     one after another, to the end of the payload
 //!
 //! an operation:
-//!      0     1  tag            0 delete, 1 put, 2 put with a deadline
+//!      0     1  tag            0 delete, 1 put, 2 put with a deadline; a put with a type adds 4
 //!      1     …  key_size       varint, 0..=KEY_SIZE_MAX
 //!      …     …  key
-//!      …     8  expires_at_ms  tag 2 only: Unix milliseconds, little-endian, never 0
-//!      …     …  value_size     varint, 0..=VALUE_SIZE_MAX; tags 1 and 2 only
+//!      …     1  value_type     tags 5 and 6 only: never 0
+//!      …     8  expires_at_ms  tags 2 and 6 only: Unix milliseconds, little-endian, never 0
+//!      …     …  value_size     varint, 0..=VALUE_SIZE_MAX; puts only
 //!      …     …  value
 //! ```
 //!
@@ -24,6 +25,8 @@
 use std::iter::FusedIterator;
 
 use bytes::Bytes;
+
+use crate::ValueType;
 
 /// Maximum key size, in bytes. The empty key is valid.
 pub const KEY_SIZE_MAX: usize = 64 * 1024;
@@ -38,6 +41,7 @@ const FORMAT: u8 = 1;
 const TAG_DELETE: u8 = 0;
 const TAG_PUT: u8 = 1;
 const TAG_PUT_EXPIRING: u8 = 2;
+const FLAG_TYPED: u8 = 4;
 /// Large enough to encode each of the limits above.
 const VARINT_SIZE_MAX: usize = 5;
 
@@ -118,10 +122,25 @@ impl BatchBuilder {
     /// If the key, the value or the batch exceeds its limit. The front end rejects such commands
     /// earlier.
     pub fn put(&mut self, key: &[u8], value: &[u8], expires_at_ms: u64) {
+        self.put_typed(key, (value, ValueType::STRING), expires_at_ms);
+    }
+
+    /// Like `put`, for a value of any type.
+    pub fn put_typed(
+        &mut self,
+        key: &[u8],
+        (value, value_type): (&[u8], ValueType),
+        expires_at_ms: u64,
+    ) {
         assert!(value.len() <= VALUE_SIZE_MAX, "the front end rejects oversized values");
         let tag = if expires_at_ms == 0 { TAG_PUT } else { TAG_PUT_EXPIRING };
         self.bytes.reserve(operation_size_max(key.len(), value.len()));
-        self.start(tag, key);
+        if value_type == ValueType::STRING {
+            self.start(tag, key);
+        } else {
+            self.start(tag | FLAG_TYPED, key);
+            self.bytes.push(value_type.to_byte());
+        }
         if expires_at_ms != 0 {
             self.bytes.extend_from_slice(&expires_at_ms.to_le_bytes());
         }
@@ -166,6 +185,7 @@ impl BatchBuilder {
 /// Returns an upper bound on the encoded size of a put with these key and value sizes, in bytes. A
 /// delete is smaller.
 pub fn operation_size_max(key_size: usize, value_size: usize) -> usize {
+    // No key size needs a whole varint, which leaves a byte for the type.
     1 + VARINT_SIZE_MAX + key_size + 8 + VARINT_SIZE_MAX + value_size
 }
 
@@ -216,6 +236,12 @@ impl<'a> Batch<'a> {
         Operations { rest: self.operations, left: self.operation_count }
     }
 
+    /// Like `operations`, with the type of each value.
+    pub fn typed_operations(&self) -> impl Iterator<Item = (Operation<'a>, ValueType)> + use<'a> {
+        let mut operations = self.operations();
+        std::iter::from_fn(move || operations.next_typed())
+    }
+
     /// Returns the operation at the zero-based `index`, in linear time.
     pub fn operation(&self, index: u32) -> Option<Operation<'a>> {
         self.operations().nth(index as usize)
@@ -229,12 +255,18 @@ pub struct Operations<'a> {
     left: usize,
 }
 
+impl<'a> Operations<'a> {
+    fn next_typed(&mut self) -> Option<(Operation<'a>, ValueType)> {
+        self.left = self.left.checked_sub(1)?;
+        Some(take_operation(&mut self.rest).expect("`Batch::decode` validated the payload"))
+    }
+}
+
 impl<'a> Iterator for Operations<'a> {
     type Item = Operation<'a>;
 
     fn next(&mut self) -> Option<Operation<'a>> {
-        self.left = self.left.checked_sub(1)?;
-        Some(take_operation(&mut self.rest).expect("`Batch::decode` validated the payload"))
+        self.next_typed().map(|(operation, _)| operation)
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
@@ -245,14 +277,19 @@ impl<'a> Iterator for Operations<'a> {
 impl ExactSizeIterator for Operations<'_> {}
 impl FusedIterator for Operations<'_> {}
 
-fn take_operation<'a>(rest: &mut &'a [u8]) -> Result<Operation<'a>, BatchError> {
+fn take_operation<'a>(rest: &mut &'a [u8]) -> Result<(Operation<'a>, ValueType), BatchError> {
     let [tag] = *take(rest, 1)? else { unreachable!("took one byte") };
-    if TAG_PUT_EXPIRING < tag {
+    let (tag, is_typed) = (tag & !FLAG_TYPED, tag & FLAG_TYPED != 0);
+    if TAG_PUT_EXPIRING < tag || is_typed && tag == TAG_DELETE {
         return Err(BatchError::Field("tag"));
     }
     let key = take_sized(rest, "key_size", KEY_SIZE_MAX)?;
     if tag == TAG_DELETE {
-        return Ok(Operation::Delete { key });
+        return Ok((Operation::Delete { key }, ValueType::STRING));
+    }
+    let value_type = ValueType::from_byte(if is_typed { take(rest, 1)?[0] } else { 0 });
+    if is_typed && value_type == ValueType::STRING {
+        return Err(BatchError::Field("value_type"));
     }
     let mut expires_at_ms = 0;
     if tag == TAG_PUT_EXPIRING {
@@ -263,7 +300,7 @@ fn take_operation<'a>(rest: &mut &'a [u8]) -> Result<Operation<'a>, BatchError> 
         }
     }
     let value = take_sized(rest, "value_size", VALUE_SIZE_MAX)?;
-    Ok(Operation::Put { key, value, expires_at_ms })
+    Ok((Operation::Put { key, value, expires_at_ms }, value_type))
 }
 
 fn take_sized<'a>(

@@ -513,9 +513,9 @@ pub fn copy_to_cold(
     (key, value): (&[u8], &[u8]),
     from: (Location, u32),
 ) -> Result<u64, EngineError> {
-    let found = store.peek(slot, key).expect("the key exists");
+    let (found, value_type) = store.peek_typed(slot, key).expect("the key exists");
     let mut copy = BatchBuilder::new(&[]);
-    copy.put(key, value, found.expires_at_ms);
+    copy.put_typed(key, (value, value_type), found.expires_at_ms);
     let payload = copy.finish();
     let moved = Record {
         kind: RecordKind::Moved,

@@ -37,6 +37,7 @@ use self::stream::{ITEM_OVERHEAD_MAX, Item};
 use self::superblock::Superblock;
 use self::tombstones::{Tombstone, TombstoneWriter};
 use self::work::{Busy, Purpose};
+use crate::ValueType;
 use crate::bugs::{Bug, planted};
 pub use crate::compat::flash::*;
 use crate::disk::{BLOCK_SIZE, Disk, Ticket};
@@ -341,6 +342,11 @@ impl Flash {
     /// Offers a value that is evicted from memory. It is admitted if there is capacity and it was
     /// read or was recently offered before.
     pub fn admit(&mut self, candidate: &Candidate<'_>) {
+        self.admit_typed(candidate, ValueType::STRING);
+    }
+
+    /// Like `admit`, for a value of any type; see `take_type`.
+    pub fn admit_typed(&mut self, candidate: &Candidate<'_>, value_type: ValueType) {
         let Candidate { key, value, expires_at_ms, was_read } = *candidate;
         if !self.admits() {
             return;
@@ -361,7 +367,7 @@ impl Flash {
             self.status.refused_busy += 1;
         } else if !self.rate.take(size) {
             self.status.refused_rate += 1;
-        } else if self.append(fingerprint, &Item { key, value, expires_at_ms }) {
+        } else if self.append(fingerprint, &Item { key, value, value_type, expires_at_ms }) {
             self.status.admitted += 1;
             self.status.admitted_bytes += size as u64;
         } else {

@@ -24,6 +24,7 @@ mod log;
 mod record;
 pub mod scrub;
 pub mod store;
+mod value_type;
 pub mod version;
 
 pub use self::compat::root::*;
@@ -37,3 +38,4 @@ pub use self::log::{
     Pin, ReadOnlyLog, ReadTicket, ScanTicket,
 };
 pub use self::record::{Record, RecordKind, Replay, Sequence};
+pub use self::value_type::ValueType;

@@ -21,17 +21,18 @@
 
 use self::arena::{Arena, Effort, QUEUES, SLACK_BYTES};
 use self::deadlines::Deadlines;
+use self::hidden::HiddenKeys;
 use self::item::{HEADER_SIZE_MAX, Header, ValuePointer};
 use self::ordered_index::OrderedIndex;
 use self::policy::Policy;
 use self::segment_usage::SegmentUsage;
 use self::spill_table::SpillTable;
-use crate::Location;
 use crate::batch::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use crate::buggify::{BuggifyPoint, buggify};
 pub use crate::compat::store::*;
 use crate::histogram::Histogram;
 use crate::index::{self, Index, ItemAddress, Tag};
+use crate::{Location, ValueType};
 
 pub use self::deadlines::Due;
 pub use self::ordered_index::KeyRange;
@@ -47,6 +48,7 @@ mod arena;
 mod budget;
 mod change;
 mod deadlines;
+mod hidden;
 mod item;
 mod ordered_index;
 mod pages;
@@ -144,6 +146,9 @@ pub struct Evicted<'a> {
 /// store.
 pub type EvictionListener = Box<dyn FnMut(&Evicted<'_>)>;
 
+/// An `EvictionListener` that also gets the value's type.
+pub type TypedEvictionListener = Box<dyn FnMut(&Evicted<'_>, ValueType)>;
+
 /// Why the store has removed a key on its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
@@ -205,7 +210,8 @@ pub struct Store {
     ordered_index: Option<OrderedIndex>,
     /// See `Store::ordered_data_bytes`.
     ordered_data_bytes: u64,
-    listener: Option<EvictionListener>,
+    hidden: HiddenKeys,
+    listener: Option<TypedEvictionListener>,
     removal_listener: Option<RemovalListener>,
 }
 
@@ -239,6 +245,7 @@ impl Store {
             segment_usage: SegmentUsage::default(),
             ordered_index: None,
             ordered_data_bytes: 0,
+            hidden: HiddenKeys::default(),
             listener: None,
             removal_listener: None,
         }
@@ -255,7 +262,12 @@ impl Store {
     }
 
     /// Sets the callback that a `MemoryOnly` store calls for every evicted key.
-    pub fn set_eviction_listener(&mut self, listener: EvictionListener) {
+    pub fn set_eviction_listener(&mut self, mut listener: EvictionListener) {
+        self.set_typed_eviction_listener(Box::new(move |evicted, _| listener(evicted)));
+    }
+
+    /// Like `set_eviction_listener`, for values of any type.
+    pub fn set_typed_eviction_listener(&mut self, listener: TypedEvictionListener) {
         self.listener = Some(listener);
     }
 
@@ -267,6 +279,11 @@ impl Store {
     /// Looks up a key and marks it as used. Does not allocate, and writes at most one byte of the
     /// item.
     pub fn get(&mut self, slot: u16, key: &[u8]) -> Option<Found<'_>> {
+        self.get_typed(slot, key).map(|(found, _)| found)
+    }
+
+    /// Like `get`, with the value's type.
+    pub fn get_typed(&mut self, slot: u16, key: &[u8]) -> Option<(Found<'_>, ValueType)> {
         let Some(address) = self.find_and_record(slot, key) else {
             self.stats.misses += 1;
             return None;
@@ -275,7 +292,7 @@ impl Store {
             self.stats.hits += 1;
             self.used(address);
         }
-        Some(self.found(address))
+        Some(self.found_typed(address))
     }
 
     /// Marks a key as used like `get`, but counts no hit or miss. Returns whether it is present.
@@ -301,6 +318,17 @@ impl Store {
     /// Looks up a key without updating the eviction state or the counters.
     pub fn peek(&self, slot: u16, key: &[u8]) -> Option<Found<'_>> {
         self.find_checked(slot, Tag::of(self.hash(key)), key).map(|address| self.found(address))
+    }
+
+    /// Like `peek`, with the value's type.
+    pub fn peek_typed(&self, slot: u16, key: &[u8]) -> Option<(Found<'_>, ValueType)> {
+        self.find_checked(slot, Tag::of(self.hash(key)), key).map(|it| self.found_typed(it))
+    }
+
+    /// Returns the type of a key's value, or `STRING` for an absent key. Only strings are spilled.
+    pub fn value_type(&self, slot: u16, key: &[u8]) -> ValueType {
+        let address = self.find(slot, Tag::of(self.hash(key)), key);
+        address.map_or(ValueType::STRING, |address| self.header(address).value_type)
     }
 
     /// Like `peek`, but returns `None` for a spilled key instead of panicking.
@@ -338,6 +366,19 @@ impl Store {
         expires_at_ms: u64,
         pointer: Option<(Location, u32)>,
     ) {
+        self.put_typed(slot, key, (value, ValueType::STRING), version, expires_at_ms, pointer);
+    }
+
+    /// Like `put`, for a value of any type.
+    pub fn put_typed(
+        &mut self,
+        slot: u16,
+        key: &[u8],
+        (value, value_type): (&[u8], ValueType),
+        version: u64,
+        expires_at_ms: u64,
+        pointer: Option<(Location, u32)>,
+    ) {
         self.assert_valid_put(slot, key, value, pointer.is_some());
         let hash = self.hash(key);
         let old = self.find_checked(slot, Tag::of(hash), key);
@@ -355,6 +396,7 @@ impl Store {
         let (location, operation) = pointer.unwrap_or_default();
         let pointer = ValuePointer { location, operation };
         let mut header = Header::new(key, value.len(), version, expires_at_ms, pointer);
+        header.value_type = value_type;
         header.is_changed = self.segment_usage.is_tracking();
         if self.policy.samples(hash) && is_resident {
             self.policy.record_store(hash, header.item_size(self.tier, true) as u32);
@@ -362,7 +404,7 @@ impl Store {
         self.upsert(slot, hash, old, header, key, is_resident.then_some(value));
     }
 
-    /// Like `put`, but with `Eviction::None` it stores the key even if the budget is used up, as a
+    /// Like `put_typed`, but with `Eviction::None` it stores the key even if the budget is used up, as a
     /// replica must. Returns `false`, after removing the old value, only if such a store is out of
     /// addresses.
     ///
@@ -372,20 +414,21 @@ impl Store {
         &mut self,
         slot: u16,
         key: &[u8],
-        value: &[u8],
+        (value, value_type): (&[u8], ValueType),
         version: u64,
         expires_at_ms: u64,
     ) -> bool {
         let may_evict = self.eviction != Eviction::None;
         if may_evict || self.arena.is_out_of_addresses() {
-            self.put(slot, key, value, version, expires_at_ms, None);
+            self.put_typed(slot, key, (value, value_type), version, expires_at_ms, None);
             return may_evict;
         }
         self.assert_valid_put(slot, key, value, false);
         let hash = self.hash(key);
         let old = self.find(slot, Tag::of(hash), key);
         let pointer = ValuePointer { location: Location::default(), operation: 0 };
-        let header = Header::new(key, value.len(), version, expires_at_ms, pointer);
+        let mut header = Header::new(key, value.len(), version, expires_at_ms, pointer);
+        header.value_type = value_type;
         self.upsert(slot, hash, old, header, key, Some(value));
         true
     }
@@ -402,6 +445,26 @@ impl Store {
         value_size: u32,
         version: u64,
         expires_at_ms: u64,
+        pointer: (Location, u32),
+    ) {
+        self.put_typed_pointer(
+            slot,
+            key,
+            (value_size, ValueType::STRING),
+            version,
+            expires_at_ms,
+            pointer,
+        );
+    }
+
+    /// Like `put_pointer`, for a value of any type.
+    pub fn put_typed_pointer(
+        &mut self,
+        slot: u16,
+        key: &[u8],
+        (value_size, value_type): (u32, ValueType),
+        version: u64,
+        expires_at_ms: u64,
         (location, operation): (Location, u32),
     ) {
         assert!(key.len() <= KEY_SIZE_MAX, "the front end rejects oversized keys");
@@ -410,6 +473,7 @@ impl Store {
         let old = self.find_checked(slot, Tag::of(hash), key);
         let pointer = ValuePointer { location, operation };
         let mut header = Header::new(key, value_size as usize, version, expires_at_ms, pointer);
+        header.value_type = value_type;
         header.is_changed = self.segment_usage.is_tracking();
         self.upsert(slot, hash, old, header, key, None);
     }

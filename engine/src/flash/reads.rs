@@ -1,6 +1,6 @@
 //! Value reads from the disk tier. Each takes one device read and verifies the full key.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use super::stream::{Search, Stream};
 use super::tombstones::Tombstone;
 use super::work::Purpose;
 use super::{Event, Flash, Found, ReadTicket, State};
+use crate::ValueType;
 use crate::bugs::{Bug, planted};
 use crate::disk::{Area, BLOCK_SIZE, Buffer, Completion, Operation};
 use crate::keys::DataKey;
@@ -36,6 +37,8 @@ pub(super) struct Reads {
     last: u64,
     waiting: VecDeque<Reading>,
     in_flight: usize,
+    /// The types of completed reads that found no string.
+    types: BTreeMap<ReadTicket, ValueType>,
 }
 
 /// The index's information about an item.
@@ -49,7 +52,7 @@ struct Wanted {
 
 /// The result of searching the pages.
 enum Outcome {
-    Found(Found),
+    Found(Found, ValueType),
     FalsePositive,
     Damaged,
 }
@@ -60,10 +63,13 @@ impl Outcome {
         let Wanted { fingerprint, mask, span } = wanted;
         match stream.find_last(page, span, |item| Fingerprint::of(item.key, mask) == fingerprint) {
             Search::Found(item) if item.key == key || planted(Bug::FingerprintTakenForKey) => {
-                Outcome::Found(Found {
-                    value: Bytes::copy_from_slice(item.value),
-                    expires_at_ms: item.expires_at_ms,
-                })
+                Outcome::Found(
+                    Found {
+                        value: Bytes::copy_from_slice(item.value),
+                        expires_at_ms: item.expires_at_ms,
+                    },
+                    item.value_type,
+                )
             }
             Search::Found(_) | Search::Absent => Outcome::FalsePositive,
             Search::Broken => Outcome::Damaged,
@@ -72,6 +78,12 @@ impl Outcome {
 }
 
 impl Flash {
+    /// Returns the type of the value in an `Event::Read`. A user of `admit_typed` must call this once for
+    /// each such event.
+    pub fn take_type(&mut self, ticket: ReadTicket) -> ValueType {
+        self.reads.types.remove(&ticket).unwrap_or_default()
+    }
+
     pub(super) fn begin_read(
         &mut self,
         fingerprint: Fingerprint,
@@ -150,7 +162,10 @@ impl Flash {
             .get(fingerprint)
             .filter(|location| self.position_of(*location) == position);
         let found = match (location, outcome) {
-            (Some(location), Outcome::Found(found)) => {
+            (Some(location), Outcome::Found(found, value_type)) => {
+                if value_type != ValueType::STRING {
+                    self.reads.types.insert(ticket, value_type);
+                }
                 self.status.hits += 1;
                 if !location.used {
                     self.key_index.put(fingerprint, ItemLocation { used: true, ..location });

@@ -3,7 +3,8 @@
 //! ```text
 //! size   field
 //!    …   key_size     varint, the size plus one; 0 ends the segment's items
-//!    …   value_size   varint, twice the size, plus one if there is a deadline
+//!    …   value_size   varint, twice the size, plus one if there is a deadline; bits 33–40 are
+//!                     the value type
 //! –, 8   deadline     Unix milliseconds
 //!    …   key
 //!    …   value
@@ -13,6 +14,7 @@
 
 use super::key_index::Span;
 use super::page::{self, Address, FOOTERS, NONE, PAYLOAD_SIZE};
+use crate::ValueType;
 use crate::bugs::{Bug, planted};
 use crate::disk::BLOCK_SIZE;
 use crate::format::{u64_at, varint};
@@ -20,7 +22,7 @@ use crate::keys::DataKey;
 use crate::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 
 /// Maximum overhead of an item beyond its key and value, in bytes.
-pub(super) const ITEM_OVERHEAD_MAX: usize = 4 + 5 + 8;
+pub(super) const ITEM_OVERHEAD_MAX: usize = 3 + 6 + 8;
 /// Maximum number of pages that an item spans.
 pub(super) const ITEM_PAGES_MAX: usize =
     (KEY_SIZE_MAX + VALUE_SIZE_MAX + ITEM_OVERHEAD_MAX) / PAYLOAD_SIZE + 2;
@@ -30,6 +32,7 @@ pub(super) const ITEM_PAGES_MAX: usize =
 pub(super) struct Item<'a> {
     pub(super) key: &'a [u8],
     pub(super) value: &'a [u8],
+    pub(super) value_type: ValueType,
     /// Expiry time in Unix milliseconds, or 0 for none.
     pub(super) expires_at_ms: u64,
 }
@@ -38,7 +41,10 @@ impl Item<'_> {
     fn write(&self, target: &mut Vec<u8>) {
         let has_deadline = self.expires_at_ms != 0;
         varint::write(self.key.len() as u64 + 1, target);
-        varint::write((self.value.len() as u64) << 1 | u64::from(has_deadline), target);
+        varint::write(
+            self.value_type.join(self.value.len() as u32) << 1 | u64::from(has_deadline),
+            target,
+        );
         if has_deadline {
             target.extend_from_slice(&self.expires_at_ms.to_le_bytes());
         }
@@ -241,12 +247,17 @@ impl Stream {
 fn item<'a>(rest: &mut &'a [u8]) -> Option<Item<'a>> {
     let key_size = usize::try_from(varint::read(rest)?).ok()? - 1;
     let sizes = varint::read(rest)?;
-    let value_size = usize::try_from(sizes >> 1).ok()?;
+    let (value_type, value_size) = ValueType::split(sizes >> 1);
     let mut take = |size: usize| {
         let (taken, left) = rest.split_at_checked(size)?;
         *rest = left;
         Some(taken)
     };
     let expires_at_ms = if sizes & 1 == 0 { 0 } else { u64_at(take(8)?, 0) };
-    Some(Item { key: take(key_size)?, value: take(value_size)?, expires_at_ms })
+    Some(Item {
+        key: take(key_size)?,
+        value: take(value_size as usize)?,
+        value_type,
+        expires_at_ms,
+    })
 }

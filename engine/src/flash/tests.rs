@@ -4,6 +4,7 @@ use super::KeyHash;
 use super::key_index::{Fingerprint, ItemLocation, KeyFilter, KeyIndex, Span};
 use super::rate::Rate;
 use super::stream::{ITEM_PAGES_MAX, Item, Search, Stream};
+use crate::ValueType;
 
 #[test]
 fn a_span_is_exact_for_small_items_and_an_eighth_too_long_at_most() {
@@ -60,7 +61,12 @@ fn items_are_found_from_the_page_in_which_they_begin() {
     for number in 0_u64..300 {
         let (key, value) =
             (number.to_le_bytes(), vec![number as u8; (number * 37 % 9_000) as usize]);
-        let item = Item { key: &key, value: &value, expires_at_ms: number % 2 * number };
+        let item = Item {
+            value_type: ValueType::from_byte(3),
+            key: &key,
+            value: &value,
+            expires_at_ms: number % 2 * number,
+        };
         pages.insert(number, stream.push(&item));
     }
     stream.drop_front(3);
@@ -90,7 +96,8 @@ fn items_are_found_from_the_page_in_which_they_begin() {
 #[test]
 fn a_truncated_value_does_not_expose_an_older_one_in_the_same_page() {
     let mut stream = Stream::at(1);
-    let item = |value| Item { key: b"key", value, expires_at_ms: 0 };
+    let item =
+        |value| Item { value_type: ValueType::from_byte(3), key: b"key", value, expires_at_ms: 0 };
     let (page, _) = stream.push(&item(&[1; 100]));
     let (same_page, span) = stream.push(&item(&[2; 6_000]));
     assert_eq!((page, same_page, span), (1, 1, 2));

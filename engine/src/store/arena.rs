@@ -16,6 +16,7 @@
 
 use super::item::{self, Header};
 use super::{Tier, spill_table};
+use crate::ValueType;
 use crate::bugs::{Bug, planted};
 use crate::index::ItemAddress;
 
@@ -109,7 +110,9 @@ const EMPTY: Chain =
 impl Queue {
     /// Returns the queue for a key without its value.
     pub(super) fn without_value(header: &Header) -> Queue {
-        if header.expires_at_ms == 0 { Queue::Keys } else { Queue::Volatile }
+        // The spill table has no space for a deadline or a type.
+        let may_spill = header.expires_at_ms == 0 && header.value_type == ValueType::STRING;
+        if may_spill { Queue::Keys } else { Queue::Volatile }
     }
 
     pub(super) fn has_values(self) -> bool {

@@ -9,6 +9,7 @@ use super::{
     CHANCES_MAX, DEAD_PARTS_MIN, Evicted, Eviction, Found, QUEUES, RECLAIMED_COUNT_MAX, Removal,
     SLOTS_PER_GROUP, Store, Tier, URGENT, USUAL, Value,
 };
+use crate::ValueType;
 use crate::bugs::{Bug, planted};
 use crate::index::{ItemAddress, Tag, hash};
 
@@ -45,6 +46,10 @@ impl Store {
     }
 
     pub(super) fn found(&self, address: ItemAddress) -> Found<'_> {
+        self.found_typed(address).0
+    }
+
+    pub(super) fn found_typed(&self, address: ItemAddress) -> (Found<'_>, ValueType) {
         let item = self.arena.item(address);
         let header = Header::read(self.tier, item);
         let value = match self.arena.queue(address) {
@@ -54,7 +59,7 @@ impl Store {
             Queue::Young | Queue::Main => Value::Memory(header.value(item)),
         };
         let Header { version, expires_at_ms, value_size, .. } = header;
-        Found { version, expires_at_ms, value, size: value_size }
+        (Found { version, expires_at_ms, value, size: value_size }, header.value_type)
     }
 
     /// Records a use of an item. Writes one byte, and only if it changes.
@@ -104,8 +109,11 @@ impl Store {
         let _moved = self.index.insert(slot, tag, address);
         self.group_lens[usize::from(slot) / SLOTS_PER_GROUP] += 1;
         self.add_deadline(slot, tag, header.expires_at_ms);
+        self.hidden.add(slot, key, header.value_type);
         if let Some(ordered_index) = &mut self.ordered_index {
-            ordered_index.insert(key);
+            if !header.value_type.is_hidden() {
+                ordered_index.insert(key);
+            }
             self.ordered_data_bytes += header.data_size();
         }
         if self.tier == Tier::BackedByLog {
@@ -129,6 +137,13 @@ impl Store {
     ) {
         let tag = Tag::of(hash);
         let old = self.header(address);
+        if old.value_type.is_hidden() != header.value_type.is_hidden() {
+            self.drop_key(slot, tag, address);
+            return self.insert(slot, hash, header, key, value);
+        } else if old.value_type != header.value_type {
+            self.hidden.remove(slot, key, old.value_type);
+            self.hidden.add(slot, key, header.value_type);
+        }
         if self.tier == Tier::MemoryOnly {
             header.is_changed = old.is_changed; // Keep the "was read" bit across overwrites.
         }
@@ -222,8 +237,12 @@ impl Store {
     pub(super) fn drop_key(&mut self, slot: u16, tag: Tag, address: ItemAddress) {
         let header = self.header(address);
         self.remove_deadline(slot, tag, header.expires_at_ms, address);
+        let key = header.key(self.arena.item(address));
+        self.hidden.remove(slot, key, header.value_type);
         if let Some(ordered_index) = &mut self.ordered_index {
-            ordered_index.remove(item::key(self.tier, self.arena.item(address)));
+            if !header.value_type.is_hidden() {
+                ordered_index.remove(key);
+            }
             self.ordered_data_bytes -= header.data_size();
         }
         if self.tier == Tier::BackedByLog {
@@ -334,12 +353,15 @@ impl Store {
         let Some(listener) = &mut self.listener else { return };
         let item = self.arena.item(address);
         let header = Header::read(self.tier, item);
-        listener(&Evicted {
-            key: header.key(item),
-            value: header.value(item),
-            expires_at_ms: header.expires_at_ms,
-            was_read: item::was_read(item),
-        });
+        listener(
+            &Evicted {
+                key: header.key(item),
+                value: header.value(item),
+                expires_at_ms: header.expires_at_ms,
+                was_read: item::was_read(item),
+            },
+            header.value_type,
+        );
     }
 
     /// Evicts a key's value and keeps the key with its pointer.

@@ -7,7 +7,7 @@
 //!                      MemoryOnly: was read
 //!    1     flags       bit 7: dead, bit 6: has a deadline, bits 0–5: key_size, 63 if it follows
 //!    –, …  key_size    varint, only if it does not fit into the flags
-//!    …     value_size  varint
+//!    …     value_size  varint; bits 32–39 are the value type
 //!    4, …  version     MemoryOnly: the low 32 bits; BackedByLog: varint, all 64 bits
 //!    –, 8  deadline    Unix milliseconds, only if the key expires
 //!    –, …  pointer     BackedByLog: varints segment, offset, size, operation
@@ -19,7 +19,7 @@
 //! are little-endian. This layout is never stored or sent.
 
 use super::Tier;
-use crate::Location;
+use crate::{Location, ValueType};
 
 /// In a `MemoryOnly` store this bit means "was read".
 const CHANGED: u8 = 0x80;
@@ -51,6 +51,7 @@ pub(super) struct Header {
     pub(super) pointer: ValuePointer,
     pub(super) key_size: u32,
     pub(super) value_size: u32,
+    pub(super) value_type: ValueType,
     /// Offset of the key in the item.
     key_at: u32,
 }
@@ -73,8 +74,14 @@ impl Header {
             pointer,
             key_size: key.len() as u32,
             value_size: value_size as u32,
+            value_type: ValueType::STRING,
             key_at: 0,
         }
+    }
+
+    /// Returns the value's size and type as they are encoded.
+    pub(super) fn typed_size(&self) -> u64 {
+        self.value_type.join(self.value_size)
     }
 
     /// Returns the size of the key and the value, in bytes.
@@ -96,7 +103,7 @@ impl Header {
                 varint_size(self.version) + pointer
             }
         };
-        let header = 2 + key_size + varint_size(self.value_size.into()) + rest + deadline;
+        let header = 2 + key_size + varint_size(self.typed_size()) + rest + deadline;
         let value_size = if is_resident { self.value_size as usize } else { 0 };
         header + self.key_size as usize + value_size
     }
@@ -140,7 +147,7 @@ impl Header {
         if !is_short {
             target.push_varint(self.key_size.into());
         }
-        target.push_varint(self.value_size.into());
+        target.push_varint(self.typed_size());
         match tier {
             Tier::MemoryOnly => target.push(&(self.version as u32).to_le_bytes()),
             Tier::BackedByLog => target.push_varint(self.version),
@@ -165,7 +172,7 @@ impl Header {
             KEY_SIZE_FOLLOWS => read_varint(item, &mut at) as u32,
             size => u32::from(size),
         };
-        let value_size = read_varint(item, &mut at) as u32;
+        let (value_type, value_size) = ValueType::split(read_varint(item, &mut at));
         let version = match tier {
             Tier::MemoryOnly => u64::from(u32::from_le_bytes(take(item, &mut at))),
             Tier::BackedByLog => read_varint(item, &mut at),
@@ -189,6 +196,7 @@ impl Header {
             pointer,
             key_size,
             value_size,
+            value_type,
             key_at: at as u32,
         }
     }

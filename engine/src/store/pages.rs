@@ -8,7 +8,8 @@
 //!      …     …  key_size       varint, then the key; tags 1 and 2 continue with:
 //!      …     …  version        varint
 //!      …     …  expires_at_ms  tag 2 only: varint
-//!      …     …  segment, offset, size, operation, value_size   five varints
+//!      …     …  segment, offset, size, operation, value_size   five varints; bits 32–39 of the last
+//!                              are the value type
 //!
 //! a list of pages, for the buckets of a shard, each:
 //!      …     …  base_count     varint, then that many locations: segment, offset, size (varints)
@@ -30,7 +31,7 @@ use crate::bugs::{Bug, planted};
 use crate::error::EngineError;
 use crate::format::varint;
 use crate::index::Tag;
-use crate::{Location, batch};
+use crate::{Location, ValueType, batch};
 
 /// A page is closed when it reaches this size, in bytes.
 const PAGE_SIZE: usize = 32 * 1024;
@@ -472,8 +473,11 @@ pub(super) fn entry<'a>(page: &mut &'a [u8], slot_of: fn(&[u8]) -> u16) -> Optio
     let mut field = || u32::try_from(varint::read(page)?).ok();
     let location = Location { segment: field()?, offset: field()?, size: field()? };
     let pointer = ValuePointer { location, operation: field()? };
-    let header = Header::new(key, field()? as usize, version, expires_at_ms, pointer);
-    Some(Entry { slot, key, header: Some(header) })
+    let typed_size = varint::read(page)?;
+    let (value_type, size) = ValueType::split(typed_size);
+    let mut header = Header::new(key, size as usize, version, expires_at_ms, pointer);
+    header.value_type = value_type;
+    (header.typed_size() == typed_size).then_some(Entry { slot, key, header: Some(header) })
 }
 
 fn locations(list: &mut &[u8]) -> Option<Vec<Location>> {
@@ -505,9 +509,10 @@ impl<'a, 'b> Writer<'a, 'b> {
             varint::write(header.expires_at_ms, &mut self.page);
         }
         let Location { segment, offset, size } = header.pointer.location;
-        for field in [segment, offset, size, header.pointer.operation, header.value_size] {
+        for field in [segment, offset, size, header.pointer.operation] {
             varint::write(u64::from(field), &mut self.page);
         }
+        varint::write(header.typed_size(), &mut self.page);
         self.close_at(PAGE_SIZE)
     }
 

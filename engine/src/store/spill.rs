@@ -74,7 +74,7 @@ impl Store {
     }
 
     /// Examines up to `count_max` keys without values, oldest first, and spills them. Skips keys
-    /// that have an expiry time, have changed since the last checkpoint, or are in a slot that
+    /// that have an expiry time or a type, have changed since the last checkpoint, or are in a slot that
     /// `is_held`. Returns the number spilled.
     pub fn spill(&mut self, count_max: usize, is_held: impl Fn(u16) -> bool) -> usize {
         let before = self.spill_table.len();

@@ -218,7 +218,8 @@ impl LocalCache {
     /// Returns `false` if that failed; see `Store::put_beyond_budget`.
     #[inline]
     pub(crate) fn put_copy(&self, slot: u16, key: &[u8], value: &[u8], expires_at_ms: u64) -> bool {
-        self.store_mut().put_beyond_budget(slot, key, value, self.record_put(value), expires_at_ms)
+        let typed = (value, evenkeel_engine::ValueType::STRING);
+        self.store_mut().put_beyond_budget(slot, key, typed, self.record_put(value), expires_at_ms)
     }
 
     /// Executes a command in a keyspace without a disk tier.

@@ -96,7 +96,13 @@ fn only_a_store_without_eviction_goes_beyond_its_budget() {
         store.resize(LOW_BYTES);
         for size in [500, 1_000] {
             for key in (0..200).map(u32::to_le_bytes) {
-                assert!(store.put_beyond_budget(0, &key, &vec![0; size], 2, 9));
+                assert!(store.put_beyond_budget(
+                    0,
+                    &key,
+                    (&vec![0; size], crate::ValueType::STRING),
+                    2,
+                    9
+                ));
             }
         }
         let last = store.peek(0, &199_u32.to_le_bytes()).unwrap();
@@ -110,6 +116,6 @@ fn only_a_store_without_eviction_goes_beyond_its_budget() {
 fn a_put_beyond_the_addresses_removes_the_old_value() {
     let mut store = filled(Tier::MemoryOnly, Eviction::None, 21, &[0; 10_000]);
     store.arena.limit_segments(SEGMENTS_KEPT + 20);
-    assert!(!store.put_beyond_budget(0, &[0; 4], b"new", 2, 0));
+    assert!(!store.put_beyond_budget(0, &[0; 4], (b"new", crate::ValueType::STRING), 2, 0));
     assert_eq!((store.peek(0, &[0; 4]), store.len()), (None, 20));
 }
