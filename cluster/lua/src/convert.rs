@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use evenkeel_wire::limits::REPLY_DEPTH_MAX;
-use evenkeel_wire::reply::Reply;
+use evenkeel_wire::reply::{Reply, double_text};
 use mlua::{IntoLua, Lua, LuaString, Result, Table, Value};
 
 use crate::Stop;
@@ -57,7 +57,20 @@ pub(crate) fn to_value(lua: &Lua, reply: Reply, is_resp3: bool) -> Result<Value>
         Reply::Bulk(bytes) => LuaString::wrap(bytes).into_lua(lua),
         Reply::Null | Reply::NullArray if is_resp3 => Ok(Value::Nil),
         Reply::Null | Reply::NullArray => Ok(Value::Boolean(false)),
-        Reply::Array(items) => {
+        Reply::Double(number) if is_resp3 => {
+            lua.create_table_from([("double", number)]).map(Value::Table)
+        }
+        Reply::Double(number) => double_text(number).into_lua(lua),
+        Reply::Set(members) if is_resp3 => {
+            tagged_table(lua, "set", members.into_iter().map(|it| (it, Reply::Boolean(true))))
+        }
+        Reply::Map(pairs) if is_resp3 => tagged_table(lua, "map", pairs.into_iter()),
+        Reply::Map(pairs) => to_value(
+            lua,
+            Reply::Array(pairs.into_iter().flat_map(<[Reply; 2]>::from).collect()),
+            false,
+        ),
+        Reply::Array(items) | Reply::Set(items) => {
             let table = lua.create_table_with_capacity(items.len(), 0)?;
             for (index, item) in (1..).zip(items) {
                 table.raw_seti(index, to_value(lua, item, is_resp3)?)?;
@@ -66,6 +79,18 @@ pub(crate) fn to_value(lua: &Lua, reply: Reply, is_resp3: bool) -> Result<Value>
         }
         _ => Err(mlua::Error::runtime("the command's reply has no Lua type")),
     }
+}
+
+fn tagged_table(
+    lua: &Lua,
+    tag: &str,
+    pairs: impl Iterator<Item = (Reply, Reply)>,
+) -> Result<Value> {
+    let table = lua.create_table()?;
+    for (key, value) in pairs {
+        table.raw_set(to_value(lua, key, true)?, to_value(lua, value, true)?)?;
+    }
+    lua.create_table_from([(tag, table)]).map(Value::Table)
 }
 
 /// Converts the value that a script returns.

@@ -130,7 +130,9 @@ impl Interpreter {
                 |lua, (words, count, is_resp3, is_check): (Table, usize, bool, bool)| {
                     let reply = match convert::to_command(&words, count)? {
                         Ok(command) if is_check => host.allows(command),
-                        Ok(command) => host.call(command).ok_or_else(|| meter::stop(Stop::Host))?,
+                        Ok(command) => {
+                            host.call(command, is_resp3).ok_or_else(|| meter::stop(Stop::Host))?
+                        }
                         Err(text) => Reply::error(text),
                     };
                     Ok((reply.is_error(), convert::to_value(lua, reply, is_resp3)?))

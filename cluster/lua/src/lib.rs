@@ -28,7 +28,7 @@ const OUTPUT_SIZE_MAX: usize = evenkeel_wire::limits::BULK_SIZE_MAX;
 /// Executes the commands of a script.
 pub trait Host {
     /// Returns the reply to a command, or `None` to stop the script.
-    fn call(&mut self, command: Vec<Bytes>) -> Option<Reply>;
+    fn call(&mut self, command: Vec<Bytes>, is_resp3: bool) -> Option<Reply>;
 
     /// Returns whether the script's caller may run a command, as a boolean or an error.
     fn allows(&self, command: Vec<Bytes>) -> Reply;

@@ -6,7 +6,7 @@ use super::*;
 struct Counter;
 
 impl Host for Counter {
-    fn call(&mut self, command: Vec<Bytes>) -> Option<Reply> {
+    fn call(&mut self, command: Vec<Bytes>, _: bool) -> Option<Reply> {
         (command[0] != "stop").then_some(Reply::Integer(command.len() as i64))
     }
 

@@ -61,8 +61,8 @@ mod transport;
 
 pub use self::compat::root::*;
 pub use self::diagnostics::{
-    buggify, bugs, command_bugs, membership_bugs, multi_master_bugs, observe, pipeline_bugs,
-    pubsub_bugs, range_bugs, script_bugs, transaction_bugs,
+    buggify, bugs, collection_bugs, command_bugs, membership_bugs, multi_master_bugs, observe,
+    pipeline_bugs, pubsub_bugs, range_bugs, script_bugs, transaction_bugs,
 };
 
 /// Reading the keys of a stopped node.

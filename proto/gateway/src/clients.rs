@@ -1,11 +1,14 @@
 //! The registry of connected clients. Each `Client` is shared between its connection's task and
 //! commands such as `CLIENT LIST`.
 
+use evenkeel_node::pubsub::Waiter;
+use evenkeel_wire::reply::Reply;
+
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::net::SocketAddr;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 
 use crate::protocol::Listener;
@@ -67,6 +70,8 @@ pub(crate) struct Client {
     pub(crate) inbox: Inbox,
     pub(crate) subscriptions: Subscriptions,
     pub(crate) tracking: Cell<Option<tracking::Options>>,
+    /// It exists while the client is in a blocking pop.
+    pub(crate) waiter: RefCell<Weak<Waiter>>,
     pub(crate) signal: Signal,
 }
 
@@ -116,6 +121,7 @@ impl Client {
             inbox: Inbox::default(),
             subscriptions: Subscriptions::default(),
             tracking: Cell::default(),
+            waiter: RefCell::default(),
             signal: Signal::default(),
         }
     }
@@ -125,7 +131,13 @@ impl Client {
         if self.signal.close_reason.get() != Some(CloseReason::Killed) {
             self.signal.close_reason.set(Some(close_reason));
         }
+        self.unblock(Reply::NullArray);
         self.wake();
+    }
+
+    /// Ends a blocking pop. Returns whether the client is in one.
+    pub(crate) fn unblock(&self, reply: Reply) -> bool {
+        self.waiter.borrow().upgrade().map(|waiter| waiter.end_with(reply)).is_some()
     }
 
     /// Wakes the connection's task.
@@ -213,6 +225,7 @@ impl Client {
     fn flags(&self) -> String {
         let flags: String = [
             (self.subscriptions.has_any(), 'P'),
+            (self.waiter.borrow().strong_count() != 0, 'b'),
             (self.queued_count.get().is_some(), 'x'),
             (self.tracking.get().is_some(), 't'),
             (self.no_evict.get(), 'e'),

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_node::api::{Execution, PendingReply, slots};
-use evenkeel_node::command::REPLY_SIZE_MAX;
 use evenkeel_node::command::registry::Registered;
+use evenkeel_node::command::{BlockingPop, REPLY_SIZE_MAX};
 use evenkeel_runtime::{clock, sleep};
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{
     ClusterCommand, Command, CommandError, ConfigCommand, LatencyCommand, SlowLogCommand,
 };
 use evenkeel_wire::error::ErrorKind;
-use evenkeel_wire::reply::Reply;
+use evenkeel_wire::reply::{Protocol, Reply};
 use evenkeel_wire::table::{FLAG_ADMIN, FLAG_DANGEROUS, FLAG_LOADING, FLAG_NO_MULTI, Spec};
 use futures_util::FutureExt;
 
@@ -30,6 +30,7 @@ use crate::shared::Shared;
 
 mod admin;
 mod auth;
+mod blocking;
 mod client;
 pub(crate) mod cluster;
 mod connect;
@@ -212,6 +213,7 @@ pub(crate) fn rows<S: Service>() -> impl Iterator<Item = Row<S>> {
         scripts::rows(),
         pubsub::rows(),
         tracking::rows(),
+        blocking::rows(),
         extras::rows(),
     ]
     .into_iter()
@@ -248,14 +250,23 @@ fn is(arguments: &Arguments<'_>, index: usize, word: &str) -> bool {
 
 /// Starts a data command of the node's registry.
 pub(crate) fn execute_registered<S: Service>(
-    ctx: &CommandContext<'_, S>,
+    ctx: &mut CommandContext<'_, S>,
     command: Registered<'_>,
 ) -> Outcome {
     let Some(node) = ctx.shared.service.node() else { return Outcome::error(NEEDS_NODE) };
-    let keyspace = ctx.session.keyspace;
+    if let Some(pop) = BlockingPop::of(command) {
+        return blocking::start(ctx, node, pop);
+    }
+    let (keyspace, row, is_resp3) =
+        (ctx.session.keyspace, command.row(), ctx.session.protocol == Protocol::Resp3);
     match node.execute_registered(keyspace, command, &ctx.session.order) {
-        Execution::Done(reply) => Outcome::Reply(reply),
-        Execution::Pending(reply) => {
+        Execution::Done(reply) => {
+            Outcome::Reply(if is_resp3 { row.reply_for_resp3(reply) } else { reply })
+        }
+        Execution::Pending(mut reply) => {
+            if is_resp3 {
+                reply = Box::pin(reply.map(|it| row.reply_for_resp3(it)));
+            }
             Outcome::Pending { reply, reply_size: node.registered_reply_size(keyspace, command) }
         }
     }

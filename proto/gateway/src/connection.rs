@@ -26,6 +26,7 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
 use evenkeel_runtime::{clock, either, sleep, timeout, yield_now};
+use evenkeel_wire::reply::Reply;
 use evenkeel_wire::resp::{Parse, Parser, ProtocolError};
 
 use crate::clients::{Client, CloseReason};
@@ -45,7 +46,7 @@ mod admission;
 mod push;
 mod start;
 
-/// A `WAIT` ends its connection after the input buffer has been full for this long.
+/// A blocking command ends its connection after the input buffer has been full for this long.
 const BLOCKED_INPUT_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Replies wait this long for the others of their pipeline, so that one write sends them all.
@@ -96,7 +97,7 @@ enum Stop {
     Backpressure,
     /// The next command must wait until all earlier commands have completed.
     NeedsDrain,
-    /// A `WAIT` must complete first, which may take any time.
+    /// A blocking command must complete first, which may take any time.
     Blocked,
     /// The next command needs this many bytes, which other clients hold.
     NeedsMemory(usize),
@@ -276,23 +277,27 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Waits for the reply to a `WAIT`. Keeps reading up to `RETAINED_BUFFER_SIZE` bytes meanwhile,
+    /// Waits for a blocking command. Keeps reading up to `RETAINED_BUFFER_SIZE` bytes meanwhile,
     /// so that a disconnect ends the wait. Returns false if the later commands must not run.
     async fn wait_while_blocked(&self, reader: &mut TcpReader, input: &mut ReadState) -> bool {
         let _blocked = Blocked::new(&self.shared.metrics.connections_blocked);
         let cancel = input.session.cancel_wait.take().unwrap_or_default();
+        let end = || {
+            cancel.set(true);
+            self.client.unblock(Reply::NullArray);
+        };
         let read = async {
             while !cancel.get() && input.query.len() < RETAINED_BUFFER_SIZE {
                 input.query.reserve(READ_SIZE_MIN);
                 self.count_query(input.query.capacity());
                 match reader.read(&mut input.query).await {
                     Ok(count @ 1..) => self.count_input(count),
-                    _ => cancel.set(true),
+                    _ => end(),
                 }
             }
             // With a full buffer, a disconnect would go unnoticed.
             sleep(BLOCKED_INPUT_TIME_MAX).await;
-            cancel.set(true);
+            end();
             std::future::pending::<()>().await;
         };
         either(self.wait_until(|| self.replies.borrow().pending_count() == 0), read).await;

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use evenkeel_node::api::Topology;
 use evenkeel_runtime::clock;
 use evenkeel_wire::reply::Protocol;
+use evenkeel_wire::table::{FLAG_BLOCKING, FLAG_WRITE};
 
 use crate::api::logs::Logs;
 use crate::clients::{Clients, CloseReason};
@@ -265,7 +266,11 @@ impl<S: Service> Shared<S> {
         now_us: u64,
         client: &crate::clients::Client,
     ) {
-        let duration_us = now_us.saturating_sub(record.started_us);
+        // The time for which a queue is empty is no latency.
+        let is_blocking_pop =
+            self.registry.rows()[record.command].spec.has(FLAG_BLOCKING | FLAG_WRITE);
+        let duration_us =
+            if is_blocking_pop { 0 } else { now_us.saturating_sub(record.started_us) };
         self.record_calls(record.command, record.keyspace, 1, duration_us);
         self.count_if_error(record.command, record.keyspace, encoded);
         self.metrics.commands_pending.subtract(1);

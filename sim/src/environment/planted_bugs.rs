@@ -5,6 +5,7 @@ use evenkeel_core::primary_replica::bugs::{self as replication_bugs, Bug as Repl
 use evenkeel_core::raft::bugs::{self as raft_bugs, RaftBug};
 use evenkeel_engine::bugs::{self as engine_bugs, Bug as EngineBug};
 use evenkeel_node::bugs::{self as node_bugs, Bug as NodeBug};
+use evenkeel_node::collection_bugs::{self, CollectionBug};
 use evenkeel_node::command_bugs::{self, CommandBug};
 use evenkeel_node::membership_bugs::{self, MembershipBug};
 use evenkeel_node::multi_master_bugs::{self, MultiMasterBug};
@@ -144,6 +145,7 @@ pub fn names() -> Vec<String> {
     let node = node.chain(RaftBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(PipelineBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(ScriptBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
+    let node = node.chain(CollectionBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(TransactionBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(PubSubBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
     let node = node.chain(RangeBug::ALL.iter().map(|(_, name)| (*name).to_owned()));
@@ -182,6 +184,8 @@ pub fn plant(name: &str) -> bool {
     pipeline_bugs::plant(pipeline.map(|(bug, _)| *bug));
     let script = ScriptBug::ALL.iter().find(|(_, known)| *known == name);
     script_bugs::plant(script.map(|(bug, _)| *bug));
+    let collection = CollectionBug::ALL.iter().find(|(_, known)| *known == name);
+    collection_bugs::plant(collection.map(|(bug, _)| *bug));
     let transaction = TransactionBug::ALL.iter().find(|(_, known)| *known == name);
     transaction_bugs::plant(transaction.map(|(bug, _)| *bug));
     let pubsub = PubSubBug::ALL.iter().find(|(_, known)| *known == name);
@@ -190,6 +194,7 @@ pub fn plant(name: &str) -> bool {
         || pubsub.is_some()
         || script.is_some()
         || transaction.is_some()
+        || collection.is_some()
         || pipeline.is_some()
         || range.is_some()
         || raft.is_some()
@@ -225,6 +230,8 @@ pub fn passed() -> Vec<String> {
     let node = node.chain(pipeline.map(|(_, name)| (*name).to_owned()));
     let script = ScriptBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
     let node = node.chain(script.map(|(_, name)| (*name).to_owned()));
+    let collection = CollectionBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
+    let node = node.chain(collection.map(|(_, name)| (*name).to_owned()));
     let transaction = TransactionBug::ALL.iter().filter(|(bug, _)| bug.was_reached());
     let node = node.chain(transaction.map(|(_, name)| (*name).to_owned()));
     let pubsub = PubSubBug::ALL.iter().filter(|(bug, _)| bug.was_reached());

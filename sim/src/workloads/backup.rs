@@ -154,7 +154,8 @@ fn check_part(world: &World, shard: u16, part: &[u8], contents: &mut Contents) {
             Vec::new(),
         );
     };
-    for entry in entries.iter() {
+    // Only auxiliary workloads have collections.
+    for (entry, _) in entries.typed().filter(|(_, value_type)| *value_type == 0) {
         let key_text = entry.key.escape_ascii();
         let others = [
             ranges::PREFIX,

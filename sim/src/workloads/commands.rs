@@ -34,6 +34,8 @@ const SEQUENCES_PER_CONNECTION: u64 = 50;
 /// checkpoint writes a bucket in slices.
 const MANY_KEYS_COUNT: usize = 1_000;
 const MANY_KEYS_PADDING: usize = 500;
+/// Memory budget in bytes that holds the collections of all clients, including replaced ones.
+const COLLECTIONS_BYTES_MIN: u64 = 16 << 20;
 
 /// The state that the clients share with the simulation.
 #[derive(Debug, Default)]
@@ -110,6 +112,11 @@ async fn run_random(world: &World, client: &mut Client, workload: NamedWorkload,
     let mut random = Random::new(world.plan.seed, &format!("{} {number}", workload.name()));
     let mut generator =
         Generator::new(random.next_u64(), generator_options(world, workload, prefix));
+    if !matches!(workload, NamedWorkload::ManyKeys | NamedWorkload::MultiMasterCommands)
+        && COLLECTIONS_BYTES_MIN <= world.plan.knobs.memory_bytes
+    {
+        generator.enable_collections();
+    }
     let (mut node, mut session) = (0, None);
     loop {
         let rest = Duration::from_micros(1 + random.below(THINK_US));

@@ -20,7 +20,7 @@ mod transcripts;
 
 const SEED: u64 = 1;
 /// Number of command sequences for each keyspace.
-const SEQUENCE_COUNT: u64 = 1_000;
+const SEQUENCE_COUNT: u64 = 1_500;
 /// Number of earlier commands in a failure message.
 const CONTEXT_COUNT: usize = 40;
 /// Servers and the test truncate their clocks to milliseconds at different moments.
@@ -43,6 +43,7 @@ fn start_references(temp: &TempDir) -> Vec<Reference> {
         let port = free_ports(1);
         let mut command = Program::new(program);
         command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""]);
+        command.args(["--hz", "100"]); // Blocked commands time out only on a tick.
         let process = Process::spawn(command.current_dir(&temp.path).stdin(Stdio::null()));
         wait_until("the reference server accepts clients", || Resp::connect(port).is_ok());
         Reference { program, port, _process: process }
@@ -140,6 +141,7 @@ fn evenkeel_and_redis_reply_as_the_model_does() {
         let options =
             GeneratorOptions { prefix, tag_count: 4, keys_per_tag: 3, key_padding: 0, database };
         let mut generator = Generator::new(seed ^ u64::from(database) << 32, options);
+        generator.enable_collections();
         for number in 0..count {
             let mut commands = generator.draw();
             // `shared` has no ordered index.

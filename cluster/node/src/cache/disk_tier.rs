@@ -13,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_engine::ValueType;
 use evenkeel_engine::flash::{
     Candidate, Event, Flash, Found, KeyFilter, KeyHash, PART_COUNT, Position, ReadTicket, Status,
 };
@@ -39,6 +40,8 @@ const PARTS_PER_YIELD: u16 = 16;
 /// Maximum time that shutdown waits for the disk.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
+type ReadResult = Option<(Found, ValueType)>;
+
 /// The lifecycle state of the disk tier.
 #[derive(Default)]
 enum Stage {
@@ -62,7 +65,7 @@ pub(super) struct DiskTier {
     changing: RefCell<BTreeSet<KeyHash>>,
     /// Lets waiting commands detect that a fetched value is stale.
     changes: Rc<Changes>,
-    reads: RefCell<BTreeMap<ReadTicket, oneshot::Sender<Option<Found>>>>,
+    reads: RefCell<BTreeMap<ReadTicket, oneshot::Sender<ReadResult>>>,
     tombstone_waiters: RefCell<Vec<(u64, oneshot::Sender<()>)>>,
 }
 
@@ -142,7 +145,7 @@ impl DiskTier {
     }
 
     /// Offers an item that was evicted from memory to the disk tier.
-    fn admit(&self, evicted: &Evicted<'_>) {
+    fn admit(&self, evicted: &Evicted<'_>, value_type: ValueType) {
         let Evicted { key, value, expires_at_ms, was_read } = *evicted;
         if has_expired(expires_at_ms) {
             return; // A client may have seen it expired; a clock step back must not revive it.
@@ -152,7 +155,7 @@ impl DiskTier {
             return; // The key is about to change, and nothing would invalidate this copy.
         }
         if let Stage::Ready(flash) = &mut *self.stage.borrow_mut() {
-            flash.admit(&Candidate { key, value, expires_at_ms, was_read });
+            flash.admit_typed(&Candidate { key, value, expires_at_ms, was_read }, value_type);
         }
     }
 
@@ -216,7 +219,7 @@ impl DiskTier {
     }
 
     /// Starts to read a key's value. Returns `None` if the key is not on disk.
-    fn read(&self, key: &[u8]) -> Option<oneshot::Receiver<Option<Found>>> {
+    fn read(&self, key: &[u8]) -> Option<oneshot::Receiver<ReadResult>> {
         let ticket = self.with(|flash| flash.read(key))??;
         let (sender, receiver) = oneshot::channel();
         self.reads.borrow_mut().insert(ticket, sender);
@@ -236,6 +239,7 @@ impl DiskTier {
     fn dispatch(&self, event: Event) {
         match event {
             Event::Read { ticket, found } => {
+                let found = found.zip(self.with(|flash| flash.take_type(ticket)));
                 if let Some(sender) = self.reads.borrow_mut().remove(&ticket) {
                     let _gone = sender.send(found);
                 }

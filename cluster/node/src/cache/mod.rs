@@ -4,7 +4,8 @@
 //! Commands run synchronously, unless they need the optional disk tier (`disk_tier`), which keeps
 //! evicted values on SSD.
 
-use evenkeel_wire::error::ErrorKind;
+use evenkeel_engine::ValueType;
+
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -14,9 +15,7 @@ use evenkeel_core::placement::catalog::KeyspaceEntry;
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_engine::flash::KeyHash;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
-use evenkeel_engine::store::{
-    Eviction, Removal, RemovalListener, Store, StoreOptions, Tier, Value,
-};
+use evenkeel_engine::store::{Found, Removal, RemovalListener, Store, StoreOptions, Tier, Value};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{Command, Expiry, KeyRange, OwnedCommand, SetOptions};
 use evenkeel_wire::peer::pubsub::Change;
@@ -26,8 +25,8 @@ use self::disk_tier::fetched::FetchedValues;
 use self::disk_tier::{DiskTier, access};
 use crate::api::{KEYSPACE_CACHE, KEYSPACE_NAMES, NodeStatus};
 use crate::command::{
-    self, Access, Invocation, Outcome, REPLY_SIZE_MAX, Seen, View, Write,
-    check_transaction_reply_size, events,
+    self, Access, Done, Invocation, REPLY_SIZE_MAX, Seen, View, check_transaction_reply_size,
+    events,
 };
 use crate::context::{NodeContext, eviction_of};
 use crate::diagnostics::observe::digest;
@@ -42,6 +41,7 @@ pub(crate) use self::keyspaces::MemoryKeyspaces;
 mod disk_tier;
 mod keyspaces;
 mod scripts;
+mod writes;
 
 /// Maximum number of expired keys removed per call, a few milliseconds of work.
 const EXPIRED_COUNT_MAX: usize = 2000;
@@ -168,7 +168,7 @@ impl LocalCache {
         if self.disk_tier.blocks_read(order) {
             return None;
         }
-        match get_unexpired(&mut self.store_mut(), slots::slot(key), key) {
+        match get_unexpired(&mut self.store_mut(), slots::slot(key), key)? {
             None if self.disk_tier.has(key) => None,
             value => Some(take(value)),
         }
@@ -194,8 +194,13 @@ impl LocalCache {
 
     /// Like `cache_get`, for a keyspace without a disk tier.
     #[inline]
-    pub(crate) fn get<T>(&self, slot: u16, key: &[u8], take: impl FnOnce(Option<&[u8]>) -> T) -> T {
-        take(get_unexpired(&mut self.store_mut(), slot, key))
+    pub(crate) fn get<T>(
+        &self,
+        slot: u16,
+        key: &[u8],
+        take: impl FnOnce(Option<&[u8]>) -> T,
+    ) -> Option<T> {
+        get_unexpired(&mut self.store_mut(), slot, key).map(take)
     }
 
     /// Like `cache_set`, for a keyspace without a disk tier.
@@ -217,9 +222,20 @@ impl LocalCache {
     /// Like `put`, for a replica: without eviction, the key is stored even beyond the budget.
     /// Returns `false` if that failed; see `Store::put_beyond_budget`.
     #[inline]
-    pub(crate) fn put_copy(&self, slot: u16, key: &[u8], value: &[u8], expires_at_ms: u64) -> bool {
-        let typed = (value, evenkeel_engine::ValueType::STRING);
-        self.store_mut().put_beyond_budget(slot, key, typed, self.record_put(value), expires_at_ms)
+    pub(crate) fn put_copy(
+        &self,
+        slot: u16,
+        key: &[u8],
+        value: (&[u8], ValueType),
+        expires_at_ms: u64,
+    ) -> bool {
+        self.store_mut().put_beyond_budget(
+            slot,
+            key,
+            value,
+            self.record_put(value.0),
+            expires_at_ms,
+        )
     }
 
     /// Executes a command in a keyspace without a disk tier.
@@ -348,8 +364,9 @@ impl LocalCache {
         let store = &mut *self.store_mut();
         if let Invocation::Table(Command::Get { key }) = *command
             && fetched.is_empty()
+            && let Some(value) = get_unexpired(store, slots::slot(key), key)
         {
-            return get_unexpired(store, slots::slot(key), key).map_or(Reply::Null, Reply::bulk);
+            return value.map_or(Reply::Null, Reply::bulk);
         }
         self.evaluate(store, command, fetched, now_ms)
     }
@@ -365,10 +382,8 @@ impl LocalCache {
             return self.evaluate_on_all_keys(store, command, now_ms);
         }
         match command.evaluate(&self.view(store, fetched), now_ms) {
-            Outcome::NeedValues { .. } => {
-                Reply::error("ERR internal error: a cached value is not in memory")
-            }
-            Outcome::Done { reply, writes, reads } => {
+            Err(_) => Reply::error("ERR internal error: a cached value is not in memory"),
+            Ok(Done { reply, writes, reads }) => {
                 // The client sees these keys as absent, so values that waiting commands have
                 // fetched for them must not be promoted later.
                 let absent = reads.iter().filter(|(_, version)| *version == 0);
@@ -393,45 +408,6 @@ impl LocalCache {
     fn view<'a>(&self, store: &'a Store, fetched: &'a FetchedValues) -> CacheView<'a> {
         let default_ttl_ms = self.default_ttl_ms.get();
         CacheView { store, fetched, ttl_jitter_percent: self.ttl_jitter_percent, default_ttl_ms }
-    }
-
-    /// Applies all writes, or none if they do not fit. `hashes` covers their keys.
-    fn apply_writes(
-        &self,
-        store: &mut Store,
-        writes: Vec<Write<'_>>,
-        hashes: impl FnOnce() -> BTreeSet<KeyHash>,
-    ) -> Result<(), Reply> {
-        if let Some(size) = too_large(store, &writes) {
-            store.reclaim(memory_needed(&writes));
-            if too_large(store, &writes).is_some() {
-                return Err(self.out_of_memory(store, size));
-            }
-        }
-        let has_several = 1 < writes.len();
-        let write_all = || writes.into_iter().for_each(|write| self.apply_write(store, write));
-        match has_several {
-            true => self.disk_tier.while_changing(hashes, write_all),
-            false => write_all(),
-        }
-        Ok(())
-    }
-
-    fn apply_write(&self, store: &mut Store, write: Write<'_>) {
-        match write {
-            Write::Put { key, value, expires_at_ms } => {
-                self.disk_tier.record_change(key);
-                if self.feed.is_wanted() {
-                    remove_if_expired(store, key); // This reports the expiry.
-                }
-                let version = self.record_put(&value);
-                store.put(slots::slot(key), key, &value, version, expires_at_ms, None);
-            }
-            Write::Delete { key } => {
-                self.disk_tier.record_change(key);
-                store.remove(slots::slot(key), key);
-            }
-        }
     }
 
     fn evaluate_on_all_keys(&self, store: &mut Store, command: &Command<'_>, now_ms: u64) -> Reply {
@@ -474,15 +450,38 @@ impl LocalCache {
         if let Some(refusal) = self.check_reply_size(commands, fetched) {
             return refusal;
         }
+        let reply_size = Cell::new(0);
         let run = |owned: &OwnedCommand| match Invocation::parse(&owned.arguments()) {
             Ok(_) if command::is_token_query(owned) => {
                 Reply::Integer(self.watch_token(&owned.arguments[1]) as i64)
+            }
+            Ok(command) if command.returned_count().is_some() => {
+                self.execute_within(&command, fetched, &reply_size)
             }
             Ok(command) => self.execute_in_memory(&command, fetched),
             Err(error) => Reply::error(error.to_string()),
         };
         let run_all = || Reply::Array(commands.iter().map(run).collect());
         self.disk_tier.while_changing(|| changed_by(commands), run_all)
+    }
+
+    /// Executes a command of a transaction whose reply has elements, unless all those would be too large.
+    fn execute_within(
+        &self,
+        command: &Invocation<'_>,
+        fetched: &FetchedValues,
+        size: &Cell<usize>,
+    ) -> Reply {
+        if REPLY_SIZE_MAX / if command.is_write() { 2 } else { 1 } < size.get() {
+            return command::reply_too_large();
+        }
+        let reply = self.execute_in_memory(command, fetched);
+        size.update(|it| it + command::value_size(&reply));
+        if size.get() <= REPLY_SIZE_MAX || command.is_write() {
+            reply
+        } else {
+            command::reply_too_large()
+        }
     }
 
     fn check_reply_size(
@@ -533,42 +532,20 @@ impl LocalCache {
             Err(_) => Reply::error("ERR internal error: a cached value is not in memory"),
         }
     }
-
-    fn out_of_memory(&self, store: &Store, size: usize) -> Reply {
-        let (name, memory_bytes_max) = (self.name(), store.memory_bytes_max());
-        let (budget, eviction) = match self.origin {
-            Origin::Configuration { .. } => {
-                ("keyspaces.cache.memory_max", "keyspaces.cache.eviction")
-            }
-            Origin::Catalog { .. } => ("--memory-max", "--eviction"),
-        };
-        match store.eviction() {
-            // The message starts with the Redis text, which clients match on.
-            Eviction::None => ErrorKind::OutOfMemory.reply(format_args!(
-                "command not allowed when used memory > 'maxmemory': the keyspace `{name}` is \
-                 limited to {memory_bytes_max} bytes (`{budget}`) and eviction is disabled \
-                 (`{eviction}`)"
-            )),
-            _ => ErrorKind::OutOfMemory.reply(format_args!(
-                "the key and value ({size} bytes) do not fit the keyspace `{name}`, which is \
-                 limited to {memory_bytes_max} bytes (`{budget}`)"
-            )),
-        }
-    }
 }
 
 impl View for CacheView<'_> {
     fn get(&self, key: &[u8]) -> Seen<'_> {
-        match self.store.peek(slots::slot(key), key) {
-            Some(found) => match found.value {
-                Value::Memory(value) => Seen::Present {
-                    version: found.version,
-                    expires_at_ms: found.expires_at_ms,
-                    value,
-                },
-                Value::Log(..) => Seen::Absent, // This keyspace has no values in the log.
-            },
-            None => self.fetched.seen(key),
+        self.get_typed(key).0
+    }
+
+    fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+        match self.store.peek_typed(slots::slot(key), key) {
+            Some((
+                Found { value: Value::Memory(value), version, expires_at_ms, .. },
+                value_type,
+            )) => (Seen::Present { version, expires_at_ms, value }, value_type),
+            _ => self.fetched.seen(key),
         }
     }
 
@@ -613,15 +590,18 @@ pub(crate) fn no_key_range_error(name: &str) -> Reply {
     Reply::error(format!("ERR the keyspace `{name}` does not keep its keys in order: use SCAN"))
 }
 
-/// Returns a key's value and records the access. Returns `None` if the key has expired.
-fn get_unexpired<'a>(store: &'a mut Store, slot: u16, key: &[u8]) -> Option<&'a [u8]> {
-    let found = store.get(slot, key)?;
+/// Returns a key's value and records the access. Returns `Some(None)` if the key is absent or has
+/// expired, and `None` if it is no string.
+fn get_unexpired<'a>(store: &'a mut Store, slot: u16, key: &[u8]) -> Option<Option<&'a [u8]>> {
+    let Some((found, value_type)) = store.get_typed(slot, key) else { return Some(None) };
     // Most keys have no expiry, so avoid reading the clock for them.
     let is_expired =
         found.expires_at_ms != 0 && is_expired(found.expires_at_ms, runtime::clock::wall_ms());
     match found.value {
-        Value::Memory(value) if !is_expired => Some(value),
-        Value::Memory(_) | Value::Log(..) => None,
+        Value::Memory(value) if !is_expired => {
+            (value_type == ValueType::STRING).then_some(Some(value))
+        }
+        Value::Memory(_) | Value::Log(..) => Some(None),
     }
 }
 
@@ -640,33 +620,6 @@ fn changed_by(commands: &[OwnedCommand]) -> BTreeSet<KeyHash> {
         }
     }
     changed
-}
-
-/// Returns the size of the writes that do not fit, or `None` if all fit. Without an eviction
-/// policy, they must all fit into the free part of the budget.
-fn too_large(store: &Store, writes: &[Write<'_>]) -> Option<usize> {
-    let puts = puts(writes);
-    if let Some((key_size, value_size)) =
-        puts.clone().find(|(key, value)| !store.fits(*key, *value))
-    {
-        return Some(key_size + value_size);
-    }
-    let free = store.memory_bytes_max().saturating_sub(store.bytes_used());
-    let fits = store.eviction() != Eviction::None || memory_needed(writes) <= free;
-    (!fits).then(|| puts.map(|(key_size, value_size)| key_size + value_size).sum())
-}
-
-/// Returns an upper bound on the memory that `writes` use, in bytes.
-fn memory_needed(writes: &[Write<'_>]) -> u64 {
-    puts(writes).map(|(key_size, value_size)| Store::item_size_max(key_size, value_size)).sum()
-}
-
-/// Returns the key size and value size of each put.
-fn puts(writes: &[Write<'_>]) -> impl Iterator<Item = (usize, usize)> + Clone {
-    writes.iter().filter_map(|write| match write {
-        Write::Put { key, value, .. } => Some((key.len(), value.len())),
-        Write::Delete { .. } => None,
-    })
 }
 
 fn is_plain(options: SetOptions) -> bool {

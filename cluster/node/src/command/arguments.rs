@@ -2,7 +2,7 @@
 
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
-use evenkeel_wire::number::parse_integer;
+use evenkeel_wire::number::{parse_float, parse_integer};
 
 pub(super) fn word(words: List<'_>, index: usize) -> Result<&[u8], CommandError> {
     words.get(index).ok_or(CommandError::Syntax)
@@ -21,4 +21,38 @@ pub(super) fn keyword(
     let word = word(words, index)?;
     let found = keywords.iter().find(|it| it.as_bytes().eq_ignore_ascii_case(word));
     found.copied().ok_or(CommandError::Syntax)
+}
+
+/// Reads a count. `error` is the reply to anything but an integer from `min` on.
+pub(super) fn at_least(
+    words: List<'_>,
+    index: usize,
+    min: i64,
+    error: &'static str,
+) -> Result<usize, CommandError> {
+    parse_integer(word(words, index)?)
+        .filter(|it| min <= *it)
+        .map(|it| it as usize)
+        .ok_or(CommandError::Other(error))
+}
+
+/// Reads an integer that can be negated.
+pub(super) fn symmetric(words: List<'_>, index: usize) -> Result<i64, CommandError> {
+    Some(integer(words, index)?).filter(|it| *it != i64::MIN).ok_or(CommandError::Other(
+        "ERR value is out of range, value must between -9223372036854775807 and 9223372036854775807",
+    ))
+}
+
+/// Parses a number that may be infinite.
+pub(super) fn parse_score(text: &[u8]) -> Option<f64> {
+    let unsigned = if let [b'+' | b'-', rest @ ..] = text { rest } else { text };
+    match unsigned.eq_ignore_ascii_case(b"inf") || unsigned.eq_ignore_ascii_case(b"infinity") {
+        true => Some(if text[0] == b'-' { f64::NEG_INFINITY } else { f64::INFINITY }),
+        false => parse_float(text),
+    }
+}
+
+/// Returns the arguments from `first` on, two at a time.
+pub(super) fn pairs_from(words: List<'_>, first: usize) -> impl Iterator<Item = (&[u8], &[u8])> {
+    (first..words.count()).step_by(2).filter_map(move |at| words.get(at).zip(words.get(at + 1)))
 }

@@ -3,6 +3,7 @@
 use std::ops::Range;
 
 use evenkeel_core::placement::catalog::VERSION_BITS;
+use evenkeel_engine::ValueType;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
@@ -185,7 +186,7 @@ fn load_sources<'v, 'a>(
 ) -> Result<Vec<&'v [u8]>, EvalError<'a>> {
     let (mut values, mut on_disk, mut size) = (Vec::new(), Vec::new(), 0);
     for key in keys {
-        let found = it.lookup(key);
+        let found = it.lookup_as(key, ValueType::STRING)?;
         size += found.as_ref().map_or(0, |found| found.size());
         if SOURCES_SIZE_MAX < size {
             return Err(rejected(format!(
@@ -195,7 +196,7 @@ fn load_sources<'v, 'a>(
         match found.map(|found| found.location) {
             None => values.push(&[][..]),
             Some(ValueLocation::Memory(value)) => values.push(value),
-            Some(ValueLocation::Disk { .. }) => on_disk.push(key),
+            Some(ValueLocation::Disk { .. }) => on_disk.push(key.into()),
         }
     }
     if on_disk.is_empty() { Ok(values) } else { Err(EvalError::NeedValues(on_disk)) }

@@ -4,7 +4,9 @@
 use evenkeel_wire::command::{Command, Expiry};
 use evenkeel_wire::peer::pubsub::Change;
 
-use super::{Invocation, Write};
+use super::{Invocation, Update, hidden_keys};
+
+pub(super) type Events = &'static [&'static str];
 
 pub(crate) const EXPIRED: &str = "xexpired";
 pub(crate) const EVICTED: &str = "eevicted";
@@ -15,24 +17,31 @@ pub(super) const SET: &str = "$set";
 /// Returns the changes that the writes of a command make.
 pub(crate) fn changes(
     command: &Invocation<'_>,
-    writes: &[Write<'_>],
+    writes: &[Update<'_>],
 ) -> impl Iterator<Item = Change> {
     // `rename_from` precedes `rename_to`.
-    let deletes = writes.iter().filter(|write| matches!(write, Write::Delete { .. }));
-    let puts = writes.iter().filter(|write| matches!(write, Write::Put { .. }));
-    deletes.chain(puts).flat_map(|write| {
-        let (Write::Put { key, .. } | Write::Delete { key }) = write;
-        events(command, write).iter().map(|event| Change::new(key, event))
-    })
+    let is_first = |write: &&Update<'_>| write.value.is_none() && write.events.is_empty();
+    let writes = writes.iter().filter(|write| !hidden_keys::is_hidden(&write.key));
+    writes.clone().filter(is_first).chain(writes.filter(move |it| !is_first(it))).flat_map(
+        |write| {
+            write
+                .events
+                .iter()
+                .chain(events(command, write))
+                .map(|event| Change::new(&write.key, event))
+        },
+    )
 }
 
-fn events(command: &Invocation<'_>, write: &Write<'_>) -> &'static [&'static str] {
+fn events(command: &Invocation<'_>, write: &Update<'_>) -> Events {
     use Command as C;
     let is_rename = matches!(command.as_table(), Some(C::Rename { .. } | C::RenameNx { .. }));
-    let Write::Put { expires_at_ms, .. } = write else {
+    let Update { value: Some(_), expires_at_ms, .. } = write else {
         return if is_rename { &["grename_from"] } else { &["gdel"] };
     };
-    if let Invocation::Registered(command) = command {
+    if !write.events.is_empty() {
+        return &[];
+    } else if let Invocation::Registered(command) = command {
         return std::slice::from_ref(&command.row.event);
     }
     match command.as_table() {

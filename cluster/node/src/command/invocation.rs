@@ -1,18 +1,19 @@
 //! A parsed command, from either the command table or the registry. The rest of the node asks this
 //! type about a command, so a new row needs no change there.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use evenkeel_core::placement::slots;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self as wire, Command, CommandError};
-use evenkeel_wire::table::FLAG_WRITE;
+use evenkeel_wire::table::{FLAG_DENYOOM, FLAG_WRITE};
 
 use super::permissions::{self, KeyPermissions};
 use super::registry::{self, Registered};
 use super::scatter::{self, Split};
 use super::script::Script;
-use super::{Access, Evaluation, Outcome, View, rejected, reply_size};
+use super::{Access, Done, Evaluation, View, check_limits, rejected, reply_size};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Invocation<'a> {
@@ -113,11 +114,11 @@ impl<'a> Invocation<'a> {
         self.as_table().map_or_else(|| !self.is_write(), super::is_use)
     }
 
-    /// Returns whether the reply contains the values of the keys. The reply of a registered command
-    /// is no larger than its request. For a script, this is a guess.
+    /// Returns whether the reply contains the values of the keys. For a script, this is a guess.
     pub(crate) fn returns_values(&self) -> bool {
         matches!(self, Invocation::Script(_))
             || self.as_table().is_some_and(reply_size::returns_values)
+            || self.returned_count().is_some()
     }
 
     /// See `scatter::split`. Registered commands and scripts are atomic.
@@ -128,18 +129,39 @@ impl<'a> Invocation<'a> {
         }
     }
 
-    /// See `command::evaluate`.
-    pub(crate) fn evaluate(&self, view: &dyn View, now_ms: u64) -> Outcome<'a> {
+    /// See `command::evaluate`. Fails with the keys whose values are on disk.
+    pub(crate) fn evaluate(
+        &self,
+        view: &dyn View,
+        now_ms: u64,
+    ) -> Result<Done<'a>, Vec<Cow<'a, [u8]>>> {
+        let mut evaluation = Evaluation::new(view, now_ms);
+        let result = match self {
+            Invocation::Table(command) => {
+                check_limits(command).map_or_else(|| evaluation.run(command), Ok)
+            }
+            Invocation::Registered(command) => command.run(&mut evaluation),
+            Invocation::Script(_) => Err(rejected("ERR a script cannot run here")),
+        };
+        evaluation.finish(result)
+    }
+
+    pub(crate) fn is_on_collections(&self) -> bool {
+        matches!(self, Invocation::Registered(it) if it.row.kind.is_some())
+    }
+
+    /// Returns a bound on the number of elements in the reply, if it has those of a collection.
+    pub(crate) fn returned_count(&self) -> Option<usize> {
+        let Invocation::Registered(command) = self else { return None };
+        Some(command.row.returned_count?(command.arguments.list(1)))
+    }
+
+    /// Returns whether the command may add data.
+    pub(crate) fn may_add(&self) -> bool {
         match self {
-            Invocation::Table(command) => super::evaluate(command, view, now_ms),
-            Invocation::Registered(Registered { row, arguments }) => {
-                let mut evaluation = Evaluation::new(view, now_ms);
-                let result = (row.handler)(&mut evaluation, arguments.list(1));
-                evaluation.finish(result)
-            }
-            Invocation::Script(_) => {
-                Evaluation::new(view, now_ms).finish(Err(rejected("ERR a script cannot run here")))
-            }
+            Invocation::Registered(it) => it.row.spec().has(FLAG_DENYOOM),
+            Invocation::Table(Command::Del { .. } | Command::GetDel { .. }) => false,
+            _ => self.is_write(),
         }
     }
 }

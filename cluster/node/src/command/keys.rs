@@ -8,6 +8,7 @@ use evenkeel_wire::command::{Deadline, ExpireCondition, ObjectQuery};
 use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
 
+use crate::command::collection::{Kind, type_name};
 use crate::command::{EvalError, EvalResult, Evaluation, ValueLocation, rejected};
 use crate::diagnostics::command_bugs::CommandBug;
 
@@ -90,7 +91,7 @@ impl<'a> Evaluation<'_, 'a> {
     }
 
     pub(super) fn type_of(&mut self, key: &'a [u8]) -> EvalResult<'a> {
-        Ok(Reply::simple(if self.lookup(key).is_some() { "string" } else { "none" }))
+        Ok(Reply::simple(self.lookup(key).map_or("none", |it| type_name(it.value_type))))
     }
 
     pub(super) fn rename(&mut self, from: &'a [u8], to: &'a [u8]) -> EvalResult<'a> {
@@ -117,7 +118,7 @@ impl<'a> Evaluation<'_, 'a> {
         if self.lookup(from).is_none() || (!replace && self.lookup(to).is_some()) {
             return Ok(Reply::Integer(0));
         }
-        self.copy_to(from, to)?;
+        self.copy_to(from, to, false)?;
         Ok(Reply::Integer(1))
     }
 
@@ -138,18 +139,29 @@ impl<'a> Evaluation<'_, 'a> {
     }
 
     /// Returns an upper bound on the key's memory use in bytes: the key, the per-item overhead, and
-    /// the value unless it is only on disk.
+    /// the value unless it is only on disk. The size of chunks is estimated from a few elements.
     pub(super) fn memory_usage(&mut self, key: &'a [u8]) -> EvalResult<'a> {
         let Some(present) = self.lookup(key) else { return Ok(Reply::Null) };
+        let chunked = Kind::of(present.value_type).filter(|_| present.value_type.has_chunks());
+        let chunks_size = chunked.map_or(Ok(0), |kind| self.open(key, kind)?.estimate_size())?;
         let value_size = match present.location {
             ValueLocation::Memory(value) => value.len(),
             ValueLocation::Disk { .. } => 0,
         };
-        Ok(Reply::Integer(Store::item_size_max(key.len(), value_size) as i64))
+        Ok(Reply::Integer(Store::item_size_max(key.len(), value_size) as i64 + chunks_size as i64))
     }
 
     fn encoding(&mut self, key: &'a [u8]) -> EvalResult<'a> {
-        let size = self.lookup(key).map_or(0, |present| present.size());
+        let (size, value_type) =
+            self.lookup(key).map(|it| (it.size(), it.value_type)).unwrap_or_default();
+        if let Some(kind) = Kind::of(value_type) {
+            return Ok(Reply::text(match kind {
+                _ if !value_type.has_chunks() => "listpack",
+                Kind::Hash | Kind::Set => "hashtable",
+                Kind::List => "quicklist",
+                Kind::SortedSet => "skiplist",
+            }));
+        }
         if INTEGER_SIZE_MAX < size {
             let embedded = size <= EMBEDDED_SIZE_MAX;
             return Ok(Reply::text(if embedded { "embstr" } else { "raw" }));
@@ -161,23 +173,37 @@ impl<'a> Evaluation<'_, 'a> {
 
     /// Rewrites an existing key with a new expiry time.
     fn set_expiry(&mut self, key: &'a [u8], expires_at_ms: u64) -> Result<(), EvalError<'a>> {
-        if let Some(loaded) = self.lookup_value(key)? {
-            self.put(key, loaded.value.to_vec(), expires_at_ms);
+        if let Some(found) = self.lookup(key) {
+            self.put_typed(key, (found.load(key)?.value.to_vec(), found.value_type), expires_at_ms);
         }
         Ok(())
     }
 
     fn move_to(&mut self, from: &'a [u8], to: &'a [u8]) -> Result<(), EvalError<'a>> {
-        self.copy_to(from, to)?;
+        self.copy_to(from, to, true)?;
         self.delete(from);
         Ok(())
     }
 
     /// Copies an existing key, including its expiry time.
-    fn copy_to(&mut self, from: &'a [u8], to: &'a [u8]) -> Result<(), EvalError<'a>> {
-        if let Some(loaded) = self.lookup_value(from)? {
+    fn copy_to(
+        &mut self,
+        from: &'a [u8],
+        to: &'a [u8],
+        is_move: bool,
+    ) -> Result<(), EvalError<'a>> {
+        if let Some(found) = self.lookup(from) {
+            if let Some(kind) = Kind::of(found.value_type).filter(|_| found.value_type.has_chunks())
+            {
+                return self.copy_chunked(from, to, kind, is_move);
+            }
+            let loaded = found.load(from)?;
             let drops_ttl = CommandBug::RenameDropsTtl.is_planted();
-            self.put(to, loaded.value.to_vec(), if drops_ttl { 0 } else { loaded.expires_at_ms });
+            self.put_typed(
+                to,
+                (loaded.value.to_vec(), found.value_type),
+                if drops_ttl { 0 } else { loaded.expires_at_ms },
+            );
         }
         Ok(())
     }

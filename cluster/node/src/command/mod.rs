@@ -13,17 +13,20 @@
 use std::borrow::Cow;
 
 use evenkeel_core::placement::slots::SLOT_COUNT;
+use evenkeel_engine::ValueType;
 use evenkeel_engine::batch::OPERATION_COUNT_MAX;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, RECORD_PAYLOAD_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_engine::store;
 use evenkeel_wire::arguments::{List, Pairs};
-use evenkeel_wire::command::{Command, CommandError, Deadline, Expiry};
+use evenkeel_wire::command::{Command, Expiry};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::limits::{self, ARGUMENT_COUNT_MAX, FRAME_BODY_SIZE_MAX};
 use evenkeel_wire::reply::Reply;
 
-use crate::diagnostics::observe::digest;
-
+pub use self::blocking::BlockingPop;
+pub(crate) use self::collection::hidden_keys;
+pub(crate) use self::evaluation::{Done, Update};
+use self::evaluation::{EvalError, EvalResult, Evaluation, LoadedKey, ValueLocation, rejected};
 pub(crate) use self::invocation::Invocation;
 pub use self::permissions::key_permissions;
 pub(crate) use self::reply_size::{VALUE_COUNT_SAFE, check_transaction_reply_size};
@@ -33,9 +36,15 @@ pub(crate) use self::request::{
 
 mod arguments;
 mod bits;
+mod blocking;
+pub(crate) mod collection;
+mod collection_commands;
+mod evaluation;
 pub(crate) mod events;
+mod hashes;
 mod invocation;
 mod keys;
+mod lists;
 mod number;
 mod permissions;
 pub mod publish;
@@ -43,9 +52,14 @@ pub(crate) mod range_task;
 pub mod registry;
 mod reply_size;
 mod request;
+pub mod restore;
+mod sampling;
 pub mod scan;
 pub mod scatter;
 pub mod script;
+mod set_algebra;
+mod sets;
+mod sorted_sets;
 pub(crate) mod step;
 mod strings;
 
@@ -75,6 +89,25 @@ pub trait View {
     /// The result must not change during one evaluation. An expired key may be returned as
     /// `Present`.
     fn get(&self, key: &[u8]) -> Seen<'_>;
+
+    /// Like `get`, with the type of the value.
+    #[doc(hidden)]
+    fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+        (self.get(key), ValueType::STRING)
+    }
+
+    /// Returns whether a collection may have chunks.
+    #[doc(hidden)]
+    fn stores_chunks(&self) -> bool {
+        false
+    }
+
+    /// Returns the seed of a command's random choices. A view that lacks values must repeat its seeds in
+    /// the next evaluation, which would otherwise need other chunks.
+    #[doc(hidden)]
+    fn random_seed(&self) -> u64 {
+        evenkeel_runtime::random_u64()
+    }
 
     /// Returns the maximum percentage by which a requested TTL is shortened.
     fn ttl_jitter_percent(&self) -> u8 {
@@ -185,12 +218,20 @@ pub enum Access {
 ///
 /// The cost is that of building the `Outcome`. A plain `SET` copies neither the key nor the value.
 pub fn evaluate<'a>(command: &Command<'a>, view: &dyn View, now_ms: u64) -> Outcome<'a> {
-    let mut evaluation = Evaluation::new(view, now_ms);
-    let result = match check_limits(command) {
-        Some(error) => Ok(error),
-        None => evaluation.run(command),
+    // Only chunks have keys that are not part of the command, and a view of strings has none.
+    let named = |key: Cow<'a, [u8]>| if let Cow::Borrowed(key) = key { Some(key) } else { None };
+    let to_write = |Update { key, value, expires_at_ms, .. }| {
+        let key = named(key)?;
+        Some(value.map_or(Write::Delete { key }, |value| Write::Put { key, value, expires_at_ms }))
     };
-    evaluation.finish(result)
+    match Invocation::Table(*command).evaluate(view, now_ms) {
+        Ok(Done { reply, writes, reads }) => Outcome::Done {
+            reply,
+            writes: writes.into_iter().filter_map(to_write).collect(),
+            reads,
+        },
+        Err(keys) => Outcome::NeedValues { keys: keys.into_iter().filter_map(named).collect() },
+    }
 }
 
 /// Returns an error reply if the command has a value that exceeds the engine's size limit.
@@ -326,183 +367,6 @@ pub(crate) fn check_produced(size: usize) -> Result<(), Reply> {
     )))
 }
 
-/// An evaluation in progress. It records the read set and the writes.
-struct Evaluation<'v, 'a> {
-    view: &'v dyn View,
-    now_ms: u64,
-    reads: Vec<(&'a [u8], u64)>,
-    writes: Vec<Write<'a>>,
-}
-
-impl<'v, 'a> Evaluation<'v, 'a> {
-    fn new(view: &'v dyn View, now_ms: u64) -> Evaluation<'v, 'a> {
-        Evaluation { view, now_ms, reads: Vec::new(), writes: Vec::new() }
-    }
-
-    fn finish(self, result: EvalResult<'a>) -> Outcome<'a> {
-        let Evaluation { writes, reads, .. } = self;
-        match result {
-            Ok(reply) => Outcome::Done { reply, writes, reads },
-            Err(EvalError::Rejected(text)) => {
-                Outcome::Done { reply: Reply::error(text), writes: Vec::new(), reads }
-            }
-            Err(EvalError::NeedValues(mut keys)) => {
-                keys.sort_unstable();
-                keys.dedup();
-                Outcome::NeedValues { keys }
-            }
-        }
-    }
-
-    /// Converts `deadline` to Unix milliseconds. A relative TTL is shortened by the keyspace's
-    /// jitter. The amount is derived from the key and the current time, so that keys written
-    /// together do not expire together.
-    fn at_ms(&self, key: &[u8], deadline: Deadline) -> u64 {
-        let at_ms = deadline.at_ms(self.now_ms);
-        let percent = u64::from(self.view.ttl_jitter_percent());
-        let ttl_ms = at_ms.saturating_sub(self.now_ms);
-        if percent == 0 || ttl_ms == 0 || matches!(deadline, Deadline::AtMs(_)) {
-            return at_ms;
-        }
-        let jitter_max_ms = u128::from(ttl_ms) * u128::from(percent) / 100;
-        let jitter_ms = (u128::from(digest(self.now_ms, key)) * (jitter_max_ms + 1)) >> 64;
-        at_ms - jitter_ms as u64
-    }
-
-    /// Returns the expiry time of a key that is written without a TTL, or 0 for no expiry.
-    fn default_expiry(&self, key: &[u8]) -> u64 {
-        match self.view.default_ttl_ms() {
-            0 => 0,
-            ttl_ms => self.at_ms(key, Deadline::InMs(ttl_ms as i64)),
-        }
-    }
-
-    fn run(&mut self, command: &Command<'a>) -> EvalResult<'a> {
-        use Command as C;
-        match *command {
-            C::Get { key } => self.get(key),
-            C::Set { key, value, options } => self.set(key, value, options),
-            C::SetNx { key, value } => self.set_nx(key, value),
-            C::GetDel { key } => self.get_del(key),
-            C::GetEx { key, expiry } => self.get_ex(key, expiry),
-            C::Append { key, value } => self.append(key, value),
-            C::StrLen { key } => self.str_len(key),
-            C::GetRange { key, start, end } => self.get_range(key, start, end),
-            C::SetRange { key, offset, value } => self.set_range(key, offset, value),
-            C::IncrBy { key, delta } => self.incr_by(key, delta),
-            C::IncrByFloat { key, delta } => self.incr_by_float(key, delta),
-            C::MGet { keys } => self.m_get(keys),
-            C::MSet { pairs } => self.m_set(pairs),
-            C::MSetNx { pairs } => self.m_set_nx(pairs),
-            C::Del { keys } => self.del(keys),
-            C::Exists { keys } | C::Touch { keys } => self.exists(keys),
-            C::Expire { key, deadline, condition } => self.expire(key, deadline, condition),
-            C::Ttl { key } => self.ttl(key).map(in_seconds),
-            C::PTtl { key } => self.ttl(key),
-            C::ExpireTime { key } => self.expire_time(key).map(in_seconds),
-            C::PExpireTime { key } => self.expire_time(key),
-            C::Persist { key } => self.persist(key),
-            C::Type { key } => self.type_of(key),
-            C::Rename { from, to } => self.rename(from, to),
-            C::RenameNx { from, to } => self.rename_nx(from, to),
-            C::Copy { from, to, replace, .. } => self.copy(from, to, replace),
-            C::Object { question, key } => self.object(question, key),
-            C::MemoryUsage { key } => self.memory_usage(key),
-            _ => Err(rejected("ERR this command does not operate on individual keys")),
-        }
-    }
-
-    /// Looks up a key and adds it to the read set. Does not need the value to be in memory. Returns
-    /// `None` if the key is absent or expired.
-    fn lookup(&mut self, key: &'a [u8]) -> Option<LiveKey<'v>> {
-        let (version, expires_at_ms, location) = match self.view.get(key) {
-            Seen::Absent => {
-                self.reads.push((key, 0));
-                return None;
-            }
-            Seen::Present { version, expires_at_ms, value } => {
-                (version, expires_at_ms, ValueLocation::Memory(value))
-            }
-            Seen::PresentElsewhere { version, expires_at_ms, size } => {
-                (version, expires_at_ms, ValueLocation::Disk { size: size as usize })
-            }
-        };
-        let expired = expires_at_ms != 0 && expires_at_ms <= self.now_ms;
-        self.reads.push((key, if expired { 0 } else { version }));
-        (!expired).then_some(LiveKey { expires_at_ms, location })
-    }
-
-    /// Like `lookup`, but also returns the value. Fails with `NeedValues` if the value is only on
-    /// disk.
-    fn lookup_value(&mut self, key: &'a [u8]) -> Result<Option<LoadedKey<'v>>, EvalError<'a>> {
-        match self.lookup(key) {
-            None => Ok(None),
-            Some(LiveKey { expires_at_ms, location: ValueLocation::Memory(value) }) => {
-                Ok(Some(LoadedKey { expires_at_ms, value }))
-            }
-            Some(_) => Err(EvalError::NeedValues(vec![key])),
-        }
-    }
-
-    /// Records a put. If the expiry time has already passed, deletes the key instead, provided that
-    /// it exists. That check adds the key to the read set.
-    fn put(&mut self, key: &'a [u8], value: impl Into<Cow<'a, [u8]>>, expires_at_ms: u64) {
-        if expires_at_ms != 0 && expires_at_ms <= self.now_ms {
-            if self.lookup(key).is_some() {
-                self.delete(key);
-            }
-        } else {
-            self.writes.push(Write::Put { key, value: value.into(), expires_at_ms });
-        }
-    }
-
-    fn delete(&mut self, key: &'a [u8]) {
-        self.writes.push(Write::Delete { key });
-    }
-}
-
-/// The reason why an evaluation ended early.
-enum EvalError<'a> {
-    /// The command failed. Holds the error text, including the error code.
-    Rejected(Cow<'static, str>),
-    /// The values of these keys must be read from disk first.
-    NeedValues(Vec<&'a [u8]>),
-}
-
-impl From<CommandError> for EvalError<'_> {
-    fn from(error: CommandError) -> Self {
-        rejected(error.to_string())
-    }
-}
-
-type EvalResult<'a> = Result<Reply, EvalError<'a>>;
-
-/// A key that exists and has not expired.
-struct LiveKey<'v> {
-    expires_at_ms: u64,
-    location: ValueLocation<'v>,
-}
-
-impl LiveKey<'_> {
-    fn size(&self) -> usize {
-        match self.location {
-            ValueLocation::Memory(value) => value.len(),
-            ValueLocation::Disk { size } => size,
-        }
-    }
-}
-
-enum ValueLocation<'v> {
-    Memory(&'v [u8]),
-    Disk { size: usize },
-}
-
-/// A live key whose value is in memory.
-struct LoadedKey<'v> {
-    expires_at_ms: u64,
-    value: &'v [u8],
-}
-
 /// The key arguments of a command.
 enum KeyArguments<'a> {
     None,
@@ -545,19 +409,6 @@ fn key_arguments<'a>(command: &Command<'a>) -> KeyArguments<'a> {
         C::MSet { pairs } | C::MSetNx { pairs } => KeyArguments::Pairs(pairs),
         _ => KeyArguments::None,
     }
-}
-
-/// Rounds a reply in milliseconds to the nearest second. The special negative replies are
-/// unchanged.
-fn in_seconds(reply: Reply) -> Reply {
-    match reply {
-        Reply::Integer(ms) if 0 <= ms => Reply::Integer(ms / 1000 + i64::from(500 <= ms % 1000)),
-        other => other,
-    }
-}
-
-fn rejected<'a>(text: impl Into<Cow<'static, str>>) -> EvalError<'a> {
-    EvalError::Rejected(text.into())
 }
 
 #[cfg(test)]

@@ -3,17 +3,38 @@
 //! Routing, replication, permissions, metrics and `COMMAND` all follow from the row. The commands
 //! that `evenkeel_wire::command::Command` represents have their rows in the wire crate's table.
 
+use std::sync::LazyLock;
+
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::arguments::{Arguments, List};
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::limits::KEY_SIZE_MAX;
-use evenkeel_wire::table::Spec;
+use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::{FLAG_BLOCKING, Spec};
 
+use super::collection::Kind;
+use super::collection_commands::nest_pairs;
 pub use super::permissions::KeyPermissions;
 use super::permissions::pair_with_keys;
-use super::{EvalResult, Evaluation, bits, events};
+use super::{
+    EvalResult, Evaluation, REPLY_SIZE_MAX, Seen, View, bits, events, hashes, lists, rejected,
+    restore, sets, sorted_sets, value_size,
+};
 
-const FAMILIES: &[&[DataCommand]] = &[bits::COMMANDS];
+const FAMILIES: &[&[DataCommand]] = &[
+    bits::COMMANDS,
+    hashes::COMMANDS,
+    lists::COMMANDS,
+    sets::COMMANDS,
+    sorted_sets::COMMANDS,
+    restore::COMMANDS,
+];
+
+static BY_NAME: LazyLock<Vec<&DataCommand>> = LazyLock::new(|| {
+    let mut rows = Vec::from_iter(all());
+    rows.sort_by_key(|row| row.spec.name);
+    rows
+});
 
 /// Evaluates a command. It gets the arguments after the name, in a number that the arity allows. It
 /// must access only the keys that the row declares.
@@ -33,7 +54,13 @@ pub struct DataCommand {
     extent: fn(List<'_>) -> usize,
     /// The notification for a key that the command puts; see `events`.
     pub(super) event: &'static str,
-    pub(super) handler: Handler,
+    /// The type of collection that the command is for.
+    pub(crate) kind: Option<Kind>,
+    /// Bounds the number of elements in the reply, if it has any.
+    pub(super) returned_count: Option<fn(List<'_>) -> usize>,
+    /// See `reply_for_resp3`.
+    has_pairs: bool,
+    handler: Handler,
 }
 
 /// A command of the registry with its arguments, whose number and key sizes are valid.
@@ -48,8 +75,11 @@ pub fn all() -> impl Iterator<Item = &'static DataCommand> {
     FAMILIES.iter().copied().flatten()
 }
 
-pub(crate) fn find(name: &[u8]) -> Option<&'static DataCommand> {
-    all().find(|row| row.spec.name.as_bytes().eq_ignore_ascii_case(name))
+/// Returns the row with this name, ignoring case.
+pub fn find(name: &[u8]) -> Option<&'static DataCommand> {
+    let compare =
+        |row: &&DataCommand| row.spec.name.bytes().cmp(name.iter().map(u8::to_ascii_lowercase));
+    BY_NAME.binary_search_by(compare).ok().map(|at| BY_NAME[at])
 }
 
 impl DataCommand {
@@ -68,6 +98,9 @@ impl DataCommand {
             runs_in_multi_master: false,
             extent,
             event: events::SET,
+            kind: None,
+            returned_count: None,
+            has_pairs: false,
             handler,
         }
     }
@@ -82,6 +115,43 @@ impl DataCommand {
 
     pub(super) const fn extending_to(self, extent: fn(List<'_>) -> usize) -> DataCommand {
         DataCommand { extent, ..self }
+    }
+
+    pub(super) const fn on(self, kind: Kind) -> DataCommand {
+        DataCommand { kind: Some(kind), ..self }
+    }
+
+    pub(super) const fn needing(self, permissions: &'static [KeyPermissions]) -> DataCommand {
+        DataCommand { permissions, ..self }
+    }
+
+    pub(super) const fn returning(self, count: fn(List<'_>) -> usize) -> DataCommand {
+        DataCommand { returned_count: Some(count), ..self }
+    }
+
+    pub(super) const fn with_pairs(self) -> DataCommand {
+        DataCommand { has_pairs: true, ..self }
+    }
+
+    /// See `Spec::with_keys`.
+    pub(super) const fn keys(self, first: u8, last: i8) -> DataCommand {
+        DataCommand { spec: self.spec.with_keys(first, last), ..self }
+    }
+
+    /// See `Spec::with_key_count`.
+    pub(super) const fn counting_keys(self, index: u8) -> DataCommand {
+        DataCommand { spec: self.spec.with_key_count(index), ..self }
+    }
+
+    pub(super) const fn blocking(mut self) -> DataCommand {
+        self.spec.flags |= FLAG_BLOCKING;
+        self
+    }
+
+    /// Adapts a reply to RESP3. Members with their scores are a flat array in RESP2, like a map, but an array
+    /// of pairs in RESP3.
+    pub fn reply_for_resp3(&self, reply: Reply) -> Reply {
+        if self.has_pairs { nest_pairs(reply) } else { reply }
     }
 
     /// Returns the command's name, arity, flags and key positions.
@@ -109,9 +179,37 @@ impl DataCommand {
 }
 
 impl<'a> Registered<'a> {
+    /// Returns the command's row.
+    pub fn row(self) -> &'static DataCommand {
+        self.row
+    }
+
     /// Returns each key with the permissions that the command needs on it.
     pub fn keys(self) -> impl Iterator<Item = (&'a [u8], KeyPermissions)> {
-        pair_with_keys(self.row.spec.keys_of(self.arguments.list(0)), self.row.permissions)
+        let mut keys = self.row.spec.keys_of(self.arguments.list(0));
+        // With an invalid number of keys, the first argument routes the command, which then fails.
+        let first = keys.next().or(self.arguments.get(1));
+        pair_with_keys(first.into_iter().chain(keys), self.row.permissions)
+    }
+
+    pub(super) fn run(self, evaluation: &mut Evaluation<'_, 'a>) -> EvalResult<'a> {
+        match (self.row.handler)(evaluation, self.arguments.list(1))? {
+            reply if value_size(&reply) <= REPLY_SIZE_MAX => Ok(reply),
+            _ => Err(rejected(format!(
+                "ERR the reply would be more than {REPLY_SIZE_MAX} bytes: use a scan or smaller ranges"
+            ))),
+        }
+    }
+
+    /// Returns whether the command fails even if its keys are absent.
+    pub(super) fn is_invalid(self) -> bool {
+        struct Empty;
+        impl View for Empty {
+            fn get(&self, _: &[u8]) -> Seen<'_> {
+                Seen::Absent
+            }
+        }
+        self.run(&mut Evaluation::new(&Empty, 0)).is_err()
     }
 
     /// Returns a bound on the size of the values that the command writes.

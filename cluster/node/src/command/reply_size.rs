@@ -40,6 +40,8 @@ pub(crate) fn check_transaction_reply_size(
         let size_now = |key: &[u8]| changed.get(key).copied().unwrap_or_else(|| size_before(key));
         let command = match Invocation::parse(&arguments) {
             Ok(Invocation::Table(command)) => command,
+            // The size of such a reply is known only when it is built.
+            Ok(command) if command.is_on_collections() => continue,
             Ok(Invocation::Registered(command)) => {
                 let spec = command.row.spec();
                 let size = if spec.has(FLAG_WRITE) { command.written_size(size_now) } else { 0 };

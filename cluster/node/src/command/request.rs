@@ -45,7 +45,8 @@ pub(crate) enum WriteClass {
     Put,
     /// A copy of a value that another multi-master replica has accepted.
     Copy,
-    /// A multi-master tombstone that is larger than what it replaces, or an intent without puts.
+    /// A multi-master tombstone that is larger than what it replaces, an intent without puts, or a
+    /// removal from a collection.
     Tombstone,
     /// A delete, or another write that frees space.
     Delete,
@@ -195,6 +196,17 @@ impl Task {
         for arguments in commands.iter().map(OwnedCommand::arguments) {
             let command = Invocation::parse(&arguments);
             command.iter().flat_map(Invocation::keys).for_each(&mut visit);
+        }
+    }
+
+    /// Returns whether the task consists of commands that add no data, although they may put keys.
+    pub(crate) fn only_removes(&self) -> bool {
+        let only_removes =
+            |it: &OwnedCommand| Invocation::parse(&it.arguments()).is_ok_and(|it| !it.may_add());
+        match self {
+            Task::Command(owned) => only_removes(owned),
+            Task::Transaction { commands, .. } => commands.iter().all(only_removes),
+            _ => false,
         }
     }
 

@@ -17,9 +17,11 @@
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots::SLOT_COUNT;
+use evenkeel_engine::ValueType;
 use evenkeel_wire::glob;
 use evenkeel_wire::reply::Reply;
 
+use crate::command::collection::{Kind, type_name};
 use crate::diagnostics::observe::digest;
 
 const SLOT_BITS: u32 = SLOT_COUNT.ilog2();
@@ -87,15 +89,18 @@ pub fn parts(reply: Reply) -> Option<(u64, Vec<Reply>)> {
 #[derive(Debug, Clone, Copy)]
 pub struct Filter<'a> {
     pattern: Option<&'a [u8]>,
-    /// False if `TYPE` names a type other than `string`, the only supported type.
-    matches_type: bool,
+    /// The type that `TYPE` names, which is empty if there is no such type.
+    type_name: Option<&'static str>,
 }
 
 impl<'a> Filter<'a> {
     /// Creates a filter from the `MATCH` and `TYPE` arguments.
     pub fn new(pattern: Option<&'a [u8]>, kind: Option<&[u8]>) -> Filter<'a> {
-        let matches_type = kind.is_none_or(|kind| kind.eq_ignore_ascii_case(b"string"));
-        Filter { pattern: pattern.filter(|&pattern| pattern != b"*"), matches_type }
+        let mut names = Kind::ALL.map(Kind::name).into_iter().chain(["string"]);
+        let type_name = kind.map(|kind| {
+            names.find(|it| kind.eq_ignore_ascii_case(it.as_bytes())).unwrap_or_default()
+        });
+        Filter { pattern: pattern.filter(|&pattern| pattern != b"*"), type_name }
     }
 
     /// Returns an upper bound on the number of matching steps that `shows` takes for `key`.
@@ -106,9 +111,14 @@ impl<'a> Filter<'a> {
         self.pattern.map_or(0, |pattern| pattern.len() + backtracked_len(pattern) * key.len())
     }
 
-    /// Returns whether `key` passes the filter.
+    /// Returns whether the key of a string passes the filter.
     pub fn shows(&self, key: &[u8]) -> bool {
-        self.matches_type && self.pattern.is_none_or(|pattern| glob::matches(pattern, key))
+        self.shows_typed(key, || ValueType::STRING)
+    }
+
+    pub(crate) fn shows_typed(&self, key: &[u8], value_type: impl FnOnce() -> ValueType) -> bool {
+        self.type_name.is_none_or(|name| name == type_name(value_type()))
+            && self.pattern.is_none_or(|pattern| glob::matches(pattern, key))
     }
 }
 

@@ -45,6 +45,9 @@ struct Header {
     seed: u32,
     #[prost(message, required, tag = "5")]
     rights: Rights,
+    /// The reply to a command on collections, if the cluster version does not allow them.
+    #[prost(string, optional, tag = "6")]
+    collections_refusal: Option<String>,
 }
 
 /// The arguments of a script's command.
@@ -80,7 +83,14 @@ pub struct ScriptReply {
 pub fn command(source: &Source, keys: &[Bytes], values: &[Bytes], rights: Rights) -> OwnedCommand {
     let (digest, is_read_only) = (source.digest.clone(), source.is_read_only);
     let seed = runtime::random_u64() as u32;
-    let header = Header { digest, is_read_only, has_keys: !keys.is_empty(), seed, rights };
+    let header = Header {
+        digest,
+        is_read_only,
+        has_keys: !keys.is_empty(),
+        seed,
+        rights,
+        collections_refusal: None,
+    };
     let head = [NAME.into(), header.encode_to_vec().into(), source.text.clone(), count(keys.len())];
     OwnedCommand { arguments: [&head, keys, values].concat() }
 }
@@ -122,6 +132,17 @@ pub(crate) fn route_by(commands: &mut [OwnedCommand], key: &Bytes) {
             command.arguments[FIRST_KEY_INDEX - 1] = count(1);
             command.arguments.insert(FIRST_KEY_INDEX, key.clone());
         }
+    }
+}
+
+/// Makes the scripts answer commands on collections with this error.
+pub(crate) fn refuse_collections(commands: &mut [OwnedCommand], error: &str) {
+    for command in commands.iter_mut().filter(|it| Script::parse(&it.arguments()).is_some()) {
+        let header = Header {
+            collections_refusal: Some(error.to_owned()),
+            ..header_of(command).unwrap_or_default()
+        };
+        command.arguments[1] = header.encode_to_vec().into();
     }
 }
 

@@ -95,6 +95,8 @@ pub(crate) struct KeyState {
     /// In wall time.
     #[prost(uint64, tag = "4")]
     pub(crate) expires_at_ms: u64,
+    #[prost(uint32, tag = "5")]
+    pub(crate) value_type: u32,
 }
 
 /// What a transaction has read and will write in one shard.

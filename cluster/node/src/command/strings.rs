@@ -1,5 +1,6 @@
 //! Commands on string values.
 
+use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::arguments::{List, Pairs};
 use evenkeel_wire::command::{Expiry, SetCondition, SetOptions};
@@ -95,7 +96,7 @@ impl<'a> Evaluation<'_, 'a> {
     }
 
     pub(super) fn str_len(&mut self, key: &'a [u8]) -> EvalResult<'a> {
-        Ok(integer(self.lookup(key).map_or(0, |present| present.size())))
+        Ok(integer(self.lookup_as(key, ValueType::STRING)?.map_or(0, |present| present.size())))
     }
 
     pub(super) fn get_range(&mut self, key: &'a [u8], start: i64, end: i64) -> EvalResult<'a> {
@@ -114,6 +115,7 @@ impl<'a> Evaluation<'_, 'a> {
         }
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
         let end = offset.saturating_add(value.len());
+        self.lookup_as(key, ValueType::STRING)?;
         check_size(end)?;
         let (mut bytes, expires_at_ms) = match self.lookup_value(key)? {
             Some(loaded) => (loaded.value.to_vec(), loaded.expires_at_ms),
@@ -155,7 +157,7 @@ impl<'a> Evaluation<'_, 'a> {
         let mut needed = Vec::new();
         let mut size = 0;
         for key in keys {
-            let present = self.lookup(key);
+            let present = self.lookup(key).filter(|it| it.value_type == ValueType::STRING);
             // Check the size before copying, because the command may repeat one large key a million
             // times.
             size += VALUE_FRAMING_SIZE + present.as_ref().map_or(0, |present| present.size());
@@ -164,7 +166,7 @@ impl<'a> Evaluation<'_, 'a> {
             }
             match present.map(|present| present.location) {
                 Some(ValueLocation::Memory(value)) => replies.push(Reply::bulk(value)),
-                Some(ValueLocation::Disk { .. }) => needed.push(key),
+                Some(ValueLocation::Disk { .. }) => needed.push(key.into()),
                 None => replies.push(Reply::Null),
             }
         }

@@ -2,6 +2,7 @@
 
 pub mod buggify;
 pub mod bugs;
+pub mod collection_bugs;
 pub mod command_bugs;
 pub(crate) mod conditions;
 pub(crate) mod counters;

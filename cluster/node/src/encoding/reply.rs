@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use evenkeel_wire::error::ErrorKind;
-use evenkeel_wire::reply::{Limits, Protocol, Reply};
+use evenkeel_wire::reply::{Limits, Protocol, Reply, write_array_header};
 
 /// Initial buffer capacity. Most replies fit without reallocation.
 const INITIAL_CAPACITY: usize = 64;
@@ -27,6 +27,10 @@ pub(crate) fn append(reply: &Reply, target: &mut Vec<u8>) {
     match reply {
         // RESP3 has a single null, but a RESP2 client needs the distinction.
         Reply::NullArray => target.extend_from_slice(b"*-1\r\n"),
+        Reply::Array(items) => {
+            write_array_header(items.len(), target);
+            items.iter().for_each(|item| append(item, target));
+        }
         _ => reply.encode(Protocol::Resp3, target),
     }
 }
@@ -51,7 +55,7 @@ mod tests {
     /// A RESP2 client must get the null array if its transaction was aborted on another node.
     #[test]
     fn null_array_and_null_stay_distinct() {
-        for reply in [Reply::NullArray, Reply::Null] {
+        for reply in [Reply::NullArray, Reply::Null, Reply::Array(vec![Reply::NullArray])] {
             assert_eq!(decode(&encode(&reply)), reply);
         }
     }

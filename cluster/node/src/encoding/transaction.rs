@@ -72,6 +72,8 @@ pub(crate) struct KeyWrite {
     pub(crate) value: Option<Bytes>,
     #[prost(uint64, tag = "3")]
     pub(crate) expires_at_ms: u64,
+    #[prost(uint32, tag = "4")]
+    pub(crate) value_type: u32,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -167,7 +167,7 @@ impl MultiMaster {
             view.by_key = self.read_all(call, command, is_replaced, keeps_values).await?;
         }
         let now_ms = self.now_ms();
-        let command::Outcome::Done { reply, writes, .. } = command.evaluate(&view, now_ms) else {
+        let Ok(command::Done { reply, writes, .. }) = command.evaluate(&view, now_ms) else {
             unreachable!("the view has all values");
         };
         if command.access() == Access::Read {
@@ -178,21 +178,19 @@ impl MultiMaster {
             Some(Command::Expire { .. } | Command::Persist { .. } | Command::GetEx { .. })
         );
         let mut changes: BTreeMap<&[u8], (Option<Bytes>, u64)> = BTreeMap::new();
-        for write in writes {
-            match write {
-                command::Write::Put { expires_at_ms, .. }
-                    if changes_only_ttl && self.has_renewals() =>
-                {
+        for &command::Update { ref key, ref value, expires_at_ms, .. } in &writes {
+            match value {
+                Some(_) if changes_only_ttl && self.has_renewals() => {
                     let read = view.by_key.pop_first().expect("the command has one key");
                     return Box::pin(self.renew(call, read, now_ms, expires_at_ms))
                         .await
                         .map(|()| reply);
                 }
-                command::Write::Put { key, value, expires_at_ms } => {
+                Some(value) => {
                     check(key, value.len())?;
-                    changes.insert(key, (Some(Bytes::copy_from_slice(&value)), expires_at_ms))
+                    changes.insert(key, (Some(Bytes::copy_from_slice(value)), expires_at_ms))
                 }
-                command::Write::Delete { key } => changes.insert(key, (None, 0)),
+                None => changes.insert(key, (None, 0)),
             };
         }
         // `DEL` also covers values that a later delete hides, and `SET` with a past expiry time

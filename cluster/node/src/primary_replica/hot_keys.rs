@@ -88,7 +88,10 @@ impl PrimaryReplica {
             return;
         }
         if let (Some(Report::Resend), Value::Memory(value)) = (report, found.value) {
-            self.replicate(id, &Entry::Put { key, value, expires_at_ms: found.expires_at_ms });
+            self.replicate(
+                id,
+                &Entry::put(key, value, store.value_type(slot, key).to_byte(), found.expires_at_ms),
+            );
             // As a write, so that a handover waits for it and it cannot arrive after a newer value.
             self.step_at(now(), Input::Wrote(id));
             self.replicate(id, &Entry::Touch { key });

@@ -14,6 +14,7 @@ use std::rc::Rc;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{Acks, KeyspaceEntry, KeyspaceId, ShardId};
 use evenkeel_core::placement::slots::SLOT_COUNT;
+use evenkeel_engine::ValueType;
 
 use super::hot_keys::ReportedReads;
 use crate::cache::LocalCache;
@@ -172,11 +173,17 @@ impl Keyspace {
 
     /// Stores a key that the primary sent. Without eviction it is kept even beyond the budget,
     /// because the primary has accepted it. Returns `false` if that failed.
-    pub(super) fn put(&self, slot: u16, key: &[u8], value: &[u8], expires_at_ms: u64) -> bool {
+    pub(super) fn put(
+        &self,
+        slot: u16,
+        key: &[u8],
+        value: (&[u8], ValueType),
+        expires_at_ms: u64,
+    ) -> bool {
         if self.discarded.borrow_mut().remove(&slot) {
             self.cache.store_mut().clear_slots(slot..slot + 1);
         }
-        self.reported_reads().record_write(key, value);
+        self.reported_reads().record_write(key, value.0);
         self.cache.put_copy(slot, key, value, expires_at_ms)
     }
 }

@@ -68,7 +68,7 @@ impl PrimaryReplica {
         let is_committed = serving.committed == serving.written
             || !keyspace.is_sync()
             || self.uncommitted.borrow().last_write(slot, &serving) <= serving.committed;
-        let taken = is_committed.then(|| keyspace.cache().get(slot, key, take))?;
+        let taken = is_committed.then(|| keyspace.cache().get(slot, key, take))??;
         self.report_read(keyspace, &serving, slot, key);
         Some(taken)
     }
@@ -332,17 +332,19 @@ impl PrimaryReplica {
         let is_live = |at_ms: u64| at_ms == 0 || !is_expired(at_ms, runtime::clock::wall_ms());
         for key in keys {
             let slot = slots::slot(key);
-            let entry = match store.peek(slot, key).filter(|found| is_live(found.expires_at_ms)) {
-                Some(found) if !is_new(found.version) => continue,
-                Some(found) => match found.value {
-                    Value::Memory(value) => {
-                        keyspace.reported_reads().record_write(key, value);
-                        Entry::Put { key, value, expires_at_ms: found.expires_at_ms }
-                    }
-                    Value::Log(..) => unreachable!("an in-memory keyspace has no log"),
-                },
-                None => Entry::Delete { key },
-            };
+            let entry =
+                match store.peek_typed(slot, key).filter(|(found, _)| is_live(found.expires_at_ms))
+                {
+                    Some((found, _)) if !is_new(found.version) => continue,
+                    Some((found, value_type)) => match found.value {
+                        Value::Memory(value) => {
+                            keyspace.reported_reads().record_write(key, value);
+                            Entry::put(key, value, value_type.to_byte(), found.expires_at_ms)
+                        }
+                        Value::Log(..) => unreachable!("an in-memory keyspace has no log"),
+                    },
+                    None => Entry::Delete { key },
+                };
             self.replicate(id, &entry);
             self.uncommitted.borrow_mut().record_write(slot, round);
         }

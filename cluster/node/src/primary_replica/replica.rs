@@ -9,6 +9,7 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
 use evenkeel_core::primary_replica::{Input, Process};
+use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_engine::store::{Rank, Value};
 use evenkeel_wire::peer::primary_replica::{self as wire, Entries, Entry};
@@ -102,7 +103,12 @@ impl PrimaryReplica {
                 }
                 last_rank = Some(rank);
                 if let Value::Memory(value) = found.value {
-                    let entry = Entry::Put { key, value, expires_at_ms: found.expires_at_ms };
+                    let entry = Entry::put(
+                        key,
+                        value,
+                        store.value_type(slot, key).to_byte(),
+                        found.expires_at_ms,
+                    );
                     outbox.add_entry(to, id.keyspace, &entry);
                 }
                 if sends_touches && store.is_hot(slot, key) {
@@ -124,9 +130,12 @@ impl PrimaryReplica {
         };
         let slot_of = |key| Some(slots::slot(key)).filter(|it| follows(keyspace.shard_of(*it)));
         match entry {
-            Entry::Put { key, value, expires_at_ms } => {
+            Entry::Put { key, value, expires_at_ms }
+            | Entry::PutTyped { key, value, expires_at_ms, .. } => {
+                let byte =
+                    if let Entry::PutTyped { value_type, .. } = entry { value_type } else { 0 };
                 if let Some(slot) = slot_of(key)
-                    && !keyspace.put(slot, key, value, expires_at_ms)
+                    && !keyspace.put(slot, key, (value, ValueType::from_byte(byte)), expires_at_ms)
                 {
                     // This copy is incomplete, so it must leave the in-sync set.
                     self.step(Input::Unexpected(from, keyspace.shard_of(slot)));
@@ -151,7 +160,9 @@ impl PrimaryReplica {
 
 fn is_valid(entry: &Entry<'_>) -> bool {
     match entry {
-        Entry::Put { key, value, .. } => key.len() <= KEY_SIZE_MAX && value.len() <= VALUE_SIZE_MAX,
+        Entry::Put { key, value, .. } | Entry::PutTyped { key, value, .. } => {
+            key.len() <= KEY_SIZE_MAX && value.len() <= VALUE_SIZE_MAX
+        }
         _ => true,
     }
 }

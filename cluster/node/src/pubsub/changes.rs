@@ -50,13 +50,33 @@ impl ChangeFeed {
 
     /// Like `report`, for the leader of a consensus group.
     pub(crate) fn report_in_group(&self, group: u32, changes: &[Change]) {
+        self.keyspace_of(group).into_iter().for_each(|keyspace| self.report(keyspace, changes));
+    }
+
+    /// Returns whether new collections must be reported.
+    #[inline]
+    pub(crate) fn has_blocked_clients(&self) -> bool {
+        self.broker.has_blocked_clients.get()
+    }
+
+    /// Reports a key that may have got its first elements.
+    pub(crate) fn report_elements(&self, keyspace: u8, key: &[u8]) {
+        self.broker.announce_elements(keyspace, key);
+    }
+
+    pub(crate) fn report_elements_in_group(&self, group: u32, key: &[u8]) {
+        self.keyspace_of(group)
+            .into_iter()
+            .for_each(|keyspace| self.report_elements(keyspace, key));
+    }
+
+    fn keyspace_of(&self, group: u32) -> Option<u8> {
         let map = self.broker.placement.map();
         let mut all = map.catalog().client_keyspaces().filter(|it| it.mode != Mode::MultiMaster);
-        let keyspace = shard_of(group).and_then(|shard| match shard.keyspace {
+        shard_of(group).and_then(|shard| match shard.keyspace {
             DEFAULT_ID => Some(KEYSPACE_DEFAULT),
             id => all.find(|entry| entry.id == id).map(|entry| entry.number),
-        });
-        keyspace.into_iter().for_each(|keyspace| self.report(keyspace, changes));
+        })
     }
 
     /// Reports a key that an in-memory store has removed on its own, unless that store is a replica.

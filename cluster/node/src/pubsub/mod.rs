@@ -16,6 +16,8 @@ use evenkeel_wire::glob;
 use evenkeel_wire::peer::pubsub::{Change, Frame, Kind, Publication, Subscription};
 use tokio::sync::Notify;
 
+pub(crate) use self::blocked::Place;
+pub use self::blocked::Waiter;
 pub(crate) use self::changes::ChangeFeed;
 use self::stream::{PING_INTERVAL_US, SILENCE_US_MAX, Stream};
 use self::table::{NAME_OVERHEAD, Table};
@@ -25,6 +27,7 @@ use crate::diagnostics::counters::count;
 use crate::placement::Placement;
 use crate::transport::Peers;
 
+mod blocked;
 mod changes;
 mod stream;
 mod table;
@@ -69,6 +72,9 @@ pub struct Broker {
     map_epoch: Cell<Option<u64>>,
     /// Some node subscribes to changes. Every write checks this.
     wants_changes: Cell<bool>,
+    /// Some node waits for elements.
+    has_blocked_clients: Cell<bool>,
+    blocked: blocked::Queues,
     acked: Notify,
     next_ping_us: Cell<u64>,
     next_silence_check_us: Cell<u64>,
@@ -93,6 +99,8 @@ impl Broker {
             streams: RefCell::default(),
             map_epoch: Cell::default(),
             wants_changes: Cell::default(),
+            has_blocked_clients: Cell::default(),
+            blocked: Default::default(),
             acked: Notify::new(),
             next_ping_us: Cell::default(),
             next_silence_check_us: Cell::default(),
@@ -232,12 +240,16 @@ impl Broker {
             self.send(from, stream, &mut reply);
         }
         self.wants_changes.update(|others| others || stream.table().wants_changes());
+        self.has_blocked_clients.update(|others| others || stream.table().has_blocked_clients());
         drop(streams);
         if received.follows_gap {
             self.invalidate_all();
         }
         if frame.ack.is_some() {
             self.acked.notify_waiters();
+        } else if let Some(it) = frame.publication.as_ref().filter(|it| it.kind() == Kind::Elements)
+        {
+            self.wake_first_waiters(&it.channel);
         } else if let Some(publication) = &frame.publication {
             self.tell(|listener| listener.on_publication(publication));
         } else if let Ok(keyspace) = frame.keyspace.try_into() {
@@ -252,6 +264,7 @@ impl Broker {
             return;
         }
         self.next_ping_us.set(now_us + PING_INTERVAL_US);
+        self.end_unused_subscriptions();
         let mut is_any_silent = false;
         for (to, stream) in &mut *self.streams.borrow_mut() {
             stream.expire(now_us);
@@ -324,6 +337,8 @@ impl Broker {
     fn update_demand(&self) {
         let of_peers = self.streams.borrow().values().any(|it| it.table().wants_changes());
         self.wants_changes.set(of_peers || self.table.borrow().wants_changes());
+        let of_peers = self.streams.borrow().values().any(|it| it.table().has_blocked_clients());
+        self.has_blocked_clients.set(of_peers || self.table.borrow().has_blocked_clients());
     }
 
     /// Covers the keyspaces that other nodes can change.

@@ -32,6 +32,10 @@ impl Table {
         self.count(Kind::Changes, b"") != 0
     }
 
+    pub(super) fn has_blocked_clients(&self) -> bool {
+        self.entries(Kind::Elements).next().is_some()
+    }
+
     pub(super) fn count_receivers(&self, publication: &Publication) -> u64 {
         let (kind, channel) = (publication.kind(), &publication.channel);
         let patterns = self.entries(Kind::Pattern).take_while(|_| kind == Kind::Channel);

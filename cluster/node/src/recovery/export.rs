@@ -296,17 +296,22 @@ impl Export {
         for in_record in keys.chunk_by(|left, right| left.pointer.0 == right.pointer.0) {
             let payload = self.log.read(in_record[0].pointer.0).await;
             let batch = payload.as_ref().and_then(|payload| Batch::decode(payload).ok());
-            let operations: Vec<Operation<'_>> = batch.iter().flat_map(Batch::operations).collect();
+            let operations = Vec::from_iter(batch.iter().flat_map(Batch::typed_operations));
             for KeyPointer { key: wanted, expires_at_ms, pointer: (_, index), .. } in in_record {
                 match (operations.get(*index as usize), multi_master) {
-                    (Some(&Operation::Put { key, value, .. }), None) if key == wanted => {
+                    (Some(&(Operation::Put { key, value, .. }, value_type)), None)
+                        if key == wanted =>
+                    {
                         append(
                             &mut parts,
                             shard,
                             &Entry { key, value, expires_at_ms: *expires_at_ms },
+                            value_type.to_byte(),
                         );
                     }
-                    (Some(&Operation::Put { key, value, .. }), Some(entry)) if key == wanted => {
+                    (Some(&(Operation::Put { key, value, .. }, _)), Some(entry))
+                        if key == wanted =>
+                    {
                         multi_master::append(&mut parts, entry, (wanted, value), report);
                     }
                     _ => report.add_unreadable(wanted),
@@ -339,10 +344,10 @@ impl ShardReport {
     }
 }
 
-fn append(parts: &mut Vec<PartBuilder>, shard: u32, entry: &Entry<'_>) {
+fn append(parts: &mut Vec<PartBuilder>, shard: u32, entry: &Entry<'_>, value_type: u8) {
     let last = parts.pop_if(|part| part.has_space(entry.key.len(), entry.value.len()));
     let mut part = last.unwrap_or_else(|| PartBuilder::new(shard));
-    part.push(entry);
+    part.push_typed(entry, value_type);
     parts.push(part);
 }
 

@@ -1,8 +1,9 @@
-//! Evaluates a request into a reply, writes and conditions, and encodes those as a log entry.
+//! Evaluates a request into a reply, writes and conditions. `entries` encodes those for the log.
 //!
 //! Evaluation changes no state. A request with a request id sees the leader's pending writes, and
 //! any other request sees only applied state.
 
+use crate::command::hidden_keys::is_chunk;
 use crate::encoding::bounds::Bounds;
 use crate::state_machine::TimeMapping;
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,34 +12,31 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
-use evenkeel_engine::batch::{BatchBuilder, operation_size_max};
+use evenkeel_engine::batch::operation_size_max;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_engine::store::Store;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
+pub(super) use self::entries::Entries;
 use crate::command::{
-    self, Invocation, Outcome as Evaluation, REPLY_SIZE_MAX, Request, Task, View,
-    check_transaction_reply_size, events, is_token_query, script,
+    self, Done, Invocation, REPLY_SIZE_MAX, Request, Task, View, check_transaction_reply_size,
+    events, is_token_query, script,
 };
 use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
-use crate::encoding::entry::{
-    Attachment, CONDITION_COUNT_MAX, Conditions, RequestId, WriteContext,
-};
-use crate::encoding::reply;
 use crate::encoding::transaction::Record;
 use crate::pubsub::ChangeFeed;
 use crate::replication::group::Group;
-use crate::replication::leader::Proposal;
+
 use crate::state_machine::{
-    ABSENT, Fetched, GroupView, Missing, Moment, SAVED_REPLY_SIZE_MAX, Write, flushdb, key_scan,
-    touch_keys,
+    ABSENT, Fetched, GroupView, Missing, Moment, Write, flushdb, key_scan, touch_keys,
 };
 use crate::storage::{Quota, Storage};
 
+mod entries;
 mod key_range;
 mod scripts;
 mod steps;
@@ -69,6 +67,8 @@ pub(crate) struct Evaluated {
     conditions: Vec<(Bytes, u64)>,
     /// Whether the result depends on a write that is not applied yet.
     pub(crate) speculative: bool,
+    /// The reply may hold elements that the writes remove, so a retry must get it too.
+    pub(super) may_pop: bool,
     /// Whether the result depends on a key that has expired by the leader's clock, but not by the
     /// time of any applied entry.
     pub(crate) sees_unlogged_expiry: bool,
@@ -106,12 +106,16 @@ struct Draft<'a> {
 ///
 /// No client can see a value that a later command of the transaction overwrites or deletes, so its
 /// bytes are dropped. The put itself stays, because `WATCH` must notice a key that was created and
-/// deleted again.
+/// deleted again. Only the writes in `replaced` are left out.
 #[derive(Default)]
 struct TransactionSize {
     /// Position of each key's last write in the list of writes.
     last: BTreeMap<Bytes, usize>,
-    /// Size of the writes in the entry, in bytes.
+    /// The positions of the puts that a put follows, and of the writes of chunks that did not last.
+    replaced: BTreeSet<usize>,
+    /// Size of the replies, in bytes.
+    replies: usize,
+    /// Size of the writes in the last entry, in bytes. Chunks may precede it.
     size: usize,
     /// Size of the writes including the dropped values, in bytes.
     produced: usize,
@@ -149,7 +153,9 @@ impl Evaluator {
             DEFAULT_ID => view.with_ttl_jitter(self.context.config().default_ttl_jitter_percent),
             keyspace => view.with_default_ttl(self.context.default_ttl_ms(keyspace)),
         };
-        let mut view = view.at(now_ms, group.machine.time_ms);
+        // A split could separate a collection from its chunks.
+        let bounds = group.bounds(&self.context);
+        let mut view = view.with_chunks(bounds.is_none()).at(now_ms, group.machine.time_ms);
         let (store, slots) = (&*store, self.context.slots_of(group.number));
         let time_mapping = group.time_mapping(now_ms, now);
         let mut draft = Draft {
@@ -162,7 +168,7 @@ impl Evaluator {
             changes: vec![],
             writes: vec![],
             conditions: vec![],
-            bounds: group.bounds(&self.context),
+            bounds,
             new_bounds: None,
             record: None,
         };
@@ -181,6 +187,7 @@ impl Evaluator {
             writes,
             changes,
             conditions,
+            may_pop: view.saw_collection(),
             speculative,
             sees_unlogged_expiry,
             new_bounds,
@@ -205,57 +212,6 @@ impl Evaluator {
         }
         let evaluated = self.evaluate_task(group, request, fetched, now_ms, Moment::now())?;
         Ok(self.is_valid_after_failover(request, &evaluated).then_some(evaluated.reply))
-    }
-
-    /// Encodes an evaluated write as a proposal. Fails with an error reply if it does not fit in
-    /// one entry.
-    pub(crate) fn write_proposal<'a>(
-        &self,
-        group: &Group,
-        evaluated: &'a Evaluated,
-        (request_id, is_retry): (RequestId, bool),
-        now_ms: u64,
-    ) -> Result<Proposal<'a>, Reply> {
-        if CONDITION_COUNT_MAX < evaluated.conditions.len() {
-            return Err(Reply::error(format!(
-                "ERR the request depends on {} keys of one shard, but the limit is \
-                 {CONDITION_COUNT_MAX}: split it",
-                evaluated.conditions.len()
-            )));
-        }
-        let encoded = reply::encode_shared(&evaluated.reply);
-        // Sessions do not save larger replies, so the entry need not carry one. The leader keeps it
-        // in memory for the client, and a retry learns only that the write was applied.
-        let is_short = encoded.len() <= SAVED_REPLY_SIZE_MAX;
-        let record = evaluated.record.as_ref().map(prost::Message::encode_to_vec);
-        let bounds = evaluated.new_bounds.as_deref().map(Attachment::Bounds);
-        let context = WriteContext {
-            term_of_evaluation: group.term,
-            time_ms: now_ms,
-            request_id,
-            reply: if is_short { &encoded } else { &[] },
-            conditions: Conditions::Borrowed(&evaluated.conditions),
-            attachment: bounds.or(record.as_deref().map(Attachment::Record)),
-        };
-        let context = context.encode();
-        let size: usize = evaluated.writes.iter().map(operation_size).sum();
-        if RECORD_PAYLOAD_SIZE_MAX < context.len() + size + 16 {
-            return Err(write_too_large(context.len() + size));
-        }
-        let mut batch = BatchBuilder::with_capacity(&context, size);
-        for write in &evaluated.writes {
-            match write {
-                Write::Put { key, value, expires_at_ms } => batch.put(key, value, *expires_at_ms),
-                Write::Delete { key } => batch.delete(key),
-            }
-        }
-        Ok(Proposal {
-            payload: batch.finish(),
-            writes: &evaluated.writes,
-            changes: &evaluated.changes,
-            reply: (!is_short).then_some(encoded),
-            is_final: !is_retry, // An earlier attempt may be applied first.
-        })
     }
 
     /// Whether the reply stays valid after a leader change, that is, it depends on no expiry that
@@ -368,18 +324,25 @@ impl Draft<'_> {
             }
             let earlier = self.writes.len();
             match self.run(owned, view) {
-                Ok(reply) => replies.push(reply),
+                Ok(reply) => {
+                    size_tracker.replies += command::value_size(&reply);
+                    replies.push(reply);
+                }
                 // Continue, to find all missing values and read them concurrently.
                 Err(Missing::Values(keys)) => missing.extend(keys),
                 Err(missing) => return Err(missing),
             }
             view.write(&self.writes[earlier..], self.now_ms);
+            if REPLY_SIZE_MAX < size_tracker.replies && view.saw_collection() {
+                return Ok(self.refuse(command::reply_too_large()));
+            }
             match size_tracker.add(&mut self.writes, earlier) {
                 Ok(()) => (),
                 Err(refusal) if missing.is_empty() => return Ok(self.refuse(refusal)),
                 Err(_) => break, // The size may differ once the missing values are loaded.
             }
         }
+        size_tracker.drop_replaced(&mut self.writes);
         if missing.is_empty() { Ok(Reply::Array(replies)) } else { self.fetch_or_refuse(missing) }
     }
 
@@ -437,17 +400,15 @@ impl Draft<'_> {
         }
         let mapping = self.time_mapping;
         match command.evaluate(&mapping.view(view), mapping.wall_ms()) {
-            Evaluation::NeedValues { keys } => {
-                Err(Missing::Values(keys.into_iter().map(Bytes::copy_from_slice).collect()))
+            Err(keys) => {
+                Err(Missing::Values(keys.iter().map(|key| Bytes::copy_from_slice(key)).collect()))
             }
-            Evaluation::Done { reply, mut writes, reads } => {
+            Ok(Done { reply, mut writes, reads }) => {
                 if self.feed.is_wanted() {
                     self.changes.extend(events::changes(&command, &writes));
                 }
                 for write in &mut writes {
-                    if let command::Write::Put { expires_at_ms, .. } = write {
-                        *expires_at_ms = mapping.to_group(*expires_at_ms);
-                    }
+                    write.expires_at_ms = mapping.to_group(write.expires_at_ms);
                 }
                 let read_set = reads.into_iter().map(|(key, version)| (owned.share(key), version));
                 self.conditions.extend(read_set);
@@ -464,17 +425,32 @@ impl TransactionSize {
     /// exceeded.
     fn add(&mut self, writes: &mut [Write], first: usize) -> Result<(), Reply> {
         for index in first..writes.len() {
-            self.size += operation_size(&writes[index]);
-            self.produced += operation_size(&writes[index]);
-            let earlier = self.last.insert(writes[index].key().clone(), index);
-            if let Some(Write::Put { value, .. }) = earlier.map(|earlier| &mut writes[earlier]) {
-                self.size -= std::mem::take(value).len();
+            let (key, size) = (writes[index].key().clone(), operation_size(&writes[index]));
+            let (is_chunk, is_put) = (is_chunk(&key), matches!(writes[index], Write::Put { .. }));
+            self.size += if is_chunk { 0 } else { size };
+            self.produced += size;
+            let Some(earlier) = self.last.insert(key, index) else { continue };
+            let Write::Put { key, value, .. } = &mut writes[earlier] else { continue };
+            let freed = std::mem::take(value).len();
+            if is_chunk {
+                self.replaced.extend([earlier, index]);
+            } else if is_put {
+                self.replaced.insert(earlier);
+                self.size -= operation_size_max(key.len(), freed);
+            } else {
+                self.size -= freed;
             }
         }
+
         if RECORD_PAYLOAD_SIZE_MAX < self.size {
             return Err(write_too_large(self.size));
         }
         command::check_produced(self.produced)
+    }
+
+    fn drop_replaced(&self, writes: &mut Vec<Write>) {
+        let mut positions = 0..;
+        writes.retain(|_| positions.next().is_some_and(|it| !self.replaced.contains(&it)));
     }
 }
 

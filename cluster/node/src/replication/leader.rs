@@ -32,7 +32,7 @@ use crate::encoding::entry::{self, Conditions, RequestId, WriteContext};
 use crate::encoding::reply;
 use crate::encoding::transaction::Event;
 use crate::placement::{self, Placement};
-use crate::replication::evaluate::{Evaluated, Evaluator};
+use crate::replication::evaluate::{Entries, Evaluated, Evaluator};
 use crate::replication::follower_read::ReadIndex;
 use crate::replication::group::{Group, ReadOutcome};
 use crate::replication::groups::Groups;
@@ -220,7 +220,7 @@ impl Leader {
         &self,
         group: &mut Group,
         request: &Request,
-        evaluated: Evaluated,
+        mut evaluated: Evaluated,
         now_ms: u64,
     ) -> Attempt<LogIndex> {
         let Some(request_id) = request.request_id else {
@@ -230,14 +230,15 @@ impl Leader {
         if let Some(refusal) = self.check_quota(request, &evaluated) {
             return refusal;
         }
-        match self.evaluator.write_proposal(
-            group,
-            &evaluated,
-            (request_id, request.is_retry),
-            now_ms,
-        ) {
-            Ok(proposal) => {
-                let attempt = self.propose_at(group, now_ms, proposal);
+        let leading = evaluated.take_leading();
+        match evaluated.entries(group, request, &leading, now_ms) {
+            Ok(entries)
+                if entries.saves_long_reply && group.machine.sessions.is_full_for(request_id) =>
+            {
+                Attempt::Unserved(Unserved::Busy)
+            }
+            Ok(entries) => {
+                let attempt = self.propose_entries(group, (request, now_ms), entries);
                 if evaluated.new_bounds.is_some() {
                     group.invalidate_speculation(); // Later writes must see the new bounds.
                 }
@@ -257,6 +258,29 @@ impl Leader {
             Err(_) if request.has_earlier_write => Attempt::Unserved(Unserved::Busy),
             Err(refusal) => Attempt::Answered(refusal),
         }
+    }
+
+    fn propose_entries(
+        &self,
+        group: &mut Group,
+        (request, now_ms): (&Request, u64),
+        Entries { leading, last, .. }: Entries<'_>,
+    ) -> Attempt<LogIndex> {
+        let size = leading.iter().chain([&last]).map(|it| it.payload.len() as u64).sum();
+        if !leading.is_empty()
+            && !group.staged.has_space(&group.core, leading.len() as u64 + 1, size)
+        {
+            return Attempt::Unserved(Unserved::Busy);
+        }
+        for proposal in leading {
+            // The first entries may use up the space for which the write was admitted.
+            let refusal = self.check_class(request, WriteClass::Tombstone);
+            match refusal.unwrap_or_else(|| self.propose_at(group, now_ms, proposal)) {
+                Attempt::Proposed { .. } => (),
+                refusal => return refusal,
+            }
+        }
+        self.propose_at(group, now_ms, last)
     }
 
     /// Asks a quorum to confirm that this node is still the leader.
@@ -488,12 +512,20 @@ impl Leader {
         };
         // Moved keys are frozen until they are stored, and their source then deletes them.
         let class = if puts && !matches!(request.task, Task::InRange(_)) {
-            request.put_class
+            if evaluated.may_pop && request.task.only_removes() {
+                WriteClass::Tombstone
+            } else {
+                request.put_class
+            }
         } else if let Some(Event::Prepared(_)) = event {
             WriteClass::Tombstone // This leaves space to finish it.
         } else {
             WriteClass::Delete
         };
+        self.check_class(request, class)
+    }
+
+    fn check_class(&self, request: &Request, class: WriteClass) -> Option<Attempt<LogIndex>> {
         self.quota.check_write(keyspace_of(request.group), class).map(|refusal| match refusal {
             WriteRefusal::Wait => Attempt::Unserved(Unserved::Busy),
             WriteRefusal::Error(error) => Attempt::Answered(error),

@@ -11,6 +11,7 @@
 //! | `evaluate` | turns a request into a reply, writes and conditions |
 //! | `follower_read` | serves reads on followers (ReadIndex and bounded staleness) |
 //! | `expiry` | deletes expired keys through the replication log |
+//! | `sweeper` | deletes the chunks of removed collections |
 //! | `fetch` | reads values from the log and repairs corrupt ones from other replicas |
 //! | `unapplied`, `entry_locations` | map log indexes to locations in the log |
 //! | `lagging` | passes a lagging follower's requests to its catch-up task |
@@ -33,6 +34,7 @@ pub(crate) use self::lagging::LaggingFollower;
 pub(crate) use self::leader::{Attempt, AttemptState, Leader, to_response};
 pub(crate) use self::proposals::{ProposalResult, Recipient};
 pub(crate) use self::restore::{RETAINED_BYTES_MAX, build_core};
+pub(crate) use self::sweeper::Sweeper;
 pub(crate) use self::unapplied::Unapplied;
 
 mod entry_locations;
@@ -52,4 +54,5 @@ mod proposals;
 mod restore;
 mod staging;
 mod stall;
+mod sweeper;
 mod unapplied;

@@ -42,6 +42,11 @@ impl Staged {
         Ok(index)
     }
 
+    /// Returns whether `push` would take this many proposals of this total size.
+    pub(super) fn has_space(&self, core: &Replica, count: u64, size: u64) -> bool {
+        core.check_proposals(self.count() + count, self.size + size).is_ok()
+    }
+
     pub(super) fn count(&self) -> u64 {
         self.proposals.len() as u64
     }

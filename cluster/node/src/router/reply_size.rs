@@ -5,10 +5,11 @@ use std::rc::Rc;
 
 use evenkeel_core::placement::slots;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
+use evenkeel_engine::store::Value;
 use evenkeel_wire::command::{Command, OwnedCommand};
 
 use crate::cache::LocalCache;
-use crate::command::{Invocation, REPLY_SIZE_MAX};
+use crate::command::{Invocation, REPLY_SIZE_MAX, collection};
 use crate::context::{NodeContext, Shards, keyspace_of};
 use crate::placement::{Placement, Route};
 use crate::state_machine::PAGE_SIZE_MAX;
@@ -52,7 +53,25 @@ impl ReplySizes {
         if !command.returns_values() {
             return if route == Route::Cache { self.cache.disk_read_size(command) } else { 0 };
         }
-        values_size(command, |key| self.value_size(route, key))
+        match (route, command.returned_count()) {
+            (Route::Consensus(shards), Some(count)) if !shards.are_ranges() => {
+                values_size(command, |key| self.elements_size(shards, key, count))
+            }
+            _ => values_size(command, |key| self.value_size(route, key)),
+        }
+    }
+
+    /// Like `value_size`, for this many elements of a collection that may have chunks.
+    fn elements_size(&self, shards: Shards, key: &[u8], count: usize) -> Option<usize> {
+        let (store, slot) = (self.storage.stores().get(shards.store()), slots::slot(key));
+        if !store.value_type(slot, key).has_chunks() {
+            return self.stored_size(shards, key);
+        }
+        let size = match store.peek_unspilled(slot, key)?.value {
+            Value::Memory(root) => collection::reply_size_max(root, count)?,
+            Value::Log(..) => count.saturating_mul(VALUE_SIZE_MAX),
+        };
+        Some(size.min(REPLY_SIZE_MAX))
     }
 
     /// Like `reply_size`, for an owned command in a consensus group.

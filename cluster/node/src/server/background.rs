@@ -122,6 +122,7 @@ impl Node {
         if !to_repair.is_empty() {
             self.log_repair.wait_for_repair().await;
         }
+        drop(runtime::spawn(Rc::clone(&self.sweeper).run()));
         drop(runtime::spawn(Rc::clone(&self.compactor).run_compaction()));
         if !to_repair.is_empty() {
             self.log_repair.checkpoint_past_damage(&to_repair).await;

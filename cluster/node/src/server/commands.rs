@@ -3,12 +3,12 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::placement::catalog::{KeyspaceId, VERSION_COLLECTIONS};
 use evenkeel_core::placement::slots;
 use evenkeel_engine::store;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
-use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{Execution, Hint, Watched};
@@ -52,8 +52,20 @@ impl Node {
 
     /// Refuses a command that could reach a leader which does not know it.
     fn version_refusal(&self, keyspace: u8, row: &DataCommand) -> Option<Reply> {
+        if row.kind.is_some() {
+            return self.collections_refusal().map(Reply::from);
+        }
         let name = row.spec().name;
         self.is_forwarded(keyspace).then(|| self.require_version(name, row.version_min).err())?
+    }
+
+    /// An earlier release could not read a collection, so it needs a cluster that cannot go back to one.
+    pub(super) fn collections_refusal(&self) -> Option<RequestError> {
+        (self.placement.map().catalog().version() < VERSION_COLLECTIONS).then(|| {
+            ErrorKind::FailedPrecondition.error(format_args!(
+"hashes, lists, sets and sorted sets need cluster version {VERSION_COLLECTIONS}: upgrade all \
+                 nodes, and then run `evenkeel cluster upgrade`"))
+        })
     }
 
     pub(super) fn is_forwarded(&self, keyspace: u8) -> bool {
@@ -77,7 +89,7 @@ impl Node {
         )))
     }
 
-    fn invoke(
+    pub(super) fn invoke(
         self: &Rc<Node>,
         keyspace: u8,
         arguments: &Arguments<'_>,
@@ -277,7 +289,7 @@ impl Node {
         match self.placement.route(keyspace)? {
             Route::Consensus(shards) => self.router.get_now(shards, key, order, take),
             Route::Cache => self.cache.cache_get(key, order, take),
-            Route::Local(id) => Some(self.memory_keyspace(id).get(slots::slot(key), key, take)),
+            Route::Local(id) => self.memory_keyspace(id).get(slots::slot(key), key, take),
             Route::PrimaryReplica(id) => self.primary_replica.fast_get(id, key, order, take),
             Route::MultiMaster(_) => None,
         }

@@ -22,7 +22,9 @@ use crate::primary_replica::PrimaryReplica;
 use crate::pubsub::{Broker, ChangeFeed};
 use crate::rebalancer::{Rebalancer, RebalancerReports};
 use crate::recovery::{Loader, LogRepair};
-use crate::replication::{Expiry, FollowerReads, Groups, Leader, PaxosKeyspaces, ValueFetcher};
+use crate::replication::{
+    Expiry, FollowerReads, Groups, Leader, PaxosKeyspaces, Sweeper, ValueFetcher,
+};
 use crate::router::{ForwardServer, GroupClient, ReplySizes, Router};
 use crate::snapshot::{Backups, CatchUp, SnapshotReceiver, SnapshotSender};
 use crate::storage::{KeySpill, Quota, Storage};
@@ -30,6 +32,7 @@ use crate::transport::{Forwarder, Peers};
 
 mod admin;
 mod background;
+mod blocking;
 mod commands;
 mod frames;
 mod inspect;
@@ -69,6 +72,7 @@ pub struct Node {
     pub(crate) fetcher: Rc<ValueFetcher>,
     pub(crate) follower_reads: Rc<FollowerReads>,
     pub(crate) expiry: Rc<Expiry>,
+    sweeper: Rc<Sweeper>,
     pub(crate) snapshot_sender: Rc<SnapshotSender>,
     pub(crate) snapshot_receiver: Rc<SnapshotReceiver>,
     #[cfg_attr(

@@ -25,6 +25,9 @@ impl Node {
         watches: &[Watched],
         order: &PipelineOrder,
     ) -> Reply {
+        if let Some(refusal) = self.collections_refusal() {
+            script::refuse_collections(&mut commands, &refusal.to_string());
+        }
         if let Some(Route::MultiMaster(_)) = self.placement.route(keyspace) {
             return needs_consensus("a script");
         } else if self.is_forwarded(keyspace) {

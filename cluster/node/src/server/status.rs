@@ -14,6 +14,7 @@ use crate::api::{
     NodeMetrics, NodeStatus, PeerSummary, ReportedCondition, SummarySource, Topology,
     TopologyMember, TopologyShard,
 };
+use crate::command::hidden_keys::is_hidden;
 use crate::config::{ClusterMode, NodeProfile};
 use crate::context::Shards;
 use crate::health::configured_hosts;
@@ -263,7 +264,13 @@ impl Node {
             return Execution::Done(Reply::Array(keys.map(Reply::Bulk).collect()));
         }
         let list = move |store: &Store| {
-            Vec::from_iter(store.keys_in(slot).take(limit).map(|(key, _)| Reply::bulk(key)))
+            Vec::from_iter(
+                store
+                    .keys_in(slot)
+                    .filter(|(key, _)| !is_hidden(key))
+                    .take(limit)
+                    .map(|(key, _)| Reply::bulk(key)),
+            )
         };
         if self.with_stores(keyspace, |store| store.spilled_in_bucket(slot)).all(|it| it == 0) {
             return Execution::Done(Reply::Array(
@@ -283,7 +290,11 @@ impl Node {
     pub fn count_keys_in_slot(&self, keyspace: u8, slot: u16) -> usize {
         match self.placement.route(keyspace) {
             Some(Route::MultiMaster(id)) => self.multi_master.keys_in_slot(id, slot).len(),
-            _ => self.with_stores(keyspace, |store| store.len_in(slot)).sum(),
+            _ => self
+                .with_stores(keyspace, |store| {
+                    store.len_in(slot) - store.hidden_len(slot..slot + 1)
+                })
+                .sum(),
         }
     }
 

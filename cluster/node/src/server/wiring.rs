@@ -25,7 +25,7 @@ use crate::pubsub::{Broker, ChangeFeed};
 use crate::rebalancer::{Rebalancer, RebalancerReports};
 use crate::recovery::{Loader, LogRepair, PendingShards, restore_groups};
 use crate::replication::{
-    Evaluator, Expiry, FollowerReads, Groups, Leader, PaxosKeyspaces, ValueFetcher,
+    Evaluator, Expiry, FollowerReads, Groups, Leader, PaxosKeyspaces, Sweeper, ValueFetcher,
 };
 use crate::router::{ForwardServer, GroupClient, LocalExecutor, ReplySizes, Router};
 use crate::server::Node;
@@ -90,6 +90,7 @@ pub(super) fn assemble(
         ValueFetcher::new(&context, &storage, &quota, &spill, &forwarder, &placement, &groups);
     let follower_reads = FollowerReads::new(&context, &forwarder, &groups, &evaluator, &fetcher);
     let expiry = Expiry::new(&context, &storage, &quota, &groups, &leader);
+    let sweeper = Sweeper::new(&context, &storage, &quota, &groups, &leader, &fetcher);
     let snapshot_sender =
         SnapshotSender::new(&context, &storage, &quota, &peers, &placement, &groups, &fetcher);
     let snapshot_receiver =
@@ -215,6 +216,7 @@ pub(super) fn assemble(
         fetcher,
         follower_reads,
         expiry,
+        sweeper,
         snapshot_sender,
         snapshot_receiver,
         catch_up,

@@ -336,7 +336,10 @@ impl Backups {
             let take = |entry: &ViewEntry, value: &[u8]| {
                 if !is_expired(entry.expires_at_ms, backup.taken_ms) {
                     let expires_at_ms = backup.time_mapping.to_wall(entry.expires_at_ms);
-                    part.push(&Entry { key: &entry.key, value, expires_at_ms });
+                    part.push_typed(
+                        &Entry { key: &entry.key, value, expires_at_ms },
+                        entry.value_type.to_byte(),
+                    );
                 }
             };
             if let Err(key) = self.fetcher.read_view_values(backup.group, entries, take).await {

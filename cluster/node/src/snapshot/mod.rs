@@ -19,3 +19,6 @@ mod backup;
 mod catch_up;
 mod receive;
 mod send;
+
+/// A value's type travels above this many bits of `SnapshotItem::version`.
+const TYPE_SHIFT: u32 = 56;

@@ -11,6 +11,7 @@
 //! **Invariant.** Between a snapshot's first item and its final record, the log has no item of
 //! another snapshot of the same group, because replay keeps only the items of the latest one.
 
+use evenkeel_engine::ValueType;
 use evenkeel_engine::batch::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -180,9 +181,11 @@ impl SnapshotReceiver {
         self.reservation.note_arrival();
         inbound.state.extend_from_slice(&chunk.state);
         let mut written = None;
-        for item in chunk.items {
+        for mut item in chunk.items {
+            let value_type = ValueType::from_byte((item.version >> super::TYPE_SHIFT) as u8);
+            item.version %= 1 << super::TYPE_SHIFT;
             let mut batch = BatchBuilder::new(&[]);
-            batch.put(&item.key, &item.value, item.expires_at_ms);
+            batch.put_typed(&item.key, (&item.value, value_type), item.expires_at_ms);
             let payload = batch.finish();
             let record = Record {
                 kind: RecordKind::Item,

@@ -306,7 +306,7 @@ fn item(entry: &ViewEntry, value: &[u8]) -> SnapshotItem {
     SnapshotItem {
         key: entry.key.clone(),
         value: Bytes::copy_from_slice(value),
-        version: entry.version,
+        version: entry.version | u64::from(entry.value_type.to_byte()) << super::TYPE_SHIFT,
         expires_at_ms: entry.expires_at_ms,
     }
 }

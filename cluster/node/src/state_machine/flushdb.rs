@@ -6,7 +6,7 @@
 //!    cursor only advances, so continuous writes cannot keep the command from finishing.
 //!
 //! The second phase is needed because a newer version does not imply a new value: `INCR`, `APPEND`
-//! and `RENAME` carry old data into a new version.
+//! and `RENAME` carry old data into a new version. Chunks are left to `replication::sweeper`.
 //!
 //! **Invariant.** Every key is absent at some point during the command. If all keys of a shard fit
 //! into one entry, they are deleted atomically.
@@ -19,6 +19,7 @@ use evenkeel_core::placement::slots;
 use evenkeel_engine::store::Store;
 use evenkeel_wire::reply::Reply;
 
+use crate::command::hidden_keys::is_hidden;
 use crate::command::scan::{self, Place};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
@@ -71,7 +72,8 @@ fn delete_from(
         require_resident(store, slot)?;
         let pending = proposed[proposed.partition_point(|(other, _)| *other < slot)..].iter();
         let pending = pending.take_while(|(other, _)| *other == slot).map(|(_, key)| *key);
-        let all = store.keys_in(slot).map(|(key, _)| key).chain(pending);
+        let all =
+            store.keys_in(slot).map(|(key, _)| key).chain(pending).filter(|key| !is_hidden(key));
         let positioned = all.map(|key| (Place { slot, hash: scan::hash(key) }, key));
         let mut keys: Vec<(Place, &[u8])> =
             positioned.filter(|(place, _)| start <= *place).collect();
@@ -112,7 +114,9 @@ impl Deletes {
     ) -> Result<bool, Missing> {
         for slot in slots {
             require_resident(store, slot)?;
-            let mut old = store.keys_in(slot).filter(|(_, found)| found.version <= upto.0);
+            let mut old = store
+                .keys_in(slot)
+                .filter(|(key, found)| found.version <= upto.0 && !is_hidden(key));
             if !old.all(|(key, _)| self.try_add(key)) {
                 return Ok(false);
             }

@@ -8,9 +8,9 @@ use std::collections::VecDeque;
 
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::slots;
-use evenkeel_engine::Location;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::store::Store;
+use evenkeel_engine::{Location, ValueType};
 
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 
@@ -25,7 +25,7 @@ pub(crate) struct SnapshotItems(VecDeque<Vec<PendingItem>>);
 #[derive(Debug)]
 struct PendingItem {
     key: Box<[u8]>,
-    value_size: u32,
+    typed_size: (u32, ValueType),
     version: u64,
     expires_at_ms: u64,
     pointer: (Location, u32),
@@ -41,11 +41,11 @@ impl SnapshotItems {
         location: Location,
     ) -> Option<()> {
         let batch = Batch::decode(payload).ok()?;
-        for (index, operation) in (0..).zip(batch.operations()) {
+        for (index, (operation, value_type)) in (0..).zip(batch.typed_operations()) {
             let Operation::Put { key, value, expires_at_ms } = operation else { return None };
-            let (key, value_size) = (key.into(), value.len() as u32);
+            let (key, typed_size) = (key.into(), (value.len() as u32, value_type));
             let pointer = (location, index);
-            self.push(PendingItem { key, value_size, version: version.0, expires_at_ms, pointer });
+            self.push(PendingItem { key, typed_size, version: version.0, expires_at_ms, pointer });
         }
         Some(())
     }
@@ -62,8 +62,15 @@ impl SnapshotItems {
     /// Returns `false` if no chunk was left.
     pub(crate) fn install_chunk(&mut self, store: &mut Store) -> bool {
         let Some(chunk) = self.0.pop_front() else { return false };
-        for PendingItem { key, value_size, version, expires_at_ms, pointer } in chunk {
-            store.put_pointer(slots::slot(&key), &key, value_size, version, expires_at_ms, pointer);
+        for PendingItem { key, typed_size, version, expires_at_ms, pointer } in chunk {
+            store.put_typed_pointer(
+                slots::slot(&key),
+                &key,
+                typed_size,
+                version,
+                expires_at_ms,
+                pointer,
+            );
         }
         true
     }

@@ -17,6 +17,7 @@ use evenkeel_wire::command::Command;
 use evenkeel_wire::glob;
 use evenkeel_wire::reply::Reply;
 
+use crate::command::hidden_keys::is_hidden;
 use crate::command::scan::{self, Filter, Place};
 use crate::command::{REPLY_SIZE_MAX, value_size};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
@@ -60,7 +61,7 @@ pub(crate) fn evaluate(
             slots.clone().try_for_each(|slot| require_resident(store, slot))?;
             let keys = slots.flat_map(|slot| store.keys_in(slot));
             let keys = keys.filter(|(_, found)| !is_expired(found.expires_at_ms, now_ms));
-            let keys = keys.filter(|(key, _)| glob::matches(pattern, key));
+            let keys = keys.filter(|(key, _)| !is_hidden(key) && glob::matches(pattern, key));
             keys_reply(keys.map(|(key, _)| Reply::bulk(key)))
         }
         Command::RandomKey => {
@@ -76,7 +77,8 @@ pub(crate) fn evaluate(
         Command::DbSize => {
             let due = store.due(Due::default(), now_ms).filter(|due| slots.contains(&due.slot()));
             let expired: usize = due.map(|due| store.keys_due(due).count()).sum();
-            let count = slots.map(|slot| store.len_in(slot)).sum::<usize>() - expired;
+            let hidden = store.hidden_len(slots.clone());
+            let count = slots.map(|slot| store.len_in(slot)).sum::<usize>() - expired - hidden;
             Reply::Integer(count as i64)
         }
         // Only an older release forwards these as commands instead of `Task::FlushDb`.
@@ -137,7 +139,10 @@ fn scan_page(
                 return Ok(scan::reply(next.cursor(), keys));
             }
             (last, examined, steps) = (Some(rank), examined + 1, steps + filter.cost(key));
-            if !is_expired(found.expires_at_ms, now_ms) && filter.shows(key) {
+            if !is_expired(found.expires_at_ms, now_ms)
+                && !is_hidden(key)
+                && filter.shows_typed(key, || store.value_type(slot, key))
+            {
                 size += key.len();
                 keys.push(Bytes::copy_from_slice(key));
             }
@@ -183,10 +188,11 @@ fn random_key(
     now_ms: u64,
     random: u64,
 ) -> Option<Result<UnspilledKey<'_>, Spilled>> {
-    let is_expired_key = |key: UnspilledKey<'_>| is_expired(key.found.expires_at_ms, now_ms);
+    let is_skipped =
+        |key: UnspilledKey<'_>| is_expired(key.found.expires_at_ms, now_ms) || is_hidden(key.key);
     let live = |slot| {
         let all = store.all_from(slot, Rank::default()).map(|(_, candidate)| candidate);
-        all.filter(|candidate| !candidate.is_ok_and(is_expired_key))
+        all.filter(|candidate| !candidate.is_ok_and(is_skipped))
     };
     let first = slots.start + (random % slots.len().max(1) as u64) as u16;
     (first..slots.end).chain(slots.start..first).find_map(|slot| {

@@ -9,11 +9,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use evenkeel_core::consensus::{Ballot, LogIndex};
 use evenkeel_core::placement::slots;
-use evenkeel_engine::Location;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::store::Store;
+use evenkeel_engine::{Location, ValueType};
 use prost::Message as _;
 
+use crate::command::hidden_keys::is_hidden;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::command_bugs::CommandBug;
 use crate::diagnostics::observe::{digest, observed};
@@ -173,9 +174,8 @@ impl StateMachine {
             return Some(Outcome::ConditionFailed);
         }
         (self.ballot, self.last_write_index) = (write.term_of_evaluation.ballot, index.0);
-        for (position, operation) in batch.operations().enumerate() {
-            if apply_operation(&operation, index, (location, position as u32), self.time_ms, store)
-            {
+        for (position, typed @ (operation, _)) in batch.typed_operations().enumerate() {
+            if apply_operation(typed, index, (location, position as u32), self.time_ms, store) {
                 let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
                 self.delete_watermarks.insert(slots::slot(key), index.0);
             }
@@ -318,20 +318,29 @@ pub(crate) fn watch_token(
     }
 }
 
-/// Applies one operation to the store at `time_ms`. Returns whether it removed a key.
+/// Applies one operation to the store at `time_ms`. Returns whether it removed a client's key.
 fn apply_operation(
-    operation: &Operation<'_>,
+    (operation, value_type): (Operation<'_>, ValueType),
     index: LogIndex,
     pointer: (Location, u32),
     time_ms: u64,
     store: &mut Store,
 ) -> bool {
-    match *operation {
+    match operation {
         Operation::Put { key, value, expires_at_ms } => {
-            store.put(slots::slot(key), key, value, index.0, expires_at_ms, Some(pointer));
+            store.put_typed(
+                slots::slot(key),
+                key,
+                (value, value_type),
+                index.0,
+                expires_at_ms,
+                Some(pointer),
+            );
             false
         }
-        Operation::Delete { key } => store.remove_expired(slots::slot(key), key, time_ms),
+        Operation::Delete { key } => {
+            store.remove_expired(slots::slot(key), key, time_ms) && !is_hidden(key)
+        }
     }
 }
 

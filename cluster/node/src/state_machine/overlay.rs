@@ -6,9 +6,12 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::slots;
+use evenkeel_engine::ValueType;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use hashbrown::hash_map::EntryRef;
+
+use crate::command::hidden_keys::is_hidden;
 
 /// An empty overlay keeps room for this many keys.
 const RETAINED_KEY_COUNT: usize = 64;
@@ -26,8 +29,8 @@ pub(crate) struct Overlay {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct PendingWrite {
     pub(crate) index: LogIndex,
-    /// The value and its expiry time, or `None` for a delete.
-    pub(crate) value: Option<(Bytes, u64)>,
+    /// The value, its expiry time and its type, or `None` for a delete.
+    pub(crate) value: Option<(Bytes, u64, ValueType)>,
 }
 
 impl Overlay {
@@ -41,7 +44,7 @@ impl Overlay {
     }
 
     pub(crate) fn push(&mut self, key: Bytes, write: PendingWrite) {
-        if write.value.is_none() {
+        if write.value.is_none() && !is_hidden(&key) {
             self.note_pending_delete(&key, write.index);
         }
         // `insert` would keep the old key, which shares the buffer of its whole command.

@@ -22,6 +22,7 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
+use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_engine::store::{Found, Store, Value};
 use evenkeel_wire::command::{KeyRange, OwnedCommand};
@@ -39,7 +40,7 @@ const _: () = assert!(PAGE_SIZE_MAX + KEY_SIZE_MAX + VALUE_SIZE_MAX < REPLY_SIZE
 /// A prefix of a range, for some or all shards.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Part {
-    /// The keys, with their values if those were requested.
+    /// The keys, with their values if those were requested and are strings.
     items: BTreeMap<Bytes, Option<Bytes>>,
     /// The first key that this part does not cover, or `None` if it reaches the end of the range.
     resume_key: Option<Bytes>,
@@ -79,8 +80,13 @@ impl Part {
         if range.reverse {
             items.reverse();
         }
-        let elements = items.into_iter().flat_map(|(key, value)| [Some(key), value]);
-        Reply::Array(elements.flatten().map(Reply::Bulk).collect())
+        let elements = items.into_iter().flat_map(|(key, value)| {
+            [
+                Some(Reply::Bulk(key)),
+                range.with_values.then(|| value.map_or(Reply::Null, Reply::Bulk)),
+            ]
+        });
+        Reply::Array(elements.flatten().collect())
     }
 
     /// Encodes the part for the coordinator, with the groups that it covers.
@@ -105,7 +111,7 @@ impl Part {
         let mut elements = elements.into_iter().map(bulk);
         let mut items = BTreeMap::new();
         while let Some(key) = elements.next() {
-            let value = if range.with_values { Some(elements.next()??) } else { None };
+            let value = if range.with_values { elements.next()? } else { None };
             items.insert(key?, value);
         }
         let resume_key = if resume_key == Reply::Null { None } else { Some(bulk(resume_key)?) };
@@ -139,19 +145,20 @@ pub(crate) fn read_range(
         }
         examined += 1;
         let Some(now_ms) = time_of(slot) else { return ControlFlow::Continue(()) };
-        let found = store.peek(slot, key).expect("a key in the ordered index is in the store");
+        let (found, value_type) =
+            store.peek_typed(slot, key).expect("a key in the ordered index is in the store");
         if is_expired(found.expires_at_ms, now_ms) {
             return ControlFlow::Continue(());
         }
         let key = Bytes::copy_from_slice(key);
-        bytes += key.len() + if range.with_values { found.size as usize } else { 0 };
+        let has_value = range.with_values && value_type == ValueType::STRING;
+        bytes += key.len() + if has_value { found.size as usize } else { 0 };
         if PAGE_SIZE_MAX < bytes && !part.items.is_empty() {
             part.resume_key = Some(key);
             return ControlFlow::Break(());
         }
-        let value =
-            if range.with_values { value_of(&found, fetched.values.get(&key)) } else { None };
-        if range.with_values && value.is_none() {
+        let value = if has_value { value_of(&found, fetched.values.get(&key)) } else { None };
+        if has_value && value.is_none() {
             missing.push(key.clone());
         }
         part.items.insert(key, value);

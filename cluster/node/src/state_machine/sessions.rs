@@ -26,8 +26,12 @@ const SESSIONS_WITH_REPLIES_MAX: usize = 8;
 /// Maximum number of unacknowledged writes that one session remembers.
 pub(crate) const SESSION_WINDOW_MAX: usize = 65_536;
 
-/// A longer reply is not saved. A retry then gets an error that says the write was applied.
+/// The leader puts a longer reply into an entry only if it may hold popped elements. Otherwise a retry
+/// gets an error that says the write was applied.
 pub(crate) const SAVED_REPLY_SIZE_MAX: usize = 1024;
+
+/// See `Sessions::is_full_for`.
+const SAVED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The session table of one group.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -128,6 +132,18 @@ impl Sessions {
         }
     }
 
+    /// Returns whether a write with a long reply must wait, because its session holds too many bytes that are
+    /// not acknowledged. The oldest write of a session never waits.
+    pub(crate) fn is_full_for(
+        &self,
+        RequestId { session, sequence, acknowledged_below }: RequestId,
+    ) -> bool {
+        let saved = self.sessions.get(&session).into_iter().flat_map(|it| it.applied.iter().rev());
+        let sizes =
+            saved.take_while(|(it, _)| acknowledged_below <= *it).map(|(_, reply)| reply.len());
+        acknowledged_below < sequence && SAVED_BYTES_MAX < sizes.sum()
+    }
+
     /// Records that the write was applied at the log index `index`, with this reply.
     pub(crate) fn applied(&mut self, request_id: RequestId, index: u64, reply: &[u8]) {
         if request_id.session == 0 {
@@ -137,8 +153,7 @@ impl Sessions {
             self.sessions.get_mut(&request_id.session).expect("the session was looked up before");
         session.last_used = index;
         session.acknowledge(request_id.acknowledged_below);
-        let reply_to_save =
-            if reply.len() <= SAVED_REPLY_SIZE_MAX { saved(reply) } else { saved(&[]) };
+        let reply_to_save = saved(reply);
         match session.position_of(request_id.sequence) {
             Ok(at) => session.applied[at].1 = reply_to_save,
             Err(at) => session.applied.insert(at, (request_id.sequence, reply_to_save)),

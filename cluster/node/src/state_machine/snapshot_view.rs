@@ -22,10 +22,10 @@ use std::ops::Range;
 use bytes::Bytes;
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::slots;
-use evenkeel_engine::Location;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::scrub::Lost;
 use evenkeel_engine::store::{Found, Rank, Store};
+use evenkeel_engine::{Location, ValueType};
 
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
@@ -54,6 +54,7 @@ pub(crate) struct ViewEntry {
     pub(crate) expires_at_ms: u64,
     /// The size of the value, in bytes.
     pub(crate) size: u32,
+    pub(crate) value_type: ValueType,
     pub(crate) pointer: (Location, u32),
 }
 
@@ -238,6 +239,7 @@ fn capture(slot: u16, key: &[u8], found: &Found<'_>, store: &Store) -> ViewEntry
         expires_at_ms,
         size,
         pointer: home,
+        value_type: store.value_type(slot, key),
     }
 }
 

@@ -4,6 +4,8 @@
 //! (see `clock`). Clients keep using wall time: a deadline is stored as the time that the group will
 //! have reached by then, and converted back when it is read.
 
+use evenkeel_engine::ValueType;
+
 use crate::command::{Seen, View};
 use crate::state_machine::clock::SLEW_DIVISOR;
 
@@ -61,13 +63,25 @@ impl TimeMapping {
 
 impl View for WallTimeView<'_> {
     fn get(&self, key: &[u8]) -> Seen<'_> {
-        let mut seen = self.view.get(key);
+        self.get_typed(key).0
+    }
+
+    fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+        let (mut seen, value_type) = self.view.get_typed(key);
         if let Seen::Present { expires_at_ms, .. } | Seen::PresentElsewhere { expires_at_ms, .. } =
             &mut seen
         {
             *expires_at_ms = self.mapping.to_wall(*expires_at_ms);
         }
-        seen
+        (seen, value_type)
+    }
+
+    fn stores_chunks(&self) -> bool {
+        self.view.stores_chunks()
+    }
+
+    fn random_seed(&self) -> u64 {
+        self.view.random_seed()
     }
 
     fn ttl_jitter_percent(&self) -> u8 {

@@ -5,16 +5,17 @@
 //! logged yet, spilled keys), so that the caller can decide whether the reply may be sent.
 
 use std::borrow::Cow;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
+use evenkeel_engine::ValueType;
 use evenkeel_engine::store::{Found, Rank, Store, Value};
 use evenkeel_wire::command::OwnedCommand;
 
-use crate::command::{self, Invocation, Seen, View};
+use crate::command::{Invocation, Seen, Update, View};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::state_machine::machine::{ABSENT, DeleteWatermarks, watch_token};
 use crate::state_machine::overlay::Overlay;
@@ -27,7 +28,7 @@ pub(crate) const EXPIRY_SLACK_MS: u64 = 50;
 /// An owned change to one key, which can outlive its command.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Write {
-    Put { key: Bytes, value: Bytes, expires_at_ms: u64 },
+    Put { key: Bytes, value: Bytes, value_type: ValueType, expires_at_ms: u64 },
     Delete { key: Bytes },
 }
 
@@ -53,6 +54,8 @@ pub(crate) struct Fetched {
     pub(crate) hold: Hold,
     /// The number from `Missing::RandomKey`, so that the next attempt picks the same key.
     pub(crate) random: Option<u64>,
+    /// See `View::random_seed`.
+    pub(crate) seed: OnceCell<u64>,
 }
 
 /// A group's applied state, with the writes of the current transaction on top.
@@ -67,6 +70,9 @@ pub(crate) struct GroupView<'a> {
     scratch: BTreeMap<Bytes, Scratch>,
     /// The evaluation saw an unapplied write, so its reply must wait for that write to commit.
     speculative: Cell<bool>,
+    saw_collection: Cell<bool>,
+    stores_chunks: bool,
+    seed_count: Cell<u64>,
     ttl_jitter_percent: u8,
     default_ttl_ms: u64,
     /// The group's current time.
@@ -81,22 +87,25 @@ pub(crate) struct GroupView<'a> {
 }
 
 struct Scratch {
-    value: Option<(Bytes, u64)>,
+    value: Option<(Bytes, u64, ValueType)>,
     version: u64,
 }
 
 impl Write {
     /// Converts a write that borrows from `command` into an owned one that shares its buffers.
-    pub(crate) fn from_command(write: command::Write<'_>, command: &OwnedCommand) -> Write {
-        match write {
-            command::Write::Put { key, value, expires_at_ms } => {
-                let value = match value {
-                    Cow::Borrowed(value) => command.share(value),
-                    Cow::Owned(value) => Bytes::from(value),
-                };
-                Write::Put { key: command.share(key), value, expires_at_ms }
+    pub(crate) fn from_command(
+        Update { key, value, value_type, expires_at_ms, .. }: Update<'_>,
+        command: &OwnedCommand,
+    ) -> Write {
+        let share = |bytes: Cow<'_, [u8]>| match bytes {
+            Cow::Borrowed(bytes) => command.share(bytes),
+            Cow::Owned(bytes) => Bytes::from(bytes),
+        };
+        match value {
+            Some(value) => {
+                Write::Put { key: share(key), value: share(value), value_type, expires_at_ms }
             }
-            command::Write::Delete { key } => Write::Delete { key: command.share(key) },
+            None => Write::Delete { key: share(key) },
         }
     }
 
@@ -106,10 +115,12 @@ impl Write {
         }
     }
 
-    /// Returns the value and its expiry time, or `None` for a delete.
-    pub(crate) fn value(&self) -> Option<(Bytes, u64)> {
+    /// Returns the value, its expiry time and its type, or `None` for a delete.
+    pub(crate) fn value(&self) -> Option<(Bytes, u64, ValueType)> {
         match self {
-            Write::Put { value, expires_at_ms, .. } => Some((value.clone(), *expires_at_ms)),
+            Write::Put { value, expires_at_ms, value_type, .. } => {
+                Some((value.clone(), *expires_at_ms, *value_type))
+            }
             Write::Delete { .. } => None,
         }
     }
@@ -134,6 +145,9 @@ impl<'a> GroupView<'a> {
             fetched,
             scratch: BTreeMap::new(),
             speculative: Cell::new(false),
+            saw_collection: Cell::new(false),
+            stores_chunks: false,
+            seed_count: Cell::new(0),
             ttl_jitter_percent: 0,
             default_ttl_ms: 0,
             now_ms: 0,
@@ -151,6 +165,14 @@ impl<'a> GroupView<'a> {
     /// Sets the TTL of keys that are written without one.
     pub(crate) fn with_default_ttl(self, default_ttl_ms: u64) -> GroupView<'a> {
         GroupView { default_ttl_ms, ..self }
+    }
+
+    pub(crate) fn with_chunks(self, stores_chunks: bool) -> GroupView<'a> {
+        GroupView { stores_chunks, ..self }
+    }
+
+    pub(crate) fn saw_collection(&self) -> bool {
+        self.saw_collection.get()
     }
 
     /// Sets the group's current time and the highest time in its applied entries.
@@ -221,7 +243,7 @@ impl<'a> GroupView<'a> {
             Some(pending) => {
                 self.speculative.set(true);
                 match &pending.value {
-                    Some((_, expires_at_ms)) if !is_expired(*expires_at_ms, now_ms) => {
+                    Some((_, expires_at_ms, _)) if !is_expired(*expires_at_ms, now_ms) => {
                         pending.index.0
                     }
                     Some(_) | None => ABSENT | pending.index.0,
@@ -238,20 +260,45 @@ impl<'a> GroupView<'a> {
         if let Some(pending) = self.overlay.and_then(|overlay| overlay.newest(key)) {
             self.speculative.set(true);
             return match &pending.value {
-                Some((_, expires_at_ms)) if is_expired(*expires_at_ms, now_ms) => 0,
+                Some((_, expires_at_ms, _)) if is_expired(*expires_at_ms, now_ms) => 0,
                 Some(_) => pending.index.0,
                 None => 0,
             };
         }
-        match self.peek(key) {
+        match self.peek(key).map(|(found, _)| found) {
             Some(found) if is_expired(found.expires_at_ms, now_ms) => 0,
             Some(found) => found.version,
             None => 0,
         }
     }
 
-    fn peek(&self, key: &[u8]) -> Option<Found<'a>> {
-        self.is_resident(key).then(|| self.store.peek(slots::slot(key), key))?
+    fn find(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+        if let Some(Scratch { value, version }) = self.scratch.get(key) {
+            return present(value.as_ref(), *version);
+        }
+        if let Some(pending) = self.overlay.and_then(|overlay| overlay.newest(key)) {
+            self.speculative.set(true);
+            return present(pending.value.as_ref(), pending.index.0);
+        }
+        let Some((found, value_type)) = self.peek(key) else { return present(None, 0) };
+        let (version, expires_at_ms) = (found.version, found.expires_at_ms);
+        if is_expired(expires_at_ms, self.now_ms) && !is_expired(expires_at_ms, self.logged_ms) {
+            self.unlogged_expiry.set(true);
+        }
+        let seen = match found.value {
+            Value::Memory(value) => Seen::Present { version, expires_at_ms, value },
+            Value::Log(..)
+                if self.fetched.values.get(key).is_some_and(|(of, _)| *of == version) =>
+            {
+                Seen::Present { version, expires_at_ms, value: &self.fetched.values[key].1 }
+            }
+            Value::Log(..) => Seen::PresentElsewhere { version, expires_at_ms, size: found.size },
+        };
+        (seen, value_type)
+    }
+
+    fn peek(&self, key: &[u8]) -> Option<(Found<'a>, ValueType)> {
+        self.is_resident(key).then(|| self.store.peek_typed(slots::slot(key), key))?
     }
 
     /// Returns `false` if the key may be spilled, and records it for `check`.
@@ -275,27 +322,25 @@ impl View for GroupView<'_> {
     }
 
     fn get(&self, key: &[u8]) -> Seen<'_> {
-        if let Some(Scratch { value, version }) = self.scratch.get(key) {
-            return present(value.as_ref(), *version);
-        }
-        if let Some(pending) = self.overlay.and_then(|overlay| overlay.newest(key)) {
-            self.speculative.set(true);
-            return present(pending.value.as_ref(), pending.index.0);
-        }
-        let Some(found) = self.peek(key) else { return Seen::Absent };
-        let (version, expires_at_ms) = (found.version, found.expires_at_ms);
-        if is_expired(expires_at_ms, self.now_ms) && !is_expired(expires_at_ms, self.logged_ms) {
-            self.unlogged_expiry.set(true);
-        }
-        match found.value {
-            Value::Memory(value) => Seen::Present { version, expires_at_ms, value },
-            Value::Log(..)
-                if self.fetched.values.get(key).is_some_and(|(of, _)| *of == version) =>
-            {
-                Seen::Present { version, expires_at_ms, value: &self.fetched.values[key].1 }
-            }
-            Value::Log(..) => Seen::PresentElsewhere { version, expires_at_ms, size: found.size },
-        }
+        self.get_typed(key).0
+    }
+
+    fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+        let (seen, value_type) = self.find(key);
+        self.saw_collection.update(|it| it || value_type != ValueType::STRING);
+        (seen, value_type)
+    }
+
+    fn stores_chunks(&self) -> bool {
+        self.stores_chunks
+    }
+
+    fn random_seed(&self) -> u64 {
+        self.seed_count.update(|it| it + 1);
+        self.fetched
+            .seed
+            .get_or_init(evenkeel_runtime::random_u64)
+            .wrapping_add(self.seed_count.get())
     }
 }
 
@@ -315,11 +360,11 @@ pub(crate) fn is_expired(expires_at_ms: u64, now_ms: u64) -> bool {
     expires_at_ms != 0 && expires_at_ms <= now_ms
 }
 
-fn present(value: Option<&(Bytes, u64)>, version: u64) -> Seen<'_> {
+fn present(value: Option<&(Bytes, u64, ValueType)>, version: u64) -> (Seen<'_>, ValueType) {
     match value {
-        Some((value, expires_at_ms)) => {
-            Seen::Present { version, expires_at_ms: *expires_at_ms, value }
+        Some((value, expires_at_ms, value_type)) => {
+            (Seen::Present { version, expires_at_ms: *expires_at_ms, value }, *value_type)
         }
-        None => Seen::Absent,
+        None => (Seen::Absent, ValueType::STRING),
     }
 }

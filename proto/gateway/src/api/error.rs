@@ -106,7 +106,9 @@ impl From<RequestError> for ApiError {
         let (kind, outcome) = (error.kind(), error.outcome());
         let code = match kind {
             ErrorKind::Rejected | ErrorKind::CrossSlot => Code::InvalidArgument,
-            ErrorKind::FailedPrecondition | ErrorKind::StaleEpoch => Code::FailedPrecondition,
+            ErrorKind::FailedPrecondition | ErrorKind::StaleEpoch | ErrorKind::WrongType => {
+                Code::FailedPrecondition
+            }
             ErrorKind::SnapshotGone => Code::NotFound,
             _ if kind.is_out_of_capacity() => Code::OutOfCapacity,
             _ if outcome == Outcome::NotApplied => Code::Unavailable,

@@ -4,12 +4,13 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_node::api::{Execution, Watched};
+use evenkeel_node::command::registry::{self, DataCommand};
 use evenkeel_node::command::script::ScriptReply;
 use evenkeel_runtime::spawn;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::pubsub::Publication;
-use evenkeel_wire::reply::Reply;
+use evenkeel_wire::reply::{Protocol, Reply};
 use futures_util::FutureExt;
 
 use super::{CommandContext, NEEDS_NODE, Outcome};
@@ -29,15 +30,18 @@ pub(crate) struct Exec {
 
 /// The source of one command's reply.
 enum Part {
-    Data,
+    /// It has the command's row if the reply must be adapted to RESP3.
+    Data(Option<&'static DataCommand>),
     Script,
     Local(Reply),
     Publication(Publication),
 }
 
 impl Exec {
-    pub(super) fn add_data(&mut self, command: OwnedCommand) {
-        self.add(command, Part::Data);
+    pub(super) fn add_data(&mut self, command: OwnedCommand, protocol: Protocol) {
+        let name = command.arguments.first().filter(|_| protocol == Protocol::Resp3);
+        let part = Part::Data(name.and_then(|name| registry::find(name)));
+        self.add(command, part);
     }
 
     pub(super) fn add_script(&mut self, command: OwnedCommand) {
@@ -117,7 +121,10 @@ async fn assemble<S: Service>(
         match part {
             Part::Local(reply) => assembled.push(reply),
             Part::Publication(publication) => assembled.extend(publish(publication).await),
-            Part::Data => assembled.extend(replies.next()),
+            Part::Data(None) => assembled.extend(replies.next()),
+            Part::Data(Some(row)) => {
+                assembled.extend(replies.next().map(|it| row.reply_for_resp3(it)))
+            }
             Part::Script => {
                 let Some(result) = replies.next().map(ScriptReply::decode) else { continue };
                 result.denial.iter().for_each(|it| record_script_denial(shared, client, it));

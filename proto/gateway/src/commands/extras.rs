@@ -28,7 +28,6 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
         stub("client|pause", -2, admin, |_| {
             Outcome::error("ERR CLIENT PAUSE is not supported: one node cannot pause a cluster")
         }),
-        stub("client|unblock", -3, admin, |_| Outcome::Reply(Reply::Integer(0))),
         stub("client|unpause", 2, admin, |_| Outcome::Reply(Reply::OK)),
         stub("config|rewrite", 2, admin, |_| Outcome::error(NO_REWRITE)),
         stub("debug|set-active-expire", -3, admin, |ctx| accept(ctx, &["0", "1"])),

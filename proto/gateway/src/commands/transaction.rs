@@ -215,7 +215,7 @@ pub(super) fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     let (mut exec, mut local_size) = (Exec::default(), 0);
     for queued in transaction.commands {
         match queued {
-            Queued::Data(command) => exec.add_data(command),
+            Queued::Data(command) => exec.add_data(command, ctx.session.protocol),
             Queued::Local(command) => {
                 let Some(reply) = execute_local(ctx, &command, &mut exec) else { continue };
                 local_size += encoded_size(&reply);

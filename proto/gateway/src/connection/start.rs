@@ -283,7 +283,7 @@ impl<S: Service> Connection<S> {
                 commands::execute(&mut self.command_context(session, request), command)
             }
             Parsed::Data(command) if session.transaction.is_none() => {
-                commands::execute_registered(&self.command_context(session, request), *command)
+                commands::execute_registered(&mut self.command_context(session, request), *command)
             }
             Parsed::Table(_) | Parsed::Data(_) => self.queue(session, parsed, request, limits),
             Parsed::Local(local) => self.run_or_queue(session, (row, local), request, limits),

@@ -184,7 +184,10 @@ impl Client {
                 continue;
             }
             // These commands bring in the history of their other key.
-            if is_part || exchange.is(&["RENAME", "RENAMENX", "COPY", "BITOP"]) {
+            let name = exchange.command[0].to_ascii_uppercase();
+            let moves_elements =
+                ["STORE", "MOVE", "POPLPUSH"].iter().any(|end| name.ends_with(end.as_bytes()));
+            if is_part || moves_elements || exchange.is(&["RENAME", "RENAMENX", "COPY", "BITOP"]) {
                 keys.extend(own);
             }
             related.extend(end.take_if(|_| exchange.reply.to_string() == "QUEUED"));

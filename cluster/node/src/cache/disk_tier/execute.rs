@@ -107,7 +107,9 @@ impl LocalCache {
         let taken = Flash::take(cache_disk.disk, cache_disk.options).await?;
         let disk_tier = Rc::clone(&self.disk_tier);
         disk_tier.begin_loading();
-        self.store_mut().set_eviction_listener(Box::new(move |evicted| disk_tier.admit(evicted)));
+        self.store_mut().set_typed_eviction_listener(Box::new(move |evicted, value_type| {
+            disk_tier.admit(evicted, value_type)
+        }));
         drop(runtime::spawn(Rc::clone(self).run_disk_tier(taken)));
         Ok(())
     }

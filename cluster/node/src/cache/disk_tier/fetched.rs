@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use evenkeel_engine::ValueType;
 use evenkeel_engine::flash::{Found, KeyHash, Position};
 
 use crate::command::Seen;
@@ -91,6 +92,7 @@ struct Lookup {
 }
 
 struct Item {
+    value_type: ValueType,
     expires_at_ms: u64,
     size: usize,
     /// `None` if no command reads the value.
@@ -114,10 +116,11 @@ impl FetchedValues {
         key: Bytes,
         watch: ChangeWatch,
         position: Position,
-        found: Option<Found>,
+        found: Option<(Found, ValueType)>,
         reads: bool,
     ) {
-        let found = found.map(|Found { value, expires_at_ms }| Item {
+        let found = found.map(|(Found { value, expires_at_ms }, value_type)| Item {
+            value_type,
             expires_at_ms,
             size: value.len(),
             value: reads.then_some(value),
@@ -141,16 +144,18 @@ impl FetchedValues {
     }
 
     /// Returns the state of a key that is not in memory, as a command sees it.
-    pub(crate) fn seen(&self, key: &[u8]) -> Seen<'_> {
-        match self.item(key) {
+    pub(crate) fn seen(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+        let item = self.item(key);
+        let seen = match item {
             None => Seen::Absent,
             Some(&Item { expires_at_ms, value: Some(ref value), .. }) => {
                 Seen::Present { version: VERSION, expires_at_ms, value }
             }
-            Some(&Item { expires_at_ms, size, value: None }) => {
+            Some(&Item { expires_at_ms, size, value: None, .. }) => {
                 Seen::PresentElsewhere { version: VERSION, expires_at_ms, size: size as u32 }
             }
-        }
+        };
+        (seen, item.map_or(ValueType::STRING, |it| it.value_type))
     }
 
     /// Returns the keys that were found and are unchanged.
@@ -159,10 +164,16 @@ impl FetchedValues {
     }
 
     /// Returns the fetched values that are still valid.
-    pub(super) fn values(&self) -> impl Iterator<Item = (&Bytes, Found)> {
+    pub(super) fn values(&self) -> impl Iterator<Item = (&Bytes, (Found, ValueType))> {
         self.keys.keys().filter_map(|key| {
             let item = self.item(key)?;
-            Some((key, Found { value: item.value.clone()?, expires_at_ms: item.expires_at_ms }))
+            Some((
+                key,
+                (
+                    Found { value: item.value.clone()?, expires_at_ms: item.expires_at_ms },
+                    item.value_type,
+                ),
+            ))
         })
     }
 

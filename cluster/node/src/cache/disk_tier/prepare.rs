@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
+use evenkeel_engine::ValueType;
 use evenkeel_engine::flash::{Found, Position};
 use evenkeel_engine::store::{self, Store, Value};
 use evenkeel_wire::reply::Reply;
@@ -26,7 +27,7 @@ struct PendingFetch {
     intent: AccessIntent,
     watch: ChangeWatch,
     position: Position,
-    read: oneshot::Receiver<Option<Found>>,
+    read: oneshot::Receiver<Option<(Found, ValueType)>>,
 }
 
 impl LocalCache {
@@ -146,17 +147,24 @@ impl LocalCache {
                 continue;
             }
             let watch = ChangeWatch::new(&self.disk_tier.changes, key);
-            match self.store().peek(slots::slot(key), key) {
+            match self.store().peek_typed(slots::slot(key), key) {
                 None => fetches.extend(self.disk_tier.read(key).map(|read| {
                     let key = key.clone();
                     PendingFetch { key, intent, watch, position, read }
                 })),
                 // Keep a copy: the key may be evicted while its tombstone is written.
-                Some(store::Found { value: Value::Memory(value), expires_at_ms, .. })
-                    if intent.changes =>
-                {
+                Some((
+                    store::Found { value: Value::Memory(value), expires_at_ms, .. },
+                    value_type,
+                )) if intent.changes => {
                     let found = Found { value: Bytes::copy_from_slice(value), expires_at_ms };
-                    fetched.insert(key.clone(), watch, position, Some(found), intent.reads);
+                    fetched.insert(
+                        key.clone(),
+                        watch,
+                        position,
+                        Some((found, value_type)),
+                        intent.reads,
+                    );
                 }
                 Some(_) => (),
             }
@@ -165,14 +173,25 @@ impl LocalCache {
     }
 
     /// Puts a fetched value back into memory, unless the key is there, has expired or does not fit.
-    fn promote(&self, key: &[u8], Found { value, expires_at_ms }: &Found) {
+    fn promote(
+        &self,
+        key: &[u8],
+        (Found { value, expires_at_ms }, value_type): &(Found, ValueType),
+    ) {
         let store = &mut *self.store_mut();
         if !is_in_memory(store, key)
             && !has_expired(*expires_at_ms)
             && store.fits(key.len(), value.len())
         {
             let version = self.next_version();
-            store.put(slots::slot(key), key, value, version, *expires_at_ms, None);
+            store.put_typed(
+                slots::slot(key),
+                key,
+                (value, *value_type),
+                version,
+                *expires_at_ms,
+                None,
+            );
         }
     }
 

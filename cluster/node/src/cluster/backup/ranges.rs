@@ -133,7 +133,8 @@ impl BackupClient {
             };
             let (_, entries) =
                 backup::part(&bytes).ok_or_else(|| snapshot_gone("a part is malformed"))?;
-            entries.iter().filter(|it| has_key(interval, it.key)).for_each(|it| part.push(&it));
+            let held = entries.typed().filter(|(it, _)| has_key(interval, it.key));
+            held.for_each(|(it, value_type)| part.push_typed(&it, value_type));
             chain.next_part += 1;
         }
         Ok(Reply::Bulk(part.finish()))

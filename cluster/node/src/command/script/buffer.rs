@@ -1,16 +1,17 @@
 //! Collects the reads and the writes of a transaction with scripts, on top of a view.
 
-use std::borrow::Cow;
+use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use evenkeel_engine::ValueType;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
 use super::Environment;
 use super::rights::shown;
-use crate::command::{Invocation, Outcome, Seen, View, Write, events};
+use crate::command::{Done, Invocation, Seen, Update, View, events, hidden_keys};
 
 /// Maximum memory of the accessed keys and the new values, in bytes. They fit into a peer frame.
 const SIZE_MAX: usize = 8 * 1024 * 1024;
@@ -36,6 +37,7 @@ pub(crate) struct KeyEffects {
     pub(crate) is_used: bool,
     /// The last value that was put, and its expiry time.
     put: Option<(Vec<u8>, u64)>,
+    value_type: ValueType,
     is_deleted: bool,
 }
 
@@ -44,6 +46,7 @@ pub(super) struct Buffer<'a> {
     pub(super) effects: Effects,
     size: usize,
     changes_size: usize,
+    seed_count: Cell<u64>,
     /// The size of all values that were written, including overwritten ones.
     pub(super) produced: usize,
 }
@@ -51,14 +54,12 @@ pub(super) struct Buffer<'a> {
 impl Effects {
     /// Returns the writes. A put precedes the delete of a key that was written, because `WATCH` must
     /// notice a key that was created and deleted again.
-    pub(crate) fn writes(&self) -> impl Iterator<Item = Write<'_>> {
+    pub(crate) fn writes(&self) -> impl Iterator<Item = Update<'_>> {
         self.keys.iter().flat_map(|(key, it)| {
-            let put = it.put.iter().map(|(value, expires_at_ms)| Write::Put {
-                key,
-                value: Cow::Borrowed(value),
-                expires_at_ms: *expires_at_ms,
+            let put = it.put.iter().map(|(value, expires_at_ms)| {
+                Update::put(&key[..], (&value[..], it.value_type), *expires_at_ms)
             });
-            put.chain(it.is_deleted.then_some(Write::Delete { key }))
+            put.chain(it.is_deleted.then_some(Update::delete(&key[..])))
         })
     }
 
@@ -73,7 +74,14 @@ impl Effects {
 
 impl<'a> Buffer<'a> {
     pub(super) fn new(environment: &'a Environment<'a>) -> Buffer<'a> {
-        Buffer { environment, effects: Effects::default(), size: 0, changes_size: 0, produced: 0 }
+        Buffer {
+            environment,
+            effects: Effects::default(),
+            size: 0,
+            changes_size: 0,
+            seed_count: Cell::new(0),
+            produced: 0,
+        }
     }
 
     /// Evaluates a command on individual keys. An error ends the transaction.
@@ -86,11 +94,11 @@ impl<'a> Buffer<'a> {
         }
         match command.evaluate(self, self.environment.now_ms) {
             // The script continues, so that most of its values are found now and read concurrently.
-            Outcome::NeedValues { keys } => {
-                self.effects.missing.extend(keys.into_iter().map(Bytes::copy_from_slice));
+            Err(keys) => {
+                self.effects.missing.extend(keys.iter().map(|key| Bytes::copy_from_slice(key)));
                 Ok(Reply::Null)
             }
-            Outcome::Done { reply, writes, reads } => {
+            Ok(Done { reply, writes, reads }) => {
                 for (key, version) in reads {
                     let it = self.key_mut(key);
                     if it.put.is_none() && !it.is_deleted {
@@ -141,15 +149,23 @@ impl<'a> Buffer<'a> {
         self.reserve(key.len() + size_of::<(Bytes, KeyEffects)>())
     }
 
-    fn write(&mut self, write: Write<'_>) -> Result<(), Reply> {
-        let (Write::Put { key, .. } | Write::Delete { key }) = write;
-        let it = self.key_mut(key);
+    fn write(
+        &mut self,
+        Update { key, value, value_type, expires_at_ms, .. }: Update<'_>,
+    ) -> Result<(), Reply> {
+        self.add_key(&key)?;
+        let it = self.key_mut(&key);
         let freed = it.put.as_mut().map_or(0, |(value, _)| std::mem::take(value).len());
-        it.is_deleted = matches!(write, Write::Delete { .. });
-        if let Write::Put { value, expires_at_ms, .. } = write {
+        it.is_deleted = value.is_none();
+        if let Some(value) = value {
+            it.value_type = value_type;
             it.put = Some((value.into_owned(), expires_at_ms));
         }
         let size = it.put.as_ref().map_or(0, |(value, _)| value.len());
+        if it.is_deleted && it.put.is_some() && hidden_keys::is_chunk(&key) {
+            self.effects.keys.remove(&*key);
+            self.size -= key.len() + size_of::<(Bytes, KeyEffects)>();
+        }
         self.size -= freed;
         self.produced += size;
         self.reserve(size)
@@ -162,14 +178,27 @@ impl<'a> Buffer<'a> {
 
 impl View for Buffer<'_> {
     fn get(&self, key: &[u8]) -> Seen<'_> {
+        self.get_typed(key).0
+    }
+
+    fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
         match self.effects.keys.get(key) {
-            Some(KeyEffects { is_deleted: true, .. }) => Seen::Absent,
+            Some(KeyEffects { is_deleted: true, .. }) => (Seen::Absent, ValueType::STRING),
             // The version of a buffered value is never used.
-            Some(KeyEffects { put: Some((value, expires_at_ms)), .. }) => {
-                Seen::Present { version: 1, expires_at_ms: *expires_at_ms, value }
+            Some(KeyEffects { put: Some((value, expires_at_ms)), value_type, .. }) => {
+                (Seen::Present { version: 1, expires_at_ms: *expires_at_ms, value }, *value_type)
             }
-            _ => self.environment.view.get(key),
+            _ => self.environment.view.get_typed(key),
         }
+    }
+
+    fn stores_chunks(&self) -> bool {
+        self.environment.view.stores_chunks()
+    }
+
+    fn random_seed(&self) -> u64 {
+        self.seed_count.update(|it| it + 1);
+        self.environment.view.random_seed().wrapping_add(self.seed_count.get())
     }
 
     fn ttl_jitter_percent(&self) -> u8 {

@@ -83,7 +83,7 @@ fn stopped(stop: Stop) -> Reply {
 }
 
 impl Host for ScriptHost<'_, '_> {
-    fn call(&mut self, words: Vec<Bytes>) -> Option<Reply> {
+    fn call(&mut self, words: Vec<Bytes>, is_resp3: bool) -> Option<Reply> {
         let arguments = Arguments::from_bytes(&words);
         let call = match parse(&arguments) {
             Ok(call) => call,
@@ -95,6 +95,9 @@ impl Host for ScriptHost<'_, '_> {
             return Some(error);
         }
         let result = match call {
+            Call::Data(command @ Invocation::Registered(it)) if is_resp3 => {
+                self.execute(&command).map(|reply| it.row.reply_for_resp3(reply))
+            }
             Call::Data(command) => self.execute(&command),
             Call::Publish(publication) => self.publish(publication),
         };
@@ -148,7 +151,15 @@ impl ScriptHost<'_, '_> {
             }
             _ if command.access() == Access::Elsewhere => Reply::error(NOT_ALLOWED),
             _ if command.is_write() && self.header.is_read_only => Reply::error(READ_ONLY),
-            _ => return self.buffer.execute(command),
+            _ => match self
+                .header
+                .collections_refusal
+                .as_ref()
+                .filter(|_| command.is_on_collections())
+            {
+                Some(error) => Reply::error(error),
+                None => self.buffer.execute(command)?,
+            },
         })
     }
 }

@@ -43,11 +43,16 @@ impl Decisions {
         }
         keys.retain(|it| !writes.contains_key(&it.key));
         let mut parts = Vec::new();
-        for &KeyWrite { ref key, ref value, expires_at_ms } in writes.into_values() {
+        for &KeyWrite { ref key, ref value, expires_at_ms, value_type } in writes.into_values() {
             if let Some(value) =
                 value.as_ref().filter(|_| !is_expired(expires_at_ms, report.time_ms))
             {
-                super::append(&mut parts, shard, &Entry { key, value, expires_at_ms });
+                super::append(
+                    &mut parts,
+                    shard,
+                    &Entry { key, value, expires_at_ms },
+                    value_type as u8,
+                );
             }
         }
         parts
@@ -65,8 +70,11 @@ mod tests {
         let decision = Decision { participants: vec![2], time_ms: 0 };
         primary.apply(Record { id: 1, event: Some(Event::Decided(decision)) });
         for (id, key) in [(1, "committed"), (2, "undecided")] {
-            let writes =
-                vec![KeyWrite { key: key.into(), value: Some("new".into()), expires_at_ms: 0 }];
+            let writes = vec![KeyWrite {
+                key: key.into(),
+                value: Some("new".into()),
+                ..KeyWrite::default()
+            }];
             let intent = Intent { primary: 1, writes, ..Intent::default() };
             other.apply(Record { id, event: Some(Event::Prepared(intent)) });
         }

@@ -103,16 +103,19 @@ impl Draft<'_> {
                 let Ok(batch) = Batch::decode(puts) else {
                     return Ok(ErrorKind::Rejected.reply("the moved keys are malformed"));
                 };
-                self.writes.extend(batch.operations().filter_map(|operation| {
-                    let Operation::Put { key, value, expires_at_ms } = operation else {
-                        return None;
-                    };
-                    Some(Write::Put {
-                        key: puts.slice_ref(key),
-                        value: puts.slice_ref(value),
-                        expires_at_ms,
-                    })
-                }));
+                self.writes.extend(batch.typed_operations().filter_map(
+                    |(operation, value_type)| {
+                        let Operation::Put { key, value, expires_at_ms } = operation else {
+                            return None;
+                        };
+                        Some(Write::Put {
+                            key: puts.slice_ref(key),
+                            value: puts.slice_ref(value),
+                            value_type,
+                            expires_at_ms,
+                        })
+                    },
+                ));
                 held.start = interval.start.clone();
             }
             RangeTask::Release(start) if (&writable.end..&held.end).contains(&start) => {
@@ -191,7 +194,11 @@ impl Draft<'_> {
         for key in keys.into_iter().rev() {
             let found = self.found(&key);
             match value_of(&found, self.fetched.values.get(&key)) {
-                Some(value) => puts.put(&key, &value, found.expires_at_ms),
+                Some(value) => puts.put_typed(
+                    &key,
+                    (&value, self.store.value_type(slots::slot(&key), &key)),
+                    found.expires_at_ms,
+                ),
                 None => missing.push(key),
             }
         }

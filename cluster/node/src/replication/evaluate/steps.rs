@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
+use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -83,8 +84,9 @@ impl Draft<'_> {
     ) -> Result<KeyStates, Missing> {
         let (mut budget, mut missing) = (read.value_bytes_max as usize, Vec::new());
         let state_of = |key: &Bytes| {
-            let (seen, token) = (view.get(key), self.token(group, key, view));
-            let mut state = KeyState { token, ..KeyState::default() };
+            let ((seen, value_type), token) = (view.get_typed(key), self.token(group, key, view));
+            let mut state =
+                KeyState { token, value_type: value_type.to_byte().into(), ..KeyState::default() };
             if let Seen::Present { expires_at_ms, .. }
             | Seen::PresentElsewhere { expires_at_ms, .. } = seen
                 && !is_expired(expires_at_ms, self.now_ms)
@@ -164,9 +166,14 @@ fn admits(group: &Group, id: TransactionId, key: &[u8]) -> bool {
     group.locks.admits(&group.machine.transactions, id, slots::slot(key))
 }
 
-fn to_write(KeyWrite { key, value, expires_at_ms }: KeyWrite) -> Write {
+fn to_write(KeyWrite { key, value, value_type, expires_at_ms }: KeyWrite) -> Write {
     match value {
-        Some(value) => Write::Put { key, value, expires_at_ms },
+        Some(value) => Write::Put {
+            key,
+            value,
+            value_type: ValueType::from_byte(value_type as u8),
+            expires_at_ms,
+        },
         None => Write::Delete { key },
     }
 }

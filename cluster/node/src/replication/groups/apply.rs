@@ -16,7 +16,8 @@ use evenkeel_engine::store;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::pubsub::Change;
 
-use crate::command::events;
+use crate::command::collection::Kind;
+use crate::command::{events, hidden_keys};
 use crate::context::{PLACEMENT_GROUP, now};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, digest, observe};
@@ -155,6 +156,8 @@ impl Groups {
             Batch::decode(&payload).expect("entries are validated before they are appended");
         let reported =
             (self.feed.is_wanted() && group.is_leader()).then(|| self.deadlines_of(group, &batch));
+        let awaited = (self.feed.has_blocked_clients() && group.is_leader())
+            .then(|| self.new_collections(group, &batch));
         let outcome = group.machine.apply_decoded(
             index,
             (&payload, &batch),
@@ -174,12 +177,32 @@ impl Groups {
             outcome => outcome,
         };
         let waiter = group.proposals.remove(index, &batch);
+        awaited
+            .into_iter()
+            .flatten()
+            .for_each(|key| self.feed.report_elements_in_group(group.number, key));
         if let Some(keys) = reported {
             self.report_changes(group, &keys, waiter.as_ref().filter(|it| it.payload == payload));
         }
         if let Some(waiter) = waiter {
             complete_waiter(group, waiter, &payload, outcome);
         }
+    }
+
+    /// Returns the keys at which an entry that is about to be applied may create a collection.
+    fn new_collections<'a>(&self, group: &Group, batch: &Batch<'a>) -> Vec<&'a [u8]> {
+        let store = self.storage.store_of(group.number);
+        let created = batch.typed_operations().filter_map(|(operation, value_type)| {
+            let (Operation::Put { key, .. }, kind @ Some(_)) = (operation, Kind::of(value_type))
+            else {
+                return None;
+            };
+            let lasting = store
+                .peek_typed(slots::slot(key), key)
+                .filter(|(found, _)| found.expires_at_ms == 0);
+            lasting.is_none_or(|(_, old)| Kind::of(old) != kind).then_some(key)
+        });
+        created.collect()
     }
 
     /// Reports the changes of the entry that was just applied.
@@ -191,12 +214,12 @@ impl Groups {
         } else if group.machine.last_write_index == group.machine.applied.0 {
             let own = own.map_or(&[][..], |waiter| &waiter.changes);
             // An expired key may also be replaced before it is deleted.
-            let others = keys.iter().filter_map(|(key, at_ms)| {
-                match is_expired(*at_ms, group.machine.time_ms) {
+            let others = keys.iter().filter(|(key, _)| !hidden_keys::is_hidden(key)).filter_map(
+                |(key, at_ms)| match is_expired(*at_ms, group.machine.time_ms) {
                     true => Some(Change::new(key, events::EXPIRED)),
                     false => own.is_empty().then(|| Change::new(key, events::SILENT)),
-                }
-            });
+                },
+            );
             report(&Vec::from_iter(others));
             report(own);
         }

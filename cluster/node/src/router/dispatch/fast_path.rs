@@ -2,6 +2,7 @@
 //! cache.
 
 use evenkeel_core::placement::slots;
+use evenkeel_engine::ValueType;
 use evenkeel_engine::store::{self, Value};
 
 use crate::api::{Hint, KEYSPACE_CACHE, KEYSPACE_DEFAULT};
@@ -43,8 +44,10 @@ impl Router {
         if store.may_be_spilled(slot, key) || group.machine().transactions.blocks_read(slot) {
             return None;
         }
-        let value = match store.get(slot, key) {
+        let (found, value_type) = store.get_typed(slot, key).unzip();
+        let value = match found {
             None => None,
+            Some(_) if value_type != Some(ValueType::STRING) => return None,
             Some(found) if is_expired(found.expires_at_ms, group.machine().time_ms) => None,
             Some(found)
                 if is_expired(found.expires_at_ms, now_ms) && !planted(Bug::ExpiredKeyServed) =>

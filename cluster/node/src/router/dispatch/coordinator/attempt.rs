@@ -14,12 +14,13 @@ use futures_util::future::{join_all, try_join_all};
 use prost::Message as _;
 
 use super::read_set::ReadSet;
+use crate::command::hidden_keys::is_hidden;
 use crate::command::range_task::decode_moved_on;
 use crate::command::script::Effects;
 use crate::command::step::{
     Action, KeyState, KeyStates, KeyToken, Part, Read, decode_reply, is_conflict,
 };
-use crate::command::{REPLY_SIZE_MAX, Request, View, Write};
+use crate::command::{REPLY_SIZE_MAX, Request, Update, View};
 use crate::context::{Shards, now};
 use crate::encoding::transaction::{KeyWrite, TransactionId};
 use crate::pipeline::Caller;
@@ -84,8 +85,7 @@ impl<'a> Attempt<'a> {
         keys: BTreeSet<Bytes>,
         deadline_us: u64,
     ) -> Attempt<'a> {
-        let (id, read_set) =
-            (runtime::random_u64(), ReadSet::new(&router.context, shards.keyspace));
+        let (id, read_set) = (runtime::random_u64(), ReadSet::new(&router.context, shards));
         Attempt {
             router,
             shards,
@@ -102,7 +102,7 @@ impl<'a> Attempt<'a> {
 
     /// Becomes the next attempt, which reserves all keys that are known by now.
     pub(super) fn restart(&mut self) {
-        self.read_set = ReadSet::new(&self.router.context, self.shards.keyspace);
+        self.read_set = ReadSet::new(&self.router.context, self.shards);
         (self.id, self.reserves) = (runtime::random_u64(), true);
     }
 
@@ -139,8 +139,9 @@ impl<'a> Attempt<'a> {
 
     /// Reads the keys and values that an evaluation lacked. Returns whether there were any.
     pub(super) async fn read_missing(&mut self, effects: &Effects) -> Result<bool, Failure> {
-        let unknown =
-            Vec::from_iter(effects.keys.keys().filter(|key| !self.read_set.contains(key)));
+        let unknown = Vec::from_iter(
+            effects.keys.keys().filter(|key| !self.read_set.contains(key) && !is_hidden(key)),
+        );
         let size_of = |key: &Bytes| self.read_set.get(key).size();
         if REPLY_SIZE_MAX
             < self.read_set.size() + effects.missing.iter().map(size_of).sum::<usize>()
@@ -238,15 +239,16 @@ impl<'a> Attempt<'a> {
             let read = KeyToken { key: key.clone(), token: self.read_set.token(key) };
             parts.entry(self.read_set.group(key)).or_default().reads.push(read);
         }
-        for write in effects.writes() {
-            let (key, value, expires_at_ms) = match write {
-                Write::Put { key, value, expires_at_ms } => {
-                    (key, Some(value.into_owned().into()), expires_at_ms)
-                }
-                Write::Delete { key } => (key, None, 0),
+        for Update { key, value, value_type, expires_at_ms, .. } in effects.writes() {
+            let group = if is_hidden(&key) {
+                self.shards.group_of(slots::slot(&key))
+            } else {
+                self.read_set.group(&key)
             };
-            let write = KeyWrite { key: Bytes::copy_from_slice(key), value, expires_at_ms };
-            parts.entry(self.read_set.group(key)).or_default().writes.push(write);
+            let (key, value) = (key.into_owned().into(), value.map(|it| it.into_owned().into()));
+            let write =
+                KeyWrite { key, value, expires_at_ms, value_type: value_type.to_byte().into() };
+            parts.entry(group).or_default().writes.push(write);
         }
         // Events that do not fit are left out. A shard then still invalidates the caches of clients.
         if effects.changes.iter().all(|change| change.key.is_some()) {

@@ -1,14 +1,19 @@
 //! The keys that a coordinator has read, as a view on which it evaluates commands.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_engine::ValueType;
 
 use crate::api::ItemCondition;
+use crate::command::hidden_keys::is_hidden;
 use crate::command::step::{KeyState, KeyStates};
 use crate::command::{Seen, View};
-use crate::context::{DEFAULT_ID, NodeContext};
+use crate::context::{DEFAULT_ID, NodeContext, Shards};
+
+/// The assumed size of a chunk that has not been read, in bytes.
+const CHUNK_SIZE: u32 = 2048;
 
 #[derive(Default)]
 pub(crate) struct ReadSet {
@@ -21,14 +26,18 @@ pub(crate) struct ReadSet {
     size: usize,
     ttl_jitter_percent: u8,
     default_ttl_ms: u64,
+    stores_chunks: bool,
+    seed: OnceCell<u64>,
 }
 
 impl ReadSet {
-    pub(super) fn new(context: &NodeContext, keyspace: KeyspaceId) -> ReadSet {
+    pub(super) fn new(context: &NodeContext, shards: Shards) -> ReadSet {
+        let keyspace = shards.keyspace;
         let jitter = context.config().default_ttl_jitter_percent;
         ReadSet {
             ttl_jitter_percent: if keyspace == DEFAULT_ID { jitter } else { 0 },
             default_ttl_ms: context.default_ttl_ms(keyspace),
+            stores_chunks: !shards.are_ranges(),
             ..ReadSet::default()
         }
     }
@@ -84,15 +93,35 @@ impl ReadSet {
 impl View for ReadSet {
     /// A key that was not read appears absent, and the evaluation must then be repeated.
     fn get(&self, key: &[u8]) -> Seen<'_> {
-        let Some(&(_, KeyState { token: version, size: Some(size), ref value, expires_at_ms })) =
+        let Some(&(_, KeyState { token: version, size: Some(size), ref value, expires_at_ms, .. })) =
             self.keys.get(key)
         else {
-            return Seen::Absent;
+            let is_unread_chunk = is_hidden(key) && !self.contains(key);
+            return if is_unread_chunk {
+                Seen::PresentElsewhere { version: 1, expires_at_ms: 0, size: CHUNK_SIZE }
+            } else {
+                Seen::Absent
+            };
         };
         match value {
             Some(value) => Seen::Present { version, expires_at_ms, value },
             None => Seen::PresentElsewhere { version, expires_at_ms, size },
         }
+    }
+
+    fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+        (
+            self.get(key),
+            ValueType::from_byte(self.keys.get(key).map_or(0, |(_, it)| it.value_type as u8)),
+        )
+    }
+
+    fn stores_chunks(&self) -> bool {
+        self.stores_chunks
+    }
+
+    fn random_seed(&self) -> u64 {
+        *self.seed.get_or_init(evenkeel_runtime::random_u64)
     }
 
     fn ttl_jitter_percent(&self) -> u8 {

@@ -1,0 +1,121 @@
+//! Applies the writes of a command to a keyspace in memory, if they fit into its budget.
+
+use std::collections::BTreeSet;
+
+use evenkeel_core::placement::slots;
+use evenkeel_engine::ValueType;
+use evenkeel_engine::flash::KeyHash;
+use evenkeel_engine::store::{Eviction, Store};
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::reply::Reply;
+
+use super::{LocalCache, Origin, remove_if_expired};
+use crate::command::Update;
+
+impl LocalCache {
+    /// Applies all writes, or none if they do not fit. `hashes` covers their keys.
+    pub(super) fn apply_writes(
+        &self,
+        store: &mut Store,
+        writes: Vec<Update<'_>>,
+        hashes: impl FnOnce() -> BTreeSet<KeyHash>,
+    ) -> Result<(), Reply> {
+        if let Some(size) = too_large(store, &writes) {
+            store.reclaim(memory_needed(&writes));
+            if too_large(store, &writes).is_some() && !only_shrink(store, &writes) {
+                return Err(self.out_of_memory(store, size));
+            }
+        }
+        let has_several = 1 < writes.len();
+        let write_all = || writes.into_iter().for_each(|write| self.apply_write(store, write));
+        match has_several {
+            true => self.disk_tier.while_changing(hashes, write_all),
+            false => write_all(),
+        }
+        Ok(())
+    }
+
+    fn apply_write(
+        &self,
+        store: &mut Store,
+        Update { key, value, value_type, expires_at_ms, .. }: Update<'_>,
+    ) {
+        let slot = slots::slot(&key);
+        self.disk_tier.record_change(&key);
+        let Some(value) = value else {
+            store.remove(slot, &key);
+            return;
+        };
+        if self.feed.is_wanted() {
+            remove_if_expired(store, &key); // This reports the expiry.
+        }
+        store.put_beyond_budget(
+            slot,
+            &key,
+            (&value, value_type),
+            self.record_put(&value),
+            expires_at_ms,
+        );
+        if value_type != ValueType::STRING && self.feed.has_blocked_clients() {
+            self.feed.report_elements(self.number, &key);
+        }
+    }
+
+    fn out_of_memory(&self, store: &Store, size: usize) -> Reply {
+        let (name, memory_bytes_max) = (self.name(), store.memory_bytes_max());
+        let (budget, eviction) = match self.origin {
+            Origin::Configuration { .. } => {
+                ("keyspaces.cache.memory_max", "keyspaces.cache.eviction")
+            }
+            Origin::Catalog { .. } => ("--memory-max", "--eviction"),
+        };
+        match store.eviction() {
+            // The message starts with the Redis text, which clients match on.
+            Eviction::None => ErrorKind::OutOfMemory.reply(format_args!(
+                "command not allowed when used memory > 'maxmemory': the keyspace `{name}` is \
+                 limited to {memory_bytes_max} bytes (`{budget}`) and eviction is disabled \
+                 (`{eviction}`)"
+            )),
+            _ => ErrorKind::OutOfMemory.reply(format_args!(
+                "the key and value ({size} bytes) do not fit the keyspace `{name}`, which is \
+                 limited to {memory_bytes_max} bytes (`{budget}`)"
+            )),
+        }
+    }
+}
+
+/// Returns the size of the writes that do not fit, or `None` if all fit. Without an eviction
+/// policy, they must all fit into the free part of the budget.
+fn too_large(store: &Store, writes: &[Update<'_>]) -> Option<usize> {
+    let puts = puts(writes);
+    if let Some((key_size, value_size)) =
+        puts.clone().find(|(key, value)| !store.fits(*key, *value))
+    {
+        return Some(key_size + value_size);
+    }
+    let free = store.memory_bytes_max().saturating_sub(store.bytes_used());
+    let fits = store.eviction() != Eviction::None || memory_needed(writes) <= free;
+    (!fits).then(|| puts.map(|(key_size, value_size)| key_size + value_size).sum())
+}
+
+/// Returns an upper bound on the memory that `writes` use, in bytes.
+fn memory_needed(writes: &[Update<'_>]) -> u64 {
+    puts(writes).map(|(key_size, value_size)| Store::item_size_max(key_size, value_size)).sum()
+}
+
+/// Returns the key size and value size of each put.
+fn puts(writes: &[Update<'_>]) -> impl Iterator<Item = (usize, usize)> + Clone {
+    writes.iter().filter_map(|write| Some((write.key.len(), write.value.as_ref()?.len())))
+}
+
+/// Returns whether the writes only delete keys and shrink collections, which a full keyspace must allow.
+fn only_shrink(store: &Store, writes: &[Update<'_>]) -> bool {
+    let size_before =
+        |key: &[u8]| store.peek(slots::slot(key), key).map_or(0, |found| found.size as usize);
+    let shrinks = |it: &Update<'_>| {
+        it.value.as_ref().is_none_or(|value| {
+            it.value_type != ValueType::STRING && value.len() < size_before(&it.key)
+        })
+    };
+    store.eviction() == Eviction::None && writes.iter().all(shrinks)
+}

@@ -1,0 +1,257 @@
+//! How hashes, lists, sets and sorted sets are stored. See docs/design/collections.md.
+//!
+//! The key's own value is the *root*. If the keyspace has no chunks, it contains all nodes.
+//!
+//! ```text
+//! root:  only with chunks: the id (8), the next chunk number (varint)
+//!        the number of fields ever added, the size of the largest element ever added (varints)
+//!        the elements in order, and a sorted set's members: each a height (1) and a subtree
+//! ```
+
+use std::rc::Rc;
+
+use evenkeel_core::placement::slots;
+use evenkeel_engine::ValueType;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
+
+use self::chunks::{Chunks, put_owner};
+pub(super) use self::elements::Element;
+use self::node::{put_number, take_number};
+use self::tree::Tree;
+use super::events::Events;
+use super::{EvalError, Evaluation, Update, VALUE_FRAMING_SIZE, rejected};
+
+mod chunks;
+mod elements;
+pub(crate) mod hidden_keys;
+mod node;
+mod tree;
+
+pub(super) type Result<T> = std::result::Result<T, EvalError<'static>>;
+
+/// The type of a collection. The numbers are stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Hash = 1,
+    List = 2,
+    Set = 3,
+    SortedSet = 4,
+}
+
+/// A collection that a command reads or changes. That of an absent key is empty.
+pub(super) struct Collection<'v, 'a> {
+    pub(super) kind: Kind,
+    pub(super) expires_at_ms: u64,
+    chunks: Chunks<'v, 'a>,
+    /// By position, by score, or by the hash of the name.
+    ordered: Tree<'v>,
+    /// Only for a sorted set: the scores, by the hash of the member.
+    members: Tree<'v>,
+    added_count: u64,
+    element_size_max: usize,
+    key_exists: bool,
+    is_changed: bool,
+}
+
+impl Kind {
+    pub(super) const ALL: [Kind; 4] = [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet];
+
+    pub(crate) fn of(value_type: ValueType) -> Option<Kind> {
+        Kind::ALL.into_iter().find(|it| it.value_type() == value_type.with_chunks(false))
+    }
+
+    pub(super) fn value_type(self) -> ValueType {
+        ValueType::from_byte(self as u8)
+    }
+
+    /// Returns the reply to `TYPE`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Kind::Hash => "hash",
+            Kind::List => "list",
+            Kind::Set => "set",
+            Kind::SortedSet => "zset",
+        }
+    }
+}
+
+impl<'v, 'a> Evaluation<'v, 'a> {
+    pub(super) fn open(
+        &mut self,
+        key: &'a [u8],
+        kind: Kind,
+    ) -> std::result::Result<Collection<'v, 'a>, EvalError<'a>> {
+        let mut collection = self.empty(key, kind);
+        if let Some(found) = self.lookup_as(key, kind.value_type())? {
+            (collection.expires_at_ms, collection.key_exists) = (found.expires_at_ms, true);
+            collection
+                .decode(found.load(key)?.value, found.value_type.has_chunks())
+                .ok_or_else(damaged)?;
+        }
+        Ok(collection)
+    }
+
+    /// Starts a collection that replaces the key's value.
+    pub(super) fn create(&mut self, key: &'a [u8], kind: Kind) -> Collection<'v, 'a> {
+        Collection {
+            key_exists: self.lookup(key).is_some(),
+            is_changed: true,
+            ..self.empty(key, kind)
+        }
+    }
+
+    /// Writes a collection if it has changed. An empty one deletes its key.
+    pub(super) fn save(
+        &mut self,
+        mut collection: Collection<'v, 'a>,
+        events: Events,
+    ) -> Result<()> {
+        let key = collection.chunks.root;
+        if collection.is_changed && collection.len() != 0 {
+            let root = collection.encode(self.view.stores_chunks())?;
+            let chunks: Vec<Update<'a>> = collection.chunks.writes;
+            self.writes.extend(chunks);
+            self.writes.push(Update { events, ..Update::put(key, root, collection.expires_at_ms) });
+        } else if collection.is_changed && collection.key_exists {
+            self.writes.push(Update { events, ..Update::delete(key) });
+        }
+        Ok(())
+    }
+
+    /// Replaces a key's value with these elements, and returns their number.
+    pub(super) fn store(
+        &mut self,
+        key: &'a [u8],
+        kind: Kind,
+        elements: &[Element],
+        events: Events,
+    ) -> Result<usize> {
+        let mut collection = self.create(key, kind);
+        collection.extend(elements)?;
+        self.save(collection, if elements.is_empty() { &[] } else { events })
+            .map(|()| elements.len())
+    }
+
+    /// Copies a collection with chunks. If `from` is deleted next, `to` takes them over where it can.
+    pub(super) fn copy_chunked(
+        &mut self,
+        from: &'a [u8],
+        to: &'a [u8],
+        kind: Kind,
+        is_move: bool,
+    ) -> std::result::Result<(), EvalError<'a>> {
+        let mut source = self.open(from, kind)?;
+        if let Some(id) =
+            source.chunks.id.filter(|_| is_move && slots::slot(from) == slots::slot(to))
+        {
+            self.lookup(to); // This refuses a hidden key.
+            self.writes.extend([Update::delete(hidden_keys::owner(from, id)), put_owner(to, id)]);
+            source.chunks.root = to;
+            return self.save(Collection { is_changed: true, ..source }, &[]);
+        }
+        let mut copy = Collection { expires_at_ms: source.expires_at_ms, ..self.create(to, kind) };
+        copy.extend(&source.all()?)?;
+        self.save(copy, &[])
+    }
+
+    fn empty(&mut self, key: &'a [u8], kind: Kind) -> Collection<'v, 'a> {
+        Collection {
+            kind,
+            expires_at_ms: self.default_expiry(key),
+            chunks: Chunks::new(self.view, key, Rc::clone(self.read_size.get_or_insert_default())),
+            ordered: Tree::default(),
+            members: Tree::default(),
+            added_count: 0,
+            element_size_max: 0,
+            key_exists: false,
+            is_changed: false,
+        }
+    }
+}
+
+impl<'v> Collection<'v, '_> {
+    fn decode(&mut self, mut root: &'v [u8], has_chunks: bool) -> Option<()> {
+        if has_chunks {
+            self.chunks.id = id_of(root.split_off(..size_of::<u64>())?);
+            self.chunks.next_number = take_number(&mut root).filter(|it| *it < 1 << 62)?;
+        }
+        self.added_count = take_number(&mut root)?;
+        self.element_size_max = u32::try_from(take_number(&mut root)?).ok()? as usize;
+        self.ordered = Tree::decode(&mut root)?;
+        if self.kind == Kind::SortedSet {
+            self.members = Tree::decode(&mut root).filter(|it| it.len() == self.len())?;
+        }
+        (root.is_empty() && self.len() != 0).then_some(())
+    }
+
+    fn encode(&mut self, stores_chunks: bool) -> Result<(Vec<u8>, ValueType)> {
+        let mut root = Vec::with_capacity(64);
+        put_number(self.added_count, &mut root);
+        put_number(self.element_size_max as u64, &mut root);
+        let mut is_large = self.ordered.store(&mut self.chunks, &mut root)?;
+        if self.kind == Kind::SortedSet {
+            is_large |= self.members.store(&mut self.chunks, &mut root)?;
+        }
+        let id = self.chunks.id.filter(|_| is_large && stores_chunks);
+        if let Some(id) = id {
+            let mut head = Vec::with_capacity(root.len() + 16);
+            head.extend(id.to_le_bytes());
+            put_number(self.chunks.next_number, &mut head);
+            head.append(&mut root);
+            root = head;
+        }
+        if u32::try_from(self.len()).is_err() {
+            return Err(rejected(format!("ERR a collection can have {} elements", u32::MAX)));
+        } else if VALUE_SIZE_MAX < root.len() {
+            return Err(rejected(format!(
+                "ERR the {} would take {} bytes, at most {VALUE_SIZE_MAX} are allowed in this keyspace: \
+                 a larger one needs a Paxos or Raft keyspace without the range partitioner",
+                self.kind.name(),
+                root.len()
+            )));
+        }
+        Ok((root, self.kind.value_type().with_chunks(id.is_some())))
+    }
+}
+
+/// Returns the id in the root of a collection with chunks.
+pub(crate) fn id_of(root: &[u8]) -> Option<u64> {
+    root.first_chunk().copied().map(u64::from_le_bytes)
+}
+
+/// Bounds the size of `count` elements in a reply, from the root of a collection with chunks.
+pub(crate) fn reply_size_max(root: &[u8], count: usize) -> Option<usize> {
+    let rest = &mut root.get(size_of::<u64>()..)?;
+    let [_, _, size_max] = [(); 3].map(|()| take_number(rest));
+    let size_max = u32::try_from(size_max?).ok()? as usize + 2 * VALUE_FRAMING_SIZE;
+    Some(count.min(Tree::decode(rest)?.len()).saturating_mul(size_max))
+}
+
+/// Returns the reply to `TYPE` for an existing key.
+pub(crate) fn type_name(value_type: ValueType) -> &'static str {
+    Kind::of(value_type).map_or("string", Kind::name)
+}
+
+/// Maps all inputs. It goes on if a value is on disk, so that all such values are read together.
+pub(super) fn each<'a, I, T>(
+    inputs: impl IntoIterator<Item = I>,
+    mut run: impl FnMut(I) -> std::result::Result<T, EvalError<'a>>,
+) -> std::result::Result<Vec<T>, EvalError<'a>> {
+    let (mut results, mut missing) = (Vec::new(), Vec::new());
+    for input in inputs {
+        match run(input) {
+            Ok(result) => results.push(result),
+            Err(EvalError::NeedValues(keys)) => missing.extend(keys),
+            Err(error) if missing.is_empty() => return Err(error),
+            Err(_) => break, // The error may come from what is missing.
+        }
+    }
+    if missing.is_empty() { Ok(results) } else { Err(EvalError::NeedValues(missing)) }
+}
+
+fn damaged() -> EvalError<'static> {
+    rejected("ERR the collection is damaged: restore the key from a backup, or delete it")
+}
+
+#[cfg(test)]
+mod tests;

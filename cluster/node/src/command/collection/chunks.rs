@@ -1,0 +1,135 @@
+//! Loads and stores the nodes of one collection.
+//!
+//! **Invariant.** A chunk never changes. A changed node gets a new number, and its old chunk is deleted,
+//! so the version of the root is the only condition of a write.
+
+use std::borrow::Cow;
+use std::cell::Cell;
+use std::rc::Rc;
+
+use evenkeel_engine::ValueType;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
+
+use super::node::{LEAF_SIZE_MAX, Node, Stored, Subtree};
+use super::{Result, damaged, hidden_keys};
+use crate::command::{EvalError, Seen, Update, View, rejected};
+
+/// Maximum size of a field or member together with its value, in bytes.
+pub(super) const ELEMENT_SIZE_MAX: usize = VALUE_SIZE_MAX + 4096;
+const CHUNK_SIZE_MAX: usize = ELEMENT_SIZE_MAX + LEAF_SIZE_MAX;
+/// A larger top node goes into a chunk. Only a single large element makes it that large.
+const TOP_SIZE_MAX: usize = VALUE_SIZE_MAX / 4;
+/// Maximum number of bytes that one command reads. Evaluation blocks the node's only thread.
+const READ_SIZE_MAX: usize = 64 * 1024 * 1024;
+
+pub(super) struct Chunks<'v, 'a> {
+    view: &'v dyn View,
+    pub(super) root: &'a [u8],
+    /// `None` if the collection has no chunks.
+    pub(super) id: Option<u64>,
+    pub(super) next_number: u64,
+    /// The bytes that the command has read of all its collections.
+    read_size: Rc<Cell<usize>>,
+    pub(super) writes: Vec<Update<'static>>,
+}
+
+impl<'v, 'a> Chunks<'v, 'a> {
+    pub(super) fn new(view: &'v dyn View, root: &'a [u8], read_size: Rc<Cell<usize>>) -> Self {
+        Chunks { view, root, id: None, next_number: 0, read_size, writes: Vec::new() }
+    }
+
+    pub(super) fn load<'n>(
+        &self,
+        subtree: &'n mut Subtree<'v>,
+        height: u8,
+    ) -> Result<&'n mut Node<'v>> {
+        if let (None, Some(stored)) = (&subtree.node, subtree.stored) {
+            let bytes = match stored {
+                Stored::Inline(bytes) => {
+                    self.charge(if height == 0 { bytes.len() } else { 0 }).map(|()| bytes)?
+                }
+                Stored::Chunk(number) => self.read(number)?,
+            };
+            subtree.node = Node::decode(bytes, height == 0, subtree.len);
+        }
+        subtree.node.as_mut().ok_or_else(damaged)
+    }
+
+    /// Gives up the stored copy of a node that is changed or removed.
+    pub(super) fn release(&mut self, subtree: &mut Subtree<'v>) {
+        if let (Some(Stored::Chunk(number)), Some(id)) = (subtree.stored.take(), self.id) {
+            self.writes.push(Update::delete(hidden_keys::chunk(self.root, id, number)));
+        }
+    }
+
+    /// Appends a subtree to its parent's encoding. Returns whether its node is in a chunk.
+    pub(super) fn store(
+        &mut self,
+        subtree: &mut Subtree<'v>,
+        is_top: bool,
+        target: &mut Vec<u8>,
+    ) -> Result<bool> {
+        let bytes = match (subtree.stored, &mut subtree.node) {
+            (Some(Stored::Inline(bytes)), _) => Cow::Borrowed(bytes),
+            (Some(chunk), _) => {
+                subtree.encode(chunk, target);
+                return Ok(true);
+            }
+            (None, Some(Node::Leaf(bytes))) => std::mem::take(bytes),
+            (None, Some(Node::Branch(children))) => {
+                let mut bytes = Vec::with_capacity(12 * children.len());
+                for child in children {
+                    self.store(child, false, &mut bytes)?;
+                }
+                bytes.into()
+            }
+            (None, None) => unreachable!("a changed node is loaded"),
+        };
+        let is_chunk = (!is_top || TOP_SIZE_MAX < bytes.len()) && self.view.stores_chunks();
+        match is_chunk {
+            true => subtree.encode(self.write(bytes.into_owned())?, target),
+            false => subtree.encode(Stored::Inline(&bytes), target),
+        }
+        Ok(is_chunk)
+    }
+
+    pub(super) fn charge(&self, size: usize) -> Result<()> {
+        self.read_size.update(|it| it.saturating_add(size));
+        if self.read_size.get() <= READ_SIZE_MAX {
+            return Ok(());
+        }
+        Err(rejected(format!(
+            "ERR the command would process more than {READ_SIZE_MAX} bytes of elements: use a scan or smaller ranges"
+        )))
+    }
+
+    fn read(&self, number: u64) -> Result<&'v [u8]> {
+        let key = hidden_keys::chunk(self.root, self.id.ok_or_else(damaged)?, number);
+        match self.view.get(&key) {
+            Seen::Present { value, .. } => self.charge(value.len()).map(|()| value),
+            Seen::PresentElsewhere { size, .. } => {
+                self.charge(size as usize).and(Err(EvalError::NeedValues(vec![key.into()])))
+            }
+            Seen::Absent => Err(damaged()),
+        }
+    }
+
+    fn write(&mut self, bytes: Vec<u8>) -> Result<Stored<'static>> {
+        if CHUNK_SIZE_MAX < bytes.len() {
+            return Err(rejected("ERR the members have too long a prefix in common: shorten them"));
+        }
+        let id = *self.id.get_or_insert_with(|| {
+            let id = evenkeel_runtime::random_u64();
+            self.writes.push(put_owner(self.root, id));
+            id
+        });
+        self.next_number += 1;
+        let key = hidden_keys::chunk(self.root, id, self.next_number - 1);
+        self.writes.push(Update::put(key, (bytes, ValueType::CHUNK), 0));
+        Ok(Stored::Chunk(self.next_number - 1))
+    }
+}
+
+pub(super) fn put_owner(root: &[u8], id: u64) -> Update<'static> {
+    Update::put(hidden_keys::owner(root, id), (Vec::new(), ValueType::OWNER), 0)
+}

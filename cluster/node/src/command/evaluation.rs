@@ -1,0 +1,306 @@
+//! The state of one command's evaluation, through which its handler reads and writes keys.
+
+use std::borrow::Cow;
+use std::cell::Cell;
+use std::rc::Rc;
+
+use evenkeel_engine::ValueType;
+use evenkeel_wire::command::{Command, CommandError, Deadline};
+use evenkeel_wire::reply::Reply;
+
+use super::events::Events;
+use super::hidden_keys::is_hidden;
+use super::{Seen, View};
+use crate::diagnostics::observe::digest;
+
+/// Like `Outcome::Done`, for values of any type.
+pub(crate) struct Done<'a> {
+    pub(crate) reply: Reply,
+    pub(crate) writes: Vec<Update<'a>>,
+    pub(crate) reads: Vec<(&'a [u8], u64)>,
+}
+
+/// Like `Write`, for values of any type and for hidden keys.
+pub(crate) struct Update<'a> {
+    pub(crate) key: Cow<'a, [u8]>,
+    /// `None` deletes the key.
+    pub(crate) value: Option<Cow<'a, [u8]>>,
+    pub(crate) value_type: ValueType,
+    pub(crate) expires_at_ms: u64,
+    /// The events of a collection. Those of other writes follow from the command.
+    pub(super) events: Events,
+}
+
+impl<'a> Update<'a> {
+    pub(super) fn put(
+        key: impl Into<Cow<'a, [u8]>>,
+        (value, value_type): (impl Into<Cow<'a, [u8]>>, ValueType),
+        expires_at_ms: u64,
+    ) -> Update<'a> {
+        Update {
+            key: key.into(),
+            value: Some(value.into()),
+            value_type,
+            expires_at_ms,
+            events: &[],
+        }
+    }
+
+    pub(super) fn delete(key: impl Into<Cow<'a, [u8]>>) -> Update<'a> {
+        Update {
+            key: key.into(),
+            value: None,
+            value_type: ValueType::STRING,
+            expires_at_ms: 0,
+            events: &[],
+        }
+    }
+}
+
+/// An evaluation in progress. It records the read set and the writes.
+pub(super) struct Evaluation<'v, 'a> {
+    pub(super) view: &'v dyn View,
+    pub(super) now_ms: u64,
+    reads: Vec<(&'a [u8], u64)>,
+    pub(super) writes: Vec<Update<'a>>,
+    /// The bytes that the command has read of collections.
+    pub(super) read_size: Option<Rc<Cell<usize>>>,
+    names_hidden_key: bool,
+}
+
+impl<'v, 'a> Evaluation<'v, 'a> {
+    pub(super) fn new(view: &'v dyn View, now_ms: u64) -> Evaluation<'v, 'a> {
+        Evaluation {
+            view,
+            now_ms,
+            reads: Vec::new(),
+            writes: Vec::new(),
+            read_size: None,
+            names_hidden_key: false,
+        }
+    }
+
+    /// Fails with the keys whose values are on disk.
+    pub(super) fn finish(self, result: EvalResult<'a>) -> Result<Done<'a>, Vec<Cow<'a, [u8]>>> {
+        let Evaluation { writes, reads, .. } = self;
+        let reserved = || {
+            rejected(
+                "ERR the key starts with bytes that are reserved for the chunks of collections",
+            )
+        };
+        match if self.names_hidden_key { Err(reserved()) } else { result } {
+            Ok(reply) => Ok(Done { reply, writes, reads }),
+            Err(EvalError::Rejected(text)) => {
+                Ok(Done { reply: Reply::error(text), writes: Vec::new(), reads })
+            }
+            Err(EvalError::NeedValues(mut keys)) => {
+                keys.sort_unstable();
+                keys.dedup();
+                Err(keys)
+            }
+        }
+    }
+
+    /// Converts `deadline` to Unix milliseconds. A relative TTL is shortened by the keyspace's
+    /// jitter. The amount is derived from the key and the current time, so that keys written
+    /// together do not expire together.
+    pub(super) fn at_ms(&self, key: &[u8], deadline: Deadline) -> u64 {
+        let at_ms = deadline.at_ms(self.now_ms);
+        let percent = u64::from(self.view.ttl_jitter_percent());
+        let ttl_ms = at_ms.saturating_sub(self.now_ms);
+        if percent == 0 || ttl_ms == 0 || matches!(deadline, Deadline::AtMs(_)) {
+            return at_ms;
+        }
+        let jitter_max_ms = u128::from(ttl_ms) * u128::from(percent) / 100;
+        let jitter_ms = (u128::from(digest(self.now_ms, key)) * (jitter_max_ms + 1)) >> 64;
+        at_ms - jitter_ms as u64
+    }
+
+    /// Returns the expiry time of a key that is written without a TTL, or 0 for no expiry.
+    pub(super) fn default_expiry(&self, key: &[u8]) -> u64 {
+        match self.view.default_ttl_ms() {
+            0 => 0,
+            ttl_ms => self.at_ms(key, Deadline::InMs(ttl_ms as i64)),
+        }
+    }
+
+    pub(super) fn run(&mut self, command: &Command<'a>) -> EvalResult<'a> {
+        use Command as C;
+        match *command {
+            C::Get { key } => self.get(key),
+            C::Set { key, value, options } => self.set(key, value, options),
+            C::SetNx { key, value } => self.set_nx(key, value),
+            C::GetDel { key } => self.get_del(key),
+            C::GetEx { key, expiry } => self.get_ex(key, expiry),
+            C::Append { key, value } => self.append(key, value),
+            C::StrLen { key } => self.str_len(key),
+            C::GetRange { key, start, end } => self.get_range(key, start, end),
+            C::SetRange { key, offset, value } => self.set_range(key, offset, value),
+            C::IncrBy { key, delta } => self.incr_by(key, delta),
+            C::IncrByFloat { key, delta } => self.incr_by_float(key, delta),
+            C::MGet { keys } => self.m_get(keys),
+            C::MSet { pairs } => self.m_set(pairs),
+            C::MSetNx { pairs } => self.m_set_nx(pairs),
+            C::Del { keys } => self.del(keys),
+            C::Exists { keys } | C::Touch { keys } => self.exists(keys),
+            C::Expire { key, deadline, condition } => self.expire(key, deadline, condition),
+            C::Ttl { key } => self.ttl(key).map(in_seconds),
+            C::PTtl { key } => self.ttl(key),
+            C::ExpireTime { key } => self.expire_time(key).map(in_seconds),
+            C::PExpireTime { key } => self.expire_time(key),
+            C::Persist { key } => self.persist(key),
+            C::Type { key } => self.type_of(key),
+            C::Rename { from, to } => self.rename(from, to),
+            C::RenameNx { from, to } => self.rename_nx(from, to),
+            C::Copy { from, to, replace, .. } => self.copy(from, to, replace),
+            C::Object { question, key } => self.object(question, key),
+            C::MemoryUsage { key } => self.memory_usage(key),
+            _ => Err(rejected("ERR this command does not operate on individual keys")),
+        }
+    }
+
+    /// Looks up a key and adds it to the read set. Does not need the value to be in memory. Returns
+    /// `None` if the key is absent or expired.
+    pub(super) fn lookup(&mut self, key: &'a [u8]) -> Option<LiveKey<'v>> {
+        if is_hidden(key) {
+            self.names_hidden_key = true;
+            return None;
+        }
+        let (seen, value_type) = self.view.get_typed(key);
+        let (version, expires_at_ms, location) = match seen {
+            Seen::Absent => {
+                self.reads.push((key, 0));
+                return None;
+            }
+            Seen::Present { version, expires_at_ms, value } => {
+                (version, expires_at_ms, ValueLocation::Memory(value))
+            }
+            Seen::PresentElsewhere { version, expires_at_ms, size } => {
+                (version, expires_at_ms, ValueLocation::Disk { size: size as usize })
+            }
+        };
+        let expired = expires_at_ms != 0 && expires_at_ms <= self.now_ms;
+        self.reads.push((key, if expired { 0 } else { version }));
+        (!expired).then_some(LiveKey { expires_at_ms, location, value_type })
+    }
+
+    /// Like `lookup`, but fails for a value of another type.
+    pub(super) fn lookup_as(
+        &mut self,
+        key: &'a [u8],
+        expected: ValueType,
+    ) -> Result<Option<LiveKey<'v>>, EvalError<'a>> {
+        match self.lookup(key) {
+            Some(found) if found.value_type.with_chunks(false) != expected => {
+                Err(rejected("WRONGTYPE Operation against a key holding the wrong kind of value"))
+            }
+            found => Ok(found),
+        }
+    }
+
+    /// Like `lookup`, for a string and its value. Fails with `NeedValues` if the value is only on
+    /// disk.
+    pub(super) fn lookup_value(
+        &mut self,
+        key: &'a [u8],
+    ) -> Result<Option<LoadedKey<'v>>, EvalError<'a>> {
+        self.lookup_as(key, ValueType::STRING)?.map(|found| found.load(key)).transpose()
+    }
+
+    /// Records a put. If the expiry time has already passed, deletes the key instead, provided that
+    /// it exists. That check adds the key to the read set.
+    pub(super) fn put(
+        &mut self,
+        key: &'a [u8],
+        value: impl Into<Cow<'a, [u8]>>,
+        expires_at_ms: u64,
+    ) {
+        if expires_at_ms != 0 && expires_at_ms <= self.now_ms {
+            if self.lookup(key).is_some() {
+                self.delete(key);
+            }
+        } else {
+            self.put_typed(key, (value, ValueType::STRING), expires_at_ms);
+        }
+    }
+
+    /// Records a put whose expiry time has not passed.
+    pub(super) fn put_typed(
+        &mut self,
+        key: &'a [u8],
+        value: (impl Into<Cow<'a, [u8]>>, ValueType),
+        expires_at_ms: u64,
+    ) {
+        self.names_hidden_key |= is_hidden(key);
+        self.writes.push(Update::put(key, value, expires_at_ms));
+    }
+
+    pub(super) fn delete(&mut self, key: &'a [u8]) {
+        self.writes.push(Update::delete(key));
+    }
+}
+
+/// The reason why an evaluation ended early.
+pub(super) enum EvalError<'a> {
+    /// The command failed. Holds the error text, including the error code.
+    Rejected(Cow<'static, str>),
+    /// The values of these keys must be read from disk first.
+    NeedValues(Vec<Cow<'a, [u8]>>),
+}
+
+impl From<CommandError> for EvalError<'_> {
+    fn from(error: CommandError) -> Self {
+        rejected(error.to_string())
+    }
+}
+
+pub(super) type EvalResult<'a> = Result<Reply, EvalError<'a>>;
+
+/// A key that exists and has not expired.
+pub(super) struct LiveKey<'v> {
+    pub(super) expires_at_ms: u64,
+    pub(super) location: ValueLocation<'v>,
+    pub(super) value_type: ValueType,
+}
+
+impl<'v> LiveKey<'v> {
+    pub(super) fn load<'a>(&self, key: &'a [u8]) -> Result<LoadedKey<'v>, EvalError<'a>> {
+        match self.location {
+            ValueLocation::Memory(value) => {
+                Ok(LoadedKey { expires_at_ms: self.expires_at_ms, value })
+            }
+            ValueLocation::Disk { .. } => Err(EvalError::NeedValues(vec![key.into()])),
+        }
+    }
+
+    pub(super) fn size(&self) -> usize {
+        match self.location {
+            ValueLocation::Memory(value) => value.len(),
+            ValueLocation::Disk { size } => size,
+        }
+    }
+}
+
+pub(super) enum ValueLocation<'v> {
+    Memory(&'v [u8]),
+    Disk { size: usize },
+}
+
+/// A live key whose value is in memory.
+pub(super) struct LoadedKey<'v> {
+    pub(super) expires_at_ms: u64,
+    pub(super) value: &'v [u8],
+}
+
+/// Rounds a reply in milliseconds to the nearest second. The special negative replies are
+/// unchanged.
+fn in_seconds(reply: Reply) -> Reply {
+    match reply {
+        Reply::Integer(ms) if 0 <= ms => Reply::Integer(ms / 1000 + i64::from(500 <= ms % 1000)),
+        other => other,
+    }
+}
+
+pub(super) fn rejected<'a>(text: impl Into<Cow<'static, str>>) -> EvalError<'a> {
+    EvalError::Rejected(text.into())
+}

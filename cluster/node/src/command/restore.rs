@@ -1,0 +1,179 @@
+//! Restores a collection from a backup, in parts that are safe to send twice.
+//!
+//! `RESTOREPART key type offset length expires-at-ms NX|REPLACE element…` adds the elements from `offset`
+//! on. A field is followed by its value, and a member of a sorted set by its score.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use bytes::Bytes;
+use evenkeel_core::placement::catalog::VERSION_COLLECTIONS;
+use evenkeel_engine::ValueType;
+use evenkeel_wire::arguments::List;
+use evenkeel_wire::backup::Entry;
+use evenkeel_wire::command::CommandError;
+use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::Spec;
+
+use super::arguments::{at_least, keyword, parse_score, word};
+use super::collection::{Element, Kind, each};
+use super::collection_commands::ADDS;
+use super::permissions::WRITE;
+use super::registry::DataCommand;
+use super::{EvalError, EvalResult, Evaluation, Seen, View, rejected};
+
+const SPEC: Spec =
+    Spec::new("restorepart", -8, ADDS, "Writes a part of a collection from a backup.")
+        .in_group("generic", "7.2.0")
+        .with_keys(1, 1);
+
+pub(super) const COMMANDS: &[DataCommand] =
+    &[DataCommand::new(SPEC, &[WRITE], VERSION_COLLECTIONS, restore_part).on(Kind::List)];
+
+/// The expiry time, in the year 2255, of a collection that lacks parts. `NX` replaces such a one.
+const INCOMPLETE_EXPIRY_MS: u64 = 9_000_000_000_002;
+/// Each member of a sorted set may change another chunk.
+const PART_LEN_MAX: usize = 1024;
+/// Only a part with one element is larger.
+const PART_SIZE_MAX: usize = 256 * 1024;
+
+/// A collection in a backup, as a sequence of `RESTOREPART` commands.
+#[derive(Debug)]
+pub struct Parts {
+    key: Bytes,
+    root: (Bytes, ValueType),
+    expires_at_ms: u64,
+    kind: Kind,
+    /// The ranks of the elements that are in no part yet.
+    rest: Range<usize>,
+    /// The chunks that the next part needs.
+    chunks: BTreeMap<Vec<u8>, Vec<u8>>,
+}
+
+/// Returns the value of the chunk with this key.
+pub type ReadChunk<'f> = dyn Fn(&[u8]) -> Option<Vec<u8>> + 'f;
+
+impl Parts {
+    /// Returns `None` unless the entry is the root of a collection.
+    pub fn of(entry: &Entry<'_>, value_type: ValueType) -> Option<Parts> {
+        let ([key, root], kind) =
+            ([entry.key, entry.value].map(Bytes::copy_from_slice), Kind::of(value_type)?);
+        let parts = Parts {
+            key,
+            root: (root, value_type),
+            expires_at_ms: entry.expires_at_ms,
+            kind,
+            rest: 0..0,
+            chunks: BTreeMap::new(),
+        };
+        let len = Evaluation::new(&parts, 0).open(entry.key, kind).ok()?.len();
+        Some(Parts { rest: 0..len, ..parts })
+    }
+
+    /// Returns the number of elements that are in no part yet.
+    pub fn remaining(&self) -> usize {
+        self.rest.len()
+    }
+
+    /// Returns the next command, or `None` if a chunk is missing or malformed.
+    pub fn next(&mut self, if_absent: bool, read_chunk: &ReadChunk<'_>) -> Option<OwnedCommand> {
+        let numbers = [self.rest.start as u64, self.rest.end as u64, self.expires_at_ms];
+        let mut arguments = vec!["RESTOREPART".into(), self.key.clone(), self.kind.name().into()];
+        arguments.extend(numbers.map(|it| Bytes::from(it.to_string())));
+        arguments.push(if if_absent { "NX" } else { "REPLACE" }.into());
+        let elements = self.read(read_chunk)?;
+        self.chunks.clear();
+        self.rest.start += elements.len();
+        for Element { name, value, score } in elements {
+            arguments.push(name);
+            arguments.extend((self.kind == Kind::Hash).then_some(value));
+            arguments.extend((self.kind == Kind::SortedSet).then(|| format!("{score:e}").into()));
+        }
+        Some(OwnedCommand { arguments })
+    }
+
+    fn read(&mut self, read_chunk: &ReadChunk<'_>) -> Option<Vec<Element>> {
+        let (key, mut count) = (self.key.clone(), self.rest.len().min(PART_LEN_MAX));
+        loop {
+            let mut collection = Evaluation::new(self, 0).open(&key, self.kind).ok()?;
+            let ranks = self.rest.start..self.rest.start + count;
+            let missing = match if count == collection.len() {
+                collection.all()
+            } else {
+                collection.read(ranks)
+            } {
+                Ok(elements) => return Some(elements),
+                Err(EvalError::NeedValues(keys)) => keys,
+                Err(EvalError::Rejected(_)) => return None,
+            };
+            let mut size: usize = self.chunks.values().map(Vec::len).sum();
+            for key in missing {
+                let chunk = read_chunk(&key)?;
+                size += chunk.len();
+                self.chunks.insert(key.into_owned(), chunk);
+                if PART_SIZE_MAX < size && 1 < count {
+                    (count, self.chunks) = (count.div_ceil(4), BTreeMap::new());
+                    break;
+                }
+            }
+        }
+    }
+}
+
+impl View for Parts {
+    fn get(&self, key: &[u8]) -> Seen<'_> {
+        match (key == self.key)
+            .then_some(&self.root.0[..])
+            .or(self.chunks.get(key).map(Vec::as_slice))
+        {
+            Some(value) => Seen::Present { version: 1, expires_at_ms: 0, value },
+            None => Seen::PresentElsewhere { version: 1, expires_at_ms: 0, size: 0 },
+        }
+    }
+
+    fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+        (self.get(key), self.root.1)
+    }
+}
+
+fn restore_part<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
+    let (key, name) = (word(words, 0)?, keyword(words, 1, &Kind::ALL.map(Kind::name))?);
+    let kind = Kind::ALL.into_iter().find(|it| it.name() == name).ok_or(CommandError::Syntax)?;
+    let number = |index| at_least(words, index, 0, "ERR value is out of range, must be positive");
+    let (offset, len, expires_at_ms) = (number(2)?, number(3)?, number(4)? as u64);
+    let if_absent = keyword(words, 5, &["nx", "replace"])? == "nx";
+    let has_pairs = matches!(kind, Kind::Hash | Kind::SortedSet);
+    let indexes = (6..words.count()).step_by(1 + usize::from(has_pairs));
+    let end = offset + indexes.len();
+    if offset == 0
+        && if_absent
+        && it.lookup(key).is_some_and(|it| it.expires_at_ms != INCOMPLETE_EXPIRY_MS)
+    {
+        return Ok(Reply::Null);
+    }
+    let mut collection = if offset == 0 { it.create(key, kind) } else { it.open(key, kind)? };
+    if expires_at_ms != 0 && expires_at_ms <= it.now_ms {
+        // Only the parts of an expired collection are removed, and not what it would have replaced.
+        let is_incomplete = collection.expires_at_ms == INCOMPLETE_EXPIRY_MS;
+        is_incomplete.then(|| it.delete(key));
+        return Ok(Reply::Integer(0));
+    } else if collection.len() == end {
+        return Ok(Reply::OK);
+    } else if collection.len() != offset {
+        return Err(rejected("ERR the collection was changed while it was being restored"));
+    }
+    each(indexes, |at| {
+        let second = if has_pairs { word(words, at + 1)? } else { &[] };
+        match kind {
+            Kind::SortedSet => collection.put(
+                word(words, at)?,
+                &[],
+                parse_score(second).ok_or(CommandError::NotFloat)?,
+            ),
+            _ => collection.put(word(words, at)?, second, 0.0),
+        }
+    })?;
+    collection.expires_at_ms = if end < len { INCOMPLETE_EXPIRY_MS } else { expires_at_ms };
+    it.save(collection, &["grestore"]).map(|()| Reply::OK)
+}

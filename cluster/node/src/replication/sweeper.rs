@@ -1,0 +1,231 @@
+//! Deletes the chunks of collections that no longer exist, a few at a time.
+//!
+//! `DEL`, `SET`, expiry and `FLUSHDB` remove only a root. Its owner key is then an *orphan*. The sweeper
+//! deletes the chunks of an orphan, and the orphan last. It keeps no durable state.
+//!
+//! **Invariant.** No root ever gets the id of an orphan. The exception is an owner in a leading entry (see
+//! `evaluate::entries`), so an owner counts only once all that was proposed with it is applied.
+
+use std::collections::BTreeMap;
+use std::ops::{Bound, ControlFlow};
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_core::consensus::LogIndex;
+use evenkeel_core::placement::slots;
+use evenkeel_engine::batch::BatchBuilder;
+use evenkeel_engine::store::Store;
+use evenkeel_runtime as runtime;
+
+use super::leader::Proposal;
+use super::{Group, Groups, Leader, ValueFetcher};
+use crate::command::collection::id_of;
+use crate::command::hidden_keys::{chunks_of, decode_owner, owners_in};
+use crate::context::{NodeContext, PLACEMENT_GROUP};
+use crate::diagnostics::collection_bugs::CollectionBug;
+use crate::encoding::entry::{Conditions, LeaderTerm, RequestId, WriteContext};
+use crate::encoding::reply;
+use crate::state_machine::{Fetched, Missing, value_of};
+use crate::storage::{Quota, Storage};
+
+const IDLE_PAUSE: Duration = Duration::from_millis(500);
+const BUSY_PAUSE: Duration = Duration::from_millis(10);
+/// Maximum number of owners that one step examines.
+const OWNER_COUNT_MAX: usize = 1024;
+/// An entry takes no further key once its keys have this size, in bytes.
+const KEYS_SIZE_MAX: usize = 24 * 1024;
+
+pub(crate) struct Sweeper {
+    context: Rc<NodeContext>,
+    storage: Rc<Storage>,
+    quota: Rc<Quota>,
+    groups: Rc<Groups>,
+    leader: Rc<Leader>,
+    fetcher: Rc<ValueFetcher>,
+}
+
+/// The sweep of one group.
+#[derive(Default)]
+struct Progress {
+    term: LeaderTerm,
+    /// The last entry that was proposed at the end of the previous step.
+    horizon: LogIndex,
+    /// The owner at which the next step starts.
+    cursor: Option<Bytes>,
+    fetched: Fetched,
+}
+
+impl Sweeper {
+    pub(crate) fn new(
+        context: &Rc<NodeContext>,
+        storage: &Rc<Storage>,
+        quota: &Rc<Quota>,
+        groups: &Rc<Groups>,
+        leader: &Rc<Leader>,
+        fetcher: &Rc<ValueFetcher>,
+    ) -> Rc<Sweeper> {
+        Rc::new(Sweeper {
+            context: Rc::clone(context),
+            storage: Rc::clone(storage),
+            quota: Rc::clone(quota),
+            groups: Rc::clone(groups),
+            leader: Rc::clone(leader),
+            fetcher: Rc::clone(fetcher),
+        })
+    }
+
+    pub(crate) async fn run(self: Rc<Self>) {
+        let mut all = BTreeMap::<u32, Progress>::new();
+        while !self.context.is_closing() {
+            let mut earlier = std::mem::take(&mut all);
+            for number in self.context.groups().filter(|it| self.has_work(*it)) {
+                let mut progress = earlier.remove(&number).unwrap_or_default();
+                let on_disk = self.step(&mut self.groups.get_mut(number), &mut progress);
+                if !on_disk.is_empty() {
+                    let read = self.fetcher.fetch_while_leading(
+                        number,
+                        Missing::Values(on_disk),
+                        &mut progress.fetched,
+                    );
+                    if read.await.is_err() {
+                        runtime::sleep(IDLE_PAUSE).await;
+                    }
+                }
+                all.insert(number, progress);
+                runtime::yield_now().await;
+            }
+            runtime::next_tick(if all.is_empty() { IDLE_PAUSE } else { BUSY_PAUSE }).await;
+        }
+    }
+
+    fn has_work(&self, number: u32) -> bool {
+        let has_orphans = || {
+            self.storage
+                .store_of(number)
+                .slots_with_orphans(self.context.slots_of(number))
+                .next()
+                .is_some()
+        };
+        !self.context.is_closing()
+            && number != PLACEMENT_GROUP
+            && self.context.has_group(number)
+            && self.groups.get(number).is_leader()
+            && has_orphans()
+            && !self.quota.is_out_of_space()
+    }
+
+    /// Proposes one entry. Returns the roots that must be read from disk.
+    fn step(&self, group: &mut Group, progress: &mut Progress) -> Vec<Bytes> {
+        let mut on_disk = Vec::new();
+        if progress.term != group.term {
+            *progress = Progress {
+                term: group.term,
+                horizon: group.last_proposed(),
+                ..Progress::default()
+            };
+        }
+        if group.machine.applied < progress.horizon {
+            return on_disk;
+        }
+        let store = self.storage.store_of(group.number);
+        let (owners, fetched) = (
+            self.next_owners(group.number, &store, progress),
+            std::mem::take(&mut progress.fetched),
+        );
+        let mut orphans = Vec::new();
+        let decoded = Vec::from_iter(
+            owners.iter().filter_map(|key| decode_owner(key).map(|(root, id)| (key, root, id))),
+        );
+        for same_root in decoded.chunk_by(|one, other| one.1 == other.1) {
+            match live_id(&store, same_root, &fetched) {
+                Ok(live) => orphans.extend(same_root.iter().filter(|(.., id)| Some(*id) != live)),
+                Err(root) => on_disk.push(root),
+            }
+        }
+        orphans.retain(|(key, ..): &Owner<'_>| {
+            store
+                .peek_unspilled(slots::slot(key), key)
+                .is_some_and(|it| it.version <= progress.horizon.0)
+        });
+        if orphans.is_empty() && (on_disk.is_empty() || !fetched.values.is_empty()) {
+            progress.cursor = owners.get(OWNER_COUNT_MAX - 1).cloned();
+        }
+        let payload = (!orphans.is_empty()).then(|| deletes(group, &store, &orphans));
+        drop(store);
+        let _retried_later = payload.map(|it| {
+            self.leader.propose_at(group, group.machine.time_ms, Proposal::from_payload(it))
+        });
+        progress.horizon = group.last_proposed();
+        on_disk
+    }
+
+    fn next_owners(
+        &self,
+        number: u32,
+        store: &Store,
+        Progress { cursor, .. }: &Progress,
+    ) -> Vec<Bytes> {
+        let (mut owners, all) = (Vec::new(), self.context.slots_of(number));
+        for slot in store
+            .slots_with_orphans(cursor.as_deref().map_or(all.start, slots::slot)..all.end)
+            .take(OWNER_COUNT_MAX)
+        {
+            let prefix = owners_in(slot);
+            let first = cursor.as_deref().filter(|it| it.starts_with(&prefix)).unwrap_or(&prefix);
+            walk(store, first, |key| {
+                let is_taken = key.starts_with(&prefix) && owners.len() < OWNER_COUNT_MAX;
+                owners.extend(is_taken.then(|| Bytes::copy_from_slice(key)));
+                is_taken
+            });
+        }
+        owners
+    }
+}
+
+/// The key of an owner, that of its root, and the collection's id.
+type Owner<'k> = (&'k Bytes, &'k [u8], u64);
+
+/// Returns the id that the root of these owners has. Fails with its key if it must be read from disk.
+fn live_id(store: &Store, owners: &[Owner<'_>], fetched: &Fetched) -> Result<Option<u64>, Bytes> {
+    let (_, root, first_id) = owners[0];
+    let slot = slots::slot(root);
+    match store.peek_unspilled(slot, root).filter(|_| store.value_type(slot, root).has_chunks()) {
+        None => Ok(None),
+        Some(_) if owners.len() == 1 || CollectionBug::SweeperKeepsFirstOwner.is_planted() => {
+            Ok(Some(first_id))
+        }
+        Some(found) => value_of(&found, fetched.values.get(root))
+            .map(|it| id_of(&it))
+            .ok_or_else(|| Bytes::copy_from_slice(root)),
+    }
+}
+
+fn deletes(group: &Group, store: &Store, orphans: &[Owner<'_>]) -> Bytes {
+    let context = WriteContext {
+        attachment: None,
+        term_of_evaluation: group.term,
+        time_ms: group.machine.time_ms,
+        request_id: RequestId::default(),
+        reply: reply::OK,
+        conditions: Conditions::Borrowed(&[]),
+    };
+    let mut batch = BatchBuilder::new(&context.encode());
+    let mut delete =
+        |key: &[u8]| (batch.size() < KEYS_SIZE_MAX).then(|| batch.delete(key)).is_some();
+    for (owner, root, id) in orphans {
+        let prefix = chunks_of(root, *id);
+        walk(store, &prefix, |key| key.starts_with(&prefix) && delete(key));
+        if !delete(owner) {
+            break;
+        }
+    }
+    batch.finish()
+}
+
+/// Visits the hidden keys from `first` on, while `visit` returns true.
+fn walk(store: &Store, first: &[u8], mut visit: impl FnMut(&[u8]) -> bool) {
+    store.walk_hidden((Bound::Included(first), Bound::Unbounded), |key| {
+        if visit(key) { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    });
+}

@@ -1,0 +1,147 @@
+//! Runs a blocking pop on its client's node, as a series of pops that do not block.
+//!
+//! The leader or primary of a key reports its first elements. A waiting client also looks at its keys
+//! periodically, so a lost report costs only time.
+//!
+//! **Invariant.** A pop that has started is awaited and its result is returned, whatever the timeout. None
+//! starts once the waiter is ended.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::error::Outcome;
+use evenkeel_wire::reply::Reply;
+
+use crate::command::collection::Kind;
+use crate::command::{BlockingPop, Invocation};
+use crate::context::now;
+use crate::diagnostics::collection_bugs::CollectionBug;
+use crate::pipeline::PipelineOrder;
+use crate::pubsub::{Place, Waiter};
+use crate::server::Node;
+
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// `Err` holds the reply to the command.
+type Step<T = ()> = Result<T, Reply>;
+
+struct Blocked<'a> {
+    node: &'a Rc<Node>,
+    keyspace: u8,
+    pop: &'a BlockingPop,
+    order: &'a PipelineOrder,
+    waiter: &'a Rc<Waiter>,
+    refusal: &'a dyn Fn() -> Option<Reply>,
+    deadline_us: u64,
+}
+
+impl Node {
+    /// Returns the reply to a blocking pop. The connection must have no other command in flight. `refusal`
+    /// returns the reply if the client may no longer pop.
+    pub async fn pop_blocking(
+        self: &Rc<Node>,
+        keyspace: u8,
+        pop: &BlockingPop,
+        order: &PipelineOrder,
+        waiter: &Rc<Waiter>,
+        refusal: &dyn Fn() -> Option<Reply>,
+    ) -> Reply {
+        let deadline_us = pop.timeout.map_or(u64::MAX, |it| now().0 + it.as_micros() as u64);
+        let blocked = Blocked { node: self, keyspace, pop, order, waiter, refusal, deadline_us };
+        match self.collections_refusal() {
+            Some(refusal) => refusal.into(),
+            None => blocked.run().await.err().unwrap_or(Reply::NullArray),
+        }
+    }
+}
+
+impl Blocked<'_> {
+    async fn run(&self) -> Step {
+        if self.pop.is_in_one_slot() {
+            self.try_pop(&self.pop.command).await?;
+        } else {
+            for key in &self.pop.keys {
+                self.try_pop(&self.pop.for_key(key)).await?;
+            }
+        }
+        let (broker, woken) = (&self.node.broker, &self.waiter.woken);
+        let place = broker
+            .enqueue(self.waiter, self.keyspace, &self.pop.keys, self.type_name())
+            .map_err(Reply::Error)?;
+        self.within(POLL_INTERVAL, runtime::either(broker.wait_for_peers(), woken.notified()))
+            .await?;
+        loop {
+            self.try_keys(&place).await?;
+            self.within(POLL_INTERVAL, woken.notified()).await?;
+        }
+    }
+
+    /// Reads before it pops, so that no write is left retrying while a shard has no leader.
+    async fn try_keys(&self, place: &Place<'_>) -> Step {
+        let is_passing = |it: &Reply| {
+            it.error_kind()
+                .is_some_and(|it| it.is_transient() && it.outcome() == Outcome::NotApplied)
+        };
+        for key in self.pop.keys.iter().filter(|key| place.is_first(self.keyspace, key)) {
+            if self.has_elements(key).await? {
+                self.try_pop(&self.pop.for_key(key))
+                    .await
+                    .or_else(|it| if is_passing(&it) { Ok(()) } else { Err(it) })?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn has_elements(&self, key: &Bytes) -> Step<bool> {
+        let (command, order) = (OwnedCommand::of(&[b"TYPE", key]), PipelineOrder::default());
+        match self
+            .within(self.node.context.config().request_timeout, self.execute(&command, &order))
+            .await?
+        {
+            Some(error) if error.error_kind().is_some_and(|it| !it.is_transient()) => Err(error),
+            reply => Ok(reply == Some(Reply::simple(self.type_name()))),
+        }
+    }
+
+    async fn try_pop(&self, command: &OwnedCommand) -> Step {
+        self.check()?;
+        match self.execute(command, self.order).await {
+            Reply::Null | Reply::NullArray => Ok(()),
+            reply => Err(reply),
+        }
+    }
+
+    /// Waits for something that can be cancelled.
+    async fn within<T>(&self, limit: Duration, future: impl Future<Output = T>) -> Step<Option<T>> {
+        self.check()?;
+        match self.deadline_us.saturating_sub(now().0) {
+            0 => Err(Reply::NullArray),
+            left_us => {
+                Ok(runtime::timeout(limit.min(Duration::from_micros(left_us)), future).await.ok())
+            }
+        }
+    }
+
+    fn check(&self) -> Step {
+        let end =
+            self.waiter.end.take().filter(|_| !CollectionBug::DisconnectedClientPops.is_planted());
+        end.or_else(self.refusal).map_or(Ok(()), Err)
+    }
+
+    async fn execute(&self, command: &OwnedCommand, order: &PipelineOrder) -> Reply {
+        let arguments = command.arguments();
+        match Invocation::parse(&arguments)
+            .map(|it| self.node.invoke(self.keyspace, &arguments, &it, order))
+        {
+            Ok(execution) => execution.reply().await,
+            Err(error) => Reply::error(error.to_string()),
+        }
+    }
+
+    fn type_name(&self) -> &'static str {
+        self.pop.row.kind.map_or("", Kind::name)
+    }
+}

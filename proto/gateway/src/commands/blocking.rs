@@ -1,0 +1,79 @@
+//! Blocking pops, and `CLIENT UNBLOCK`.
+
+use std::rc::Rc;
+
+use evenkeel_node::api::PendingReply;
+use evenkeel_node::command::BlockingPop;
+use evenkeel_node::node::Node;
+use evenkeel_node::pubsub::Waiter;
+use evenkeel_wire::command::{CommandError, OwnedCommand};
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::number::parse_integer;
+use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::{FLAG_ADMIN, FLAG_DANGEROUS, FLAG_LOADING, Spec};
+use futures_util::FutureExt;
+
+use super::{CommandContext, Outcome, is};
+use crate::registry::Row;
+use crate::security::resp::{check_queued, error_text};
+use crate::security::rules::admin;
+use crate::service::Service;
+use crate::session::Queued;
+
+pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
+    let spec = Spec::new(
+        "client|unblock",
+        -3,
+        FLAG_LOADING | FLAG_ADMIN | FLAG_DANGEROUS,
+        "Ends the blocking pop of a client of this node.",
+    );
+    vec![Row::new(spec.in_group("connection", "5.0.0"), admin, |ctx| unblock(ctx)).grouped()]
+}
+
+/// The first attempt starts at once, like any other command.
+pub(super) fn start<S: Service>(
+    ctx: &mut CommandContext<'_, S>,
+    node: Rc<Node>,
+    pop: BlockingPop,
+) -> Outcome {
+    let (shared, client, waiter) =
+        (Rc::clone(ctx.shared), Rc::clone(ctx.client), Rc::<Waiter>::default());
+    let (keyspace, order) = (ctx.session.keyspace, ctx.session.order.clone());
+    let command = [Queued::Data(OwnedCommand::new(ctx.arguments))];
+    client.waiter.replace(Rc::downgrade(&waiter));
+    let mut reply: PendingReply = Box::pin(async move {
+        let refusal = || {
+            check_queued(&shared, &client, keyspace, &command)
+                .err()
+                .map(|it| Reply::Error(error_text(&it)))
+        };
+        node.pop_blocking(keyspace, &pop, &order, &waiter, &refusal).await
+    });
+    (&mut reply).now_or_never().map_or_else(
+        || {
+            ctx.session.cancel_wait = Some(Rc::default());
+            Outcome::Pending { reply, reply_size: 0 }
+        },
+        Outcome::Reply,
+    )
+}
+
+fn unblock<S: Service>(ctx: &CommandContext<'_, S>) -> Outcome {
+    let reply = match ctx.arguments.count() {
+        3 => Reply::NullArray,
+        4 if is(ctx.arguments, 3, "timeout") => Reply::NullArray,
+        4 if is(ctx.arguments, 3, "error") => {
+            Reply::error("UNBLOCKED client unblocked via CLIENT UNBLOCK")
+        }
+        _ => {
+            return Outcome::Reply(
+                ErrorKind::Rejected.reply("CLIENT UNBLOCK reason should be TIMEOUT or ERROR"),
+            );
+        }
+    };
+    let Some(id) = ctx.arguments.get(2).and_then(parse_integer) else {
+        return Outcome::error(CommandError::NotInteger.to_string());
+    };
+    let client = ctx.shared.clients.get(id as u64);
+    Outcome::Reply(Reply::Integer(client.is_some_and(|it| it.unblock(reply)).into()))
+}
