@@ -19,6 +19,7 @@ use crate::failure::Failure;
 use crate::{print_notice, write_out};
 
 pub(crate) mod accounts;
+mod collections;
 mod contents;
 mod create;
 pub(crate) mod encryption;

@@ -4,11 +4,13 @@
 //! a majority of its replicas. An interrupted restore can be run again.
 
 use evenkeel_client::snapshot::is_retryable;
+use evenkeel_engine::ValueType;
 use evenkeel_runtime::{block_on, clock};
 use evenkeel_wire::backup::{Entry, Frame, Keyspace};
 use serde::Serialize;
 
 use super::accounts::{self, Counts};
+use super::collections::{CollectionItem, Deferred};
 use super::contents::{self, Contents};
 use super::encryption::BackupKey;
 use super::keyspaces::{self, DEFAULT_NAME};
@@ -25,6 +27,9 @@ use crate::progress::Progress;
 const BATCH_BYTES: usize = 512 * 1024;
 /// Approximate limit on the number of keys in a batch.
 const BATCH_COUNT: usize = 8_192;
+
+/// Number of collections with chunks that are written together.
+const DEFERRED_COUNT: usize = 32;
 
 /// Schema of `--output json`. Fields may be added but never renamed or removed.
 #[derive(Debug, Default, Serialize)]
@@ -94,16 +99,19 @@ async fn restore(
         ..Report::default()
     };
     report.warnings.extend(renew_versions(&mut client).await?);
-    let (mut remaining, mut current) = (with_keys(), None);
+    let (mut remaining, mut current, mut deferred) = (with_keys(), None, Deferred::default());
     loop {
         let has_default_ttl = current.is_some_and(|it: &Keyspace| it.default_ttl_ms != 0);
-        let (outcomes, is_last) = if current.is_some_and(is_multi_master) {
-            let batch =
-                read_batch(source, &mut report, |it| SiblingsItem::of(it, has_default_ttl))?;
-            (client.write(batch.items, arguments.merge).await, batch.is_last)
+        let (is_last, outcomes) = if current.is_some_and(is_multi_master) {
+            let batch = read_batch(source, &mut report, (&mut deferred, arguments.merge), |it| {
+                SiblingsItem::of(it, has_default_ttl)
+            })?;
+            (batch.is_last, batch.write(&mut client, &mut deferred, arguments.merge).await)
         } else {
-            let batch = read_batch(source, &mut report, |it| Some(Item::of(it, has_default_ttl)))?;
-            (client.write(batch.items, arguments.merge).await, batch.is_last)
+            let batch = read_batch(source, &mut report, (&mut deferred, arguments.merge), |it| {
+                Some(Item::of(it, has_default_ttl))
+            })?;
+            (batch.is_last, batch.write(&mut client, &mut deferred, arguments.merge).await)
         };
         let outcomes = outcomes.map_err(|failure| {
             failure.hint(format!(
@@ -164,8 +172,38 @@ fn rerun_flag(arguments: &RestoreArguments) -> &'static str {
 /// Keys that are written together.
 struct Batch<T> {
     items: Vec<T>,
+    /// Those without chunks.
+    collections: Vec<CollectionItem<'static>>,
     /// The keyspace has no further keys.
     is_last: bool,
+}
+
+impl<T: Restorable> Batch<T> {
+    /// The last batch of a keyspace also writes its collections with chunks.
+    async fn write(
+        self,
+        client: &mut RestoreClient,
+        deferred: &mut Deferred,
+        if_absent: bool,
+    ) -> Result<Vec<Outcome>, Failure> {
+        let mut outcomes = client.write(self.items, if_absent).await?;
+        outcomes.extend(client.write(self.collections, if_absent).await?);
+        let Deferred { values, roots } =
+            if self.is_last { std::mem::take(deferred) } else { return Ok(outcomes) };
+        for roots in roots.chunks(DEFERRED_COUNT) {
+            let mut items = Vec::new();
+            for &(ref key, value_type, expires_at_ms) in roots {
+                let entry =
+                    Entry { key, value: &values.read(key).unwrap_or_default(), expires_at_ms };
+                match CollectionItem::of(&entry, value_type, Some(&values), if_absent) {
+                    Some(item) => items.push(item),
+                    None => outcomes.push(Outcome::malformed(key)),
+                }
+            }
+            outcomes.extend(client.write(items, if_absent).await?);
+        }
+        Ok(outcomes)
+    }
 }
 
 /// Reads frames until the batch is full or the keyspace ends. Counts the keys in `report`, and
@@ -173,28 +211,34 @@ struct Batch<T> {
 fn read_batch<T: Restorable>(
     source: &mut Source,
     report: &mut Report,
+    (deferred, if_absent): (&mut Deferred, bool),
     decode: impl Fn(&Entry<'_>) -> Option<T>,
 ) -> Result<Batch<T>, Failure> {
-    let mut batch = Batch { items: Vec::new(), is_last: false };
+    let mut batch = Batch { items: Vec::new(), collections: Vec::new(), is_last: false };
     let (mut bytes, now_ms) = (0, clock::wall_ms());
     while bytes < BATCH_BYTES && batch.items.len() < BATCH_COUNT {
         let read = source.next(|frame, _| {
             batch.is_last = matches!(frame, Frame::End(_));
-            let Frame::Part(_, entries) = frame else { return };
+            let Frame::Part(_, entries) = frame else { return Ok(()) };
             bytes += entries.size();
-            report.keys += u64::from(entries.count());
-            for entry in entries.iter() {
-                match decode(&entry) {
-                    Some(item) if item.is_expired(now_ms) => report.record(Outcome::Expired),
-                    Some(item) => batch.items.push(item),
-                    None => report.record(Outcome::Refused(format!(
-                        "`{}`: the value in the backup is malformed",
-                        entry.key.escape_ascii()
-                    ))),
-                }
+            report.keys += u64::from(entries.key_count());
+            for (entry, value_type) in entries.typed() {
+                let taken = match ValueType::from_byte(value_type) {
+                    ValueType::STRING => decode(&entry).map(|item| match item.is_expired(now_ms) {
+                        true => report.record(Outcome::Expired),
+                        false => batch.items.push(item),
+                    }),
+                    it if it.is_hidden() || it.has_chunks() => {
+                        deferred.add(&entry, it).map(Some)?
+                    }
+                    it => CollectionItem::of(&entry, it, None, if_absent)
+                        .map(|it| batch.collections.push(it)),
+                };
+                taken.unwrap_or_else(|| report.record(Outcome::malformed(entry.key)));
             }
+            Ok::<(), Failure>(())
         })?;
-        if read.is_none() || batch.is_last {
+        if read.transpose()?.is_none() || batch.is_last {
             batch.is_last = true;
             break;
         }

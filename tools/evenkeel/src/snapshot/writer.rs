@@ -10,6 +10,7 @@ use std::time::Duration;
 use evenkeel_client::cluster::moved_to;
 use evenkeel_client::snapshot::{SnapshotClient, Step, is_retryable};
 use evenkeel_client::{Client, ClientError, Options};
+use evenkeel_engine::ValueType;
 use evenkeel_node::api::KEYSPACE_DEFAULT;
 use evenkeel_node::api::slots;
 use evenkeel_runtime::{clock, sleep};
@@ -91,6 +92,12 @@ pub(super) enum Outcome {
     Expired,
     /// The cluster rejected the write, for the given reason.
     Refused(String),
+}
+
+impl Outcome {
+    pub(super) fn malformed(key: &[u8]) -> Outcome {
+        Outcome::Refused(format!("`{}`: the value in the backup is malformed", key.escape_ascii()))
+    }
 }
 
 impl Item {
@@ -218,14 +225,16 @@ impl RestoreClient {
                 _ => self.cluster.begin_in(keyspace, shard).await,
             };
             let begun = begun.map_err(failure)?;
-            let first = self.cluster.next(&begun, 0).await.map_err(failure)?;
+            let (mut index, mut first) = (0, self.cluster.next(&begun, 0).await.map_err(failure)?);
+            // The chunks of a deleted collection remain for a moment.
+            while matches!(&first, Step::Part(part) if first_key(part).is_none()) {
+                index += 1;
+                first = self.cluster.next(&begun, index).await.map_err(failure)?;
+            }
             self.cluster.end(&begun).await;
             match first {
                 Step::Done => (shard, shard_count) = (shard + 1, begun.shard_count),
-                Step::Part(part) => {
-                    let first = backup::part(&part).and_then(|(_, entries)| entries.iter().next());
-                    return Ok(Some(first.map_or(Vec::new(), |entry| entry.key.to_vec())));
-                }
+                Step::Part(part) => return Ok(first_key(&part)),
                 Step::Gone(reason) => {
                     let message =
                         format!("cannot determine whether shard {shard} is empty: {reason}");
@@ -365,4 +374,13 @@ impl RestoreClient {
         self.clients.insert(address, client);
         Ok(replies)
     }
+}
+
+/// A malformed part counts as one with the empty key.
+fn first_key(part: &[u8]) -> Option<Vec<u8>> {
+    let Some((_, entries)) = backup::part(part) else { return Some(Vec::new()) };
+    entries
+        .typed()
+        .find(|(_, it)| !ValueType::from_byte(*it).is_hidden())
+        .map(|(entry, _)| entry.key.to_vec())
 }

@@ -1,0 +1,138 @@
+//! Restores hashes, lists, sets and sorted sets.
+//!
+//! A backup has the root and the chunks of a large collection in no particular order. They wait in a
+//! temporary file until their keyspace has been read. Its encryption key exists only in memory.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+
+use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
+use evenkeel_engine::ValueType;
+use evenkeel_node::command::restore::Parts;
+use evenkeel_wire::backup::Entry;
+use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::reply::Reply;
+
+use super::spool;
+use super::writer::{Outcome, Restorable};
+use crate::failure::Failure;
+
+/// The collections with chunks of one keyspace.
+#[derive(Default)]
+pub(super) struct Deferred {
+    pub(super) values: Values,
+    /// The key, the type and the expiry time of each root.
+    pub(super) roots: Vec<(Vec<u8>, ValueType, u64)>,
+}
+
+#[derive(Default)]
+pub(super) struct Values {
+    file: Option<(File, LessSafeKey)>,
+    size: u64,
+    /// The offset and the size of each key's value.
+    index: BTreeMap<Box<[u8]>, (u64, usize)>,
+}
+
+/// A collection that is being restored.
+pub(super) struct CollectionItem<'a> {
+    parts: Parts,
+    command: OwnedCommand,
+    /// `None` if it has no chunks.
+    values: Option<&'a Values>,
+}
+
+impl Deferred {
+    /// Takes a root or a hidden key.
+    pub(super) fn add(&mut self, entry: &Entry<'_>, value_type: ValueType) -> Result<(), Failure> {
+        self.roots.extend(
+            value_type.has_chunks().then(|| (entry.key.to_vec(), value_type, entry.expires_at_ms)),
+        );
+        self.values.write(entry)
+    }
+}
+
+impl Values {
+    pub(super) fn read(&self, key: &[u8]) -> Option<Vec<u8>> {
+        let ((file, cipher), &(offset, size)) = self.file.as_ref().zip(self.index.get(key))?;
+        let mut value = vec![0; size];
+        file.read_exact_at(&mut value, offset).ok()?;
+        Some(cipher.open_in_place(nonce(offset), Aad::empty(), &mut value).ok()?.to_vec())
+    }
+
+    fn write(&mut self, entry: &Entry<'_>) -> Result<(), Failure> {
+        let failure = |error| spool::failure(&io::Error::other(error));
+        let (file, cipher) = match &mut self.file {
+            Some(open) => open,
+            absent => {
+                let mut secret = [0; 32];
+                let key = aws_lc_rs::rand::fill(&mut secret)
+                    .and_then(|()| UnboundKey::new(&AES_256_GCM, &secret));
+                absent.insert((spool::create()?, LessSafeKey::new(key.map_err(failure)?)))
+            }
+        };
+        let (offset, mut value) = (self.size, entry.value.to_vec());
+        cipher
+            .seal_in_place_append_tag(nonce(offset), Aad::empty(), &mut value)
+            .map_err(failure)?;
+        self.size += value.len() as u64;
+        self.index.insert(entry.key.into(), (offset, value.len()));
+        file.write_all_at(&value, offset).map_err(|error| spool::failure(&error))
+    }
+}
+
+impl<'a> CollectionItem<'a> {
+    pub(super) fn of(
+        entry: &Entry<'_>,
+        value_type: ValueType,
+        values: Option<&'a Values>,
+        if_absent: bool,
+    ) -> Option<CollectionItem<'a>> {
+        let mut parts = Parts::of(entry, value_type)?;
+        Some(CollectionItem {
+            command: parts.next(if_absent, &|key| values?.read(key))?,
+            parts,
+            values,
+        })
+    }
+}
+
+impl Restorable for CollectionItem<'_> {
+    fn key(&self) -> &[u8] {
+        &self.command.arguments[1]
+    }
+
+    /// The node decides, because it must remove the parts that it has.
+    fn is_expired(&self, _now_ms: u64) -> bool {
+        false
+    }
+
+    fn work(&self) -> usize {
+        self.parts.remaining() + 1
+    }
+
+    fn command(&self, _if_absent: bool) -> Vec<&[u8]> {
+        self.command.arguments.iter().map(|it| &it[..]).collect()
+    }
+
+    fn advance(&mut self, reply: &Reply, if_absent: bool) -> Option<Outcome> {
+        match reply {
+            Reply::Null => return Some(Outcome::Kept),
+            Reply::Integer(_) => return Some(Outcome::Expired),
+            _ if self.parts.remaining() == 0 => return Some(Outcome::Restored),
+            _ => (),
+        }
+        let Some(next) = self.parts.next(if_absent, &|key| self.values?.read(key)) else {
+            return Some(Outcome::malformed(self.key()));
+        };
+        self.command = next;
+        None
+    }
+}
+
+fn nonce(offset: u64) -> Nonce {
+    let mut bytes = [0; NONCE_LEN];
+    bytes[..size_of::<u64>()].copy_from_slice(&offset.to_le_bytes());
+    Nonce::assume_unique_for_key(bytes)
+}
