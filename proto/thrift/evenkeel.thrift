@@ -218,7 +218,7 @@ struct ScanRequest {
   2: optional i32 limit,
   /** The `next_page_token` of the previous page. */
   3: optional string page_token,
-  /** Whether the entries have items. */
+  /** Whether the entries have items. A hash, a list, a set or a sorted set has none. */
   4: optional bool with_values,
   5: optional string keyspace,
   6: optional Consistency consistency,
@@ -243,7 +243,7 @@ service Kv {
    */
   void authenticate(1: string credential) throws (1: RequestError error),
 
-  /** Reads a key. */
+  /** Reads a key. Fails with `FAILED_PRECONDITION` if its value is not a string. */
   GetResponse get(1: GetRequest request) throws (1: RequestError error),
 
   /** Writes a key. */

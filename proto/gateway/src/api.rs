@@ -30,11 +30,13 @@ use crate::telemetry::requests::{Class, RequestRecord};
 pub(crate) mod admin;
 pub(crate) mod auth;
 pub(crate) mod backup;
+pub(crate) mod elements;
 mod error;
 pub(crate) mod keyspaces;
 pub(crate) mod kv;
 pub(crate) mod logs;
 pub(crate) mod memory;
+pub(crate) mod metadata;
 pub(crate) mod rebalancer;
 pub(crate) mod scan;
 

@@ -28,6 +28,7 @@ mod auth;
 mod backup;
 mod batch;
 mod conditions;
+mod elements;
 mod extract;
 mod json;
 mod keys;
@@ -48,6 +49,7 @@ pub(crate) fn router() -> Router {
     let (router, description) = OpenApiRouter::default()
         .merge(keys::routes())
         .merge(list::routes())
+        .merge(elements::routes())
         .merge(batch::routes())
         .merge(keyspaces::routes())
         .merge(admin::routes())

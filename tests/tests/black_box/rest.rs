@@ -9,6 +9,7 @@ use crate::resp::{Reply, Resp};
 mod admin;
 mod backup;
 mod clients;
+mod collections;
 mod keys;
 mod limits;
 mod listing;

@@ -8,6 +8,7 @@ use std::os::unix::ffi::OsStrExt;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_node::api::{Mode, slots};
 use evenkeel_runtime::block_on;
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::arguments::{
@@ -28,7 +29,13 @@ const RANGE_COUNT: u64 = 1000;
 
 pub(crate) fn get(arguments: &GetArguments) -> Result<(), Failure> {
     let key = arguments.key.as_bytes();
-    match call_once(&arguments.destination, &[b"GET", key])? {
+    let explain = |failure: Failure| match failure.kind {
+        Some(ErrorKind::WrongType) => failure.hint(
+            "Read a hash, a list, a set or a sorted set with a Redis client or in the web console.",
+        ),
+        _ => failure,
+    };
+    match call_once(&arguments.destination, &[b"GET", key]).map_err(explain)? {
         Reply::Bulk(value) => {
             write_out(&value)?;
             // Add a newline only on a terminal, so that piped output is exactly the value.

@@ -4,6 +4,9 @@ use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
 
 use crate::security::Denial;
 
+const WRONG_TYPE: &str = "the key holds a hash, a list, a set or a sorted set, and a get reads only \
+    strings: use a Redis client, or `GET /v1/keyspaces/{keyspace}/elements/{key}`";
+
 /// The reason why a request failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Code {
@@ -15,7 +18,7 @@ pub(crate) enum Code {
     AlreadyExists,
     /// The key does not have the expected version or state.
     ConditionFailed,
-    /// The cluster's state does not allow an admin action.
+    /// The cluster's state does not allow an admin action, or the key has another type.
     FailedPrecondition,
     Unauthenticated,
     PermissionDenied,
@@ -94,6 +97,11 @@ impl ApiError {
         ApiError { outcome: Outcome::Unknown, ..Code::Internal.error(message) }
     }
 
+    /// Returns whether the node refused a command because of the type of its key.
+    pub(super) fn is_wrong_type(&self) -> bool {
+        self.code == Code::FailedPrecondition && self.message == WRONG_TYPE
+    }
+
     /// Adapts the error to a request that cannot have changed anything.
     pub(crate) fn for_read(self) -> ApiError {
         let code = if self.code == Code::OutcomeUnknown { Code::Unavailable } else { self.code };
@@ -106,9 +114,8 @@ impl From<RequestError> for ApiError {
         let (kind, outcome) = (error.kind(), error.outcome());
         let code = match kind {
             ErrorKind::Rejected | ErrorKind::CrossSlot => Code::InvalidArgument,
-            ErrorKind::FailedPrecondition | ErrorKind::StaleEpoch | ErrorKind::WrongType => {
-                Code::FailedPrecondition
-            }
+            ErrorKind::FailedPrecondition | ErrorKind::StaleEpoch => Code::FailedPrecondition,
+            ErrorKind::WrongType => return Code::FailedPrecondition.error(WRONG_TYPE),
             ErrorKind::SnapshotGone => Code::NotFound,
             _ if kind.is_out_of_capacity() => Code::OutOfCapacity,
             _ if outcome == Outcome::NotApplied => Code::Unavailable,

@@ -294,7 +294,7 @@ impl BatchOperation {
         Ok(self)
     }
 
-    fn validate(&self, bulk_size_max: usize) -> Result<()> {
+    pub(super) fn validate(&self, bulk_size_max: usize) -> Result<()> {
         let too_large = |what: &str, size: usize, max: usize| {
             Err(Code::TooLarge.error(format!("the {what} is {size} bytes, but the limit is {max}")))
         };

@@ -18,6 +18,7 @@ use evenkeel_wire::reply::Reply;
 use futures_util::future::try_join_all;
 
 use super::kv::{BatchOperation, BatchResult, Item, Lookup, execute, finish};
+use super::metadata::{Kind, Metadata};
 use super::{ApiError, Call, Caller, Code, Operation, Result};
 use crate::security::{Access, Permission};
 use crate::telemetry::requests::Class;
@@ -61,16 +62,10 @@ pub(crate) struct Page {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Entry {
     pub(crate) key: Bytes,
-    /// Set if the request asked for values.
+    /// Set if the request asked for values and the key holds a string.
     pub(crate) item: Option<Item>,
-    /// Set if the request asked for metadata or values.
+    /// Always set if the request asked for metadata.
     pub(crate) metadata: Option<Metadata>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Metadata {
-    pub(crate) size: u64,
-    pub(crate) expires_at_ms: Option<u64>,
 }
 
 /// Where a scan continues.
@@ -119,16 +114,16 @@ impl Caller {
             };
             drop(reservation);
             let is_multi_master = node.keyspace_mode(keyspace) == Some(Mode::MultiMaster);
-            if scan.with_values || scan.with_metadata && is_multi_master {
-                return call.add_values(keyspace, (keys, next)).await;
-            } else if scan.with_metadata {
-                return call.add_metadata(keyspace, (keys, next)).await;
-            }
-            let entries = keys
-                .into_iter()
-                .map(|(key, _)| Entry { key, item: None, metadata: None })
-                .collect();
-            Ok(Page { entries, next_page_token: next.as_ref().map(Position::encode) })
+            let page = if scan.with_values || scan.with_metadata && is_multi_master {
+                call.add_values(keyspace, (keys, next)).await?
+            } else {
+                let entries = keys
+                    .into_iter()
+                    .map(|(key, _)| Entry { key, item: None, metadata: None })
+                    .collect();
+                Page { entries, next_page_token: next.as_ref().map(Position::encode) }
+            };
+            if scan.with_metadata { call.add_metadata(keyspace, page).await } else { Ok(page) }
         })
     }
 }
@@ -212,64 +207,56 @@ impl Call {
         Ok((listed, Some(Position::Cursor { cursor, after: None })))
     }
 
-    /// Like `add_values`, without transferring the values.
-    async fn add_metadata(&self, keyspace: u8, (mut keys, next): Listed) -> Result<Page> {
-        let node = self.authorize(Access::SomeKeys(Permission::Read, keyspace))?;
-        keys.retain(|(key, _)| self.allows(Access::Key(Permission::Read, keyspace, key)));
-        let read = async |name: &str, key: &[u8]| match finish(execute(
-            node,
-            keyspace,
-            &[name.as_bytes(), key],
-            &self.order(),
-        ))
-        .await?
-        {
-            Reply::Integer(number) => Ok(number),
-            _ => Err(ApiError::unexpected_reply()),
-        };
-        let describe = async |(key, _): &(Bytes, Position)| -> Result<Option<Entry>> {
-            let (size, expiry) =
-                (read("STRLEN", key).await? as u64, read("PEXPIRETIME", key).await?);
-            let metadata = Some(Metadata { size, expires_at_ms: expiry.try_into().ok() });
-            Ok((expiry != -2).then(|| Entry { key: key.clone(), item: None, metadata }))
-        };
-        let mut entries = Vec::new();
-        for window in keys.chunks(METADATA_WINDOW) {
-            entries.extend(
-                try_join_all(window.iter().map(|it| describe(it))).await?.into_iter().flatten(),
-            );
+    /// Reads the metadata that a page lacks. It omits keys that are gone or that the caller may not read.
+    async fn add_metadata(&self, keyspace: u8, mut page: Page) -> Result<Page> {
+        let mut held = self.reservation();
+        held.add(page.entries.iter().flat_map(|it| &it.item).map(|it| it.value.len()).sum());
+        let mut missing = Vec::from_iter(page.entries.iter_mut().filter(|it| {
+            it.metadata.is_none() && self.allows(Access::Key(Permission::Read, keyspace, &it.key))
+        }));
+        for window in missing.chunks_mut(METADATA_WINDOW) {
+            let found =
+                try_join_all(window.iter().map(|it| self.metadata(keyspace, &it.key))).await?;
+            for (entry, metadata) in window.iter_mut().zip(found) {
+                entry.metadata = metadata;
+            }
         }
-        Ok(Page { entries, next_page_token: next.as_ref().map(Position::encode) })
+        page.entries.retain(|it| it.metadata.is_some());
+        Ok(page)
     }
 
     /// Reads the values of listed keys. It omits keys that are gone or that the caller may not read,
-    /// and ends the page when the response is full.
+    /// and ends the page when the response is full. A collection gets no value.
     async fn add_values(&self, keyspace: u8, (mut keys, mut next): Listed) -> Result<Page> {
         keys.retain(|(key, _)| self.allows(Access::Key(Permission::Read, keyspace, key)));
         let gets =
             keys.iter().map(|(key, _)| Ok(BatchOperation::Get { key: key.clone() })).collect();
         let (mut entries, mut last, mut size) = (Vec::new(), None, 0);
         for ((key, position), result) in keys.into_iter().zip(self.run_all(keyspace, gets).await) {
-            match result {
-                Ok(BatchResult::Get(Lookup { item: Some(item), .. })) => {
-                    size += key.len() + item.value.len();
-                    if PAGE_SIZE_MAX < size && last.is_some() {
-                        next = last;
-                        break;
-                    }
-                    let metadata = Metadata {
-                        size: item.value.len() as u64,
-                        expires_at_ms: item.expires_at_ms,
-                    };
-                    entries.push(Entry { key, item: Some(item), metadata: Some(metadata) });
+            let item = match result {
+                Ok(BatchResult::Get(Lookup { item: Some(item), .. })) => Some(item),
+                Err(error) if error.is_wrong_type() => None,
+                Ok(_) => {
+                    last = Some(position);
+                    continue;
                 }
-                Ok(_) => (),
                 Err(error) if error.code == Code::TooLarge && last.is_some() => {
                     next = last;
                     break;
                 }
                 Err(error) => return Err(error),
+            };
+            size += key.len() + item.as_ref().map_or(0, |it| it.value.len());
+            if PAGE_SIZE_MAX < size && last.is_some() {
+                next = last;
+                break;
             }
+            let metadata = item.as_ref().map(|it| Metadata {
+                kind: Kind::String,
+                length: it.value.len() as u64,
+                expires_at_ms: it.expires_at_ms,
+            });
+            entries.push(Entry { key, item, metadata });
             last = Some(position);
         }
         Ok(Page { entries, next_page_token: next.as_ref().map(Position::encode) })
@@ -284,11 +271,7 @@ impl Scan {
                 Code::TooLarge.error(format!("the prefix is longer than {KEY_SIZE_MAX} bytes"))
             );
         }
-        match self.limit {
-            0 => Ok(LIMIT_DEFAULT),
-            1..=LIMIT_MAX => Ok(self.limit),
-            _ => Err(Code::InvalidArgument.error(format!("the limit must be 1 to {LIMIT_MAX}"))),
-        }
+        check_limit(self.limit)
     }
 }
 
@@ -321,7 +304,16 @@ impl Position {
     }
 }
 
-fn invalid_token() -> ApiError {
+/// Validates the limit of a page. 0 selects `LIMIT_DEFAULT`.
+pub(super) fn check_limit(limit: usize) -> Result<usize> {
+    match limit {
+        0 => Ok(LIMIT_DEFAULT),
+        1..=LIMIT_MAX => Ok(limit),
+        _ => Err(Code::InvalidArgument.error(format!("the limit must be 1 to {LIMIT_MAX}"))),
+    }
+}
+
+pub(super) fn invalid_token() -> ApiError {
     Code::InvalidArgument.error("the page token is not valid: use the one from the previous page")
 }
 

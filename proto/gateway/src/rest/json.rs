@@ -40,7 +40,13 @@ pub(super) struct Item {
     /// When the key expires, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) expires_at_ms: Option<u64>,
-    /// The size of the value in bytes, in a listing with `metadata=true`.
+    /// `string`, `hash`, `list`, `set` or `zset`, in a listing with `metadata=true`.
+    #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
+    pub(super) kind: Option<&'static str>,
+    /// The number of elements in a collection, in a listing with `metadata=true`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) length: Option<u64>,
+    /// The size of a string in bytes, in a listing with `metadata=true`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) size: Option<u64>,
     /// The causal context, in a multi-master keyspace.

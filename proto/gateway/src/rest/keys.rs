@@ -37,7 +37,7 @@ const RAW_MEDIA_TYPE: &str = "application/octet-stream";
 /// The path of a key. axum's own extractor refuses bytes that are not UTF-8.
 #[derive(IntoParams)]
 #[into_params(parameter_in = Path)]
-struct KeyPath {
+pub(super) struct KeyPath {
     /// The name or the number of the keyspace.
     #[param(example = "default")]
     keyspace: String,
@@ -49,7 +49,7 @@ struct KeyPath {
 /// Another form of the key in the path.
 #[derive(Debug, Clone, Copy, Deserialize, ToSchema)]
 #[serde(rename_all = "lowercase")]
-enum KeyEncoding {
+pub(super) enum KeyEncoding {
     Base64url,
 }
 
@@ -129,6 +129,7 @@ pub(super) fn routes() -> OpenApiRouter {
             ),
         ),
         (status = 304, description = "The key has an entity tag in `If-None-Match`."),
+        (status = 409, description = "`failed_precondition`: the key holds a hash, a list, a set or a sorted set."),
         (status = 412, description = "The key has no entity tag in `If-Match`."),
     ),
 )]
@@ -263,8 +264,9 @@ impl<S: Sync> FromRequestParts<S> for KeyPath {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<KeyPath> {
         let rest = parts.uri.path().strip_prefix("/v1/keyspaces/");
-        let (keyspace, key) =
-            rest.and_then(|it| it.split_once("/keys/")).expect("the path matched the route");
+        let (keyspace, rest) =
+            rest.and_then(|it| it.split_once('/')).expect("the path matched the route");
+        let (_resource, key) = rest.split_once('/').expect("the path matched the route");
         let keyspace = String::from_utf8_lossy(&percent_decode(keyspace)?).into_owned();
         Ok(KeyPath { keyspace, key: percent_decode(key)? })
     }
@@ -272,7 +274,7 @@ impl<S: Sync> FromRequestParts<S> for KeyPath {
 
 impl KeyPath {
     /// Returns the keyspace and the key.
-    fn decode(self, encoding: Option<KeyEncoding>) -> Result<(String, Bytes)> {
+    pub(super) fn decode(self, encoding: Option<KeyEncoding>) -> Result<(String, Bytes)> {
         let key = match encoding {
             None => self.key,
             Some(KeyEncoding::Base64url) => {
@@ -331,6 +333,6 @@ fn one_of<T>(name: &str, in_query: Option<T>, in_body: Option<T>) -> Result<Opti
     Ok(in_query.or(in_body))
 }
 
-fn not_found(key: &[u8]) -> ApiError {
+pub(super) fn not_found(key: &[u8]) -> ApiError {
     Code::NotFound.error(format!("the key `{}` does not exist", quote(key)))
 }

@@ -12,6 +12,7 @@ use super::json::{Item, json_response};
 use super::keyspaces::KeyspacePath;
 use super::{Authenticated, PathOf, QueryOf};
 use crate::api::Result;
+use crate::api::metadata::Kind;
 use crate::api::scan::{Entry, Scan};
 
 #[derive(Deserialize, IntoParams)]
@@ -24,9 +25,9 @@ struct ListQuery {
     limit: Option<usize>,
     /// The `next_page_token` of the previous page.
     page_token: Option<String>,
-    /// Whether to return each key's value, version and expiry time.
+    /// Whether to return each string's value, version and expiry time.
     values: Option<bool>,
-    /// Whether to return each key's size and expiry time.
+    /// Whether to return each key's type, size or length, and expiry time.
     metadata: Option<bool>,
     /// `one`, `quorum` or `all`. Only multi-master keyspaces use it, to read the values.
     #[param(pattern = "^(one|quorum|all)$")]
@@ -77,7 +78,11 @@ async fn list_keys(
     let describe = |entry: Entry| {
         let mut item = Item::new(entry.key, entry.item.filter(|_| with_values));
         if let Some(metadata) = entry.metadata.filter(|_| with_metadata) {
-            (item.size, item.expires_at_ms) = (Some(metadata.size), metadata.expires_at_ms);
+            (item.kind, item.expires_at_ms) = (Some(metadata.kind.name()), metadata.expires_at_ms);
+            match metadata.kind {
+                Kind::String => item.size = Some(metadata.length),
+                _ => item.length = Some(metadata.length),
+            }
         }
         item
     };

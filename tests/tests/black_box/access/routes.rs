@@ -18,6 +18,7 @@ const ROUTES: &str = r#"
     HEAD /v1/keyspaces/{keyspace}/keys/{key} read null
     PUT /v1/keyspaces/{keyspace}/keys/{key} write 1
     DELETE /v1/keyspaces/{keyspace}/keys/{key} delete null
+    GET /v1/keyspaces/{keyspace}/elements/{key} read null
     GET /v1/keyspaces/{keyspace}/keys scan null
     POST /v1/keyspaces/{keyspace}/batch any {"operations":[]}
     POST /v1/keyspaces/{keyspace}/txn any {"operations":[]}

@@ -1,0 +1,158 @@
+//! Reads the elements of a hash, a list, a set or a sorted set in pages.
+//!
+//! A page is the reply to one command, so the limit on a reply bounds its size. A page token is
+//! the name of the type, a dot, and a scan cursor or a rank.
+
+use bytes::Bytes;
+use evenkeel_node::api::Mode;
+use evenkeel_node::command::scan;
+use evenkeel_wire::reply::Reply;
+
+use super::kv::BatchOperation;
+use super::metadata::{Kind, Metadata, type_changed};
+use super::scan::{bulk_strings, check_limit, invalid_token};
+use super::{ApiError, Call, Caller, Code, Operation, Result};
+use crate::security::{Access, Permission};
+use crate::telemetry::requests::Class;
+
+/// Number of elements that fit in a reply even at their maximum size.
+const COUNT_SAFE: u64 = 8;
+/// The factor by which a range shrinks after its reply was too large.
+const SHRINK_FACTOR: u64 = 8;
+
+/// A page of a collection.
+#[derive(Debug)]
+pub(crate) struct Page {
+    pub(crate) metadata: Metadata,
+    pub(crate) elements: Vec<Element>,
+    /// `None` on the last page.
+    pub(crate) next_page_token: Option<String>,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Element {
+    /// Set in a hash.
+    pub(crate) field: Option<Bytes>,
+    /// The value of the field, the element of a list, or the member.
+    pub(crate) value: Bytes,
+    /// Set in a sorted set.
+    pub(crate) score: Option<f64>,
+}
+
+/// Elements, and the cursor or the rank that follows them unless they are the last.
+type Found = (Vec<Element>, Option<u64>);
+
+struct Reader<'a> {
+    call: &'a Call,
+    keyspace: u8,
+    key: &'a [u8],
+    metadata: Metadata,
+}
+
+impl Caller {
+    /// Returns a page of about `limit` elements, or `None` if the key does not exist.
+    pub(crate) fn elements(
+        &self,
+        keyspace: &str,
+        key: Bytes,
+        limit: usize,
+        page_token: String,
+    ) -> impl Future<Output = Result<Option<Page>>> + Send {
+        self.call(Operation { name: "elements", class: Class::Read }, async move |call| {
+            let keyspace = call.keyspace(keyspace)?;
+            let node = call.authorize(Access::Key(Permission::Read, keyspace, &key))?;
+            call.argument.set(key.clone());
+            BatchOperation::Get { key: key.clone() }
+                .validate(call.shared().limits().bulk_size_max)?;
+            let limit = check_limit(limit)? as u64;
+            if node.keyspace_mode(keyspace) == Some(Mode::MultiMaster) {
+                return Err(
+                    Code::FailedPrecondition.error("a multi-master keyspace has only strings")
+                );
+            }
+            let Some(metadata) = call.metadata(keyspace, &key).await? else { return Ok(None) };
+            let page =
+                Reader { call, keyspace, key: &key, metadata }.page(&page_token, limit).await;
+            page.map(Some).map_err(|it| if it.is_wrong_type() { type_changed() } else { it })
+        })
+    }
+}
+
+impl Reader<'_> {
+    async fn page(&self, token: &str, limit: u64) -> Result<Page> {
+        let Reader { call, metadata, .. } = *self;
+        let command = match metadata.kind {
+            Kind::Hash => "hscan",
+            Kind::List => "lrange",
+            Kind::Set => "sscan",
+            Kind::SortedSet => "zrange",
+            Kind::String => {
+                return Err(Code::FailedPrecondition.error(
+                    "the key holds a string: read it at `/v1/keyspaces/{keyspace}/keys/{key}`",
+                ));
+            }
+        };
+        call.shared().security.admit(call.origin.subject(), command)?;
+        let name = metadata.kind.name();
+        let start = match token.split_once('.') {
+            None if token.is_empty() => 0,
+            Some((kind, start)) if kind == name => start.parse().map_err(|_| invalid_token())?,
+            _ => return Err(invalid_token()),
+        };
+        let (elements, next) = match metadata.kind {
+            Kind::Hash | Kind::Set => self.scan(command, start, limit).await?,
+            _ => self.range(command, start, limit).await?,
+        };
+        Ok(Page { metadata, elements, next_page_token: next.map(|it| format!("{name}.{it}")) })
+    }
+
+    async fn scan(&self, command: &str, cursor: u64, count: u64) -> Result<Found> {
+        let options = [&cursor.to_string(), "COUNT", &count.to_string()];
+        let reply = self.call.read(self.keyspace, command, self.key, &options).await?;
+        let (next, words) = scan::parts(reply).ok_or_else(ApiError::unexpected_reply)?;
+        let mut words = bulk_strings(words);
+        let elements = std::iter::from_fn(|| {
+            let field = if self.metadata.kind == Kind::Hash { words.next() } else { None };
+            Some(Element { field, value: words.next()?, score: None })
+        });
+        Ok((elements.collect(), (next != 0).then_some(next)))
+    }
+
+    async fn range(&self, command: &str, start: u64, mut count: u64) -> Result<Found> {
+        let Metadata { kind, length, .. } = self.metadata;
+        if length <= start {
+            return Ok((Vec::new(), None));
+        }
+        let reply = loop {
+            let [first, last] = [start, start + count - 1].map(|it| it.to_string());
+            let mut options = vec![first.as_str(), &last];
+            options.extend((kind == Kind::SortedSet).then_some("WITHSCORES"));
+            match self.call.read(self.keyspace, command, self.key, &options).await {
+                // The arguments are valid, so the node has rejected the size of the reply.
+                Err(error) if error.code == Code::InvalidArgument && COUNT_SAFE < count => {
+                    count = (count.min(length - start) / SHRINK_FACTOR).max(COUNT_SAFE);
+                }
+                result => break result?,
+            }
+        };
+        let elements = parse_range(reply).ok_or_else(ApiError::unexpected_reply)?;
+        Ok((elements, Some(start + count).filter(|next| *next < length)))
+    }
+}
+
+/// Parses the reply to `LRANGE`, or to `ZRANGE` with scores.
+fn parse_range(reply: Reply) -> Option<Vec<Element>> {
+    let scored = |pair| match pair {
+        (Reply::Bulk(value), Reply::Double(score)) => {
+            Some(Element { field: None, value, score: Some(score) })
+        }
+        _ => None,
+    };
+    match reply {
+        Reply::Array(values) => Some(
+            bulk_strings(values).map(|value| Element { value, ..Element::default() }).collect(),
+        ),
+        Reply::Map(pairs) => pairs.into_iter().map(scored).collect(),
+        _ => None,
+    }
+}
