@@ -1,8 +1,8 @@
 """Uses the web console of a three-node cluster in headless Chromium.
 
-Usage: console.py CHROMIUM URL ADMIN_KEY_FILE NODE_1_PID NODE_3_PID
+Usage: console.py CHROMIUM URL ADMIN_KEY_FILE RESP_PORT NODE_1_PID NODE_3_PID
 
-URL is the HTTP listener of node 1. The last steps kill nodes 3 and 1.
+URL and RESP_PORT are the listeners of node 1. The last steps kill nodes 3 and 1.
 """
 
 import contextlib
@@ -20,9 +20,10 @@ import urllib.parse
 import urllib.request
 from pathlib import Path
 
+import redis
 from playwright.sync_api import expect, sync_playwright
 
-CHROMIUM, URL, KEY_FILE, NODE_1_PID, NODE_3_PID = sys.argv[1:]
+CHROMIUM, URL, KEY_FILE, RESP_PORT, NODE_1_PID, NODE_3_PID = sys.argv[1:]
 ADMIN_KEY = Path(KEY_FILE).read_text().strip()
 TIMEOUT_S = 90
 MARKUP = '<img src="x" onerror="document.title=1"><b>bold</b>'
@@ -205,6 +206,30 @@ def creates_a_binary_key(page):
     assert api("GET", key_path("default", b"..\x00"))["value_base64"] == "/w0KAA=="
 
 
+def pages_through_collections_and_deletes_them(page):
+    client = redis.Redis("127.0.0.1", int(RESP_PORT), password=ADMIN_KEY)
+    client.hset("c:hash", MARKUP, b"\xff")
+    client.sadd("c:set", MARKUP)
+    client.zadd("c:zset", {"a": 1.5, MARKUP: "-inf"})
+    client.rpush("c:list", *range(50), "x" * 2048)
+    types = search(page, "c:").locator("td[data-label='Type']")
+    expect(types).to_have_text(["Hash", "List", "Set", "Sorted set"])
+    detail = open_key(page, "default", "c:list")
+    click(detail, "Next")
+    click(detail, "x" * 160 + "… (2 KiB)")
+    expect(value_of(page)).to_have_text("x" * 2048)
+    click(page, "Close")
+    click(detail, "Previous")
+    expect(detail.get_by_role("status")).to_have_text("1\N{EN DASH}50 of 51")
+    rows = {"c:hash": [MARKUP, r"\xff"], "c:set": [MARKUP], "c:zset": ["0", MARKUP, "-inf", "1", "a", "1.5"]}
+    for key, cells in rows.items():
+        expect(open_key(page, "default", key).get_by_role("cell")).to_have_text(cells)
+        expect(detail.locator("header button")).to_have_text(["Reload", "Delete"])
+        click(detail, "Delete")
+        submit(page, "Delete")
+        assert not client.exists(key)
+
+
 def sorts_keys_across_pages_and_continues_a_paused_search(page):
     keys = sorted(f"item:{number}" for number in range(1001))
     put_keys("cache", keys[:500])
@@ -236,15 +261,15 @@ def finds_keys_by_pattern_and_shows_their_ttl_and_size(page):
         listing = search(page, text)
         expect(listing.get_by_role("link")).to_have_text(keys)
     cells = listing.get_by_role("row", name="user:1").get_by_role("cell")
-    expect(cells).to_have_text(["user:1", "2 d 1 h", "2 KiB"])
+    expect(cells).to_have_text(["user:1", "String", "2 d 1 h", "2 KiB"])
 
     cells = listing.get_by_role("row", name="user:*").get_by_role("cell")
-    expect(cells).to_have_text(["user:*", "None", "0 B"])
+    expect(cells).to_have_text(["user:*", "String", "None", "0 B"])
     click(page, "Open exact key")
     click(page, "Edit")
     page.get_by_role("textbox", name="Value").fill("star")
     submit(page, "Save")
-    expect(cells).to_have_text(["user:*", "None", "4 B"])
+    expect(cells).to_have_text(["user:*", "String", "None", "4 B"])
 
 
 def works_behind_a_proxy_with_a_path_prefix_and_weak_entity_tags(page):
@@ -458,9 +483,9 @@ def warns_of_a_star_in_a_grant_and_lists_keys_that_a_user_cannot_read(page):
     click(page, "Sign out")
     sign_in(page, api("POST", "/auth/keys", {"user": user})["secret"])
     visit(page, "Keys")
-    unknown = ["\N{EN DASH}"] * 2
+    unknown = ["\N{EN DASH}"] * 3
     expect(search(page, "user:*").get_by_role("cell")).to_have_text(
-        ["user:*", "None", "4 B", "user:1", *unknown, "user:2:cart", *unknown]
+        ["user:*", "String", "None", "4 B", "user:1", *unknown, "user:2:cart", *unknown]
     )
     click(page, "Sign out")
     sign_in(page, ADMIN_KEY)
@@ -564,6 +589,7 @@ STEPS = [
     refuses_to_overwrite_a_concurrent_change,
     shows_markup_and_invisible_characters_as_text,
     creates_a_binary_key,
+    pages_through_collections_and_deletes_them,
     sorts_keys_across_pages_and_continues_a_paused_search,
     finds_keys_by_pattern_and_shows_their_ttl_and_size,
     works_behind_a_proxy_with_a_path_prefix_and_weak_entity_tags,

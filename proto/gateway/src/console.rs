@@ -36,6 +36,7 @@ const FILES: &[(&str, &str)] = embed![
     "main.js",
     "components/access-forms.js",
     "components/chart.js",
+    "components/collection-view.js",
     "components/dialog.js",
     "components/fields.js",
     "components/health.js",

@@ -84,6 +84,7 @@ fn an_operator_runs_a_cluster_from_a_browser() {
             .arg("clients/console.py")
             .arg(chromium)
             .args([format!("http://127.0.0.1:{}", cluster.http_port_of(1)), key_file])
+            .arg(cluster.port_of(1).to_string())
             .args([1, 3].map(|node| cluster.node_process_id(node).unwrap().to_string())),
     );
     assert!(output.ends_with("all steps passed\n"), "{output}");

@@ -1,4 +1,4 @@
-// One key: its metadata, its value or its siblings, and the actions that the user may take.
+// One key: its metadata, its value, elements or siblings, and the actions that the user may take.
 
 /** @import { Keyspace } from "../types.js" */
 /** @import { Bytes } from "../lib/bytes.js" */
@@ -6,9 +6,10 @@
 import { escapeKey } from "../lib/bytes.js";
 import { now } from "../lib/clock.js";
 import { h, replace } from "../lib/dom.js";
-import { count, dateTime, duration, size } from "../lib/format.js";
+import { count, dateTime, duration, size, typeName } from "../lib/format.js";
 import { readItem } from "../lib/keys.js";
 import { allowsKey } from "../lib/session.js";
+import { collectionView } from "./collection-view.js";
 import { deleteKey, editKey, editTtl, keepSibling } from "./key-forms.js";
 import { valueView } from "./value-view.js";
 import { button, empty, errorNotice, loading, notice } from "./widgets.js";
@@ -51,7 +52,7 @@ export function keyDetail(signal, keyspace, onRead) {
     try {
       const item = await readItem(keyspace.name, key, current);
       replace(actions, reload, itemActions(keyspace, item, after));
-      replace(body, content(keyspace, item, after));
+      replace(body, content(current, keyspace, item, after));
       onRead(item);
     } catch (error) {
       replace(actions, reload);
@@ -68,8 +69,8 @@ export function keyDetail(signal, keyspace, onRead) {
  */
 function itemActions(keyspace, item, after) {
   const hasConflict = isInConflict(item);
-  const canWrite = allowsKey("write", keyspace.name, item.key);
-  if (!item.value && !hasConflict) return [];
+  const canWrite = !item.collection && allowsKey("write", keyspace.name, item.key);
+  if (!item.value && !item.collection && !hasConflict) return [];
   return [
     canWrite &&
       button(hasConflict ? "Merge" : "Edit", () => after(editKey(keyspace, item)), {
@@ -89,12 +90,21 @@ function isInConflict({ siblings }) {
 }
 
 /**
+ * @param {AbortSignal} signal
  * @param {Keyspace} keyspace
  * @param {Item} item
  * @param {After} after
  */
-function content(keyspace, item, after) {
-  const { value, version, expiresAtMs, siblings } = item;
+function content(signal, keyspace, item, after) {
+  const { value, version, expiresAtMs, siblings, collection } = item;
+  if (collection) {
+    const summary = factList({
+      Type: typeName(collection.type),
+      Size: count(collection.length, "element"),
+      Expires: expiry(collection.expiresAtMs),
+    });
+    return [summary, collectionView(signal, item, collection)];
+  }
   if (isInConflict(item)) {
     const title = h("strong", {}, `This key has ${count(siblings.length, "sibling")}. `);
     const text = "They were written concurrently, and all are kept until one write replaces them.";
@@ -106,6 +116,7 @@ function content(keyspace, item, after) {
   if (!value) return empty("This key does not exist", "It may have expired or been deleted.");
   const written = siblings.at(0)?.writtenAtMs;
   const facts = {
+    Type: typeName("string"),
     Size: size(value.length),
     Expires: expiry(expiresAtMs),
     Version: version,

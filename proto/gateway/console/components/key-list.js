@@ -2,11 +2,11 @@
 // order and over many requests, so the list sorts those found within a count and a time limit.
 
 /** @import { Bytes } from "../lib/bytes.js" */
-/** @import { Entry, Item } from "../lib/keys.js" */
+/** @import { Entry, Item, Metadata } from "../lib/keys.js" */
 import { compareBytes, escapeKey } from "../lib/bytes.js";
 import { now } from "../lib/clock.js";
 import { h, patch } from "../lib/dom.js";
-import { NONE, count, duration, size } from "../lib/format.js";
+import { NONE, count, duration, size, typeName } from "../lib/format.js";
 import { listKeys } from "../lib/keys.js";
 import { parseSearch } from "../lib/search.js";
 import { paginate, table } from "./table.js";
@@ -75,11 +75,13 @@ export class KeyList {
 
   /** @param {Item} item A key that was just read. Its row is updated or removed. */
   update(item) {
-    const { key } = item;
+    const { key, collection } = item;
     const { value, expiresAtMs } = item.siblings.find((sibling) => sibling.value) ?? item;
     const index = this.#entries.findIndex((it) => compareBytes(it.key, key) === 0);
     if (index < 0) return;
-    if (value) this.#entries[index] = { key, metadata: { size: value.length, expiresAtMs } };
+    const { type, length } = collection ?? { type: "string", length: value?.length ?? 0 };
+    const metadata = { type, length, expiresAtMs: collection?.expiresAtMs ?? expiresAtMs };
+    if (value || collection) this.#entries[index] = { key, metadata };
     else this.#entries.splice(index, 1);
     this.#draw();
   }
@@ -153,8 +155,9 @@ export class KeyList {
       entries.map(({ key, metadata }) => ({ name: escapeKey(key), ...metadata })),
       [
         { title: "Key", kind: "wide", cell: (it) => link(it.name) },
+        { title: "Type", kind: "nowrap", cell: (it) => (it.type ? typeName(it.type) : NONE) },
         { title: "TTL", kind: "number", cell: (it) => ttl(it.expiresAtMs) },
-        { title: "Size", kind: "number", cell: (it) => (it.size == null ? NONE : size(it.size)) },
+        { title: "Size", kind: "number", cell: (it) => sizeOf(it) },
       ],
       ({ name }) => ({ key: name, kind: name === this.#selected && "selected" }),
     );
@@ -167,6 +170,12 @@ export class KeyList {
     if (this.#text === "") return empty("No keys");
     return empty("No key matches", "Enter a prefix or a pattern. Write \\* for a literal *.");
   }
+}
+
+/** @param {Partial<Metadata>} metadata */
+function sizeOf({ type, length }) {
+  if (length === undefined) return NONE;
+  return type === "string" ? size(length) : count(length, "element");
 }
 
 /** @param {number | null | undefined} expiresAtMs Undefined if it is not known. */

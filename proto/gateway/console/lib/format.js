@@ -25,6 +25,11 @@ export function count(value, noun) {
   return `${integer(value)} ${noun}${value === 1 ? "" : "s"}`;
 }
 
+/** @param {string} type As `TYPE` names it. */
+export function typeName(type) {
+  return type === "zset" ? "Sorted set" : type.charAt(0).toUpperCase() + type.slice(1);
+}
+
 /** @param {number} ratio */
 export function percent(ratio) {
   return `${Math.round(ratio * 1000) / 10}%`;

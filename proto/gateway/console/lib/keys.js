@@ -7,12 +7,25 @@ import { bytesField, hexByte, toBase64, toBase64Url } from "./bytes.js";
 import { allowsKey } from "./session.js";
 
 const LIST_LIMIT = 500;
+const ELEMENT_LIMIT = 50;
 /** The node ends a page of metadata early if the values are large. This bounds what it reads. */
 const METADATA_REQUEST_COUNT_MAX = 8;
 
 /**
+ * @typedef {object} Metadata
+ * @property {string} type As `TYPE` names it.
+ * @property {number} length The number of bytes in a string, or of elements in a collection.
+ * @property {number | null} expiresAtMs
+ */
+
+/**
  * A listed key.
- * @typedef {{key: Bytes, metadata?: {size: number, expiresAtMs: number | null}}} Entry
+ * @typedef {{key: Bytes, metadata?: Metadata}} Entry
+ */
+
+/**
+ * @typedef {{field: Bytes | null, value: Bytes, score?: string}} CollectionElement
+ * @typedef {Metadata & {elements: CollectionElement[], next: string | null}} ElementPage
  */
 
 /**
@@ -27,7 +40,8 @@ const METADATA_REQUEST_COUNT_MAX = 8;
  * @typedef {object} Item
  * @property {string} keyspace
  * @property {Bytes} key
- * @property {Bytes | null} value Null if the key does not exist.
+ * @property {Bytes | null} value Null if the key does not exist or holds a collection.
+ * @property {ElementPage} [collection] The first page of a collection.
  * @property {string | null} version
  * @property {string | null} etag Opaque, and sent back as it was received.
  * @property {string | null} context The causal context, in a multi-master keyspace.
@@ -61,6 +75,40 @@ export function absentItem(keyspace, key) {
  * @returns {Promise<Item>}
  */
 export async function readItem(keyspace, key, signal) {
+  try {
+    return await readString(keyspace, key, signal);
+  } catch (error) {
+    if (!hasStatus(error, 409)) throw error;
+    const collection = await readElements(keyspace, key, "", signal);
+    return { ...absentItem(keyspace, key), collection };
+  }
+}
+
+/**
+ * @param {string} keyspace
+ * @param {Bytes} key
+ * @param {string} token Empty for the first page.
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<ElementPage>}
+ */
+export async function readElements(keyspace, key, token, signal) {
+  const query = { limit: ELEMENT_LIMIT, page_token: token || null };
+  const body = await request("GET", resource(keyspace, key, "elements"), { query, signal });
+  const elements = body.elements.map((/** @type {any} */ it) => ({
+    field: bytesField(it, "field"),
+    value: bytesField(it, "value"),
+    score: it.score,
+  }));
+  return { ...metadataOf(body), elements, next: body.next_page_token };
+}
+
+/**
+ * @param {string} keyspace
+ * @param {Bytes} key
+ * @param {AbortSignal} [signal]
+ * @returns {Promise<Item>}
+ */
+async function readString(keyspace, key, signal) {
   const { body, etag } = await send("GET", resource(keyspace, key), { signal }).catch((error) => {
     if (!hasStatus(error, 404) || error.problem.code !== "not_found") throw error;
     return { body: /** @type {any} */ (error.problem), etag: null };
@@ -149,26 +197,34 @@ async function listPage(keyspace, { prefix, token, hasMetadata }, signal) {
   const body = await request("GET", path`/keyspaces/${keyspace}/keys?prefix=` + encoded, options);
   const entries = body.keys.map((/** @type {any} */ it) => ({
     key: bytesField(it, "key"),
-    metadata: hasMetadata ? { size: it.size, expiresAtMs: it.expires_at_ms ?? null } : undefined,
+    metadata: hasMetadata ? metadataOf(it) : undefined,
   }));
   return { entries, next: body.next_page_token || null };
+}
+
+/**
+ * @param {any} json A node of an earlier release has only strings, and sends no type.
+ * @returns {Metadata}
+ */
+function metadataOf({ type = "string", size, length, expires_at_ms: expiresAtMs = null }) {
+  return { type, length: length ?? size, expiresAtMs };
 }
 
 /**
  * @param {string} keyspace
  * @param {Bytes} key
  */
-function resource(keyspace, key) {
-  return path`/keyspaces/${keyspace}/keys/~${toBase64Url(key)}?key_encoding=base64url`;
+function resource(keyspace, key, route = "keys") {
+  return path`/keyspaces/${keyspace}/${route}/~${toBase64Url(key)}?key_encoding=base64url`;
 }
 
 /**
  * @param {Item} item
  * @returns {Record<string, string>}
  */
-function conditionOf({ value, version, etag, context }) {
+function conditionOf({ value, version, etag, context, collection }) {
   if (context !== null) return {};
-  if (value === null) return { "if-none-match": "*" };
+  if (value === null && !collection) return { "if-none-match": "*" };
   if (etag === null && version !== null) {
     throw new Error("the key was read without an `ETag`, so nothing was changed. Check the proxy");
   }
