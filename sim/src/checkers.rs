@@ -7,6 +7,8 @@ pub(crate) mod causality;
 pub(crate) mod client_cache;
 #[cfg(any(madsim, test))]
 pub(crate) mod connection_order;
+#[cfg(any(madsim, test))]
+pub(crate) mod deliveries;
 pub mod flushdb;
 #[cfg(madsim)]
 pub(crate) mod full_device;

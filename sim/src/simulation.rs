@@ -27,6 +27,7 @@ use evenkeel_runtime::simulated::{self, NodeId};
 use self::signal::Signal;
 use crate::checkers::client_cache::WriteHistory;
 use crate::checkers::connection_order::ConnectionOrderChecker;
+use crate::checkers::deliveries::Deliveries;
 use crate::checkers::flushdb::FlushChecker;
 use crate::checkers::history::{History, OPERATION_COUNT_USUAL};
 use crate::checkers::invariants::Invariants;
@@ -51,7 +52,7 @@ use crate::scenarios::plan::{NamedWorkload, Plan};
 use crate::workloads::clients::Decision;
 use crate::workloads::{
     bank, cache, client_hosts, commands, counters, expiry, flushdb, keyspaces, named, pipelines,
-    pubsub, ranges, renewals, scripts, tracking, typed,
+    pubsub, queues, ranges, renewals, scripts, tracking, typed,
 };
 
 pub(crate) mod check_phase;
@@ -161,6 +162,7 @@ pub(crate) struct World {
     pub(crate) keyspace_trace: RefCell<Trace>,
     pub(crate) tracked_writes: RefCell<WriteHistory>,
     pub(crate) ledger: RefCell<bank::Ledger>,
+    pub(crate) deliveries: RefCell<Deliveries>,
     pub(crate) versions: RefCell<VersionChecker>,
     /// The decision log of this run.
     pub(crate) decision_log: RefCell<Vec<Decision>>,
@@ -262,6 +264,7 @@ async fn run_phases(world: &Rc<World>) {
     typed::start_all(world);
     named::start::<scripts::Client>(world);
     named::start::<bank::Client>(world);
+    named::start::<queues::Client>(world);
     named::start::<pubsub::Client>(world);
     named::start::<tracking::Client>(world);
     injector::start(world);
@@ -331,6 +334,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         keyspace_trace: RefCell::default(),
         tracked_writes: RefCell::default(),
         ledger: RefCell::default(),
+        deliveries: RefCell::default(),
         versions: RefCell::default(),
         decision_log: RefCell::new(Vec::with_capacity(OPERATION_COUNT_USUAL)),
         active: Cell::new(0),

@@ -32,6 +32,8 @@ pub(crate) mod pubsub;
 #[cfg(madsim)]
 pub(crate) mod push_session;
 #[cfg(madsim)]
+pub(crate) mod queues;
+#[cfg(madsim)]
 pub(crate) mod ranges;
 #[cfg(madsim)]
 pub(crate) mod renewals;

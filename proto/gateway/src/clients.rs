@@ -135,6 +135,10 @@ impl Client {
         self.wake();
     }
 
+    pub(crate) fn is_in_blocking_pop(&self) -> bool {
+        self.waiter.borrow().strong_count() != 0
+    }
+
     /// Ends a blocking pop. Returns whether the client is in one.
     pub(crate) fn unblock(&self, reply: Reply) -> bool {
         self.waiter.borrow().upgrade().map(|waiter| waiter.end_with(reply)).is_some()
@@ -225,7 +229,7 @@ impl Client {
     fn flags(&self) -> String {
         let flags: String = [
             (self.subscriptions.has_any(), 'P'),
-            (self.waiter.borrow().strong_count() != 0, 'b'),
+            (self.is_in_blocking_pop(), 'b'),
             (self.queued_count.get().is_some(), 'x'),
             (self.tracking.get().is_some(), 't'),
             (self.no_evict.get(), 'e'),

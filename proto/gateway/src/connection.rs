@@ -46,7 +46,11 @@ mod admission;
 mod push;
 mod start;
 
-/// A blocking command ends its connection after the input buffer has been full for this long.
+/// A blocking pop fails after this many bytes have been behind it for `BLOCKED_POP_TIME_MAX`.
+const BLOCKED_POP_INPUT_MAX: usize = 1024 * 1024;
+const BLOCKED_POP_TIME_MAX: Duration = Duration::from_millis(200);
+
+/// A `WAIT` ends its connection after the input buffer has been full for this long.
 const BLOCKED_INPUT_TIME_MAX: Duration = Duration::from_secs(60);
 
 /// Replies wait this long for the others of their pipeline, so that one write sends them all.
@@ -277,7 +281,7 @@ impl<S: Service> Connection<S> {
         }
     }
 
-    /// Waits for a blocking command. Keeps reading up to `RETAINED_BUFFER_SIZE` bytes meanwhile,
+    /// Waits for a blocking command. Keeps reading up to a limit meanwhile,
     /// so that a disconnect ends the wait. Returns false if the later commands must not run.
     async fn wait_while_blocked(&self, reader: &mut TcpReader, input: &mut ReadState) -> bool {
         let _blocked = Blocked::new(&self.shared.metrics.connections_blocked);
@@ -287,7 +291,9 @@ impl<S: Service> Connection<S> {
             self.client.unblock(Reply::NullArray);
         };
         let read = async {
-            while !cancel.get() && input.query.len() < RETAINED_BUFFER_SIZE {
+            let is_pop = self.client.is_in_blocking_pop();
+            let size_max = if is_pop { BLOCKED_POP_INPUT_MAX } else { RETAINED_BUFFER_SIZE };
+            while !cancel.get() && input.query.len() < size_max {
                 input.query.reserve(READ_SIZE_MIN);
                 self.count_query(input.query.capacity());
                 match reader.read(&mut input.query).await {
@@ -296,6 +302,12 @@ impl<S: Service> Connection<S> {
                 }
             }
             // With a full buffer, a disconnect would go unnoticed.
+            if is_pop {
+                sleep(BLOCKED_POP_TIME_MAX).await;
+                self.client.unblock(Reply::error(format!(
+                    "ERR a pop cannot block with {size_max} bytes of commands behind it"
+                )));
+            }
             sleep(BLOCKED_INPUT_TIME_MAX).await;
             end();
             std::future::pending::<()>().await;

@@ -120,6 +120,11 @@ const fn writable(name: &'static str, show: Getter, set: Setter) -> Row {
     Row { name, show, set: Some(set) }
 }
 
+/// A limit of Redis' own encodings. Applications set them, so any integer is accepted and ignored.
+const fn ignored(name: &'static str, show: Getter) -> Row {
+    writable(name, show, |_, value| number(value.trim_start_matches('-')).map(drop))
+}
+
 static ROWS: &[Row] = &[
     read_only("appendfsync", |_, _| "always".to_owned()),
     read_only("appendonly", |_, _| "yes".to_owned()),
@@ -146,8 +151,15 @@ static ROWS: &[Row] = &[
     read_only("cluster-enabled", |_, env| yes_no(env.redirect)),
     read_only("cluster-require-full-coverage", |_, _| "no".to_owned()),
     read_only("databases", |_, env| env.keyspace_count.to_string()),
+    ignored("hash-max-listpack-entries", |_, _| "128".to_owned()),
+    ignored("hash-max-listpack-value", |_, _| "64".to_owned()),
+    ignored("hash-max-ziplist-entries", |_, _| "128".to_owned()),
+    ignored("hash-max-ziplist-value", |_, _| "64".to_owned()),
     read_only("io-threads", |_, _| "1".to_owned()),
     read_only("latency-monitor-threshold", |_, _| "0".to_owned()),
+    ignored("list-compress-depth", |_, _| "0".to_owned()),
+    ignored("list-max-listpack-size", |_, _| "-2".to_owned()),
+    ignored("list-max-ziplist-size", |_, _| "-2".to_owned()),
     writable(
         "maxclients",
         |settings, _| settings.limits.connection_count_max.to_string(),
@@ -184,7 +196,17 @@ static ROWS: &[Row] = &[
     ),
     read_only("replica-read-only", |_, _| "yes".to_owned()),
     read_only("requirepass", |_, _| String::new()),
-    read_only("save", |_, _| String::new()),
+    writable(
+        "save",
+        |_, _| String::new(),
+        |_, value| match value {
+            "" => Ok(()),
+            _ => Err("there are no RDB files: use `evenkeel snapshot create`".to_owned()),
+        },
+    ),
+    ignored("set-max-intset-entries", |_, _| "512".to_owned()),
+    ignored("set-max-listpack-entries", |_, _| "128".to_owned()),
+    ignored("set-max-listpack-value", |_, _| "64".to_owned()),
     writable(
         "slowlog-log-slower-than",
         |settings, _| match settings.slowlog_slower_than_us {
@@ -216,6 +238,10 @@ static ROWS: &[Row] = &[
             Ok(())
         },
     ),
+    ignored("zset-max-listpack-entries", |_, _| "128".to_owned()),
+    ignored("zset-max-listpack-value", |_, _| "64".to_owned()),
+    ignored("zset-max-ziplist-entries", |_, _| "128".to_owned()),
+    ignored("zset-max-ziplist-value", |_, _| "64".to_owned()),
 ];
 
 fn yes_no(value: bool) -> String {

@@ -14,7 +14,7 @@ use crate::checkers::invariants::names::ShardName;
 use crate::checkers::{full_device, gossip, log_reader, replicas, scrub, topology};
 use crate::environment::{injector, lost_flush, machine_faults, operator, readmission};
 use crate::workloads::requests::KEY_COUNT;
-use crate::workloads::{bank, clients, flushdb, keyspaces, pubsub, ranges};
+use crate::workloads::{bank, clients, flushdb, keyspaces, pubsub, queues, ranges};
 
 /// Time that a healed cluster has to serve every object through every node.
 pub(crate) const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -57,6 +57,7 @@ pub(super) async fn finish(world: &Rc<World>) {
     world.note("the cluster serves");
     world.asks.set(false);
     operator::wait_until_idle(world).await;
+    queues::check(world).await;
     bank::check(world).await;
     if !is_done_within(CONVERGE_TIMEOUT, converge(world)).await {
         let lag = lag(world).err().unwrap_or_default();

@@ -54,6 +54,18 @@ impl PushSession {
         runtime::timeout(limit, exchange).await.ok()?
     }
 
+    /// Sends a command, ends the input, and returns the reply.
+    pub(super) async fn send_and_close(mut self, line: &str) -> Option<Reply> {
+        self.writer.write_all(format!("{line}\n").as_bytes()).await.ok()?;
+        self.writer.shutdown().await.ok()?;
+        runtime::timeout(self.limit, self.receive()).await.ok()?
+    }
+
+    pub(super) fn with_timeout(&mut self, limit: Duration) -> &mut PushSession {
+        self.limit = limit;
+        self
+    }
+
     async fn receive(&mut self) -> Option<Reply> {
         loop {
             let Some((reply, size)) = reply::decode(&self.input, &Limits::default()).ok()? else {

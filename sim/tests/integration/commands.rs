@@ -70,6 +70,24 @@ fn the_bank_workload_finds_each_bug_in_transactions() {
 }
 
 #[test]
+fn the_queues_workload_finds_each_bug_in_collections() {
+    for (scenario, bug) in [
+        ("queues", "node/long-pop-not-saved"),
+        ("queues", "node/sweeper-keeps-first-owner"),
+        ("queues-disconnects", "node/disconnected-client-pops"),
+    ] {
+        let run_with = |seed: u32, more: &[&str]| {
+            run(&[&["run", &seed.to_string(), "--scenario", scenario], more].concat())
+        };
+        let seed = (1..=40)
+            .find(|seed| run_with(*seed, &["--planted", bug]).contains("oracle=queues"))
+            .expect(bug);
+        let text = run_with(seed, &[]);
+        assert!(text.contains(&format!("seed={seed} ok")), "{text}");
+    }
+}
+
+#[test]
 fn many_keys_make_checkpoints_write_slices() {
     let text = run(&["run", "1", "--scenario", "many-keys", "--log"]);
     assert!(text.contains("seed=1 ok"), "{text}");

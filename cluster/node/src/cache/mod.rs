@@ -61,6 +61,8 @@ pub(crate) struct LocalCache {
     last_version: Cell<u64>,
     /// The size of the largest value that was ever stored or forwarded.
     value_size_max: Cell<usize>,
+    /// What commands have read of collections since the last transaction began, in bytes.
+    processed: Cell<usize>,
     disk_tier: Rc<DiskTier>,
 }
 
@@ -138,6 +140,7 @@ impl LocalCache {
             store: RefCell::new(store),
             last_version: Cell::default(),
             value_size_max: Cell::default(),
+            processed: Cell::default(),
             disk_tier,
         })
     }
@@ -273,6 +276,7 @@ impl LocalCache {
             && !self.feed.is_wanted()
             && self.default_ttl_ms.get() == 0
             && key.len() <= KEY_SIZE_MAX
+            && !command::hidden_keys::is_hidden(key)
             && value.len() <= VALUE_SIZE_MAX
             && self.store().fits(key.len(), value.len())
     }
@@ -383,7 +387,8 @@ impl LocalCache {
         }
         match command.evaluate(&self.view(store, fetched), now_ms) {
             Err(_) => Reply::error("ERR internal error: a cached value is not in memory"),
-            Ok(Done { reply, writes, reads }) => {
+            Ok(Done { reply, writes, reads, processed }) => {
+                self.processed.update(|it| it.wrapping_add(processed));
                 // The client sees these keys as absent, so values that waiting commands have
                 // fetched for them must not be promoted later.
                 let absent = reads.iter().filter(|(_, version)| *version == 0);
@@ -451,11 +456,12 @@ impl LocalCache {
             return refusal;
         }
         let reply_size = Cell::new(0);
+        self.processed.set(0);
         let run = |owned: &OwnedCommand| match Invocation::parse(&owned.arguments()) {
             Ok(_) if command::is_token_query(owned) => {
                 Reply::Integer(self.watch_token(&owned.arguments[1]) as i64)
             }
-            Ok(command) if command.returned_count().is_some() => {
+            Ok(command) if command.is_on_collections() => {
                 self.execute_within(&command, fetched, &reply_size)
             }
             Ok(command) => self.execute_in_memory(&command, fetched),
@@ -465,14 +471,16 @@ impl LocalCache {
         self.disk_tier.while_changing(|| changed_by(commands), run_all)
     }
 
-    /// Executes a command of a transaction whose reply has elements, unless all those would be too large.
+    /// Executes a transaction's command on collections, unless that exceeds a limit of the transaction.
     fn execute_within(
         &self,
         command: &Invocation<'_>,
         fetched: &FetchedValues,
         size: &Cell<usize>,
     ) -> Reply {
-        if REPLY_SIZE_MAX / if command.is_write() { 2 } else { 1 } < size.get() {
+        if let Err(refusal) = command::check_processed(self.processed.get()) {
+            return refusal;
+        } else if REPLY_SIZE_MAX / if command.is_write() { 2 } else { 1 } < size.get() {
             return command::reply_too_large();
         }
         let reply = self.execute_in_memory(command, fetched);

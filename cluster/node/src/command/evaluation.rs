@@ -18,6 +18,8 @@ pub(crate) struct Done<'a> {
     pub(crate) reply: Reply,
     pub(crate) writes: Vec<Update<'a>>,
     pub(crate) reads: Vec<(&'a [u8], u64)>,
+    /// See `check_processed`.
+    pub(crate) processed: usize,
 }
 
 /// Like `Write`, for values of any type and for hidden keys.
@@ -83,15 +85,16 @@ impl<'v, 'a> Evaluation<'v, 'a> {
     /// Fails with the keys whose values are on disk.
     pub(super) fn finish(self, result: EvalResult<'a>) -> Result<Done<'a>, Vec<Cow<'a, [u8]>>> {
         let Evaluation { writes, reads, .. } = self;
+        let processed = self.read_size.map_or(0, |it| it.get());
         let reserved = || {
             rejected(
                 "ERR the key starts with bytes that are reserved for the chunks of collections",
             )
         };
         match if self.names_hidden_key { Err(reserved()) } else { result } {
-            Ok(reply) => Ok(Done { reply, writes, reads }),
+            Ok(reply) => Ok(Done { reply, writes, reads, processed }),
             Err(EvalError::Rejected(text)) => {
-                Ok(Done { reply: Reply::error(text), writes: Vec::new(), reads })
+                Ok(Done { reply: Reply::error(text), writes: Vec::new(), reads, processed })
             }
             Err(EvalError::NeedValues(mut keys)) => {
                 keys.sort_unstable();

@@ -74,6 +74,9 @@ pub(crate) const VALUE_FRAMING_SIZE: usize = 16;
 /// blocks the node's only thread.
 const PRODUCED_BYTES_MAX: usize = 64 * RECORD_PAYLOAD_SIZE_MAX;
 
+/// Like `PRODUCED_BYTES_MAX`, for what is read of collections.
+const PROCESSED_BYTES_MAX: usize = 96 * 1024 * 1024;
+
 const _: () = {
     assert!(limits::KEY_SIZE_MAX <= KEY_SIZE_MAX, "the engine accepts every parsed key");
     assert!(ARGUMENT_COUNT_MAX <= OPERATION_COUNT_MAX, "one command fits in a batch");
@@ -100,6 +103,12 @@ pub trait View {
     #[doc(hidden)]
     fn stores_chunks(&self) -> bool {
         false
+    }
+
+    /// Returns how often values were fetched for this request, and their size in bytes.
+    #[doc(hidden)]
+    fn fetch_totals(&self) -> (u32, usize) {
+        (0, 0)
     }
 
     /// Returns the seed of a command's random choices. A view that lacks values must repeat its seeds in
@@ -225,7 +234,7 @@ pub fn evaluate<'a>(command: &Command<'a>, view: &dyn View, now_ms: u64) -> Outc
         Some(value.map_or(Write::Delete { key }, |value| Write::Put { key, value, expires_at_ms }))
     };
     match Invocation::Table(*command).evaluate(view, now_ms) {
-        Ok(Done { reply, writes, reads }) => Outcome::Done {
+        Ok(Done { reply, writes, reads, .. }) => Outcome::Done {
             reply,
             writes: writes.into_iter().filter_map(to_write).collect(),
             reads,
@@ -364,6 +373,16 @@ pub(crate) fn check_produced(size: usize) -> Result<(), Reply> {
     Err(Reply::error(format!(
         "ERR the transaction produces at least {size} bytes including overwritten values, but the \
          limit is {PRODUCED_BYTES_MAX}: split it"
+    )))
+}
+
+/// Fails with the error for a transaction whose commands have read too much of collections.
+pub(crate) fn check_processed(size: usize) -> Result<(), Reply> {
+    if size <= PROCESSED_BYTES_MAX {
+        return Ok(());
+    }
+    Err(Reply::error(format!(
+        "ERR the transaction processes more than {PROCESSED_BYTES_MAX} bytes of elements: split it"
     )))
 }
 

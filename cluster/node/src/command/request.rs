@@ -199,13 +199,17 @@ impl Task {
         }
     }
 
-    /// Returns whether the task consists of commands that add no data, although they may put keys.
-    pub(crate) fn only_removes(&self) -> bool {
-        let only_removes =
-            |it: &OwnedCommand| Invocation::parse(&it.arguments()).is_ok_and(|it| !it.may_add());
+    /// Returns whether the task has a write that replies with elements, or a script.
+    pub(crate) fn has_pop(&self) -> bool {
+        let pops = |it: &OwnedCommand| {
+            Invocation::parse(&it.arguments())
+                .is_ok_and(|it| it.is_write() && it.returned_count().is_some())
+        };
         match self {
-            Task::Command(owned) => only_removes(owned),
-            Task::Transaction { commands, .. } => commands.iter().all(only_removes),
+            Task::Command(owned) => pops(owned),
+            Task::Transaction { commands, .. } => {
+                script::is_among(commands) || commands.iter().any(pops)
+            }
             _ => false,
         }
     }

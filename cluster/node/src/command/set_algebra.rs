@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use super::collection::{Collection, Element, Result, each};
 
 /// What looking up or merging one member counts against the limit of a command, in bytes.
-const MEMBER_COST: usize = 16;
+const MEMBER_COST: usize = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operator {

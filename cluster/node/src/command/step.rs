@@ -117,6 +117,9 @@ pub(crate) struct Part {
     pub(crate) writes: Vec<KeyWrite>,
     #[prost(message, repeated, tag = "6")]
     pub(crate) changes: Vec<Change>,
+    /// Its puts only remove elements from collections.
+    #[prost(bool, tag = "7")]
+    pub(crate) only_removes: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -68,7 +68,11 @@ pub(crate) struct Evaluated {
     /// Whether the result depends on a write that is not applied yet.
     pub(crate) speculative: bool,
     /// The reply may hold elements that the writes remove, so a retry must get it too.
-    pub(super) may_pop: bool,
+    may_pop: bool,
+    /// Otherwise, the puts only remove elements from collections.
+    pub(super) may_add: bool,
+    /// The writes of the leading entries; see `entries`.
+    leading: Vec<Write>,
     /// Whether the result depends on a key that has expired by the leader's clock, but not by the
     /// time of any applied entry.
     pub(crate) sees_unlogged_expiry: bool,
@@ -97,6 +101,10 @@ struct Draft<'a> {
     changes: Vec<Change>,
     writes: Vec<Write>,
     conditions: Vec<(Bytes, u64)>,
+    leading: Vec<Write>,
+    may_add: bool,
+    /// See `command::check_processed`.
+    processed: usize,
     bounds: Option<Bounds>,
     new_bounds: Option<Vec<u8>>,
     record: Option<Box<Record>>,
@@ -168,14 +176,20 @@ impl Evaluator {
             changes: vec![],
             writes: vec![],
             conditions: vec![],
+            leading: vec![],
+            may_add: false,
+            processed: 0,
             bounds,
             new_bounds: None,
             record: None,
         };
         let reply = draft.run_task(group, &request.task, &mut view);
         view.check()?;
-        let (reply, Draft { writes, changes, mut conditions, new_bounds, record, .. }) =
-            (reply?, draft);
+        draft.move_chunks_ahead(group);
+        let (
+            reply,
+            Draft { writes, changes, mut conditions, new_bounds, leading, may_add, record, .. },
+        ) = (reply?, draft);
         // Keep the first condition on each key. Watches were added in reverse, so the last watch of
         // a key wins.
         conditions.sort_by(|(one, _), (other, _)| one.cmp(other));
@@ -188,6 +202,8 @@ impl Evaluator {
             changes,
             conditions,
             may_pop: view.saw_collection(),
+            may_add,
+            leading,
             speculative,
             sees_unlogged_expiry,
             new_bounds,
@@ -336,7 +352,10 @@ impl Draft<'_> {
             if REPLY_SIZE_MAX < size_tracker.replies && view.saw_collection() {
                 return Ok(self.refuse(command::reply_too_large()));
             }
-            match size_tracker.add(&mut self.writes, earlier) {
+            match size_tracker
+                .add(&mut self.writes, earlier)
+                .and(command::check_processed(self.processed))
+            {
                 Ok(()) => (),
                 Err(refusal) if missing.is_empty() => return Ok(self.refuse(refusal)),
                 Err(_) => break, // The size may differ once the missing values are loaded.
@@ -378,6 +397,7 @@ impl Draft<'_> {
     /// Discards all writes and conditions, and returns `refusal`.
     fn refuse(&mut self, refusal: Reply) -> Reply {
         self.writes.clear();
+        self.leading.clear();
         self.changes.clear();
         self.conditions.clear();
         refusal
@@ -403,7 +423,9 @@ impl Draft<'_> {
             Err(keys) => {
                 Err(Missing::Values(keys.iter().map(|key| Bytes::copy_from_slice(key)).collect()))
             }
-            Ok(Done { reply, mut writes, reads }) => {
+            Ok(Done { reply, mut writes, reads, processed }) => {
+                self.processed += processed;
+                self.may_add |= !writes.is_empty() && command.may_add();
                 if self.feed.is_wanted() {
                     self.changes.extend(events::changes(&command, &writes));
                 }

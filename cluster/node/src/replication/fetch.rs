@@ -99,6 +99,7 @@ impl ValueFetcher {
         fetched: &mut Fetched,
     ) -> Result<(), Unserved> {
         let mut bytes = fetched.bytes();
+        fetched.totals = (fetched.totals.0 + 1, bytes);
         let Fetched { values, hold, random: saved_random, .. } = fetched;
         let mut take = |key: &[u8], version, value: &[u8]| {
             self.storage.store_of_mut(number).fill(slots::slot(key), key, version, value);

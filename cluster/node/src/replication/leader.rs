@@ -220,7 +220,7 @@ impl Leader {
         &self,
         group: &mut Group,
         request: &Request,
-        mut evaluated: Evaluated,
+        evaluated: Evaluated,
         now_ms: u64,
     ) -> Attempt<LogIndex> {
         let Some(request_id) = request.request_id else {
@@ -230,8 +230,7 @@ impl Leader {
         if let Some(refusal) = self.check_quota(request, &evaluated) {
             return refusal;
         }
-        let leading = evaluated.take_leading();
-        match evaluated.entries(group, request, &leading, now_ms) {
+        match evaluated.entries(group, request, now_ms) {
             Ok(entries)
                 if entries.saves_long_reply && group.machine.sessions.is_full_for(request_id) =>
             {
@@ -512,11 +511,7 @@ impl Leader {
         };
         // Moved keys are frozen until they are stored, and their source then deletes them.
         let class = if puts && !matches!(request.task, Task::InRange(_)) {
-            if evaluated.may_pop && request.task.only_removes() {
-                WriteClass::Tombstone
-            } else {
-                request.put_class
-            }
+            if evaluated.may_add { request.put_class } else { WriteClass::Tombstone }
         } else if let Some(Event::Prepared(_)) = event {
             WriteClass::Tombstone // This leaves space to finish it.
         } else {

@@ -3,8 +3,9 @@
 //! `DEL`, `SET`, expiry and `FLUSHDB` remove only a root. Its owner key is then an *orphan*. The sweeper
 //! deletes the chunks of an orphan, and the orphan last. It keeps no durable state.
 //!
-//! **Invariant.** No root ever gets the id of an orphan. The exception is an owner in a leading entry (see
-//! `evaluate::entries`), so an owner counts only once all that was proposed with it is applied.
+//! **Invariant.** No root gets the id of an orphan, unless its write puts all chunks again. An owner in a
+//! leading entry (see `evaluate::entries`) precedes its root, so it counts as an orphan only once all that
+//! was proposed with it is applied, and while no transaction, which may be retried, is writing it.
 
 use std::collections::BTreeMap;
 use std::ops::{Bound, ControlFlow};
@@ -18,6 +19,7 @@ use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 
+use super::locks::Need;
 use super::leader::Proposal;
 use super::{Group, Groups, Leader, ValueFetcher};
 use crate::command::collection::id_of;
@@ -99,7 +101,7 @@ impl Sweeper {
         }
     }
 
-    fn has_work(&self, number: u32) -> bool {
+    pub(crate) fn has_work(&self, number: u32) -> bool {
         let has_orphans = || {
             self.storage
                 .store_of(number)
@@ -144,11 +146,10 @@ impl Sweeper {
             }
         }
         orphans.retain(|(key, ..): &Owner<'_>| {
-            store
-                .peek_unspilled(slots::slot(key), key)
-                .is_some_and(|it| it.version <= progress.horizon.0)
-        });
-        if orphans.is_empty() && (on_disk.is_empty() || !fetched.values.is_empty()) {
+let slot = slots::slot(key);
+let is_settled = store.peek_unspilled(slot, key).is_some_and(|it| it.version <= progress.horizon.0);
+is_settled && group.proposals.overlay().newest(key).is_none() && group.unmet(Need::Write(slot)).is_none() });
+if orphans.is_empty() && (on_disk.is_empty() || !fetched.values.is_empty()) {
             progress.cursor = owners.get(OWNER_COUNT_MAX - 1).cloned();
         }
         let payload = (!orphans.is_empty()).then(|| deletes(group, &store, &orphans));

@@ -58,6 +58,11 @@ impl Node {
             .collect()
     }
 
+    /// Returns whether a shard that this node leads has chunks of a deleted collection, and space to delete them.
+    pub fn has_chunks_to_sweep(&self) -> bool {
+        self.context.groups().any(|number| self.sweeper.has_work(number))
+    }
+
     /// Returns the epoch of this node's placement map.
     pub fn map_epoch(&self) -> u64 {
         self.placement.map().epoch()

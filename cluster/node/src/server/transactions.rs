@@ -52,8 +52,10 @@ impl Node {
         let commands = operations.iter().flat_map(|it| transaction_of(it).2);
         let commands = Vec::from_iter(commands.filter(|it| !is_token_query(it)));
         transaction::slots_of(&commands, &[]).map_err(to_error)?;
-        let (all, caller) =
-            (Transaction { commands, conditions }, leader_only_caller(&PipelineOrder::new()));
+        let (all, caller) = (
+            Transaction { commands, conditions, fails_as_a_whole: true },
+            leader_only_caller(&PipelineOrder::new()),
+        );
         let (reply, before) =
             self.router.coordinate(shards, all, caller).await.map_err(to_error)?;
         let Reply::Array(replies) = reply.into_result()? else { return Ok(None) };

@@ -80,6 +80,10 @@ impl View for WallTimeView<'_> {
         self.view.stores_chunks()
     }
 
+    fn fetch_totals(&self) -> (u32, usize) {
+        self.view.fetch_totals()
+    }
+
     fn random_seed(&self) -> u64 {
         self.view.random_seed()
     }

@@ -56,6 +56,8 @@ pub(crate) struct Fetched {
     pub(crate) random: Option<u64>,
     /// See `View::random_seed`.
     pub(crate) seed: OnceCell<u64>,
+    /// See `View::fetch_totals`.
+    pub(crate) totals: (u32, usize),
 }
 
 /// A group's applied state, with the writes of the current transaction on top.
@@ -333,6 +335,10 @@ impl View for GroupView<'_> {
 
     fn stores_chunks(&self) -> bool {
         self.stores_chunks
+    }
+
+    fn fetch_totals(&self) -> (u32, usize) {
+        self.fetched.totals
     }
 
     fn random_seed(&self) -> u64 {

@@ -59,10 +59,12 @@ pub enum NamedWorkload {
     Tracking,
     /// Transactions transfer amounts across shards, and are strictly serializable.
     Bank,
+    /// Jobs pass through lists and sorted sets with blocking pops, and each is delivered once.
+    Queues,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 20] = [
+    pub(crate) const ALL: [NamedWorkload; 21] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -83,6 +85,7 @@ impl NamedWorkload {
         NamedWorkload::PubSub,
         NamedWorkload::Tracking,
         NamedWorkload::Bank,
+        NamedWorkload::Queues,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -108,6 +111,7 @@ impl NamedWorkload {
             NamedWorkload::PubSub => "pub-sub",
             NamedWorkload::Tracking => "tracking",
             NamedWorkload::Bank => "bank",
+            NamedWorkload::Queues => "queues",
         }
     }
 
@@ -129,6 +133,7 @@ impl NamedWorkload {
             NamedWorkload::Scripts
             | NamedWorkload::PubSub
             | NamedWorkload::Tracking
+            | NamedWorkload::Queues
             | NamedWorkload::Bank => self.name(),
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
@@ -153,6 +158,7 @@ impl NamedWorkload {
             NamedWorkload::PubSub => 1_100..1_104,
             NamedWorkload::Tracking => 1_110..1_116,
             NamedWorkload::Bank => 1_120..1_125,
+            NamedWorkload::Queues => 1_130..1_135,
             NamedWorkload::Capacity
             | NamedWorkload::Zones
             | NamedWorkload::Rebalancer
@@ -216,6 +222,10 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
         && is_drawn(NamedWorkload::Bank, 2)
     {
         knobs.enable(NamedWorkload::Bank.entry());
+    }
+    let fits_jobs = COMMANDS_BYTES_MIN <= knobs.memory_bytes && knobs.log_size_max == 0;
+    if fits_jobs && !knobs.redirect && is_drawn(NamedWorkload::Queues, 2) {
+        knobs.enable(NamedWorkload::Queues.entry());
     }
     if is_drawn(NamedWorkload::PrimaryReplica, 6) {
         knobs.enable(NamedWorkload::PrimaryReplica.entry());

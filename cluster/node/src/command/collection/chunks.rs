@@ -4,7 +4,7 @@
 //! so the version of the root is the only condition of a write.
 
 use std::borrow::Cow;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use evenkeel_engine::ValueType;
@@ -22,6 +22,13 @@ const TOP_SIZE_MAX: usize = VALUE_SIZE_MAX / 4;
 /// Maximum number of bytes that one command reads. Evaluation blocks the node's only thread.
 const READ_SIZE_MAX: usize = 64 * 1024 * 1024;
 
+/// A request that has fetched chunks this often finds them one by one, as a series of pops does. It then
+/// also asks for their siblings, until it has `READ_AHEAD_TOTAL_MAX` bytes.
+const READ_AHEAD_ROUND_MIN: u32 = 8;
+const READ_AHEAD_TOTAL_MAX: usize = 8 * 1024 * 1024;
+/// Larger chunks are not read ahead.
+const READ_AHEAD_SIZE_MAX: usize = 8 * LEAF_SIZE_MAX;
+
 pub(super) struct Chunks<'v, 'a> {
     view: &'v dyn View,
     pub(super) root: &'a [u8],
@@ -30,12 +37,22 @@ pub(super) struct Chunks<'v, 'a> {
     pub(super) next_number: u64,
     /// The bytes that the command has read of all its collections.
     read_size: Rc<Cell<usize>>,
+    /// The leaves below the branch that was decoded last, while the request reads ahead.
+    siblings: RefCell<Vec<u64>>,
     pub(super) writes: Vec<Update<'static>>,
 }
 
 impl<'v, 'a> Chunks<'v, 'a> {
     pub(super) fn new(view: &'v dyn View, root: &'a [u8], read_size: Rc<Cell<usize>>) -> Self {
-        Chunks { view, root, id: None, next_number: 0, read_size, writes: Vec::new() }
+        Chunks {
+            view,
+            root,
+            id: None,
+            next_number: 0,
+            read_size,
+            siblings: RefCell::default(),
+            writes: Vec::new(),
+        }
     }
 
     pub(super) fn load<'n>(
@@ -51,6 +68,14 @@ impl<'v, 'a> Chunks<'v, 'a> {
                 Stored::Chunk(number) => self.read(number)?,
             };
             subtree.node = Node::decode(bytes, height == 0, subtree.len);
+            if let (1, Some(Node::Branch(children))) = (height, &subtree.node)
+                && let (READ_AHEAD_ROUND_MIN.., ..READ_AHEAD_TOTAL_MAX) = self.view.fetch_totals()
+            {
+                let numbers = children.iter().filter_map(|it| {
+                    if let Stored::Chunk(number) = it.stored? { Some(number) } else { None }
+                });
+                self.siblings.replace(numbers.collect());
+            }
         }
         subtree.node.as_mut().ok_or_else(damaged)
     }
@@ -104,11 +129,21 @@ impl<'v, 'a> Chunks<'v, 'a> {
     }
 
     fn read(&self, number: u64) -> Result<&'v [u8]> {
-        let key = hidden_keys::chunk(self.root, self.id.ok_or_else(damaged)?, number);
+        let id = self.id.ok_or_else(damaged)?;
+        let key = hidden_keys::chunk(self.root, id, number);
         match self.view.get(&key) {
             Seen::Present { value, .. } => self.charge(value.len()).map(|()| value),
             Seen::PresentElsewhere { size, .. } => {
-                self.charge(size as usize).and(Err(EvalError::NeedValues(vec![key.into()])))
+                self.charge(size as usize)?;
+                let is_wanted = |key: &Vec<u8>| matches!(self.view.get(key), Seen::PresentElsewhere { size, .. } if size as usize <= READ_AHEAD_SIZE_MAX);
+                let siblings = self
+                    .siblings
+                    .take()
+                    .into_iter()
+                    .map(|it| hidden_keys::chunk(self.root, id, it));
+                Err(EvalError::NeedValues(
+                    siblings.filter(is_wanted).chain([key]).map(Cow::Owned).collect(),
+                ))
             }
             Seen::Absent => Err(damaged()),
         }

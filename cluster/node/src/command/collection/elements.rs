@@ -30,6 +30,9 @@ const ORDERED_LEN_MAX: usize = 512;
 /// What an element counts against the limit of a command beyond its stored bytes.
 const ELEMENT_OVERHEAD: usize = 24;
 
+/// If more elements are removed and few remain, those are copied instead.
+const REBUILD_LEN_MIN: usize = 1024;
+
 type Key = SmallVec<[u8; 64]>;
 
 #[derive(Debug, Clone, Default, PartialEq)]
@@ -199,12 +202,19 @@ impl<'v, 'a> Collection<'v, 'a> {
 
     pub(in crate::command) fn remove_ranks(&mut self, ranks: Range<usize>) -> Result<()> {
         self.is_changed |= !ranks.is_empty();
+        let kept_count = self.len() - ranks.len();
+        let keeps_few = 4 * kept_count + REBUILD_LEN_MIN < ranks.len()
+            && kept_count * (self.element_size_max + ELEMENT_OVERHEAD) <= ELEMENT_SIZE_MAX;
         if ranks.is_empty() {
             return Ok(());
-        } else if ranks.len() == self.len() {
+        } else if kept_count == 0 || keeps_few {
+            let kept = each(
+                [0..ranks.start, ranks.end..self.len()].into_iter().filter(|it| !it.is_empty()),
+                |it| self.read(it),
+            )?;
             // The chunks are deleted in the background, so later elements need another id.
             (self.ordered, self.members, self.chunks.id) = Default::default();
-            return Ok(());
+            return self.extend(&kept.concat());
         } else if self.kind == Kind::SortedSet {
             self.charge(ranks.len() * 4 * ELEMENT_OVERHEAD)?;
             each(self.read(ranks.clone())?, |it| {

@@ -215,6 +215,7 @@ fn a_change_of_a_large_collection_writes_little_and_takes_few_rounds() {
         ("ZADD", "ZADD k 5 x", 8192),
         ("HSET", &many, 250_000),
         ("ZADD", "ZREMRANGEBYRANK k 0 -1", 1),
+        ("RPUSH", "LTRIM k 0 9", 1024),
         ("SADD", "RENAME k {k}2", 1024),
     ] {
         let mut keys = filled(fill, 10_000);

@@ -11,7 +11,7 @@ use evenkeel_wire::reply::Reply;
 
 use super::Environment;
 use super::rights::shown;
-use crate::command::{Done, Invocation, Seen, Update, View, events, hidden_keys};
+use crate::command::{Done, Invocation, Seen, Update, View, check_processed, events, hidden_keys};
 
 /// Maximum memory of the accessed keys and the new values, in bytes. They fit into a peer frame.
 const SIZE_MAX: usize = 8 * 1024 * 1024;
@@ -25,6 +25,8 @@ pub(crate) struct Effects {
     /// The key of another shard at which the transaction stopped.
     pub(crate) foreign_key: Option<Bytes>,
     pub(crate) changes: Vec<Change>,
+    /// See `Invocation::may_add`.
+    pub(crate) may_add: bool,
 }
 
 #[derive(Default)]
@@ -46,6 +48,7 @@ pub(super) struct Buffer<'a> {
     pub(super) effects: Effects,
     size: usize,
     changes_size: usize,
+    processed: usize,
     seed_count: Cell<u64>,
     /// The size of all values that were written, including overwritten ones.
     pub(super) produced: usize,
@@ -79,6 +82,7 @@ impl<'a> Buffer<'a> {
             effects: Effects::default(),
             size: 0,
             changes_size: 0,
+            processed: 0,
             seed_count: Cell::new(0),
             produced: 0,
         }
@@ -98,7 +102,9 @@ impl<'a> Buffer<'a> {
                 self.effects.missing.extend(keys.iter().map(|key| Bytes::copy_from_slice(key)));
                 Ok(Reply::Null)
             }
-            Ok(Done { reply, writes, reads }) => {
+            Ok(Done { reply, writes, reads, processed }) => {
+                self.processed += processed;
+                self.effects.may_add |= !writes.is_empty() && command.may_add();
                 for (key, version) in reads {
                     let it = self.key_mut(key);
                     if it.put.is_none() && !it.is_deleted {
@@ -108,6 +114,7 @@ impl<'a> Buffer<'a> {
                 if self.environment.wants_changes {
                     events::changes(command, &writes).for_each(|it| self.add_change(it));
                 }
+                check_processed(self.processed)?;
                 writes.into_iter().try_for_each(|write| self.write(write)).map(|()| reply)
             }
         }
@@ -194,6 +201,10 @@ impl View for Buffer<'_> {
 
     fn stores_chunks(&self) -> bool {
         self.environment.view.stores_chunks()
+    }
+
+    fn fetch_totals(&self) -> (u32, usize) {
+        self.environment.view.fetch_totals()
     }
 
     fn random_seed(&self) -> u64 {

@@ -6,17 +6,18 @@
 //! **Invariant.** All entries of a write have its conditions, and the last one also requires a key of each
 //! leading entry. They are proposed together.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use evenkeel_core::placement::slots;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
 
-use super::{Evaluated, operation_size, write_too_large};
+use super::{Draft, Evaluated, operation_size, write_too_large};
+use crate::command::Request;
 use crate::command::hidden_keys::decode_owner;
-use crate::command::{Request, Task};
 use crate::diagnostics::collection_bugs::CollectionBug;
 use crate::encoding::entry::{
     Attachment, CONDITION_COUNT_MAX, Conditions, RequestId, WriteContext,
@@ -37,39 +38,42 @@ pub(crate) struct Entries<'a> {
     pub(crate) saves_long_reply: bool,
 }
 
-impl Evaluated {
-    /// Removes and returns the writes for the leading entries.
-    pub(crate) fn take_leading(&mut self) -> Vec<Write> {
-        let is_hidden =
-            |it: &&Write| matches!(it, Write::Put { value_type, .. } if value_type.is_hidden());
-        let size: usize = self.writes.iter().filter(is_hidden).map(operation_size).sum();
-        // The rest of a small write leaves space for a reply with the largest element.
-        if size <= LEADING_ENTRY_SIZE / 4 || self.record.is_some() {
-            return Vec::new();
+impl Draft<'_> {
+    /// Moves the new chunks to the leading entries. A few stay, if they leave space for the largest reply.
+    pub(super) fn move_chunks_ahead(&mut self, group: &Group) {
+        let is_chunk = |it: &Write| matches!(it, Write::Put { value_type: ValueType::CHUNK, .. });
+        if self.writes.iter().filter(|it| is_chunk(it)).map(operation_size).sum::<usize>()
+            <= LEADING_ENTRY_SIZE / 4
+        {
+            return;
         }
-        // The new owner of a renamed collection would make the sweeper delete chunks that are in use.
-        let id_of = |write: &Write| decode_owner(write.key()).map(|(_, id)| id);
-        let renamed: BTreeSet<u64> = self
-            .writes
-            .iter()
-            .filter(|it| matches!(it, Write::Delete { .. }))
-            .filter_map(id_of)
-            .collect();
-        let leads =
-            |it: &mut Write| is_hidden(&&*it) && id_of(it).is_none_or(|id| !renamed.contains(&id));
-        let mut leading = Vec::from_iter(self.writes.extract_if(.., leads));
-        leading.sort_by_key(|it| !matches!(it, Write::Put { value_type: ValueType::OWNER, .. }));
-        leading
+        // A new collection's owner comes first, so that its chunks are swept if the write fails. The new owner of
+        // a renamed one must not, because its chunks would then still be in use.
+        let owners = self.writes.iter().filter_map(|it| Some((it, decode_owner(it.key())?.1)));
+        let exists = |key: &[u8]| {
+            group.proposals.overlay().newest(key).is_some()
+                || self.store.peek_unspilled(slots::slot(key), key).is_some()
+        };
+        let renamed = BTreeSet::from_iter(
+            owners.clone().filter(|(it, _)| exists(it.key())).map(|(_, id)| id),
+        );
+        let new = BTreeMap::from_iter(
+            owners
+                .filter(|(it, id)| it.value().is_some() && !renamed.contains(id))
+                .map(|(it, id)| (id, it.clone())),
+        );
+        self.leading.extend(new.into_values().chain(self.writes.extract_if(.., |it| is_chunk(it))));
     }
+}
 
+impl Evaluated {
     /// Fails with an error reply if the write is too large.
-    pub(crate) fn entries<'a>(
-        &'a self,
+    pub(crate) fn entries(&self,
         group: &Group,
         request: &Request,
-        leading: &'a [Write],
+
         now_ms: u64,
-    ) -> Result<Entries<'a>, Reply> {
+    ) -> Result<Entries<'_>, Reply> {
         let mut context = WriteContext {
             term_of_evaluation: group.term,
             time_ms: now_ms,
@@ -79,7 +83,8 @@ impl Evaluated {
             attachment: None,
         };
         let is_final = !request.is_retry; // An earlier attempt may be applied first.
-        let (leading, mut conditions) = (leading_entries(&context, leading, is_final)?, Vec::new());
+        let (leading, mut conditions) =
+            (leading_entries(&context, &self.leading, is_final)?, Vec::new());
         if !leading.is_empty() {
             let first_keys = leading.iter().map(|it| it.writes[0].key().clone());
             conditions.extend(
@@ -106,7 +111,7 @@ impl Evaluated {
             self.may_pop && !self.writes.is_empty() && !CollectionBug::LongPopNotSaved.is_planted();
         let (payload, reply) = match (!is_long || may_pop).then(|| with_reply(&encoded)) {
             Some(Ok(payload)) => (payload, None),
-            Some(Err(refusal)) if matches!(request.task, Task::Command(_)) => return Err(refusal),
+            Some(Err(refusal)) if request.task.has_pop() => return Err(refusal),
             // The leader keeps the reply for the client, and a retry learns only that the write was applied.
             _ => (with_reply(&[])?, Some(encoded.clone())),
         };

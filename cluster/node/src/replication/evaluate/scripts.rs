@@ -42,7 +42,7 @@ impl Draft<'_> {
             }
             self.writes.push(write);
         }
-        self.changes = effects.changes;
+        (self.changes, self.may_add) = (effects.changes, effects.may_add);
         Ok(reply)
     }
 }

@@ -13,6 +13,7 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::{Draft, operation_size, write_too_large};
+use crate::command::hidden_keys::is_chunk;
 use crate::command::step::{
     Action, KeyState, KeyStates, Part, Read, Step, Summary, conflict, encode_reply,
 };
@@ -40,10 +41,11 @@ impl Draft<'_> {
             {
                 conflict()
             }
-            Some(Action::Prepare(part)) => self.prepare(id, part),
+            Some(Action::Prepare(part)) => self.prepare(group, id, part),
             Some(Action::Decide(part)) => {
                 self.writes = self.in_group_time(part).map(to_write).collect();
                 self.changes.clone_from(&part.changes);
+                self.may_add = !part.only_removes;
                 let participants = part.participants.clone();
                 self.log(id, Event::Decided(Decision { participants, time_ms: self.now_ms }))
             }
@@ -131,10 +133,16 @@ impl Draft<'_> {
         is_allowed && part.keys().all(|key| admits(group, step.id, key))
     }
 
-    fn prepare(&mut self, id: TransactionId, part: &Part) -> Reply {
-        let size: usize = part.writes.iter().map(|it| operation_size(&to_write(it.clone()))).sum();
+    /// Many new chunks are written at once, so that the intent need not hold them.
+    fn prepare(&mut self, group: &Group, id: TransactionId, part: &Part) -> Reply {
+        (self.writes, self.may_add) =
+            (self.in_group_time(part).map(to_write).collect(), !part.only_removes);
+        self.move_chunks_ahead(group);
+        let size: usize = self.writes.drain(..).map(|it| operation_size(&it)).sum();
+        let is_written =
+            |it: &KeyWrite| !self.leading.is_empty() && it.value.is_some() && is_chunk(&it.key);
         if RECORD_PAYLOAD_SIZE_MAX < size + FINISH_OVERHEAD {
-            return write_too_large(size + FINISH_OVERHEAD);
+            return self.refuse(write_too_large(size + FINISH_OVERHEAD));
         }
         let slots: BTreeSet<u32> = part.keys().map(|key| slots::slot(key).into()).collect();
         let intent = Intent {
@@ -142,7 +150,7 @@ impl Draft<'_> {
             read_index: part.read_index,
             time_ms: self.now_ms,
             slots: slots.into_iter().collect(),
-            writes: self.in_group_time(part).collect(),
+            writes: self.in_group_time(part).filter(|it| !is_written(it)).collect(),
             changes: part.changes.clone(),
         };
         self.log(id, Event::Prepared(intent))

@@ -51,6 +51,8 @@ const ROUND_COUNT_MAX: usize = 256;
 pub(crate) struct Transaction {
     pub(crate) commands: Vec<OwnedCommand>,
     pub(crate) conditions: Vec<(Bytes, ItemCondition)>,
+    /// A command's error is the reply, and nothing is written.
+    pub(crate) fails_as_a_whole: bool,
 }
 
 #[derive(Default)]
@@ -93,7 +95,14 @@ impl Router {
         };
         let conditions =
             watches.into_iter().map(|(key, it)| (key, ItemCondition::Version(it))).collect();
-        match self.coordinate(shards, Transaction { commands, conditions }, caller).await {
+        match self
+            .coordinate(
+                shards,
+                Transaction { commands, conditions, fails_as_a_whole: false },
+                caller,
+            )
+            .await
+        {
             Ok((Reply::Array(mut replies), _)) if is_single => replies.swap_remove(0),
             Ok((reply, _)) | Err(reply) => reply,
         }
@@ -191,7 +200,7 @@ impl Router {
         transaction: &Transaction,
         attempt: &mut Attempt<'_>,
     ) -> Result<Reply, Failure> {
-        let Transaction { commands, conditions } = transaction;
+        let Transaction { commands, conditions, fails_as_a_whole } = transaction;
         attempt.begin(attempt::EARLY_VALUE_SIZE).await?;
         for _ in 0..ROUND_COUNT_MAX {
             if !conditions.iter().all(|(key, it)| attempt.read_set().satisfies(key, *it)) {
@@ -203,9 +212,15 @@ impl Router {
             {
                 return Err(Failure::Error(refusal));
             }
-            let (reply, effects) = self.evaluate(commands, attempt.read_set());
+            let (mut reply, mut effects) = self.evaluate(commands, attempt.read_set());
             if attempt.read_missing(&effects).await? {
                 continue;
+            }
+            if let (true, Reply::Array(replies)) = (fails_as_a_whole, &reply)
+                && let Some(error) = replies.iter().find(|it| it.is_error())
+            {
+                reply = error.clone();
+                effects.roll_back();
             }
             let reads =
                 effects.keys.iter().filter(|(_, it)| it.version_read.is_some()).map(|it| it.0);

@@ -158,6 +158,7 @@ impl<'a> Attempt<'a> {
             read.reads_disk = read.keys.iter().all(|key| effects.missing.contains(key));
         }
         self.charge(reads.values().map(|it| it.value_bytes_max as usize).sum())?;
+        self.read_set.count_round();
         self.read_all(reads).await.map(|_| true)
     }
 
@@ -250,6 +251,7 @@ impl<'a> Attempt<'a> {
                 KeyWrite { key, value, expires_at_ms, value_type: value_type.to_byte().into() };
             parts.entry(group).or_default().writes.push(write);
         }
+        parts.values_mut().for_each(|it| it.only_removes = !effects.may_add);
         // Events that do not fit are left out. A shard then still invalidates the caches of clients.
         if effects.changes.iter().all(|change| change.key.is_some()) {
             for change in &effects.changes {

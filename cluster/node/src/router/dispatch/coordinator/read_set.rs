@@ -28,6 +28,7 @@ pub(crate) struct ReadSet {
     default_ttl_ms: u64,
     stores_chunks: bool,
     seed: OnceCell<u64>,
+    round_count: u32,
 }
 
 impl ReadSet {
@@ -51,6 +52,10 @@ impl ReadSet {
                 + state.value.as_ref().map_or(0, Bytes::len);
             self.keys.insert(key, (group, state));
         }
+    }
+
+    pub(super) fn count_round(&mut self) {
+        self.round_count += 1;
     }
 
     pub(super) fn contains(&self, key: &[u8]) -> bool {
@@ -118,6 +123,10 @@ impl View for ReadSet {
 
     fn stores_chunks(&self) -> bool {
         self.stores_chunks
+    }
+
+    fn fetch_totals(&self) -> (u32, usize) {
+        (self.round_count, self.size)
     }
 
     fn random_seed(&self) -> u64 {
