@@ -9,12 +9,13 @@ use std::time::Duration;
 use evenkeel_model::{Command, Generator, GeneratorOptions, text};
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
+use evenkeel_wire::reply::Protocol;
 
 use self::client::Client;
 pub(crate) use self::client::clock_error_ms;
 use self::keyspace::Keyspace;
 use super::clients::Session;
-use super::{auxiliary, named, replay};
+use super::{named, replay};
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
 use crate::reports::repro::DecisionRecord;
@@ -84,7 +85,13 @@ async fn run(workload: NamedWorkload, number: u32) {
 
 /// One client of `commands` reads from replicas, if those reads are linearizable.
 async fn connect(world: &World, number: u32, node: NodeIndex) -> Option<Session> {
-    let session = auxiliary::connect(world, node).await?;
+    // The model has the replies of RESP2.
+    let session = Session::connect_with(
+        World::client_address(node),
+        world.plan.knobs.client_timeout,
+        Protocol::Resp2,
+    )
+    .await?;
     if let Some(keyspace) = Keyspace::of(number) {
         return keyspace.select(world, session).await;
     }

@@ -169,3 +169,19 @@ fn key_rotation_erases_the_disk_tier() {
     assert!(is_blank());
     assert_eq!(fs::read_dir(temp.path.join("data/cache")).unwrap().count(), 0);
 }
+
+#[test]
+fn a_collection_keeps_its_type_on_disk() {
+    let (temp, port) = (TempDir::new(), free_ports(2));
+    let (_node, mut resp) = start(&temp, port, "");
+    let (element, count) = ("x".repeat(10_000), 300);
+    for key in 0..count {
+        resp.ask(&format!("RPUSH {key} {element}"));
+        resp.ask(&format!("LLEN {key}"));
+    }
+    let lens = (0..count)
+        .map(|key| resp.ask(&format!("RPUSHX {key} more")))
+        .filter(|it| *it != Reply::Integer(0));
+    let found = lens.inspect(|len| assert_eq!(*len, Reply::Integer(2))).count();
+    assert!(count / 2 < found, "{found}");
+}

@@ -16,6 +16,7 @@ mod bitmaps;
 mod budgets;
 mod cli;
 mod cluster;
+mod collections;
 mod commands;
 mod configuration;
 mod console;

@@ -42,6 +42,11 @@ impl Resp {
         self.reply()
     }
 
+    /// Sends an inline command without waiting for its reply.
+    pub(crate) fn send(&mut self, line: &str) {
+        self.reader.get_mut().write_all(format!("{line}\r\n").as_bytes()).unwrap();
+    }
+
     /// Sends all commands in one write, then reads all replies.
     pub(crate) fn pipeline(&mut self, commands: &[Vec<Vec<u8>>]) -> io::Result<Vec<Reply>> {
         let bytes: Vec<u8> = commands.iter().flat_map(|command| encoded(command)).collect();

@@ -27,7 +27,7 @@ fn try_exec(client: &mut Resp, commands: &str) -> Option<Reply> {
 }
 
 #[track_caller]
-fn exec(client: &mut Resp, commands: &str, expected: &str) {
+pub(crate) fn exec(client: &mut Resp, commands: &str, expected: &str) {
     let reply = format!("{:?}", try_exec(client, commands).unwrap());
     assert!(reply.contains(expected), "{commands:.200}: {reply:.400}");
 }

@@ -19,8 +19,8 @@ use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 
-use super::locks::Need;
 use super::leader::Proposal;
+use super::locks::Need;
 use super::{Group, Groups, Leader, ValueFetcher};
 use crate::command::collection::id_of;
 use crate::command::hidden_keys::{chunks_of, decode_owner, owners_in};
@@ -146,10 +146,14 @@ impl Sweeper {
             }
         }
         orphans.retain(|(key, ..): &Owner<'_>| {
-let slot = slots::slot(key);
-let is_settled = store.peek_unspilled(slot, key).is_some_and(|it| it.version <= progress.horizon.0);
-is_settled && group.proposals.overlay().newest(key).is_none() && group.unmet(Need::Write(slot)).is_none() });
-if orphans.is_empty() && (on_disk.is_empty() || !fetched.values.is_empty()) {
+            let slot = slots::slot(key);
+            let is_settled =
+                store.peek_unspilled(slot, key).is_some_and(|it| it.version <= progress.horizon.0);
+            is_settled
+                && group.proposals.overlay().newest(key).is_none()
+                && group.unmet(Need::Write(slot)).is_none()
+        });
+        if orphans.is_empty() && (on_disk.is_empty() || !fetched.values.is_empty()) {
             progress.cursor = owners.get(OWNER_COUNT_MAX - 1).cloned();
         }
         let payload = (!orphans.is_empty()).then(|| deletes(group, &store, &orphans));

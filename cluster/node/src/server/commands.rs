@@ -63,7 +63,7 @@ impl Node {
     pub(super) fn collections_refusal(&self) -> Option<RequestError> {
         (self.placement.map().catalog().version() < VERSION_COLLECTIONS).then(|| {
             ErrorKind::FailedPrecondition.error(format_args!(
-"hashes, lists, sets and sorted sets need cluster version {VERSION_COLLECTIONS}: upgrade all \
+"a hash, list, set or sorted set needs cluster version {VERSION_COLLECTIONS}: upgrade all \
                  nodes, and then run `evenkeel cluster upgrade`"))
         })
     }

@@ -25,6 +25,14 @@ impl Session {
     pub async fn connect(address: SocketAddr, limit: Duration) -> Option<Session> {
         let protocol =
             if runtime::random_u64() & 1 == 0 { Protocol::Resp2 } else { Protocol::Resp3 };
+        Session::connect_with(address, limit, protocol).await
+    }
+
+    pub(crate) async fn connect_with(
+        address: SocketAddr,
+        limit: Duration,
+        protocol: Protocol,
+    ) -> Option<Session> {
         let options = Options { connect_timeout: limit, reply_timeout: limit, protocol };
         let client = Client::connect_with(address, options).await.ok()?;
         Some(Session { client, limit, staleness: Duration::ZERO, last: None })

@@ -59,6 +59,9 @@ fn the_version_is_raised_only_once_every_member_supports_it() {
             assert!(node == 1 || refusal.contains("needs cluster version 3"), "{refusal}");
         }
         nodes.push(restart(&cluster, node, evenkeel()));
+        for command in ["HSET a b c", "BLPOP a 0"] {
+            crate::resp::check(&mut cluster.connect(node), command, "needs cluster version 3");
+        }
     }
     wait_until("the bit commands work", || {
         cluster.connect(1).ask("BITCOUNT bits") == Reply::Integer(0)

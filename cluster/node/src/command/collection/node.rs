@@ -179,6 +179,10 @@ pub(super) fn put_number(number: u64, target: &mut Vec<u8>) {
 
 #[inline]
 pub(super) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
+    if let [small @ ..0x80, rest @ ..] = *bytes {
+        *bytes = rest;
+        return Some((*small).into());
+    }
     prost::encoding::decode_varint(bytes).ok()
 }
 

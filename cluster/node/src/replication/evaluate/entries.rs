@@ -68,7 +68,8 @@ impl Draft<'_> {
 
 impl Evaluated {
     /// Fails with an error reply if the write is too large.
-    pub(crate) fn entries(&self,
+    pub(crate) fn entries(
+        &self,
         group: &Group,
         request: &Request,
 
