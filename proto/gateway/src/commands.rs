@@ -259,7 +259,9 @@ pub(crate) fn execute_registered<S: Service>(
     }
     let (keyspace, row, is_resp3) =
         (ctx.session.keyspace, command.row(), ctx.session.protocol == Protocol::Resp3);
-    match node.execute_registered(keyspace, command, &ctx.session.order) {
+    let delayed = blocking::read_after_pops(ctx, &node, command).map(Execution::Pending);
+    match delayed.unwrap_or_else(|| node.execute_registered(keyspace, command, &ctx.session.order))
+    {
         Execution::Done(reply) => {
             Outcome::Reply(if is_resp3 { row.reply_for_resp3(reply) } else { reply })
         }

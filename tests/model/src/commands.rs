@@ -110,6 +110,11 @@ impl Model {
         self
     }
 
+    const fn every_second_key(mut self) -> Model {
+        self.declared.as_mut().expect("a declared command").keys.step = 2;
+        self
+    }
+
     const fn with(mut self, options: &'static [&'static str]) -> Model {
         self.options = options;
         self

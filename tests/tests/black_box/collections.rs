@@ -63,6 +63,9 @@ fn each_mode_has_its_size_limit() {
         check(client, "DBSIZE", "Integer(1)");
         assert_eq!(client.ask("KEYS *"), Reply::Array(vec![client.ask("RANDOMKEY")]));
     }
+    check(client, "SADD s 10 9 -1.5", "Integer(3)");
+    assert_eq!(client.ask("SORT s DESC LIMIT 1 1"), Reply::Array(vec![Reply::Bulk("9".into())]));
+    check(client, "SORT s BY w*", "not supported");
     check(client, "EVENKEEL KEYSPACE SPLIT ranges g", "OK");
     check(client, "KEYRANGE - + WITHVALUES", "Null");
     check(client, "HLEN h", "900");
@@ -150,7 +153,11 @@ fn blocked_clients_are_served_in_order_unless_they_have_left() {
         assert!(matches!(ended.reply(), Ok(Reply::Error(it)) if it.starts_with("UNBLOCKED")));
         wait_for_blocked(client, 2);
         check(client, "SET a text", "OK");
-        check(client, "RPUSH b 1 2 3", "Integer(3)");
+        client.send("RPUSH b 1 2 3\nLLEN b");
+        let lens = [(); 2].map(|()| client.reply().unwrap());
+        // With a log, the delay of the read can end before the pops.
+        assert!(keyspace != 1 || lens == [3, 1].map(Reply::Integer), "{lens:?}");
+
         for (waiter, element) in [(&mut first, "1"), (&mut second, "2")] {
             assert_eq!(
                 waiter.reply().unwrap(),

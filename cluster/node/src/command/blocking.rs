@@ -20,6 +20,8 @@ pub struct BlockingPop {
     pub(crate) command: OwnedCommand,
     /// The keys to pop from, by priority.
     pub(crate) keys: Vec<Bytes>,
+    /// Those keys, and the destination of a move.
+    pub(crate) targets: Vec<Bytes>,
     pub(crate) timeout: Option<Duration>,
 }
 
@@ -36,9 +38,15 @@ impl BlockingPop {
             arguments.count() - 1
         })?;
         let (owned, is_move) = (OwnedCommand::new(arguments), spec.has(FLAG_DENYOOM));
-        let keys = command.keys().take(if is_move { 1 } else { usize::MAX });
-        let keys = keys.map(|(key, _)| Bytes::copy_from_slice(key)).collect();
-        Some(BlockingPop { row, command: owned, keys, timeout: parse_timeout(timeout).ok()? })
+        let targets = Vec::from_iter(command.keys().map(|(key, _)| Bytes::copy_from_slice(key)));
+        let keys = if is_move { targets[..1].to_vec() } else { targets.clone() };
+        Some(BlockingPop {
+            row,
+            command: owned,
+            keys,
+            targets,
+            timeout: parse_timeout(timeout).ok()?,
+        })
     }
 
     /// Returns whether one request can try all keys without a transaction across shards.

@@ -59,6 +59,7 @@ pub mod scatter;
 pub mod script;
 mod set_algebra;
 mod sets;
+mod sort;
 mod sorted_sets;
 pub(crate) mod step;
 mod strings;

@@ -18,7 +18,7 @@ pub use super::permissions::KeyPermissions;
 use super::permissions::pair_with_keys;
 use super::{
     EvalResult, Evaluation, REPLY_SIZE_MAX, Seen, View, bits, events, hashes, lists, rejected,
-    restore, sets, sorted_sets, value_size,
+    restore, sets, sort, sorted_sets, value_size,
 };
 
 const FAMILIES: &[&[DataCommand]] = &[
@@ -27,6 +27,7 @@ const FAMILIES: &[&[DataCommand]] = &[
     lists::COMMANDS,
     sets::COMMANDS,
     sorted_sets::COMMANDS,
+    sort::COMMANDS,
     restore::COMMANDS,
 ];
 
@@ -39,6 +40,9 @@ static BY_NAME: LazyLock<Vec<&DataCommand>> = LazyLock::new(|| {
 /// Evaluates a command. It gets the arguments after the name, in a number that the arity allows. It
 /// must access only the keys that the row declares.
 pub(super) type Handler = for<'a> fn(&mut Evaluation<'_, 'a>, List<'a>) -> EvalResult<'a>;
+
+/// Returns a key that follows an option, such as `STORE`.
+type FindKey = fn(List<'_>) -> Option<&[u8]>;
 
 /// The row of a data command.
 #[derive(Debug)]
@@ -60,6 +64,7 @@ pub struct DataCommand {
     pub(super) returned_count: Option<fn(List<'_>) -> usize>,
     /// See `reply_for_resp3`.
     has_pairs: bool,
+    optional_key: FindKey,
     handler: Handler,
 }
 
@@ -101,6 +106,7 @@ impl DataCommand {
             kind: None,
             returned_count: None,
             has_pairs: false,
+            optional_key: |_| None,
             handler,
         }
     }
@@ -141,6 +147,10 @@ impl DataCommand {
     /// See `Spec::with_key_count`.
     pub(super) const fn counting_keys(self, index: u8) -> DataCommand {
         DataCommand { spec: self.spec.with_key_count(index), ..self }
+    }
+
+    pub(super) const fn with_optional_key(self, optional_key: FindKey) -> DataCommand {
+        DataCommand { optional_key, ..self }
     }
 
     pub(super) const fn blocking(mut self) -> DataCommand {
@@ -187,9 +197,14 @@ impl<'a> Registered<'a> {
     /// Returns each key with the permissions that the command needs on it.
     pub fn keys(self) -> impl Iterator<Item = (&'a [u8], KeyPermissions)> {
         let mut keys = self.row.spec.keys_of(self.arguments.list(0));
-        // With an invalid number of keys, the first argument routes the command, which then fails.
-        let first = keys.next().or(self.arguments.get(1));
-        pair_with_keys(first.into_iter().chain(keys), self.row.permissions)
+        // With an invalid number of keys, the argument after it routes the command, which then fails.
+        let first = keys
+            .next()
+            .or_else(|| self.arguments.get(usize::from(self.row.spec.key_count_index?) + 1));
+        pair_with_keys(
+            first.into_iter().chain(keys).chain((self.row.optional_key)(self.arguments.list(1))),
+            self.row.permissions,
+        )
     }
 
     pub(super) fn run(self, evaluation: &mut Evaluation<'_, 'a>) -> EvalResult<'a> {

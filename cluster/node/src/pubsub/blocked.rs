@@ -2,9 +2,9 @@
 //!
 //! Only the first client of a key is told to try it. When that one leaves, the next is told.
 
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 use bytes::Bytes;
 use evenkeel_wire::peer::pubsub::{Frame, Kind, Publication};
@@ -19,6 +19,10 @@ pub struct Waiter {
     pub(crate) woken: Notify,
     /// The reply with which the command must end.
     pub(crate) end: RefCell<Option<Reply>>,
+    /// The keyspace, and the keys that the command may change.
+    pub(crate) targets: OnceCell<(u8, Vec<Bytes>)>,
+    /// It was told to try its keys, and has not finished that.
+    pub(crate) is_trying: Cell<bool>,
 }
 
 /// The waiters of one key, by the type that they want and then by arrival.
@@ -28,6 +32,8 @@ type Queue = BTreeMap<(&'static str, u64), Rc<Waiter>>;
 pub(super) struct Queues {
     by_name: RefCell<BTreeMap<Vec<u8>, Queue>>,
     arrival_count: Cell<u64>,
+    /// Includes each waiter that `is_trying`.
+    trying: RefCell<Vec<Weak<Waiter>>>,
     /// The subscriptions that have no queue. They last until the next ping, because most clients block again.
     unused: RefCell<BTreeSet<Vec<u8>>>,
 }
@@ -100,7 +106,29 @@ impl Broker {
         let firsts = std::iter::successors(queue.first_key_value(), |((type_name, _), _)| {
             queue.range((*type_name, u64::MAX)..).next()
         });
-        firsts.for_each(|(_, waiter)| waiter.woken.notify_one());
+        firsts.for_each(|(_, waiter)| self.wake(waiter));
+    }
+
+    /// Returns whether a blocked client of this node may be about to change a key.
+    pub fn is_being_popped(&self, keyspace: u8, key: &[u8]) -> bool {
+        let changes_key = |it: &Waiter| {
+            it.targets.get().is_some_and(|(number, keys)| {
+                *number == keyspace && keys.iter().any(|it| it == key)
+            })
+        };
+        self.blocked
+            .trying
+            .borrow()
+            .iter()
+            .filter_map(Weak::upgrade)
+            .any(|it| it.is_trying.get() && changes_key(&it))
+    }
+
+    fn wake(&self, waiter: &Rc<Waiter>) {
+        let mut trying = self.blocked.trying.borrow_mut();
+        trying.retain(|it| it.upgrade().is_some_and(|it| it.is_trying.get()));
+        trying.extend((!waiter.is_trying.replace(true)).then(|| Rc::downgrade(waiter)));
+        waiter.woken.notify_one();
     }
 }
 
@@ -130,7 +158,7 @@ impl Drop for Place<'_> {
             } else if let Some((_, next)) =
                 queue.range(self.position..).next().filter(|_| self.leads(queue))
             {
-                next.woken.notify_one();
+                self.broker.wake(next);
             }
         }
 

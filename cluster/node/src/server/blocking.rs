@@ -14,6 +14,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::Outcome;
 use evenkeel_wire::reply::Reply;
+use futures_util::FutureExt;
 
 use crate::command::collection::Kind;
 use crate::command::{BlockingPop, Invocation};
@@ -67,6 +68,7 @@ impl Blocked<'_> {
                 self.try_pop(&self.pop.for_key(key)).await?;
             }
         }
+        self.waiter.targets.get_or_init(|| (self.keyspace, self.pop.targets.clone()));
         let (broker, woken) = (&self.node.broker, &self.waiter.woken);
         let place = broker
             .enqueue(self.waiter, self.keyspace, &self.pop.keys, self.type_name())
@@ -75,12 +77,16 @@ impl Blocked<'_> {
             .await?;
         loop {
             self.try_keys(&place).await?;
-            self.within(POLL_INTERVAL, woken.notified()).await?;
+            if woken.notified().now_or_never().is_none() {
+                self.waiter.is_trying.set(false);
+                self.within(POLL_INTERVAL, woken.notified()).await?;
+            }
         }
     }
 
     /// Reads before it pops, so that no write is left retrying while a shard has no leader.
     async fn try_keys(&self, place: &Place<'_>) -> Step {
+        self.check()?;
         let is_passing = |it: &Reply| {
             it.error_kind()
                 .is_some_and(|it| it.is_transient() && it.outcome() == Outcome::NotApplied)

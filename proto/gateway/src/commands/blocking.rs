@@ -1,16 +1,19 @@
 //! Blocking pops, and `CLIENT UNBLOCK`.
 
 use std::rc::Rc;
+use std::time::Duration;
 
 use evenkeel_node::api::PendingReply;
 use evenkeel_node::command::BlockingPop;
+use evenkeel_node::command::registry::Registered;
 use evenkeel_node::node::Node;
 use evenkeel_node::pubsub::Waiter;
+use evenkeel_runtime::{sleep, timeout};
 use evenkeel_wire::command::{CommandError, OwnedCommand};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
-use evenkeel_wire::table::{FLAG_ADMIN, FLAG_DANGEROUS, FLAG_LOADING, Spec};
+use evenkeel_wire::table::{FLAG_ADMIN, FLAG_DANGEROUS, FLAG_LOADING, FLAG_READONLY, Spec};
 use futures_util::FutureExt;
 
 use super::{CommandContext, Outcome, is};
@@ -19,6 +22,10 @@ use crate::security::resp::{check_queued, error_text};
 use crate::security::rules::admin;
 use crate::service::Service;
 use crate::session::Queued;
+
+/// Maximum time that a read waits for blocked clients, and the pause between its checks.
+const READ_DELAY_MAX: Duration = Duration::from_millis(100);
+const READ_PAUSE: Duration = Duration::from_millis(1);
 
 pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
     let spec = Spec::new(
@@ -56,6 +63,36 @@ pub(super) fn start<S: Service>(
         },
         Outcome::Reply,
     )
+}
+
+/// Delays a read while blocked clients of this node are taking what was pushed to its keys. In Redis, no
+/// command runs between a push and those pops.
+pub(super) fn read_after_pops<S>(
+    ctx: &mut CommandContext<'_, S>,
+    node: &Rc<Node>,
+    command: Registered<'_>,
+) -> Option<PendingReply> {
+    let (keyspace, row) = (ctx.session.keyspace, command.row());
+    let must_wait = move |node: &Node, command: Registered<'_>| {
+        command.keys().any(|(key, _)| node.broker().is_being_popped(keyspace, key))
+    };
+    if !row.spec().has(FLAG_READONLY) || !must_wait(node, command) {
+        return None;
+    }
+    ctx.session.is_barrier_pending = true;
+    let (node, order, owned) =
+        (Rc::clone(node), ctx.session.order.clone(), OwnedCommand::new(ctx.arguments));
+    Some(Box::pin(async move {
+        let arguments = owned.arguments();
+        let command = row.bind(&arguments).expect("the arguments were valid before");
+        let pops = async {
+            while must_wait(&node, command) {
+                sleep(READ_PAUSE).await;
+            }
+        };
+        let _elapsed = timeout(READ_DELAY_MAX, pops).await;
+        node.execute_registered(keyspace, command, &order).reply().await
+    }))
 }
 
 fn unblock<S: Service>(ctx: &CommandContext<'_, S>) -> Outcome {

@@ -148,7 +148,9 @@ pub fn double_text(number: f64) -> String {
     } else if size == 0.0 || (1e-5..1e17).contains(&size) {
         write!(text, "{number}")
     } else {
-        write!(text, "{number:e}")
+        text.write_str(
+            &alloc::format!("{number:e}").replace('e', if size < 1.0 { "e" } else { "e+" }),
+        )
     };
     result.expect("writing to a string does not fail");
     text

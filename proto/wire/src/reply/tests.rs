@@ -40,7 +40,7 @@ fn every_type_encodes_in_both_protocols() {
     check(&Reply::Double(3.0), "$1\\r\\n3\\r\\n", ",3\\r\\n");
     check(&Reply::Double(f64::NEG_INFINITY), "$4\\r\\n-inf\\r\\n", ",-inf\\r\\n");
     check(&Reply::Double(f64::NAN), "$3\\r\\nnan\\r\\n", ",nan\\r\\n");
-    check(&Reply::Double(1e300), "$5\\r\\n1e300\\r\\n", ",1e300\\r\\n");
+    check(&Reply::Double(1e300), "$6\\r\\n1e+300\\r\\n", ",1e+300\\r\\n");
     check(&Reply::Boolean(true), ":1\\r\\n", "#t\\r\\n");
     check(&Reply::BigNumber("12".into()), "$2\\r\\n12\\r\\n", "(12\\r\\n");
     let verbatim = Reply::Verbatim { format: *b"txt", text: Bytes::from_static(b"hi") };

@@ -10,7 +10,7 @@ use std::rc::Rc;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
-use super::node::{LEAF_SIZE_MAX, Node, Stored, Subtree};
+use super::node::{LEAF_SIZE_MAX, Stored, Subtree, TreeNode};
 use super::{Result, damaged, hidden_keys};
 use crate::command::{EvalError, Seen, Update, View, rejected};
 
@@ -59,7 +59,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
         &self,
         subtree: &'n mut Subtree<'v>,
         height: u8,
-    ) -> Result<&'n mut Node<'v>> {
+    ) -> Result<&'n mut TreeNode<'v>> {
         if let (None, Some(stored)) = (&subtree.node, subtree.stored) {
             let bytes = match stored {
                 Stored::Inline(bytes) => {
@@ -67,8 +67,8 @@ impl<'v, 'a> Chunks<'v, 'a> {
                 }
                 Stored::Chunk(number) => self.read(number)?,
             };
-            subtree.node = Node::decode(bytes, height == 0, subtree.len);
-            if let (1, Some(Node::Branch(children))) = (height, &subtree.node)
+            subtree.node = TreeNode::decode(bytes, height == 0, subtree.len);
+            if let (1, Some(TreeNode::Branch(children))) = (height, &subtree.node)
                 && let (READ_AHEAD_ROUND_MIN.., ..READ_AHEAD_TOTAL_MAX) = self.view.fetch_totals()
             {
                 let numbers = children.iter().filter_map(|it| {
@@ -100,8 +100,8 @@ impl<'v, 'a> Chunks<'v, 'a> {
                 subtree.encode(chunk, target);
                 return Ok(true);
             }
-            (None, Some(Node::Leaf(bytes))) => std::mem::take(bytes),
-            (None, Some(Node::Branch(children))) => {
+            (None, Some(TreeNode::Leaf(bytes))) => std::mem::take(bytes),
+            (None, Some(TreeNode::Branch(children))) => {
                 let mut bytes = Vec::with_capacity(12 * children.len());
                 for child in children {
                     self.store(child, false, &mut bytes)?;

@@ -19,7 +19,7 @@ const BRANCH_SIZE_MAX: usize = 640;
 /// The approximate size of a subtree in a chunk, without its separator.
 const SUBTREE_OVERHEAD: usize = 6;
 
-pub(super) enum Node<'v> {
+pub(super) enum TreeNode<'v> {
     /// The encoded items.
     Leaf(Cow<'v, [u8]>),
     Branch(Vec<Subtree<'v>>),
@@ -33,7 +33,7 @@ pub(super) struct Subtree<'v> {
     /// `None` if the node has changed.
     pub(super) stored: Option<Stored<'v>>,
     /// `None` if the node has not been needed.
-    pub(super) node: Option<Node<'v>>,
+    pub(super) node: Option<TreeNode<'v>>,
 }
 
 #[derive(Clone, Copy)]
@@ -49,31 +49,31 @@ pub(super) struct Item<'n> {
     pub(super) span: Range<usize>,
 }
 
-impl<'v> Node<'v> {
-    pub(super) fn decode(mut bytes: &'v [u8], is_leaf: bool, len: usize) -> Option<Node<'v>> {
+impl<'v> TreeNode<'v> {
+    pub(super) fn decode(mut bytes: &'v [u8], is_leaf: bool, len: usize) -> Option<TreeNode<'v>> {
         if is_leaf {
             let found = items(bytes).fold((0, 0), |(count, _), it| (count + 1, it.span.end));
-            return (found == (len, bytes.len())).then_some(Node::Leaf(bytes.into()));
+            return (found == (len, bytes.len())).then_some(TreeNode::Leaf(bytes.into()));
         }
         let mut children = Vec::with_capacity(bytes.len().min(BRANCH_SIZE_MAX) / 4);
         while !bytes.is_empty() {
             children.push(Subtree::decode(&mut bytes).filter(|it| it.len != 0)?);
         }
-        Some(Node::Branch(children)).filter(|it| len != 0 && it.len() == len)
+        Some(TreeNode::Branch(children)).filter(|it| len != 0 && it.len() == len)
     }
 
     pub(super) fn len(&self) -> usize {
         match self {
-            Node::Leaf(bytes) => items(bytes).count(),
-            Node::Branch(children) => children.iter().map(|it| it.len).sum(),
+            TreeNode::Leaf(bytes) => items(bytes).count(),
+            TreeNode::Branch(children) => children.iter().map(|it| it.len).sum(),
         }
     }
 
     /// Returns the size as a percentage of that at which the node is split.
     pub(super) fn fill_percent(&self) -> usize {
         match self {
-            Node::Leaf(bytes) => 100 * bytes.len() / LEAF_SIZE_MAX,
-            Node::Branch(children) => {
+            TreeNode::Leaf(bytes) => 100 * bytes.len() / LEAF_SIZE_MAX,
+            TreeNode::Branch(children) => {
                 let sizes = children.iter().map(|it| SUBTREE_OVERHEAD + it.separator.len());
                 100 * sizes.sum::<usize>() / BRANCH_SIZE_MAX
             }
@@ -86,18 +86,18 @@ impl<'v> Node<'v> {
             return None;
         }
         let (separator, upper) = match self {
-            Node::Leaf(bytes) => {
+            TreeNode::Leaf(bytes) => {
                 let pairs = items(bytes).zip(items(bytes).skip(1));
                 let (last, first) =
                     pairs.min_by_key(|(it, _)| it.span.end.abs_diff(bytes.len() / 2))?;
                 let (separator, at) = (separator(last.key, first.key), first.span.start);
-                (separator, Node::Leaf(bytes.to_mut().split_off(at).into()))
+                (separator, TreeNode::Leaf(bytes.to_mut().split_off(at).into()))
             }
             // Two children in each half keep the height logarithmic, even with long separators.
-            Node::Branch(children) if children.len() < 4 => return None,
-            Node::Branch(children) => {
+            TreeNode::Branch(children) if children.len() < 4 => return None,
+            TreeNode::Branch(children) => {
                 let mut upper = children.split_off(children.len() / 2);
-                (std::mem::take(&mut upper[0].separator), Node::Branch(upper))
+                (std::mem::take(&mut upper[0].separator), TreeNode::Branch(upper))
             }
         };
         Some(Subtree { separator, ..Subtree::new(upper) })
@@ -106,8 +106,10 @@ impl<'v> Node<'v> {
     /// Appends the next node of the same level, which must be loaded.
     pub(super) fn append(&mut self, next: Subtree<'v>) {
         match (self, next.node) {
-            (Node::Leaf(bytes), Some(Node::Leaf(more))) => bytes.to_mut().extend_from_slice(&more),
-            (Node::Branch(children), Some(Node::Branch(mut more))) => {
+            (TreeNode::Leaf(bytes), Some(TreeNode::Leaf(more))) => {
+                bytes.to_mut().extend_from_slice(&more)
+            }
+            (TreeNode::Branch(children), Some(TreeNode::Branch(mut more))) => {
                 more[0].separator = next.separator;
                 children.append(&mut more);
             }
@@ -117,7 +119,7 @@ impl<'v> Node<'v> {
 }
 
 impl<'v> Subtree<'v> {
-    pub(super) fn new(node: Node<'v>) -> Subtree<'v> {
+    pub(super) fn new(node: TreeNode<'v>) -> Subtree<'v> {
         Subtree { separator: Cow::Borrowed(&[]), len: node.len(), stored: None, node: Some(node) }
     }
 
@@ -146,7 +148,7 @@ impl<'v> Subtree<'v> {
 
 impl Default for Subtree<'_> {
     fn default() -> Self {
-        Subtree::new(Node::Leaf(Cow::Borrowed(&[])))
+        Subtree::new(TreeNode::Leaf(Cow::Borrowed(&[])))
     }
 }
 

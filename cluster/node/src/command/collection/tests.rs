@@ -229,6 +229,14 @@ fn a_change_of_a_large_collection_writes_little_and_takes_few_rounds() {
 }
 
 #[test]
+fn a_range_of_names_needs_only_ordered_names() {
+    assert_eq!(
+        filled("ZADD", 300).ask(&format!("ZLEXCOUNT k (member:{:020} [member:{:020}", 7, 207)),
+        Reply::Integer(200)
+    );
+}
+
+#[test]
 fn a_scan_returns_every_member_while_those_before_it_are_removed() {
     let mut keys = filled("SADD", 1000);
     let remove = |keys: &mut Keys, page: &[Reply]| {

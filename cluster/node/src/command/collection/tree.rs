@@ -6,7 +6,7 @@
 use std::ops::Range;
 
 use super::chunks::Chunks;
-use super::node::{LEAF_SIZE_MAX, Node, Subtree, encode_item, items, separator};
+use super::node::{LEAF_SIZE_MAX, Subtree, TreeNode, encode_item, items, separator};
 use super::{Result, each};
 
 /// This bounds the recursion. It suffices for 2^32 items.
@@ -62,12 +62,12 @@ impl<'v> Tree<'v> {
         let (mut subtree, mut height, mut rank) = (&mut self.top, self.height, 0);
         loop {
             match chunks.load(subtree, height)? {
-                Node::Branch(children) => {
+                TreeNode::Branch(children) => {
                     let index = child_with(children, key);
                     rank += children[..index].iter().map(|it| it.len).sum::<usize>();
                     (subtree, height) = (&mut children[index], height - 1);
                 }
-                Node::Leaf(bytes) => {
+                TreeNode::Leaf(bytes) => {
                     for item in items(bytes) {
                         if is_at_most(key, item.key) {
                             return Ok((rank, (key == item.key).then_some(item.value)));
@@ -99,7 +99,7 @@ impl<'v> Tree<'v> {
         let mut siblings = put(chunks, &mut self.top, self.height, position, value)?;
         if !siblings.is_empty() {
             siblings.insert(0, std::mem::take(&mut self.top));
-            *self = Tree { height: self.height + 1, top: Subtree::new(Node::Branch(siblings)) };
+            *self = Tree { height: self.height + 1, top: Subtree::new(TreeNode::Branch(siblings)) };
         }
         Ok(())
     }
@@ -113,7 +113,7 @@ impl<'v> Tree<'v> {
         if self.top.len == 0 {
             *self = Tree::default();
         }
-        while let Some(Node::Branch(children)) = &mut self.top.node
+        while let Some(TreeNode::Branch(children)) = &mut self.top.node
             && let [only] = &mut children[..]
         {
             let top = std::mem::take(only);
@@ -160,10 +160,10 @@ fn visit<'v>(
     visitor: &mut Visitor<'_>,
 ) -> Result<()> {
     match chunks.load(subtree, height)? {
-        Node::Leaf(bytes) => {
+        TreeNode::Leaf(bytes) => {
             items(bytes).take(ranks.end).skip(ranks.start).for_each(|it| visitor(it.key, it.value))
         }
-        Node::Branch(children) => {
+        TreeNode::Branch(children) => {
             each(overlapping(children, ranks), |(child, own)| {
                 visit(chunks, child, height - 1, own, visitor)
             })?;
@@ -182,7 +182,7 @@ fn put<'v>(
 ) -> Result<Vec<Subtree<'v>>> {
     let len = subtree.len;
     subtree.len = match chunks.load(subtree, height)? {
-        Node::Branch(children) => {
+        TreeNode::Branch(children) => {
             let mut index = 0;
             match &mut position {
                 Position::Key(key) => index = child_with(children, key),
@@ -196,7 +196,7 @@ fn put<'v>(
             children.splice(index + 1..index + 1, siblings);
             children.iter().map(|it| it.len).sum()
         }
-        Node::Leaf(bytes) => {
+        TreeNode::Leaf(bytes) => {
             let (key, span) = place_in(bytes, position);
             let (item, is_new) = (encode_item(key, value), span.is_empty());
             // A large item gets a neighbour without being written again.
@@ -205,7 +205,7 @@ fn put<'v>(
                 && LEAF_SIZE_MAX <= bytes.len() + item.len()
             {
                 let separator = separator(key.min(only.key), key.max(only.key));
-                let mut upper = Subtree { separator, ..Subtree::new(Node::Leaf(item.into())) };
+                let mut upper = Subtree { separator, ..Subtree::new(TreeNode::Leaf(item.into())) };
                 if span.start == 0 {
                     std::mem::swap(&mut subtree.stored, &mut upper.stored);
                     std::mem::swap(&mut subtree.node, &mut upper.node);
@@ -234,7 +234,9 @@ fn place_in<'k>(leaf: &[u8], position: Position<'k>) -> (&'k [u8], Range<usize>)
 }
 
 fn split<'v>(subtree: &mut Subtree<'v>) -> Vec<Subtree<'v>> {
-    let Some(mut upper) = subtree.node.as_mut().and_then(Node::split) else { return Vec::new() };
+    let Some(mut upper) = subtree.node.as_mut().and_then(TreeNode::split) else {
+        return Vec::new();
+    };
     subtree.len -= upper.len;
     let after = split(&mut upper);
     split(subtree).into_iter().chain([upper]).chain(after).collect()
@@ -251,12 +253,12 @@ fn remove<'v>(
     let is_whole_leaf = height == 0 && len <= ranks.len();
     subtree.len = match (!is_whole_leaf).then(|| chunks.load(subtree, height)).transpose()? {
         None => 0,
-        Some(Node::Leaf(bytes)) => {
+        Some(TreeNode::Leaf(bytes)) => {
             let offset = |rank| items(bytes).nth(rank).map_or(bytes.len(), |it| it.span.start);
             *bytes = [&bytes[..offset(ranks.start)], &bytes[offset(ranks.end)..]].concat().into();
             len - ranks.len()
         }
-        Some(Node::Branch(children)) => {
+        Some(TreeNode::Branch(children)) => {
             let removed = each(overlapping(children, ranks), |(child, own)| {
                 remove(chunks, child, height - 1, own)
             });

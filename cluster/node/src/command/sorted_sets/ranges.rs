@@ -28,7 +28,7 @@ enum Interval {
 /// A position between two members.
 enum Boundary {
     BeforeScore(f64),
-    /// This assumes that all scores are equal.
+    /// This assumes that the names are in order, as they are if all scores are equal.
     BeforeName(Vec<u8>),
     End,
 }
@@ -172,11 +172,22 @@ impl Boundary {
     fn rank(&self, set: &mut Collection<'_, '_>) -> Result<usize> {
         match self {
             Boundary::BeforeScore(score) => set.rank(*score, &[]),
-            Boundary::BeforeName(name) => set
-                .read(0..set.len().min(1))?
-                .pop()
-                .map_or(Ok(0), |first| set.rank(first.score, name)),
+            Boundary::BeforeName(name) => rank_of_name(set, name),
             Boundary::End => Ok(set.len()),
         }
     }
+}
+
+/// Searches by halves until the remaining members have one score.
+fn rank_of_name(set: &mut Collection<'_, '_>, name: &[u8]) -> Result<usize> {
+    let (mut start, mut end) = (0, set.len());
+    while start < end {
+        let middle = start.midpoint(end);
+        let found = each([start, middle, end - 1], |rank| Ok(set.read(rank..rank + 1)?.remove(0)))?;
+        if found[0].score == found[2].score {
+            return set.rank(found[0].score, name);
+        }
+        (start, end) = if *found[1].name < *name { (middle + 1, end) } else { (start, middle) };
+    }
+    Ok(start)
 }
