@@ -4,7 +4,8 @@ use crate::seeds::run;
 use crate::simulator::value;
 
 /// The search for a bug ends at the first seed that finds it, which is usually among the first few.
-const SEED_COUNT: u64 = 30;
+/// Only about one seed in 30 finds `node/no-write-back`.
+const SEED_COUNT: u64 = 300;
 
 #[test]
 fn the_checkers_find_every_planted_multi_master_bug() {

@@ -16,7 +16,7 @@ const SCRIPTS: &str = "EVAL return 0, EVAL_RO return 0, EVALSHA x 0, EVALSHA_RO 
                        SCRIPT LOAD return, SCRIPT EXISTS x";
 
 /// The permissions that a command needs, and valid examples of the commands that need them.
-const COMMANDS: [(&[&str], &str); 12] = [
+const COMMANDS: [(&[&str], &str); 15] = [
     (
         &[],
         "PING, ECHO x, SELECT 0, SELECT cache, TIME, ROLE, WAIT 0 0, MULTI, EXEC, DISCARD, UNWATCH, \
@@ -48,6 +48,32 @@ const COMMANDS: [(&[&str], &str); 12] = [
         "SET k v GET, GETSET k v, GETEX k, INCR k, DECR k, INCRBY k 1, DECRBY k 1, INCRBYFLOAT k 1, \
          COPY k l, SETBIT k 0 1, BITFIELD k, BITOP NOT k l",
     ),
+    (
+        &["read"],
+        "HEXISTS c f, HGET c f, HGETALL c, HKEYS c, HLEN c, HMGET c f, HRANDFIELD c, HSCAN c 0, \
+         HSTRLEN c f, HVALS c, LINDEX c 0, LLEN c, LPOS c e, LRANGE c 0 1, SCARD c, SDIFF c, \
+         SINTER c, SINTERCARD 1 c, SISMEMBER c e, SMEMBERS c, SMISMEMBER c e, SRANDMEMBER c, \
+         SSCAN c 0, SUNION c, ZCARD c, ZCOUNT c 0 1, ZDIFF 1 c, ZINTER 1 c, ZINTERCARD 1 c, \
+         ZLEXCOUNT c - +, ZMSCORE c e, ZRANDMEMBER c, ZRANGE c 0 1, ZRANGEBYLEX c - +, \
+         ZRANGEBYSCORE c 0 1, ZRANK c e, ZREVRANGE c 0 1, ZREVRANGEBYLEX c + -, ZREVRANGEBYSCORE \
+         c 1 0, ZREVRANK c e, ZSCAN c 0, ZSCORE c e, ZUNION 1 c, SORT c",
+    ),
+    (
+        &["write"],
+        "HDEL c f, HMSET c f v, HSET c f v, HSETNX c f v, LINSERT c AFTER e e, LPUSH c e, LPUSHX \
+         c e, LREM c 0 e, LSET c 0 e, LTRIM c 0 1, RPUSH c e, RPUSHX c e, SADD c e, SREM c e, \
+         ZREM c e, ZREMRANGEBYLEX c - +, ZREMRANGEBYRANK c 0 1, ZREMRANGEBYSCORE c 0 1, \
+         RESTOREPART c list 0 1 0 NX e",
+    ),
+    (
+        &["read", "write"],
+        "HINCRBY c f 1, HINCRBYFLOAT c f 1, BLMOVE c d LEFT LEFT 0.01, BLMPOP 0.01 1 c LEFT, \
+         BLPOP c 0.01, BRPOP c 0.01, BRPOPLPUSH c d 0.01, LMOVE c d LEFT LEFT, LMPOP 1 c LEFT, \
+         LPOP c, RPOP c, RPOPLPUSH c d, SDIFFSTORE d c, SINTERSTORE d c, SUNIONSTORE d c, SMOVE c \
+         d e, SPOP c, BZMPOP 0.01 1 c MIN, BZPOPMAX c 0.01, BZPOPMIN c 0.01, ZADD c 1 e, ZINCRBY \
+         c 1 e, ZDIFFSTORE d 1 c, ZINTERSTORE d 1 c, ZUNIONSTORE d 1 c, ZRANGESTORE d c 0 1, \
+         ZMPOP 1 c MIN, ZPOPMAX c, ZPOPMIN c, SORT c STORE d",
+    ),
     (&["publish"], "PUBLISH c m, SPUBLISH c m"),
     (&["subscribe"], "SUBSCRIBE c, PSUBSCRIBE *, SSUBSCRIBE c"),
     (&["delete"], "DEL k, UNLINK k, VDEL k -, FLUSHDB"),
@@ -68,7 +94,8 @@ const COMMANDS: [(&[&str], &str); 12] = [
     ),
     (
         &["admin"],
-        "FLUSHALL, CLIENT KILL ID 99999, CLIENT UNPAUSE, CONFIG SET timeout 0, CONFIG RESETSTAT, \
+        "FLUSHALL, CLIENT KILL ID 99999, CLIENT UNPAUSE, CLIENT UNBLOCK 99999, \
+         CONFIG SET timeout 0, CONFIG RESETSTAT, \
          CONFIG REWRITE, SLOWLOG GET, SLOWLOG RESET, LATENCY RESET, MEMORY PURGE, DEBUG SLEEP 0, \
          DEBUG SET-ACTIVE-EXPIRE 1, ACL LIST, ACL USERS, ACL GETUSER default, SCRIPT FLUSH, \
          EVENKEEL TRANSFER 0, EVENKEEL MOVE 0 x, EVENKEEL DRAIN x, EVENKEEL JOIN x, EVENKEEL REMOVE x, \
