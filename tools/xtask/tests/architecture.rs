@@ -11,6 +11,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("cluster/core", &[]),
     ("cluster/runtime", &[]),
     ("proto/wire", &[]),
+    ("proto/rdb", &[]),
     ("cluster/lua", &["runtime", "wire"]),
     ("cluster/node", &["core", "engine", "lua", "runtime", "wire"]),
     ("proto/grpc", &["runtime"]),
@@ -20,7 +21,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("tests", &["client", "model"]),
     ("tests/model", &["wire"]),
     ("benches", &["client", "core", "engine", "grpc", "runtime", "wire"]),
-    ("fuzz", &["core", "engine", "gateway", "node", "runtime", "wire"]),
+    ("fuzz", &["core", "engine", "gateway", "node", "rdb", "runtime", "wire"]),
     (
         "tools/evenkeel",
         &["bench", "client", "core", "engine", "gateway", "node", "runtime", "wire"],
