@@ -6,7 +6,7 @@ use evenkeel_wire::table::{
     self, CommandInfo, FLAG_READONLY, FLAG_WRITE, Group, KeyPositions, Name,
 };
 
-use self::Failure::{Rejected, WrongType};
+use self::Failure::{Code, Rejected, WrongType};
 use crate::Difference;
 use crate::reply::Expected;
 use crate::state::{Choices, Entry, Evaluation, State};
@@ -22,6 +22,7 @@ mod keyspace;
 mod lists;
 mod sets;
 mod sorted_sets;
+mod streams;
 mod strings;
 pub(crate) mod transactions;
 
@@ -37,6 +38,7 @@ const FAMILIES: &[(Option<Type>, &[Model])] = &[
     (Some(Type::List), lists::MODELS),
     (Some(Type::Set), sets::MODELS),
     (Some(Type::SortedSet), sorted_sets::MODELS),
+    (Some(Type::Stream), streams::MODELS),
 ];
 
 /// The model of one command.
@@ -63,10 +65,12 @@ type Outcome = Result<Expected, Failure>;
 /// Why a command fails without any effect.
 enum Failure {
     /// `ERR`. When all keys are absent, only invalid arguments may cause this; other errors are then
-    /// an `Expected::Error`. See `has_valid_arguments`.
+    /// a `Code` or an `Expected::Error`. See `has_valid_arguments`.
     Rejected,
     /// `WRONGTYPE`.
     WrongType,
+    /// An error with this code, for an absent key or consumer group.
+    Code(&'static str),
 }
 
 const fn model(name: &'static str, arguments: &'static str, apply: Apply) -> Model {
@@ -93,13 +97,23 @@ fn models() -> impl Iterator<Item = &'static Model> {
     FAMILIES.iter().flat_map(|(_, models)| *models)
 }
 
-fn declared(name: &[u8]) -> Option<&'static CommandInfo> {
-    models().find(|model| model.name.as_bytes().eq_ignore_ascii_case(name))?.declared.as_ref()
+fn declared(command: &[Vec<u8>]) -> Option<&'static CommandInfo> {
+    let is_named = |model: &&Model| {
+        let mut words = command.iter();
+        model
+            .name
+            .split('|')
+            .all(|name| words.next().is_some_and(|word| word.eq_ignore_ascii_case(name.as_bytes())))
+    };
+    models().find(is_named)?.declared.as_ref()
 }
 
-/// Returns whether a command or subcommand, such as `get`, has a model.
+/// Returns whether a command or subcommand, such as `get`, has a model. A command with subcommands
+/// has one if any of them does.
 pub fn has_model(name: &str) -> bool {
-    data_commands().filter_map(model_of).any(|model| model.name == name)
+    data_commands()
+        .filter_map(model_of)
+        .any(|model| model.name == name || model.name.split('|').next() == Some(name))
 }
 
 impl Model {
@@ -146,7 +160,7 @@ pub(crate) fn commands_of(kind: Type) -> Vec<&'static CommandInfo> {
 
 /// Returns the table entry of a command, or of its subcommand if it has one.
 pub(crate) fn info_of(command: &[Vec<u8>]) -> Option<&'static CommandInfo> {
-    let info = table::lookup(command.first()?).or_else(|| declared(&command[0]))?;
+    let info = table::lookup(command.first()?).or_else(|| declared(command))?;
     if info.subcommands.is_empty() { Some(info) } else { info.subcommand(command.get(1)?) }
 }
 
@@ -164,6 +178,9 @@ pub(crate) fn is_write(command: &[Vec<u8>]) -> bool {
 }
 
 pub(crate) fn keys_of(command: &[Vec<u8>]) -> Vec<&[u8]> {
+    if let Some(keys) = streams::keys_of(command) {
+        return keys.iter().map(Vec::as_slice).collect();
+    }
     let Some(keys) = info_of(command).map(|info| info.keys).filter(|keys| keys.first != 0) else {
         return Vec::new();
     };
@@ -202,13 +219,13 @@ pub(crate) fn receive(evaluation: &mut Evaluation<'_>, command: &[Vec<u8>]) -> E
 
 fn can_be_queued(evaluation: &Evaluation<'_>, command: &[Vec<u8>]) -> bool {
     !evaluation.has(Difference::ArgumentsCheckedWhenQueued)
-        || declared(&command[0]).is_some()
+        || declared(command).is_some()
         || has_valid_arguments(evaluation, command)
 }
 
 fn has_valid_arguments(evaluation: &Evaluation<'_>, command: &[Vec<u8>]) -> bool {
     let (state, choices) = (State::default(), &mut Choices::default());
-    apply(&mut Evaluation { state, choices, ..*evaluation }, command).is_ok()
+    !matches!(apply(&mut Evaluation { state, choices, ..*evaluation }, command), Err(Rejected))
 }
 
 fn has_key_of_other_type(state: &State, command: &[Vec<u8>]) -> bool {
@@ -220,6 +237,7 @@ fn has_key_of_other_type(state: &State, command: &[Vec<u8>]) -> bool {
 fn execute(it: &mut Evaluation<'_>, command: &[Vec<u8>]) -> Expected {
     match apply(it, command) {
         Ok(expected) => expected,
+        Err(Code(code)) => Expected::Error(code),
         // A server may check the arguments and the types in either order.
         Err(_)
             if has_key_of_other_type(&it.state, command) && !has_valid_arguments(it, command) =>

@@ -29,6 +29,8 @@ pub enum Difference {
     ArgumentsCheckedWhenQueued,
     /// `MEMORY USAGE` ignores the value of `SAMPLES`, even a negative one.
     SamplesIgnored,
+    /// Trimming a stream with `~` depends only on numbers of entries, not on how they are stored.
+    TrimsByCount,
 }
 
 impl Difference {
@@ -54,6 +56,7 @@ impl Difference {
             }
             Difference::ArgumentsCheckedWhenQueued => "MULTI; INCRBY a one; EXEC",
             Difference::SamplesIgnored => "MEMORY USAGE a SAMPLES -1",
+            Difference::TrimsByCount => "XADD a 1 f v; XADD a 2 f v; XDEL a 2; XTRIM a MINID ~ 2",
         }
     }
 }

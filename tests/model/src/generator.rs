@@ -12,6 +12,7 @@ use crate::{Checker, Command};
 
 mod arguments;
 mod collections;
+mod streams;
 #[cfg(test)]
 mod tests;
 
@@ -51,6 +52,7 @@ pub struct Generator {
     scope: Scope,
     /// Selects the collection type of each hash tag. Empty unless collections are enabled.
     type_indexes: Vec<usize>,
+    has_streams: bool,
     /// The number of keys in the last `counted-keys`.
     counted_key_count: usize,
     /// Makes the names of replacement keys unique.
@@ -75,6 +77,7 @@ impl Generator {
             is_one_tag: false,
             scope: Scope::Strings,
             type_indexes: Vec::new(),
+            has_streams: false,
             counted_key_count: 0,
             replaced_count: 0,
             retired: Vec::new(),

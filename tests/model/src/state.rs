@@ -4,7 +4,7 @@
 //! calls `choose`, and `Choices` repeats the evaluation for every combination of results.
 //!
 //! **Invariant.** Every change of a key goes through `put` or `remove`, so `WATCH` notices it even
-//! if the old value is restored.
+//! if the old value is restored. The exception is `metadata_mut`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -44,6 +44,23 @@ pub(crate) struct State {
     /// Keys that have expired. The server may still store and count them.
     pub(crate) expired: BTreeSet<Rc<[u8]>>,
     pub(crate) connection: Connection,
+    /// The results of `has_old`.
+    old_behaviours: BTreeMap<OldBehaviour, bool>,
+}
+
+/// A behaviour of streams that Redis 7.0 has, and Valkey 9 and Evenkeel do not.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum OldBehaviour {
+    /// A claim or a read of new entries creates its consumer only if it returns an entry.
+    ConsumerNeedsDelivery,
+    /// `entries-read` and `lag` ignore that unread entries before the first entry were removed.
+    LagIgnoresTrimming,
+    /// `XSETID` accepts an id below that of a deleted entry.
+    LastIdBelowDeleted,
+    /// `XINFO` has neither `inactive` nor `active-time`.
+    NoActiveTime,
+    /// `XREAD` rejects the id `+`.
+    NoReadOfLastEntry,
 }
 
 /// The transaction state of the connection.
@@ -139,6 +156,15 @@ impl Evaluation<'_> {
         self.context.server == Server::Redis && self.choose()
     }
 
+    /// Like `choose_for_redis`, but the state keeps the result. A behaviour that only later replies
+    /// reveal would otherwise double the number of states with each command.
+    pub(crate) fn has_old(&mut self, behaviour: OldBehaviour) -> bool {
+        let known = self.state.old_behaviours.get(&behaviour).copied();
+        let result = known.unwrap_or_else(|| self.choose_for_redis());
+        self.state.old_behaviours.insert(behaviour, result);
+        result
+    }
+
     /// Returns whether `one` is strictly before `other`.
     pub(crate) fn is_before(&mut self, one: Interval, other: Interval) -> bool {
         one.latest_ms < other.earliest_ms || one.earliest_ms < other.latest_ms && self.choose()
@@ -173,6 +199,12 @@ impl Evaluation<'_> {
         if self.state.keys.remove(key).is_some() {
             self.record_change(key);
         }
+    }
+
+    /// Returns a key's value, for a change that `WATCH` may or may not notice.
+    pub(crate) fn metadata_mut(&mut self, key: &[u8]) -> Option<&mut Value> {
+        self.allow_abort(key);
+        self.state.keys.get_mut(key).map(|entry| &mut Rc::make_mut(entry).value)
     }
 
     /// Records a command that the server may or may not count as a change of the key.

@@ -2,12 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use self::stream::Stream;
+
+pub(crate) mod stream;
+
 pub(crate) type Hash = BTreeMap<Vec<u8>, Vec<u8>>;
 pub(crate) type List = Vec<Vec<u8>>;
 pub(crate) type Set = BTreeSet<Vec<u8>>;
 pub(crate) type SortedSet = BTreeMap<Vec<u8>, Score>;
 
-/// The value of a key. A stored collection is never empty.
+/// The value of a key. A stored collection is never empty, unless it is a stream.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Value {
     String(Vec<u8>),
@@ -15,6 +19,7 @@ pub(crate) enum Value {
     List(List),
     Set(Set),
     SortedSet(SortedSet),
+    Stream(Stream),
 }
 
 /// The type of a value.
@@ -25,6 +30,7 @@ pub(crate) enum Type {
     List,
     Set,
     SortedSet,
+    Stream,
 }
 
 /// The bits of a score. Their order serves to keep states in a set, and is not the numeric one.
@@ -52,7 +58,7 @@ macro_rules! contents {
     )*};
 }
 
-contents!(String(Vec<u8>), Hash(Hash), List(List), Set(Set), SortedSet(SortedSet));
+contents!(String(Vec<u8>), Hash(Hash), List(List), Set(Set), SortedSet(SortedSet), Stream(Stream));
 
 impl Value {
     pub(crate) fn kind(&self) -> Type {
@@ -62,6 +68,7 @@ impl Value {
             Value::List(_) => Type::List,
             Value::Set(_) => Type::Set,
             Value::SortedSet(_) => Type::SortedSet,
+            Value::Stream(_) => Type::Stream,
         }
     }
 }
@@ -75,6 +82,7 @@ impl Type {
             Type::List => "list",
             Type::Set => "set",
             Type::SortedSet => "zset",
+            Type::Stream => "stream",
         }
     }
 }

@@ -167,3 +167,20 @@ fn an_unknown_write_affects_all_of_its_counted_keys() {
     assert_replies(&before, "LLEN b", &[":0", ":1"], &[]);
     assert_replies(&before, "LLEN LEFT", &[":0"], &[":1"]);
 }
+
+#[test]
+fn approximate_trimming_removes_hundreds_of_entries_or_all() {
+    let adds: Vec<_> = (1..=120).map(|ms| format!("XADD a {ms} f v -> ${ms}-0")).collect();
+    let before: Vec<_> = adds.iter().map(String::as_str).collect();
+    assert_replies(&before, "XTRIM a MAXLEN ~ 5", &[":100"], &[":0", ":115"]);
+    assert_replies(&before, "XTRIM a MAXLEN ~ 0", &[":120"], &[":100"]);
+    assert_replies(&before, "XTRIM a MAXLEN ~ 0 LIMIT 99", &[":0"], &[":99"]);
+}
+
+#[test]
+fn watch_must_notice_a_change_of_entries_but_not_of_groups() {
+    let after = |write| ["XADD a 1 f v -> $1-0", "WATCH a -> +OK", write, "MULTI -> +OK"];
+    assert_replies(&after("XDEL a 1 -> :1"), "EXEC", &["_"], &["*"]);
+    assert_replies(&after("XDEL a 2 -> :0"), "EXEC", &["*"], &["_"]);
+    assert_replies(&after("XGROUP CREATE a g 0 -> +OK"), "EXEC", &["_", "*"], &[]);
+}

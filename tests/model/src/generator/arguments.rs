@@ -1,7 +1,7 @@
 //! The values of the placeholders in a command's syntax. Each has usual values, which collide
 //! often, and rare ones that are extreme or invalid.
 
-use super::{Generator, REPEAT_MAX};
+use super::{Generator, REPEAT_MAX, streams};
 
 const MAX: &str = "9223372036854775807";
 const MIN: &str = "-9223372036854775808";
@@ -81,7 +81,7 @@ impl Generator {
             "zadd-flags" => "zadd-flag ".repeat(self.below(3)),
             "pop-option" => "| COUNT pop-count".to_owned(),
             "any-range" => RANGES.to_owned(),
-            _ => return None,
+            _ => return self.stream_expansion(placeholder),
         })
     }
 
@@ -100,6 +100,7 @@ impl Generator {
             "lex-min" | "lex-max" if self.one_in(3) => {
                 [vec![self.pick(b"[(")], self.member()].concat()
             }
+            "type" if self.has_streams && self.one_in(6) => b"stream".to_vec(),
             "type" if self.has_collections() => {
                 self.pick(&["string", "STRING", "hash", "list", "set", "zset", "ZSET"]).into()
             }
@@ -208,6 +209,6 @@ fn constants(placeholder: &str) -> (&'static [&'static str], &'static [&'static 
         "zadd-flag" => (&["NX", "XX", "GT", "LT", "CH", "ch"], &["INCR", "xx"]),
         "weight" => (&["1", "2", "-1", "0.5", "0"], &["3", "inf", "heavy"]),
         "aggregate" => (&["SUM", "MIN", "MAX", "max"], &["sum", "AVG"]),
-        _ => panic!("unknown placeholder `{placeholder}`"),
+        _ => streams::constants(placeholder),
     }
 }

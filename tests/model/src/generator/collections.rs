@@ -1,4 +1,4 @@
-//! Draws the sequences on hashes, lists, sets and sorted sets.
+//! Draws the sequences on hashes, lists, sets, sorted sets and streams.
 //!
 //! **Invariant.** Each hash tag has collection keys after its string keys, all of one type. A
 //! sequence that mixes types deletes the keys that it writes, so later commands find the right type.
@@ -20,6 +20,15 @@ const SEQUENCES_PER_TYPE: usize = 20;
 const FILL_COUNT_MAX: usize = 48;
 /// The order in which a hash tag takes the types. Sorted sets have twice as many commands.
 const TYPES: [Type; 5] = [Type::Hash, Type::SortedSet, Type::List, Type::Set, Type::SortedSet];
+const TYPES_WITH_STREAMS: [Type; 7] = [
+    Type::Hash,
+    Type::SortedSet,
+    Type::Stream,
+    Type::List,
+    Type::Set,
+    Type::SortedSet,
+    Type::Stream,
+];
 
 /// The keys and the commands of the current sequence.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,7 +42,7 @@ impl Generator {
     /// Makes two sequences in five use hashes, lists, sets and sorted sets. Each hash tag gets as
     /// many keys for them as it has for strings, but at most three.
     pub fn enable_collections(&mut self) {
-        let (first, count) = (self.below(TYPES.len()), self.options.keys_per_tag);
+        let (first, count) = (self.below(self.types().len()), self.options.keys_per_tag);
         self.type_indexes = (first..first + self.keys.len()).collect();
         for keys in &mut self.keys {
             keys.truncate(count);
@@ -46,10 +55,14 @@ impl Generator {
         !self.type_indexes.is_empty()
     }
 
+    fn types(&self) -> &'static [Type] {
+        if self.has_streams { &TYPES_WITH_STREAMS } else { &TYPES }
+    }
+
     pub(super) fn collection_sequence(&mut self) -> Vec<Command> {
         let changes_type = self.one_in(SEQUENCES_PER_TYPE);
         self.type_indexes[self.tag] += usize::from(changes_type);
-        let kind = TYPES[self.type_indexes[self.tag] % TYPES.len()];
+        let kind = self.types()[self.type_indexes[self.tag] % self.types().len()];
         (self.scope, self.is_one_tag) = (Scope::Collections(kind), true);
         if changes_type {
             let keys = self.keys[self.tag][self.options.keys_per_tag..].to_vec();
@@ -61,6 +74,7 @@ impl Generator {
             // This also restores the type of a key whose deletion has failed.
             2 => self.recreate(&key, kind),
             3 => vec![self.fill(&key, kind), self.on_key("PEXPIRE", &key, "ms")],
+            _ if kind == Type::Stream => self.prepare_stream(&key),
             4..=9 => vec![self.fill(&key, kind)],
             _ => Vec::new(),
         };
@@ -82,7 +96,7 @@ impl Generator {
             let names = ["zdiff", "zinter", "zintercard", "zunion", store];
             commands.extend(names.map(|name| self.named(name)));
         } else {
-            kind = self.pick(&TYPES);
+            kind = self.pick(self.types());
             (commands, self.scope) = (self.recreate(key, kind), Scope::Mixed);
             commands.extend(if self.one_in(4) { self.transaction() } else { self.key_commands(4) });
             let name = self.pick(&["get", "mget", "set", "rename", "copy"]);
@@ -103,7 +117,7 @@ impl Generator {
                 candidates.retain(|it| type_of(it).is_none())
             }
             Scope::Collections(kind) => candidates = commands_of(kind),
-            Scope::Mixed if self.one_in(2) => candidates = commands_of(self.pick(&TYPES)),
+            Scope::Mixed if self.one_in(2) => candidates = commands_of(self.pick(self.types())),
             Scope::Mixed | Scope::Strings => (),
         }
         self.pick(&candidates)
@@ -118,14 +132,17 @@ impl Generator {
         })
     }
 
-    fn recreate(&mut self, key: &[u8], kind: Type) -> Vec<Command> {
-        vec![self.on_key("DEL", key, ""), self.fill(key, kind)]
+    pub(super) fn recreate(&mut self, key: &[u8], kind: Type) -> Vec<Command> {
+        let writes =
+            if kind == Type::Stream { self.create_stream(key) } else { vec![self.fill(key, kind)] };
+        [vec![self.on_key("DEL", key, "")], writes].concat()
     }
 
     /// Returns a command that creates a key of this type or adds to it.
     pub(super) fn fill(&mut self, key: &[u8], kind: Type) -> Command {
         let (name, element) = match kind {
             Type::String => return self.on_key("SET", key, "value"),
+            Type::Stream => return self.on_key("XADD", key, "3-* field-values"),
             Type::Hash => ("HSET", "member field-value "),
             Type::List => (self.pick(&["LPUSH", "RPUSH"]), "member "),
             Type::Set => ("SADD", "member "),
@@ -142,11 +159,12 @@ impl Generator {
             Type::List => self.on_key("LRANGE", key, "0 -1"),
             Type::Set => self.on_key("SMEMBERS", key, ""),
             Type::SortedSet => self.on_key("ZRANGE", key, "0 -1 WITHSCORES"),
+            Type::Stream => self.on_key("XINFO STREAM", key, "FULL COUNT 0"),
         }
     }
 
-    fn on_key(&mut self, name: &str, key: &[u8], syntax: &str) -> Command {
-        [name.into(), key.to_vec()].into_iter().chain(self.words(syntax)).collect()
+    pub(super) fn on_key(&mut self, name: &str, key: &[u8], syntax: &str) -> Command {
+        name.split(' ').map(Vec::from).chain([key.to_vec()]).chain(self.words(syntax)).collect()
     }
 }
 

@@ -16,7 +16,7 @@ fn generator(seed: u64) -> Generator {
         database: 0,
     };
     let mut generator = Generator::new(seed, options);
-    generator.enable_collections();
+    generator.enable_streams();
     generator
 }
 
@@ -108,6 +108,15 @@ fn collections_are_drawn_only_if_enabled() {
     let mut generator = Generator::new(SEED, generator(SEED).options);
     for command in (0..1_000).flat_map(|_| generator.draw()) {
         assert!(matches!(info_of(&command).and_then(type_of), None | Some(Type::String)));
+    }
+}
+
+#[test]
+fn streams_are_drawn_only_if_enabled() {
+    let mut generator = Generator::new(SEED, generator(SEED).options);
+    generator.enable_collections();
+    for command in (0..1_000).flat_map(|_| generator.draw()) {
+        assert_ne!(info_of(&command).and_then(type_of), Some(Type::Stream));
     }
 }
 
