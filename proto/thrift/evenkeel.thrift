@@ -218,7 +218,7 @@ struct ScanRequest {
   2: optional i32 limit,
   /** The `next_page_token` of the previous page. */
   3: optional string page_token,
-  /** Whether the entries have items. A hash, a list, a set or a sorted set has none. */
+  /** Whether the entries have items. A collection or a stream has none. */
   4: optional bool with_values,
   5: optional string keyspace,
   6: optional Consistency consistency,

@@ -214,10 +214,23 @@ pub(crate) fn rows<S: Service>() -> impl Iterator<Item = Row<S>> {
         pubsub::rows(),
         tracking::rows(),
         blocking::rows(),
+        stream_rows(),
         extras::rows(),
     ]
     .into_iter()
     .flatten()
+}
+
+/// The node's registry has the subcommands of these.
+fn stream_rows<S: Service>() -> Vec<Row<S>> {
+    let all = [
+        ("xgroup", "xgroup|help", "Manages consumer groups."),
+        ("xinfo", "xinfo|help", "Describes streams and their consumers."),
+    ];
+    let rows = |(name, help, summary)| {
+        container(Spec::new(name, -2, 0, summary).in_group("stream", "5.0.0"), help)
+    };
+    all.into_iter().flat_map(rows).collect()
 }
 
 /// Describes a subcommand of `EVENKEEL`.
@@ -255,7 +268,7 @@ pub(crate) fn execute_registered<S: Service>(
 ) -> Outcome {
     let Some(node) = ctx.shared.service.node() else { return Outcome::error(NEEDS_NODE) };
     if let Some(pop) = BlockingPop::of(command) {
-        return blocking::start(ctx, node, pop);
+        return blocking::start(ctx, node, pop, command.row());
     }
     let (keyspace, row, is_resp3) =
         (ctx.session.keyspace, command.row(), ctx.session.protocol == Protocol::Resp3);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use evenkeel_node::api::Topology;
 use evenkeel_runtime::clock;
 use evenkeel_wire::reply::Protocol;
-use evenkeel_wire::table::{FLAG_BLOCKING, FLAG_WRITE};
+use evenkeel_wire::table::FLAG_BLOCKING;
 
 use crate::api::logs::Logs;
 use crate::clients::{Clients, CloseReason};
@@ -267,8 +267,8 @@ impl<S: Service> Shared<S> {
         client: &crate::clients::Client,
     ) {
         // The time for which a queue is empty is no latency.
-        let is_blocking_pop =
-            self.registry.rows()[record.command].spec.has(FLAG_BLOCKING | FLAG_WRITE);
+        let spec = &self.registry.rows()[record.command].spec;
+        let is_blocking_pop = spec.has(FLAG_BLOCKING) && spec.has_keys();
         let duration_us =
             if is_blocking_pop { 0 } else { now_us.saturating_sub(record.started_us) };
         self.record_calls(record.command, record.keyspace, 1, duration_us);

@@ -9,6 +9,8 @@ pub(crate) struct Deliveries {
     /// The jobs that may have been pushed, each with whether that was acknowledged.
     pushed: BTreeMap<u64, bool>,
     popped: BTreeSet<u64>,
+    /// The jobs that a consumer group has delivered as new.
+    delivered: BTreeSet<u64>,
     /// The pops whose outcome no client knows. Each may have taken one job.
     unknown_pop_count: usize,
 }
@@ -26,6 +28,11 @@ impl Deliveries {
         } else {
             self.pushed.remove(&job)
         };
+    }
+
+    /// Returns whether this is the first delivery.
+    pub(crate) fn deliver(&mut self, job: u64) -> bool {
+        self.delivered.insert(job)
     }
 
     pub(crate) fn begin_pop(&mut self) {
@@ -71,6 +78,7 @@ mod tests {
         assert!(jobs.is_empty());
         let [popped, kept, refused, unknown] = [(); 4].map(|()| jobs.begin_push());
         [popped, kept, refused].into_iter().for_each(|job| jobs.end_push(job, job != refused));
+        assert!(jobs.deliver(popped) && !jobs.deliver(popped));
         jobs.begin_pop();
         jobs.end_pop(Some(popped)).unwrap();
         let cases: [&[u64]; 6] =

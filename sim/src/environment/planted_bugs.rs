@@ -114,6 +114,7 @@ const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("node/state-never-sent", "written-meanwhile"),
     ("node/stopped-script-writes", "scripts"),
     ("node/strangers-folder-opened", "swapped-disks"),
+    ("node/stream-id-from-clock", "queues"),
     ("node/sweeper-keeps-first-owner", "queues"),
     ("node/tail-kept-for-ever", "read-while-replaced"),
     ("node/time-stands-still", "clocks-set-right"),

@@ -123,6 +123,7 @@ async fn run_random(world: &World, client: &mut Client, workload: NamedWorkload,
         && COLLECTIONS_BYTES_MIN <= world.plan.knobs.memory_bytes
     {
         generator.enable_collections();
+        generator.enable_streams();
     }
     let (mut node, mut session) = (0, None);
     loop {

@@ -1,4 +1,4 @@
-//! The `queues` workload: jobs of any size pass through lists and a sorted set in several shards, with
+//! The `queues` workload: jobs of any size pass through lists, a sorted set and a stream, with
 //! blocking pops. Other lists are replaced as a whole, by writes that span several log entries.
 //!
 //! **Invariant.** Each job is delivered once (see `checkers::deliveries`), and none to a client that has
@@ -22,9 +22,11 @@ use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::check_phase::{SERVE_TIMEOUT, is_done_within};
 use crate::simulation::{World, world};
 
+mod stream;
+
 const PRODUCER_VERBS: &str =
-    "push push push push push push schedule schedule replace change audit audit";
-const CONSUMER_VERBS: &str = "pop pop pop pop pop pop take take take move move move audit leave";
+    "push push push push push push schedule schedule append replace change audit audit";
+const CONSUMER_VERBS: &str = "pop pop pop pop pop pop take take take move move move audit leave deliver deliver claim inspect";
 const JOB_SIZES: [usize; 5] = [20, 300, 1_100, 2_500, 1_500];
 /// The number of elements of a list that is replaced.
 const LIST_LEN: usize = 24;
@@ -66,6 +68,11 @@ impl NamedClient for Client {
             "schedule" => push(world, session, &format!("ZADD {scheduled} {operand}")).await?,
             "pop" => pop(world, session, &format!("BLPOP {second} {first} 0.2")).await?,
             "take" => pop(world, session, &format!("BZPOPMIN {scheduled} 0.1")).await?,
+            "append" => stream::append(world, session).await?,
+            "deliver" | "claim" => {
+                stream::work(world, session, self.index, verb == "claim").await?
+            }
+            "inspect" => stream::inspect(world, session).await?,
             "move" => {
                 drop(ask(world, session, &format!("BLMOVE {first} {second} LEFT RIGHT 0.1")).await?)
             }
@@ -144,6 +151,7 @@ async fn leave(world: &World, session: &mut PushSession, node: usize) -> Option<
 /// Returns `None` if the outcome is unknown, and `Some(None)` if the command was refused.
 async fn ask(world: &World, session: &mut PushSession, lines: &str) -> Option<Option<Reply>> {
     let text = match session.ask(lines, lines.lines().count()).await? {
+        Reply::Error(text) if text.starts_with("NOGROUP") => return Some(None),
         Reply::Error(text) => text,
         reply => return Some(Some(reply)),
     };
@@ -192,8 +200,10 @@ pub(crate) async fn check(world: &Rc<World>) {
 
 async fn check_remaining() {
     let (world, [first, second, scheduled]) = (&*world(), queues());
-    let lines =
-        format!("MULTI\nLRANGE {first} 0 -1\nLRANGE {second} 0 -1\nZRANGE {scheduled} 0 -1\nEXEC");
+    let lines = format!(
+        "MULTI\nLRANGE {first} 0 -1\nLRANGE {second} 0 -1\nZRANGE {scheduled} 0 -1\nXRANGE {} - +\nEXEC",
+        stream::key()
+    );
     for node in (0..world.hosts.len()).cycle() {
         let deliveries = world.deliveries.borrow().clone();
         if let Some(mut session) = PushSession::connect(world, node, &[]).await
@@ -215,6 +225,7 @@ fn queues() -> [String; 3] {
 fn numbers_in(reply: &Reply) -> Vec<u64> {
     match reply {
         Reply::Array(items) => items.iter().flat_map(numbers_in).collect(),
+        Reply::Map(streams) => streams.iter().flat_map(|(_, it)| numbers_in(it)).collect(),
         Reply::Bulk(text) => {
             Vec::from_iter(str::from_utf8(text).ok().and_then(|it| it.parse().ok()))
         }

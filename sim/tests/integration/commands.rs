@@ -73,6 +73,7 @@ fn the_bank_workload_finds_each_bug_in_transactions() {
 fn the_queues_workload_finds_each_bug_in_collections() {
     for (scenario, bug) in [
         ("queues", "node/long-pop-not-saved"),
+        ("queues", "node/stream-id-from-clock"),
         ("queues", "node/sweeper-keeps-first-owner"),
         ("queues-disconnects", "node/disconnected-client-pops"),
     ] {

@@ -42,6 +42,7 @@ impl Difference {
         Difference::AbsentKeyWatchedBySlot,
         Difference::ArgumentsCheckedWhenQueued,
         Difference::SamplesIgnored,
+        Difference::TrimsByCount,
     ];
 
     /// Returns commands, in the format of `text`, whose last reply shows the difference when they

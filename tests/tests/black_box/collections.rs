@@ -30,7 +30,7 @@ fn pairs(numbers: Range<usize>, size: usize) -> String {
     numbers.map(|it| format!(" {it}.5 {it:x>size$}")).collect()
 }
 
-fn wait_for_blocked(client: &mut Resp, count: usize) {
+pub(crate) fn wait_for_blocked(client: &mut Resp, count: usize) {
     wait_until("the clients are blocked", || {
         let Reply::Bulk(list) = client.ask("CLIENT LIST") else { return false };
         String::from_utf8_lossy(&list).matches("flags=b").count() == count
@@ -200,10 +200,11 @@ fn a_full_keyspace_allows_pops_and_gets_its_space_back() {
 fn contents(client: &mut Resp) -> Vec<Reply> {
     let keys =
         READS.iter().flat_map(|(add, read)| [3, 1500].map(|count| (format!("{add}{count}"), read)));
-    keys.flat_map(|(key, read)| {
-        [read, "PEXPIRETIME KEY", "DBSIZE"].map(|it| client.ask(&it.replace("KEY", &key)))
-    })
-    .collect()
+    keys.chain(["empty", "full"].map(|it| (it.to_owned(), &"XINFO STREAM KEY FULL COUNT 0")))
+        .flat_map(|(key, read)| {
+            [read, "PEXPIRETIME KEY", "DBSIZE"].map(|it| client.ask(&it.replace("KEY", &key)))
+        })
+        .collect()
 }
 
 #[test]
@@ -213,6 +214,9 @@ fn collections_survive_a_restart_a_backup_and_an_export() {
     for ((add, _), count) in READS.into_iter().flat_map(|it| [(it, 3), (it, 1500)]) {
         check(client, &format!("{add} {add}{count}{}", pairs(0..count, 40)), "Integer");
     }
+    check(client, "XGROUP CREATE empty g 0 MKSTREAM", "OK");
+    check(client, "XGROUP DESTROY empty g", "Integer(1)");
+    crate::streams::fill(client, "full", 1500);
     ["SADD3", "ZADD1500"]
         .iter()
         .for_each(|key| check(client, &format!("EXPIRE {key} 9000"), "Integer(1)"));
@@ -229,7 +233,7 @@ fn collections_survive_a_restart_a_backup_and_an_export() {
     for file in [&backup, &export] {
         assert!(contents(client) == expected);
         check(client, "FLUSHDB", "OK");
-        for (options, summary) in [(&[][..], "8 of 8 keys restored"), (&["--merge"], "8 kept")] {
+        for (options, summary) in [(&[][..], "10 of 10 keys restored"), (&["--merge"], "10 kept")] {
             let result =
                 run(&[&["snapshot", "restore", file, "--address", &address], options].concat());
             let result = String::from_utf8_lossy(&result.out);

@@ -142,6 +142,7 @@ fn evenkeel_and_redis_reply_as_the_model_does() {
             GeneratorOptions { prefix, tag_count: 4, keys_per_tag: 3, key_padding: 0, database };
         let mut generator = Generator::new(seed ^ u64::from(database) << 32, options);
         generator.enable_collections();
+        generator.enable_streams();
         for number in 0..count {
             let mut commands = generator.draw();
             // `shared` has no ordered index.

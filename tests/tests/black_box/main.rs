@@ -57,6 +57,7 @@ mod scripts;
 mod scrub;
 mod serve;
 mod standalone;
+mod streams;
 mod third_party_clients;
 mod thrift;
 mod tls;

@@ -69,7 +69,7 @@ fn python() -> Option<&'static PathBuf> {
     found.as_ref()
 }
 
-/// Returns a directory whose `node_modules` contains ioredis and socket.io.
+/// Returns a directory whose `node_modules` contains ioredis, BullMQ and socket.io.
 fn ioredis() -> Option<&'static PathBuf> {
     static DIR: OnceLock<Option<PathBuf>> = OnceLock::new();
     let found = DIR.get_or_init(|| {
@@ -79,12 +79,12 @@ fn ioredis() -> Option<&'static PathBuf> {
             works(
                 Command::new("node")
                     .current_dir(&dir)
-                    .args(["-e", "require('ioredis'), require('socket.io')"]),
+                    .args(["-e", "require('ioredis'), require('socket.io'), require('bullmq')"]),
             )
         };
         let install =
             "install --no-audit --no-fund --silent ioredis@5 socket.io@4 socket.io-client@4 \
-                       @socket.io/redis-adapter@8"
+                       @socket.io/redis-adapter@8 bullmq@5"
                 .split(' ');
         let installed = has_ioredis()
             || works(Command::new("npm").current_dir(&dir).arg("--prefix").arg(&dir).args(install))
@@ -250,4 +250,20 @@ fn the_adapter_of_socket_io_works_across_nodes() {
         Command::new("node").env("NODE_PATH", dir.join("node_modules")),
         "socket_io.cjs",
     );
+}
+
+#[test]
+fn bullmq_loses_no_job_when_a_node_is_killed() {
+    let Some(dir) = ioredis() else { return };
+    let temp = TempDir::new();
+    let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4"]);
+    let node = |it| format!("{}:{}", cluster.port_of(it), cluster.node_process_id(it).unwrap());
+    let output = Command::new("node")
+        .arg(Path::new(SCRIPTS).join("bullmq_jobs.cjs"))
+        .args(["jobs", "60"])
+        .args([1, 2, 3].map(node))
+        .env("NODE_PATH", dir.join("node_modules"))
+        .output()
+        .unwrap();
+    assert!(succeeded(&output).ends_with("all passed\n"));
 }

@@ -30,9 +30,9 @@ const RANGE_COUNT: u64 = 1000;
 pub(crate) fn get(arguments: &GetArguments) -> Result<(), Failure> {
     let key = arguments.key.as_bytes();
     let explain = |failure: Failure| match failure.kind {
-        Some(ErrorKind::WrongType) => failure.hint(
-            "Read a hash, a list, a set or a sorted set with a Redis client or in the web console.",
-        ),
+        Some(ErrorKind::WrongType) => {
+            failure.hint("Read a collection or a stream with a Redis client or in the web console.")
+        }
         _ => failure,
     };
     match call_once(&arguments.destination, &[b"GET", key]).map_err(explain)? {

@@ -1,11 +1,13 @@
-//! How hashes, lists, sets and sorted sets are stored. See docs/design/collections.md.
+//! How hashes, lists, sets, sorted sets and streams are stored. See docs/design/collections.md.
 //!
 //! The key's own value is the *root*. If the keyspace has no chunks, it contains all nodes.
 //!
 //! ```text
 //! root:  only with chunks: the id (8), the next chunk number (varint)
 //!        the number of fields ever added, the size of the largest element ever added (varints)
-//!        the elements in order, and a sorted set's members: each a height (1) and a subtree
+//!        the elements in order, and a sorted set's members or a stream's groups: each a height (1)
+//!        and a subtree
+//!        only in a stream: its state
 //! ```
 
 use std::rc::Rc;
@@ -22,9 +24,11 @@ use super::events::Events;
 use super::{EvalError, Evaluation, Update, VALUE_FRAMING_SIZE, rejected};
 
 mod chunks;
+pub(super) mod consumer_groups;
 mod elements;
 pub(crate) mod hidden_keys;
 mod node;
+pub(super) mod stream;
 mod tree;
 
 pub(super) type Result<T> = std::result::Result<T, EvalError<'static>>;
@@ -36,6 +40,7 @@ pub(crate) enum Kind {
     List = 2,
     Set = 3,
     SortedSet = 4,
+    Stream = 5,
 }
 
 /// A collection that a command reads or changes. That of an absent key is empty.
@@ -43,18 +48,20 @@ pub(super) struct Collection<'v, 'a> {
     pub(super) kind: Kind,
     pub(super) expires_at_ms: u64,
     chunks: Chunks<'v, 'a>,
-    /// By position, by score, or by the hash of the name.
+    /// By position, by score, by id, or by the hash of the name.
     ordered: Tree<'v>,
-    /// Only for a sorted set: the scores, by the hash of the member.
+    /// The scores of a sorted set, by the hash of the member, or the consumer groups of a stream.
     members: Tree<'v>,
+    state: stream::State,
     added_count: u64,
     element_size_max: usize,
-    key_exists: bool,
+    pub(super) key_exists: bool,
     is_changed: bool,
 }
 
 impl Kind {
-    pub(super) const ALL: [Kind; 4] = [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet];
+    pub(super) const ALL: [Kind; 5] =
+        [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream];
 
     pub(crate) fn of(value_type: ValueType) -> Option<Kind> {
         Kind::ALL.into_iter().find(|it| it.value_type() == value_type.with_chunks(false))
@@ -71,6 +78,7 @@ impl Kind {
             Kind::List => "list",
             Kind::Set => "set",
             Kind::SortedSet => "zset",
+            Kind::Stream => "stream",
         }
     }
 }
@@ -100,14 +108,14 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         }
     }
 
-    /// Writes a collection if it has changed. An empty one deletes its key.
+    /// Writes a collection if it has changed. An empty one deletes its key, unless it is a stream.
     pub(super) fn save(
         &mut self,
         mut collection: Collection<'v, 'a>,
         events: Events,
     ) -> Result<()> {
         let key = collection.chunks.root;
-        if collection.is_changed && collection.len() != 0 {
+        if collection.is_changed && collection.needs_key() {
             let root = collection.encode(self.view.stores_chunks())?;
             let chunks: Vec<Update<'a>> = collection.chunks.writes;
             self.writes.extend(chunks);
@@ -150,7 +158,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             return self.save(Collection { is_changed: true, ..source }, &[]);
         }
         let mut copy = Collection { expires_at_ms: source.expires_at_ms, ..self.create(to, kind) };
-        copy.extend(&source.all()?)?;
+        copy.extend(&source.export(0..source.item_count())?)?;
         self.save(copy, &[])
     }
 
@@ -161,6 +169,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             chunks: Chunks::new(self.view, key, Rc::clone(self.read_size.get_or_insert_default())),
             ordered: Tree::default(),
             members: Tree::default(),
+            state: stream::State::default(),
             added_count: 0,
             element_size_max: 0,
             key_exists: false,
@@ -170,6 +179,10 @@ impl<'v, 'a> Evaluation<'v, 'a> {
 }
 
 impl<'v> Collection<'v, '_> {
+    fn needs_key(&self) -> bool {
+        self.len() != 0 || self.kind == Kind::Stream
+    }
+
     fn decode(&mut self, mut root: &'v [u8], has_chunks: bool) -> Option<()> {
         if has_chunks {
             self.chunks.id = id_of(root.split_off(..size_of::<u64>())?);
@@ -180,8 +193,11 @@ impl<'v> Collection<'v, '_> {
         self.ordered = Tree::decode(&mut root)?;
         if self.kind == Kind::SortedSet {
             self.members = Tree::decode(&mut root).filter(|it| it.len() == self.len())?;
+        } else if self.kind == Kind::Stream {
+            (self.members, self.state) =
+                (Tree::decode(&mut root)?, stream::State::take(&mut root)?);
         }
-        (root.is_empty() && self.len() != 0).then_some(())
+        (root.is_empty() && self.needs_key()).then_some(())
     }
 
     fn encode(&mut self, stores_chunks: bool) -> Result<(Vec<u8>, ValueType)> {
@@ -189,8 +205,11 @@ impl<'v> Collection<'v, '_> {
         put_number(self.added_count, &mut root);
         put_number(self.element_size_max as u64, &mut root);
         let mut is_large = self.ordered.store(&mut self.chunks, &mut root)?;
-        if self.kind == Kind::SortedSet {
+        if matches!(self.kind, Kind::SortedSet | Kind::Stream) {
             is_large |= self.members.store(&mut self.chunks, &mut root)?;
+        }
+        if self.kind == Kind::Stream {
+            root.extend(self.state.encode());
         }
         let id = self.chunks.id.filter(|_| is_large && stores_chunks);
         if let Some(id) = id {
@@ -200,7 +219,7 @@ impl<'v> Collection<'v, '_> {
             head.append(&mut root);
             root = head;
         }
-        if u32::try_from(self.len()).is_err() {
+        if u32::try_from(self.item_count()).is_err() {
             return Err(rejected(format!("ERR a collection can have {} elements", u32::MAX)));
         } else if VALUE_SIZE_MAX < root.len() {
             return Err(rejected(format!(

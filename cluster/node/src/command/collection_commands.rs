@@ -45,6 +45,7 @@ pub(super) const fn row(
         Kind::List => "list",
         Kind::Set => "set",
         Kind::SortedSet => "sorted-set",
+        Kind::Stream => "stream",
     };
     let spec = Spec::new(name, arity, flags, summary).in_group(group, since).with_keys(1, 1);
     let permissions = if spec.has(FLAG_WRITE) { &[WRITE] } else { &[READ] };

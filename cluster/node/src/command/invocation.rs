@@ -31,7 +31,7 @@ impl<'a> Invocation<'a> {
             Some(info) if info.subcommands.is_empty() => {
                 wire::parse_as(info, arguments).map(Invocation::Table)
             }
-            _ => match registry::find(name) {
+            _ => match registry::find_for(arguments) {
                 Some(row) => row.bind(arguments).map(Invocation::Registered),
                 None => match Script::parse(arguments) {
                     Some(script) => Ok(Invocation::Script(script)),

@@ -156,6 +156,7 @@ impl<'a> Evaluation<'_, 'a> {
             self.lookup(key).map(|it| (it.size(), it.value_type)).unwrap_or_default();
         if let Some(kind) = Kind::of(value_type) {
             return Ok(Reply::text(match kind {
+                Kind::Stream => "stream",
                 _ if !value_type.has_chunks() => "listpack",
                 Kind::Hash | Kind::Set => "hashtable",
                 Kind::List => "quicklist",

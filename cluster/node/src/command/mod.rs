@@ -24,6 +24,7 @@ use evenkeel_wire::limits::{self, ARGUMENT_COUNT_MAX, FRAME_BODY_SIZE_MAX};
 use evenkeel_wire::reply::Reply;
 
 pub use self::blocking::BlockingPop;
+pub(crate) use self::blocking::Wanted;
 pub(crate) use self::collection::hidden_keys;
 pub(crate) use self::evaluation::{Done, Update};
 use self::evaluation::{EvalError, EvalResult, Evaluation, LoadedKey, ValueLocation, rejected};
@@ -62,6 +63,7 @@ mod sets;
 mod sort;
 mod sorted_sets;
 pub(crate) mod step;
+mod streams;
 mod strings;
 
 /// Maximum size in bytes of a reply, or of one shard's part of a reply.

@@ -18,7 +18,7 @@ pub use super::permissions::KeyPermissions;
 use super::permissions::pair_with_keys;
 use super::{
     EvalResult, Evaluation, REPLY_SIZE_MAX, Seen, View, bits, events, hashes, lists, rejected,
-    restore, sets, sort, sorted_sets, value_size,
+    restore, sets, sort, sorted_sets, streams, value_size,
 };
 
 const FAMILIES: &[&[DataCommand]] = &[
@@ -27,12 +27,16 @@ const FAMILIES: &[&[DataCommand]] = &[
     lists::COMMANDS,
     sets::COMMANDS,
     sorted_sets::COMMANDS,
+    streams::COMMANDS,
     sort::COMMANDS,
     restore::COMMANDS,
 ];
 
+/// More bytes than the name of any row has.
+const NAME_SIZE_MAX: usize = 32;
+
 static BY_NAME: LazyLock<Vec<&DataCommand>> = LazyLock::new(|| {
-    let mut rows = Vec::from_iter(all());
+    let mut rows = Vec::from_iter(all().chain([&streams::LAST_ID, &streams::PROBE]));
     rows.sort_by_key(|row| row.spec.name);
     rows
 });
@@ -85,6 +89,13 @@ pub fn find(name: &[u8]) -> Option<&'static DataCommand> {
     let compare =
         |row: &&DataCommand| row.spec.name.bytes().cmp(name.iter().map(u8::to_ascii_lowercase));
     BY_NAME.binary_search_by(compare).ok().map(|at| BY_NAME[at])
+}
+
+/// Returns the row of a request, which may be that of a subcommand.
+pub(crate) fn find_for(arguments: &Arguments<'_>) -> Option<&'static DataCommand> {
+    let name = arguments.get(0).filter(|it| !it.contains(&b'|'))?;
+    let subcommand = arguments.get(1).filter(|it| name.len() + it.len() <= NAME_SIZE_MAX);
+    find(name).or_else(|| find(&[name, b"|", subcommand?].concat()))
 }
 
 impl DataCommand {
@@ -158,10 +169,25 @@ impl DataCommand {
         self
     }
 
+    /// See `Spec::with_stream_keys`.
+    pub(super) const fn reading_streams(self) -> DataCommand {
+        DataCommand { spec: self.spec.with_stream_keys(), ..self }.blocking()
+    }
+
     /// Adapts a reply to RESP3. Members with their scores are a flat array in RESP2, like a map, but an array
-    /// of pairs in RESP3.
+    /// of pairs in RESP3. With the streams of `XREAD`, it is an array of pairs that becomes a map.
     pub fn reply_for_resp3(&self, reply: Reply) -> Reply {
-        if self.has_pairs { nest_pairs(reply) } else { reply }
+        let to_pair = |reply| {
+            let Reply::Array(pair) = reply else { return None };
+            <[Reply; 2]>::try_from(pair).ok().map(Into::into)
+        };
+        match reply {
+            Reply::Array(pairs) if self.spec.has_stream_keys => {
+                Reply::Map(pairs.into_iter().filter_map(to_pair).collect())
+            }
+            _ if self.has_pairs => nest_pairs(reply),
+            _ => reply,
+        }
     }
 
     /// Returns the command's name, arity, flags and key positions.
@@ -197,10 +223,10 @@ impl<'a> Registered<'a> {
     /// Returns each key with the permissions that the command needs on it.
     pub fn keys(self) -> impl Iterator<Item = (&'a [u8], KeyPermissions)> {
         let mut keys = self.row.spec.keys_of(self.arguments.list(0));
-        // With an invalid number of keys, the argument after it routes the command, which then fails.
-        let first = keys
-            .next()
-            .or_else(|| self.arguments.get(usize::from(self.row.spec.key_count_index?) + 1));
+        // If the keys cannot be found, another argument routes the command, which then fails.
+        let first = keys.next().or_else(|| {
+            self.arguments.get(self.row.spec.key_count_index.map_or(1, |it| usize::from(it) + 1))
+        });
         pair_with_keys(
             first.into_iter().chain(keys).chain((self.row.optional_key)(self.arguments.list(1))),
             self.row.permissions,

@@ -1,7 +1,8 @@
 //! Restores a collection from a backup, in parts that are safe to send twice.
 //!
 //! `RESTOREPART key type offset length expires-at-ms NX|REPLACE element…` adds the elements from `offset`
-//! on. A field is followed by its value, and a member of a sorted set by its score.
+//! on. A field is followed by its value, and a member of a sorted set by its score. A stream has pairs in its
+//! stored encoding; the last pair of each part is its state, and is not counted.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -67,7 +68,7 @@ impl Parts {
             rest: 0..0,
             chunks: BTreeMap::new(),
         };
-        let len = Evaluation::new(&parts, 0).open(entry.key, kind).ok()?.len();
+        let len = Evaluation::new(&parts, 0).open(entry.key, kind).ok()?.item_count();
         Some(Parts { rest: 0..len, ..parts })
     }
 
@@ -84,10 +85,10 @@ impl Parts {
         arguments.push(if if_absent { "NX" } else { "REPLACE" }.into());
         let elements = self.read(read_chunk)?;
         self.chunks.clear();
-        self.rest.start += elements.len();
+        self.rest.start += elements.len() - usize::from(self.kind == Kind::Stream);
         for Element { name, value, score } in elements {
             arguments.push(name);
-            arguments.extend((self.kind == Kind::Hash).then_some(value));
+            arguments.extend(matches!(self.kind, Kind::Hash | Kind::Stream).then_some(value));
             arguments.extend((self.kind == Kind::SortedSet).then(|| format!("{score:e}").into()));
         }
         Some(OwnedCommand { arguments })
@@ -98,11 +99,7 @@ impl Parts {
         loop {
             let mut collection = Evaluation::new(self, 0).open(&key, self.kind).ok()?;
             let ranks = self.rest.start..self.rest.start + count;
-            let missing = match if count == collection.len() {
-                collection.all()
-            } else {
-                collection.read(ranks)
-            } {
+            let missing = match collection.export(ranks) {
                 Ok(elements) => return Some(elements),
                 Err(EvalError::NeedValues(keys)) => keys,
                 Err(EvalError::Rejected(_)) => return None,
@@ -143,9 +140,9 @@ fn restore_part<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<
     let number = |index| at_least(words, index, 0, "ERR value is out of range, must be positive");
     let (offset, len, expires_at_ms) = (number(2)?, number(3)?, number(4)? as u64);
     let if_absent = keyword(words, 5, &["nx", "replace"])? == "nx";
-    let has_pairs = matches!(kind, Kind::Hash | Kind::SortedSet);
+    let has_pairs = matches!(kind, Kind::Hash | Kind::SortedSet | Kind::Stream);
     let indexes = (6..words.count()).step_by(1 + usize::from(has_pairs));
-    let end = offset + indexes.len();
+    let end = offset + indexes.len() - usize::from(kind == Kind::Stream);
     if offset == 0
         && if_absent
         && it.lookup(key).is_some_and(|it| it.expires_at_ms != INCOMPLETE_EXPIRY_MS)
@@ -158,9 +155,9 @@ fn restore_part<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<
         let is_incomplete = collection.expires_at_ms == INCOMPLETE_EXPIRY_MS;
         is_incomplete.then(|| it.delete(key));
         return Ok(Reply::Integer(0));
-    } else if collection.len() == end {
+    } else if offset != 0 && collection.item_count() == end {
         return Ok(Reply::OK);
-    } else if collection.len() != offset {
+    } else if collection.item_count() != offset {
         return Err(rejected("ERR the collection was changed while it was being restored"));
     }
     each(indexes, |at| {

@@ -51,7 +51,7 @@ pub(super) fn scan<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>, kind: Kind)
     let shown = page.into_iter().filter(|it| filter.shows(&it.name)).flat_map(|it| match kind {
         Kind::Hash => [Some(it.name), Some(it.value)],
         Kind::SortedSet => [Some(it.name), Some(double_text(it.score).into())],
-        Kind::Set | Kind::List => [Some(it.name), None],
+        Kind::Set | Kind::List | Kind::Stream => [Some(it.name), None],
     });
     Ok(scan::reply(next, shown.flatten().collect()))
 }

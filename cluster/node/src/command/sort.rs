@@ -57,8 +57,10 @@ impl Options<'_> {
 fn sort<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
     let (key, Options { end, is_numeric, limit: (offset, count), target }) =
         (word(words, 0)?, Options::parse(words)?);
-    let kind =
-        it.lookup(key).and_then(|found| Kind::of(found.value_type)).filter(|it| *it != Kind::Hash);
+    let kind = it
+        .lookup(key)
+        .and_then(|found| Kind::of(found.value_type))
+        .filter(|it| !matches!(it, Kind::Hash | Kind::Stream));
     let mut source = it.open(key, kind.unwrap_or(Kind::List))?;
     source.charge(source.len() * ELEMENT_COST)?;
     let mut all = source.all()?;

@@ -14,6 +14,8 @@ pub enum CollectionBug {
     SweeperKeepsFirstOwner = 1 << 1,
     /// A blocked client pops although its disconnect was seen.
     DisconnectedClientPops = 1 << 2,
+    /// The id of a new entry of a stream ignores the last one.
+    StreamIdFromClock = 1 << 3,
 }
 
 impl CollectionBug {
@@ -22,6 +24,7 @@ impl CollectionBug {
         (CollectionBug::LongPopNotSaved, "node/long-pop-not-saved"),
         (CollectionBug::SweeperKeepsFirstOwner, "node/sweeper-keeps-first-owner"),
         (CollectionBug::DisconnectedClientPops, "node/disconnected-client-pops"),
+        (CollectionBug::StreamIdFromClock, "node/stream-id-from-clock"),
     ];
 }
 

@@ -1,6 +1,6 @@
 //! The clients of this node that wait for the elements of keys, in the order of their arrival.
 //!
-//! Only the first client of a key is told to try it. When that one leaves, the next is told.
+//! Of the clients that compete for a key, only the first is told to try it. When that one leaves, the next is.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +12,7 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::Notify;
 
 use super::Broker;
+use crate::command::Wanted;
 
 /// A client in a blocking command.
 #[derive(Debug, Default)]
@@ -25,8 +26,8 @@ pub struct Waiter {
     pub(crate) is_trying: Cell<bool>,
 }
 
-/// The waiters of one key, by the type that they want and then by arrival.
-type Queue = BTreeMap<(&'static str, u64), Rc<Waiter>>;
+/// The waiters of one key, by what they want and then by arrival.
+type Queue = BTreeMap<(Wanted, u64), Rc<Waiter>>;
 
 #[derive(Default)]
 pub(super) struct Queues {
@@ -42,7 +43,7 @@ pub(super) struct Queues {
 pub(crate) struct Place<'a> {
     broker: &'a Broker,
     names: BTreeSet<Vec<u8>>,
-    position: (&'static str, u64),
+    position: (Wanted, u64),
 }
 
 impl Waiter {
@@ -60,7 +61,7 @@ impl Broker {
         waiter: &Rc<Waiter>,
         keyspace: u8,
         keys: &[Bytes],
-        type_name: &'static str,
+        wanted: &Wanted,
     ) -> Result<Place<'_>, String> {
         let (names, mut queues) = (
             BTreeSet::from_iter(keys.iter().map(|key| name_of(keyspace, key))),
@@ -75,10 +76,10 @@ impl Broker {
         self.subscribe(Kind::Elements, &new)?;
         self.has_blocked_clients.set(true);
         self.blocked.arrival_count.update(|it| it + 1);
-        let position = (type_name, self.blocked.arrival_count.get());
+        let position = (wanted.clone(), self.blocked.arrival_count.get());
         for name in &names {
             self.blocked.unused.borrow_mut().remove(name);
-            queues.entry(name.clone()).or_default().insert(position, Rc::clone(waiter));
+            queues.entry(name.clone()).or_default().insert(position.clone(), Rc::clone(waiter));
         }
         Ok(Place { broker: self, names, position })
     }
@@ -103,8 +104,15 @@ impl Broker {
     pub(super) fn wake_first_waiters(&self, name: &[u8]) {
         let queues = self.blocked.by_name.borrow();
         let Some(queue) = queues.get(name) else { return };
-        let firsts = std::iter::successors(queue.first_key_value(), |((type_name, _), _)| {
-            queue.range((*type_name, u64::MAX)..).next()
+        let firsts = std::iter::successors(queue.first_key_value(), |((wanted, arrival), _)| {
+            queue
+                .range(
+                    (
+                        wanted.clone(),
+                        if *wanted == Wanted::Entry { arrival + 1 } else { u64::MAX },
+                    )..,
+                )
+                .next()
         });
         firsts.for_each(|(_, waiter)| self.wake(waiter));
     }
@@ -125,9 +133,11 @@ impl Broker {
     }
 
     fn wake(&self, waiter: &Rc<Waiter>) {
-        let mut trying = self.blocked.trying.borrow_mut();
-        trying.retain(|it| it.upgrade().is_some_and(|it| it.is_trying.get()));
-        trying.extend((!waiter.is_trying.replace(true)).then(|| Rc::downgrade(waiter)));
+        if waiter.targets.get().is_some_and(|(_, keys)| !keys.is_empty()) {
+            let mut trying = self.blocked.trying.borrow_mut();
+            trying.retain(|it| it.upgrade().is_some_and(|it| it.is_trying.get()));
+            trying.extend((!waiter.is_trying.replace(true)).then(|| Rc::downgrade(waiter)));
+        }
         waiter.woken.notify_one();
     }
 }
@@ -143,7 +153,7 @@ impl Place<'_> {
     }
 
     fn leads(&self, queue: &Queue) -> bool {
-        queue.range((self.position.0, 0)..self.position).next().is_none()
+        queue.range((self.position.0.clone(), 0)..self.position.clone()).next().is_none()
     }
 }
 
@@ -155,8 +165,10 @@ impl Drop for Place<'_> {
             queue.remove(&self.position);
             if queue.is_empty() {
                 queues.remove(name);
-            } else if let Some((_, next)) =
-                queue.range(self.position..).next().filter(|_| self.leads(queue))
+            } else if let Some((_, next)) = queue
+                .range(&self.position..)
+                .next()
+                .filter(|((wanted, _), _)| *wanted != Wanted::Entry && self.leads(queue))
             {
                 self.broker.wake(next);
             }

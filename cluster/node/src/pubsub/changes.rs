@@ -59,7 +59,7 @@ impl ChangeFeed {
         self.broker.has_blocked_clients.get()
     }
 
-    /// Reports a key that may have got its first elements.
+    /// Reports a key that may have got elements for a blocked client.
     pub(crate) fn report_elements(&self, keyspace: u8, key: &[u8]) {
         self.broker.announce_elements(keyspace, key);
     }

@@ -1,6 +1,6 @@
-//! Runs a blocking pop on its client's node, as a series of pops that do not block.
+//! Runs a blocking pop or read on its client's node, as a series of attempts that do not block.
 //!
-//! The leader or primary of a key reports its first elements. A waiting client also looks at its keys
+//! The leader or primary of a key reports its new elements. A waiting client also looks at its keys
 //! periodically, so a lost report costs only time.
 //!
 //! **Invariant.** A pop that has started is awaited and its result is returned, whatever the timeout. None
@@ -9,15 +9,13 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::OwnedCommand;
-use evenkeel_wire::error::Outcome;
+use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::reply::Reply;
 use futures_util::FutureExt;
 
-use crate::command::collection::Kind;
-use crate::command::{BlockingPop, Invocation};
+use crate::command::{BlockingPop, Invocation, Wanted};
 use crate::context::now;
 use crate::diagnostics::collection_bugs::CollectionBug;
 use crate::pipeline::PipelineOrder;
@@ -61,8 +59,9 @@ impl Node {
 
 impl Blocked<'_> {
     async fn run(&self) -> Step {
-        if self.pop.is_in_one_slot() {
-            self.try_pop(&self.pop.command).await?;
+        let command = self.with_ids().await?;
+        if self.pop.starts_with_all_keys() {
+            self.try_pop(&command).await?;
         } else {
             for key in &self.pop.keys {
                 self.try_pop(&self.pop.for_key(key)).await?;
@@ -71,17 +70,38 @@ impl Blocked<'_> {
         self.waiter.targets.get_or_init(|| (self.keyspace, self.pop.targets.clone()));
         let (broker, woken) = (&self.node.broker, &self.waiter.woken);
         let place = broker
-            .enqueue(self.waiter, self.keyspace, &self.pop.keys, self.type_name())
+            .enqueue(self.waiter, self.keyspace, &self.pop.keys, &self.pop.wanted)
             .map_err(Reply::Error)?;
         self.within(POLL_INTERVAL, runtime::either(broker.wait_for_peers(), woken.notified()))
             .await?;
         loop {
-            self.try_keys(&place).await?;
+            match self.pop.wanted {
+                Wanted::Entry => self
+                    .read(&command)
+                    .await?
+                    .filter(|it| matches!(it, Reply::Array(_)))
+                    .map_or(Ok(()), |it| Err((self.refusal)().unwrap_or(it)))?,
+                _ => self.try_keys(&place).await?,
+            }
             if woken.notified().now_or_never().is_none() {
                 self.waiter.is_trying.set(false);
                 self.within(POLL_INTERVAL, woken.notified()).await?;
             }
         }
+    }
+
+    /// Fixes the meaning of `$`, so that no entry between two attempts is missed.
+    async fn with_ids(&self) -> Step<OwnedCommand> {
+        let mut command = self.pop.command.clone();
+        for (at, query) in self.pop.open_ids().filter(|_| self.pop.wanted == Wanted::Entry) {
+            command.arguments[at] = match self.execute(&query, self.order).await {
+                Reply::Bulk(id) => id,
+                // The first attempt finds this error, or one that precedes it.
+                error if error.error_kind() == Some(ErrorKind::WrongType) => "0".into(),
+                error => return Err(error),
+            };
+        }
+        Ok(command)
     }
 
     /// Reads before it pops, so that no write is left retrying while a shard has no leader.
@@ -92,7 +112,8 @@ impl Blocked<'_> {
                 .is_some_and(|it| it.is_transient() && it.outcome() == Outcome::NotApplied)
         };
         for key in self.pop.keys.iter().filter(|key| place.is_first(self.keyspace, key)) {
-            if self.has_elements(key).await? {
+            let (probe, is_ready) = self.pop.probe(key);
+            if self.read(&probe).await? == Some(is_ready) {
                 self.try_pop(&self.pop.for_key(key))
                     .await
                     .or_else(|it| if is_passing(&it) { Ok(()) } else { Err(it) })?;
@@ -101,14 +122,22 @@ impl Blocked<'_> {
         Ok(())
     }
 
-    async fn has_elements(&self, key: &Bytes) -> Step<bool> {
-        let (command, order) = (OwnedCommand::of(&[b"TYPE", key]), PipelineOrder::default());
+    /// Ends the command only for an error that lasts.
+    async fn read(&self, command: &OwnedCommand) -> Step<Option<Reply>> {
+        let order = PipelineOrder::default();
         match self
-            .within(self.node.context.config().request_timeout, self.execute(&command, &order))
+            .within(self.node.context.config().request_timeout, self.execute(command, &order))
             .await?
         {
+            // As in Redis, a reader waits until its key is a stream again.
+            Some(error)
+                if self.pop.wanted == Wanted::Entry
+                    && error.error_kind() == Some(ErrorKind::WrongType) =>
+            {
+                Ok(None)
+            }
             Some(error) if error.error_kind().is_some_and(|it| !it.is_transient()) => Err(error),
-            reply => Ok(reply == Some(Reply::simple(self.type_name()))),
+            reply => Ok(reply),
         }
     }
 
@@ -145,9 +174,5 @@ impl Blocked<'_> {
             Ok(execution) => execution.reply().await,
             Err(error) => Reply::error(error.to_string()),
         }
-    }
-
-    fn type_name(&self) -> &'static str {
-        self.pop.row.kind.map_or("", Kind::name)
     }
 }

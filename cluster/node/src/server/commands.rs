@@ -63,7 +63,7 @@ impl Node {
     pub(super) fn collections_refusal(&self) -> Option<RequestError> {
         (self.placement.map().catalog().version() < VERSION_COLLECTIONS).then(|| {
             ErrorKind::FailedPrecondition.error(format_args!(
-"a hash, list, set or sorted set needs cluster version {VERSION_COLLECTIONS}: upgrade all \
+"a hash, list, set, sorted set or stream needs cluster version {VERSION_COLLECTIONS}: upgrade all \
                  nodes, and then run `evenkeel cluster upgrade`"))
         })
     }
@@ -141,7 +141,7 @@ impl Node {
                 "ERR WATCH and EXEC must be in the same keyspace: SELECT it before WATCH",
             ));
         }
-        let mut rows = commands.iter().filter_map(|it| registry::find(it.arguments.first()?));
+        let mut rows = commands.iter().filter_map(|it| registry::find_for(&it.arguments()));
         if let Some(refusal) = rows.find_map(|row| self.version_refusal(keyspace, row)) {
             return Execution::Done(refusal);
         }

@@ -1,4 +1,4 @@
-// The elements of a hash, a list, a set or a sorted set. The browser holds one page at a time.
+// The elements of a collection or a stream. The browser holds one page at a time.
 
 /** @import { Bytes } from "../lib/bytes.js" */
 /** @import { ElementPage, Item } from "../lib/keys.js" */
@@ -13,6 +13,8 @@ import { button, errorNotice } from "./widgets.js";
 
 /** The number of bytes of a field or a value that a row shows. */
 const PREVIEW_SIZE = 160;
+/** The number of fields that an entry of a stream shows. */
+const FIELD_COUNT_MAX = 100;
 
 /**
  * @param {AbortSignal} signal
@@ -63,13 +65,22 @@ export function collectionView(signal, { keyspace, key }, page) {
  * @param {number} offset The number of elements in the earlier pages.
  */
 function elementTable({ type, elements }, offset) {
-  const title = type === "hash" || type === "list" ? "Value" : "Member";
+  const hasFields = type === "hash" || type === "stream";
+  const title = hasFields || type === "list" ? "Value" : "Member";
+  // An entry of a stream has a row for each field, and its id in the first.
+  const rows = elements.flatMap((it) => {
+    const parts = it.fields ?? [it];
+    const isCut = FIELD_COUNT_MAX < parts.length;
+    const id = isCut ? `${it.id} (${FIELD_COUNT_MAX} of ${integer(parts.length)} fields)` : it.id;
+    return parts.slice(0, FIELD_COUNT_MAX).map((part, at) => ({ ...part, id: at ? "" : id }));
+  });
   return table(
-    elements.map((it, index) => ({ ...it, rank: offset + index })),
+    rows.map((it, index) => ({ ...it, rank: offset + index })),
     [
+      type === "stream" && { title: "ID", kind: "number", cell: (it) => it.id },
       type === "list" && { title: "Index", kind: "number", cell: (it) => String(it.rank) },
       type === "zset" && { title: "Rank", kind: "number", cell: (it) => String(it.rank) },
-      type === "hash" && { title: "Field", cell: (it) => it.field && preview("Field", it.field) },
+      hasFields && { title: "Field", cell: (it) => it.field && preview("Field", it.field) },
       { title, kind: "wide", cell: (it) => preview(title, it.value) },
       type === "zset" && { title: "Score", kind: "number", cell: (it) => it.score },
     ],

@@ -24,7 +24,8 @@ const METADATA_REQUEST_COUNT_MAX = 8;
  */
 
 /**
- * @typedef {{field: Bytes | null, value: Bytes, score?: string}} CollectionElement
+ * @typedef {{field: Bytes | null, value: Bytes, score?: string}} Part
+ * @typedef {Part & {id?: string, fields?: Part[]}} CollectionElement
  * @typedef {Metadata & {elements: CollectionElement[], next: string | null}} ElementPage
  */
 
@@ -94,10 +95,15 @@ export async function readItem(keyspace, key, signal) {
 export async function readElements(keyspace, key, token, signal) {
   const query = { limit: ELEMENT_LIMIT, page_token: token || null };
   const body = await request("GET", resource(keyspace, key, "elements"), { query, signal });
-  const elements = body.elements.map((/** @type {any} */ it) => ({
+  const partOf = (/** @type {any} */ it) => ({
     field: bytesField(it, "field"),
     value: bytesField(it, "value"),
     score: it.score,
+  });
+  const elements = body.elements.map((/** @type {any} */ it) => ({
+    ...partOf(it),
+    id: it.id,
+    fields: it.fields?.map(partOf),
   }));
   return { ...metadataOf(body), elements, next: body.next_page_token };
 }

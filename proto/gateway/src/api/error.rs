@@ -4,7 +4,7 @@ use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
 
 use crate::security::Denial;
 
-const WRONG_TYPE: &str = "the key holds a hash, a list, a set or a sorted set, and a get reads only \
+const WRONG_TYPE: &str = "the key holds a collection or a stream, and a get reads only \
     strings: use a Redis client, or `GET /v1/keyspaces/{keyspace}/elements/{key}`";
 
 /// The reason why a request failed.

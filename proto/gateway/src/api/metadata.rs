@@ -19,6 +19,7 @@ pub(crate) enum Kind {
     List,
     Set,
     SortedSet,
+    Stream,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -30,7 +31,8 @@ pub(crate) struct Metadata {
 }
 
 impl Kind {
-    const ALL: [Kind; 5] = [Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet];
+    const ALL: [Kind; 6] =
+        [Kind::String, Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream];
 
     /// Returns the reply to `TYPE`.
     pub(crate) fn name(self) -> &'static str {
@@ -40,6 +42,7 @@ impl Kind {
             Kind::List => "list",
             Kind::Set => "set",
             Kind::SortedSet => "zset",
+            Kind::Stream => "stream",
         }
     }
 
@@ -50,6 +53,7 @@ impl Kind {
             Kind::List => "llen",
             Kind::Set => "scard",
             Kind::SortedSet => "zcard",
+            Kind::Stream => "xlen",
         }
     }
 }

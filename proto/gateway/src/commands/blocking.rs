@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use evenkeel_node::api::PendingReply;
 use evenkeel_node::command::BlockingPop;
-use evenkeel_node::command::registry::Registered;
+use evenkeel_node::command::registry::{DataCommand, Registered};
 use evenkeel_node::node::Node;
 use evenkeel_node::pubsub::Waiter;
 use evenkeel_runtime::{sleep, timeout};
@@ -16,7 +16,7 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::{FLAG_ADMIN, FLAG_DANGEROUS, FLAG_LOADING, FLAG_READONLY, Spec};
 use futures_util::FutureExt;
 
-use super::{CommandContext, Outcome, is};
+use super::{CommandContext, Outcome, Protocol, is};
 use crate::registry::Row;
 use crate::security::resp::{check_queued, error_text};
 use crate::security::rules::admin;
@@ -42,10 +42,12 @@ pub(super) fn start<S: Service>(
     ctx: &mut CommandContext<'_, S>,
     node: Rc<Node>,
     pop: BlockingPop,
+    row: &'static DataCommand,
 ) -> Outcome {
     let (shared, client, waiter) =
         (Rc::clone(ctx.shared), Rc::clone(ctx.client), Rc::<Waiter>::default());
     let (keyspace, order) = (ctx.session.keyspace, ctx.session.order.clone());
+    let is_resp3 = ctx.session.protocol == Protocol::Resp3;
     let command = [Queued::Data(OwnedCommand::new(ctx.arguments))];
     client.waiter.replace(Rc::downgrade(&waiter));
     let mut reply: PendingReply = Box::pin(async move {
@@ -54,7 +56,8 @@ pub(super) fn start<S: Service>(
                 .err()
                 .map(|it| Reply::Error(error_text(&it)))
         };
-        node.pop_blocking(keyspace, &pop, &order, &waiter, &refusal).await
+        let reply = node.pop_blocking(keyspace, &pop, &order, &waiter, &refusal).await;
+        if is_resp3 { row.reply_for_resp3(reply) } else { reply }
     });
     (&mut reply).now_or_never().map_or_else(
         || {

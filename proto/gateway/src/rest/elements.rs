@@ -1,4 +1,4 @@
-//! Lists the elements of a hash, a list, a set or a sorted set.
+//! Lists the elements of a collection or a stream.
 
 use axum::response::Response;
 use evenkeel_wire::reply::double_text;
@@ -29,7 +29,7 @@ struct ElementsQuery {
 /// A page of a collection.
 #[derive(Serialize, ToSchema)]
 struct ElementPage {
-    /// `hash`, `list`, `set` or `zset`.
+    /// `hash`, `list`, `set`, `zset` or `stream`.
     #[serde(rename = "type")]
     kind: &'static str,
     /// The number of elements in the whole collection.
@@ -64,6 +64,13 @@ struct Element {
     /// The score in a sorted set. It is a string, because it can be `inf` or `-inf`.
     #[serde(skip_serializing_if = "Option::is_none")]
     score: Option<String>,
+    /// The id of an entry of a stream.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    id: Option<String>,
+    /// The fields of that entry, each like an element of a hash.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[schema(no_recursion)]
+    fields: Option<Vec<Element>>,
 }
 
 pub(super) fn routes() -> OpenApiRouter {
@@ -101,8 +108,18 @@ async fn list_elements(
 }
 
 impl Element {
-    fn new(elements::Element { field, value, score }: elements::Element) -> Element {
-        let ((field, field_base64), (value, value_base64)) = (encode(field), encode(Some(value)));
-        Element { field, field_base64, value, value_base64, score: score.map(double_text) }
+    fn new(elements::Element { field, value, score, entry }: elements::Element) -> Element {
+        let ((field, field_base64), (value, value_base64)) = (encode(field), encode(value));
+        let (id, fields) =
+            entry.map(|(id, all)| (id, all.into_iter().map(Element::new).collect())).unzip();
+        Element {
+            field,
+            field_base64,
+            value,
+            value_base64,
+            score: score.map(double_text),
+            id,
+            fields,
+        }
     }
 }

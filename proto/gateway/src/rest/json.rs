@@ -40,7 +40,7 @@ pub(super) struct Item {
     /// When the key expires, in Unix milliseconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) expires_at_ms: Option<u64>,
-    /// `string`, `hash`, `list`, `set` or `zset`, in a listing with `metadata=true`.
+    /// `string`, `hash`, `list`, `set`, `zset` or `stream`, in a listing with `metadata=true`.
     #[serde(rename = "type", skip_serializing_if = "Option::is_none")]
     pub(super) kind: Option<&'static str>,
     /// The number of elements in a collection, in a listing with `metadata=true`.

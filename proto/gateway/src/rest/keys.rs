@@ -129,7 +129,7 @@ pub(super) fn routes() -> OpenApiRouter {
             ),
         ),
         (status = 304, description = "The key has an entity tag in `If-None-Match`."),
-        (status = 409, description = "`failed_precondition`: the key holds a hash, a list, a set or a sorted set."),
+        (status = 409, description = "`failed_precondition`: the key holds a collection or a stream."),
         (status = 412, description = "The key has no entity tag in `If-Match`."),
     ),
 )]

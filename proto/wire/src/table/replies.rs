@@ -163,7 +163,8 @@ impl Specs {
     /// step, categories, tips, key specifications and subcommands.
     fn entry(&self, info: &Spec) -> Reply {
         let flags = FLAG_NAMES.iter().filter(|(flag, _)| info.has(*flag));
-        let flags = flags.map(|(_, name)| *name).chain(info.key_count_index.map(|_| "movablekeys"));
+        let is_movable = info.key_count_index.is_some() || info.has_stream_keys;
+        let flags = flags.map(|(_, name)| *name).chain(is_movable.then_some("movablekeys"));
         let categories = categories_of(info).into_iter();
         Reply::Array(vec![
             Reply::text(info.name),
@@ -251,13 +252,23 @@ fn key_specification(info: &Spec) -> Option<Reply> {
         Some(index) => {
             (index.into(), "keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)])
         }
+        None if info.has_stream_keys => {
+            (if is_write { 4 } else { 1 }, "range", [("lastkey", -1), ("keystep", 1), ("limit", 2)])
+        }
         None => {
             (first, "range", [("lastkey", last), ("keystep", info.keys.step.into()), ("limit", 0)])
         }
     };
+    let start = match info.has_stream_keys {
+        true => search(
+            "keyword",
+            map([("keyword", Reply::text("STREAMS")), ("startfrom", Reply::Integer(first))]),
+        ),
+        false => search("index", map([("index", Reply::Integer(first))])),
+    };
     Some(map([
         ("flags", Reply::Set(flags.iter().map(|flag| Reply::simple(flag)).collect())),
-        ("begin_search", search("index", map([("index", Reply::Integer(first))]))),
+        ("begin_search", start),
         ("find_keys", search(kind, map(fields.map(|(name, at)| (name, Reply::Integer(at)))))),
     ]))
 }

@@ -18,6 +18,8 @@ pub struct Spec {
     pub keys: KeyPositions,
     /// The index of an argument that gives the number of keys after it.
     pub key_count_index: Option<u8>,
+    /// The keys are the first half of the arguments after the option `STREAMS`.
+    pub has_stream_keys: bool,
     /// The group in `COMMAND DOCS`, such as `bitmap`. It also gives an ACL category.
     pub group: &'static str,
     /// The Redis version that introduced the command.
@@ -35,6 +37,7 @@ impl Spec {
             arity,
             flags,
             keys,
+            has_stream_keys: false,
             key_count_index: None,
             group: "server",
             since: "7.2.0",
@@ -60,9 +63,15 @@ impl Spec {
         Spec { key_count_index: Some(index), ..self }
     }
 
+    /// Finds the keys as in `XREAD`.
+    #[must_use]
+    pub const fn with_stream_keys(self) -> Spec {
+        Spec { has_stream_keys: true, ..self.with_keys(0, 0) }
+    }
+
     /// Returns true if the command can have keys.
     pub const fn has_keys(&self) -> bool {
-        self.keys.first != 0 || self.key_count_index.is_some()
+        self.keys.first != 0 || self.key_count_index.is_some() || self.has_stream_keys
     }
 
     /// Returns true if all of `flags` are set.
@@ -79,9 +88,11 @@ impl Spec {
     pub fn keys_of<'a>(&self, command: List<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let counted = self.key_count_index.map(usize::from).and_then(|index| {
             let count = usize::try_from(parse_integer(command.get(index)?)?).ok()?;
-            (count < command.count() - index).then(|| command.iter().skip(index + 1).take(count))
+            (count < command.count() - index).then_some((index + 1, count))
         });
-        self.keys.select(command).chain(counted.into_iter().flatten())
+        let found = counted.or_else(|| self.has_stream_keys.then(|| stream_keys(command))?);
+        let found = found.map(|(first, count)| command.iter().skip(first).take(count));
+        self.keys.select(command).chain(found.into_iter().flatten())
     }
 
     /// Returns the name of the command that this is a subcommand of.
@@ -102,6 +113,31 @@ impl From<&CommandInfo> for Spec {
             Group::Server => "server",
             Group::Cluster => "cluster",
         };
-        Spec { name, arity, flags, keys, key_count_index: None, group, since, summary }
+        Spec {
+            name,
+            arity,
+            flags,
+            keys,
+            has_stream_keys: false,
+            key_count_index: None,
+            group,
+            since,
+            summary,
+        }
+    }
+}
+
+/// Returns the index of the first key and the number of keys. A group may have the name of an option.
+fn stream_keys(command: List<'_>) -> Option<(usize, usize)> {
+    let mut at = 1;
+    loop {
+        at += match command.get(at)? {
+            name if name.eq_ignore_ascii_case(b"streams") => {
+                return Some((at + 1, (command.count() - at - 1) / 2));
+            }
+            name if name.eq_ignore_ascii_case(b"group") => 3,
+            name if name.eq_ignore_ascii_case(b"noack") => 1,
+            _ => 2,
+        };
     }
 }

@@ -56,14 +56,19 @@ const COMMANDS: [(&[&str], &str); 15] = [
          SSCAN c 0, SUNION c, ZCARD c, ZCOUNT c 0 1, ZDIFF 1 c, ZINTER 1 c, ZINTERCARD 1 c, \
          ZLEXCOUNT c - +, ZMSCORE c e, ZRANDMEMBER c, ZRANGE c 0 1, ZRANGEBYLEX c - +, \
          ZRANGEBYSCORE c 0 1, ZRANK c e, ZREVRANGE c 0 1, ZREVRANGEBYLEX c + -, ZREVRANGEBYSCORE \
-         c 1 0, ZREVRANK c e, ZSCAN c 0, ZSCORE c e, ZUNION 1 c, SORT c",
+         c 1 0, ZREVRANK c e, ZSCAN c 0, ZSCORE c e, ZUNION 1 c, SORT c, \
+         XLEN c, XRANGE c - +, XREVRANGE c + -, XPENDING c g, XREAD BLOCK 1 STREAMS c $, \
+         XINFO STREAM c, XINFO GROUPS c, XINFO CONSUMERS c g",
     ),
     (
         &["write"],
         "HDEL c f, HMSET c f v, HSET c f v, HSETNX c f v, LINSERT c AFTER e e, LPUSH c e, LPUSHX \
          c e, LREM c 0 e, LSET c 0 e, LTRIM c 0 1, RPUSH c e, RPUSHX c e, SADD c e, SREM c e, \
          ZREM c e, ZREMRANGEBYLEX c - +, ZREMRANGEBYRANK c 0 1, ZREMRANGEBYSCORE c 0 1, \
-         RESTOREPART c list 0 1 0 NX e",
+         RESTOREPART c list 0 1 0 NX e, \
+         XADD c * f v, XACK c g 1, XDEL c 1, XSETID c 1, XTRIM c MAXLEN 1, XGROUP CREATE c g 0, \
+         XGROUP SETID c g 0, XGROUP DESTROY c g, XGROUP CREATECONSUMER c g u, \
+         XGROUP DELCONSUMER c g u",
     ),
     (
         &["read", "write"],
@@ -72,7 +77,8 @@ const COMMANDS: [(&[&str], &str); 15] = [
          LPOP c, RPOP c, RPOPLPUSH c d, SDIFFSTORE d c, SINTERSTORE d c, SUNIONSTORE d c, SMOVE c \
          d e, SPOP c, BZMPOP 0.01 1 c MIN, BZPOPMAX c 0.01, BZPOPMIN c 0.01, ZADD c 1 e, ZINCRBY \
          c 1 e, ZDIFFSTORE d 1 c, ZINTERSTORE d 1 c, ZUNIONSTORE d 1 c, ZRANGESTORE d c 0 1, \
-         ZMPOP 1 c MIN, ZPOPMAX c, ZPOPMIN c, SORT c STORE d",
+         ZMPOP 1 c MIN, ZPOPMAX c, ZPOPMIN c, SORT c STORE d, \
+         XREADGROUP GROUP g u STREAMS c >, XCLAIM c g u 0 1, XAUTOCLAIM c g u 0 -",
     ),
     (&["publish"], "PUBLISH c m, SPUBLISH c m"),
     (&["subscribe"], "SUBSCRIBE c, PSUBSCRIBE *, SSUBSCRIBE c"),
@@ -177,7 +183,8 @@ fn a_prefix_grant_holds_in_transactions_scans_and_other_keyspaces() {
     let (mut admin, mut tenant) = (log_in(&node, ADMIN_KEY), log_in(&node, &key));
     assert_eq!(code(&admin.ask("MSET {t}a:1 own {t}b:1 foreign")), "");
 
-    let refused = "GET {t}b:1, MGET {t}a:1 {t}b:1, MSET {t}a:2 v {t}b:1 v, DEL {t}a:1 {t}b:1, \
+    let refused = "XREADGROUP GROUP streams {t}a:1 STREAMS {t}b:1 >, XREAD STREAMS {t}a:1 {t}b:1 0 0, \
+                   GET {t}b:1, MGET {t}a:1 {t}b:1, MSET {t}a:2 v {t}b:1 v, DEL {t}a:1 {t}b:1, \
                    RENAME {t}b:1 {t}a:2, RENAME {t}a:1 {t}b:2, COPY {t}b:1 {t}a:2, RANDOMKEY, DBSIZE, \
                    FLUSHDB, KEYRANGE - +, KEYRANGE [{t}a: [{t}b:9, CLUSTER GETKEYSINSLOT 15891 9, \
                    EVENKEEL KEYSPACE SHOW cache";

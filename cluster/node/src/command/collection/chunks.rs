@@ -118,6 +118,10 @@ impl<'v, 'a> Chunks<'v, 'a> {
         Ok(is_chunk)
     }
 
+    pub(super) fn has_read_much(&self) -> bool {
+        READ_SIZE_MAX / 8 < self.read_size.get()
+    }
+
     pub(super) fn charge(&self, size: usize) -> Result<()> {
         self.read_size.update(|it| it.saturating_add(size));
         if self.read_size.get() <= READ_SIZE_MAX {

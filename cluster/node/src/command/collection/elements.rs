@@ -28,10 +28,10 @@ use crate::diagnostics::observe::digest;
 /// Up to this length, `all` has the order that clients know from small collections in Redis.
 const ORDERED_LEN_MAX: usize = 512;
 /// What an element counts against the limit of a command beyond its stored bytes.
-const ELEMENT_OVERHEAD: usize = 24;
+pub(super) const ELEMENT_OVERHEAD: usize = 24;
 
 /// If more elements are removed and few remain, those are copied instead.
-const REBUILD_LEN_MIN: usize = 1024;
+pub(super) const REBUILD_LEN_MIN: usize = 1024;
 
 type Key = SmallVec<[u8; 64]>;
 
@@ -44,14 +44,39 @@ pub(in crate::command) struct Element {
     pub(in crate::command) score: f64,
 }
 
+impl Element {
+    pub(super) fn pair(name: impl Into<Bytes>, value: impl Into<Bytes>) -> Element {
+        Element { name: name.into(), value: value.into(), score: 0.0 }
+    }
+}
+
 impl<'v, 'a> Collection<'v, 'a> {
     pub(in crate::command) fn len(&self) -> usize {
         self.ordered.len()
     }
 
+    /// Like `len`, but it also counts the items of consumer groups.
+    pub(in crate::command) fn item_count(&self) -> usize {
+        self.len() + if self.kind == Kind::Stream { self.members.len() } else { 0 }
+    }
+
+    /// Returns some of those items, in a form from which `extend` builds a copy.
+    pub(in crate::command) fn export(&mut self, ranks: Range<usize>) -> Result<Vec<Element>> {
+        match self.kind {
+            Kind::Stream => self.export_stream(ranks),
+            _ if ranks.len() == self.len() => self.all(),
+            _ => self.read(ranks),
+        }
+    }
+
     /// Returns a bound on the size of each element, in bytes.
     pub(in crate::command) fn element_size_max(&self) -> usize {
         self.element_size_max
+    }
+
+    /// Returns whether a command that can stop early should do so.
+    pub(in crate::command) fn has_read_much(&self) -> bool {
+        self.chunks.has_read_much()
     }
 
     /// Counts bytes that the command copies or compares against its limit.
@@ -63,6 +88,7 @@ impl<'v, 'a> Collection<'v, 'a> {
         let kind = self.kind;
         read(&mut self.ordered, &self.chunks, ranks, |key, value| match kind {
             Kind::List => Some((value, &[], 0.0)),
+            Kind::Stream => Some((key, value, 0.0)),
             Kind::SortedSet => {
                 key.split_first_chunk().map(|(score, name)| (name, &[][..], decode_score(*score)))
             }
@@ -76,7 +102,7 @@ impl<'v, 'a> Collection<'v, 'a> {
             _ if ORDERED_LEN_MAX < all.len() => (),
             Kind::Hash => all.sort_by(|one, other| one.score.total_cmp(&other.score)),
             Kind::Set => all.sort_by_cached_key(|it| (parse_integer(&it.name), it.name.clone())),
-            Kind::List | Kind::SortedSet => (),
+            Kind::List | Kind::SortedSet | Kind::Stream => (),
         }
         Ok(all)
     }
@@ -158,6 +184,8 @@ impl<'v, 'a> Collection<'v, 'a> {
     ) -> Result<bool> {
         if self.kind == Kind::List {
             return self.insert(self.len(), name).map(|()| true);
+        } else if self.kind == Kind::Stream {
+            return self.put_in_stream(name, value).map(|()| true);
         }
         let (old, mut stored) = (self.score(name)?, Vec::new());
         match self.kind {
@@ -212,8 +240,7 @@ impl<'v, 'a> Collection<'v, 'a> {
                 [0..ranks.start, ranks.end..self.len()].into_iter().filter(|it| !it.is_empty()),
                 |it| self.read(it),
             )?;
-            // The chunks are deleted in the background, so later elements need another id.
-            (self.ordered, self.members, self.chunks.id) = Default::default();
+            self.clear();
             return self.extend(&kept.concat());
         } else if self.kind == Kind::SortedSet {
             self.charge(ranks.len() * 4 * ELEMENT_OVERHEAD)?;
@@ -224,7 +251,12 @@ impl<'v, 'a> Collection<'v, 'a> {
         self.ordered.remove(&mut self.chunks, ranks)
     }
 
-    fn admit(&mut self, size: usize) -> Result<()> {
+    /// The chunks are deleted in the background, so later elements need another id.
+    pub(super) fn clear(&mut self) {
+        (self.ordered, self.members, self.chunks.id) = Default::default();
+    }
+
+    pub(super) fn admit(&mut self, size: usize) -> Result<()> {
         if ELEMENT_SIZE_MAX < size {
             return Err(rejected(format!(
                 "ERR an element is {size} bytes, at most {ELEMENT_SIZE_MAX} are allowed"
@@ -263,7 +295,20 @@ fn read<'v>(
     if elements.len() == count { Ok(elements) } else { Err(damaged()) }
 }
 
-fn remove<'v>(tree: &mut Tree<'v>, chunks: &mut Chunks<'v, '_>, key: &[u8]) -> Result<bool> {
+/// Returns the items as they are stored, with each key as the name.
+pub(super) fn read_items<'v>(
+    tree: &mut Tree<'v>,
+    chunks: &Chunks<'v, '_>,
+    ranks: Range<usize>,
+) -> Result<Vec<Element>> {
+    read(tree, chunks, ranks, |key, value| Some((key, value, 0.0)))
+}
+
+pub(super) fn remove<'v>(
+    tree: &mut Tree<'v>,
+    chunks: &mut Chunks<'v, '_>,
+    key: &[u8],
+) -> Result<bool> {
     let (rank, Some(_)) = tree.find(chunks, key)? else { return Ok(false) };
     tree.remove(chunks, rank..rank + 1).map(|()| true)
 }
@@ -277,7 +322,7 @@ fn decode_value(kind: Kind, mut value: &[u8]) -> Option<(&[u8], f64)> {
     match kind {
         Kind::Hash => take_number(&mut value).map(|serial| (value, serial as f64)),
         Kind::SortedSet => Some((&[], decode_score(*value.first_chunk()?))),
-        Kind::Set | Kind::List => Some((&[], 1.0)),
+        Kind::Set | Kind::List | Kind::Stream => Some((&[], 1.0)),
     }
 }
 

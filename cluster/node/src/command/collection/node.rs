@@ -189,13 +189,13 @@ pub(super) fn take_number(bytes: &mut &[u8]) -> Option<u64> {
 }
 
 #[inline]
-fn put_sized(bytes: &[u8], target: &mut Vec<u8>) {
+pub(super) fn put_sized(bytes: &[u8], target: &mut Vec<u8>) {
     put_number(bytes.len() as u64, target);
     target.extend_from_slice(bytes);
 }
 
 #[inline]
-fn take_sized<'v>(bytes: &mut &'v [u8]) -> Option<&'v [u8]> {
+pub(super) fn take_sized<'v>(bytes: &mut &'v [u8]) -> Option<&'v [u8]> {
     let size = usize::try_from(take_number(bytes)?).ok()?;
     bytes.split_off(..size)
 }

@@ -109,6 +109,9 @@ impl<'v> Tree<'v> {
         chunks: &mut Chunks<'v, '_>,
         ranks: Range<usize>,
     ) -> Result<()> {
+        if ranks.is_empty() {
+            return Ok(());
+        }
         let result = remove(chunks, &mut self.top, self.height, ranks);
         if self.top.len == 0 {
             *self = Tree::default();

@@ -157,7 +157,7 @@ impl Groups {
         let reported =
             (self.feed.is_wanted() && group.is_leader()).then(|| self.deadlines_of(group, &batch));
         let awaited = (self.feed.has_blocked_clients() && group.is_leader())
-            .then(|| self.new_collections(group, &batch));
+            .then(|| self.awaited_keys(group, &batch));
         let outcome = group.machine.apply_decoded(
             index,
             (&payload, &batch),
@@ -189,18 +189,23 @@ impl Groups {
         }
     }
 
-    /// Returns the keys at which an entry that is about to be applied may create a collection.
-    fn new_collections<'a>(&self, group: &Group, batch: &Batch<'a>) -> Vec<&'a [u8]> {
+    /// Returns the keys at which an entry that is about to be applied may create a collection or
+    /// change a stream.
+    fn awaited_keys<'a>(&self, group: &Group, batch: &Batch<'a>) -> Vec<&'a [u8]> {
         let store = self.storage.store_of(group.number);
         let created = batch.typed_operations().filter_map(|(operation, value_type)| {
-            let (Operation::Put { key, .. }, kind @ Some(_)) = (operation, Kind::of(value_type))
-            else {
+            let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
+            let kind = Kind::of(value_type);
+            if kind.is_none()
+                && (hidden_keys::is_hidden(key) || matches!(operation, Operation::Put { .. }))
+            {
                 return None;
-            };
-            let lasting = store
+            }
+            let old = store
                 .peek_typed(slots::slot(key), key)
-                .filter(|(found, _)| found.expires_at_ms == 0);
-            lasting.is_none_or(|(_, old)| Kind::of(old) != kind).then_some(key)
+                .map(|(found, it)| (Kind::of(it), found.expires_at_ms));
+            let is_stream = matches!(old, Some((Some(Kind::Stream), _)));
+            (is_stream || kind.is_some() && old != Some((kind, 0))).then_some(key)
         });
         created.collect()
     }
