@@ -307,7 +307,7 @@ def bad_requests(node):
 
     too_large = StatusCode.INVALID_ARGUMENT, "too_large"
     refused(lambda: node.put(b"k" * 4097, b""), *too_large, "4096")
-    refused(lambda: node.put(b"key", b"v" * (MIB + 1)), *too_large, str(MIB))
+    refused(lambda: node.put(b"key", b"v" * (8 * MIB + 1)), *too_large, str(8 * MIB))
     empty_operations = b"\x12\x00" * 500_000
     refused(send("/evenkeel.v1.Kv/Batch", empty_operations), *too_large, "500000")
     exhausted = StatusCode.RESOURCE_EXHAUSTED, "too_large"

@@ -6,7 +6,9 @@ use std::ops::Range;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
-use evenkeel_core::placement::catalog::{Boundary, KeyspaceEntry, KeyspaceId, Mode};
+use evenkeel_core::placement::catalog::{
+    Boundary, KeyspaceEntry, KeyspaceId, Mode, VERSION_COLLECTIONS,
+};
 use evenkeel_core::replica::Algorithm;
 use evenkeel_engine::store::Eviction;
 use evenkeel_runtime as runtime;
@@ -35,6 +37,8 @@ pub(crate) struct NodeContext {
     /// The number of their groups.
     catalog_group_count: Cell<usize>,
     pipeline_ordering: Cell<PipelineOrdering>,
+    /// That of the placement map.
+    cluster_version: Cell<u32>,
 }
 
 struct OpenKeyspace {
@@ -56,11 +60,24 @@ impl NodeContext {
             keyspaces: RefCell::default(),
             catalog_group_count: Cell::default(),
             pipeline_ordering: Cell::default(),
+            cluster_version: Cell::default(),
         })
     }
 
     pub(crate) fn set_pipeline_ordering(&self, ordering: PipelineOrdering) {
         self.pipeline_ordering.set(ordering);
+    }
+
+    pub(crate) fn set_cluster_version(&self, version: u32) {
+        self.cluster_version.set(version);
+    }
+
+    /// Returns whether the strings of a keyspace may get chunks.
+    pub(crate) fn chunks_strings(&self, keyspace: KeyspaceId) -> bool {
+        let is_suited = |it: &OpenKeyspace| it.mode != Mode::MultiMaster && !it.shards.are_ranges();
+        VERSION_COLLECTIONS <= self.cluster_version.get()
+            && (keyspace == DEFAULT_ID
+                || self.keyspaces.borrow().get(&keyspace).is_some_and(is_suited))
     }
 
     /// Returns whether a pipelined read is ordered only against commands on its own hash slots.

@@ -1,5 +1,6 @@
 //! The `queues` workload: jobs of any size pass through lists, a sorted set and a stream, with
-//! blocking pops. Other lists are replaced as a whole, by writes that span several log entries.
+//! blocking pops. Other lists and strings are replaced as a whole, by writes that span several
+//! log entries.
 //!
 //! **Invariant.** Each job is delivered once (see `checkers::deliveries`), and none to a client that has
 //! left. A replaced list is never partial. No chunks of a deleted collection outlast the faults.
@@ -22,10 +23,11 @@ use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::check_phase::{SERVE_TIMEOUT, is_done_within};
 use crate::simulation::{World, world};
 
+mod large_string;
 mod stream;
 
 const PRODUCER_VERBS: &str =
-    "push push push push push push schedule schedule append replace change audit audit";
+    "push push push push push push schedule schedule append text replace change audit audit";
 const CONSUMER_VERBS: &str = "pop pop pop pop pop pop take take take move move move audit leave deliver deliver claim inspect";
 const JOB_SIZES: [usize; 5] = [20, 300, 1_100, 2_500, 1_500];
 /// The number of elements of a list that is replaced.
@@ -72,6 +74,7 @@ impl NamedClient for Client {
             "deliver" | "claim" => {
                 stream::work(world, session, self.index, verb == "claim").await?
             }
+            "text" => large_string::act(world, session, operand).await?,
             "inspect" => stream::inspect(world, session).await?,
             "move" => {
                 drop(ask(world, session, &format!("BLMOVE {first} {second} LEFT RIGHT 0.1")).await?)

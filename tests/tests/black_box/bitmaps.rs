@@ -12,7 +12,7 @@ fn work_past_a_limit_is_refused_and_changes_nothing() {
     let client = &mut node.connect();
     for keyspace in ["default", "cache", "shared"] {
         check(client, &format!("SELECT {keyspace}"), "OK");
-        check(client, "SETBIT {t}a 8388608 1", "maximum allowed size");
+        check(client, "SETBIT {t}a 67108864 1", "maximum allowed size");
         check(client, "BITFIELD {t}a SET u8 0 1 SET u8 4294967295 1", "maximum allowed size");
         check(client, "SETBIT {t}a 8388607 1", "Integer(0)");
         check(client, "BITPOS {t}a 1", "Integer(8388607)");

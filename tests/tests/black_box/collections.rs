@@ -54,7 +54,7 @@ fn each_mode_has_its_size_limit() {
             &format!("HSET h{}", pairs(900..3000, 1000)),
             if is_large { "2100" } else { "allowed in this keyspace" },
         );
-        check(client, &format!("HSET h{}", pairs(0..7000, 1000)), "Error");
+        check(client, &format!("HSET h{}", pairs(0..9900, 1000)), "Error");
         check(client, "HLEN h", if is_large { "3000" } else { "900" });
         check(client, "PERSIST h", &format!("Integer({})", u8::from(keyspace == "raft")));
         check(client, "HRANDFIELD h -9999999999", "use a scan");
@@ -201,6 +201,7 @@ fn contents(client: &mut Resp) -> Vec<Reply> {
     let keys =
         READS.iter().flat_map(|(add, read)| [3, 1500].map(|count| (format!("{add}{count}"), read)));
     keys.chain(["empty", "full"].map(|it| (it.to_owned(), &"XINFO STREAM KEY FULL COUNT 0")))
+        .chain([("large".to_owned(), &"GET KEY")])
         .flat_map(|(key, read)| {
             [read, "PEXPIRETIME KEY", "DBSIZE"].map(|it| client.ask(&it.replace("KEY", &key)))
         })
@@ -216,6 +217,7 @@ fn collections_survive_a_restart_a_backup_and_an_export() {
     }
     check(client, "XGROUP CREATE empty g 0 MKSTREAM", "OK");
     check(client, "XGROUP DESTROY empty g", "Integer(1)");
+    check(client, "SETRANGE large 2000000 x", "Integer");
     crate::streams::fill(client, "full", 1500);
     ["SADD3", "ZADD1500"]
         .iter()
@@ -233,7 +235,7 @@ fn collections_survive_a_restart_a_backup_and_an_export() {
     for file in [&backup, &export] {
         assert!(contents(client) == expected);
         check(client, "FLUSHDB", "OK");
-        for (options, summary) in [(&[][..], "10 of 10 keys restored"), (&["--merge"], "10 kept")] {
+        for (options, summary) in [(&[][..], "11 of 11 keys restored"), (&["--merge"], "11 kept")] {
             let result =
                 run(&[&["snapshot", "restore", file, "--address", &address], options].concat());
             let result = String::from_utf8_lossy(&result.out);

@@ -34,6 +34,7 @@ mod http;
 mod initial_keyspace;
 mod key_ranges;
 mod keyspaces;
+mod large_strings;
 mod lifecycle;
 mod logging;
 mod membership;

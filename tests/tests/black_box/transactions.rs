@@ -80,13 +80,20 @@ fn a_transaction_past_a_limit_or_on_a_full_disk_writes_nothing() {
     for tag in ["a", "b"] {
         exec(
             client,
-            &format!("MSET a 1 b 1; SETRANGE {{{tag}}}1 999999 x; COPY {{{tag}}}1 {{{tag}}}2"),
+            &format!(
+                "MSET a 1 b 1; SET {{{tag}}}1 {}; COPY {{{tag}}}1 {{{tag}}}2",
+                "x".repeat(999_999)
+            ),
             "to one shard",
         );
     }
-    let large = Vec::from_iter((0..9).map(|key| format!("SETRANGE {key} 999999 x")));
-    exec(client, &large.join(";"), "its limit of 8388608 bytes");
-    exec(client, &format!("SET a 1{}", "; SETRANGE b 999999 x".repeat(80)), "overwritten values");
+    let large = Vec::from_iter((0..10).map(|key| format!("SETRANGE {key} 999999 x")));
+    exec(client, &large.join(";"), "its limit of 9437184 bytes");
+    exec(
+        client,
+        &format!("SET a {}{}", "x".repeat(999_999), "; COPY a b REPLACE".repeat(80)),
+        "overwritten values",
+    );
     exec(
         client,
         &format!("SET a 1; SETRANGE b 999999 x{}", "; BITCOUNT b".repeat(300)),

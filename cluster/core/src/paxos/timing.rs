@@ -104,7 +104,7 @@ impl Default for Limits {
     fn default() -> Limits {
         Limits {
             window_count_max: 4_096,
-            window_bytes_max: 8 << 20,
+            window_bytes_max: 10 << 20,
             accept_count_max: 1_024,
             accept_bytes_max: 1 << 20,
             pipeline_bytes_max: 4 << 20,

@@ -13,8 +13,8 @@ use self::field::{Field, Operation, parse_offset};
 use super::arguments::{integer, keyword, word};
 use super::permissions::{READ, UPDATE, WRITE};
 use super::registry::DataCommand;
-use super::strings::check_size;
-use super::{EvalError, EvalResult, Evaluation, REPLY_SIZE_MAX, ValueLocation, rejected};
+
+use super::{EvalError, EvalResult, Evaluation, REPLY_SIZE_MAX, rejected};
 
 mod field;
 
@@ -31,9 +31,6 @@ pub(super) const COMMANDS: &[DataCommand] = &[
     DataCommand::new(spec("getbit", 3, READS | FLAG_FAST, "2.2.0", "Returns one bit of a value."), &[READ], VERSION_BITS, get_bit).in_multi_master(),
     DataCommand::new(spec("setbit", 4, WRITES, "2.2.0", "Sets or clears one bit, and returns its old state."), &[UPDATE], VERSION_BITS, set_bit).extending_to(set_bit_extent).notifying("$setbit"),
 ];
-
-/// Maximum total size of the sources of `BITOP`, which must be in memory together, as for `MGET`.
-const SOURCES_SIZE_MAX: usize = REPLY_SIZE_MAX;
 
 /// The optional `start end BYTE|BIT` of a command.
 struct Span {
@@ -92,29 +89,26 @@ fn apply<'a>(
     operations: &[Operation],
 ) -> Result<Vec<Reply>, EvalError<'a>> {
     let extent = field::extent(operations);
-    check_size(extent)?;
-    let (old, expires_at_ms) = match it.lookup_value(key)? {
-        Some(loaded) => (loaded.value, loaded.expires_at_ms),
-        None => (&[][..], it.default_expiry(key)),
-    };
+    it.check_size(extent)?;
+    let (string, window) = (it.open_string(key)?, field::window(operations));
+    let old = string.read(window.clone())?;
+    let operations = operations.iter().map(|it| it.relative_to(window.start));
     if extent == 0 {
-        return Ok(operations.iter().map(|it| Reply::Integer(it.field.read(old))).collect());
+        return Ok(operations.map(|it| Reply::Integer(it.field.read(&old))).collect());
     }
     let mut new = old.to_vec();
-    new.resize(old.len().max(extent), 0);
-    let replies = operations
-        .iter()
-        .map(|it| it.apply(&mut new).map_or(Reply::Null, Reply::Integer))
-        .collect();
-    if new != old {
-        it.put(key, new, expires_at_ms);
+    new.resize(old.len().max(extent - window.start), 0);
+    let replies =
+        operations.map(|it| it.apply(&mut new).map_or(Reply::Null, Reply::Integer)).collect();
+    if new != *old {
+        string.write(it, window.start, &new)?;
     }
     Ok(replies)
 }
 
 fn bit_count<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
     let span = Span::parse(words, 1)?;
-    let value = it.lookup_value(word(words, 0)?)?.map_or(&[][..], |loaded| loaded.value);
+    let value = &it.open_string(word(words, 0)?)?.all()?;
     // Both ends of such a span could be clamped to the first unit.
     if span.start < 0 && span.end.is_some_and(|end| end < span.start) {
         return Ok(Reply::Integer(0));
@@ -130,9 +124,11 @@ fn bit_pos<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
         return Err(rejected("ERR The bit argument must be 1 or 0."));
     };
     let span = Span::parse(words, 2)?;
-    let Some(value) = it.lookup_value(word(words, 0)?)?.map(|loaded| loaded.value) else {
+    let string = it.open_string(word(words, 0)?)?;
+    if !string.exists {
         return Ok(Reply::Integer(-bit));
-    };
+    }
+    let value = &string.all()?;
     let bits = span.bits(value);
     let (head, whole, _) = split_at_words(value, bits.clone());
     let without = [if bit == 1 { 0 } else { u8::MAX }; 8];
@@ -155,12 +151,21 @@ fn bit_op<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
     if operator == "not" && words.count() != 3 {
         return Err(rejected("ERR BITOP NOT must be called with a single source key."));
     }
-    let sources = load_sources(it, words.iter().skip(2))?;
+    let sources = it.read_strings(
+        words.iter().skip(2),
+        |it, key| it.lookup_as(key, ValueType::STRING),
+        Option::unwrap_or_default,
+    )?;
+    let sources = sources.ok_or_else(|| {
+        rejected(format!(
+            "ERR the source values are more than {REPLY_SIZE_MAX} bytes: combine fewer keys at once"
+        ))
+    })?;
     let size = sources.iter().map(|source| source.len()).max().unwrap_or(0);
     let mut result = sources[0].to_vec();
     result.resize(size, 0);
     for source in &sources[usize::from(operator != "not")..] {
-        let pairs = result.iter_mut().zip(*source);
+        let pairs = result.iter_mut().zip(&source[..]);
         match operator {
             "and" => pairs.for_each(|(byte, other)| *byte &= other),
             "or" => pairs.for_each(|(byte, other)| *byte |= other),
@@ -172,34 +177,11 @@ fn bit_op<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
         result[sources.iter().map(|source| source.len()).min().unwrap_or(0)..].fill(0);
     }
     if size != 0 {
-        it.put(target, result, it.default_expiry(target));
+        it.put(target, result, it.default_expiry(target))?;
     } else if it.lookup(target).is_some() {
         it.delete(target);
     }
     Ok(Reply::Integer(size as i64))
-}
-
-/// Returns the value of each key, or an empty one. Asks for all values on disk at once.
-fn load_sources<'v, 'a>(
-    it: &mut Evaluation<'v, 'a>,
-    keys: impl Iterator<Item = &'a [u8]>,
-) -> Result<Vec<&'v [u8]>, EvalError<'a>> {
-    let (mut values, mut on_disk, mut size) = (Vec::new(), Vec::new(), 0);
-    for key in keys {
-        let found = it.lookup_as(key, ValueType::STRING)?;
-        size += found.as_ref().map_or(0, |found| found.size());
-        if SOURCES_SIZE_MAX < size {
-            return Err(rejected(format!(
-                "ERR the source values are more than {SOURCES_SIZE_MAX} bytes: combine fewer keys at once"
-            )));
-        }
-        match found.map(|found| found.location) {
-            None => values.push(&[][..]),
-            Some(ValueLocation::Memory(value)) => values.push(value),
-            Some(ValueLocation::Disk { .. }) => on_disk.push(key.into()),
-        }
-    }
-    if on_disk.is_empty() { Ok(values) } else { Err(EvalError::NeedValues(on_disk)) }
 }
 
 impl Span {

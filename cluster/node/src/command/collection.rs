@@ -21,12 +21,13 @@ pub(super) use self::elements::Element;
 use self::node::{put_number, take_number};
 use self::tree::Tree;
 use super::events::Events;
-use super::{EvalError, Evaluation, Update, VALUE_FRAMING_SIZE, rejected};
+use super::{EvalError, Evaluation, LiveKey, Update, VALUE_FRAMING_SIZE, rejected};
 
 mod chunks;
 pub(super) mod consumer_groups;
 mod elements;
 pub(crate) mod hidden_keys;
+pub(crate) mod large_string;
 mod node;
 pub(super) mod stream;
 mod tree;
@@ -93,7 +94,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         if let Some(found) = self.lookup_as(key, kind.value_type())? {
             (collection.expires_at_ms, collection.key_exists) = (found.expires_at_ms, true);
             collection
-                .decode(found.load(key)?.value, found.value_type.has_chunks())
+                .decode(found.load(key)?, found.value_type.has_chunks())
                 .ok_or_else(damaged)?;
         }
         Ok(collection)
@@ -140,33 +141,40 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             .map(|()| elements.len())
     }
 
-    /// Copies a collection with chunks. If `from` is deleted next, `to` takes them over where it can.
+    /// Copies a value with chunks. If `from` is deleted next, `to` takes them over where it can.
     pub(super) fn copy_chunked(
         &mut self,
         from: &'a [u8],
         to: &'a [u8],
-        kind: Kind,
+        found: &LiveKey<'v>,
         is_move: bool,
     ) -> std::result::Result<(), EvalError<'a>> {
-        let mut source = self.open(from, kind)?;
-        if let Some(id) =
-            source.chunks.id.filter(|_| is_move && slots::slot(from) == slots::slot(to))
-        {
-            self.lookup(to); // This refuses a hidden key.
+        if is_move && slots::slot(from) == slots::slot(to) {
+            let root = found.load(from)?;
+            let id = id_of(root).ok_or_else(damaged)?;
             self.writes.extend([Update::delete(hidden_keys::owner(from, id)), put_owner(to, id)]);
-            source.chunks.root = to;
-            return self.save(Collection { is_changed: true, ..source }, &[]);
+            self.put_typed(to, (root.to_vec(), found.value_type), found.expires_at_ms);
+            return Ok(());
         }
+        let Some(kind) = Kind::of(found.value_type) else {
+            let bytes = self.load_string(from, found)?.all()?;
+            return self.put(to, bytes.into_owned(), found.expires_at_ms);
+        };
+        let mut source = self.open(from, kind)?;
         let mut copy = Collection { expires_at_ms: source.expires_at_ms, ..self.create(to, kind) };
         copy.extend(&source.export(0..source.item_count())?)?;
         self.save(copy, &[])
+    }
+
+    fn chunks_of(&mut self, key: &'a [u8]) -> Chunks<'v, 'a> {
+        Chunks::new(self.view, key, Rc::clone(self.read_size.get_or_insert_default()))
     }
 
     fn empty(&mut self, key: &'a [u8], kind: Kind) -> Collection<'v, 'a> {
         Collection {
             kind,
             expires_at_ms: self.default_expiry(key),
-            chunks: Chunks::new(self.view, key, Rc::clone(self.read_size.get_or_insert_default())),
+            chunks: self.chunks_of(key),
             ordered: Tree::default(),
             members: Tree::default(),
             state: stream::State::default(),
@@ -185,8 +193,7 @@ impl<'v> Collection<'v, '_> {
 
     fn decode(&mut self, mut root: &'v [u8], has_chunks: bool) -> Option<()> {
         if has_chunks {
-            self.chunks.id = id_of(root.split_off(..size_of::<u64>())?);
-            self.chunks.next_number = take_number(&mut root).filter(|it| *it < 1 << 62)?;
+            self.chunks.decode_head(&mut root)?;
         }
         self.added_count = take_number(&mut root)?;
         self.element_size_max = u32::try_from(take_number(&mut root)?).ok()? as usize;
@@ -212,12 +219,8 @@ impl<'v> Collection<'v, '_> {
             root.extend(self.state.encode());
         }
         let id = self.chunks.id.filter(|_| is_large && stores_chunks);
-        if let Some(id) = id {
-            let mut head = Vec::with_capacity(root.len() + 16);
-            head.extend(id.to_le_bytes());
-            put_number(self.chunks.next_number, &mut head);
-            head.append(&mut root);
-            root = head;
+        if id.is_some() {
+            root = [self.chunks.encode_head(), root].concat();
         }
         if u32::try_from(self.item_count()).is_err() {
             return Err(rejected(format!("ERR a collection can have {} elements", u32::MAX)));
@@ -269,7 +272,7 @@ pub(super) fn each<'a, I, T>(
 }
 
 fn damaged() -> EvalError<'static> {
-    rejected("ERR the collection is damaged: restore the key from a backup, or delete it")
+    rejected("ERR the value is damaged: restore the key from a backup, or delete it")
 }
 
 #[cfg(test)]

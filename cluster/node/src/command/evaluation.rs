@@ -201,32 +201,6 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         }
     }
 
-    /// Like `lookup`, for a string and its value. Fails with `NeedValues` if the value is only on
-    /// disk.
-    pub(super) fn lookup_value(
-        &mut self,
-        key: &'a [u8],
-    ) -> Result<Option<LoadedKey<'v>>, EvalError<'a>> {
-        self.lookup_as(key, ValueType::STRING)?.map(|found| found.load(key)).transpose()
-    }
-
-    /// Records a put. If the expiry time has already passed, deletes the key instead, provided that
-    /// it exists. That check adds the key to the read set.
-    pub(super) fn put(
-        &mut self,
-        key: &'a [u8],
-        value: impl Into<Cow<'a, [u8]>>,
-        expires_at_ms: u64,
-    ) {
-        if expires_at_ms != 0 && expires_at_ms <= self.now_ms {
-            if self.lookup(key).is_some() {
-                self.delete(key);
-            }
-        } else {
-            self.put_typed(key, (value, ValueType::STRING), expires_at_ms);
-        }
-    }
-
     /// Records a put whose expiry time has not passed.
     pub(super) fn put_typed(
         &mut self,
@@ -267,13 +241,15 @@ pub(super) struct LiveKey<'v> {
 }
 
 impl<'v> LiveKey<'v> {
-    pub(super) fn load<'a>(&self, key: &'a [u8]) -> Result<LoadedKey<'v>, EvalError<'a>> {
+    pub(super) fn load<'a>(&self, key: &'a [u8]) -> Result<&'v [u8], EvalError<'a>> {
         match self.location {
-            ValueLocation::Memory(value) => {
-                Ok(LoadedKey { expires_at_ms: self.expires_at_ms, value })
-            }
+            ValueLocation::Memory(value) => Ok(value),
             ValueLocation::Disk { .. } => Err(EvalError::NeedValues(vec![key.into()])),
         }
+    }
+
+    pub(super) fn is_string(&self) -> bool {
+        self.value_type.with_chunks(false) == ValueType::STRING
     }
 
     pub(super) fn size(&self) -> usize {
@@ -287,12 +263,6 @@ impl<'v> LiveKey<'v> {
 pub(super) enum ValueLocation<'v> {
     Memory(&'v [u8]),
     Disk { size: usize },
-}
-
-/// A live key whose value is in memory.
-pub(super) struct LoadedKey<'v> {
-    pub(super) expires_at_ms: u64,
-    pub(super) value: &'v [u8],
 }
 
 /// Rounds a reply in milliseconds to the nearest second. The special negative replies are

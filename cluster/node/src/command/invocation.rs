@@ -13,7 +13,9 @@ use super::permissions::{self, KeyPermissions};
 use super::registry::{self, Registered};
 use super::scatter::{self, Split};
 use super::script::Script;
-use super::{Access, Done, Evaluation, View, check_limits, rejected, reply_size};
+use super::{
+    Access, Done, Evaluation, View, check_value_sizes, rejected, reply_size, string_size_max,
+};
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Invocation<'a> {
@@ -138,7 +140,8 @@ impl<'a> Invocation<'a> {
         let mut evaluation = Evaluation::new(view, now_ms);
         let result = match self {
             Invocation::Table(command) => {
-                check_limits(command).map_or_else(|| evaluation.run(command), Ok)
+                check_value_sizes(command, string_size_max(view.chunks_strings()))
+                    .map_or_else(|| evaluation.run(command), Ok)
             }
             Invocation::Registered(command) => command.run(&mut evaluation),
             Invocation::Script(_) => Err(rejected("ERR a script cannot run here")),

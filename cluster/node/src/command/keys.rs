@@ -9,7 +9,7 @@ use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::collection::{Kind, type_name};
-use crate::command::{EvalError, EvalResult, Evaluation, ValueLocation, rejected};
+use crate::command::{EvalError, EvalResult, Evaluation, LiveKey, ValueLocation, rejected};
 use crate::diagnostics::command_bugs::CommandBug;
 
 /// Maximum length in bytes of a string that `OBJECT ENCODING` reports as `embstr`. Longer strings
@@ -142,8 +142,11 @@ impl<'a> Evaluation<'_, 'a> {
     /// the value unless it is only on disk. The size of chunks is estimated from a few elements.
     pub(super) fn memory_usage(&mut self, key: &'a [u8]) -> EvalResult<'a> {
         let Some(present) = self.lookup(key) else { return Ok(Reply::Null) };
-        let chunked = Kind::of(present.value_type).filter(|_| present.value_type.has_chunks());
-        let chunks_size = chunked.map_or(Ok(0), |kind| self.open(key, kind)?.estimate_size())?;
+        let chunks_size = match Kind::of(present.value_type) {
+            _ if !present.value_type.has_chunks() => 0,
+            Some(kind) => self.open(key, kind)?.estimate_size()?,
+            None => self.string_size(key, &present)?,
+        };
         let value_size = match present.location {
             ValueLocation::Memory(value) => value.len(),
             ValueLocation::Disk { .. } => 0,
@@ -163,20 +166,28 @@ impl<'a> Evaluation<'_, 'a> {
                 Kind::SortedSet => "skiplist",
             }));
         }
-        if INTEGER_SIZE_MAX < size {
-            let embedded = size <= EMBEDDED_SIZE_MAX;
-            return Ok(Reply::text(if embedded { "embstr" } else { "raw" }));
+        if value_type.has_chunks() || EMBEDDED_SIZE_MAX < size {
+            return Ok(Reply::text("raw"));
         }
-        let loaded = self.lookup_value(key)?;
-        let is_integer = loaded.is_some_and(|loaded| parse_integer(loaded.value).is_some());
+        let is_integer =
+            size <= INTEGER_SIZE_MAX && parse_integer(&self.open_string(key)?.all()?).is_some();
         Ok(Reply::text(if is_integer { "int" } else { "embstr" }))
     }
 
     /// Rewrites an existing key with a new expiry time.
-    fn set_expiry(&mut self, key: &'a [u8], expires_at_ms: u64) -> Result<(), EvalError<'a>> {
-        if let Some(found) = self.lookup(key) {
-            self.put_typed(key, (found.load(key)?.value.to_vec(), found.value_type), expires_at_ms);
+    pub(super) fn set_expiry(
+        &mut self,
+        key: &'a [u8],
+        expires_at_ms: u64,
+    ) -> Result<(), EvalError<'a>> {
+        let Some(found) = self.lookup(key) else { return Ok(()) };
+        if found.is_string() {
+            return self
+                .load_string(key, &LiveKey { expires_at_ms, ..found })?
+                .write(self, 0, &[])
+                .map(drop);
         }
+        self.put_typed(key, (found.load(key)?.to_vec(), found.value_type), expires_at_ms);
         Ok(())
     }
 
@@ -194,16 +205,15 @@ impl<'a> Evaluation<'_, 'a> {
         is_move: bool,
     ) -> Result<(), EvalError<'a>> {
         if let Some(found) = self.lookup(from) {
-            if let Some(kind) = Kind::of(found.value_type).filter(|_| found.value_type.has_chunks())
-            {
-                return self.copy_chunked(from, to, kind, is_move);
+            if found.value_type.has_chunks() {
+                return self.copy_chunked(from, to, &found, is_move);
             }
-            let loaded = found.load(from)?;
+
             let drops_ttl = CommandBug::RenameDropsTtl.is_planted();
             self.put_typed(
                 to,
-                (loaded.value.to_vec(), found.value_type),
-                if drops_ttl { 0 } else { loaded.expires_at_ms },
+                (found.load(from)?.to_vec(), found.value_type),
+                if drops_ttl { 0 } else { found.expires_at_ms },
             );
         }
         Ok(())

@@ -27,13 +27,14 @@ pub use self::blocking::BlockingPop;
 pub(crate) use self::blocking::Wanted;
 pub(crate) use self::collection::hidden_keys;
 pub(crate) use self::evaluation::{Done, Update};
-use self::evaluation::{EvalError, EvalResult, Evaluation, LoadedKey, ValueLocation, rejected};
+use self::evaluation::{EvalError, EvalResult, Evaluation, LiveKey, ValueLocation, rejected};
 pub(crate) use self::invocation::Invocation;
 pub use self::permissions::key_permissions;
-pub(crate) use self::reply_size::{VALUE_COUNT_SAFE, check_transaction_reply_size};
+pub(crate) use self::reply_size::check_transaction_reply_size;
 pub(crate) use self::request::{
     Request, Task, Unserved, VALUE_LOST_ERROR, WriteClass, is_capacity_error, is_token_query,
 };
+pub(crate) use self::string_value::{read_string, string_size_max};
 
 mod arguments;
 mod bits;
@@ -64,7 +65,11 @@ mod sort;
 mod sorted_sets;
 pub(crate) mod step;
 mod streams;
+mod string_value;
 mod strings;
+
+/// Maximum size of a string in chunks, in bytes.
+pub const STRING_SIZE_MAX: usize = 8 * 1024 * 1024;
 
 /// Maximum size in bytes of a reply, or of one shard's part of a reply.
 pub const REPLY_SIZE_MAX: usize = 15 * 1024 * 1024;
@@ -83,7 +88,7 @@ const PROCESSED_BYTES_MAX: usize = 96 * 1024 * 1024;
 const _: () = {
     assert!(limits::KEY_SIZE_MAX <= KEY_SIZE_MAX, "the engine accepts every parsed key");
     assert!(ARGUMENT_COUNT_MAX <= OPERATION_COUNT_MAX, "one command fits in a batch");
-    assert!(VALUE_SIZE_MAX < REPLY_SIZE_MAX, "the largest value fits in a reply");
+    assert!(STRING_SIZE_MAX < REPLY_SIZE_MAX, "the largest value fits in a reply");
     assert!(SLOT_COUNT == store::SLOT_COUNT, "the engine has a table for each hash slot");
     assert!(SLOT_COUNT == limits::SLOT_COUNT, "every parsed hash slot exists");
     assert!(REPLY_SIZE_MAX < FRAME_BODY_SIZE_MAX, "a forwarded reply fits in a peer frame");
@@ -105,6 +110,12 @@ pub trait View {
     /// Returns whether a collection may have chunks.
     #[doc(hidden)]
     fn stores_chunks(&self) -> bool {
+        false
+    }
+
+    /// Returns whether a string may get chunks, which an earlier release could not read.
+    #[doc(hidden)]
+    fn chunks_strings(&self) -> bool {
         false
     }
 
@@ -248,6 +259,10 @@ pub fn evaluate<'a>(command: &Command<'a>, view: &dyn View, now_ms: u64) -> Outc
 
 /// Returns an error reply if the command has a value that exceeds the engine's size limit.
 pub fn check_limits(command: &Command<'_>) -> Option<Reply> {
+    check_value_sizes(command, VALUE_SIZE_MAX)
+}
+
+fn check_value_sizes(command: &Command<'_>, max: usize) -> Option<Reply> {
     let size = match *command {
         Command::Set { value, .. }
         | Command::SetNx { value, .. }
@@ -258,9 +273,8 @@ pub fn check_limits(command: &Command<'_>) -> Option<Reply> {
         }
         _ => 0,
     };
-    (VALUE_SIZE_MAX < size).then(|| {
-        Reply::error(format!("ERR value is {size} bytes, at most {VALUE_SIZE_MAX} are allowed"))
-    })
+    (max < size)
+        .then(|| Reply::error(format!("ERR value is {size} bytes, at most {max} are allowed")))
 }
 
 /// Returns the keys of a command, including duplicates. Commands on a whole keyspace, the

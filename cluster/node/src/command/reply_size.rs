@@ -13,8 +13,8 @@ use evenkeel_wire::table::{FLAG_FAST, FLAG_WRITE};
 
 use crate::command::{self, Invocation, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, reply_too_large};
 
-/// Number of values that always fit in a reply, even at the maximum value size.
-pub(crate) const VALUE_COUNT_SAFE: usize = 14;
+/// Number of values without chunks that always fit in a reply. Others are checked as they are read.
+const VALUE_COUNT_SAFE: usize = 14;
 
 /// Maximum total size of the values that the commands of a transaction process whole, as `BITCOUNT`
 /// does. Their replies are small, but evaluation blocks the node's only thread.

@@ -18,11 +18,11 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::Spec;
 
 use super::arguments::{at_least, keyword, parse_score, word};
-use super::collection::{Element, Kind, each};
+use super::collection::{Element, Kind, each, large_string};
 use super::collection_commands::ADDS;
 use super::permissions::WRITE;
 use super::registry::DataCommand;
-use super::{EvalError, EvalResult, Evaluation, Seen, View, rejected};
+use super::{EvalError, EvalResult, Evaluation, Seen, View, read_string, rejected};
 
 const SPEC: Spec =
     Spec::new("restorepart", -8, ADDS, "Writes a part of a collection from a backup.")
@@ -42,13 +42,18 @@ const PART_SIZE_MAX: usize = 256 * 1024;
 /// A collection in a backup, as a sequence of `RESTOREPART` commands.
 #[derive(Debug)]
 pub struct Parts {
-    key: Bytes,
-    root: (Bytes, ValueType),
+    value: Loaded,
     expires_at_ms: u64,
     kind: Kind,
     /// The ranks of the elements that are in no part yet.
     rest: Range<usize>,
-    /// The chunks that the next part needs.
+}
+
+/// A root from a backup, with the chunks that are needed next.
+#[derive(Debug)]
+struct Loaded {
+    key: Bytes,
+    root: (Bytes, ValueType),
     chunks: BTreeMap<Vec<u8>, Vec<u8>>,
 }
 
@@ -58,18 +63,9 @@ pub type ReadChunk<'f> = dyn Fn(&[u8]) -> Option<Vec<u8>> + 'f;
 impl Parts {
     /// Returns `None` unless the entry is the root of a collection.
     pub fn of(entry: &Entry<'_>, value_type: ValueType) -> Option<Parts> {
-        let ([key, root], kind) =
-            ([entry.key, entry.value].map(Bytes::copy_from_slice), Kind::of(value_type)?);
-        let parts = Parts {
-            key,
-            root: (root, value_type),
-            expires_at_ms: entry.expires_at_ms,
-            kind,
-            rest: 0..0,
-            chunks: BTreeMap::new(),
-        };
-        let len = Evaluation::new(&parts, 0).open(entry.key, kind).ok()?.item_count();
-        Some(Parts { rest: 0..len, ..parts })
+        let (value, kind) = (Loaded::new(entry, value_type), Kind::of(value_type)?);
+        let len = Evaluation::new(&value, 0).open(entry.key, kind).ok()?.item_count();
+        Some(Parts { value, expires_at_ms: entry.expires_at_ms, kind, rest: 0..len })
     }
 
     /// Returns the number of elements that are in no part yet.
@@ -80,11 +76,12 @@ impl Parts {
     /// Returns the next command, or `None` if a chunk is missing or malformed.
     pub fn next(&mut self, if_absent: bool, read_chunk: &ReadChunk<'_>) -> Option<OwnedCommand> {
         let numbers = [self.rest.start as u64, self.rest.end as u64, self.expires_at_ms];
-        let mut arguments = vec!["RESTOREPART".into(), self.key.clone(), self.kind.name().into()];
+        let mut arguments =
+            vec!["RESTOREPART".into(), self.value.key.clone(), self.kind.name().into()];
         arguments.extend(numbers.map(|it| Bytes::from(it.to_string())));
         arguments.push(if if_absent { "NX" } else { "REPLACE" }.into());
         let elements = self.read(read_chunk)?;
-        self.chunks.clear();
+        self.value.chunks.clear();
         self.rest.start += elements.len() - usize::from(self.kind == Kind::Stream);
         for Element { name, value, score } in elements {
             arguments.push(name);
@@ -95,22 +92,22 @@ impl Parts {
     }
 
     fn read(&mut self, read_chunk: &ReadChunk<'_>) -> Option<Vec<Element>> {
-        let (key, mut count) = (self.key.clone(), self.rest.len().min(PART_LEN_MAX));
+        let (key, mut count) = (self.value.key.clone(), self.rest.len().min(PART_LEN_MAX));
         loop {
-            let mut collection = Evaluation::new(self, 0).open(&key, self.kind).ok()?;
+            let mut collection = Evaluation::new(&self.value, 0).open(&key, self.kind).ok()?;
             let ranks = self.rest.start..self.rest.start + count;
             let missing = match collection.export(ranks) {
                 Ok(elements) => return Some(elements),
                 Err(EvalError::NeedValues(keys)) => keys,
                 Err(EvalError::Rejected(_)) => return None,
             };
-            let mut size: usize = self.chunks.values().map(Vec::len).sum();
+            let mut size: usize = self.value.chunks.values().map(Vec::len).sum();
             for key in missing {
                 let chunk = read_chunk(&key)?;
                 size += chunk.len();
-                self.chunks.insert(key.into_owned(), chunk);
+                self.value.chunks.insert(key.into_owned(), chunk);
                 if PART_SIZE_MAX < size && 1 < count {
-                    (count, self.chunks) = (count.div_ceil(4), BTreeMap::new());
+                    (count, self.value.chunks) = (count.div_ceil(4), BTreeMap::new());
                     break;
                 }
             }
@@ -118,7 +115,24 @@ impl Parts {
     }
 }
 
-impl View for Parts {
+/// Returns a string with chunks, or `None` if a chunk is missing or malformed.
+pub fn large_string(root: &Entry<'_>, read_chunk: &ReadChunk<'_>) -> Option<Vec<u8>> {
+    let mut value = Loaded::new(root, large_string::VALUE_TYPE);
+    for key in read_string(&value, root.key).err()? {
+        let chunk = read_chunk(&key)?;
+        value.chunks.insert(key, chunk);
+    }
+    read_string(&value, root.key).ok()?
+}
+
+impl Loaded {
+    fn new(entry: &Entry<'_>, value_type: ValueType) -> Loaded {
+        let [key, root] = [entry.key, entry.value].map(Bytes::copy_from_slice);
+        Loaded { key, root: (root, value_type), chunks: BTreeMap::new() }
+    }
+}
+
+impl View for Loaded {
     fn get(&self, key: &[u8]) -> Seen<'_> {
         match (key == self.key)
             .then_some(&self.root.0[..])

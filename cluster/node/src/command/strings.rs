@@ -1,22 +1,22 @@
 //! Commands on string values.
 
+use std::borrow::Cow;
+use std::ops::Range;
+
 use evenkeel_engine::ValueType;
-use evenkeel_engine::limits::VALUE_SIZE_MAX;
+
 use evenkeel_wire::arguments::{List, Pairs};
 use evenkeel_wire::command::{Expiry, SetCondition, SetOptions};
 use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
 
-use crate::command::{
-    EvalError, EvalResult, Evaluation, LoadedKey, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE,
-    ValueLocation, number, rejected, reply_too_large,
-};
+use crate::command::string_value::StringValue;
+use crate::command::{EvalResult, Evaluation, LiveKey, number, rejected, reply_too_large};
 use crate::diagnostics::command_bugs::CommandBug;
 
 impl<'a> Evaluation<'_, 'a> {
     pub(super) fn get(&mut self, key: &'a [u8]) -> EvalResult<'a> {
-        let loaded = self.lookup_value(key)?;
-        Ok(bulk_or_null(loaded.as_ref()))
+        bulk_or_null(&self.open_string(key)?)
     }
 
     pub(super) fn set(
@@ -27,8 +27,8 @@ impl<'a> Evaluation<'_, 'a> {
     ) -> EvalResult<'a> {
         // Read the key only if an option needs it, so that a plain `SET` has an empty read set.
         let (present, old) = if options.get {
-            let loaded = self.lookup_value(key)?;
-            (loaded.as_ref().map(|loaded| loaded.expires_at_ms), bulk_or_null(loaded.as_ref()))
+            let old = self.open_string(key)?;
+            (old.exists.then_some(old.expires_at_ms), bulk_or_null(&old)?)
         } else if options.condition.is_some() || options.expiry == Expiry::Keep {
             (self.lookup(key).map(|present| present.expires_at_ms), Reply::Null)
         } else {
@@ -48,60 +48,58 @@ impl<'a> Evaluation<'_, 'a> {
             Expiry::Keep => present.unwrap_or_else(|| self.default_expiry(key)),
             Expiry::At(deadline) => self.at_ms(key, deadline),
         };
-        self.put(key, value, expires_at_ms);
+        self.put(key, value, expires_at_ms)?;
         Ok(if options.get { old } else { Reply::OK })
     }
 
     pub(super) fn set_nx(&mut self, key: &'a [u8], value: &'a [u8]) -> EvalResult<'a> {
         let absent = self.lookup(key).is_none();
         if absent {
-            self.put(key, value, self.default_expiry(key));
+            self.put(key, value, self.default_expiry(key))?;
         }
         Ok(Reply::Integer(i64::from(absent)))
     }
 
     pub(super) fn get_del(&mut self, key: &'a [u8]) -> EvalResult<'a> {
-        let loaded = self.lookup_value(key)?;
-        if loaded.is_some() {
+        let old = self.open_string(key)?;
+        if old.exists {
             self.delete(key);
         }
-        Ok(bulk_or_null(loaded.as_ref()))
+        bulk_or_null(&old)
     }
 
     pub(super) fn get_ex(&mut self, key: &'a [u8], expiry: Expiry) -> EvalResult<'a> {
-        let Some(loaded) = self.lookup_value(key)? else { return Ok(Reply::Null) };
+        let string = self.open_string(key)?;
+        let reply = bulk_or_null(&string)?;
         let expires_at_ms = match expiry {
-            Expiry::Keep => loaded.expires_at_ms,
+            Expiry::Keep => string.expires_at_ms,
             Expiry::Clear => 0,
             Expiry::At(deadline) => self.at_ms(key, deadline),
         };
-        if expires_at_ms != loaded.expires_at_ms {
-            self.put(key, loaded.value.to_vec(), expires_at_ms);
+        if string.exists && expires_at_ms != string.expires_at_ms {
+            match (1..=self.now_ms).contains(&expires_at_ms) {
+                true => self.delete(key),
+                false => self.set_expiry(key, expires_at_ms)?,
+            }
         }
-        Ok(Reply::bulk(loaded.value))
+        Ok(reply)
     }
 
     pub(super) fn append(&mut self, key: &'a [u8], value: &'a [u8]) -> EvalResult<'a> {
-        let Some(loaded) = self.lookup_value(key)? else {
-            self.put(key, value, self.default_expiry(key));
-            return Ok(integer(value.len()));
-        };
-        let size = loaded.value.len() + value.len();
-        check_size(size)?;
-        let mut bytes = Vec::with_capacity(size);
-        bytes.extend_from_slice(loaded.value);
-        bytes.extend_from_slice(value);
-        self.put(key, bytes, loaded.expires_at_ms);
-        Ok(integer(size))
+        let string = self.open_string(key)?;
+        let end = string.size();
+        string.write(self, end, value).map(integer)
     }
 
     pub(super) fn str_len(&mut self, key: &'a [u8]) -> EvalResult<'a> {
-        Ok(integer(self.lookup_as(key, ValueType::STRING)?.map_or(0, |present| present.size())))
+        self.lookup_as(key, ValueType::STRING)?
+            .map_or(Ok(0), |it| self.string_size(key, &it))
+            .map(integer)
     }
 
     pub(super) fn get_range(&mut self, key: &'a [u8], start: i64, end: i64) -> EvalResult<'a> {
-        let loaded = self.lookup_value(key)?;
-        Ok(Reply::bulk(loaded.map_or(&[][..], |loaded| range(loaded.value, start, end))))
+        let string = self.open_string(key)?;
+        string.read(range(string.size(), start, end)).map(bulk)
     }
 
     pub(super) fn set_range(
@@ -114,72 +112,38 @@ impl<'a> Evaluation<'_, 'a> {
             return self.str_len(key); // An empty value writes nothing, not even padding.
         }
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
-        let end = offset.saturating_add(value.len());
-        self.lookup_as(key, ValueType::STRING)?;
-        check_size(end)?;
-        let (mut bytes, expires_at_ms) = match self.lookup_value(key)? {
-            Some(loaded) => (loaded.value.to_vec(), loaded.expires_at_ms),
-            None => (Vec::new(), self.default_expiry(key)),
-        };
-        bytes.resize(bytes.len().max(end), 0);
-        bytes[offset..end].copy_from_slice(value);
-        let size = bytes.len();
-        self.put(key, bytes, expires_at_ms);
-        Ok(integer(size))
+        self.open_string(key)?.write(self, offset, value).map(integer)
     }
 
     pub(super) fn incr_by(&mut self, key: &'a [u8], delta: i64) -> EvalResult<'a> {
-        let (old, expires_at_ms) = match self.lookup_value(key)? {
-            Some(loaded) => (parse_integer(loaded.value), loaded.expires_at_ms),
-            None => (Some(0), self.default_expiry(key)),
-        };
+        let string = self.open_string(key)?;
+        let old = if string.exists { parse_integer(&string.all()?) } else { Some(0) };
         let old = old.ok_or_else(|| rejected("ERR value is not an integer or out of range"))?;
         let new = old
             .checked_add(delta)
             .ok_or_else(|| rejected("ERR increment or decrement would overflow"))?;
-        self.put(key, new.to_string().into_bytes(), expires_at_ms);
+        self.put(key, new.to_string().into_bytes(), string.expires_at_ms)?;
         Ok(Reply::Integer(new))
     }
 
     pub(super) fn incr_by_float(&mut self, key: &'a [u8], delta: &[u8]) -> EvalResult<'a> {
-        let (old, expires_at_ms) = match self.lookup_value(key)? {
-            Some(loaded) => (loaded.value, loaded.expires_at_ms),
-            None => (&b"0"[..], self.default_expiry(key)),
-        };
-        let new = number::add_float(old, delta).map_err(rejected)?;
+        let string = self.open_string(key)?;
+        let old = if string.exists { string.all()? } else { b"0".into() };
+        let new = number::add_float(&old, delta).map_err(rejected)?;
         let reply = Reply::bulk(&new);
-        self.put(key, new.into_bytes(), expires_at_ms);
+        self.put(key, new.into_bytes(), string.expires_at_ms)?;
         Ok(reply)
     }
 
     pub(super) fn m_get(&mut self, keys: List<'a>) -> EvalResult<'a> {
-        let mut replies = Vec::with_capacity(keys.count());
-        let mut needed = Vec::new();
-        let mut size = 0;
-        for key in keys {
-            let present = self.lookup(key).filter(|it| it.value_type == ValueType::STRING);
-            // Check the size before copying, because the command may repeat one large key a million
-            // times.
-            size += VALUE_FRAMING_SIZE + present.as_ref().map_or(0, |present| present.size());
-            if REPLY_SIZE_MAX < size {
-                return Ok(reply_too_large());
-            }
-            match present.map(|present| present.location) {
-                Some(ValueLocation::Memory(value)) => replies.push(Reply::bulk(value)),
-                Some(ValueLocation::Disk { .. }) => needed.push(key.into()),
-                None => replies.push(Reply::Null),
-            }
-        }
-        if needed.is_empty() {
-            Ok(Reply::Array(replies))
-        } else {
-            Err(EvalError::NeedValues(needed))
-        }
+        let find = |it: &mut Self, key| Ok(it.lookup(key).filter(LiveKey::is_string));
+        let values = self.read_strings(keys.iter(), find, |it| it.map_or(Reply::Null, bulk))?;
+        Ok(values.map_or_else(reply_too_large, Reply::Array))
     }
 
     pub(super) fn m_set(&mut self, pairs: Pairs<'a>) -> EvalResult<'a> {
         for (key, value) in pairs.iter() {
-            self.put(key, value, self.default_expiry(key));
+            self.put(key, value, self.default_expiry(key))?;
         }
         Ok(Reply::OK)
     }
@@ -197,29 +161,23 @@ impl<'a> Evaluation<'_, 'a> {
 
 /// Returns the bytes from `start` to `end` inclusive. As in `GETRANGE`, negative offsets count from
 /// the end.
-fn range(value: &[u8], start: i64, end: i64) -> &[u8] {
+fn range(size: usize, start: i64, end: i64) -> Range<usize> {
     if start < 0 && end < 0 && end < start {
-        return &[]; // Check before clamping, which could move both offsets to the first byte.
+        return 0..0; // Check before clamping, which could move both offsets to the first byte.
     }
-    let size = value.len() as i64;
+    let size = size as i64;
     let from_front = |index: i64| if index < 0 { (size + index).max(0) } else { index };
     let start = from_front(start);
     let end = from_front(end).min(size - 1);
-    if end < start { &[] } else { &value[start as usize..=end as usize] }
+    if end < start { 0..0 } else { start as usize..end as usize + 1 }
 }
 
-pub(super) fn check_size<'a>(size: usize) -> Result<(), EvalError<'a>> {
-    if size <= VALUE_SIZE_MAX {
-        return Ok(());
-    }
-    Err(rejected(format!(
-        "ERR string exceeds maximum allowed size: it would be {size} bytes, at most \
-         {VALUE_SIZE_MAX} are allowed"
-    )))
+fn bulk_or_null<'a>(string: &StringValue<'_, 'a>) -> EvalResult<'a> {
+    if string.exists { string.all().map(bulk) } else { Ok(Reply::Null) }
 }
 
-fn bulk_or_null(loaded: Option<&LoadedKey<'_>>) -> Reply {
-    loaded.map_or(Reply::Null, |loaded| Reply::bulk(loaded.value))
+fn bulk(bytes: Cow<'_, [u8]>) -> Reply {
+    Reply::Bulk(bytes.into_owned().into())
 }
 
 fn integer(size: usize) -> Reply {

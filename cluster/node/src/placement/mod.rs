@@ -63,6 +63,7 @@ impl Placement {
         bootstrap_map: PlacementMap,
         is_initial_member: bool,
     ) -> Rc<Placement> {
+        context.set_cluster_version(map.catalog().version());
         Rc::new(Placement {
             context: Rc::clone(context),
             peers: Rc::clone(peers),
@@ -126,9 +127,7 @@ impl Placement {
         match apply(&mut map, command) {
             Ok(()) => {
                 before.log_changes(&map);
-                self.peers.update(&map);
-                self.routes.update(&map);
-                self.changed.notify_one();
+                self.announce(&map);
                 Reply::Integer(map.epoch() as i64)
             }
             Err(MapError::StaleEpoch { now, .. }) => stale_epoch_reply(now),
@@ -146,11 +145,16 @@ impl Placement {
         {
             tracing::info!(epoch = newer.epoch(), "adopted a newer placement map");
             Names::of(&map).log_changes(&newer);
-            self.peers.update(&newer);
-            self.routes.update(&newer);
-            self.changed.notify_one();
+            self.announce(&newer);
             *map = newer;
         }
+    }
+
+    fn announce(&self, map: &PlacementMap) {
+        self.context.set_cluster_version(map.catalog().version());
+        self.peers.update(map);
+        self.routes.update(map);
+        self.changed.notify_one();
     }
 
     pub(crate) fn on_map_reply(&self, reply: &MapReply) {

@@ -10,6 +10,7 @@ use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
 use evenkeel_core::primary_replica::Process;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::command::Command;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::primary_replica::{Request, Requests};
@@ -118,7 +119,7 @@ impl PrimaryReplica {
                 _ => None,
             },
             Work::Transaction { commands, watches } => {
-                match transaction::slots_of(commands, watches) {
+                match transaction::slots_of(commands, watches, VALUE_SIZE_MAX) {
                     Ok(slots) if slots.iter().copied().all(is_within) => {
                         Some(self.execute_work(&keyspace, shard, &work)?)
                     }

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::placement::slots;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -32,7 +33,7 @@ impl PrimaryReplica {
         order: &PipelineOrder,
     ) -> Result<Execution, Reply> {
         let keyspace = self.keyspace(id).ok_or_else(dropped)?;
-        let slots = transaction::slots_of(&commands, &watches)?;
+        let slots = transaction::slots_of(&commands, &watches, VALUE_SIZE_MAX)?;
         let first =
             *slots.first().ok_or_else(|| Reply::Array(vec![Reply::Null; commands.len()]))?;
         let refuse = |hint| Err(ErrorKind::CrossSlot.reply(format_args!("{CROSS_SLOT}{hint}")));

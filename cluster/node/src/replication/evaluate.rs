@@ -163,7 +163,9 @@ impl Evaluator {
         };
         // A split could separate a collection from its chunks.
         let bounds = group.bounds(&self.context);
-        let mut view = view.with_chunks(bounds.is_none()).at(now_ms, group.machine.time_ms);
+        let chunks_strings = self.context.chunks_strings(keyspace_of(group.number));
+        let mut view =
+            view.with_chunks(bounds.is_none(), chunks_strings).at(now_ms, group.machine.time_ms);
         let (store, slots) = (&*store, self.context.slots_of(group.number));
         let time_mapping = group.time_mapping(now_ms, now);
         let mut draft = Draft {
@@ -349,7 +351,7 @@ impl Draft<'_> {
                 Err(missing) => return Err(missing),
             }
             view.write(&self.writes[earlier..], self.now_ms);
-            if REPLY_SIZE_MAX < size_tracker.replies && view.saw_collection() {
+            if REPLY_SIZE_MAX < size_tracker.replies && view.saw_structure() {
                 return Ok(self.refuse(command::reply_too_large()));
             }
             match size_tracker

@@ -10,7 +10,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
-use evenkeel_engine::limits;
+
 use evenkeel_runtime as runtime;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand};
@@ -20,7 +20,7 @@ use evenkeel_wire::reply::Reply;
 use crate::api::{Execution, KEYSPACE_DEFAULT};
 use crate::cache::LocalCache;
 use crate::command::scatter::{self, Plan, Split};
-use crate::command::{Access, Invocation, Request, Task, is_capacity_error, scan};
+use crate::command::{Access, Invocation, Request, Task, is_capacity_error, scan, string_size_max};
 use crate::config::ClusterMode;
 use crate::context::{DEFAULT_ID, NodeContext, Shards};
 use crate::pipeline::{Caller, Entry, Kind, PartIntervals, Permit, PipelineOrder, Slots};
@@ -169,7 +169,7 @@ impl Router {
         watches: Vec<(Bytes, u64)>,
         order: &PipelineOrder,
     ) -> Execution {
-        let slots = match transaction::slots_of(&commands, &watches) {
+        let slots = match transaction::slots_of(&commands, &watches, self.string_size_max(shards)) {
             Ok(slots) => slots,
             Err(rejection) => return Execution::Done(rejection),
         };
@@ -218,6 +218,10 @@ impl Router {
         Ok(versions)
     }
 
+    pub(crate) fn string_size_max(&self, shards: Shards) -> usize {
+        string_size_max(self.context.chunks_strings(shards.keyspace))
+    }
+
     /// Builds the job for a command and adds the hash slots of its keys to `slots`. `Err` holds the
     /// reply if there is nothing to run.
     fn job(
@@ -227,7 +231,7 @@ impl Router {
         command: &Invocation<'_>,
         slots: &RefCell<Slots>,
     ) -> Result<Job, Reply> {
-        check_limits(arguments)?;
+        check_limits(arguments, self.string_size_max(shards))?;
         let owned = || OwnedCommand::new(arguments);
         let one = |group| Job::One(Request::new(group, Task::Command(owned())));
         match command.as_table() {
@@ -435,12 +439,11 @@ fn had_no_effect(reply: &Reply) -> bool {
 
 /// Rejects arguments above the value size limit before they are copied. The parser has already
 /// checked the key sizes.
-pub(super) fn check_limits(arguments: &Arguments<'_>) -> Result<(), Reply> {
-    let max = limits::VALUE_SIZE_MAX;
+pub(super) fn check_limits(arguments: &Arguments<'_>, max: usize) -> Result<(), Reply> {
     for argument in arguments.list(1).iter() {
         if max < argument.len() {
             return Err(Reply::error(format!(
-                "ERR value is {} bytes, a Paxos keyspace allows {max}",
+                "ERR value is {} bytes, this keyspace allows {max}",
                 argument.len()
             )));
         }

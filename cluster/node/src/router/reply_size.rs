@@ -12,7 +12,7 @@ use crate::cache::LocalCache;
 use crate::command::{Invocation, REPLY_SIZE_MAX, collection};
 use crate::context::{NodeContext, Shards, keyspace_of};
 use crate::placement::{Placement, Route};
-use crate::state_machine::PAGE_SIZE_MAX;
+use crate::state_machine::{PAGE_SIZE_MAX, string_size};
 use crate::storage::Storage;
 
 /// Estimates the size of a reply before the command runs.
@@ -103,7 +103,8 @@ impl ReplySizes {
     fn stored_size(&self, shards: Shards, key: &[u8]) -> Option<usize> {
         let slot = slots::slot(key);
         let store = self.storage.stores().get(shards.store());
-        let found = store.peek_unspilled(slot, key).map(|found| found.size).or_else(|| {
+        let size_of = |found| string_size(&found, store.value_type(slot, key)) as u32;
+        let found = store.peek_unspilled(slot, key).map(size_of).or_else(|| {
             store.spilled_at(slot, store.rank(key)).map(|spilled| spilled.value_size_max).max()
         });
         let found = found.map(|size| size as usize);

@@ -22,6 +22,7 @@ pub(crate) struct Layout(Vec<(Vec<u32>, Option<Plan>)>);
 pub(crate) fn slots_of(
     commands: &[OwnedCommand],
     watches: &[(Bytes, u64)],
+    argument_size_max: usize,
 ) -> Result<BTreeSet<u16>, Reply> {
     let mut slots: BTreeSet<u16> = watches.iter().map(|(key, _)| slots::slot(key)).collect();
     for owned in commands {
@@ -31,7 +32,7 @@ pub(crate) fn slots_of(
         if command.over_all_keys().is_some() {
             return Err(not_routable());
         }
-        check_limits(&arguments)?;
+        check_limits(&arguments, argument_size_max)?;
         slots.extend(command.key_slots());
     }
     Ok(slots)

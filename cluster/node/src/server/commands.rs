@@ -11,7 +11,8 @@ use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
-use crate::api::{Execution, Hint, Watched};
+use crate::api::keyspace_limits::MULTI_MASTER_VALUE_SIZE_MAX;
+use crate::api::{Execution, Hint, VALUE_SIZE_MAX, Watched};
 use crate::cache::{LocalCache, salt_token};
 use crate::command::registry::{self, DataCommand, Registered};
 use crate::command::{Invocation, unknown_keyspace};
@@ -66,6 +67,15 @@ impl Node {
 "a hash, list, set, sorted set or stream needs cluster version {VERSION_COLLECTIONS}: upgrade all \
                  nodes, and then run `evenkeel cluster upgrade`"))
         })
+    }
+
+    /// Returns the maximum size of a string in a keyspace, in bytes.
+    pub fn string_size_max(&self, keyspace: u8) -> usize {
+        match self.placement.route(keyspace) {
+            Some(Route::Consensus(shards)) => self.router.string_size_max(shards),
+            Some(Route::MultiMaster(_)) => MULTI_MASTER_VALUE_SIZE_MAX,
+            _ => VALUE_SIZE_MAX,
+        }
     }
 
     pub(super) fn is_forwarded(&self, keyspace: u8) -> bool {

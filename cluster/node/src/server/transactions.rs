@@ -51,7 +51,7 @@ impl Node {
         }
         let commands = operations.iter().flat_map(|it| transaction_of(it).2);
         let commands = Vec::from_iter(commands.filter(|it| !is_token_query(it)));
-        transaction::slots_of(&commands, &[]).map_err(to_error)?;
+        transaction::slots_of(&commands, &[], self.string_size_max(keyspace)).map_err(to_error)?;
         let (all, caller) = (
             Transaction { commands, conditions, fails_as_a_whole: true },
             leader_only_caller(&PipelineOrder::new()),

@@ -24,7 +24,7 @@ pub(crate) use self::machine::{ABSENT, Outcome, StateMachine, VERSION_IMPOSSIBLE
 pub(crate) use self::meta_record::{CheckpointState, MetaRecord, Parts};
 pub(crate) use self::overlay::{Overlay, PendingWrite};
 pub(crate) use self::range::{
-    PAGE_SIZE_MAX, Part, no_ordered_index_error, range_from, read_range, value_of,
+    PAGE_SIZE_MAX, Part, no_ordered_index_error, range_from, read_range, string_size, value_of,
 };
 pub(crate) use self::sessions::{SAVED_REPLY_SIZE_MAX, SESSION_WINDOW_MAX, SessionLookup};
 pub(crate) use self::snapshot_view::{SnapshotView, ViewEntry};

@@ -23,19 +23,20 @@ use std::ops::{Bound, ControlFlow};
 
 use bytes::Bytes;
 use evenkeel_engine::ValueType;
-use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
+use evenkeel_engine::limits::KEY_SIZE_MAX;
 use evenkeel_engine::store::{Found, Store, Value};
 use evenkeel_wire::command::{KeyRange, OwnedCommand};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::KEYSPACE_NAMES;
-use crate::command::REPLY_SIZE_MAX;
-use crate::state_machine::view::{Fetched, is_expired};
+use crate::command::collection::large_string;
+use crate::command::{REPLY_SIZE_MAX, STRING_SIZE_MAX, read_string};
+use crate::state_machine::view::{Fetched, GroupView, is_expired};
 
 /// Maximum size of the keys and values in one page, in bytes. The first key may exceed it.
 pub(crate) const PAGE_SIZE_MAX: usize = 1024 * 1024;
 
-const _: () = assert!(PAGE_SIZE_MAX + KEY_SIZE_MAX + VALUE_SIZE_MAX < REPLY_SIZE_MAX);
+const _: () = assert!(PAGE_SIZE_MAX + KEY_SIZE_MAX + STRING_SIZE_MAX < REPLY_SIZE_MAX);
 
 /// A prefix of a range, for some or all shards.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -151,20 +152,36 @@ pub(crate) fn read_range(
             return ControlFlow::Continue(());
         }
         let key = Bytes::copy_from_slice(key);
-        let has_value = range.with_values && value_type == ValueType::STRING;
-        bytes += key.len() + if has_value { found.size as usize } else { 0 };
+        let has_value = range.with_values && value_type.with_chunks(false) == ValueType::STRING;
+        bytes += key.len() + if has_value { string_size(&found, value_type) } else { 0 };
         if PAGE_SIZE_MAX < bytes && !part.items.is_empty() {
             part.resume_key = Some(key);
             return ControlFlow::Break(());
         }
-        let value = if has_value { value_of(&found, fetched.values.get(&key)) } else { None };
-        if has_value && value.is_none() {
-            missing.push(key.clone());
-        }
+        let value = match value_type.has_chunks() {
+            _ if !has_value => Ok(None),
+            true => read_string(&GroupView::new(store, None, fetched), &key)
+                .map(|it| it.map(Bytes::from)),
+            false => value_of(&found, fetched.values.get(&key))
+                .map(Some)
+                .ok_or_else(|| vec![key.to_vec()]),
+        };
+        let value = value
+            .map_err(|keys| missing.extend(keys.into_iter().map(Bytes::from)))
+            .unwrap_or_default();
         part.items.insert(key, value);
         ControlFlow::Continue(())
     });
     if missing.is_empty() { Ok(part) } else { Err(missing) }
+}
+
+/// Returns the size of a value. For a string in chunks, that is a bound if its root is on disk.
+pub(crate) fn string_size(found: &Found<'_>, value_type: ValueType) -> usize {
+    match found.value {
+        _ if value_type != large_string::VALUE_TYPE => found.size as usize,
+        Value::Memory(root) => large_string::size_in(root).unwrap_or_default(),
+        Value::Log(..) => large_string::size_max(found.size as usize),
+    }
 }
 
 /// Returns the value if it is in memory or has been fetched at this version.

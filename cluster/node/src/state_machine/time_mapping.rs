@@ -76,6 +76,10 @@ impl View for WallTimeView<'_> {
         (seen, value_type)
     }
 
+    fn chunks_strings(&self) -> bool {
+        self.view.chunks_strings()
+    }
+
     fn stores_chunks(&self) -> bool {
         self.view.stores_chunks()
     }

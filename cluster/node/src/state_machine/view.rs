@@ -15,6 +15,7 @@ use evenkeel_engine::ValueType;
 use evenkeel_engine::store::{Found, Rank, Store, Value};
 use evenkeel_wire::command::OwnedCommand;
 
+use crate::command::collection::Kind;
 use crate::command::{Invocation, Seen, Update, View};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::state_machine::machine::{ABSENT, DeleteWatermarks, watch_token};
@@ -73,7 +74,9 @@ pub(crate) struct GroupView<'a> {
     /// The evaluation saw an unapplied write, so its reply must wait for that write to commit.
     speculative: Cell<bool>,
     saw_collection: Cell<bool>,
+    saw_chunks: Cell<bool>,
     stores_chunks: bool,
+    chunks_strings: bool,
     seed_count: Cell<u64>,
     ttl_jitter_percent: u8,
     default_ttl_ms: u64,
@@ -148,7 +151,9 @@ impl<'a> GroupView<'a> {
             scratch: BTreeMap::new(),
             speculative: Cell::new(false),
             saw_collection: Cell::new(false),
+            saw_chunks: Cell::new(false),
             stores_chunks: false,
+            chunks_strings: false,
             seed_count: Cell::new(0),
             ttl_jitter_percent: 0,
             default_ttl_ms: 0,
@@ -169,8 +174,13 @@ impl<'a> GroupView<'a> {
         GroupView { default_ttl_ms, ..self }
     }
 
-    pub(crate) fn with_chunks(self, stores_chunks: bool) -> GroupView<'a> {
-        GroupView { stores_chunks, ..self }
+    pub(crate) fn with_chunks(self, stores_chunks: bool, chunks_strings: bool) -> GroupView<'a> {
+        GroupView { stores_chunks, chunks_strings, ..self }
+    }
+
+    /// Returns whether a reply may be larger than the values of its keys.
+    pub(crate) fn saw_structure(&self) -> bool {
+        self.saw_collection() || self.saw_chunks.get()
     }
 
     pub(crate) fn saw_collection(&self) -> bool {
@@ -329,8 +339,13 @@ impl View for GroupView<'_> {
 
     fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
         let (seen, value_type) = self.find(key);
-        self.saw_collection.update(|it| it || value_type != ValueType::STRING);
+        self.saw_collection.update(|it| it || Kind::of(value_type).is_some());
+        self.saw_chunks.update(|it| it || value_type.has_chunks());
         (seen, value_type)
+    }
+
+    fn chunks_strings(&self) -> bool {
+        self.chunks_strings
     }
 
     fn stores_chunks(&self) -> bool {

@@ -15,7 +15,7 @@ import { formDialog } from "./dialog.js";
 import { TIME_UNITS, field, input, quantity, segmented, select } from "./fields.js";
 import { errorNotice, toast } from "./widgets.js";
 
-const VALUE_SIZE_MAX = 2 ** 20;
+const VALUE_SIZE_MAX = 8 * 2 ** 20;
 const CONFLICT =
   "the key was changed or deleted after you opened it, so nothing was saved. " +
   "Close this dialog to see its current value";

@@ -4,7 +4,7 @@
 //! keyspace. A condition on the version is a watch.
 
 use bytes::Bytes;
-use evenkeel_node::api::keyspace_limits::MULTI_MASTER_VALUE_SIZE_MAX;
+
 use evenkeel_node::api::{
     Execution, ItemCommand, ItemCondition, ItemReply, Mode, PipelineOrder, VersionedCommand,
     VersionedExpiry,
@@ -24,14 +24,12 @@ pub(crate) use self::txn::check_txn_count;
 
 mod txn;
 
-/// Maximum size of a value, in bytes.
-pub(crate) const VALUE_SIZE_MAX: usize = evenkeel_node::api::VALUE_SIZE_MAX;
 /// Maximum number of operations in a batch.
 pub(crate) const BATCH_COUNT_MAX: usize = 1_000;
 /// Maximum TTL, in milliseconds: a hundred years.
 pub(crate) const TTL_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
 /// Maximum estimated size of the responses to the operations of a batch that run together, in bytes.
-const WINDOW_SIZE_MAX: usize = 4 * VALUE_SIZE_MAX;
+const WINDOW_SIZE_MAX: usize = 4 * 1024 * 1024;
 
 /// A key's value with its metadata.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -233,6 +231,12 @@ impl Call {
         }
     }
 
+    fn validate(&self, keyspace: u8, operation: &BatchOperation) -> Result<()> {
+        let shared = self.shared();
+        operation
+            .validate(shared.limits().bulk_size_max.min(shared.service.string_size_max(keyspace)))
+    }
+
     /// Validates, authorizes and starts an operation.
     fn start(
         &self,
@@ -242,12 +246,11 @@ impl Call {
     ) -> Result<Started> {
         let permission = operation.permission();
         let node = self.authorize(Access::Key(permission, keyspace, operation.key()))?;
-        let size_max = self.origin.shared.limits().bulk_size_max;
+        self.validate(keyspace, &operation)?;
         if node.keyspace_mode(keyspace) == Some(Mode::MultiMaster) {
-            operation.validate(size_max.min(MULTI_MASTER_VALUE_SIZE_MAX))?;
             return start_multi_master(node, keyspace, operation, order);
         }
-        operation.validate(size_max)?;
+
         let is_read = permission == Permission::Read;
         let pending = node.execute_item(keyspace, operation.into_item_command()?, order);
         Ok(Box::pin(async move {
@@ -294,12 +297,11 @@ impl BatchOperation {
         Ok(self)
     }
 
-    pub(super) fn validate(&self, bulk_size_max: usize) -> Result<()> {
+    pub(super) fn validate(&self, value_size_max: usize) -> Result<()> {
         let too_large = |what: &str, size: usize, max: usize| {
             Err(Code::TooLarge.error(format!("the {what} is {size} bytes, but the limit is {max}")))
         };
-        let (key_size_max, value_size_max) =
-            (KEY_SIZE_MAX.min(bulk_size_max), VALUE_SIZE_MAX.min(bulk_size_max));
+        let key_size_max = KEY_SIZE_MAX.min(value_size_max);
         match self {
             _ if key_size_max < self.key().len() => {
                 too_large("key", self.key().len(), key_size_max)

@@ -141,7 +141,7 @@ fn an_oversized_request_is_refused_in_bounded_memory() {
     let node = Standalone::start(&[]);
     let api = Api(node.http_port);
     api.put(KEY, vec![b'v'; MIB]);
-    api.send("PUT", KEY, &[], &vec![0; MIB + 1]).problem(413, "too_large");
+    api.send("PUT", KEY, &[], &vec![0; 8 * MIB + 1]).problem(413, "too_large");
     api.get(&key_path("cache", &"k".repeat(4097))).problem(413, "too_large");
     api.post("/v1/rebalance", &json!({"without": vec![""; 200_000]})).problem(413, "too_large");
     assert_eq!(api.get(&key_path("cache", &"k".repeat(60_000))).status, 431);

@@ -146,8 +146,8 @@ limits:
   connection_count_max: 10000
   # Maximum number of arguments in a command, including its name. Can only be lowered.
   argument_count_max: 1048576
-  # Maximum size of one argument. Can only be lowered. Values are also limited to 1 MiB and keys
-  # to 4 KiB.
+  # Maximum size of one argument. Can only be lowered. Some keyspaces limit values further.
+  # Keys are limited to 4 KiB.
   bulk_max: 8 MiB
   # Maximum size of one command. Can only be lowered.
   query_max: 12 MiB

@@ -1,4 +1,4 @@
-//! Restores hashes, lists, sets and sorted sets.
+//! Restores collections, streams and strings with chunks.
 //!
 //! A backup has the root and the chunks of a large collection in no particular order. They wait in a
 //! temporary file until their keyspace has been read. Its encryption key exists only in memory.
@@ -10,21 +10,26 @@ use std::os::unix::fs::FileExt;
 
 use aws_lc_rs::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use evenkeel_engine::ValueType;
-use evenkeel_node::command::restore::Parts;
+use evenkeel_node::command::restore::{Parts, large_string};
 use evenkeel_wire::backup::Entry;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use super::spool;
-use super::writer::{Outcome, Restorable};
+use super::writer::{Item, Outcome, Restorable, RestoreClient};
 use crate::failure::Failure;
 
-/// The collections with chunks of one keyspace.
+/// Number of collections with chunks that are written together.
+const BATCH_COUNT: usize = 32;
+/// Approximate size of the strings that are written together, in bytes.
+const BATCH_BYTES: usize = 1024 * 1024;
+
+/// The values with chunks of one keyspace.
 #[derive(Default)]
 pub(super) struct Deferred {
-    pub(super) values: Values,
+    values: Values,
     /// The key, the type and the expiry time of each root.
-    pub(super) roots: Vec<(Vec<u8>, ValueType, u64)>,
+    roots: Vec<(Vec<u8>, ValueType, u64)>,
 }
 
 #[derive(Default)]
@@ -51,10 +56,45 @@ impl Deferred {
         );
         self.values.write(entry)
     }
+
+    pub(super) async fn write(
+        self,
+        client: &mut RestoreClient,
+        if_absent: bool,
+    ) -> Result<Vec<Outcome>, Failure> {
+        let (values, mut roots, mut outcomes) = (&self.values, self.roots.iter(), Vec::new());
+        while roots.len() != 0 {
+            let (mut strings, mut collections, mut bytes) = (Vec::new(), Vec::new(), 0);
+            while bytes < BATCH_BYTES
+                && collections.len() < BATCH_COUNT
+                && let Some(&(ref key, value_type, expires_at_ms)) = roots.next()
+            {
+                let root =
+                    Entry { key, value: &values.read(key).unwrap_or_default(), expires_at_ms };
+                let taken = match value_type.with_chunks(false) {
+                    ValueType::STRING => {
+                        large_string(&root, &|key| values.read(key)).map(|value| {
+                            bytes += value.len();
+                            strings.push(Item::of(
+                                &Entry { value: &value, ..root },
+                                client.has_default_ttl(),
+                            ));
+                        })
+                    }
+                    _ => CollectionItem::of(&root, value_type, Some(values), if_absent)
+                        .map(|it| collections.push(it)),
+                };
+                taken.unwrap_or_else(|| outcomes.push(Outcome::malformed(key)));
+            }
+            outcomes.extend(client.write(strings, if_absent).await?);
+            outcomes.extend(client.write(collections, if_absent).await?);
+        }
+        Ok(outcomes)
+    }
 }
 
 impl Values {
-    pub(super) fn read(&self, key: &[u8]) -> Option<Vec<u8>> {
+    fn read(&self, key: &[u8]) -> Option<Vec<u8>> {
         let ((file, cipher), &(offset, size)) = self.file.as_ref().zip(self.index.get(key))?;
         let mut value = vec![0; size];
         file.read_exact_at(&mut value, offset).ok()?;

@@ -28,9 +28,6 @@ const BATCH_BYTES: usize = 512 * 1024;
 /// Approximate limit on the number of keys in a batch.
 const BATCH_COUNT: usize = 8_192;
 
-/// Number of collections with chunks that are written together.
-const DEFERRED_COUNT: usize = 32;
-
 /// Schema of `--output json`. Fields may be added but never renamed or removed.
 #[derive(Debug, Default, Serialize)]
 struct Report {
@@ -78,20 +75,19 @@ async fn restore(
     contents: &Contents,
     wanted: &[Keyspace],
 ) -> Result<Report, Failure> {
-    let target = &arguments.target;
+    let (target, if_absent) = (&arguments.target, arguments.merge);
     let mut client = RestoreClient::connect(&target.client, target.timeout()).await?;
     let before = keyspaces::check_target(client.cluster(), wanted).await?;
     let with_keys = || wanted.iter().filter(|keyspace| keyspace.has_keys).map(|it| &*it.name);
     let existed = |name: &&str| keyspaces::named(&before, name).is_some();
-    if !arguments.merge && !arguments.replace {
+    if !if_absent && !arguments.replace {
         for name in [DEFAULT_NAME].into_iter().chain(with_keys().filter(existed)) {
             refuse_unless_empty(&mut client, name, &before, target.client.address()).await?;
         }
     }
-    let after =
-        keyspaces::create_missing(client.cluster(), wanted, &before, !arguments.merge).await?;
+    let after = keyspaces::create_missing(client.cluster(), wanted, &before, !if_absent).await?;
     let created = wanted.iter().map(|it| &*it.name).filter(|name| !existed(name));
-    let mut progress = Progress::new();
+
     let mut report = Report {
         file: contents.file.clone(),
         keyspaces_created: created.map(str::to_owned).collect(),
@@ -100,19 +96,24 @@ async fn restore(
     };
     report.warnings.extend(renew_versions(&mut client).await?);
     let (mut remaining, mut current, mut deferred) = (with_keys(), None, Deferred::default());
+    let mut progress = Progress::new();
     loop {
-        let has_default_ttl = current.is_some_and(|it: &Keyspace| it.default_ttl_ms != 0);
-        let (is_last, outcomes) = if current.is_some_and(is_multi_master) {
-            let batch = read_batch(source, &mut report, (&mut deferred, arguments.merge), |it| {
+        let has_default_ttl = client.has_default_ttl();
+        let (is_last, mut outcomes) = if current.is_some_and(is_multi_master) {
+            let batch = read_batch(source, &mut report, (&mut deferred, if_absent), |it| {
                 SiblingsItem::of(it, has_default_ttl)
             })?;
-            (batch.is_last, batch.write(&mut client, &mut deferred, arguments.merge).await)
+            (batch.is_last, batch.write(&mut client, if_absent).await)
         } else {
-            let batch = read_batch(source, &mut report, (&mut deferred, arguments.merge), |it| {
+            let batch = read_batch(source, &mut report, (&mut deferred, if_absent), |it| {
                 Some(Item::of(it, has_default_ttl))
             })?;
-            (batch.is_last, batch.write(&mut client, &mut deferred, arguments.merge).await)
+            (batch.is_last, batch.write(&mut client, if_absent).await)
         };
+        if is_last && let Ok(first) = &mut outcomes {
+            let rest = std::mem::take(&mut deferred).write(&mut client, if_absent).await;
+            outcomes = rest.map(|rest| first.drain(..).chain(rest).collect());
+        }
         let outcomes = outcomes.map_err(|failure| {
             failure.hint(format!(
                 "{} of {} keys have been restored: rerun with {} to continue",
@@ -179,29 +180,13 @@ struct Batch<T> {
 }
 
 impl<T: Restorable> Batch<T> {
-    /// The last batch of a keyspace also writes its collections with chunks.
     async fn write(
         self,
         client: &mut RestoreClient,
-        deferred: &mut Deferred,
         if_absent: bool,
     ) -> Result<Vec<Outcome>, Failure> {
         let mut outcomes = client.write(self.items, if_absent).await?;
         outcomes.extend(client.write(self.collections, if_absent).await?);
-        let Deferred { values, roots } =
-            if self.is_last { std::mem::take(deferred) } else { return Ok(outcomes) };
-        for roots in roots.chunks(DEFERRED_COUNT) {
-            let mut items = Vec::new();
-            for &(ref key, value_type, expires_at_ms) in roots {
-                let entry =
-                    Entry { key, value: &values.read(key).unwrap_or_default(), expires_at_ms };
-                match CollectionItem::of(&entry, value_type, Some(&values), if_absent) {
-                    Some(item) => items.push(item),
-                    None => outcomes.push(Outcome::malformed(key)),
-                }
-            }
-            outcomes.extend(client.write(items, if_absent).await?);
-        }
         Ok(outcomes)
     }
 }

@@ -198,6 +198,10 @@ impl RestoreClient {
         self.routes.clear();
     }
 
+    pub(super) fn has_default_ttl(&self) -> bool {
+        self.keyspace.as_ref().is_some_and(|it| it.default_ttl_ms != 0)
+    }
+
     /// Returns any key in a multi-master keyspace.
     pub(super) async fn any_scanned_key(
         &mut self,

@@ -1,5 +1,7 @@
 //! The operations of `BITFIELD`, on big-endian integers at any bit offset.
 
+use std::ops::Range;
+
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::number::parse_integer;
@@ -76,7 +78,20 @@ pub(super) fn extent(operations: &[Operation]) -> usize {
     written.map(|it| (it.field.offset + it.field.width).div_ceil(8)).max().unwrap_or(0)
 }
 
+/// Returns the bytes that cover all fields.
+pub(super) fn window(operations: &[Operation]) -> Range<usize> {
+    let all = operations
+        .iter()
+        .map(|it| it.field.offset / 8..(it.field.offset + it.field.width).div_ceil(8));
+    all.reduce(|one, other| one.start.min(other.start)..one.end.max(other.end)).unwrap_or_default()
+}
+
 impl Operation {
+    /// Returns the operation for the part of a value that starts at this byte.
+    pub(super) fn relative_to(&self, start: usize) -> Operation {
+        Operation { field: Field { offset: self.field.offset - 8 * start, ..self.field }, ..*self }
+    }
+
     pub(super) fn get(field: Field) -> Operation {
         Operation { field, change: None }
     }

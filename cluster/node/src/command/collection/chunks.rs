@@ -1,4 +1,4 @@
-//! Loads and stores the nodes of one collection.
+//! Loads and stores the chunks of one collection or large string.
 //!
 //! **Invariant.** A chunk never changes. A changed node gets a new number, and its old chunk is deleted,
 //! so the version of the root is the only condition of a write.
@@ -10,8 +10,8 @@ use std::rc::Rc;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
-use super::node::{LEAF_SIZE_MAX, Stored, Subtree, TreeNode};
-use super::{Result, damaged, hidden_keys};
+use super::node::{LEAF_SIZE_MAX, Stored, Subtree, TreeNode, put_number, take_number};
+use super::{Result, damaged, hidden_keys, id_of};
 use crate::command::{EvalError, Seen, Update, View, rejected};
 
 /// Maximum size of a field or member together with its value, in bytes.
@@ -34,7 +34,7 @@ pub(super) struct Chunks<'v, 'a> {
     pub(super) root: &'a [u8],
     /// `None` if the collection has no chunks.
     pub(super) id: Option<u64>,
-    pub(super) next_number: u64,
+    next_number: u64,
     /// The bytes that the command has read of all its collections.
     read_size: Rc<Cell<usize>>,
     /// The leaves below the branch that was decoded last, while the request reads ahead.
@@ -53,6 +53,20 @@ impl<'v, 'a> Chunks<'v, 'a> {
             siblings: RefCell::default(),
             writes: Vec::new(),
         }
+    }
+
+    /// Reads the start of a root with chunks.
+    pub(super) fn decode_head(&mut self, root: &mut &[u8]) -> Option<()> {
+        self.id = id_of(root.split_off(..size_of::<u64>())?);
+        self.next_number = take_number(root).filter(|it| *it < 1 << 62)?;
+        Some(())
+    }
+
+    pub(super) fn encode_head(&self) -> Vec<u8> {
+        let mut head = Vec::with_capacity(64);
+        head.extend(self.id.expect("the value has chunks").to_le_bytes());
+        put_number(self.next_number, &mut head);
+        head
     }
 
     pub(super) fn load<'n>(
@@ -82,9 +96,14 @@ impl<'v, 'a> Chunks<'v, 'a> {
 
     /// Gives up the stored copy of a node that is changed or removed.
     pub(super) fn release(&mut self, subtree: &mut Subtree<'v>) {
-        if let (Some(Stored::Chunk(number)), Some(id)) = (subtree.stored.take(), self.id) {
-            self.writes.push(Update::delete(hidden_keys::chunk(self.root, id, number)));
+        if let Some(Stored::Chunk(number)) = subtree.stored.take() {
+            self.delete(number);
         }
+    }
+
+    pub(super) fn delete(&mut self, number: u64) {
+        self.writes
+            .extend(self.id.map(|id| Update::delete(hidden_keys::chunk(self.root, id, number))));
     }
 
     /// Appends a subtree to its parent's encoding. Returns whether its node is in a chunk.
@@ -112,7 +131,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
         };
         let is_chunk = (!is_top || TOP_SIZE_MAX < bytes.len()) && self.view.stores_chunks();
         match is_chunk {
-            true => subtree.encode(self.write(bytes.into_owned())?, target),
+            true => subtree.encode(Stored::Chunk(self.write(bytes.into_owned())?), target),
             false => subtree.encode(Stored::Inline(&bytes), target),
         }
         Ok(is_chunk)
@@ -132,7 +151,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
         )))
     }
 
-    fn read(&self, number: u64) -> Result<&'v [u8]> {
+    pub(super) fn read(&self, number: u64) -> Result<&'v [u8]> {
         let id = self.id.ok_or_else(damaged)?;
         let key = hidden_keys::chunk(self.root, id, number);
         match self.view.get(&key) {
@@ -153,7 +172,8 @@ impl<'v, 'a> Chunks<'v, 'a> {
         }
     }
 
-    fn write(&mut self, bytes: Vec<u8>) -> Result<Stored<'static>> {
+    /// Returns the number of the new chunk.
+    pub(super) fn write(&mut self, bytes: Vec<u8>) -> Result<u64> {
         if CHUNK_SIZE_MAX < bytes.len() {
             return Err(rejected("ERR the members have too long a prefix in common: shorten them"));
         }
@@ -165,7 +185,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
         self.next_number += 1;
         let key = hidden_keys::chunk(self.root, id, self.next_number - 1);
         self.writes.push(Update::put(key, (bytes, ValueType::CHUNK), 0));
-        Ok(Stored::Chunk(self.next_number - 1))
+        Ok(self.next_number - 1)
     }
 }
 

@@ -41,6 +41,10 @@ impl View for Keys {
         (self.get(key), self.values.get(key).map_or(ValueType::STRING, |it| it.1))
     }
 
+    fn chunks_strings(&self) -> bool {
+        !self.is_packed
+    }
+
     fn stores_chunks(&self) -> bool {
         !self.is_packed
     }
@@ -309,4 +313,40 @@ fn a_client_cannot_use_a_hidden_key() {
     ] {
         assert!(format!("{:?}", keys.run(&OwnedCommand::of(words))).contains("reserved"));
     }
+}
+
+#[test]
+fn a_large_string_agrees_with_a_vector_and_writes_only_what_changes() {
+    let (mut keys, mut string) = (Keys::default(), "s".repeat(40_000).into_bytes());
+    keys.run(&OwnedCommand::of(&[b"SET", b"k", &string]));
+    keys.ask("EXPIRE k 9");
+    for round in 0..300 {
+        let near_boundary =
+            |keys: &mut Keys, limit| (keys.below(limit) * 4096 + keys.below(3)).max(2) - 1;
+        let (size, before) = (near_boundary(&mut keys, 5), string.len());
+        let offset =
+            if round % 3 == 0 { before } else { near_boundary(&mut keys, before / 4096 + 9) };
+        let text =
+            String::from_iter((round..round + size).map(|it| char::from(b'a' + (it % 23) as u8)));
+        string.resize(before.max(offset + size), 0);
+        string[offset..offset + size].copy_from_slice(text.as_bytes());
+        let command =
+            if offset == before { "APPEND k".to_owned() } else { format!("SETRANGE k {offset}") };
+        assert_eq!(keys.ask(&format!("{command} {text}")), Reply::Integer(string.len() as i64));
+        assert!(keys.cost.0 <= 3 && keys.cost.1 < size + offset.saturating_sub(before) + 18_000);
+
+        let at = near_boundary(&mut keys, before / 4096);
+        let old = std::mem::replace(&mut string[at], 7);
+        assert_eq!(
+            keys.ask(&format!("BITFIELD k SET u8 #{at} 7")),
+            Reply::Array(vec![Reply::Integer(old.into())])
+        );
+        let part = &string[at..string.len().min(at + size + 1)];
+        assert!(keys.ask(&format!("GETRANGE k {at} {}", at + size)) == Reply::bulk(part));
+    }
+    assert_eq!(keys.ask("PERSIST k"), Reply::Integer(1));
+    assert!(keys.cost.1 < 500);
+    keys.check_no_leak(|keys| assert!(keys.ask("GET k") == Reply::bulk(&string)));
+    ["COPY k a", "RENAME a {k}b", "RENAME {k}b {k}c"].iter().for_each(|it| drop(keys.ask(it)));
+    assert!(keys.ask("MGET k {k}c") == bulks([&string; 2]));
 }

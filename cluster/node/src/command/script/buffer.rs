@@ -14,7 +14,7 @@ use super::rights::shown;
 use crate::command::{Done, Invocation, Seen, Update, View, check_processed, events, hidden_keys};
 
 /// Maximum memory of the accessed keys and the new values, in bytes. They fit into a peer frame.
-const SIZE_MAX: usize = 8 * 1024 * 1024;
+const SIZE_MAX: usize = 9 * 1024 * 1024;
 
 /// What a transaction with scripts has done. None of it is applied yet.
 #[derive(Default)]
@@ -197,6 +197,10 @@ impl View for Buffer<'_> {
             }
             _ => self.environment.view.get_typed(key),
         }
+    }
+
+    fn chunks_strings(&self) -> bool {
+        self.environment.view.chunks_strings()
     }
 
     fn stores_chunks(&self) -> bool {

@@ -16,8 +16,8 @@ use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
 
 use super::{Draft, Evaluated, operation_size, write_too_large};
-use crate::command::Request;
 use crate::command::hidden_keys::decode_owner;
+use crate::command::{Request, STRING_SIZE_MAX};
 use crate::diagnostics::collection_bugs::CollectionBug;
 use crate::encoding::entry::{
     Attachment, CONDITION_COUNT_MAX, Conditions, RequestId, WriteContext,
@@ -30,7 +30,7 @@ use crate::state_machine::{SAVED_REPLY_SIZE_MAX, Write};
 /// The size of the writes in a leading entry, unless it has only one.
 const LEADING_ENTRY_SIZE: usize = 64 * 1024;
 /// Maximum size of all leading entries. With the last one, they fit into the window of the consensus core.
-const LEADING_SIZE_MAX: usize = 6 * 1024 * 1024;
+const LEADING_SIZE_MAX: usize = STRING_SIZE_MAX + 768 * 1024;
 
 pub(crate) struct Entries<'a> {
     pub(crate) leading: Vec<Proposal<'a>>,
@@ -140,7 +140,7 @@ fn leading_entries<'a>(
         total += payload.len();
         if LEADING_SIZE_MAX < total {
             return Err(Reply::error(format!(
-                "ERR the request changes more than {LEADING_SIZE_MAX} bytes of collections in one shard: split it"
+                "ERR the request changes more than {LEADING_SIZE_MAX} bytes of collections and large strings in one shard: split it"
             )));
         }
         entries.push(Proposal { payload, writes, changes: &[], reply: None, is_final });

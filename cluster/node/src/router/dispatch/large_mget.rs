@@ -10,7 +10,7 @@ use evenkeel_wire::command::{Command, OwnedCommand};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::Execution;
-use crate::command::{Invocation, REPLY_SIZE_MAX, VALUE_COUNT_SAFE, reply_too_large, value_size};
+use crate::command::{Invocation, REPLY_SIZE_MAX, reply_too_large, value_size};
 use crate::config::ClusterMode;
 use crate::context::Shards;
 use crate::pipeline::{Caller, Entry, Kind, PipelineOrder, Slots};
@@ -35,7 +35,7 @@ impl Router {
     ) -> Option<Execution> {
         let Command::MGet { keys } = command else { return None };
         // In redirect mode, all keys of a command are in one shard.
-        if keys.count() <= VALUE_COUNT_SAFE || self.context.config().mode == ClusterMode::Redirect {
+        if self.context.config().mode == ClusterMode::Redirect {
             return None;
         }
         let mut groups = keys.iter().map(|key| self.group_of_key(shards, slots::slot(key), key));

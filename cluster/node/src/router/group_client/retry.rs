@@ -431,7 +431,7 @@ impl RetryLoop {
                 *command.key_slots().first()?
             }
             Task::Transaction { commands, watches } => {
-                *transaction::slots_of(commands, watches).ok()?.first()?
+                *transaction::slots_of(commands, watches, usize::MAX).ok()?.first()?
             }
             Task::Versions(keys) => slots::slot(keys.first()?),
             // These tasks are always forwarded.

@@ -144,8 +144,8 @@ fn reply_size_is_checked_when_a_transaction_is_evaluated() {
 fn a_transaction_stops_at_the_entry_size_limit() {
     runtime::block_on(async {
         let node = node_with_large_segments().await;
-        let lines: Vec<String> =
-            (0..150).map(|key| format!("SETRANGE {{k}}{key} 1048575 x")).collect();
+        common::run(&node, &["SET", "k", &"x".repeat(VALUE_SIZE_MAX)]).await;
+        let lines: Vec<String> = (0..150).map(|key| format!("COPY k {{k}}{key}")).collect();
         let commands = transaction(&lines.iter().map(String::as_str).collect::<Vec<_>>());
         let Reply::Error(text) = exec(&node, &commands, &PipelineOrder::new()).await else {
             panic!("expected an error");

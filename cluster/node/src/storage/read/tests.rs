@@ -72,7 +72,7 @@ fn the_bytes_that_a_transaction_fetches_are_limited() {
     runtime::block_on(async {
         let node = node().await;
         for key in 0..40 {
-            common::run(&node, &["SETRANGE", &format!("{{t}}{key}"), "999999", "x"]).await;
+            common::run(&node, &["SET", &format!("{{t}}{key}"), &"x".repeat(1_000_000)]).await;
         }
         let getranges = |count| (0..count).map(|key| format!("GETRANGE {{t}}{key} 999999 999999"));
         assert_eq!(
@@ -105,7 +105,10 @@ fn values_that_a_transaction_replaces_are_not_written() {
             Reply::Array(replies.to_vec())
         );
         assert_eq!(common::run(&node, &["GETRANGE", "k", "899999", "-1"]).await, Reply::bulk("xy"));
-        let oversized = transaction(&node, vec!["APPEND k z".to_owned(); 100]).await;
+        common::run(&node, &["SET", "k", &"x".repeat(900_001)]).await;
+        let copies = transaction(&node, vec!["COPY k {k}2 REPLACE".to_owned(); 3]).await;
+        assert_eq!(copies, Reply::Array(vec![Reply::Integer(1); 3]));
+        let oversized = transaction(&node, vec!["COPY k {k}2 REPLACE".to_owned(); 100]).await;
         assert!(
             matches!(&oversized, Reply::Error(text) if text.contains("including overwritten values")),
             "{oversized:?}"

@@ -57,7 +57,7 @@ impl Call {
     fn admit_to_txn(&self, keyspace: u8, operation: &BatchOperation) -> Result<()> {
         self.shared().security.admit(self.origin.subject(), operation.describe().name)?;
         self.authorize(Access::Key(operation.permission(), keyspace, operation.key()))?;
-        operation.validate(self.shared().limits().bulk_size_max)
+        self.validate(keyspace, operation)
     }
 }
 

@@ -27,6 +27,7 @@ pub(crate) struct ReadSet {
     ttl_jitter_percent: u8,
     default_ttl_ms: u64,
     stores_chunks: bool,
+    chunks_strings: bool,
     seed: OnceCell<u64>,
     round_count: u32,
 }
@@ -39,6 +40,7 @@ impl ReadSet {
             ttl_jitter_percent: if keyspace == DEFAULT_ID { jitter } else { 0 },
             default_ttl_ms: context.default_ttl_ms(keyspace),
             stores_chunks: !shards.are_ranges(),
+            chunks_strings: context.chunks_strings(keyspace),
             ..ReadSet::default()
         }
     }
@@ -119,6 +121,10 @@ impl View for ReadSet {
             self.get(key),
             ValueType::from_byte(self.keys.get(key).map_or(0, |(_, it)| it.value_type as u8)),
         )
+    }
+
+    fn chunks_strings(&self) -> bool {
+        self.chunks_strings
     }
 
     fn stores_chunks(&self) -> bool {

@@ -1,0 +1,117 @@
+//! A string whose bytes are in chunks of equal size, so that a change writes only the chunks that it touches.
+//!
+//! ```text
+//! root:  the id (8), the next chunk number, the size of the string, the number of each chunk (varints)
+//! ```
+
+use std::ops::Range;
+
+use evenkeel_engine::ValueType;
+
+use super::chunks::Chunks;
+use super::node::{put_number, take_number};
+use super::{Result, damaged, each};
+use crate::command::{Evaluation, STRING_SIZE_MAX, Update};
+
+pub(crate) const VALUE_TYPE: ValueType = ValueType::STRING.with_chunks(true);
+/// The size of each chunk but the last, in bytes. It is part of the stored format.
+const CHUNK_SIZE: usize = 8 * 1024;
+/// Minimum size of a root without the numbers of its chunks, in bytes.
+const HEAD_SIZE_MIN: usize = 12;
+
+pub(in crate::command) struct LargeString<'v, 'a> {
+    chunks: Chunks<'v, 'a>,
+    numbers: Vec<u64>,
+    size: usize,
+}
+
+impl<'v, 'a> LargeString<'v, 'a> {
+    pub(in crate::command) fn new(it: &mut Evaluation<'v, 'a>, key: &'a [u8]) -> Self {
+        LargeString { chunks: it.chunks_of(key), numbers: Vec::new(), size: 0 }
+    }
+
+    pub(in crate::command) fn open(
+        it: &mut Evaluation<'v, 'a>,
+        key: &'a [u8],
+        mut root: &[u8],
+    ) -> Result<Self> {
+        let (mut chunks, size) = (it.chunks_of(key), size_in(root).ok_or_else(damaged)?);
+        chunks.decode_head(&mut root).ok_or_else(damaged)?;
+        let numbers = Vec::from_iter(std::iter::from_fn(|| take_number(&mut root)).skip(1));
+        (numbers.len() == size.div_ceil(CHUNK_SIZE))
+            .then_some(LargeString { chunks, numbers, size })
+            .ok_or_else(damaged)
+    }
+
+    pub(in crate::command) fn size(&self) -> usize {
+        self.size
+    }
+
+    /// The range must be within the string.
+    pub(in crate::command) fn read(&self, range: Range<usize>) -> Result<Vec<u8>> {
+        let parts = each(indexes(&range), |index| Ok(&self.chunk(index)?[part_of(&range, index)]))?;
+        Ok(parts.concat())
+    }
+
+    /// Fills a gap before `offset` with zeros. Call it once, before `save`.
+    pub(in crate::command) fn write(&mut self, offset: usize, mut bytes: &[u8]) -> Result<()> {
+        let written = offset..offset + bytes.len();
+        let (touched, size) =
+            (indexes(&(offset.min(self.size)..written.end)), self.size.max(written.end));
+        for (index, old) in touched.clone().zip(each(touched, |index| self.chunk(index))?) {
+            let (mut new, part) = (old.to_vec(), part_of(&written, index));
+            new.resize(part_of(&(0..size), index).len(), 0);
+            new[part.clone()].copy_from_slice(bytes.split_off(..part.len()).unwrap_or_default());
+            if new != old {
+                let number = self.chunks.write(new)?;
+                match self.numbers.get_mut(index) {
+                    Some(replaced) => self.chunks.delete(std::mem::replace(replaced, number)),
+                    None => self.numbers.push(number),
+                }
+            }
+        }
+        self.size = size;
+        Ok(())
+    }
+
+    pub(in crate::command) fn save(self, it: &mut Evaluation<'v, 'a>, expires_at_ms: u64) {
+        let mut root = self.chunks.encode_head();
+        [self.size as u64].iter().chain(&self.numbers).for_each(|it| put_number(*it, &mut root));
+        let writes: Vec<Update<'a>> = self.chunks.writes;
+        it.writes.extend(writes);
+        it.put_typed(self.chunks.root, (root, VALUE_TYPE), expires_at_ms);
+    }
+
+    /// A chunk after the last is empty.
+    fn chunk(&self, index: usize) -> Result<&'v [u8]> {
+        let bytes = self.numbers.get(index).map_or(Ok(&[][..]), |it| self.chunks.read(*it))?;
+        Some(bytes)
+            .filter(|it| it.len() == part_of(&(0..self.size), index).len())
+            .ok_or_else(damaged)
+    }
+}
+
+/// Returns the size of the string with this root.
+pub(crate) fn size_in(root: &[u8]) -> Option<usize> {
+    let rest = &mut root.get(size_of::<u64>()..)?;
+    take_number(rest)
+        .and(take_number(rest))
+        .map(|it| it as usize)
+        .filter(|it| *it <= STRING_SIZE_MAX)
+}
+
+/// Bounds the size of a string whose root is on disk.
+pub(crate) fn size_max(root_size: usize) -> usize {
+    STRING_SIZE_MAX.min(root_size.saturating_sub(HEAD_SIZE_MIN) * CHUNK_SIZE)
+}
+
+/// Returns the chunks that have some bytes of a range.
+fn indexes(range: &Range<usize>) -> Range<usize> {
+    range.start / CHUNK_SIZE..range.end.div_ceil(CHUNK_SIZE)
+}
+
+/// Returns the bytes of one chunk that are in a range.
+fn part_of(range: &Range<usize>, index: usize) -> Range<usize> {
+    let within = |offset: usize| offset.saturating_sub(index * CHUNK_SIZE).min(CHUNK_SIZE);
+    within(range.start)..within(range.end)
+}
