@@ -66,6 +66,8 @@ pub(crate) enum Command {
     /// Write the keys in a stopped node's data directory into a backup, even if its log is corrupt
     /// or the other nodes are lost.
     Export(crate::export::ExportArguments),
+    /// Copy the keys of a running Redis or Valkey, or of an RDB file. Exits 1 if keys are skipped.
+    Import(crate::import::ImportArguments),
     /// Synchronize the replicas of multi-master keyspaces. Exits 69 if a replica cannot be reached.
     Repair(crate::repair::RepairArguments),
     /// Verify all data on every node's disk and repair corrupt values from other replicas. Exits 1

@@ -7,7 +7,9 @@ use evenkeel_client::cluster::moved_to;
 use evenkeel_client::{Client, ClientError, Denial, Options, Security};
 use evenkeel_wire::reply::Reply;
 
-pub(crate) use self::options::{CLIENT_VARIABLES, ClientArguments, connector, read_token};
+pub(crate) use self::options::{
+    CLIENT_VARIABLES, ClientArguments, SOURCE_PASSWORD_VARIABLE, connector, read_token,
+};
 use crate::failure::{Exit, Failure};
 
 mod options;

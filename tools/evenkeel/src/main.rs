@@ -25,6 +25,7 @@ mod descriptors;
 mod export;
 mod failure;
 mod health;
+mod import;
 mod input;
 mod inspect;
 mod key;
@@ -84,6 +85,7 @@ fn run(command: &Command) -> Result<(), Failure> {
         Command::Auth(command) => auth::run(command),
         Command::Snapshot(command) => snapshot::run(command),
         Command::Export(arguments) => export::run(arguments),
+        Command::Import(arguments) => import::run(arguments),
         Command::Repair(arguments) => repair::run(arguments),
         Command::Scrub(arguments) => scrub::run(arguments),
         Command::Inspect(arguments) => inspect::run(arguments),

@@ -72,3 +72,9 @@ impl Drop for Progress {
 pub(crate) fn mib(bytes: u64) -> String {
     format!("{:.1} MiB", bytes as f64 / f64::from(1 << 20))
 }
+
+/// Formats a bar and a percentage.
+pub(crate) fn bar(done: u64, total: u64) -> String {
+    let percent = (100 * done / total.max(1)).min(100) as usize;
+    format!("[{:<20}] {percent:>3}%", "#".repeat(percent / 5))
+}

@@ -30,11 +30,11 @@ mod restore;
 mod retention;
 mod siblings;
 mod source;
-mod spool;
+pub(crate) mod spool;
 mod stream;
 pub(crate) mod target;
 mod time;
-mod writer;
+pub(crate) mod writer;
 
 pub(crate) fn run(command: &SnapshotCommand) -> Result<(), Failure> {
     match command {

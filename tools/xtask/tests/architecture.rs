@@ -24,7 +24,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("fuzz", &["core", "engine", "gateway", "node", "rdb", "runtime", "wire"]),
     (
         "tools/evenkeel",
-        &["bench", "client", "core", "engine", "gateway", "node", "runtime", "wire"],
+        &["bench", "client", "core", "engine", "gateway", "node", "rdb", "runtime", "wire"],
     ),
     ("tools/xtask", &[]),
 ];

@@ -16,6 +16,7 @@ use evenkeel_core::placement::slots;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
+pub(super) use self::chunks::ELEMENT_SIZE_MAX;
 use self::chunks::{Chunks, put_owner};
 pub(super) use self::elements::Element;
 use self::node::{put_number, take_number};
@@ -66,6 +67,10 @@ impl Kind {
 
     pub(crate) fn of(value_type: ValueType) -> Option<Kind> {
         Kind::ALL.into_iter().find(|it| it.value_type() == value_type.with_chunks(false))
+    }
+
+    pub(super) fn named(name: &str) -> Option<Kind> {
+        Kind::ALL.into_iter().find(|it| it.name() == name)
     }
 
     pub(super) fn value_type(self) -> ValueType {

@@ -1,4 +1,4 @@
-//! Restores a collection from a backup, in parts that are safe to send twice.
+//! Restores a collection from a backup or an import, in parts that are safe to send twice.
 //!
 //! `RESTOREPART key type offset length expires-at-ms NX|REPLACE element…` adds the elements from `offset`
 //! on. A field is followed by its value, and a member of a sorted set by its score. A stream has pairs in its
@@ -17,12 +17,15 @@ use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::Spec;
 
+pub use self::builder::{EntryId, PartBuilder};
 use super::arguments::{at_least, keyword, parse_score, word};
 use super::collection::{Element, Kind, each, large_string};
 use super::collection_commands::ADDS;
 use super::permissions::WRITE;
 use super::registry::DataCommand;
 use super::{EvalError, EvalResult, Evaluation, Seen, View, read_string, rejected};
+
+mod builder;
 
 const SPEC: Spec =
     Spec::new("restorepart", -8, ADDS, "Writes a part of a collection from a backup.")
@@ -42,11 +45,18 @@ const PART_SIZE_MAX: usize = 256 * 1024;
 /// A collection in a backup, as a sequence of `RESTOREPART` commands.
 #[derive(Debug)]
 pub struct Parts {
+    head: Head,
     value: Loaded,
-    expires_at_ms: u64,
-    kind: Kind,
     /// The ranks of the elements that are in no part yet.
     rest: Range<usize>,
+}
+
+/// What all parts of a collection have in common.
+#[derive(Debug, Clone)]
+struct Head {
+    key: Bytes,
+    kind: Kind,
+    expires_at_ms: u64,
 }
 
 /// A root from a backup, with the chunks that are needed next.
@@ -60,12 +70,34 @@ struct Loaded {
 /// Returns the value of the chunk with this key.
 pub type ReadChunk<'f> = dyn Fn(&[u8]) -> Option<Vec<u8>> + 'f;
 
+impl Head {
+    /// `rest` are the ranks of the elements in this part and after it.
+    fn part(
+        &self,
+        rest: Range<usize>,
+        if_absent: bool,
+        elements: impl IntoIterator<Item = Element>,
+    ) -> OwnedCommand {
+        let numbers = [rest.start as u64, rest.end as u64, self.expires_at_ms];
+        let mut arguments = vec!["RESTOREPART".into(), self.key.clone(), self.kind.name().into()];
+        arguments.extend(numbers.map(|it| Bytes::from(it.to_string())));
+        arguments.push(if if_absent { "NX" } else { "REPLACE" }.into());
+        for Element { name, value, score } in elements {
+            arguments.push(name);
+            arguments.extend(matches!(self.kind, Kind::Hash | Kind::Stream).then_some(value));
+            arguments.extend((self.kind == Kind::SortedSet).then(|| format!("{score:e}").into()));
+        }
+        OwnedCommand { arguments }
+    }
+}
+
 impl Parts {
     /// Returns `None` unless the entry is the root of a collection.
     pub fn of(entry: &Entry<'_>, value_type: ValueType) -> Option<Parts> {
         let (value, kind) = (Loaded::new(entry, value_type), Kind::of(value_type)?);
         let len = Evaluation::new(&value, 0).open(entry.key, kind).ok()?.item_count();
-        Some(Parts { value, expires_at_ms: entry.expires_at_ms, kind, rest: 0..len })
+        let head = Head { key: value.key.clone(), kind, expires_at_ms: entry.expires_at_ms };
+        Some(Parts { head, value, rest: 0..len })
     }
 
     /// Returns the number of elements that are in no part yet.
@@ -75,26 +107,16 @@ impl Parts {
 
     /// Returns the next command, or `None` if a chunk is missing or malformed.
     pub fn next(&mut self, if_absent: bool, read_chunk: &ReadChunk<'_>) -> Option<OwnedCommand> {
-        let numbers = [self.rest.start as u64, self.rest.end as u64, self.expires_at_ms];
-        let mut arguments =
-            vec!["RESTOREPART".into(), self.value.key.clone(), self.kind.name().into()];
-        arguments.extend(numbers.map(|it| Bytes::from(it.to_string())));
-        arguments.push(if if_absent { "NX" } else { "REPLACE" }.into());
-        let elements = self.read(read_chunk)?;
+        let (elements, rest) = (self.read(read_chunk)?, self.rest.clone());
         self.value.chunks.clear();
-        self.rest.start += elements.len() - usize::from(self.kind == Kind::Stream);
-        for Element { name, value, score } in elements {
-            arguments.push(name);
-            arguments.extend(matches!(self.kind, Kind::Hash | Kind::Stream).then_some(value));
-            arguments.extend((self.kind == Kind::SortedSet).then(|| format!("{score:e}").into()));
-        }
-        Some(OwnedCommand { arguments })
+        self.rest.start += elements.len() - usize::from(self.head.kind == Kind::Stream);
+        Some(self.head.part(rest, if_absent, elements))
     }
 
     fn read(&mut self, read_chunk: &ReadChunk<'_>) -> Option<Vec<Element>> {
         let (key, mut count) = (self.value.key.clone(), self.rest.len().min(PART_LEN_MAX));
         loop {
-            let mut collection = Evaluation::new(&self.value, 0).open(&key, self.kind).ok()?;
+            let mut collection = Evaluation::new(&self.value, 0).open(&key, self.head.kind).ok()?;
             let ranks = self.rest.start..self.rest.start + count;
             let missing = match collection.export(ranks) {
                 Ok(elements) => return Some(elements),
@@ -150,7 +172,7 @@ impl View for Loaded {
 
 fn restore_part<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
     let (key, name) = (word(words, 0)?, keyword(words, 1, &Kind::ALL.map(Kind::name))?);
-    let kind = Kind::ALL.into_iter().find(|it| it.name() == name).ok_or(CommandError::Syntax)?;
+    let kind = Kind::named(name).ok_or(CommandError::Syntax)?;
     let number = |index| at_least(words, index, 0, "ERR value is out of range, must be positive");
     let (offset, len, expires_at_ms) = (number(2)?, number(3)?, number(4)? as u64);
     let if_absent = keyword(words, 5, &["nx", "replace"])? == "nx";

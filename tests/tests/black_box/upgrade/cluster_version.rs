@@ -59,7 +59,7 @@ fn the_version_is_raised_only_once_every_member_supports_it() {
             assert!(node == 1 || refusal.contains("needs cluster version 3"), "{refusal}");
         }
         nodes.push(restart(&cluster, node, evenkeel()));
-        for command in ["HSET a b c", "BLPOP a 0"] {
+        for command in ["HSET a b c", "BLPOP a 0", "XGROUP CREATE a g 0 MKSTREAM"] {
             crate::resp::check(&mut cluster.connect(node), command, "needs cluster version 3");
         }
     }
@@ -67,11 +67,15 @@ fn the_version_is_raised_only_once_every_member_supports_it() {
         cluster.connect(1).ask("BITCOUNT bits") == Reply::Integer(0)
     });
     assert!(!has_newest_version(&cluster));
+    crate::resp::check(&mut cluster.connect(1), "SETRANGE large 2000000 x", "at most 1048576");
     assert!(exits_with(1, cli(&cluster, "cluster rebalancer resume")).contains("cluster upgrade"));
     assert!(exits_with(0, cli(&cluster, "status")).contains("run `evenkeel cluster upgrade`"));
     assert!(exits_with(0, cli(&cluster, "cluster upgrade")).contains("from 1 to"));
     nodes.push(restart(&cluster, 1, evenkeel()));
     assert!(has_newest_version(&cluster));
+    wait_until("strings can have chunks", || {
+        cluster.connect(1).ask("SETRANGE large 2000000 x") == Reply::Integer(2_000_001)
+    });
     assert_eq!(status(&cluster)["rebalancer"]["state"], "off");
     exits_with(0, cli(&cluster, "cluster rebalancer resume"));
     assert_ne!(status(&cluster)["rebalancer"]["state"], "off");

@@ -24,10 +24,12 @@ use crate::failure::{Exit, Failure};
 use crate::{input, print_notice};
 
 const ADDRESS_VARIABLE: &str = "EVENKEEL_ADDRESS";
+pub(crate) const SOURCE_PASSWORD_VARIABLE: &str = "EVENKEEL_SOURCE_PASSWORD";
 const TOKEN_VARIABLE: &str = "EVENKEEL_TOKEN";
 
 /// The environment variables of clients. A node's configuration ignores them without a warning.
-pub(crate) const CLIENT_VARIABLES: [&str; 7] = [
+pub(crate) const CLIENT_VARIABLES: [&str; 8] = [
+    SOURCE_PASSWORD_VARIABLE,
     ADDRESS_VARIABLE,
     "EVENKEEL_TLS",
     "EVENKEEL_CA_FILE",

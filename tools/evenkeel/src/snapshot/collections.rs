@@ -157,11 +157,9 @@ impl Restorable for CollectionItem<'_> {
     }
 
     fn advance(&mut self, reply: &Reply, if_absent: bool) -> Option<Outcome> {
-        match reply {
-            Reply::Null => return Some(Outcome::Kept),
-            Reply::Integer(_) => return Some(Outcome::Expired),
-            _ if self.parts.remaining() == 0 => return Some(Outcome::Restored),
-            _ => (),
+        match Outcome::of_part(reply) {
+            Outcome::Restored if self.parts.remaining() != 0 => (),
+            outcome => return Some(outcome),
         }
         let Some(next) = self.parts.next(if_absent, &|key| self.values?.read(key)) else {
             return Some(Outcome::malformed(self.key()));

@@ -131,8 +131,8 @@ async fn restore(
             let Some(name) = remaining.next() else { break };
             let keyspace =
                 keyspaces::named(&after, name).ok_or_else(|| unlisted(name, arguments))?;
-            client.select(keyspace);
             current = Some(keyspace);
+            client.select(current);
         }
     }
     // Last, so that applications cannot log in before their data is there.
@@ -259,9 +259,10 @@ impl Report {
             Outcome::Restored => self.restored += 1,
             Outcome::Kept => self.kept += 1,
             Outcome::Expired => self.expired += 1,
-            Outcome::Refused(reason) => {
+            Outcome::Refused { key, reason } => {
                 self.refused += 1;
-                self.first_refusal.get_or_insert(reason);
+                self.first_refusal
+                    .get_or_insert_with(|| format!("`{}`: {reason}", key.escape_ascii()));
             }
         }
     }

@@ -127,7 +127,7 @@ impl Restorable for SiblingsItem {
             Stage::Read => (),
         }
         let Some((context, found)) = parse_siblings(reply) else {
-            return Some(Outcome::Refused("cannot parse the reply to VGET".to_owned()));
+            return Some(Outcome::refused(self.key(), "cannot parse the reply to VGET"));
         };
         let found = Sibling::visible(found, clock::wall_ms());
         let is_persisted =

@@ -66,12 +66,8 @@ impl Source {
     /// without being decrypted.
     pub(super) fn open_rewindable(path: &Path, key: Option<BackupKey>) -> Result<Source, Failure> {
         let mut source = Source::open(path, key)?;
-        if !matches!(source.file.stream_position(), Ok(0)) {
-            let mut copy = spool::create()?;
-            io::copy(&mut source.file, &mut copy).map_err(|error| spool::failure(&error))?;
-            source.file = copy;
-            source.rewind()?;
-        }
+        source.file = spool::rewindable(source.file)?;
+        source.rewind()?;
         Ok(source)
     }
 

@@ -1,9 +1,10 @@
-//! The client that writes a backup's keys into a cluster, with pipelining, redirects and retries.
+//! The client that writes the keys of a backup or an import, with pipelining, redirects and retries.
 //!
 //! **Invariant.** Each item gets exactly one outcome, and is `Restored` only if a node acknowledged
 //! it. A write with an unknown outcome is retried, after `Restorable::restart`.
 
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -33,7 +34,7 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 pub(super) const PROVISIONAL_EXPIRY_MS: u64 = 9_000_000_000_001;
 
 /// A key whose restore takes one or more commands.
-pub(super) trait Restorable {
+pub(crate) trait Restorable {
     fn key(&self) -> &[u8];
 
     fn is_expired(&self, now_ms: u64) -> bool;
@@ -63,7 +64,7 @@ pub(super) trait Restorable {
 }
 
 /// A key of a Paxos keyspace.
-pub(super) struct Item {
+pub(crate) struct Item {
     key: Vec<u8>,
     value: Vec<u8>,
     expires_at_ms: u64,
@@ -84,24 +85,40 @@ enum Stage {
 }
 
 /// Result of restoring one key.
-pub(super) enum Outcome {
+pub(crate) enum Outcome {
     Restored,
     /// The key already existed (`--merge`).
     Kept,
     /// The key expired before it could be sent.
     Expired,
-    /// The cluster rejected the write, for the given reason.
-    Refused(String),
+    /// The cluster rejected the write.
+    Refused {
+        key: Vec<u8>,
+        reason: String,
+    },
 }
 
 impl Outcome {
+    /// Interprets a reply to `RESTOREPART`.
+    pub(crate) fn of_part(reply: &Reply) -> Outcome {
+        match reply {
+            Reply::Null => Outcome::Kept,
+            Reply::Integer(_) => Outcome::Expired,
+            _ => Outcome::Restored,
+        }
+    }
+
     pub(super) fn malformed(key: &[u8]) -> Outcome {
-        Outcome::Refused(format!("`{}`: the value in the backup is malformed", key.escape_ascii()))
+        Outcome::refused(key, "the value in the backup is malformed")
+    }
+
+    pub(crate) fn refused(key: &[u8], reason: impl Display) -> Outcome {
+        Outcome::Refused { key: key.to_vec(), reason: reason.to_string() }
     }
 }
 
 impl Item {
-    pub(super) fn of(entry: &Entry<'_>, has_default_ttl: bool) -> Item {
+    pub(crate) fn of(entry: &Entry<'_>, has_default_ttl: bool) -> Item {
         let (stage, deadline) = match has_default_ttl && entry.expires_at_ms == 0 {
             true => (Stage::SetProvisionally, PROVISIONAL_EXPIRY_MS),
             false => (Stage::Set, entry.expires_at_ms),
@@ -159,7 +176,7 @@ impl Restorable for Item {
     }
 }
 
-pub(super) struct RestoreClient {
+pub(crate) struct RestoreClient {
     cluster: SnapshotClient,
     timeout: Duration,
     clients: BTreeMap<SocketAddr, Client>,
@@ -172,7 +189,7 @@ pub(super) struct RestoreClient {
 }
 
 impl RestoreClient {
-    pub(super) async fn connect(
+    pub(crate) async fn connect(
         node: &ClientArguments,
         timeout: Duration,
     ) -> Result<RestoreClient, Failure> {
@@ -186,14 +203,14 @@ impl RestoreClient {
         Ok(RestoreClient { cluster, timeout, clients, routes, default_node: 0, keyspace: None })
     }
 
-    pub(super) fn cluster(&mut self) -> &mut SnapshotClient {
+    pub(crate) fn cluster(&mut self) -> &mut SnapshotClient {
         self.clients.clear(); // The firewall may allow only one connection.
         &mut self.cluster
     }
 
-    /// Directs later writes to a keyspace of the cluster.
-    pub(super) fn select(&mut self, keyspace: &Keyspace) {
-        self.keyspace = Some(keyspace.clone());
+    /// Directs later writes to a keyspace of the cluster, or to `default`.
+    pub(crate) fn select(&mut self, keyspace: Option<&Keyspace>) {
+        self.keyspace = keyspace.cloned();
         self.clients.clear();
         self.routes.clear();
     }
@@ -251,7 +268,7 @@ impl RestoreClient {
 
     /// Writes all items and returns their outcomes in unspecified order. Fails if no command succeeds
     /// within the timeout.
-    pub(super) async fn write<T: Restorable>(
+    pub(crate) async fn write<T: Restorable>(
         &mut self,
         items: Vec<T>,
         if_absent: bool,
@@ -346,7 +363,7 @@ impl RestoreClient {
                     item.restart();
                     return None;
                 }
-                Some(Outcome::Refused(format!("`{}`: {error}", item.key().escape_ascii())))
+                Some(Outcome::refused(item.key(), error))
             }
             reply => item.advance(&reply, if_absent),
         }

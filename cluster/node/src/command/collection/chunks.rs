@@ -15,7 +15,7 @@ use super::{Result, damaged, hidden_keys, id_of};
 use crate::command::{EvalError, Seen, Update, View, rejected};
 
 /// Maximum size of a field or member together with its value, in bytes.
-pub(super) const ELEMENT_SIZE_MAX: usize = VALUE_SIZE_MAX + 4096;
+pub(in crate::command) const ELEMENT_SIZE_MAX: usize = VALUE_SIZE_MAX + 4096;
 const CHUNK_SIZE_MAX: usize = ELEMENT_SIZE_MAX + LEAF_SIZE_MAX;
 /// A larger top node goes into a chunk. Only a single large element makes it that large.
 const TOP_SIZE_MAX: usize = VALUE_SIZE_MAX / 4;

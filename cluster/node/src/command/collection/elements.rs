@@ -45,6 +45,11 @@ pub(in crate::command) struct Element {
 }
 
 impl Element {
+    /// Returns the number by which a hash or set orders the element.
+    pub(in crate::command) fn order(&self) -> u32 {
+        hash(&self.name)
+    }
+
     pub(super) fn pair(name: impl Into<Bytes>, value: impl Into<Bytes>) -> Element {
         Element { name: name.into(), value: value.into(), score: 0.0 }
     }

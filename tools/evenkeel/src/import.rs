@@ -1,0 +1,131 @@
+//! `evenkeel import`: copies the keys of a Redis or Valkey server, or of an RDB file, into a cluster.
+//!
+//! ```text
+//! `file` or `live` ── events ──▶ `batcher` ── a short queue ──▶ `writer` ──▶ cluster
+//! ```
+//!
+//! The source is read on its own thread, because the RDB reader blocks.
+
+use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::sync::mpsc;
+
+use clap::Args;
+use evenkeel_rdb::Visitor;
+use evenkeel_runtime::block_on;
+
+use self::batcher::Batcher;
+use self::databases::Targets;
+use self::file::RdbFile;
+use self::live::Servers;
+use self::report::Report;
+use self::url::Url;
+use self::writer::Writer;
+use crate::arguments::{Output, SnapshotTarget, path};
+use crate::failure::{Exit, Failure};
+use crate::snapshot::show;
+use crate::snapshot::writer::RestoreClient;
+
+mod batcher;
+mod databases;
+mod file;
+mod link;
+mod live;
+mod report;
+mod url;
+mod writer;
+
+/// Number of batches that wait to be written.
+const QUEUE_LEN: usize = 2;
+
+#[derive(Debug, Args)]
+pub(crate) struct ImportArguments {
+    /// An RDB file, - for stdin, or a URL such as `redis://USER@HOST:PORT/DATABASE`. Only the host is required.
+    /// `rediss://` uses TLS. Any node stands for its whole cluster.
+    source: OsString,
+    /// Import this database into this keyspace. Can be repeated. Without it, database 0 goes to `default`.
+    #[arg(long = "database", value_name = "NUMBER=KEYSPACE", value_parser = databases::parse)]
+    databases: Vec<(u64, String)>,
+    /// Overwrite existing keys. Without it, they keep their values.
+    #[arg(long)]
+    replace: bool,
+    /// File with the source's password. Without a file, the variable EVENKEEL_SOURCE_PASSWORD can hold it.
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    source_password_file: Option<PathBuf>,
+    /// Use TLS with the source, and trust the CAs in this PEM file.
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    source_ca_file: Option<PathBuf>,
+    /// Use TLS with the source, and present the client certificate in this PEM file.
+    #[arg(long, value_name = "FILE", value_parser = path())]
+    source_cert_file: Option<PathBuf>,
+    /// Private key of that certificate, unless it is in the same file.
+    #[arg(long, value_name = "FILE", value_parser = path(), requires = "source_cert_file")]
+    source_key_file: Option<PathBuf>,
+    #[command(flatten)]
+    target: SnapshotTarget,
+    /// Output format.
+    #[arg(long, value_enum, ignore_case = true, default_value_t = Output::Text)]
+    output: Output,
+}
+
+/// The number of keys in each database that has any.
+type Sizes = BTreeMap<u64, u64>;
+
+enum Source {
+    File(RdbFile),
+    Live(Servers),
+}
+
+pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
+    let (report, result) = block_on(import(arguments))?;
+    show(arguments.output, &report, &report.format_text())?;
+    match (result, report.skipped) {
+        (Ok(()), count @ 1..) => {
+            Err(Failure::new(Exit::Failed, format!("{count} of {} keys were skipped", report.keys)))
+        }
+        (result, _) => result,
+    }
+}
+
+/// Once writing has begun, a failure comes with a report.
+async fn import(arguments: &ImportArguments) -> Result<(Report, Result<(), Failure>), Failure> {
+    let url = Url::parse(&arguments.source)?;
+    let mut client =
+        RestoreClient::connect(&arguments.target.client, arguments.target.timeout()).await?;
+    let targets =
+        Targets::choose(arguments, url.as_ref().and_then(|it| it.database), &mut client).await?;
+    let (source, sizes) = match url {
+        Some(url) => {
+            Servers::discover(url, arguments).map(|(it, sizes)| (Source::Live(it), sizes))?
+        }
+        None => RdbFile::verify(&arguments.source).map(|(it, sizes)| (Source::File(it), sizes))?,
+    };
+    let (sender, receiver) = mpsc::sync_channel(QUEUE_LEN);
+    let (mut batcher, numbers) =
+        (Batcher::new(targets.clone(), !arguments.replace, sender), targets.numbers());
+    let reader = std::thread::spawn(move || {
+        let result = source.read(&numbers, &mut batcher);
+        (batcher.finish(), result)
+    });
+    let mut writer = Writer::new(client, !arguments.replace, Report::new(&sizes, &targets));
+    let mut result = writer.write_all(receiver).await;
+    let mut report = writer.into_report();
+    if result.is_ok() {
+        let warnings;
+        (warnings, result) = reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        report.warnings.extend(warnings);
+    }
+    report.complete = result.is_ok();
+    Ok((report, result))
+}
+
+impl Source {
+    /// A file also reports the keys of other databases.
+    fn read(self, databases: &[u64], visitor: &mut impl Visitor) -> Result<(), Failure> {
+        match self {
+            Source::File(file) => file.read(visitor),
+            Source::Live(servers) => servers.read(databases, visitor),
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Turns the events of the RDB reader into batches of writes, and decides which keys are skipped.
+
+use std::ops::ControlFlow;
+use std::sync::mpsc::SyncSender;
+
+use evenkeel_node::command::STRING_SIZE_MAX;
+use evenkeel_node::command::restore::PartBuilder;
+use evenkeel_rdb::{Element, Event, Key, Kind, Skip, StreamId, Visitor};
+use evenkeel_runtime::clock;
+use evenkeel_wire::backup::Entry;
+use evenkeel_wire::limits::KEY_SIZE_MAX;
+
+use super::databases::Targets;
+use super::writer::{Batch, Part, Work};
+use crate::snapshot::writer::{Item, Outcome};
+
+/// Approximate size of a batch, in bytes.
+const BATCH_BYTES: usize = 512 * 1024;
+/// What a key and each argument of a collection add to that.
+const KEY_OVERHEAD: usize = 64;
+const ARGUMENT_OVERHEAD: usize = 16;
+const STRING_TOO_LARGE: &str = "the string is larger than 8 MiB";
+const ELEMENT_TOO_LARGE: &str = "an element is larger than 1 MiB";
+
+pub(super) struct Batcher {
+    targets: Targets,
+    if_absent: bool,
+    /// `None` once the writer has stopped.
+    sender: Option<SyncSender<Work>>,
+    database: Option<u64>,
+    batch: Batch,
+    batch_size: usize,
+    /// `None` while the events of a key are ignored.
+    open: Option<OpenKey>,
+    function_count: u64,
+    hyperloglog_count: u64,
+}
+
+struct OpenKey {
+    name: Vec<u8>,
+    expires_at_ms: u64,
+    string: Vec<u8>,
+    builder: Option<PartBuilder>,
+    has_sent_parts: bool,
+}
+
+impl Visitor for Batcher {
+    fn visit(&mut self, event: Event) -> ControlFlow<()> {
+        match event {
+            Event::Begin(key, kind) => self.begin(key, kind),
+            Event::Element(element) => match self.open.as_mut().map(|it| it.add(element)) {
+                Some(Err(reason)) => self.skip(reason),
+                _ => self.send_due_parts(),
+            },
+            Event::End => self.end(),
+            Event::Function => self.function_count += 1,
+            Event::Skipped(Skip::Module(name)) => {
+                self.skip(&format!("the module type `{name}` is not supported"))
+            }
+            Event::Skipped(Skip::TooLarge { .. }) => {
+                let is_string = self.open.as_ref().is_some_and(|it| it.builder.is_none());
+                self.skip(if is_string { STRING_TOO_LARGE } else { ELEMENT_TOO_LARGE });
+            }
+            _ => self.skip("the type is not supported"),
+        }
+        if self.sender.is_some() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    }
+}
+
+impl Batcher {
+    pub(super) fn new(targets: Targets, if_absent: bool, sender: SyncSender<Work>) -> Batcher {
+        let (batch, sender) = (Batch::default(), Some(sender));
+        Batcher {
+            targets,
+            if_absent,
+            sender,
+            database: None,
+            batch,
+            batch_size: 0,
+            open: None,
+            function_count: 0,
+            hyperloglog_count: 0,
+        }
+    }
+
+    /// Sends the last batch, and returns the warnings.
+    pub(super) fn finish(mut self) -> Vec<String> {
+        self.skip("the source failed while the key was read");
+        self.flush();
+        let all = [
+            (
+                self.function_count,
+                "function libraries that were left out, because FCALL is not supported",
+            ),
+            (
+                self.hyperloglog_count,
+                "HyperLogLogs that are now plain strings, because PFCOUNT is not supported",
+            ),
+        ];
+        all.iter().filter(|it| it.0 != 0).map(|(count, what)| format!("{what}: {count}")).collect()
+    }
+
+    fn begin(&mut self, Key { database, name, expires_at_ms, .. }: Key, kind: Kind) {
+        let Some(keyspace) = self.targets.by_database.get(&database) else { return };
+        if self.database.replace(database) != Some(database) {
+            let select = Work::Select(database, keyspace.clone().map(Box::new));
+            self.flush();
+            self.send(select);
+        } else if BATCH_BYTES <= self.batch_size {
+            self.flush();
+        }
+        self.batch_size += KEY_OVERHEAD + name.len();
+        if expires_at_ms.is_some_and(|it| it <= clock::wall_ms()) {
+            return self.batch.outcomes.push(Outcome::Expired);
+        } else if KEY_SIZE_MAX < name.len() {
+            return self
+                .batch
+                .outcomes
+                .push(Outcome::refused(&name[..KEY_SIZE_MAX], "the key is longer than 4 KiB"));
+        }
+        let type_name = match kind {
+            Kind::Hash => "hash",
+            Kind::List => "list",
+            Kind::Set => "set",
+            Kind::SortedSet => "zset",
+            Kind::Stream => "stream",
+            _ => "string",
+        };
+        let expires_at_ms = expires_at_ms.unwrap_or(0);
+        let builder = PartBuilder::new(&name, type_name, expires_at_ms, self.if_absent);
+        self.open = Some(OpenKey {
+            name,
+            expires_at_ms,
+            string: Vec::new(),
+            builder,
+            has_sent_parts: false,
+        });
+    }
+
+    fn send_due_parts(&mut self) {
+        let Some(OpenKey { builder: Some(builder), has_sent_parts, .. }) = &mut self.open else {
+            return;
+        };
+        let parts = builder.take(false);
+        *has_sent_parts |= !parts.is_empty();
+        parts.into_iter().for_each(|it| self.send(Work::Part(Part(it))));
+    }
+
+    fn end(&mut self) {
+        let Some(OpenKey { name, expires_at_ms, string, builder, has_sent_parts }) =
+            self.open.take()
+        else {
+            return;
+        };
+        let Some(mut builder) = builder else {
+            let keyspace = self.database.and_then(|it| self.targets.by_database[&it].as_ref());
+            let entry = Entry { key: &name, value: &string, expires_at_ms };
+            self.hyperloglog_count += u64::from(string.starts_with(b"HYLL"));
+            self.batch_size += string.len();
+            return self
+                .batch
+                .strings
+                .push(Item::of(&entry, keyspace.is_some_and(|it| it.default_ttl_ms != 0)));
+        };
+        let mut parts = builder.take(true);
+        if has_sent_parts || 1 < parts.len() {
+            parts.into_iter().for_each(|it| self.send(Work::Part(Part(it))));
+            self.send(Work::EndOfParts { cancellation: Part(builder.cancellation()), skip: None });
+        } else if let Some(only) = parts.pop() {
+            self.batch_size +=
+                only.arguments.iter().map(|it| ARGUMENT_OVERHEAD + it.len()).sum::<usize>();
+            self.batch.collections.push(Part(only));
+        } else {
+            self.batch.outcomes.push(Outcome::Expired); // No element is left.
+        }
+    }
+
+    fn skip(&mut self, reason: &str) {
+        let Some(open) = self.open.take() else { return };
+        let outcome = Outcome::refused(&open.name, reason);
+        match open.builder.filter(|_| open.has_sent_parts) {
+            Some(builder) => self.send(Work::EndOfParts {
+                cancellation: Part(builder.cancellation()),
+                skip: Some(outcome),
+            }),
+            None => self.batch.outcomes.push(outcome),
+        }
+    }
+
+    fn flush(&mut self) {
+        self.batch_size = 0;
+        let batch = std::mem::take(&mut self.batch);
+        self.send(Work::Batch(batch));
+    }
+
+    fn send(&mut self, work: Work) {
+        self.sender.take_if(|it| it.send(work).is_err());
+    }
+}
+
+impl OpenKey {
+    /// Fails with the reason to skip the key.
+    fn add(&mut self, element: Element) -> Result<(), &'static str> {
+        let Some(builder) = &mut self.builder else {
+            if let Element::Bytes(bytes) = element {
+                self.string = bytes;
+            }
+            return if self.string.len() <= STRING_SIZE_MAX {
+                Ok(())
+            } else {
+                Err(STRING_TOO_LARGE)
+            };
+        };
+        let pair = |id: StreamId| (id.ms, id.sequence);
+        match element {
+            Element::Bytes(element) => builder.add(element, Vec::new(), 0.0),
+            Element::Field { name, value, expires_at_ms: None } => builder.add(name, value, 0.0),
+            Element::Field { expires_at_ms: Some(at_ms), .. } if at_ms <= clock::wall_ms() => (),
+            Element::Field { .. } => {
+                return Err("a field of the hash has a TTL, which is not supported");
+            }
+            Element::Scored { member, score } => builder.add(member, Vec::new(), score),
+            Element::Entry { id, fields } => builder.add_entry(pair(id), &fields),
+            Element::StreamState { last_id, added_count, max_deleted_id } => {
+                builder.set_ids(pair(last_id), added_count, pair(max_deleted_id))
+            }
+            Element::Group { name, last_id, read_count } => {
+                builder.add_group(name, pair(last_id), read_count)
+            }
+            Element::Consumer { name, seen_ms, active_ms } => {
+                builder.add_consumer(name, seen_ms, active_ms)
+            }
+            Element::Pending { id, delivered_ms, delivery_count } => {
+                builder.add_pending(pair(id), delivered_ms, delivery_count)
+            }
+            _ => return Err("the type of an element is not supported"),
+        }
+        if builder.is_too_large() { Err(ELEMENT_TOO_LARGE) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,88 @@
+//! Which database of the source goes into which keyspace.
+
+use std::collections::BTreeMap;
+
+use evenkeel_core::placement::catalog::Mode;
+use evenkeel_node::api::{KEYSPACE_CACHE, KEYSPACE_DEFAULT, KEYSPACE_NAMES};
+use evenkeel_wire::backup::Keyspace;
+
+use super::ImportArguments;
+use crate::connection::failure;
+use crate::failure::{Exit, Failure};
+use crate::snapshot::keyspaces::DEFAULT_NAME;
+use crate::snapshot::writer::RestoreClient;
+
+#[derive(Clone)]
+pub(super) struct Targets {
+    /// `None` is `default`.
+    pub(super) by_database: BTreeMap<u64, Option<Keyspace>>,
+    /// The user has named the databases, so the others are left out on purpose.
+    pub(super) is_explicit: bool,
+}
+
+pub(super) fn parse(text: &str) -> Result<(u64, String), &'static str> {
+    let pair = text
+        .split_once('=')
+        .and_then(|(number, name)| Some((number.trim().parse().ok()?, name.trim().to_owned())));
+    pair.ok_or("expected a database and a keyspace, such as 0=default")
+}
+
+impl Targets {
+    pub(super) async fn choose(
+        arguments: &ImportArguments,
+        in_url: Option<u64>,
+        client: &mut RestoreClient,
+    ) -> Result<Targets, Failure> {
+        let usage = |message: String| Failure::new(Exit::Usage, message);
+        let mut wanted = arguments.databases.clone();
+        let is_explicit = in_url.is_some() || !wanted.is_empty();
+        if wanted.is_empty() {
+            wanted.push((in_url.unwrap_or(0), DEFAULT_NAME.to_owned()));
+        } else if let Some(number) = in_url.filter(|number| wanted.iter().all(|it| it.0 != *number))
+        {
+            return Err(usage(format!("the URL names database {number}, but no --database does")));
+        }
+        let existing = client.cluster().keyspaces().await.map_err(failure)?.unwrap_or_default();
+        let mut by_database = BTreeMap::new();
+        for (number, name) in wanted {
+            let keyspace = find(&existing, &name, arguments.replace)?;
+            if by_database.values().any(|it| *it == keyspace) {
+                return Err(usage(format!(
+                    "two databases go into `{name}`, where their keys could collide"
+                ))
+                .hint("Choose another keyspace, or import them one after the other."));
+            } else if by_database.insert(number, keyspace).is_some() {
+                return Err(usage(format!("database {number} has two keyspaces")));
+            }
+        }
+        Ok(Targets { by_database, is_explicit })
+    }
+
+    pub(super) fn numbers(&self) -> Vec<u64> {
+        self.by_database.keys().copied().collect()
+    }
+}
+
+fn find(existing: &[Keyspace], name: &str, replaces: bool) -> Result<Option<Keyspace>, Failure> {
+    let is_built_in =
+        |number: u8| name == KEYSPACE_NAMES[usize::from(number)] || name.parse() == Ok(number);
+    let found = existing.iter().find(|it| it.name == name || name.parse() == Ok(it.number));
+    let mode = found
+        .and_then(|it| it.mode().parse().ok())
+        .or(is_built_in(KEYSPACE_CACHE).then_some(Mode::Local));
+    let (problem, hint) = match mode {
+        None if !is_built_in(KEYSPACE_DEFAULT) => {
+            ("does not exist", "Create it with `evenkeel keyspace create`.")
+        }
+        Some(Mode::Local) => (
+            "is separate on each node",
+            "For a cache, use `shared` or another primary-replica keyspace.",
+        ),
+        Some(Mode::MultiMaster) if !replaces => {
+            ("is multi-master, so a write cannot keep an existing key", "Pass --replace.")
+        }
+        _ => return Ok(found.cloned()),
+    };
+    Err(Failure::new(Exit::Usage, format!("the keyspace `{}` {problem}", name.escape_debug()))
+        .hint(hint))
+}

@@ -1,0 +1,128 @@
+//! Writes the batches of an import, and records the outcome of each key.
+//!
+//! **Invariant.** A collection that lacks parts is deleted. If the import is cut off, the next one replaces it.
+
+use std::sync::mpsc::Receiver;
+
+use evenkeel_wire::backup::Keyspace;
+use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::reply::Reply;
+
+use super::report::Report;
+use crate::failure::Failure;
+use crate::progress::Progress;
+use crate::snapshot::writer::{Item, Outcome, Restorable, RestoreClient};
+
+pub(super) enum Work {
+    /// Later keys are from this database, and go to this keyspace.
+    Select(u64, Option<Box<Keyspace>>),
+    Batch(Batch),
+    /// One of several parts of a collection.
+    Part(Part),
+    EndOfParts {
+        cancellation: Part,
+        skip: Option<Outcome>,
+    },
+}
+
+/// Keys that take one write each, or none.
+#[derive(Default)]
+pub(super) struct Batch {
+    pub(super) strings: Vec<Item>,
+    pub(super) collections: Vec<Part>,
+    pub(super) outcomes: Vec<Outcome>,
+}
+
+/// A `RESTOREPART` command.
+pub(super) struct Part(pub(super) OwnedCommand);
+
+pub(super) struct Writer {
+    client: RestoreClient,
+    if_absent: bool,
+    database: u64,
+    /// The outcome of the current collection, if its further parts are not wanted.
+    early_outcome: Option<Outcome>,
+    report: Report,
+    progress: Progress,
+}
+
+impl Writer {
+    pub(super) fn new(client: RestoreClient, if_absent: bool, report: Report) -> Writer {
+        Writer {
+            client,
+            if_absent,
+            database: 0,
+            early_outcome: None,
+            report,
+            progress: Progress::new(),
+        }
+    }
+
+    /// It blocks the thread while it waits for work, so it must be the only task.
+    pub(super) async fn write_all(&mut self, queue: Receiver<Work>) -> Result<(), Failure> {
+        for work in queue {
+            self.write(work).await?;
+            self.progress.at(|seconds| self.report.format_progress(seconds));
+        }
+        Ok(())
+    }
+
+    pub(super) fn into_report(mut self) -> Report {
+        self.report.seconds = self.progress.seconds();
+        self.report
+    }
+
+    async fn write(&mut self, work: Work) -> Result<(), Failure> {
+        let Writer { client, if_absent, database, early_outcome, report, .. } = self;
+        match work {
+            Work::Select(number, keyspace) => {
+                *database = number;
+                client.select(keyspace.as_deref());
+            }
+            Work::Batch(Batch { strings, collections, outcomes }) => {
+                report.record(*database, outcomes);
+                report.record(*database, client.write(strings, *if_absent).await?);
+                report.record(*database, client.write(collections, *if_absent).await?);
+            }
+            Work::Part(_) if early_outcome.is_some() => (),
+            Work::Part(part) => {
+                *early_outcome = client
+                    .write(vec![part], *if_absent)
+                    .await?
+                    .pop()
+                    .filter(|it| !matches!(it, Outcome::Restored));
+            }
+            Work::EndOfParts { cancellation, skip } => {
+                let outcome = early_outcome.take().or(skip).unwrap_or(Outcome::Restored);
+                if matches!(outcome, Outcome::Refused { .. }) {
+                    client.write(vec![cancellation], false).await?;
+                }
+                report.record(*database, [outcome]);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Restorable for Part {
+    fn key(&self) -> &[u8] {
+        &self.0.arguments[1]
+    }
+
+    /// The node decides, because it must remove the parts that it has.
+    fn is_expired(&self, _now_ms: u64) -> bool {
+        false
+    }
+
+    fn work(&self) -> usize {
+        1
+    }
+
+    fn command(&self, _if_absent: bool) -> Vec<&[u8]> {
+        self.0.arguments.iter().map(|it| &it[..]).collect()
+    }
+
+    fn advance(&mut self, reply: &Reply, _if_absent: bool) -> Option<Outcome> {
+        Some(Outcome::of_part(reply))
+    }
+}
