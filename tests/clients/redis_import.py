@@ -331,6 +331,21 @@ def check_skips(fixture, source):
         fixture.clear()
 
 
+def check_limits(fixture, source):
+    source.pipeline(("SET", n, random.Random(n).randbytes(MIB // 4)) for n in range(60))
+    used = int(re.search(rb"used_memory:(\d+)", source("INFO", "memory"))[1])
+    source("CONFIG", "SET", "maxmemory", used + 4 * MIB, "maxmemory-policy", "allkeys-lru")
+    assert not fixture.expect(url(source), imported=60)["warnings"]
+    assert source("DBSIZE") == 60
+
+    source("FLUSHDB")
+    source("RPUSH", "list", *[bytes(1000)] * 1500)
+    fixture.target("SELECT", "shared")
+    fixture.target("SET", "list", "old")
+    fixture.expect(url(source), "--database=0=shared", "--replace", skipped=1)
+    assert fixture.target("GET", "list") == b"old"
+
+
 def check_secure_cluster(fixture):
     directory = fixture.directory
     ca, password = directory / "ca.pem", directory / "password"
@@ -375,7 +390,7 @@ def main():
     with ExitStack() as stack:
         fixture = Fixture(stack, binary, int(port), program)
         check_all_types(fixture, fixture.start_server()[0], int(count))
-        for check in (check_damaged_files, check_databases, check_skips):
+        for check in (check_damaged_files, check_databases, check_skips, check_limits):
             fixture.clear()
             check(fixture, fixture.start_server()[0])
         fixture.clear()

@@ -31,6 +31,7 @@ mod export;
 mod grpc;
 mod health;
 mod http;
+mod import;
 mod initial_keyspace;
 mod key_ranges;
 mod keyspaces;

@@ -112,19 +112,20 @@ async fn import(arguments: &ImportArguments) -> Result<(Report, Result<(), Failu
     let mut result = writer.write_all(receiver).await;
     let mut report = writer.into_report();
     if result.is_ok() {
-        let warnings;
-        (warnings, result) = reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        let (warnings, read) =
+            reader.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         report.warnings.extend(warnings);
+        result = read.map(|warnings| report.warnings.extend(warnings));
     }
     report.complete = result.is_ok();
     Ok((report, result))
 }
 
 impl Source {
-    /// A file also reports the keys of other databases.
-    fn read(self, databases: &[u64], visitor: &mut impl Visitor) -> Result<(), Failure> {
+    /// Returns warnings. A file also reports the keys of other databases.
+    fn read(self, databases: &[u64], visitor: &mut impl Visitor) -> Result<Vec<String>, Failure> {
         match self {
-            Source::File(file) => file.read(visitor),
+            Source::File(file) => file.read(visitor).map(|()| Vec::new()),
             Source::Live(servers) => servers.read(databases, visitor),
         }
     }

@@ -191,7 +191,10 @@ fn restore_part<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<
         let is_incomplete = collection.expires_at_ms == INCOMPLETE_EXPIRY_MS;
         is_incomplete.then(|| it.delete(key));
         return Ok(Reply::Integer(0));
-    } else if offset != 0 && collection.item_count() == end {
+    } else if offset != 0
+        && collection.item_count() == end
+        && (end < len || collection.expires_at_ms != INCOMPLETE_EXPIRY_MS)
+    {
         return Ok(Reply::OK);
     } else if collection.item_count() != offset {
         return Err(rejected("ERR the collection was changed while it was being restored"));

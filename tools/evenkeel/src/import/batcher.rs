@@ -10,7 +10,7 @@ use evenkeel_runtime::clock;
 use evenkeel_wire::backup::Entry;
 use evenkeel_wire::limits::KEY_SIZE_MAX;
 
-use super::databases::Targets;
+use super::databases::{Targets, collection_limit};
 use super::writer::{Batch, Part, Work};
 use crate::snapshot::writer::{Item, Outcome};
 
@@ -42,6 +42,8 @@ struct OpenKey {
     string: Vec<u8>,
     builder: Option<PartBuilder>,
     has_sent_parts: bool,
+    /// See `databases::collection_limit`.
+    limit: Option<(usize, &'static str)>,
 }
 
 impl Visitor for Batcher {
@@ -102,6 +104,7 @@ impl Batcher {
 
     fn begin(&mut self, Key { database, name, expires_at_ms, .. }: Key, kind: Kind) {
         let Some(keyspace) = self.targets.by_database.get(&database) else { return };
+        let limit = keyspace.as_ref().and_then(collection_limit);
         if self.database.replace(database) != Some(database) {
             let select = Work::Select(database, keyspace.clone().map(Box::new));
             self.flush();
@@ -134,6 +137,7 @@ impl Batcher {
             string: Vec::new(),
             builder,
             has_sent_parts: false,
+            limit,
         });
     }
 
@@ -147,7 +151,7 @@ impl Batcher {
     }
 
     fn end(&mut self) {
-        let Some(OpenKey { name, expires_at_ms, string, builder, has_sent_parts }) =
+        let Some(OpenKey { name, expires_at_ms, string, builder, has_sent_parts, .. }) =
             self.open.take()
         else {
             return;
@@ -235,6 +239,10 @@ impl OpenKey {
             }
             _ => return Err("the type of an element is not supported"),
         }
-        if builder.is_too_large() { Err(ELEMENT_TOO_LARGE) } else { Ok(()) }
+        match self.limit {
+            Some((size, reason)) if size <= builder.size() => Err(reason),
+            _ if builder.is_too_large() => Err(ELEMENT_TOO_LARGE),
+            _ => Ok(()),
+        }
     }
 }

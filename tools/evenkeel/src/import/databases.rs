@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use evenkeel_core::placement::catalog::Mode;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_node::api::{KEYSPACE_CACHE, KEYSPACE_DEFAULT, KEYSPACE_NAMES};
 use evenkeel_wire::backup::Keyspace;
 
@@ -63,6 +64,16 @@ impl Targets {
     }
 }
 
+/// Returns a size at which a keyspace is sure to refuse a collection, and the reason. Its first part must
+/// then not replace an existing value.
+pub(super) fn collection_limit(keyspace: &Keyspace) -> Option<(usize, &'static str)> {
+    match keyspace.mode().parse() {
+        Ok(Mode::MultiMaster) => Some((0, "a multi-master keyspace holds only strings")),
+        Ok(Mode::Paxos | Mode::Raft) if !keyspace.replication.contains("+range") => None,
+        _ => Some((VALUE_SIZE_MAX, "a collection in this keyspace has at most 1 MiB")),
+    }
+}
+
 fn find(existing: &[Keyspace], name: &str, replaces: bool) -> Result<Option<Keyspace>, Failure> {
     let is_built_in =
         |number: u8| name == KEYSPACE_NAMES[usize::from(number)] || name.parse() == Ok(number);
@@ -78,9 +89,10 @@ fn find(existing: &[Keyspace], name: &str, replaces: bool) -> Result<Option<Keys
             "is separate on each node",
             "For a cache, use `shared` or another primary-replica keyspace.",
         ),
-        Some(Mode::MultiMaster) if !replaces => {
-            ("is multi-master, so a write cannot keep an existing key", "Pass --replace.")
-        }
+        Some(Mode::MultiMaster) if !replaces => (
+            "is multi-master, so a write cannot keep an existing key",
+            "Pass --replace. Only strings are imported there.",
+        ),
         _ => return Ok(found.cloned()),
     };
     Err(Failure::new(Exit::Usage, format!("the keyspace `{}` {problem}", name.escape_debug()))

@@ -3,7 +3,7 @@
 use std::error::Error;
 use std::ffi::OsStr;
 use std::fs::File;
-use std::io::{self, BufReader, Seek};
+use std::io::{self, BufReader, IsTerminal, Seek};
 use std::ops::ControlFlow;
 use std::os::fd::AsFd;
 
@@ -26,6 +26,9 @@ impl RdbFile {
     pub(super) fn verify(name: &OsStr) -> Result<(RdbFile, Sizes), Failure> {
         let path = input::path(name.into()).map_err(|reason| Failure::new(Exit::Usage, reason))?;
         let (name, opened) = match input::is_standard_stream(&path) {
+            true if io::stdin().is_terminal() => {
+                return Err(Failure::new(Exit::Usage, "stdin is a terminal, not an RDB file"));
+            }
             true => ("stdin".to_owned(), io::stdin().as_fd().try_clone_to_owned().map(File::from)),
             false => (format!("`{}`", path.display()), File::open(&path)),
         };

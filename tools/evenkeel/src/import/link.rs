@@ -174,9 +174,11 @@ impl Link {
             "MOVED" | "ASK" | "TRYAGAIN" | "CLUSTERDOWN" | "LOADING" | "BUSY" | "MASTERDOWN" => {
                 (Exit::Failed, "Run the import again once the source is stable.")
             }
+            _ if text.contains("without any password") => (Exit::Usage, "Pass no password."),
             _ => (Exit::Failed, "If the server does not allow the command, import its RDB file."),
         };
-        Failure::new(exit, format!("{} answered: {text}", self.name)).hint(hint)
+        Failure::new(exit, format!("{} answered: {}", self.name, text.trim_end_matches(['.', '?'])))
+            .hint(hint)
     }
 
     pub(super) fn unexpected(&self, command: &str) -> Failure {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use evenkeel_node::command::scan;
-use evenkeel_rdb::{Key, Visitor, read_dump};
+use evenkeel_rdb::{Event, Key, Kind, Visitor, read_dump};
 use evenkeel_runtime::clock;
 use evenkeel_wire::limits::SLOT_COUNT;
 use evenkeel_wire::reply::Reply;
@@ -14,8 +14,14 @@ use super::url::{Address, Url};
 use super::{ImportArguments, Sizes};
 use crate::failure::{Exit, Failure};
 
-/// The source holds the values of this many keys in its output buffer.
 const SCAN_COUNT: &str = "200";
+/// Values of about this many bytes are requested together. The source's output buffer counts towards its
+/// `maxmemory`, so more could make it evict keys.
+const REQUESTED_SIZE_MAX: i64 = 256 * 1024;
+/// The size of a value if the source refuses `MEMORY USAGE`.
+const ASSUMED_SIZE: i64 = REQUESTED_SIZE_MAX / 4;
+/// The source may close a connection that is idle for longer.
+const IDLE_US_MAX: u64 = 500_000;
 
 /// The primary of each range of hash slots.
 type Layout = BTreeMap<(i64, i64), Address>;
@@ -24,6 +30,16 @@ pub(super) struct Servers {
     dialer: Dialer,
     /// `None` for a standalone server.
     layout: Option<Layout>,
+}
+
+/// A connection to one database of a server.
+struct Database<'a> {
+    dialer: &'a Dialer,
+    address: &'a Address,
+    info: &'a Info,
+    number: u64,
+    link: Link,
+    used_us: u64,
 }
 
 /// The fields of `INFO`.
@@ -46,23 +62,22 @@ impl Servers {
         Ok((servers, sizes))
     }
 
+    /// Returns warnings.
     pub(super) fn read(
         &self,
         databases: &[u64],
         visitor: &mut impl Visitor,
-    ) -> Result<(), Failure> {
+    ) -> Result<Vec<String>, Failure> {
+        let (dialer, mut warnings) = (&self.dialer, Vec::new());
         for address in self.primaries() {
-            let link = &mut self.dialer.open(address)?;
-            let info = Info::read(link)?;
-            let major =
-                info.get("redis_version").split('.').next().and_then(|it| it.parse::<u32>().ok());
-            for &database in
-                databases.iter().filter(|it| **it == 0 || info.sizes().contains_key(it))
+            let info = &Info::read(&mut dialer.open(address)?)?;
+            for &number in databases.iter().filter(|it| **it == 0 || info.sizes().contains_key(it))
             {
-                if database != 0 {
-                    link.ask(&[b"SELECT", database.to_string().as_bytes()])?;
-                }
-                read_database(link, database, Some(7) <= major, visitor)?;
+                Database::open(dialer, address, info, number)?.read(visitor)?;
+            }
+            let link = &mut dialer.open(address)?;
+            if Info::read(link)?.get("evicted_keys") != info.get("evicted_keys") {
+                warnings.push(format!("{} evicted keys during the import", link.name));
             }
         }
         if self.layout.is_some() && self.layout != read_layout(&self.dialer)? {
@@ -71,7 +86,7 @@ impl Servers {
                 "hash slots of the source moved, so keys may be missing",
             ));
         }
-        Ok(())
+        Ok(warnings)
     }
 
     fn primaries(&self) -> BTreeSet<&Address> {
@@ -140,44 +155,100 @@ fn read_layout(dialer: &Dialer) -> Result<Option<Layout>, Failure> {
     Ok(Some(layout))
 }
 
-/// Before Redis 7, only the remaining time of a key can be read.
-fn read_database(
-    link: &mut Link,
-    database: u64,
-    has_expiry_times: bool,
-    visitor: &mut impl Visitor,
-) -> Result<(), Failure> {
-    let (mut cursor, expiry_command) = (0, if has_expiry_times { "PEXPIRETIME" } else { "PTTL" });
-    loop {
-        let page =
-            link.ask(&[b"SCAN", cursor.to_string().as_bytes(), b"COUNT", SCAN_COUNT.as_bytes()])?;
-        let (next, keys) = scan::parts(page).ok_or_else(|| link.unexpected("SCAN"))?;
-        let keys: Vec<Bytes> = keys
-            .into_iter()
-            .filter_map(|it| if let Reply::Bulk(key) = it { Some(key) } else { None })
-            .collect();
+impl<'a> Database<'a> {
+    fn open(
+        dialer: &'a Dialer,
+        address: &'a Address,
+        info: &'a Info,
+        number: u64,
+    ) -> Result<Self, Failure> {
+        let mut link = dialer.open(address)?;
+        if number != 0 {
+            link.ask(&[b"SELECT", number.to_string().as_bytes()])?;
+        }
+        Ok(Database { dialer, address, info, number, link, used_us: clock::monotonic_us() })
+    }
+
+    /// Connects again if the source has closed an idle connection. A cursor is valid only in one process.
+    fn link(&mut self) -> Result<&mut Link, Failure> {
+        if IDLE_US_MAX < clock::monotonic_us() - self.used_us
+            && let Err(failure) = self.link.ask(&[b"PING"])
+        {
+            *self = Database::open(self.dialer, self.address, self.info, self.number)?;
+            if Info::read(&mut self.link)?.get("run_id") != self.info.get("run_id") {
+                return Err(failure);
+            }
+        }
+        self.used_us = clock::monotonic_us();
+        Ok(&mut self.link)
+    }
+
+    fn read(&mut self, visitor: &mut impl Visitor) -> Result<(), Failure> {
+        let mut cursor = 0;
+        loop {
+            let link = self.link()?;
+            let page = link.ask(&[
+                b"SCAN",
+                cursor.to_string().as_bytes(),
+                b"COUNT",
+                SCAN_COUNT.as_bytes(),
+            ])?;
+            let (next, keys) = scan::parts(page).ok_or_else(|| link.unexpected("SCAN"))?;
+            let keys: Vec<Bytes> = keys
+                .into_iter()
+                .filter_map(|it| if let Reply::Bulk(key) = it { Some(key) } else { None })
+                .collect();
+            link.send(keys.iter().map(|key| [&b"MEMORY"[..], b"USAGE", key]))?;
+            let sizes: Vec<Reply> =
+                keys.iter().map(|_| link.receive()).collect::<Result<_, _>>()?;
+            let (mut start, mut total) = (0, 0);
+            for (end, size) in (1..).zip(sizes) {
+                total += if let Reply::Integer(it) = size {
+                    it.clamp(0, REQUESTED_SIZE_MAX)
+                } else {
+                    ASSUMED_SIZE
+                };
+                if REQUESTED_SIZE_MAX <= total || end == keys.len() {
+                    self.read_keys(&keys[start..end], visitor)?;
+                    (start, total) = (end, 0);
+                }
+            }
+            cursor = next;
+            if cursor == 0 {
+                return Ok(());
+            }
+        }
+    }
+
+    /// A key that is gone counts as expired.
+    fn read_keys(&mut self, keys: &[Bytes], visitor: &mut impl Visitor) -> Result<(), Failure> {
+        let major =
+            self.info.get("redis_version").split('.').next().and_then(|it| it.parse::<u32>().ok());
+        let (database, link) = (self.number, self.link()?);
+        // Before Redis 7, only the remaining time of a key can be read.
+        let (expiry_command, start_ms) =
+            if Some(7) <= major { ("PEXPIRETIME", 0) } else { ("PTTL", clock::wall_ms()) };
         link.send(
             keys.iter().flat_map(|key| [expiry_command, "DUMP"].map(|name| [name.as_bytes(), key])),
         )?;
-        let start_ms = if has_expiry_times { 0 } else { clock::wall_ms() };
-        for key in keys {
+        for name in keys {
             let expires_at_ms = match link.receive()? {
                 Reply::Integer(-1) => None,
-                // A key that is gone counts as expired.
                 Reply::Integer(ms) => Some(u64::try_from(ms).map_or(0, |ms| start_ms + ms)),
                 Reply::Error(text) => return Err(link.refusal(&text)),
                 _ => return Err(link.unexpected(expiry_command)),
             };
-            let key = Key::new(database, key.into(), expires_at_ms);
-            match link.receive_bulk(|payload| read_dump(payload, key, visitor))? {
-                None | Some(Reply::Null) => (),
+            let key = |expires_at_ms| Key::new(database, name.to_vec(), expires_at_ms);
+            match link.receive_bulk(|payload| read_dump(payload, key(expires_at_ms), visitor))? {
+                None => (),
+                Some(Reply::Null) => {
+                    let _ = [Event::Begin(key(Some(0)), Kind::String), Event::End]
+                        .map(|it| visitor.visit(it));
+                }
                 Some(Reply::Error(text)) => return Err(link.refusal(&text)),
                 Some(_) => return Err(link.unexpected("DUMP")),
             }
         }
-        cursor = next;
-        if cursor == 0 {
-            return Ok(());
-        }
+        Ok(())
     }
 }

@@ -53,7 +53,9 @@ impl Report {
                     .warnings
                     .push(format!("keys in database {database}, which was not selected: {count}"));
             } else {
-                let reason = format!("it has no keyspace: pass --database {database}=KEYSPACE");
+                let reason = format!(
+                    "it has no keyspace: pass --database 0=default --database {database}=KEYSPACE"
+                );
                 report.skips.push(Skips { database, reason, count, keys: Vec::new() });
                 report.skipped += count;
             }
@@ -86,6 +88,7 @@ impl Report {
 
     pub(super) fn format_text(&self) -> String {
         let Report { keys, imported, kept, expired, skipped, seconds, .. } = self;
+        let keys = if self.complete { keys } else { keys.max(&self.expected) };
         let mut text = format!(
             "{imported} of {keys} keys imported, {kept} kept their existing value, {expired} expired, \
              {skipped} skipped, in {seconds:.1} s\n"
@@ -110,7 +113,8 @@ impl Report {
             text.chars().filter(|it| !it.is_ascii_digit())
         }
         let key = key.escape_ascii().to_string();
-        let mut reason = reason.replace(&format!("`{key}`"), "the key");
+        let mut reason =
+            reason.replace(&format!("`{key}`"), "the key").replace("key the key", "the key");
         let find = |reason: &str| {
             self.skips
                 .iter()

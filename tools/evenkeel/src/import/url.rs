@@ -1,6 +1,7 @@
 //! The URL of a Redis server. No message repeats it, because it may have a password.
 
 use std::ffi::OsStr;
+use std::path::Path;
 
 use percent_encoding::percent_decode_str;
 use zeroize::Zeroizing;
@@ -23,11 +24,11 @@ pub(super) struct Url {
 impl Url {
     /// Returns `None` for the name of a file.
     pub(super) fn parse(text: &OsStr) -> Result<Option<Url>, Failure> {
-        let url = text
-            .to_string_lossy()
-            .trim()
-            .split_once("://")
-            .map(|(scheme, rest)| Url::of(scheme, rest));
+        let text = text.to_string_lossy();
+        let url = text.trim().split_once("://").map(|(scheme, rest)| Url::of(scheme, rest));
+        // The error for a file would show the password in a mistyped URL.
+        let is_mistyped = text.contains(':') && text.contains('@') && !Path::new(&*text).exists();
+        let url = url.or(is_mistyped.then_some(Err("scheme")));
         url.transpose().map_err(|part| {
             Failure::new(Exit::Usage, format!("the URL of the source has an invalid {part}"))
                 .hint("Write it as redis://HOST:PORT, or with TLS as rediss://HOST:PORT.")

@@ -42,6 +42,8 @@ pub(super) struct Writer {
     database: u64,
     /// The outcome of the current collection, if its further parts are not wanted.
     early_outcome: Option<Outcome>,
+    /// The key of the current collection, and how many of its parts are written.
+    incomplete: Option<(Vec<u8>, u64)>,
     report: Report,
     progress: Progress,
 }
@@ -53,6 +55,7 @@ impl Writer {
             if_absent,
             database: 0,
             early_outcome: None,
+            incomplete: None,
             report,
             progress: Progress::new(),
         }
@@ -62,18 +65,26 @@ impl Writer {
     pub(super) async fn write_all(&mut self, queue: Receiver<Work>) -> Result<(), Failure> {
         for work in queue {
             self.write(work).await?;
-            self.progress.at(|seconds| self.report.format_progress(seconds));
+            self.progress.at(|seconds| {
+                let part =
+                    self.incomplete.as_ref().map(|(_, count)| format!(", part {count} of a key"));
+                self.report.format_progress(seconds) + &part.unwrap_or_default()
+            });
         }
         Ok(())
     }
 
     pub(super) fn into_report(mut self) -> Report {
         self.report.seconds = self.progress.seconds();
+        self.report.warnings.extend(
+            self.incomplete
+                .map(|(key, _)| format!("the collection `{}` lacks elements", key.escape_ascii())),
+        );
         self.report
     }
 
     async fn write(&mut self, work: Work) -> Result<(), Failure> {
-        let Writer { client, if_absent, database, early_outcome, report, .. } = self;
+        let Writer { client, if_absent, database, early_outcome, incomplete, report, .. } = self;
         match work {
             Work::Select(number, keyspace) => {
                 *database = number;
@@ -86,17 +97,26 @@ impl Writer {
             }
             Work::Part(_) if early_outcome.is_some() => (),
             Work::Part(part) => {
+                let key = part.key().to_vec();
                 *early_outcome = client
                     .write(vec![part], *if_absent)
                     .await?
                     .pop()
                     .filter(|it| !matches!(it, Outcome::Restored));
+                if early_outcome.is_none() {
+                    incomplete.get_or_insert((key, 0)).1 += 1;
+                }
             }
             Work::EndOfParts { cancellation, skip } => {
-                let outcome = early_outcome.take().or(skip).unwrap_or(Outcome::Restored);
-                if matches!(outcome, Outcome::Refused { .. }) {
+                let mut outcome = early_outcome.take().or(skip).unwrap_or(Outcome::Restored);
+                if let Outcome::Refused { reason, .. } = &mut outcome {
                     client.write(vec![cancellation], false).await?;
+                    reason.extend(
+                        (!*if_absent && incomplete.is_some())
+                            .then_some("; any earlier value is deleted"),
+                    );
                 }
+                *incomplete = None;
                 report.record(*database, [outcome]);
             }
         }

@@ -27,7 +27,7 @@ pub(crate) fn rewindable(mut input: File) -> Result<File, Failure> {
 
 pub(super) fn failure(error: &io::Error) -> Failure {
     let dir = std::env::temp_dir();
-    Failure::new(Exit::Internal, format!("cannot buffer the backup in {}", dir.display()))
+    Failure::new(Exit::Internal, format!("cannot buffer the data in {}", dir.display()))
         .because(error)
         .hint("Set TMPDIR to a writable directory with enough free space.")
 }

@@ -25,6 +25,7 @@ pub struct PartBuilder {
     offset: usize,
     waiting: VecDeque<Element>,
     waiting_size: usize,
+    size: usize,
     is_too_large: bool,
     state: State,
     group: Group,
@@ -48,6 +49,7 @@ impl PartBuilder {
             offset: 0,
             waiting,
             waiting_size: 0,
+            size: 0,
             is_too_large: false,
             state,
             group,
@@ -91,6 +93,11 @@ impl PartBuilder {
     pub fn add_pending(&mut self, id: EntryId, delivered_ms: u64, delivery_count: u64) {
         let pending = self.consumer.delivery(Id::new(id.0, id.1), delivered_ms, delivery_count);
         pending.export(&self.group).into_iter().for_each(|it| self.push(it));
+    }
+
+    /// Returns the bytes of all elements so far, without their framing.
+    pub fn size(&self) -> usize {
+        self.size
     }
 
     /// Returns whether an element exceeds the size limit.
@@ -137,6 +144,7 @@ impl PartBuilder {
     fn push(&mut self, element: Element) {
         self.is_too_large |= ELEMENT_SIZE_MAX < element.name.len() + element.value.len();
         self.waiting_size += size_of_element(&element);
+        self.size += element.name.len() + element.value.len();
         self.waiting.push_back(element);
     }
 }
