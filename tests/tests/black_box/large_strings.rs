@@ -56,3 +56,36 @@ fn the_largest_string_works_from_disk_and_across_shards() {
     assert!(client.ask("GETSET {b}2 small") == Reply::Bulk(value));
     check(client, "STRLEN {b}2", "Integer(5)");
 }
+
+#[test]
+fn bit_commands_process_only_the_bytes_that_they_need() {
+    let node = Standalone::start(&[]);
+    let client = &mut node.connect();
+    check(
+        client,
+        "BITFIELD k SET u1 8000000 1 SET u8 65532 255 GET u8 9000000 GET u16 65528",
+        "Integer(4080)",
+    );
+    check(client, "STRLEN k", "Integer(1000001)");
+    check(client, "BITPOS k 1 8193", "Integer(8000000)");
+    for (command, reply) in [
+        ("BITFIELD k GET u1 5 INCRBY u8 8000000 1", "Integer(255)"),
+        ("BITCOUNT k 65533 65545 BIT", "Integer(7)"),
+        ("BITPOS k 1", "Integer(65532)"),
+    ] {
+        exec(client, &[command; 127].join("; "), reply);
+    }
+}
+
+#[test]
+fn a_script_reads_many_declared_strings_with_chunks() {
+    let node = Standalone::start(&["cluster.request_timeout_ms=30000"]);
+    let (client, keys) = (&mut node.connect(), Vec::from_iter((0..270).map(|it| it.to_string())));
+    keys.iter().for_each(|key| check(client, &format!("SETRANGE {key} 32999 x"), "33000"));
+    let script = "local n = 0 for _, k in ipairs(KEYS) do n = n + #redis.call('getrange', k, 0, 9) end return n";
+    let words = ["EVAL", script, "270"].into_iter().chain(keys.iter().map(String::as_str));
+    assert_eq!(
+        client.call(&Vec::from_iter(words.map(str::as_bytes))).unwrap(),
+        Reply::Integer(2700)
+    );
+}

@@ -81,12 +81,18 @@ fn the_largest_entries_are_delivered_and_claimed_one_at_a_time() {
     }
     let refusal = client.call(&[b"XADD", b"a", b"*", &largest, &largest]).unwrap();
     assert!(words(refusal).contains("are allowed"));
-    for id in ["a 1-0", "a 1-1", "{a}2 1-0", "{a}2 1-1"] {
-        assert_eq!(
-            words(client.ask("XREADGROUP GROUP g c STREAMS a {a}2 > >")),
-            format!("{id} f large")
-        );
-    }
+    let mut replies =
+        [(); 4].map(|()| words(client.ask("XREADGROUP GROUP g c STREAMS a {a}2 > >")));
+    replies.sort();
+    assert_eq!(
+        replies,
+        ["a 1-0", "a 1-1", "{a}2 1-0", "{a}2 1-1"].map(|id| format!("{id} f large"))
+    );
+    let is_second =
+        |_| words(client.ask("XREADGROUP GROUP g c STREAMS a {a}2 0 0")) == "{a}2 1-0 f large";
+    assert!((0..40).any(is_second), "the second stream starves");
+    let repeated = format!("XREADGROUP GROUP g c STREAMS{}{}", " a".repeat(500), " 0".repeat(500));
+    assert_eq!(words(client.ask(&repeated)), "a 1-0 f large");
     assert_eq!(words(client.ask("XREADGROUP GROUP g c STREAMS a 0")), "a 1-0 f large");
     assert_eq!(words(client.ask("XAUTOCLAIM a g d 0 -")), "1-1 1-0 f large ");
     check(client, "XCLAIM a g e 0 1-0 1-1", "split it");

@@ -1,5 +1,6 @@
 //! Commands on the bits of string values. Bit 0 is the most significant bit of the first byte.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use evenkeel_core::placement::catalog::VERSION_BITS;
@@ -11,6 +12,7 @@ use evenkeel_wire::table::{FLAG_DENYOOM, FLAG_FAST, FLAG_READONLY, FLAG_WRITE, S
 
 use self::field::{Field, Operation, parse_offset};
 use super::arguments::{integer, keyword, word};
+use super::collection::each;
 use super::permissions::{READ, UPDATE, WRITE};
 use super::registry::DataCommand;
 
@@ -18,6 +20,8 @@ use super::{EvalError, EvalResult, Evaluation, REPLY_SIZE_MAX, rejected};
 
 mod field;
 
+/// `BITPOS` searches this many bits first, and then ever larger parts.
+const SEARCHED_BITS_MIN: usize = 8 * 4096;
 const READS: u16 = FLAG_READONLY;
 const WRITES: u16 = FLAG_WRITE | FLAG_DENYOOM;
 
@@ -90,30 +94,36 @@ fn apply<'a>(
 ) -> Result<Vec<Reply>, EvalError<'a>> {
     let extent = field::extent(operations);
     it.check_size(extent)?;
-    let (string, window) = (it.open_string(key)?, field::window(operations));
-    let old = string.read(window.clone())?;
-    let operations = operations.iter().map(|it| it.relative_to(window.start));
-    if extent == 0 {
-        return Ok(operations.map(|it| Reply::Integer(it.field.read(&old))).collect());
+    let (string, windows) = (it.open_string(key)?, field::windows(operations));
+    let old = each(&windows, |window| string.read(window.clone()).map(Cow::into_owned))?;
+    let mut new = old.clone();
+    for (bytes, window) in new.iter_mut().zip(&windows) {
+        bytes.resize(bytes.len().max(extent.min(window.end).saturating_sub(window.start)), 0);
     }
-    let mut new = old.to_vec();
-    new.resize(old.len().max(extent - window.start), 0);
-    let replies =
-        operations.map(|it| it.apply(&mut new).map_or(Reply::Null, Reply::Integer)).collect();
-    if new != *old {
-        string.write(it, window.start, &new)?;
+    let replies = Vec::from_iter(operations.iter().map(|operation| {
+        let at = windows.partition_point(|it| it.end <= operation.bytes().start);
+        operation
+            .relative_to(windows[at].start)
+            .apply(&mut new[at])
+            .map_or(Reply::Null, Reply::Integer)
+    }));
+    if new != old {
+        let changed = (0..new.len()).filter(|at| new[*at] != old[*at]);
+        string.write(it, &Vec::from_iter(changed.map(|at| (windows[at].start, &new[at][..]))))?;
     }
     Ok(replies)
 }
 
 fn bit_count<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
     let span = Span::parse(words, 1)?;
-    let value = &it.open_string(word(words, 0)?)?.all()?;
+    let string = it.open_string(word(words, 0)?)?;
     // Both ends of such a span could be clamped to the first unit.
     if span.start < 0 && span.end.is_some_and(|end| end < span.start) {
         return Ok(Reply::Integer(0));
     }
-    let (head, whole, tail) = split_at_words(value, span.bits(value));
+    let (bytes, bits) = in_bytes(span.bits(string.size()));
+    let value = &string.read(bytes)?;
+    let (head, whole, tail) = split_at_words(value, bits);
     let at_edges: i64 = head.chain(tail).map(|at| Field::bit(at).read(value)).sum();
     let inside: u32 = whole.iter().map(|word| u64::from_le_bytes(*word).count_ones()).sum();
     Ok(Reply::Integer(at_edges + i64::from(inside)))
@@ -128,15 +138,31 @@ fn bit_pos<'a>(it: &mut Evaluation<'_, 'a>, words: List<'a>) -> EvalResult<'a> {
     if !string.exists {
         return Ok(Reply::Integer(-bit));
     }
-    let value = &string.all()?;
-    let bits = span.bits(value);
+    let bits = span.bits(string.size());
+    let mut start = bits.start;
+    while start < bits.end {
+        let end = bits.end.min(start + SEARCHED_BITS_MIN + 3 * (start - bits.start));
+        let (bytes, part) = in_bytes(start..end);
+        if let Some(at) = find_bit(&string.read(bytes.clone())?, part, bit) {
+            return Ok(Reply::Integer((8 * bytes.start + at) as i64));
+        }
+        start = end;
+    }
+    // Without an end, the value counts as followed by zeros.
+    let padding = (bit == 0 && span.end.is_none() && !bits.is_empty()).then_some(bits.end);
+    Ok(Reply::Integer(padding.map_or(-1, |at| at as i64)))
+}
+
+fn find_bit(value: &[u8], bits: Range<usize>, bit: i64) -> Option<usize> {
     let (head, whole, _) = split_at_words(value, bits.clone());
     let without = [if bit == 1 { 0 } else { u8::MAX }; 8];
     let rest = head.end + 64 * whole.iter().take_while(|word| **word == without).count()..bits.end;
-    let found = head.chain(rest).find(|at| Field::bit(*at).read(value) == bit);
-    // Without an end, the value counts as followed by zeros.
-    let padding = (bit == 0 && span.end.is_none() && !bits.is_empty()).then_some(bits.end);
-    Ok(Reply::Integer(found.or(padding).map_or(-1, |at| at as i64)))
+    head.chain(rest).find(|at| Field::bit(*at).read(value) == bit)
+}
+
+/// Returns the bytes that cover a range of bits, and the range within those bytes.
+fn in_bytes(bits: Range<usize>) -> (Range<usize>, Range<usize>) {
+    (bits.start / 8..bits.end.div_ceil(8), bits.start % 8..bits.start % 8 + bits.len())
 }
 
 /// Divides a range of bits into whole 64-bit words, and the bits before and after them.
@@ -195,9 +221,9 @@ impl Span {
         Ok(Span { start: optional(first)?.unwrap_or(0), end: optional(first + 1)?, bits_per_unit })
     }
 
-    /// Returns the bits of `value` in the span. A negative index counts from the end.
-    fn bits(&self, value: &[u8]) -> Range<usize> {
-        let count = (8 * value.len() / self.bits_per_unit) as i64;
+    /// Returns the bits of a value of `size` bytes in the span. A negative index counts from the end.
+    fn bits(&self, size: usize) -> Range<usize> {
+        let count = (8 * size / self.bits_per_unit) as i64;
         let resolve = |index: i64| if index < 0 { (index + count).max(0) } else { index };
         let end = resolve(self.end.unwrap_or(-1)).saturating_add(1).min(count);
         let start = resolve(self.start).min(end);

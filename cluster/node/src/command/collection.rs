@@ -16,8 +16,8 @@ use evenkeel_core::placement::slots;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
-pub(super) use self::chunks::ELEMENT_SIZE_MAX;
 use self::chunks::{Chunks, put_owner};
+pub(super) use self::chunks::{ELEMENT_SIZE_MAX, READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX};
 pub(super) use self::elements::Element;
 use self::node::{put_number, take_number};
 use self::tree::Tree;
@@ -276,7 +276,7 @@ pub(super) fn each<'a, I, T>(
     if missing.is_empty() { Ok(results) } else { Err(EvalError::NeedValues(missing)) }
 }
 
-fn damaged() -> EvalError<'static> {
+pub(super) fn damaged() -> EvalError<'static> {
     rejected("ERR the value is damaged: restore the key from a backup, or delete it")
 }
 

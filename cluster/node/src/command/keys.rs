@@ -184,7 +184,7 @@ impl<'a> Evaluation<'_, 'a> {
         if found.is_string() {
             return self
                 .load_string(key, &LiveKey { expires_at_ms, ..found })?
-                .write(self, 0, &[])
+                .write(self, &[])
                 .map(drop);
         }
         self.put_typed(key, (found.load(key)?.to_vec(), found.value_type), expires_at_ms);

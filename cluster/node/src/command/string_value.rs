@@ -9,11 +9,11 @@ use std::ops::Range;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
-use super::collection::each;
-use super::collection::large_string::LargeString;
+use super::collection::large_string::{self, LargeString};
+use super::collection::{damaged, each};
 use super::{
-    EvalError, Evaluation, LiveKey, REPLY_SIZE_MAX, STRING_SIZE_MAX, VALUE_FRAMING_SIZE, View,
-    rejected,
+    EvalError, Evaluation, LiveKey, REPLY_SIZE_MAX, STRING_SIZE_MAX, Seen, VALUE_FRAMING_SIZE,
+    View, rejected,
 };
 
 /// A change to a string of at most this many bytes rewrites all of it.
@@ -55,27 +55,31 @@ impl<'v, 'a> StringValue<'v, 'a> {
         self.read(0..usize::MAX)
     }
 
-    /// Writes the key with `expires_at_ms`, and with these bytes at `offset`. Returns the new size.
+    /// Writes the key with `expires_at_ms`, and with bytes at these offsets. Returns the new size.
     pub(super) fn write(
         self,
         it: &mut Evaluation<'v, 'a>,
-        offset: usize,
-        bytes: &[u8],
+        patches: &[(usize, &[u8])],
     ) -> Result<'a, usize> {
-        let size = self.size().max(offset.saturating_add(bytes.len()));
+        let size = patches
+            .iter()
+            .map(|(offset, bytes)| offset.saturating_add(bytes.len()))
+            .fold(self.size(), usize::max);
         if size != self.size() {
             it.check_size(size)?;
         }
         match self.form {
             Form::Chunked(mut string) => {
-                string.write(offset, bytes)?;
+                string.write(size, patches)?;
                 string.save(it, self.expires_at_ms);
             }
             Form::Whole(old) => {
                 let mut new = Vec::with_capacity(size);
                 new.extend_from_slice(old);
                 new.resize(size, 0);
-                new[offset..offset + bytes.len()].copy_from_slice(bytes);
+                for &(offset, bytes) in patches {
+                    new[offset..offset + bytes.len()].copy_from_slice(bytes);
+                }
                 match REWRITTEN_SIZE_MAX < size && it.view.chunks_strings() {
                     true => it.put_chunked(self.key, &new, self.expires_at_ms)?,
                     false => it.put(self.key, new, self.expires_at_ms)?,
@@ -114,7 +118,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
 
     pub(super) fn string_size(&mut self, key: &'a [u8], found: &LiveKey<'v>) -> Result<'a, usize> {
         Ok(if found.value_type.has_chunks() {
-            self.load_string(key, found)?.size()
+            large_string::size_in(found.load(key)?).ok_or_else(damaged)?
         } else {
             found.size()
         })
@@ -133,7 +137,9 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             let found = find(self, key)?;
             size += VALUE_FRAMING_SIZE
                 + found.as_ref().map_or(Ok(0), |it| self.string_size(key, it))?;
-            let found = found.filter(|_| size <= REPLY_SIZE_MAX);
+            if REPLY_SIZE_MAX < size {
+                return Err(rejected("ERR the strings are too large"));
+            }
             found.map(|it| self.load_string(key, &it)?.all()).transpose().map(&convert)
         });
         (size <= REPLY_SIZE_MAX).then_some(all).transpose()
@@ -171,7 +177,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
 
     fn put_chunked(&mut self, key: &'a [u8], bytes: &[u8], expires_at_ms: u64) -> Result<'a, ()> {
         let mut string = LargeString::new(self, key);
-        string.write(0, bytes).map(|()| string.save(self, expires_at_ms))
+        string.write(bytes.len(), &[(0, bytes)]).map(|()| string.save(self, expires_at_ms))
     }
 }
 
@@ -190,4 +196,27 @@ pub(crate) fn read_string(
         Err(EvalError::NeedValues(keys)) => Err(keys.into_iter().map(Cow::into_owned).collect()),
         result => Ok(result.ok().map(Cow::into_owned)),
     }
+}
+
+/// Returns the keys that must be fetched to read these strings with chunks, up to `size_max` bytes.
+pub(super) fn missing_chunks<'k>(
+    view: &dyn View,
+    keys: impl Iterator<Item = &'k [u8]>,
+    size_max: usize,
+) -> Vec<Vec<u8>> {
+    let (mut missing, mut size) = (Vec::new(), 0);
+    for key in keys {
+        size += match view.get_typed(key) {
+            (Seen::Present { value, .. }, large_string::VALUE_TYPE) => {
+                large_string::size_in(value).unwrap_or(0)
+            }
+            (root, large_string::VALUE_TYPE) => root.size(),
+            _ => continue,
+        };
+        if size_max < size {
+            break;
+        }
+        missing.extend(read_string(view, key).err().unwrap_or_default());
+    }
+    missing
 }

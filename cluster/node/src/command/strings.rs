@@ -88,7 +88,7 @@ impl<'a> Evaluation<'_, 'a> {
     pub(super) fn append(&mut self, key: &'a [u8], value: &'a [u8]) -> EvalResult<'a> {
         let string = self.open_string(key)?;
         let end = string.size();
-        string.write(self, end, value).map(integer)
+        string.write(self, &[(end, value)]).map(integer)
     }
 
     pub(super) fn str_len(&mut self, key: &'a [u8]) -> EvalResult<'a> {
@@ -112,7 +112,7 @@ impl<'a> Evaluation<'_, 'a> {
             return self.str_len(key); // An empty value writes nothing, not even padding.
         }
         let offset = usize::try_from(offset).unwrap_or(usize::MAX);
-        self.open_string(key)?.write(self, offset, value).map(integer)
+        self.open_string(key)?.write(self, &[(offset, value)]).map(integer)
     }
 
     pub(super) fn incr_by(&mut self, key: &'a [u8], delta: i64) -> EvalResult<'a> {

@@ -98,6 +98,10 @@ impl Blocked<'_> {
                 Reply::Bulk(id) => id,
                 // The first attempt finds this error, or one that precedes it.
                 error if error.error_kind() == Some(ErrorKind::WrongType) => "0".into(),
+                // The keys may be in several hash slots, which is the error to report.
+                error if error.error_kind() == Some(ErrorKind::Moved) => {
+                    return self.try_pop(&command).await.and(Err(error));
+                }
                 error => return Err(error),
             };
         }

@@ -75,18 +75,28 @@ pub(super) fn parse_offset(text: &[u8], scale: usize) -> Result<usize, CommandEr
 /// Returns the size in bytes that covers all written fields, or 0 if there are none.
 pub(super) fn extent(operations: &[Operation]) -> usize {
     let written = operations.iter().filter(|it| it.change.is_some());
-    written.map(|it| (it.field.offset + it.field.width).div_ceil(8)).max().unwrap_or(0)
+    written.map(|it| it.bytes().end).max().unwrap_or(0)
 }
 
-/// Returns the bytes that cover all fields.
-pub(super) fn window(operations: &[Operation]) -> Range<usize> {
-    let all = operations
-        .iter()
-        .map(|it| it.field.offset / 8..(it.field.offset + it.field.width).div_ceil(8));
-    all.reduce(|one, other| one.start.min(other.start)..one.end.max(other.end)).unwrap_or_default()
+/// Returns the bytes that cover the fields, as ascending ranges that do not overlap.
+pub(super) fn windows(operations: &[Operation]) -> Vec<Range<usize>> {
+    let mut all = Vec::from_iter(operations.iter().map(Operation::bytes));
+    all.sort_unstable_by_key(|it| it.start);
+    all.dedup_by(|next, earlier| {
+        let is_joined = next.start <= earlier.end;
+        if is_joined {
+            earlier.end = earlier.end.max(next.end);
+        }
+        is_joined
+    });
+    all
 }
 
 impl Operation {
+    pub(super) fn bytes(&self) -> Range<usize> {
+        self.field.offset / 8..(self.field.offset + self.field.width).div_ceil(8)
+    }
+
     /// Returns the operation for the part of a value that starts at this byte.
     pub(super) fn relative_to(&self, start: usize) -> Operation {
         Operation { field: Field { offset: self.field.offset - 8 * start, ..self.field }, ..*self }

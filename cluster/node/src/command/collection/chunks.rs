@@ -24,8 +24,8 @@ const READ_SIZE_MAX: usize = 64 * 1024 * 1024;
 
 /// A request that has fetched chunks this often finds them one by one, as a series of pops does. It then
 /// also asks for their siblings, until it has `READ_AHEAD_TOTAL_MAX` bytes.
-const READ_AHEAD_ROUND_MIN: u32 = 8;
-const READ_AHEAD_TOTAL_MAX: usize = 8 * 1024 * 1024;
+pub(in crate::command) const READ_AHEAD_ROUND_MIN: u32 = 8;
+pub(in crate::command) const READ_AHEAD_TOTAL_MAX: usize = 8 * 1024 * 1024;
 /// Larger chunks are not read ahead.
 const READ_AHEAD_SIZE_MAX: usize = 8 * LEAF_SIZE_MAX;
 
@@ -152,10 +152,15 @@ impl<'v, 'a> Chunks<'v, 'a> {
     }
 
     pub(super) fn read(&self, number: u64) -> Result<&'v [u8]> {
+        self.read_using(number, usize::MAX)
+    }
+
+    /// Counts only the bytes that the caller uses, unless the chunk must be fetched.
+    pub(super) fn read_using(&self, number: u64, used: usize) -> Result<&'v [u8]> {
         let id = self.id.ok_or_else(damaged)?;
         let key = hidden_keys::chunk(self.root, id, number);
         match self.view.get(&key) {
-            Seen::Present { value, .. } => self.charge(value.len()).map(|()| value),
+            Seen::Present { value, .. } => self.charge(value.len().min(used)).map(|()| value),
             Seen::PresentElsewhere { size, .. } => {
                 self.charge(size as usize)?;
                 let is_wanted = |key: &Vec<u8>| matches!(self.view.get(key), Seen::PresentElsewhere { size, .. } if size as usize <= READ_AHEAD_SIZE_MAX);

@@ -171,10 +171,19 @@ impl Collection<'_, '_> {
     ) -> Result<usize> {
         let ranks = self.pending_ranks(group, Some(consumer), Id::MIN..=Id::MAX)?;
         self.charge(ranks.len() * 8 * ELEMENT_OVERHEAD)?;
-        let all = self.pending_at(group, ranks)?;
-        self.remove_items(
-            all.iter().flat_map(|it| it.export(group)).chain([consumer.export(group)]),
-        )?;
+        let all = each(read_items(&mut self.members, &self.chunks, ranks.clone())?, |it| {
+            let key = group.pending_key(None, Id::at_end_of(&it.name).ok_or_else(damaged)?);
+            let (rank, found) = self.members.find(&self.chunks, &key)?;
+            found.map(|_| rank).ok_or_else(damaged)
+        })?;
+        if !all.is_sorted_by(|one, next| one < next) {
+            return Err(damaged());
+        }
+        let runs = all.chunk_by(|one, next| one + 1 == *next).map(|it| it[0]..it[0] + it.len());
+        let runs = Vec::from_iter(runs.chain([ranks]));
+        self.charge(runs.len() * 32 * ELEMENT_OVERHEAD)?;
+        each(runs.into_iter().rev(), |it| self.members.remove(&mut self.chunks, it))?;
+        self.remove_items([consumer.export(group)])?;
         Ok(all.len())
     }
 

@@ -4,6 +4,7 @@
 //! root:  the id (8), the next chunk number, the size of the string, the number of each chunk (varints)
 //! ```
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use evenkeel_engine::ValueType;
@@ -37,6 +38,7 @@ impl<'v, 'a> LargeString<'v, 'a> {
     ) -> Result<Self> {
         let (mut chunks, size) = (it.chunks_of(key), size_in(root).ok_or_else(damaged)?);
         chunks.decode_head(&mut root).ok_or_else(damaged)?;
+        chunks.charge(root.len())?;
         let numbers = Vec::from_iter(std::iter::from_fn(|| take_number(&mut root)).skip(1));
         (numbers.len() == size.div_ceil(CHUNK_SIZE))
             .then_some(LargeString { chunks, numbers, size })
@@ -49,19 +51,40 @@ impl<'v, 'a> LargeString<'v, 'a> {
 
     /// The range must be within the string.
     pub(in crate::command) fn read(&self, range: Range<usize>) -> Result<Vec<u8>> {
-        let parts = each(indexes(&range), |index| Ok(&self.chunk(index)?[part_of(&range, index)]))?;
+        let parts = each(indexes(&range), |index| {
+            let part = part_of(&range, index);
+            Ok(&self.chunk(index, part.len())?[part])
+        })?;
         Ok(parts.concat())
     }
 
-    /// Fills a gap before `offset` with zeros. Call it once, before `save`.
-    pub(in crate::command) fn write(&mut self, offset: usize, mut bytes: &[u8]) -> Result<()> {
-        let written = offset..offset + bytes.len();
-        let (touched, size) =
-            (indexes(&(offset.min(self.size)..written.end)), self.size.max(written.end));
-        for (index, old) in touched.clone().zip(each(touched, |index| self.chunk(index))?) {
-            let (mut new, part) = (old.to_vec(), part_of(&written, index));
+    /// Grows the string to `size` with zeros, and puts bytes at offsets. Call it once, before `save`.
+    pub(in crate::command) fn write(
+        &mut self,
+        size: usize,
+        patches: &[(usize, &[u8])],
+    ) -> Result<()> {
+        let ranges = patches.iter().map(|(offset, bytes)| *offset..offset + bytes.len());
+        let touched = BTreeSet::from_iter(
+            ranges
+                .chain(std::iter::once(self.size..size))
+                .filter(|it| !it.is_empty())
+                .flat_map(|it| indexes(&it)),
+        );
+        let mut touched = BTreeMap::from_iter(each(touched, |index| {
+            let old = self.chunk(index, CHUNK_SIZE)?;
+            let mut new = old.to_vec();
             new.resize(part_of(&(0..size), index).len(), 0);
-            new[part.clone()].copy_from_slice(bytes.split_off(..part.len()).unwrap_or_default());
+            Ok((index, (old, new)))
+        })?);
+        for &(offset, mut bytes) in patches {
+            let written = offset..offset + bytes.len();
+            for (index, (_, new)) in touched.range_mut(indexes(&written)) {
+                let part = &mut new[part_of(&written, *index)];
+                part.copy_from_slice(bytes.split_off(..part.len()).unwrap_or_default());
+            }
+        }
+        for (index, (old, new)) in touched {
             if new != old {
                 let number = self.chunks.write(new)?;
                 match self.numbers.get_mut(index) {
@@ -83,8 +106,9 @@ impl<'v, 'a> LargeString<'v, 'a> {
     }
 
     /// A chunk after the last is empty.
-    fn chunk(&self, index: usize) -> Result<&'v [u8]> {
-        let bytes = self.numbers.get(index).map_or(Ok(&[][..]), |it| self.chunks.read(*it))?;
+    fn chunk(&self, index: usize, used: usize) -> Result<&'v [u8]> {
+        let bytes =
+            self.numbers.get(index).map_or(Ok(&[][..]), |it| self.chunks.read_using(*it, used))?;
         Some(bytes)
             .filter(|it| it.len() == part_of(&(0..self.size), index).len())
             .ok_or_else(damaged)

@@ -11,6 +11,8 @@ use evenkeel_wire::reply::Reply;
 
 use super::Environment;
 use super::rights::shown;
+use crate::command::collection::{READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX};
+use crate::command::string_value::missing_chunks;
 use crate::command::{Done, Invocation, Seen, Update, View, check_processed, events, hidden_keys};
 
 /// Maximum memory of the accessed keys and the new values, in bytes. They fit into a peer frame.
@@ -117,6 +119,19 @@ impl<'a> Buffer<'a> {
                 check_processed(self.processed)?;
                 writes.into_iter().try_for_each(|write| self.write(write)).map(|()| reply)
             }
+        }
+    }
+
+    /// Also asks for the large strings among the declared keys, if a script finds its values one by one.
+    pub(super) fn read_ahead(&mut self, keys: &[Bytes]) {
+        let view = self.environment.view;
+        if let (READ_AHEAD_ROUND_MIN.., size @ ..READ_AHEAD_TOTAL_MAX) = view.fetch_totals()
+            && !self.effects.missing.is_empty()
+        {
+            let unread =
+                keys.iter().filter(|it| !self.effects.keys.contains_key(*it)).map(|it| &it[..]);
+            let missing = missing_chunks(view, unread, READ_AHEAD_TOTAL_MAX - size);
+            self.effects.missing.extend(missing.into_iter().map(Bytes::from));
         }
     }
 

@@ -72,7 +72,9 @@ fn run(
     let inputs = [if header.has_keys { keys } else { &[] }, values];
     let result = ScriptReply { reply: Reply::Null, denial: None, publications: Vec::new() };
     let mut host = ScriptHost { buffer, header, result, abort: None };
-    match evenkeel_lua::run(&source, inputs, header.seed, &mut host, budget) {
+    let outcome = evenkeel_lua::run(&source, inputs, header.seed, &mut host, budget);
+    host.buffer.read_ahead(keys);
+    match outcome {
         Ok(reply) => Ok(ScriptReply { reply, ..host.result }.encode()),
         Err(stop) => Err(host.abort.unwrap_or_else(|| stopped(stop))),
     }

@@ -43,6 +43,8 @@ struct Budget {
     used: usize,
     /// What an entry counts beyond its size in the reply.
     overhead: usize,
+    /// The latest stream has entries for which the others have left too little space.
+    is_exceeded: bool,
 }
 
 impl<'a> Read<'a> {
@@ -89,7 +91,7 @@ impl<'a> Read<'a> {
 }
 
 impl Budget {
-    /// Reads the first items with these ranks that fit into a share, and at least one.
+    /// Reads the first items with these ranks that fit into a share, and at least one unless `is_exceeded`.
     fn take<'v, 'a, T>(
         &mut self,
         stream: &mut Collection<'v, 'a>,
@@ -97,7 +99,12 @@ impl Budget {
         read: impl Fn(&mut Collection<'v, 'a>, Range<usize>) -> Result<Vec<T>>,
         size_of: impl Fn(&T) -> usize,
     ) -> Result<Vec<T>> {
-        let (mut taken, limit) = (Vec::new(), self.used + self.share);
+        self.is_exceeded = self.total <= self.used && !ranks.is_empty();
+        if self.is_exceeded {
+            return Ok(Vec::new());
+        }
+        let (mut taken, before, limit) =
+            (Vec::new(), self.used, self.total.min(self.used + self.share));
         while !ranks.is_empty() && (taken.is_empty() || self.used < limit) {
             let len = STEP_LEN_MIN.max((limit - self.used) / stream.element_size_max().max(1));
             let step = first(ranks.clone(), len);
@@ -108,22 +115,22 @@ impl Budget {
                     return Ok(taken);
                 }
                 self.used = used;
+                self.is_exceeded = before != 0 && self.total < used;
+                if self.is_exceeded {
+                    return Ok(taken);
+                }
                 taken.push(item);
             }
         }
         Ok(taken)
     }
 
-    /// Returns no entries if other streams have left too little space. The next read gets them.
     fn entries(
         &mut self,
         stream: &mut Collection<'_, '_>,
         ranks: Range<usize>,
     ) -> Result<Vec<Entry>> {
-        let before = self.used;
-        let ranks = if self.total <= before { 0..0 } else { ranks };
-        let entries = self.take(stream, ranks, Collection::entries, Entry::size)?;
-        Ok(if before != 0 && self.total < self.used { Vec::new() } else { entries })
+        self.take(stream, ranks, Collection::entries, Entry::size)
     }
 }
 
@@ -133,12 +140,23 @@ pub(super) fn read<'a>(
     has_group: bool,
 ) -> EvalResult<'a> {
     let read = Read::parse(words, has_group)?;
-    let total = if has_group { DELIVERY_SIZE_MAX } else { READ_SIZE_MAX };
+    read_streams(it, words, &read, read.keys.clone())
+}
+
+fn read_streams<'a>(
+    it: &mut Evaluation<'_, 'a>,
+    words: List<'a>,
+    read: &Read<'a>,
+    keys: Range<usize>,
+) -> EvalResult<'a> {
+    let total = if read.member.is_some() { DELIVERY_SIZE_MAX } else { READ_SIZE_MAX };
     let overhead = read.member.map_or(0, |(_, consumer)| consumer.len());
-    let mut budget = Budget { total, share: total / read.keys.len(), used: 0, overhead };
+    let mut budget =
+        Budget { total, share: total / keys.len(), used: 0, overhead, is_exceeded: false };
     // A key may be named twice, so each stream is opened once and saved at the end.
     let (mut members, mut active) = (BTreeMap::new(), BTreeSet::new());
-    let replies = each(read.keys.clone(), |at| {
+    let mut left_out = Vec::new();
+    let replies = each(keys, |at| {
         let (key, id) = (word(words, at)?, word(words, at + read.keys.len())?);
         let entries = if let Some((group, consumer)) = read.member {
             let mut member = match members.remove(key) {
@@ -148,7 +166,7 @@ pub(super) fn read<'a>(
             };
             let entries = match parse_group_id(id)? {
                 Some(id) => Some(redeliver(&mut member, id, read.count, &mut budget, it.now_ms)?),
-                None => deliver(&mut member, &read, &mut budget, it.now_ms)?
+                None => deliver(&mut member, read, &mut budget, it.now_ms)?
                     .inspect(|_| active.extend((!read.is_acknowledged).then_some(key))),
             };
             members.insert(key, member);
@@ -156,8 +174,17 @@ pub(super) fn read<'a>(
         } else {
             read_after(&mut it.open(key, Stream)?, id, read.count, &mut budget)?
         };
-        Ok(entries.map(|entries| Reply::Array(vec![Reply::bulk(key), entries])))
+        left_out.extend(budget.is_exceeded.then_some(at));
+        Ok(entries
+            .filter(|_| !budget.is_exceeded)
+            .map(|entries| Reply::Array(vec![Reply::bulk(key), entries])))
     })?;
+    // Half of the time, one such stream is read instead, so that busy streams before it cannot starve it.
+    if !left_out.is_empty()
+        && let Some(&at) = left_out.get(it.view.random_seed() as usize % (2 * left_out.len()))
+    {
+        return read_streams(it, words, read, at..at + 1);
+    }
     each(members, |(key, member)| member.save(it, active.contains(key)))?;
     let replies = Vec::from_iter(replies.into_iter().flatten());
     Ok(if replies.is_empty() { Reply::NullArray } else { Reply::Array(replies) })

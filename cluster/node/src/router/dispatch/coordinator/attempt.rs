@@ -153,7 +153,10 @@ impl<'a> Attempt<'a> {
         let Some(allowance) = EARLY_BYTES_MAX.checked_div(2 * count) else { return Ok(false) };
         self.keys.extend(unknown.iter().copied().cloned());
         let keys = unknown.into_iter().chain(&effects.missing);
-        let mut reads = self.by_group(keys, |key| size_of(key) + allowance.min(EARLY_VALUE_SIZE));
+        // The size of an unread chunk is an estimate, and that of a string is larger.
+        let extra =
+            |key: &Bytes| if is_hidden(key) { 2 * EARLY_VALUE_SIZE } else { EARLY_VALUE_SIZE };
+        let mut reads = self.by_group(keys, |key| size_of(key) + allowance.min(extra(key)));
         for read in reads.values_mut() {
             read.reads_disk = read.keys.iter().all(|key| effects.missing.contains(key));
         }
