@@ -27,7 +27,7 @@ fn a_stopped_script_writes_nothing() {
         for (rest, error) in [
             ("while true do end", "instructions"),
             ("local s = ('x'):rep(4e6) s = s..s..s..s..s..s..s..s..s", "memory"),
-            ("for i = 1, 9 do redis.call('set', '{t}' .. i, ('x'):rep(1e6)) end", "its limit"),
+            ("for i = 1, 10 do redis.call('set', '{t}' .. i, ('x'):rep(1e6)) end", "its limit"),
         ] {
             let script = format!("redis.call('set', KEYS[1], 1) pcall(function() {rest} end)");
             eval(client, &script, error);
