@@ -27,6 +27,7 @@ pub mod rebalance;
 pub mod slots;
 #[cfg(test)]
 mod tests;
+pub mod voters;
 
 use alloc::borrow::ToOwned;
 use alloc::string::String;

@@ -46,6 +46,7 @@
  * @property {string | null} [client_address]
  * @property {string | null} [zone]
  * @property {number | null} [weight]
+ * @property {boolean | null} [placement_voter]
  * @property {number} replicas
  * @property {number} leaders
  */

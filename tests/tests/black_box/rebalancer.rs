@@ -19,11 +19,18 @@ fn cli(port: u16, line: &str) -> Value {
 }
 
 /// Unlike `cli`, succeeds while a node is down.
-fn votes(port: u16) -> Vec<u64> {
+fn members(port: u16) -> Vec<Value> {
     let result =
         run(&["cluster", "nodes", "--output=json", &format!("--address=127.0.0.1:{port}")]);
-    let nodes: Vec<Value> = serde_json::from_slice(&result.out).unwrap_or_default();
-    nodes.iter().filter(|it| it["id"].is_string()).map(|it| it["votes"].as_u64().unwrap()).collect()
+    serde_json::from_slice(&result.out).unwrap_or_default()
+}
+
+fn votes(port: u16) -> Vec<u64> {
+    members(port)
+        .iter()
+        .filter(|it| it["id"].is_string())
+        .map(|it| it["votes"].as_u64().unwrap())
+        .collect()
 }
 
 fn start(dir: &TempDir, ports: &[u16], index: usize) -> Process {
@@ -122,4 +129,33 @@ fn an_operator_s_decisions_hold_until_the_next_balance() {
     cli(port, "cluster balance");
     assert_eq!(cli(port, "status")["rebalancer"]["pinned_shards"], json!([]));
     assert_eq!(votes(port), [6; 4]);
+}
+
+#[test]
+fn the_map_changes_after_most_of_its_first_voters_are_lost() {
+    let _alone = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let (dir, first) = (TempDir::new(), free_ports(7));
+    let ports = Vec::from_iter(first..first + 7);
+    let mut nodes = Vec::from_iter((0..7).map(|index| Some(start(&dir, &ports, index))));
+    let with_role = |port, is_voter: bool| {
+        let all = members(port);
+        Vec::from_iter((0..all.len()).filter(|it| all[*it]["placement_voter"] == is_voter))
+    };
+    wait_until("two nodes are learners", || {
+        votes(first).len() == 7 && with_role(first, false).len() == 2
+    });
+    cli(first, "cluster rebalancer wait");
+    cli(first, "cluster rebalancer pause");
+    let (voters, port) = (with_role(first, true), ports[with_role(first, false)[0]]);
+    voters[..2].iter().for_each(|it| nodes[*it] = None);
+    wait_until("the learners are voters", || with_role(port, false) == voters[..2]);
+    // A node is ready once it has the vote that the map assigns to it.
+    for index in with_role(port, true).into_iter().filter(|it| !voters.contains(it)) {
+        nodes[index] = None;
+        nodes[index] = Some(start(&dir, &ports, index));
+        let is_ready = |mut it: Resp| matches!(it.ask("INFO everything"), Reply::Bulk(text) if String::from_utf8_lossy(&text).contains("node_ready:1"));
+        wait_until("the new voter is ready", || Resp::connect(ports[index]).is_ok_and(is_ready));
+    }
+    nodes[voters[2]] = None;
+    cli(port, "cluster rebalancer resume");
 }

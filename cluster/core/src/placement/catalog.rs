@@ -79,6 +79,8 @@ pub const VERSION_PUBSUB: u32 = 3;
 pub const VERSION_TRANSACTIONS: u32 = 3;
 /// The first cluster version whose values can be hashes, lists, sets and sorted sets.
 pub const VERSION_COLLECTIONS: u32 = 3;
+/// The cluster version from which only some members vote on the map.
+pub const VERSION_LEARNERS: u32 = 3;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = VERSION_RENEWALS;
 
@@ -151,6 +153,8 @@ pub struct Catalog {
     /// By the name of a member.
     profiles: BTreeMap<String, NodeProfile>,
     rebalancing: Rebalancing,
+    /// The members that should vote on the map, sorted. Empty if all should.
+    pub(super) voters: Vec<ReplicaId>,
 }
 
 /// A keyspace and the placement of its shards.
@@ -235,6 +239,7 @@ impl Default for Catalog {
             keyspaces: Vec::new(),
             profiles: BTreeMap::new(),
             rebalancing: Rebalancing::default(),
+            voters: Vec::new(),
         }
     }
 }
@@ -338,6 +343,7 @@ impl Catalog {
         let remains = |name: &String| remaining.iter().any(|node| node.name == *name);
         self.profiles.retain(|name, _| remains(name));
         self.rebalancing.excluded.retain(remains);
+        self.voters.retain(|voter| *voter != node);
         let mut successors = remaining.iter().map(|node| node.replica).cycle();
         for shard in self.keyspaces.iter_mut().flat_map(|keyspace| &mut keyspace.shards) {
             shard.replicas.voters.retain(|replica| *replica != node);
@@ -349,6 +355,8 @@ impl Catalog {
 
     /// Assigns the shards of `old` to `new`. The primaries stay, because `new` has no data yet.
     pub(super) fn replace_node(&mut self, old: ReplicaId, new: ReplicaId) {
+        self.voters.iter_mut().filter(|it| **it == old).for_each(|it| *it = new);
+        self.voters.sort_unstable();
         let shards = self.keyspaces.iter_mut().flat_map(|keyspace| &mut keyspace.shards);
         for shard in shards.filter(|shard| shard.replicas.contains(old)) {
             let others = shard.replicas.voters.iter().copied().filter(|node| *node != old);
@@ -372,6 +380,13 @@ impl Catalog {
             profile.validate()?;
         }
         self.rebalancing.validate(map)?;
+        if !self.voters.is_empty() && self.version < VERSION_LEARNERS {
+            return Err(CatalogError::VersionTooLow { needed: VERSION_LEARNERS }.into());
+        } else if !self.voters.is_sorted_by(|a, b| a < b)
+            || self.voters.iter().any(|it| map.node(*it).is_none())
+        {
+            return Err(invalid("the voters of the map must be distinct members"));
+        }
         let mut previous = KeyspaceId(0);
         for (index, keyspace) in self.keyspaces.iter().enumerate() {
             if keyspace.id <= previous || self.last_id < keyspace.id {

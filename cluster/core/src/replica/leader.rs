@@ -49,8 +49,10 @@ pub(super) struct Leadership {
     /// late.
     pub(super) lease_released: bool,
     pub(super) transfer: Option<Transfer>,
-    /// The only non-voting peer. It receives all entries, but its replies count towards no quorum.
+    /// The peer that is to become a voter. It receives all entries, but its replies count towards no quorum.
     pub(super) learner: Option<Learner>,
+    /// See `Replica::set_learners`.
+    pub(super) permanent_learners: BTreeSet<ReplicaId>,
 }
 
 impl Leadership {
@@ -77,6 +79,7 @@ impl Leadership {
             lease_released: false,
             transfer: None,
             learner: None,
+            permanent_learners: BTreeSet::new(),
         }
     }
 
@@ -377,6 +380,7 @@ impl Replica {
         {
             return;
         }
+        self.contact_learners(now, effects);
         self.start_round(now, effects);
         self.send_take_over_if_ready(effects);
     }

@@ -9,6 +9,8 @@
 //! a learner. Only the leader knows about the learner, and that state is lost on a leader change.
 //! The caller must therefore repeat the request until the change is in the log.
 
+use alloc::collections::BTreeSet;
+use alloc::collections::btree_map::Entry;
 use alloc::vec::Vec;
 
 use super::leader::Leadership;
@@ -40,13 +42,39 @@ impl Leadership {
     }
 
     fn remove_learner(&mut self) {
-        if let Some(learner) = self.learner.take() {
+        if let Some(learner) = self.learner.take()
+            && !self.permanent_learners.contains(&learner.replica)
+        {
             self.peers.remove(&learner.replica);
         }
     }
 }
 
 impl Replica {
+    /// Makes a leader replicate to these replicas whether or not they vote, from its next heartbeat until its
+    /// ballot ends. Has no effect in another role.
+    pub fn set_learners(&mut self, mut learners: BTreeSet<ReplicaId>) {
+        let joining = self.learner();
+        let State::Leader(leadership) = &mut self.state else { return };
+        learners.remove(&self.id);
+        for gone in leadership.permanent_learners.difference(&learners) {
+            if !self.log.has_voter(*gone) && joining != Some(*gone) {
+                leadership.peers.remove(gone);
+            }
+        }
+        leadership.permanent_learners = learners;
+    }
+
+    pub(super) fn contact_learners(&mut self, now: Micros, effects: &mut Effects) {
+        let State::Leader(leadership) = &mut self.state else { return };
+        for &learner in &leadership.permanent_learners {
+            if let Entry::Vacant(entry) = leadership.peers.entry(learner) {
+                let progress = entry.insert(Progress::new(self.log.last().next(), now));
+                progress.request_ack(learner, self.promised, &self.log, effects);
+            }
+        }
+    }
+
     pub(super) fn on_reconfigure(
         &mut self,
         now: Micros,
@@ -88,6 +116,10 @@ impl Replica {
         let known = leadership.learner.as_ref().is_some_and(|known| known.replica == new_voter);
         if !known {
             leadership.remove_learner();
+        }
+        let is_tracked = leadership.permanent_learners.contains(&new_voter)
+            && leadership.peers.contains_key(&new_voter);
+        if !known && !is_tracked {
             let progress = Progress::new(next, now);
             // It reports its match index in a `Gap`.
             progress.request_ack(new_voter, ballot, &self.log, effects);
@@ -122,7 +154,11 @@ impl Replica {
         let is_voter = self.is_voter();
         let State::Leader(leadership) = &mut self.state else { return };
         let learner = leadership.learner.as_ref().map(|learner| learner.replica);
-        let stays = |peer: &ReplicaId| self.log.has_voter(*peer) || learner == Some(*peer);
+        let stays = |peer: &ReplicaId| {
+            self.log.has_voter(*peer)
+                || learner == Some(*peer)
+                || leadership.permanent_learners.contains(peer)
+        };
         let peers = leadership.peers.keys().copied();
         let removed: Vec<ReplicaId> = peers.filter(|peer| !stays(peer)).collect();
         for to in removed {

@@ -9,7 +9,7 @@
 //! pending member, or an earlier incarnation with that name must be in the map.
 
 use crate::error::FatalError;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -32,6 +32,7 @@ use crate::router::GroupClient;
 use crate::transport::{AdvertisedAddresses, Peers, REFUSED_AS_KNOWN};
 
 mod reconcile;
+mod voters;
 
 /// How long a removed node keeps running, because other nodes may still need its vote.
 const REMOVED_GRACE_US: u64 = 5_000_000;
@@ -60,6 +61,8 @@ pub(crate) struct Membership {
     removed_us: Cell<Option<u64>>,
     /// The replica id in the latest `Join` of each empty node; 0 for a query.
     joining: RecentEvents<ReplicaId>,
+    /// Present while this node leads the placement group.
+    voter_timers: RefCell<Option<voters::Timers>>,
 }
 
 impl Membership {
@@ -86,6 +89,7 @@ impl Membership {
             profile,
             is_changing_map: Cell::default(),
             removed_us: Cell::default(),
+            voter_timers: RefCell::default(),
             joining: RecentEvents::new(JOIN_LIFETIME_US),
         })
     }

@@ -46,11 +46,6 @@ pub(crate) fn initial_map_at(
         .map_err(|error| NodeError::Config { problem: error.to_string() })
 }
 
-/// Returns the voters of the placement group: every node in the map.
-pub(crate) fn placement_voters(map: &PlacementMap) -> Configuration {
-    Configuration { voters: map.nodes().iter().map(|node| node.replica).collect() }
-}
-
 /// Returns the voters that this node assumes for a built-in group until its replication log names others.
 pub(crate) fn first_voters(
     bootstrap_map: &PlacementMap,
@@ -59,7 +54,7 @@ pub(crate) fn first_voters(
     number: u32,
 ) -> Configuration {
     let mut voters = match number {
-        PLACEMENT_GROUP => placement_voters(bootstrap_map),
+        PLACEMENT_GROUP => bootstrap_map.voters(),
         shard => bootstrap_map.shards()[shard as usize - 1].voters.clone(),
     };
     if !is_initial_member {

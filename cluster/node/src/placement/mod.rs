@@ -27,7 +27,7 @@ use crate::error::FatalError;
 use crate::gossip::Gossip;
 use crate::transport::Peers;
 
-pub(crate) use self::initial::{initial_map, initial_map_at, initial_replica_id, placement_voters};
+pub(crate) use self::initial::{initial_map, initial_map_at, initial_replica_id};
 pub(crate) use self::members::KnownMembers;
 use self::names::Names;
 pub(crate) use self::route::Route;
@@ -267,7 +267,7 @@ impl Placement {
         match shard_voters(&map, number) {
             _ if self.is_private(number) => vec![self.context.replica()],
             Some(voters) => voters.voters.clone(),
-            None if shard_of(number).is_none() => placement_voters(&map).voters,
+            None if shard_of(number).is_none() => map.voters().voters,
             None => Vec::new(),
         }
     }
@@ -304,7 +304,8 @@ impl Placement {
         (!address.ip().is_unspecified()).then_some(address)
     }
 
-    /// Returns whether the map lists this node as a voter of a group.
+    /// Returns whether the map lists this node as a voter of a group. Every member counts for the placement group,
+    /// which it follows at least as a learner.
     pub(crate) fn is_voter(&self, number: u32) -> bool {
         let map = self.map();
         let is_listed = |voters: &Configuration| voters.contains(self.context.replica());

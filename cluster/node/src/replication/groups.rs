@@ -207,6 +207,11 @@ impl Groups {
         found.map(|(_, index)| index)
     }
 
+    /// See `Replica::set_learners`.
+    pub(crate) fn set_learners(&self, number: u32, learners: impl Iterator<Item = ReplicaId>) {
+        self.get_mut(number).core.set_learners(learners.collect());
+    }
+
     /// Proposes new voters for a group. The caller checks the group's configuration to see whether
     /// they were accepted.
     pub(crate) fn reconfigure(self: &Rc<Self>, group: &mut Group, voters: Configuration) {

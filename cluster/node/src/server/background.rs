@@ -67,6 +67,7 @@ impl Node {
                 self.splitter.tick();
                 self.multi_master.reconcile();
                 self.client.forget_dropped();
+                self.membership.manage_placement_voters();
                 self.context.groups().for_each(|group| self.membership.reconcile(group));
                 self.groups.transfer_if_reads_stall();
                 self.membership.publish_settings();

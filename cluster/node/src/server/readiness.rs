@@ -83,6 +83,7 @@ impl Node {
         let missing = self.groups.iter().filter(|group| {
             self.placement.is_voter(group.number())
                 && !group.core().configuration().contains(me)
+                && self.placement.wanted_voters(group.number()).contains(&me)
                 && has_majority(group.number())
         });
         missing.count()

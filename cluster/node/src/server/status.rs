@@ -18,7 +18,7 @@ use crate::command::hidden_keys::is_hidden;
 use crate::config::{ClusterMode, NodeProfile};
 use crate::context::Shards;
 use crate::health::configured_hosts;
-use crate::placement::{Route, initial_replica_id, placement_voters};
+use crate::placement::{Route, initial_replica_id};
 use crate::server::Node;
 use crate::storage::Hold;
 
@@ -139,12 +139,18 @@ impl Node {
         self.placement.colocations()
     }
 
+    /// Returns whether a member should vote on the placement map. The others are learners.
+    pub fn is_placement_voter(&self, name: &str) -> Option<bool> {
+        let map = self.placement.map();
+        map.node_named(name).map(|node| map.voters().contains(node.replica))
+    }
+
     /// Returns the map's epoch and each group's voters according to the map, indexed by group
     /// number.
     pub fn placement(&self) -> (u64, Vec<Configuration>) {
         let map = self.placement.map();
         let shards = map.shards().iter().map(|shard| shard.voters.clone());
-        (map.epoch(), std::iter::once(placement_voters(&map)).chain(shards).collect())
+        (map.epoch(), std::iter::once(map.voters()).chain(shards).collect())
     }
 
     /// Returns a value that changes whenever the result of `topology` does.

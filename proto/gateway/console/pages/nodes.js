@@ -102,14 +102,19 @@ function nodeTable() {
 }
 
 /** @param {Member} member */
-function nameCell({ name, client_address, zone, weight }) {
+function nameCell({ name, client_address, zone, weight, placement_voter }) {
   const title = h(
     "strong",
     { class: "name" },
     !hasManyNodes() && h("span", { class: `swatch ${colorOf(name)}` }),
     name,
   );
-  const details = [client_address, zone && `zone ${zone}`, (weight ?? 1) > 1 && `weight ${weight}`];
+  const details = [
+    client_address,
+    zone && `zone ${zone}`,
+    (weight ?? 1) > 1 && `weight ${weight}`,
+    placement_voter === false && "placement learner",
+  ];
   return [title, h("div", { class: "muted detail" }, details.filter(Boolean).join(", "))];
 }
 

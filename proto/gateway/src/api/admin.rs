@@ -78,6 +78,8 @@ pub(crate) struct Member {
     /// `alive`, `suspect` or `dead`, by gossip. A node that is `down` and `alive` has no link to the
     /// answering node.
     pub(crate) liveness: Option<&'static str>,
+    /// Whether the node votes on the placement map.
+    pub(crate) placement_voter: Option<bool>,
 }
 
 /// A shard of a keyspace.
@@ -202,6 +204,7 @@ impl Caller {
                 host: node.profile_of(&name).and_then(|profile| profile.host),
                 weight: node.profile_of(&name).map(|profile| profile.weight),
                 liveness: node.liveness_of(&name).map(|liveness| liveness.name()),
+                placement_voter: node.is_placement_voter(&name),
                 name,
             };
             Ok(node.node_states().into_iter().map(member).collect())

@@ -142,6 +142,8 @@ fn node_reply(state: &NodeState, node: Option<&Node>) -> Reply {
     }
     let liveness = node.and_then(|node| node.liveness_of(&state.name));
     fields.extend(liveness.map(|it| (Reply::text("liveness"), Reply::bulk(it.name()))));
+    let is_voter = node.and_then(|node| node.is_placement_voter(&state.name));
+    fields.extend(is_voter.map(|it| (Reply::text("placement_voter"), Reply::Integer(it.into()))));
     Reply::Map(fields)
 }
 

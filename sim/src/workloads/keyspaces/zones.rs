@@ -49,6 +49,8 @@ pub(crate) async fn check(world: &Rc<World>) {
     world.note("the operator balances the cluster over its zones");
     let claim = if !probe::run(world, balance).await {
         Some(format!("the profiles are not published and balanced within {SERVE_TIMEOUT:?}"))
+    } else if !probe::run(world, spread_voters).await {
+        Some(format!("the placement voters are not spread over the zones within {SERVE_TIMEOUT:?}"))
     } else if !is_done_within(SERVE_TIMEOUT, converge(world)).await {
         Some(format!("the moves of a balance do not end within {SERVE_TIMEOUT:?}"))
     } else {
@@ -68,6 +70,24 @@ async fn balance() -> bool {
         runtime::sleep(RETRY_PAUSE).await;
     }
     Probe::new(world, 0).ask("EVENKEEL BALANCE").await;
+    true
+}
+
+/// Waits for three or five voters, of which no zone has half.
+async fn spread_voters() -> bool {
+    let world = &*world();
+    let is_spread = |node: Rc<Node>| {
+        let voters = Vec::from_iter(
+            (0..world.hosts.len())
+                .filter(|it| node.is_placement_voter(&host_name(*it)) == Some(true)),
+        );
+        let count_in = |zone| voters.iter().filter(|it| **it % ZONE_COUNT == zone).count();
+        matches!(voters.len(), 3 | 5)
+            && (0..ZONE_COUNT).all(|zone| 2 * count_in(zone) < voters.len())
+    };
+    while ZONE_COUNT <= world.hosts.len() && !running(world).all(is_spread) {
+        runtime::sleep(RETRY_PAUSE).await;
+    }
     true
 }
 

@@ -32,6 +32,7 @@ pub(crate) struct Node {
     host: Option<String>,
     weight: Option<i64>,
     pub(crate) liveness: Option<String>,
+    placement_voter: Option<bool>,
 }
 
 impl Node {
@@ -230,6 +231,7 @@ fn node(reply: &Reply) -> Node {
         host: optional("host"),
         weight: field(reply, "weight").map(integer),
         liveness: optional("liveness"),
+        placement_voter: field(reply, "placement_voter").map(|it| integer(it) == 1),
     }
 }
 
@@ -247,8 +249,17 @@ fn write_nodes(target: &ClusterTarget, nodes: &[Node]) -> Result<(), Failure> {
 fn format_text(nodes: &[Node]) -> String {
     let mut table = vec![
         [
-            "node", "state", "replicas", "clients", "peers", "id", "zone", "host", "weight",
+            "node",
+            "state",
+            "replicas",
+            "clients",
+            "peers",
+            "id",
+            "zone",
+            "host",
+            "weight",
             "liveness",
+            "placement",
         ]
         .map(str::to_owned),
     ];
@@ -270,6 +281,7 @@ fn format_text(nodes: &[Node]) -> String {
             optional(&node.host),
             optional(&node.weight.map(|weight| weight.to_string())),
             optional(&node.liveness),
+            node.placement_voter.map_or("", |it| if it { "voter" } else { "learner" }).to_owned(),
         ]);
     }
     let mut text = String::new();

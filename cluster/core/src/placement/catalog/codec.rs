@@ -39,6 +39,14 @@ struct CatalogProto {
     rebalancing: Option<RebalancingProto>,
     #[prost(fixed64, tag = "7")]
     version_salt: u64,
+    #[prost(fixed64, repeated, tag = "8")]
+    voters: Vec<u64>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct VotersProto {
+    #[prost(fixed64, repeated, tag = "1")]
+    voters: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -152,7 +160,7 @@ struct PrimaryProto {
 struct CommandProto {
     #[prost(uint64, tag = "1")]
     at_epoch: u64,
-    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15")]
+    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16")]
     change: Option<ChangeProto>,
 }
 
@@ -186,6 +194,8 @@ enum ChangeProto {
     FinishSplit(u32),
     #[prost(fixed64, tag = "15")]
     SetVersionSalt(u64),
+    #[prost(message, tag = "16")]
+    SetVoters(VotersProto),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -222,6 +232,7 @@ impl Catalog {
             profiles,
             rebalancing,
             version_salt,
+            voters: self.voters.iter().map(|it| it.0).collect(),
         }
         .encode_to_vec()
     }
@@ -236,6 +247,7 @@ impl Catalog {
             profiles,
             rebalancing,
             version_salt,
+            voters,
         } = CatalogProto::decode(bytes).ok()?;
         let keyspaces = keyspaces.into_iter().map(KeyspaceProto::parse).collect::<Option<_>>()?;
         let profiles = profiles.into_iter().map(ProfileProto::parse).collect();
@@ -249,6 +261,7 @@ impl Catalog {
             profiles,
             rebalancing,
             version_salt,
+            voters: nodes(voters).voters,
         };
         (catalog.encode() == bytes).then_some(catalog)
     }
@@ -276,6 +289,7 @@ impl CatalogCommand {
             }
             Change::FinishSplit(id) => ChangeProto::FinishSplit(id.0.into()),
             Change::SetVersionSalt(salt) => ChangeProto::SetVersionSalt(*salt),
+            Change::SetVoters(it) => ChangeProto::SetVoters(VotersProto { voters: ids(it) }),
             Change::CountFlush => ChangeProto::CountFlush(()),
             Change::Drop(id) => ChangeProto::Drop(id.0.into()),
             Change::SetReplicas(shards) => {
@@ -319,6 +333,7 @@ impl CommandProto {
             ChangeProto::Split(it) => Change::Split(keyspace_id(it.keyspace)?, it.key),
             ChangeProto::FinishSplit(id) => Change::FinishSplit(keyspace_id(id)?),
             ChangeProto::SetVersionSalt(salt) => Change::SetVersionSalt(salt),
+            ChangeProto::SetVoters(it) => Change::SetVoters(nodes(it.voters)),
             ChangeProto::CountFlush(()) => Change::CountFlush,
             ChangeProto::Drop(id) => Change::Drop(keyspace_id(id)?),
             ChangeProto::SetReplicas(updates) => {

@@ -56,6 +56,8 @@ pub enum Change {
     FinishSplit(KeyspaceId),
     /// Sets `Catalog::version_salt`.
     SetVersionSalt(u64),
+    /// Sets `PlacementMap::voters`.
+    SetVoters(Configuration),
 }
 
 impl PlacementMap {
@@ -111,6 +113,7 @@ impl Catalog {
             Change::Split(id, key) => self.get_mut(*id)?.split(key)?,
             Change::FinishSplit(id) => self.get_mut(*id)?.finish_split(),
             Change::SetVersionSalt(salt) => self.version_salt = *salt,
+            Change::SetVoters(new) => self.voters.clone_from(&new.voters),
             Change::CountFlush => self.flush_count = self.flush_count.saturating_add(1),
             Change::Drop(id) => {
                 let index = self.index_of(*id).ok_or(CatalogError::UnknownKeyspace(*id))?;

@@ -56,3 +56,20 @@ fn learner_is_caught_up_when_close_or_keeping_pace() {
     assert!(!has_caught_up(900_000, 300, 297));
     assert!(has_caught_up(900_000, 300, 298), "within the allowed lag");
 }
+
+#[test]
+fn a_permanent_learner_outlasts_commits_and_an_abandoned_promotion() {
+    let alone = Configuration::new(Vec::from([LEADER]));
+    let mut replica = Replica::new(LEADER, alone, Timing::default(), 7, None, Micros(0));
+    drive(&mut replica, Micros(0), Input::Tick);
+    replica.set_learners([LEADER, LEARNER].into());
+    drive(&mut replica, Micros(50_000), Input::Tick);
+    assert!(!replica.catch_up_learner(Micros(50_000), LEARNER, &mut Effects::default()));
+    drive(&mut replica, Micros(9_000_000), Input::Tick);
+    drive(&mut replica, Micros(9_000_000), Input::Propose([(ProposalId(1), Bytes::new())].into()));
+    let status = replica.status();
+    assert_eq!((status.commit, status.learner), (LogIndex(2), None));
+    assert_eq!(status.progress, [(LEARNER, LogIndex(0)), (LEADER, LogIndex(2))]);
+    replica.set_learners([].into());
+    assert_eq!(replica.status().progress.len(), 1);
+}

@@ -1,7 +1,7 @@
 //! Admin commands that add, remove and list nodes.
 //!
 //! **Invariant.** A node is removed only if it has no replica of any shard and a majority of the
-//! remaining nodes is reachable.
+//! remaining voters of the placement group is reachable.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -227,22 +227,25 @@ impl Admin {
         Ok(())
     }
 
-    /// Checks that a majority of the remaining nodes is reachable, which the placement group needs.
+    /// Checks that a majority of the placement group's remaining voters is reachable.
     fn check_majority_without(&self, name: &str) -> Result<(), RequestError> {
         let map = self.placement.map();
-        let others = map.nodes().iter().filter(|node| node.name != name);
+        let voters = map.voters();
+        let role = if voters.voters.len() < map.nodes().len() { " as voters" } else { "" };
+        let others =
+            map.nodes().iter().filter(|node| node.name != name && voters.contains(node.replica));
         let reachable = others.clone().filter(|node| {
             node.replica == self.context.replica() || self.peers.is_connected(&node.name)
         });
         let (count, reachable) = (others.count(), reachable.count());
-        if count == 0 {
+        if count == 0 && map.nodes().len() == 1 {
             return Err(
                 ErrorKind::Rejected.error(format_args!("`{name}` is the cluster's last node"))
             );
         }
         if reachable <= count / 2 {
             return Err(ErrorKind::FailedPrecondition.error(format_args!(
-                "of the {count} nodes that would stay, {reachable} can be reached from here: \
+                "of the {count} nodes that would stay{role}, {reachable} can be reached from here: \
                  bring a node back first, because the placement map cannot change without a \
                  majority"
             )));

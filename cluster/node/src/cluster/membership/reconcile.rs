@@ -59,7 +59,9 @@ fn next_voters(
     let is_removed = |voter: ReplicaId| availability(voter) == Availability::Removed;
     let unwanted = |voter: &ReplicaId| !wanted.contains(*voter);
     let mut leaving: Vec<ReplicaId> = current.voters.iter().copied().filter(unwanted).collect();
-    leaving.sort_by_key(|voter| (*voter == leader, !is_removed(*voter)));
+    leaving.sort_by_key(|voter| {
+        (*voter == leader, !is_removed(*voter), availability(*voter) == Availability::Connected)
+    });
     let mut joining = wanted.voters.iter().copied().filter(|voter| !current.contains(*voter));
     let new = joining.find(|voter| availability(*voter) == Availability::Connected);
     let has_surplus = wanted.voters.len() < current.voters.len();
@@ -159,6 +161,11 @@ mod tests {
             "keeps three replicas until a replacement is connected"
         );
         assert_eq!(next(&[1, 2, 3], &[1, 2], 3), Some(vec![1, 2]));
+        assert_eq!(
+            next(&[1, 2, 3], &[1], 3),
+            Some(vec![1, 2]),
+            "the disconnected one leaves first"
+        );
     }
 
     #[test]
