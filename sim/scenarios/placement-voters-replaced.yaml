@@ -1,4 +1,4 @@
-about: A zone is cut off until its placement voters are replaced; then a voter loses its disk and all nodes lose power.
+about: A zone is cut off until its placement voters are replaced; then a disk and all power fail.
 nodes: 7
 lasts: 21s
 clients: 3
