@@ -160,8 +160,12 @@ async fn ask(world: &World, session: &mut PushSession, lines: &str) -> Option<Op
     };
     match (requests::failure(&text), ErrorKind::of(&text)) {
         (Ok(Outcome::Refused(_)), _) | (_, ErrorKind::OutOfMemory) => return Some(None),
-        // A long reply is kept for a retry only if its transaction writes.
-        (_, ErrorKind::ReplyLost) if lines.starts_with("MULTI\nXINFO") => return Some(None),
+        // A long reply is sure to be kept for a retry only if it hands out elements.
+        (_, ErrorKind::ReplyLost)
+            if !["POP", "MOVE", "XREADGROUP", "CLAIM"].iter().any(|it| lines.contains(it)) =>
+        {
+            ()
+        }
         (Err(_), _) | (_, ErrorKind::ReplyLost) => {
             Client::fail(world, format!("`{lines:.60}` returned `{text}`"))
         }
