@@ -95,7 +95,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: evenkeel, instance: a, kind: no_quorum}
             exp_annotations:
-              summary: a cannot reach a majority of the members.
+              summary: a cannot reach a majority of the placement voters.
               runbook_url: docs/operations/runbook.md#evenkeelnoquorum
 
   - name: EvenkeelShardWithoutLeader

@@ -38,7 +38,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} cannot reach a majority of the members."
+          summary: "{{ $labels.instance }} cannot reach a majority of the placement voters."
           runbook_url: docs/operations/runbook.md#evenkeelnoquorum
       - alert: EvenkeelShardWithoutLeader
         expr: min by (job, keyspace) (evenkeel_keyspace_shards_leaderless) > 0

@@ -30,6 +30,7 @@ mod tests;
 pub mod voters;
 
 use alloc::borrow::ToOwned;
+use alloc::collections::BTreeSet;
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
@@ -457,10 +458,11 @@ impl PlacementMap {
         )?;
         check_count("shards", self.shards.len(), usize::from(SLOT_COUNT))?;
         check_count("keyspaces", self.keyspaces.len(), KEYSPACE_COUNT_MAX)?;
+        let mut names = BTreeSet::new();
         for (index, node) in self.nodes.iter().enumerate() {
             check_name(&node.name)?;
-            let others = &self.nodes[..index];
-            if others.iter().any(|other| other.name == node.name || node.replica <= other.replica) {
+            let is_sorted = self.nodes[..index].last().is_none_or(|it| it.replica < node.replica);
+            if !is_sorted || !names.insert(&node.name) {
                 return Err(MapError::Duplicate(node.name.clone()));
             }
         }

@@ -6,6 +6,7 @@
 //!
 //! | module | responsibility |
 //! | --- | --- |
+//! | `contacts` | who exchanges heartbeats, and whose leases count |
 //! | `leases` | heartbeats, leases, fencing and failure detection |
 //! | `streams` | numbering and acknowledging the batches between two nodes |
 //! | `primary` | the state of a shard on its primary |
@@ -37,6 +38,7 @@ use crate::placement::PlacementMap;
 use crate::placement::catalog::{CatalogCommand, Primary, ShardId, VERSION_CACHE};
 
 pub mod bugs;
+mod contacts;
 mod leases;
 mod primary;
 mod review;
@@ -279,8 +281,12 @@ impl Replicator {
         self.map.catalog().shard(id)?.primary.as_ref()
     }
 
-    /// Returns whether a process is this one or is sending heartbeats.
+    /// Returns whether a process is this one or is sending heartbeats. Of a member that is no contact,
+    /// the voters tell only that some process runs.
     pub fn is_running(&self, process: Process, now: Micros) -> bool {
+        if self.leases.is_indirect(process.node) {
+            return process.run_id != 0 && self.leases.witness_of(process.node, now).is_some();
+        }
         self.leases.is_heard(process.node, now)
             && self.leases.run_id_of(process.node) == process.run_id
     }
@@ -288,6 +294,16 @@ impl Replicator {
     /// Returns whether a node is this one or is sending heartbeats.
     pub fn is_heard(&self, node: ReplicaId, now: Micros) -> bool {
         self.leases.is_heard(node, now)
+    }
+
+    /// Returns whether this node exchanges no heartbeats with a member.
+    pub fn is_indirect(&self, node: ReplicaId) -> bool {
+        self.leases.is_indirect(node)
+    }
+
+    /// If this node exchanges no heartbeats with a member, returns a voter that hears from it.
+    pub fn witness_of(&self, node: ReplicaId, now: Micros) -> Option<ReplicaId> {
+        self.is_indirect(node).then(|| self.leases.witness_of(node, now))?
     }
 
     /// Returns whether a node reports that it lacks a copy for which its map lists it as in sync.
@@ -300,7 +316,7 @@ impl Replicator {
         self.leases.relay_to(node, now).filter(|_| self.is_upgraded())
     }
 
-    /// Returns whether this node has a lease, and so is in contact with a majority.
+    /// Returns whether this node has a lease, and so is in contact with a majority of the voters.
     pub fn has_lease(&self, now: Micros) -> bool {
         self.leases.holds(now)
     }

@@ -1,4 +1,4 @@
-# Number of nodes, at most 32. Raising it joins nodes; see docs/deployment/kubernetes.md before you
+# Number of nodes, at most 128. Raising it joins nodes; see docs/deployment/kubernetes.md before you
 # lower it.
 replicas: 3
 

@@ -58,6 +58,7 @@ mod ring;
 mod scripts;
 mod scrub;
 mod serve;
+mod sparse_cluster;
 mod standalone;
 mod streams;
 mod third_party_clients;

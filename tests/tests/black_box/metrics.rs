@@ -45,10 +45,10 @@ impl Samples {
 }
 
 /// A stopped process. It continues when this is dropped, so that it can exit after a failed test.
-struct Paused(u32);
+pub(crate) struct Paused(u32);
 
 impl Paused {
-    fn new(process_id: u32) -> Paused {
+    pub(crate) fn new(process_id: u32) -> Paused {
         signal(process_id, "STOP");
         Paused(process_id)
     }

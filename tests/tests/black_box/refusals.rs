@@ -186,7 +186,7 @@ fn wrong_settings_are_refused_before_anything_happens() {
     let port = free_ports(3);
     check_refused(&dir, port, &["--set", "log.levle=info"], USAGE, &["did you mean `log.level`?"]);
     check_refused(&dir, port, &["--set", "cluster.shards=0"], USAGE, &["must be 1 to 4096"]);
-    for flags in [&["--nodes", "0"], &["--nodes", "33"], &["--port", "60000"], &["--mode", "both"]]
+    for flags in [&["--nodes", "0"], &["--nodes", "129"], &["--port", "60000"], &["--mode", "both"]]
     {
         assert_eq!(up(&dir, port, flags).code, Some(USAGE));
     }

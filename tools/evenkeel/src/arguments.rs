@@ -92,7 +92,7 @@ pub(crate) enum Command {
 
 #[derive(Debug, Args)]
 pub(crate) struct UpArguments {
-    /// Number of nodes, 1 to 32.
+    /// Number of nodes, 1 to 128.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=NODE_COUNT_MAX as i64))]
     pub nodes: u16,
     /// Directory for the data, configuration and log files of all nodes. Created if missing.

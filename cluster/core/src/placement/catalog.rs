@@ -8,7 +8,7 @@
 //! cannot be mistaken for one of a later keyspace with the same name or number.
 
 use alloc::borrow::ToOwned;
-use alloc::collections::BTreeMap;
+use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::format;
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -155,6 +155,8 @@ pub struct Catalog {
     rebalancing: Rebalancing,
     /// The members that should vote on the map, sorted. Empty if all should.
     pub(super) voters: Vec<ReplicaId>,
+    /// During a change of `voters`, those before it, sorted. Empty otherwise.
+    pub(super) previous_voters: Vec<ReplicaId>,
 }
 
 /// A keyspace and the placement of its shards.
@@ -240,6 +242,7 @@ impl Default for Catalog {
             profiles: BTreeMap::new(),
             rebalancing: Rebalancing::default(),
             voters: Vec::new(),
+            previous_voters: Vec::new(),
         }
     }
 }
@@ -344,6 +347,7 @@ impl Catalog {
         self.profiles.retain(|name, _| remains(name));
         self.rebalancing.excluded.retain(remains);
         self.voters.retain(|voter| *voter != node);
+        self.previous_voters.retain(|voter| *voter != node);
         let mut successors = remaining.iter().map(|node| node.replica).cycle();
         for shard in self.keyspaces.iter_mut().flat_map(|keyspace| &mut keyspace.shards) {
             shard.replicas.voters.retain(|replica| *replica != node);
@@ -355,8 +359,10 @@ impl Catalog {
 
     /// Assigns the shards of `old` to `new`. The primaries stay, because `new` has no data yet.
     pub(super) fn replace_node(&mut self, old: ReplicaId, new: ReplicaId) {
-        self.voters.iter_mut().filter(|it| **it == old).for_each(|it| *it = new);
-        self.voters.sort_unstable();
+        for voters in [&mut self.voters, &mut self.previous_voters] {
+            voters.iter_mut().filter(|it| **it == old).for_each(|it| *it = new);
+            voters.sort_unstable();
+        }
         let shards = self.keyspaces.iter_mut().flat_map(|keyspace| &mut keyspace.shards);
         for shard in shards.filter(|shard| shard.replicas.contains(old)) {
             let others = shard.replicas.voters.iter().copied().filter(|node| *node != old);
@@ -372,20 +378,23 @@ impl Catalog {
         if self.version < VERSION_KEYSPACES && self.last_id != KeyspaceId(0) {
             return Err(CatalogError::VersionTooLow { needed: VERSION_KEYSPACES }.into());
         }
+        let names = BTreeSet::from_iter(map.nodes().iter().map(|node| &node.name));
         for (name, profile) in &self.profiles {
             if self.version < VERSION_PROFILES {
                 return Err(CatalogError::VersionTooLow { needed: VERSION_PROFILES }.into());
             }
-            map.node_named(name).ok_or_else(|| MapError::UnknownName(name.clone()))?;
+            names.get(name).ok_or_else(|| MapError::UnknownName(name.clone()))?;
             profile.validate()?;
         }
         self.rebalancing.validate(map)?;
-        if !self.voters.is_empty() && self.version < VERSION_LEARNERS {
-            return Err(CatalogError::VersionTooLow { needed: VERSION_LEARNERS }.into());
-        } else if !self.voters.is_sorted_by(|a, b| a < b)
-            || self.voters.iter().any(|it| map.node(*it).is_none())
-        {
-            return Err(invalid("the voters of the map must be distinct members"));
+        for voters in [&self.voters, &self.previous_voters] {
+            if !voters.is_empty() && self.version < VERSION_LEARNERS {
+                return Err(CatalogError::VersionTooLow { needed: VERSION_LEARNERS }.into());
+            } else if !voters.is_sorted_by(|a, b| a < b)
+                || voters.iter().any(|it| map.node(*it).is_none())
+            {
+                return Err(invalid("the voters of the map must be distinct members"));
+            }
         }
         let mut previous = KeyspaceId(0);
         for (index, keyspace) in self.keyspaces.iter().enumerate() {

@@ -9,6 +9,9 @@ use super::catalog::{CatalogCommand, Change, VERSION_LEARNERS};
 use super::domains::{Domains, Node, Overlap, positions};
 use crate::consensus::{Configuration, ReplicaId};
 
+/// Up to this many members are all in contact with each other.
+const FULL_MESH_COUNT_MAX: usize = 7;
+
 const COUNT: usize = 5;
 /// The number of voters if only that many can survive the loss of any zone.
 const SPREAD_COUNT: usize = 3;
@@ -35,13 +38,49 @@ impl PlacementMap {
             },
         }
     }
+
+    /// Returns whether the members are in constant contact only with the `grantors` and with the nodes
+    /// that share a shard with them.
+    pub fn is_sparse(&self) -> bool {
+        FULL_MESH_COUNT_MAX < self.nodes().len() && !self.catalog.voters.is_empty()
+    }
+
+    /// Returns the voters, and during a change also the previous ones. A primary's lease needs a
+    /// majority of each set.
+    pub fn grantors(&self) -> Vec<Configuration> {
+        let previous = Configuration { voters: self.catalog.previous_voters.clone() };
+        [self.voters(), previous].into_iter().filter(|it| !it.voters.is_empty()).collect()
+    }
+
+    /// Returns whether a node is in constant contact with every member.
+    pub fn contacts_all(&self, node: ReplicaId) -> bool {
+        !self.is_sparse()
+            || self.catalog.voters.contains(&node)
+            || self.catalog.previous_voters.contains(&node)
+    }
+
+    pub(crate) fn is_changing_voters(&self) -> bool {
+        !self.catalog.previous_voters.is_empty()
+    }
+
+    /// Keeps a large cluster from starting with all founders as voters. Their zones are not known yet.
+    pub(super) fn choose_first_voters(&mut self) {
+        if VERSION_LEARNERS <= self.catalog.version() && FULL_MESH_COUNT_MAX < self.nodes().len() {
+            let mut nodes = Vec::from_iter(self.nodes());
+            nodes.sort_unstable_by_key(|node| (node.name.len(), &node.name));
+            self.catalog.voters =
+                Configuration::new(nodes[..COUNT].iter().map(|it| it.replica).collect()).voters;
+        }
+    }
 }
 
-/// Returns a change to better voters, if there are any. It waits while a voter is `Away`.
+/// Returns a change to better voters, if there are any. It waits while a voter is `Away`, and
+/// until the last change has finished.
 pub fn plan(map: &PlacementMap, health: impl Fn(ReplicaId) -> Health) -> Option<CatalogCommand> {
     let (nodes, current) = (map.nodes(), positions(map, &map.voters()));
     let health = Vec::from_iter(nodes.iter().map(|node| health(node.replica)));
     if map.catalog.version() < VERSION_LEARNERS
+        || map.is_changing_voters()
         || current.iter().any(|it| health[*it] == Health::Away)
     {
         return None;
@@ -111,6 +150,11 @@ mod tests {
         let health = |it: ReplicaId| if down.contains(&it.0) { state } else { Health::Ready };
         if let Some(command) = plan(map, health) {
             map.apply_to_catalog(&CatalogCommand::decode(&command.encode()).unwrap()).unwrap();
+            assert_eq!(PlacementMap::decode(&map.encode()).unwrap().grantors().len(), 2);
+            let again = CatalogCommand { at_epoch: map.epoch(), ..command };
+            assert!(map.apply_to_catalog(&again).is_err());
+            let finish = CatalogCommand { change: Change::FinishVoterChange, ..again };
+            map.apply_to_catalog(&CatalogCommand::decode(&finish.encode()).unwrap()).unwrap();
         }
         assert_eq!(plan(map, health), None);
         PlacementMap::decode(&map.encode()).unwrap().voters().voters.iter().map(|it| it.0).collect()

@@ -17,6 +17,8 @@ pub enum Bug {
     GapUnnoticed,
     /// A primary that has handed over a shard deletes its keys, but stays in the in-sync set.
     HandoverClearsCopy,
+    /// After a change of voters, a majority of the previous ones still suffices for a lease.
+    FormerVotersGrantLeases,
 }
 
 impl Bug {
@@ -26,6 +28,7 @@ impl Bug {
         Bug::OutOfSyncReplicaPromoted,
         Bug::GapUnnoticed,
         Bug::HandoverClearsCopy,
+        Bug::FormerVotersGrantLeases,
     ];
 
     /// Returns the name used on command lines and in reports.
@@ -35,6 +38,7 @@ impl Bug {
             Bug::OutOfSyncReplicaPromoted => "out-of-sync-replica-promoted",
             Bug::GapUnnoticed => "gap-unnoticed",
             Bug::HandoverClearsCopy => "handover-clears-copy",
+            Bug::FormerVotersGrantLeases => "former-voters-grant-leases",
         }
     }
 

@@ -1,15 +1,18 @@
-//! Heartbeats between all members: leases, fencing and failure detection.
+//! Heartbeats between contacts: leases, fencing and failure detection.
 //!
-//! A node serves its shards only while a majority of the members grants it a lease. A member grants
-//! a lease only to a node whose map is at least as new as its own. Its *fence* is the oldest map
-//! epoch that it or any holder of its leases has.
+//! A node serves its shards only while a quorum of the placement voters grants it a lease. A member
+//! grants a lease only to a node whose map is at least as new as its own. Its *fence* is the oldest
+//! map epoch that it or any holder of its leases has.
 //!
-//! **Invariant.** Once the fences of a majority have reached an epoch, no node with an older map
-//! has a lease or can get one. A primary that was appointed at that epoch may then serve.
+//! **Invariant.** Once the fences of a quorum have reached an epoch, no node with an older map has
+//! a lease or can get one. A primary that was appointed at that epoch may then serve. This holds
+//! through a change of voters, because a quorum includes a majority of the previous voters until
+//! their fences have passed the change.
 
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
+use super::contacts::Contacts;
 use super::{Effect, Process};
 use crate::consensus::{Micros, ReplicaId};
 use crate::paxos::timing::Timing;
@@ -31,14 +34,15 @@ pub struct Heartbeat {
     pub map_epoch: u64,
     /// No node with a map older than this epoch has a lease from the sender or will get one.
     pub fence: u64,
-    /// The sender has a lease from a majority.
+    /// The sender has a lease from a quorum.
     pub has_lease: bool,
     /// The sender is shutting down.
     pub is_stopping: bool,
     /// The members that the sender suspects to have failed. It includes itself while it lacks a
     /// copy for which its map lists it as in sync.
     pub suspects: Vec<ReplicaId>,
-    /// The `Catalog::flush_count` for which the sender has cleared its local keyspaces.
+    /// The `Catalog::flush_count` for which the sender has cleared its local keyspaces. Towards a
+    /// node that is not in contact with all members, a voter speaks for all that have not failed.
     pub flush_count: u64,
 }
 
@@ -51,13 +55,13 @@ pub struct Grant {
     pub sent_at: Micros,
 }
 
-/// What this node knows about a member.
+/// What this node knows about a member. It is the default for one that is no contact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Status {
     /// The member's process, or 0 if it has sent nothing.
     pub(super) run_id: u64,
     pub(super) map_epoch: u64,
-    /// A majority suspects it, or it is not a member.
+    /// A quorum suspects it, or it is not a member.
     pub(super) has_failed: bool,
     pub(super) is_stopping: bool,
     /// See `Leases::lacks_copies`.
@@ -73,13 +77,15 @@ pub(super) struct Leases {
     /// Leases that the node's previous process granted have expired at this time.
     old_grants_until: Micros,
     is_started: bool,
-    members: Vec<ReplicaId>,
+    contacts: Contacts,
     /// The other members, and former members that may still have a lease from this node.
     peers: BTreeMap<ReplicaId, Peer>,
     /// This node's state, without `sent_at` and `grant`.
     own: Heartbeat,
-    /// The value of `own` that was last sent to all members.
+    /// The value of `own` that was last sent to all contacts.
     announced: Heartbeat,
+    /// The lowest flush count of this node and of its contacts that have not failed.
+    flushed_everywhere: u64,
     ticks: u64,
     lease_until: Micros,
     fenced_epoch: u64,
@@ -105,7 +111,8 @@ impl Leases {
             timing,
             old_grants_until: now.plus(duration(&timing)),
             is_started: false,
-            members: Vec::new(),
+            contacts: Contacts::default(),
+            flushed_everywhere: 0,
             peers: BTreeMap::new(),
             own: Heartbeat { run_id: me.run_id, ..Heartbeat::default() },
             announced: Heartbeat::default(),
@@ -127,7 +134,7 @@ impl Leases {
         now < self.lease_until
     }
 
-    /// Returns the highest epoch that the fences of a majority have reached.
+    /// Returns the highest epoch that the fences of a quorum have reached.
     #[inline]
     pub(super) fn fenced_epoch(&self) -> u64 {
         self.fenced_epoch
@@ -135,12 +142,16 @@ impl Leases {
 
     pub(super) fn set_map(&mut self, map: &PlacementMap, now: Micros) {
         self.own.map_epoch = map.epoch();
-        self.members = map.nodes().iter().map(|node| node.replica).collect();
+        let before = Vec::from_iter(self.contacts.peers());
+        self.contacts.set_map(self.me.node, map);
         self.peers.retain(|node, peer| map.node(*node).is_some() || now < peer.granted_until);
-        for node in self.members.iter().filter(|node| **node != self.me.node) {
+        for node in map.nodes().iter().map(|it| it.replica).filter(|it| *it != self.me.node) {
             let granted_until = self.old_grants_until;
             let new = || Peer { granted_until, healthy_at: now, ..Peer::default() };
-            self.peers.entry(*node).or_insert_with(new);
+            let peer = self.peers.entry(node).or_insert_with(new);
+            if self.contacts.is_peer(node) && before.binary_search(&node).is_err() {
+                peer.healthy_at = now;
+            }
         }
     }
 
@@ -168,6 +179,14 @@ impl Leases {
         self.ticks += 1;
         if self.ticks.is_multiple_of(TICKS_PER_HEARTBEAT) {
             self.announced.run_id = 0;
+            for (node, peer) in &mut self.peers {
+                if peer.latest.run_id != 0
+                    && peer.heard_until <= now
+                    && !self.contacts.is_peer(*node)
+                {
+                    peer.latest = Heartbeat::default();
+                }
+            }
         }
         self.announce(now, effects);
     }
@@ -181,7 +200,7 @@ impl Leases {
     ) {
         self.excuse_peers_without_lease(now);
         let (lease, usable) = (duration(&self.timing), usable_duration(&self.timing));
-        let is_accepted = self.is_started && self.members.contains(&from);
+        let is_accepted = self.is_started && self.contacts.is_member(from);
         let Some(peer) = self.peers.get_mut(&from).filter(|_| is_accepted) else { return };
         let is_same_process = heartbeat.run_id == peer.latest.run_id;
         let order = |it: &Heartbeat| (it.sent_at, it.map_epoch);
@@ -208,8 +227,8 @@ impl Leases {
         }
     }
 
-    /// Updates this node's state, and sends it to all members if it has changed. Returns whether it
-    /// has.
+    /// Updates this node's state, and sends it to all contacts if it has changed. Returns whether
+    /// it has.
     pub(super) fn announce(&mut self, now: Micros, effects: &mut Vec<Effect>) -> bool {
         if !self.is_started {
             return false;
@@ -218,18 +237,23 @@ impl Leases {
         let holders = self.peers.values().filter(|peer| now < peer.granted_until);
         let fence = holders.map(|peer| peer.latest.map_epoch).fold(self.own.map_epoch, u64::min);
         self.own.fence = self.own.fence.max(fence);
-        let fenced_epoch = self.of_majority(self.own.fence, |peer| peer.latest.fence);
-        self.fenced_epoch = self.fenced_epoch.max(fenced_epoch);
-        self.lease_until = Micros(self.of_majority(u64::MAX, |peer| peer.lease_until.0));
+        let fenced_epoch = self.of_quorum(self.own.fence, |peer| peer.latest.fence);
+        // A newer map may have other voters.
+        self.fenced_epoch = self.fenced_epoch.max(fenced_epoch.min(self.own.map_epoch));
+        self.lease_until = Micros(self.of_quorum(u64::MAX, |peer| peer.lease_until.0));
         self.own.has_lease = self.holds(now);
         let lacks_copies = self.lacks_copies(self.me.node);
-        self.own.suspects = self.others().filter(|node| self.is_suspect(*node, now)).collect();
+        self.own.suspects =
+            self.contacts.peers().filter(|node| self.is_suspect(*node, now)).collect();
         self.set_lacks_copies(lacks_copies);
         if self.own == self.announced {
             return false;
         }
         self.announced = self.own.clone();
-        self.others().for_each(|node| self.send(node, now, effects));
+        if self.flushed_everywhere < self.own.flush_count {
+            self.flushed_everywhere = self.flush_counts(now).map(|it| it.1).min().unwrap_or(0);
+        }
+        self.contacts.peers().for_each(|node| self.send(node, now, effects));
         true
     }
 
@@ -240,6 +264,20 @@ impl Leases {
 
     pub(super) fn is_heard(&self, node: ReplicaId, now: Micros) -> bool {
         node == self.me.node || self.peers.get(&node).is_some_and(|peer| now < peer.heard_until)
+    }
+
+    /// Returns whether a member is no contact, so that this node knows of it only through the voters.
+    pub(super) fn is_indirect(&self, node: ReplicaId) -> bool {
+        node != self.me.node && !self.contacts.is_peer(node) && self.contacts.is_member(node)
+    }
+
+    /// Returns an available node that is in contact with a member and does not suspect it.
+    pub(super) fn witness_of(&self, node: ReplicaId, now: Micros) -> Option<ReplicaId> {
+        self.contacts.hubs().find(|other| {
+            ![node, self.me.node].contains(other)
+                && !self.suspects(*other, node)
+                && self.status(*other, now).is_available
+        })
     }
 
     /// Returns whether a node has not reported a lease for `failure_timeout`.
@@ -264,19 +302,19 @@ impl Leases {
             // If the node has failed, the others have reported that by now.
             false => self.timing.lease < now.since(peer.heard_until),
         };
-        if !is_cut_off {
+        if !is_cut_off || self.is_indirect(node) {
             return None;
         }
-        let can_relay = |other: &ReplicaId| {
-            *other != node && !self.suspects(*other, node) && self.status(*other, now).is_available
-        };
-        self.others().find(can_relay)
+        self.witness_of(node, now)
     }
 
     pub(super) fn status(&self, node: ReplicaId, now: Micros) -> Status {
-        let Some(latest) = self.latest(node).filter(|_| self.members.contains(&node)) else {
+        let Some(latest) = self.latest(node).filter(|_| self.contacts.is_member(node)) else {
             return Status { has_failed: true, ..Status::default() };
         };
+        if self.is_indirect(node) {
+            return Status::default();
+        }
         // One node's suspicion is not enough. Two nodes that cannot reach each other would take
         // each other's shards again and again.
         let suspects =
@@ -285,7 +323,7 @@ impl Leases {
         Status {
             run_id: latest.run_id,
             map_epoch: latest.map_epoch,
-            has_failed: self.is_suspect(node, now) && self.of_majority(1, suspects) == 1,
+            has_failed: self.is_suspect(node, now) && self.of_quorum(1, suspects) == 1,
             is_stopping: latest.is_stopping,
             lacks_copies: self.lacks_copies(node),
             is_available: is_reachable && latest.has_lease && !latest.is_stopping,
@@ -293,11 +331,21 @@ impl Leases {
     }
 
     pub(super) fn behind_flush(&self, count: u64, now: Micros) -> Vec<ReplicaId> {
-        let is_behind = |node: &ReplicaId| {
-            self.latest(*node).is_some_and(|latest| latest.flush_count < count)
-                && !self.status(*node, now).has_failed
-        };
-        self.members.iter().copied().filter(is_behind).collect()
+        // One voter's word for all members suffices, since another may lack a link to one of them.
+        let mut of_hubs = self.contacts.hubs().filter_map(|node| self.latest(node));
+        let is_confirmed = !self.contacts.is_hub(self.me.node)
+            && of_hubs.any(|it| it.map_epoch == self.own.map_epoch && count <= it.flush_count);
+        self.flush_counts(now).filter(|it| !is_confirmed && it.1 < count).map(|it| it.0).collect()
+    }
+
+    /// Returns the flush counts of this node and its contacts, except those that have failed.
+    fn flush_counts(&self, now: Micros) -> impl Iterator<Item = (ReplicaId, u64)> {
+        let nodes = self
+            .contacts
+            .peers()
+            .chain([self.me.node])
+            .filter(move |it| !self.status(*it, now).has_failed);
+        nodes.filter_map(|it| Some((it, self.latest(it)?.flush_count)))
     }
 
     /// Restarts the failure timeouts while this node has no lease, because it is then the one that
@@ -319,25 +367,17 @@ impl Leases {
         }
     }
 
-    fn others(&self) -> impl Iterator<Item = ReplicaId> {
-        self.members.iter().copied().filter(|node| *node != self.me.node)
-    }
-
-    /// Returns the highest value that a majority of the members has reached, or 0 if this node is
-    /// not a member.
-    fn of_majority(&self, own: u64, of_peer: impl Fn(&Peer) -> u64) -> u64 {
-        if !self.members.contains(&self.me.node) {
-            return 0;
-        }
-        let value = |node| self.peers.get(node).map_or(own, &of_peer);
-        let mut values: Vec<u64> = self.members.iter().map(value).collect();
-        values.sort_unstable();
-        values[(values.len() - 1) / 2]
+    fn of_quorum(&self, own: u64, of_peer: impl Fn(&Peer) -> u64) -> u64 {
+        self.contacts.of_quorum(|node| self.peers.get(&node).map_or(own, &of_peer))
     }
 
     fn send(&self, to: ReplicaId, now: Micros, effects: &mut Vec<Effect>) {
         let grant = self.peers.get(&to).and_then(|peer| peer.grant);
-        effects.push(Effect::Heartbeat(to, Heartbeat { sent_at: now, grant, ..self.own.clone() }));
+        let mut heartbeat = Heartbeat { sent_at: now, grant, ..self.own.clone() };
+        if self.contacts.is_hub(self.me.node) && !self.contacts.is_hub(to) {
+            heartbeat.flush_count = self.flushed_everywhere;
+        }
+        effects.push(Effect::Heartbeat(to, heartbeat));
     }
 }
 

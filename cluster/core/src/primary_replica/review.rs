@@ -66,14 +66,25 @@ impl Replicator {
         let mut changes = self.plan_handovers();
         let handed_over: BTreeSet<ShardId> = changes.iter().map(|(id, _)| *id).collect();
         self.plan_in_sync_sets(&handed_over, &refilling, &mut changes);
-        self.plan_failovers(&mut changes);
-        self.review.is_settled =
-            changes.is_empty() && refilling.is_empty() && !self.review.awaits_acks;
-        if !changes.is_empty() {
-            self.review.is_proposing = true;
-            let change = Change::SetPrimaries(changes);
-            effects.push(Effect::Propose(CatalogCommand { at_epoch: self.map.epoch(), change }));
+        // Only these nodes know the state of every member.
+        let is_hub = self.map.contacts_all(self.me.node);
+        if is_hub {
+            self.plan_failovers(&mut changes);
         }
+        let awaits_fences = is_hub && self.map.is_changing_voters();
+        self.review.is_settled = changes.is_empty()
+            && refilling.is_empty()
+            && !self.review.awaits_acks
+            && !awaits_fences;
+        let change = if !changes.is_empty() {
+            Change::SetPrimaries(changes)
+        } else if awaits_fences && self.map.epoch() <= self.leases.fenced_epoch() {
+            Change::FinishVoterChange
+        } else {
+            return;
+        };
+        self.review.is_proposing = true;
+        effects.push(Effect::Propose(CatalogCommand { at_epoch: self.map.epoch(), change }));
     }
 
     /// On a stopping node, gives each shard without an available replica another node to move to.

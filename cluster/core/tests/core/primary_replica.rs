@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use evenkeel_core::consensus::{Micros, ReplicaId};
+use evenkeel_core::consensus::{Configuration, Micros, ReplicaId};
 use evenkeel_core::paxos::timing::Timing;
 use evenkeel_core::placement::catalog::{
     CatalogCommand, Change, KeyspaceId, ShardId, VERSION_CACHE,
@@ -70,6 +70,12 @@ impl Model {
 
     fn change(&mut self, change: Change) {
         self.map.apply_to_catalog(&CatalogCommand { at_epoch: self.map.epoch(), change }).unwrap();
+    }
+
+    fn set_voters(&mut self, indexes: impl IntoIterator<Item = u64>) {
+        self.change(Change::SetVoters(Configuration::new(
+            indexes.into_iter().map(|it| ReplicaId(it + 1)).collect(),
+        )));
     }
 
     fn isolate(&mut self, node: usize) {
@@ -429,5 +435,62 @@ fn a_stopping_primary_without_a_replica_moves_its_shards_to_another_node() {
         model.run(3 * STEPS_PER_SECOND);
         model.assert_is_settled();
         model.assert_all_values_are_served();
+    }
+}
+
+#[test]
+fn no_change_of_voters_lets_two_primaries_serve() {
+    for seed in 0..12 {
+        println!("seed {seed}");
+        let mut model = Model::new(seed, 9);
+        model.has_faults = true;
+        for _ in 0..20 {
+            if model.map.grantors().len() == 1 {
+                let first = model.below(7);
+                model.set_voters(first..first + 3);
+            }
+            model.run(STEPS_PER_SECOND / 2);
+        }
+        (model.has_faults, model.blocked, model.paused) = (false, BTreeSet::new(), None);
+        model.run(4 * STEPS_PER_SECOND);
+        model.assert_is_settled();
+        assert_eq!(model.map.grantors().len(), 1);
+    }
+}
+
+#[test]
+fn new_voters_depose_no_primary_while_the_previous_ones_renew_its_lease() {
+    let mut model = Model::new(1, 9);
+    model.set_voters(0..3);
+    model.run(2 * STEPS_PER_SECOND);
+    model.write_all();
+    model.blocked.extend((0..3).flat_map(|a| (3..9).flat_map(move |b| [(a, b), (b, a)])));
+    model.set_voters(6..9);
+    model.run(2 * STEPS_PER_SECOND);
+    assert_eq!((model.server(shard(0)), model.map.grantors().len()), (Some(1), 2));
+    model.blocked.clear();
+    model.run(3 * STEPS_PER_SECOND);
+    model.assert_is_settled();
+    assert_eq!(model.map.grantors().len(), 1);
+}
+
+#[test]
+fn the_voters_report_the_members_that_are_no_contacts() {
+    let mut model = Model::new(1, 20);
+    model.set_voters(0..3);
+    model.run(3 * STEPS_PER_SECOND);
+    let is_indirect = |it: &usize| model.nodes[10].core.is_indirect(model.nodes[*it].process.node);
+    let far = (3..20).find(is_indirect).unwrap();
+    model.blocked.extend([(0, 19), (19, 0)]);
+    (0..20)
+        .filter(|it| *it != far)
+        .for_each(|it| _ = model.input(it, Input::LocalKeyspacesCleared(1)));
+    for is_up in [true, false] {
+        model.run(STEPS_PER_SECOND);
+        let (core, now, process) = (&model.nodes[10].core, model.now(10), model.nodes[far].process);
+        assert!(!core.is_heard(process.node, now));
+        assert_eq!(core.is_running(process, now), is_up);
+        assert_eq!(core.behind_flush(1, now).is_empty(), !is_up);
+        model.isolate(far);
     }
 }

@@ -168,7 +168,8 @@ async fn determine_identity(
             Verdict::NotAMember => log.update([not_a_member(&config.name)]),
             Verdict::Unknown => log.update(others.iter().filter_map(OtherMember::finding)),
         }
-        runtime::sleep(RETRY_PAUSE).await;
+        // In each round, every member sends its whole map.
+        runtime::sleep(RETRY_PAUSE * (1 + others.len() as u32 / 8)).await;
     }
     let addresses = resolve_own_addresses(config).await;
     check_name_is_unused(config, log.security, addresses).await?;
@@ -326,7 +327,8 @@ async fn query_all(
     others: &mut [OtherMember],
 ) -> (Verdict, Option<PlacementMap>) {
     let mut verdict = Verdict::InitialMember;
-    let mut earliest = initial_map(&config.cluster).ok().map(|map| (true, map));
+    let ours = initial_map(&config.cluster).ok();
+    let mut earliest = ours.clone().map(|map| (true, map));
     let addresses = OwnAddresses {
         peer: own_member(config).peer.initial_address(),
         client: own_member(config).client.initial_address(),
@@ -349,9 +351,15 @@ async fn query_all(
         }
         earliest = earliest
             .into_iter()
-            .chain(map)
-            .min_by_key(|(is_bootstrapping, map)| (*is_bootstrapping, map.epoch(), map.encode()));
-        match answer.map_or(Verdict::Unknown, |reply| interpret_reply(config, &reply)) {
+            .chain(map.filter(|it| !it.0 || Some(&it.1) != ours.as_ref()))
+            .min_by(|a, b| {
+                (a.0, a.1.epoch())
+                    .cmp(&(b.0, b.1.epoch()))
+                    .then_with(|| a.1.encode().cmp(&b.1.encode()))
+            });
+        match answer
+            .map_or(Verdict::Unknown, |reply| interpret_reply(config, ours.as_ref(), &reply))
+        {
             verdict @ (Verdict::MustJoin | Verdict::ConfigMismatch) => return (verdict, None),
             // A member that does not answer may have seen this node. `NotAMember` holds regardless.
             Verdict::NotAMember => verdict = Verdict::NotAMember,
@@ -364,7 +372,7 @@ async fn query_all(
 
 /// Interprets one member's answer. An answer without a map comes from a bootstrapping member of an
 /// earlier release.
-fn interpret_reply(config: &NodeConfig, reply: &JoinReply) -> Verdict {
+fn interpret_reply(config: &NodeConfig, ours: Option<&PlacementMap>, reply: &JoinReply) -> Verdict {
     if reply.refused == REFUSED_AS_KNOWN {
         return Verdict::MustJoin;
     }
@@ -374,8 +382,7 @@ fn interpret_reply(config: &NodeConfig, reply: &JoinReply) -> Verdict {
     let Ok(map) = PlacementMap::decode(&reply.placement) else { return Verdict::Unknown };
     match map.node_named(&config.name) {
         Some(node) if node.replica == initial_replica_id(config.cluster.id, &config.name) => {
-            let ours = initial_map(&config.cluster).ok();
-            let agrees = ours.is_none_or(|ours| may_derive_from(&map, &ours, config.cluster.id));
+            let agrees = ours.is_none_or(|ours| may_derive_from(&map, ours, config.cluster.id));
             if agrees { Verdict::InitialMember } else { Verdict::ConfigMismatch }
         }
         // This node was admitted earlier but did not persist its identity.

@@ -41,6 +41,9 @@ const REMOVED_GRACE_US: u64 = 5_000_000;
 /// each member before it asks again.
 const JOIN_LIFETIME_US: u64 = 5_000_000;
 
+/// About this many nodes try to publish their settings at one time.
+const PUBLISHER_COUNT: usize = 8;
+
 /// Why a node that may join is not admitted, and the remedy.
 pub(super) const ADMISSION_NEEDS_QUORUM: &str = "a node with an empty data directory can join only \
     while a majority of the members run with their data; start them, or, if a majority has lost \
@@ -159,12 +162,16 @@ impl Membership {
     /// only its own.
     pub(crate) fn publish_settings(self: &Rc<Self>) {
         let map = self.placement.map();
-        if let Some(command) =
-            address_command(&map, self.context.replica(), self.peers.advertised())
-        {
-            self.propose(command.encode());
-        } else if let Some(command) = self.profile_command(&map) {
-            self.propose(command.encode());
+        let command = address_command(&map, self.context.replica(), self.peers.advertised())
+            .map(|it| it.encode());
+        let Some(command) = command.or_else(|| Some(self.profile_command(&map)?.encode())) else {
+            return;
+        };
+        // All initial members publish at once, and only one change of each epoch succeeds.
+        let waiting = map.nodes().iter().filter(|it| map.catalog().profile(&it.name).is_none());
+        let one_in = waiting.count().div_ceil(PUBLISHER_COUNT) as u64;
+        if one_in <= 1 || runtime::random_u64().is_multiple_of(one_in) {
+            self.propose(command);
         }
     }
 

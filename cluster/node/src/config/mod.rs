@@ -20,7 +20,7 @@ pub const SHARD_COUNT_DEFAULT: u32 = 64;
 pub const SHARD_COUNT_MAX: u32 = 4096;
 
 /// Maximum number of nodes in a cluster. Each shard has replicas on up to three of them.
-pub const NODE_COUNT_MAX: usize = 32;
+pub const NODE_COUNT_MAX: usize = 128;
 
 /// Maximum number of nodes below `VERSION_PROFILES`.
 pub(crate) const NODE_COUNT_MAX_OLD: usize = 7;

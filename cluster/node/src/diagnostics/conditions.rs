@@ -44,7 +44,7 @@ pub struct ReportedCondition {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum ConditionKind {
-    /// This node cannot reach a majority of the members.
+    /// This node cannot reach a majority of the placement voters.
     NoQuorum,
     /// A shard or the placement group has no leader.
     NoLeader,
@@ -184,6 +184,15 @@ impl ConditionTracker {
 pub(crate) fn quoted(names: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let names: Vec<String> = names.into_iter().map(|name| format!("`{}`", name.as_ref())).collect();
     names.join(", ")
+}
+
+/// Like `quoted`, but only counts the names after the first few.
+pub(crate) fn list_names(names: &[impl AsRef<str>]) -> String {
+    const LISTED_NAME_COUNT_MAX: usize = 8;
+    match names.split_at_checked(LISTED_NAME_COUNT_MAX) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", quoted(first), rest.len()),
+        _ => quoted(names),
+    }
 }
 
 /// Replaces control characters, because a finding can quote text that a peer sent.

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 
 /// Maximum number of names, twice that of the largest cluster. They come from the network, and need
 /// not be those of members.
-const NAME_COUNT_MAX: usize = 64;
+const NAME_COUNT_MAX: usize = 256;
 
 /// Maximum length of a recorded name, in characters.
 const NAME_LENGTH_MAX: usize = 255;
@@ -29,7 +29,9 @@ impl<T: Clone + PartialEq> RecentEvents<T> {
     pub(crate) fn record(&self, now_us: u64, name: &str, event: T) -> bool {
         let name: String = name.chars().take(NAME_LENGTH_MAX).collect();
         let mut events = self.events.borrow_mut();
-        events.retain(|_, (_, expiry_us)| now_us < *expiry_us);
+        if events.get(&name).is_none_or(|(_, expiry_us)| *expiry_us <= now_us) {
+            events.retain(|_, (_, expiry_us)| now_us < *expiry_us);
+        }
         if events.len() == NAME_COUNT_MAX && !events.contains_key(&name) {
             return false;
         }
@@ -57,7 +59,7 @@ mod tests {
         assert!(events.record(5, "a", 2));
         assert_eq!(events.current(14), [("a".to_owned(), 2)]);
         assert_eq!(events.current(15), []);
-        for number in 0..100 {
+        for number in 0..2 * NAME_COUNT_MAX {
             events.record(20, &number.to_string(), 0);
         }
         assert_eq!(events.current(20).len(), NAME_COUNT_MAX);

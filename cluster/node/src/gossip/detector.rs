@@ -5,6 +5,7 @@
 //! Time is counted in ticks. The timeouts of a slow or paused node therefore stretch, and it does not
 //! blame its own delay on the others.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::time::Duration;
 
@@ -25,6 +26,10 @@ const PROBE_PERIOD: Duration = Duration::from_millis(300);
 /// How long a suspect has to refute the suspicion.
 const SUSPICION_TIMEOUT: Duration = Duration::from_secs(2);
 const EXCHANGE_PERIOD: Duration = Duration::from_millis(500);
+/// A table grows with the cluster. Above this many members, whole tables are sent less often in
+/// proportion, except during `START_PERIOD`.
+const SMALL_TABLE_COUNT_MAX: usize = 10;
+const START_PERIOD: Duration = Duration::from_secs(2);
 const FAN_OUT: NonZeroUsize = NonZeroUsize::new(3).expect("it is not zero");
 
 /// Packets to send, each with its recipient.
@@ -70,6 +75,11 @@ impl Detector {
         self.swim.iter_membership_state().find(|it| it.id().addr() == node).map(Member::state)
     }
 
+    /// Returns the states of all other members.
+    pub(super) fn states(&self) -> BTreeMap<ReplicaId, State> {
+        self.swim.iter_membership_state().map(|it| (it.id().addr(), it.state())).collect()
+    }
+
     /// Advances the time by `TICK`. `members` are the other members of the map.
     pub(super) fn tick(&mut self, members: Vec<ReplicaId>) -> Outbox {
         if members != self.members {
@@ -91,10 +101,7 @@ impl Detector {
         let mut outbox = self.take_effects();
         if self.next_exchange <= self.now && !self.members.is_empty() {
             self.next_exchange = self.now + EXCHANGE_PERIOD;
-            let chosen = self.members[self.random.random_range(0..self.members.len())];
-            let is_due =
-                |it: &&ReplicaId| **it == chosen || self.state_of(**it) != Some(State::Alive);
-            outbox.extend(self.members.iter().filter(is_due).map(|to| (*to, self.table(true))));
+            outbox.extend(self.exchange_tables());
         }
         outbox
     }
@@ -105,7 +112,8 @@ impl Detector {
             false => log_error(self.swim.handle_data(&packet.swim, &mut self.effects)),
         }
         let mut outbox = self.take_effects();
-        outbox.extend(packet.wants_table.then(|| (from, self.table(false))));
+        let is_whole = 2 < packet.table.len();
+        outbox.extend(packet.wants_table.then(|| (from, self.table(from, is_whole, false))));
         outbox
     }
 
@@ -135,10 +143,28 @@ impl Detector {
         log_error(self.swim.apply_many(members.into_iter(), pass_on, &mut self.effects));
     }
 
-    fn table(&self, wants_table: bool) -> Packet {
+    /// Sends the table to a random member, and to each member that is not alive.
+    fn exchange_tables(&mut self) -> Outbox {
+        let count = self.members.len();
+        let chosen = self.members[self.random.random_range(0..count)];
+        let is_due = count <= SMALL_TABLE_COUNT_MAX
+            || self.now < START_PERIOD
+            || self.random.random_range(0..count) < SMALL_TABLE_COUNT_MAX;
+        let (chosen, states) = (is_due.then_some(chosen), self.states());
+        let recipients = self
+            .members
+            .iter()
+            .copied()
+            .filter(|it| Some(*it) == chosen || states.get(it) != Some(&State::Alive));
+        recipients.map(|to| (to, self.table(to, Some(to) == chosen, true))).collect()
+    }
+
+    /// Unless `is_whole`, a large table is reduced to the entries of its sender and its recipient.
+    fn table(&self, to: ReplicaId, is_whole: bool, wants_table: bool) -> Packet {
+        let is_whole = is_whole || self.members.len() <= SMALL_TABLE_COUNT_MAX;
+        let is_listed = |node| (is_whole || node == to) && self.members.contains(&node);
         let own = Member::alive(*self.swim.identity());
-        let others =
-            self.swim.iter_membership_state().filter(|it| self.members.contains(&it.id().addr()));
+        let others = self.swim.iter_membership_state().filter(|it| is_listed(it.id().addr()));
         Packet {
             table: others.chain([&own]).map(Entry::of).collect(),
             wants_table,

@@ -58,9 +58,10 @@ impl Gossip {
                 detector.get_or_insert_with(|| Detector::new(own, runtime::random_u64()));
             self.send(detector.tick(others.clone().map(|node| node.replica).collect()));
         }
+        let states = detector.as_ref().map(Detector::states).unwrap_or_default();
         let mut failing = BTreeMap::new();
         for node in others {
-            let state = detector.as_ref().and_then(|detector| detector.state_of(node.replica));
+            let state = states.get(&node.replica);
             let liveness = match (state, self.peers.is_responsive(node.replica)) {
                 (Some(State::Alive), _) | (None, true) => Liveness::Alive,
                 (Some(State::Down), false) => Liveness::Dead,

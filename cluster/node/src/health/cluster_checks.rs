@@ -7,7 +7,7 @@ use evenkeel_core::consensus::ReplicaId;
 
 use crate::cluster::Membership;
 use crate::context::{DEFAULT_ID, NodeContext, PLACEMENT_GROUP, keyspace_of, shard_of};
-use crate::diagnostics::conditions::{ConditionKind, Finding, quoted};
+use crate::diagnostics::conditions::{ConditionKind, Finding, list_names};
 use crate::health::LeaderReports;
 use crate::placement::Placement;
 use crate::transport::{Peers, Refusals};
@@ -54,16 +54,21 @@ impl ClusterChecks {
         findings
     }
 
-    /// Checks that this node reaches a majority. The reason names no node, because clients see it
-    /// without a login.
+    /// Checks that this node reaches a majority of the members or of the placement voters. The reason
+    /// names no node, because clients see it without a login.
     pub(crate) fn check_quorum(&self) -> Result<(), String> {
         let map = self.placement.map();
         let reachable = map.nodes().iter().filter(|it| self.placement.is_responsive(it.replica));
         let (reachable, count) = (reachable.count(), map.nodes().len());
-        if reachable <= count / 2 {
+        if reachable <= count / 2 && !self.reaches_most_voters() {
             return Err(format!("no quorum: the node reaches {reachable} of {count} members"));
         }
         Ok(())
+    }
+
+    fn reaches_most_voters(&self) -> bool {
+        let voters = self.placement.map().voters().voters;
+        voters.len() / 2 < voters.iter().filter(|it| self.placement.is_responsive(**it)).count()
     }
 
     /// Checks that the placement group and the shards of `default` have leaders.
@@ -84,18 +89,35 @@ impl ClusterChecks {
         down.sort_unstable();
         let mut findings: Vec<Finding> = down.iter().map(|name| self.peer_down(name)).collect();
         let (count, reachable) = (map.nodes().len(), map.nodes().len() - down.len());
-        if reachable <= count / 2 {
+        if reachable <= count / 2 && !self.reaches_most_voters() {
             let message = format!(
                 "no quorum: `{}` reaches {reachable} of {count} members, including itself, and a \
                  majority is {}; restore the connection to {}, or start them on their own data \
                  directories",
                 self.context.config().name,
                 count / 2 + 1,
-                quoted(down),
+                list_names(&down),
             );
             findings.push(Finding::new(ConditionKind::NoQuorum, message));
+        } else {
+            findings.extend(map.grantors().iter().find_map(|set| self.check_voters(&set.voters)));
         }
         findings
+    }
+
+    fn check_voters(&self, voters: &[ReplicaId]) -> Option<Finding> {
+        let down =
+            Vec::from_iter(voters.iter().copied().filter(|it| !self.placement.is_responsive(*it)));
+        (voters.len() <= 2 * down.len()).then(|| {
+            let message = format!(
+                "no quorum: primary-replica keyspaces and changes of the placement need a majority \
+                 of {} placement voters; restore the connection to {}, or start them on their own \
+                 data directories",
+                voters.len(),
+                list_names(&self.placement.names(&down))
+            );
+            Finding::new(ConditionKind::NoQuorum, message)
+        })
     }
 
     fn peer_down(&self, name: &str) -> Finding {
@@ -146,7 +168,7 @@ impl ClusterChecks {
                 .to_owned()
         } else {
             let names = self.placement.names(&Vec::from_iter(down));
-            format!("the unreachable voters are {}", quoted(names))
+            format!("the unreachable voters are {}", list_names(&names))
         };
         let by_keyspace =
             leaderless.chunk_by(|one, other| keyspace_of(*one) == keyspace_of(*other));

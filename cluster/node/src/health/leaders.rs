@@ -35,6 +35,7 @@ pub(crate) struct LeaderReports {
     changes: Cell<u64>,
     /// The groups in this node's last report.
     reported: RefCell<Vec<u32>>,
+    unsent: Cell<Option<StatusReply>>,
     /// The value of `Groups::role_changes` when `reported` was last compared with the groups.
     role_changes: Cell<u64>,
     next_report_us: Cell<u64>,
@@ -66,6 +67,7 @@ impl LeaderReports {
             claims: RefCell::default(),
             changes: Cell::default(),
             reported: RefCell::default(),
+            unsent: Cell::default(),
             role_changes: Cell::default(),
             next_report_us: Cell::default(),
         })
@@ -134,6 +136,11 @@ impl LeaderReports {
         }
     }
 
+    /// Returns a new report that is left to gossip.
+    pub(super) fn take_unsent(&self) -> Option<StatusReply> {
+        self.unsent.take()
+    }
+
     fn send_report(&self, led: &[u32]) {
         let node = self.context.replica().0;
         let shards = led.iter().map(|&number| {
@@ -143,6 +150,9 @@ impl LeaderReports {
         });
         let map_epoch = self.peers.map_epoch();
         let report = StatusReply { id: 0, node, map_epoch, shards: shards.collect() };
+        if self.placement.map().is_sparse() {
+            return self.unsent.set(Some(StatusReply { map_epoch: 0, ..report }));
+        }
         let report = Frame::StatusReply(report);
         for member in self.placement.map().nodes() {
             // For an unresponsive member the report would be queued, and be outdated on arrival.

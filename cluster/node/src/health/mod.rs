@@ -8,6 +8,7 @@
 //! | `leaders` | the exchange of leaderships, so that every node knows the leader of every shard |
 //! | `settings` | the exchange and comparison of settings |
 //! | `peer_health` | the peers' conditions, and the voters that lag |
+//! | `report_gossip`, `report_table` | how these reports travel in a sparse cluster |
 //! | `summaries` | the latest summary of each peer's load |
 //!
 //! **Invariant.** This module only observes. Neither consensus nor request routing depends on it.
@@ -23,6 +24,7 @@ pub(crate) use self::clock_checks::ClockChecks;
 pub(crate) use self::cluster_checks::ClusterChecks;
 pub(crate) use self::leaders::LeaderReports;
 pub(crate) use self::peer_health::{PeerHealth, configured_hosts};
+pub(crate) use self::report_gossip::ReportGossip;
 pub(crate) use self::settings::SettingsReports;
 pub(crate) use self::storage_checks::StorageChecks;
 pub(crate) use self::summaries::Summaries;
@@ -31,6 +33,8 @@ mod clock_checks;
 mod cluster_checks;
 mod leaders;
 mod peer_health;
+mod report_gossip;
+mod report_table;
 mod settings;
 mod storage_checks;
 mod summaries;

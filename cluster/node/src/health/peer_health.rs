@@ -19,7 +19,7 @@ use crate::replication::Groups;
 const SAME_KIND_COUNT_MAX: usize = 4;
 
 #[derive(Clone, PartialEq, Message)]
-struct Report {
+pub(super) struct Report {
     #[prost(message, repeated, tag = "1")]
     conditions: Vec<ReportedCondition>,
     /// The replica ids of the voters that lack an entry which was committed at the previous report.
@@ -28,6 +28,14 @@ struct Report {
     /// The host name for clients. The map has only the address that it resolves to.
     #[prost(string, optional, tag = "3")]
     client_host: Option<String>,
+}
+
+impl Report {
+    /// Removes what may differ from one second to the next while the state is the same.
+    pub(super) fn without_details(mut self) -> Report {
+        self.conditions.iter_mut().for_each(|it| (it.message, it.duration_us) = Default::default());
+        self
+    }
 }
 
 pub(crate) struct PeerHealth {
@@ -63,12 +71,12 @@ impl PeerHealth {
         self.received.current(monotonic_us()).iter().any(|(_, it)| it.lagging.contains(&voter.0))
     }
 
-    /// Encodes this node's next report. `conditions` are sorted by kind.
+    /// Returns this node's next report. `conditions` are sorted by kind.
     pub(super) fn next_report(
         &self,
         conditions: &[Condition],
         client_host: Option<String>,
-    ) -> Vec<u8> {
+    ) -> Report {
         let (previous, mut lagging) = (self.commits.take(), BTreeSet::new());
         for group in self.groups.iter().filter(|group| group.is_leader()) {
             let status = group.core().status();
@@ -80,11 +88,16 @@ impl PeerHealth {
         let kinds = conditions.chunk_by(|one, other| one.kind == other.kind);
         let listed = kinds.flat_map(|kind| kind.iter().take(SAME_KIND_COUNT_MAX));
         let conditions = listed.cloned().map(ReportedCondition::from).collect();
-        Report { conditions, lagging: lagging.into_iter().collect(), client_host }.encode_to_vec()
+        Report { conditions, lagging: lagging.into_iter().collect(), client_host }
     }
 
-    pub(super) fn record(&self, peer: &str, report: &[u8]) {
-        self.received.record(monotonic_us(), peer, Report::decode(report).unwrap_or_default());
+    pub(super) fn record(&self, peer: &str, report: &[u8], age_us: u64) {
+        let mut report = Report::decode(report).unwrap_or_default();
+        report
+            .conditions
+            .iter_mut()
+            .for_each(|it| it.duration_us = it.duration_us.saturating_add(age_us));
+        self.received.record(monotonic_us(), peer, report);
     }
 }
 

@@ -14,14 +14,17 @@ use bytes::Bytes;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::messages::{Forward, ForwardedCommand};
+use prost::Message as _;
 
 use crate::config::ClusterMode;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::diagnostics::conditions::{Condition, ConditionKind, Finding};
 use crate::diagnostics::recent::RecentEvents;
+use crate::health::peer_health::Report;
 use crate::health::{
     LeaderReports, PeerHealth, REPORT_AGE_US_MAX, Summaries, configured_hosts, next_report_us,
 };
+use crate::placement::Placement;
 use crate::storage::Storage;
 use crate::transport::Peers;
 
@@ -35,6 +38,9 @@ const HEALTH: &str = "health";
 /// Maximum length of a peer's value in a message, in bytes.
 const VALUE_SIZE_MAX: usize = 128;
 
+/// Gossip updates the messages of lasting conditions at this interval.
+const DETAILS_INTERVAL_US: u64 = 60_000_000;
+
 /// A setting's configuration key and value.
 type Setting = (&'static str, String);
 
@@ -43,6 +49,7 @@ pub(crate) struct SettingsReports {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
     peers: Rc<Peers>,
+    placement: Rc<Placement>,
     leaders: Rc<LeaderReports>,
     summaries: Rc<Summaries>,
     health: Rc<PeerHealth>,
@@ -51,6 +58,9 @@ pub(crate) struct SettingsReports {
     /// For each peer, a description of each setting that differed in its latest report.
     differences: RecentEvents<Vec<String>>,
     next_report_us: Cell<u64>,
+    /// The state in the last report that was left to gossip, and the interval in which it was made.
+    gossiped: Cell<Option<(Vec<Setting>, Report, u64)>>,
+    unsent: Cell<Option<Forward>>,
 }
 
 impl SettingsReports {
@@ -58,6 +68,7 @@ impl SettingsReports {
         context: &Rc<NodeContext>,
         storage: &Rc<Storage>,
         peers: &Rc<Peers>,
+        placement: &Rc<Placement>,
         leaders: &Rc<LeaderReports>,
         summaries: &Rc<Summaries>,
         health: &Rc<PeerHealth>,
@@ -66,12 +77,15 @@ impl SettingsReports {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
             peers: Rc::clone(peers),
+            placement: Rc::clone(placement),
             leaders: Rc::clone(leaders),
             summaries: Rc::clone(summaries),
             health: Rc::clone(health),
             security: RefCell::default(),
             differences: RecentEvents::new(REPORT_AGE_US_MAX),
             next_report_us: Cell::default(),
+            gossiped: Cell::default(),
+            unsent: Cell::default(),
         })
     }
 
@@ -81,14 +95,14 @@ impl SettingsReports {
     }
 
     /// Compares the report of the peer named `peer` with this node's settings.
-    pub(crate) fn on_report(&self, peer: &str, report: &Forward) {
+    pub(crate) fn on_report(&self, peer: &str, report: &Forward, age_us: u64) {
         let theirs = reported_pairs(report).unwrap_or_default();
         let found = differences((&self.context.config().name, &self.settings()), (peer, theirs));
         self.differences.record(runtime::clock::monotonic_us(), peer, found);
         if let Some(summary) = value_of(SUMMARY, theirs) {
             self.summaries.record(peer, summary);
         }
-        self.health.record(peer, value_of(HEALTH, theirs).unwrap_or_default());
+        self.health.record(peer, value_of(HEALTH, theirs).unwrap_or_default(), age_us);
     }
 
     pub(crate) fn set_security_settings(&self, settings: Vec<Setting>) {
@@ -97,26 +111,38 @@ impl SettingsReports {
 
     /// Sends this node's report if it is due.
     pub(super) fn tick(&self, conditions: impl FnOnce() -> Vec<Condition>) {
-        let now_us = runtime::clock::monotonic_us();
-        if self.next_report_us.get() <= now_us {
-            self.next_report_us.set(next_report_us(now_us));
-            let (peers, mut pairs) = (self.leaders.reporting_peers(), self.settings());
-            if !peers.is_empty() {
-                pairs.extend(self.summaries.own().map(|summary| (SUMMARY, summary)));
+        let (now_us, config) = (runtime::clock::monotonic_us(), self.context.config());
+        if now_us < self.next_report_us.get() {
+            return;
+        }
+        self.next_report_us.set(next_report_us(now_us));
+        let (peers, mut pairs) = (self.leaders.reporting_peers(), self.settings());
+        let health =
+            self.health.next_report(&conditions(), configured_hosts(config).remove(&config.name));
+        if self.placement.map().is_sparse() {
+            let state = Some((
+                pairs.clone(),
+                health.clone().without_details(),
+                now_us / DETAILS_INTERVAL_US,
+            ));
+            if self.gossiped.replace(state.clone()) != state {
+                self.unsent.set(Some(with_health(encode_report(pairs, 0), &health)));
             }
-            let mut report = encode_report(pairs, self.peers.map_epoch());
-            let config = self.context.config();
-            let health = self
-                .health
-                .next_report(&conditions(), configured_hosts(config).remove(&config.name));
-            if !health.is_empty() {
-                report.commands[0].arguments.extend([HEALTH.into(), health.into()]);
-            }
-            let report = Frame::Forward(Box::new(report));
+        } else if !peers.is_empty() {
+            pairs.extend(self.summaries.own().map(|summary| (SUMMARY, summary)));
+            let report = Frame::Forward(Box::new(with_health(
+                encode_report(pairs, self.peers.map_epoch()),
+                &health,
+            )));
             for peer in peers {
                 self.peers.send(peer, &report);
             }
         }
+    }
+
+    /// Returns a new report that is left to gossip.
+    pub(super) fn take_unsent(&self) -> Option<Forward> {
+        self.unsent.take()
     }
 
     pub(super) fn check(&self, now_us: u64) -> impl Iterator<Item = Finding> {
@@ -154,6 +180,13 @@ fn encode_report(settings: Vec<Setting>, map_epoch: u64) -> Forward {
     let arguments = std::iter::once(Bytes::from_static(COMMAND)).chain(pairs).collect();
     let commands = vec![ForwardedCommand { arguments }];
     Forward { shard: PLACEMENT_GROUP, map_epoch, commands, ..Forward::default() }
+}
+
+fn with_health(mut report: Forward, health: &Report) -> Forward {
+    if *health != Report::default() {
+        report.commands[0].arguments.extend([HEALTH.into(), health.encode_to_vec().into()]);
+    }
+    report
 }
 
 /// Returns the alternating names and values of a report, or `None` for any other command.

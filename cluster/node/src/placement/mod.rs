@@ -3,7 +3,7 @@
 //! **Invariant.** The map changes only by applying a committed command of the placement group or by
 //! adopting a newer map, so its epoch never decreases.
 
-use std::cell::{Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -38,6 +38,10 @@ mod members;
 mod names;
 mod route;
 
+/// In a sparse cluster, the pause between two requests for the map. It is large there, and each of many
+/// peers reports a new epoch at about the same time.
+const MAP_REQUEST_PAUSE_US: u64 = 100_000;
+
 /// This node's copy of the placement map.
 pub(crate) struct Placement {
     context: Rc<NodeContext>,
@@ -46,6 +50,7 @@ pub(crate) struct Placement {
     map: RefCell<PlacementMap>,
     routes: Routes,
     changed: Notify,
+    next_map_request_us: Cell<u64>,
     /// The result of `colocations`, and the epoch for which it holds.
     colocations: RefCell<(u64, Vec<Colocation>)>,
     /// The map with which this node was bootstrapped.
@@ -70,6 +75,7 @@ impl Placement {
             gossip: Rc::clone(gossip),
             routes: Routes::new(&map),
             changed: Notify::new(),
+            next_map_request_us: Cell::default(),
             colocations: RefCell::default(),
             map: RefCell::new(map),
             bootstrap_map,
@@ -79,9 +85,8 @@ impl Placement {
 
     /// Returns whether `replica` is this node or a connected member.
     pub(crate) fn is_responsive(&self, replica: ReplicaId) -> bool {
-        let map = self.map();
-        let name = map.node(replica).map(|node| &node.name);
-        self.context.is_self(replica) || name.is_some_and(|name| self.peers.is_connected(name))
+        self.context.is_self(replica)
+            || self.map().node(replica).is_some() && self.peers.is_responsive(replica)
     }
 
     /// Returns what gossip says about a member.
@@ -181,12 +186,21 @@ impl Placement {
     pub(crate) fn compare_maps(&self, from: ReplicaId, name: &str, peer_epoch: u64) {
         self.peers.note_map_epoch(name, peer_epoch);
         let epoch = self.peers.map_epoch();
-        if epoch < peer_epoch {
+        if epoch < peer_epoch && self.may_request_map() {
             // Address the peer by name: an incarnation that joined while this node was down is only
             // in the newer map.
             self.peers.send_by_name(name, &Frame::MapRequest(MapRequest { epoch }));
         }
         self.notify_if_removed(from, name, peer_epoch);
+    }
+
+    fn may_request_map(&self) -> bool {
+        let now_us = runtime::clock::monotonic_us();
+        let is_due = self.next_map_request_us.get() <= now_us;
+        if is_due && self.map().is_sparse() {
+            self.next_map_request_us.set(now_us + MAP_REQUEST_PAUSE_US);
+        }
+        is_due
     }
 
     /// Sends the map to the peer if the peer's map is older.

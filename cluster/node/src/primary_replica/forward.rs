@@ -98,9 +98,12 @@ impl PrimaryReplica {
         let core = self.core.borrow();
         self.forwards.in_flight.retain(|(route, deadline)| {
             let is_current = |primary: &Primary| primary.epoch == route.epoch;
-            now < *deadline
-                && (core.primary_of(route.shard).is_some_and(is_current)
-                    || core.is_running(route.primary, now))
+            let is_current = core.primary_of(route.shard).is_some_and(is_current);
+            if !is_current && core.is_indirect(route.primary.node) {
+                // The voters do not tell whether the node has restarted.
+                deadline.0 = deadline.0.min(now.0.saturating_add(READ_TIMEOUT_US));
+            }
+            now < *deadline && (is_current || core.is_running(route.primary, now))
         });
     }
 
@@ -108,7 +111,7 @@ impl PrimaryReplica {
     pub(super) fn send_forwarded(&self, now: Micros) {
         let (requests, responses) = self.outbox.borrow_mut().end_round();
         for RequestFrame { to, ids, frame } in requests {
-            let next = self.core.borrow().relay_to(to, now).unwrap_or(to);
+            let next = self.relay_to(to, now).unwrap_or(to);
             if !self.send_frame(next, to, frame) {
                 ids.iter().for_each(|id| self.forwards.in_flight.complete(*id, Forwarded::Refused));
             }
@@ -132,6 +135,14 @@ impl PrimaryReplica {
                 Some(Message::Responses(responses)) => self.on_responses(responses),
                 _ => tracing::debug!("ignored an unexpected frame"),
             }
+        }
+    }
+
+    fn relay_to(&self, node: ReplicaId, now: Micros) -> Option<ReplicaId> {
+        let core = self.core.borrow();
+        match core.is_indirect(node) && self.peers.is_cut_off_from(node) {
+            true => core.witness_of(node, now),
+            false => core.relay_to(node, now),
         }
     }
 

@@ -1,7 +1,8 @@
 //! Bounds the size of a value before it is read, so that the gateway can reserve memory for the reply.
 //!
 //! Each node reports the largest value that it has stored. Without that, a forwarded read would
-//! reserve `VALUE_SIZE_MAX`, and a few pipelines would use up the memory of all clients.
+//! reserve `VALUE_SIZE_MAX`, and a few pipelines would use up the memory of all clients. A voter
+//! reports the maximum of all members to the nodes that are not in contact with them.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -28,10 +29,10 @@ const REPORT_INTERVAL: Micros = Micros(1_000_000);
 #[derive(Default)]
 pub(super) struct ValueSizes {
     by_node: RefCell<BTreeMap<ReplicaId, usize>>,
-    /// The maximum over the other members, if all of them are heard and have reported.
+    /// The maximum over the contacts, if all of them are heard and have reported.
     of_peers: Cell<Option<usize>>,
-    /// This node's last report, and when to repeat it.
-    sent: Cell<(usize, Micros)>,
+    /// This node's last reports for itself and for all members, and when to repeat them.
+    sent: Cell<([usize; 2], Micros)>,
 }
 
 impl PrimaryReplica {
@@ -53,10 +54,16 @@ impl PrimaryReplica {
         let keyspaces = self.keyspaces.borrow();
         let sizes = keyspaces.values().map(|keyspace| keyspace.cache().value_size_max());
         let size = sizes.fold(REPORTED_SIZE_MIN, usize::max).next_power_of_two();
+        let map = self.placement.map();
+        let of_all = match map.is_sparse() && map.contacts_all(self.me.node) {
+            true => self.value_sizes.of_peers.get().unwrap_or(VALUE_SIZE_MAX).max(size),
+            false => size,
+        };
         let (sent, due) = self.value_sizes.sent.get();
-        if (size != sent || due <= now) && !keyspaces.is_empty() && self.is_upgraded() {
-            self.value_sizes.sent.set((size, now.plus(REPORT_INTERVAL)));
+        if ([size, of_all] != sent || due <= now) && !keyspaces.is_empty() && self.is_upgraded() {
+            self.value_sizes.sent.set(([size, of_all], now.plus(REPORT_INTERVAL)));
             for peer in self.heard_peers() {
+                let size = if map.contacts_all(peer) { size } else { of_all };
                 self.peers.send_primary_replica(peer, &Message::ValueSize(size as u32));
             }
         }
@@ -70,7 +77,11 @@ impl PrimaryReplica {
     pub(super) fn update_value_sizes(&self, now: Micros) {
         let (core, mut by_node) = (self.core.borrow(), self.value_sizes.by_node.borrow_mut());
         by_node.retain(|node, _| core.is_heard(*node, now));
-        let mut peers = core.map().nodes().iter().filter(|node| node.replica != self.me.node);
+        let mut peers = core
+            .map()
+            .nodes()
+            .iter()
+            .filter(|node| node.replica != self.me.node && !core.is_indirect(node.replica));
         let of_peers =
             peers.try_fold(0, |size: usize, it| Some(size.max(*by_node.get(&it.replica)?)));
         self.value_sizes.of_peers.set(of_peers);

@@ -44,6 +44,8 @@ const FRAME_CHANGE_COUNT_MAX: usize = 1024;
 /// Publishers wait while the send queue to a peer is this full.
 const CONGESTED_PERCENT: usize = 15;
 const CONGESTION_PAUSE: Duration = Duration::from_millis(1);
+/// In a sparse cluster, pings that only keep channels and patterns from expiring have this interval.
+const SPARSE_PING_INTERVAL_US: u64 = 1_000_000;
 /// Maximum time that a command waits for peers.
 const WAIT_MAX: Duration = Duration::from_secs(1);
 
@@ -77,6 +79,7 @@ pub struct Broker {
     blocked: blocked::Queues,
     acked: Notify,
     next_ping_us: Cell<u64>,
+    pinged_all_us: Cell<u64>,
     next_silence_check_us: Cell<u64>,
     published_count: Cell<u64>,
     dropped_count: Cell<u64>,
@@ -103,6 +106,7 @@ impl Broker {
             blocked: Default::default(),
             acked: Notify::new(),
             next_ping_us: Cell::default(),
+            pinged_all_us: Cell::default(),
             next_silence_check_us: Cell::default(),
             published_count: Cell::default(),
             dropped_count: Cell::default(),
@@ -266,10 +270,11 @@ impl Broker {
         self.next_ping_us.set(now_us + PING_INTERVAL_US);
         self.end_unused_subscriptions();
         let mut is_any_silent = false;
+        let pings_all = self.is_ping_due(now_us);
         for (to, stream) in &mut *self.streams.borrow_mut() {
             stream.expire(now_us);
             is_any_silent |= self.table.borrow().wants_changes() && stream.is_silent(now_us);
-            if self.table.borrow().size() != 0 || !stream.has_acked(self.table_version.get()) {
+            if pings_all || !stream.has_acked(self.table_version.get()) {
                 self.send(*to, stream, &mut ping());
             }
         }
@@ -279,6 +284,19 @@ impl Broker {
             self.next_silence_check_us.set(now_us + SILENCE_US_MAX);
             self.invalidate_all();
         }
+    }
+
+    fn is_ping_due(&self, now_us: u64) -> bool {
+        let table = self.table.borrow();
+        let is_urgent = table.wants_changes()
+            || table.has_blocked_clients()
+            || !self.placement.map().is_sparse();
+        let is_due = table.size() != 0
+            && (is_urgent || self.pinged_all_us.get() + SPARSE_PING_INTERVAL_US <= now_us);
+        if is_due {
+            self.pinged_all_us.set(now_us);
+        }
+        is_due
     }
 
     fn send_changes(&self, keyspace: u8, changes: &[Change]) {

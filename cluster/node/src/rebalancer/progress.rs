@@ -7,7 +7,7 @@ use evenkeel_wire::peer::membership::Progress;
 
 use super::members::MemberTimers;
 use crate::api::RebalancerState::{self, Blocked, Idle, Moving, Waiting};
-use crate::diagnostics::conditions::quoted;
+use crate::diagnostics::conditions::list_names;
 
 pub(super) fn describe(
     map: &PlacementMap,
@@ -103,5 +103,5 @@ fn explain_unplaced(map: &PlacementMap, observed: &Observed) -> String {
 fn names(map: &PlacementMap, nodes: &[ReplicaId]) -> String {
     let mut names = Vec::from_iter(nodes.iter().filter_map(|node| Some(&map.node(*node)?.name)));
     names.sort_unstable();
-    quoted(names)
+    list_names(&names)
 }

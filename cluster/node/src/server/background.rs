@@ -60,6 +60,7 @@ impl Node {
             self.resolver.tick();
             self.record_memory_usage();
             self.leader_reports.tick();
+            self.report_gossip.tick();
             self.storage.share_range_budgets();
             has_more = self.shrink_stores().await | self.expire(&mut cursor).await;
             if !self.context.is_stopping() {

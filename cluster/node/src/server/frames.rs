@@ -47,6 +47,8 @@ impl PeerHandler for Node {
     fn receive_membership(&self, from: ReplicaId, message: membership::Message) {
         match message {
             membership::Message::Gossip(packet) => self.gossip.receive(from, packet),
+            membership::Message::Reports(packet) => self.report_gossip.receive(from, packet),
+            membership::Message::Summary(summary) => self.summaries.receive(from, &summary),
             report => self.rebalancer_reports.receive(from, report),
         }
     }
@@ -66,7 +68,7 @@ impl PeerHandler for Node {
                 self.peers.on_clock_probe(name, probe.id);
             }
             Frame::Forward(report) if SettingsReports::is_report(&report) => {
-                self.settings_reports.on_report(name, &report);
+                self.settings_reports.on_report(name, &report, 0);
             }
             Frame::StatusReply(report) => self.leader_reports.on_report(from, &report),
             Frame::Forward(forward) => self.forward_server.serve_forward(from, *forward),

@@ -14,7 +14,7 @@ use crate::cache::{LocalCache, MemoryKeyspaces};
 use crate::cluster::{Admin, BackupClient, Membership, ReplicaGc, Resolver, Splitter};
 use crate::context::NodeContext;
 use crate::gossip::Gossip;
-use crate::health::{Health, LeaderReports, PeerHealth, SettingsReports, Summaries};
+use crate::health::{Health, LeaderReports, PeerHealth, ReportGossip, SettingsReports, Summaries};
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::multi_master::MultiMaster;
 use crate::placement::{KnownMembers, Placement};
@@ -99,6 +99,7 @@ pub struct Node {
     pub(crate) backup_client: Rc<BackupClient>,
     leader_reports: Rc<LeaderReports>,
     settings_reports: Rc<SettingsReports>,
+    report_gossip: ReportGossip,
     summaries: Rc<Summaries>,
     peer_health: Rc<PeerHealth>,
     health: Rc<Health>,

@@ -26,8 +26,7 @@ impl Node {
     /// Checks that this node should get requests, even if some shards have no leader.
     ///
     /// # Errors
-    /// The node is stopping, loading or catching up, or it reaches no majority of the members. The
-    /// text says which.
+    /// The node is stopping, loading or catching up, or it has no quorum. The text says which.
     pub fn own_readiness(&self) -> Result<(), String> {
         if self.context.is_stopping() {
             return Err("the node is stopping".to_owned());
@@ -56,7 +55,9 @@ impl Node {
     fn check_replicas(&self) -> Result<(), String> {
         let since_us = self.quorum_since_us.get().unwrap_or_else(monotonic_us);
         self.quorum_since_us.set(Some(since_us));
-        let is_heard = self.placement.map().nodes().len() <= self.peer_health.reporter_count() + 1;
+        // Gossip also delivers reports from before the restart.
+        let is_heard = !self.placement.map().is_sparse()
+            && self.placement.map().nodes().len() <= self.peer_health.reporter_count() + 1;
         if !is_heard && monotonic_us() < since_us + REPORT_AGE_US_MAX {
             return Err("waiting for the reports of the members".to_owned());
         }

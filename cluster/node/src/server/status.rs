@@ -203,9 +203,14 @@ impl Node {
         NodeMetrics { read_latency: self.storage.read_latency(), ..self.groups.metrics() }
     }
 
-    /// Sets the source of the summary that this node sends its peers once a second.
+    /// Sets the source of the summary that this node sends its peers.
     pub fn set_summary_source(&self, source: SummarySource) {
         self.summaries.set_source(source);
+    }
+
+    /// Brings `peer_summaries` up to date. Above seven nodes, members send them only on request.
+    pub async fn refresh_peer_summaries(&self) {
+        self.summaries.refresh().await;
     }
 
     /// Returns the latest summary of each other member that has sent one, sorted by name.

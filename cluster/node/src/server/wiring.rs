@@ -14,8 +14,8 @@ use crate::config::{NodeConfig, NodeProfile};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::gossip::Gossip;
 use crate::health::{
-    ClockChecks, ClusterChecks, Health, LeaderReports, PeerHealth, SettingsReports, StorageChecks,
-    Summaries,
+    ClockChecks, ClusterChecks, Health, LeaderReports, PeerHealth, ReportGossip, SettingsReports,
+    StorageChecks, Summaries,
 };
 use crate::maintenance::{Checkpointer, Compactor, Scrubber};
 use crate::multi_master::MultiMaster;
@@ -164,10 +164,17 @@ pub(super) fn assemble(
     let backup_client =
         BackupClient::new(&context, &forwarder, &placement, &local, &client, &router);
     let leader_reports = LeaderReports::new(&context, &peers, &placement, &groups);
-    let summaries = Summaries::new(&placement);
+    let summaries = Summaries::new(&peers, &placement);
     let peer_health = PeerHealth::new(&groups);
-    let settings_reports =
-        SettingsReports::new(&context, &storage, &peers, &leader_reports, &summaries, &peer_health);
+    let settings_reports = SettingsReports::new(
+        &context,
+        &storage,
+        &peers,
+        &placement,
+        &leader_reports,
+        &summaries,
+        &peer_health,
+    );
     let health = Health::new(
         ClusterChecks::new(
             &context,
@@ -196,6 +203,7 @@ pub(super) fn assemble(
     connect_callbacks(&spill, &groups, &catch_up);
     Rc::new(Node {
         version_salt: Default::default(),
+        report_gossip: ReportGossip::new(&peers, &placement, &leader_reports, &settings_reports),
         resolver: Resolver::new(&context, &groups, &client),
         context,
         storage,

@@ -14,35 +14,33 @@ use crate::transport::majority_clock::MajorityClock;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::pin::pin;
 use std::rc::Rc;
-use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
 use evenkeel_core::consensus::{Message, ReplicaId};
 use evenkeel_core::placement::{NodeInfo, PlacementMap, catalog};
 use evenkeel_core::raft::Terms;
 use evenkeel_runtime as runtime;
-use evenkeel_runtime::Either;
-use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
-use evenkeel_wire::peer::consensus::Envelope;
 use evenkeel_wire::peer::messages::{Hello, KnownMember, MapReply};
 use evenkeel_wire::peer::raft::RaftBatch;
 use evenkeel_wire::peer::{self, Message as Frame, PeerError};
 use tokio::sync::Notify;
 
-use self::addresses::{Addresses, Dial};
+use self::addresses::Addresses;
+use self::connection::{run_keepalive, run_link};
+use self::demand::Demand;
 use self::resolver::AdvertisedAddresses;
 use self::versions::Reported;
 use self::wakeup::Wakeup;
 use crate::config::Member;
 use crate::diagnostics::counters::count;
 use crate::transport::clock_drift::{ClockDrift, REPORT_INTERVAL_US, Reading};
-use crate::transport::codec;
-use crate::transport::security::{Channel, Security};
-use crate::transport::send_queue::{Outgoing, SendQueue};
+use crate::transport::security::Security;
+use crate::transport::send_queue::SendQueue;
 
 mod addresses;
+mod connection;
+mod demand;
 mod membership;
 mod multi_master;
 mod primary_replica;
@@ -52,30 +50,12 @@ mod versions;
 mod wakeup;
 mod wall_clocks;
 
-/// Timeout for a connection attempt.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// Pause before the next connection attempt.
-const REDIAL_PAUSE: Duration = Duration::from_millis(100);
-
-/// When the peer connects to this node, a connection attempt older than this is restarted. Its SYN
-/// may have been lost while the peer was down, and TCP retransmits only after one second.
-const DIAL_RESTART_AFTER: Duration = Duration::from_millis(100);
-
 /// A connection to a peer that has sent nothing for this long is presumed half-open.
 const SILENCE_US_MAX: u64 = 1_500_000;
-
-/// This many bytes must be written within `SILENCE_US_MAX`, so a link slower than about 3 Mbit/s
-/// counts as broken.
-const PIECE_BYTES: usize = 512 * 1024;
 
 /// A connection that lasts this long has reached the intended peer, because a silent connection is
 /// closed earlier.
 const PROVEN_US: u64 = 3 * SILENCE_US_MAX;
-
-/// A link that has written nothing for this many ticks sends a keepalive. Twice as many ticks equal
-/// `SILENCE_US_MAX`.
-const IDLE_TICKS_MAX: u64 = 3;
 
 /// Maximum bytes of queued and reserved replies for one peer; a single reply may be larger. More
 /// would arrive after the requester's one-second timeout.
@@ -83,9 +63,6 @@ const REPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// Assumed bound on clock drift: no peer's clock is slower by more than one part in this many.
 const CLOCK_DRIFT_DIVISOR: u64 = 100;
-
-/// Maximum approximate size of a frame of consensus messages, unless one message is larger.
-const BATCH_BYTES: usize = 2 * 1024 * 1024;
 
 /// The identity that this node sends in the handshake of every connection.
 #[derive(Debug, Clone)]
@@ -102,6 +79,7 @@ pub(super) struct Link {
     send_queue: RefCell<SendQueue>,
     membership_frames: RefCell<BytesMut>,
     wakeup: Wakeup,
+    demand: Demand,
     /// Ticks since the last write.
     idle_ticks: Cell<u64>,
     /// Bytes reserved for replies to the peer's requests that are being served.
@@ -153,6 +131,9 @@ pub(crate) struct Peers {
     by_replica: RefCell<BTreeMap<ReplicaId, Rc<Link>>>,
     /// The links to the members of the current placement map.
     member_links: RefCell<Vec<Rc<Link>>>,
+    /// The links to the other voters of a sparse cluster, or else `member_links`.
+    reference_links: RefCell<Vec<Rc<Link>>>,
+    by_name: RefCell<BTreeMap<String, Rc<Link>>>,
     map_epoch: Cell<u64>,
     cluster_version: Cell<u32>,
     /// The bootstrap tokens that this node knows, sent in the first `Hello` of each connection.
@@ -173,12 +154,6 @@ pub(crate) struct Peers {
 }
 
 impl Link {
-    /// Records that data has arrived from the peer, which also lifts its fence.
-    pub(super) fn record_received(&self) {
-        self.last_received_us.set(runtime::clock::monotonic_us());
-        self.is_fenced.set(false);
-    }
-
     fn new(name: String, configured: Option<SocketAddr>) -> Rc<Link> {
         Rc::new(Link {
             name,
@@ -186,6 +161,7 @@ impl Link {
             send_queue: RefCell::default(),
             membership_frames: RefCell::default(),
             wakeup: Wakeup::new(),
+            demand: Demand::default(),
             idle_ticks: Cell::new(0),
             reserved_bytes: Cell::new(0),
             space_freed: Notify::new(),
@@ -203,7 +179,7 @@ impl Link {
     }
 
     fn is_responsive(&self) -> bool {
-        let (received_us, now) = (self.last_received_us.get(), runtime::clock::monotonic_us());
+        let (received_us, now) = (self.silent_since_us(), runtime::clock::monotonic_us());
         received_us != 0 && now.saturating_sub(received_us) < SILENCE_US_MAX
     }
 
@@ -257,12 +233,18 @@ impl Peers {
     pub(crate) fn new(me: NodeIdentity, members: &[Member]) -> Peers {
         let own = members.iter().find(|member| member.name == me.name);
         let others = members.iter().filter(|member| member.name != me.name);
-        let links = others.map(|member| Link::new(member.name.clone(), member.peer.address()));
+        let links = Vec::from_iter(
+            others.map(|member| Link::new(member.name.clone(), member.peer.address())),
+        );
         Peers {
             me: me.clone(),
             advertised: own.map(AdvertisedAddresses::of).unwrap_or_default(),
             map_address: Cell::new(None),
-            links: RefCell::new(links.collect()),
+            by_name: RefCell::new(
+                links.iter().map(|it| (it.name.clone(), Rc::clone(it))).collect(),
+            ),
+            links: RefCell::new(links),
+            reference_links: RefCell::default(),
             by_replica: RefCell::default(),
             member_links: RefCell::default(),
             map_epoch: Cell::new(0),
@@ -289,23 +271,32 @@ impl Peers {
         // link, unless another member has taken its name.
         let mut by_replica = self.by_replica.take();
         by_replica.retain(|replica, link| {
-            let Some(node) = map.node_named(&link.name) else { return true };
+            let Some(node) = map.node(*replica).or_else(|| map.node_named(&link.name)) else {
+                return true;
+            };
             if node.replica != *replica && link.reported.replica.get() == replica.0 {
                 link.last_received_us.set(0); // Only the node's earlier incarnation was heard.
             }
             false
         });
         let removed: Vec<ReplicaId> = by_replica.keys().copied().collect();
-        let mut member_links = Vec::new();
+        let (mut member_links, mut reference_links, voters) =
+            (Vec::new(), Vec::new(), map.voters());
         for node in map.nodes().iter().filter(|node| node.name != self.me.name) {
             let link = self.link(&node.name).unwrap_or_else(|| self.add(node));
             if link.addresses.borrow_mut().set_mapped(node.peer_address) && !link.connected.get() {
                 link.redial.notify_one();
             }
+            let is_permanent = map.contacts_all(self.me.replica) || map.contacts_all(node.replica);
+            link.set_on_demand(!is_permanent, self.started.get());
+            if !map.is_sparse() || voters.contains(node.replica) {
+                reference_links.push(Rc::clone(&link));
+            }
             member_links.push(Rc::clone(&link));
             by_replica.insert(node.replica, link);
         }
         self.member_links.replace(member_links);
+        self.reference_links.replace(reference_links);
         *self.by_replica.borrow_mut() = by_replica;
         self.map_address.set(map.node(self.me.replica).map(|own| own.peer_address));
         *self.map.borrow_mut() = map.encode().into();
@@ -319,7 +310,7 @@ impl Peers {
     }
 
     pub(super) fn link(&self, name: &str) -> Option<Rc<Link>> {
-        self.links.borrow().iter().find(|link| link.name == name).cloned()
+        self.by_name.borrow().get(name).cloned()
     }
 
     /// Returns the name of the node that has this replica id.
@@ -330,12 +321,12 @@ impl Peers {
 
     /// Queues a consensus message. A message to an unknown replica is dropped, like a lost packet.
     pub(crate) fn consensus(&self, to: ReplicaId, group: u32, message: Message, terms: Terms) {
-        if let Some(link) = self.by_replica.borrow().get(&to) {
-            let is_connected = link.connected.get();
-            if is_connected || !matches!(message, Message::Heartbeat { .. }) {
-                link.send_queue.borrow_mut().consensus(group, to, message, terms);
-                link.wakeup.notify();
-            } // Heartbeats are not queued for a disconnected peer: they would be stale on arrival.
+        // Heartbeats are not queued for a disconnected peer: they would be stale on arrival.
+        if let Some(link) = self.by_replica.borrow().get(&to)
+            && (link.is_open() || !matches!(message, Message::Heartbeat { .. }))
+        {
+            link.send_queue.borrow_mut().consensus(group, to, message, terms);
+            link.on_queued();
         }
     }
 
@@ -344,7 +335,7 @@ impl Peers {
         let by_replica = self.by_replica.borrow();
         let Some(link) = by_replica.get(&to) else { return false };
         let queued = link.send_queue.borrow_mut().frame(frame);
-        link.wakeup.notify();
+        link.on_queued();
         queued.unwrap_or_else(|error| {
             tracing::error!(%error, "dropped a frame that exceeds the maximum size");
             false
@@ -381,7 +372,7 @@ impl Peers {
         reply: &Frame,
     ) -> Result<(), PeerError> {
         reservation.link.send_queue.borrow_mut().reply(reply)?;
-        reservation.link.wakeup.notify();
+        reservation.link.on_queued();
         Ok(())
     }
 
@@ -392,7 +383,7 @@ impl Peers {
         if let Err(error) = link.send_queue.borrow_mut().frame(frame) {
             tracing::error!(%error, "dropped a frame that exceeds the maximum size");
         }
-        link.wakeup.notify();
+        link.on_queued();
     }
 
     /// Stops dialling the sender of `hello`, whose log has shrunk, until a valid frame arrives from
@@ -412,7 +403,7 @@ impl Peers {
     /// Handles an accepted `Hello`: marks the peer as alive and reconnects if the link is stale.
     pub(super) fn on_hello(&self, hello: &Hello) {
         let Some(link) = self.link(&hello.name) else { return };
-        link.record_received();
+        link.record_hello(hello.hears_nothing);
         link.reported.version.set(hello.version_max);
         link.reported.replica.set(hello.node);
         if !link.connected.get() {
@@ -437,9 +428,9 @@ impl Peers {
         }
     }
 
-    /// Returns whether the member with this name has sent anything recently.
+    /// Returns whether the member with this name is responsive.
     pub(crate) fn is_connected(&self, name: &str) -> bool {
-        self.links.borrow().iter().any(|link| link.name == name && link.is_responsive())
+        self.link(name).is_some_and(|link| link.is_responsive())
     }
 
     /// Returns the address and the error of the last connection attempt to a member, if it failed.
@@ -459,7 +450,7 @@ impl Peers {
         bits.fold(0, |hash, bit| hash.wrapping_add(bit).wrapping_mul(0x9e37_79b1))
     }
 
-    /// Returns whether this replica has sent anything recently.
+    /// Returns whether this replica has sent anything recently, or had no reason to.
     pub(crate) fn is_responsive(&self, replica: ReplicaId) -> bool {
         self.by_replica.borrow().get(&replica).is_some_and(|link| link.is_responsive())
     }
@@ -532,6 +523,7 @@ impl Peers {
         let link = Link::new(node.name.clone(), None);
         link.addresses.borrow_mut().set_mapped(node.peer_address);
         self.links.borrow_mut().push(Rc::clone(&link));
+        self.by_name.borrow_mut().insert(node.name.clone(), Rc::clone(&link));
         if self.started.get() {
             drop(runtime::spawn(run_link(Rc::clone(self), Rc::clone(&link))));
         }
@@ -549,201 +541,6 @@ impl Peers {
         }
         hello.hears_nothing = self.link(to).is_some_and(|link| !link.is_responsive());
         Hello { durable: self.durable.get(), ..hello }
-    }
-}
-
-/// Runs the keepalive timer of all links, so that no link sets and cancels a timer for each send.
-async fn run_keepalive(peers: Rc<Peers>) {
-    while !peers.stopped.get() {
-        runtime::next_tick(Duration::from_micros(SILENCE_US_MAX / 2 / IDLE_TICKS_MAX)).await;
-        peers.probe_clocks();
-        for link in &*peers.links.borrow() {
-            link.idle_ticks.update(|ticks| ticks + 1);
-            if IDLE_TICKS_MAX <= link.idle_ticks.get() {
-                link.wakeup.notify();
-            }
-        }
-    }
-}
-
-/// Connects, writes and reconnects until the node stops.
-async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
-    while !peers.stopped.get() {
-        let address = link.addresses.borrow().next();
-        let Some(address) = address.filter(|_| !link.is_fenced.get()) else {
-            runtime::sleep(REDIAL_PAUSE).await;
-            continue;
-        };
-        let stream = TcpStream::connect(address);
-        let redial = async {
-            runtime::sleep(DIAL_RESTART_AFTER).await;
-            link.redial.notified().await;
-        };
-        let dialled = runtime::either(runtime::timeout(CONNECT_TIMEOUT, stream), redial).await;
-        let Either::Left(dialled) = dialled else { continue };
-        let dialled = match dialled {
-            Ok(Ok(stream)) => peers.security.connect(&link.name, stream).await,
-            Ok(Err(error)) => Err(error),
-            Err(_) => Err(std::io::ErrorKind::TimedOut.into()),
-        };
-        link.dial_error.set(dialled.as_ref().err().map(|error| (address, error.kind())));
-        let mut dial = Dial::Failed;
-        if let Ok((stream, channel)) = dialled
-            && !link.is_fenced.get()
-        {
-            link.connected.set(true);
-            tracing::debug!(peer = link.name, "connected");
-            let (mut reader, mut writer) = stream.into_split();
-            let since_us = runtime::clock::monotonic_us();
-            link.connected_at_us.set(since_us);
-            let writing = pin!(write_link(&peers, &link, &channel, &mut writer));
-            let ended = runtime::either(writing, wait_for_refusal(&mut reader)).await;
-            link.connected.set(false);
-            link.connected_at_us.set(0);
-            tracing::debug!(peer = link.name, ?ended, "disconnected");
-            match ended {
-                // A pause after a change of the settings could cause an election.
-                Either::Left(Ok(())) => continue,
-                Either::Right(Some(error)) => {
-                    peers.security.record_outbound_error(&link.name, &channel, &error);
-                }
-                Either::Left(Err(_)) | Either::Right(None) => (),
-            }
-            let lasted = since_us + PROVEN_US < runtime::clock::monotonic_us();
-            dial = if lasted { Dial::Proven } else { Dial::Brief };
-        }
-        link.addresses.borrow_mut().record_dial(address, dial);
-        if !peers.stopped.get() {
-            runtime::sleep(REDIAL_PAUSE).await;
-        }
-    }
-}
-
-/// Completes if the peer closes the connection right away, as a node that is not ready does. A side
-/// that only writes would notice this only after losing frames. Returns the error of the read, which
-/// is how TLS 1.3 reports a rejected certificate.
-async fn wait_for_refusal(reader: &mut TcpReader) -> Option<std::io::Error> {
-    let mut bytes = BytesMut::new(); // The peer never writes on this connection.
-    let refused = reader.read(&mut bytes);
-    match runtime::timeout(Duration::from_micros(SILENCE_US_MAX), refused).await {
-        Ok(read) => read.err(),
-        Err(_) => std::future::pending().await,
-    }
-}
-
-/// Sends the handshake and then queued frames, until the connection fails or appears half-open.
-/// Returns `Ok` if the node stops or the security settings need another connection.
-async fn write_link(
-    peers: &Peers,
-    link: &Link,
-    channel: &Channel,
-    writer: &mut TcpWriter,
-) -> std::io::Result<()> {
-    let mut bytes = BytesMut::new();
-    let bootstrap_tokens = peers.bootstrap_tokens.borrow().clone();
-    encode(
-        &Frame::Hello(Hello { birthmarks: bootstrap_tokens, ..peers.hello(&link.name) }),
-        &mut bytes,
-    );
-    encode(&peers.map_reply(), &mut bytes);
-    link.clock_probe.borrow_mut().on_connected();
-    link.membership_frames.borrow_mut().clear();
-    fill_probes(peers, link, &mut bytes);
-    let since = link.connected_at_us.get();
-    let mut has_traffic = true; // Whether `bytes` holds more than `fill_probes` adds.
-    loop {
-        while !bytes.is_empty() {
-            write_with_stall_timeout(writer, &bytes).await?;
-            bytes.clear();
-            if has_traffic {
-                link.idle_ticks.set(0);
-            }
-            link.check_connected()?;
-            if peers.security.is_outdated(channel) {
-                return Ok(());
-            }
-            fill(peers, link, &mut bytes);
-            has_traffic = !bytes.is_empty();
-            fill_probes(peers, link, &mut bytes);
-        }
-        if peers.stopped.get() {
-            return Ok(());
-        }
-        let silent_since = since.max(link.last_received_us.get());
-        if silent_since + SILENCE_US_MAX < runtime::clock::monotonic_us() {
-            return Err(std::io::ErrorKind::TimedOut.into());
-        }
-        link.wakeup.notified().await;
-        link.check_connected()?;
-        fill(peers, link, &mut bytes);
-        if IDLE_TICKS_MAX <= link.idle_ticks.get() && bytes.is_empty() {
-            // Keepalive: a node with nothing to send, such as one without replicas, must still
-            // appear alive.
-            encode(&Frame::Hello(peers.hello(&link.name)), &mut bytes);
-        }
-        has_traffic = !bytes.is_empty();
-        fill_probes(peers, link, &mut bytes);
-    }
-}
-
-/// Writes `bytes`. The timeout applies to each piece, so that a slow connection is kept and a
-/// stalled one fails.
-async fn write_with_stall_timeout(writer: &mut TcpWriter, bytes: &[u8]) -> std::io::Result<()> {
-    for piece in bytes.chunks(PIECE_BYTES) {
-        let written =
-            runtime::timeout(Duration::from_micros(SILENCE_US_MAX), writer.write_all(piece));
-        written.await.map_err(|_| std::io::ErrorKind::TimedOut)??;
-    }
-    Ok(())
-}
-
-/// Encodes all queued consensus messages and one batch of the other frames.
-fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
-    let mut send_queue = link.send_queue.borrow_mut();
-    if send_queue.is_empty() {
-        return;
-    }
-    let messages = send_queue.take_messages();
-    let mut frame = peers.envelopes.take();
-    let mut batch_bytes = 0;
-    for Outgoing { group, to, message, terms, size } in messages {
-        if BATCH_BYTES < batch_bytes + size {
-            close_batch(peers, link, &mut frame, bytes);
-            batch_bytes = 0;
-        }
-        batch_bytes += size;
-        frame.terms.extend(codec::terms_to_wire(frame.batch.messages.len(), terms));
-        frame.batch.messages.push(Envelope {
-            shard: group,
-            from: peers.me.replica.0,
-            to: to.0,
-            message: Some(codec::to_wire(message)),
-        });
-    }
-    close_batch(peers, link, &mut frame, bytes);
-    peers.envelopes.set(frame);
-    if 0 < send_queue.reply_bytes() {
-        link.space_freed.notify_one();
-    }
-    send_queue.take_batch(bytes);
-}
-
-fn fill_probes(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
-    link.clock_probe.borrow_mut().encode_due(peers.map_epoch.get(), bytes);
-    let mut frames = link.membership_frames.borrow_mut();
-    bytes.extend_from_slice(&frames);
-    frames.clear();
-}
-
-fn close_batch(peers: &Peers, link: &Link, frame: &mut RaftBatch, bytes: &mut BytesMut) {
-    if !frame.batch.messages.is_empty() {
-        frame.batch.map_epoch = peers.map_epoch.get();
-        (frame.batch.sent_us, frame.batch.durable) = (link.clock_report(), peers.durable.get());
-        if let Err(error) = frame.encode_frame(bytes) {
-            tracing::error!(%error, "dropped consensus messages that exceed the maximum frame size");
-        }
-        frame.batch.messages.clear();
-        frame.terms.clear();
     }
 }
 

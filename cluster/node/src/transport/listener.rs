@@ -18,6 +18,7 @@ use evenkeel_wire::peer::{
     self, AnyMessage, Message as Frame, membership, multi_master, primary_replica, pubsub,
 };
 
+use crate::config::NODE_COUNT_MAX;
 use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::observe::{Fact, observe};
 use crate::transport::link::{Link, NodeIdentity, Peers, encode};
@@ -36,7 +37,7 @@ pub(crate) const REFUSED_AS_KNOWN: &str = "met";
 const HELLO_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Maximum number of concurrent peer connections, far more than a cluster needs.
-const CONNECTION_COUNT_MAX: usize = 256;
+const CONNECTION_COUNT_MAX: usize = 4 * NODE_COUNT_MAX;
 
 const NOT_READY: &str = "this node is still starting";
 
@@ -392,7 +393,10 @@ async fn serve<H: PeerHandler>(
             }
             (frame, Phase::Running(handler)) => {
                 link = link.or_else(|| handler.peers().link(&hello.name));
-                link.iter().for_each(|link| link.record_received());
+                link.iter().for_each(|link| match &frame {
+                    AnyMessage::Base(Frame::Hello(it)) => link.record_hello(it.hears_nothing),
+                    _ => link.record_received(),
+                });
                 state.dispatch(&handler, &hello, number, frame);
             }
             (_, Phase::Forming(_) | Phase::Recovering) => return Err(NOT_READY.to_string()),

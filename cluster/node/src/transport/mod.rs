@@ -1,6 +1,6 @@
 //! Communication between nodes.
 //!
-//! Each node dials every other member and sends only on that connection, so a pair of nodes uses
+//! A node dials each member that it needs and sends only on that connection, so a pair of nodes uses
 //! two connections, one in each direction. Only a `JoinReply` goes back on the same connection.
 //! Delivery is not guaranteed: consensus and request forwarding retry by themselves.
 //!

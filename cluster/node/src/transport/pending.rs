@@ -69,9 +69,9 @@ impl<M, R> PendingRequests<M, R> {
     }
 
     /// Removes the other requests, oldest first, which does not depend on the table's layout.
-    pub(crate) fn retain(&self, is_kept: impl Fn(&M) -> bool) {
+    pub(crate) fn retain(&self, is_kept: impl Fn(&mut M) -> bool) {
         let mut removed: Vec<Entry<M, R>> =
-            self.entries.borrow_mut().extract_if(|entry| !is_kept(&entry.request)).collect();
+            self.entries.borrow_mut().extract_if(|entry| !is_kept(&mut entry.request)).collect();
         removed.sort_unstable_by_key(|entry| entry.id);
     }
 

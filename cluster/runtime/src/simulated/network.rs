@@ -121,6 +121,11 @@ pub fn sent(from: NodeId, to: NodeId) -> u64 {
     world().network.borrow().routes.sent(from, to)
 }
 
+/// Returns the number of bytes in those writes.
+pub fn sent_bytes(from: NodeId, to: NodeId) -> u64 {
+    world().network.borrow().routes.sent_bytes(from, to)
+}
+
 /// Returns the number of connections that have at least one open end.
 pub fn connection_count() -> usize {
     world().network.borrow().connections.all().count()

@@ -63,6 +63,7 @@ impl Caller {
     pub(crate) fn stats(&self) -> impl Future<Output = api::Result<Vec<NodeStats>>> + Send {
         self.call(Operation { name: "info", class: Class::Monitor }, async |call| {
             let node = call.authorize(Access::Cluster(Permission::Monitor))?;
+            node.refresh_peer_summaries().await;
             let peers = node.peer_summaries().into_iter().filter_map(|peer| {
                 let stats = serde_json::from_str(&peer.text).ok()?;
                 Some(NodeStats { name: peer.name, age_ms: peer.age_us / 1000, ..stats })

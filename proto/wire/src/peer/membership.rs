@@ -11,8 +11,10 @@ use super::{PeerError, encode_body};
 const READINESS: u8 = 26;
 const PROGRESS: u8 = 27;
 const GOSSIP: u8 = 28;
+const REPORTS: u8 = 31;
+const SUMMARY: u8 = 32;
 
-pub(super) const KINDS: [u8; 3] = [READINESS, PROGRESS, GOSSIP];
+pub(super) const KINDS: [u8; 5] = [READINESS, PROGRESS, GOSSIP, REPORTS, SUMMARY];
 
 /// A message about the state of the members.
 #[derive(Debug, Clone, PartialEq)]
@@ -24,6 +26,10 @@ pub enum Message {
     Progress(Progress),
     /// A packet of the failure detector, which defines its encoding.
     Gossip(Bytes),
+    /// A packet of the gossip that spreads the members' reports, which defines its encoding.
+    Reports(Bytes),
+    /// The summary of the sender's load. An empty one requests the receiver's.
+    Summary(Bytes),
 }
 
 /// Whether the rebalancer may give the sender more work.
@@ -76,6 +82,8 @@ impl Message {
             Message::Readiness(body) => encode_body(READINESS, body, target),
             Message::Progress(body) => encode_body(PROGRESS, body, target),
             Message::Gossip(body) => encode_body(GOSSIP, body, target),
+            Message::Reports(body) => encode_body(REPORTS, body, target),
+            Message::Summary(body) => encode_body(SUMMARY, body, target),
         }
     }
 
@@ -84,6 +92,8 @@ impl Message {
             Message::Readiness(_) => READINESS,
             Message::Progress(_) => PROGRESS,
             Message::Gossip(_) => GOSSIP,
+            Message::Reports(_) => REPORTS,
+            Message::Summary(_) => SUMMARY,
         }
     }
 
@@ -91,6 +101,8 @@ impl Message {
         match kind {
             READINESS => Readiness::decode(body).map(Message::Readiness),
             GOSSIP => Bytes::decode(body).map(Message::Gossip),
+            REPORTS => Bytes::decode(body).map(Message::Reports),
+            SUMMARY => Bytes::decode(body).map(Message::Summary),
             _ => Progress::decode(body).map(Message::Progress),
         }
         .map_err(|source| PeerError::Body { kind, source })

@@ -41,6 +41,8 @@ struct CatalogProto {
     version_salt: u64,
     #[prost(fixed64, repeated, tag = "8")]
     voters: Vec<u64>,
+    #[prost(fixed64, repeated, tag = "9")]
+    previous_voters: Vec<u64>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -160,7 +162,10 @@ struct PrimaryProto {
 struct CommandProto {
     #[prost(uint64, tag = "1")]
     at_epoch: u64,
-    #[prost(oneof = "ChangeProto", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16")]
+    #[prost(
+        oneof = "ChangeProto",
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+    )]
     change: Option<ChangeProto>,
 }
 
@@ -196,6 +201,8 @@ enum ChangeProto {
     SetVersionSalt(u64),
     #[prost(message, tag = "16")]
     SetVoters(VotersProto),
+    #[prost(message, tag = "17")]
+    FinishVoterChange(()),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -233,6 +240,7 @@ impl Catalog {
             rebalancing,
             version_salt,
             voters: self.voters.iter().map(|it| it.0).collect(),
+            previous_voters: self.previous_voters.iter().map(|it| it.0).collect(),
         }
         .encode_to_vec()
     }
@@ -248,6 +256,7 @@ impl Catalog {
             rebalancing,
             version_salt,
             voters,
+            previous_voters,
         } = CatalogProto::decode(bytes).ok()?;
         let keyspaces = keyspaces.into_iter().map(KeyspaceProto::parse).collect::<Option<_>>()?;
         let profiles = profiles.into_iter().map(ProfileProto::parse).collect();
@@ -262,6 +271,7 @@ impl Catalog {
             rebalancing,
             version_salt,
             voters: nodes(voters).voters,
+            previous_voters: nodes(previous_voters).voters,
         };
         (catalog.encode() == bytes).then_some(catalog)
     }
@@ -290,6 +300,7 @@ impl CatalogCommand {
             Change::FinishSplit(id) => ChangeProto::FinishSplit(id.0.into()),
             Change::SetVersionSalt(salt) => ChangeProto::SetVersionSalt(*salt),
             Change::SetVoters(it) => ChangeProto::SetVoters(VotersProto { voters: ids(it) }),
+            Change::FinishVoterChange => ChangeProto::FinishVoterChange(()),
             Change::CountFlush => ChangeProto::CountFlush(()),
             Change::Drop(id) => ChangeProto::Drop(id.0.into()),
             Change::SetReplicas(shards) => {
@@ -334,6 +345,7 @@ impl CommandProto {
             ChangeProto::FinishSplit(id) => Change::FinishSplit(keyspace_id(id)?),
             ChangeProto::SetVersionSalt(salt) => Change::SetVersionSalt(salt),
             ChangeProto::SetVoters(it) => Change::SetVoters(nodes(it.voters)),
+            ChangeProto::FinishVoterChange(()) => Change::FinishVoterChange,
             ChangeProto::CountFlush(()) => Change::CountFlush,
             ChangeProto::Drop(id) => Change::Drop(keyspace_id(id)?),
             ChangeProto::SetReplicas(updates) => {

@@ -56,8 +56,10 @@ pub enum Change {
     FinishSplit(KeyspaceId),
     /// Sets `Catalog::version_salt`.
     SetVersionSalt(u64),
-    /// Sets `PlacementMap::voters`.
+    /// Sets `PlacementMap::voters`. Until `FinishVoterChange`, leases also need the previous voters.
     SetVoters(Configuration),
+    /// Records that no node with a map from before `SetVoters` has a lease or can get one.
+    FinishVoterChange,
 }
 
 impl PlacementMap {
@@ -72,6 +74,9 @@ impl PlacementMap {
         let mut next = self.clone();
         next.catalog.apply(&command.change)?;
         next.catalog.begin_moves(&self.catalog);
+        if matches!(command.change, Change::SetVoters(_)) {
+            next.catalog.previous_voters = self.voters().voters;
+        }
         next.epoch = next.epoch.saturating_add(1);
         *self = next.validated()?;
         Ok(())
@@ -113,7 +118,11 @@ impl Catalog {
             Change::Split(id, key) => self.get_mut(*id)?.split(key)?,
             Change::FinishSplit(id) => self.get_mut(*id)?.finish_split(),
             Change::SetVersionSalt(salt) => self.version_salt = *salt,
+            Change::SetVoters(_) if !self.previous_voters.is_empty() => {
+                return Err(invalid("the last change of the voters has not finished"));
+            }
             Change::SetVoters(new) => self.voters.clone_from(&new.voters),
+            Change::FinishVoterChange => self.previous_voters.clear(),
             Change::CountFlush => self.flush_count = self.flush_count.saturating_add(1),
             Change::Drop(id) => {
                 let index = self.index_of(*id).ok_or(CatalogError::UnknownKeyspace(*id))?;

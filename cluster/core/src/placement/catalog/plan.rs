@@ -279,6 +279,7 @@ impl PlacementMap {
         let mut map = if version < VERSION_KEYSPACES { self } else { self.with_shared_keyspace()? };
         map.catalog.apply(&Change::RaiseVersion(version))?;
         map.catalog.rebalancing.is_enabled = VERSION_REBALANCER <= version;
+        map.choose_first_voters();
         map.validated()
     }
 }

@@ -70,7 +70,11 @@ fn a_late_member_keeps_its_initial_id_after_another_was_removed() {
     map.apply(&MapCommand::Remove { at_epoch: map.epoch(), name }).unwrap();
     let reply =
         JoinReply { epoch: map.epoch(), placement: map.encode().into(), ..JoinReply::default() };
-    assert_eq!(interpret_reply(&common::config(&cluster, late), &reply), Verdict::InitialMember);
+    let config = common::config(&cluster, late);
+    assert_eq!(
+        interpret_reply(&config, initial_map(&config.cluster).ok().as_ref(), &reply),
+        Verdict::InitialMember
+    );
 }
 
 /// Maps of the same epoch are never compared again, so they must be equal from the start.

@@ -12,10 +12,10 @@ const QUEUED_BYTES_MAX: usize = 16 * 1024;
 impl Peers {
     /// Queues a frame, unless the peer is not connected.
     pub(crate) fn send_membership(&self, to: ReplicaId, message: &Message) {
-        if let Some(link) = self.by_replica.borrow().get(&to).filter(|link| link.connected.get()) {
+        if let Some(link) = self.by_replica.borrow().get(&to).filter(|link| link.is_open()) {
             let mut queued = link.membership_frames.borrow_mut();
             if queued.len() < QUEUED_BYTES_MAX && message.encode(&mut queued).is_ok() {
-                link.wakeup.notify();
+                link.on_queued();
             }
         }
     }

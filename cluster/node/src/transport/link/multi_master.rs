@@ -17,11 +17,11 @@ impl Peers {
     /// Queues a frame. Returns `false` if the peer is not connected or its queue is full.
     pub(crate) fn send_multi_master(&self, to: ReplicaId, message: &Message) -> bool {
         let by_replica = self.by_replica.borrow();
-        let Some(link) = by_replica.get(&to).filter(|link| link.connected.get()) else {
+        let Some(link) = by_replica.get(&to).filter(|link| link.is_open()) else {
             return false;
         };
         let queued = link.send_queue.borrow_mut().frame_with(|to| message.encode(to));
-        link.wakeup.notify();
+        link.on_queued();
         queued.unwrap_or(false)
     }
 }

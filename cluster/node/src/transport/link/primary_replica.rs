@@ -17,12 +17,12 @@ impl Peers {
         let mut send_queue = link.send_queue.borrow_mut();
         let queued = match message {
             // It would be stale on arrival.
-            Message::Heartbeat(_) | Message::Relayed(_) if !link.connected.get() => return false,
+            Message::Heartbeat(_) | Message::Relayed(_) if !link.is_open() => return false,
             Message::Relayed(_) if RELAYED_BYTES_MAX <= send_queue.reply_bytes() => return false,
             Message::Relayed(_) => send_queue.reply_with(|to| message.encode(to)).map(|()| true),
             _ => send_queue.frame_with(|to| message.encode(to)),
         };
-        link.wakeup.notify();
+        link.on_queued();
         queued.unwrap_or(false)
     }
 
@@ -32,12 +32,11 @@ impl Peers {
         let by_replica = self.by_replica.borrow();
         let Some(link) = by_replica.get(&to) else { return false };
         let mut send_queue = link.send_queue.borrow_mut();
-        link.wakeup.notify();
+        link.on_queued();
         match frame.has_responses() {
             true => send_queue.reply_with(|to| frame.encode(to)).is_ok(),
             false => {
-                link.connected.get()
-                    && send_queue.frame_with(|to| frame.encode(to)).unwrap_or(false)
+                link.is_open() && send_queue.frame_with(|to| frame.encode(to)).unwrap_or(false)
             }
         }
     }

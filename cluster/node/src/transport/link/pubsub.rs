@@ -14,7 +14,7 @@ impl Peers {
     pub(crate) fn takes_pubsub(&self, to: ReplicaId) -> bool {
         self.by_replica.borrow().get(&to).is_some_and(|link| {
             let version = link.reported.version.get().max(self.cluster_version.get());
-            link.connected.get() && VERSION_PUBSUB <= version
+            link.is_open() && VERSION_PUBSUB <= version
         })
     }
 
@@ -25,7 +25,7 @@ impl Peers {
         }
         let link = &self.by_replica.borrow()[&to];
         let queued = link.send_queue.borrow_mut().frame_with(|to| frame.encode(to));
-        link.wakeup.notify();
+        link.on_queued();
         queued.unwrap_or(false)
     }
 }

@@ -89,7 +89,8 @@ async fn run_peer_resolver(peers: Rc<Peers>, link: Rc<Link>, mut lookup: Lookup)
         let connected_for_us =
             runtime::clock::monotonic_us().saturating_sub(link.connected_at_us.get());
         let is_reached = link.connected.get() && PROVEN_US < connected_for_us;
-        let found = if is_reached { Vec::new() } else { lookup.addresses().await };
+        let found =
+            if is_reached || link.is_unused() { Vec::new() } else { lookup.addresses().await };
         if !found.is_empty() {
             if link.addresses.borrow_mut().resolve(found) && !link.connected.get() {
                 link.redial.notify_one();

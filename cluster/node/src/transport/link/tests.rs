@@ -1,5 +1,11 @@
-use evenkeel_core::placement::MapCommand;
+use std::pin::pin;
+use std::time::Duration;
 
+use evenkeel_core::placement::MapCommand;
+use evenkeel_runtime::net::TcpStream;
+use evenkeel_wire::peer::consensus::Envelope;
+
+use super::connection::{close_batch, wait_for_close, write_with_stall_timeout};
 use super::*;
 use crate::config::Endpoint;
 
@@ -191,7 +197,8 @@ fn only_an_immediate_close_counts_as_a_refusal() {
             let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
             let (accepted, _) = listener.accept().await.unwrap();
             let (mut reader, _writer) = stream.into_split();
-            let mut refusal = pin!(wait_for_refusal(&mut reader));
+            let link = Link::new(String::new(), None);
+            let mut refusal = pin!(wait_for_close(&link, &mut reader));
             if !is_immediate {
                 assert!(runtime::timeout(silence + silence / 4, &mut refusal).await.is_err());
             }
@@ -199,4 +206,32 @@ fn only_an_immediate_close_counts_as_a_refusal() {
             assert_eq!(runtime::timeout(silence, refusal).await.is_ok(), is_immediate);
         }
     });
+}
+
+#[test]
+fn only_an_unanswered_frame_makes_an_on_demand_link_unresponsive() {
+    let me = NodeIdentity { cluster: 1, replica: ReplicaId(9), name: "n9".to_owned() };
+    let peers = Rc::new(Peers::new(me, &[]));
+    let map = PlacementMap::initial((1..=9).map(|it| node(it, &format!("n{it}"))).collect(), 1);
+    peers.update(&map.unwrap().starting_at(catalog::VERSION_LEARNERS).unwrap());
+    let links = ["n1", "n7", "n8"].map(|name| peers.link(name).unwrap());
+    peers.send(ReplicaId(8), &peers.map_reply());
+    assert_eq!(links.each_ref().map(|it| it.is_unused()), [false, true, false]);
+    links[2].on_failure();
+    assert!(!links[2].is_open() && !peers.is_cut_off_from(ReplicaId(8)));
+    runtime::block_on(async { runtime::sleep(Duration::from_micros(SILENCE_US_MAX)).await });
+    assert_eq!(links.each_ref().map(|it| it.is_responsive()), [false, true, false]);
+
+    let next_hello = || {
+        links[2].tick_on_demand(runtime::clock::monotonic_us());
+        links[2].take_due_hello()
+    };
+    assert_eq!(next_hello(), Some(true));
+    links[2].record_hello(false);
+    assert_eq!((links[2].is_responsive(), next_hello()), (true, None));
+    links[2].record_received();
+    assert_eq!(next_hello(), Some(false));
+    assert!(peers.is_cut_off_from(ReplicaId(8)), "only one direction works");
+    links[2].on_written();
+    assert!(!peers.is_cut_off_from(ReplicaId(8)));
 }

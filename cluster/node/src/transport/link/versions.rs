@@ -38,14 +38,19 @@ impl Peers {
 
     /// Records the epoch of a peer's map.
     pub(crate) fn note_map_epoch(&self, name: &str, epoch: u64) {
-        if let Some(link) = self.links.borrow().iter().find(|link| link.name == name) {
+        if let Some(link) = self.link(name) {
             link.reported.map_epoch.set(epoch);
         }
     }
 
-    /// Returns whether every connected member has reported a map of at least this epoch.
+    /// Returns whether every connected member has reported a map of at least this epoch. Asks those
+    /// that have not and would stay silent.
     pub(crate) fn have_map_epoch(&self, epoch: u64) -> bool {
         let links = self.member_links.borrow();
-        links.iter().all(|link| !link.is_responsive() || epoch <= link.reported.map_epoch.get())
+        let mut behind = links
+            .iter()
+            .filter(|link| link.is_responsive() && link.reported.map_epoch.get() < epoch);
+        behind.clone().for_each(|link| link.request_hello());
+        behind.next().is_none()
     }
 }

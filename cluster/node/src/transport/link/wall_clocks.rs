@@ -1,4 +1,5 @@
-//! Drives the clock probes of all links and feeds their readings to the `MajorityClock`.
+//! Drives the clock probes and feeds their readings to the `MajorityClock`. In a sparse cluster,
+//! only the clocks of the placement voters are read.
 
 use std::rc::Rc;
 
@@ -45,7 +46,7 @@ impl Peers {
         self.update_majority_clock();
         let now = Moment::now();
         let is_overridden = self.majority_clock.correct(now) != now;
-        for link in &*self.links.borrow() {
+        for link in &*self.reference_links.borrow() {
             if link.clock_probe.borrow_mut().tick(is_overridden) {
                 link.wakeup.notify();
             }
@@ -54,11 +55,11 @@ impl Peers {
 
     fn update_majority_clock(&self) {
         let offsets = self.member_offsets().into_iter().map(|(_, offset)| offset).collect();
-        self.majority_clock.update(self.member_links.borrow().len() + 1, offsets);
+        self.majority_clock.update(self.reference_links.borrow().len() + 1, offsets);
     }
 
     fn member_offsets(&self) -> Vec<(String, Offset)> {
-        let links = self.member_links.borrow();
+        let links = self.reference_links.borrow();
         let offsets = links.iter().filter_map(|link| {
             link.clock_probe.borrow().offset().map(|offset| (link.name.clone(), offset))
         });

@@ -94,6 +94,7 @@ pub(super) struct Route {
     blocked_sends: u64,
     /// The number of writes sent.
     sent: u64,
+    sent_bytes: u64,
     /// The time at which everything sent so far has been transmitted.
     free_at_ns: u64,
     random: WindowedStream,
@@ -103,7 +104,14 @@ impl Route {
     #[cold]
     fn new(seed: u64, from: NodeId, to: NodeId) -> Box<Route> {
         let random = WindowedStream::new(seed, Purpose::Network, from.0 << 32 | to.0);
-        Box::new(Route { blocks: 0, blocked_sends: 0, sent: 0, free_at_ns: 0, random })
+        Box::new(Route {
+            blocks: 0,
+            blocked_sends: 0,
+            sent: 0,
+            sent_bytes: 0,
+            free_at_ns: 0,
+            random,
+        })
     }
 
     fn is_blocked(&self) -> bool {
@@ -209,6 +217,10 @@ impl Routes {
         self.used(from, to).map_or(0, |route| route.sent)
     }
 
+    pub(super) fn sent_bytes(&self, from: NodeId, to: NodeId) -> u64 {
+        self.used(from, to).map_or(0, |route| route.sent_bytes)
+    }
+
     /// Returns the link's state, or `None` if the link was never used.
     fn used(&self, from: NodeId, to: NodeId) -> Option<&Route> {
         self.states.get(from.0 as usize)?.get(to.0 as usize)?.route.as_deref()
@@ -234,6 +246,7 @@ impl Routes {
         }
         let mut attempt = 0;
         route.sent += 1;
+        route.sent_bytes += size;
         while attempt < 8 && route.chance(link.loss_ppm) {
             transfer_ns += backoff_ns(link, attempt);
             attempt += 1;

@@ -31,7 +31,7 @@ pub(super) const CLUSTER: &[Figure] = &[
     unnamed(Samples(samples::liveness))
         .gauge("evenkeel_member_liveness", "1 for the state that gossip gives the member."),
     field("node_ready", Number(|it| it.is_node_ready.into()))
-        .gauge("evenkeel_node_ready", "1 if the node has its data and reaches a majority of the members."),
+        .gauge("evenkeel_node_ready", "1 if the node has its data and reaches a majority of the members or of the placement voters."),
     field("conditions", Number(|it| it.conditions.len() as u64)),
     unnamed(Lines(info::conditions)),
     unnamed(Samples(samples::conditions))

@@ -1,0 +1,268 @@
+//! The tasks that dial the peers, write the queued frames and keep idle connections alive.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::Poll;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
+use evenkeel_runtime::{self as runtime, Either};
+use evenkeel_wire::peer::Message as Frame;
+use evenkeel_wire::peer::consensus::Envelope;
+use evenkeel_wire::peer::messages::Hello;
+use evenkeel_wire::peer::raft::RaftBatch;
+
+use super::addresses::Dial;
+use super::{Link, PROVEN_US, Peers, SILENCE_US_MAX, encode};
+use crate::transport::codec;
+use crate::transport::security::Channel;
+use crate::transport::send_queue::Outgoing;
+
+/// Timeout for a connection attempt.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Pause before the next connection attempt.
+const REDIAL_PAUSE: Duration = Duration::from_millis(100);
+
+/// When the peer connects to this node, a connection attempt older than this is restarted. Its SYN
+/// may have been lost while the peer was down, and TCP retransmits only after one second.
+const DIAL_RESTART_AFTER: Duration = Duration::from_millis(100);
+
+/// This many bytes must be written within `SILENCE_US_MAX`, so a link slower than about 3 Mbit/s
+/// counts as broken.
+const PIECE_BYTES: usize = 512 * 1024;
+
+/// A link that has written nothing for this many ticks sends a keepalive. Twice as many ticks equal
+/// `SILENCE_US_MAX`.
+const IDLE_TICKS_MAX: u64 = 3;
+
+/// Maximum approximate size of a frame of consensus messages, unless one message is larger.
+const BATCH_BYTES: usize = 2 * 1024 * 1024;
+
+/// Further pause before an on-demand link dials a silent peer again. Every member may be doing so.
+const ON_DEMAND_REDIAL_PAUSE: Duration = Duration::from_millis(500);
+
+/// Runs the keepalive timer of all links, so that no link sets and cancels a timer for each send.
+pub(super) async fn run_keepalive(peers: Rc<Peers>) {
+    while !peers.stopped.get() {
+        runtime::next_tick(Duration::from_micros(SILENCE_US_MAX / 2 / IDLE_TICKS_MAX)).await;
+        let now_us = runtime::clock::monotonic_us();
+        peers.test_links_if_isolated(now_us);
+        peers.probe_clocks();
+        for link in &*peers.links.borrow() {
+            if link.is_on_demand() {
+                link.tick_on_demand(now_us);
+                continue;
+            }
+            link.idle_ticks.update(|ticks| ticks + 1);
+            if IDLE_TICKS_MAX <= link.idle_ticks.get() {
+                link.wakeup.notify();
+            }
+        }
+    }
+}
+
+/// Connects, writes and reconnects until the node stops.
+pub(super) async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
+    while link.is_unused() && !peers.stopped.get() {
+        link.wakeup.notified().await;
+    }
+    while !peers.stopped.get() {
+        let address = link.addresses.borrow().next();
+        let Some(address) = address.filter(|_| !link.is_fenced.get()) else {
+            runtime::sleep(REDIAL_PAUSE).await;
+            continue;
+        };
+        let stream = TcpStream::connect(address);
+        let redial = async {
+            runtime::sleep(DIAL_RESTART_AFTER).await;
+            link.redial.notified().await;
+        };
+        let dialled = runtime::either(runtime::timeout(CONNECT_TIMEOUT, stream), redial).await;
+        let Either::Left(dialled) = dialled else { continue };
+        let dialled = match dialled {
+            Ok(Ok(stream)) => peers.security.connect(&link.name, stream).await,
+            Ok(Err(error)) => Err(error),
+            Err(_) => Err(std::io::ErrorKind::TimedOut.into()),
+        };
+        link.dial_error.set(dialled.as_ref().err().map(|error| (address, error.kind())));
+        let mut dial = Dial::Failed;
+        if let Ok((stream, channel)) = dialled
+            && !link.is_fenced.get()
+        {
+            link.connected.set(true);
+            tracing::debug!(peer = link.name, "connected");
+            let (mut reader, mut writer) = stream.into_split();
+            let since_us = runtime::clock::monotonic_us();
+            link.connected_at_us.set(since_us);
+            let writing = pin!(write_link(&peers, &link, &channel, &mut writer));
+            let ended = runtime::either(writing, wait_for_close(&link, &mut reader)).await;
+            link.connected.set(false);
+            link.connected_at_us.set(0);
+            tracing::debug!(peer = link.name, ?ended, "disconnected");
+            match ended {
+                // A pause after a change of the settings could cause an election.
+                Either::Left(Ok(())) => continue,
+                Either::Right(Some(error)) => {
+                    peers.security.record_outbound_error(&link.name, &channel, &error);
+                }
+                Either::Left(Err(_)) | Either::Right(None) => (),
+            }
+            let lasted = since_us + PROVEN_US < runtime::clock::monotonic_us();
+            dial = if lasted { Dial::Proven } else { Dial::Brief };
+        }
+        link.on_failure();
+        link.addresses.borrow_mut().record_dial(address, dial);
+        if !peers.stopped.get() {
+            runtime::sleep(REDIAL_PAUSE).await;
+        }
+        if link.is_on_demand() && !link.is_responsive() {
+            let _elapsed = runtime::timeout(ON_DEMAND_REDIAL_PAUSE, link.redial.notified()).await;
+        }
+    }
+}
+
+/// Completes if the peer closes the connection right away, as a node that is not ready does. A side
+/// that only writes would notice this only after losing frames. Returns the error of the read, which
+/// is how TLS 1.3 reports a rejected certificate. A link without keepalives watches for a later close too.
+pub(super) async fn wait_for_close(link: &Link, reader: &mut TcpReader) -> Option<std::io::Error> {
+    let mut bytes = BytesMut::new(); // The peer never writes on this connection.
+    let refused = reader.read(&mut bytes);
+    match runtime::timeout(Duration::from_micros(SILENCE_US_MAX), refused).await {
+        Ok(read) => read.err(),
+        Err(_) => {
+            // A change of the mode wakes this task.
+            poll_fn(|_| if link.is_on_demand() { Poll::Ready(()) } else { Poll::Pending }).await;
+            reader.read(&mut bytes).await.err()
+        }
+    }
+}
+
+/// Sends the handshake and then queued frames, until the connection fails or appears half-open.
+/// Returns `Ok` if the node stops or the security settings need another connection.
+async fn write_link(
+    peers: &Peers,
+    link: &Link,
+    channel: &Channel,
+    writer: &mut TcpWriter,
+) -> std::io::Result<()> {
+    let mut bytes = BytesMut::new();
+    let bootstrap_tokens = peers.bootstrap_tokens.borrow().clone();
+    encode(
+        &Frame::Hello(Hello { birthmarks: bootstrap_tokens, ..peers.hello(&link.name) }),
+        &mut bytes,
+    );
+    if !link.is_on_demand() {
+        encode(&peers.map_reply(), &mut bytes);
+        link.clock_probe.borrow_mut().on_connected();
+    }
+    fill_probes(peers, link, &mut bytes);
+    let since = link.connected_at_us.get();
+    let mut has_traffic = true; // Whether `bytes` holds more than `fill_probes` adds.
+    loop {
+        while !bytes.is_empty() {
+            link.on_written();
+            write_with_stall_timeout(writer, &bytes).await?;
+            bytes.clear();
+            if has_traffic {
+                link.idle_ticks.set(0);
+            }
+            link.check_connected()?;
+            if peers.security.is_outdated(channel) {
+                return Ok(());
+            }
+            fill(peers, link, &mut bytes);
+            has_traffic = !bytes.is_empty();
+            fill_probes(peers, link, &mut bytes);
+        }
+        if peers.stopped.get() {
+            return Ok(());
+        }
+        let silent_since = since.max(link.silent_since_us());
+        if silent_since + SILENCE_US_MAX < runtime::clock::monotonic_us() {
+            return Err(std::io::ErrorKind::TimedOut.into());
+        }
+        link.wakeup.notified().await;
+        link.check_connected()?;
+        if link.is_on_demand() && peers.security.is_outdated(channel) {
+            return Ok(());
+        }
+        fill(peers, link, &mut bytes);
+        if IDLE_TICKS_MAX <= link.idle_ticks.get() && bytes.is_empty() {
+            // Keepalive: a node with nothing to send, such as one without replicas, must still
+            // appear alive.
+            encode(&Frame::Hello(peers.hello(&link.name)), &mut bytes);
+        }
+        has_traffic = !bytes.is_empty();
+        fill_probes(peers, link, &mut bytes);
+    }
+}
+
+/// Writes `bytes`. The timeout applies to each piece, so that a slow connection is kept and a
+/// stalled one fails.
+pub(super) async fn write_with_stall_timeout(
+    writer: &mut TcpWriter,
+    bytes: &[u8],
+) -> std::io::Result<()> {
+    for piece in bytes.chunks(PIECE_BYTES) {
+        let written =
+            runtime::timeout(Duration::from_micros(SILENCE_US_MAX), writer.write_all(piece));
+        written.await.map_err(|_| std::io::ErrorKind::TimedOut)??;
+    }
+    Ok(())
+}
+
+/// Encodes all queued consensus messages and one batch of the other frames.
+fn fill(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
+    let mut send_queue = link.send_queue.borrow_mut();
+    if send_queue.is_empty() {
+        return;
+    }
+    let messages = send_queue.take_messages();
+    let mut frame = peers.envelopes.take();
+    let mut batch_bytes = 0;
+    for Outgoing { group, to, message, terms, size } in messages {
+        if BATCH_BYTES < batch_bytes + size {
+            close_batch(peers, link, &mut frame, bytes);
+            batch_bytes = 0;
+        }
+        batch_bytes += size;
+        frame.terms.extend(codec::terms_to_wire(frame.batch.messages.len(), terms));
+        frame.batch.messages.push(Envelope {
+            shard: group,
+            from: peers.me.replica.0,
+            to: to.0,
+            message: Some(codec::to_wire(message)),
+        });
+    }
+    close_batch(peers, link, &mut frame, bytes);
+    peers.envelopes.set(frame);
+    if 0 < send_queue.reply_bytes() {
+        link.space_freed.notify_one();
+    }
+    send_queue.take_batch(bytes);
+}
+
+fn fill_probes(peers: &Peers, link: &Link, bytes: &mut BytesMut) {
+    link.clock_probe.borrow_mut().encode_due(peers.map_epoch.get(), bytes);
+    if let Some(hears_nothing) = link.take_due_hello() {
+        encode(&Frame::Hello(Hello { hears_nothing, ..peers.hello(&link.name) }), bytes);
+    }
+    let mut frames = link.membership_frames.borrow_mut();
+    bytes.extend_from_slice(&frames);
+    frames.clear();
+}
+
+pub(super) fn close_batch(peers: &Peers, link: &Link, frame: &mut RaftBatch, bytes: &mut BytesMut) {
+    if !frame.batch.messages.is_empty() {
+        frame.batch.map_epoch = peers.map_epoch.get();
+        (frame.batch.sent_us, frame.batch.durable) = (link.clock_report(), peers.durable.get());
+        if let Err(error) = frame.encode_frame(bytes) {
+            tracing::error!(%error, "dropped consensus messages that exceed the maximum frame size");
+        }
+        frame.batch.messages.clear();
+        frame.terms.clear();
+    }
+}
