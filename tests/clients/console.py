@@ -430,9 +430,11 @@ def pauses_configures_and_resumes_the_rebalancer(page):
     expect(card.get_by_role("button", name="Pause")).to_be_visible()
 
 
-def shows_32_nodes_with_a_blocked_or_failing_rebalancer(page):
+def shows_128_nodes_with_a_blocked_or_failing_rebalancer(page):
     member = api("GET", "/nodes")["nodes"][0]
-    nodes = [member | {"name": f"node-{number}"} for number in range(1, 33)]
+    nodes = [member | {"name": f"node-{number}", "zone": "abc"[number % 3]} for number in range(1, 129)]
+    for node in nodes[::3]:
+        node.update(state="down", liveness="dead")
     nodes[-1] |= {"state": "down", "liveness": "alive"}
     blocked = api("GET", "/rebalancer") | {"state": "blocked", "message": MARKUP}
     page.route("**/v1/nodes", lambda route: route.fulfill(json={"nodes": nodes}))
@@ -440,12 +442,18 @@ def shows_32_nodes_with_a_blocked_or_failing_rebalancer(page):
     visit(page, "Overview")
     expect(page.get_by_role("main")).to_contain_text(f"The rebalancer is blocked: {MARKUP}")
     expect(page.get_by_role("region", name="Throughput")).to_contain_text("All nodes")
+    problems = page.get_by_role("region", name="Health").get_by_role("listitem")
+    expect(problems).to_contain_text(["43 of 43 in zone b: node-1, node-4,", "no link to node-128"])
+    expect(problems.filter(has_text="is down")).to_have_count(0)
 
     page.route("**/v1/rebalancer", lambda route: route.fulfill(status=503))
     visit(page, "Nodes")
     expect(page.get_by_role("region", name="Rebalancer")).to_contain_text("Retrying")
-    expect(page.get_by_role("row", name="node-32")).to_contain_text("No link")
-    expect(page.locator(".shard-rows svg")).to_have_count(32)
+    table = page.get_by_role("region", name="Nodes", exact=True)
+    expect(table.locator("tr.down")).to_have_count(32)
+    table.get_by_role("button", name="Next").click()
+    expect(page.get_by_role("row", name="node-128")).to_contain_text("No link")
+    expect(page.locator(".shard-rows svg")).to_have_count(128)
     page.unroute_all(behavior="wait")
     expect(page.locator(".shard-rows svg")).to_have_count(3)
 
@@ -600,7 +608,7 @@ STEPS = [
     groups_the_conditions_of_all_nodes,
     rebalances_the_leaders,
     pauses_configures_and_resumes_the_rebalancer,
-    shows_32_nodes_with_a_blocked_or_failing_rebalancer,
+    shows_128_nodes_with_a_blocked_or_failing_rebalancer,
     fits_every_page_into_400_pixels,
     warns_of_a_star_in_a_grant_and_lists_keys_that_a_user_cannot_read,
     gives_a_reader_no_admin_controls_and_signs_it_out_when_revoked,

@@ -4,6 +4,7 @@
 //! and conditions from that node (`INFO`), the keyspaces from the first node, and the shards of
 //! `default` from their leaders (`EVENKEEL SHARDS`). Any client can run these commands.
 
+use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::net::SocketAddr;
@@ -11,6 +12,7 @@ use std::net::SocketAddr;
 use evenkeel_node::api::Mode;
 use evenkeel_runtime::block_on;
 use evenkeel_wire::reply::Reply;
+use futures_util::future::join_all;
 use serde::Serialize;
 
 use crate::arguments::{Output, StatusArguments, Target};
@@ -23,8 +25,9 @@ use crate::keyspace::{Keyspace, if_sharded, listing};
 use crate::write_out;
 
 mod colocation;
+mod conditions;
 
-/// The error names at most this many of the nodes that report a condition.
+/// A list of nodes names at most this many.
 const NAMED_COUNT_MAX: usize = 7;
 
 /// Schema of `--output json`. Fields may be added but never renamed or removed.
@@ -136,7 +139,7 @@ fn check_health(status: &ClusterStatus) -> Result<(), Failure> {
     let unreachable: Vec<&str> =
         nodes.iter().filter(|node| !node.reachable).map(|node| &*node.name).collect();
     if !unreachable.is_empty() {
-        let (count, names) = (unreachable.len(), unreachable.join(", "));
+        let (count, names) = (unreachable.len(), abridged(&unreachable));
         problems.push(format!("{count} of {} nodes cannot be reached ({names})", nodes.len()));
     }
     if shards_with_leader < shard_count {
@@ -169,10 +172,10 @@ async fn fetch_status(target: &Target) -> Result<ClusterStatus, Failure> {
     let info = Info::of(first.call(&[b"INFO"]).await?)?;
     let members = members(&text(first.call(&[b"CLUSTER", b"NODES"]).await?)?);
 
-    let mut nodes = Vec::new();
-    for (id, advertised) in members {
-        nodes.push(fetch_node(&first, id, advertised).await);
-    }
+    // All at once, because each node that is cut off takes a whole timeout.
+    let mut nodes =
+        join_all(members.into_iter().map(|(id, advertised)| fetch_node(&first, id, advertised)))
+            .await;
     let listed = list_nodes(&mut first).await?;
     name_unreachable_nodes(&mut nodes, listed.clone());
     for node in &mut nodes {
@@ -422,7 +425,7 @@ fn format_text(status: &ClusterStatus) -> String {
     write_table(&mut text, &table);
     text.push('\n');
     write_upgrade(&mut text, status);
-    write_conditions(&mut text, nodes);
+    conditions::write(&mut text, nodes);
     write_keyspaces(&mut text, status);
     text.extend(status.rebalancer.as_ref().map(Rebalancer::describe));
     colocation::write(&mut text, &status.colocations);
@@ -454,7 +457,7 @@ fn write_upgrade(text: &mut String, status: &ClusterStatus) {
         ));
     } else if 1 < releases.len() {
         let each =
-            releases.iter().map(|(release, names)| format!("{release} on {}", names.join(", ")));
+            releases.iter().map(|(release, names)| format!("{release} on {}", abridged(names)));
         text.push_str(&format!("The releases differ: {}.\n\n", Vec::from_iter(each).join("; ")));
     }
 }
@@ -493,20 +496,11 @@ fn write_keyspaces(text: &mut String, status: &ClusterStatus) {
     text.push('\n');
 }
 
-/// Appends a table of all conditions and unreachable nodes, if there are any.
-fn write_conditions(text: &mut String, nodes: &[NodeStatus]) {
-    let mut table = vec![["node", "condition", "for", "cause"].map(str::to_owned)];
-    for node in nodes {
-        if let Some(error) = &node.error {
-            table.push([&node.name, "unreachable", "-", error].map(str::to_owned));
-        }
-        for Condition { kind, duration_s, message, .. } in node.conditions() {
-            table.push([&node.name, kind, &format!("{duration_s} s"), message].map(String::clone));
-        }
-    }
-    if 1 < table.len() {
-        write_table(text, &table);
-        text.push('\n');
+/// Lists the first few names, and counts the rest.
+pub(crate) fn abridged(names: &[impl Borrow<str>]) -> String {
+    match names.split_at_checked(NAMED_COUNT_MAX) {
+        Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
+        _ => names.join(", "),
     }
 }
 

@@ -14,6 +14,7 @@ use evenkeel_node::api::KEYSPACE_DEFAULT;
 use evenkeel_runtime::process::{self, Hangups};
 use evenkeel_runtime::{Either, block_on, clock, either, random_u64, sleep};
 use evenkeel_wire::error::ErrorKind;
+use futures_util::future::join_all;
 
 use self::child::NodeProcess;
 use self::cluster_dir::ClusterDir;
@@ -265,8 +266,9 @@ async fn until_ready(plans: &[NodePlan], nodes: &mut [NodeProcess]) -> Result<Re
         }
         let mut still_waiting = Vec::new();
         let mut reason = None;
-        for plan in waiting {
-            match probe(plan).await {
+        let results = join_all(waiting.iter().map(|plan| probe(plan))).await;
+        for (plan, result) in waiting.into_iter().zip(results) {
+            match result {
                 Ok(()) => (),
                 Err(failure)
                     if failure.exit == Exit::Usage || failure.denial == Some(Denial::Forbidden) =>

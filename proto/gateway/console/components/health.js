@@ -74,7 +74,11 @@ export function healthPanel(status) {
  */
 function problems({ conditions, node, shards, shards_with_leader }) {
   const { compare } = new Intl.Collator("en", { numeric: true });
-  const sorted = conditions.toSorted((a, b) => compare(a.node, b.node));
+  const allDown = cluster.members.filter(({ name }) => isDown(name));
+  const summarized = new Set(allDown.length > NAME_COUNT_MAX ? allDown.map((it) => it.name) : []);
+  const sorted = conditions
+    .filter(({ kind, peer }) => kind !== "peer_down" || !summarized.has(peer ?? ""))
+    .toSorted((a, b) => compare(a.node, b.node));
   // One node with a wrong clock or setting reports every peer, which is still one problem.
   const groups = Map.groupBy(sorted, ({ kind, peer }) =>
     kind === "peer_down" ? `${kind} ${peer}` : kind,
@@ -86,6 +90,7 @@ function problems({ conditions, node, shards, shards_with_leader }) {
     ms: Math.max(...group.map((it) => it.duration_ms)),
   }));
   const down = cluster.members
+    .filter(({ name }) => !summarized.has(name))
     .filter(({ name, state }) => state === "down" && !groups.has(`peer_down ${name}`))
     .map(({ name }) => {
       const text = lacksOnlyLink(name)
@@ -99,7 +104,24 @@ function problems({ conditions, node, shards, shards_with_leader }) {
     detail: h("p", {}, "Requests for their keys wait or fail until a leader is elected."),
   };
   const isNew = shards_with_leader < shards && !conditions.some((it) => it.kind === "no_leader");
-  return [...down, ...found, ...(isNew ? [leaderless] : [])];
+  const outage = summarized.size > 0 ? [outageOf(allDown)] : [];
+  return [...outage, ...down, ...found, ...(isNew ? [leaderless] : [])];
+}
+
+/**
+ * Lists many nodes that are down as one problem, by zone.
+ * @param {typeof cluster.members} down
+ */
+function outageOf(down) {
+  const detail = Array.from(
+    Map.groupBy(down, (it) => it.zone),
+    ([zone, members]) => {
+      const size = cluster.members.filter((it) => it.zone === zone).length;
+      const names = members.map((it) => it.name).join(", ");
+      return h("p", {}, zone ? `${members.length} of ${size} in zone ${zone}: ${names}` : names);
+    },
+  );
+  return { key: "outage", title: `${count(down.length, "node")} are down`, detail };
 }
 
 /** @param {Condition[]} group The reports of one problem. */

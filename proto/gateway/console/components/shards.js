@@ -95,6 +95,7 @@ function shardTable(keyspace, shards, selected, refresh) {
       { title: "State", cell: state },
       keyspace.replication !== "multi-master" && {
         title: usesConsensus(keyspace.replication) ? "Leader" : "Primary",
+        kind: "nowrap",
         cell: (it) => it.leader ?? "None",
       },
       { title: "Replicas", cell: (it) => h("div", { class: "badges" }, replicas(it)) },

@@ -7,7 +7,7 @@ import { live, retryNotice } from "../components/live.js";
 import { addNode, drain, rebalance, removeNode } from "../components/node-actions.js";
 import { rebalancerCard } from "../components/rebalancer.js";
 import { shardPanel } from "../components/shards.js";
-import { table } from "../components/table.js";
+import { paginate, table } from "../components/table.js";
 import {
   badge,
   button,
@@ -34,6 +34,8 @@ import { NONE, compact, duration, integer, size } from "../lib/format.js";
 import { link } from "../lib/route.js";
 import { allows } from "../lib/session.js";
 
+const PAGE_SIZE = 32;
+
 /**
  * @param {AbortSignal} signal
  * @param {Route} route
@@ -41,15 +43,21 @@ import { allows } from "../lib/session.js";
  */
 export function nodesPage(signal, route) {
   const nodes = h("div", { class: "live" });
-  onClusterChange(signal, () => {
+  let page = 0;
+  const draw = () => {
     const { status, error } = cluster;
+    const { rows, controls } = paginate(inListOrder(cluster.members), page, PAGE_SIZE, (next) => {
+      page = next;
+      draw();
+    });
     nodes.classList.toggle("dense", hasManyNodes());
     patch(
       nodes,
       error ? retryNotice(error, status !== null) : !status && loading(),
-      status && nodeTable(),
+      status && [nodeTable(rows), controls],
     );
-  });
+  };
+  onClusterChange(signal, draw);
   const header = pageHeader(
     "Nodes and shards",
     "The members of the cluster, and the shards that each one leads and holds.",
@@ -64,7 +72,17 @@ export function nodesPage(signal, route) {
   return { element, update: shards.update };
 }
 
-function nodeTable() {
+/**
+ * If there are several pages, the nodes that need attention come first.
+ * @param {Member[]} members
+ */
+function inListOrder(members) {
+  const rank = (/** @type {Member} */ it) => (["down", "pending"].includes(it.state) ? 0 : 1);
+  return members.length > PAGE_SIZE ? members.toSorted((a, b) => rank(a) - rank(b)) : members;
+}
+
+/** @param {Member[]} members */
+function nodeTable(members) {
   /** @type {(cell: (node: NodeSample) => Node | string | null) => (member: Member) => Node | string} */
   const figure = (cell) => (member) => {
     const node = latestFigures().find(({ name }) => name === member.name);
@@ -73,7 +91,7 @@ function nodeTable() {
   const memory = (/** @type {NodeSample} */ { memory_used_bytes: used, memory_max_bytes: max }) =>
     usage(used, max, `${size(used)} of ${size(max)}`);
   return table(
-    cluster.members,
+    members,
     [
       { title: "Node", cell: nameCell },
       { title: "State", kind: "nowrap", cell: stateCell },
@@ -109,11 +127,12 @@ function nameCell({ name, client_address, zone, weight, placement_voter }) {
     !hasManyNodes() && h("span", { class: `swatch ${colorOf(name)}` }),
     name,
   );
+  const hasLearners = cluster.members.some((it) => it.placement_voter === false);
   const details = [
     client_address,
     zone && `zone ${zone}`,
     (weight ?? 1) > 1 && `weight ${weight}`,
-    placement_voter === false && "placement learner",
+    placement_voter && hasLearners && "placement voter",
   ];
   return [title, h("div", { class: "muted detail" }, details.filter(Boolean).join(", "))];
 }

@@ -172,3 +172,24 @@ fn a_keyspace_shows_the_totals_of_all_nodes_and_fails_without_a_leader() {
     let failure = check_health(&status).unwrap_err().to_string();
     assert!(failure.starts_with("2 of 8 shards of `orders` have no leader"), "{failure}");
 }
+
+#[test]
+fn the_loss_of_many_nodes_is_summarized() {
+    let condition = |kind: &str| super::Condition {
+        kind: kind.to_owned(),
+        peer: None,
+        duration_s: 4,
+        message: "why".to_owned(),
+    };
+    let mut nodes = Vec::from_iter((0..66).map(|it| node(&format!("n{it}"))));
+    for details in nodes.iter_mut().flat_map(|it| &mut it.details) {
+        details.conditions.extend((0..34).map(|_| condition("peer_down")));
+    }
+    nodes[50].details.as_mut().unwrap().conditions.push(condition("disk_full"));
+    nodes.extend((0..34).map(|_| unreachable_node()));
+    let status = cluster(nodes);
+    let text = format_text(&status);
+    assert!(text.lines().count() < 120 && text.contains("n50   disk_full"), "{text}");
+    assert!(text.contains("peer_down row is one of 2244, for 66 of 100 nodes"), "{text}");
+    assert!(check_health(&status).unwrap_err().to_string().contains("b and 27 more)"));
+}

@@ -11,6 +11,7 @@ use super::cluster_dir::ClusterDir;
 use super::{NodePlan, keyspaces, security};
 use crate::config::tls::ClientCertificates;
 use crate::keyspace::Keyspace;
+use crate::status::abridged;
 
 pub(super) fn text(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Keyspace]) -> String {
     let http: Vec<_> = plans.iter().filter_map(|plan| plan.config.listen.http).collect();
@@ -94,7 +95,7 @@ fn ready_line(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Keyspac
 }
 
 fn list(addresses: &[SocketAddr]) -> String {
-    addresses.iter().map(|&address| reachable(address).to_string()).collect::<Vec<_>>().join(", ")
+    abridged(&Vec::from_iter(addresses.iter().map(|it| reachable(*it).to_string())))
 }
 
 /// Returns an address at which a client on this machine reaches a listener.
