@@ -1,4 +1,4 @@
-about: The largest cluster loses a leader, drains a node and replaces a disk.
+about: A cluster of 32 nodes loses a leader, drains a node and replaces a disk.
 nodes: 32
 lasts: 8s
 clients: 12

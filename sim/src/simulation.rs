@@ -59,6 +59,7 @@ pub(crate) mod check_phase;
 pub mod costs;
 mod failure;
 mod observer;
+pub mod scale;
 mod signal;
 
 pub use crate::environment::planted_bugs::{

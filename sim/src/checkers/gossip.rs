@@ -52,7 +52,7 @@ async fn run_checks(world: &World) -> Result<(), String> {
     wait_until_none(world, |_, state| state != Alive).await
 }
 
-async fn wait_until_none(
+pub(crate) async fn wait_until_none(
     world: &World,
     is_wrong: impl Fn(NodeIndex, Liveness) -> bool,
 ) -> Result<(), String> {

@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use self::run::{Job, Outputs};
+use evenkeel_node::config::NODE_COUNT_MAX;
 use evenkeel_runtime::simulated;
 use evenkeel_sim::environment::buggify;
 use evenkeel_sim::reports::coverage::Kind;
@@ -29,6 +30,7 @@ evenkeel-sim plan SEED [--scenario NAME]
 evenkeel-sim check FILE..
 evenkeel-sim bench-checker
 evenkeel-sim costs
+evenkeel-sim scale NODES
 evenkeel-sim idle
 evenkeel-sim bugs
 evenkeel-sim scenarios
@@ -164,6 +166,10 @@ pub(crate) fn main() -> ExitCode {
         "check" => check::check_files(&arguments[1..]),
         "bench-checker" => check::bench(),
         "costs" => costs(),
+        "scale" => match arguments.get(1).map(|it| it.parse()) {
+            Some(Ok(count @ 3..=NODE_COUNT_MAX)) => scale(count),
+            _ => usage(&format!("`scale` needs a number of nodes from 3 to {NODE_COUNT_MAX}")),
+        },
         "idle" => {
             let run = simulated::run(1, || simulation::costs::idle(IDLE));
             println!("simulated_s={} hash={}", IDLE.as_secs(), run.hash);
@@ -207,6 +213,25 @@ fn costs() -> ExitCode {
         ExitCode::SUCCESS
     } else {
         ExitCode::FAILURE
+    }
+}
+
+fn scale(node_count: usize) -> ExitCode {
+    let outcome = simulated::run(1, move || simulation::scale::measure(node_count)).outcome;
+    match outcome.unwrap_or_else(|_| Err("a panic ended the run".to_owned())) {
+        Ok(figures) => {
+            print!("nodes={node_count}");
+            for (name, rates) in [("writes", figures.writes), ("bytes", figures.bytes)] {
+                let simulation::scale::Rates { mean, median, max, .. } = rates;
+                print!(" {name}_mean={mean} {name}_median={median} {name}_max={max}");
+            }
+            println!(" detection_ms={}", figures.detection.as_millis());
+            ExitCode::SUCCESS
+        }
+        Err(reason) => {
+            eprintln!("{reason}");
+            ExitCode::FAILURE
+        }
     }
 }
 

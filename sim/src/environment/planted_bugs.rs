@@ -20,6 +20,7 @@ use evenkeel_runtime::simulated::bugs::{self as runtime_bugs, Bug as RuntimeBug}
 /// that scenario for every other seed.
 const PREFERRED_SCENARIOS: &[(&str, &str)] = &[
     ("core/earlier-term-counted", "raft-elections"),
+    ("core/former-voters-grant-leases", "lease-voters-changed"),
     ("core/gap-unnoticed", "lost-batches"),
     ("core/handover-clears-copy", "crash-after-handover"),
     ("core/hung-leader-beats-on", "hung-disk"),

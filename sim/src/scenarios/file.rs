@@ -3,7 +3,7 @@
 //!
 //! ```yaml
 //! about: One sentence for `cargo sim scenarios`.
-//! nodes: 3                 # 1 to 32
+//! nodes: 3                 # 1 to 128
 //! lasts: 12s               # duration of the workload and the faults
 //! clients: 5
 //! think: 5ms               # maximum pause between two requests of a client
@@ -42,7 +42,7 @@ use crate::reports::repro::refers_to_missing_node;
 mod tests;
 
 /// The largest supported cluster.
-const NODE_COUNT_MAX: usize = 32;
+const NODE_COUNT_MAX: usize = 128;
 /// More clients than this would get conflicting addresses.
 const CLIENT_COUNT_MAX: usize = 64;
 /// Maximum number of faults in a file, including repetitions.

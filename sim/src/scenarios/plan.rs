@@ -209,7 +209,7 @@ pub struct Plan {
     pub seed: u64,
     /// The scenario that the plan was generated for.
     pub scenario: Scenario,
-    /// Number of nodes: 1 to 32, usually 3.
+    /// Number of nodes: 1 to 128, usually 3.
     pub node_count: usize,
     /// The only node that may lose flushed data.
     pub victim: NodeIndex,
@@ -253,13 +253,13 @@ pub fn plan(seed: u64, scenario: Scenario) -> Plan {
     }
 }
 
-fn draw(seed: u64, scenario: Scenario, replication: Replication) -> Plan {
-    let random = Random::new(seed, "plan");
-    let mut shape = random.child("shape");
-    let mut scripts = scripts(scenario, &mut random.child("theme"));
-    scripts.retain(|_| replication == Replication::Paxos); // They aim at a shard of `default`.
-    let main_script = scripts.first().copied();
-    let node_count = match (scenario, shape.below(10)) {
+fn draw_node_count(
+    scenario: Scenario,
+    main_script: Option<FaultScript>,
+    shape: &mut Random,
+    random: &Random,
+) -> usize {
+    match (scenario, shape.below(10)) {
         _ if main_script
             .is_some_and(|script| FaultScript::MEMBERSHIP_CHANGES.contains(&script)) =>
         {
@@ -269,6 +269,10 @@ fn draw(seed: u64, scenario: Scenario, replication: Replication) -> Plan {
         _ if main_script.is_some() => 3,
         (Scenario::Readmit, draw) => 4 + draw as usize % 2,
         (Scenario::Standard, _) => 5,
+        // Above seven nodes, links open on demand and reports travel by gossip.
+        (Scenario::Swarm, draw) if random.child("sparse").below(12) == 0 => {
+            9 + draw as usize % 2 * 3
+        }
         (Scenario::Swarm | Scenario::Quiet, 0) => 1,
         (Scenario::Swarm, 1 | 2) => 5,
         (Scenario::Swarm, 3 | 4) => 4,
@@ -276,7 +280,16 @@ fn draw(seed: u64, scenario: Scenario, replication: Replication) -> Plan {
             *random.child(SIZE).child("which").pick(&[2, 6, 7])
         }
         _ => 3,
-    };
+    }
+}
+
+fn draw(seed: u64, scenario: Scenario, replication: Replication) -> Plan {
+    let random = Random::new(seed, "plan");
+    let mut shape = random.child("shape");
+    let mut scripts = scripts(scenario, &mut random.child("theme"));
+    scripts.retain(|_| replication == Replication::Paxos); // They aim at a shard of `default`.
+    let main_script = scripts.first().copied();
+    let node_count = draw_node_count(scenario, main_script, &mut shape, &random);
     let duration = Duration::from_millis(shape.between(6_000, 20_000));
     let object_count = shape.between(3, 8) as usize;
     let kinds = [ObjectKind::Register, ObjectKind::Counter, ObjectKind::Text, ObjectKind::Register];

@@ -81,7 +81,7 @@ const CASES: &[Case] = &[
     ("50 pairs of SET and EXPIRE, sent to another node", At::Other, 1, |_| with_ttls(50), 4, 6),
 ];
 
-fn words(words: &[&str]) -> Command {
+pub(super) fn words(words: &[&str]) -> Command {
     words.iter().map(|word| word.as_bytes().to_vec()).collect()
 }
 
@@ -172,14 +172,14 @@ async fn measure_all(world: &Rc<World>) -> Result<Vec<Cost>, String> {
 }
 
 /// A client that sends its commands once, over a link with negligible latency.
-struct Client {
+pub(super) struct Client {
     machine: NodeId,
     /// The elapsed time, or the error.
     result: Arc<OnceLock<Result<Duration, String>>>,
 }
 
 impl Client {
-    fn start(world: &Rc<World>, node: NodeIndex, commands: Vec<Command>) -> Client {
+    pub(super) fn start(world: &Rc<World>, node: NodeIndex, commands: Vec<Command>) -> Client {
         let number = world.operations.get();
         world.operations.set(number + 1);
         let address = IpAddr::from([10, 0, 4, number as u8 + 1]);
@@ -200,7 +200,7 @@ impl Client {
         Client { machine, result }
     }
 
-    async fn answered(self, operation: &str) -> Result<Duration, String> {
+    pub(super) async fn answered(self, operation: &str) -> Result<Duration, String> {
         while simulated::is_running(self.machine) {
             simulated::sleep_true(Duration::from_millis(1)).await;
         }

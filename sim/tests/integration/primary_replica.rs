@@ -17,6 +17,7 @@ fn the_checker_finds_every_planted_replication_bug() {
     for (bug, scenario) in [
         ("core/old-primary-answers", "primary-partitioned"),
         ("core/out-of-sync-replica-promoted", "primary-partitioned"),
+        ("core/former-voters-grant-leases", "lease-voters-changed"),
         ("core/gap-unnoticed", "lost-batches"),
         ("core/handover-clears-copy", "crash-after-handover"),
     ] {

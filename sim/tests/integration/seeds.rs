@@ -62,7 +62,12 @@ fn every_scenario_file_passes_with_seed_1() {
     let files = entries.filter(|path| path.extension().is_some_and(|ending| ending == "yaml"));
     let names: Vec<String> =
         files.map(|path| path.file_stem().unwrap().to_str().unwrap().to_owned()).collect();
-    let failed = all(names.iter().map(|name| ("1", name.as_str())).collect());
+    // That one takes minutes, so `.ci/run` runs it beside the tests.
+    let failed = all(names
+        .iter()
+        .filter(|name| *name != "hundred-nodes")
+        .map(|name| ("1", name.as_str()))
+        .collect());
     assert!(failed.is_empty(), "{}", failed.join("\n\n"));
 }
 

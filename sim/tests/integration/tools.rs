@@ -304,3 +304,12 @@ fn operation_costs_stay_within_their_limits() {
     let counts: Vec<&str> = set.unwrap_or_default().split_whitespace().collect();
     assert_eq!(counts[5..], ["1", "of", "at", "most", "1", "3", "of", "at", "most", "3"], "{text}");
 }
+
+#[test]
+fn background_traffic_per_node_does_not_follow_the_cluster_size() {
+    let [small, large] = ["10", "30"].map(|count| sim(&["scale", count]).1);
+    for name in ["writes_median", "bytes_median"] {
+        let [before, after] = [&small, &large].map(|it| value(it, name).parse::<u64>().expect(it));
+        assert!(0 < before && 2 * after < 3 * before, "{small}{large}");
+    }
+}

@@ -33,6 +33,7 @@ cargo sim bugs [NAME]            plant each known bug and count the seeds needed
 cargo sim coverage               report which fault kinds were injected and which took effect
 cargo sim bench [checker|costs]  measure simulation speed, checker speed, or the round trips and
                                  disk flushes per operation
+cargo sim bench scale            measure background traffic and failure detection at 10 to 128 nodes
 cargo sim --real                 run scenario files with real processes, networks and disks
 cargo sim scenarios              list the built-in scenarios and the files in sim/scenarios
 
@@ -131,6 +132,11 @@ fn dispatch(simulator: &Simulator, options: &Options) -> Result<bool, Error> {
         Some("bugs") => bugs::bugs(simulator, options),
         Some("bench") if options.operand.as_deref() == Some("checker") => {
             simulator.run_inherited(&["bench-checker".to_owned()])
+        }
+        Some("bench") if options.operand.as_deref() == Some("scale") => {
+            ["10", "32", "100", "128"].into_iter().try_fold(true, |is_ok, count| {
+                Ok(is_ok && simulator.run_inherited(&["scale", count].map(str::to_owned))?)
+            })
         }
         Some("bench") if options.operand.as_deref() == Some("costs") => {
             simulator.run_inherited(&["costs".to_owned()])

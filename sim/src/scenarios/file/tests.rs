@@ -88,8 +88,8 @@ fn invalid_files_get_specific_errors() {
     assert!(error_of(two).contains("node-1 and node-2 lose"), "{}", error_of(two));
     assert!(ScenarioFile::parse("test", "just words").unwrap_err().contains("must be a map"));
     assert!(ScenarioFile::parse("test", "about: x\n").unwrap_err().contains("missing field"));
-    let many = HEAD.replace("nodes: 3", "nodes: 33");
-    assert!(ScenarioFile::parse("test", &many).unwrap_err().contains("`nodes` is 33"));
+    let many = HEAD.replace("nodes: 3", "nodes: 129");
+    assert!(ScenarioFile::parse("test", &many).unwrap_err().contains("`nodes` is 129"));
 }
 
 #[test]

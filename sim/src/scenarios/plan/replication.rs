@@ -11,6 +11,7 @@ use crate::scenarios::file::ScenarioFile;
 const PRIMARY_REPLICA_FILES: &[&str] = &[
     include_str!("../../../scenarios/crash-after-handover.yaml"),
     include_str!("../../../scenarios/drain-in-partition.yaml"),
+    include_str!("../../../scenarios/lease-voters-changed.yaml"),
     include_str!("../../../scenarios/lost-batches.yaml"),
     include_str!("../../../scenarios/primary-failover.yaml"),
     include_str!("../../../scenarios/primary-partitioned.yaml"),

@@ -143,7 +143,7 @@ fn every_cluster_size_occurs() {
     let mut counts = BTreeMap::new();
     plans(Scenario::Swarm).for_each(|plan| *counts.entry(plan.node_count).or_insert(0) += 1);
     assert!(
-        counts.len() == 7 && [2, 6, 7].iter().map(|size| counts[size]).sum::<i32>() < 32,
+        counts.len() == 9 && [2, 6, 7].iter().map(|size| counts[size]).sum::<i32>() < 32,
         "{counts:?}"
     );
 }

@@ -113,7 +113,7 @@ pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Result<(), Error> {
 const ALLOCATOR: [(&str, &str); 2] = [("MIMALLOC_ALLOW_THP", "0"), ("MIMALLOC_PURGE_DELAY", "-1")];
 
 /// A simulation that takes longer than this in real time is considered hung.
-const REAL_TIME_MAX: Duration = Duration::from_secs(180);
+const REAL_TIME_MAX: Duration = Duration::from_secs(600);
 
 /// The Cargo profile for long campaigns.
 pub(crate) const CAMPAIGN_PROFILE: &str = "sim-campaign";
