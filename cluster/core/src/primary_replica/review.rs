@@ -215,7 +215,11 @@ impl Replicator {
         for (id, _, shard) in self.map.catalog().shards() {
             let Some(old) = &shard.primary else { continue };
             let successor = self.review.members.failover(id, &shard.replicas, old);
-            changes.extend(successor.map(|new| (id, new)));
+            // After the loss of a zone, each of many primaries would otherwise need an epoch of its own.
+            let acts_for_primary = self.map.is_sparse() && old.node != self.me.node;
+            let reduced =
+                || self.review.members.without_failed_replicas(old).filter(|_| acts_for_primary);
+            changes.extend(successor.or_else(reduced).map(|new| (id, new)));
         }
     }
 }

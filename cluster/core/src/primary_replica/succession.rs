@@ -75,6 +75,14 @@ impl Members {
         None
     }
 
+    /// Returns the entry of an available primary without its failed replicas, if it has any.
+    pub(super) fn without_failed_replicas(&self, old: &Primary) -> Option<Primary> {
+        let mut new = old.clone();
+        new.in_sync.voters.retain(|node| !self.status(*node).has_failed);
+        let status = self.status(old.node);
+        (new != *old && status.is_available && status.run_id == old.run_id).then_some(new)
+    }
+
     /// Returns the node to which a running primary should hand over a shard, if any. It must be one
     /// for which `is_in_sync` is true.
     pub(super) fn handover(

@@ -494,3 +494,18 @@ fn the_voters_report_the_members_that_are_no_contacts() {
         model.isolate(far);
     }
 }
+
+#[test]
+fn the_loss_of_many_nodes_takes_few_changes_of_the_map() {
+    let mut model = Model::new(1, 32);
+    model.set_voters(0..3);
+    model.run(4 * STEPS_PER_SECOND);
+    model.assert_is_settled();
+    let (epoch, lost) = (model.map.epoch(), (3..32).step_by(2));
+    lost.clone().for_each(|node| model.isolate(node));
+    model.run(2 * STEPS_PER_SECOND);
+    let mut listed =
+        model.map.catalog().shards().flat_map(|it| &it.2.primary).flat_map(|it| &it.in_sync.voters);
+    assert!(listed.all(|it| lost.clone().all(|node| model.nodes[node].process.node != *it)));
+    assert!(model.map.epoch() <= epoch + 5, "{} changes", model.map.epoch() - epoch);
+}
