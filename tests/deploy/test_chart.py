@@ -325,14 +325,14 @@ def test_without_the_service_monitor_the_rules_select_the_named_job_or_all():
     assert 'up{job="cache"}' in str(render("metrics.alertRules=true", "metrics.job=cache"))
 
 
-@pytest.mark.parametrize("setting", ["replicas=33", "replicas=2", "persistence.size=20GB", "replica=3"])
+@pytest.mark.parametrize("setting", ["replicas=129", "replicas=2", "persistence.size=20GB", "replica=3"])
 def test_invalid_values_are_refused(setting):
     assert run("helm", "template", CHART, "--kube-version=1.33.0", f"--set={setting}", check=False).returncode != 0
 
 
 def test_the_zone_is_passed_only_on_request():
     assert "EVENKEEL_NODE_ZONE" not in str(render())
-    assert "EVENKEEL_NODE_ZONE" in str(render("replicas=32", "zoneFromPodLabel=true"))
+    assert "EVENKEEL_NODE_ZONE" in str(render("replicas=128", "zoneFromPodLabel=true"))
 
 
 def test_the_operator_resources_fit_the_rest_of_the_chart():
@@ -341,7 +341,7 @@ def test_the_operator_resources_fit_the_rest_of_the_chart():
     assert monitor["selector"]["matchLabels"] == resources["Service", "evenkeel-nodes"]["metadata"]["labels"]
     certificate = resources["Certificate", "evenkeel"]["spec"]
     assert monitor["endpoints"][0]["tlsConfig"]["serverName"] in certificate["dnsNames"]
-    assert "urn:evenkeel:node:evenkeel-31" in certificate["uris"] and f"*.{DOMAIN}" in certificate["dnsNames"]
+    assert "urn:evenkeel:node:evenkeel-127" in certificate["uris"] and f"*.{DOMAIN}" in certificate["dnsNames"]
     client = resources["Certificate", "evenkeel-client"]["spec"]
     assert client["issuerRef"] == certificate["issuerRef"] and "uris" not in client
     assert monitor["endpoints"][0]["tlsConfig"]["keySecret"]["name"] == client["secretName"]

@@ -52,7 +52,7 @@ spec:
     - {{ . | quote }}
     {{- end }}
   uris:
-    {{- range until 32 }}
+    {{- range until 128 }}
     - urn:evenkeel:node:{{ $name }}-{{ . }}
     {{- end }}
 {{- $transports := list (include "evenkeel.transport" (list . "resp")) (include "evenkeel.transport" (list . "http")) }}
