@@ -308,8 +308,10 @@ fn operation_costs_stay_within_their_limits() {
 #[test]
 fn background_traffic_per_node_does_not_follow_the_cluster_size() {
     let [small, large] = ["10", "30"].map(|count| sim(&["scale", count]).1);
-    for name in ["writes_median", "bytes_median"] {
-        let [before, after] = [&small, &large].map(|it| value(it, name).parse::<u64>().expect(it));
+    for name in ["writes_median=", "bytes_median="] {
+        let figure =
+            |text: &str| text.split(' ').find_map(|it| it.strip_prefix(name)?.parse::<u64>().ok());
+        let [before, after] = [&small, &large].map(|it| figure(it).expect(it));
         assert!(0 < before && 2 * after < 3 * before, "{small}{large}");
     }
 }
