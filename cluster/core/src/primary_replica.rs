@@ -281,11 +281,12 @@ impl Replicator {
         self.map.catalog().shard(id)?.primary.as_ref()
     }
 
-    /// Returns whether a process is this one or is sending heartbeats. Of a member that is no contact,
+    /// Returns whether a process is this one or is sending heartbeats. Of a member that is not a contact,
     /// the voters tell only that some process runs.
     pub fn is_running(&self, process: Process, now: Micros) -> bool {
         if self.leases.is_indirect(process.node) {
-            return process.run_id != 0 && self.leases.witness_of(process.node, now).is_some();
+            return process.run_id != 0
+                && self.leases.intermediary_for(process.node, now).is_some();
         }
         self.leases.is_heard(process.node, now)
             && self.leases.run_id_of(process.node) == process.run_id
@@ -302,8 +303,8 @@ impl Replicator {
     }
 
     /// If this node exchanges no heartbeats with a member, returns a voter that hears from it.
-    pub fn witness_of(&self, node: ReplicaId, now: Micros) -> Option<ReplicaId> {
-        self.is_indirect(node).then(|| self.leases.witness_of(node, now))?
+    pub fn intermediary_for(&self, node: ReplicaId, now: Micros) -> Option<ReplicaId> {
+        self.is_indirect(node).then(|| self.leases.intermediary_for(node, now))?
     }
 
     /// Returns whether a node reports that it lacks a copy for which its map lists it as in sync.

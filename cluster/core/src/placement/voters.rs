@@ -63,7 +63,7 @@ impl PlacementMap {
         !self.catalog.previous_voters.is_empty()
     }
 
-    /// Keeps a large cluster from starting with all founders as voters. Their zones are not known yet.
+    /// Keeps a large cluster from starting with all members as voters. Their zones are not known yet.
     pub(super) fn choose_first_voters(&mut self) {
         if VERSION_LEARNERS <= self.catalog.version() && FULL_MESH_COUNT_MAX < self.nodes().len() {
             let mut nodes = Vec::from_iter(self.nodes());

@@ -42,7 +42,7 @@ pub struct Heartbeat {
     /// copy for which its map lists it as in sync.
     pub suspects: Vec<ReplicaId>,
     /// The `Catalog::flush_count` for which the sender has cleared its local keyspaces. Towards a
-    /// node that is not in contact with all members, a voter speaks for all that have not failed.
+    /// node that is not in contact with all members, a voter sends the minimum of the live members.
     pub flush_count: u64,
 }
 
@@ -55,7 +55,7 @@ pub struct Grant {
     pub sent_at: Micros,
 }
 
-/// What this node knows about a member. It is the default for one that is no contact.
+/// What this node knows about a member. It is the default for one that is not a contact.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(super) struct Status {
     /// The member's process, or 0 if it has sent nothing.
@@ -266,13 +266,13 @@ impl Leases {
         node == self.me.node || self.peers.get(&node).is_some_and(|peer| now < peer.heard_until)
     }
 
-    /// Returns whether a member is no contact, so that this node knows of it only through the voters.
+    /// Returns whether a member is not a contact, so that this node knows of it only through the voters.
     pub(super) fn is_indirect(&self, node: ReplicaId) -> bool {
         node != self.me.node && !self.contacts.is_peer(node) && self.contacts.is_member(node)
     }
 
     /// Returns an available node that is in contact with a member and does not suspect it.
-    pub(super) fn witness_of(&self, node: ReplicaId, now: Micros) -> Option<ReplicaId> {
+    pub(super) fn intermediary_for(&self, node: ReplicaId, now: Micros) -> Option<ReplicaId> {
         self.contacts.hubs().find(|other| {
             ![node, self.me.node].contains(other)
                 && !self.suspects(*other, node)
@@ -305,7 +305,7 @@ impl Leases {
         if !is_cut_off || self.is_indirect(node) {
             return None;
         }
-        self.witness_of(node, now)
+        self.intermediary_for(node, now)
     }
 
     pub(super) fn status(&self, node: ReplicaId, now: Micros) -> Status {
@@ -331,7 +331,7 @@ impl Leases {
     }
 
     pub(super) fn behind_flush(&self, count: u64, now: Micros) -> Vec<ReplicaId> {
-        // One voter's word for all members suffices, since another may lack a link to one of them.
+        // One voter's confirmation suffices, since another voter may lack a link to some member.
         let mut of_hubs = self.contacts.hubs().filter_map(|node| self.latest(node));
         let is_confirmed = !self.contacts.is_hub(self.me.node)
             && of_hubs.any(|it| it.map_epoch == self.own.map_epoch && count <= it.flush_count);

@@ -136,7 +136,7 @@ impl LeaderReports {
         }
     }
 
-    /// Returns a new report that is left to gossip.
+    /// Returns a new report for `ReportGossip` to send.
     pub(super) fn take_unsent(&self) -> Option<StatusReply> {
         self.unsent.take()
     }

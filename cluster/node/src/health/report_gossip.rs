@@ -35,7 +35,7 @@ pub(crate) struct ReportGossip {
     settings: Rc<SettingsReports>,
     /// `None` unless the cluster is sparse.
     table: RefCell<Option<ReportTable>>,
-    /// This node's report, and when its settings were made.
+    /// This node's report, and when its `settings` part was created.
     own: RefCell<(Report, u64)>,
     next_exchange_us: Cell<u64>,
     next_repeat_us: Cell<u64>,

@@ -58,7 +58,7 @@ pub(crate) struct SettingsReports {
     /// For each peer, a description of each setting that differed in its latest report.
     differences: RecentEvents<Vec<String>>,
     next_report_us: Cell<u64>,
-    /// The state in the last report that was left to gossip, and the interval in which it was made.
+    /// The state in the last report for `ReportGossip`, and the interval in which it was made.
     gossiped: Cell<Option<(Vec<Setting>, Report, u64)>>,
     unsent: Cell<Option<Forward>>,
 }
@@ -140,7 +140,7 @@ impl SettingsReports {
         }
     }
 
-    /// Returns a new report that is left to gossip.
+    /// Returns a new report for `ReportGossip` to send.
     pub(super) fn take_unsent(&self) -> Option<Forward> {
         self.unsent.take()
     }

@@ -141,7 +141,7 @@ impl PrimaryReplica {
     fn relay_to(&self, node: ReplicaId, now: Micros) -> Option<ReplicaId> {
         let core = self.core.borrow();
         match core.is_indirect(node) && self.peers.is_cut_off_from(node) {
-            true => core.witness_of(node, now),
+            true => core.intermediary_for(node, now),
             false => core.relay_to(node, now),
         }
     }

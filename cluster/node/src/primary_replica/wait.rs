@@ -63,7 +63,8 @@ impl PrimaryReplica {
         let count = |shard: &Shard| {
             let primary = shard.primary.as_ref().filter(|it| core.is_running(Process::of(it), now));
             let in_sync = primary.iter().flat_map(|primary| &primary.in_sync.voters);
-            let is_up = |node| core.is_heard(node, now) || core.witness_of(node, now).is_some();
+            let is_up =
+                |node| core.is_heard(node, now) || core.intermediary_for(node, now).is_some();
             in_sync.filter(|node| is_up(**node) && !core.lacks_copies(**node)).count()
         };
         entry.and_then(|entry| entry.shards.iter().map(count).min()).unwrap_or(0)
