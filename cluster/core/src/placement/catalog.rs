@@ -82,7 +82,7 @@ pub const VERSION_COLLECTIONS: u32 = 3;
 /// The cluster version from which only some members vote on the map.
 pub const VERSION_LEARNERS: u32 = 3;
 /// The highest cluster version that this release supports.
-pub const VERSION_SUPPORTED: u32 = VERSION_RENEWALS;
+pub const VERSION_SUPPORTED: u32 = 4;
 
 /// The lowest keyspace number in the catalog. The built-in keyspaces have the lower ones.
 pub const NUMBER_MIN: u8 = 2;

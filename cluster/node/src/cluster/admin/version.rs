@@ -5,14 +5,20 @@
 
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_core::placement::catalog::{Change, VERSION_KEYSPACES, VERSION_SUPPORTED};
+use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 
-use crate::cluster::admin::Admin;
+use crate::cluster::admin::{Admin, POLL_INTERVAL};
 
 impl Admin {
     /// Raises the cluster version to the newest that this release supports, and returns it.
     pub(crate) async fn upgrade(&self) -> Result<u32, RequestError> {
         self.confirm_map().await?;
+        // A member that does not answer becomes unresponsive, which ends the wait.
+        let since_us = runtime::clock::monotonic_us();
+        while !self.peers.have_reported_since(since_us) {
+            runtime::sleep(POLL_INTERVAL).await;
+        }
         let plan = |map: &_| self.plan_version(map, VERSION_SUPPORTED, "the upgrade is to");
         self.change_catalog(plan).await?;
         self.wait_for_spread().await;

@@ -235,3 +235,19 @@ fn only_an_unanswered_frame_makes_an_on_demand_link_unresponsive() {
     links[2].on_written();
     assert!(!peers.is_cut_off_from(ReplicaId(8)));
 }
+
+#[test]
+fn a_link_that_was_never_used_is_asked_for_its_version() {
+    let identity = |id| NodeIdentity { cluster: 1, replica: ReplicaId(id), name: format!("n{id}") };
+    let peers = Rc::new(Peers::new(identity(9), &[]));
+    let map = PlacementMap::initial((1..=9).map(|id| node(id, &format!("n{id}"))).collect(), 1);
+    peers.update(&map.unwrap().starting_at(catalog::VERSION_LEARNERS).unwrap());
+    let since_us = runtime::clock::monotonic_us();
+    for member in [6, 7, 8].map(identity) {
+        assert!(!peers.have_reported_since(since_us));
+        assert_eq!(peers.link(&member.name).unwrap().take_due_hello(), Some(true));
+        peers.on_hello(&member.hello("n9", 1));
+        assert_eq!(peers.supported_version(&member.name), Some(catalog::VERSION_SUPPORTED));
+    }
+    assert!(peers.have_reported_since(since_us));
+}

@@ -7,7 +7,7 @@ use std::cell::Cell;
 
 use evenkeel_wire::peer::messages::Hello;
 
-use super::Peers;
+use super::{Link, Peers};
 
 /// A peer's latest reports. All are 0 until it has connected.
 #[derive(Default)]
@@ -21,6 +21,13 @@ impl Peers {
     /// Returns the highest cluster version that a member supports, or `None` if it is not connected.
     pub(crate) fn supported_version(&self, name: &str) -> Option<u32> {
         self.link(name).filter(|link| link.is_responsive()).map(|link| link.reported.version.get())
+    }
+
+    /// Returns whether every connected member has been heard since this time, so that
+    /// `supported_version` is current. Asks those that would stay silent: an idle link has no report,
+    /// or that of an earlier process.
+    pub(crate) fn have_reported_since(&self, since_us: u64) -> bool {
+        self.ask_unless(|link| since_us <= link.last_received_us.get())
     }
 
     /// Checks that the sender can read what this cluster sends. An error is the reason for refusing
@@ -46,10 +53,14 @@ impl Peers {
     /// Returns whether every connected member has reported a map of at least this epoch. Asks those
     /// that have not and would stay silent.
     pub(crate) fn have_map_epoch(&self, epoch: u64) -> bool {
+        self.ask_unless(|link| epoch <= link.reported.map_epoch.get())
+    }
+
+    /// Requests a `Hello` of each connected member whose report is not current. Returns whether
+    /// there is no such member.
+    fn ask_unless(&self, is_current: impl Fn(&Link) -> bool) -> bool {
         let links = self.member_links.borrow();
-        let mut behind = links
-            .iter()
-            .filter(|link| link.is_responsive() && link.reported.map_epoch.get() < epoch);
+        let mut behind = links.iter().filter(|link| link.is_responsive() && !is_current(link));
         behind.clone().for_each(|link| link.request_hello());
         behind.next().is_none()
     }
