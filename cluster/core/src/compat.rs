@@ -30,3 +30,47 @@ impl Recovered {
         Recovered::empty(configuration)
     }
 }
+
+/// Declares a released module of planted bugs, whose enum is a subset of `PlantedBug`.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! released_bugs {
+    ($module:ident::$bug:ident: $($variant:ident),*) => {
+        #[doc(hidden)]
+        pub mod $module {
+            use $crate::planted::PlantedBug;
+
+            enum Position { $($variant),* }
+
+            #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+            #[non_exhaustive]
+            #[repr(u32)]
+            pub enum $bug { $($variant = 1 << Position::$variant as u32),* }
+
+            impl $bug {
+                pub const ALL: &[($bug, &str)] =
+                    &[$(($bug::$variant, PlantedBug::ALL[PlantedBug::$variant as usize].1)),*];
+
+                pub fn is_planted(self) -> bool {
+                    self.current().is_planted()
+                }
+
+                pub fn was_reached(self) -> bool {
+                    self.current().was_reached()
+                }
+
+                fn current(self) -> PlantedBug {
+                    match self { $($bug::$variant => PlantedBug::$variant),* }
+                }
+            }
+
+            pub fn plant(bug: Option<$bug>) {
+                $bug::ALL.iter().for_each(|(each, _)| each.current().set_planted(bug == Some(*each)));
+            }
+        }
+    };
+}
+
+pub(crate) mod raft {
+    crate::released_bugs!(bugs::RaftBug: EarlierTermCounted, TwoVotesInATerm, TruncatedSuffixReturns);
+}

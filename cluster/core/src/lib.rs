@@ -15,7 +15,9 @@ pub mod raft;
 pub mod replica;
 
 pub mod ascending;
-mod bug_set;
 pub mod bugs;
 mod compat;
+mod named_bugs;
+#[doc(hidden)]
+pub mod planted;
 mod scramble;

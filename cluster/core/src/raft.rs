@@ -11,7 +11,7 @@
 //! the entry that it replaces. Recovery must apply the same rule. No separate write is needed, so a
 //! crash cannot separate the two.
 
-pub mod bugs;
+pub use crate::compat::raft::bugs;
 
 use crate::consensus::{Ballot, LogIndex, ReplicaId};
 

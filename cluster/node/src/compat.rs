@@ -17,6 +17,26 @@ pub(crate) mod api {
 
 /// Aliases in the crate root.
 pub(crate) mod root {
+    use evenkeel_core::released_bugs;
+
+    released_bugs!(command_bugs::CommandBug: KeepTtlIgnored, RenameDropsTtl, MgetInShardOrder,
+        WatchMissesDeletedKey, DiscardKeepsWatches);
+    released_bugs!(collection_bugs::CollectionBug: LongPopNotSaved, SweeperKeepsFirstOwner,
+        DisconnectedClientPops, StreamIdFromClock);
+    released_bugs!(script_bugs::ScriptBug: StoppedScriptWrites, ColdValueTreatedAsAbsent);
+    released_bugs!(transaction_bugs::TransactionBug: LockedKeyRead, PrepareNotValidated,
+        AbortedTransactionCommits, DecisionForgottenEarly, ScatteredReadNotIsolated,
+        BackupIgnoresTransactions);
+    released_bugs!(pipeline_bugs::PipelineBug: KeyOrderByDefault, ReadOvertakesLoggedWrite);
+    released_bugs!(pubsub_bugs::PubSubBug: DuplicateDelivered, GapKeepsCaches, SilenceKeepsCaches);
+    released_bugs!(range_bugs::RangeBug: FrozenKeyWritten, FillingRangeSkipped);
+    released_bugs!(membership_bugs::MembershipBug: DrainForgotten, DelayNotRestarted,
+        GenerationNotRenewed, DeadAfterDirectProbe);
+    released_bugs!(multi_master_bugs::MultiMasterBug: AheadClockWins, TombstonePurgedEarly,
+        DotReused, HintCountsTowardQuorum, NoWriteBack, MerkleLeafMissed, NewLayoutOnly,
+        RenewalRewritesValue, TombstoneRefusedWhenFull, RenewedKeyPurged, LostActorNotRetired,
+        OldestSiblingWins);
+
     #[doc(hidden)]
     #[deprecated(note = "renamed to `buggify`")]
     pub mod whims {

@@ -9,6 +9,7 @@ use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{
     Boundary, KeyspaceEntry, KeyspaceId, Mode, VERSION_COLLECTIONS,
 };
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::replica::Algorithm;
 use evenkeel_engine::store::Eviction;
 use evenkeel_runtime as runtime;
@@ -19,7 +20,6 @@ pub(crate) use self::shards::{
 pub(crate) use self::tables::{CellMap, PerGroup};
 use crate::config::{NodeConfig, PipelineOrdering};
 use crate::diagnostics::observe;
-use crate::diagnostics::pipeline_bugs::PipelineBug;
 
 mod shards;
 mod tables;
@@ -83,7 +83,7 @@ impl NodeContext {
     /// Returns whether a pipelined read is ordered only against commands on its own hash slots.
     pub(crate) fn orders_reads_by_key(&self) -> bool {
         self.pipeline_ordering.get() == PipelineOrdering::Key
-            || PipelineBug::KeyOrderByDefault.is_planted()
+            || PlantedBug::KeyOrderByDefault.is_planted()
     }
 
     /// Returns whether `replica` is this node.

@@ -39,7 +39,7 @@ mod context;
 mod diagnostics;
 mod encoding;
 pub mod error;
-#[cfg(fuzzing)]
+#[doc(hidden)]
 pub mod fuzzing;
 mod gossip;
 mod health;
@@ -60,10 +60,9 @@ mod storage;
 mod transport;
 
 pub use self::compat::root::*;
-pub use self::diagnostics::{
-    buggify, bugs, collection_bugs, command_bugs, membership_bugs, multi_master_bugs, observe,
-    pipeline_bugs, pubsub_bugs, range_bugs, script_bugs, transaction_bugs,
-};
+pub use self::diagnostics::{buggify, bugs, observe};
+#[doc(hidden)]
+pub use evenkeel_core::planted::PlantedBug;
 
 /// Reading the keys of a stopped node.
 pub mod export {

@@ -46,5 +46,5 @@ mod stopwatch;
 pub mod telemetry;
 mod thrift;
 
-#[cfg(fuzzing)]
+#[doc(hidden)]
 pub use crate::thrift::fuzzing;

@@ -32,8 +32,6 @@ use crate::security::Subject;
 use crate::shared::Shared;
 
 mod frame;
-#[cfg(any(test, fuzzing))]
-#[cfg_attr(not(fuzzing), expect(unreachable_pub, reason = "only a fuzzing build exports it"))]
 pub mod fuzzing;
 mod request;
 mod response;

@@ -5,43 +5,25 @@
 
 use core::sync::atomic::{AtomicU32, Ordering};
 
-/// A bug that can be planted.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Bug {
-    /// A primary serves without a lease, so it answers after another node has taken over.
-    OldPrimaryAnswers,
-    /// A replica that is not in sync keeps its data when it becomes the primary.
-    OutOfSyncReplicaPromoted,
-    /// A replica applies and acknowledges a batch although an earlier one is missing.
-    GapUnnoticed,
-    /// A primary that has handed over a shard deletes its keys, but stays in the in-sync set.
-    HandoverClearsCopy,
-    /// After a change of voters, a majority of the previous ones still suffices for a lease.
-    FormerVotersGrantLeases,
+crate::named_bugs! {
+    /// A bug that can be planted.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+    #[non_exhaustive]
+    pub enum Bug {
+        /// A primary serves without a lease, so it answers after another node has taken over.
+        OldPrimaryAnswers => "old-primary-answers",
+        /// A replica that is not in sync keeps its data when it becomes the primary.
+        OutOfSyncReplicaPromoted => "out-of-sync-replica-promoted",
+        /// A replica applies and acknowledges a batch although an earlier one is missing.
+        GapUnnoticed => "gap-unnoticed",
+        /// A primary that has handed over a shard deletes its keys, but stays in the in-sync set.
+        HandoverClearsCopy => "handover-clears-copy",
+        /// After a change of voters, a majority of the previous ones still suffices for a lease.
+        FormerVotersGrantLeases => "former-voters-grant-leases",
+    }
 }
 
 impl Bug {
-    /// All bugs.
-    pub const ALL: &'static [Bug] = &[
-        Bug::OldPrimaryAnswers,
-        Bug::OutOfSyncReplicaPromoted,
-        Bug::GapUnnoticed,
-        Bug::HandoverClearsCopy,
-        Bug::FormerVotersGrantLeases,
-    ];
-
-    /// Returns the name used on command lines and in reports.
-    pub fn name(self) -> &'static str {
-        match self {
-            Bug::OldPrimaryAnswers => "old-primary-answers",
-            Bug::OutOfSyncReplicaPromoted => "out-of-sync-replica-promoted",
-            Bug::GapUnnoticed => "gap-unnoticed",
-            Bug::HandoverClearsCopy => "handover-clears-copy",
-            Bug::FormerVotersGrantLeases => "former-voters-grant-leases",
-        }
-    }
-
     fn bit(self) -> u32 {
         1 << self as u32
     }

@@ -5,8 +5,8 @@ use alloc::vec::Vec;
 use super::{Algorithm, Effects, Replica, State};
 use crate::bugs::{Bug, planted};
 use crate::consensus::{Ballot, Effect, LogIndex, Message, Micros, Payload, ReplicaId, Token};
+use crate::planted::PlantedBug;
 use crate::raft::Terms;
-use crate::raft::bugs::RaftBug;
 
 /// The result of comparing a leader's ballot with the promised ballot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +60,7 @@ impl Replica {
         let is_repeat = ballot == self.promised;
         let votes_twice = self.algorithm() == Algorithm::Raft
             && self.promised < ballot
-            && RaftBug::TwoVotesInATerm.is_planted();
+            && PlantedBug::TwoVotesInATerm.is_planted();
         if !is_repeat && ballot.round <= self.promised.round && !votes_twice {
             let message = Message::Reject { promised: self.promised };
             return effects.push(Effect::Send { to: from, message, after: None });

@@ -10,7 +10,7 @@ use alloc::vec::Vec;
 
 use super::{Algorithm, Effects, Replica, State};
 use crate::consensus::{Entry, LogIndex, Micros, Payload, SnapshotMark};
-use crate::raft::bugs::RaftBug;
+use crate::planted::PlantedBug;
 use crate::raft::{Terms, stamp};
 
 impl Replica {
@@ -48,7 +48,7 @@ impl Replica {
     pub(super) fn may_commit_by_count(&self, index: LogIndex) -> bool {
         self.algorithm() != Algorithm::Raft
             || self.log.term_at(index) == self.promised.round
-            || RaftBug::EarlierTermCounted.is_planted()
+            || PlantedBug::EarlierTermCounted.is_planted()
     }
 
     /// Adopts a candidate's commit index. The only replica whose log can win may not know that a

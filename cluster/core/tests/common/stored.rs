@@ -3,7 +3,7 @@
 use evenkeel_core::consensus::{
     Ballot, Configuration, Entry, HardState, LogIndex, Payload, Recovered, SnapshotMark,
 };
-use evenkeel_core::raft::bugs::RaftBug;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::raft::{conflicts, stamp, term_of};
 use evenkeel_core::replica::{Algorithm, Replica};
 
@@ -77,7 +77,7 @@ impl Stored {
         let found = entries.binary_search_by_key(&index, |entry| entry.slot);
         if let Ok(at) = found
             && conflicts(entries.remove(at).ballot, new)
-            && !RaftBug::TruncatedSuffixReturns.is_planted()
+            && !PlantedBug::TruncatedSuffixReturns.is_planted()
         {
             entries.truncate(at);
         }

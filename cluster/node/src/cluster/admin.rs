@@ -16,6 +16,7 @@ use bytes::Bytes;
 use evenkeel_core::consensus::{Configuration, LogIndex, ReplicaId};
 use evenkeel_core::placement::plan::{self, Plan, ShardLeader};
 use evenkeel_core::placement::{MapCommand, MapError, PlacementMap, catalog};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
@@ -23,7 +24,6 @@ use evenkeel_wire::reply::Reply;
 use crate::api::{Decided, ShardState};
 use crate::command::Task;
 use crate::context::{NodeContext, PLACEMENT_GROUP, Shards};
-use crate::diagnostics::membership_bugs::MembershipBug;
 use crate::placement::{Placement, group_of_shard};
 use crate::replication::{Groups, ReadIndex};
 use crate::router::GroupClient;
@@ -212,7 +212,7 @@ impl Admin {
         self.confirm_map().await?;
         self.wait_for_profiles().await;
         self.placement.replica_named(name)?;
-        if !MembershipBug::DrainForgotten.is_planted() {
+        if !PlantedBug::DrainForgotten.is_planted() {
             self.record_decision(|it| _ = it.excluded.insert(name.to_owned())).await?;
         }
         let is_connected_replica = |replica: ReplicaId| self.placement.is_responsive(replica);

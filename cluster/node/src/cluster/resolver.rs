@@ -7,6 +7,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
@@ -16,7 +17,6 @@ use crate::command::WriteClass;
 use crate::command::step::{Action, Summary, decode_reply};
 use crate::context::NodeContext;
 use crate::diagnostics::counters::count;
-use crate::diagnostics::transaction_bugs::TransactionBug;
 use crate::encoding::transaction::{Decision, Ids, TransactionId};
 use crate::replication::{Groups, lock_timeout};
 use crate::router::GroupClient;
@@ -121,7 +121,7 @@ impl Resolver {
         let is_finished = |(id, decision): &(TransactionId, Decision)| {
             let has_finished = |group| intents.get(group).is_some_and(|ids| !ids.contains(id));
             decision.participants.iter().all(has_finished)
-                || TransactionBug::DecisionForgottenEarly.is_planted()
+                || PlantedBug::DecisionForgottenEarly.is_planted()
         };
         let ids = Vec::from_iter(
             decisions.into_iter().filter(is_finished).map(|it| it.0).take(FORGOTTEN_COUNT_MAX),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::store::Store;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::{Deadline, ExpireCondition, ObjectQuery};
@@ -10,7 +11,6 @@ use evenkeel_wire::reply::Reply;
 
 use crate::command::collection::{Kind, type_name};
 use crate::command::{EvalError, EvalResult, Evaluation, LiveKey, ValueLocation, rejected};
-use crate::diagnostics::command_bugs::CommandBug;
 
 /// Maximum length in bytes of a string that `OBJECT ENCODING` reports as `embstr`. Longer strings
 /// are `raw`.
@@ -209,7 +209,7 @@ impl<'a> Evaluation<'_, 'a> {
                 return self.copy_chunked(from, to, &found, is_move);
             }
 
-            let drops_ttl = CommandBug::RenameDropsTtl.is_planted();
+            let drops_ttl = PlantedBug::RenameDropsTtl.is_planted();
             self.put_typed(
                 to,
                 (found.load(from)?.to_vec(), found.value_type),

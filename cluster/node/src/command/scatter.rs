@@ -6,12 +6,12 @@
 
 use std::collections::BTreeMap;
 
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::{Command, OwnedCommand};
 use evenkeel_wire::reply::Reply;
 
 use crate::command::{REPLY_SIZE_MAX, reply_too_large, value_size};
-use crate::diagnostics::command_bugs::CommandBug;
 
 /// How a command is routed to shards.
 #[derive(Debug, Clone, PartialEq)]
@@ -200,7 +200,7 @@ fn gather(positions: &[Vec<u32>], replies: Vec<Reply>) -> Option<Reply> {
             merged[position as usize] = value;
         }
     }
-    if CommandBug::MgetInShardOrder.is_planted() {
+    if PlantedBug::MgetInShardOrder.is_planted() {
         merged = positions.iter().flatten().map(|&at| merged[at as usize].clone()).collect();
     }
     Some(Reply::Array(merged))

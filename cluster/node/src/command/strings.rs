@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
 
 use evenkeel_wire::arguments::{List, Pairs};
@@ -12,7 +13,6 @@ use evenkeel_wire::reply::Reply;
 
 use crate::command::string_value::StringValue;
 use crate::command::{EvalResult, Evaluation, LiveKey, number, rejected, reply_too_large};
-use crate::diagnostics::command_bugs::CommandBug;
 
 impl<'a> Evaluation<'_, 'a> {
     pub(super) fn get(&mut self, key: &'a [u8]) -> EvalResult<'a> {
@@ -44,7 +44,7 @@ impl<'a> Evaluation<'_, 'a> {
         }
         let expires_at_ms = match options.expiry {
             Expiry::Clear => self.default_expiry(key),
-            Expiry::Keep if CommandBug::KeepTtlIgnored.is_planted() => 0,
+            Expiry::Keep if PlantedBug::KeepTtlIgnored.is_planted() => 0,
             Expiry::Keep => present.unwrap_or_else(|| self.default_expiry(key)),
             Expiry::At(deadline) => self.at_ms(key, deadline),
         };

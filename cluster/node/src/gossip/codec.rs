@@ -4,10 +4,9 @@ use std::io::{Error, ErrorKind};
 
 use bytes::{Buf, BufMut, Bytes};
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::planted::PlantedBug;
 use foca::{Header, Member, Message, State};
 use prost::Message as _;
-
-use crate::diagnostics::membership_bugs::MembershipBug;
 
 /// The states by their number on the wire.
 const STATES: [State; 3] = [State::Alive, State::Suspect, State::Down];
@@ -69,7 +68,7 @@ impl foca::Identity for Identity {
 
     fn renew(&self) -> Option<Identity> {
         let next = Identity { generation: self.generation.checked_add(1)?, ..*self };
-        (!MembershipBug::GenerationNotRenewed.is_planted()).then_some(next)
+        (!PlantedBug::GenerationNotRenewed.is_planted()).then_some(next)
     }
 
     fn addr(&self) -> ReplicaId {

@@ -10,6 +10,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::planted::PlantedBug;
 use foca::{
     AccumulatingRuntime, Config, Foca, Identity as _, Member, NoCustomBroadcast, PeriodicParams,
     State, Timer,
@@ -18,7 +19,6 @@ use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 
 use super::codec::{Codec, Entry, Identity, Packet};
-use crate::diagnostics::membership_bugs::MembershipBug;
 
 pub(crate) const TICK: Duration = Duration::from_millis(100);
 /// One member is probed in each period: directly, and after one tick through `FAN_OUT` others.
@@ -93,7 +93,7 @@ impl Detector {
             log_error(self.swim.handle_timer(timer.clone(), &mut self.effects));
             if let Timer::SendIndirectProbe { probed_id, .. } = timer
                 && backlog < self.effects.backlog()
-                && MembershipBug::DeadAfterDirectProbe.is_planted()
+                && PlantedBug::DeadAfterDirectProbe.is_planted()
             {
                 self.merge([Member::down(probed_id)], true);
             }

@@ -13,6 +13,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::version::{VersionSet, VersionVector};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::peer::multi_master::{
@@ -25,7 +26,6 @@ use super::replica::{position, positions};
 use super::serve::LISTED_COUNT_MAX;
 use super::{MultiMaster, Result, decode_vector, digest, join_all, malformed};
 use crate::api::RepairReport;
-use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 
 /// Number of leaves below an inner node of the Merkle tree.
 const FANOUT: u16 = 128;
@@ -96,8 +96,7 @@ impl MultiMaster {
         for inner in differing(&layout.slots, FANOUT, &own, &theirs)? {
             let [own, theirs] = exchange.ask_both(hashes(&inner, 1)).await?;
             let mut ranges = differing(&inner, 1, &own, &theirs)?;
-            ranges
-                .retain(|it| !(it.start % 4 == 0 && MultiMasterBug::MerkleLeafMissed.is_planted()));
+            ranges.retain(|it| !(it.start % 4 == 0 && PlantedBug::MerkleLeafMissed.is_planted()));
             for ranges in ranges.chunks(RANGE_WINDOW) {
                 let merges =
                     ranges.iter().map(|it| Rc::clone(&exchange).merge_range(positions(it)));

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::{Consistency, KeyspaceId, VERSION_RENEWALS};
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::version::VersionSet;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, Expiry, OwnedCommand, SetOptions};
@@ -22,7 +23,6 @@ use super::{
 };
 use crate::api::Execution;
 use crate::command::{self, Access, Invocation, REPLY_SIZE_MAX, Seen, View};
-use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 
 /// Number of keys of one command that are read or written at one time.
@@ -37,7 +37,7 @@ struct Versions {
 impl View for Versions {
     fn get(&self, key: &[u8]) -> Seen<'_> {
         let latest = self.by_key.get(key).and_then(|versions| match versions.siblings() {
-            all @ [_, _, ..] if MultiMasterBug::OldestSiblingWins.is_planted() => {
+            all @ [_, _, ..] if PlantedBug::OldestSiblingWins.is_planted() => {
                 all.iter().min_by_key(|sibling| sibling.timestamp)
             }
             _ => versions.latest(),
@@ -224,7 +224,7 @@ impl MultiMaster {
     /// Below `VERSION_RENEWALS`, a change of the TTL has to write the value as a new version.
     fn has_renewals(&self) -> bool {
         VERSION_RENEWALS <= self.placement.map().catalog().version()
-            && !MultiMasterBug::RenewalRewritesValue.is_planted()
+            && !PlantedBug::RenewalRewritesValue.is_planted()
     }
 
     async fn read_all(

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{Consistency, KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::version::{Timestamp, VersionSet};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
@@ -22,7 +23,6 @@ use super::{
     encode_set, is_deleted,
 };
 use crate::context::now;
-use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 
 /// The keyspace, the consistency level and the deadline of a client's command.
 #[derive(Debug, Clone, Copy)]
@@ -110,7 +110,7 @@ impl MultiMaster {
         let current: Vec<_> =
             digests.into_iter().filter(|it| it.1 == wanted).map(|it| it.0).collect();
         let writes_back = !is_replaced || is_deleted(&merged);
-        if current.len() < count && writes_back && !MultiMasterBug::NoWriteBack.is_planted() {
+        if current.len() < count && writes_back && !PlantedBug::NoWriteBack.is_planted() {
             self.count(|counters| counters.read_repairs += 1);
             let merge = Merge { key, versions: encode_set(&merged), returns_newer: false };
             let written = self.replicate(call, layout, merge, current).await;
@@ -270,7 +270,7 @@ impl MultiMaster {
         let result = self.call(node, layout, operation.clone(), call.deadline_us).await;
         if let (Err(_), Operation::Merge(merge)) = (&result, operation) {
             self.add_hint(node, layout.shard, merge.clone());
-            if MultiMasterBug::HintCountsTowardQuorum.is_planted() {
+            if PlantedBug::HintCountsTowardQuorum.is_planted() {
                 return Ok(Response::default());
             }
         }

@@ -8,8 +8,7 @@ use std::ops::Range;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_core::placement::catalog::{Consistency, Mode, ShardId};
-
-use crate::diagnostics::multi_master_bugs::MultiMasterBug;
+use evenkeel_core::planted::PlantedBug;
 
 /// A shard's placement in one version of the map.
 #[derive(Debug, Clone)]
@@ -31,7 +30,7 @@ impl Layout {
     pub(super) fn of(map: &PlacementMap, id: ShardId) -> Option<Layout> {
         let entry = map.catalog().get(id.keyspace).filter(|it| it.mode == Mode::MultiMaster)?;
         let shard = entry.shards.get(usize::from(id.shard))?;
-        let previous = match shard.is_moving() && MultiMasterBug::NewLayoutOnly.is_planted() {
+        let previous = match shard.is_moving() && PlantedBug::NewLayoutOnly.is_planted() {
             true => &[][..],
             false => &shard.previous_replicas.voters,
         };

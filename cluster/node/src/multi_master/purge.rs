@@ -14,6 +14,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{Consistency, VERSION_REBALANCER};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::version::{Dot, VersionSet, VersionVector};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::multi_master::{Merge, Operation};
@@ -24,7 +25,6 @@ use super::replica::Replica;
 use super::{MultiMaster, RENEWAL_DELAY_MS_MAX, Result, encode_set, join_all};
 use crate::command::WriteClass;
 use crate::context::now;
-use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 
 /// The margin covers two clocks that differ from the majority's time by the tolerated amount.
 const PURGE_DELAY_MS: u64 = RENEWAL_DELAY_MS_MAX + 1_000;
@@ -104,7 +104,7 @@ impl Purger {
         let Some(stable) = floors.reduce(|stable, floor| stable.meet(&floor)) else {
             return Ok(());
         };
-        let due_ms = match MultiMasterBug::RenewedKeyPurged.is_planted() {
+        let due_ms = match PlantedBug::RenewedKeyPurged.is_planted() {
             true => pass.began_ms,
             false => pass.began_ms.saturating_sub(PURGE_DELAY_MS),
         };
@@ -153,7 +153,7 @@ impl Purger {
         }
         short_of_space.contains(&layout.shard.shard)
             && layout.is_satisfied(Consistency::Quorum, &pass.complete)
-            || MultiMasterBug::RenewedKeyPurged.is_planted()
+            || PlantedBug::RenewedKeyPurged.is_planted()
     }
 
     /// A replica that is cut off while its shard moves away still takes writes at `one`, which must be
@@ -194,7 +194,7 @@ impl Purger {
                 let is_lost =
                     |dot: &Dot| !pass.floors.contains_key(&dot.actor) && !floor.contains(*dot);
                 let dots: VersionVector = awaited.dots().filter(is_lost).collect();
-                if floor.covers(&dots) || MultiMasterBug::LostActorNotRetired.is_planted() {
+                if floor.covers(&dots) || PlantedBug::LostActorNotRetired.is_planted() {
                     return Ok(());
                 }
                 let (generation, quiet_us) = (layout.generation, self.node.deadline_us());

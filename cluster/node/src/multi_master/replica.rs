@@ -13,6 +13,7 @@ use std::ops::Range;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::{Conflicts, KeyspaceEntry, KeyspaceId};
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::version::{Sibling, VersionSet};
 use evenkeel_runtime as runtime;
 use tokio::sync::{Mutex, MutexGuard};
@@ -22,7 +23,6 @@ use super::shard::Shard;
 use super::{Result, digest, stable_hash};
 use crate::api::KeyspaceStatus;
 use crate::command::{VALUE_LOST_ERROR, WriteClass};
-use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 
 /// Hash slots share this many locks.
 const LOCK_COUNT: usize = 1024;
@@ -267,9 +267,7 @@ impl Locked<'_> {
     /// Returns the class of a write of `size` bytes, unless it adds or renews a value.
     fn reclaiming_class(&self, new: &VersionSet, size: usize) -> Option<WriteClass> {
         let is_old = |it: &Sibling| it.value.is_none() || self.versions.siblings().contains(it);
-        if !new.siblings().iter().all(is_old)
-            || MultiMasterBug::TombstoneRefusedWhenFull.is_planted()
-        {
+        if !new.siblings().iter().all(is_old) || PlantedBug::TombstoneRefusedWhenFull.is_planted() {
             return None;
         }
         let shrinks =

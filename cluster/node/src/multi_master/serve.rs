@@ -5,6 +5,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::{Conflicts, KeyspaceId, ShardId};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::version::{Sibling, Timestamp, VersionSet, VersionVector};
 use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::peer::multi_master::{Hashes, List, Merge, Operation, Request, Response, Write};
@@ -17,7 +18,6 @@ use super::{
     encode_set, encode_vector, is_deleted, malformed,
 };
 use crate::command::WriteClass;
-use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 
 /// Maximum number of keys in one listing.
 pub(super) const LISTED_COUNT_MAX: u32 = 512;
@@ -103,7 +103,7 @@ impl MultiMaster {
         let dot = shard.next_dot(&replica.store, &ticket).await?;
         let latest = versions.latest().map(|sibling| sibling.timestamp).unwrap_or_default();
         let (now_ms, after) = (self.now_ms(), latest.max(Timestamp(after)));
-        if now_ms < latest.ms() && MultiMasterBug::AheadClockWins.is_planted() {
+        if now_ms < latest.ms() && PlantedBug::AheadClockWins.is_planted() {
             return Ok(encode_set(&versions));
         }
         let timestamp = self.clock.borrow_mut().tick(now_ms, after);
@@ -116,7 +116,7 @@ impl MultiMaster {
         }
         locked.store(versions, WriteClass::Put).await?;
         if replica.dead_from_ms(&locked.versions) == Some(0)
-            && MultiMasterBug::TombstonePurgedEarly.is_planted()
+            && PlantedBug::TombstonePurgedEarly.is_planted()
         {
             locked.remove().await?;
         }
@@ -139,7 +139,7 @@ impl MultiMaster {
         let _ticket = shard.begin_write(layout)?;
         versions.merge(&locked.versions);
         if replica.dead_from_ms(&versions) == Some(0)
-            && MultiMasterBug::TombstonePurgedEarly.is_planted()
+            && PlantedBug::TombstonePurgedEarly.is_planted()
         {
             versions = VersionSet::default();
         }

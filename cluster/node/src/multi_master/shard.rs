@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use bytes::{Buf, BufMut, Bytes};
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::version::{Dot, VersionVector};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
@@ -21,7 +22,6 @@ use super::layout::Layout;
 use super::local_store::LocalStore;
 use super::{RESERVED_PREFIX, Result};
 use crate::command::{VALUE_LOST_ERROR, WriteClass};
-use crate::diagnostics::multi_master_bugs::MultiMasterBug;
 
 /// Number of counters that one write of the state reserves.
 const RESERVED_COUNT: u64 = 1 << 16;
@@ -112,7 +112,7 @@ impl Shard {
             Err(error) => return Err(error),
         };
         let Some(stored) = stored else { return self.reset(store, true).await };
-        if !MultiMasterBug::DotReused.is_planted() {
+        if !PlantedBug::DotReused.is_planted() {
             self.last_counter.set(stored.reserved);
         }
         self.stored.replace(stored);

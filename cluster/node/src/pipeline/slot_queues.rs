@@ -3,12 +3,12 @@
 //! **Invariant.** In each queue, the running commands precede the waiting ones, and are either all
 //! reads or all writes.
 
+use evenkeel_core::planted::PlantedBug;
 use hashbrown::HashTable;
 use smallvec::SmallVec;
 
 use super::{Kind, Slots};
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::diagnostics::pipeline_bugs::PipelineBug;
 
 /// An idle connection keeps room for this many hash slots.
 const RETAINED_SLOT_COUNT: usize = 128;
@@ -40,7 +40,7 @@ impl SlotQueues {
         let allows = |(_, stage): &(u64, Stage)| match (stage, kind) {
             (Stage::Waiting, _) => false,
             (Stage::Reading, _) => kind == Kind::Read,
-            (Stage::Logged, Kind::Read) => PipelineBug::ReadOvertakesLoggedWrite.is_planted(),
+            (Stage::Logged, Kind::Read) => PlantedBug::ReadOvertakesLoggedWrite.is_planted(),
             (Stage::Writing, Kind::Read) => false,
             (Stage::Logged, _) if matches!(slots, Slots::One(_)) => true,
             (Stage::Logged | Stage::Writing, _) => planted(Bug::WriteOvertakes),

@@ -3,10 +3,10 @@
 //! **Invariant.** If the peer has applied a change that this node will not receive, then either
 //! `receive` reports a gap, or `is_silent` becomes true within `SILENCE_US_MAX`.
 
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_wire::peer::pubsub::{Ack, Frame};
 
 use super::table::Table;
-use crate::diagnostics::pubsub_bugs::PubSubBug;
 
 /// A node that has subscribers pings each peer at this interval.
 pub(super) const PING_INTERVAL_US: u64 = 200_000;
@@ -53,7 +53,7 @@ impl Stream {
     }
 
     pub(super) fn is_silent(&self, now_us: u64) -> bool {
-        self.confirmed_us + SILENCE_US_MAX < now_us && !PubSubBug::SilenceKeepsCaches.is_planted()
+        self.confirmed_us + SILENCE_US_MAX < now_us && !PlantedBug::SilenceKeepsCaches.is_planted()
     }
 
     pub(super) fn next_sequence(&mut self) -> u64 {
@@ -78,12 +78,12 @@ impl Stream {
         if is_restart {
             (self.table, self.table_version, self.acked_version) = (Table::default(), Some(0), 0);
         } else if frame.sequence <= self.received_sequence
-            && !PubSubBug::DuplicateDelivered.is_planted()
+            && !PlantedBug::DuplicateDelivered.is_planted()
         {
             return None;
         }
         let follows_gap = (is_restart || 1 < frame.sequence.saturating_sub(self.received_sequence))
-            && !PubSubBug::GapKeepsCaches.is_planted();
+            && !PlantedBug::GapKeepsCaches.is_planted();
         (self.received_sequence, self.received_us) = (frame.sequence, now_us);
         self.update_table(frame);
         let own_ack = frame.ack.filter(|ack| ack.run_id == own_run_id);

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_core::placement::rebalance::{MemberState, Observed};
-
-use crate::diagnostics::membership_bugs::MembershipBug;
+use evenkeel_core::planted::PlantedBug;
 
 /// Balancing waits this long, or for the delay if that is shorter, after the running members have
 /// changed. Nodes that are added or restarted one after another then cause one balance.
@@ -24,7 +23,7 @@ struct Outage {
 impl Outage {
     fn advance(mut self, elapsed_us: u64, state: MemberState) -> Outage {
         match self.state {
-            _ if MembershipBug::DelayNotRestarted.is_planted() => self.down_us += elapsed_us,
+            _ if PlantedBug::DelayNotRestarted.is_planted() => self.down_us += elapsed_us,
             Some(MemberState::Down) => self.down_us += elapsed_us,
             Some(MemberState::Impaired) => self.impaired_us += elapsed_us,
             _ => self = Outage::default(),

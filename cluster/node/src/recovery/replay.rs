@@ -14,8 +14,8 @@ use evenkeel_core::consensus::{
     Ballot, Configuration, Entry, HardState, LogIndex, Recovered, ReplicaId, SnapshotMark,
 };
 use evenkeel_core::placement::PlacementMap;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::raft;
-use evenkeel_core::raft::bugs::RaftBug;
 use evenkeel_engine::store::Store;
 use evenkeel_engine::{DamagedRange, Location, Record, RecordKind, Replay, StoredPayload};
 
@@ -619,7 +619,7 @@ impl RecoveredGroup {
     fn truncate_on_conflict(&mut self, index: LogIndex, new: Ballot) {
         if raft::term_of(new) != 0
             && self.entries.get(&index).is_some_and(|(old, ..)| raft::conflicts(*old, new))
-            && !RaftBug::TruncatedSuffixReturns.is_planted()
+            && !PlantedBug::TruncatedSuffixReturns.is_planted()
         {
             self.entries.split_off(&index);
         }

@@ -15,6 +15,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
@@ -25,7 +26,6 @@ use super::{Group, Groups, Leader, ValueFetcher};
 use crate::command::collection::id_of;
 use crate::command::hidden_keys::{chunks_of, decode_owner, owners_in};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
-use crate::diagnostics::collection_bugs::CollectionBug;
 use crate::encoding::entry::{Conditions, LeaderTerm, RequestId, WriteContext};
 use crate::encoding::reply;
 use crate::state_machine::{Fetched, Missing, value_of};
@@ -197,7 +197,7 @@ fn live_id(store: &Store, owners: &[Owner<'_>], fetched: &Fetched) -> Result<Opt
     let slot = slots::slot(root);
     match store.peek_unspilled(slot, root).filter(|_| store.value_type(slot, root).has_chunks()) {
         None => Ok(None),
-        Some(_) if owners.len() == 1 || CollectionBug::SweeperKeepsFirstOwner.is_planted() => {
+        Some(_) if owners.len() == 1 || PlantedBug::SweeperKeepsFirstOwner.is_planted() => {
             Ok(Some(first_id))
         }
         Some(found) => value_of(&found, fetched.values.get(root))

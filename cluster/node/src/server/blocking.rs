@@ -9,6 +9,7 @@
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::{ErrorKind, Outcome};
@@ -17,7 +18,6 @@ use futures_util::FutureExt;
 
 use crate::command::{BlockingPop, Invocation, Wanted};
 use crate::context::now;
-use crate::diagnostics::collection_bugs::CollectionBug;
 use crate::pipeline::PipelineOrder;
 use crate::pubsub::{Place, Waiter};
 use crate::server::Node;
@@ -166,7 +166,7 @@ impl Blocked<'_> {
 
     fn check(&self) -> Step {
         let end =
-            self.waiter.end.take().filter(|_| !CollectionBug::DisconnectedClientPops.is_planted());
+            self.waiter.end.take().filter(|_| !PlantedBug::DisconnectedClientPops.is_planted());
         end.or_else(self.refusal).map_or(Ok(()), Err)
     }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use evenkeel_core::consensus::{Ballot, LogIndex};
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::store::Store;
 use evenkeel_engine::{Location, ValueType};
@@ -16,7 +17,6 @@ use prost::Message as _;
 
 use crate::command::hidden_keys::is_hidden;
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::diagnostics::command_bugs::CommandBug;
 use crate::diagnostics::observe::{digest, observed};
 use crate::encoding::Reader;
 use crate::encoding::bounds::Bounds;
@@ -313,7 +313,7 @@ pub(crate) fn watch_token(
             ABSENT | found.version
         }
         Some(found) => found.version,
-        None if CommandBug::WatchMissesDeletedKey.is_planted() => ABSENT,
+        None if PlantedBug::WatchMissesDeletedKey.is_planted() => ABSENT,
         None => ABSENT | vanished.get(&slot).copied().unwrap_or(0),
     }
 }

@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use prost::Message as _;
 
-use crate::diagnostics::transaction_bugs::TransactionBug;
 use crate::encoding::transaction::{Decision, Event, Intent, Record, TransactionId};
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -100,7 +100,7 @@ impl Transactions {
     /// A locked key may have a new value that a client has been told of.
     #[inline]
     pub(crate) fn blocks_read(&self, slot: u16) -> bool {
-        self.is_locked(slot) && !TransactionBug::LockedKeyRead.is_planted()
+        self.is_locked(slot) && !PlantedBug::LockedKeyRead.is_planted()
     }
 
     /// The result is empty for a shard that has had no part in a transaction.

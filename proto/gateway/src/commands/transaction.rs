@@ -14,8 +14,8 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use evenkeel_node::PlantedBug;
 use evenkeel_node::command::REPLY_SIZE_MAX;
-use evenkeel_node::command_bugs::CommandBug;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{ClientCommand, Command, OwnedCommand};
 use evenkeel_wire::reply::{Protocol, Reply};
@@ -42,7 +42,7 @@ pub(super) fn discard(session: &mut Session) -> Outcome {
     if session.transaction.take().is_none() {
         return Outcome::error("ERR DISCARD without MULTI");
     }
-    if !CommandBug::DiscardKeepsWatches.is_planted() {
+    if !PlantedBug::DiscardKeepsWatches.is_planted() {
         session.watches = Watches::default();
     }
     Outcome::Reply(Reply::OK)

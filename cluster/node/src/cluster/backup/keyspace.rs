@@ -9,6 +9,7 @@ use std::ops::RangeInclusive;
 use std::rc::Rc;
 
 use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use futures_util::future::{join_all, try_join_all};
@@ -18,7 +19,6 @@ use crate::api::SnapshotBegun;
 use crate::command::step::{Action, Summary, decode_reply};
 use crate::command::{Request, Task};
 use crate::context::{Shards, now};
-use crate::diagnostics::transaction_bugs::TransactionBug;
 use crate::snapshot::{new_set, set_of};
 
 /// How often the holders of a set learn that it is still being read.
@@ -40,7 +40,7 @@ impl BackupClient {
             || counts(Action::Describe(()), 0).await?.iter().all(|it| *it == 0)
         {
             return Ok(Vec::new());
-        } else if TransactionBug::BackupIgnoresTransactions.is_planted() {
+        } else if PlantedBug::BackupIgnoresTransactions.is_planted() {
             return self.open_all(shards, new_set()).await;
         }
         let ids = new_set();

@@ -1,6 +1,7 @@
 //! Evaluates a transaction with scripts, and the commands that they call.
 
 use bytes::Bytes;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_lua::{Budget, Host, Source, Stop};
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, CommandError, OwnedCommand};
@@ -13,7 +14,6 @@ use super::{Environment, FIRST_KEY_INDEX, Header, Script, ScriptReply, header_of
 use crate::command::{
     Access, Invocation, REPLY_SIZE_MAX, check_produced, publish, reply_too_large, value_size,
 };
-use crate::diagnostics::script_bugs::ScriptBug;
 
 const NOT_ALLOWED: &str = "ERR This command is not allowed from script";
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
@@ -53,7 +53,7 @@ pub(crate) fn evaluate(
         if REPLY_SIZE_MAX < size { Err(reply_too_large()) } else { Ok(reply) }
     });
     let (Ok(reply) | Err(reply)) = replies.collect::<Result<_, _>>().map(Reply::Array);
-    if reply.is_error() && !ScriptBug::StoppedScriptWrites.is_planted() {
+    if reply.is_error() && !PlantedBug::StoppedScriptWrites.is_planted() {
         buffer.effects.roll_back();
     }
     (reply, buffer.effects)

@@ -2,11 +2,11 @@
 
 use std::ops::RangeInclusive;
 
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::collection::stream::Id;
-use crate::diagnostics::collection_bugs::CollectionBug;
 
 const INVALID: CommandError =
     CommandError::Other("ERR Invalid stream ID specified as stream command argument");
@@ -34,7 +34,7 @@ impl NewId {
             "ERR The stream has exhausted the last possible ID, unable to add more items",
         ))?;
         match self {
-            NewId::Now if CollectionBug::StreamIdFromClock.is_planted() => Ok(Id::new(now_ms, 0)),
+            NewId::Now if PlantedBug::StreamIdFromClock.is_planted() => Ok(Id::new(now_ms, 0)),
             NewId::Now => Ok(next.max(Id::new(now_ms, 0))),
             NewId::InMillisecond(ms) if next.ms() <= ms => Ok(next.max(Id::new(ms, 0))),
             NewId::Exact(id) if next <= id => Ok(id),

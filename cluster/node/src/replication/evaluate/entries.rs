@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
@@ -18,7 +19,6 @@ use evenkeel_wire::reply::Reply;
 use super::{Draft, Evaluated, operation_size, write_too_large};
 use crate::command::hidden_keys::decode_owner;
 use crate::command::{Request, STRING_SIZE_MAX};
-use crate::diagnostics::collection_bugs::CollectionBug;
 use crate::encoding::entry::{
     Attachment, CONDITION_COUNT_MAX, Conditions, RequestId, WriteContext,
 };
@@ -109,7 +109,7 @@ impl Evaluated {
         let with_reply = |reply| encode(&WriteContext { reply, ..context.clone() }, &self.writes);
         let is_long = SAVED_REPLY_SIZE_MAX < encoded.len();
         let may_pop =
-            self.may_pop && !self.writes.is_empty() && !CollectionBug::LongPopNotSaved.is_planted();
+            self.may_pop && !self.writes.is_empty() && !PlantedBug::LongPopNotSaved.is_planted();
         let (payload, reply) = match (!is_long || may_pop).then(|| with_reply(&encoded)) {
             Some(Ok(payload)) => (payload, None),
             Some(Err(refusal)) if request.task.has_pop() => return Err(refusal),

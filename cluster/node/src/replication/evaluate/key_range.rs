@@ -10,6 +10,7 @@ use bytes::Bytes;
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::catalog::Boundary;
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::batch::{Batch, BatchBuilder, Operation, operation_size_max};
 use evenkeel_engine::store::Found;
 use evenkeel_wire::command::{Command, KeyRange, OwnedCommand, parse};
@@ -21,7 +22,6 @@ use super::{Draft, Evaluator};
 use crate::command::range_task::{RangeState, RangeTask, covered, moved_on};
 use crate::command::{Request, Task, Unserved};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
-use crate::diagnostics::range_bugs::RangeBug;
 use crate::encoding::bounds::{Bounds, Interval, key_bounds};
 use crate::replication::{Attempt, Group};
 use crate::state_machine::{GroupView, Missing, Write, is_expired, read_range, value_of};
@@ -38,7 +38,7 @@ impl Evaluator {
         request: &Request,
     ) -> Option<Attempt<LogIndex>> {
         let Bounds { held, writable } = group.bounds(&self.context)?;
-        let is_write = request.request_id.is_some() && !RangeBug::FrozenKeyWritten.is_planted();
+        let is_write = request.request_id.is_some() && !PlantedBug::FrozenKeyWritten.is_planted();
         let Interval { start, end } = if is_write { writable } else { held };
         let (mut is_below, mut is_above) = (false, false);
         request.task.for_each_key(|key| {

@@ -1,12 +1,12 @@
 //! Evaluates a transaction with scripts into the writes and conditions of one entry.
 
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use super::Draft;
 use crate::command::script::{self, Environment};
-use crate::diagnostics::script_bugs::ScriptBug;
 use crate::encoding::bounds::has_key;
 use crate::state_machine::{GroupView, Missing, Write};
 
@@ -30,7 +30,7 @@ impl Draft<'_> {
             now_ms: mapping.wall_ms(),
         };
         let (reply, effects) = script::evaluate(commands, &environment);
-        if !effects.missing.is_empty() && !ScriptBug::ColdValueTreatedAsAbsent.is_planted() {
+        if !effects.missing.is_empty() && !PlantedBug::ColdValueTreatedAsAbsent.is_planted() {
             return self.fetch_or_refuse(effects.missing);
         }
         let keys = effects.keys.iter();

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_wire::error::ErrorKind;
@@ -18,7 +19,6 @@ use crate::command::step::{
     Action, KeyState, KeyStates, Part, Read, Step, Summary, conflict, encode_reply,
 };
 use crate::command::{Seen, View};
-use crate::diagnostics::transaction_bugs::TransactionBug;
 use crate::encoding::transaction::{Decision, Event, Intent, KeyWrite, Record, TransactionId};
 use crate::replication::group::Group;
 use crate::state_machine::{GroupView, Missing, Write, is_expired};
@@ -123,12 +123,12 @@ impl Draft<'_> {
             part.reads.iter().filter(|it| self.token(group, &it.key, view) != it.token).count()
                 == 0;
         let is_allowed = if let Some(Action::Prepare(_)) = step.action {
-            (is_current || TransactionBug::PrepareNotValidated.is_planted())
+            (is_current || PlantedBug::PrepareNotValidated.is_planted())
                 && group.locks.has_space_for_intent(applied)
         } else {
             is_current
                 && (!applied.is_fenced(part.read_index)
-                    || TransactionBug::AbortedTransactionCommits.is_planted())
+                    || PlantedBug::AbortedTransactionCommits.is_planted())
         };
         is_allowed && part.keys().all(|key| admits(group, step.id, key))
     }

@@ -20,6 +20,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::VERSION_TRANSACTIONS;
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
@@ -35,7 +36,6 @@ use crate::command::{Invocation, Task, View, check_transaction_reply_size};
 use crate::config::ClusterMode;
 use crate::context::{Shards, now};
 use crate::diagnostics::counters::count;
-use crate::diagnostics::transaction_bugs::TransactionBug;
 use crate::pipeline::Caller;
 
 mod attempt;
@@ -136,7 +136,7 @@ impl Router {
         keys: impl Fn() -> BTreeSet<Bytes>,
         read: impl AsyncFn(Caller) -> Reply,
     ) -> Reply {
-        if !self.has_transactions() || TransactionBug::ScatteredReadNotIsolated.is_planted() {
+        if !self.has_transactions() || PlantedBug::ScatteredReadNotIsolated.is_planted() {
             return read(caller).await;
         }
         let (routing, group_of) =

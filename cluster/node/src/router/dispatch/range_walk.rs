@@ -9,6 +9,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::{Boundary, KeyspaceId};
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{Command, KeyRange, OwnedCommand, parse};
 use evenkeel_wire::error::ErrorKind;
@@ -19,7 +20,6 @@ use super::Router;
 use crate::command::range_task::{RangeTask, decode_covered};
 use crate::command::scan::{self, Place};
 use crate::context::{now, shard_of};
-use crate::diagnostics::range_bugs::RangeBug;
 use crate::encoding::bounds::{Interval, has_key};
 use crate::pipeline::Caller;
 use crate::router::all_keys::ShardReader;
@@ -228,7 +228,7 @@ impl RangeWalk<'_> {
     /// The planted bug: returns where a range ended before its split began.
     fn wrong_stop(&self, group: u32) -> Option<Boundary> {
         let map =
-            RangeBug::FillingRangeSkipped.is_planted().then(|| self.router.placement.map())?;
+            PlantedBug::FillingRangeSkipped.is_planted().then(|| self.router.placement.map())?;
         let entry = map.catalog().get(self.keyspace)?;
         let is_source = entry.filling_range()?.1.source? == shard_of(group)?.shard;
         entry.initial_intervals().pop().filter(|_| is_source).map(|it| it.end)

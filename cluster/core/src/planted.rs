@@ -1,0 +1,153 @@
+//! Planted bugs of this crate, the node and the gateway. New bugs go here, and not into the released
+//! enums named `Bug`. `sim/planted-bugs.txt` says how the simulator finds each.
+//!
+//! Without the feature `planted-bugs`, no bug is ever active and the faulty branches are compiled out.
+
+use core::sync::atomic::{AtomicBool, Ordering};
+
+macro_rules! planted_bugs {
+    ($($(#[$doc:meta])* $variant:ident => $name:literal,)*) => {
+        /// A planted bug.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq)]
+        #[non_exhaustive]
+        pub enum PlantedBug { $($(#[$doc])* $variant,)* }
+
+        impl PlantedBug {
+            /// All bugs, with their names on the command line.
+            pub const ALL: &[(PlantedBug, &str)] = &[$((PlantedBug::$variant, $name)),*];
+        }
+    };
+}
+
+planted_bugs! {
+    // Raft
+    /// An entry of an earlier term is committed by counting its replicas.
+    EarlierTermCounted => "core/earlier-term-counted",
+    /// A replica votes for a second candidate in one term.
+    TwoVotesInATerm => "core/two-votes-in-a-term",
+    /// Recovery ignores a truncation, so the deleted entries return.
+    TruncatedSuffixReturns => "node/truncated-suffix-returns",
+
+    // Commands
+    /// `command`: `SET` ignores the option `KEEPTTL`.
+    KeepTtlIgnored => "command/keepttl-ignored",
+    /// `command`: `RENAME` and `COPY` do not give the target the source's expiry time.
+    RenameDropsTtl => "command/rename-drops-ttl",
+    /// `command`: `MGET` across shards returns the values grouped by shard.
+    MgetInShardOrder => "command/mget-in-shard-order",
+    /// `state_machine`: a watched key that is absent again counts as unchanged.
+    WatchMissesDeletedKey => "command/watch-misses-deleted-key",
+    /// The gateway: keys stay watched after `DISCARD`.
+    DiscardKeepsWatches => "command/discard-keeps-watches",
+
+    // Collections
+    /// A retried pop of a large element does not get its reply.
+    LongPopNotSaved => "node/long-pop-not-saved",
+    /// Of several owners of a key, the sweeper keeps the first, and not the one that the root names.
+    SweeperKeepsFirstOwner => "node/sweeper-keeps-first-owner",
+    /// A blocked client pops although its disconnect was seen.
+    DisconnectedClientPops => "node/disconnected-client-pops",
+    /// The id of a new entry of a stream ignores the last one.
+    StreamIdFromClock => "node/stream-id-from-clock",
+
+    // Scripts
+    /// A script that was stopped keeps its writes.
+    StoppedScriptWrites => "node/stopped-script-writes",
+    /// A script is not evaluated again after it has read a value that is on disk.
+    ColdValueTreatedAsAbsent => "node/cold-value-treated-as-absent",
+
+    // Transactions across shards
+    /// A read does not wait for a prepared transaction.
+    LockedKeyRead => "node/locked-key-read",
+    /// A shard prepares although a key has changed since it was read.
+    PrepareNotValidated => "node/prepare-not-validated",
+    /// The primary shard commits a transaction that it has declared aborted.
+    AbortedTransactionCommits => "node/aborted-transaction-commits",
+    /// The primary shard forgets a decision while another shard still has the intent.
+    DecisionForgottenEarly => "node/decision-forgotten-early",
+    /// The parts of an `MGET` ignore recent transactions.
+    ScatteredReadNotIsolated => "node/scattered-read-not-isolated",
+    /// The snapshots of a keyspace are opened while transactions commit.
+    BackupIgnoresTransactions => "node/backup-ignores-transactions",
+
+    // Pipelines
+    /// Reads and writes of different keys overlap, although the connection's order is configured.
+    KeyOrderByDefault => "node/key-order-by-default",
+    /// With the order by key, a read starts before a write to its key is committed.
+    ReadOvertakesLoggedWrite => "node/read-overtakes-logged-write",
+
+    // Pub/sub and client tracking
+    /// A frame that the network has duplicated is handled twice.
+    DuplicateDelivered => "node/duplicate-delivered",
+    /// A lost frame invalidates nothing.
+    GapKeepsCaches => "node/gap-keeps-caches",
+    /// A member that does not answer invalidates nothing.
+    SilenceKeepsCaches => "node/silence-keeps-caches",
+
+    // Key ranges
+    /// A range accepts writes to keys that are being copied, so they are lost.
+    FrozenKeyWritten => "node/frozen-key-written",
+    /// A scan skips a range that is being filled, and with it the keys that have moved.
+    FillingRangeSkipped => "node/filling-range-skipped",
+
+    // Membership
+    /// A drain is not recorded, so the rebalancer fills the node again.
+    DrainForgotten => "node/drain-forgotten",
+    /// The delay does not begin anew when a member goes down, so a brief outage counts as a loss.
+    DelayNotRestarted => "node/delay-not-restarted",
+    /// A member that was declared dead keeps its identity, so it stays dead.
+    GenerationNotRenewed => "node/generation-not-renewed",
+    /// A member is declared dead without asking the others to probe it.
+    DeadAfterDirectProbe => "node/dead-after-direct-probe",
+
+    // Multi-master keyspaces
+    /// A write has no effect if a version with a later timestamp exists.
+    AheadClockWins => "node/ahead-clock-wins",
+    /// A tombstone is dropped before the other replicas have it.
+    TombstonePurgedEarly => "node/tombstone-purged-early",
+    /// The counter of a shard's versions starts again after a restart.
+    DotReused => "node/dot-reused",
+    /// A replica that gets a hint counts as having acknowledged the write.
+    HintCountsTowardQuorum => "node/hint-counts-toward-quorum",
+    /// A quorum read answers before a quorum has its result.
+    NoWriteBack => "node/no-write-back",
+    /// Anti-entropy skips some hash slots.
+    MerkleLeafMissed => "node/merkle-leaf-missed",
+    /// During a move only the new replicas count, and the move ends without copying.
+    NewLayoutOnly => "node/new-layout-only",
+    /// A change of the TTL writes the value again, as a new version.
+    RenewalRewritesValue => "node/renewal-rewrites-value",
+    /// A tombstone needs as much free space as a new value.
+    TombstoneRefusedWhenFull => "node/tombstone-refused-when-full",
+    /// An expired key is purged although another replica may have renewed it.
+    RenewedKeyPurged => "node/renewed-key-purged",
+    /// The floor never covers the last writes of a lost replica.
+    LostActorNotRetired => "node/lost-actor-not-retired",
+    /// The oldest of the concurrent versions wins.
+    OldestSiblingWins => "node/oldest-sibling-wins",
+}
+
+static PLANTED: [AtomicBool; PlantedBug::ALL.len()] = [const { AtomicBool::new(false) }; _];
+static REACHED: [AtomicBool; PlantedBug::ALL.len()] = [const { AtomicBool::new(false) }; _];
+
+impl PlantedBug {
+    /// Returns whether this bug is active.
+    #[inline]
+    pub fn is_planted(self) -> bool {
+        if !cfg!(feature = "planted-bugs") {
+            return false;
+        }
+        REACHED[self as usize].store(true, Ordering::Relaxed);
+        PLANTED[self as usize].load(Ordering::Relaxed)
+    }
+
+    /// Activates or deactivates this bug for the whole process.
+    pub fn set_planted(self, is_planted: bool) {
+        PLANTED[self as usize].store(is_planted, Ordering::Relaxed);
+    }
+
+    /// Returns whether this process has reached the bug's site.
+    pub fn was_reached(self) -> bool {
+        REACHED[self as usize].load(Ordering::Relaxed)
+    }
+}
