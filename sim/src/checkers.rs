@@ -8,6 +8,8 @@ pub(crate) mod client_cache;
 #[cfg(any(madsim, test))]
 pub(crate) mod connection_order;
 #[cfg(any(madsim, test))]
+pub(crate) mod counters;
+#[cfg(any(madsim, test))]
 pub(crate) mod deliveries;
 pub mod flushdb;
 #[cfg(madsim)]
@@ -19,6 +21,8 @@ pub mod history_text;
 pub mod invariants;
 #[cfg(any(madsim, test))]
 pub(crate) mod last_writer;
+#[cfg(any(madsim, test))]
+mod leader_views;
 pub mod linearizability;
 pub mod log_reader;
 pub mod model;

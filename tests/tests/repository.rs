@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 fn root() -> &'static Path {
     // Cargo runs tests in the package directory. A path fixed at compile time could point to
@@ -23,8 +24,8 @@ fn direct_dependencies() -> BTreeSet<String> {
     let section = section.split("\n[").next().unwrap();
     section
         .lines()
+        .filter(|line| !line.starts_with('#') && !line.contains("path = "))
         .filter_map(|line| Some(line.split_once('=')?.0.trim().to_owned()))
-        .filter(|name| !name.starts_with('#') && !name.starts_with("evenkeel-"))
         .collect()
 }
 
@@ -45,6 +46,28 @@ fn every_direct_dependency_has_a_reason_and_every_reason_a_dependency() {
     assert!(unexplained.is_empty(), "no reason in deny.toml for {unexplained:?}");
     let stale: Vec<_> = explained.difference(&direct).collect();
     assert!(stale.is_empty(), "deny.toml has reasons for unused crates: {stale:?}");
+}
+
+/// Returns the lines of `cargo tree`: each package of a test build, with its features.
+fn packages(selection: &[&str]) -> BTreeSet<String> {
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["tree", "--frozen", "--prefix=none", "--format={p} [{f}]"]).args(selection);
+    let output = cargo.current_dir(root()).output().unwrap();
+    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let text = String::from_utf8(output.stdout).unwrap();
+    text.lines().filter(|line| !line.is_empty()).map(|line| line.replace(" (*)", "")).collect()
+}
+
+#[test]
+fn each_dependency_has_one_feature_set() {
+    let all = packages(&[]);
+    let name = |line: &str| line.split(' ').next().unwrap().to_owned();
+    for member in packages(&["--depth=0"]).iter().map(|line| name(line)) {
+        let own = packages(&["--package", &member]);
+        let different = Vec::from_iter(own.difference(&all).map(|line| name(line)));
+        let missing = Vec::from_iter(all.iter().filter(|line| different.contains(&name(line))));
+        assert!(different.is_empty(), "for {member}, add to tools/test-features: {missing:#?}");
+    }
 }
 
 /// Returns the repository's files, without build output and hidden directories other than CI's.

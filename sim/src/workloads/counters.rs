@@ -16,6 +16,7 @@ use super::clients::Session;
 use super::operation::{Role, WorkloadOp};
 use super::requests;
 use crate::checkers::connection_order::Increment;
+use crate::checkers::counters::verify;
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
 use crate::scenarios::plan::NamedWorkload;
@@ -237,24 +238,4 @@ fn transactions(index: usize) -> Vec<Query> {
 
 fn name(index: usize) -> Vec<u8> {
     format!("{PREFIX}{index}").into_bytes()
-}
-
-/// Checks a value against the previous one and against the number of attempted increments.
-fn verify(attempts: AttemptCount, value: usize, latest: usize) -> Result<(), String> {
-    match value {
-        _ if attempts < value => Err(format!("is {value} after only {attempts} increments")),
-        _ if value < latest => Err(format!("is {value}, but an earlier read returned {latest}")),
-        _ => Ok(()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_value_that_decreases_or_exceeds_the_increments_is_detected() {
-        let is_right = |value| verify(3, value, 2).is_ok();
-        assert_eq!([1, 2, 3, 4].map(is_right), [false, true, true, false]);
-    }
 }

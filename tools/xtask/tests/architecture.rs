@@ -26,6 +26,7 @@ const CRATES: &[(&str, &[&str])] = &[
         "tools/evenkeel",
         &["bench", "client", "core", "engine", "gateway", "node", "rdb", "runtime", "wire"],
     ),
+    ("tools/test-features", &[]),
     ("tools/xtask", &[]),
 ];
 
@@ -132,6 +133,26 @@ fn only_the_runtime_and_the_simulator_know_of_simulation() {
         }
     }
     assert!(violations.is_empty(), "cfg(madsim) belongs in cluster/runtime: {violations:#?}");
+}
+
+/// The simulator's unit tests are built without `--cfg madsim`, so such a test would never run.
+#[test]
+fn no_unit_test_of_the_simulator_needs_the_simulated_build() {
+    let mut sources = files(".rs");
+    sources.retain(|name, _| name.starts_with("sim/src/"));
+    let mut prefixes = Vec::new();
+    for (name, text) in &sources {
+        let directory = name.trim_end_matches(".rs").trim_end_matches("/lib");
+        let items = text.split("#[cfg(madsim)]\n").skip(1).filter_map(|rest| rest.lines().next());
+        for module in items.filter_map(|item| item.split_once("mod ")?.1.strip_suffix(';')) {
+            prefixes.extend(['.', '/'].map(|end| format!("{directory}/{module}{end}")));
+        }
+    }
+    assert!(prefixes.iter().any(|prefix| prefix == "sim/src/simulation/"));
+    sources.retain(|name, text| {
+        text.contains("#[test]") && prefixes.iter().any(|prefix| name.starts_with(prefix))
+    });
+    assert!(sources.is_empty(), "move the tested code out of {:?}", sources.keys());
 }
 
 #[test]

@@ -1,0 +1,4 @@
+//! Enables the features that any test build needs of the shared dependencies.
+//!
+//! Every crate has this one as a dev-dependency. So `cargo test --package NAME` selects the same
+//! features as `cargo test`, and compiles nothing a second time.
