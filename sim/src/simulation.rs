@@ -273,6 +273,7 @@ async fn run_phases(world: &Rc<World>) {
     check_phase::finish(world).await;
 }
 
+#[expect(clippy::too_many_lines, reason = "one line for each field")]
 fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
     let random = Random::new(plan.seed, "world");
     let hosts = (0..plan.node_count)

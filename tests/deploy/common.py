@@ -1,7 +1,7 @@
 """What the deployment tests share. EVENKEEL_TEST_BINARY names the binary under test."""
 
+import itertools
 import os
-import random
 import subprocess
 import time
 from pathlib import Path
@@ -9,6 +9,7 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 BINARY = str(Path(os.environ.get("EVENKEEL_TEST_BINARY", ROOT / "target/debug/evenkeel")).resolve())
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("EVENKEEL_")}
+NETWORKS = itertools.count(1)
 
 
 def run(*arguments, check=True, env=None, **options):
@@ -34,7 +35,7 @@ def wait_until(what, condition, seconds=180):
 
 def loopback_addresses(count):
     """Returns addresses that no other test uses, so that every node can have the standard ports."""
-    network = f"127.{random.randrange(1, 255)}.{random.randrange(256)}"
+    network = f"127.77.{next(NETWORKS)}"
     return [f"{network}.{number + 1}" for number in range(count)]
 
 

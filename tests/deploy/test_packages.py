@@ -1,7 +1,6 @@
 """The tarball, the Debian package, the configuration files and the setup scripts."""
 
 import os
-import random
 import signal
 import subprocess
 
@@ -19,7 +18,7 @@ def test_both_packages_run_a_cluster_outside_the_checkout(packages, tmp_path):
     assert "ExecStart=/usr/bin/evenkeel " in (tmp_path / "root/lib/systemd/system/evenkeel.service").read_text()
     run("bash", "-n", tmp_path / "completions/evenkeel.bash")
     for number, binary in enumerate([tmp_path / "evenkeel", tmp_path / "root/usr/bin/evenkeel"]):
-        port = random.randrange(3000, 5000)
+        port = 1410 + 10 * number  # Its peer ports are below those of the black-box tests.
         command = [binary, "up", f"--port={port}", f"--dir=data-{number}", "--set=cluster.shards=4"]
         with subprocess.Popen(command, cwd=tmp_path, env=ENVIRONMENT, stdout=subprocess.PIPE, text=True) as up:
             try:

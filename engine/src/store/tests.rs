@@ -298,6 +298,7 @@ fn random_key_is_uniform() {
 /// Checks the documented overhead per key, including the index, and the allocated memory, with
 /// 16-byte keys and 32-byte values.
 #[test]
+#[ignore = "ci"]
 fn overhead_per_entry_is_at_most_22_bytes() {
     use Eviction::{Auto, Fifo, Lfu, Lru, S3Fifo};
     for (eviction, overhead_max) in

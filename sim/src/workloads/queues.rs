@@ -162,10 +162,7 @@ async fn ask(world: &World, session: &mut PushSession, lines: &str) -> Option<Op
         (Ok(Outcome::Refused(_)), _) | (_, ErrorKind::OutOfMemory) => return Some(None),
         // A long reply is sure to be kept for a retry only if it hands out elements.
         (_, ErrorKind::ReplyLost)
-            if !["POP", "MOVE", "XREADGROUP", "CLAIM"].iter().any(|it| lines.contains(it)) =>
-        {
-            ()
-        }
+            if !["POP", "MOVE", "XREADGROUP", "CLAIM"].iter().any(|it| lines.contains(it)) => {}
         (Err(_), _) | (_, ErrorKind::ReplyLost) => {
             Client::fail(world, format!("`{lines:.60}` returned `{text}`"))
         }

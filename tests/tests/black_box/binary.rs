@@ -16,24 +16,31 @@ pub(crate) fn evenkeel() -> &'static PathBuf {
         if let Some(path) = std::env::var_os("EVENKEEL_TEST_BINARY") {
             return path.into();
         }
-        let output = Command::new(env!("CARGO"))
-            .args(["build", "--quiet", "--bin", "evenkeel", "--message-format=json"])
-            // Including a test target gives dependencies the same features as `cargo test`, which
-            // avoids a rebuild.
-            .args(["--test", "repository"])
-            .current_dir("..") // Cargo runs tests in the package directory.
-            .stderr(Stdio::inherit())
-            .output()
-            .unwrap();
-        assert!(output.status.success(), "`cargo build --bin evenkeel` failed");
-        let messages = String::from_utf8(output.stdout).unwrap();
-        messages
-            .lines()
-            .filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok())
-            .filter(|message| message["target"]["name"] == "evenkeel")
-            .find_map(|message| message["executable"].as_str().map(PathBuf::from))
-            .expect("cargo reports the executable's path")
+        let mut cargo = Command::new(env!("CARGO"));
+        // Including a test target gives dependencies the same features as `cargo test`, which
+        // avoids a rebuild.
+        cargo.args(["build", "--test", "repository"]);
+        build(cargo, "evenkeel")
     })
+}
+
+/// Runs a `cargo build` command for one binary, and returns the binary's path.
+pub(crate) fn build(mut cargo: Command, name: &str) -> PathBuf {
+    let output = cargo
+        .args(["--quiet", "--bin", name, "--message-format=json-render-diagnostics"])
+        .current_dir("..") // Cargo runs tests in the package directory.
+        .env_remove("RUSTC_BOOTSTRAP") // `.ci/timed-test` sets it, and it would cause a rebuild.
+        .stderr(Stdio::inherit())
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "`cargo build --bin {name}` failed");
+    let messages = String::from_utf8(output.stdout).unwrap();
+    messages
+        .lines()
+        .filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok())
+        .filter(|message| message["target"]["name"] == name)
+        .find_map(|message| message["executable"].as_str().map(PathBuf::from))
+        .expect("cargo reports the executable's path")
 }
 
 /// A child process that is killed when dropped, so that a failed test leaves no node running.

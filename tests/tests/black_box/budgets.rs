@@ -68,6 +68,7 @@ fn peak(process_id: u32) -> u64 {
 
 /// Pipelining clients write several times the budget of both keyspaces.
 #[test]
+#[ignore = "ci"]
 fn peak_memory_stays_within_the_budgets_plus_a_fixed_overhead() {
     let temp = TempDir::new();
     let port = free_ports(1);

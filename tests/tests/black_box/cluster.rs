@@ -8,14 +8,11 @@ use std::net::{Ipv4Addr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use crate::binary::{command, signal};
+use crate::node_budget;
 use crate::resp::Resp;
-
-/// Held by every `Cluster`, so that only one runs at a time.
-pub(crate) static CLUSTER_LOCK: Mutex<()> = Mutex::new(());
 
 /// Offsets of a node's RESP, HTTP, Thrift and peer ports from its client port.
 const PORT_OFFSETS: [u16; 4] = [0, 1_000, 2_000, 10_000];
@@ -36,7 +33,6 @@ pub(crate) struct Cluster {
     /// The lines that followed it, which say how to connect.
     pub instructions: String,
     process: Child,
-    _guard: MutexGuard<'static, ()>,
 }
 
 impl Cluster {
@@ -72,8 +68,7 @@ impl Cluster {
         nodes: u16,
         arguments: &[&str],
     ) -> Cluster {
-        // Ignore poisoning: a failed test leaves no state that affects the next one.
-        let guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        node_budget::reserve(nodes);
         let mut process = command
             .arg("up")
             .args(["--nodes", &nodes.to_string(), "--port", &port.to_string()])
@@ -95,7 +90,7 @@ impl Cluster {
         // `up` prints all lines with one write, so they have arrived.
         let instructions = String::from_utf8_lossy(output.buffer()).into_owned();
         let dir = dir.to_owned();
-        Cluster { dir, port, nodes, ready, instructions, process, _guard: guard }
+        Cluster { dir, port, nodes, ready, instructions, process }
     }
 
     /// Returns the client port of a node. Nodes are numbered from 1.

@@ -246,6 +246,7 @@ fn collections_survive_a_restart_a_backup_and_an_export() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn celery_and_a_replicated_cache_lose_nothing_when_a_node_is_killed() {
     let Some(python) = python_program("python") else { return };
     let temp = TempDir::new();

@@ -65,6 +65,7 @@ fn every_file_is_public_and_has_its_type_a_strict_policy_and_an_entity_tag() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn an_operator_runs_a_cluster_from_a_browser() {
     let Some(chromium) = program("chromium") else { return };
     let Some(python) = python_program("python") else { return };

@@ -237,7 +237,7 @@ fn a_single_node_keeps_acknowledged_writes_after_kill_9() {
 /// deletes all keys.
 #[test]
 #[ignore = "takes minutes"]
-fn a_single_node_keeps_acknowledged_writes_after_two_hundred_kills() {
+fn manual_a_single_node_keeps_acknowledged_writes_after_two_hundred_kills() {
     let temp = TempDir::new();
     let small = ["--set", "storage.disk_bytes_max=64 MiB"];
     let mut cluster = Cluster::start_with(&temp.path, 1, &small);

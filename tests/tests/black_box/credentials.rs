@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use crate::binary::{CommandResult, Process, TempDir, command, run, run_with_input};
 use crate::cluster::{LONG_REQUEST_TIMEOUT, free_ports, wait_until};
 use crate::http;
+use crate::node_budget;
 use crate::resp::{Reply, Resp};
 use crate::standalone::Standalone;
 
@@ -25,6 +26,7 @@ struct Nodes {
 
 impl Nodes {
     fn new(count: u16) -> Nodes {
+        node_budget::reserve(count);
         let processes = (0..count).map(|_| None).collect();
         Nodes { port: free_ports(count), processes, temp: TempDir::new() }
     }

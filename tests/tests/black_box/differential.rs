@@ -13,14 +13,14 @@ use evenkeel_model::{
 
 use crate::binary::{Process, TempDir};
 use crate::cluster::{Cluster, free_ports, wait_until};
+use crate::programs::redis_server;
 use crate::resp::{Reply, Resp};
-use crate::third_party_clients::{skipped, works};
 
 mod transcripts;
 
 const SEED: u64 = 1;
 /// Number of command sequences for each keyspace.
-const SEQUENCE_COUNT: u64 = 1_500;
+const SEQUENCE_COUNT: u64 = 150;
 /// Number of earlier commands in a failure message.
 const CONTEXT_COUNT: usize = 40;
 /// Servers and the test truncate their clocks to milliseconds at different moments.
@@ -32,28 +32,24 @@ const ORDERED: &[&str] =
 /// A running Redis or Valkey.
 struct Reference {
     program: &'static str,
+    version: [u32; 2],
     port: u16,
     _process: Process,
 }
 
 /// Starts those of `redis-server` and `valkey-server` that are on the `PATH`.
 fn start_references(temp: &TempDir) -> Vec<Reference> {
-    let is_installed = |program: &&str| works(Program::new(program).arg("--version"));
     let start = |program| {
+        let (_, version) = redis_server(program)?;
         let port = free_ports(1);
         let mut command = Program::new(program);
         command.args(["--bind", "127.0.0.1", "--port", &port.to_string(), "--save", ""]);
         command.args(["--hz", "100"]); // Blocked commands time out only on a tick.
         let process = Process::spawn(command.current_dir(&temp.path).stdin(Stdio::null()));
         wait_until("the reference server accepts clients", || Resp::connect(port).is_ok());
-        Reference { program, port, _process: process }
+        Some(Reference { program, version, port, _process: process })
     };
-    let found: Vec<_> =
-        ["redis-server", "valkey-server"].into_iter().filter(is_installed).map(start).collect();
-    if found.is_empty() {
-        skipped("comparison with Redis", "not installed (`apt-get install redis-server`)");
-    }
-    found
+    ["redis-server", "valkey-server"].into_iter().filter_map(start).collect()
 }
 
 /// A connection to one server, with its model.
@@ -127,7 +123,16 @@ fn connect_all(cluster: &Cluster, references: &[Reference], database: u8) -> Vec
 #[test]
 fn evenkeel_and_redis_reply_as_the_model_does() {
     let seed = setting("EVENKEEL_MODEL_SEED", SEED);
-    let count = setting("EVENKEEL_MODEL_SEQUENCES", SEQUENCE_COUNT);
+    compare_with_model(seed, setting("EVENKEEL_MODEL_SEQUENCES", SEQUENCE_COUNT));
+}
+
+#[test]
+#[ignore = "ci"]
+fn evenkeel_and_redis_reply_as_the_model_does_in_ten_times_as_many_sequences() {
+    compare_with_model(SEED, 10 * SEQUENCE_COUNT);
+}
+
+fn compare_with_model(seed: u64, count: u64) {
     println!(
         "replay: EVENKEEL_MODEL_SEED={seed} EVENKEEL_MODEL_SEQUENCES={count} \
          cargo test -p evenkeel-tests --test black_box differential::"

@@ -6,9 +6,9 @@ use std::process::Command;
 
 use crate::binary::{Process, TempDir, incompressible, signal};
 use crate::cluster::{free_ports, wait_until};
+use crate::programs::skipped;
 use crate::resp::{Reply, Resp};
 use crate::serve::{serve, wait_until_serving};
-use crate::third_party_clients::skipped;
 
 const VALUE_SIZE: usize = 100_000;
 /// The smallest allowed disk limit.

@@ -6,6 +6,7 @@ use std::process::Stdio;
 
 use crate::binary::{CommandResult, Process, TempDir, command, incompressible, run};
 use crate::cluster::{Cluster, free_ports, wait_until};
+use crate::node_budget;
 use crate::resp::{Reply, Resp};
 
 mod readiness;
@@ -21,6 +22,7 @@ struct Nodes {
 
 impl Nodes {
     fn new(count: u16) -> Nodes {
+        node_budget::reserve(count);
         Nodes { temp: TempDir::new(), first_port: free_ports(count), count }
     }
 

@@ -173,6 +173,7 @@ fn a_budget_beyond_the_machine_is_accepted_with_a_warning() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn sixty_four_paxos_keyspaces_keep_their_data_through_kill_9() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 3);

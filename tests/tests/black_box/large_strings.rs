@@ -31,11 +31,8 @@ fn each_mode_has_its_size_limit() {
 
 #[test]
 fn the_largest_string_works_from_disk_and_across_shards() {
-    let node = Standalone::start(&[
-        "keyspaces.default.ordered=true",
-        "keyspaces.default.memory_max=4MiB",
-        "cluster.request_timeout_ms=30000",
-    ]);
+    let node =
+        Standalone::start(&["keyspaces.default.ordered=true", "keyspaces.default.memory_max=4MiB"]);
     let (client, value) = (&mut node.connect(), incompressible(1, SIZE_MAX));
     client.call(&[b"SET", b"a", &value]).unwrap();
     check(client, "COPY a b", "Integer(1)");
@@ -79,7 +76,7 @@ fn bit_commands_process_only_the_bytes_that_they_need() {
 
 #[test]
 fn a_script_reads_many_declared_strings_with_chunks() {
-    let node = Standalone::start(&["cluster.request_timeout_ms=30000"]);
+    let node = Standalone::start(&[]);
     let (client, keys) = (&mut node.connect(), Vec::from_iter((0..270).map(|it| it.to_string())));
     keys.iter().for_each(|key| check(client, &format!("SETRANGE {key} 32999 x"), "33000"));
     let script = "local n = 0 for _, k in ipairs(KEYS) do n = n + #redis.call('getrange', k, 0, 9) end return n";

@@ -1,10 +1,11 @@
 //! Black-box tests that drive the `evenkeel` binary through sockets, signals and real clients.
 //!
 //! The tests use no product code except the command table. They have their own small RESP client,
-//! so that a codec bug cannot cancel itself out. Only one cluster runs at a time, because more would
-//! overload a two-core machine. Each has its own directory and loopback ports.
+//! so that a codec bug cannot cancel itself out. Tests run side by side within `node_budget`, each
+//! with its own directory and loopback ports.
 
 #![expect(clippy::unwrap_used, reason = "a panic is how a test fails")]
+#![expect(clippy::print_stdout, reason = "the test runner shows it if a test fails")]
 #![expect(clippy::disallowed_methods, reason = "these tests wait for real processes in real time")]
 
 mod access;
@@ -42,6 +43,7 @@ mod membership;
 mod memory;
 mod metrics;
 mod multi_master;
+mod node_budget;
 mod partition;
 mod primary_replica;
 mod programs;
@@ -58,6 +60,7 @@ mod ring;
 mod scripts;
 mod scrub;
 mod serve;
+mod simulation;
 mod sparse_cluster;
 mod standalone;
 mod streams;
@@ -67,3 +70,9 @@ mod tls;
 mod transactions;
 mod upgrade;
 mod zones;
+
+/// Tests start in the order of their names, so this build runs beside all the others.
+#[test]
+fn a_build_of_the_simulator_succeeds() {
+    assert!(simulation::simulator().is_file());
+}

@@ -7,11 +7,12 @@ use std::io;
 use std::net::{Ipv4Addr, Shutdown, TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread;
 
 use crate::binary::{Process, command};
-use crate::cluster::{CLUSTER_LOCK, free_ports, wait_until};
+use crate::cluster::{free_ports, wait_until};
+use crate::node_budget;
 use crate::resp::{Reply, Resp};
 
 const NODE_COUNT: u16 = 3;
@@ -23,7 +24,6 @@ pub(crate) struct ProxiedCluster {
     port: u16,
     processes: [Option<Process>; NODE_COUNT as usize],
     network: Arc<Mutex<Network>>,
-    _guard: MutexGuard<'static, ()>,
 }
 
 /// The state that the proxies share.
@@ -37,13 +37,12 @@ struct Network {
 impl ProxiedCluster {
     /// Starts the nodes, and waits until each one is connected to the others.
     pub(crate) fn start(dir: &Path) -> ProxiedCluster {
-        let guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+        node_budget::reserve(NODE_COUNT);
         let mut cluster = ProxiedCluster {
             dir: dir.to_owned(),
             port: free_ports(3 * NODE_COUNT),
             processes: Default::default(),
             network: Arc::default(),
-            _guard: guard,
         };
         for node in 1..=NODE_COUNT {
             let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, cluster.proxy_port(node)));

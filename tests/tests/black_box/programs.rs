@@ -1,14 +1,22 @@
-//! Finds the third-party programs that tests use. `.ci/run` installs them. Without one, its tests
-//! pass but print a `skipped:` line.
+//! Finds the third-party programs that tests use. `.ci/test` installs them, and no test downloads
+//! anything. Without a program, its tests pass but print a `skipped:` line.
 
+use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Output};
-use std::sync::OnceLock;
 
-use crate::third_party_clients::{skipped, works};
-
-/// The Python packages, relative to the package directory, where Cargo runs the tests.
-const REQUIREMENTS: &str = "clients/requirements.txt";
+/// Reports a skipped test. Writes directly to stderr to bypass the test runner's output capture.
+pub(crate) fn skipped(what: &str, why: &str) {
+    std::io::stderr()
+        .write_all(
+            format!(
+                "skipped: {what}: {why}
+"
+            )
+            .as_bytes(),
+        )
+        .unwrap();
+}
 
 /// Returns the path of a program on `PATH`.
 pub(crate) fn program(name: &str) -> Option<PathBuf> {
@@ -21,24 +29,39 @@ pub(crate) fn program(name: &str) -> Option<PathBuf> {
     found
 }
 
-/// Returns the path of a program, such as `python`, in a virtual environment that has the packages of
-/// `REQUIREMENTS`. The environment is `EVENKEEL_TEST_VENV`, or is created in the target directory.
+/// Returns the path and the major and minor version of `redis-server` or `valkey-server`.
+pub(crate) fn redis_server(name: &str) -> Option<(PathBuf, [u32; 2])> {
+    let path = program(name)?;
+    let text = output_of(Command::new(&path).arg("--version"));
+    let mut numbers = text.split_once("v=").unwrap().1.split('.');
+    let version = [(); 2].map(|()| numbers.next().unwrap().parse().unwrap());
+    if version < [7, 0] {
+        skipped(name, "it is older than 7.0");
+        return None;
+    }
+    Some((path, version))
+}
+
+/// Returns the path of a program, such as `python`, in the virtual environment that has the packages
+/// of `clients/requirements.txt`.
 pub(crate) fn python_program(name: &str) -> Option<PathBuf> {
-    static VENV: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let venv = VENV.get_or_init(|| {
-        if let Some(venv) = std::env::var_os("EVENKEEL_TEST_VENV") {
-            return Some(venv.into());
-        }
-        let venv = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("venv");
-        let pip = ["-m", "pip", "install", "--quiet", "--requirement", REQUIREMENTS];
-        let is_ready = works(Command::new("python3").args(["-m", "venv"]).arg(&venv))
-            && works(Command::new(venv.join("bin/python")).args(pip));
-        if !is_ready {
-            skipped("the Python clients", "`python3 -m venv` and `pip install` did not work");
-        }
-        is_ready.then_some(venv)
-    });
-    Some(venv.as_ref()?.join("bin").join(name))
+    Some(installed("EVENKEEL_TEST_VENV", "the Python clients")?.join("bin").join(name))
+}
+
+/// Returns a Node.js command that finds the packages of `clients/package.json`.
+pub(crate) fn node_js() -> Option<Command> {
+    let modules = installed("EVENKEEL_TEST_NODE_MODULES", "the Node.js clients")?;
+    let mut command = Command::new(program("node")?);
+    command.env("NODE_PATH", modules);
+    Some(command)
+}
+
+fn installed(variable: &str, what: &str) -> Option<PathBuf> {
+    let directory = std::env::var_os(variable);
+    if directory.is_none() {
+        skipped(what, "`.ci/test` installs them");
+    }
+    directory.map(PathBuf::from)
 }
 
 /// Runs a command that must succeed, and returns its stdout.

@@ -38,6 +38,7 @@ fn scan_range(resp: &mut Resp, is_reverse: bool) -> Option<Vec<String>> {
 /// A paged range scan must return every stable key exactly once and in order, in both directions
 /// and on every node, while other keys in the range are written and deleted and a node is killed.
 #[test]
+#[ignore = "ci"]
 fn a_range_scan_misses_no_key_during_concurrent_writes() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 3, &["--set", "keyspaces.default.ordered=true"]);

@@ -1,14 +1,14 @@
 //! A cluster that grows, loses a node and heals without an operator.
 
 use std::process::Stdio;
-use std::sync::PoisonError;
 use std::sync::mpsc::{self, TryRecvError};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::binary::{Process, TempDir, command, run};
-use crate::cluster::{CLUSTER_LOCK, Cluster, LONG_REQUEST_TIMEOUT, free_ports, wait_until};
+use crate::cluster::{Cluster, LONG_REQUEST_TIMEOUT, free_ports, wait_until};
+use crate::node_budget;
 use crate::resp::{Reply, Resp};
 use crate::zones::administer;
 
@@ -54,8 +54,9 @@ fn ask(client: &mut Resp, key: usize, command: &str) -> Reply {
 }
 
 #[test]
+#[ignore = "ci"]
 fn twelve_nodes_grow_to_fourteen_lose_one_and_heal_under_load() {
-    let _alone = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    node_budget::reserve(14);
     let ports =
         Vec::from_iter([free_ports(7), free_ports(7)].into_iter().flat_map(|it| it..it + 7));
     let (dir, port) = (TempDir::new(), ports[0]);
@@ -132,8 +133,9 @@ fn an_operator_s_decisions_hold_until_the_next_balance() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_map_changes_after_most_of_its_first_voters_are_lost() {
-    let _alone = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    node_budget::reserve(7);
     let (dir, first) = (TempDir::new(), free_ports(7));
     let ports = Vec::from_iter(first..first + 7);
     let mut nodes = Vec::from_iter((0..7).map(|index| Some(start(&dir, &ports, index))));

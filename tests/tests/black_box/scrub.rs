@@ -126,6 +126,7 @@ fn corrupt_values_are_repaired_from_other_replicas() {
 /// must log a short error and exit. After a restart it must recover its keys from the other
 /// replicas.
 #[test]
+#[ignore = "ci"]
 fn lost_spilled_keys_are_recovered_from_other_replicas() {
     const KEYS: u64 = 15_000;
     let temp = TempDir::new();

@@ -1,4 +1,4 @@
-//! Runs a single `evenkeel serve` with all listeners. It is light enough to run beside a cluster.
+//! Runs a single `evenkeel serve` with all listeners.
 
 use std::fs;
 use std::net::TcpStream;
@@ -7,6 +7,7 @@ use std::process::Stdio;
 
 use crate::binary::{Process, TempDir, command};
 use crate::cluster::{LONG_REQUEST_TIMEOUT, free_ports, wait_until};
+use crate::node_budget;
 use crate::resp::Resp;
 
 /// A running node with four shards. Dropping it kills the node.
@@ -26,6 +27,7 @@ impl Standalone {
 
     /// Like `start`, in a directory that may already have files that the settings name.
     pub(crate) fn start_in(temp: TempDir, settings: &[&str]) -> Standalone {
+        node_budget::reserve(1);
         let port = free_ports(4);
         let listeners = ["resp", "http", "thrift", "peer"].into_iter().zip(port..);
         let own = listeners.map(|(name, port)| format!("listen.{name}=127.0.0.1:{port}")).chain([
@@ -33,7 +35,8 @@ impl Standalone {
             "cluster.shards=4".to_owned(),
         ]);
         let mut command = command();
-        command.arg("serve").envs([LONG_REQUEST_TIMEOUT]);
+        // A single node cannot lose its quorum, so only a busy machine could cause a timeout.
+        command.arg("serve").env(LONG_REQUEST_TIMEOUT.0, "50000");
         for setting in own.chain(settings.iter().map(|setting| (*setting).to_owned())) {
             command.args(["--set", &setting]);
         }

@@ -1,27 +1,14 @@
 //! Tests with unmodified third-party Redis clients, in standalone and cluster mode.
-//!
-//! A missing client is installed under the target directory. If that fails, its tests pass but
-//! print a `skipped:` line.
 
-use std::io::Write;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Output};
-use std::sync::OnceLock;
 
 use crate::binary::TempDir;
 use crate::cluster::Cluster;
+use crate::programs::{node_js, program, python_program};
 
 /// Relative to the package directory, where Cargo runs the tests.
 const SCRIPTS: &str = "clients";
-
-/// Reports a skipped test. Writes directly to stderr to bypass the test runner's output capture.
-pub(crate) fn skipped(what: &str, why: &str) {
-    std::io::stderr().write_all(format!("skipped: {what}: {why}\n").as_bytes()).unwrap();
-}
-
-pub(crate) fn works(command: &mut Command) -> bool {
-    command.output().is_ok_and(|output| output.status.success())
-}
 
 #[track_caller]
 fn succeeded(output: &Output) -> String {
@@ -31,70 +18,9 @@ fn succeeded(output: &Output) -> String {
     out
 }
 
-/// Returns whether `redis-cli` is installed (Debian package `redis-tools`).
+/// Returns whether the programs of the Debian package `redis-tools` are installed.
 fn has_redis_tools() -> bool {
-    static FOUND: OnceLock<bool> = OnceLock::new();
-    *FOUND.get_or_init(|| {
-        let found = works(Command::new("redis-cli").arg("--version"));
-        if !found {
-            skipped(
-                "redis-cli and redis-benchmark",
-                "not installed (`apt-get install redis-tools`)",
-            );
-        }
-        found
-    })
-}
-
-/// Returns a Python interpreter that can `import redis`.
-fn python() -> Option<&'static PathBuf> {
-    static PYTHON: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let found = PYTHON.get_or_init(|| {
-        let has_redis = |python: &Path| works(Command::new(python).args(["-c", "import redis"]));
-        let system = PathBuf::from("python3");
-        if has_redis(&system) {
-            return Some(system);
-        }
-        let venv = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("redis-py");
-        let own = venv.join("bin/python");
-        let installed = has_redis(&own)
-            || works(Command::new("python3").args(["-m", "venv"]).arg(&venv))
-                && works(Command::new(&own).args(["-m", "pip", "install", "--quiet", "redis"]))
-                && has_redis(&own);
-        if !installed {
-            skipped("redis-py", "`python3 -m venv` and `pip install redis` did not work");
-        }
-        installed.then_some(own)
-    });
-    found.as_ref()
-}
-
-/// Returns a directory whose `node_modules` contains ioredis, BullMQ and socket.io.
-fn ioredis() -> Option<&'static PathBuf> {
-    static DIR: OnceLock<Option<PathBuf>> = OnceLock::new();
-    let found = DIR.get_or_init(|| {
-        let dir = PathBuf::from(env!("CARGO_TARGET_TMPDIR")).join("ioredis");
-        std::fs::create_dir_all(&dir).unwrap();
-        let has_ioredis = || {
-            works(
-                Command::new("node")
-                    .current_dir(&dir)
-                    .args(["-e", "require('ioredis'), require('socket.io'), require('bullmq')"]),
-            )
-        };
-        let install =
-            "install --no-audit --no-fund --silent ioredis@5 socket.io@4 socket.io-client@4 \
-                       @socket.io/redis-adapter@8 bullmq@5"
-                .split(' ');
-        let installed = has_ioredis()
-            || works(Command::new("npm").current_dir(&dir).arg("--prefix").arg(&dir).args(install))
-                && has_ioredis();
-        if !installed {
-            skipped("ioredis", "`npm install ioredis` did not work");
-        }
-        installed.then_some(dir)
-    });
-    found.as_ref()
+    program("redis-cli").and(program("redis-benchmark")).is_some()
 }
 
 fn redis_cli(cluster: &Cluster, flags: &[&str], command: &str) -> String {
@@ -126,7 +52,7 @@ fn redis_benchmark(cluster: &Cluster, flags: &[&str]) {
 }
 
 fn redis_py(cluster: &Cluster, mode: &str) {
-    let Some(python) = python() else { return };
+    let Some(python) = python_program("python") else { return };
     let script = Path::new(SCRIPTS).join("redis_py.py");
     let output = Command::new(python)
         .arg(script)
@@ -137,11 +63,10 @@ fn redis_py(cluster: &Cluster, mode: &str) {
 }
 
 fn run_ioredis(cluster: &Cluster, mode: &str) {
-    let Some(dir) = ioredis() else { return };
-    let output = Command::new("node")
+    let Some(mut node_js) = node_js() else { return };
+    let output = node_js
         .arg(Path::new(SCRIPTS).join("ioredis.cjs"))
         .args([mode, &cluster.port_of(2).to_string()])
-        .env("NODE_PATH", dir.join("node_modules"))
         .output()
         .unwrap();
     assert!(succeeded(&output).ends_with("all passed\n"));
@@ -169,6 +94,7 @@ fn redis_cli_works_against_any_node() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn redis_benchmark_works_with_and_without_a_pipeline() {
     if !has_redis_tools() {
         return;
@@ -197,6 +123,7 @@ fn the_redis_tools_follow_a_cluster_that_redirects() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn redis_py_and_ioredis_work_as_with_a_single_server() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 3);
@@ -206,6 +133,7 @@ fn redis_py_and_ioredis_work_as_with_a_single_server() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn redis_py_pages_through_a_range_that_it_writes_to() {
     let temp = TempDir::new();
     let ordered = ["--set", "keyspaces.default.ordered=true"];
@@ -215,6 +143,7 @@ fn redis_py_pages_through_a_range_that_it_writes_to() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn redis_py_and_ioredis_work_as_with_a_cluster() {
     let temp = TempDir::new();
     let cluster = start_redirecting(&temp);
@@ -238,31 +167,30 @@ fn run_on_three_nodes(interpreter: &mut Command, script: &str) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_lock_and_the_cache_of_redis_py_work_across_nodes() {
-    let Some(python) = python() else { return };
+    let Some(python) = python_program("python") else { return };
     run_on_three_nodes(&mut Command::new(python), "redis_py_locks.py");
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_adapter_of_socket_io_works_across_nodes() {
-    let Some(dir) = ioredis() else { return };
-    run_on_three_nodes(
-        Command::new("node").env("NODE_PATH", dir.join("node_modules")),
-        "socket_io.cjs",
-    );
+    let Some(mut node_js) = node_js() else { return };
+    run_on_three_nodes(&mut node_js, "socket_io.cjs");
 }
 
 #[test]
+#[ignore = "ci"]
 fn bullmq_loses_no_job_when_a_node_is_killed() {
-    let Some(dir) = ioredis() else { return };
+    let Some(mut node_js) = node_js() else { return };
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4"]);
     let node = |it| format!("{}:{}", cluster.port_of(it), cluster.node_process_id(it).unwrap());
-    let output = Command::new("node")
+    let output = node_js
         .arg(Path::new(SCRIPTS).join("bullmq_jobs.cjs"))
         .args(["jobs", "60"])
         .args([1, 2, 3].map(node))
-        .env("NODE_PATH", dir.join("node_modules"))
         .output()
         .unwrap();
     assert!(succeeded(&output).ends_with("all passed\n"));

@@ -1,5 +1,5 @@
-//! Tests of upgrades from the earlier releases. `EVENKEEL_OLD_BINARIES` names their binaries,
-//! separated by colons: those of commits 5f948c8 and 4ca2ccd, with cluster versions 1 and 2.
+//! Tests of upgrades from the earlier releases. `.ci/upgrades` builds their binaries, and names them
+//! in `EVENKEEL_RELEASE_5f948c8` and so on.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -11,22 +11,28 @@ use crate::binary::{
 };
 use crate::cluster::{Cluster, LONG_REQUEST_TIMEOUT, free_ports, wait_until};
 use crate::crash::{Load, check_history};
+use crate::programs::skipped;
 use crate::resp::{Reply, Resp};
-use crate::third_party_clients::skipped;
 
 mod cluster_version;
+mod data_set;
+mod latest_release;
+mod stored_data;
+
+/// The commits of the releases, in the order of their cluster versions.
+const RELEASES: [&str; 3] = ["5f948c8", "4ca2ccd", "e0ac0c43"];
 
 const KEY_COUNT: u64 = 300;
 const EXPIRY_MS: i64 = 4_000_000_000_000;
 const CREATE: &str = "EVENKEEL KEYSPACE CREATE orders REPLICATION paxos SHARDS 4";
 
 fn old_binary(cluster_version: usize) -> Option<PathBuf> {
-    let paths = std::env::var("EVENKEEL_OLD_BINARIES").unwrap_or_default();
-    let path = paths.split_terminator(':').nth(cluster_version - 1);
+    let commit = RELEASES[cluster_version - 1];
+    let path = std::env::var_os(format!("EVENKEEL_RELEASE_{commit}"));
     if path.is_none() {
-        skipped("the upgrade tests", "EVENKEEL_OLD_BINARIES does not name the old binary");
+        skipped("the upgrade tests", &format!("`.ci/upgrades` builds release {commit}"));
     }
-    path.map(|path| fs::canonicalize(path).expect("EVENKEEL_OLD_BINARIES names files"))
+    path.map(PathBuf::from)
 }
 
 fn start(binary: &Path, dir: &Path, nodes: u16) -> Cluster {
@@ -100,7 +106,8 @@ fn expect_refusal(cluster: &Cluster, old_node: u16) {
 }
 
 #[test]
-fn a_rolling_upgrade_under_load_loses_nothing_and_then_allows_keyspaces() {
+#[ignore = "run by .ci/upgrades"]
+fn manual_a_rolling_upgrade_under_load_loses_nothing_and_then_allows_keyspaces() {
     let Some(old) = old_binary(1) else { return };
     let (temp, new) = (TempDir::new(), evenkeel());
     let cluster = start(&old, &temp.path.join("cluster"), 3);
@@ -143,7 +150,8 @@ fn a_rolling_upgrade_under_load_loses_nothing_and_then_allows_keyspaces() {
 }
 
 #[test]
-fn a_data_directory_and_a_backup_of_the_old_release_open_whole() {
+#[ignore = "run by .ci/upgrades"]
+fn manual_a_data_directory_and_a_backup_of_the_old_release_open_whole() {
     let Some(old) = old_binary(1) else { return };
     let (temp, new) = (TempDir::new(), evenkeel());
     let [by_old, by_new, export] = ["old", "new", "export"].map(|name| temp.path.join(name));

@@ -6,6 +6,7 @@ use serde_json::{Value, json};
 
 use crate::binary::{Process, TempDir, command, run, to_result};
 use crate::cluster::{LONG_REQUEST_TIMEOUT, free_ports, wait_until};
+use crate::node_budget;
 use crate::resp::{Reply, Resp};
 
 /// Returns the command for a node in one of three zones. It knows only the node before it.
@@ -40,6 +41,7 @@ fn all_keys_reply(port: u16, verb: &str, expected: &Reply) -> bool {
 
 #[test]
 fn eight_nodes_join_by_address_and_survive_the_loss_of_a_zone() {
+    node_budget::reserve(8);
     let (dir, port) = (TempDir::new(), free_ports(8));
     let start = |index| (index, Process::spawn(serve(&dir, port, index).stderr(Stdio::null())));
     let mut nodes = vec![start(0)];

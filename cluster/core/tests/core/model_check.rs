@@ -40,6 +40,7 @@ fn leader_is_deposed() {
 
 /// Exhaustive: like `leader_is_deposed`, and any one replica may crash between two writes.
 #[test]
+#[ignore = "ci"]
 fn one_of_three_replicas_crashes() {
     let bounds =
         Bounds { replicas: 3, candidates: &[2], values: 1, crashes: 1, instant_disks: true };
@@ -49,6 +50,7 @@ fn one_of_three_replicas_crashes() {
 /// Two leaders are deposed in turn, so one index may hold values from three ballots. Explores the
 /// first 150,000 states breadth first.
 #[test]
+#[ignore = "ci"]
 fn two_leaders_are_deposed() {
     let bounds =
         Bounds { replicas: 3, candidates: &[2, 3], values: 1, crashes: 0, instant_disks: true };
@@ -58,6 +60,7 @@ fn two_leaders_are_deposed() {
 /// Two replicas with slow disks, so every quorum includes both. Either may crash at any point.
 /// Explores the first 300,000 states breadth first.
 #[test]
+#[ignore = "ci"]
 fn one_of_two_replicas_crashes_with_slow_disks() {
     let bounds =
         Bounds { replicas: 2, candidates: &[2], values: 1, crashes: 1, instant_disks: false };

@@ -187,7 +187,7 @@ fn check_bits(encoding: Encoding, seed: u64, step: usize) -> Result<(u64, u64), 
 /// Checks more than 100,000 fault points against the model. The other tests run a sample of them.
 #[test]
 #[ignore = "takes minutes; run it to count"]
-fn a_hundred_thousand_fault_points() {
+fn manual_a_hundred_thousand_fault_points() {
     let compaction = |encoding, seed| {
         kv::check_every_compaction_power_loss(encoding, seed).map(|work| work.points)
     };

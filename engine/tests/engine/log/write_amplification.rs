@@ -186,7 +186,7 @@ fn separating_by_age_or_rate_does_not_reach_one_and_a_half() {
 /// docs/benchmarks.md.
 #[test]
 #[ignore = "takes a minute or more; run it to measure"]
-fn write_amplification_at_80_percent_full_is_within_known_values() {
+fn manual_write_amplification_at_80_percent_full_is_within_known_values() {
     let logs = [(80_000, 512, 3.25), (80_000, 256, 3.0), (160_000, 256, 2.8)];
     let found = logs.map(|(key_count, kib, _)| write_amplification(key_count, kib * 1024, 4));
     assert!(found.iter().zip(logs).all(|(found, (.., known))| *found <= known), "{found:?}");

@@ -185,7 +185,7 @@ proptest! {
 #[test]
 #[ignore = "microbenchmark; run manually"]
 #[expect(clippy::disallowed_methods, reason = "this test measures real time")]
-fn bench_bulk_reply() {
+fn manual_bench_bulk_reply() {
     let mut bytes = Vec::with_capacity(1 << 20);
     let started = std::time::Instant::now();
     for round in 0..1_000_000u32 {

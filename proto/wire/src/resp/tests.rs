@@ -215,7 +215,7 @@ proptest! {
 #[test]
 #[ignore = "microbenchmark; run manually"]
 #[expect(clippy::disallowed_methods, reason = "this test measures real time")]
-fn bench_parse_command() {
+fn manual_bench_parse_command() {
     let bytes = b"*3\r\n$3\r\nSET\r\n$16\r\nkey:000000000001\r\n$5\r\nvalue\r\n".repeat(1000);
     let started = std::time::Instant::now();
     let mut parsed = 0u64;

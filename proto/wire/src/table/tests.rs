@@ -142,7 +142,7 @@ fn categories_and_help_list_existing_commands() {
 #[test]
 #[ignore = "microbenchmark; run manually"]
 #[expect(clippy::disallowed_methods, reason = "this test measures real time")]
-fn bench_lookup() {
+fn manual_bench_lookup() {
     let started = std::time::Instant::now();
     let mut found = 0u128;
     for _ in 0..10_000 {

@@ -15,6 +15,7 @@ pub(super) struct Session {
     origin: Origin,
 }
 
+#[expect(clippy::large_enum_variant, reason = "a client has only one")]
 enum Connection {
     Resp(clients::Session),
     Typed(TypedConnection),

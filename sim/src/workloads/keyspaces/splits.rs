@@ -89,7 +89,7 @@ pub(super) async fn check(world: &World, probe: &mut Probe<'_>) {
 fn sum(ranges: &Reply, name: &str) -> Option<i64> {
     let Reply::Array(ranges) = ranges else { return None };
     let field = |range: &Reply| {
-        let name = Reply::bulk(name.to_owned());
+        let name = Reply::bulk(name);
         let value = match range {
             Reply::Array(fields) => fields.chunks(2).find(|pair| pair[0] == name)?.get(1)?,
             Reply::Map(fields) => &fields.iter().find(|pair| pair.0 == name)?.1,

@@ -104,6 +104,7 @@ const EXPECTED_ERRORS: [(&str, &str, i32, i32); 8] = [
     ("internal", "applied", 13, 500),
 ];
 
+#[expect(clippy::large_enum_variant, reason = "a client has only one")]
 pub(super) enum Session {
     Grpc(grpc::Client),
     Rest(rest::Client),

@@ -2,11 +2,11 @@
 
 use std::fs;
 use std::net::TcpListener;
-use std::sync::PoisonError;
 
 use crate::backup_keyspaces::exits_with;
 use crate::binary::{TempDir, command, to_result};
-use crate::cluster::{CLUSTER_LOCK, Cluster, free_ports};
+use crate::cluster::{Cluster, free_ports};
+use crate::node_budget;
 use crate::programs::program;
 
 const SHORT_LOAD: &str = "--keys 20 --connections 4 --mix get=3,set=1 --seconds 1 --warm-up 0";
@@ -38,7 +38,7 @@ fn a_load_uses_tls_and_a_token_over_resp_and_grpc() {
 
 #[test]
 fn a_comparison_starts_each_variant() {
-    let _guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    node_budget::reserve(6);
     let mut targets = vec!["cache+grpc", "cache+tls+auth"];
     targets.extend(program("redis-server").map(|_| "redis+tls"));
     targets.extend(program("etcd").map(|_| "etcd"));
@@ -54,7 +54,7 @@ fn a_comparison_starts_each_variant() {
 
 #[test]
 fn the_suite_skips_a_busy_port_and_writes_its_reports() {
-    let _guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
+    node_budget::reserve(6);
     let Some(_) = program("redis-server") else { return };
     let (temp, port) = (TempDir::new(), free_ports(7));
     let _busy = TcpListener::bind(("127.0.0.1", port)).unwrap();

@@ -1,14 +1,13 @@
 //! Users, roles and API keys in a cluster of several nodes.
 
 use std::fs;
-use std::sync::PoisonError;
 
 use super::{
     ADMIN_KEY, Nodes, admin_key_setting, ask, assert_has, cli, create_key, log_in, manage, stdout,
     text, wait_for_logout,
 };
 use crate::binary::run;
-use crate::cluster::{CLUSTER_LOCK, wait_until};
+use crate::cluster::wait_until;
 use crate::resp::Resp;
 
 fn start_all(nodes: &mut Nodes, settings: &[&str]) {
@@ -31,7 +30,6 @@ fn connect_all(nodes: &Nodes, key: &str) -> [Resp; 3] {
 
 #[test]
 fn changes_reach_the_open_connections_of_every_node() {
-    let _guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let mut nodes = Nodes::new(3);
     let admin_key = admin_key_setting(&nodes.temp);
     start_all(&mut nodes, &["auth.enabled=true", &admin_key]);
@@ -67,7 +65,6 @@ fn changes_reach_the_open_connections_of_every_node() {
 
 #[test]
 fn a_node_without_a_quorum_authenticates_from_its_encrypted_copy() {
-    let _guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let mut nodes = Nodes::new(3);
     let admin_key = admin_key_setting(&nodes.temp);
     let [old_root, new_root] = ["old.key", "new.key"].map(|name| nodes.path(name));
@@ -116,7 +113,6 @@ fn a_node_without_a_quorum_authenticates_from_its_encrypted_copy() {
 
 #[test]
 fn the_accounts_move_off_a_drained_node() {
-    let _guard = CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
     let mut nodes = Nodes::new(4);
     start_all(&mut nodes, &["cluster.mode=redirect"]);
     let mut admin = nodes.connect(0);

@@ -2,7 +2,8 @@
 //! Valkey. Where those two differ, either reply is right. Of an error, only its code counts.
 //!
 //! A line of a transcript is an inline command if it starts with an upper-case letter, or else a
-//! script. Its output is all that arrives before the reply to a following `PING`.
+//! script. Its output is all that arrives before the reply to a following `PING`. A line that starts
+//! with `7.2: ` is not compared with Redis 7.0, which sends a client its own messages inside a reply.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -49,9 +50,14 @@ fn compare(transcript: &str, node_count: u16) {
         let differences = transcript.lines().filter(|line| !line.is_empty()).filter_map(|line| {
             // `;;` separates commands that are sent together.
             let line = &line.replace(" ;; ", "\r\n");
-            let expected: Vec<_> = others.iter_mut().map(|it| exchange(it, line)).collect();
+            let (since, line) =
+                line.strip_prefix("7.2: ").map_or(([7, 0], &**line), |rest| ([7, 2], rest));
+            let outputs = others.iter_mut().map(|it| exchange(it, line)).zip(&references);
+            let comparable = outputs.filter(|(_, reference)| since <= reference.version);
+            let expected = Vec::from_iter(comparable.map(|(output, _)| output));
             let output = exchange(&mut own, line);
-            (!expected.contains(&output)).then(|| format!("{line}\n  {output:?}\n {expected:?}\n"))
+            let differs = !expected.is_empty() && !expected.contains(&output);
+            differs.then(|| format!("{line}\n  {output:?}\n {expected:?}\n"))
         });
         let differences: String = differences.collect();
         assert!(differences.is_empty(), "database {database}, RESP{version}:\n{differences}");

@@ -171,6 +171,7 @@ fn every_alert_has_a_summary_and_links_to_its_own_runbook_entry() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn every_dashboard_and_alert_expression_works_on_a_real_cluster() {
     let Some(program) = program("prometheus") else { return };
     let temp = TempDir::new();

@@ -28,6 +28,7 @@ fn pipelines_of_large_values_get_no_errors() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn flushdb_makes_room_in_a_full_budget_while_a_replica_is_down() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=2"]);

@@ -57,6 +57,7 @@ fn curl_stores_exactly_the_bytes_that_it_sends() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn schemathesis_finds_no_response_that_differs_from_the_document() {
     let Some(schemathesis) = python_program("schemathesis") else { return };
     let node = Standalone::start(&[]);

@@ -6,12 +6,12 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed};
-use std::sync::{MutexGuard, PoisonError};
 use std::time::Duration;
 
 use super::{Authority, s_client, text};
 use crate::binary::{Process, TempDir, command, run, signal};
-use crate::cluster::{CLUSTER_LOCK, free_ports, wait_until};
+use crate::cluster::{free_ports, wait_until};
+use crate::node_budget;
 use crate::programs::program;
 use crate::resp::{Reply, Resp};
 
@@ -23,15 +23,14 @@ struct Nodes {
     ca: Authority,
     first_port: u16,
     temp: TempDir,
-    _guard: MutexGuard<'static, ()>,
 }
 
 impl Nodes {
     fn new() -> Nodes {
-        let (guard, temp) =
-            (CLUSTER_LOCK.lock().unwrap_or_else(PoisonError::into_inner), TempDir::new());
+        node_budget::reserve(3);
+        let temp = TempDir::new();
         let ca = Authority::new(temp.path.join("certs"), &NAMES);
-        Nodes { ca, first_port: free_ports(3), temp, _guard: guard }
+        Nodes { ca, first_port: free_ports(3), temp }
     }
 
     fn port(&self, node: usize) -> u16 {

@@ -12,16 +12,16 @@ use crate::resp::{Reply, Resp};
 const DURABLE_MODES: [&str; 2] = ["paxos", "multi-master"];
 const MEMORY_MODES: [&str; 2] = ["primary-replica", "local"];
 
-fn cli(cluster: &Cluster, words: &str) -> CommandResult {
+pub(super) fn cli(cluster: &Cluster, words: &str) -> CommandResult {
     run(&Vec::from_iter(format!("{words} --address 127.0.0.1:{}", cluster.port).split(' ')))
 }
 
-fn status(cluster: &Cluster) -> Value {
+pub(super) fn status(cluster: &Cluster) -> Value {
     wait_until("the cluster is healthy", || cli(cluster, "status").code == Some(0));
     serde_json::from_str(&exits_with(0, cli(cluster, "status --output json"))).unwrap()
 }
 
-fn has_newest_version(cluster: &Cluster) -> bool {
+pub(super) fn has_newest_version(cluster: &Cluster) -> bool {
     let status = status(cluster);
     let is_newest = status["cluster_version"] == status["nodes"][0]["cluster_version_supported"];
     assert_eq!(status["upgrade_to"].is_null(), is_newest, "{status}");
@@ -43,7 +43,8 @@ fn a_new_cluster_has_the_newest_version() {
 }
 
 #[test]
-fn the_version_is_raised_only_once_every_member_supports_it() {
+#[ignore = "run by .ci/upgrades"]
+fn manual_the_version_is_raised_only_once_every_member_supports_it() {
     let Some(old) = old_binary(1) else { return };
     let temp = TempDir::new();
     let cluster = start(&old, &temp.path, 3);
@@ -91,7 +92,8 @@ fn with_channel_permissions(list: &Reply) -> Reply {
 }
 
 #[test]
-fn a_rolling_upgrade_keeps_the_keyspaces_of_each_mode_and_the_accounts() {
+#[ignore = "run by .ci/upgrades"]
+fn manual_a_rolling_upgrade_keeps_the_keyspaces_of_each_mode_and_the_accounts() {
     let Some(old) = old_binary(2) else { return };
     let (temp, new) = (TempDir::new(), evenkeel());
     let cluster = start(&old, &temp.path.join("cluster"), 3);

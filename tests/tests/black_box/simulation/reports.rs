@@ -1,12 +1,11 @@
 //! Tests that the failure reports of planted bugs point at their cause.
 
-use crate::seeds::run;
-use crate::simulator::value;
+use super::{checker, run};
 
 /// Returns the report of the first seed in which `oracle` detects the bug, up to its seed line.
 fn report(scenario: &str, bug: &str, oracle: &str) -> String {
     let output = |seed: u32| run(&[&seed.to_string(), "--scenario", scenario, "--planted", bug]).1;
-    let text = (1..=8).map(output).find(|text| value(text, "oracle") == oracle);
+    let text = (1..=8).map(output).find(|text| checker(text) == Some(oracle));
     let text = text.unwrap_or_else(|| panic!("eight seeds do not find {bug} with {oracle}"));
     let report = text.split_once("\n  seed ").expect("a report names its seed").0;
     let is_replica_id = |word: &str| 16 < word.len() && word.parse::<u64>().is_ok();
@@ -27,6 +26,7 @@ fn marked<'a>(lines: &[&'a str]) -> Vec<&'a str> {
 
 /// The history is checked many seconds after the stale read.
 #[test]
+#[ignore = "ci"]
 fn a_stale_read_is_shown_with_the_write_that_it_missed_and_the_events_of_that_time() {
     let report = report("fresh-replicas", "node/replica-asks-nobody", "linearizability");
     let operations = marked(&section(&report, "client operations"));
@@ -43,6 +43,7 @@ fn a_stale_read_is_shown_with_the_write_that_it_missed_and_the_events_of_that_ti
 }
 
 #[test]
+#[ignore = "ci"]
 fn an_expired_lease_is_shown_with_the_partition_and_the_election_before_it() {
     let report = report("leader-cut-off", "node/lease-not-checked", "one-lease-at-a-time");
     let claim: Vec<&str> = report.lines().next().unwrap().split(' ').collect();
@@ -58,6 +59,7 @@ fn an_expired_lease_is_shown_with_the_partition_and_the_election_before_it() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_failure_in_a_keyspace_is_shown_with_the_operations_and_replicas_of_its_key() {
     let report = report("multi-master-split-brain", "node/renewal-rewrites-value", "multi-master");
     let number = report.split("key ").nth(1).unwrap().split(' ').next().unwrap();

@@ -1,0 +1,110 @@
+//! Whole-cluster simulations without a planted bug.
+
+use super::{check_all, command, run, sim, value};
+
+/// Scenario files with partitions and crashes for each replication mode, and for the main features.
+const MAIN_SCENARIOS: &[&str] = &[
+    "bank",
+    "cache-on-disk",
+    "chained-partition",
+    "commands",
+    "gossip",
+    "leader-killed",
+    "multi-master-lost-disk",
+    "multi-master-split-brain",
+    "primary-failover",
+    "primary-partitioned",
+    "pub-sub",
+    "queues",
+    "raft-elections",
+    "scripts",
+    "splits",
+];
+
+/// Runs each line of arguments.
+#[track_caller]
+fn all_pass(lines: impl IntoIterator<Item = String>) {
+    check_all(&Vec::from_iter(lines), |line| match run(&Vec::from_iter(line.split(' '))) {
+        (true, _) => Ok(()),
+        (false, text) => Err(text),
+    });
+}
+
+fn with_seed_1(scenario: &str) -> String {
+    format!("1 --scenario {scenario}")
+}
+
+#[test]
+fn every_replication_mode_survives_partitions_and_crashes() {
+    let modes = ["paxos", "raft", "primary-replica", "multi-master"];
+    let cases = modes.map(|mode| [(mode, "partition"), (mode, "leader-kill")]);
+    check_all(cases.as_flattened(), |(mode, scenario)| {
+        let (is_ok, text) = run(&["1", "--mode", mode, "--scenario", scenario]);
+        (is_ok && value(&text, "faults") != "0").then_some(()).ok_or(text)
+    });
+}
+
+/// These profiles have no scenario file.
+#[test]
+fn the_main_fault_profiles_pass() {
+    let profiles = "swarm quiet partition leader-kill power-cut-all clock-jump disk-slow \
+                    wipe-and-rejoin rot";
+    all_pass(profiles.split(' ').map(with_seed_1));
+}
+
+#[test]
+fn the_main_scenario_files_pass() {
+    all_pass(MAIN_SCENARIOS.iter().map(|name| with_seed_1(name)));
+}
+
+#[test]
+#[ignore = "ci"]
+fn all_other_scenario_files_pass() {
+    let (is_ok, list) = sim(&["written"]);
+    assert!(is_ok, "{list}");
+    let names = list.lines().filter_map(|line| line.split(' ').next());
+    all_pass(names.filter(|name| !MAIN_SCENARIOS.contains(name)).map(with_seed_1));
+}
+
+/// The canary falsifies one answer, which the history checker must report.
+#[test]
+fn the_canary_fails() {
+    let (is_ok, text) = run(&["3", "--scenario", "quiet", "--planted", "canary"]);
+    assert!(!is_ok, "{text}");
+    let oracle = value(&text, "oracle");
+    assert!(["linearizability", "durability"].contains(&oracle), "found by `{oracle}`: {text}");
+    assert!(text.contains("cargo sim 3 --scenario quiet --planted canary"), "{text}");
+}
+
+/// Two processes, one with all logging enabled, produce the same event hash.
+#[test]
+fn a_seed_replays_event_by_event() {
+    let (_, once) = run(&["2"]);
+    let (_, again) = run(&["2", "--log"]);
+    assert!(value(&once, "hash").len() == 64, "{once}");
+    assert_eq!(value(&once, "hash"), value(&again, "hash"));
+}
+
+#[test]
+#[ignore = "ci"]
+fn many_keys_make_checkpoints_write_slices() {
+    let mut command = command();
+    command.env("RUST_LOG", "evenkeel_node::maintenance::checkpoint=debug");
+    let output = command.args(["run", "1", "--scenario", "many-keys", "--log"]).output().unwrap();
+    let log = String::from_utf8_lossy(&output.stderr);
+    assert!(output.status.success() && log.contains("wrote a slice of index pages"), "{log}");
+}
+
+#[test]
+fn grpc_and_rest_clients_are_served_and_their_run_is_deterministic() {
+    let (is_ok, text) = run(&["2", "--scenario", "typed-clients", "--story"]);
+    assert!(is_ok, "{text}");
+    for protocol in ["answers over gRPC", "answers over REST"] {
+        let line = text.lines().find(|line| line.contains(protocol)).expect(protocol);
+        let numbers: Vec<u64> = line.split(' ').filter_map(|word| word.parse().ok()).collect();
+        let [_client, answers, matches, mismatches] = numbers[..] else { panic!("{line}") };
+        assert!(100 < answers && 0 < matches && 0 < mismatches, "{line}");
+    }
+    let (_, again) = run(&["2", "--scenario", "typed-clients"]);
+    assert_eq!(value(&text, "hash"), value(&again, "hash"));
+}

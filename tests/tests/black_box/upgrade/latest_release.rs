@@ -1,0 +1,91 @@
+//! Rolling upgrades from the latest release.
+
+use super::cluster_version::{cli, has_newest_version, status};
+use super::{RELEASES, data_set, old_binary, restart};
+use crate::backup_keyspaces::exits_with;
+use crate::binary::{TempDir, command_of, evenkeel, run};
+use crate::cluster::{Cluster, LONG_REQUEST_TIMEOUT, free_ports, wait_until};
+use crate::crash::{Load, check_history};
+use crate::metrics::Paused;
+use crate::resp::{Reply, check};
+
+const VERSION: usize = RELEASES.len();
+
+fn start(temp: &TempDir, nodes: u16, shards: &str) -> Option<Cluster> {
+    let mut command = command_of(&old_binary(VERSION)?);
+    command.envs([LONG_REQUEST_TIMEOUT]);
+    let settings = ["--set", &format!("cluster.shards={shards}")];
+    Some(Cluster::start_by(command, free_ports(nodes), &temp.path, nodes, &settings))
+}
+
+/// Adds an element to collections that both releases change, and checks that they have `count`.
+fn append(cluster: &Cluster, node: u16, count: usize) {
+    let client = &mut cluster.connect(node);
+    for keyspace in ["default", "raft", "ranges"] {
+        check(client, &format!("SELECT {keyspace}"), "OK");
+        check(client, &format!("RPUSH queue {count:x>3000}"), &format!("Integer({count})"));
+        check(client, &format!("XADD events {count} field {count:x>3000}"), "Bulk");
+        assert_eq!(client.ask("XLEN events"), Reply::Integer(count as i64));
+    }
+}
+
+#[test]
+#[ignore = "ci"]
+fn collections_streams_raft_and_ranges_work_throughout_a_rolling_upgrade() {
+    let temp = TempDir::new();
+    let Some(cluster) = start(&temp, 3, "6") else { return };
+    let (old, new) = (&old_binary(VERSION).unwrap(), evenkeel());
+    data_set::create_keyspaces(&mut cluster.connect(1), VERSION);
+    data_set::write(&mut cluster.connect(1), VERSION, "0");
+    let load = Load::start(&[1, 2, 3].map(|node| cluster.port_of(node)));
+
+    // Node 2 is rolled back once.
+    let steps = [(1, new), (2, new), (2, old), (3, new), (2, new)];
+    let mut nodes = Vec::new();
+    for (step, (node, binary)) in (1..).zip(steps) {
+        if 1 < step {
+            let refusal = exits_with(1, cli(&cluster, "cluster upgrade"));
+            assert!(refusal.contains("runs an older release"), "{refusal}");
+        }
+        nodes.push(restart(&cluster, node, binary));
+        assert_eq!(status(&cluster)["cluster_version"], VERSION);
+        cluster.balance(); // Both releases lead shards.
+        data_set::write(&mut cluster.connect(node), VERSION, &step.to_string());
+        data_set::check(&mut cluster.connect(node % 3 + 1), VERSION, &step.to_string());
+        append(&cluster, node, step);
+    }
+    assert!(
+        exits_with(0, cli(&cluster, "cluster upgrade")).contains(&format!("from {VERSION} to"))
+    );
+    nodes.push(restart(&cluster, 1, new));
+    assert!(has_newest_version(&cluster));
+    check_history(&load.stop(), &mut cluster.connect(1));
+    for (step, node) in (0..=steps.len()).zip([1, 2, 3].into_iter().cycle()) {
+        data_set::check(&mut cluster.connect(node), VERSION, &step.to_string());
+    }
+    append(&cluster, 1, steps.len() + 1);
+}
+
+/// Two nodes that are not placement voters have no connection until one of them needs it.
+#[test]
+#[ignore = "ci"]
+fn a_node_asks_the_members_on_its_idle_links_before_it_raises_the_version() {
+    let temp = TempDir::new();
+    let Some(cluster) = start(&temp, 9, "1") else { return };
+    exits_with(0, cli(&cluster, "keyspace drop shared --yes"));
+    let address = format!("127.0.0.1:{}", cluster.port_of(9));
+    let upgrade = || run(&["cluster", "upgrade", "--address", &address]);
+    let mut nodes =
+        Vec::from([1, 2, 3, 4, 5, 6, 7, 9].map(|node| restart(&cluster, node, evenkeel())));
+    status(&cluster);
+    let refusal = exits_with(1, upgrade());
+    assert!(refusal.contains("`node-8` runs an older release"), "{refusal}");
+    nodes.push(restart(&cluster, 8, evenkeel()));
+    status(&cluster);
+    let paused = Paused::new(cluster.node_process_id(7).unwrap());
+    let refusal = exits_with(1, upgrade());
+    assert!(refusal.contains("`node-7` is not connected"), "{refusal}");
+    drop(paused);
+    wait_until("the version is raised", || upgrade().code == Some(0));
+    assert!(has_newest_version(&cluster));
+}

@@ -1,0 +1,104 @@
+//! Opens what each release has stored. An archive in `testdata/releases` has a data directory with a
+//! checkpoint and a log after it, a backup, and for the release that added them an encrypted backup.
+
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::Path;
+use std::process::Command;
+
+use super::{RELEASES, data_set, expect_exit, old_binary};
+use crate::binary::{Process, TempDir, command_of, evenkeel, signal};
+use crate::cluster::{LONG_REQUEST_TIMEOUT, free_ports};
+use crate::programs::output_of;
+use crate::resp::{Reply, Resp, check};
+use crate::serve::wait_until_serving;
+use crate::standalone::Standalone;
+
+const PREFIXES: [&str; 2] = ["checkpointed", "logged"];
+
+fn archive(version: usize) -> String {
+    format!("testdata/releases/{}.tar.gz", RELEASES[version - 1])
+}
+
+/// Returns each backup file with its options, and writes the key that these name.
+fn backups(version: usize, directory: &Path) -> &'static [&'static str] {
+    fs::write(directory.join("key"), "0123456789abcdef".repeat(4)).unwrap();
+    fs::set_permissions(directory.join("key"), fs::Permissions::from_mode(0o600)).unwrap();
+    &["backup", "encrypted --backup-key-file key"][..if version == 2 { 2 } else { 1 }]
+}
+
+fn cli(binary: &Path, directory: &Path, words: &str) {
+    let mut command = command_of(binary);
+    command.current_dir(directory).args(words.split(' '));
+    expect_exit(0, command);
+}
+
+fn check_keys(node: &Standalone, version: usize) {
+    PREFIXES.iter().for_each(|prefix| data_set::check(&mut node.connect(), version, prefix));
+}
+
+#[test]
+fn the_data_directory_and_the_backups_of_each_release_open_whole() {
+    for version in 1..=RELEASES.len() {
+        println!("{}", archive(version));
+        let temp = TempDir::new();
+        output_of(Command::new("tar").args(["-xzf", &archive(version), "-C"]).arg(&temp.path));
+        cli(evenkeel(), &temp.path, "export data --to export");
+        for file in backups(version, &temp.path).iter().chain(&["export"]) {
+            let target = Standalone::start(&[]);
+            let restore =
+                format!("snapshot restore {file} --address 127.0.0.1:{}", target.resp_port);
+            cli(evenkeel(), &temp.path, &restore);
+            check_keys(&target, version);
+        }
+        let node = Standalone::start_in(temp, &[]);
+        check_keys(&node, version);
+        if 2 <= version {
+            let users = data_set::words(node.connect().ask("EVENKEEL AUTH USER LIST"));
+            assert!(users.contains("shop") && users.contains("read-only"), "{users}");
+        }
+        check(&mut node.connect(), "SET new 1", "OK");
+        let upgrade = format!("cluster upgrade --address 127.0.0.1:{}", node.resp_port);
+        cli(evenkeel(), &node.temp.path, &upgrade);
+        check_keys(&node, version);
+    }
+}
+
+#[test]
+#[ignore = "run by .ci/upgrades"]
+fn manual_a_release_without_an_archive_gets_one() {
+    for version in (1..=RELEASES.len()).filter(|version| !Path::new(&archive(*version)).exists()) {
+        let binary = old_binary(version).unwrap();
+        let (temp, port) = (TempDir::new(), free_ports(1));
+        let start = || {
+            let settings = format!(
+                "node.dir=data cluster.shards=4 listen.resp=127.0.0.1:{port} listen.peer=127.0.0.1:{}",
+                port + 10_000
+            );
+            let mut serve = command_of(&binary);
+            serve.arg("serve").args(settings.split(' ').flat_map(|setting| ["--set", setting]));
+            let process =
+                Process::spawn(serve.current_dir(&temp.path).envs([LONG_REQUEST_TIMEOUT]));
+            wait_until_serving(port);
+            (process, Resp::connect(port).unwrap())
+        };
+        let (mut process, mut client) = start();
+        data_set::create_keyspaces(&mut client, version);
+        let reply = client.ask("EVENKEEL AUTH USER SET shop read-only");
+        assert_eq!(matches!(reply, Reply::Error(_)), version < 2, "{reply:?}");
+        data_set::write(&mut client, version, PREFIXES[0]);
+        signal(process.id(), "TERM");
+        process.wait().unwrap();
+
+        let (process, mut client) = start();
+        data_set::write(&mut client, version, PREFIXES[1]);
+        for file in backups(version, &temp.path) {
+            let create = format!("snapshot create --to {file} --address 127.0.0.1:{port}");
+            cli(&binary, &temp.path, &create);
+        }
+        drop(process);
+        let mut tar = Command::new("tar");
+        tar.args(["--sparse", "--hole-detection=raw", "--numeric-owner", "--exclude=./key"]);
+        output_of(tar.args(["-czf", &archive(version), "-C"]).arg(&temp.path).arg("."));
+    }
+}
