@@ -187,7 +187,12 @@ fn a_full_keyspace_allows_pops_and_gets_its_space_back() {
         for command in
             ["BLPOP q 0", "LMPOP 3 a b q LEFT", "EVAL return{redis.call('lpop','q')} 1 q"]
         {
-            assert!(matches!(client.ask(command), Reply::Array(_)), "{command}");
+            // A compaction cycle can use the space for deletes until it ends.
+            wait_until("the pop has space", || match client.ask(command) {
+                Reply::Array(_) => true,
+                Reply::Error(error) if error.ends_with("retry shortly") => false,
+                reply => panic!("{keyspace}: {command}: {reply:?}"),
+            });
         }
         check(client, "DEL q", "Integer(1)");
         let count = if keyspace == "cache" { 3 } else { 100 };

@@ -306,7 +306,8 @@ fn without_comment(line: &str) -> &str {
 }
 
 fn checks_for_simulation(code: &str) -> bool {
-    code.contains("madsim") && code.contains("cfg")
+    // A test may pass the flag to Cargo.
+    code.contains("madsim") && code.replace("--cfg", "").contains("cfg")
 }
 
 fn has_word(code: &str, word: &str) -> bool {
