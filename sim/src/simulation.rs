@@ -52,7 +52,7 @@ use crate::scenarios::plan::{NamedWorkload, Plan};
 use crate::workloads::clients::Decision;
 use crate::workloads::{
     bank, cache, client_hosts, commands, counters, expiry, flushdb, keyspaces, named, pipelines,
-    pubsub, queues, ranges, renewals, scripts, tracking, typed,
+    pubsub, queues, ranges, redis_port, renewals, scripts, tracking, typed,
 };
 
 pub(crate) mod check_phase;
@@ -268,6 +268,7 @@ async fn run_phases(world: &Rc<World>) {
     named::start::<queues::Client>(world);
     named::start::<pubsub::Client>(world);
     named::start::<tracking::Client>(world);
+    named::start::<redis_port::Client>(world);
     injector::start(world);
     simulated::sleep_true(world.plan.duration).await;
     check_phase::finish(world).await;

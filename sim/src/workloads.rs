@@ -36,6 +36,8 @@ pub(crate) mod queues;
 #[cfg(madsim)]
 pub(crate) mod ranges;
 #[cfg(madsim)]
+pub(crate) mod redis_port;
+#[cfg(madsim)]
 pub(crate) mod renewals;
 #[cfg(madsim)]
 pub(crate) mod replay;

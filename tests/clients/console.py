@@ -326,6 +326,18 @@ def creates_and_alters_a_keyspace(page):
     expect(page.get_by_role("row", name="carts")).to_contain_text("ring")
 
 
+def lists_unused_redis_databases_on_request(page):
+    put_keys("default-3", ["job"])
+    visit(page, "Keyspaces")
+    databases = page.get_by_role("row", name="Redis database")
+    expect(databases).to_have_count(1)
+    expect(databases).to_contain_text("Redis database 3")
+    click(page, "Show all Redis databases")
+    expect(databases).to_have_count(15)
+    click(page, "Show fewer Redis databases")
+    expect(databases).to_have_count(1)
+
+
 def resolves_siblings(page):
     path = key_path("carts", "cart")
     context = api("GET", path)["context"]
@@ -527,7 +539,7 @@ def gives_a_reader_no_admin_controls_and_signs_it_out_when_revoked(page):
     )
     expect(value_of(open_key(page, "default", "greeting"))).to_have_text("theirs")
     expect(controls).to_have_count(0)
-    for title, text in [("Keyspaces", "Database 2"), ("Nodes", "Hash slots"), ("Nodes", "Delay")]:
+    for title, text in [("Keyspaces", "Number 2"), ("Nodes", "Hash slots"), ("Nodes", "Delay")]:
         visit(page, title)
         expect(page.get_by_role("main")).to_contain_text(text)
         expect(controls).to_have_count(0)
@@ -602,6 +614,7 @@ STEPS = [
     finds_keys_by_pattern_and_shows_their_ttl_and_size,
     works_behind_a_proxy_with_a_path_prefix_and_weak_entity_tags,
     creates_and_alters_a_keyspace,
+    lists_unused_redis_databases_on_request,
     resolves_siblings,
     drops_a_keyspace_only_after_its_name_is_typed,
     lists_and_splits_key_ranges,

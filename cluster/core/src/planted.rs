@@ -84,6 +84,12 @@ planted_bugs! {
     /// A member that does not answer invalidates nothing.
     SilenceKeepsCaches => "node/silence-keeps-caches",
 
+    // The Redis port
+    /// The gateway: a script is stored without a condition, so it can replace another one.
+    ScriptBucketOverwritten => "node/script-bucket-overwritten",
+    /// The gateway: a node fetches a script that was stored before `SCRIPT FLUSH`.
+    FlushedScriptFetched => "node/flushed-script-fetched",
+
     // Key ranges
     /// A range accepts writes to keys that are being copied, so they are lost.
     FrozenKeyWritten => "node/frozen-key-written",

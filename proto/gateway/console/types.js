@@ -101,6 +101,7 @@
  * @property {string} name
  * @property {number} number
  * @property {boolean} built_in
+ * @property {boolean} redis_database
  * @property {string} replication
  * @property {number} replicas
  * @property {number} shards

@@ -16,6 +16,7 @@ use crate::push::channels::{KINDS, Subscriptions};
 use crate::push::inbox::Inbox;
 use crate::push::tracking;
 use crate::security::{Identity, audit};
+use crate::session::InitialKeyspace;
 
 /// Counts up from 1 and is never reused within a process.
 pub(crate) type ClientId = u64;
@@ -49,6 +50,8 @@ pub(crate) struct Client {
     pub(crate) library_version: RefCell<String>,
     /// `None` while the initial keyspace does not exist.
     pub(crate) keyspace: Cell<Option<u8>>,
+    /// On `listen.redis`, the keyspace of database 0.
+    pub(crate) first_database: RefCell<Option<Rc<InitialKeyspace>>>,
     pub(crate) protocol_version: Cell<u8>,
     /// Number of commands queued since `MULTI`, or `None` outside a transaction.
     pub(crate) queued_count: Cell<Option<usize>>,
@@ -103,6 +106,7 @@ impl Client {
             library_name: RefCell::default(),
             library_version: RefCell::default(),
             keyspace: Cell::new(Some(0)),
+            first_database: RefCell::default(),
             protocol_version: Cell::new(2),
             queued_count: Cell::new(None),
             watched_count: Cell::new(0),
@@ -173,6 +177,11 @@ impl Client {
         }
     }
 
+    #[inline]
+    pub(crate) fn is_on_redis_port(&self) -> bool {
+        self.first_database.borrow().is_some()
+    }
+
     pub(crate) fn takes_pushes(&self) -> bool {
         self.subscriptions.has_any() || self.tracking.get().is_some()
     }
@@ -188,7 +197,7 @@ impl Client {
     }
 
     /// Formats the client's line in `CLIENT LIST`, without the line ending.
-    pub(crate) fn line(&self, now_us: u64) -> String {
+    pub(crate) fn line(&self, now_us: u64, database: Option<u8>) -> String {
         let seconds = |since_us: u64| now_us.saturating_sub(since_us) / 1_000_000;
         let [sub, psub, ssub] = KINDS.map(|kind| self.subscriptions.count(kind));
         let redirect = self.redirect();
@@ -206,7 +215,7 @@ impl Client {
             seconds(self.connected_us),
             seconds(self.active_us.get()),
             self.flags(),
-            self.keyspace.get().map_or(-1, i16::from),
+            database.map_or(-1, i16::from),
             self.queued_count.get().map_or(-1, |count| count as i64),
             self.watched_count.get(),
             self.query_bytes.get(),

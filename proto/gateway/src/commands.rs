@@ -11,7 +11,7 @@ use evenkeel_node::command::{BlockingPop, REPLY_SIZE_MAX};
 use evenkeel_runtime::{clock, sleep};
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{
-    ClusterCommand, Command, CommandError, ConfigCommand, LatencyCommand, SlowLogCommand,
+    ClusterCommand, Command, CommandError, LatencyCommand, SlowLogCommand,
 };
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::{Protocol, Reply};
@@ -25,7 +25,6 @@ use crate::security::audit;
 use crate::security::rules::any_user;
 use crate::service::Service;
 use crate::session::Session;
-use crate::settings;
 use crate::shared::Shared;
 
 mod admin;
@@ -33,6 +32,7 @@ mod auth;
 mod blocking;
 mod client;
 pub(crate) mod cluster;
+mod config;
 mod connect;
 mod exec;
 mod extras;
@@ -41,6 +41,7 @@ mod keyspaces;
 mod multi_master;
 pub(crate) mod pubsub;
 mod rebalancer;
+pub(crate) mod redis_port;
 pub(crate) mod scripts;
 pub(crate) mod tracking;
 pub(crate) mod transaction;
@@ -100,6 +101,15 @@ pub(crate) struct CommandContext<'a, S> {
     pub(crate) exec: Option<&'a mut exec::Exec>,
 }
 
+impl<S> CommandContext<'_, S> {
+    /// Returns a pending reply, or in a transaction adds it to those of `EXEC`.
+    fn defer(&mut self, reply: impl Future<Output = Reply> + 'static) -> Outcome {
+        let Some(exec) = &mut self.exec else { return Outcome::pending(reply) };
+        exec.add_deferred(Box::pin(reply));
+        Outcome::Nothing
+    }
+}
+
 /// Returns true for a data command, which the service executes.
 #[inline]
 pub(crate) fn is_data(command: &Command<'_>) -> bool {
@@ -144,6 +154,9 @@ pub(crate) fn execute<S: Service>(
     ctx: &mut CommandContext<'_, S>,
     command: &Command<'_>,
 ) -> Outcome {
+    if let Some(outcome) = redis_port::execute(ctx, command) {
+        return outcome;
+    }
     match command {
         Command::Multi => transaction::multi(ctx.session),
         Command::Exec => transaction::exec(ctx),
@@ -174,7 +187,7 @@ pub(crate) fn execute<S: Service>(
         }
         Command::Asking => Outcome::Reply(Reply::OK),
         Command::Command(query) => Outcome::Reply(ctx.shared.registry.specs().command_reply(query)),
-        Command::Config(command) => config(ctx, command),
+        Command::Config(command) => config::execute(ctx.shared, command),
         Command::Info { sections } => {
             Outcome::Reply(cluster::text(ctx.shared.info(sections.iter())))
         }
@@ -283,37 +296,6 @@ pub(crate) fn execute_registered<S: Service>(
                 reply = Box::pin(reply.map(|it| row.reply_for_resp3(it)));
             }
             Outcome::Pending { reply, reply_size: node.registered_reply_size(keyspace, command) }
-        }
-    }
-}
-
-fn config<S: Service>(ctx: &CommandContext<'_, S>, command: &ConfigCommand<'_>) -> Outcome {
-    let shared = ctx.shared;
-    match command {
-        ConfigCommand::Get { patterns } => {
-            let patterns: Vec<&[u8]> = patterns.iter().collect();
-            let rows = settings::get(&shared.settings.borrow(), &shared.environment(), &patterns);
-            let row = |(name, value): (&'static str, String)| {
-                (Reply::text(name), Reply::Bulk(Bytes::from(value)))
-            };
-            Outcome::Reply(Reply::Map(rows.into_iter().map(row).collect()))
-        }
-        ConfigCommand::Set { pairs } => {
-            let pairs: Vec<(&[u8], &[u8])> = pairs.iter().collect();
-            let mut settings = shared.settings.borrow_mut();
-            match settings::set(&mut settings, &pairs) {
-                Ok(()) => {
-                    shared.slowlog.borrow_mut().set_count_max(settings.slowlog_count_max);
-                    drop(settings);
-                    shared.update_change_subscription();
-                    Outcome::Reply(Reply::OK)
-                }
-                Err(error) => Outcome::error(format!("ERR {error}")),
-            }
-        }
-        ConfigCommand::ResetStat => {
-            shared.metrics.reset();
-            Outcome::Reply(Reply::OK)
         }
     }
 }

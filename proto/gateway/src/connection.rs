@@ -30,6 +30,7 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::resp::{Parse, Parser, ProtocolError};
 
 use crate::clients::{Client, CloseReason};
+use crate::commands::scripts;
 use crate::limits::{
     LINGER_MAX, PREFETCH_COUNT_MAX, READ_SIZE_MAX, READ_SIZE_MIN, RETAINED_BUFFER_SIZE,
     TIME_SLICE_US, WRITE_SIZE_MAX,
@@ -239,6 +240,9 @@ impl<S: Service> Connection<S> {
                 }
                 Stop::NeedsDrain => {
                     self.wait_until(|| self.replies.borrow().pending_count() == 0).await;
+                    if let Some(digests) = &input.session.missing_scripts {
+                        Box::pin(scripts::fetch(&self.shared, digests)).await;
+                    }
                     continue;
                 }
                 Stop::Blocked => match self.wait_while_blocked(reader, &mut input).await {

@@ -45,6 +45,7 @@ const FILES: &[(&str, &str)] = embed![
     "components/key-forms.js",
     "components/key-list.js",
     "components/keyspace-forms.js",
+    "components/keyspace-options.js",
     "components/live.js",
     "components/node-actions.js",
     "components/rebalancer.js",

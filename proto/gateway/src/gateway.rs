@@ -11,6 +11,7 @@ use evenkeel_runtime::Task;
 use evenkeel_runtime::net::TcpListener;
 
 pub use crate::api::logs::{Event, LogControl};
+use crate::clients::Client;
 use crate::http::{self, HttpOptions};
 use crate::limits::Limits;
 use crate::process::Usage;
@@ -97,7 +98,7 @@ impl<S: Service> Gateway<S> {
     /// connection, call this before the task that started the gateway yields.
     pub fn set_initial_keyspace(&self, name: &str) {
         let is_default = self.shared.service.keyspace_number(name) == Some(KEYSPACE_DEFAULT);
-        let initial = InitialKeyspace { name: printable(name), user: None };
+        let initial = InitialKeyspace { name: printable(name), user: None, database: 0 };
         self.shared.initial_keyspace.replace((!is_default).then(|| Rc::new(initial)));
     }
 
@@ -162,6 +163,26 @@ impl Gateway<Node> {
         let (address, server) = (listener.local_addr()?, http::Server::new(&self.shared, options));
         let serve = move |client, stream| Rc::clone(&server).serve(client, stream);
         let task = listener::listen(Rc::clone(&self.shared), (Listener::Http, listener), serve);
+        self.tasks.borrow_mut().push(task);
+        Ok(address)
+    }
+
+    /// Adds the RESP listener at which all nodes act as one standalone Redis. It has the security
+    /// settings of the first one, and needs proxy mode. Returns its address.
+    ///
+    /// # Errors
+    /// The address cannot be bound.
+    #[doc(hidden)]
+    pub async fn listen_redis(&self, address: SocketAddr) -> io::Result<SocketAddr> {
+        let listener = TcpListener::bind(address).await?;
+        let (address, shared) = (listener.local_addr()?, Rc::clone(&self.shared));
+        shared.redis_listen.set(Some(address));
+        let serve = move |client: Rc<Client>, stream| {
+            let first = shared.initial_keyspace.borrow().clone().unwrap_or_default();
+            client.first_database.replace(Some(first));
+            connection::serve(Rc::clone(&shared), client, stream)
+        };
+        let task = listener::listen(Rc::clone(&self.shared), (Listener::Resp, listener), serve);
         self.tasks.borrow_mut().push(task);
         Ok(address)
     }

@@ -10,6 +10,7 @@ use evenkeel_wire::reply::Reply;
 
 use self::channels::Channels;
 use self::inbox::{Push, Total};
+use self::notifications::Notifications;
 use self::tracking::{Invalidation, Tracking};
 use crate::clients::{Client, CloseReason};
 use crate::security::{Access, Permission};
@@ -34,7 +35,7 @@ pub(crate) struct PushState {
 }
 
 /// The figures of `INFO`.
-#[derive(Default)]
+#[derive(Default, Clone, Copy)]
 pub(crate) struct PushFigures {
     pub(crate) channels: u64,
     pub(crate) patterns: u64,
@@ -43,18 +44,20 @@ pub(crate) struct PushFigures {
     pub(crate) dropped: u64,
 }
 
+/// The subscribers of one port that know a keyspace by one number.
+struct Audience {
+    is_redis_port: bool,
+    database: u8,
+    flags: Notifications,
+}
+
 impl<S: Service> Listener for Shared<S> {
     fn on_publication(&self, publication: &Publication) {
-        self.deliver(
-            publication.kind(),
-            &publication.channel,
-            &publication.message,
-            Access::Public,
-        );
+        self.deliver(publication.kind(), &publication.channel, &publication.message, |_| true);
     }
 
     fn on_changes(&self, keyspace: u8, changes: &[Change], notifies: bool) {
-        let flags = self.settings.borrow().notifications;
+        let audiences = self.audiences(keyspace);
         for change in changes {
             let key = change.key.as_deref();
             let may_see = |client: &Client| {
@@ -67,9 +70,15 @@ impl<S: Service> Listener for Shared<S> {
             let send = |it: Invalidation<'_>| self.invalidate(it);
             self.push.tracking.borrow_mut().invalidate(keyspace, key, may_see, send);
             let Some(key) = key.filter(|_| notifies) else { continue };
-            for (channel, message) in flags.messages(keyspace, key, &change.event) {
-                let access = Access::Key(Permission::Read, keyspace, key);
-                self.deliver(Kind::Channel, &channel, message, access);
+            for &Audience { is_redis_port, database, flags } in audiences.iter().flatten() {
+                let receives = |client: &Client| {
+                    client.is_on_redis_port() == is_redis_port
+                        && self.database_number(client, keyspace) == Some(database)
+                        && may_see(client)
+                };
+                for (channel, message) in flags.messages(database, key, &change.event) {
+                    self.deliver(Kind::Channel, &channel, message, receives);
+                }
             }
         }
     }
@@ -107,10 +116,44 @@ impl<S: Service> Shared<S> {
     /// Subscribes to the changes of keys while a client tracks, or notifications are on.
     pub(crate) fn update_change_subscription(&self) {
         let is_needed = self.push.tracking.borrow().client_count() != 0
-            || self.settings.borrow().notifications.is_enabled();
+            || self.settings.borrow().notifications.is_enabled()
+            || self.redis_port_needs_changes();
         if self.push.has_subscribed_to_changes.replace(is_needed) != is_needed {
             self.broker().inspect(|broker| broker.subscribe_to_changes(is_needed));
         }
+    }
+
+    /// Returns the notifications of `listen.redis`: the cluster's, or until they are set this node's.
+    pub(crate) fn redis_notifications(&self) -> Notifications {
+        let of_cluster = self.service.node().and_then(|node| {
+            node.with_redis_state(|state| state.notifications.as_ref()?.parse().ok())
+        });
+        of_cluster.unwrap_or_else(|| self.settings.borrow().notifications)
+    }
+
+    /// A client that names a notification channel gets the changes even while notifications are off,
+    /// so it misses none when they are turned on through another node.
+    fn redis_port_needs_changes(&self) -> bool {
+        let channels = self.push.channels.borrow();
+        self.redis_listen.get().is_some()
+            && (channels.has_prefix(b"__key")
+                || channels.name_count(Kind::Pattern) != 0
+                    && self.redis_notifications().is_enabled())
+    }
+
+    /// On `listen.redis`, `a-3` is database 3 for clients that start in `a`, and database 0 for those
+    /// that start in it.
+    fn audiences(&self, keyspace: u8) -> [Option<Audience>; 3] {
+        let flags = self.settings.borrow().notifications;
+        let first = Audience { is_redis_port: false, database: keyspace, flags };
+        let flags = self.redis_notifications();
+        let Some(node) =
+            self.service.node().filter(|_| flags.is_enabled() && self.redis_listen.get().is_some())
+        else {
+            return [Some(first), None, None];
+        };
+        let on_redis_port = |database| Audience { is_redis_port: true, database, flags };
+        [Some(first), Some(on_redis_port(0)), node.database_suffix(keyspace).map(on_redis_port)]
     }
 
     pub(crate) fn push_figures(&self) -> PushFigures {
@@ -128,8 +171,14 @@ impl<S: Service> Shared<S> {
         self.security.allows(&*self.service, client.identity.login().as_deref(), access)
     }
 
-    /// Sends a message to those of its subscribers that have `access`.
-    fn deliver(&self, kind: Kind, channel: &[u8], message: &[u8], access: Access<'_>) {
+    /// Sends a message to those of its subscribers that `receives` accepts.
+    fn deliver(
+        &self,
+        kind: Kind,
+        channel: &[u8],
+        message: &[u8],
+        receives: impl Fn(&Client) -> bool,
+    ) {
         if channel == INVALIDATION_CHANNEL.as_bytes() {
             return;
         }
@@ -141,7 +190,7 @@ impl<S: Service> Shared<S> {
             for client in clients.values() {
                 if !self.allows(client, Access::Channel(Permission::Subscribe, channel)) {
                     client.close(CloseReason::Killed); // Its permission was withdrawn.
-                } else if self.allows(client, access) {
+                } else if receives(client) {
                     self.send(client, &push);
                 }
             }

@@ -1,11 +1,13 @@
 //! Per-connection state that persists between commands.
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
+use bytes::Bytes;
 use evenkeel_node::api::{KEYSPACE_DEFAULT, PipelineOrder, Watched};
 use evenkeel_wire::command::OwnedCommand;
-use evenkeel_wire::reply::Protocol;
+use evenkeel_wire::reply::{Protocol, Reply};
 
 pub(crate) use self::initial_keyspace::InitialKeyspace;
 use self::initial_keyspace::KeyspaceChoice;
@@ -41,6 +43,8 @@ pub(crate) struct Session {
     /// Later commands must wait for the one in flight: one with `Order::Alone`, or `FLUSHALL`, which
     /// empties the keyspaces one after another.
     pub(crate) is_barrier_pending: bool,
+    /// The digests of the scripts that are fetched from the cluster before the next command starts.
+    pub(crate) missing_scripts: Option<BTreeSet<Bytes>>,
     /// The client has subscriptions or tracks keys.
     pub(crate) takes_pushes: bool,
     /// `CLIENT CACHING` applies to the next command or transaction.
@@ -85,6 +89,10 @@ pub(crate) struct Transaction {
     pub(crate) reply_size: usize,
     /// A command was rejected, so `EXEC` will abort.
     pub(crate) aborted: bool,
+    /// A command has had a key. The first key decides which node runs the transaction.
+    pub(crate) has_key: bool,
+    /// The `MOVED` reply for that key, which later commands with keys and `EXEC` get too.
+    pub(crate) redirect: Option<Reply>,
     /// The strictest order of the commands.
     pub(crate) order: Order,
 }

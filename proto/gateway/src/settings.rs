@@ -52,7 +52,14 @@ pub(crate) struct Environment {
 
 /// Returns the Redis name of the eviction policy of `cache`, the only keyspace that evicts keys.
 pub(crate) fn policy_name(status: &NodeStatus) -> String {
-    match status.keyspaces.get(usize::from(KEYSPACE_CACHE)).map(|keyspace| keyspace.eviction) {
+    redis_policy(
+        status.keyspaces.get(usize::from(KEYSPACE_CACHE)).map(|keyspace| keyspace.eviction),
+    )
+}
+
+/// Returns the Redis name of an eviction policy.
+pub(crate) fn redis_policy(eviction: Option<&str>) -> String {
+    match eviction {
         None | Some("none") => "noeviction".to_owned(),
         Some(eviction) => format!("allkeys-{eviction}"),
     }

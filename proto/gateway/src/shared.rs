@@ -5,7 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_node::api::Topology;
+use evenkeel_node::api::{KeyspaceInfo, Topology};
 use evenkeel_runtime::clock;
 use evenkeel_wire::reply::Protocol;
 use evenkeel_wire::table::FLAG_BLOCKING;
@@ -51,6 +51,8 @@ pub(crate) struct Shared<S> {
     pub(crate) push: PushState,
     pub(crate) logs: Logs,
     pub(crate) listen: SocketAddr,
+    /// The address of `listen.redis`, if it is open.
+    pub(crate) redis_listen: Cell<Option<SocketAddr>>,
     /// The keyspace in which RESP connections start, unless it is `default`.
     pub(crate) initial_keyspace: RefCell<Option<Rc<InitialKeyspace>>>,
     pub(crate) started_us: u64,
@@ -88,6 +90,7 @@ impl<S: Service> Shared<S> {
             push: PushState::default(),
             logs: Logs::default(),
             listen,
+            redis_listen: Cell::default(),
             initial_keyspace: RefCell::default(),
             started_us: clock::monotonic_us(),
             started_ms: clock::wall_ms(),
@@ -116,10 +119,13 @@ impl<S: Service> Shared<S> {
         let (status, keyspaces) = (self.service.status(), self.service.keyspaces());
         Environment {
             listen: self.listen,
-            memory_max: keyspaces.iter().map(|it| it.status.bytes_max).fold(0, u64::saturating_add),
+            memory_max: KeyspaceInfo::total_budget(&keyspaces),
             policy_name: settings::policy_name(&status),
             redirect: self.service.topology().redirect,
-            keyspace_count: keyspaces.last().map_or(0, |last| usize::from(last.number) + 1),
+            keyspace_count: keyspaces
+                .iter()
+                .rfind(|it| !it.is_unused_database())
+                .map_or(0, |last| usize::from(last.number) + 1),
         }
     }
 
@@ -162,7 +168,9 @@ impl<S: Service> Shared<S> {
             client_query_max = client_query_max.max(client.query_bytes.get());
         });
         self.run.record_memory(self.service.memory_usage(), &self.metrics);
+        let status = &self.service.status();
         let data = InfoData {
+            policy_name: &settings::policy_name(status),
             conditions: &self.service.conditions(),
             is_node_ready: self.service.node().is_none_or(|node| node.own_readiness().is_ok()),
             colocations: &self.service.node().map(|node| node.colocations()).unwrap_or_default(),
@@ -173,7 +181,7 @@ impl<S: Service> Shared<S> {
             cluster_version: self.service.cluster_version(),
             multi_master: &self.service.multi_master_status(),
             run: &self.run,
-            status: &self.service.status(),
+            status,
             topology: &self.service.topology(),
             metrics: &self.metrics,
             command_names: &self.command_names,
@@ -298,6 +306,7 @@ impl<S: Service> Shared<S> {
         let stall_us = limits.output_stall_max.as_micros() as u64;
         let idle_us = limits.idle_max.map(|idle| idle.as_micros() as u64);
         let wall_ms = clock::wall_ms();
+        self.update_change_subscription();
         self.security.firewall.prune(now_us);
         self.clients.for_each(|client| {
             self.security.review(client, now_us, wall_ms);

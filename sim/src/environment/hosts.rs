@@ -33,6 +33,7 @@ use crate::simulation::{CLIENT_PORT, HTTP_PORT, PEER_PORT, World, address, world
 use crate::workloads::cache;
 use crate::workloads::keyspaces::zones;
 use crate::workloads::typed;
+use crate::workloads::{named, redis_port};
 
 /// How often the supervisor checks the hosts.
 const SUPERVISOR_INTERVAL: Duration = Duration::from_millis(10);
@@ -158,6 +159,9 @@ async fn start_gateway(world: &World, node: &Rc<Node>, index: NodeIndex) -> io::
     if typed::is_enabled(world) {
         let listen = SocketAddr::new(listen.ip(), HTTP_PORT);
         gateway.listen_http(listen, HttpOptions::default()).await?;
+    }
+    if named::is_enabled(world, NamedWorkload::RedisPort) {
+        gateway.listen_redis(redis_port::address(index)).await?;
     }
     Ok(gateway)
 }
@@ -363,16 +367,8 @@ async fn handle_exits(world: Rc<World>) {
         world.note(&format!("{} exited: {}", node_name(index), failure.reason));
         let error = failure.error();
         let fatal = error.as_ref().and_then(|error| error.downcast_ref::<FatalError>());
-        let fills_up = |planned: &Planned| {
-            let fault = &planned.fault;
-            matches!(
-                fault,
-                Fault::DiskFull { .. } | Fault::Series { series: FaultScript::StaleWitness, .. }
-            )
-        };
         // Generated faults can leave a device too full even for a promise; scenario files never do.
-        let has_free_space =
-            world.plan.written.is_some() || !world.plan.faults.iter().any(fills_up);
+        let has_free_space = world.plan.written.is_some() || !fills_a_disk(&world);
         let is_full = matches!(
             fatal,
             Some(
@@ -440,4 +436,14 @@ fn format_completion(brief: &CompactDetail, formatter: &mut fmt::Formatter<'_>) 
     }
     let fails = if succeeded == 0 { " fails" } else { "" };
     write!(formatter, "{fails} after {took_ns}ns")
+}
+
+/// Returns whether a fault of the plan fills a disk.
+pub(crate) fn fills_a_disk(world: &World) -> bool {
+    world.plan.faults.iter().any(|Planned { fault, .. }| {
+        matches!(
+            fault,
+            Fault::DiskFull { .. } | Fault::Series { series: FaultScript::StaleWitness, .. }
+        )
+    })
 }

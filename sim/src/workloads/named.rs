@@ -46,14 +46,19 @@ pub(crate) fn start<C: NamedClient>(world: &World) {
     start_hosts(world, C::WORKLOAD, run::<C>);
 }
 
-/// Starts a workload's clients, if the plan enables it or the replayed log has entries for it.
+/// Returns whether the plan enables a workload, or the replayed log has entries for it.
+pub(crate) fn is_enabled(world: &World, workload: NamedWorkload) -> bool {
+    let mut recorded = world.script.iter().flatten().map(NamedWorkload::of);
+    world.plan.knobs.has_workload(workload) || recorded.any(|it| it == Some(workload))
+}
+
+/// Starts a workload's clients, if it is enabled.
 pub(super) fn start_hosts<F: Future<Output = ()> + 'static>(
     world: &World,
     workload: NamedWorkload,
     run: impl Fn(u32) -> F + Copy + Send + Sync + 'static,
 ) {
-    let mut recorded = world.script.iter().flatten().map(NamedWorkload::of);
-    if world.plan.knobs.has_workload(workload) || recorded.any(|it| it == Some(workload)) {
+    if is_enabled(world, workload) {
         for number in workload.clients() {
             let address = IpAddr::from([10, 2, (number >> 8) as u8, number as u8]);
             simulated::create_node(&format!("client-{number}"), address, move || run(number));

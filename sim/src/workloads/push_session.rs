@@ -1,5 +1,6 @@
 //! A RESP3 connection that keeps the push messages, which the production client discards.
 
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
@@ -29,8 +30,16 @@ impl PushSession {
         node: NodeIndex,
         greeting: &[String],
     ) -> Option<PushSession> {
+        PushSession::connect_to(world, World::client_address(node), greeting).await
+    }
+
+    pub(super) async fn connect_to(
+        world: &World,
+        address: SocketAddr,
+        greeting: &[String],
+    ) -> Option<PushSession> {
         let (limit, opened_ns) = (world.plan.knobs.client_timeout, simulated::now_ns());
-        let stream = runtime::timeout(limit, TcpStream::connect(World::client_address(node))).await;
+        let stream = runtime::timeout(limit, TcpStream::connect(address)).await;
         let ((reader, writer), (pushes, input)) =
             (stream.ok()?.ok()?.into_split(), Default::default());
         let mut session = PushSession { opened_ns, pushes, reader, writer, input, limit };

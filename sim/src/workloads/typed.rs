@@ -50,8 +50,7 @@ struct Client {
 /// Returns whether the plan enables the workload or the replayed log has entries for it. Only then
 /// do the nodes listen for HTTP.
 pub(crate) fn is_enabled(world: &World) -> bool {
-    let mut recorded = world.script.iter().flatten().map(NamedWorkload::of);
-    world.plan.knobs.has_workload(WORKLOAD) || recorded.any(|it| it == Some(WORKLOAD))
+    super::named::is_enabled(world, WORKLOAD)
 }
 
 pub(crate) fn start_all(world: &World) {

@@ -10,6 +10,7 @@ use std::thread::{self, JoinHandle};
 
 use crate::binary::{CommandResult, TempDir, command, evenkeel, run, run_with_input};
 use crate::cluster::{Cluster, free_ports, wait_until};
+use crate::crash::StopOnDrop;
 use crate::resp::{Reply, Resp};
 use crate::serve::{serve, wait_until_serving};
 
@@ -32,7 +33,7 @@ struct Written {
 }
 
 struct Writers {
-    stop: Arc<AtomicBool>,
+    stop: StopOnDrop,
     all: Vec<Writer>,
 }
 
@@ -46,7 +47,7 @@ impl Writers {
             Writer { settled, thread }
         });
         let all = all.collect();
-        Writers { stop, all }
+        Writers { stop: StopOnDrop(stop), all }
     }
 
     fn settled(&self) -> Vec<u64> {
@@ -54,7 +55,7 @@ impl Writers {
     }
 
     fn stop(self) -> Vec<Written> {
-        self.stop.store(true, Ordering::SeqCst);
+        drop(self.stop);
         self.all.into_iter().map(|writer| writer.thread.join().unwrap()).collect()
     }
 }
@@ -197,7 +198,7 @@ fn a_backup_taken_under_load_restores_into_another_cluster() {
     let settled = writers.settled();
     let report = json(&create(&cluster, 2, &file));
     let written = writers.stop();
-    assert_eq!(report["shards"].as_array().unwrap().len(), 64);
+    assert_eq!(report["shards"].as_array().unwrap().len(), 64 + 15, "with those of the databases");
     let least = LARGE_COUNT + 3 + 1 + WRITER_COUNT as u64 * KEYS_PER_WRITER;
     assert_eq!(report["keys"], least, "expired keys and the `cache` keyspace are excluded");
     assert_eq!(report["keys_volatile"], 1);

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::binary::{CommandResult, TempDir, run};
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, NO_REDIS_PORT};
 use crate::resp::{Reply, Resp};
 
 const KEY_COUNT: i64 = 100;
@@ -101,7 +101,8 @@ fn check_restore_over_existing_keys(cluster: &Cluster, file: &Path) {
 fn a_backup_and_an_export_restore_all_keyspaces() {
     let temp = TempDir::new();
     let [plain, backup, export] = ["plain", "backup", "export"].map(|name| temp.path.join(name));
-    let source = Cluster::start(&temp.path.join("source"), 3);
+    let start = |name, nodes| Cluster::start_with(&temp.path.join(name), nodes, &NO_REDIS_PORT);
+    let source = start("source", 3);
     exits_with(0, snapshot(&source, &["create", "--to"], &plain));
     fill(&mut source.connect(1));
     let defined = definitions(&mut source.connect(1));
@@ -112,7 +113,7 @@ fn a_backup_and_an_export_restore_all_keyspaces() {
     drop(source);
 
     // One node cannot hold three copies of `pages`.
-    let small = Cluster::start(&temp.path.join("small"), 1);
+    let small = start("small", 1);
     let mut resp = small.connect(1);
     ok(&mut resp, "EVENKEEL KEYSPACE CREATE other REPLICATION local NUMBER 9");
     let before = definitions(&mut resp);
@@ -130,7 +131,7 @@ fn a_backup_and_an_export_restore_all_keyspaces() {
 
     let data = temp.path.join("small/node-1/data");
     exits_with(0, run(&["export", data.to_str().unwrap(), "--to", export.to_str().unwrap()]));
-    let target = Cluster::start(&temp.path.join("target"), 3);
+    let target = start("target", 3);
     let report = exits_with(0, snapshot(&target, &["restore"], &export));
     assert!(report.contains("303 of 303 keys") && !report.contains("warning"), "{report}");
     check_keys(&mut target.connect(2));

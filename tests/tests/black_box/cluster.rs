@@ -14,14 +14,17 @@ use crate::binary::{command, signal};
 use crate::node_budget;
 use crate::resp::Resp;
 
-/// Offsets of a node's RESP, HTTP, Thrift and peer ports from its client port.
-const PORT_OFFSETS: [u16; 4] = [0, 1_000, 2_000, 10_000];
+/// Offsets of a node's RESP, HTTP, Thrift, Redis and peer ports from its client port.
+const PORT_OFFSETS: [u16; 5] = [0, 1_000, 2_000, 3_000, 10_000];
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A variable that raises the request timeout, so that requests succeed on a loaded machine. A
 /// test's own `--set` takes precedence.
 pub(crate) const LONG_REQUEST_TIMEOUT: (&str, &str) =
     ("EVENKEEL_CLUSTER_REQUEST_TIMEOUT_MS", "5000");
+
+/// Arguments of `up` for a cluster without the keyspaces of the Redis databases.
+pub(crate) const NO_REDIS_PORT: [&str; 2] = ["--set", "listen.redis=null"];
 
 /// A running cluster. `stop` shuts it down cleanly; dropping it kills it.
 pub(crate) struct Cluster {
@@ -121,6 +124,10 @@ impl Cluster {
         Resp::connect(self.port_of(node)).unwrap()
     }
 
+    pub(crate) fn redis_port_of(&self, node: u16) -> u16 {
+        self.listen_port_of(node, "redis").expect("the node has the Redis port")
+    }
+
     pub(crate) fn ca_file(&self) -> PathBuf {
         self.dir.join("tls/ca.pem")
     }
@@ -205,16 +212,16 @@ pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Returns the first of `count` consecutive client ports that are free, together with the HTTP,
-/// Thrift and peer ports that `up` derives from them. Until the calling thread ends, no other test
+/// Returns the first of `count` consecutive client ports that are free, together with the other
+/// ports that `up` derives from them. Until the calling thread ends, no other test
 /// gets any of these ports, even in another process.
 pub(crate) fn free_ports(count: u16) -> u16 {
-    // HTTP and Thrift ports stay below the peer ports, and those below the kernel's ephemeral range,
+    // The ports for clients stay below the peer ports, and those below the kernel's ephemeral range,
     // which starts at 32768.
-    const PORTS: std::ops::Range<u16> = 12_000..20_000;
+    const PORTS: std::ops::Range<u16> = 12_000..19_000;
     const BLOCK_SIZE: u16 = 10;
-    // The offsets 0, 1000 and 2000 are 0, 10 and 20 modulo 30, so no two blocks share a port.
-    const STEP: u16 = 3 * BLOCK_SIZE;
+    // The offsets 0 to 3000 are 0, 20, 40 and 60 modulo 70, so no two blocks share a port.
+    const STEP: u16 = 7 * BLOCK_SIZE;
     // With `--test-threads 1`, all tests run on one thread, which must not keep every block.
     const RESERVED_COUNT_MAX: usize = 32;
     static NEXT: AtomicU16 = AtomicU16::new(0);

@@ -26,7 +26,7 @@ pub(crate) type WriteHistory = BTreeMap<String, Entry>;
 
 /// Threads that write increasing numbers to their own keys until stopped.
 pub(crate) struct Load {
-    stop: Arc<AtomicBool>,
+    stop: StopOnDrop,
     writers: Vec<JoinHandle<WriteHistory>>,
 }
 
@@ -41,12 +41,22 @@ impl Load {
                 thread::spawn(move || write_until(writer, &ports, &stop))
             })
             .collect();
-        Load { stop, writers }
+        Load { stop: StopOnDrop(stop), writers }
     }
 
     pub(crate) fn stop(self) -> WriteHistory {
-        self.stop.store(true, Ordering::Relaxed);
+        drop(self.stop);
         self.writers.into_iter().flat_map(|writer| writer.join().unwrap()).collect()
+    }
+}
+
+/// Sets the flag that stops a test's writers, also if the test fails. They would otherwise write to
+/// the next test that gets their ports.
+pub(crate) struct StopOnDrop(pub Arc<AtomicBool>);
+
+impl Drop for StopOnDrop {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::SeqCst);
     }
 }
 

@@ -95,7 +95,7 @@ fn a_keyspace_of_each_mode_is_created_used_altered_and_dropped() {
     fail(last, "get key", 1, "no such key");
     let ttl: u64 = succeed(last, "ttl key --keyspace orders").trim().parse().unwrap();
     assert!((3000..=3600).contains(&ttl), "{ttl}");
-    assert!(info(first).contains("db4:keys=1,") && info(first).contains("cluster_version:3\r\n"));
+    assert!(info(first).contains("db4:keys=1,") && info(first).contains("cluster_version:4\r\n"));
     let databases = cluster.connect(1).ask("CONFIG GET databases");
     assert_eq!(databases, Reply::Array(vec![bulk("databases"), bulk("10")]));
 
@@ -208,7 +208,7 @@ fn declared_keyspaces_are_created_once_and_never_altered() {
         Cluster::start_with(&temp.path, 3, &settings.map(|it| ["--set", it]).concat())
     };
     let cluster = start("16MiB");
-    wait_until("both keyspaces exist", || definitions(cluster.port).len() == 5);
+    wait_until("both keyspaces and the databases exist", || definitions(cluster.port).len() == 20);
     let created = definitions(cluster.port);
     assert!(created[3]["name"] == "user-sessions" && created[3]["memory_bytes_max"] == 16 << 20);
     assert!(created[4]["name"] == "accounts" && created[4]["replication"] == "paxos");

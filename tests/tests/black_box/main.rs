@@ -51,6 +51,7 @@ mod pubsub;
 mod ranges;
 mod rebalancer;
 mod recovery;
+mod redis_port;
 mod reference;
 mod refusals;
 mod replicas;

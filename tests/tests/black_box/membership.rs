@@ -30,7 +30,9 @@ fn nodes_join_and_are_replaced_while_clients_write() {
     succeeds(&ask(&["join", "node-4"]));
     succeeds(&ask(&["balance"]));
     let nodes = succeeds(&ask(&["nodes"]));
-    assert_eq!(nodes.matches("connected  48").count(), 4, "{nodes}");
+    // Three replicas each of 64 shards and 15 databases.
+    let counts = ["connected  59", "connected  60"].map(|it| nodes.matches(it).count());
+    assert_eq!(counts, [3, 1], "{nodes}");
 
     let refused = ask(&["remove", "node-2"]);
     assert_eq!(refused.code, Some(1), "{}", refused.err);
@@ -44,7 +46,7 @@ fn nodes_join_and_are_replaced_while_clients_write() {
     succeeds(&ask(&["remove", "node-2"]));
     let nodes = succeeds(&ask(&["nodes"]));
     assert!(!nodes.contains("node-2"), "{nodes}");
-    assert_eq!(nodes.matches("connected  64").count(), 3, "{nodes}");
+    assert_eq!(nodes.matches("connected  79").count(), 3, "{nodes}");
 
     // Its data directory belongs to a removed member.
     let mut second = serve(&cluster.config_of(2), &temp.path);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::binary::{Process, TempDir, command, run};
-use crate::cluster::{Cluster, LONG_REQUEST_TIMEOUT, free_ports, wait_until};
+use crate::cluster::{Cluster, LONG_REQUEST_TIMEOUT, NO_REDIS_PORT, free_ports, wait_until};
 use crate::node_budget;
 use crate::resp::{Reply, Resp};
 use crate::zones::administer;
@@ -105,7 +105,8 @@ fn twelve_nodes_grow_to_fourteen_lose_one_and_heal_under_load() {
 #[test]
 fn an_operator_s_decisions_hold_until_the_next_balance() {
     let dir = TempDir::new();
-    let cluster = Cluster::start_with(&dir.path.join("cluster"), 4, &["--set", "cluster.shards=4"]);
+    let arguments = [["--set", "cluster.shards=4"], NO_REDIS_PORT].concat();
+    let cluster = Cluster::start_with(&dir.path.join("cluster"), 4, &arguments);
     let port = cluster.port;
     assert_eq!(cli(port, "cluster rebalancer pause")["state"], "paused");
     for (line, cause) in [

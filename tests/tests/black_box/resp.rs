@@ -117,3 +117,13 @@ pub(crate) fn check(client: &mut Resp, command: &str, expected: &str) {
     let reply = format!("{:?}", client.ask(command));
     assert!(reply.contains(expected), "{command}: {reply}");
 }
+
+/// Returns the strings and numbers of a reply as one line.
+pub(crate) fn words(reply: Reply) -> String {
+    match reply {
+        Reply::Array(parts) => Vec::from_iter(parts.into_iter().map(words)).join(" "),
+        Reply::Bulk(text) => String::from_utf8(text).unwrap(),
+        Reply::Integer(number) => number.to_string(),
+        other => format!("{other:?}"),
+    }
+}

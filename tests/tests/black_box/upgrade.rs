@@ -42,7 +42,7 @@ fn start(binary: &Path, dir: &Path, nodes: u16) -> Cluster {
 }
 
 /// Stops a node with SIGTERM, starts `binary` in its place, and waits until it serves writes.
-fn restart(cluster: &Cluster, node: u16, binary: &Path) -> Process {
+pub(crate) fn restart(cluster: &Cluster, node: u16, binary: &Path) -> Process {
     if let Some(process_id) = cluster.node_process_id(node) {
         signal(process_id, "TERM");
         wait_until("the node has exited", || cluster.node_process_id(node).is_none());

@@ -103,6 +103,10 @@ pub(crate) struct UpArguments {
     /// 2000, or other ports if those are busy; `--set listen.http=null` turns a listener off.
     #[arg(long, default_value_t = 7001, value_parser = clap::value_parser!(u16).range(1..=55_528))]
     pub port: u16,
+    /// Port of the first node for Redis applications, which has databases 0 to 15; further nodes use
+    /// consecutive ports. The default is --port plus 3000, and none in redirect mode.
+    #[arg(long, value_name = "PORT", value_parser = clap::value_parser!(u16).range(1..))]
+    pub redis_port: Option<u16>,
     /// How a node handles a key whose shard is led by another node.
     #[arg(long, value_enum, ignore_case = true, default_value_t = Mode::Proxy)]
     pub mode: Mode,

@@ -53,6 +53,9 @@ struct KeyspaceShards {
     name: String,
     replication: String,
     shards: Vec<Shard>,
+    /// The text has one table for all databases of `listen.redis`.
+    #[serde(skip)]
+    is_database: bool,
 }
 
 /// The shards that a command waits for.
@@ -216,9 +219,10 @@ async fn other_keyspaces(connection: &mut Connection) -> Result<Vec<KeyspaceShar
         } else {
             continue;
         };
+        let is_database = keyspace.is_database() && keyspace.uses_consensus();
         let Keyspace { name, replication, .. } = keyspace;
         match shards {
-            Ok(shards) => all.push(KeyspaceShards { name, replication, shards }),
+            Ok(shards) => all.push(KeyspaceShards { name, replication, shards, is_database }),
             Err(failure) if failure.kind == Some(ErrorKind::Rejected) => (), // It was just dropped.
             Err(failure) => return Err(failure),
         }
@@ -390,16 +394,29 @@ fn format_text(report: &Report) -> String {
         text =
             format!("{} replicas moved (minimum: {})\n\n", report.votes_moved, report.lower_bound);
     }
-    write_shards(&mut text, &report.shards);
-    for KeyspaceShards { name, replication, shards } in &report.keyspaces {
+    write_shards(&mut text, report.shards.iter().map(numbered));
+    let (databases, others): (Vec<_>, Vec<_>) =
+        report.keyspaces.iter().partition(|keyspace| keyspace.is_database);
+    for KeyspaceShards { name, replication, shards, .. } in others {
         text.push_str(&format!("\nkeyspace {name}\n"));
         if replication == Mode::MultiMaster.name() {
             write_multi_master_shards(&mut text, shards);
         } else {
-            write_shards(&mut text, shards);
+            write_shards(&mut text, shards.iter().map(numbered));
         }
     }
+    if !databases.is_empty() {
+        text.push_str("\nRedis databases\n");
+        let rows = databases.iter().flat_map(|KeyspaceShards { name, shards, .. }| {
+            shards.iter().map(move |shard| (format!("{name}/{}", shard.shard), shard))
+        });
+        write_shards(&mut text, rows);
+    }
     text
+}
+
+fn numbered(shard: &Shard) -> (String, &Shard) {
+    (shard.shard.to_string(), shard)
 }
 
 fn write_multi_master_shards(text: &mut String, shards: &[Shard]) {
@@ -411,12 +428,12 @@ fn write_multi_master_shards(text: &mut String, shards: &[Shard]) {
     write_table(text, &table);
 }
 
-fn write_shards(text: &mut String, shards: &[Shard]) {
+fn write_shards<'a>(text: &mut String, shards: impl Iterator<Item = (String, &'a Shard)>) {
     let mut table =
         vec![["shard", "slots", "leader", "voters", "lag", "pending"].map(str::to_owned)];
-    for shard in shards {
+    for (label, shard) in shards {
         table.push([
-            shard.shard.to_string(),
+            label,
             format!("{}-{}", shard.slot_first, shard.slot_last),
             shard.leader.clone().unwrap_or_else(|| "none".to_owned()),
             shard.voters.join(", "),
@@ -476,6 +493,7 @@ mod tests {
         let stuck = Report { stuck: vec![1], ..report(true) };
         assert_eq!(stuck.check_settled().unwrap_err().exit, Exit::Failed);
         let moving = KeyspaceShards {
+            is_database: false,
             name: "orders".to_owned(),
             replication: "paxos".to_owned(),
             shards: report(false).shards,

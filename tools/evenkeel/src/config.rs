@@ -425,6 +425,7 @@ impl Config {
         self.log.check()?;
         self.check_nodes()?;
         self.listen.check()?;
+        self.check_redis_port()?;
         self.firewall.options()?;
         self.firewall.peer_filter()?;
         tls::check(self)?;

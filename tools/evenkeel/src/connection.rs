@@ -57,6 +57,11 @@ impl Connection {
         Ok(())
     }
 
+    /// Sends `SELECT` with a name, and ignores an error reply.
+    pub(crate) async fn try_select(&mut self, name: &str) -> Result<(), Failure> {
+        self.client.command(&[b"SELECT", name.as_bytes()]).await.map(drop).map_err(failure)
+    }
+
     /// Sends a command and returns the reply, following `MOVED`. Any other error reply is a
     /// failure.
     pub(crate) async fn call(&mut self, arguments: &[&[u8]]) -> Result<Reply, Failure> {

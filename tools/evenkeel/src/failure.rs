@@ -84,6 +84,13 @@ impl Failure {
                 (Exit::Failed, Some("Use the token of a user who has this permission."))
             }
             Some(Denial::RateLimited) => (Exit::Unavailable, Some("Try again later.")),
+            // Redis has no code for this error.
+            _ if text.ends_with("cluster support disabled") => (
+                Exit::Failed,
+                Some(
+                    "This is a port for Redis applications: pass that of `listen.resp` with --address.",
+                ),
+            ),
             _ => (Exit::Failed, None),
         };
         let failure = Failure::new(exit, format!("{node} answered: {text}"));

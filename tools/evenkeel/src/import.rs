@@ -47,6 +47,10 @@ pub(crate) struct ImportArguments {
     /// Import this database into this keyspace. Can be repeated. Without it, database 0 goes to `default`.
     #[arg(long = "database", value_name = "NUMBER=KEYSPACE", value_parser = databases::parse)]
     databases: Vec<(u64, String)>,
+    /// Import databases 0 to 15 to the same numbers of the Redis port. KEYSPACE is its database 0, by
+    /// default the initial keyspace. --database takes precedence.
+    #[arg(long, value_name = "KEYSPACE", require_equals = true)]
+    all_databases: Option<Option<String>>,
     /// Overwrite existing keys. Without it, they keep their values.
     #[arg(long)]
     replace: bool,
@@ -93,7 +97,7 @@ async fn import(arguments: &ImportArguments) -> Result<(Report, Result<(), Failu
     let url = Url::parse(&arguments.source)?;
     let mut client =
         RestoreClient::connect(&arguments.target.client, arguments.target.timeout()).await?;
-    let targets =
+    let mut targets =
         Targets::choose(arguments, url.as_ref().and_then(|it| it.database), &mut client).await?;
     let (source, sizes) = match url {
         Some(url) => {
@@ -101,6 +105,9 @@ async fn import(arguments: &ImportArguments) -> Result<(Report, Result<(), Failu
         }
         None => RdbFile::verify(&arguments.source).map(|(it, sizes)| (Source::File(it), sizes))?,
     };
+    if arguments.all_databases.is_some() {
+        targets.by_database.retain(|database, _| sizes.contains_key(database));
+    }
     let (sender, receiver) = mpsc::sync_channel(QUEUE_LEN);
     let (mut batcher, numbers) =
         (Batcher::new(targets.clone(), !arguments.replace, sender), targets.numbers());

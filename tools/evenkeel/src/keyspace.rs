@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use evenkeel_client::Denial;
+use evenkeel_node::api::redis_port::database_number;
 use evenkeel_node::api::{Mode, check_name};
 use evenkeel_runtime::block_on;
 use serde::Serialize;
@@ -47,6 +48,14 @@ pub(crate) enum KeyspaceCommand {
         name: String,
         #[command(flatten)]
         settings: Settings,
+        #[command(flatten)]
+        target: KeyspaceAdminTarget,
+    },
+    /// Create KEYSPACE-1 to KEYSPACE-15: databases 1 to 15 of the Redis port for users who start in
+    /// KEYSPACE. The nodes do this themselves for `listen.resp_keyspace`.
+    CreateDatabases {
+        /// Name or number of the keyspace that is database 0.
+        keyspace: String,
         #[command(flatten)]
         target: KeyspaceAdminTarget,
     },
@@ -129,6 +138,14 @@ async fn execute(command: &KeyspaceCommand) -> Result<(), Failure> {
             let (mut connection, _) = open(target).await?;
             change(&mut connection, "CREATE", name, settings).await?;
             report_change(&mut connection, name, target).await
+        }
+        KeyspaceCommand::CreateDatabases { keyspace, target } => {
+            let (mut connection, keyspaces) = open(target).await?;
+            let name = &listing::find(&keyspaces, keyspace)?.name;
+            change(&mut connection, "CREATE-DATABASES", name, &Settings::default()).await?;
+            let mut databases = listing::fetch(&mut connection).await?;
+            databases.retain(|keyspace| database_number(name, &keyspace.name).is_some());
+            show(target.output, &databases, &format_list(&databases))
         }
         KeyspaceCommand::Alter { keyspace, settings, target } => {
             if *settings == Alterable::default() {

@@ -23,6 +23,7 @@ use evenkeel_node::config::{
 use evenkeel_node::error::NodeError;
 use evenkeel_node::node::Node;
 use evenkeel_runtime::{Either, block_on, either, process, random_u64};
+use futures_util::future::{FutureExt, join, select_all};
 use tracing::{info, warn};
 
 use self::blocking::on_thread;
@@ -39,6 +40,7 @@ use crate::{descriptors, memory};
 mod auth;
 mod auto_join;
 mod blocking;
+mod databases;
 mod expiry;
 mod https;
 mod keyspaces;
@@ -99,20 +101,26 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
     info!(
         node = node.name, cluster = cluster.id, resp = %listen.resp, peer = %listen.peer,
         http = listen.http.map(tracing::field::display), thrift = listen.thrift.map(tracing::field::display),
-        "ready to serve requests"
+        redis = listen.redis.map(tracing::field::display), "ready to serve requests"
     );
     notify("READY=1");
 
-    let create_declared = async {
-        keyspaces::create_declared(&running.node, &config.keyspaces.declared).await;
+    let Running { node, gateway } = &running;
+    let create_keyspaces = async {
+        let declared = keyspaces::create_declared(node, &config.keyspaces.declared);
+        join(declared, databases::create(node, config)).await;
         std::future::pending::<Infallible>().await
     };
-    let keyspaces = either(create_declared, keyspaces::watch_budgets(&running.node, config));
-    let background =
-        either(reloader.run(&running.node, &running.gateway, &certificates), keyspaces);
-    let background = either(background, expiry::report(config, &certificates, &running.node));
-    let background = either(background, auth::run(config, &running.gateway));
-    let background = either(background, auto_join::run(config, &running.node, was_empty));
+    // Boxed, because together they would overflow the stack of an unoptimized build.
+    let background = select_all([
+        reloader.run(node, gateway, &certificates).boxed_local(),
+        create_keyspaces.boxed_local(),
+        keyspaces::watch_budgets(node, config).boxed_local(),
+        expiry::report(config, &certificates, node).boxed_local(),
+        auth::run(config, gateway).boxed_local(),
+        auto_join::run(config, node, was_empty).boxed_local(),
+    ])
+    .map(|(never, ..)| never);
     let Either::Left(stop) = either(stop_requested, background).await;
     notify("STOPPING=1");
     let ended = either(process::terminated(), running.shut_down(stop)).await;

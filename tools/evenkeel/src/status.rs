@@ -146,7 +146,17 @@ fn check_health(status: &ClusterStatus) -> Result<(), Failure> {
         let count = shard_count - shards_with_leader;
         problems.push(format!("{count} of {shard_count} shards have no leader"));
     }
-    for keyspace in status.keyspaces.iter().filter(|keyspace| keyspace.id.is_some()) {
+    let (databases, others): (Vec<_>, Vec<_>) =
+        status.keyspaces.iter().partition(|keyspace| keyspace.is_database());
+    let leaderless = databases.iter().filter(|database| database.shards_without_leader() != 0);
+    if let names @ [_, ..] = &Vec::from_iter(leaderless.map(|database| &*database.name))[..] {
+        problems.push(format!(
+            "{} Redis databases have no leader ({})",
+            names.len(),
+            abridged(names)
+        ));
+    }
+    for keyspace in others.into_iter().filter(|keyspace| keyspace.id.is_some()) {
         let (Keyspace { name, shards, .. }, count) = (keyspace, keyspace.shards_without_leader());
         if count != 0 {
             problems.push(format!("{count} of {shards} shards of `{name}` have no leader"));
@@ -462,7 +472,7 @@ fn write_upgrade(text: &mut String, status: &ClusterStatus) {
     }
 }
 
-/// Appends a table of the keyspaces, with the totals of the reachable nodes.
+/// Appends a table of the keyspaces, with the totals of the reachable nodes. It omits empty databases.
 fn write_keyspaces(text: &mut String, status: &ClusterStatus) {
     if status.keyspaces.is_empty() {
         return;
@@ -479,6 +489,9 @@ fn write_keyspaces(text: &mut String, status: &ClusterStatus) {
     for keyspace in &status.keyspaces {
         let nodes = status.nodes.iter().filter_map(|node| node.details.as_ref());
         let usage = nodes.flat_map(|node| &node.keyspaces).filter(|it| it.name == keyspace.name);
+        if keyspace.is_database() && usage.clone().all(|it| it.keys == 0) {
+            continue;
+        }
         let with_leader = match keyspace.is(Mode::MultiMaster) {
             true => "-".to_owned(),
             false => format!("{} of {}", keyspace.shards_with_leader, keyspace.shards),

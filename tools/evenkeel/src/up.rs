@@ -105,9 +105,11 @@ fn plan(arguments: &UpArguments, cluster_dir: &ClusterDir) -> Result<Vec<NodePla
     let invalid = |error: ConfigError| {
         Failure::new(Exit::Usage, "cannot configure the nodes").because(&error)
     };
-    let chosen = user_settings(&arguments.settings).map_err(invalid)?;
-    let [http, thrift] = choices(&chosen).map_err(invalid)?;
-    let addresses = ports::choose(arguments.port, arguments.nodes, http, thrift)?;
+    let redis_port = arguments.redis_port.map(|port| format!("listen.redis=127.0.0.1:{port}"));
+    let flags = [&arguments.settings, redis_port.as_slice()].concat();
+    let chosen = user_settings(&flags).map_err(invalid)?;
+    let choices = choices(&chosen, arguments).map_err(invalid)?;
+    let addresses = ports::choose(arguments.port, arguments.nodes, choices)?;
     let members = addresses.iter().zip(1..).map(|(it, number)| (format!("node-{number}"), *it));
     let nodes: Vec<String> = members
         .clone()
@@ -119,7 +121,7 @@ fn plan(arguments: &UpArguments, cluster_dir: &ClusterDir) -> Result<Vec<NodePla
         Mode::Proxy => "proxy",
         Mode::Redirect => "redirect",
     };
-    let plans = members.map(|(name, Addresses { client, peer, http, thrift })| {
+    let plans = members.map(|(name, Addresses { client, peer, http, thrift, redis })| {
         let mut own = vec![
             format!("node.name={name}"),
             format!("node.dir={}", cluster_dir.node_dir(&name).join("data").display()),
@@ -139,6 +141,7 @@ fn plan(arguments: &UpArguments, cluster_dir: &ClusterDir) -> Result<Vec<NodePla
         own.push("listen.skip_busy=true".to_owned());
         own.extend(http.map(|address| format!("listen.http={address}")));
         own.extend(thrift.map(|address| format!("listen.thrift={address}")));
+        own.extend(redis.map(|address| format!("listen.redis={address}")));
         let settings = [chosen.clone(), parse(&own)?].concat();
         let text = format!("{CONFIG_HEADER}{}", config::render(None, &settings)?);
         Ok(NodePlan { name, client, config: Config::load(None, &settings)?, text })
@@ -167,13 +170,20 @@ fn refuse_own_keys(flags: &[String], own: &[String]) -> Result<(), ConfigError> 
     }
 }
 
-/// Returns what `settings` say about `listen.http` and `listen.thrift`.
-fn choices(settings: &[Override]) -> Result<[Choice; 2], ConfigError> {
-    let listen = Config::merge(None, settings)?.listen;
-    let listeners = [("listen.http", listen.http), ("listen.thrift", listen.thrift)];
+/// Returns what `settings` say about the optional listeners.
+fn choices(settings: &[Override], arguments: &UpArguments) -> Result<[Choice; 3], ConfigError> {
+    let config @ Config { listen, .. } = &Config::merge(None, settings)?;
+    let initial = arguments.keyspace.as_ref().unwrap_or(&listen.resp_keyspace);
+    let suits_redis = arguments.mode == Mode::Proxy && !config.is_local(initial);
+    let listeners = [
+        ("listen.http", listen.http),
+        ("listen.thrift", listen.thrift),
+        ("listen.redis", listen.redis),
+    ];
     Ok(listeners.map(|(key, address)| match address {
         Some(address) => Choice::From(address),
         None if settings.iter().any(|setting| setting.key() == key) => Choice::Off,
+        None if key == "listen.redis" && !suits_redis => Choice::Off,
         None => Choice::Automatic,
     }))
 }

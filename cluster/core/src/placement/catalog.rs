@@ -27,6 +27,7 @@ pub use self::ranges::{
     SPLIT_SIZE_MIN,
 };
 pub use self::rebalancing::Rebalancing;
+use self::redis_port::{RedisState, VERSION_REDIS_PORT};
 use super::slots::SLOT_COUNT;
 use super::{MapError, NAME_SIZE_MAX, NodeInfo, PlacementMap, VOTER_COUNT_MAX};
 use crate::consensus::{Configuration, ReplicaId};
@@ -41,6 +42,8 @@ pub mod plan;
 mod profile;
 mod ranges;
 mod rebalancing;
+#[doc(hidden)]
+pub mod redis_port;
 #[cfg(test)]
 mod tests;
 
@@ -153,6 +156,7 @@ pub struct Catalog {
     /// By the name of a member.
     profiles: BTreeMap<String, NodeProfile>,
     rebalancing: Rebalancing,
+    redis_state: RedisState,
     /// The members that should vote on the map, sorted. Empty if all should.
     pub(super) voters: Vec<ReplicaId>,
     /// During a change of `voters`, those before it, sorted. Empty otherwise.
@@ -241,6 +245,7 @@ impl Default for Catalog {
             keyspaces: Vec::new(),
             profiles: BTreeMap::new(),
             rebalancing: Rebalancing::default(),
+            redis_state: RedisState::default(),
             voters: Vec::new(),
             previous_voters: Vec::new(),
         }
@@ -387,6 +392,9 @@ impl Catalog {
             profile.validate()?;
         }
         self.rebalancing.validate(map)?;
+        if self.version < VERSION_REDIS_PORT && self.redis_state != RedisState::default() {
+            return Err(CatalogError::VersionTooLow { needed: VERSION_REDIS_PORT }.into());
+        }
         for voters in [&self.voters, &self.previous_voters] {
             if !voters.is_empty() && self.version < VERSION_LEARNERS {
                 return Err(CatalogError::VersionTooLow { needed: VERSION_LEARNERS }.into());

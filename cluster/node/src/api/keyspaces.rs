@@ -1,6 +1,8 @@
 //! The types with which an operator lists, creates, alters and drops keyspaces.
 
 use bytes::Bytes;
+#[doc(hidden)]
+pub use evenkeel_core::placement::catalog::redis_port;
 pub use evenkeel_core::placement::catalog::{
     Acks, CatalogError, KeyspaceOptions, Mode, Partitioner, SHARED_NAME, VERSION_SUPPORTED,
     check_name, printable,
@@ -124,6 +126,19 @@ pub struct KeyspaceShard {
 }
 
 impl KeyspaceInfo {
+    /// Returns whether this is one of databases 1 to 15 of `listen.redis`, without keys on this node.
+    #[doc(hidden)]
+    pub fn is_unused_database(&self) -> bool {
+        self.status.keys == 0 && redis_port::is_database(&self.name, self.number)
+    }
+
+    /// Adds up the memory budgets. That of a database counts once it has keys.
+    #[doc(hidden)]
+    pub fn total_budget(keyspaces: &[KeyspaceInfo]) -> u64 {
+        let used = keyspaces.iter().filter(|keyspace| !keyspace.is_unused_database());
+        used.map(|keyspace| keyspace.status.bytes_max).fold(0, u64::saturating_add)
+    }
+
     /// Describes a keyspace that has the name of `status`, one copy, no shards and no default TTL.
     pub fn new(number: u8, mode: Mode, status: KeyspaceStatus) -> KeyspaceInfo {
         KeyspaceInfo {

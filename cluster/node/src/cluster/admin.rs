@@ -32,6 +32,7 @@ use crate::transport::Peers;
 mod keyspaces;
 mod nodes;
 mod rebalancer;
+mod redis_port;
 mod system;
 mod version;
 

@@ -318,6 +318,13 @@ impl Placement {
         (!address.ip().is_unspecified()).then_some(address)
     }
 
+    /// Returns the reply that redirects a client to a node, if its client address is known.
+    pub(crate) fn moved(&self, slot: u16, to: ReplicaId) -> Option<Reply> {
+        let address = self.client_address(to)?;
+        // No brackets around an IPv6 address: clients split at the last colon.
+        Some(ErrorKind::Moved.reply(format_args!("{slot} {}:{}", address.ip(), address.port())))
+    }
+
     /// Returns whether the map lists this node as a voter of a group. Every member counts for the placement group,
     /// which it follows at least as a learner.
     pub(crate) fn is_voter(&self, number: u32) -> bool {

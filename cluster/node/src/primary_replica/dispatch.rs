@@ -12,6 +12,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
 use evenkeel_runtime as runtime;
@@ -267,9 +268,12 @@ impl PrimaryReplica {
     /// Returns the `MOVED` reply for a call, if clients are redirected to its primary.
     fn moved(&self, call: &Call, order: &PipelineOrder) -> Option<Reply> {
         let slot = call.slot.filter(|_| self.redirects() && !order.never_redirects())?;
-        let address = self.placement.client_address(self.route(call.shard, now())?.primary.node)?;
-        // No brackets around an IPv6 address: clients split at the last colon.
-        Some(ErrorKind::Moved.reply(format_args!("{slot} {}:{}", address.ip(), address.port())))
+        self.placement.moved(slot, self.route(call.shard, now())?.primary.node)
+    }
+
+    /// Returns the primary of a hash slot, if it is another node and reachable.
+    pub(crate) fn remote_primary(&self, id: KeyspaceId, slot: u16) -> Option<ReplicaId> {
+        Some(self.route(self.keyspace(id)?.shard_of(slot), now())?.primary.node)
     }
 }
 

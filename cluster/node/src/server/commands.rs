@@ -16,6 +16,7 @@ use crate::api::{Execution, Hint, VALUE_SIZE_MAX, Watched};
 use crate::cache::{LocalCache, salt_token};
 use crate::command::registry::{self, DataCommand, Registered};
 use crate::command::{Invocation, unknown_keyspace};
+use crate::config::ClusterMode;
 use crate::multi_master::needs_consensus;
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
@@ -173,6 +174,21 @@ impl Node {
             Some(Route::MultiMaster(_)) => Execution::Done(needs_consensus("a transaction")),
             None => Execution::Done(unknown_keyspace(keyspace.into())),
         }
+    }
+
+    /// In redirect mode, returns `MOVED` if another node is known to lead the key's shard.
+    #[doc(hidden)]
+    pub fn redirect(&self, keyspace: u8, key: &[u8]) -> Option<Reply> {
+        let slot =
+            (self.context.config().mode == ClusterMode::Redirect).then(|| slots::slot(key))?;
+        let leader = match self.placement.route(keyspace)? {
+            Route::Consensus(shards) if !shards.are_ranges() => {
+                self.leader_reports.leader_of(shards.group_of(slot))
+            }
+            Route::PrimaryReplica(id) => self.primary_replica.remote_primary(id, slot),
+            _ => None,
+        };
+        self.placement.moved(slot, leader.filter(|leader| !self.context.is_self(*leader))?)
     }
 
     /// Returns the version of each key for `WATCH`, or the error reply.

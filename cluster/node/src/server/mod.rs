@@ -41,6 +41,7 @@ mod keyspaces;
 mod multi_master;
 mod pubsub;
 mod readiness;
+mod redis_port;
 mod scripts;
 mod startup;
 mod status;

@@ -6,6 +6,7 @@ import { field, input, select } from "../components/fields.js";
 import { keyDetail } from "../components/key-detail.js";
 import { createKey } from "../components/key-forms.js";
 import { KeyList } from "../components/key-list.js";
+import { keyspaceOptions } from "../components/keyspace-options.js";
 import { live } from "../components/live.js";
 import { button, createButton, empty, pageHeader } from "../components/widgets.js";
 import { request } from "../lib/api.js";
@@ -57,10 +58,7 @@ export function keysPage(signal, initial) {
   const load = () => request("GET", "/keyspaces", { signal });
   const region = live(signal, load, (/** @type {{keyspaces: Keyspace[]}} */ body) => {
     keyspaces = body.keyspaces.filter((keyspace) => allowsBrowsing(keyspace.name));
-    patch(
-      chooser,
-      keyspaces.map(({ name }) => h("option", { value: name, "data-key": name }, name)),
-    );
+    patch(chooser, keyspaceOptions(keyspaces));
     show();
     return null;
   });

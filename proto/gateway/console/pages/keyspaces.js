@@ -5,7 +5,15 @@
 import { alterKeyspace, createKeyspace, dropKeyspace } from "../components/keyspace-forms.js";
 import { live } from "../components/live.js";
 import { table } from "../components/table.js";
-import { badge, createButton, empty, pageHeader, rowButton, usage } from "../components/widgets.js";
+import {
+  badge,
+  button,
+  createButton,
+  empty,
+  pageHeader,
+  rowButton,
+  usage,
+} from "../components/widgets.js";
 import { request } from "../lib/api.js";
 import { h } from "../lib/dom.js";
 import { NONE, duration, integer, size } from "../lib/format.js";
@@ -22,11 +30,23 @@ export function keyspacesPage(signal, route) {
   const chosen = route.query.get("ranges");
   if (chosen && allows("admin", chosen)) return rangesPage(signal, chosen);
   const load = () => request("GET", "/keyspaces", { signal });
+  let showsAll = false;
+  const toggle = button("Show all Redis databases", () => {
+    showsAll = !showsAll;
+    toggle.textContent = showsAll ? "Show fewer Redis databases" : "Show all Redis databases";
+    region.redraw();
+  });
+  toggle.hidden = true;
   /** @type {Region} */
-  const region = live(signal, load, (body) => keyspaceTable(body.keyspaces, region.refresh));
+  const region = live(signal, load, (/** @type {{keyspaces: Keyspace[]}} */ { keyspaces }) => {
+    const used = keyspaces.filter((keyspace) => !keyspace.redis_database || keyspace.node_keys > 0);
+    toggle.hidden = used.length === keyspaces.length || used.length === 0;
+    return keyspaceTable(showsAll || toggle.hidden ? keyspaces : used, region.refresh);
+  });
   const header = pageHeader(
     "Keyspaces",
     "Each keyspace has its own replication mode and memory budget. Keys and memory are those of this node.",
+    toggle,
     allows("admin") && createButton("Create keyspace", () => createKeyspace().then(region.refresh)),
   );
   return {
@@ -85,11 +105,12 @@ function keyspaceTable(keyspaces, refresh) {
 }
 
 /** @param {Keyspace} keyspace */
-function nameCell({ name, number }) {
+function nameCell({ name, number, redis_database: isDatabase }) {
   const title = allowsBrowsing(name)
     ? h("a", { href: link("keys", { keyspace: name }) }, name)
     : name;
-  return [h("strong", {}, title), h("div", { class: "muted detail" }, `Database ${number}`)];
+  const detail = isDatabase ? `Redis database ${name.split("-").at(-1)}` : `Number ${number}`;
+  return [h("strong", {}, title), h("div", { class: "muted detail" }, detail)];
 }
 
 /** @param {Keyspace} keyspace */

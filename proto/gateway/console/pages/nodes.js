@@ -3,6 +3,7 @@
 /** @import { Keyspace, Member, Route, View } from "../types.js" */
 /** @import { NodeSample } from "../lib/history.js" */
 import { field, select } from "../components/fields.js";
+import { keyspaceOptions } from "../components/keyspace-options.js";
 import { live, retryNotice } from "../components/live.js";
 import { addNode, drain, rebalance, removeNode } from "../components/node-actions.js";
 import { rebalancerCard } from "../components/rebalancer.js";
@@ -159,10 +160,7 @@ function shardsCard(signal, initial) {
   const show = () => {
     const name = route.query.get("keyspace") ?? "default";
     const keyspace = keyspaces.find((it) => it.name === name);
-    patch(
-      chooser,
-      keyspaces.map((it) => h("option", { value: it.name }, it.name)),
-    );
+    patch(chooser, keyspaceOptions(keyspaces));
     chooser.value = name;
     if (keyspace && shown === name) return;
     stop.abort();

@@ -3,6 +3,7 @@
 use std::str::FromStr;
 
 use bytes::Bytes;
+use evenkeel_node::api::redis_port::is_database;
 use evenkeel_node::api::{KeyspaceChange, KeyspaceInfo, KeyspaceOptions, RangeInfo};
 use evenkeel_node::node::Node;
 use serde::{Deserialize, Serialize};
@@ -23,6 +24,8 @@ pub(crate) struct Keyspace {
     pub(crate) number: u8,
     /// True for `default` and `cache`, which cannot be altered or dropped.
     pub(crate) built_in: bool,
+    /// True for a keyspace that the nodes have created as one of databases 1 to 15 of the Redis port.
+    pub(crate) redis_database: bool,
     /// `paxos`, `raft`, `primary-replica`, `multi-master` or `local`.
     pub(crate) replication: &'static str,
     /// The number of copies of each shard.
@@ -254,6 +257,7 @@ fn describe(info: &KeyspaceInfo) -> Keyspace {
         name: info.name.clone(),
         number: info.number,
         built_in: info.id.is_none(),
+        redis_database: is_database(&info.name, info.number),
         replication: info.mode.name(),
         replicas: info.replicas,
         shards: info.shards.len(),
@@ -279,8 +283,10 @@ pub(crate) fn check_budget<S: Service>(
 ) -> std::result::Result<(), String> {
     let (keyspaces, limit) = (shared.service.keyspaces(), shared.run.memory_limit());
     let old = keyspaces.iter().find(|it| it.name == name).map_or(0, |it| it.status.bytes_max);
+    let is_uncounted = keyspaces.iter().any(|it| it.name == name && it.is_unused_database());
+    let uncounted = if is_uncounted { old } else { 0 };
     let added = options.memory_bytes_max.unwrap_or(0).saturating_sub(old);
-    let total = crate::commands::info::sum(&keyspaces, |it| it.bytes_max).saturating_add(added);
+    let total = KeyspaceInfo::total_budget(&keyspaces).saturating_add(added + uncounted);
     let is_admin =
         shared.security.allows(&*shared.service, login, Access::Cluster(Permission::Admin));
     if is_admin || added == 0 || limit == 0 || total <= limit {

@@ -46,7 +46,7 @@ fn list_line_has_the_fields_that_clients_parse() {
     client.name.replace("worker".to_owned());
     client.last_command.set("get");
     client.keyspace.set(Some(1));
-    let line = client.line(61_000_000);
+    let line = client.line(61_000_000, client.keyspace.get());
     let fields: BTreeMap<&str, &str> =
         line.split(' ').map(|field| field.split_once('=').expect("name=value")).collect();
     assert_eq!(fields["id"], "7");
@@ -57,7 +57,7 @@ fn list_line_has_the_fields_that_clients_parse() {
     assert_eq!(fields["cmd"], "get");
 
     client.queued_count.set(Some(2));
-    assert!(client.line(0).contains(" flags=x "));
+    assert!(client.line(0, client.keyspace.get()).contains(" flags=x "));
 }
 
 #[test]

@@ -8,6 +8,7 @@ use evenkeel_node::command::BlockingPop;
 use evenkeel_node::command::registry::{DataCommand, Registered};
 use evenkeel_node::node::Node;
 use evenkeel_node::pubsub::Waiter;
+use evenkeel_node::requests::unknown_keyspace;
 use evenkeel_runtime::{sleep, timeout};
 use evenkeel_wire::command::{CommandError, OwnedCommand};
 use evenkeel_wire::error::ErrorKind;
@@ -57,6 +58,13 @@ pub(super) fn start<S: Service>(
                 .map(|it| Reply::Error(error_text(&it)))
         };
         let reply = node.pop_blocking(keyspace, &pop, &order, &waiter, &refusal).await;
+        // That error has the keyspace's number, which means nothing on this port.
+        if client.is_on_redis_port()
+            && reply.is_error()
+            && reply == unknown_keyspace(keyspace.into())
+        {
+            return Reply::error("ERR the keyspace has been dropped");
+        }
         if is_resp3 { row.reply_for_resp3(reply) } else { reply }
     });
     (&mut reply).now_or_never().map_or_else(

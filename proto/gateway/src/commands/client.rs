@@ -18,15 +18,18 @@ pub(super) fn execute<S: Service>(
     command: &ClientCommand<'_>,
 ) -> Outcome {
     let client = ctx.client;
+    let database = |of: &Client| ctx.shared.database_number(client, of.keyspace.get()?);
     match command {
         ClientCommand::Id => Outcome::Reply(Reply::Integer(client.id as i64)),
-        ClientCommand::Info => Outcome::Reply(text(client.line(clock::monotonic_us()) + "\n")),
+        ClientCommand::Info => {
+            Outcome::Reply(text(client.line(clock::monotonic_us(), database(client)) + "\n"))
+        }
         ClientCommand::List => {
             let now_us = clock::monotonic_us();
             let (mut lines, has_type) = (String::new(), type_filter(ctx));
             ctx.shared.clients.for_each(|client| {
                 if has_type(client) {
-                    lines.push_str(&client.line(now_us));
+                    lines.push_str(&client.line(now_us, database(client)));
                     lines.push('\n');
                 }
             });

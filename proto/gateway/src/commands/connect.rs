@@ -1,7 +1,9 @@
 //! Commands that set up a connection: `HELLO`, `AUTH`, `SELECT` and `RESET`.
 
+use std::net::SocketAddr;
 use std::rc::Rc;
 
+use evenkeel_node::api::redis_port::DATABASE_COUNT;
 use evenkeel_node::requests::unknown_keyspace;
 use evenkeel_wire::command::Hello;
 use evenkeel_wire::reply::{Protocol, Reply};
@@ -83,19 +85,46 @@ fn log_in<S: Service>(
 fn enter_initial_keyspace<S: Service>(ctx: &mut CommandContext<'_, S>) {
     let of_user = ctx.client.identity.login().and_then(|login| {
         let name = login.principal.keyspace.clone()?;
-        Some(Rc::new(InitialKeyspace { name, user: Some(login.principal.name.clone()) }))
+        Some(Rc::new(InitialKeyspace {
+            name,
+            user: Some(login.principal.name.clone()),
+            database: 0,
+        }))
     });
     let initial = of_user.or_else(|| ctx.shared.initial_keyspace.borrow().clone());
-    ctx.session.start_in(initial, &*ctx.shared.service);
+    if !ctx.client.is_on_redis_port() {
+        return ctx.session.start_in(initial, &*ctx.shared.service);
+    }
+    let first = initial.unwrap_or_default();
+    if let Some(database) = ctx.session.database() {
+        ctx.session.select_database(&first, database, &*ctx.shared.service);
+    }
+    ctx.client.first_database.replace(Some(first));
 }
 
 pub(super) fn select<S: Service>(ctx: &mut CommandContext<'_, S>, index: i64) -> Outcome {
-    match u8::try_from(index) {
-        Ok(number) if ctx.shared.service.has_keyspace(number) => {
-            ctx.session.select(number);
-            Outcome::Reply(Reply::OK)
+    let (service, first) = (&*ctx.shared.service, ctx.client.first_database.borrow());
+    match (u8::try_from(index), first.as_deref()) {
+        (Ok(database @ ..DATABASE_COUNT), Some(first)) => {
+            ctx.session.select_database(first, database, service)
         }
-        Ok(_) | Err(_) => Outcome::Reply(unknown_keyspace(index)),
+        (_, Some(_)) => return Outcome::error("ERR DB index is out of range"),
+        (Ok(number), None) if service.has_keyspace(number) => ctx.session.select(number),
+        (_, None) => return Outcome::Reply(unknown_database(index, ctx.shared.redis_listen.get())),
+    }
+    Outcome::Reply(Reply::OK)
+}
+
+fn unknown_database(index: i64, redis_listen: Option<SocketAddr>) -> Reply {
+    let port = match redis_listen {
+        Some(address) => format!("connect to port {} (`listen.redis`)", address.port()),
+        None => "open the port `listen.redis` in proxy mode".to_owned(),
+    };
+    match unknown_keyspace(index) {
+        Reply::Error(text) => {
+            Reply::error(format!("{text}; for databases 0 to 15 as in Redis, {port}"))
+        }
+        other => other,
     }
 }
 

@@ -3,7 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_node::api::{Execution, Watched};
+use evenkeel_node::api::{Execution, PendingReply, Watched};
 use evenkeel_node::command::registry::{self, DataCommand};
 use evenkeel_node::command::script::ScriptReply;
 use evenkeel_runtime::spawn;
@@ -34,6 +34,8 @@ enum Part {
     Data(Option<&'static DataCommand>),
     Script,
     Local(Reply),
+    /// A command of the gateway that involves other nodes. It runs after the commit.
+    Deferred(PendingReply),
     Publication(Publication),
 }
 
@@ -50,6 +52,10 @@ impl Exec {
 
     pub(super) fn add_reply(&mut self, reply: Reply) {
         self.parts.push(Part::Local(reply));
+    }
+
+    pub(super) fn add_deferred(&mut self, reply: PendingReply) {
+        self.parts.push(Part::Deferred(reply));
     }
 
     pub(super) fn add_publication(&mut self, publication: Publication) {
@@ -87,17 +93,18 @@ impl Exec {
         } else {
             service.transaction(keyspace, data, &watched, &ctx.session.order)
         };
-        let may_publish =
-            parts.iter().any(|part| matches!(part, Part::Script | Part::Publication(_)));
+        let continues = parts
+            .iter()
+            .any(|part| matches!(part, Part::Script | Part::Publication(_) | Part::Deferred(_)));
         let (shared, client) = (Rc::clone(ctx.shared), Rc::clone(ctx.client));
         let is_done = matches!(execution, Execution::Done(_));
         let reply = async move { assemble(&shared, &client, parts, execution.reply().await).await };
-        if may_publish {
+        if continues {
             // The messages of a committed transaction are sent even if its client disconnects.
             let task = spawn(reply).map(|it| it.unwrap_or_else(|| ErrorKind::Stopping.reply("")));
             Outcome::Pending { reply: Box::pin(task), reply_size }
         } else if is_done {
-            Outcome::Reply(reply.now_or_never().expect("only a publication waits"))
+            Outcome::Reply(reply.now_or_never().expect("no other part waits"))
         } else {
             Outcome::Pending { reply: Box::pin(reply), reply_size }
         }
@@ -119,6 +126,7 @@ async fn assemble<S: Service>(
     };
     for part in parts {
         match part {
+            Part::Deferred(reply) => assembled.push(reply.await),
             Part::Local(reply) => assembled.push(reply),
             Part::Publication(publication) => assembled.extend(publish(publication).await),
             Part::Data(None) => assembled.extend(replies.next()),

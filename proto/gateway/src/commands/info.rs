@@ -17,7 +17,7 @@ use crate::metrics::Metrics;
 use crate::process::Usage;
 use crate::push::PushFigures;
 use crate::telemetry::figure::{Figure, KeyspaceSource, Source};
-use crate::telemetry::table::SECTIONS;
+use crate::telemetry::table::{SECTIONS, Section};
 
 /// The version of Redis whose command set and reply shapes this server follows.
 /// redis-py refuses client-side caching below 7.4.
@@ -29,6 +29,8 @@ pub(crate) const EVENKEEL_VERSION: &str = env!("CARGO_PKG_VERSION");
 pub(crate) struct InfoData<'a> {
     pub(crate) status: &'a NodeStatus,
     pub(crate) keyspaces: &'a [KeyspaceInfo],
+    /// The eviction policy under its Redis name.
+    pub(crate) policy_name: &'a str,
     pub(crate) cluster_version: u32,
     pub(crate) multi_master: &'a MultiMasterStatus,
     pub(crate) topology: &'a Topology,
@@ -117,20 +119,26 @@ pub(crate) fn info<'a>(
     data: &InfoData<'_>,
     wanted: impl Iterator<Item = &'a [u8]> + Clone,
 ) -> String {
+    let mut text = Text(String::with_capacity(4096));
+    for section in selected(wanted) {
+        text.heading(section.name);
+        section.figures().for_each(|figure| text.figure(figure, data));
+    }
+    text.0
+}
+
+pub(super) fn selected<'a>(
+    wanted: impl Iterator<Item = &'a [u8]> + Clone,
+) -> impl Iterator<Item = &'static Section> {
     let use_defaults = wanted.clone().next().is_none()
         || wanted.clone().any(|name| name.eq_ignore_ascii_case(b"default"));
     let all = wanted
         .clone()
         .any(|name| name.eq_ignore_ascii_case(b"all") || name.eq_ignore_ascii_case(b"everything"));
-    let mut text = Text(String::with_capacity(4096));
-    for section in SECTIONS {
+    SECTIONS.iter().filter(move |section| {
         let named = wanted.clone().any(|word| word.eq_ignore_ascii_case(section.name.as_bytes()));
-        if all || named || (use_defaults && section.is_default) {
-            text.heading(section.name);
-            section.figures().for_each(|figure| text.figure(figure, data));
-        }
-    }
-    text.0
+        all || named || (use_defaults && section.is_default)
+    })
 }
 
 /// Builds lines of the form `name:value`.

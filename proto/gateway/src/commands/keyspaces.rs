@@ -27,6 +27,8 @@ const USAGE: &[&str] = &[
     "    Returns a keyspace's settings and the nodes of each of its shards.",
     "CREATE <name> REPLICATION paxos|raft|primary-replica|multi-master|local [<option> <value> ...]",
     "    Creates a keyspace.",
+    "CREATE-DATABASES <name>",
+    "    Creates <name>-1 to <name>-15, the other databases of clients that start in <name>.",
     "ALTER <name> <option> <value> [<option> <value> ...]",
     "    Changes REPLICAS, MEMORY-MAX, DEFAULT-TTL-MS, ACKS, CONSISTENCY or SPLIT-SIZE.",
     "DROP <name>",
@@ -69,6 +71,7 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
         .grouped(),
         row("evenkeel|keyspace|alter", its_admin),
         row("evenkeel|keyspace|create", rules::admin),
+        row("evenkeel|keyspace|create-databases", rules::admin),
         row("evenkeel|keyspace|drop", its_admin),
         row("evenkeel|keyspace|help", rules::any_user),
         // It filters its reply.
@@ -96,7 +99,10 @@ fn select<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     let name = words(ctx.arguments).pop().filter(|it| evenkeel_node::api::check_name(it).is_ok());
     let Some(name) = name else { return Outcome::error(error.to_string()) };
     match ctx.shared.service.keyspace_number(&name) {
-        Some(number) => connect::select(ctx, number.into()),
+        Some(number) => {
+            ctx.session.select(number);
+            Outcome::Reply(Reply::OK)
+        }
         None => Outcome::error(format!("{error}, and {}", unknown_name(&name))),
     }
 }
@@ -128,6 +134,7 @@ fn subcommand<S: Service>(
             )?;
             change(service, KeyspaceChange::Create { name: name.clone(), mode, options })
         }
+        ("CREATE-DATABASES", [name]) => create_databases(service, name)?,
         ("ALTER", [name, rest @ ..]) if !rest.is_empty() => alter(ctx, name, rest)?,
         ("DROP", [name]) => change(service, KeyspaceChange::Drop { name: name.clone() }),
         ("RENEW-VERSIONS", []) => change(service, KeyspaceChange::RenewVersions),
@@ -164,6 +171,14 @@ fn subcommand<S: Service>(
             );
         }
     })
+}
+
+fn create_databases<S: Service>(service: &Rc<S>, name: &str) -> Result<Outcome, String> {
+    let (node, first) =
+        (service.node().ok_or("this server has no databases")?, find(&**service, name)?);
+    Ok(Outcome::pending(async move {
+        node.create_databases(&first).await.map_or_else(Reply::from, |()| Reply::OK)
+    }))
 }
 
 fn snapshot_all<S: Service>(service: &Rc<S>, name: &str) -> Result<Outcome, String> {

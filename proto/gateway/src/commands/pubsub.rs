@@ -117,6 +117,7 @@ fn subscribe<S: Service>(ctx: &CommandContext<'_, S>, kind: Kind) -> Result<Outc
         ctx.shared.push.channels.borrow_mut().add(ctx.client, kind, name);
         confirm(ctx, kind, verb, Reply::bulk(name));
     }
+    ctx.shared.update_change_subscription();
     Ok(Outcome::hold(async move { broker.wait_for_peers().await }))
 }
 

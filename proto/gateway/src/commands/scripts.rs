@@ -1,25 +1,35 @@
 //! `EVAL`, `EVALSHA`, their read-only forms, and `SCRIPT`. A script runs as a transaction.
 
+use std::cell::RefMut;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use bytes::Bytes;
+use evenkeel_node::api::redis_port::VERSION_REDIS_PORT;
 use evenkeel_node::command::script::{self, Source};
+use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{CommandError, OwnedCommand};
+use evenkeel_wire::error::RequestError;
 use evenkeel_wire::limits::KEY_SIZE_MAX;
 use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::{FLAG_READONLY, Spec};
 
+use self::cache::Origin;
 pub(crate) use self::cache::ScriptCache;
 use super::exec::Exec;
 use super::{CommandContext, Outcome, container, extras};
+use crate::clients::Client;
 use crate::registry::{Order, Row, Run};
 use crate::security::Access;
 use crate::security::resp::script_rights;
 use crate::security::rules::admin;
 use crate::service::Service;
+use crate::shared::Shared;
 
 mod cache;
+mod store;
 
 pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
     let spec =
@@ -38,10 +48,11 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
         eval("evalsha_ro", FLAG_READONLY, "Runs a cached script that may not write.", |ctx| {
             start(ctx, by_digest(ctx), true)
         }),
-        Row::new(spec("script|load", 3, "Caches a script on this node."), some_data, load)
+        Row::new(spec("script|load", 3, "Caches a script."), some_data, load).ordered(Order::Alone),
+        Row::new(spec("script|exists", -3, "Tells which scripts are cached."), some_data, exists)
+            .ordered(Order::AfterEarlier),
+        Row::new(spec("script|flush", -2, "Empties the script cache."), admin, flush)
             .ordered(Order::Alone),
-        Row::new(spec("script|exists", -3, "Tells which scripts are cached."), some_data, exists),
-        Row::new(spec("script|flush", -2, "Empties this node's script cache."), admin, flush),
         // No other command runs during a script.
         extras::stub("script|kill", 2, admin, |_| {
             Outcome::error("NOTBUSY No scripts in execution right now.")
@@ -51,19 +62,68 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
     rows
 }
 
+/// Returns the first declared key, if the command runs a script.
+pub(super) fn first_key<'a>(spec: &Spec, arguments: &'a Arguments<'_>) -> Option<&'a [u8]> {
+    let has_keys = spec.name.starts_with("eval") && 0 < parse_integer(arguments.get(2)?)?;
+    arguments.get(3).filter(|_| has_keys)
+}
+
+/// Returns the digests in a command that this node lacks, if the cluster may have them.
+pub(crate) fn missing<S: Service>(
+    shared: &Shared<S>,
+    client: &Client,
+    spec: &Spec,
+    arguments: &Arguments<'_>,
+) -> Option<BTreeSet<Bytes>> {
+    let positions = match spec.name {
+        "evalsha" | "evalsha_ro" => 1..2,
+        "script|exists" => 2..arguments.count(),
+        _ => return None,
+    };
+    sharing_node(shared, client).filter(|_| !shared.security.must_log_in(client))?;
+    let cache = cache(shared);
+    let digests = positions.filter_map(|position| store::parse_digest(arguments.get(position)?));
+    Some(BTreeSet::from_iter(digests.filter(|digest| cache.origin(digest).is_none())))
+        .filter(|set| !set.is_empty())
+}
+
+/// Caches those of the scripts that the cluster has. If it does not answer, the client gets
+/// `NOSCRIPT` and sends the text.
+pub(crate) async fn fetch<S: Service>(shared: &Shared<S>, digests: &BTreeSet<Bytes>) {
+    let Some(node) = shared.service.node() else { return };
+    if let Err(error) =
+        store::find(&node, digests, |source| cache(shared).insert(source, Origin::Cluster)).await
+    {
+        tracing::debug!(%error, "cannot fetch a script");
+    }
+}
+
+/// Returns the node if this client's scripts are shared with the other nodes.
+fn sharing_node<S: Service>(shared: &Shared<S>, client: &Client) -> Option<Rc<Node>> {
+    let node = shared.service.node()?;
+    (client.is_on_redis_port() && VERSION_REDIS_PORT <= node.cluster_version()).then_some(node)
+}
+
+/// Returns the cache, after applying a `SCRIPT FLUSH` that was sent to any node's `listen.redis`.
+fn cache<S: Service>(shared: &Shared<S>) -> RefMut<'_, ScriptCache> {
+    let mut cache = shared.scripts.borrow_mut();
+    cache.set_generation(shared.service.node().as_deref().map_or(0, store::generation));
+    cache
+}
+
 /// The commands of a script are checked when it calls them.
 fn some_data<'a, S>(_: &S, keyspace: u8, _: &'a Arguments<'_>) -> Access<'a> {
     Access::SomeData(keyspace)
 }
 
-fn by_text<S>(ctx: &CommandContext<'_, S>) -> Result<Source, String> {
+fn by_text<S: Service>(ctx: &CommandContext<'_, S>) -> Result<Source, String> {
     let source = Source::new(ctx.arguments.get(1).unwrap_or_default())?;
-    ctx.shared.scripts.borrow_mut().insert(&source, false);
+    cache(ctx.shared).insert(&source, Origin::Eval);
     Ok(source)
 }
 
-fn by_digest<S>(ctx: &CommandContext<'_, S>) -> Result<Source, String> {
-    let found = ctx.shared.scripts.borrow_mut().get(ctx.arguments.get(1).unwrap_or_default());
+fn by_digest<S: Service>(ctx: &CommandContext<'_, S>) -> Result<Source, String> {
+    let found = cache(ctx.shared).get(ctx.arguments.get(1).unwrap_or_default());
     found.ok_or_else(|| "NOSCRIPT No matching script. Please use EVAL.".to_owned())
 }
 
@@ -116,32 +176,72 @@ fn load<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
         Ok(source) => source,
         Err(text) => return Outcome::error(text),
     };
-    let shared = Rc::clone(ctx.shared);
-    let store = move |source: Source| {
-        shared.scripts.borrow_mut().insert(&source, true);
-        Reply::Bulk(source.digest)
-    };
+    let (shared, node) = (Rc::clone(ctx.shared), sharing_node(ctx.shared, ctx.client));
     // `EXEC` cannot wait between its commands, so a syntax error shows when the script runs.
     if ctx.exec.is_some() {
-        return Outcome::Reply(store(source));
+        cache(&shared).insert(&source, Origin::Load);
+        if node.is_none() {
+            return Outcome::Reply(Reply::Bulk(source.digest));
+        }
     }
-    Outcome::pending(async move {
+    ctx.defer(async move {
         script::wait_for_turn().await;
-        script::check_syntax(&source).err().unwrap_or_else(|| store(source))
+        if let Err(error) = script::check_syntax(&source) {
+            return error;
+        }
+        cache(&shared).insert(&source, Origin::Load);
+        let Some(node) = node else { return Reply::Bulk(source.digest) };
+        share(&shared, &node, &source)
+            .await
+            .map_or_else(Reply::from, |()| Reply::Bulk(source.digest))
     })
 }
 
-fn exists<S>(ctx: &mut CommandContext<'_, S>) -> Outcome {
-    let mut cache = ctx.shared.scripts.borrow_mut();
-    let found =
-        ctx.arguments.list(2).iter().map(|it| Reply::Integer(cache.get(it).is_some().into()));
-    Outcome::Reply(Reply::Array(found.collect()))
+/// Stores a cached script for all nodes.
+async fn share<S: Service>(
+    shared: &Shared<S>,
+    node: &Rc<Node>,
+    source: &Source,
+) -> Result<(), RequestError> {
+    match store::add(node, source).await {
+        Ok(()) => cache(shared).insert(source, Origin::Cluster),
+        // With a full disk, the script must still run on this node: it may be one that deletes keys.
+        Err(error) if error.kind().is_out_of_capacity() => (),
+        Err(error) => return Err(error),
+    }
+    Ok(())
 }
 
-fn flush<S>(ctx: &mut CommandContext<'_, S>) -> Outcome {
+/// A client does not load a script that exists, so on `listen.redis` it must exist for all nodes.
+fn exists<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
+    let (mut cache, mut unshared) = (cache(ctx.shared), BTreeMap::new());
+    let found = Reply::Array(Vec::from_iter(ctx.arguments.list(2).iter().map(|digest| {
+        let Some(source) = cache.get(digest) else { return Reply::Integer(0) };
+        if cache.origin(&source.digest) != Some(Origin::Cluster) {
+            unshared.insert(source.digest.clone(), source);
+        }
+        Reply::Integer(1)
+    })));
+    let node = sharing_node(ctx.shared, ctx.client).filter(|_| !unshared.is_empty());
+    let (shared, Some(node)) = (Rc::clone(ctx.shared), node) else { return Outcome::Reply(found) };
+    ctx.defer(async move {
+        for source in unshared.values() {
+            if let Err(error) = share(&shared, &node, source).await {
+                return error.into();
+            }
+        }
+        found
+    })
+}
+
+fn flush<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     let outcome = extras::accept(ctx, &["sync", "async"]);
-    if !matches!(outcome, Outcome::Reply(Reply::Error(_))) {
-        ctx.shared.scripts.take();
+    if matches!(outcome, Outcome::Reply(Reply::Error(_))) {
+        return outcome;
     }
-    outcome
+    ctx.shared.scripts.take();
+    let Some(node) = sharing_node(ctx.shared, ctx.client) else { return outcome };
+    ctx.defer(
+        async move { node.flush_redis_scripts().await.map_or_else(Reply::from, |()| Reply::OK) },
+    )
 }

@@ -15,7 +15,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_node::PlantedBug;
-use evenkeel_node::command::REPLY_SIZE_MAX;
+use evenkeel_node::command::{REPLY_SIZE_MAX, keys};
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{ClientCommand, Command, OwnedCommand};
 use evenkeel_wire::reply::{Protocol, Reply};
@@ -23,7 +23,7 @@ use evenkeel_wire::reply::{Protocol, Reply};
 use super::exec::Exec;
 use super::{CommandContext, Outcome};
 use crate::limits::{Limits, RETAINED_BUFFER_SIZE};
-use crate::registry::Parsed;
+use crate::registry::{Parsed, Row};
 use crate::security::resp::{check_queued, error_text};
 use crate::service::Service;
 use crate::session::{Queued, Session, Transaction, Watches};
@@ -145,6 +145,27 @@ pub(crate) fn queue<S: Service>(
     Outcome::Reply(Reply::QUEUED)
 }
 
+/// Returns `MOVED` for a command that is being queued, if another node must run its transaction. Some
+/// cluster clients look for a redirect only here.
+pub(crate) fn redirect<S: Service>(
+    service: &Rc<S>,
+    session: &mut Session,
+    (row, command): (&Row<S>, &Parsed<'_, S>),
+    arguments: &Arguments<'_>,
+) -> Option<Reply> {
+    let key = match command {
+        Parsed::Table(command) => keys(command).next()?,
+        Parsed::Data(command) => command.keys().next()?.0,
+        Parsed::Local(_) => super::scripts::first_key(&row.spec, arguments)?,
+        Parsed::Invalid(_) => return None,
+    };
+    let transaction = session.transaction.as_mut()?;
+    if !std::mem::replace(&mut transaction.has_key, true) {
+        transaction.redirect = service.node()?.redirect(session.keyspace, key);
+    }
+    transaction.redirect.clone()
+}
+
 fn check_limits(
     transaction: &Transaction,
     size: usize,
@@ -206,6 +227,9 @@ pub(super) fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     }
     if watches.has_failed() {
         return Outcome::error("EXECABORT Transaction discarded because WATCH failed.");
+    }
+    if let Some(moved) = transaction.redirect {
+        return Outcome::Reply(moved);
     }
     if let Err(denial) =
         check_queued(ctx.shared, ctx.client, ctx.session.keyspace, &transaction.commands)

@@ -7,11 +7,12 @@ use evenkeel_node::command::REPLY_SIZE_MAX;
 use evenkeel_runtime::clock;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self, ClientCommand, Command, CommandError, ReplyMode};
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::{Reply, write_error};
 use evenkeel_wire::table::FLAG_NO_MULTI;
 
 use super::Connection;
-use crate::commands::{self, CommandContext, Outcome, transaction};
+use crate::commands::{self, CommandContext, Outcome, redis_port, scripts, transaction};
 use crate::limits::{ARGUMENT_OVERHEAD, Limits, SLOWLOG_ARGUMENT_SIZE_MAX, WATCH_OVERHEAD};
 use crate::registry::{Local, Order, Parsed, Row};
 use crate::replies::{CommandRecord, encode};
@@ -38,7 +39,7 @@ struct Request<'a> {
 
 impl<S: Service> Connection<S> {
     /// Starts a command. Returns false and does nothing if the command must wait until all earlier
-    /// commands have completed.
+    /// commands have completed, or for `Session::missing_scripts`.
     #[inline]
     pub(super) fn start(
         &self,
@@ -49,12 +50,8 @@ impl<S: Service> Connection<S> {
         limits: &Limits,
     ) -> bool {
         let row = self.shared.registry.find(arguments);
-        let order = session.transaction.as_ref().map_or(row.order, |it| it.order);
-        if order != Order::Free || transaction::must_wait(session) || session.is_barrier_pending {
-            if self.replies.borrow().pending_count() > 0 {
-                return false;
-            }
-            session.is_barrier_pending = order == Order::Alone;
+        if !self.may_start(session, row, arguments) {
+            return false;
         }
         let names = &self.shared.command_names;
         let number = row.number;
@@ -81,7 +78,8 @@ impl<S: Service> Connection<S> {
         }
         match &parsed {
             Parsed::Table(Command::Copy { keyspace: Some(other), .. })
-                if *other != i64::from(session.keyspace) =>
+                if Some(*other)
+                    != self.shared.database_number(&self.client, keyspace).map(i64::from) =>
             {
                 let error = CommandError::Other("ERR COPY to another database is not supported");
                 self.run_timed(stopwatch, request, |request| {
@@ -89,7 +87,7 @@ impl<S: Service> Connection<S> {
                 });
             }
             Parsed::Table(command)
-                if commands::is_data(command) && session.transaction.is_none() =>
+                if self.is_for_service(command) && session.transaction.is_none() =>
             {
                 session.is_barrier_pending = matches!(command, Command::FlushAll);
                 // With a slow log threshold of 0, fast commands must be timed individually too.
@@ -107,6 +105,30 @@ impl<S: Service> Connection<S> {
             }),
         }
         true
+    }
+
+    #[inline]
+    fn is_for_service(&self, command: &Command<'_>) -> bool {
+        commands::is_data(command)
+            && !(matches!(command, Command::FlushAll) && self.client.is_on_redis_port())
+    }
+
+    #[inline]
+    fn may_start(&self, session: &mut Session, row: &Row<S>, arguments: &Arguments<'_>) -> bool {
+        let order = session.transaction.as_ref().map_or(row.order, |it| it.order);
+        if order != Order::Free || transaction::must_wait(session) || session.is_barrier_pending {
+            if self.replies.borrow().pending_count() > 0 {
+                return false;
+            }
+            session.is_barrier_pending = order == Order::Alone;
+        }
+        // A command waits for its scripts only once.
+        if row.order == Order::Free || session.missing_scripts.take().is_some() {
+            return true;
+        }
+        session.missing_scripts =
+            scripts::missing(&self.shared, &self.client, &row.spec, arguments);
+        session.missing_scripts.is_none()
     }
 
     /// Records the batch of fast commands. They share one keyspace, because `SELECT` ends a batch.
@@ -129,13 +151,20 @@ impl<S: Service> Connection<S> {
         // This comes first, because no grant can be checked against a missing keyspace.
         if let Some(missing) = session.missing_keyspace()
             && !shared.security.must_log_in(client)
-            && let Some(text) = missing.refusal(command, &row.spec)
+            && let Some(text) =
+                missing.refusal(command, &row.spec, shared.service.cluster_version())
         {
             return Some(text);
         }
         // Admin commands are checked in any case, for the audit log.
         if !shared.security.checks_requests() && command.is_some_and(is_fast) {
             return None;
+        }
+        if client.is_on_redis_port()
+            && !shared.security.must_log_in(client)
+            && let Some(text) = redis_port::refusal(shared, &row.spec)
+        {
+            return Some(text);
         }
         let checked = security::resp::check(
             shared,
@@ -285,7 +314,9 @@ impl<S: Service> Connection<S> {
             Parsed::Data(command) if session.transaction.is_none() => {
                 commands::execute_registered(&mut self.command_context(session, request), *command)
             }
-            Parsed::Table(_) | Parsed::Data(_) => self.queue(session, parsed, request, limits),
+            Parsed::Table(_) | Parsed::Data(_) => {
+                self.queue(session, (row, parsed), request, limits)
+            }
             Parsed::Local(local) => self.run_or_queue(session, (row, local), request, limits),
             Parsed::Invalid(error) => {
                 // `WATCH` without a key is harmless, as in Redis.
@@ -295,7 +326,7 @@ impl<S: Service> Connection<S> {
             }
         };
         let is_rejected = matches!(parsed, Parsed::Local(_) | Parsed::Invalid(_))
-            && matches!(outcome, Outcome::Reply(Reply::Error(_)));
+            && matches!(&outcome, Outcome::Reply(Reply::Error(text)) if ErrorKind::of(text) != ErrorKind::Moved);
         if is_rejected {
             session.record_rejection();
         }
@@ -361,7 +392,7 @@ impl<S: Service> Connection<S> {
         // A stub has no effect, so it is tried now, and its error aborts the transaction.
         match row.is_stub().then(|| run(session)) {
             Some(refusal @ Outcome::Reply(Reply::Error(_))) => refusal,
-            _ => self.queue(session, &Parsed::Local(local), request, limits),
+            _ => self.queue(session, (row, &Parsed::Local(local)), request, limits),
         }
     }
 
@@ -369,10 +400,15 @@ impl<S: Service> Connection<S> {
     fn queue(
         &self,
         session: &mut Session,
-        command: &Parsed<'_, S>,
+        (row, command): (&Row<S>, &Parsed<'_, S>),
         request: &Request<'_>,
         limits: &Limits,
     ) -> Outcome {
+        if let Some(moved) =
+            transaction::redirect(&self.shared.service, session, (row, command), request.arguments)
+        {
+            return Outcome::Reply(moved);
+        }
         let reply_size = command.reply_size(&self.shared.service, session.keyspace);
         let total = self.shared.metrics.query_bytes.get();
         let sizes = (request.size, reply_size);

@@ -55,6 +55,15 @@ impl Channels {
         client.subscriptions.0.borrow_mut()[kind as usize].remove(name)
     }
 
+    /// Returns whether a subscribed channel or pattern starts with `prefix`.
+    pub(super) fn has_prefix(&self, prefix: &'static [u8]) -> bool {
+        let mut nearest = self
+            .by_kind
+            .iter()
+            .filter_map(|names| names.range(Bytes::from_static(prefix)..).next());
+        nearest.any(|(name, _)| name.starts_with(prefix))
+    }
+
     pub(super) fn name_count(&self, kind: Kind) -> usize {
         self.by_kind[kind as usize].len()
     }

@@ -1,11 +1,13 @@
-//! The keyspace that a connection uses until it sends `SELECT`.
+//! The keyspace that a connection uses until it sends `SELECT`, and the databases that follow from it
+//! on `listen.redis`.
 //!
 //! **Invariant.** It is identified by its name. While no keyspace has that name, the commands that
 //! need it are refused, so they reach neither `default` nor a keyspace that has reused its number.
 
 use std::rc::Rc;
 
-use evenkeel_node::api::KEYSPACE_DEFAULT;
+use evenkeel_node::api::redis_port::{VERSION_REDIS_PORT, database_name};
+use evenkeel_node::api::{KEYSPACE_DEFAULT, KEYSPACE_NAMES};
 use evenkeel_wire::command::{ClusterCommand, Command};
 use evenkeel_wire::table::Spec;
 
@@ -19,6 +21,15 @@ pub(crate) struct InitialKeyspace {
     pub(crate) name: String,
     /// The user whose setting this is, or `None` for the listener's.
     pub(crate) user: Option<String>,
+    /// If not 0, `name` is the keyspace of this database and not the one that the setting names.
+    pub(crate) database: u8,
+}
+
+impl Default for InitialKeyspace {
+    fn default() -> InitialKeyspace {
+        let name = KEYSPACE_NAMES[usize::from(KEYSPACE_DEFAULT)].to_owned();
+        InitialKeyspace { name, user: None, database: 0 }
+    }
 }
 
 /// How a connection's keyspace is chosen.
@@ -37,6 +48,29 @@ impl Session {
     /// Applies `SELECT`.
     pub(crate) fn select(&mut self, number: u8) {
         (self.keyspace, self.keyspace_choice) = (number, KeyspaceChoice::Selected);
+    }
+
+    /// Applies `SELECT` on `listen.redis`. The connection leaves its database even if the new one is
+    /// missing, because some clients ignore an error and would then flush the wrong one.
+    pub(crate) fn select_database(
+        &mut self,
+        first: &InitialKeyspace,
+        database: u8,
+        service: &impl Service,
+    ) {
+        let (name, user) = (database_name(&first.name, database), first.user.clone());
+        let keyspace = Rc::new(InitialKeyspace { name, user, database });
+        self.keyspace_choice = KeyspaceChoice::Initial { keyspace, exists: false };
+        self.resolve_keyspace(service);
+    }
+
+    /// Returns the database on `listen.redis`, or `None` if a keyspace was selected by its name.
+    pub(crate) fn database(&self) -> Option<u8> {
+        match &self.keyspace_choice {
+            KeyspaceChoice::Unset => Some(0),
+            KeyspaceChoice::Initial { keyspace, .. } => Some(keyspace.database),
+            KeyspaceChoice::Selected => None,
+        }
     }
 
     /// Moves to `initial`, or else to `default`, unless the client has selected a keyspace.
@@ -87,7 +121,12 @@ impl InitialKeyspace {
     ///
     /// The topology commands still work, because cluster clients hide the text of their errors.
     #[cold]
-    pub(crate) fn refusal(&self, command: Option<&Command<'_>>, spec: &Spec) -> Option<String> {
+    pub(crate) fn refusal(
+        &self,
+        command: Option<&Command<'_>>,
+        spec: &Spec,
+        cluster_version: u32,
+    ) -> Option<String> {
         let needs_keyspace = match command {
             Some(
                 Command::Watch { .. }
@@ -101,6 +140,17 @@ impl InitialKeyspace {
             None => spec.has_keys(),
         };
         needs_keyspace.then(|| {
+            if let InitialKeyspace { name, database: database @ 1.., .. } = self {
+                let first = name.rsplit_once('-').unwrap_or_default().0;
+                let remedy = match cluster_version {
+                    ..VERSION_REDIS_PORT => "cluster upgrade".to_owned(),
+                    _ => format!("keyspace create-databases {first}"),
+                };
+                return format!(
+                    "ERR database {database} needs the keyspace `{name}`, which does not exist yet: \
+                     run `evenkeel {remedy}`"
+                );
+            }
             let setting = match &self.user {
                 Some(user) => format!("evenkeel auth user set {user} --keyspace"),
                 None => "listen.resp_keyspace".to_owned(),

@@ -5,7 +5,7 @@
 
 use std::rc::Rc;
 
-use evenkeel_node::api::KeyspaceStatus;
+use evenkeel_node::api::{KeyspaceInfo, KeyspaceStatus};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
@@ -90,7 +90,7 @@ fn own_stats<S: Service>(shared: &Shared<S>) -> NodeStats {
         latency_p99_us: totals.recent.quantile_us(990),
         keys: sum(|keyspace| keyspace.keys),
         memory_used_bytes: sum(|keyspace| keyspace.bytes_used),
-        memory_max_bytes: sum(|keyspace| keyspace.bytes_max),
+        memory_max_bytes: KeyspaceInfo::total_budget(&keyspaces),
         disk_used_bytes: status.log_bytes + status.cache_disk.map_or(0, |tier| tier.disk_bytes),
         disk_free_bytes: info::log_free_bytes(&status),
         name: status.name,

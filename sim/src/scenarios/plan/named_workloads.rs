@@ -61,10 +61,12 @@ pub enum NamedWorkload {
     Bank,
     /// Jobs pass through lists and sorted sets with blocking pops, and each is delivered once.
     Queues,
+    /// Scripts and settings that one node's `listen.redis` has acknowledged hold on the others.
+    RedisPort,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 21] = [
+    pub(crate) const ALL: [NamedWorkload; 22] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -86,6 +88,7 @@ impl NamedWorkload {
         NamedWorkload::Tracking,
         NamedWorkload::Bank,
         NamedWorkload::Queues,
+        NamedWorkload::RedisPort,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -112,6 +115,7 @@ impl NamedWorkload {
             NamedWorkload::Tracking => "tracking",
             NamedWorkload::Bank => "bank",
             NamedWorkload::Queues => "queues",
+            NamedWorkload::RedisPort => "redis-port",
         }
     }
 
@@ -134,6 +138,7 @@ impl NamedWorkload {
             | NamedWorkload::PubSub
             | NamedWorkload::Tracking
             | NamedWorkload::Queues
+            | NamedWorkload::RedisPort
             | NamedWorkload::Bank => self.name(),
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
@@ -159,6 +164,7 @@ impl NamedWorkload {
             NamedWorkload::Tracking => 1_110..1_116,
             NamedWorkload::Bank => 1_120..1_125,
             NamedWorkload::Queues => 1_130..1_135,
+            NamedWorkload::RedisPort => 1_140..1_141,
             NamedWorkload::Capacity
             | NamedWorkload::Zones
             | NamedWorkload::Rebalancer
@@ -226,6 +232,10 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     let fits_jobs = COMMANDS_BYTES_MIN <= knobs.memory_bytes && knobs.log_size_max == 0;
     if fits_jobs && !knobs.redirect && is_drawn(NamedWorkload::Queues, 2) {
         knobs.enable(NamedWorkload::Queues.entry());
+    }
+    if fits_jobs && !knobs.redirect && 2 < plan.node_count && is_drawn(NamedWorkload::RedisPort, 4)
+    {
+        knobs.enable(NamedWorkload::RedisPort.entry());
     }
     if is_drawn(NamedWorkload::PrimaryReplica, 6) {
         knobs.enable(NamedWorkload::PrimaryReplica.entry());

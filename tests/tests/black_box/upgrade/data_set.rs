@@ -4,7 +4,7 @@
 use super::EXPIRY_MS;
 use crate::backup_keyspaces::ok;
 use crate::cluster::wait_until;
-use crate::resp::{Reply, Resp};
+use crate::resp::{Reply, Resp, words};
 
 /// Enough for a collection of several chunks.
 const ELEMENT_COUNT: usize = 300;
@@ -109,13 +109,4 @@ fn collections() -> Vec<Case> {
         case(&format!("{group}; XACK @stream g 2"), "XPENDING @stream g", "2 1-0 3-0 c 2"),
         case("MULTI; INCR @a; INCR @b; INCR @c; INCR @z; EXEC", "MGET @a @b @c @z", "1 1 1 1"),
     ]
-}
-
-pub(super) fn words(reply: Reply) -> String {
-    match reply {
-        Reply::Array(parts) => Vec::from_iter(parts.into_iter().map(words)).join(" "),
-        Reply::Bulk(text) => String::from_utf8(text).unwrap(),
-        Reply::Integer(number) => number.to_string(),
-        other => format!("{other:?}"),
-    }
 }

@@ -8,9 +8,9 @@ use std::process::Command;
 
 use super::{RELEASES, data_set, expect_exit, old_binary};
 use crate::binary::{Process, TempDir, command_of, evenkeel, signal};
-use crate::cluster::{LONG_REQUEST_TIMEOUT, free_ports};
+use crate::cluster::{LONG_REQUEST_TIMEOUT, free_ports, wait_until};
 use crate::programs::output_of;
-use crate::resp::{Reply, Resp, check};
+use crate::resp::{Reply, Resp, check, words};
 use crate::serve::wait_until_serving;
 use crate::standalone::Standalone;
 
@@ -51,15 +51,21 @@ fn the_data_directory_and_the_backups_of_each_release_open_whole() {
             cli(evenkeel(), &temp.path, &restore);
             check_keys(&target, version);
         }
-        let node = Standalone::start_in(temp, &[]);
+        let redis_port = free_ports(1);
+        let node = Standalone::start_in(temp, &[&format!("listen.redis=127.0.0.1:{redis_port}")]);
         check_keys(&node, version);
         if 2 <= version {
-            let users = data_set::words(node.connect().ask("EVENKEEL AUTH USER LIST"));
+            let users = words(node.connect().ask("EVENKEEL AUTH USER LIST"));
             assert!(users.contains("shop") && users.contains("read-only"), "{users}");
         }
-        check(&mut node.connect(), "SET new 1", "OK");
+        let client = &mut Resp::connect(redis_port).unwrap();
+        ["SET new 1", "SELECT 1"].iter().for_each(|command| check(client, command, "OK"));
+        for command in ["FLUSHDB", "CONFIG SET notify-keyspace-events KEA"] {
+            check(client, command, "run `evenkeel cluster upgrade`");
+        }
         let upgrade = format!("cluster upgrade --address 127.0.0.1:{}", node.resp_port);
         cli(evenkeel(), &node.temp.path, &upgrade);
+        wait_until("the database exists", || client.ask("GET new") == Reply::Null);
         check_keys(&node, version);
     }
 }

@@ -27,10 +27,14 @@ node:
   weight: 1
 
 listen:
-  # Address to listen on for clients (Redis protocol).
+  # Address to listen on for the `evenkeel` command, Redis Cluster clients, and other Redis clients
+  # that select keyspaces by their numbers.
   resp: 127.0.0.1:7001
-  # Name of the keyspace in which a connection to `resp` starts, for clients that cannot send SELECT,
-  # such as Redis Cluster clients. A user's keyspace overrides it. Use the same value on every node.
+  # Address to listen on for Redis applications, which see one standalone Redis with databases 0 to
+  # 15. It has the TLS and firewall settings of `resp`, and needs proxy mode. null turns it off.
+  redis: null
+  # Name of the keyspace in which a connection to `resp` starts, and of database 0 of `redis`. A
+  # user's keyspace overrides it. Use the same value on every node.
   resp_keyspace: default
   # The keyspace notifications for this node's subscribers, in the letters of Redis, such as Ex.
   notify_keyspace_events: ""
@@ -42,7 +46,8 @@ listen:
   http_hosts: []
   # Address to listen on for Thrift clients. null turns it off.
   thrift: null
-  # Start without `http` or `thrift`, with a warning, if its port is in use. `evenkeel up` sets this.
+  # Start without `redis`, `http` or `thrift`, with a warning, if its port is in use. `evenkeel up`
+  # sets this.
   skip_busy: false
   # Address to listen on for other nodes.
   peer: 127.0.0.1:17001

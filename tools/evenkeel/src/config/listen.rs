@@ -3,16 +3,18 @@
 use std::net::SocketAddr;
 
 use evenkeel_gateway::gateway::Notifications;
-use evenkeel_node::api::{check_name, printable};
+use evenkeel_node::api::{self, KEYSPACE_CACHE, KEYSPACE_NAMES, check_name, printable};
 use serde::{Deserialize, Serialize};
 
-use super::{ConfigError, ensure, value};
+use super::{Config, ConfigError, Mode, ensure, value};
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Listen {
     #[serde(deserialize_with = "value::address")]
     pub resp: SocketAddr,
+    #[serde(deserialize_with = "value::optional_address")]
+    pub redis: Option<SocketAddr>,
     pub resp_keyspace: String,
     pub notify_keyspace_events: String,
     #[serde(deserialize_with = "value::optional_address")]
@@ -32,6 +34,7 @@ impl Listen {
     pub(crate) fn addresses(&self) -> Vec<(&'static str, SocketAddr)> {
         let all = [
             ("resp", Some(self.resp)),
+            ("redis", self.redis),
             ("http", self.http),
             ("thrift", self.thrift),
             ("peer", Some(self.peer)),
@@ -79,5 +82,29 @@ impl Listen {
             })?;
         }
         Ok(())
+    }
+}
+
+impl Config {
+    /// Returns whether a built-in or declared keyspace is separate on each node.
+    pub(crate) fn is_local(&self, name: &str) -> bool {
+        let declared =
+            self.keyspaces.declared.0.get(name).and_then(|settings| settings.replication);
+        name == KEYSPACE_NAMES[usize::from(KEYSPACE_CACHE)] || declared == Some(api::Mode::Local)
+    }
+
+    pub(super) fn check_redis_port(&self) -> Result<(), ConfigError> {
+        let Listen { redis: Some(_), resp_keyspace, .. } = &self.listen else { return Ok(()) };
+        ensure(self.cluster.mode == Mode::Proxy, || {
+            "`listen.redis` needs `cluster.mode: proxy`, because its clients follow no redirects: \
+             set it to null in redirect mode"
+                .to_owned()
+        })?;
+        ensure(!self.is_local(resp_keyspace), || {
+            format!(
+                "`{resp_keyspace}` is separate on each node, so it cannot be database 0 of \
+                 `listen.redis`: set `listen.resp_keyspace` to shared, or `listen.redis` to null"
+            )
+        })
     }
 }

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 
 use evenkeel_core::placement::catalog::Mode;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
+use evenkeel_node::api::redis_port::{DATABASE_COUNT, database_name};
 use evenkeel_node::api::{KEYSPACE_CACHE, KEYSPACE_DEFAULT, KEYSPACE_NAMES};
 use evenkeel_wire::backup::Keyspace;
 
 use super::ImportArguments;
+use crate::cluster::string;
 use crate::connection::failure;
 use crate::failure::{Exit, Failure};
+use crate::keyspace::listing;
 use crate::snapshot::keyspaces::DEFAULT_NAME;
 use crate::snapshot::writer::RestoreClient;
 
@@ -36,8 +39,22 @@ impl Targets {
     ) -> Result<Targets, Failure> {
         let usage = |message: String| Failure::new(Exit::Usage, message);
         let mut wanted = arguments.databases.clone();
-        let is_explicit = in_url.is_some() || !wanted.is_empty();
-        if wanted.is_empty() {
+        let is_explicit =
+            in_url.is_some() || arguments.all_databases.is_none() && !wanted.is_empty();
+        if let Some(first) = &arguments.all_databases {
+            let first = first_database(arguments, first.as_deref()).await?;
+            let all =
+                (0..DATABASE_COUNT).map(|number| (number.into(), database_name(&first, number)));
+            let is_open = |(number, name): &(u64, String)| {
+                in_url.is_none_or(|only| only == *number)
+                    && arguments
+                        .databases
+                        .iter()
+                        .all(|given| given.0 != *number && given.1 != *name)
+            };
+            wanted.extend(all.filter(is_open));
+        }
+        if wanted.is_empty() && arguments.all_databases.is_none() {
             wanted.push((in_url.unwrap_or(0), DEFAULT_NAME.to_owned()));
         } else if let Some(number) = in_url.filter(|number| wanted.iter().all(|it| it.0 != *number))
         {
@@ -62,6 +79,27 @@ impl Targets {
     pub(super) fn numbers(&self) -> Vec<u64> {
         self.by_database.keys().copied().collect()
     }
+}
+
+/// Returns the keyspace of database 0, after checking that the others exist. Without `first`, it
+/// is the one in which this user's connections start.
+async fn first_database(
+    arguments: &ImportArguments,
+    first: Option<&str>,
+) -> Result<String, Failure> {
+    let mut connection = arguments.target.client.connect(arguments.target.timeout()).await?;
+    let keyspaces = listing::fetch(&mut connection).await?;
+    let client = string(&connection.call(&[b"CLIENT", b"INFO"]).await?);
+    let initial = client.split(' ').find_map(|field| field.strip_prefix("db="));
+    let first = &listing::find(&keyspaces, first.or(initial).unwrap_or(DEFAULT_NAME))?.name;
+    if (1..DATABASE_COUNT)
+        .any(|number| listing::find(&keyspaces, &database_name(first, number)).is_err())
+    {
+        let message = format!("some of the databases `{first}-1` to `{first}-15` do not exist");
+        let hint = format!("Create them with `evenkeel keyspace create-databases {first}`.");
+        return Err(Failure::new(Exit::Usage, message).hint(hint));
+    }
+    Ok(first.clone())
 }
 
 /// Returns a size at which a keyspace is sure to refuse a collection, and the reason. Its first part must

@@ -1,5 +1,6 @@
 //! The summary of an import, as text or JSON.
 
+use evenkeel_node::api::redis_port::DATABASE_COUNT;
 use serde::Serialize;
 
 use super::Sizes;
@@ -53,9 +54,12 @@ impl Report {
                     .warnings
                     .push(format!("keys in database {database}, which was not selected: {count}"));
             } else {
-                let reason = format!(
-                    "it has no keyspace: pass --database 0=default --database {database}=KEYSPACE"
-                );
+                let options = match database < DATABASE_COUNT.into() {
+                    true => "--all-databases, or --database 0=default",
+                    false => "--all-databases",
+                };
+                let reason =
+                    format!("it has no keyspace: pass {options} --database {database}=KEYSPACE");
                 report.skips.push(Skips { database, reason, count, keys: Vec::new() });
                 report.skipped += count;
             }

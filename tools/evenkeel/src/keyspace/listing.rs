@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use evenkeel_client::Denial;
+use evenkeel_node::api::redis_port::is_database;
 use evenkeel_node::api::{KEYSPACE_NAMES, Mode, printable};
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
@@ -62,6 +63,11 @@ impl Keyspace {
     /// Returns whether the keyspace has this replication mode.
     pub(crate) fn is(&self, mode: Mode) -> bool {
         self.replication == mode.name()
+    }
+
+    /// Returns whether the nodes have created it as one of databases 1 to 15 of `listen.redis`.
+    pub(crate) fn is_database(&self) -> bool {
+        is_database(&self.name, self.number)
     }
 
     pub(crate) fn uses_consensus(&self) -> bool {

@@ -91,7 +91,7 @@ pub(super) async fn watch_budgets(node: &Node, config: &Config) -> Infallible {
     let mut checked = config.keyspaces.declared.memory_bytes();
     loop {
         let others = node.keyspaces().into_iter().filter(|keyspace| keyspace.id.is_some());
-        let total = others.map(|keyspace| keyspace.status.bytes_max).fold(0, u64::saturating_add);
+        let total = KeyspaceInfo::total_budget(&Vec::from_iter(others));
         if std::mem::replace(&mut checked, total) != total
             && let Some(warning) = memory::shortage(config, total, 1)
         {

@@ -49,6 +49,10 @@ pub(super) async fn start(
         }
         bound => bound.map(drop).map_err(|error| failure(clients, address, &error)),
     };
+    if let Some(address) = listen.redis {
+        let bound = gateway.listen_redis(address).await;
+        check_bound("Redis applications (`listen.redis`)", address, bound)?;
+    }
     if let Some(address) = listen.http {
         let mut options = HttpOptions::default();
         options.hosts = listen.http_hosts.clone();

@@ -191,7 +191,10 @@ pub(super) fn warnings(config: &Config) -> Vec<String> {
                  read, change and delete all data; set `tls.peer` to require, see \
                  docs/operations/tls.md"
             ));
-        } else if name != "peer" && config.auth.enabled && !tls.covers(name) {
+        } else if name != "peer"
+            && config.auth.enabled
+            && !tls.covers(if name == "redis" { "resp" } else { name })
+        {
             warnings.push(format!(
                 "NO TLS: clients of `listen.{name}` ({address}) send their credentials in plain \
                  text; set `tls.cert_file` and `tls.listeners`, see docs/operations/tls.md"

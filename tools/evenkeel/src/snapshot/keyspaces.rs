@@ -2,9 +2,10 @@
 
 use evenkeel_client::ClientError;
 use evenkeel_client::snapshot::{SnapshotClient, is_retryable};
-use evenkeel_core::placement::catalog::{Mode, Partitioner};
+use evenkeel_core::placement::catalog::{Mode, NUMBER_MIN, Partitioner};
 pub(crate) use evenkeel_gateway::backup::{DEFAULT_NAME, manifest};
 use evenkeel_node::api::initial_shared;
+use evenkeel_node::api::redis_port::is_database;
 use evenkeel_wire::backup::Keyspace;
 
 use crate::connection::failure;
@@ -14,15 +15,18 @@ pub(super) fn named<'a>(keyspaces: &'a [Keyspace], name: &str) -> Option<&'a Key
     keyspaces.iter().find(|keyspace| keyspace.name == name)
 }
 
-/// Returns the cluster's keyspaces, after checking that it can take the `wanted` ones.
+/// Returns the cluster's keyspaces without the `replaced` ones, after checking that
+/// it can take the `wanted` ones.
 pub(super) async fn check_target(
     cluster: &mut SnapshotClient,
     wanted: &[Keyspace],
+    replaced: &[String],
 ) -> Result<Vec<Keyspace>, Failure> {
     if wanted.is_empty() {
         return Ok(Vec::new());
     }
-    let existing = list(cluster).await?;
+    let mut existing = list(cluster).await?;
+    existing.retain(|keyspace| !replaced.contains(&keyspace.name));
     let refusal = |problem| Failure::new(Exit::Usage, format!("{problem}; nothing was written"));
     for keyspace @ Keyspace { name, number, has_keys, .. } in wanted {
         let replication = keyspace.mode();
@@ -35,7 +39,9 @@ pub(super) async fn check_target(
                 ))
                 .hint(format!("Drop it with `evenkeel keyspace drop {name}`.")));
             }
-            (None, Some(Keyspace { name: owner, .. })) => {
+            (None, Some(other @ Keyspace { name: owner, .. }))
+                if !may_renumber(keyspace, other) =>
+            {
                 return Err(refusal(format!(
                     "the backup's keyspace `{name}` has the number {number}, which belongs to \
                      `{owner}` in the cluster"
@@ -46,6 +52,23 @@ pub(super) async fn check_target(
         }
     }
     Ok(existing)
+}
+
+/// Returns whether the nodes have created a database that differs from the backup's. A larger budget
+/// does no harm, and the replicas depend on the size of the cluster.
+pub(super) fn is_unsuitable_database(found: &Keyspace, wanted: &[Keyspace]) -> bool {
+    let differs = |wanted: &Keyspace| {
+        let Keyspace { number, replicas, .. } = *found;
+        let memory_bytes_max = wanted.memory_bytes_max.max(found.memory_bytes_max);
+        settings(found)
+            != settings(&Keyspace { number, replicas, memory_bytes_max, ..wanted.clone() })
+    };
+    is_database(&found.name, found.number) && named(wanted, &found.name).is_some_and(differs)
+}
+
+/// Nobody has chosen the keyspace number of a database, so it must not prevent a restore.
+fn may_renumber(wanted: &Keyspace, owner: &Keyspace) -> bool {
+    [wanted, owner].iter().any(|keyspace| is_database(&keyspace.name, keyspace.number))
 }
 
 /// Returns whether the keys of one keyspace can be restored into the other.
@@ -65,9 +88,16 @@ pub(super) async fn create_missing(
     if wanted.is_empty() {
         return Ok(Vec::new());
     }
+    let is_taken =
+        |among: &[Keyspace], number: u8| among.iter().any(|other| other.number == number);
+    let mut free = (NUMBER_MIN..=u8::MAX)
+        .filter(|number| !is_taken(existing, *number) && !is_taken(wanted, *number));
     for keyspace in wanted {
         match named(existing, &keyspace.name) {
             None => {
+                let other = is_taken(existing, keyspace.number).then(|| free.next_back()).flatten();
+                let keyspace =
+                    &Keyspace { number: other.unwrap_or(keyspace.number), ..keyspace.clone() };
                 // A retried request fails if its first attempt created the keyspace.
                 if let Err(error) = define(cluster, "CREATE", keyspace).await
                     && named(&list(cluster).await?, &keyspace.name).is_none()
@@ -98,7 +128,8 @@ pub(super) fn differences(wanted: &[Keyspace], existing: &[Keyspace]) -> Vec<Str
     for keyspace in wanted {
         let found = named(existing, &keyspace.name).into_iter().flat_map(settings);
         for ((option, old), (_, new)) in settings(keyspace).into_iter().zip(found) {
-            if old != new && !old.is_empty() && !new.is_empty() {
+            let is_chosen = option != "NUMBER" || !is_database(&keyspace.name, keyspace.number);
+            if is_chosen && old != new && !old.is_empty() && !new.is_empty() {
                 let (name, option) = (&keyspace.name, option.to_lowercase());
                 sentences.push(format!(
                     "keyspace `{name}`: {option} is {new} in the cluster but {old} in the backup"
@@ -109,7 +140,7 @@ pub(super) fn differences(wanted: &[Keyspace], existing: &[Keyspace]) -> Vec<Str
     sentences
 }
 
-async fn list(cluster: &mut SnapshotClient) -> Result<Vec<Keyspace>, Failure> {
+pub(super) async fn list(cluster: &mut SnapshotClient) -> Result<Vec<Keyspace>, Failure> {
     cluster.keyspaces().await.map_err(failure)?.ok_or_else(|| {
         Failure::new(Exit::Usage, "the backup has keyspaces, which the node's release lacks")
             .hint("Upgrade all nodes, then run the restore again.")

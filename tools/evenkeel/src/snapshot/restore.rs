@@ -7,6 +7,7 @@ use evenkeel_client::snapshot::is_retryable;
 use evenkeel_engine::ValueType;
 use evenkeel_runtime::{block_on, clock};
 use evenkeel_wire::backup::{Entry, Frame, Keyspace};
+use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
 use super::accounts::{self, Counts};
@@ -19,7 +20,8 @@ use super::show;
 use super::siblings::SiblingsItem;
 use super::source::Source;
 use super::writer::{Item, Outcome, Restorable, RestoreClient};
-use crate::arguments::RestoreArguments;
+use crate::arguments::{RestoreArguments, SnapshotTarget};
+use crate::connection::failure;
 use crate::failure::{Exit, Failure};
 use crate::progress::Progress;
 
@@ -77,14 +79,8 @@ async fn restore(
 ) -> Result<Report, Failure> {
     let (target, if_absent) = (&arguments.target, arguments.merge);
     let mut client = RestoreClient::connect(&target.client, target.timeout()).await?;
-    let before = keyspaces::check_target(client.cluster(), wanted).await?;
-    let with_keys = || wanted.iter().filter(|keyspace| keyspace.has_keys).map(|it| &*it.name);
+    let before = prepare_target(&mut client, arguments, wanted).await?;
     let existed = |name: &&str| keyspaces::named(&before, name).is_some();
-    if !if_absent && !arguments.replace {
-        for name in [DEFAULT_NAME].into_iter().chain(with_keys().filter(existed)) {
-            refuse_unless_empty(&mut client, name, &before, target.client.address()).await?;
-        }
-    }
     let after = keyspaces::create_missing(client.cluster(), wanted, &before, !if_absent).await?;
     let created = wanted.iter().map(|it| &*it.name).filter(|name| !existed(name));
 
@@ -95,7 +91,7 @@ async fn restore(
         ..Report::default()
     };
     report.warnings.extend(renew_versions(&mut client).await?);
-    let (mut remaining, mut current, mut deferred) = (with_keys(), None, Deferred::default());
+    let (mut remaining, mut current, mut deferred) = (with_keys(wanted), None, Deferred::default());
     let mut progress = Progress::new();
     loop {
         let has_default_ttl = client.has_default_ttl();
@@ -147,12 +143,39 @@ async fn restore(
     Ok(report)
 }
 
+/// Checks that the cluster can take `wanted`, and drops the empty databases that those replace.
+/// Returns the keyspaces that remain.
+async fn prepare_target(
+    client: &mut RestoreClient,
+    arguments: &RestoreArguments,
+    wanted: &[Keyspace],
+) -> Result<Vec<Keyspace>, Failure> {
+    let target = &arguments.target;
+    let replaced =
+        databases_to_replace(client, target, if arguments.merge { &[] } else { wanted }).await?;
+    let before = keyspaces::check_target(client.cluster(), wanted, &replaced).await?;
+    if !arguments.merge && !arguments.replace {
+        let existing = with_keys(wanted).filter(|name| keyspaces::named(&before, name).is_some());
+        for name in [DEFAULT_NAME].into_iter().chain(existing) {
+            refuse_unless_empty(client, name, &before, target.client.address()).await?;
+        }
+    }
+    for name in &replaced {
+        client.cluster().keyspace_command(&["DROP", name]).await.map_err(failure)?;
+    }
+    Ok(before)
+}
+
+fn with_keys(keyspaces: &[Keyspace]) -> impl Iterator<Item = &str> {
+    keyspaces.iter().filter(|keyspace| keyspace.has_keys).map(|it| &*it.name)
+}
+
 /// A rebuilt cluster may have the id of the lost one, and would repeat its versions. Returns a warning
 /// if the cluster refuses.
 async fn renew_versions(client: &mut RestoreClient) -> Result<Option<String>, Failure> {
     match client.cluster().keyspace_command(&["RENEW-VERSIONS"]).await {
         Ok(_) => Ok(None),
-        Err(error) if is_retryable(&error) => Err(crate::connection::failure(error)),
+        Err(error) if is_retryable(&error) => Err(failure(error)),
         Err(error) => {
             Ok(Some(format!("versions and ETags from before the restore may match again: {error}")))
         }
@@ -229,6 +252,32 @@ fn read_batch<T: Restorable>(
         }
     }
     Ok(batch)
+}
+
+/// Returns the empty databases that the nodes have created with other settings than the backup has.
+async fn databases_to_replace(
+    client: &mut RestoreClient,
+    target: &SnapshotTarget,
+    wanted: &[Keyspace],
+) -> Result<Vec<String>, Failure> {
+    let mut names = Vec::new();
+    let existing =
+        if wanted.is_empty() { Vec::new() } else { keyspaces::list(client.cluster()).await? };
+    for found in existing.iter().filter(|found| keyspaces::is_unsuitable_database(found, wanted)) {
+        let is_empty = match found.has_keys {
+            true if is_multi_master(found) => client.any_scanned_key(&found.name).await?.is_none(),
+            true => client.any_key(&found.name).await?.is_none(),
+            false => {
+                let mut connection = target.client.connect(target.timeout()).await?;
+                connection.select(found.number).await?;
+                connection.call(&[b"DBSIZE"]).await? == Reply::Integer(0)
+            }
+        };
+        if is_empty {
+            names.push(found.name.clone());
+        }
+    }
+    Ok(names)
 }
 
 async fn refuse_unless_empty(

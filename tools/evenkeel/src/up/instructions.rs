@@ -16,7 +16,11 @@ use crate::status::abridged;
 pub(super) fn text(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Keyspace]) -> String {
     let http: Vec<_> = plans.iter().filter_map(|plan| plan.config.listen.http).collect();
     let thrift: Vec<_> = plans.iter().filter_map(|plan| plan.config.listen.thrift).collect();
+    let redis: Vec<_> = plans.iter().filter_map(|plan| plan.config.listen.redis).collect();
     let mut rows = Vec::new();
+    if !redis.is_empty() {
+        rows.push(("Redis", format!("{} (for applications: databases 0 to 15)", list(&redis))));
+    }
     if let Some(&first) = http.first() {
         let scheme = if plans[0].config.tls.covers("http") { "https" } else { "http" };
         rows.push(("console", format!("{scheme}://{}/", reachable(first))));

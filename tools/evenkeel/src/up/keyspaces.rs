@@ -1,5 +1,6 @@
 //! Tells the user of `evenkeel up` which keyspaces the cluster has, and checks the initial one.
 
+use evenkeel_node::api::redis_port::{DATABASE_COUNT, VERSION_REDIS_PORT, database_name};
 use evenkeel_node::api::{KEYSPACE_NAMES, SHARED_NAME};
 use evenkeel_runtime::{clock, sleep};
 
@@ -7,6 +8,7 @@ use super::{NodePlan, READY_POLL_INTERVAL};
 use crate::failure::{Exit, Failure};
 use crate::keyspace::{Keyspace, listing};
 use crate::serve::difference_warning;
+use crate::status::Info;
 use crate::{memory, print_notice};
 
 /// How long to wait for declared keyspaces and for leaders. The nodes keep trying afterwards.
@@ -16,15 +18,15 @@ const CATCH_UP_US_MAX: u64 = 3_000_000;
 /// Maximum number of keyspaces that the `ready:` line names.
 const NAMED_COUNT_MAX: usize = 8;
 
-/// Waits until every node knows the declared keyspaces and a leader for each shard. Returns the
-/// keyspaces, even if that takes too long.
+/// Waits until every node knows the declared keyspaces, the databases and a leader for each shard.
+/// Returns the keyspaces other than those databases, even if that takes too long.
 pub(super) async fn until_usable(plans: &[NodePlan]) -> Vec<Keyspace> {
     let deadline = clock::monotonic_us() + WAIT_US_MAX;
-    let mut keyspaces = Vec::new();
+    let (mut keyspaces, databases) = (Vec::new(), expected_databases(&plans[0]).await);
     for plan in plans {
         loop {
             keyspaces = fetch(plan).await.unwrap_or(keyspaces);
-            let mut declared = plan.config.keyspaces.declared.0.keys();
+            let mut declared = plan.config.keyspaces.declared.0.keys().chain(&databases);
             let is_usable = !keyspaces.is_empty()
                 && declared.all(|name| keyspaces.iter().any(|it| it.name == *name))
                 && keyspaces.iter().all(|it| it.shards_without_leader() == 0);
@@ -34,7 +36,23 @@ pub(super) async fn until_usable(plans: &[NodePlan]) -> Vec<Keyspace> {
             sleep(READY_POLL_INTERVAL).await;
         }
     }
+    let declared = &plans[0].config.keyspaces.declared.0;
+    keyspaces.retain(|keyspace| !keyspace.is_database() || declared.contains_key(&keyspace.name));
     keyspaces
+}
+
+/// Returns the keyspaces that the nodes create for `listen.redis`, or says why they cannot.
+async fn expected_databases(plan: &NodePlan) -> Vec<String> {
+    let listen = &plan.config.listen;
+    if listen.redis.is_none() {
+        return Vec::new();
+    }
+    let info = async { Info::of(plan.connect().await?.call(&[b"INFO", b"evenkeel"]).await?) };
+    if info.await.is_ok_and(|info| info.number("cluster_version") < VERSION_REDIS_PORT.into()) {
+        print_notice("the Redis port has only database 0 until you run `evenkeel cluster upgrade`");
+        return Vec::new();
+    }
+    (1..DATABASE_COUNT).map(|database| database_name(&listen.resp_keyspace, database)).collect()
 }
 
 /// Fails if a new cluster would lack the keyspace in which connections start.
@@ -56,7 +74,10 @@ pub(super) async fn check_initial(plan: &NodePlan) -> Result<(), Failure> {
         && keyspaces.iter().all(|it| it.name != name)
     {
         if deadline <= clock::monotonic_us() {
-            return Err(unknown(name, keyspaces.iter().map(|it| it.name.as_str())));
+            return Err(unknown(
+                name,
+                keyspaces.iter().filter(|it| !it.is_database()).map(|it| it.name.as_str()),
+            ));
         }
         sleep(READY_POLL_INTERVAL).await;
     }

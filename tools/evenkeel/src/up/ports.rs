@@ -1,6 +1,6 @@
 //! Chooses the listen addresses of the nodes of `evenkeel up`.
 //!
-//! **Invariant.** A busy port is an error only if the user chose it, with `--port` or `--set`. No
+//! **Invariant.** A busy port is an error only if the user chose it, with an option. No
 //! port is given to two listeners.
 
 use std::collections::BTreeSet;
@@ -9,9 +9,10 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use super::PEER_PORT_OFFSET;
 use crate::failure::{Exit, Failure};
 
-/// Offsets of the preferred HTTP and Thrift ports from a node's client port.
+/// Offsets of the preferred HTTP, Thrift and Redis ports from a node's client port.
 const HTTP_PORT_OFFSET: u16 = 1_000;
 const THRIFT_PORT_OFFSET: u16 = 2_000;
+const REDIS_PORT_OFFSET: u16 = 3_000;
 
 /// What the user's settings say about an optional listener.
 #[derive(Debug, Clone, Copy)]
@@ -30,6 +31,7 @@ pub(super) struct Addresses {
     pub peer: SocketAddr,
     pub http: Option<SocketAddr>,
     pub thrift: Option<SocketAddr>,
+    pub redis: Option<SocketAddr>,
 }
 
 /// Returns the addresses of `count` nodes. All are free now, but another process can still bind one
@@ -37,8 +39,7 @@ pub(super) struct Addresses {
 pub(super) fn choose(
     first_port: u16,
     count: u16,
-    http: Choice,
-    thrift: Choice,
+    [http, thrift, redis]: [Choice; 3],
 ) -> Result<Vec<Addresses>, Failure> {
     let mut ports = Ports { count, taken: BTreeSet::new() };
     let client = ports.require(loopback(first_port), "clients", "--port")?;
@@ -46,8 +47,9 @@ pub(super) fn choose(
     let listeners = [
         (http, HTTP_PORT_OFFSET, "HTTP clients", "`listen.http`"),
         (thrift, THRIFT_PORT_OFFSET, "Thrift clients", "`listen.thrift`"),
+        (redis, REDIS_PORT_OFFSET, "Redis applications", "--redis-port"),
     ];
-    let mut optional = [Vec::new(), Vec::new()];
+    let mut optional = listeners.map(|_| Vec::new());
     // The user's ports come first, so that no automatic choice takes one of them.
     for (addresses, (choice, _, role, option)) in optional.iter_mut().zip(listeners) {
         if let Choice::From(first) = choice {
@@ -59,12 +61,13 @@ pub(super) fn choose(
             *addresses = ports.prefer(first_port + offset, role)?;
         }
     }
-    let [http, thrift] = optional;
+    let [http, thrift, redis] = optional;
     let node = |index: usize| Addresses {
         client: client[index],
         peer: peer[index],
         http: http.get(index).copied(),
         thrift: thrift.get(index).copied(),
+        redis: redis.get(index).copied(),
     };
     Ok((0..usize::from(count)).map(node).collect())
 }

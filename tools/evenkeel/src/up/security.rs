@@ -50,7 +50,8 @@ pub(super) fn prepare(cluster_dir: &ClusterDir, plans: &[NodePlan]) -> Result<()
     remove_if_expired(&ca_file(cluster_dir))?;
     certs::ensure_authority(&dir)?;
     for NodePlan { name, config, .. } in plans {
-        let chosen = [config.listen.http, config.listen.thrift].into_iter().flatten();
+        let chosen =
+            [config.listen.http, config.listen.thrift, config.listen.redis].into_iter().flatten();
         let chosen = chosen.filter(|it| !it.ip().is_unspecified()).map(|it| it.ip().to_string());
         let mut hosts: Vec<String> = HOSTS.map(str::to_owned).into_iter().chain(chosen).collect();
         hosts.sort_unstable();

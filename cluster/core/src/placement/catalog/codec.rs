@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use prost::Message;
 
+use super::redis_port::RedisState;
 use super::{
     Catalog, CatalogCommand, Change, KeyRange, KeyspaceEntry, KeyspaceId, NodeProfile, Partitioner,
     Primary, Rebalancing, Shard, ShardId,
@@ -43,6 +44,8 @@ struct CatalogProto {
     voters: Vec<u64>,
     #[prost(fixed64, repeated, tag = "9")]
     previous_voters: Vec<u64>,
+    #[prost(message, optional, tag = "10")]
+    redis_state: Option<RedisState>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -164,7 +167,7 @@ struct CommandProto {
     at_epoch: u64,
     #[prost(
         oneof = "ChangeProto",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
     )]
     change: Option<ChangeProto>,
 }
@@ -203,6 +206,8 @@ enum ChangeProto {
     SetVoters(VotersProto),
     #[prost(message, tag = "17")]
     FinishVoterChange(()),
+    #[prost(message, tag = "18")]
+    SetRedisState(RedisState),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -239,6 +244,8 @@ impl Catalog {
             profiles,
             rebalancing,
             version_salt,
+            redis_state: Some(self.redis_state.clone())
+                .filter(|state| *state != RedisState::default()),
             voters: self.voters.iter().map(|it| it.0).collect(),
             previous_voters: self.previous_voters.iter().map(|it| it.0).collect(),
         }
@@ -257,6 +264,7 @@ impl Catalog {
             version_salt,
             voters,
             previous_voters,
+            redis_state,
         } = CatalogProto::decode(bytes).ok()?;
         let keyspaces = keyspaces.into_iter().map(KeyspaceProto::parse).collect::<Option<_>>()?;
         let profiles = profiles.into_iter().map(ProfileProto::parse).collect();
@@ -270,6 +278,7 @@ impl Catalog {
             profiles,
             rebalancing,
             version_salt,
+            redis_state: redis_state.unwrap_or_default(),
             voters: nodes(voters).voters,
             previous_voters: nodes(previous_voters).voters,
         };
@@ -301,6 +310,7 @@ impl CatalogCommand {
             Change::SetVersionSalt(salt) => ChangeProto::SetVersionSalt(*salt),
             Change::SetVoters(it) => ChangeProto::SetVoters(VotersProto { voters: ids(it) }),
             Change::FinishVoterChange => ChangeProto::FinishVoterChange(()),
+            Change::SetRedisState(state) => ChangeProto::SetRedisState(state.clone()),
             Change::CountFlush => ChangeProto::CountFlush(()),
             Change::Drop(id) => ChangeProto::Drop(id.0.into()),
             Change::SetReplicas(shards) => {
@@ -346,6 +356,7 @@ impl CommandProto {
             ChangeProto::SetVersionSalt(salt) => Change::SetVersionSalt(salt),
             ChangeProto::SetVoters(it) => Change::SetVoters(nodes(it.voters)),
             ChangeProto::FinishVoterChange(()) => Change::FinishVoterChange,
+            ChangeProto::SetRedisState(state) => Change::SetRedisState(state),
             ChangeProto::CountFlush(()) => Change::CountFlush,
             ChangeProto::Drop(id) => Change::Drop(keyspace_id(id)?),
             ChangeProto::SetReplicas(updates) => {

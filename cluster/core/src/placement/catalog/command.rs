@@ -8,6 +8,7 @@ use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::redis_port::RedisState;
 use super::{
     Catalog, CatalogError, KeyspaceEntry, KeyspaceId, NodeProfile, Primary, Rebalancing, Shard,
     ShardId, VERSION_KEYSPACES, invalid,
@@ -60,6 +61,8 @@ pub enum Change {
     SetVoters(Configuration),
     /// Records that no node with a map from before `SetVoters` has a lease or can get one.
     FinishVoterChange,
+    #[doc(hidden)]
+    SetRedisState(RedisState),
 }
 
 impl PlacementMap {
@@ -123,6 +126,7 @@ impl Catalog {
             }
             Change::SetVoters(new) => self.voters.clone_from(&new.voters),
             Change::FinishVoterChange => self.previous_voters.clear(),
+            Change::SetRedisState(new) => self.redis_state = new.clone(),
             Change::CountFlush => self.flush_count = self.flush_count.saturating_add(1),
             Change::Drop(id) => {
                 let index = self.index_of(*id).ok_or(CatalogError::UnknownKeyspace(*id))?;

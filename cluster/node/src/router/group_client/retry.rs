@@ -449,9 +449,7 @@ impl RetryLoop {
             | Task::BackupEnd { .. }
             | Task::Value { .. } => return None,
         };
-        let address = self.client.placement.client_address(leader)?;
-        // No brackets around an IPv6 address: clients split at the last colon.
-        Some(ErrorKind::Moved.reply(format_args!("{slot} {}:{}", address.ip(), address.port())))
+        self.client.placement.moved(slot, leader)
     }
 
     /// Forwards the request to the presumed leader.

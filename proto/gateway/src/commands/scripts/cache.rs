@@ -9,9 +9,18 @@ use evenkeel_node::command::script::Source;
 const SIZE_MAX: usize = 16 * 1024 * 1024;
 const OVERHEAD: usize = 320;
 
-/// Whether `SCRIPT LOAD` added a script, and its last use. The lowest is evicted first, so a client
-/// that generates the text of each `EVAL` does not evict the loaded scripts.
-type Rank = (bool, u64);
+/// A script's origin and its last use. The lowest is evicted first, so a client that generates the
+/// text of each `EVAL` does not evict the loaded scripts.
+type Rank = (Origin, u64);
+
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Origin {
+    Eval,
+    /// `SCRIPT LOAD`, for this node only.
+    Load,
+    /// It is stored for all nodes.
+    Cluster,
+}
 
 #[derive(Default)]
 pub(crate) struct ScriptCache {
@@ -19,6 +28,7 @@ pub(crate) struct ScriptCache {
     sources: BTreeMap<Rank, Source>,
     use_count: u64,
     size: usize,
+    generation: u64,
 }
 
 impl ScriptCache {
@@ -26,13 +36,25 @@ impl ScriptCache {
         self.size
     }
 
+    /// Empties the cache if it holds the scripts of another generation.
+    pub(super) fn set_generation(&mut self, generation: u64) {
+        if self.generation != generation {
+            *self = ScriptCache { generation, ..ScriptCache::default() };
+        }
+    }
+
+    /// `digest` is in lower case.
+    pub(super) fn origin(&self, digest: &[u8]) -> Option<Origin> {
+        Some(self.ranks.get(digest)?.0)
+    }
+
     pub(super) fn get(&mut self, digest: &[u8]) -> Option<Source> {
         let source = self.sources[self.ranks.get(&digest.to_ascii_lowercase()[..])?].clone();
-        self.insert(&source, false);
+        self.insert(&source, Origin::Eval);
         Some(source)
     }
 
-    pub(super) fn insert(&mut self, source: &Source, is_loaded: bool) {
+    pub(super) fn insert(&mut self, source: &Source, origin: Origin) {
         let earlier = self.ranks.get(&source.digest).copied();
         if earlier.and_then(|rank| self.sources.remove(&rank)).is_none() {
             self.size += OVERHEAD + source.text.len();
@@ -44,7 +66,7 @@ impl ScriptCache {
             self.size -= OVERHEAD + evicted.text.len();
         }
         self.use_count += 1;
-        let rank = (is_loaded || earlier.is_some_and(|rank| rank.0), self.use_count);
+        let rank = (earlier.map_or(origin, |rank| origin.max(rank.0)), self.use_count);
         self.ranks.insert(source.digest.clone(), rank);
         self.sources.insert(rank, source.clone());
     }
@@ -60,7 +82,7 @@ mod tests {
         for number in 0..500 {
             cache.insert(
                 &Source::from_parts(text.clone(), number.to_string().into(), false),
-                number == 0,
+                if number == 0 { Origin::Load } else { Origin::Eval },
             );
             cache.get(b"1");
         }

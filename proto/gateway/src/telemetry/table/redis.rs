@@ -1,7 +1,8 @@
 //! The figures of the sections that have the field names of Redis.
 
+use evenkeel_node::api::KeyspaceInfo;
+
 use crate::commands::info::{self, EVENKEEL_VERSION, REDIS_VERSION, human, kibibytes, seconds};
-use crate::settings;
 use crate::telemetry::figure::Source::{Constant, Lines, Number, Samples, Text};
 use crate::telemetry::figure::{Figure, field, unnamed};
 use crate::telemetry::samples;
@@ -63,9 +64,9 @@ pub(super) const MEMORY: &[Figure] = &[
         .gauge("evenkeel_system_memory_bytes", "The memory of the machine, or the cgroup limit if that is lower; 0 if unknown."),
     field("used_memory_lua", Constant("0")),
     field("used_memory_scripts", Number(|it| it.script_bytes as u64)),
-    field("maxmemory", Number(|it| it.sum(|keyspace| keyspace.bytes_max))),
-    field("maxmemory_human", Text(|it| human(it.sum(|keyspace| keyspace.bytes_max)))),
-    field("maxmemory_policy", Text(|it| settings::policy_name(it.status).to_owned())),
+    field("maxmemory", Number(|it| KeyspaceInfo::total_budget(it.keyspaces))),
+    field("maxmemory_human", Text(|it| human(KeyspaceInfo::total_budget(it.keyspaces)))),
+    field("maxmemory_policy", Text(|it| it.policy_name.to_owned())),
     field("mem_fragmentation_ratio", Text(info::fragmentation_ratio)),
     field("mem_clients_normal", Number(|it| info::buffer_bytes(it.metrics))),
     field("mem_allocator", Text(|it| it.run.allocator().to_owned())),

@@ -1,0 +1,92 @@
+//! Changes the catalog for `listen.redis`: creates its databases, and records its state.
+
+use std::rc::Rc;
+
+use evenkeel_core::placement::VOTER_COUNT_WANTED;
+use evenkeel_core::placement::catalog::redis_port::{
+    DATABASE_COUNT, RedisState, VERSION_REDIS_PORT, database_name,
+};
+use evenkeel_core::placement::catalog::{
+    Change, KeyspaceOptions, MEMORY_BYTES_MIN, Mode, NUMBER_MIN, plan,
+};
+use evenkeel_wire::error::{ErrorKind, RequestError};
+
+use super::Admin;
+use super::keyspaces::rejected;
+use crate::api::KeyspaceInfo;
+
+impl Admin {
+    /// Creates those of databases 1 to 15 that are missing, with the settings of database 0. Several
+    /// nodes may do this at once.
+    pub(crate) async fn create_databases(
+        self: &Rc<Self>,
+        first: &KeyspaceInfo,
+    ) -> Result<(), RequestError> {
+        self.confirm_version("creating databases 1 to 15").await?;
+        self.wait_for_profiles().await;
+        let (mode, mut options) = database_settings(first, self.placement.map().nodes().len());
+        // The numbers count down, so they are in the order of the databases.
+        for name in (1..DATABASE_COUNT).rev().map(|database| database_name(&first.name, database)) {
+            self.change_catalog(|map| {
+                if map.catalog().named(&name).is_some() {
+                    return Ok(None);
+                }
+                let is_free = |number: &u8| map.catalog().numbered(*number).is_none();
+                options.number = (NUMBER_MIN..=u8::MAX).rfind(is_free);
+                let is_up = |node| self.placement.is_responsive(node);
+                let entry = plan::create_among(map, &name, mode, &options, is_up);
+                Ok(Some(Change::Create(entry.map_err(rejected)?)))
+            })
+            .await?;
+        }
+        self.wait_for_spread().await;
+        Ok(())
+    }
+
+    /// Commits a change, and returns once the connected members know it. `change` gets the state
+    /// from before the command as well, because it may run again after it has taken effect.
+    pub(crate) async fn change_redis_state(
+        &self,
+        change: impl Fn(&RedisState, &mut RedisState),
+    ) -> Result<(), RequestError> {
+        self.confirm_version("a setting for all nodes").await?;
+        let before = self.placement.map().catalog().redis_state().clone();
+        self.change_catalog(|map| {
+            let mut state = map.catalog().redis_state().clone();
+            change(&before, &mut state);
+            Ok((state != *map.catalog().redis_state()).then_some(Change::SetRedisState(state)))
+        })
+        .await?;
+        self.wait_for_spread().await;
+        Ok(())
+    }
+
+    async fn confirm_version(&self, action: &str) -> Result<(), RequestError> {
+        self.confirm_map().await?;
+        if VERSION_REDIS_PORT <= self.placement.map().catalog().version() {
+            return Ok(());
+        }
+        Err(ErrorKind::FailedPrecondition.error(format_args!(
+            "{action} needs cluster version {VERSION_REDIS_PORT}: upgrade all nodes, and then run \
+             `evenkeel cluster upgrade`"
+        )))
+    }
+}
+
+/// With one shard, a database costs little while it is idle, and its transactions need no
+/// coordinator. It is never local, because all nodes must agree on its keys.
+fn database_settings(first: &KeyspaceInfo, node_count: usize) -> (Mode, KeyspaceOptions) {
+    let mode = if first.mode == Mode::Local { Mode::PrimaryReplica } else { first.mode };
+    let least = if mode.uses_consensus() { VOTER_COUNT_WANTED } else { 1 };
+    let keeps_replicas =
+        mode == first.mode && (least..=node_count).contains(&first.replicas.into());
+    let mut options = KeyspaceOptions::default();
+    options.shards = Some(1);
+    options.replicas = keeps_replicas.then_some(first.replicas);
+    options.memory_bytes_max = Some(first.status.bytes_max.max(MEMORY_BYTES_MIN));
+    options.eviction = Some(first.status.eviction.to_owned());
+    options.default_ttl_ms = Some(first.default_ttl_ms);
+    (options.acks, options.conflicts, options.consistency) =
+        (first.acks, first.conflicts, first.consistency);
+    (mode, options)
+}

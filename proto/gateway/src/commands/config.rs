@@ -1,0 +1,36 @@
+//! `CONFIG`.
+
+use evenkeel_wire::command::ConfigCommand;
+use evenkeel_wire::reply::Reply;
+
+use super::Outcome;
+use crate::service::Service;
+use crate::settings::{self, Environment, Settings};
+use crate::shared::Shared;
+
+pub(super) fn execute<S: Service>(shared: &Shared<S>, command: &ConfigCommand<'_>) -> Outcome {
+    Outcome::Reply(match command {
+        ConfigCommand::Get { patterns } => {
+            get(&shared.settings.borrow(), &shared.environment(), &Vec::from_iter(patterns.iter()))
+        }
+        ConfigCommand::Set { pairs } => set(shared, &Vec::from_iter(pairs.iter())),
+        ConfigCommand::ResetStat => {
+            shared.metrics.reset();
+            Reply::OK
+        }
+    })
+}
+
+pub(super) fn get(settings: &Settings, environment: &Environment, patterns: &[&[u8]]) -> Reply {
+    let rows = settings::get(settings, environment, patterns).into_iter();
+    Reply::Map(rows.map(|(name, value)| (Reply::text(name), Reply::bulk(value))).collect())
+}
+
+pub(super) fn set<S: Service>(shared: &Shared<S>, pairs: &[(&[u8], &[u8])]) -> Reply {
+    if let Err(error) = settings::set(&mut shared.settings.borrow_mut(), pairs) {
+        return Reply::error(format!("ERR {error}"));
+    }
+    shared.slowlog.borrow_mut().set_count_max(shared.settings.borrow().slowlog_count_max);
+    shared.update_change_subscription();
+    Reply::OK
+}

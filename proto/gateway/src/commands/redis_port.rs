@@ -1,0 +1,186 @@
+//! The commands that differ on `listen.redis`, where all nodes act as one standalone Redis.
+//!
+//! **Invariant.** A client of this port sees neither a keyspace's number nor another node's address.
+
+use std::rc::Rc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use evenkeel_node::api::redis_port::{DATABASE_COUNT, database_name, database_number};
+use evenkeel_node::api::{KeyspaceInfo, Mode, PipelineOrder};
+use evenkeel_node::node::Node;
+use evenkeel_runtime::timeout;
+use evenkeel_wire::arguments::Arguments;
+use evenkeel_wire::command::{Command, ConfigCommand};
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::Spec;
+use futures_util::future::join_all;
+
+use super::info::{self, InfoData};
+use super::{CommandContext, Outcome, cluster, config};
+use crate::clients::Client;
+use crate::service::Service;
+use crate::settings::{self, Environment, Settings};
+use crate::shared::Shared;
+
+/// Clients use `INFO` as a health check, so it waits only this long for the key counts of other nodes.
+const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
+
+impl<S: Service> Shared<S> {
+    /// Returns the number by which a client selects a keyspace, if it has one on the client's port.
+    pub(crate) fn database_number(&self, client: &Client, keyspace: u8) -> Option<u8> {
+        match &*client.first_database.borrow() {
+            Some(first) => self.service.node()?.database_of(&first.name, keyspace),
+            None => Some(keyspace),
+        }
+    }
+}
+
+/// Returns the error for a command that this port lacks.
+pub(crate) fn refusal<S>(shared: &Shared<S>, spec: &Spec) -> Option<String> {
+    match spec.name.split('|').next()? {
+        // Clients match this text to tell that a server is standalone.
+        "cluster" | "asking" => Some("ERR This instance has cluster support disabled".to_owned()),
+        "evenkeel" => Some(format!(
+            "ERR this port (`listen.redis`) is for Redis applications: use port {} (`listen.resp`)",
+            shared.listen.port()
+        )),
+        _ => None,
+    }
+}
+
+/// Returns `None` for a client of the other port, or a command that is the same on both.
+pub(super) fn execute<S: Service>(
+    ctx: &mut CommandContext<'_, S>,
+    command: &Command<'_>,
+) -> Option<Outcome> {
+    let first = ctx.client.first_database.borrow().clone()?;
+    let (shared, node) = (ctx.shared, ctx.shared.service.node()?);
+    Some(match command {
+        Command::FlushAll => flush_all(ctx, &node, &first.name),
+        Command::Info { .. } => {
+            let (databases, sections) =
+                (databases(&node, &first.name), ctx.arguments.to_bytes().split_off(1));
+            ctx.defer(info(Rc::clone(shared), node, databases, sections))
+        }
+        Command::Config(ConfigCommand::Get { patterns }) => {
+            let notifications = shared.redis_notifications();
+            let settings = Settings { notifications, ..shared.settings.borrow().clone() };
+            let environment = environment(shared, &databases(&node, &first.name));
+            Outcome::Reply(config::get(&settings, &environment, &Vec::from_iter(patterns.iter())))
+        }
+        Command::Config(ConfigCommand::Set { pairs })
+            if pairs.iter().any(|(name, _)| is_shared(name)) =>
+        {
+            ctx.session.is_barrier_pending = true;
+            ctx.defer(set_config(Rc::clone(shared), node, ctx.arguments.to_bytes().split_off(2)))
+        }
+        _ => return None,
+    })
+}
+
+/// Empties the sixteen databases, and no other keyspace.
+fn flush_all<S>(ctx: &mut CommandContext<'_, S>, node: &Rc<Node>, first: &str) -> Outcome {
+    let arguments = Arguments::from_slices(&[b"FLUSHDB"]);
+    let flushes =
+        join_all(
+            (0..DATABASE_COUNT).filter_map(|database| {
+                let keyspace = node.keyspace_number(&database_name(first, database))?;
+                let flush =
+                    node.execute(keyspace, &arguments, &Command::FlushDb, &ctx.session.order);
+                Some(async move {
+                    flush.reply().await.into_result().err().map(|error| (database, error))
+                })
+            }),
+        );
+    ctx.session.is_barrier_pending = true;
+    Outcome::pending(async {
+        flushes.await.into_iter().flatten().next().map_or(Reply::OK, |(database, error)| {
+            ErrorKind::Incomplete
+                .reply(format_args!("FLUSHALL has not emptied database {database}: {error}"))
+        })
+    })
+}
+
+/// Returns the number and the keyspace of each database, in order.
+fn databases(node: &Node, first: &str) -> Vec<(u8, KeyspaceInfo)> {
+    let numbered =
+        |keyspace: KeyspaceInfo| Some((database_number(first, &keyspace.name)?, keyspace));
+    let mut databases = Vec::from_iter(node.keyspaces().into_iter().filter_map(numbered));
+    databases.sort_by_key(|(database, _)| *database);
+    databases
+}
+
+/// Job queues check that the policy is `noeviction`, which is true of a durable database 0.
+fn environment<S>(shared: &Shared<S>, databases: &[(u8, KeyspaceInfo)]) -> Environment {
+    let keyspaces = Vec::from_iter(databases.iter().map(|(_, keyspace)| keyspace.clone()));
+    let cache = keyspaces.first().filter(|first| !first.mode.is_durable());
+    Environment {
+        listen: shared.redis_listen.get().unwrap_or(shared.listen),
+        memory_max: KeyspaceInfo::total_budget(&keyspaces),
+        policy_name: settings::redis_policy(cache.map(|cache| cache.status.eviction)),
+        redirect: false,
+        keyspace_count: DATABASE_COUNT.into(),
+    }
+}
+
+async fn info<S: Service>(
+    shared: Rc<Shared<S>>,
+    node: Rc<Node>,
+    mut databases: Vec<(u8, KeyspaceInfo)>,
+    sections: Vec<Bytes>,
+) -> Reply {
+    let sections = sections.iter().map(|name| &name[..]);
+    if info::selected(sections.clone()).any(|section| section.name == "Keyspace") {
+        let own_name = node.status().name;
+        let counts =
+            databases.iter_mut().map(|(_, keyspace)| count_keys(&node, &own_name, keyspace));
+        let _or_local_counts = timeout(COUNT_TIMEOUT, join_all(counts)).await;
+    }
+    let Environment { listen, ref policy_name, .. } = environment(&shared, &databases);
+    databases.retain(|(_, keyspace)| !keyspace.is_unused_database());
+    let keyspaces = &Vec::from_iter(databases.into_iter().map(|(database, mut keyspace)| {
+        keyspace.number = database;
+        keyspace
+    }));
+    let text = |data: &InfoData<'_>| {
+        info::info(&InfoData { listen, policy_name, keyspaces, ..*data }, sections)
+    };
+    cluster::text(shared.with_info_data(text))
+}
+
+/// Replaces this node's key count with the cluster's, and scales the count of keys with a TTL. In a
+/// multi-master keyspace that would read every key.
+async fn count_keys(node: &Rc<Node>, own_name: &str, keyspace: &mut KeyspaceInfo) {
+    let leads_all = keyspace.shards.iter().all(|shard| shard.leader.as_deref() == Some(own_name));
+    if leads_all || keyspace.mode == Mode::MultiMaster {
+        return;
+    }
+    let (arguments, order) = (Arguments::from_slices(&[b"DBSIZE"]), PipelineOrder::default());
+    let count = node.execute(keyspace.number, &arguments, &Command::DbSize, &order);
+    if let Reply::Integer(count) = count.reply().await {
+        let (status, count) = (&mut keyspace.status, count.unsigned_abs());
+        status.volatile_keys = status.volatile_keys.saturating_mul(count) / status.keys.max(1);
+        status.keys = count;
+    }
+}
+
+/// Returns whether a parameter holds for this port on all nodes.
+fn is_shared(name: &[u8]) -> bool {
+    name.eq_ignore_ascii_case(b"notify-keyspace-events")
+}
+
+/// Sets no parameter unless all are valid.
+async fn set_config<S: Service>(shared: Rc<Shared<S>>, node: Rc<Node>, words: Vec<Bytes>) -> Reply {
+    let mut pairs = Vec::from_iter(words.chunks_exact(2).map(|pair| (&pair[0][..], &pair[1][..])));
+    let mut checked = shared.settings.borrow().clone();
+    if let Err(error) = settings::set(&mut checked, &pairs) {
+        return Reply::error(format!("ERR {error}"));
+    }
+    if let Err(error) = node.set_redis_notifications(&checked.notifications.to_string()).await {
+        return error.into();
+    }
+    pairs.retain(|(name, _)| !is_shared(name));
+    config::set(&shared, &pairs)
+}
