@@ -3,12 +3,13 @@
 # no cloud and no cluster. docs/deployment.md lists the tools; `.ci/run` installs them.
 #
 #   deploy/check.sh [lint|test]   run one half only
-#   deploy/check.sh --rewrite     render deploy/kubernetes/evenkeel.yaml again
+#   deploy/check.sh --rewrite     render the manifests in deploy/kubernetes again
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 CHART=deploy/helm/evenkeel
 MANIFESTS=deploy/kubernetes/evenkeel.yaml
+REDIS_MANIFESTS=deploy/kubernetes/evenkeel-redis.yaml
 KUBERNETES=1.33
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
@@ -30,14 +31,15 @@ render() {
 
 render_manifests() {
     echo "# Rendered from $CHART with values.yaml by \`deploy/check.sh --rewrite\`. Do not edit it."
-    render --values deploy/kubernetes/values.yaml
+    render --values deploy/kubernetes/values.yaml "$@"
 }
 
 check_chart() {
     local all=(--set "replicas=5,thrift.enabled=true,backup.enabled=true,encryption.secretName=key,scaleDown.forceJob=true")
-    all+=(--set "ipv6=true,config.tls.client_certificates=required")
+    all+=(--set "ipv6=true,redis.enabled=true,config.tls.client_certificates=required")
     helm lint --quiet --strict --kube-version "$KUBERNETES.0" "$CHART"
     render_manifests | diff --unified --ignore-blank-lines "$MANIFESTS" -
+    render_manifests --set redis.enabled=true | diff --unified --ignore-blank-lines "$REDIS_MANIFESTS" -
     render "${all[@]}" >"$work/all.yaml"
     check kubernetes-validate kubernetes-validate --quiet --strict --kubernetes-version "$KUBERNETES" "$MANIFESTS" "$work/all.yaml"
 }
@@ -57,6 +59,7 @@ lint() {
     check actionlint actionlint .github/workflows/*.yml
     check hadolint hadolint deploy/docker/Dockerfile
     check docker-compose docker-compose --file deploy/docker/compose.yaml config --quiet
+    check docker-compose docker-compose --file deploy/docker/compose.yaml --file deploy/docker/compose.redis.yaml config --quiet
     check promtool promtool check config --syntax-only deploy/docker/prometheus.yaml
     check helm check_chart
     check terraform check_terraform
@@ -71,7 +74,10 @@ run_tests() {
 }
 
 case "${1:-all}" in
---rewrite) render_manifests >"$MANIFESTS" ;;
+--rewrite)
+    render_manifests >"$MANIFESTS"
+    render_manifests --set redis.enabled=true >"$REDIS_MANIFESTS"
+    ;;
 lint) lint ;;
 test) run_tests ;;
 all)

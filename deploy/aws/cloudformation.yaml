@@ -72,8 +72,15 @@ Parameters:
     Description: A network that the nodes may reach on any port, such as that of a syslog server or an OTLP collector.
     Default: ""
     AllowedPattern: ^(([0-9]{1,3}\.){3}[0-9]{1,3}/([12]?[0-9]|3[0-2]))?$
+  # It must stay out of the user data, because a change there restarts all instances at once.
+  RedisEnabled:
+    Type: String
+    Description: Opens port 6379 of the load balancer for Redis applications. Set it to true for a new stack.
+    Default: "false"
+    AllowedValues: ["true", "false"]
 
 Conditions:
+  HasRedisPort: !Equals [!Ref RedisEnabled, "true"]
   HasEgressCidr: !Not [!Equals [!Ref EgressCidr, ""]]
 
 Rules:
@@ -311,7 +318,64 @@ Resources:
               TargetGroupArn:
                 Ref: !Sub Targets${Port}
 
+  BalancerIngress6379:
+    Type: AWS::EC2::SecurityGroupIngress
+    Condition: HasRedisPort
+    Properties:
+      GroupId: !Ref BalancerSecurityGroup
+      CidrIp: !Ref ClientCidr
+      IpProtocol: tcp
+      FromPort: 6379
+      ToPort: 6379
+
+  BalancerEgress6379:
+    Type: AWS::EC2::SecurityGroupEgress
+    Condition: HasRedisPort
+    Properties:
+      GroupId: !Ref BalancerSecurityGroup
+      DestinationSecurityGroupId: !Ref NodeSecurityGroup
+      IpProtocol: tcp
+      FromPort: 6379
+      ToPort: 6379
+
+  NodeIngress6379:
+    Type: AWS::EC2::SecurityGroupIngress
+    Condition: HasRedisPort
+    Properties:
+      GroupId: !Ref NodeSecurityGroup
+      SourceSecurityGroupId: !Ref BalancerSecurityGroup
+      IpProtocol: tcp
+      FromPort: 6379
+      ToPort: 6379
+
+  Targets6379:
+    Type: AWS::ElasticLoadBalancingV2::TargetGroup
+    Condition: HasRedisPort
+    Properties:
+      VpcId: !Ref VpcId
+      Protocol: TCP
+      Port: 6379
+      HealthCheckProtocol: HTTPS
+      HealthCheckPort: "8001"
+      HealthCheckPath: /readyz?scope=node
+      HealthCheckIntervalSeconds: 5
+      HealthCheckTimeoutSeconds: 3
+      HealthyThresholdCount: 2
+      UnhealthyThresholdCount: 2
+      Targets: [{ Id: !Ref Node1 }, { Id: !Ref Node2 }, { Id: !Ref Node3 }]
+
+  Listener6379:
+    Type: AWS::ElasticLoadBalancingV2::Listener
+    Condition: HasRedisPort
+    Properties:
+      LoadBalancerArn: !Ref Balancer
+      Protocol: TCP
+      Port: 6379
+      DefaultActions:
+        - Type: forward
+          TargetGroupArn: !Ref Targets6379
+
 Outputs:
   Host:
-    Description: The load balancer, with port 7001 for RESP, 8001 for REST, gRPC and the console, and 9001 for Thrift.
+    Description: The load balancer, with port 7001 for RESP, 8001 for REST, gRPC and the console, and 9001 for Thrift. With RedisEnabled, 6379 is for Redis applications.
     Value: !Ref BalancerRecord

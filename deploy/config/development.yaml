@@ -7,6 +7,8 @@ node:
 
 listen:
   resp: 127.0.0.1:7001
+  # For Redis applications. Change it if a Redis uses this port.
+  redis: 127.0.0.1:6379
   # REST, gRPC, the metrics, and the console at http://127.0.0.1:8001/.
   http: 127.0.0.1:8001
   thrift: 127.0.0.1:9001

@@ -9,6 +9,8 @@ node:
 
 listen:
   resp: 0.0.0.0:7001
+  # For Redis applications. Delete it in redirect mode, and change it if a Redis uses this port.
+  redis: 0.0.0.0:6379
   # REST, gRPC, the metrics, the probes and the console.
   http: 0.0.0.0:8001
   peer: 0.0.0.0:17001

@@ -1,5 +1,5 @@
 # The image's configuration: one node without TLS or authentication. Mount your own file over it,
-# or set EVENKEEL_* variables.
+# or set EVENKEEL_* variables. It omits `listen.redis`, so that a new image opens no new port.
 node:
   dir: /var/lib/evenkeel/data
 listen:

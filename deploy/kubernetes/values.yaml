@@ -1,4 +1,4 @@
-# The values from which evenkeel.yaml is rendered. After a change, run `deploy/check.sh --rewrite`.
+# The values from which the manifests are rendered. After a change, run `deploy/check.sh --rewrite`.
 auth:
   secretName: evenkeel-admin
 backup:

@@ -2,6 +2,8 @@
 
 import itertools
 import os
+import socket
+import ssl
 import subprocess
 import time
 from pathlib import Path
@@ -45,6 +47,16 @@ def create_secrets(directory, hosts):
     for name, host in hosts.items():
         run(BINARY, "certs", "node", name, "--host", host, "--dir", directory)
     run(BINARY, "auth", "key", "new-admin", directory / "admin.key")
+
+
+def selects_database(host, secrets, port=6379):
+    """Returns whether the admin can select database 15 over TLS, with the certificate of node-1."""
+    context = ssl.create_default_context(cafile=secrets / "ca.pem")
+    context.load_cert_chain(secrets / "node-1.pem", secrets / "node-1.key")
+    with context.wrap_socket(socket.create_connection((host, port), 30), server_hostname=host) as connection:
+        connection.sendall(b"AUTH %s\r\nSELECT 15\r\n" % (secrets / "admin.key").read_bytes().strip())
+        with connection.makefile() as replies:
+            return [replies.readline(), replies.readline()] == ["+OK\n"] * 2
 
 
 def build_packages(directory):

@@ -8,7 +8,7 @@ import sys
 import threading
 
 import yaml
-from common import BINARY, ROOT, create_secrets, loopback_addresses, run
+from common import BINARY, ROOT, create_secrets, loopback_addresses, run, selects_database, wait_until
 
 
 def test_the_role_installs_is_idempotent_and_upgrades_one_node_at_a_time(packages, tmp_path):
@@ -65,6 +65,7 @@ def test_the_role_installs_is_idempotent_and_upgrades_one_node_at_a_time(package
     try:
         play(packages[0])
         client("set", "key", "value")
+        wait_until("the Redis port works", lambda: selects_database(hosts["node-2"], tmp_path / "secrets"), 60)
         first = process_ids()
         assert play(packages[0]).count("changed=0 ") == 3 and process_ids() == first
         threading.Thread(target=count_running_nodes).start()

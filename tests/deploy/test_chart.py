@@ -288,9 +288,10 @@ def test_the_readiness_probe_has_the_node_scope_with_every_transport():
 
 
 def test_every_listener_can_use_ipv6():
-    config = render("ipv6=true", "thrift.enabled=true")["ConfigMap", "evenkeel"]["data"]["evenkeel.yaml"]
+    resources = render("ipv6=true", "thrift.enabled=true", "redis.enabled=true")
+    config = resources["ConfigMap", "evenkeel"]["data"]["evenkeel.yaml"]
     listen = yaml.safe_load(config)["listen"]
-    assert all(listen[name].startswith("[::]:") for name in ("resp", "http", "thrift", "peer"))
+    assert all(listen[name].startswith("[::]:") for name in ("resp", "redis", "http", "thrift", "peer"))
 
 
 @pytest.mark.skipif(not shutil.which("promtool"), reason="promtool is not installed")

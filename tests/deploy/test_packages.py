@@ -6,7 +6,7 @@ import subprocess
 
 import pytest
 import yaml
-from common import BINARY, ENVIRONMENT, ROOT, create_secrets, loopback_addresses, run, wait_until
+from common import BINARY, ENVIRONMENT, ROOT, create_secrets, loopback_addresses, run, selects_database, wait_until
 
 
 def test_both_packages_run_a_cluster_outside_the_checkout(packages, tmp_path):
@@ -45,6 +45,8 @@ def test_the_compose_services_form_a_cluster_that_prometheus_may_scrape(tmp_path
     """Runs the services' commands and variables as processes. Only addresses and paths are adapted."""
     docker = ROOT / "deploy/docker"
     services = yaml.safe_load((docker / "compose.yaml").read_text())["services"]
+    for name, override in yaml.safe_load((docker / "compose.redis.yaml").read_text())["services"].items():
+        services[name]["environment"].update(override["environment"])
     addresses = dict(zip(("node-1", "node-2", "node-3"), loopback_addresses(3), strict=True))
 
     def adapt(text, node=None):
@@ -59,7 +61,7 @@ def test_the_compose_services_form_a_cluster_that_prometheus_may_scrape(tmp_path
         return text.replace("/var/lib/evenkeel", f"{tmp_path}/{node}").replace("0.0.0.0", addresses.get(node, ""))
 
     def variables(service):
-        own = {name: adapt(value) for name, value in services[service].get("environment", {}).items()}
+        own = {name: adapt(value, service) for name, value in services[service].get("environment", {}).items()}
         return {**ENVIRONMENT, **own, "PATH": f"{os.path.dirname(BINARY)}:{os.environ['PATH']}"}
 
     def set_up(service):
@@ -83,6 +85,7 @@ def test_the_compose_services_form_a_cluster_that_prometheus_may_scrape(tmp_path
         client = variables("monitoring-key")
         wait_until("all nodes answer", lambda: run(BINARY, "status", env=client, check=False).returncode == 0, 60)
         set_up("monitoring-key")
+        wait_until("the Redis port works", lambda: selects_database(addresses["node-1"], tmp_path / "secrets"), 60)
         token = (tmp_path / "monitoring/token").read_text().strip()
         curl = ("curl", "--fail", "--noproxy", "*", "--cacert", tmp_path / "monitoring/ca.pem")
         curl += ("--header", f"authorization: Bearer {token}", f"https://{addresses['node-1']}:8001/metrics")
@@ -117,17 +120,19 @@ def test_the_aws_script_formats_only_a_blank_volume_and_writes_a_valid_configura
     (tmp_path / "etc/fstab").touch()
     (tmp_path / "dev/disk/by-id/nvme-Amazon_Elastic_Block_Store_vol0abc").touch()
     variables = {"EVENKEEL_SETUP_ROOT": str(tmp_path), "PATH": f"{tmp_path}/bin:{os.environ['PATH']}"}
-    for _ in range(2):
-        run(
-            ROOT / "deploy/aws/setup-node",
-            "node-2",
-            "evenkeel.internal",
-            7,
-            "eu-west-1",
-            "prefix",
-            "vol-0abc",
-            env=variables,
-        )
+    if has_file_system:
+        (tmp_path / "var/lib/evenkeel/data").mkdir()
+
+    def set_up(**choice):
+        """Returns whether the Redis port is open."""
+        arguments = ("node-2", "evenkeel.internal", 7, "eu-west-1", "prefix", "vol-0abc")
+        run(ROOT / "deploy/aws/setup-node", *arguments, env={**variables, **choice})
+        (tmp_path / "var/lib/evenkeel/data").mkdir(exist_ok=True)
+        return "redis" in yaml.safe_load((tmp_path / "etc/evenkeel/evenkeel.yaml").read_text())["listen"]
+
+    assert [set_up(), set_up()] == [not has_file_system] * 2
+    assert not set_up(REDIS_ENABLED="false") and not set_up()
+    assert set_up(REDIS_ENABLED="true") and set_up()
     assert ("mkfs.ext4" in (tmp_path / "calls").read_text()) != has_file_system
     assert len((tmp_path / "etc/fstab").read_text().splitlines()) == 1
     assert (tmp_path / "etc/evenkeel/tls/node.key").stat().st_mode & 0o077 == 0

@@ -1,5 +1,5 @@
 locals {
-  client_ports = { resp = 7001, http = 8001, thrift = 9001 }
+  client_ports = merge({ resp = 7001, http = 8001, thrift = 9001 }, var.redis_enabled ? { redis = 6379 } : {})
   peer_port    = 17001
   client_rules = { for pair in setproduct(keys(local.client_ports), var.client_cidrs) : join(" ", pair) => { port = local.client_ports[pair[0]], cidr = pair[1] } }
   targets      = { for pair in setproduct(keys(local.client_ports), [0, 1, 2]) : join(" ", pair) => { protocol = pair[0], node = pair[1] } }
@@ -48,7 +48,7 @@ resource "aws_vpc_security_group_ingress_rule" "balancer" {
 }
 
 resource "aws_vpc_security_group_ingress_rule" "direct" {
-  for_each          = { for key, rule in local.client_rules : key => rule if rule.port != local.client_ports.thrift }
+  for_each          = { for key, rule in local.client_rules : key => rule if contains([local.client_ports.resp, local.client_ports.http], rule.port) }
   description       = "Prometheus and the command-line tool, which reach each node"
   security_group_id = aws_security_group.node.id
   cidr_ipv4         = each.value.cidr

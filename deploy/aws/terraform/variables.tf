@@ -29,6 +29,13 @@ variable "client_cidrs" {
   }
 }
 
+variable "redis_enabled" {
+  description = "Opens port 6379 for Redis applications. Set it for a new cluster. An existing instance listens there once it is replaced."
+  type        = bool
+  default     = false
+  nullable    = false
+}
+
 variable "egress_cidrs" {
   description = "Networks that the nodes may reach on any port, such as those of a syslog server or an OTLP collector."
   type        = list(string)

@@ -67,6 +67,12 @@ service:
   type: ClusterIP
   annotations: {}
 
+redis:
+  # Port 6379, for Redis applications: true, false or auto. With auto, `helm install` opens it and
+  # `helm upgrade` keeps it as it is. It stays closed in redirect mode, with an image before 0.3.0,
+  # and if the chart is rendered without access to the cluster.
+  enabled: auto
+
 thrift:
   enabled: false
 

@@ -29,7 +29,7 @@ const FILES: [(&str, &str, &str); 7] = [
         "config/development.yaml",
         "usr/share/doc/evenkeel/examples/development.yaml",
     ),
-    ("deploy/config/production.yaml", "config/production.yaml", "etc/evenkeel/evenkeel.yaml"),
+    ("deploy/config/production.yaml", "config/production.yaml", "usr/share/evenkeel/evenkeel.yaml"),
     ("deploy/aws/setup-node", "", "usr/libexec/evenkeel/aws-setup-node"),
 ];
 
@@ -135,7 +135,7 @@ fn build_deb(root: &Path, binary: &Path, directory: &Path, out: &Path) -> Result
     let unit =
         read_text(&root.join("deploy/evenkeel.service"))?.replace("/usr/local/bin/", "/usr/bin/");
     write(&directory.join("lib/systemd/system/evenkeel.service"), unit.as_bytes(), 0o644)?;
-    for name in ["conffiles", "postinst", "prerm", "postrm"] {
+    for name in ["postinst", "prerm", "postrm"] {
         copy(&root.join("deploy/debian").join(name), &directory.join("DEBIAN").join(name))?;
     }
     let control = read_text(&root.join("deploy/debian/control"))?

@@ -105,3 +105,41 @@ run "three_private_nodes_with_encrypted_volumes" {
     error_message = "The load balancer lacks a target."
   }
 }
+
+run "the_redis_port_is_closed_unless_requested" {
+  assert {
+    condition     = !contains(keys(aws_lb_listener.cluster), "redis") && strcontains(aws_instance.node[0].user_data, "REDIS_ENABLED=false ")
+    error_message = "The Redis port is open."
+  }
+}
+
+run "opening_the_redis_port_changes_no_instance" {
+  variables {
+    redis_enabled = true
+  }
+
+  assert {
+    condition     = aws_lb_listener.cluster["redis"].port == 6379 && aws_vpc_security_group_ingress_rule.clients["redis 10.0.0.0/16"].to_port == 6379
+    error_message = "Clients cannot reach the Redis port."
+  }
+
+  assert {
+    condition     = alltrue([for node in aws_instance.node : strcontains(node.user_data, "REDIS_ENABLED=false ")])
+    error_message = "A running instance has changed."
+  }
+}
+
+run "a_replaced_instance_listens_on_the_redis_port" {
+  variables {
+    redis_enabled = true
+  }
+
+  plan_options {
+    replace = [aws_instance.node[0]]
+  }
+
+  assert {
+    condition     = [for node in aws_instance.node : strcontains(node.user_data, "REDIS_ENABLED=true ")] == [true, false, false]
+    error_message = "The setting must reach the replaced instance, and no other."
+  }
+}

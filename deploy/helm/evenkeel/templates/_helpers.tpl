@@ -146,6 +146,32 @@ volumeMounts:
   emptyDir: {}
 {{- end }}
 
+{{/* Not empty if the chart sets `listen.redis`. With --reuse-values, `.Values.redis` may be missing. */}}
+{{- define "evenkeel.opensRedis" -}}
+{{- $enabled := dig "enabled" "auto" (default dict .Values.redis) | toString -}}
+{{- $redirects := eq (toString ((.Values.config).cluster).mode) "redirect" -}}
+{{- $isUnsupported := or $redirects (regexMatch "^v?0\\.[12]\\." (toString .Values.image.tag)) -}}
+{{- if eq $enabled "true" -}}
+  {{- if $isUnsupported -}}
+    {{- fail "`redis.enabled` needs proxy mode and release 0.3.0 or later: set it to false" -}}
+  {{- end -}}
+  true
+{{- else if and (eq $enabled "auto") (not $isUnsupported) -}}
+  {{- $running := lookup "v1" "ConfigMap" .Release.Namespace (include "evenkeel.name" .) | dig "data" "evenkeel.yaml" "" -}}
+  {{- if $running -}}
+    {{- if fromYaml $running | dig "listen" "redis" "" | toString | hasSuffix ":6379" }}true{{ end -}}
+  {{- else if .Release.IsInstall -}}
+    {{- /* `helm template` reports an installation for upgrades too. Only a cluster returns a list. */ -}}
+    {{- if hasKey (lookup "v1" "ConfigMap" .Release.Namespace "") "items" }}true{{ end -}}
+  {{- end -}}
+{{- end -}}
+{{- end }}
+
+{{/* The port of `listen.redis`, which `config` may set too. Empty if it is closed. */}}
+{{- define "evenkeel.redisPort" -}}
+{{ include "evenkeel.config" . | fromYaml | dig "listen" "redis" "" | toString | regexFind "[0-9]+$" }}
+{{- end }}
+
 {{/* The configuration of all nodes. It does not depend on `replicas`, so scaling restarts no pod. */}}
 {{- define "evenkeel.baseConfig" -}}
 {{- $name := include "evenkeel.name" . }}
@@ -156,6 +182,9 @@ node:
   dir: /var/lib/evenkeel/data
 listen:
   resp: "{{ $any }}:7001"
+  {{- if include "evenkeel.opensRedis" . }}
+  redis: "{{ $any }}:6379"
+  {{- end }}
   http: "{{ $any }}:8001"
   {{- if .Values.thrift.enabled }}
   thrift: "{{ $any }}:9001"

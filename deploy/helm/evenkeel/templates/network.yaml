@@ -1,4 +1,5 @@
 {{- $name := include "evenkeel.name" . }}
+{{- $redisPort := include "evenkeel.redisPort" . }}
 apiVersion: v1
 kind: Service
 metadata:
@@ -16,6 +17,9 @@ spec:
   ports:
     - { name: resp, port: 7001, targetPort: resp }
     - { name: http, port: 8001, targetPort: http }
+    {{- with $redisPort }}
+    - { name: redis, port: {{ . }}, targetPort: redis }
+    {{- end }}
     {{- if .Values.thrift.enabled }}
     - { name: thrift, port: 9001, targetPort: thrift }
     {{- end }}
@@ -63,7 +67,7 @@ spec:
         {{- with .Values.networkPolicy.clients }}
         {{- toYaml . | nindent 8 }}
         {{- end }}
-      ports: [{ port: 7001 }, { port: 8001 }, { port: 9001 }]
+      ports: [{ port: 7001 }, { port: 8001 }, { port: 9001 }{{ with $redisPort }}, { port: {{ . }} }{{ end }}]
     {{- with .Values.networkPolicy.monitoring }}
     - from:
         {{- toYaml . | nindent 8 }}

@@ -85,6 +85,9 @@ spec:
           ports:
             - { name: resp, containerPort: 7001 }
             - { name: http, containerPort: 8001 }
+            {{- with include "evenkeel.redisPort" . }}
+            - { name: redis, containerPort: {{ . }} }
+            {{- end }}
             {{- if .Values.thrift.enabled }}
             - { name: thrift, containerPort: 9001 }
             {{- end }}

@@ -11,6 +11,10 @@ evenkeel_listen_address: 0.0.0.0
 evenkeel_resp_port: 7001
 evenkeel_http_port: 8001
 evenkeel_peer_port: 17001
+evenkeel_redis_port: 6379
+# Whether the port for Redis applications is open: true, false or auto. With auto, a new cluster
+# opens it if its release and its mode allow that, and an existing cluster keeps it as it is.
+evenkeel_redis_enabled: auto
 
 evenkeel_memory_max: 50%
 evenkeel_disk_max: 50 GiB

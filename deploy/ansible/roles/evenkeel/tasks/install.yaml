@@ -65,6 +65,9 @@
     - { source: "{{ inventory_hostname }}.key", name: node.key }
   diff: false
 
+- name: Decide whether the Redis port is open
+  ansible.builtin.import_tasks: redis_port.yaml
+
 - name: Write the configuration, if the new release accepts it
   ansible.builtin.template:
     src: evenkeel.yaml.j2
