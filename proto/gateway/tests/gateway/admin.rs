@@ -44,7 +44,8 @@ fn simple_commands_reply_like_redis() {
             (
                 "SELECT 7",
                 "-ERR DB index is out of range: there is no keyspace 7; create it with \
-                 `evenkeel keyspace create NAME --number 7 --replication MODE`|",
+                 `evenkeel keyspace create NAME --number 7 --replication MODE`; for databases 0 to 15 \
+                 as in Redis, open the port `listen.redis` in proxy mode|",
             ),
             ("LPUSH a b", "-ERR unknown command 'LPUSH', with args beginning with: 'a' 'b' |"),
             ("CLIENT NONSENSE", "-ERR unknown subcommand 'NONSENSE'. Try CLIENT HELP.|"),
