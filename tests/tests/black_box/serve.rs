@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use crate::binary::{Process, TempDir, command, evenkeel, run, signal};
 use crate::cluster::{LONG_REQUEST_TIMEOUT, free_ports, wait_until};
+use crate::programs::program;
 use crate::resp::{Reply, Resp};
 
 /// Starts a single node configured by flags, with stderr appended to a file.
@@ -166,10 +167,11 @@ fn clients_leave_the_disk_enough_file_descriptors() {
 /// succeed and survive a kill.
 #[test]
 fn a_node_works_without_io_uring() {
+    let Some(python) = program("python3") else { return };
     let temp = TempDir::new();
     let port = free_ports(1);
     let start = |io: &str| {
-        let mut python = Command::new("python3");
+        let mut python = Command::new(&python);
         python.arg("clients/without_io_uring.py").arg(evenkeel());
         serve_by(python, &temp, port, &[("EVENKEEL_STORAGE_IO", io)])
     };

@@ -3,7 +3,8 @@
 //!
 //! A line of a transcript is an inline command if it starts with an upper-case letter, or else a
 //! script. Its output is all that arrives before the reply to a following `PING`. A line that starts
-//! with `7.2: ` is not compared with Redis 7.0, which sends a client its own messages inside a reply.
+//! with `7.2: ` is not compared with Redis 7.0, which sends a client its own messages before or
+//! inside the reply.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
