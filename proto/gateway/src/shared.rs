@@ -173,6 +173,7 @@ impl<S: Service> Shared<S> {
             policy_name: &settings::policy_name(status),
             conditions: &self.service.conditions(),
             is_node_ready: self.service.node().is_none_or(|node| node.own_readiness().is_ok()),
+            voter_change_count: self.service.node().map_or(0, |node| node.voter_change_count()),
             colocations: &self.service.node().map(|node| node.colocations()).unwrap_or_default(),
             rebalancer: &self.service.node().map(|it| it.rebalancer_status()).unwrap_or_default(),
             transactions: self.service.node().map(|it| it.transaction_status()).unwrap_or_default(),

@@ -52,6 +52,18 @@ impl Node {
         }
     }
 
+    /// Counts the groups in which this node, as a candidate, would need a quorum of other voters than
+    /// those in the map. A leader cannot tell that, because followers do not report their commit index.
+    #[doc(hidden)]
+    pub fn voter_change_count(&self) -> usize {
+        let changing = self.groups.iter().filter(|group| {
+            let wanted = self.placement.wanted_voters(group.number());
+            let applied = group.core().configuration_at(group.machine().applied);
+            wanted.contains(&self.context.replica()) && applied.is_none_or(|it| it.voters != wanted)
+        });
+        changing.count()
+    }
+
     fn check_replicas(&self) -> Result<(), String> {
         let since_us = self.quorum_since_us.get().unwrap_or_else(monotonic_us);
         self.quorum_since_us.set(Some(since_us));

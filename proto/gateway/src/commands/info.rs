@@ -36,6 +36,7 @@ pub(crate) struct InfoData<'a> {
     pub(crate) topology: &'a Topology,
     pub(crate) conditions: &'a [Condition],
     pub(crate) is_node_ready: bool,
+    pub(crate) voter_change_count: usize,
     pub(crate) colocations: &'a [Colocation],
     pub(crate) rebalancer: &'a RebalancerStatus,
     pub(crate) transactions: TransactionStatus,

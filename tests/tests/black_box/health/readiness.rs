@@ -86,15 +86,6 @@ fn an_emptied_sole_initial_member_joins_the_added_nodes() {
         (0..4).all(|shard| report["shards"][shard]["voters"][2].is_string())
     });
     nodes.wait_until_one_may_stop();
-    // Until the others know that the last voter change is committed, an election needs both of the
-    // previous two voters. `cluster ready` does not check that, but a later applied write shows it.
-    let writes = Vec::from_iter((0..50).map(|key| vec![b"SET".to_vec(), vec![key], Vec::new()]));
-    wait_until("the later keys are written", || {
-        let replies = Resp::connect(nodes.port(1)).unwrap().pipeline(&writes).unwrap();
-        replies.iter().all(|it| !matches!(it, Reply::Error(_)))
-    });
-    let has_all = |node| nodes.key_counts(node).iter().any(|it| it.contains("keys=51,"));
-    wait_until("every node has applied them", || (1..=3).all(has_all));
 
     drop(first);
     fs::remove_dir_all(nodes.path(1, "data")).unwrap();

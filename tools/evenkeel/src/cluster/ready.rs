@@ -40,6 +40,8 @@ async fn check_members(connection: &mut Connection) -> Result<(), Failure> {
         let info = fetch_info(connection, address).await?;
         if info.word("node_ready") == "0" || PENDING_FIELDS.iter().any(|it| info.number(it) != 0) {
             return Err(not_ready(format!("`{name}` is stopping, or loading or copying its data")));
+        } else if let count @ 1.. = info.number("shards_changing_voters") {
+            return Err(not_ready(format!("{count} shards of `{name}` are changing their voters")));
         }
     }
     Ok(())

@@ -65,6 +65,8 @@ pub(super) const CLUSTER: &[Figure] = &[
         .gauge("evenkeel_shards_loading", "Shards that are not loaded yet after a restart."),
     field("shards_in_repair", Number(|it| it.status.shards_in_repair as u64))
         .gauge("evenkeel_shards_in_repair", "Shards in which this node cannot vote until its log is repaired."),
+    field("shards_changing_voters", Number(|it| it.voter_change_count as u64))
+        .gauge("evenkeel_shards_changing_voters", "Shards of this node whose last change of voters it has not applied yet."),
     field("lag_max", Number(|it| it.status.lag_max))
         .gauge("evenkeel_replication_lag_entries", "The most log entries that a follower lacks, over the Paxos and Raft shards that this node leads."),
     field("leader_changes", Number(|it| it.status.leader_changes))
