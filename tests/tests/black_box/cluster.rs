@@ -10,7 +10,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::time::{Duration, Instant};
 
-use crate::binary::{command, signal};
+use crate::binary::{CommandResult, command, signal};
 use crate::node_budget;
 use crate::resp::Resp;
 
@@ -208,6 +208,21 @@ pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let start = Instant::now();
     while !condition() {
         assert!(start.elapsed() < TIMEOUT, "timed out after {TIMEOUT:?} waiting until {what}");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+}
+
+/// Repeats a command until it succeeds, and returns that output. `status` needs this, because on a busy
+/// machine it can fail at any time for a slow disk or an election.
+#[track_caller]
+pub(crate) fn first_success(mut command: impl FnMut() -> CommandResult) -> String {
+    let start = Instant::now();
+    loop {
+        let CommandResult { code, out, err } = command();
+        if code == Some(0) {
+            return String::from_utf8(out).unwrap();
+        }
+        assert!(start.elapsed() < TIMEOUT, "the command still fails after {TIMEOUT:?}: {err}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

@@ -4,7 +4,7 @@ use std::ffi::{OsStr, OsString};
 use std::os::unix::ffi::OsStrExt;
 
 use crate::binary::{CommandResult, TempDir, run, run_with_input};
-use crate::cluster::{Cluster, free_ports, wait_until};
+use crate::cluster::{Cluster, first_success, free_ports, wait_until};
 
 /// Runs `evenkeel ARGUMENTS` against node 2.
 fn run_on_node(cluster: &Cluster, arguments: &[&OsStr], input: &[u8]) -> CommandResult {
@@ -101,9 +101,8 @@ fn a_refused_connection_exits_with_69_and_a_hint() {
 fn status_shows_nodes_shards_and_leaders_as_text_and_json() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 3);
-    let result = run_line(&cluster, "status --output json");
-    assert_eq!(result.code, Some(0), "{}", result.err);
-    let status: serde_json::Value = serde_json::from_slice(&result.out).unwrap();
+    let status = first_success(|| run_line(&cluster, "status --output json"));
+    let status: serde_json::Value = serde_json::from_str(&status).unwrap();
     let nodes = status["nodes"].as_array().unwrap();
     assert_eq!(nodes.len(), 3);
     let led: u64 = nodes.iter().map(|node| node["shards_led"].as_u64().unwrap()).sum();

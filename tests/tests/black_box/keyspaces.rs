@@ -6,7 +6,7 @@ use std::fs;
 use serde_json::Value;
 
 use crate::binary::{CommandResult, TempDir, run};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, first_success, wait_until};
 use crate::resp::{Reply, Resp};
 
 /// Runs `evenkeel` with space-separated arguments against the node at `port`.
@@ -104,8 +104,8 @@ fn a_keyspace_of_each_mode_is_created_used_altered_and_dropped() {
     assert!(pages["number"] == 3 && pages["eviction"] == "lru" && pages["acks"] == "async");
     assert_eq!(pages["memory_bytes_max"], 1 << 30);
     assert_eq!(pages["placement"][31]["replicas"].as_array().unwrap().len(), 3);
-    wait_until("the cluster is healthy", || cli(first, "status").code == Some(0));
-    assert_eq!(json(first, "status")["keyspaces"][5]["name"], "orders");
+    let status = first_success(|| cli(first, "status --output json"));
+    assert_eq!(serde_json::from_str::<Value>(&status).unwrap()["keyspaces"][5]["name"], "orders");
 
     let mut connected = select(last, "orders");
     fail(first, "keyspace drop orders", 2, "--force");

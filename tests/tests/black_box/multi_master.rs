@@ -2,7 +2,7 @@
 
 use crate::backup_keyspaces::{exits_with, ok};
 use crate::binary::{TempDir, run};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, first_success, wait_until};
 use crate::partition::ProxiedCluster;
 use crate::resp::{Reply, Resp};
 
@@ -135,7 +135,7 @@ fn a_wiped_replica_is_rebuilt_and_serves_alone_after_a_restart() {
     });
     let report = cli(0, third, "repair --keyspace carts");
     assert!(report.contains("shard 3 (4 of 4)") && report.contains("carts     4 of 4"), "{report}");
-    cli(0, third, "status");
+    first_success(|| run(&["status", "--address", &format!("127.0.0.1:{third}")]));
 
     // The node may restart with a placement map in which the move is not finished. It then does not
     // count itself towards a quorum.

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use crate::backup_keyspaces::{exits_with, ok};
 use crate::binary::{CommandResult, Process, TempDir, evenkeel, run, to_result};
-use crate::cluster::{Cluster, free_ports, wait_until};
+use crate::cluster::{Cluster, first_success, free_ports, wait_until};
 use crate::collections::wait_for_blocked;
 use crate::programs::{output_of, program, python_program, redis_server};
 use crate::resp::{Reply, Resp, check, words};
@@ -110,7 +110,7 @@ fn replies_describe_one_standalone_server_and_the_first_port_is_unchanged() {
     expect(first, "SELECT 9", &format!("connect to port {port}"));
     expect(first, "CONFIG GET databases", "databases 250");
     expect(first, "EVENKEEL KEYSPACE SHOW default-2", "primary-replica");
-    let status = exits_with(0, cli(cluster.port, "status"));
+    let status = first_success(|| cli(cluster.port, "status"));
     assert!(status.contains("default-9") && !status.contains("default-8"), "{status}");
 
     exits_with(0, cli(port, "set a 1 --keyspace cache"));

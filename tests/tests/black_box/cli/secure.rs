@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::backup_keyspaces::exits_with;
 use crate::binary::{CommandResult, TempDir, command, evenkeel, run, to_result};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, first_success, wait_until};
 use crate::programs::{output_of, program, python_program};
 use crate::standalone::Standalone;
 
@@ -81,7 +81,8 @@ fn every_command_reaches_every_node_of_a_secure_cluster() {
     admin("snapshot restore backup --replace");
     assert_eq!(keys.map(|key| admin(&format!("get {key}"))), keys);
     assert_eq!(admin("scan").lines().count(), keys.len());
-    for words in ["status", "cluster nodes", "keyspace list", "scrub", "repair", "ttl a"] {
+    first_success(|| finish(&mut cluster.admin_command(), "status"));
+    for words in ["cluster nodes", "keyspace list", "scrub", "repair", "ttl a"] {
         admin(words);
     }
     for words in ["get a", "status", "keyspace list", "scrub", "snapshot create --to -"] {

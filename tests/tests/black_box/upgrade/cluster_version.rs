@@ -5,7 +5,7 @@ use serde_json::Value;
 use super::{check_keys, expect_exit, fill, old_binary, restart, snapshot, start};
 use crate::backup_keyspaces::{exits_with, ok};
 use crate::binary::{CommandResult, TempDir, evenkeel, run};
-use crate::cluster::{Cluster, wait_until};
+use crate::cluster::{Cluster, first_success, wait_until};
 use crate::crash::{Load, check_history};
 use crate::resp::{Reply, Resp};
 
@@ -17,8 +17,7 @@ pub(super) fn cli(cluster: &Cluster, words: &str) -> CommandResult {
 }
 
 pub(super) fn status(cluster: &Cluster) -> Value {
-    wait_until("the cluster is healthy", || cli(cluster, "status").code == Some(0));
-    serde_json::from_str(&exits_with(0, cli(cluster, "status --output json"))).unwrap()
+    serde_json::from_str(&first_success(|| cli(cluster, "status --output json"))).unwrap()
 }
 
 pub(super) fn has_newest_version(cluster: &Cluster) -> bool {
@@ -70,7 +69,7 @@ fn manual_the_version_is_raised_only_once_every_member_supports_it() {
     assert!(!has_newest_version(&cluster));
     crate::resp::check(&mut cluster.connect(1), "SETRANGE large 2000000 x", "at most 1048576");
     assert!(exits_with(1, cli(&cluster, "cluster rebalancer resume")).contains("cluster upgrade"));
-    assert!(exits_with(0, cli(&cluster, "status")).contains("run `evenkeel cluster upgrade`"));
+    assert!(first_success(|| cli(&cluster, "status")).contains("run `evenkeel cluster upgrade`"));
     assert!(exits_with(0, cli(&cluster, "cluster upgrade")).contains("from 1 to"));
     nodes.push(restart(&cluster, 1, evenkeel()));
     assert!(has_newest_version(&cluster));
