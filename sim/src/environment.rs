@@ -20,6 +20,9 @@ pub(crate) mod operator;
 #[cfg(madsim)]
 pub(crate) mod planted_bugs;
 #[cfg(madsim)]
+#[doc(hidden)]
+pub mod probes;
+#[cfg(madsim)]
 pub(crate) mod readmission;
 #[cfg(not(madsim))]
 pub mod real;

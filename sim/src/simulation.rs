@@ -40,7 +40,7 @@ use crate::environment::disk::image::{PowerLossStats, Tearing};
 use crate::environment::disk::{DiskFaults, Drive};
 use crate::environment::fault::{NodeIndex, node_name};
 use crate::environment::fault_windows::FaultWindows;
-use crate::environment::{hosts, injector};
+use crate::environment::{hosts, injector, probes};
 use crate::random::Random;
 use crate::reports::coverage::{Coverage, Kind};
 use crate::reports::events::EventLog;
@@ -49,6 +49,7 @@ use crate::reports::fault_effects;
 use crate::reports::keyspace::Trace;
 use crate::reports::repro::DecisionRecord;
 use crate::scenarios::plan::{NamedWorkload, Plan};
+use crate::workloads::bursts::Bursts;
 use crate::workloads::clients::Decision;
 use crate::workloads::{
     bank, cache, client_hosts, commands, counters, expiry, flushdb, keyspaces, named, pipelines,
@@ -60,7 +61,7 @@ pub mod costs;
 mod failure;
 mod observer;
 pub mod scale;
-mod signal;
+pub(crate) mod signal;
 
 pub use crate::environment::planted_bugs::{
     home as planted_home, names as planted_names, passed as passed_names, plant,
@@ -115,6 +116,7 @@ pub(crate) struct Host {
 /// The shared state of a simulation.
 pub(crate) struct World {
     pub(crate) plan: Plan,
+    pub(crate) bursts: Bursts,
     pub(crate) hosts: Vec<Host>,
     pub(crate) history: RefCell<History>,
     pub(crate) invariants: RefCell<Invariants>,
@@ -147,6 +149,7 @@ pub(crate) struct World {
     pub(crate) only_reads: Cell<u32>,
     /// The active faults of the links.
     pub(crate) link_faults: RefCell<LinkFaultWindows>,
+    pub(crate) probe_waiters: probes::Waiters,
     /// Set when all faults have ended.
     pub(crate) is_healed: Signal,
     /// True if an admin command had an unknown outcome, so a node may still be executing it.
@@ -246,6 +249,7 @@ pub async fn run(plan: Plan, run_options: RunOptions) -> Report {
     // The first failure ends the run.
     runtime::either(wait_for_failure(&world), run_phases).await;
     set_observer(None);
+    evenkeel_core::probes::set_listener(None);
     let report = world.report();
     WORLD.with(|slot| slot.borrow_mut().take());
     report
@@ -305,6 +309,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         })
         .collect();
     let world = Rc::new(World {
+        bursts: Bursts::of(&plan),
         plan,
         hosts,
         history: RefCell::new(History::with_usual_capacity()),
@@ -325,6 +330,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         asks: Cell::new(true),
         only_reads: Cell::new(0),
         link_faults: RefCell::default(),
+        probe_waiters: probes::Waiters::default(),
         is_healed: Signal::default(),
         has_unknown_admin_outcome: Cell::new(false),
         script: run_options.script,
@@ -350,6 +356,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
     WORLD.with(|slot| *slot.borrow_mut() = Some(Rc::clone(&world)));
     evenkeel_node::observe::set_default_on_raft(world.plan.knobs.has_workload(NamedWorkload::Raft));
     set_observer(Some(Box::new(observer::observe)));
+    evenkeel_core::probes::set_listener(Some(probes::on_reached));
     world
 }
 
@@ -475,6 +482,12 @@ impl World {
     /// Returns the runtime's id for a node.
     pub(crate) fn id(&self, node: NodeIndex) -> NodeId {
         *self.hosts[node].id.get().expect("the hosts have been created")
+    }
+
+    /// Returns the node whose task is running, unless that is a client or the supervisor.
+    pub(crate) fn this_node(&self) -> Option<NodeIndex> {
+        let id = simulated::this_node();
+        self.hosts.iter().position(|host| host.id.get() == Some(&id))
     }
 
     /// Returns the voters of the first shard.

@@ -8,6 +8,8 @@ pub(crate) mod backup;
 #[cfg(madsim)]
 pub(crate) mod bank;
 #[cfg(madsim)]
+pub(crate) mod bursts;
+#[cfg(madsim)]
 pub(crate) mod cache;
 #[cfg(madsim)]
 pub(crate) mod client_hosts;

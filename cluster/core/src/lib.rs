@@ -20,4 +20,6 @@ mod compat;
 mod named_bugs;
 #[doc(hidden)]
 pub mod planted;
+#[doc(hidden)]
+pub mod probes;
 mod scramble;

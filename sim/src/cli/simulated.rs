@@ -5,6 +5,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use self::run::{Job, Outputs};
+use evenkeel_core::probes::Probe;
 use evenkeel_node::config::NODE_COUNT_MAX;
 use evenkeel_runtime::simulated;
 use evenkeel_sim::environment::buggify;
@@ -35,7 +36,8 @@ evenkeel-sim idle
 evenkeel-sim bugs
 evenkeel-sim scenarios
 evenkeel-sim written
-evenkeel-sim kinds";
+evenkeel-sim kinds
+evenkeel-sim probes";
 
 /// Simulated duration of the `idle` command.
 const IDLE: Duration = Duration::from_secs(600);
@@ -161,6 +163,10 @@ pub(crate) fn main() -> ExitCode {
             buggify::names()
                 .iter()
                 .for_each(|name| println!("{name} a node triggered this buggify point"));
+            ExitCode::SUCCESS
+        }
+        "probes" => {
+            Probe::ALL.iter().for_each(|it| println!("{} {}", it.name(), it.description()));
             ExitCode::SUCCESS
         }
         "check" => check::check_files(&arguments[1..]),

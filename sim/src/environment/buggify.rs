@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use evenkeel_engine::buggify::{self as engine_buggify, BuggifyPoint as EnginePoint};
 use evenkeel_node::buggify::{self as node_buggify, BuggifyPoint as NodePoint};
 
-use crate::scenarios::plan::NamedWorkload;
+use crate::scenarios::plan::{NamedWorkload, Trigger};
 
 enum Point {
     Engine(EnginePoint),
@@ -38,7 +38,7 @@ pub fn enable(names: &[String]) -> Result<(), String> {
         match named(name) {
             Some(Point::Engine(point)) => engine_buggify::enable(point),
             Some(Point::Node(point)) => node_buggify::enable(point),
-            None if NamedWorkload::is_entry(name) => (),
+            None if NamedWorkload::is_entry(name) || Trigger::is_entry(name) => (),
             None => {
                 return Err(format!(
                     "unknown buggify point `{name}`; available: {}",
@@ -52,16 +52,13 @@ pub fn enable(names: &[String]) -> Result<(), String> {
 
 /// Returns which of the named points were triggered, in the format of the `coverage:` line.
 pub fn coverage(names: &[String]) -> String {
-    names.iter().filter(|name| !NamedWorkload::is_entry(name)).fold(
-        String::new(),
-        |mut line, name| {
-            let triggered = match named(name) {
-                Some(Point::Engine(point)) => engine_buggify::was_triggered(point),
-                Some(Point::Node(point)) => node_buggify::was_triggered(point),
-                None => false,
-            };
-            let _ = write!(line, " {name}=1/{}", u8::from(triggered));
-            line
-        },
-    )
+    names.iter().filter(|name| named(name).is_some()).fold(String::new(), |mut line, name| {
+        let triggered = match named(name) {
+            Some(Point::Engine(point)) => engine_buggify::was_triggered(point),
+            Some(Point::Node(point)) => node_buggify::was_triggered(point),
+            None => false,
+        };
+        let _ = write!(line, " {name}=1/{}", u8::from(triggered));
+        line
+    })
 }

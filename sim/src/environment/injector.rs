@@ -1,4 +1,4 @@
-//! Injects the plan's faults at their scheduled times, and ends those that have a duration.
+//! Injects the plan's faults at their scheduled times or probes, and ends those that have a duration.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use super::hosts::{keep_down, link, replace_disk};
 use super::{lost_flush, machine_faults, operator, readmission, scripts};
 use crate::reports::coverage::Kind;
 use crate::reports::fault_effects;
-use crate::scenarios::plan::Planned;
+use crate::scenarios::plan::{Planned, Trigger};
 use crate::simulation::{World, host_name};
 use crate::workloads::backup;
 
@@ -33,6 +33,10 @@ pub(crate) fn start(world: &Rc<World>) {
                 .await;
             let world = Rc::clone(&world);
             drop(runtime::spawn(async move {
+                let fault = match world.plan.knobs.trigger_of(&fault) {
+                    Some(trigger) => wait_for_trigger(&world, trigger, fault).await,
+                    None => fault,
+                };
                 if !world.is_healed.get() {
                     world.active.set(world.active.get() + 1);
                     inject(&world, fault).await;
@@ -41,6 +45,27 @@ pub(crate) fn start(world: &Rc<World>) {
             }));
         }
     }));
+}
+
+/// Returns the fault as it applies to the node that has reached the probe.
+async fn wait_for_trigger(world: &World, Trigger { probe, delay }: Trigger, fault: Fault) -> Fault {
+    let node = world.probe_waiters.next(probe).await;
+    if !world.is_healed.get() {
+        world.note(&format!("{} reaches {}", host_name(node), probe.name()));
+    }
+    if !delay.is_zero() {
+        simulated::sleep_true(delay).await;
+    }
+    match fault {
+        Fault::KillLeader { death, down } => Fault::Kill { node, death, down, again: None },
+        Fault::TerminateLeader { down } => Fault::Terminate { node, down },
+        Fault::PauseLeader { lasts } => Fault::Pause { node, lasts },
+        Fault::SuspendLeader { lasts } => Fault::Suspend { node, lasts },
+        Fault::IsolateLeader { lasts } => {
+            Fault::Partition { cut: PartitionKind::Halves(vec![node]), lasts }
+        }
+        other => other,
+    }
 }
 
 async fn inject(world: &Rc<World>, fault: Fault) {

@@ -211,7 +211,9 @@ impl Repro {
         let faults = self.plan.faults.iter().map(|planned| {
             let fault = serde_json::to_value(&planned.fault).expect("a fault is plain data");
             let at = serde_json::to_value(planned.at).expect("a time is plain data");
-            in_seconds(json!({ "at": at, "fault": fault, "says": planned.fault.to_string() }))
+            in_seconds(
+                json!({ "at": at, "fault": fault, "says": self.plan.describe(&planned.fault) }),
+            )
         });
         let head = json!({
             "format": FORMAT,

@@ -29,10 +29,11 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use evenkeel_core::probes::Probe;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::plan::{Knobs, NamedWorkload, ObjectKind, Plan, Planned, Scenario};
+use super::plan::{Knobs, NamedWorkload, ObjectKind, Plan, Planned, Scenario, Trigger};
 use crate::environment::buggify;
 use crate::environment::fault::{Fault, NodeIndex, node_name};
 use crate::random::Random;
@@ -160,6 +161,10 @@ struct Entry {
     at: Duration,
     #[serde(default)]
     every: Duration,
+    /// The probe that the fault waits for, and how long after it the fault begins.
+    on: Option<String>,
+    #[serde(default)]
+    delay: Duration,
     fault: Value,
 }
 
@@ -209,14 +214,14 @@ impl ScenarioFile {
         // Faults are drawn separately for each repetition.
         let entries = fields.remove("faults").unwrap_or_default();
         let rest = draw(rest, 1, &random);
-        let content: Content =
+        let mut content: Content =
             serde_json::from_value(rest.clone()).map_err(|error| error.to_string())?;
         check_keys(&rest["knobs"], &serde_json::to_value(&content.knobs).expect("plain data"))
             .map_err(|name| {
                 format!("unknown knob `{name}`: see `Knobs` in sim/src/scenarios/plan/knobs.rs")
             })?;
         check(&content)?;
-        let faults = faults(&entries, &content, &random)?;
+        let faults = faults(&entries, &mut content, &random)?;
         let victim = victim(&faults, &content, &random)?;
         Ok(Plan {
             seed,
@@ -332,7 +337,29 @@ fn check_bounds(fault: &Fault, content: &Content) -> Result<(), String> {
     }
 }
 
-fn faults(entries: &Value, content: &Content, random: &Random) -> Result<Vec<Planned>, String> {
+/// Records the trigger of an entry. Equal faults cannot be told apart, so they must have the same one.
+fn set_trigger(
+    entry: &Entry,
+    fault: &Fault,
+    earlier: &[Planned],
+    knobs: &mut Knobs,
+) -> Result<(), String> {
+    let trigger = match entry.on.as_deref().map(|name| (name, Probe::named(name))) {
+        Some((_, Some(probe))) => Some(Trigger { probe, delay: entry.delay }),
+        Some((name, None)) => {
+            return Err(format!("unknown probe `{name}`: see `cargo sim probes`"));
+        }
+        None if entry.delay.is_zero() => None,
+        None => return Err("`delay` needs a probe in `on`".to_owned()),
+    };
+    if earlier.iter().any(|it| it.fault == *fault) && knobs.trigger_of(fault) != trigger {
+        return Err("an equal fault has another `on` or `delay`: change a duration".to_owned());
+    }
+    trigger.into_iter().for_each(|trigger| knobs.add_trigger(fault, trigger));
+    Ok(())
+}
+
+fn faults(entries: &Value, content: &mut Content, random: &Random) -> Result<Vec<Planned>, String> {
     let mut faults: Vec<Planned> = Vec::new();
     let nothing = Vec::new();
     let list = if entries.is_null() { Some(&nothing) } else { entries.as_array() };
@@ -370,6 +397,7 @@ fn faults(entries: &Value, content: &Content, random: &Random) -> Result<Vec<Pla
                     content.lasts
                 )));
             }
+            set_trigger(&drawn, &fault, &faults, &mut content.knobs).map_err(wrong)?;
             faults.push(Planned { at, fault });
             if faults.len() > FAULT_COUNT_MAX {
                 return Err(wrong(format!("more than {FAULT_COUNT_MAX} faults")));

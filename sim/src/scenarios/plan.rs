@@ -13,17 +13,22 @@ use crate::environment::fault::script::FaultScript;
 use crate::environment::fault::{Fault, LinkFaults, NodeIndex};
 use crate::random::Random;
 
+use self::subjects::Subject;
+
 pub use self::knobs::Knobs;
 pub use self::named_workloads::NamedWorkload;
 pub use self::replication::Replication;
+pub(crate) use self::triggers::Trigger;
 
 mod dns;
 mod families;
 mod knobs;
 mod named_workloads;
 mod replication;
+mod subjects;
 #[cfg(test)]
 mod tests;
+mod triggers;
 mod workloads;
 
 /// A built-in scenario, which selects the faults of a plan.
@@ -240,13 +245,11 @@ impl Plan {
 }
 
 /// Generates the plan for a seed. Consecutive seeds of the swarm take turns in their replication mode.
-/// Paxos and Raft share one turn.
+/// Every second one has Raft in place of Paxos.
 pub fn plan(seed: u64, scenario: Scenario) -> Plan {
     match scenario {
-        Scenario::Swarm
-            if Replication::of_seed(seed) == Replication::Paxos && seed.is_multiple_of(2) =>
-        {
-            Replication::Paxos.swarm_plan(seed).on_raft()
+        Scenario::Swarm if seed.is_multiple_of(2) => {
+            Replication::of_seed(seed).swarm_plan(seed).on_raft()
         }
         Scenario::Swarm => Replication::of_seed(seed).swarm_plan(seed),
         _ => draw(seed, scenario, Replication::Paxos),
@@ -289,7 +292,9 @@ fn draw(seed: u64, scenario: Scenario, replication: Replication) -> Plan {
     let mut scripts = scripts(scenario, &mut random.child("theme"));
     scripts.retain(|_| replication == Replication::Paxos); // They aim at a shard of `default`.
     let main_script = scripts.first().copied();
+    let subject = (scenario == Scenario::Swarm && main_script.is_none()).then(|| Subject::of(seed));
     let node_count = draw_node_count(scenario, main_script, &mut shape, &random);
+    let node_count = subject.map_or(node_count, |it| it.node_count(node_count, &random));
     let duration = Duration::from_millis(shape.between(6_000, 20_000));
     let object_count = shape.between(3, 8) as usize;
     let kinds = [ObjectKind::Register, ObjectKind::Counter, ObjectKind::Text, ObjectKind::Register];

@@ -17,10 +17,8 @@ use crate::workloads::expiry;
 /// Records an observation and checks it.
 pub(super) fn observe(observation: Observation) {
     let world = world();
-    let id = simulated::this_node();
-    let node = world.hosts.iter().position(|host| host.id.get() == Some(&id));
-    let Some(node) = node else { return };
-    note(id, &observation);
+    let Some(node) = world.this_node() else { return };
+    note(world.id(node), &observation);
     if !world.briefly {
         world.events.borrow_mut().add_observation(simulated::now_ns(), observation.clone());
     }

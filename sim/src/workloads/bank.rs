@@ -63,8 +63,15 @@ impl NamedClient for Client {
         Vec::from_iter((self.index == 0).then(|| "READONLY".to_owned()))
     }
 
-    fn draw(&self, random: &mut Random) -> (&'static str, u64) {
-        (*random.pick(&Vec::from_iter(VERBS.split(' '))), random.below(1_000))
+    fn draw(&self, world: &World, random: &mut Random) -> (&'static str, u64) {
+        // The first accounts in this order are in different shards and ranges.
+        let mut used = Vec::from_iter(
+            (0..world.bursts.key_count(ACCOUNT_COUNT)).map(|it| it * 5 % ACCOUNT_COUNT),
+        );
+        random.shuffle(&mut used);
+        let distance = (used[1] + ACCOUNT_COUNT - used[0] - 1) % ACCOUNT_COUNT;
+        let operand = used[0] + ACCOUNT_COUNT * (distance + (ACCOUNT_COUNT - 1) * random.below(18));
+        (*random.pick(&Vec::from_iter(VERBS.split(' '))), operand)
     }
 
     async fn act(

@@ -102,7 +102,7 @@ async fn run_random(world: &World, client: &mut Client, number: u32) {
                 ADMIN_THINK_US / 3
             }
             true => ADMIN_THINK_US,
-            false => THINK_US,
+            false => world.bursts.think_us(THINK_US),
         };
         let rest = Duration::from_micros(1 + random.below(think_us));
         let due_ns = simulated::now_ns() + rest.as_nanos() as u64;
@@ -133,9 +133,10 @@ async fn run_random(world: &World, client: &mut Client, number: u32) {
 fn draw_step(world: &World, workload: NamedWorkload, number: u32, random: &mut Random) -> String {
     let shared = &mut *world.keyspaces.borrow_mut();
     let admin = |command: String| format!("EVENKEEL KEYSPACE {command}");
-    let draw_pipeline = match is_typed(world, workload, number) {
-        true => draw_batch,
-        false => draw_pipeline,
+    let draw_pipeline = |(keyspace, key_count), random: &mut Random| {
+        let draw = if is_typed(world, workload, number) { draw_batch } else { draw_pipeline };
+        // The three keys of a pipeline must differ.
+        draw((keyspace, world.bursts.key_count(key_count).max(3)), random)
     };
     match (workload, number == workload.clients().start) {
         (NamedWorkload::MultiMaster, true) => admin(multi_master::draw_change(world, random)),

@@ -26,7 +26,7 @@ pub(crate) trait NamedClient: 'static {
     fn new(world: &World, index: u32) -> Self;
     /// Returns the commands with which each connection starts.
     fn greeting(&self) -> Vec<String>;
-    fn draw(&self, random: &mut Random) -> (&'static str, u64);
+    fn draw(&self, world: &World, random: &mut Random) -> (&'static str, u64);
     /// Executes a step and checks the replies. `None` ends the connection.
     async fn act(
         &mut self,
@@ -88,7 +88,7 @@ async fn run_random<C: NamedClient>(world: &World, client: &mut C, number: u32) 
     let mut random = Random::new(world.plan.seed, &format!("{} {number}", C::WORKLOAD.name()));
     let (mut node, mut session) = (0, None);
     loop {
-        let rest = Duration::from_micros(1 + random.below(C::THINK_US));
+        let rest = Duration::from_micros(1 + random.below(world.bursts.think_us(C::THINK_US)));
         let due_ns = simulated::now_ns() + rest.as_nanos() as u64;
         let decide = |node, steps| {
             let record = DecisionRecord { steps, ..DecisionRecord::connect(due_ns, number, node) };
@@ -99,7 +99,7 @@ async fn run_random<C: NamedClient>(world: &World, client: &mut C, number: u32) 
             return decide(node, String::new()); // Records only when the client stopped.
         }
         session = if let Some(mut open) = session {
-            let (verb, operand) = client.draw(&mut random);
+            let (verb, operand) = client.draw(world, &mut random);
             decide(node, format!("{verb} {operand}"));
             client.act(world, &mut open, (verb, operand)).await.map(|()| open)
         } else {

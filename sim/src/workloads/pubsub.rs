@@ -44,7 +44,7 @@ impl NamedClient for Client {
         vec![first.to_owned(), "SSUBSCRIBE news".to_owned()]
     }
 
-    fn draw(&self, random: &mut Random) -> (&'static str, u64) {
+    fn draw(&self, _: &World, random: &mut Random) -> (&'static str, u64) {
         let verbs = ["PUBLISH", "PUBLISH", "SPUBLISH", "commit", "script", "abort", "stop"];
         (*random.pick(&verbs), random.between(1, 4))
     }

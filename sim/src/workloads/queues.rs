@@ -50,7 +50,7 @@ impl NamedClient for Client {
         Vec::from_iter((self.index == 0).then(|| "READONLY".to_owned()))
     }
 
-    fn draw(&self, random: &mut Random) -> (&'static str, u64) {
+    fn draw(&self, _: &World, random: &mut Random) -> (&'static str, u64) {
         let verbs = if self.index < 2 { PRODUCER_VERBS } else { CONSUMER_VERBS };
         (*random.pick(&Vec::from_iter(verbs.split(' '))), random.below(1_000))
     }

@@ -51,7 +51,7 @@ impl NamedClient for Client {
         Vec::new()
     }
 
-    fn draw(&self, random: &mut Random) -> (&'static str, u64) {
+    fn draw(&self, _: &World, random: &mut Random) -> (&'static str, u64) {
         (*random.pick(&["load", "load", "load", "flush", "notify"]), random.below(1_000))
     }
 

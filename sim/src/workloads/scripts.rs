@@ -43,7 +43,7 @@ impl NamedClient for Client {
         Vec::new()
     }
 
-    fn draw(&self, random: &mut Random) -> (&'static str, u64) {
+    fn draw(&self, _: &World, random: &mut Random) -> (&'static str, u64) {
         (
             *random.pick(&["declared", "declared", "undeclared", "stop"]),
             random.below(BANK_COUNT as u64),

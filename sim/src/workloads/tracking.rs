@@ -45,7 +45,7 @@ impl NamedClient for Client {
         vec![select, "READONLY".to_owned(), format!("CLIENT TRACKING {options}")]
     }
 
-    fn draw(&self, random: &mut Random) -> (&'static str, u64) {
+    fn draw(&self, _: &World, random: &mut Random) -> (&'static str, u64) {
         (if self.index < WRITER_COUNT { "write" } else { "read" }, random.below(KEY_COUNT))
     }
 

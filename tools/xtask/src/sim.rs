@@ -14,6 +14,7 @@ mod bench;
 mod bugs;
 mod campaign;
 mod coverage;
+mod probes;
 mod real;
 mod rotation;
 mod simulator;
@@ -36,6 +37,7 @@ cargo sim bench [checker|costs]  measure simulation speed, checker speed, or the
 cargo sim bench scale            measure background traffic and failure detection at 10 to 128 nodes
 cargo sim --real                 run scenario files with real processes, networks and disks
 cargo sim scenarios              list the built-in scenarios and the files in sim/scenarios
+cargo sim probes                 list the probes, at which a fault can be injected
 
 options:
   --seeds N        number of seeds; with 768 or more, every fault kind must take effect
@@ -147,6 +149,7 @@ fn dispatch(simulator: &Simulator, options: &Options) -> Result<bool, Error> {
         Some(word @ ("check" | "replay" | "shrink" | "timeline")) => {
             run_with_operand(simulator, options, word)
         }
+        Some("probes") => simulator.run_inherited(&["probes".to_owned()]),
         Some("scenarios") => {
             simulator.list("scenarios")?.iter().for_each(|line| println!("{line}"));
             println!("\nscenario files:");
@@ -242,13 +245,20 @@ fn campaign(simulator: &Simulator, options: &Options) -> Result<bool, Error> {
         println!("\n{}", outcome.text);
         println!("  repro file {}", simulator.repro_path(&options.run(outcome.seed)).display());
     }
+    let probes = probes::Probes::count(
+        &simulator.list("probes")?,
+        result.passed.iter().chain(&result.failed),
+    );
     let checks_coverage = options.has_all_faults() && coverage.is_due();
     if checks_coverage || options.subcommand.as_deref() == Some("coverage") {
-        println!("\n{coverage}");
+        println!("\n{coverage}\n\n{}", probes.table());
         if let Some(out) = &options.out {
             std::fs::write(out, format!("{coverage}\n"))
                 .map_err(|error| Error::new(format!("cannot write {out}: {error}")))?;
         }
+    }
+    if result.failed.is_empty() || options.keep_going {
+        println!("{}", probes.summary());
     }
     println!("{} seeds, {} failed", result.count, result.failed.len());
     let is_complete = options.seeds.is_none_or(|wanted| wanted <= result.count);
@@ -362,6 +372,7 @@ fn validate(options: Options) -> Result<Options, String> {
         "check",
         "coverage",
         "help",
+        "probes",
         "replay",
         "scenarios",
         "shrink",

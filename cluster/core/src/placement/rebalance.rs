@@ -14,6 +14,7 @@ use super::catalog::ShardId;
 use super::plan::{ShardLeader, spread_leaders_by_weight};
 use super::planner::{Layout, Planner};
 use crate::consensus::{Configuration, ReplicaId};
+use crate::probes::Probe;
 
 mod goal;
 #[cfg(test)]
@@ -97,6 +98,7 @@ impl Scheduler {
             ..Step::default()
         };
         if step.has_too_many_down {
+            Probe::TooManyDown.reach();
             return step;
         }
         plan_repairs(&view, &mut step);
@@ -127,6 +129,7 @@ impl Scheduler {
             } else {
                 step.pending += 1;
                 if !view.is_advancing(shard) && step.moving + step.moves.len() < view.moves_max() {
+                    Probe::BalancePlanned.reach();
                     step.moves.push((shard.id, goal.clone()));
                 }
             }
@@ -145,6 +148,7 @@ fn plan_repairs(view: &View<'_>, step: &mut Step) {
         let mut layout =
             entry.map_or_else(|| Layout::of_default(map), |it| Layout::of_keyspace(map, it));
         for (number, shard) in shards.iter().enumerate().filter(|it| has_loss(it.1)) {
+            Probe::ShardUnreadable.reach_if(|| !shard.is_readable);
             if !shard.is_readable {
                 step.unreadable += 1;
             } else if !view.to_replace(shard).all(|it| planner.replace(&mut layout, number, it)) {
@@ -159,6 +163,8 @@ fn plan_repairs(view: &View<'_>, step: &mut Step) {
         view.is_advancing(it) && view.copy_count(it) < it.replicas.voters.len()
     };
     let free = view.moves_max().saturating_sub(view.shards.iter().filter(is_repairing).count());
+    Probe::RepairPlanned.reach_if(|| !repairs.is_empty());
+    Probe::RepairsLimited.reach_if(|| free < repairs.len());
     step.pending = repairs.len();
     step.moves.extend(repairs.into_iter().take(free).map(|(shard, new)| (shard.id, new)));
 }
@@ -178,6 +184,7 @@ fn plan_leaders(view: &View<'_>, shards: &[ShardView<'_>], step: &mut Step) {
     spread_leaders_by_weight(view.map, &mut after);
     let after = before.iter().zip(&after).map(|((id, _), planned)| (*id, planned.leader));
     let changes = Vec::from_iter(after.clone().zip(&before).filter(|(new, old)| new != *old));
+    Probe::LeadersSpread.reach_if(|| !changes.is_empty());
     step.pending += changes.len();
     if shards[0].mode.uses_consensus() {
         step.leaders.extend(changes.into_iter().map(|(new, _)| new));

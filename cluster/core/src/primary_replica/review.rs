@@ -12,6 +12,7 @@ use super::succession::Members;
 use super::{Effect, Process, Replicator};
 use crate::consensus::{Configuration, Micros, ReplicaId};
 use crate::placement::catalog::{CatalogCommand, Change, Primary, ShardId};
+use crate::probes::Probe;
 
 #[derive(Debug, Default)]
 pub(super) struct Review {
@@ -116,6 +117,7 @@ impl Replicator {
                 let is_protected = keeps_copies && follower.is_awaited();
                 if follower.progress == Progress::Idle && is_ready && !is_protected {
                     self.streams.open(Process { node, run_id: status.run_id });
+                    Probe::RefillBegun.reach();
                     follower.start_refill(self.streams.round());
                     effects.push(Effect::Refill(*id, node, serving.epoch));
                 }
@@ -149,6 +151,7 @@ impl Replicator {
                 let holders = replicas.map(|follower| follower.node).chain([old.node]);
                 let mut voters: Vec<ReplicaId> = holders.filter(is_kept).collect();
                 voters.sort_unstable();
+                Probe::HandoverPlanned.reach();
                 state.set_handover(Handover::Planned);
                 self.review.awaits_acks |= !state.is_committed();
                 changes.push((
@@ -205,6 +208,7 @@ impl Replicator {
                 voters.extend(is_wanted.then_some(node));
             }
             if has_changed {
+                Probe::InSyncSetChanged.reach();
                 voters.sort_unstable();
                 changes.push((*id, Primary { in_sync: Configuration { voters }, ..old.clone() }));
             }

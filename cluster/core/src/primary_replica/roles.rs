@@ -11,6 +11,7 @@ use super::{Effect, Process, Replicator};
 use crate::consensus::{Micros, ReplicaId};
 use crate::placement::PlacementMap;
 use crate::placement::catalog::{Shard, ShardId};
+use crate::probes::Probe;
 
 impl Replicator {
     pub(super) fn on_map(&mut self, map: &PlacementMap, now: Micros, effects: &mut Vec<Effect>) {
@@ -68,6 +69,7 @@ impl Replicator {
     /// Makes each primary that counts on a copy which this node lacks remove it from `in_sync`.
     pub(super) fn report_missing_copies(&mut self) {
         let primaries = self.primaries_of_missing_copies();
+        Probe::ListedCopyMissing.reach_if(|| !primaries.is_empty());
         self.leases.set_lacks_copies(!primaries.is_empty());
         primaries.into_iter().for_each(|node| self.streams.reject_next_batch(node));
     }
@@ -94,6 +96,7 @@ impl Replicator {
         }
         if is_primary {
             let state = self.primaries.entry(id).or_insert_with(|| {
+                Probe::ReplicaPromoted.reach_if(|| primary.inherited_epoch != 0);
                 self.inherited.insert(id);
                 PrimaryShard::new(primary)
             });

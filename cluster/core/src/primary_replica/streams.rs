@@ -12,6 +12,7 @@ use alloc::vec::Vec;
 use super::bugs::{Bug, planted};
 use super::{Effect, Process, Round};
 use crate::consensus::{Micros, ReplicaId};
+use crate::probes::Probe;
 
 /// The header of a batch of entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -157,6 +158,7 @@ impl Streams {
         if ack.is_gap {
             return Err(Gap);
         }
+        Probe::AckFromNewerMap.reach_if(|| map_epoch < ack.map_epoch);
         // The receiver skips the entries of a shard that its map gives to another primary.
         match map_epoch < ack.map_epoch {
             true => stream.deferred = Some(ack),
@@ -193,6 +195,7 @@ impl Streams {
         }
         let is_next = previous == stream.applied && !stream.is_broken;
         let is_gap = previous != 0 && !is_next && !planted(Bug::GapUnnoticed);
+        Probe::BatchMissed.reach_if(|| is_gap);
         if !is_gap {
             (stream.applied, stream.is_broken) = (round, false);
             effects.push(Effect::Apply);

@@ -8,6 +8,7 @@ use super::leases::Status;
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::PlacementMap;
 use crate::placement::catalog::{Primary, Shard, ShardId, VERSION_CACHE};
+use crate::probes::Probe;
 
 /// The members of the cluster, as one node sees them.
 #[derive(Debug, PartialEq, Eq, Default)]
@@ -106,6 +107,7 @@ impl Members {
 
     /// Returns the map entry that makes `node` the successor of `old`.
     pub(super) fn appoint(&self, node: ReplicaId, old: &Primary) -> Primary {
+        Probe::LastCopyLost.reach_if(|| old.run_id != 0 && !old.in_sync.contains(node));
         let keeps_data = old.in_sync.contains(node) || planted(Bug::OutOfSyncReplicaPromoted);
         Primary {
             node,

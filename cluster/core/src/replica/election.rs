@@ -10,6 +10,7 @@ use crate::bugs::{Bug, planted};
 use crate::consensus::{
     Ballot, Effect, Entry, LogIndex, Message, Micros, Payload, ReplicaId, Token,
 };
+use crate::probes::Probe;
 
 /// Number of extra election timeouts that a candidate waits after a failed attempt.
 const RETRY_EXTRA_TIMEOUTS: u64 = 4;
@@ -162,6 +163,7 @@ impl Replica {
         }
         self.raise_promise(ballot);
         let token = self.persist(now, true, Vec::new(), effects);
+        Probe::ElectionWithOpenEntries.reach_if(|| self.log.commit() < self.log.last());
         let first = self.log.commit().next();
         let candidacy = Candidacy {
             ballot,
@@ -260,6 +262,8 @@ impl Replica {
         entries.iter().for_each(|entry| self.log.put(entry.clone()));
         let (first, noop_index) = (entries[0].slot, entries[entries.len() - 1].slot);
         assert!(self.log.last() == noop_index, "the leader's no-op must be the last entry");
+        Probe::ElectedWithOpenEntries.reach_if(|| committed.next() < noop_index);
+        Probe::ElectedInVoterChange.reach_if(|| !self.log.is_configuration_committed());
         let peers = self.others();
         let heartbeat_at = self.timing.next_heartbeat(now);
         let leadership = Leadership::new(first.previous(), noop_index, peers, now, heartbeat_at);

@@ -6,6 +6,7 @@ use super::{Algorithm, Effects, Replica, State};
 use crate::bugs::{Bug, planted};
 use crate::consensus::{Ballot, Effect, LogIndex, Message, Micros, Payload, ReplicaId, Token};
 use crate::planted::PlantedBug;
+use crate::probes::Probe;
 use crate::raft::Terms;
 
 /// The result of comparing a leader's ballot with the promised ballot.
@@ -45,6 +46,7 @@ impl Replica {
             && self.has_log_to_lead(request)
             && !self.missed_own_removal(from, commit)
             && (self.algorithm() == Algorithm::Raft || self.is_preferred(last));
+        Probe::CandidateLacksEntries.reach_if(|| !self.has_log_to_lead(request));
         let message = Message::PrePromise { ballot, granted, promised: self.promised };
         effects.push(Effect::Send { to: from, message, after: None });
         if !self.has_log_to_lead(request) && self.may_elect(now, self.id, ballot, false) {
@@ -62,6 +64,7 @@ impl Replica {
             && self.promised < ballot
             && PlantedBug::TwoVotesInATerm.is_planted();
         if !is_repeat && ballot.round <= self.promised.round && !votes_twice {
+            Probe::VoteRefusedInRound.reach_if(|| ballot.round == self.promised.round);
             let message = Message::Reject { promised: self.promised };
             return effects.push(Effect::Send { to: from, message, after: None });
         }
@@ -73,6 +76,7 @@ impl Replica {
                 return;
             }
             self.raise_promise(ballot);
+            Probe::VoteGranted.reach();
             self.lease_promised_until = now; // The lease has expired or its holder released it.
             self.become_follower(now, None, effects);
             self.persist(now, true, Vec::new(), effects);
@@ -118,6 +122,7 @@ impl Replica {
             self.send_ack(from, ballot, effects);
             self.learn_commit(commit, effects);
         } else {
+            Probe::GapReported.reach();
             let message = Message::Gap { ballot, have: self.matched };
             effects.push(Effect::Send { to: from, message, after: None });
         }
@@ -208,6 +213,7 @@ impl Replica {
             return BallotCheck::Stale;
         }
         if self.compare(ballot).is_lt() && !planted(Bug::AcceptLowerBallot) {
+            Probe::StaleLeaderRejected.reach();
             let message = Message::Reject { promised: self.promised };
             effects.push(Effect::Send { to: from, message, after: None });
             return BallotCheck::Stale;

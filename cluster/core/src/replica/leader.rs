@@ -17,6 +17,7 @@ use crate::consensus::{
     Ballot, Effect, Entry, LogIndex, Message, Micros, Payload, ProposalId, Refusal, ReplicaId,
     Token,
 };
+use crate::probes::Probe;
 use crate::raft::{self, Terms};
 
 /// Number of heartbeat rounds whose start times are kept. This is more than a lease can span.
@@ -320,6 +321,7 @@ impl Replica {
         assert!(end <= self.log.commit().0, "fetched entries must be committed");
         let State::Leader(leadership) = &mut self.state else { return };
         let Some(progress) = leadership.peers.get_mut(&to) else { return };
+        Probe::EntriesReadFromDisk.reach();
         if let Some(message) = progress.accept_fetched(self.promised, after, payloads, &self.log) {
             effects.push_with(Effect::Send { to, message, after: None }, terms);
         }
@@ -340,6 +342,8 @@ impl Replica {
             let State::Leader(leadership) = &self.state else { return };
             let committed = quorum::committed(&self.log, leadership, self.id);
             assert!(committed <= self.log.last(), "the commit index is past the last entry");
+            Probe::EarlierTermOnQuorum
+                .reach_if(|| self.log.commit() < committed && !self.may_commit_by_count(committed));
             if !self.may_commit_by_count(committed) || !self.commit_to(committed, effects) {
                 return;
             }
@@ -357,6 +361,7 @@ impl Replica {
         }
         leadership.heartbeat_at = self.timing.next_heartbeat(now);
         if leadership.transfer.as_ref().is_some_and(|transfer| transfer.until <= now) {
+            Probe::TransferTimedOut.reach();
             leadership.transfer = None; // The transfer timed out.
             if self.is_voter() && self.can_campaign(now) {
                 // The lease is released for this ballot. Get re-elected to obtain a new one.
@@ -368,6 +373,7 @@ impl Replica {
             .remove_idle_learner(now, Micros(LEARNER_IDLE_TIMEOUTS * self.timing.election_max.0));
         let timeout = self.timing.election_max;
         if timeout < now.since(self.last_quorum_contact(now)) {
+            Probe::QuorumLost.reach();
             return self.become_follower(now, None, effects);
         }
         let commit = self.log.commit();

@@ -20,6 +20,7 @@ use crate::bugs::{Bug, planted};
 use crate::consensus::{
     Configuration, Effect, LogIndex, Message, Micros, Payload, ProposalId, Refusal, ReplicaId,
 };
+use crate::probes::Probe;
 
 /// A replica that is catching up in order to become a voter.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -99,6 +100,7 @@ impl Replica {
         let State::Leader(leadership) = &mut self.state else { return };
         leadership.learner = None; // The learner becomes a voter or is no longer wanted.
         effects.push(Effect::Proposed(id, index, ballot));
+        Probe::VoterChangeProposed.reach();
         let payload = Payload::Configuration(configuration);
         self.propose(now, Vec::from([self.new_entry(index, payload)]), effects);
     }
@@ -175,6 +177,7 @@ impl Replica {
         let serves = leadership.noop_index <= commit;
         if is_configuration_committed && !is_voter && serves && !planted(Bug::RemovedLeaderServesOn)
         {
+            Probe::RemovedLeaderStepsDown.reach();
             // Send the commit index to the voters before they campaign.
             self.start_round(now, effects);
             self.step_down_for_successor(now, effects);

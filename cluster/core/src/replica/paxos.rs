@@ -11,6 +11,7 @@ use super::Replica;
 use super::log::Log;
 use crate::bugs::{Bug, planted};
 use crate::consensus::{Ballot, Configuration, Entry, LogIndex, Payload};
+use crate::probes::Probe;
 
 /// The entries that a candidate knows beyond its commit index. In Raft they remain its own.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -41,6 +42,9 @@ impl Recovery {
         }
         for entry in accepted {
             let newer = self.found.get(&entry.slot).is_none_or(|known| known.ballot < entry.ballot);
+            Probe::PromisesDiffer.reach_if(|| {
+                self.found.get(&entry.slot).is_some_and(|it| it.payload != entry.payload)
+            });
             if newer || planted(Bug::ValueFromWrongBallot) {
                 self.found.insert(entry.slot, entry);
             }
@@ -116,6 +120,7 @@ impl Replica {
                 assert!(old.payload == payload, "two values in one ballot at index {}", index.0);
                 continue; // A duplicate message.
             }
+            Probe::ValueReplaced.reach_if(|| old.is_some_and(|it| it.payload != payload));
             let entry = Entry { slot: index, ballot, payload };
             self.log.put(entry.clone());
             written.push(entry);

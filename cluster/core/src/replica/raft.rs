@@ -11,6 +11,7 @@ use alloc::vec::Vec;
 use super::{Algorithm, Effects, Replica, State};
 use crate::consensus::{Entry, LogIndex, Micros, Payload, SnapshotMark};
 use crate::planted::PlantedBug;
+use crate::probes::Probe;
 use crate::raft::{Terms, stamp};
 
 impl Replica {
@@ -40,6 +41,7 @@ impl Replica {
 
     /// The election restriction (§3.6.1).
     pub(super) fn is_up_to_date(&self, candidate: Terms) -> bool {
+        Probe::DivergentCandidate.reach_if(|| matches!(candidate, Terms::Candidate { last, .. } if (self.last_entry() <= last) != (self.log.last() <= last.1)));
         matches!(candidate, Terms::Candidate { last, .. } if self.last_entry() <= last)
     }
 
@@ -63,6 +65,7 @@ impl Replica {
             && matches!(self.state, State::Follower { .. } | State::PreVote(_))
             && self.has_entry(index, commit)
         {
+            Probe::CommitLearnedFromCandidate.reach_if(|| self.log.commit() < index);
             self.matched = self.matched.max(index);
             self.commit_to(index, effects);
         }
@@ -79,6 +82,7 @@ impl Replica {
         let Terms::Entries { previous, term } = terms else { return None };
         let is_valid = payloads.is_empty() || (1..=self.promised.round).contains(&term);
         if !is_valid || self.matched < after && !self.has_entry(after, previous) {
+            Probe::PreviousTermDiffers.reach_if(|| self.log.entry(after).is_some());
             return None;
         }
         let mut written = Vec::with_capacity(payloads.len());
@@ -92,7 +96,10 @@ impl Replica {
                 }
                 // The sender is deposed, and a candidate has reported its successor's commit index.
                 Some(_) if index <= self.log.commit() => return None,
-                Some(_) => self.log.truncate(index),
+                Some(_) => {
+                    Probe::LogTruncated.reach();
+                    self.log.truncate(index);
+                }
             }
             let entry = Entry { slot: index, ballot: stamp(term), payload };
             self.log.put(entry.clone());
@@ -111,6 +118,7 @@ impl Replica {
     ) {
         let Terms::Snapshot(term) = terms else { panic!("a Raft snapshot needs its term") };
         if !self.has_entry(mark.slot, term) {
+            Probe::SnapshotReplacesLog.reach_if(|| self.log.commit() < self.log.last());
             self.log.truncate(mark.slot);
             self.matched = mark.slot;
         }

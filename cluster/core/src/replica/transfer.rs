@@ -5,6 +5,7 @@
 
 use super::{Effects, Replica, State};
 use crate::consensus::{Ballot, Effect, Message, Micros, ReplicaId};
+use crate::probes::Probe;
 
 /// A leadership transfer in progress.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
@@ -28,6 +29,7 @@ impl Replica {
         let until = now.plus(self.timing.election_max);
         let State::Leader(leadership) = &mut self.state else { return };
         let Some(to) = wanted.filter(|to| leadership.peers.contains_key(to)) else { return };
+        Probe::TransferBegun.reach();
         leadership.lease_released = true;
         leadership.transfer = Some(Transfer { to, until });
         self.send_take_over_if_ready(effects);

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
@@ -120,6 +121,7 @@ impl Resolver {
         );
         let is_finished = |(id, decision): &(TransactionId, Decision)| {
             let has_finished = |group| intents.get(group).is_some_and(|ids| !ids.contains(id));
+            Probe::DecisionKept.reach_if(|| !decision.participants.iter().all(has_finished));
             decision.participants.iter().all(has_finished)
                 || PlantedBug::DecisionForgottenEarly.is_planted()
         };

@@ -13,6 +13,7 @@
 use std::rc::Rc;
 
 use evenkeel_core::placement::slots;
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
@@ -157,6 +158,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         if is_move && slots::slot(from) == slots::slot(to) {
             let root = found.load(from)?;
             let id = id_of(root).ok_or_else(damaged)?;
+            Probe::OwnerRenamed.reach();
             self.writes.extend([Update::delete(hidden_keys::owner(from, id)), put_owner(to, id)]);
             self.put_typed(to, (root.to_vec(), found.value_type), found.expires_at_ms);
             return Ok(());

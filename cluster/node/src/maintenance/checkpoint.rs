@@ -13,6 +13,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::compaction::{self, Plan};
 use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
 use evenkeel_engine::store::{Append, Store};
@@ -121,6 +122,7 @@ impl Checkpointer {
     async fn write_checkpoint(&self, plan: Plan) {
         self.quota.grant(&plan); // An earlier grant may have ended during the wait.
         let Some((mut start, keyspaces)) = self.mark().await else { return };
+        Probe::CheckpointBegun.reach();
         let mut upto = Sequence(0);
         let (stores, reserved) = (self.storage.stores(), self.quota.reserved_bytes());
         let allowance = compaction::allowance(&self.storage.engine(), stores, reserved, &plan);
@@ -171,6 +173,7 @@ impl Checkpointer {
         let is_needed =
             |victim: &u32| self.storage.holds_live_bytes(*victim) || unapplied.contains(victim);
         victims.retain(|victim| !is_needed(victim) || planted(Bug::VictimNotRechecked));
+        Probe::SegmentsFreed.reach_if(|| !victims.is_empty());
         let cold_upto = self.storage.engine().cold_appended();
         let checkpoint = Checkpoint { start, upto, aside_upto: cold_upto, victims };
         self.storage.engine_mut().commit_checkpoint(checkpoint);
@@ -274,6 +277,7 @@ impl Checkpointer {
         if self.storage.engine().device_lacks_space_for(sizes.chain(group.unapplied().sizes())) {
             return None; // The pages may have used the last free segment.
         }
+        Probe::CheckpointWithOpenEntries.reach_if(|| applied < group.core().last());
         self.storage.clear_uncommitted(number);
         let mut upto = None;
         for (index, part) in (0..).zip(&parts) {

@@ -14,6 +14,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::version::{VersionSet, VersionVector};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::peer::multi_master::{
@@ -200,6 +201,7 @@ impl Exchange {
             self.count(|report| report.keys_sent += 1);
         } else {
             self.offer(OWN, merge(newer, false)).await?;
+            Probe::KeyRepaired.reach();
             self.count(|report| report.keys_received += 1);
         }
         Ok(())

@@ -12,6 +12,7 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{Consistency, KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::version::{Timestamp, VersionSet};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
@@ -111,6 +112,7 @@ impl MultiMaster {
             digests.into_iter().filter(|it| it.1 == wanted).map(|it| it.0).collect();
         let writes_back = !is_replaced || is_deleted(&merged);
         if current.len() < count && writes_back && !PlantedBug::NoWriteBack.is_planted() {
+            Probe::ReadRepaired.reach();
             self.count(|counters| counters.read_repairs += 1);
             let merge = Merge { key, versions: encode_set(&merged), returns_newer: false };
             let written = self.replicate(call, layout, merge, current).await;
@@ -138,6 +140,7 @@ impl MultiMaster {
                 Err(_) => return Err(not_applied(&layout, call.level, 0)),
             }
         };
+        Probe::WriteOnOneReplica.reach();
         let versions = match operation {
             Operation::Merge(merge) if response.versions.is_empty() => merge.versions,
             _ => response.versions,
@@ -210,6 +213,7 @@ impl MultiMaster {
             if !self.may_retry(call, &layout) {
                 return Err(shortage);
             }
+            Probe::LayoutChangedInWrite.reach();
             (layout, done) = (self.layout_of(call, slot).map_err(|_| shortage)?, Vec::new());
         }
     }

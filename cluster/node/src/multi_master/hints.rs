@@ -8,6 +8,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::ShardId;
+use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::multi_master::{Merge, Operation};
 
@@ -94,6 +95,7 @@ impl MultiMaster {
             self.count(|counters| counters.hints_dropped += 1);
             return Ok(());
         };
+        Probe::HintSent.reach();
         let operation = Operation::Merge(merge.clone());
         let result = self.call(node, &layout, operation, self.deadline_us()).await;
         match &result {

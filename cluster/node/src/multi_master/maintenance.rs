@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::{CatalogCommand, Change, KeyspaceId, ShardId};
+use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::multi_master::{Operation, Response};
@@ -127,6 +128,7 @@ impl MultiMaster {
         }
         let pass = self.run_pass(replica, layout).await;
         if layout.is_moving {
+            Probe::MoveFilling.reach();
             // The rebalancer replaces an added replica that fails. Without it, the move must end.
             let awaits_added = self.placement.map().catalog().rebalancing().is_enabled;
             return Ok(layout.has_previous_writes(&pass.complete)
@@ -192,6 +194,7 @@ impl MultiMaster {
         if self.is_current(layout) {
             shard.reset(&replica.store, false).await?;
         }
+        Probe::KeysHandedOver.reach();
         let mut start = all.start;
         while start < all.end && self.is_current(layout) {
             let keys;

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{Consistency, VERSION_REBALANCER};
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::version::{Dot, VersionSet, VersionVector};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::multi_master::{Merge, Operation};
@@ -201,6 +202,7 @@ impl Purger {
                 Retiring { dots, generation, quiet_us, is_quiet: false }
             }
             Some(Retiring { dots, is_quiet: true, .. }) => {
+                Probe::ActorRetired.reach();
                 let extend = shard.update(&self.replica.store, |stored| {
                     if pass.floors.contains_key(&stored.actor) {
                         stored.floor.join(&dots);
@@ -248,6 +250,7 @@ impl Round {
         }
         locked.remove().await?;
         drop(locked);
+        Probe::TombstonePurged.reach();
         self.node.count_purged(&self.replica, *dead_from_ms);
         let versions = encode_set(&VersionSet::empty(context));
         let merge = Operation::Merge(Merge { key: key.clone(), versions, returns_newer: false });

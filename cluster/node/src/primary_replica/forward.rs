@@ -8,6 +8,7 @@ use std::cell::Cell;
 use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{Primary, ShardId};
 use evenkeel_core::primary_replica::Process;
+use evenkeel_core::probes::Probe;
 use evenkeel_wire::peer::primary_replica::{
     EncodedWork, FrameBuilder, Message, Relayed, Response, Responses,
 };
@@ -127,6 +128,7 @@ impl PrimaryReplica {
         let (from, to) = (ReplicaId(relayed.from), ReplicaId(relayed.to));
         if to != self.me.node {
             if from == sender {
+                Probe::RequestRelayed.reach();
                 self.peers.send_primary_replica(to, &Message::Relayed(relayed));
             }
         } else if self.placement.map().node(from).is_some() {

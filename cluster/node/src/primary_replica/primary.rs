@@ -11,6 +11,7 @@ use evenkeel_core::consensus::Micros;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
 use evenkeel_core::primary_replica::{Input, Round, Serving};
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::store::Value;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
@@ -199,6 +200,8 @@ impl PrimaryReplica {
         let Executed { reply, awaits, is_write } = executed;
         let Some(round) = awaits else { return self.deliver(recipient, reply) };
         let deadline_us = self.deadline_from(self.round_time().0);
+        Probe::ReplyHeld.reach();
+        Probe::ReadAwaitsWrite.reach_if(|| !is_write);
         let held = Held { reply, recipient, round, is_write, deadline_us };
         self.uncommitted.borrow_mut().hold(id, held);
     }
@@ -215,6 +218,7 @@ impl PrimaryReplica {
     pub(super) fn fail_replies(&self, id: ShardId, until_us: u64) {
         let next = || self.uncommitted.borrow_mut().pop_if(id, |it| it.deadline_us <= until_us);
         while let Some(held) = next() {
+            Probe::HeldReplyFailed.reach_if(|| held.is_write);
             self.deliver(held.recipient, unanswered(held.is_write));
         }
     }

@@ -10,6 +10,7 @@ use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
 use evenkeel_core::primary_replica::Process;
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::command::Command;
 use evenkeel_wire::error::ErrorKind;
@@ -65,6 +66,7 @@ impl PrimaryReplica {
         for request in requests {
             let id = request.id;
             if latest.0 == run_id && id <= latest.1 {
+                Probe::RequestDuplicated.reach();
                 continue;
             }
             *latest = (run_id, id);

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
 use evenkeel_core::placement::slots;
+use evenkeel_core::probes::Probe;
 use evenkeel_wire::peer::pubsub::Change;
 
 use super::Broker;
@@ -89,6 +90,7 @@ impl ChangeFeed {
         {
             return;
         }
+        Probe::RemovalReported.reach();
         self.report(keyspace, &[Change::new(key, event)]);
     }
 

@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::glob;
 use evenkeel_wire::peer::pubsub::{Change, Frame, Kind, Publication, Subscription};
@@ -281,6 +282,7 @@ impl Broker {
         self.update_demand();
         // This repeats, because the silent member may be cut off from this node alone.
         if is_any_silent && self.next_silence_check_us.get() <= now_us {
+            Probe::PeerSilent.reach();
             self.next_silence_check_us.set(now_us + SILENCE_US_MAX);
             self.invalidate_all();
         }
@@ -305,6 +307,7 @@ impl Broker {
             (frame.keyspace, frame.changes) = (keyspace.into(), chunk.to_vec());
             for (to, stream) in &mut *self.streams.borrow_mut() {
                 if stream.table().wants_changes() {
+                    Probe::ChangeSent.reach();
                     self.send(*to, stream, &mut frame);
                 }
             }

@@ -4,6 +4,7 @@
 //! `receive` reports a gap, or `is_silent` becomes true within `SILENCE_US_MAX`.
 
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
 use evenkeel_wire::peer::pubsub::{Ack, Frame};
 
 use super::table::Table;
@@ -63,6 +64,7 @@ impl Stream {
 
     pub(super) fn expire(&mut self, now_us: u64) {
         if self.table.size() != 0 && self.received_us + EXPIRY_US < now_us {
+            Probe::SubscriptionsExpired.reach();
             (self.table, self.table_version) = Default::default();
         }
     }
@@ -84,6 +86,7 @@ impl Stream {
         }
         let follows_gap = (is_restart || 1 < frame.sequence.saturating_sub(self.received_sequence))
             && !PlantedBug::GapKeepsCaches.is_planted();
+        Probe::FrameMissed.reach_if(|| follows_gap && !is_restart);
         (self.received_sequence, self.received_us) = (frame.sequence, now_us);
         self.update_table(frame);
         let own_ack = frame.ack.filter(|ack| ack.run_id == own_run_id);

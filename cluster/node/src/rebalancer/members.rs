@@ -6,6 +6,7 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_core::placement::rebalance::{MemberState, Observed};
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
 
 /// Balancing waits this long, or for the delay if that is shorter, after the running members have
 /// changed. Nodes that are added or restarted one after another then cause one balance.
@@ -67,6 +68,7 @@ impl MemberTimers {
                 }
                 _ => state,
             };
+            Probe::MemberStalled.reach_if(|| state == MemberState::Stalled);
             observed.members.insert(node, state);
         }
         if running != self.running.0 {

@@ -12,6 +12,7 @@ use std::time::Duration;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::ShardId;
 use evenkeel_core::placement::rebalance::{Observed, Scheduler};
+use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use futures_util::future::join_all;
 
@@ -110,6 +111,7 @@ impl Rebalancer {
             }
             self.reports.publish(progress::describe(&map, &term.observed, &term.timers, &step));
             if map.catalog().rebalancing().is_paused || !self.is_responsible() {
+                Probe::PausedWithWork.reach_if(|| !step.moves.is_empty());
                 return;
             }
             (step, map.epoch())

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use evenkeel_core::placement::slots;
+use evenkeel_core::probes::Probe;
 use tokio::sync::oneshot;
 
 use crate::command::range_task::RangeTask;
@@ -107,6 +108,8 @@ impl Group {
     /// Several contended hash slots may never be free together. So a request that has waited a few times
     /// waits until the shard has no intents instead, and then disregards reservations.
     fn wait(&mut self, need: Need, wait_count: u32) -> Option<Wait> {
+        Probe::LockAwaited.reach();
+        Probe::IntentsDrained.reach_if(|| WAIT_COUNT_MAX <= wait_count);
         match wait_count < WAIT_COUNT_MAX || self.locks.has_old_intent() {
             true => Some(self.locks.wait(need)),
             false => self.wait_for_intents(),

@@ -13,6 +13,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{Input, LogIndex, Refusal, ReplicaId};
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::pubsub::Change;
@@ -447,7 +448,10 @@ impl Leader {
                 .proposals
                 .wait_for_barrier(group.machine.applied)
                 .map(Attempt::AwaitingBarrier),
-            SessionLookup::Applied(reply) => Some(Attempt::Answered(reply::decode(&reply))),
+            SessionLookup::Applied(reply) => {
+                Probe::RetryAnsweredFromSession.reach();
+                Some(Attempt::Answered(reply::decode(&reply)))
+            }
             SessionLookup::NoSession => Some(Attempt::Unserved(Unserved::NoSession)),
         }
     }

@@ -2,6 +2,7 @@
 
 use evenkeel_core::consensus::{Configuration, Input, Recovered};
 use evenkeel_core::paxos::timing::Limits;
+use evenkeel_core::probes::Probe;
 use evenkeel_core::raft::Terms;
 use evenkeel_core::replica::{Algorithm, Effects, Replica};
 
@@ -51,6 +52,7 @@ pub(crate) fn build_core(
     if context.algorithm_of(number) == Algorithm::Raft {
         core = core.into_raft(snapshot_term);
     }
+    Probe::OpenEntriesRecovered.reach_if(|| core.status().commit < core.last());
     core.step(now(), Input::Applied(core.status().commit), Terms::None, &mut Effects::default());
     core
 }

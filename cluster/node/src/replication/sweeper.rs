@@ -16,6 +16,7 @@ use bytes::Bytes;
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
@@ -156,6 +157,7 @@ impl Sweeper {
         if orphans.is_empty() && (on_disk.is_empty() || !fetched.values.is_empty()) {
             progress.cursor = owners.get(OWNER_COUNT_MAX - 1).cloned();
         }
+        Probe::OrphansSwept.reach_if(|| !orphans.is_empty());
         let payload = (!orphans.is_empty()).then(|| deletes(group, &store, &orphans));
         drop(store);
         let _retried_later = payload.map(|it| {
@@ -193,6 +195,7 @@ type Owner<'k> = (&'k Bytes, &'k [u8], u64);
 
 /// Returns the id that the root of these owners has. Fails with its key if it must be read from disk.
 fn live_id(store: &Store, owners: &[Owner<'_>], fetched: &Fetched) -> Result<Option<u64>, Bytes> {
+    Probe::SeveralOwners.reach_if(|| 1 < owners.len());
     let (_, root, first_id) = owners[0];
     let slot = slots::slot(root);
     match store.peek_unspilled(slot, root).filter(|_| store.value_type(slot, root).has_chunks()) {

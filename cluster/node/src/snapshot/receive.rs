@@ -11,6 +11,7 @@
 //! **Invariant.** Between a snapshot's first item and its final record, the log has no item of
 //! another snapshot of the same group, because replay keeps only the items of the latest one.
 
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::batch::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use std::cell::{Cell, RefCell};
@@ -353,6 +354,7 @@ impl SnapshotReceiver {
         let (index, voters) = (mark.slot, mark.configuration.clone());
         observe(self.context.replica(), number, || Fact::Voters { slot: index, voters });
 
+        Probe::SnapshotInstalled.reach();
         count(&self.snapshots_installed);
         let terms = Terms::Snapshot(group.machine().term);
         self.groups.step_group_with(&mut group, Input::SnapshotInstalled(mark), terms);

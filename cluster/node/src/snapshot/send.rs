@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{Input, ReplicaId};
+use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::messages::{
@@ -123,6 +124,7 @@ impl SnapshotSender {
         if !leads || !self.peers.is_responsive(to) {
             return false;
         }
+        Probe::SnapshotBegun.reach();
         count(&self.snapshots_sent);
         if !is_retry && buggify(BuggifyPoint::SentTwice) {
             drop(self.send_snapshot(number, to).await);
@@ -131,6 +133,7 @@ impl SnapshotSender {
             Some(stream) => stream.wait(|outbound| outbound.is_installed.get()).await.is_some(),
             None => false,
         };
+        Probe::SnapshotFailed.reach_if(|| !installed);
         tracing::info!(group = number, peer = to.0, installed, "snapshot sent");
         installed
     }

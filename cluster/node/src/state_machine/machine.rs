@@ -10,6 +10,7 @@ use bytes::Bytes;
 use evenkeel_core::consensus::{Ballot, LogIndex};
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::store::Store;
 use evenkeel_engine::{Location, ValueType};
@@ -152,7 +153,10 @@ impl StateMachine {
         match self.sessions.lookup(write.request_id) {
             SessionLookup::New => (),
             SessionLookup::Applied(_) if planted(Bug::RepeatedWriteApplied) => (),
-            SessionLookup::Applied(reply) => return Some(Outcome::Repeated(reply.into())),
+            SessionLookup::Applied(reply) => {
+                Probe::RetryLoggedTwice.reach();
+                return Some(Outcome::Repeated(reply.into()));
+            }
             SessionLookup::NoSession if write.request_id.session <= self.lost_upto.0 => {
                 self.sessions.open(write.request_id.session);
             }
@@ -171,6 +175,7 @@ impl StateMachine {
         let conditions_hold =
             write.conditions.clone().all(holds) || planted(Bug::ConditionsIgnored);
         if !conditions_hold || self.is_from_stale_term(write.term_of_evaluation) {
+            Probe::StaleWriteDropped.reach_if(|| conditions_hold);
             return Some(Outcome::ConditionFailed);
         }
         (self.ballot, self.last_write_index) = (write.term_of_evaluation.ballot, index.0);

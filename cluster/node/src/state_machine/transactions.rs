@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
 use prost::Message as _;
 
 use crate::encoding::transaction::{Decision, Event, Intent, Record, TransactionId};
@@ -112,6 +113,7 @@ impl Transactions {
         let mut all =
             Transactions { stored: Stored::decode(bytes).ok()?, ..Transactions::default() };
         for (id, intent) in std::mem::take(&mut all.stored.intents) {
+            Probe::IntentRestored.reach();
             all.add_intent(id, intent);
         }
         Some(all)

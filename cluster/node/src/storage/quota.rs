@@ -4,6 +4,7 @@
 //! compaction and the next checkpoint, so that the node can always free space. Work that cannot be
 //! refused gets a grant, which lets the log exceed its size limit until the next checkpoint.
 
+use evenkeel_core::probes::Probe;
 use evenkeel_wire::error::ErrorKind;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -131,6 +132,7 @@ impl Quota {
             self.no_space_since_us.set(None);
         }
         if !has_space && self.should_wait_for_space() {
+            Probe::WriteWaitsForSpace.reach();
             count(&self.space_waits);
             return Some(WriteRefusal::Wait);
         }
@@ -263,6 +265,7 @@ impl Quota {
 
     fn disk_full_error(&self, puts: bool) -> Reply {
         let engine = self.storage.engine();
+        Probe::WriteRefusedWhenFull.reach();
         count(&self.full_refusals);
         let (name, used, free) =
             (&self.context.config().name, engine.status().segment_bytes, engine.free_space());

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 
 use super::{CANARY, usage};
 use evenkeel_runtime::simulated;
-use evenkeel_sim::environment::buggify;
+use evenkeel_sim::environment::{buggify, probes};
 use evenkeel_sim::reports::coverage::Coverage;
 use evenkeel_sim::reports::failure::{self, Failure, Summary};
 use evenkeel_sim::reports::repro::{self, DecisionRecord, Repro};
@@ -193,6 +193,7 @@ fn write_outputs(job: &Job, ended: Ended) {
         println!("{failure}\n");
     }
     println!("{coverage}{}", buggify::coverage(job.repro.plan.knobs.buggify_points()));
+    println!("{}", probes::line());
     if job.outputs.with_sites {
         println!("sites: {}", simulation::passed_names().join(" "));
     }

@@ -76,7 +76,7 @@ pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
         shrinker.begun.elapsed().as_secs_f64(),
     );
     small.plan.faults.iter().for_each(|planned| {
-        println!("  {:>9.3}s  {}", planned.at.as_secs_f64(), planned.fault);
+        println!("  {:>9.3}s  {}", planned.at.as_secs_f64(), small.plan.describe(&planned.fault));
     });
     small.requests.iter().flatten().for_each(|record| {
         println!("  {:>9.3}s  {record}", record.at_ns as f64 / 1e9);

@@ -269,6 +269,36 @@ pub(super) fn schedule(plan: &Plan, family: Family, random: &Random, faults: &mu
     }
 }
 
+/// Draws a fault for a trigger. Most hit the node that has reached the probe, for about as long as one
+/// of the timeouts: those of an election, a lock, a silent peer or a lost member.
+pub(super) fn draw_triggered(plan: &Plan, random: &mut Random) -> Fault {
+    let heartbeat_ms = plan.knobs.heartbeat_us / 1_000;
+    let ms = *random.pick(&[heartbeat_ms, 6 * heartbeat_ms, 12 * heartbeat_ms, 1_000, 2_500]);
+    let lasts = millis(random, ms, 3 * ms / 2);
+    let tearing = *random.pick(Tearing::ALL);
+    let family = match random.below(16) {
+        0..2 => return Fault::KillLeader { death: KillMode::Process, down: lasts },
+        2..4 => return Fault::KillLeader { death: KillMode::Power(tearing), down: lasts },
+        4..7 => return Fault::PauseLeader { lasts },
+        7..10 if 1 < plan.node_count => return Fault::IsolateLeader { lasts },
+        10 => return Fault::KillAll { tearing, down: millis(random, 10, 200) },
+        11..14 => *random.pick(&[
+            Family::OneWay,
+            Family::Pairs,
+            Family::SlowLinks,
+            Family::Resets,
+            Family::Drains,
+        ]),
+        _ => *random.pick(SWARM),
+    };
+    draw_survivable(plan, family, random)
+}
+
+/// Draws a fault of a family, or a crash if the cluster is too small for that.
+pub(super) fn draw_survivable(plan: &Plan, family: Family, random: &mut Random) -> Fault {
+    draw(plan, if is_survivable(plan, family) { family } else { Family::Kills }, random)
+}
+
 /// Corrupts many sectors just before the workload ends, when they will no longer be rewritten.
 pub(super) fn schedule_final_corruption(
     plan: &Plan,

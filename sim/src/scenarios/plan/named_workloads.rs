@@ -63,10 +63,14 @@ pub enum NamedWorkload {
     Queues,
     /// Scripts and settings that one node's `listen.redis` has acknowledged hold on the others.
     RedisPort,
+    /// At times, the clients of the other workloads all use two or three keys, with short pauses.
+    Bursts,
+    /// Appends to a few keys in each mode with leaders take effect once, and in one order.
+    Appends,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 22] = [
+    pub(crate) const ALL: [NamedWorkload; 24] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -89,6 +93,8 @@ impl NamedWorkload {
         NamedWorkload::Bank,
         NamedWorkload::Queues,
         NamedWorkload::RedisPort,
+        NamedWorkload::Bursts,
+        NamedWorkload::Appends,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -116,6 +122,8 @@ impl NamedWorkload {
             NamedWorkload::Bank => "bank",
             NamedWorkload::Queues => "queues",
             NamedWorkload::RedisPort => "redis-port",
+            NamedWorkload::Bursts => "bursts",
+            NamedWorkload::Appends => "appends",
         }
     }
 
@@ -139,6 +147,8 @@ impl NamedWorkload {
             | NamedWorkload::Tracking
             | NamedWorkload::Queues
             | NamedWorkload::RedisPort
+            | NamedWorkload::Bursts
+            | NamedWorkload::Appends
             | NamedWorkload::Bank => self.name(),
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
@@ -165,12 +175,14 @@ impl NamedWorkload {
             NamedWorkload::Bank => 1_120..1_125,
             NamedWorkload::Queues => 1_130..1_135,
             NamedWorkload::RedisPort => 1_140..1_141,
+            NamedWorkload::Appends => 1_150..1_154,
             NamedWorkload::Capacity
             | NamedWorkload::Zones
             | NamedWorkload::Rebalancer
             | NamedWorkload::Gossip
             | NamedWorkload::Raft
             | NamedWorkload::Splits
+            | NamedWorkload::Bursts
             | NamedWorkload::KeyOrder => 0..0,
         }
     }
@@ -204,7 +216,7 @@ impl Knobs {
         self
     }
 
-    fn enable(&mut self, entry: String) {
+    pub(super) fn enable(&mut self, entry: String) {
         if !self.buggify_points().contains(&entry) {
             self.buggify_points_mut().push(entry);
         }
@@ -225,12 +237,12 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     }
     if COMMANDS_BYTES_MIN <= knobs.memory_bytes
         && !knobs.redirect
-        && is_drawn(NamedWorkload::Bank, 2)
+        && is_drawn(NamedWorkload::Bank, 4)
     {
         knobs.enable(NamedWorkload::Bank.entry());
     }
     let fits_jobs = COMMANDS_BYTES_MIN <= knobs.memory_bytes && knobs.log_size_max == 0;
-    if fits_jobs && !knobs.redirect && is_drawn(NamedWorkload::Queues, 2) {
+    if fits_jobs && !knobs.redirect && is_drawn(NamedWorkload::Queues, 4) {
         knobs.enable(NamedWorkload::Queues.entry());
     }
     if fits_jobs && !knobs.redirect && 2 < plan.node_count && is_drawn(NamedWorkload::RedisPort, 4)
@@ -277,7 +289,7 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Scenario, plan};
+    use super::super::{Scenario, Trigger, plan};
     use super::*;
     use crate::environment::buggify;
     use crate::scenarios::file::ScenarioFile;
@@ -287,11 +299,13 @@ mod tests {
         let all: Vec<Knobs> = (0..1_000).map(|seed| plan(seed, Scenario::Swarm).knobs).collect();
         for workload in NamedWorkload::ALL {
             let with: Vec<_> = all.iter().filter(|knobs| knobs.has_workload(workload)).collect();
-            assert!((30..600).contains(&with.len()), "{workload:?}: {}", with.len());
+            assert!((30..900).contains(&with.len()), "{workload:?}: {}", with.len());
             assert!(with.iter().all(|knobs| !knobs.flushes || workload == NamedWorkload::Raft));
             let mut entries = with.iter().flat_map(|knobs| knobs.buggify_points());
             let points = buggify::names();
-            assert!(entries.all(|it| points.contains(it) || NamedWorkload::is_entry(it)));
+            assert!(entries.all(|it| points.contains(it)
+                || NamedWorkload::is_entry(it)
+                || Trigger::is_entry(it)));
         }
     }
 

@@ -7,6 +7,7 @@ use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
@@ -162,6 +163,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
         match self.view.get(&key) {
             Seen::Present { value, .. } => self.charge(value.len().min(used)).map(|()| value),
             Seen::PresentElsewhere { size, .. } => {
+                Probe::ChunkReadFromDisk.reach();
                 self.charge(size as usize)?;
                 let is_wanted = |key: &Vec<u8>| matches!(self.view.get(key), Seen::PresentElsewhere { size, .. } if size as usize <= READ_AHEAD_SIZE_MAX);
                 let siblings = self

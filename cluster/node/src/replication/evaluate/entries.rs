@@ -11,6 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
@@ -87,6 +88,7 @@ impl Evaluated {
         let (leading, mut conditions) =
             (leading_entries(&context, &self.leading, is_final)?, Vec::new());
         if !leading.is_empty() {
+            Probe::LeadingEntries.reach();
             let first_keys = leading.iter().map(|it| it.writes[0].key().clone());
             conditions.extend(
                 self.conditions

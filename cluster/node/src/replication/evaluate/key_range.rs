@@ -11,6 +11,7 @@ use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::catalog::Boundary;
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::batch::{Batch, BatchBuilder, Operation, operation_size_max};
 use evenkeel_engine::store::Found;
 use evenkeel_wire::command::{Command, KeyRange, OwnedCommand, parse};
@@ -55,6 +56,8 @@ impl Evaluator {
                 _ => return None,
             };
         }
+        Probe::KeyHasLeft.reach_if(|| is_above);
+        Probe::KeyIsArriving.reach_if(|| is_below);
         match end.key() {
             Some(end) if is_above => Some(Attempt::Answered(moved_on(end))),
             // Such keys are about to arrive. A write must keep its request id while it waits.
@@ -96,6 +99,7 @@ impl Draft<'_> {
             // Reading the values first keeps the keys writable if one of them is corrupt.
             RangeTask::Freeze(start) if writable.end == held.end && writable.contains(start) => {
                 writable.end = self.last_chunk(&(start.clone()..writable.end))?.0;
+                Probe::KeysFrozen.reach();
             }
             RangeTask::Ingest { interval, puts, .. }
                 if interval.end == held.start && held.start == writable.start =>
@@ -116,6 +120,7 @@ impl Draft<'_> {
                         })
                     },
                 ));
+                Probe::KeysIngested.reach();
                 held.start = interval.start.clone();
             }
             RangeTask::Release(start) if (&writable.end..&held.end).contains(&start) => {
@@ -124,14 +129,19 @@ impl Draft<'_> {
                     .into_iter()
                     .map(|key| Write::Delete { key })
                     .collect();
+                Probe::KeysReleased.reach();
                 held.end = start.clone();
             }
             RangeTask::Activate { start, .. }
                 if (&held.start..&writable.start).contains(&start) =>
             {
+                Probe::KeysActivated.reach();
                 writable.start = start.clone();
             }
-            _ => return Ok(Reply::OK),
+            _ => {
+                Probe::StepRepeated.reach();
+                return Ok(Reply::OK);
+            }
         }
         self.new_bounds = Some(Bounds { held, writable }.encode());
         Ok(Reply::OK)

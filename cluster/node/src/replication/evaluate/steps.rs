@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_wire::error::ErrorKind;
@@ -46,6 +47,7 @@ impl Draft<'_> {
                 self.writes = self.in_group_time(part).map(to_write).collect();
                 self.changes.clone_from(&part.changes);
                 self.may_add = !part.only_removes;
+                Probe::DecisionProposed.reach();
                 let participants = part.participants.clone();
                 self.log(id, Event::Decided(Decision { participants, time_ms: self.now_ms }))
             }
@@ -55,10 +57,13 @@ impl Draft<'_> {
                     self.writes = intent.writes.iter().cloned().map(to_write).collect();
                     self.changes.clone_from(&intent.changes);
                 }
+                Probe::IntentFinished.reach();
                 self.log(id, Event::Finished(*is_committed))
             }
             Some(Action::Resolve(read_index)) => {
                 let is_committed = applied.decisions().contains_key(&id);
+                Probe::ResolvedAsCommitted.reach_if(|| is_committed);
+                Probe::ResolvedAsAborted.reach_if(|| !is_committed);
                 if !is_committed && !applied.is_fenced(*read_index) {
                     // Only a log that was repaired can be shorter than it was.
                     self.log(id, Event::Fenced(group.machine.applied.0.min(*read_index) + 1));
@@ -122,10 +127,12 @@ impl Draft<'_> {
         let is_current =
             part.reads.iter().filter(|it| self.token(group, &it.key, view) != it.token).count()
                 == 0;
+        Probe::ReadOutdated.reach_if(|| !is_current);
         let is_allowed = if let Some(Action::Prepare(_)) = step.action {
             (is_current || PlantedBug::PrepareNotValidated.is_planted())
                 && group.locks.has_space_for_intent(applied)
         } else {
+            Probe::LateDecisionRefused.reach_if(|| applied.is_fenced(part.read_index));
             is_current
                 && (!applied.is_fenced(part.read_index)
                     || PlantedBug::AbortedTransactionCommits.is_planted())
@@ -153,6 +160,7 @@ impl Draft<'_> {
             writes: self.in_group_time(part).filter(|it| !is_written(it)).collect(),
             changes: part.changes.clone(),
         };
+        Probe::IntentProposed.reach();
         self.log(id, Event::Prepared(intent))
     }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_core::consensus::{LogIndex, ReplicaId};
 use evenkeel_core::placement::slots;
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::scrub::Lost;
 use evenkeel_engine::store::{Found, Value};
 use evenkeel_engine::{EngineError, compaction};
@@ -86,6 +87,7 @@ impl ValueFetcher {
                 return PeerValue::Inconclusive;
             }
         }
+        Probe::DamagedValueRead.reach();
         count(&self.damaged_reads);
         self.observe_corruption(number);
         self.storage.damage().suspect(pointer.0.segment);

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::consensus::{Input, LogIndex, Payload};
 use evenkeel_core::placement::slots;
+use evenkeel_core::probes::Probe;
 use evenkeel_core::raft::term_of;
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::store;
@@ -55,6 +56,7 @@ impl Groups {
         while group.is_stalled() {
             let next = group.core.entry(group.machine.applied.next());
             if next.is_some_and(|next| self.needs_spilled_keys(group, &next.payload)) {
+                Probe::ApplyStalled.reach();
                 count(&self.stalls);
                 tracing::debug!(
                     group = group.number,

@@ -13,6 +13,7 @@ use evenkeel_core::bugs as core_bugs;
 use evenkeel_core::consensus::{
     Effect, Entry, HardState, Input, LogIndex, Micros, Refusal, Role, Token,
 };
+use evenkeel_core::probes::Probe;
 use evenkeel_core::raft::Terms;
 use evenkeel_engine::compaction::HEADROOM_DELETE_SEGMENTS;
 use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
@@ -398,6 +399,10 @@ impl Groups {
         if role == Role::Leader {
             let status = group.core.status();
             group.term = LeaderTerm { ballot: status.promised, start_index: status.last.0 };
+            Probe::IntentInherited.reach_if(|| !group.machine.transactions.intents().is_empty());
+            Probe::FreezeInherited.reach_if(|| {
+                group.machine.bounds.as_ref().is_some_and(|it| it.held != it.writable)
+            });
             self.elected.notify_waiters();
         }
         count(&self.role_changes);

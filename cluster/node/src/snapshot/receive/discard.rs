@@ -5,6 +5,7 @@
 //! before it votes freely (see `replication::fencing`).
 
 use evenkeel_core::consensus::{HardState, LogIndex, Recovered, SnapshotMark};
+use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 
 use crate::diagnostics::observe::{Fact, observe};
@@ -47,6 +48,7 @@ impl SnapshotReceiver {
                 entries: Vec::new(),
                 commit: LogIndex(0),
             };
+            Probe::ReplicaDiscarded.reach();
             // Tell the observer before the append: from here on, a restart may find no data.
             observe(self.context.replica(), number, || Fact::DataDiscarded);
             (state.append(&self.storage, number), machine, recovered)

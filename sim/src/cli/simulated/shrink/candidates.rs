@@ -190,7 +190,8 @@ pub(super) fn widen_race_windows(knobs: &mut Knobs, random: &mut Random) {
     knobs.disk_slowness = knobs.disk_slowness.max(*random.pick(&[1, 1, 40]));
     knobs.link.latency_us = knobs.link.latency_us.max(*random.pick(&[0, 0, 0, 5_000]));
     if random.coin() {
-        let is_enabled = |name: &String| knobs.buggify_points().contains(name) || random.coin();
-        *knobs.buggify_points_mut() = buggify::names().into_iter().filter(is_enabled).collect();
+        let mut added = buggify::names();
+        added.retain(|name| !knobs.buggify_points().contains(name) && random.coin());
+        knobs.buggify_points_mut().extend(added);
     }
 }

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
@@ -202,6 +203,7 @@ impl<'a> Attempt<'a> {
             |(group, part)| self.call(group, Action::Prepare(Part { primary, read_index, ..part }));
         let failure =
             join_all(parts.into_iter().map(prepare)).await.into_iter().find_map(Result::err);
+        Probe::AllPrepared.reach_if(|| failure.is_none() && !others.is_empty());
         let decide = Action::Decide(Part { read_index, participants: others.clone(), ..own });
         let result = match failure {
             Some(failure) if failure.may_be_applied() => Err(Failure::Error(timed_out(false))),
@@ -209,6 +211,7 @@ impl<'a> Attempt<'a> {
             None => self.call(primary, decide).await.map(drop),
         };
         if result.as_ref().is_err_and(Failure::may_be_applied) {
+            Probe::OutcomeUnknown.reach();
             return Err(Failure::Error(timed_out(true)));
         }
         others.iter().for_each(|group| self.send(*group, Action::Finish(result.is_ok())));
@@ -315,6 +318,7 @@ impl<'a> Attempt<'a> {
         let call = self.request(group, action).with_caller(self.caller.clone());
         let reply = Box::pin(call.run_until(self.deadline_us)).await;
         if let Some(end) = decode_moved_on(&reply) {
+            Probe::TransactionRedirected.reach();
             self.router.record_move(group, &end);
             return Err(Failure::Conflict);
         }

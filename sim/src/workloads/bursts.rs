@@ -1,0 +1,47 @@
+//! The `bursts` workload: short periods in which the clients of the other workloads hardly pause, and
+//! all use the same two or three keys. Each begins just before a fault, if the plan has any.
+
+use std::ops::Range;
+
+use evenkeel_runtime::simulated;
+
+use crate::random::Random;
+use crate::scenarios::plan::{NamedWorkload, Plan};
+
+const BURST_COUNT: usize = 4;
+const HALF_DURATION_NS: u64 = 120_000_000;
+/// Pauses are this many times shorter.
+const SPEEDUP: u64 = 8;
+
+/// The time of each burst, and its number of keys.
+pub(crate) struct Bursts(Vec<(Range<u64>, u64)>);
+
+impl Bursts {
+    pub(crate) fn of(plan: &Plan) -> Bursts {
+        let mut random = Random::new(plan.seed, "bursts");
+        let draw = |_| {
+            let at_ns = match plan.faults.is_empty() {
+                true => random.below(1 + plan.duration.as_nanos() as u64),
+                false => random.pick(&plan.faults).at.as_nanos() as u64,
+            };
+            (at_ns.saturating_sub(HALF_DURATION_NS)..at_ns + HALF_DURATION_NS, random.between(2, 3))
+        };
+        let count = if plan.knobs.has_workload(NamedWorkload::Bursts) { BURST_COUNT } else { 0 };
+        Bursts((0..count).map(draw).collect())
+    }
+
+    /// Returns the longest pause that a client makes now.
+    pub(super) fn think_us(&self, usual_us: u64) -> u64 {
+        self.current().map_or(usual_us, |_| usual_us / SPEEDUP)
+    }
+
+    /// Returns how many of its keys a client uses now.
+    pub(super) fn key_count(&self, usual: u64) -> u64 {
+        self.current().map_or(usual, |count| count.min(usual))
+    }
+
+    fn current(&self) -> Option<u64> {
+        let now_ns = simulated::now_ns();
+        self.0.iter().find(|(span, _)| span.contains(&now_ns)).map(|(_, count)| *count)
+    }
+}
