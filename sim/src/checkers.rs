@@ -2,6 +2,8 @@
 //! they are checked against.
 
 #[cfg(any(madsim, test))]
+pub(crate) mod appends;
+#[cfg(any(madsim, test))]
 pub(crate) mod causality;
 #[cfg(any(madsim, test))]
 pub(crate) mod client_cache;
@@ -34,6 +36,8 @@ pub mod pipeline;
 pub mod range_scan;
 #[cfg(madsim)]
 pub(crate) mod replicas;
+#[cfg(madsim)]
+pub(crate) mod rules;
 #[cfg(madsim)]
 pub(crate) mod scrub;
 #[cfg(any(madsim, test))]

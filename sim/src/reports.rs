@@ -1,6 +1,8 @@
 //! The output of a run: failure report, repro file and its minimization, timeline page and fault
 //! coverage.
 
+#[cfg(madsim)]
+pub(crate) mod commands;
 pub mod coverage;
 #[cfg(any(madsim, test))]
 pub(crate) mod events;
@@ -11,5 +13,7 @@ pub(crate) mod fault_effects;
 pub(crate) mod keyspace;
 pub mod minimize;
 pub mod repro;
+#[cfg(any(madsim, test))]
+pub(crate) mod text;
 #[cfg(madsim)]
 pub mod timeline;

@@ -25,7 +25,8 @@ use evenkeel_runtime::simulated::record::record;
 use evenkeel_runtime::simulated::{self, NodeId};
 
 use self::signal::Signal;
-use crate::checkers::client_cache::WriteHistory;
+use crate::checkers::appends::Appends;
+use crate::checkers::client_cache::Observations;
 use crate::checkers::connection_order::ConnectionOrderChecker;
 use crate::checkers::deliveries::Deliveries;
 use crate::checkers::flushdb::FlushChecker;
@@ -34,6 +35,7 @@ use crate::checkers::invariants::Invariants;
 use crate::checkers::monitor::{self, Monitor};
 use crate::checkers::nonces;
 use crate::checkers::range_scan::RangeChecker;
+use crate::checkers::rules::{self, Rules};
 use crate::checkers::versions::VersionChecker;
 use crate::environment::active_faults::LinkFaultWindows;
 use crate::environment::disk::image::{PowerLossStats, Tearing};
@@ -42,18 +44,18 @@ use crate::environment::fault::{NodeIndex, node_name};
 use crate::environment::fault_windows::FaultWindows;
 use crate::environment::{hosts, injector, probes};
 use crate::random::Random;
+use crate::reports::commands::CommandLog;
 use crate::reports::coverage::{Coverage, Kind};
-use crate::reports::events::EventLog;
+use crate::reports::events::{EventLog, KeyEvent};
 use crate::reports::failure::{Failure, Summary};
 use crate::reports::fault_effects;
-use crate::reports::keyspace::Trace;
 use crate::reports::repro::DecisionRecord;
 use crate::scenarios::plan::{NamedWorkload, Plan};
 use crate::workloads::bursts::Bursts;
 use crate::workloads::clients::Decision;
 use crate::workloads::{
-    bank, cache, client_hosts, commands, counters, expiry, flushdb, keyspaces, named, pipelines,
-    pubsub, queues, ranges, redis_port, renewals, scripts, tracking, typed,
+    appends, bank, cache, client_hosts, commands, counters, expiry, flushdb, keyspaces, named,
+    pipelines, pubsub, queues, ranges, redis_port, renewals, scripts, tracking, typed,
 };
 
 pub(crate) mod check_phase;
@@ -120,6 +122,7 @@ pub(crate) struct World {
     pub(crate) hosts: Vec<Host>,
     pub(crate) history: RefCell<History>,
     pub(crate) invariants: RefCell<Invariants>,
+    pub(crate) rules: RefCell<Rules>,
     /// The checker of the range workload. `scanned_nodes` are the nodes that have served the whole
     /// range since healing.
     pub(crate) range_checker: RefCell<RangeChecker>,
@@ -163,8 +166,9 @@ pub(crate) struct World {
     pub(crate) flush_checker: RefCell<FlushChecker>,
     pub(crate) commands: RefCell<commands::Shared>,
     pub(crate) keyspaces: RefCell<keyspaces::Shared>,
-    pub(crate) keyspace_trace: RefCell<Trace>,
-    pub(crate) tracked_writes: RefCell<WriteHistory>,
+    pub(crate) command_log: RefCell<CommandLog>,
+    pub(crate) tracked_values: RefCell<Observations>,
+    pub(crate) appends: RefCell<Appends>,
     pub(crate) ledger: RefCell<bank::Ledger>,
     pub(crate) deliveries: RefCell<Deliveries>,
     pub(crate) versions: RefCell<VersionChecker>,
@@ -249,6 +253,7 @@ pub async fn run(plan: Plan, run_options: RunOptions) -> Report {
     // The first failure ends the run.
     runtime::either(wait_for_failure(&world), run_phases).await;
     set_observer(None);
+    evenkeel_node::protocol_events::set_listener(None);
     evenkeel_core::probes::set_listener(None);
     let report = world.report();
     WORLD.with(|slot| slot.borrow_mut().take());
@@ -273,6 +278,7 @@ async fn run_phases(world: &Rc<World>) {
     named::start::<pubsub::Client>(world);
     named::start::<tracking::Client>(world);
     named::start::<redis_port::Client>(world);
+    named::start::<appends::Client>(world);
     injector::start(world);
     simulated::sleep_true(world.plan.duration).await;
     check_phase::finish(world).await;
@@ -314,6 +320,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         hosts,
         history: RefCell::new(History::with_usual_capacity()),
         invariants: RefCell::default(),
+        rules: RefCell::default(),
         range_checker: RefCell::default(),
         scanned_nodes: RefCell::default(),
         notes: RefCell::default(),
@@ -340,8 +347,9 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         flush_checker: RefCell::default(),
         commands: RefCell::default(),
         keyspaces: RefCell::default(),
-        keyspace_trace: RefCell::default(),
-        tracked_writes: RefCell::default(),
+        command_log: RefCell::default(),
+        appends: RefCell::default(),
+        tracked_values: RefCell::default(),
         ledger: RefCell::default(),
         deliveries: RefCell::default(),
         versions: RefCell::default(),
@@ -356,6 +364,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
     WORLD.with(|slot| *slot.borrow_mut() = Some(Rc::clone(&world)));
     evenkeel_node::observe::set_default_on_raft(world.plan.knobs.has_workload(NamedWorkload::Raft));
     set_observer(Some(Box::new(observer::observe)));
+    evenkeel_node::protocol_events::set_listener(Some(rules::on_event));
     evenkeel_core::probes::set_listener(Some(probes::on_reached));
     world
 }
@@ -381,6 +390,23 @@ impl World {
         }
         self.notes.borrow_mut().push(line);
         self.events.borrow_mut().add_note(simulated::now_ns(), what);
+    }
+
+    /// Adds a step of a protocol to the story, the timeline and the failure report.
+    pub(crate) fn note_step(&self, event: KeyEvent) {
+        record("protocol", simulated::this_node(), || &event);
+        if self.prints_notes {
+            let text = self.invariants.borrow().names.substitute(&event.to_string());
+            print_line(&format!("{:>9.3}s  {text}", now_s()));
+        }
+        self.note_write(|| event);
+    }
+
+    /// Like `note_step`, for an event that is too frequent for anything but the failure report.
+    pub(crate) fn note_write(&self, event: impl FnOnce() -> KeyEvent) {
+        if !self.briefly {
+            self.events.borrow_mut().add_key_event(simulated::now_ns(), event());
+        }
     }
 
     /// Notes that a fault is being injected.
@@ -430,8 +456,14 @@ impl World {
         Report { summary, failure, asked, coverage }
     }
 
-    /// Returns the decision log so far.
+    /// Returns the decision log so far, or the replayed one with the commands that it has led to.
     fn decisions(&self) -> Vec<DecisionRecord> {
+        if let (Some(script), Ok(log)) = (&self.script, self.command_log.try_borrow()) {
+            let sent = log.by_step();
+            let commands =
+                |it: &DecisionRecord| sent.get(&(it.client, it.at_ns)).map(|all| all.join("; "));
+            return script.iter().map(|it| it.with_commands(commands(it).as_deref())).collect();
+        }
         let asked = self.decision_log.borrow();
         self.commands.borrow().merge_into(asked.iter().map(DecisionRecord::new).collect())
     }

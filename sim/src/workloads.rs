@@ -2,6 +2,8 @@
 //! workloads, each of which has its own keys and its own checker.
 
 #[cfg(madsim)]
+pub(crate) mod appends;
+#[cfg(madsim)]
 pub(crate) mod auxiliary;
 #[cfg(madsim)]
 pub(crate) mod backup;

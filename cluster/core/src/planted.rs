@@ -106,6 +106,10 @@ planted_bugs! {
     /// A member is declared dead without asking the others to probe it.
     DeadAfterDirectProbe => "node/dead-after-direct-probe",
 
+    // Primary-replica keyspaces
+    /// A replica applies a delayed entry from an earlier term of its present primary.
+    LateBatchApplied => "node/late-batch-applied",
+
     // Multi-master keyspaces
     /// A write has no effect if a version with a later timestamp exists.
     AheadClockWins => "node/ahead-clock-wins",

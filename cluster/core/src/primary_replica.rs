@@ -255,6 +255,12 @@ impl Replicator {
         (has_lease && serving.epoch <= self.leases.fenced_epoch()).then_some(serving)
     }
 
+    /// Returns the shards of which this process is the primary.
+    #[doc(hidden)]
+    pub fn primary_shards(&self) -> impl Iterator<Item = ShardId> {
+        self.primaries.keys().copied()
+    }
+
     /// Returns the nodes to which this primary must send a shard's writes.
     #[inline]
     pub fn followers(&self, id: ShardId) -> impl Iterator<Item = ReplicaId> {

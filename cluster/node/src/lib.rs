@@ -24,7 +24,7 @@
 //! | `state_machine` | applying entries, client sessions, views of the keys |
 //! | `storage` | the log and the stores, disk quota, key spilling |
 //! | `command`, `pipeline`, `encoding` | command evaluation, pipeline order, entry formats; no I/O |
-//! | `diagnostics` | counters and the simulator's hooks |
+//! | `protocol_events`, `diagnostics` | counters and the simulator's hooks |
 //!
 //! Everything runs on one thread. A `RefCell` is never borrowed across an `await`, and a group is
 //! borrowed before the store or the engine.
@@ -48,6 +48,8 @@ mod multi_master;
 mod pipeline;
 mod placement;
 mod primary_replica;
+#[doc(hidden)]
+pub mod protocol_events;
 pub mod pubsub;
 mod rebalancer;
 mod recovery;

@@ -61,8 +61,8 @@ impl Deliveries {
             return Ok(());
         }
         Err(format!(
-            "the jobs {:?} are lost, and only {} pops have no reply",
-            self.pushed.keys(),
+            "{} cannot be found, and only {} pops have no reply",
+            Vec::from_iter(self.pushed.keys().map(|job| format!("job {job}"))).join(", "),
             self.unknown_pop_count
         ))
     }

@@ -18,6 +18,7 @@ use crate::environment::disk::image::Tearing;
 use crate::environment::fault::KillMode;
 use crate::environment::injector;
 use crate::random::Random;
+use crate::reports::text::describe;
 use crate::simulation::check_phase::SERVE_TIMEOUT;
 use crate::simulation::{World, world};
 use crate::workloads::auxiliary;
@@ -103,7 +104,7 @@ async fn send(
             if is_expected(&reply) {
                 return Ok(reply);
             }
-            last = format!("{reply:?}");
+            last = describe(&reply);
         }
         runtime::sleep(RETRY_PAUSE).await;
     }

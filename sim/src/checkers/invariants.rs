@@ -355,11 +355,16 @@ impl Invariants {
 
     /// Formats the state of all replicas as a table with a header line.
     pub fn table(&self) -> Vec<String> {
+        self.table_of(|_| true)
+    }
+
+    /// Like `table`, for some groups.
+    pub(crate) fn table_of(&self, is_shown: impl Fn(u32) -> bool) -> Vec<String> {
         let mut lines = vec![format!(
             "{:>9}  {:<8}  {:<10} {:>12} {:>9} {:>8}  state",
             "shard", "node", "role", "promised", "committed", "applied"
         )];
-        for (&number, shard) in &self.shards {
+        for (&number, shard) in self.shards.iter().filter(|it| is_shown(*it.0)) {
             for (id, replica) in &shard.replicas {
                 let Ballot { round, replica: proposer } = replica.promised;
                 lines.push(format!(

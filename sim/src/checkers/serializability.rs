@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::reports::text::seconds;
+
 /// The answered transactions. Those with an unknown outcome only leave gaps in the versions.
 #[derive(Debug, Default)]
 pub(crate) struct Transactions(Vec<Transaction>);
@@ -30,7 +32,7 @@ impl Transactions {
     }
 
     /// Keeps removing a transaction that no other must precede. If there is none, there is a cycle.
-    pub(crate) fn check(&self) -> Result<(), String> {
+    pub(crate) fn check(&self, name: fn(u64) -> String) -> Result<(), String> {
         let all = || self.0.iter().zip(0_usize..);
         let mut by_start = BTreeSet::from_iter(all().map(|(it, index)| (it.sent_ns, index)));
         let mut by_end = BTreeSet::from_iter(all().map(|(it, index)| (it.answered_ns, index)));
@@ -38,15 +40,17 @@ impl Transactions {
             all().flat_map(|(it, index)| it.accesses.iter().map(move |it| (*it, index))),
         );
         let mut neighbors = accesses.iter().zip(accesses.iter().skip(1));
-        if let Some(((twice, _), _)) =
+        if let Some(((twice, one), (_, other))) =
             neighbors.find(|(one, next)| one.0 == next.0 && !one.0.is_read)
         {
+            let [one, other] = [one, other].map(|it| seconds(self.0[*it].sent_ns));
             return Err(format!(
-                "two transactions wrote version {} of key {}",
-                twice.version, twice.key
+                "the transactions of {one} and {other} both made write number {} to {}",
+                twice.version,
+                name(twice.key)
             ));
         }
-        while let Some(&(first_end_ns, _)) = by_end.first() {
+        while let Some(&(first_end_ns, first)) = by_end.first() {
             let is_first = |it: &Access| {
                 accesses.range(..(*it, 0)).next_back().is_none_or(|(other, _)| other.key != it.key)
             };
@@ -56,10 +60,7 @@ impl Transactions {
             let Some((next, index)) =
                 started.clone().find(|(it, _)| it.accesses.iter().all(is_first))
             else {
-                return Err(format!(
-                    "no serial order can continue with any of {:?}",
-                    Vec::from_iter(started)
-                ));
+                return Err(self.describe_cycle(first, &accesses, name));
             };
             by_start.remove(&(next.sent_ns, index));
             by_end.remove(&(next.answered_ns, index));
@@ -68,6 +69,32 @@ impl Transactions {
             }
         }
         Ok(())
+    }
+
+    /// Follows predecessors from `first`, which ended first, until one repeats. Each has one.
+    fn describe_cycle(
+        &self,
+        first: usize,
+        accesses: &BTreeSet<(Access, usize)>,
+        name: fn(u64) -> String,
+    ) -> String {
+        let (mut path, mut index) = (Vec::<(usize, String)>::new(), first);
+        while path.iter().all(|(visited, _)| *visited != index) {
+            let transaction = &self.0[index];
+            let on_key = transaction.accesses.iter().find_map(|it| {
+                accesses.range((Access { version: 0, is_read: false, ..*it }, 0)..(*it, 0)).next()
+            });
+            let (earlier, reason) =
+                match on_key.filter(|_| transaction.sent_ns <= self.0[first].answered_ns) {
+                    Some((access, earlier)) => (*earlier, format!("on {}", name(access.key))),
+                    None => (first, "in real time".to_owned()),
+                };
+            let [own, other] = [index, earlier].map(|it| seconds(self.0[it].sent_ns));
+            path.push((index, format!("that of {own} follows that of {other} {reason}")));
+            index = earlier;
+        }
+        let cycle = path.into_iter().skip_while(|(visited, _)| *visited != index).map(|it| it.1);
+        format!("some transactions have no serial order: {}", Vec::from_iter(cycle).join("; "))
     }
 }
 
@@ -92,7 +119,7 @@ mod tests {
                 accesses,
             });
         }
-        all.check().is_ok()
+        all.check(|key| key.to_string()).is_ok()
     }
 
     #[test]

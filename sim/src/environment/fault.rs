@@ -469,7 +469,10 @@ impl fmt::Display for Fault {
                 write!(formatter, "isolate the leader from its peers for {lasts:?}")
             }
             Fault::Network { weather: faults, lasts } => {
-                write!(formatter, "{faults:?} for {lasts:?}")
+                let fields = serde_json::to_value(faults).unwrap_or_default();
+                let fields = fields.as_object().into_iter().flatten().filter(|(_, it)| **it != 0);
+                let fields = Vec::from_iter(fields.map(|(name, value)| format!("{name} {value}")));
+                write!(formatter, "all links have [{}] for {lasts:?}", fields.join(", "))
             }
             Fault::Reset { left, right } => {
                 let (left, right) = (node_name(*left), node_name(*right));

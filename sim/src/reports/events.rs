@@ -17,6 +17,11 @@ use crate::checkers::history::Conflict;
 use crate::checkers::invariants::names::{NodeNames, ShardName};
 use crate::environment::fault::{NodeIndex, node_name};
 
+#[cfg(madsim)]
+pub(crate) use self::keys::{KeyEvent, KeyFocus};
+
+#[cfg(madsim)]
+mod keys;
 #[cfg(test)]
 mod tests;
 
@@ -31,9 +36,9 @@ const STEP_COUNT: usize = 6;
 pub(crate) enum Focus {
     /// Only its time.
     Now,
-    /// It is in a keyspace other than `default`, whose id is given if it has consensus groups.
+    /// It concerns some keys or shards.
     #[cfg(madsim)]
-    Keyspace { paxos_id: Option<u16> },
+    Keys(KeyFocus),
     /// The last observation violates an invariant.
     LastObservation,
     /// These operations on a shard contradict each other. Each has the node that it was sent to, if
@@ -61,13 +66,15 @@ struct Event {
 enum Content {
     Observed(Observation),
     Note(String),
+    #[cfg(madsim)]
+    OfKeys(KeyEvent),
 }
 
 impl Event {
     fn observation(&self) -> Option<&Observation> {
         match &self.content {
             Content::Observed(observation) => Some(observation),
-            Content::Note(_) => None,
+            _ => None,
         }
     }
 
@@ -79,6 +86,8 @@ impl Event {
     fn text(&self, names: &NodeNames) -> String {
         match &self.content {
             Content::Note(note) => note.clone(),
+            #[cfg(madsim)]
+            Content::OfKeys(event) => format!("{:<8}  {event}", ""),
             Content::Observed(Observation { replica, shard, fact }) => {
                 format!(
                     "{:<8}  shard {}  {}",
@@ -121,16 +130,7 @@ impl EventLog {
         let (events, culprit) = match focus {
             Focus::Now => (self.latest(), None),
             #[cfg(madsim)]
-            Focus::Keyspace { paxos_id } => {
-                let is_own = |it: &Observation| Some((it.shard >> 16) as u16) == *paxos_id;
-                let is_related = |event: &&Event| {
-                    event.observation().is_none_or(|it| is_own(it) || it.fact == Fact::LogDamaged)
-                };
-                (
-                    self.changes.iter().rev().filter(is_related).take(2 * CHANGE_COUNT).collect(),
-                    None,
-                )
-            }
+            Focus::Keys(focus) => (self.around_keys(focus), None),
             Focus::LastObservation => self.around_last_observation(),
             Focus::Operations { shard, conflicts } => {
                 let end_ns = conflicts.iter().map(|(one, _)| one.ended_ns).max().unwrap_or(0);
@@ -166,7 +166,10 @@ impl EventLog {
     /// along with the number of the last observation.
     fn around_last_observation(&self) -> (Vec<&Event>, Option<u64>) {
         let last_change = self.changes.iter().rfind(|event| event.observation().is_some());
-        let last = last_change.into_iter().chain(self.steps.back()).max_by_key(|last| last.number);
+        let last = last_change
+            .into_iter()
+            .chain(self.steps.iter().rfind(|it| it.observation().is_some()))
+            .max_by_key(|last| last.number);
         let Some((last, culprit)) = last.and_then(|last| Some((last, last.observation()?))) else {
             return (self.latest(), None);
         };
@@ -190,7 +193,8 @@ impl EventLog {
         let before = changes.clone().rev().filter(|event| event.at_ns <= ended_ns);
         let after = changes.filter(|event| ended_ns < event.at_ns && event.at_ns <= end_ns);
         let is_during = |event: &&Event| {
-            (invoked_ns..=ended_ns).contains(&event.at_ns) && event.concerns(shard)
+            (invoked_ns..=ended_ns).contains(&event.at_ns)
+                && event.observation().is_some_and(|it| it.shard == shard)
         };
         let steps = self.steps.iter().rev().filter(is_during).take(STEP_COUNT);
         before.take(CHANGE_COUNT).chain(after.take(CHANGE_COUNT)).chain(steps).collect()

@@ -36,6 +36,9 @@ mod tests;
 /// The format version. Increment it when older simulators could misread a file.
 const FORMAT: u64 = 2;
 
+/// Separates the step of a named workload from the commands that it stands for, which are only for readers.
+const COMMANDS_MARK: &str = " => ";
+
 /// The contents of a repro file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Repro {
@@ -106,6 +109,27 @@ impl DecisionRecord {
         }
     }
 
+    /// Returns the entry with these commands after its step, unless the step shows them already.
+    #[doc(hidden)]
+    pub fn with_commands(&self, commands: Option<&str>) -> DecisionRecord {
+        let step = self.split_commands().map_or(&*self.steps, |(step, _)| step);
+        let steps = match commands.filter(|_| self.is_abbreviated()) {
+            Some(commands) => format!("{step}{COMMANDS_MARK}{commands}"),
+            None => step.to_owned(),
+        };
+        DecisionRecord { steps, ..self.clone() }
+    }
+
+    fn split_commands(&self) -> Option<(&str, &str)> {
+        self.steps.split_once(COMMANDS_MARK).filter(|_| self.is_abbreviated())
+    }
+
+    fn is_abbreviated(&self) -> bool {
+        let is_literal =
+            |it: NamedWorkload| it == NamedWorkload::TypedClients || it.oracle() == "commands";
+        !self.steps.is_empty() && NamedWorkload::of(self).is_some_and(|it| !is_literal(it))
+    }
+
     /// Returns true if the entry only connects and sends no request.
     pub fn is_connect(&self) -> bool {
         self.request_count() == 0
@@ -162,7 +186,10 @@ impl fmt::Display for DecisionRecord {
         let (client, node) = (self.client, node_name(self.node));
         match self.op() {
             _ if self.is_connect() => write!(formatter, "{role} {client} connects to {node}"),
-            None => write!(formatter, "{role} {client} sends to {node}: {}", self.steps),
+            None => {
+                let commands = self.split_commands().map_or(&*self.steps, |(_, commands)| commands);
+                write!(formatter, "{role} {client} sends to {node}: {commands}")
+            }
             Some(op) => write!(formatter, "{role} {client} sends to {node}: {op}"),
         }
     }

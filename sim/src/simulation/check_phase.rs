@@ -14,7 +14,7 @@ use crate::checkers::invariants::names::ShardName;
 use crate::checkers::{full_device, gossip, log_reader, replicas, scrub, topology};
 use crate::environment::{injector, lost_flush, machine_faults, operator, readmission};
 use crate::workloads::requests::KEY_COUNT;
-use crate::workloads::{bank, clients, flushdb, keyspaces, pubsub, queues, ranges};
+use crate::workloads::{bank, clients, flushdb, keyspaces, pubsub, queues, ranges, tracking};
 
 /// Time that a healed cluster has to serve every object through every node.
 pub(crate) const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -83,6 +83,7 @@ pub(super) async fn finish(world: &Rc<World>) {
         return;
     }
     pubsub::check(world).await;
+    tracking::healed::check(world).await;
     gossip::check(world).await;
     topology::check(world).await;
     keyspaces::failover::check(world).await;

@@ -3,12 +3,17 @@
 //! **Invariant.** The panic hook calls this too, so state that is borrowed is left out of the report
 //! instead of causing a second panic.
 
+use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_runtime::simulated;
+
 use super::{World, now_s};
 use crate::checkers::history::{Conflict, Finding, Violation};
 use crate::environment::fault::NodeIndex;
-use crate::reports::events::Focus;
+use crate::reports::commands::Subject;
+use crate::reports::events::{Focus, KeyFocus};
 use crate::reports::failure::Failure;
 use crate::reports::keyspace;
+use crate::reports::text::word;
 use crate::workloads::backup::shard_of;
 use crate::workloads::clients::{Choice, Decision};
 
@@ -16,17 +21,26 @@ use crate::workloads::clients::{Choice, Decision};
 const OPERATION_COUNT: usize = 6;
 
 impl World {
-    /// Records a failure with its report. Only the first failure is kept.
+    /// Records a failure with its report. Only the first failure is kept. Without `operations`, the report
+    /// has those on the keys that the claim names, or that the calling client has last used.
     pub(crate) fn fail(&self, oracle: &str, claim: String, operations: Vec<String>) {
-        let ledger = match (operations.is_empty(), self.history.try_borrow()) {
-            (true, Ok(history)) => history.tail(OPERATION_COUNT),
-            _ => operations,
-        };
-        let failure = Failure { oracle: oracle.to_owned(), claim, ledger, ..Failure::default() };
-        self.record_failure(failure, &Focus::Now);
+        let failure =
+            Failure { oracle: oracle.to_owned(), claim, ledger: operations, ..Failure::default() };
+        // A panic may have left any state borrowed.
+        match (
+            self.subject(&failure.claim, None).filter(|_| oracle != "panic"),
+            self.history.try_borrow(),
+        ) {
+            (Some(subject), _) => self.record_key_failure(failure, subject, None),
+            (None, Ok(history)) if failure.ledger.is_empty() => {
+                let ledger = history.tail(OPERATION_COUNT);
+                self.record_failure(Failure { ledger, ..failure }, &Focus::Now);
+            }
+            (None, _) => self.record_failure(failure, &Focus::Now),
+        }
     }
 
-    /// Like `fail`, for a violation in a keyspace other than `default`, and in a key if one is known.
+    /// Like `fail`, for a violation in a known keyspace, and in a key if one is known.
     pub(crate) fn fail_keyspace(
         &self,
         oracle: &str,
@@ -34,15 +48,64 @@ impl World {
         (number, key): (u8, Option<&[u8]>),
         ledger: Vec<String>,
     ) {
-        let info = keyspace::find(self, number);
-        let replicas = match &info {
-            Some(info) => keyspace::replicas(self, info, key),
+        let replicas = match keyspace::find(self, number) {
+            _ if number == 0 => Vec::new(),
+            Some(info) => keyspace::replicas(self, &info, key),
             None => vec![format!("keyspace {number} is on no running node")],
         };
-        let paxos_id = info.filter(|it| it.mode.uses_consensus()).and_then(|it| it.id);
+        let subject =
+            self.subject(&format!("{claim} {}", word(key.unwrap_or_default())), Some(number));
         let failure =
             Failure { oracle: oracle.to_owned(), claim, ledger, replicas, ..Failure::default() };
-        self.record_failure(failure, &Focus::Keyspace { paxos_id });
+        self.record_key_failure(failure, subject.unwrap_or_default(), None);
+    }
+
+    /// Like `fail`, for a violation of an internal rule in a shard of any mode.
+    pub(crate) fn fail_rule(&self, oracle: &str, claim: String, group: u32) {
+        let id = KeyspaceId((group >> 16) as u16);
+        let number = self.rules.borrow().map().and_then(|map| Some(map.catalog().get(id)?.number));
+        let subject = self.subject(&claim, number.or(Some(0))).unwrap_or_default();
+        let failure = Failure { oracle: oracle.to_owned(), claim, ..Failure::default() };
+        self.record_key_failure(failure, subject, Some(group));
+    }
+
+    fn subject(&self, claim: &str, keyspace: Option<u8>) -> Option<Subject> {
+        let log =
+            self.command_log.try_borrow().ok().filter(|_| !self.briefly && !self.has_failed.get());
+        log?.subject(claim, keyspace)
+    }
+
+    fn record_key_failure(&self, mut failure: Failure, subject: Subject, group: Option<u32>) {
+        let Subject { keyspace, keys, ledger, marked_ns: mut times_ns } = subject;
+        let Ok(rules) = self.rules.try_borrow() else {
+            return self.record_failure(failure, &Focus::Now);
+        };
+        let in_catalog = rules.map().and_then(|map| Some(map.catalog().numbered(keyspace)?.id.0));
+        let keyspace_id = in_catalog.or((keyspace == 0).then_some(0));
+        let of_keys =
+            keys.iter().filter_map(|key| rules.group_of_key(keyspace_id?, key.as_bytes()));
+        let is_in_log = of_keys.clone().next().is_none();
+        let groups = of_keys.chain(group).collect();
+        if failure.replicas.is_empty() {
+            let is_shown =
+                |it: u32| group.map_or(Some((it >> 16) as u16) == keyspace_id, |of| of == it);
+            // During a rule's check the node's groups may be borrowed, but not in the other modes.
+            failure.replicas = match (!is_in_log).then(|| keyspace::find(self, keyspace)).flatten()
+            {
+                Some(info) => keyspace::replicas(self, &info, keys.first().map(String::as_bytes)),
+                None => {
+                    self.invariants.try_borrow().map(|it| it.table_of(is_shown)).unwrap_or_default()
+                }
+            };
+        }
+        times_ns.extend(times_ns.is_empty().then(simulated::now_ns));
+        if failure.ledger.is_empty() {
+            failure.ledger = ledger;
+        }
+        self.record_failure(
+            failure,
+            &Focus::Keys(KeyFocus { keyspace_id, keys, groups, times_ns }),
+        );
     }
 
     /// Like `fail`, for a violation by the last observation of a replica.

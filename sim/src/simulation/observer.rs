@@ -46,6 +46,9 @@ pub(super) fn observe(observation: Observation) {
     if let Fact::Shunned(incarnation) = observation.fact {
         lost_flush::verify_fencing(&world, node, incarnation);
     }
+    if observation.fact == Fact::DataDiscarded {
+        world.rules.borrow_mut().forget(observation.shard, node);
+    }
     if observation.fact == Fact::ExpiryNotLogged {
         expiry::allow_reappearance(&world);
         world.commands.borrow_mut().has_unlogged_expiry = true;

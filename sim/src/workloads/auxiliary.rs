@@ -14,6 +14,7 @@ use super::operation::{Role, WorkloadOp};
 use super::replay;
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
+use crate::reports::commands::Recorder;
 use crate::reports::repro::DecisionRecord;
 use crate::simulation::{World, world};
 
@@ -53,7 +54,10 @@ pub(crate) fn start<C: AuxiliaryClient>(count: usize) {
 
 /// Opens an ordinary session to a node.
 pub(crate) async fn connect(world: &World, node: NodeIndex) -> Option<Session> {
-    Session::connect(World::client_address(node), world.plan.knobs.client_timeout).await
+    let mut session =
+        Session::connect(World::client_address(node), world.plan.knobs.client_timeout).await?;
+    session.recorder = Some(Recorder::new(node));
+    Some(session)
 }
 
 async fn run<C: AuxiliaryClient>(number: usize) {

@@ -11,7 +11,7 @@ use evenkeel_wire::backup;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use super::named::{NamedClient, PREFIX};
+use super::named::{NamedClient, PREFIX, keyspaces};
 use super::push_session::{PushSession, number_of};
 use super::requests;
 use crate::checkers::history::Outcome;
@@ -22,12 +22,9 @@ use crate::simulation::check_phase::is_done_within;
 use crate::simulation::{Host, World};
 
 const ACCOUNT_COUNT: u64 = 8;
-const VERSION: i64 = 1 << 32;
-/// The keyspace of a bank with key ranges.
-const RANGES_NUMBER: u8 = 8;
+const VERSION: i64 = 100_000_000;
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(20);
-const VERBS: &str =
-    "multi multi multi watch script script skew bump get get audit mget mget pair pair rare";
+const VERBS: &str = "multi multi multi watch guard script script spread skew bump get get audit mget mget pair pair rare";
 
 /// The state that the clients share.
 #[derive(Debug, Default)]
@@ -39,8 +36,6 @@ pub(crate) struct Ledger {
 
 pub(crate) struct Client {
     index: u32,
-    /// When the connection that has selected the keyspace was opened.
-    selected_ns: Option<u64>,
     checked_count: u64,
 }
 
@@ -56,7 +51,7 @@ impl NamedClient for Client {
     const THINK_US: u64 = 60_000;
 
     fn new(_: &World, index: u32) -> Client {
-        Client { index, selected_ns: None, checked_count: 0 }
+        Client { index, checked_count: 0 }
     }
 
     fn greeting(&self) -> Vec<String> {
@@ -80,11 +75,7 @@ impl NamedClient for Client {
         session: &mut PushSession,
         (verb, operand): (&str, u64),
     ) -> Option<()> {
-        if has_ranges(world)
-            && self.selected_ns.replace(session.opened_ns) != Some(session.opened_ns)
-        {
-            select_ranges(world, session).await?;
-        }
+        keyspaces::select(world, session, keyspaces::durable(world)).await?;
         let from = operand % ACCOUNT_COUNT;
         let to = (from + 1 + operand / ACCOUNT_COUNT % (ACCOUNT_COUNT - 1)) % ACCOUNT_COUNT;
         let (a, b) = (name(from), name(to));
@@ -107,6 +98,15 @@ impl NamedClient for Client {
                 step.run(&format!("EVAL \"return {{{calls}}}\" 0"), &[], &[from, to]).await?;
             }
             "watch" => step.transfer_watched([(from, debit), (to, credit)]).await?,
+            "guard" => step.bump_if_unchanged(from, to).await?,
+            "spread" => {
+                let third = (0..ACCOUNT_COUNT).find(|it| ![from, to].contains(it))?;
+                let writes = format!(
+                    "INCRBY {a} {debit}\nINCRBY {b} {credit}\nINCRBY {} {VERSION}",
+                    name(third)
+                );
+                step.run(&format!("MULTI\n{writes}\nEXEC"), &[], &[from, to, third]).await?;
+            }
             "skew" => {
                 step.run(&format!("MULTI\nGET {a}\nINCRBY {b} {VERSION}\nEXEC"), &[from], &[to])
                     .await?
@@ -120,7 +120,12 @@ impl NamedClient for Client {
             "pair" => step.use_pair(operand).await?,
             "rare" if operand < 500 => step.back_up().await?,
             "rare" if has_ranges(world) => {
-                drop(step.session.ask(&format!("EVENKEEL KEYSPACE SPLIT bank {a}"), 1).await?)
+                // The splits last through the run, and each moves all later keys of its range again.
+                let next = ACCOUNT_COUNT * simulated::now_ns()
+                    / (1 + world.plan.duration.as_nanos() as u64);
+                let split =
+                    format!("EVENKEEL KEYSPACE SPLIT bank {}", name(next.min(ACCOUNT_COUNT - 1)));
+                step.session.ask(&split, 1).await?;
             }
             _ => check_total(
                 world,
@@ -142,7 +147,7 @@ impl Step<'_> {
     async fn run(&mut self, lines: &str, reads: &[u64], writes: &[u64]) -> Option<()> {
         let values = self.ask(lines, writes).await?;
         if values.len() != reads.len() + writes.len() {
-            Client::fail(self.world, format!("{lines:?} returned {values:?}"));
+            Client::fail(self.world, format!("a transaction returned {} values", values.len()));
         } else if reads.len() as u64 == ACCOUNT_COUNT {
             check_total(self.world, "a transaction", &values);
         }
@@ -160,6 +165,7 @@ impl Step<'_> {
         let old = self
             .ask(&format!("EVAL_RO \"return redis.call('mget', unpack(KEYS))\" 2 {a} {b}"), &[])
             .await?;
+        self.sent_ns = simulated::now_ns();
         let [left, right] = [old.first()? + debit, old.get(1)? + credit];
         match self
             .ask(&format!("MULTI\nSET {a} {left}\nSET {b} {right}\nEXEC"), &[from, to])
@@ -168,6 +174,20 @@ impl Step<'_> {
         {
             2 => self.record(&[], &[from, to], &[left, right]),
             _ => self.count_writes(&[from, to], -1),
+        }
+        Some(())
+    }
+
+    /// Writes one account under the condition that another, which is only watched, keeps its value.
+    async fn bump_if_unchanged(&mut self, watched: u64, written: u64) -> Option<()> {
+        let (a, b) = (name(watched), name(written));
+        self.ask(&format!("WATCH {a}"), &[]).await?;
+        let old =
+            self.ask(&format!("EVAL_RO \"return redis.call('get', KEYS[1])\" 1 {a}"), &[]).await?;
+        self.sent_ns = simulated::now_ns();
+        match self.ask(&format!("MULTI\nINCRBY {b} {VERSION}\nEXEC"), &[written]).await?[..] {
+            [new @ (1..)] => self.record(&[watched], &[written], &[*old.first()?, new]),
+            _ => self.count_writes(&[written], -1),
         }
         Some(())
     }
@@ -181,7 +201,7 @@ impl Step<'_> {
             _ => format!("EXISTS {a} {b}"),
         };
         if self.ask(&lines, &[]).await? == [1] {
-            Client::fail(self.world, format!("{lines:?} found one of the two keys"));
+            Client::fail(self.world, format!("only one of {a} and {b} exists"));
         }
         Some(())
     }
@@ -250,7 +270,11 @@ impl Step<'_> {
         {
             Client::fail(
                 self.world,
-                format!("{access:?} counts a refused write, or a write twice"),
+                format!(
+                    "{} has had {} writes, which counts a refused one, or one twice",
+                    name(access.key),
+                    access.version
+                ),
             );
         }
         ledger.transactions.add(Transaction {
@@ -263,7 +287,7 @@ impl Step<'_> {
 
 /// Checks the history, and that the healed cluster finishes all transactions.
 pub(crate) async fn check(world: &World) {
-    if let Err(claim) = world.ledger.borrow().transactions.check() {
+    if let Err(claim) = world.ledger.borrow().transactions.check(name) {
         return Client::fail(world, claim);
     }
     let status = |host: &Host| Some(host.node.borrow().upgrade()?.transaction_status());
@@ -275,28 +299,16 @@ pub(crate) async fn check(world: &World) {
         }
     };
     if unfinished().is_some() && !is_done_within(RESOLVE_TIMEOUT, finishing).await {
-        Client::fail(
-            world,
-            format!("a node still has {:?} after {RESOLVE_TIMEOUT:?}", unfinished()),
+        let (intents, decisions) = unfinished().map_or((0, 0), |it| (it.intents, it.decisions));
+        let claim = format!(
+            "a node still has {intents} intents and {decisions} decisions after {RESOLVE_TIMEOUT:?}"
         );
+        Client::fail(world, format!("{claim}; the accounts are {}", names().join(", ")));
     }
 }
 
 fn has_ranges(world: &World) -> bool {
-    let knobs = &world.plan.knobs;
-    knobs.has_workload(NamedWorkload::Splits) && knobs.log_size_max == 0
-}
-
-/// If the node does not know the keyspace, requests its creation and ends the session.
-async fn select_ranges(world: &World, session: &mut PushSession) -> Option<()> {
-    if !session.ask(&format!("SELECT {RANGES_NUMBER}"), 1).await?.is_error() {
-        return Some(());
-    }
-    let mode = if world.plan.knobs.has_workload(NamedWorkload::Raft) { "raft" } else { "paxos" };
-    let options =
-        format!("NUMBER {RANGES_NUMBER} PARTITIONER range SPLIT-AT {}", name(ACCOUNT_COUNT / 2));
-    session.ask(&format!("EVENKEEL KEYSPACE CREATE bank REPLICATION {mode} {options}"), 1).await;
-    None
+    keyspaces::durable(world) == keyspaces::RANGES
 }
 
 fn check_total(world: &World, reader: &str, values: &[i64]) {
@@ -304,7 +316,10 @@ fn check_total(world: &World, reader: &str, values: &[i64]) {
     if balances.iter().sum::<i64>() != 0 {
         Client::fail(
             world,
-            format!("{reader} saw the balances {balances:?}, whose total is not 0"),
+            format!(
+                "{reader} saw the balances {balances:?}, whose total is not 0, in {}",
+                names().join(", ")
+            ),
         );
     }
 }

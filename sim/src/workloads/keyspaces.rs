@@ -206,8 +206,7 @@ pub(crate) fn draw_settings(world: &World, mode: Replication, random: &mut Rando
 /// Records a violation, with the operations on its key.
 fn fail(world: &World, workload: NamedWorkload, claim: String, (keyspace, key): Key) {
     let key = format!("key:{key}");
-    let ledger = world.keyspace_trace.borrow().ledger(keyspace, &key, &claim);
-    world.fail_keyspace(workload.oracle(), claim, (keyspace, Some(key.as_bytes())), ledger);
+    world.fail_keyspace(workload.oracle(), claim, (keyspace, Some(key.as_bytes())), Vec::new());
 }
 
 pub(crate) fn words(text: &str) -> Vec<Vec<u8>> {

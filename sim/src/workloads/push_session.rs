@@ -10,6 +10,7 @@ use evenkeel_runtime::simulated;
 use evenkeel_wire::reply::{self, Limits, Reply};
 
 use crate::environment::fault::NodeIndex;
+use crate::reports::commands::Recorder;
 use crate::simulation::World;
 
 pub(crate) struct PushSession {
@@ -21,6 +22,7 @@ pub(crate) struct PushSession {
     writer: TcpWriter,
     input: BytesMut,
     limit: Duration,
+    recorder: Recorder,
 }
 
 impl PushSession {
@@ -30,28 +32,65 @@ impl PushSession {
         node: NodeIndex,
         greeting: &[String],
     ) -> Option<PushSession> {
-        PushSession::connect_to(world, World::client_address(node), greeting).await
+        PushSession::connect_to(world, (node, World::client_address(node)), greeting).await
     }
 
     pub(super) async fn connect_to(
         world: &World,
-        address: SocketAddr,
+        (node, address): (NodeIndex, SocketAddr),
         greeting: &[String],
     ) -> Option<PushSession> {
         let (limit, opened_ns) = (world.plan.knobs.client_timeout, simulated::now_ns());
         let stream = runtime::timeout(limit, TcpStream::connect(address)).await;
         let ((reader, writer), (pushes, input)) =
             (stream.ok()?.ok()?.into_split(), Default::default());
-        let mut session = PushSession { opened_ns, pushes, reader, writer, input, limit };
+        let mut session = PushSession {
+            opened_ns,
+            pushes,
+            reader,
+            writer,
+            input,
+            limit,
+            recorder: Recorder::new(node),
+        };
         // `SUBSCRIBE` has no reply of its own.
-        session.ask(&format!("HELLO 3\n{}\nPING", greeting.join("\n")), 1).await?;
-        while session.ask("", 1).await?.into_result().ok()? != Reply::simple("PONG") {}
+        session.exchange(&format!("HELLO 3\n{}\nPING", greeting.join("\n")), 1).await?;
+        while session.exchange("", 1).await?.into_result().ok()? != Reply::simple("PONG") {}
         session.pushes.clear();
         Some(session)
     }
 
     /// Sends lines with inline commands, reads `count` replies and returns the last.
     pub(super) async fn ask(&mut self, lines: &str, count: usize) -> Option<Reply> {
+        let sent = self.recorder.begin(lines.lines().map(|line| line.split(' ')));
+        let reply = self.exchange(lines, count).await?;
+        self.recorder.end(sent, std::slice::from_ref(&reply));
+        Some(reply)
+    }
+
+    /// Sends commands in a transaction if `form` is `multi`, and one whose key comes first in a script if it is
+    /// `script`. Returns the last command's own reply, or the error of the whole.
+    pub(super) async fn ask_as(&mut self, form: &str, lines: &str) -> Option<Reply> {
+        let count = lines.lines().count();
+        match (form, lines.split_once(' ')) {
+            ("multi", _) => match self.ask(&format!("MULTI\n{lines}\nEXEC"), count + 2).await? {
+                Reply::Array(mut replies) => replies.pop(),
+                other => Some(other),
+            },
+            ("script", Some((verb, arguments))) if count == 1 => {
+                let eval = if verb == "GET" { "EVAL_RO" } else { "EVAL" };
+                self.ask(&format!("{eval} \"return redis.call('{verb}', KEYS[1], unpack(ARGV))\" 1 {arguments}"), 1).await
+            }
+            _ => self.ask(lines, count).await,
+        }
+    }
+
+    /// Returns the keyspace that was last selected by a command of its own.
+    pub(super) fn keyspace(&self) -> u8 {
+        self.recorder.keyspace()
+    }
+
+    async fn exchange(&mut self, lines: &str, count: usize) -> Option<Reply> {
         let limit = self.limit;
         let exchange = async {
             self.writer.write_all(format!("{lines}\n").as_bytes()).await.ok()?;

@@ -158,5 +158,5 @@ async fn ask(node: NodeIndex, command: &str) -> Option<Reply> {
 }
 
 async fn connect(node: NodeIndex) -> Option<PushSession> {
-    PushSession::connect_to(&world(), address(node), &[]).await
+    PushSession::connect_to(&world(), (node, address(node)), &[]).await
 }

@@ -102,13 +102,12 @@ impl AuxiliaryClient for Renewer {
             world.fail("renewals", format!("{}: {unexpected}", host_name(node)), Vec::new());
         }
         if is_lost(&replies) {
-            let lines: Vec<String> = replies.iter().map(|reply| format!("{reply:?}")).collect();
             let claim = format!(
                 "{} reports {} as absent right after it was set",
                 host_name(node),
                 keys.tag
             );
-            world.fail("renewals", claim, lines);
+            world.fail("renewals", claim, Vec::new());
         }
         self.count += usize::from(!replies.is_empty());
         // Commands with unknown outcome may still delete the key, so switch to new keys.

@@ -46,7 +46,9 @@ pub(crate) async fn replay<Session>(
         }
         if let Some(open) = session.take() {
             sleep_until(record.at_ns).await;
-            session = ask(open, record).await;
+            world.command_log.borrow_mut().set_step(Some((record.client, record.at_ns)));
+            session = ask(open, &record.with_commands(None)).await;
+            world.command_log.borrow_mut().set_step(None);
         }
     }
     // The recorded client was still running when the run failed.

@@ -12,6 +12,7 @@ use super::push_session::PushSession;
 use super::requests;
 use crate::checkers::history::Outcome;
 use crate::random::Random;
+use crate::reports::text::describe;
 use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
 
@@ -83,7 +84,10 @@ impl NamedClient for Client {
             }
             other => {
                 let expected = format!("the total 0 and {} to {possible} runs", *latest + 1);
-                Self::fail(world, format!("a script on {bank} returned {other:?}, not {expected}"));
+                Self::fail(
+                    world,
+                    format!("a script on {bank} returned {}, not {expected}", describe(&other)),
+                );
             }
         }
         Some(())

@@ -58,6 +58,7 @@ const NODE_MODULES: &[&str] = &[
     "api",
     "compat",
     "pipeline",
+    "protocol_events",
     "encoding",
     "context",
     "config",

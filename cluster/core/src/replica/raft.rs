@@ -29,6 +29,18 @@ impl Replica {
         self
     }
 
+    /// Returns the term of an entry or of the snapshot. It is 0 in Paxos, or if it is unknown.
+    #[doc(hidden)]
+    pub fn term_at(&self, index: LogIndex) -> u64 {
+        self.log.term_at(index)
+    }
+
+    /// Returns the commit index.
+    #[doc(hidden)]
+    pub fn commit(&self) -> LogIndex {
+        self.log.commit()
+    }
+
     pub(super) fn candidate_terms(&self) -> Terms {
         match self.algorithm() {
             Algorithm::Paxos => Terms::None,

@@ -19,6 +19,7 @@ use crate::command::step::{Action, Summary, decode_reply};
 use crate::context::NodeContext;
 use crate::diagnostics::counters::count;
 use crate::encoding::transaction::{Decision, Ids, TransactionId};
+use crate::protocol_events::ProtocolEvent;
 use crate::replication::{Groups, lock_timeout};
 use crate::router::GroupClient;
 
@@ -100,9 +101,11 @@ impl Resolver {
     async fn resolve(&self, group: u32, id: TransactionId, primary: u32, query: Action) {
         let write =
             |group, action: Action| self.client.write(group, action.of(id), WriteClass::Delete);
-        if let Reply::Boolean(is_committed) = write(primary, query).await
-            && !write(group, Action::Finish(is_committed)).await.is_error()
-        {
+        let Reply::Boolean(is_committed) = write(primary, query).await else { return };
+        if !is_committed {
+            ProtocolEvent::AbortLearned { group, id }.emit();
+        }
+        if !write(group, Action::Finish(is_committed)).await.is_error() {
             count(&self.resolved_count);
             tracing::debug!(group, is_committed, "resolved an intent");
         }

@@ -180,7 +180,7 @@ pub(crate) fn observed() -> bool {
 pub(crate) fn observe(replica: ReplicaId, shard: u32, fact: impl FnOnce() -> Fact) {
     OBSERVER.with(|cell| {
         if let Some(observer) = cell.borrow_mut().as_mut()
-            && !IGNORED.with_borrow(|groups| groups.contains(&shard))
+            && !is_ignored(shard)
         {
             observer(Observation { replica, shard, fact: fact() });
         }
@@ -208,6 +208,10 @@ pub(crate) fn ignore_group(number: u32) {
     if observed() {
         IGNORED.with_borrow_mut(|groups| groups.insert(number));
     }
+}
+
+pub(crate) fn is_ignored(number: u32) -> bool {
+    IGNORED.with_borrow(|groups| groups.contains(&number))
 }
 
 /// Mixes `bytes` into the 64-bit digest `state`. The digest is not cryptographic. It is the same on

@@ -16,9 +16,10 @@ pub(crate) type Interval = Range<Boundary>;
 
 /// **Invariant.** No boundary ever rises. A key that is held but not writable is writable nowhere.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Bounds {
-    pub(crate) held: Interval,
-    pub(crate) writable: Interval,
+#[doc(hidden)]
+pub struct Bounds {
+    pub held: Interval,
+    pub writable: Interval,
 }
 
 impl Bounds {

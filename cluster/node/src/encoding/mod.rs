@@ -9,4 +9,5 @@ pub(crate) mod bounds;
 pub(crate) mod entry;
 mod reader;
 pub(crate) mod reply;
-pub(crate) mod transaction;
+#[doc(hidden)]
+pub mod transaction;

@@ -4,18 +4,18 @@ use bytes::Bytes;
 use evenkeel_wire::peer::pubsub::Change;
 
 /// A random number that names one attempt at a transaction.
-pub(crate) type TransactionId = u64;
+pub type TransactionId = u64;
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(crate) struct Record {
+pub struct Record {
     #[prost(fixed64, tag = "1")]
-    pub(crate) id: TransactionId,
+    pub id: TransactionId,
     #[prost(oneof = "Event", tags = "2, 3, 4, 5, 6")]
-    pub(crate) event: Option<Event>,
+    pub event: Option<Event>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Oneof)]
-pub(crate) enum Event {
+pub enum Event {
     #[prost(message, tag = "2")]
     Prepared(Intent),
     /// The transaction is committed. The entry has the writes of the primary shard.
@@ -34,50 +34,50 @@ pub(crate) enum Event {
 
 /// A shard's part of a prepared transaction.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(crate) struct Intent {
+pub struct Intent {
     /// The group that decides.
     #[prost(uint32, tag = "1")]
-    pub(crate) primary: u32,
+    pub primary: u32,
     /// The applied index of that group when the transaction read it.
     #[prost(uint64, tag = "2")]
-    pub(crate) read_index: u64,
+    pub read_index: u64,
     /// This shard's time when it prepared.
     #[prost(uint64, tag = "3")]
-    pub(crate) time_ms: u64,
+    pub time_ms: u64,
     /// The locked hash slots.
     #[prost(uint32, repeated, tag = "4")]
-    pub(crate) slots: Vec<u32>,
+    pub slots: Vec<u32>,
     /// Their expiry times are in this shard's time.
     #[prost(message, repeated, tag = "5")]
-    pub(crate) writes: Vec<KeyWrite>,
+    pub writes: Vec<KeyWrite>,
     #[prost(message, repeated, tag = "6")]
-    pub(crate) changes: Vec<Change>,
+    pub changes: Vec<Change>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(crate) struct Decision {
+pub struct Decision {
     /// The groups that have prepared.
     #[prost(uint32, repeated, tag = "1")]
-    pub(crate) participants: Vec<u32>,
+    pub participants: Vec<u32>,
     #[prost(uint64, tag = "2")]
-    pub(crate) time_ms: u64,
+    pub time_ms: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(crate) struct KeyWrite {
+pub struct KeyWrite {
     #[prost(bytes = "bytes", tag = "1")]
-    pub(crate) key: Bytes,
+    pub key: Bytes,
     /// `None` deletes the key.
     #[prost(bytes = "bytes", optional, tag = "2")]
-    pub(crate) value: Option<Bytes>,
+    pub value: Option<Bytes>,
     #[prost(uint64, tag = "3")]
-    pub(crate) expires_at_ms: u64,
+    pub expires_at_ms: u64,
     #[prost(uint32, tag = "4")]
-    pub(crate) value_type: u32,
+    pub value_type: u32,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(crate) struct Ids {
+pub struct Ids {
     #[prost(uint64, repeated, tag = "1")]
-    pub(crate) ids: Vec<u64>,
+    pub ids: Vec<u64>,
 }

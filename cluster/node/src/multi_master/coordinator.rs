@@ -24,6 +24,7 @@ use super::{
     encode_set, is_deleted,
 };
 use crate::context::now;
+use crate::protocol_events::{ProtocolEvent, VersionEvent, has_listener};
 
 /// The keyspace, the consistency level and the deadline of a client's command.
 #[derive(Debug, Clone, Copy)]
@@ -110,6 +111,8 @@ impl MultiMaster {
         let (wanted, count) = (digest(&key, &merged), digests.len());
         let current: Vec<_> =
             digests.into_iter().filter(|it| it.1 == wanted).map(|it| it.0).collect();
+        let answer = (has_listener() && !is_replaced)
+            .then(|| (layout.clone(), key.clone(), encode_set(&merged)));
         let writes_back = !is_replaced || is_deleted(&merged);
         if current.len() < count && writes_back && !PlantedBug::NoWriteBack.is_planted() {
             Probe::ReadRepaired.reach();
@@ -118,6 +121,7 @@ impl MultiMaster {
             let written = self.replicate(call, layout, merge, current).await;
             written.map_err(|shortage| ErrorKind::NoReplicas.error(shortage))?;
         }
+        self.observe_answer(call, answer);
         Ok(merged)
     }
 
@@ -145,8 +149,21 @@ impl MultiMaster {
             Operation::Merge(merge) if response.versions.is_empty() => merge.versions,
             _ => response.versions,
         };
+        let answer = has_listener().then(|| (layout.clone(), key.clone(), versions.clone()));
         let merge = Merge { key, versions, returns_newer: false };
-        self.replicate(call, layout, merge, vec![writer]).await.map_err(|it| unknown(&it))
+        self.replicate(call, layout, merge, vec![writer]).await.map_err(|it| unknown(&it))?;
+        self.observe_answer(call, answer);
+        Ok(())
+    }
+
+    /// Tells the simulator of the key and the encoded versions on which a reply rests.
+    fn observe_answer(&self, call: Call, answer: Option<(Layout, Bytes, Bytes)>) {
+        if let Some((_, key, versions)) = answer.filter(|(layout, ..)| self.is_current(layout))
+            && let Ok(versions) = decode_set(&versions)
+        {
+            let event = VersionEvent::Answered(&versions, call.level, &self.placement.map());
+            ProtocolEvent::Versions(call.keyspace, &key, event).emit();
+        }
     }
 
     /// Sends a read-only operation to enough replicas of a hash slot, and returns their responses.

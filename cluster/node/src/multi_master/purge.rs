@@ -26,6 +26,7 @@ use super::replica::Replica;
 use super::{MultiMaster, RENEWAL_DELAY_MS_MAX, Result, encode_set, join_all};
 use crate::command::WriteClass;
 use crate::context::now;
+use crate::protocol_events::VersionEvent;
 
 /// The margin covers two clocks that differ from the majority's time by the tolerated amount.
 const PURGE_DELAY_MS: u64 = RENEWAL_DELAY_MS_MAX + 1_000;
@@ -248,6 +249,7 @@ impl Round {
         {
             return Ok(());
         }
+        self.replica.emit(key, VersionEvent::Purged(&locked.versions));
         locked.remove().await?;
         drop(locked);
         Probe::TombstonePurged.reach();

@@ -23,6 +23,7 @@ use super::shard::Shard;
 use super::{Result, digest, stable_hash};
 use crate::api::KeyspaceStatus;
 use crate::command::{VALUE_LOST_ERROR, WriteClass};
+use crate::protocol_events::{ProtocolEvent, VersionEvent};
 
 /// Hash slots share this many locks.
 const LOCK_COUNT: usize = 1024;
@@ -114,7 +115,12 @@ impl Replica {
         let slot = slots::slot(key);
         let _guard = self.guard(slot).await;
         let versions = self.read(slot, key).await?;
+        self.emit(key, VersionEvent::Held(&versions));
         Ok(Locked { replica: self, key, slot, versions, _guard })
+    }
+
+    pub(super) fn emit(&self, key: &[u8], event: VersionEvent<'_>) {
+        ProtocolEvent::Versions(self.id, key, event).emit();
     }
 
     /// Returns one hash for each `width` hash slots.
@@ -256,6 +262,7 @@ impl Locked<'_> {
             replica.leaves.borrow_mut()[usize::from(slot)] ^= change;
             replica.track_death(slot, key, &self.versions, &new);
         }
+        replica.emit(key, VersionEvent::Held(&new));
         self.versions = new;
         Ok(())
     }

@@ -18,6 +18,7 @@ use super::{
     encode_set, encode_vector, is_deleted, malformed,
 };
 use crate::command::WriteClass;
+use crate::protocol_events::VersionEvent;
 
 /// Maximum number of keys in one listing.
 pub(super) const LISTED_COUNT_MAX: u32 = 512;
@@ -114,6 +115,7 @@ impl MultiMaster {
         if flags != [Write::RESTORE_FLAG] {
             check_written(&locked.versions, &versions, dot.actor)?;
         }
+        replica.emit(&key, VersionEvent::Written { dot, replaced: &replaced });
         locked.store(versions, WriteClass::Put).await?;
         if replica.dead_from_ms(&locked.versions) == Some(0)
             && PlantedBug::TombstonePurgedEarly.is_planted()
@@ -145,6 +147,7 @@ impl MultiMaster {
         }
         versions.discard_expired(self.now_ms());
         let was_dead_from_ms = replica.dead_from_ms(&locked.versions);
+        replica.emit(&merge.key, VersionEvent::Merged { old: &locked.versions, new: &versions });
         locked.store(versions, WriteClass::Copy).await?;
         if let (Some(ms), []) = (was_dead_from_ms, locked.versions.siblings()) {
             self.count_purged(replica, ms);

@@ -25,6 +25,7 @@ use crate::context::{DEFAULT_ID, NodeContext, Shards, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::error::FatalError;
 use crate::gossip::Gossip;
+use crate::protocol_events::ProtocolEvent;
 use crate::transport::Peers;
 
 pub(crate) use self::initial::{initial_map, initial_map_at, initial_replica_id};
@@ -156,6 +157,7 @@ impl Placement {
     }
 
     fn announce(&self, map: &PlacementMap) {
+        ProtocolEvent::MapChanged(map).emit();
         self.context.set_cluster_version(map.catalog().version());
         self.peers.update(map);
         self.routes.update(map);

@@ -13,6 +13,7 @@ use super::keyspace::Keyspace;
 use super::{PrimaryReplica, messages};
 use crate::command::Task;
 use crate::context::{PLACEMENT_GROUP, now};
+use crate::protocol_events::{ProtocolEvent, has_listener};
 use crate::replication::ReadIndex;
 
 impl PrimaryReplica {
@@ -31,7 +32,8 @@ impl PrimaryReplica {
                 self.placement.compare_maps(from, name, heartbeat.map_epoch);
                 self.step(Input::Heartbeat(from, messages::decode_heartbeat(heartbeat)));
             }
-            Message::Batch(batch) => self.on_batch(from, batch),
+            Message::Batch(batch) => self.on_batch(from, batch, u64::MAX), // From an earlier release.
+            Message::BatchAtEpoch(batch, map_epoch) => self.on_batch(from, batch, map_epoch),
             Message::Ack(ack) => {
                 if self.map_epoch.get() < ack.map_epoch {
                     self.placement.compare_maps(from, name, ack.map_epoch);
@@ -77,6 +79,7 @@ impl PrimaryReplica {
             self.execute_effect(effect, &mut for_replies);
         }
         for (id, committed) in for_replies {
+            self.observe_serving(id, now);
             match committed {
                 Some(round) => self.release_replies(id, round),
                 None => self.fail_replies(id, u64::MAX),
@@ -132,7 +135,7 @@ impl PrimaryReplica {
             Effect::Batch(to, batch) => {
                 // If the batch is not sent, the replica reports a gap at the next one.
                 if let Some(entries) = self.outbox.borrow_mut().take_batch(to, batch.round) {
-                    send(to, messages::encode_batch(batch, entries));
+                    send(to, messages::encode_batch(batch, entries, self.map_epoch.get()));
                 }
             }
             Effect::Apply => (),
@@ -142,13 +145,25 @@ impl PrimaryReplica {
                 self.refills.borrow_mut().retain(|(node, _), _| *node != to);
             }
             Effect::Refill(id, to, epoch) => self.start_refill(id, to, epoch),
-            Effect::Discard(id) => self.discard(id),
+            Effect::Discard(id) => {
+                ProtocolEvent::CopyDiscarded(id, self.core.borrow().map()).emit();
+                self.discard(id);
+            }
             Effect::Committed(id, round) => for_replies.push((id, Some(round))),
             Effect::Deposed(id) => for_replies.push((id, None)),
             Effect::Propose(command) => {
                 self.proposal.set(Some(command));
                 self.wake();
             }
+        }
+    }
+
+    #[inline]
+    fn observe_serving(&self, id: ShardId, now: Micros) {
+        if has_listener()
+            && let Some(serving) = self.core.borrow().serving(id, now)
+        {
+            ProtocolEvent::Serving(id, serving).emit();
         }
     }
 
@@ -187,6 +202,9 @@ impl PrimaryReplica {
             self.update_value_sizes(now);
             self.send_touches();
             self.step_at(now, Input::Tick);
+            if has_listener() {
+                self.core.borrow().primary_shards().for_each(|id| self.observe_serving(id, now));
+            }
             self.abandon_forwards(now);
             let shards = self.uncommitted.borrow_mut().shards();
             shards.into_iter().for_each(|id| self.fail_replies(id, now.0));

@@ -7,7 +7,7 @@
 //! such a slot.
 
 use std::cell::{Cell, RefCell, RefMut};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -15,9 +15,11 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{Acks, KeyspaceEntry, KeyspaceId, ShardId};
 use evenkeel_core::placement::slots::SLOT_COUNT;
 use evenkeel_engine::ValueType;
+use evenkeel_engine::store::{Rank, Value};
 
 use super::hot_keys::ReportedReads;
 use crate::cache::LocalCache;
+use crate::diagnostics::observe::digest;
 
 /// `delete_discarded` returns after about this many keys, a millisecond of work.
 const DELETED_COUNT_MAX: usize = 4096;
@@ -92,6 +94,12 @@ impl Keyspace {
         map_epoch < if self.may_be_async_at(map_epoch) { epoch } else { last_loss }
     }
 
+    /// Returns the epoch of a shard's primary.
+    #[inline]
+    pub(super) fn epoch_of(&self, shard: u16) -> u64 {
+        self.terms[usize::from(shard)].get().epoch
+    }
+
     pub(super) fn is_sync(&self) -> bool {
         self.is_sync.get()
     }
@@ -136,6 +144,20 @@ impl Keyspace {
         let count = u32::from(self.shard_count);
         let first = |shard: u32| (shard * u32::from(SLOT_COUNT)).div_ceil(count) as u16;
         first(shard.into())..first(u32::from(shard) + 1)
+    }
+
+    /// See `Node::cached_items`.
+    pub(super) fn items(&self, shard: u16) -> BTreeMap<Vec<u8>, (u64, u64)> {
+        let (store, mut items) = (self.cache.store(), BTreeMap::new());
+        let slots = if store.is_empty() { 0..0 } else { self.slots_of(shard) };
+        for slot in slots.filter(|it| store.len_in(*it) != 0 && !self.is_discarded(*it)) {
+            for (_, key, found) in store.keys_from(slot, Rank::default()) {
+                let Value::Memory(value) = found.value else { continue };
+                let digest = digest(store.value_type(slot, key).to_byte().into(), value);
+                items.insert(key.to_vec(), (digest, found.expires_at_ms));
+            }
+        }
+        items
     }
 
     /// Marks the keys of a shard for deletion. Returns whether it has any.

@@ -35,9 +35,9 @@ pub(super) fn decode_heartbeat(heartbeat: wire::Heartbeat) -> Heartbeat {
     }
 }
 
-pub(super) fn encode_batch(batch: Batch, entries: Bytes) -> Message {
+pub(super) fn encode_batch(batch: Batch, entries: Bytes, map_epoch: u64) -> Message {
     let Batch { sender, receiver, previous, round } = batch;
-    Message::Batch(wire::Batch { sender, receiver, previous, round, entries })
+    Message::BatchAtEpoch(wire::Batch { sender, receiver, previous, round, entries }, map_epoch)
 }
 
 pub(super) fn decode_batch(batch: wire::Batch) -> (Batch, Bytes) {

@@ -166,6 +166,11 @@ impl PrimaryReplica {
         self.core.borrow().holds(id).then_some(self.me)
     }
 
+    /// See `Node::cached_items`.
+    pub(crate) fn items(&self, id: ShardId) -> Option<BTreeMap<Vec<u8>, (u64, u64)>> {
+        self.holder(id).and(self.keyspaces.borrow().get(&id.keyspace)).map(|it| it.items(id.shard))
+    }
+
     /// Returns whether this process is a shard's primary or an in-sync replica.
     pub(crate) fn is_in_sync(&self, id: ShardId) -> bool {
         let core = self.core.borrow();

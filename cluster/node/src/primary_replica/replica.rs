@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::primary_replica::{Input, Process};
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
@@ -53,7 +54,8 @@ impl PrimaryReplica {
         false
     }
 
-    pub(super) fn on_batch(&self, from: ReplicaId, batch: wire::Batch) {
+    /// `map_epoch` is that of the sender's map.
+    pub(super) fn on_batch(&self, from: ReplicaId, batch: wire::Batch, map_epoch: u64) {
         let (batch, entries) = messages::decode_batch(batch);
         if !Entries::new(&entries).all(|entry| entry.is_ok_and(|(_, entry)| is_valid(&entry))) {
             return tracing::warn!("a peer sent a malformed replication batch");
@@ -71,7 +73,7 @@ impl PrimaryReplica {
         let keyspaces = self.keyspaces.borrow();
         for (id, entry) in Entries::new(&entries).flatten() {
             if let Some(keyspace) = keyspaces.get(&KeyspaceId(id)) {
-                self.apply(keyspace, from, entry);
+                self.apply(keyspace, (from, map_epoch), entry);
             }
         }
     }
@@ -120,13 +122,15 @@ impl PrimaryReplica {
         None
     }
 
-    fn apply(&self, keyspace: &Keyspace, from: Process, entry: Entry<'_>) {
+    fn apply(&self, keyspace: &Keyspace, (from, map_epoch): (Process, u64), entry: Entry<'_>) {
         let follows = |id: ShardId| {
             let follows = self.core.borrow().follows(id, from);
             if !follows {
                 self.step(Input::Unexpected(from, id));
             }
-            follows
+            // The sender may have been replaced since it wrote the entry, and have got the shard back.
+            let is_late = follows && map_epoch < keyspace.epoch_of(id.shard);
+            follows && (!is_late || PlantedBug::LateBatchApplied.is_planted())
         };
         let slot_of = |key| Some(slots::slot(key)).filter(|it| follows(keyspace.shard_of(*it)));
         match entry {

@@ -22,6 +22,7 @@ use crate::cluster::Admin;
 use crate::context::{NodeContext, PLACEMENT_GROUP, group_of, now, shard_of};
 use crate::health::LeaderReports;
 use crate::placement::Placement;
+use crate::protocol_events::ProtocolEvent;
 
 mod backoff;
 mod members;
@@ -106,6 +107,7 @@ impl Rebalancer {
             );
             term.observed.partly_connected = self.reports.partly_connected();
             let step = term.scheduler.step(&map, &term.observed);
+            ProtocolEvent::RebalancerPlanned(&map, &term.observed, &step).emit();
             if step.has_too_many_down {
                 term.timers.restart();
             }
@@ -116,6 +118,7 @@ impl Rebalancer {
             }
             (step, map.epoch())
         };
+        ProtocolEvent::RebalancerActs(&self.placement.map()).emit();
         if let Err(error) = self.admin.commit_step(&step, epoch).await {
             tracing::debug!(%error, "cannot commit a step of the rebalancer");
         }

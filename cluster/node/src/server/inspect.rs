@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use evenkeel_core::consensus::{Configuration, LogIndex, Micros, Role, Status};
 use evenkeel_core::paxos::timing::Limits;
-use evenkeel_core::placement::catalog::Primary;
+use evenkeel_core::placement::catalog::{Primary, ShardId};
 use evenkeel_core::placement::slots;
 use evenkeel_core::primary_replica::Process;
 use evenkeel_engine::limits::{CHUNK_SIZE_MAX, PENDING_SIZE_MAX};
@@ -56,6 +56,13 @@ impl Node {
         shards
             .filter_map(|(id, _, it)| Some((it.primary.clone()?, self.primary_replica.holder(id))))
             .collect()
+    }
+
+    /// Returns this node's copy of a primary-replica shard, if it has one: each key with a digest of its
+    /// value and its expiry time.
+    #[doc(hidden)]
+    pub fn cached_items(&self, shard: ShardId) -> Option<BTreeMap<Vec<u8>, (u64, u64)>> {
+        self.primary_replica.items(shard)
     }
 
     /// Returns whether a shard that this node leads has chunks of a deleted collection, and space to delete them.

@@ -105,7 +105,7 @@ impl Transactions {
     }
 
     /// The result is empty for a shard that has had no part in a transaction.
-    pub(super) fn encode(&self) -> Vec<u8> {
+    pub(crate) fn encode(&self) -> Vec<u8> {
         self.stored.encode_to_vec()
     }
 

@@ -49,6 +49,8 @@ pub enum Message {
     ValueSize(u32),
     /// A frame between two nodes whose link is broken. Needs cluster version 3.
     Relayed(Relayed),
+    /// A `Batch` with the epoch of its sender's map, which is not 0. Earlier releases read it as a `Batch`.
+    BatchAtEpoch(Batch, u64),
 }
 
 /// A `Requests` or `Responses` frame that a third node passes on unchanged.
@@ -127,6 +129,36 @@ pub struct Batch {
     /// The encoded entries. See `Entry`.
     #[prost(bytes = "bytes", tag = "5")]
     pub entries: Bytes,
+}
+
+/// The fields of `Batch`, which cannot get another without breaking its users, and the map epoch.
+#[derive(prost::Message)]
+struct BatchBody {
+    #[prost(fixed64, tag = "1")]
+    sender: u64,
+    #[prost(fixed64, tag = "2")]
+    receiver: u64,
+    #[prost(uint64, tag = "3")]
+    previous: u64,
+    #[prost(uint64, tag = "4")]
+    round: u64,
+    #[prost(bytes = "bytes", tag = "5")]
+    entries: Bytes,
+    #[prost(uint64, tag = "6")]
+    map_epoch: u64,
+}
+
+impl BatchBody {
+    fn new(batch: &Batch, map_epoch: u64) -> BatchBody {
+        let Batch { sender, receiver, previous, round, entries } = batch.clone();
+        BatchBody { sender, receiver, previous, round, entries, map_epoch }
+    }
+
+    fn into_message(self) -> Message {
+        let BatchBody { sender, receiver, previous, round, entries, map_epoch } = self;
+        let batch = Batch { sender, receiver, previous, round, entries };
+        if map_epoch == 0 { Message::Batch(batch) } else { Message::BatchAtEpoch(batch, map_epoch) }
+    }
 }
 
 /// The reply to a `Batch`.
@@ -226,6 +258,9 @@ impl Message {
         match self {
             Message::Heartbeat(body) => encode_body(self.kind(), body, target),
             Message::Batch(body) => encode_body(self.kind(), body, target),
+            Message::BatchAtEpoch(batch, epoch) => {
+                encode_body(self.kind(), &BatchBody::new(batch, *epoch), target)
+            }
             Message::Ack(body) => encode_body(self.kind(), body, target),
             Message::Requests(body) => encode_body(self.kind(), body, target),
             Message::Responses(body) => encode_body(self.kind(), body, target),
@@ -238,7 +273,7 @@ impl Message {
     pub(super) fn kind(&self) -> u8 {
         match self {
             Message::Heartbeat(_) => HEARTBEAT,
-            Message::Batch(_) => BATCH,
+            Message::Batch(_) | Message::BatchAtEpoch(..) => BATCH,
             Message::Ack(_) => ACK,
             Message::Requests(_) => REQUESTS,
             Message::Responses(_) => RESPONSES,
@@ -251,7 +286,7 @@ impl Message {
     pub(super) fn decode(kind: u8, body: Bytes) -> Result<Message, PeerError> {
         match kind {
             HEARTBEAT => Heartbeat::decode(body).map(Message::Heartbeat),
-            BATCH => Batch::decode(body).map(Message::Batch),
+            BATCH => BatchBody::decode(body).map(BatchBody::into_message),
             ACK => Ack::decode(body).map(Message::Ack),
             REQUESTS => Requests::decode(body).map(Message::Requests),
             RESPONSES => Responses::decode(body).map(Message::Responses),

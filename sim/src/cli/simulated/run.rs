@@ -177,7 +177,7 @@ fn write_outputs(job: &Job, ended: Ended) {
             commit: failure.commit.clone(),
             hash: Some(summary.hash.clone()),
             requests: match job.repro.requests.clone() {
-                None if job.outputs.with_requests => Some(report.asked),
+                _ if job.outputs.with_requests => Some(report.asked),
                 None if job.outputs.is_for_replay
                     && !repro::is_liveness_oracle(&failure.oracle) =>
                 {

@@ -62,7 +62,17 @@ pub(super) fn shrink(options: &Options) -> Result<ExitCode, String> {
     let (same, line) = shrinker.verify(&small).map_err(cannot_try)?;
     (small.hash, small.says) = (value(&line, "hash").map(str::to_owned), says(&line).to_owned());
     small.commit = evenkeel_sim::reports::failure::commit();
-    fs::write(&out, small.print()).map_err(|error| format!("{out} cannot be written: {error}"))?;
+    let write = |it: &Repro| {
+        fs::write(&out, it.print()).map_err(|error| format!("{out} cannot be written: {error}"))
+    };
+    write(&small)?;
+    // A replay tells which commands the steps of the named workloads stand for.
+    if small.requests.is_some()
+        && let Some((replayed, _)) = run_with_log(vec!["replay", &out])?
+    {
+        small.requests = replayed.requests;
+        write(&small)?;
+    }
     let after = size(&small);
     println!(
         "shrink: oracle={} faults={} of {} requests={} of {} runs={} took_s={:.1} \
@@ -104,9 +114,13 @@ fn find(options: &Options) -> Result<Option<(Repro, String)>, String> {
     } else {
         arguments.extend(["replay", &options.subject]);
     }
+    run_with_log(arguments)
+}
+
+fn run_with_log(arguments: Vec<&str>) -> Result<Option<(Repro, String)>, String> {
     let file = Scratch::new("found.json");
     let path = file.0.to_string_lossy();
-    arguments.extend(["--brief", "--requests", "--capsule", &path]);
+    let arguments = [arguments, vec!["--brief", "--requests", "--capsule", &path]].concat();
     let line = trials::line(&arguments, REAL_TIME_MAX).map_err(cannot_try)?;
     let Ok(text) = fs::read_to_string(&file.0) else { return Ok(None) };
     Repro::parse(&text).map(|found| Some((found, line)))

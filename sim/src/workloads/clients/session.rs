@@ -18,6 +18,9 @@ pub struct Session {
     pub(super) staleness: Duration,
     /// The history entry of the last request.
     pub(super) last: Option<EntryId>,
+    /// Set if `exchange` logs the commands for failure reports.
+    #[cfg(madsim)]
+    pub(crate) recorder: Option<crate::reports::commands::Recorder>,
 }
 
 impl Session {
@@ -35,7 +38,14 @@ impl Session {
     ) -> Option<Session> {
         let options = Options { connect_timeout: limit, reply_timeout: limit, protocol };
         let client = Client::connect_with(address, options).await.ok()?;
-        Some(Session { client, limit, staleness: Duration::ZERO, last: None })
+        Some(Session {
+            client,
+            limit,
+            staleness: Duration::ZERO,
+            last: None,
+            #[cfg(madsim)]
+            recorder: None,
+        })
     }
 
     /// Switches the session to replica reads with this staleness bound.
@@ -53,7 +63,21 @@ impl Session {
         for command in commands {
             self.client.send(&command.iter().map(Vec::as_slice).collect::<Vec<_>>());
         }
-        self.read_replies(commands.len()).await
+        self.logged(commands, async |this| this.read_replies(commands.len()).await).await
+    }
+
+    async fn logged(
+        &mut self,
+        #[cfg_attr(not(madsim), expect(unused_variables))] commands: &[Command],
+        exchange: impl AsyncFnOnce(&mut Session) -> Result<Vec<Reply>, Outcome>,
+    ) -> Result<Vec<Reply>, Outcome> {
+        #[cfg(madsim)]
+        if let Some(sent) = self.recorder.as_ref().map(|it| it.begin(commands)) {
+            let replies = exchange(self).await?;
+            self.recorder.iter_mut().for_each(|it| it.end(sent, &replies));
+            return Ok(replies);
+        }
+        exchange(self).await
     }
 
     /// Queues the commands that `encode` produces and returns their number.
@@ -85,8 +109,7 @@ impl Session {
         commands: &[Command],
         pause: Duration,
     ) -> Result<Vec<Reply>, Outcome> {
-        let client = &mut self.client;
-        let body = async {
+        let body = async |client: &mut Client| {
             for (index, command) in commands.iter().enumerate() {
                 if 0 < index {
                     runtime::sleep(pause).await;
@@ -96,7 +119,10 @@ impl Session {
             }
             receive(client, commands.len()).await
         };
-        read(runtime::timeout(self.limit, body).await)
+        self.logged(commands, async |this| {
+            read(runtime::timeout(this.limit, body(&mut this.client)).await)
+        })
+        .await
     }
 }
 

@@ -108,15 +108,9 @@ impl Client {
                     let claim = format!("client {}: {mismatch}", self.number);
                     let (oracle, ledger) =
                         (NamedWorkload::Commands.oracle(), self.related_commands());
-                    match self.keyspace {
-                        Some(it) => world.fail_keyspace(
-                            oracle,
-                            claim,
-                            (it.number, command.get(1).map(Vec::as_slice)),
-                            ledger,
-                        ),
-                        None => world.fail(oracle, claim, ledger),
-                    }
+                    let key = command.iter().find(|it| it.starts_with(super::PREFIX.as_bytes()));
+                    let number = self.keyspace.map_or(0, |it| it.number);
+                    world.fail_keyspace(oracle, claim, (number, key.map(Vec::as_slice)), ledger);
                     return None;
                 }
             }

@@ -10,6 +10,7 @@ use super::probe::Probe;
 use super::session::Session;
 use super::{KEY_COUNT_MAX, Shared, fail, losses, multi_master, splits, words};
 use crate::checkers::stale_reads::{Key, Sent, StaleReadChecker, WriteId};
+use crate::reports::text::describe;
 use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
 use crate::workloads::requests::Command;
@@ -147,8 +148,8 @@ impl Client {
                 continue;
             }
             self.hits += 1;
-            let id =
-                write_id(value).ok_or_else(|| (*key, format!("unexpected reply {value:?}")))?;
+            let id = write_id(value)
+                .ok_or_else(|| (*key, format!("unexpected reply {}", describe(value))))?;
             // A read at the start of time cannot be stale, so only the value's origin is checked.
             let sent = if is_async(world, key.0) { Sent { time: 0, ..*sent } } else { *sent };
             checker.read(*key, sent, id).map_err(of(*key))?;

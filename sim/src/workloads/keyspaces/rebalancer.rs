@@ -1,4 +1,4 @@
-//! Runs the rebalancer with its shortest delay, so that it moves replicas during the faults. After
+//! Runs the rebalancer with a short delay, so that it moves replicas during the faults. After
 //! healing, checks how it reacts to a brief outage, a loss, a return and a drain.
 
 use std::collections::BTreeMap;
@@ -14,12 +14,13 @@ use evenkeel_wire::error::ErrorKind;
 use super::probe::{self, Probe};
 use crate::environment::fault::PartitionKind;
 use crate::environment::injector;
+use crate::random::Random;
 use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::check_phase::{CONNECT_TIMEOUT, converge, is_done_within};
 use crate::simulation::{World, host_name, world};
 
 const WORKLOAD: NamedWorkload = NamedWorkload::Rebalancer;
-const SHORT_DELAY: &str = "REBALANCER SET DELAY-MS 1000 MOVES-MAX 12";
+const SHORT_DELAY: &str = "REBALANCER SET DELAY-MS 1000 MOVES-MAX 12 PAUSED no";
 /// Longer than `BRIEF_OUTAGE` and the reconnection after it.
 const LONG_DELAY: Duration = Duration::from_secs(8);
 const BRIEF_OUTAGE: Duration = Duration::from_secs(5);
@@ -30,9 +31,26 @@ type Checked = Result<(), String>;
 
 pub(super) fn start(simulation: &World) {
     if simulation.plan.knobs.has_workload(WORKLOAD) {
-        simulated::create_node("rebalancer-operator", IpAddr::from([10, 2, 0, 1]), || async {
-            Probe::new(&world(), 0).ask(&format!("EVENKEEL {SHORT_DELAY}")).await;
-        });
+        let host =
+            simulated::create_node("rebalancer-operator", IpAddr::from([10, 2, 0, 1]), operate);
+        simulation.operators.borrow_mut().push(host);
+    }
+}
+
+/// Draws the settings, and in half of the runs pauses the rebalancer for a while.
+async fn operate() {
+    let world = &*world();
+    let (mut random, mut probe) =
+        (Random::new(world.plan.seed, WORKLOAD.name()), Probe::new(world, 0));
+    let mut set =
+        async |settings: &str| probe.ask(&format!("EVENKEEL REBALANCER SET {settings}")).await;
+    let (delay_ms, count) = (random.pick(&[1_000, 1_000, 2_500]), random.pick(&[1, 3, 12]));
+    set(&format!("DELAY-MS {delay_ms} MOVES-MAX {count}")).await;
+    if random.coin() {
+        simulated::sleep_true(world.plan.duration / 4).await;
+        set("PAUSED yes").await;
+        simulated::sleep_true(world.plan.duration / 5).await;
+        set("PAUSED no").await;
     }
 }
 

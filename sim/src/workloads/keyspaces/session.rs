@@ -3,16 +3,16 @@
 use evenkeel_wire::reply::Reply;
 
 use crate::environment::fault::NodeIndex;
-use crate::reports::keyspace::Origin;
+use crate::reports::commands::Recorder;
 use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
+use crate::workloads::clients;
 use crate::workloads::requests::Command;
 use crate::workloads::typed::commands::TypedConnection;
-use crate::workloads::{auxiliary, clients};
 
 pub(super) struct Session {
     connection: Connection,
-    origin: Origin,
+    recorder: Recorder,
 }
 
 #[expect(clippy::large_enum_variant, reason = "a client has only one")]
@@ -36,17 +36,20 @@ impl Session {
     ) -> Option<Session> {
         let connection = match is_typed(world, workload, client) {
             true => Connection::Typed(TypedConnection::connect(world, client, node).await?),
-            false => Connection::Resp(auxiliary::connect(world, node).await?),
+            false => Connection::Resp(
+                clients::Session::connect(
+                    World::client_address(node),
+                    world.plan.knobs.client_timeout,
+                )
+                .await?,
+            ),
         };
-        Some(Session {
-            connection,
-            origin: Origin { client, node, keyspace: 0, level: String::new() },
-        })
+        Some(Session { connection, recorder: Recorder::new(node) })
     }
 
     /// Returns the selected keyspace.
     pub(super) fn keyspace(&self) -> u8 {
-        self.origin.keyspace
+        self.recorder.keyspace()
     }
 
     /// Sends a pipeline. Returns `None` if the connection has ended.
@@ -55,25 +58,11 @@ impl Session {
         world: &World,
         commands: &[Command],
     ) -> Option<Vec<Reply>> {
-        let setting = match &commands[0][..] {
-            [name, value] if name == b"SELECT" || name == b"CONSISTENCY" => {
-                str::from_utf8(value).ok()
-            }
-            _ => None,
-        };
-        let traced = if setting.is_some() { &[] } else { commands };
-        let sent = world.keyspace_trace.borrow_mut().begin(&self.origin, traced);
+        let sent = self.recorder.begin(commands);
         let replies = match &mut self.connection {
             Connection::Resp(session) => session.exchange(commands).await.ok(),
             Connection::Typed(connection) => connection.exchange(world, commands).await,
         };
-        world.keyspace_trace.borrow_mut().end(sent, replies.as_deref().unwrap_or_default());
-        if let Some(value) = setting.filter(|_| replies.as_deref() == Some(&[Reply::OK])) {
-            match value.parse() {
-                Ok(keyspace) => self.origin.keyspace = keyspace,
-                Err(_) => value.clone_into(&mut self.origin.level),
-            }
-        }
-        replies
+        replies.inspect(|replies| self.recorder.end(sent, replies))
     }
 }

@@ -8,6 +8,7 @@ use evenkeel_wire::reply::Reply;
 use super::paxos::KEY_COUNT;
 use super::probe::{Probe, RETRY_PAUSE};
 use crate::random::Random;
+use crate::reports::text::{describe, describe_all};
 use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
 use crate::workloads::commands::PREFIX;
@@ -54,13 +55,15 @@ pub(super) fn values_of(step: &str, reply: &Reply) -> Result<Vec<Reply>, String>
     for item in items.chunks(2) {
         let number = (0..values.len()).find(|it| item[0] == Reply::bulk(format!("key:{it}")));
         let (Some(number), [Reply::Bulk(key), value]) = (number, item) else {
-            return Err(format!("a scan returned {item:?}"));
+            return Err(format!("a scan returned {}", describe_all(item)));
         };
         values[number] = value.clone();
         keys.push(key);
     }
     let is_ordered = keys.is_sorted_by(|a, b| if command.ends_with("REV") { b < a } else { a < b });
-    is_ordered.then_some(values).ok_or(format!("a scan returned the keys {keys:?}"))
+    is_ordered
+        .then_some(values)
+        .ok_or_else(|| format!("a scan returned keys out of order: {}", describe(reply)))
 }
 
 /// Waits for the splits to end, and checks that each key is then in exactly one range.
@@ -75,8 +78,10 @@ pub(super) async fn check(world: &World, probe: &mut Probe<'_>) {
                 return;
             } else if ranges == probe.ask(&list).await {
                 let claim = format!(
-                    "the ranges of keyspace {} store {stored} keys, but it reports {size:?}: {keys:?}",
-                    probe.keyspace
+                    "the ranges of keyspace {} store {stored} keys, but it reports {}: {}",
+                    probe.keyspace,
+                    describe(&size),
+                    describe(&keys)
                 );
                 return world.fail(NamedWorkload::Splits.oracle(), claim, Vec::new());
             }

@@ -5,6 +5,7 @@
 use evenkeel_wire::reply::Reply;
 
 use super::{Client, NamedClient, PREFIX, PushSession, World, ask};
+use crate::reports::text::describe;
 
 /// The second mark crosses the end of a chunk.
 const BLOCK_SIZE: usize = 16_383;
@@ -27,7 +28,7 @@ pub(super) async fn act(world: &World, session: &mut PushSession, operand: u64) 
         return None;
     };
     if replies[0] != Reply::Null && !matches!(&replies[0], Reply::Bulk(it) if is_whole(it)) {
-        Client::fail(world, format!("{key} is partial: {:.80}", format!("{:?}", replies[0])));
+        Client::fail(world, format!("{key} is partial: {}", describe(&replies[0])));
     }
     ask(world, session, &format!("MULTI\n{change}EXEC")).await.map(drop)
 }

@@ -24,6 +24,7 @@ use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, digest, observe};
 use crate::encoding::entry::{self, Context, context};
 use crate::encoding::reply;
+use crate::protocol_events::{AppliedEntry, ProtocolEvent, has_listener};
 use crate::replication::group::Group;
 use crate::replication::groups::Groups;
 use crate::replication::proposals::{ProposalResult, Waiter};
@@ -166,12 +167,7 @@ impl Groups {
             location,
             &mut self.storage.store_of_mut(group.number),
         );
-        observe(self.context.replica(), group.number, || Fact::Chosen {
-            slot: index,
-            digest: digest(0, &payload),
-        });
-        let state = group.machine.digest;
-        observe(self.context.replica(), group.number, || Fact::Applied { slot: index, state });
+        self.observe_applied(group, &payload, &batch);
         let outcome = match outcome {
             Outcome::Placement(command) => {
                 Outcome::Applied(reply::encode(&self.placement.apply_command(&command)).into())
@@ -189,6 +185,37 @@ impl Groups {
         if let Some(waiter) = waiter {
             complete_waiter(group, waiter, &payload, outcome);
         }
+    }
+
+    /// Tells the simulator of the entry that was just applied.
+    fn observe_applied(&self, group: &Group, payload: &[u8], batch: &Batch<'_>) {
+        let (replica, machine, index) =
+            (self.context.replica(), &group.machine, group.machine.applied);
+        observe(replica, group.number, || Fact::Chosen { slot: index, digest: digest(0, payload) });
+        observe(replica, group.number, || Fact::Applied { slot: index, state: machine.digest });
+        if !has_listener() {
+            return;
+        }
+        let write = match context(batch.context()) {
+            Some(Context::Write(write)) if machine.last_write_index == index.0 => Some(write),
+            _ => None,
+        };
+        let request = write.as_ref().map(|it| (it.request_id.session, it.request_id.sequence));
+        let bounds = machine.bounds.as_ref().map(|it| it.encode()).unwrap_or_default();
+        let entry = AppliedEntry {
+            group: group.number,
+            index,
+            time_ms: machine.time_ms,
+            bounds: group.bounds(&self.context),
+            digest: digest(digest(0, &bounds), &machine.transactions.encode()),
+            batch: write.is_some().then_some(batch),
+            request: request.filter(|(session, _)| *session != 0),
+            record: match write.and_then(|it| it.attachment) {
+                Some(entry::Attachment::Record(bytes)) => prost::Message::decode(bytes).ok(),
+                _ => None,
+            },
+        };
+        ProtocolEvent::Applied(&entry).emit();
     }
 
     /// Returns the keys at which an entry that is about to be applied may create a collection or

@@ -4,6 +4,7 @@
 //! records of that token durable. The driver enforces this without knowing what the message means.
 
 use crate::error::FatalError;
+use crate::protocol_events::ProtocolEvent;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
@@ -297,6 +298,7 @@ impl Groups {
         (effect, terms): (Effect, Terms),
         inputs: &mut VecDeque<Input>,
     ) {
+        ProtocolEvent::Effect { group: group.number, core: &group.core, effect: &effect }.emit();
         match effect {
             Effect::Persist { token, hard_state, entries, commit } => {
                 let is_reappend =

@@ -84,3 +84,11 @@ fn built_frames_decode_to_their_messages() {
         assert_eq!(decode_any(&mut bytes), Ok(Some(AnyMessage::PrimaryReplica(message))));
     }
 }
+
+#[test]
+fn earlier_releases_read_a_batch_with_an_epoch() {
+    let batch = Batch { sender: 1, receiver: 2, previous: 3, round: 4, entries: ENCODED[0].into() };
+    let body = Bytes::from(BatchBody::new(&batch, 9).encode_to_vec());
+    assert_eq!(Batch::decode(body.clone()).unwrap(), batch);
+    assert_eq!(Message::decode(BATCH, body).unwrap(), Message::BatchAtEpoch(batch, 9));
+}

@@ -7,6 +7,7 @@ use evenkeel_wire::reply::Reply;
 
 use super::{WORKLOAD, plain};
 use crate::checkers::stale_reads::{Key, WriteId};
+use crate::reports::text::describe;
 use crate::simulation::World;
 use crate::workloads::keyspaces::client::write_id;
 use crate::workloads::keyspaces::session::Session;
@@ -73,7 +74,7 @@ impl Client {
             Some((context, siblings.iter().map(write_id).collect::<Option<Vec<_>>>()?))
         });
         let Some((context, values)) = parsed else {
-            return Some(Err(format!("unexpected reply {reply:?}")));
+            return Some(Err(format!("unexpected reply {}", describe(&reply))));
         };
         let shared = &mut world.keyspaces.borrow_mut().multi_master;
         shared.conflict_count += u64::from(1 < values.len());
@@ -108,7 +109,7 @@ impl Client {
             }
             _ if is_refusal(&reply) => shared.checker.refuse(id),
             Reply::Error(_) => Ok(()),
-            _ => Err(format!("unexpected reply {reply:?}")),
+            _ => Err(format!("unexpected reply {}", describe(&reply))),
         })
     }
 }

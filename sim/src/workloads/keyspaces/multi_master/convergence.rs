@@ -13,6 +13,7 @@ use super::plain::{Start, check_read};
 use super::{EVENTUAL, KEYSPACES, REGISTERS, SIBLINGS, TIMED, VERSIONED, WORKLOAD, may_lose_data};
 use crate::checkers::stale_reads::{Key, WriteId};
 use crate::environment::fault::{Fault, NodeIndex};
+use crate::reports::text::{describe, describe_all};
 use crate::simulation::check_phase::SERVE_TIMEOUT;
 use crate::simulation::{World, host_name, world};
 use crate::workloads::auxiliary;
@@ -118,9 +119,10 @@ async fn converged_state(world: &World) -> Result<State, Divergence> {
             first.iter().zip(&other).find(|((key, left), (_, right))| !agree(*key, left, right))
         {
             let reason = format!(
-                "key {key} in keyspace {keyspace} has the siblings {left:?} on {} and {right:?} \
-                 on {}",
+                "key {key} in keyspace {keyspace} has the siblings {} on {} and {} on {}",
+                describe_all(left),
                 host_name(0),
+                describe_all(right),
                 host_name(node)
             );
             return Err(Divergence(reason, Some((*keyspace, *key))));
@@ -170,7 +172,7 @@ fn check_moves(world: &World, index: NodeIndex) -> Result<(), String> {
 /// Reads every key through one node, which answers from its own store if it is a replica.
 async fn read_state(world: &World, node: NodeIndex) -> Result<State, Divergence> {
     let unreachable = || format!("{} does not answer", host_name(node));
-    let unexpected = |reply: &Reply| format!("{} replies {reply:?}", host_name(node));
+    let unexpected = |reply: &Reply| format!("{} replies {}", host_name(node), describe(reply));
     let mut session = auxiliary::connect(world, node).await.ok_or_else(unreachable)?;
     let mut state = State::new();
     for number in keyspace_numbers(world) {
@@ -187,8 +189,11 @@ async fn read_state(world: &World, node: NodeIndex) -> Result<State, Divergence>
             for (&key, [all, winner]) in keys.iter().zip(replies.as_chunks().0) {
                 let (_, siblings) = split_siblings(all).ok_or_else(|| unexpected(all))?;
                 if latest(siblings).unwrap_or(&Reply::Null) != winner {
-                    let reason =
-                        format!("{} to GET, but has the siblings {siblings:?}", unexpected(winner));
+                    let reason = format!(
+                        "{} to GET, but has the siblings {}",
+                        unexpected(winner),
+                        describe_all(siblings)
+                    );
                     return Err(Divergence(reason, Some((number, key))));
                 }
                 state.push(((number, key), siblings.to_vec()));
@@ -232,6 +237,8 @@ fn sibling_value(sibling: &Reply) -> Result<Option<WriteId>, String> {
     let value = fields(sibling).first();
     match value {
         Some(Reply::Null) => Ok(None),
-        _ => value.and_then(write_id).map(Some).ok_or(format!("a sibling is {sibling:?}")),
+        _ => {
+            value.and_then(write_id).map(Some).ok_or(format!("a sibling is {}", describe(sibling)))
+        }
     }
 }

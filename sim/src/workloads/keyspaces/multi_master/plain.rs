@@ -7,6 +7,7 @@ use super::client::{Checked, ask, is_refusal};
 use super::{EVENTUAL, REGISTERS, TIMED};
 use crate::checkers::last_writer::{Effect, Tolerance};
 use crate::checkers::stale_reads::{Key, Sent, WriteId};
+use crate::reports::text::describe;
 use crate::simulation::World;
 use crate::workloads::commands::clock_error_ms;
 use crate::workloads::keyspaces::client::write_id;
@@ -64,7 +65,7 @@ pub(super) async fn send(world: &World, session: &mut Session, step: &str, key: 
         }
         (_, _, Some(id)) => check_read(world, key, start, Some(id)),
         (_, Reply::Error(_) | Reply::Integer(_) | Reply::Simple(_), _) => Ok(()),
-        _ => Err(format!("unexpected reply {reply:?}")),
+        _ => Err(format!("unexpected reply {}", describe(&reply))),
     };
     Some(checked.and_then(|()| changes.iter().try_for_each(|it| end(world, it, verb, &reply))))
 }

@@ -1,0 +1,100 @@
+//! The steps of the protocols, against which the simulator checks their internal rules. Unlike an
+//! `Observation`, an event borrows the node's state.
+//!
+//! Without the feature `planted-bugs`, no event is ever built.
+
+use std::cell::Cell;
+
+use evenkeel_core::consensus::{Effect, LogIndex};
+use evenkeel_core::placement::PlacementMap;
+use evenkeel_core::placement::catalog::{Consistency, KeyspaceId, ShardId};
+use evenkeel_core::placement::rebalance::{Observed, Step};
+use evenkeel_core::primary_replica::Serving;
+use evenkeel_core::replica::Replica;
+use evenkeel_engine::batch::Batch;
+use evenkeel_engine::version::{Dot, VersionSet, VersionVector};
+
+use crate::diagnostics::observe::is_ignored;
+pub use crate::encoding::bounds::Bounds;
+pub use crate::encoding::transaction;
+
+/// An event at the node whose task is running.
+pub enum ProtocolEvent<'a> {
+    /// A consensus core has finished a step with this effect.
+    Effect {
+        group: u32,
+        core: &'a Replica,
+        effect: &'a Effect,
+    },
+    Applied(&'a AppliedEntry<'a>),
+    /// The primary shard has told a participant that a transaction is aborted.
+    AbortLearned {
+        group: u32,
+        id: u64,
+    },
+    MapChanged(&'a PlacementMap),
+    /// The node may serve a primary-replica shard now.
+    Serving(ShardId, Serving),
+    /// The node deletes its copy of such a shard, under this map.
+    CopyDiscarded(ShardId, &'a PlacementMap),
+    /// An event for a key of a multi-master keyspace.
+    Versions(KeyspaceId, &'a [u8], VersionEvent<'a>),
+    RebalancerPlanned(&'a PlacementMap, &'a Observed, &'a Step),
+    /// The rebalancer carries out its last step.
+    RebalancerActs(&'a PlacementMap),
+}
+
+/// An entry that a replica has applied, and the state that it has led to.
+pub struct AppliedEntry<'a> {
+    pub group: u32,
+    pub index: LogIndex,
+    pub time_ms: u64,
+    pub bounds: Option<Bounds>,
+    /// A digest of the bounds, intents, decisions and fence.
+    pub digest: u64,
+    /// The operations, if the entry is a write that took effect. Only then are the next fields set.
+    pub batch: Option<&'a Batch<'a>>,
+    /// The session and the sequence number, if the write has them.
+    pub request: Option<(u64, u64)>,
+    pub record: Option<transaction::Record>,
+}
+
+pub enum VersionEvent<'a> {
+    /// The replica has these versions durably.
+    Held(&'a VersionSet),
+    /// It is about to store a new version.
+    Written { dot: Dot, replaced: &'a VersionVector },
+    /// It is about to replace its versions by the result of a merge.
+    Merged { old: &'a VersionSet, new: &'a VersionSet },
+    /// It is about to drop a key that has no value.
+    Purged(&'a VersionSet),
+    /// A coordinator answers a client, and the shard has not moved during the request.
+    Answered(&'a VersionSet, Consistency, &'a PlacementMap),
+}
+
+thread_local! {
+    static LISTENER: Cell<Option<fn(&ProtocolEvent<'_>)>> = const { Cell::new(None) };
+}
+
+/// Sets the function that receives the events of this thread.
+pub fn set_listener(listener: Option<fn(&ProtocolEvent<'_>)>) {
+    LISTENER.set(listener);
+}
+
+/// Callers check this first if an event takes work to build.
+#[inline]
+pub(crate) fn has_listener() -> bool {
+    cfg!(feature = "planted-bugs") && LISTENER.get().is_some()
+}
+
+impl ProtocolEvent<'_> {
+    #[inline]
+    pub(crate) fn emit(self) {
+        match &self {
+            _ if !has_listener() => (),
+            ProtocolEvent::Effect { group, .. } if is_ignored(*group) => (),
+            ProtocolEvent::Applied(entry) if is_ignored(entry.group) => (),
+            _ => LISTENER.get().into_iter().for_each(|listener| listener(&self)),
+        }
+    }
+}

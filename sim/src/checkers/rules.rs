@@ -1,0 +1,132 @@
+//! Checks the internal rules of each protocol at every step, so that a broken rule fails a run
+//! without the rare race in which a client would see the harm.
+//!
+//! **Invariant.** Each checker keeps its own model, and does not call the code that it checks.
+
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::PlacementMap;
+use evenkeel_core::placement::catalog::ShardId;
+use evenkeel_node::protocol_events::{ProtocolEvent, VersionEvent};
+
+use super::invariants::InvariantViolation;
+use super::invariants::names::ShardName;
+use crate::environment::fault::{NodeIndex, node_name};
+use crate::simulation::{World, world};
+
+/// Returns a violation of the named rule unless the condition holds.
+macro_rules! require {
+    ($rule:literal, $condition:expr, $($claim:tt)*) => {
+        let holds: bool = $condition;
+        if !holds {
+            let claim = format!($($claim)*);
+            return Err($crate::checkers::invariants::InvariantViolation { invariant: $rule, claim });
+        }
+    };
+}
+
+mod chunks;
+mod entries;
+pub(crate) mod in_sync;
+mod intents;
+mod logs;
+mod ranges;
+mod rebalancer;
+mod versions;
+
+type Checked = Result<(), InvariantViolation>;
+
+#[derive(Default)]
+pub(crate) struct Rules {
+    logs: logs::Logs,
+    entries: entries::Entries,
+    in_sync: in_sync::InSync,
+    versions: versions::Versions,
+    rebalancer: rebalancer::Rebalancer,
+    /// The newest map that any node has had.
+    map: Option<PlacementMap>,
+}
+
+pub(crate) fn on_event(event: &ProtocolEvent<'_>) {
+    let world = &*world();
+    let Some(node) = world.this_node() else { return };
+    let result = world.rules.borrow_mut().check(world, node, event);
+    let Err(InvariantViolation { invariant, claim }) = result else { return };
+    let group = match event {
+        ProtocolEvent::Effect { group, .. } | ProtocolEvent::AbortLearned { group, .. } => *group,
+        ProtocolEvent::Applied(entry) => entry.group,
+        ProtocolEvent::Serving(shard, _) | ProtocolEvent::CopyDiscarded(shard, _) => {
+            group_of(*shard)
+        }
+        ProtocolEvent::Versions(keyspace, key, _) => {
+            world.rules.borrow().group_of_key(keyspace.0, key).unwrap_or(0)
+        }
+        _ => 0,
+    };
+    let claim = format!("shard {}: {} {claim}", ShardName(group), node_name(node));
+    world.fail_rule(invariant, claim, group);
+}
+
+impl Rules {
+    pub(crate) fn map(&self) -> Option<&PlacementMap> {
+        self.map.as_ref()
+    }
+
+    /// Releases a replica that discards its data from its acknowledgements.
+    pub(crate) fn forget(&mut self, group: u32, node: NodeIndex) {
+        self.logs.forget(group, node);
+    }
+
+    /// Returns the shard of a key, unless its keyspace has consensus groups.
+    pub(crate) fn group_of_key(&self, keyspace_id: u16, key: &[u8]) -> Option<u32> {
+        let entry = self.map()?.catalog().keyspaces().iter().find(|it| it.id.0 == keyspace_id)?;
+        let shard = entry.shard_of(evenkeel_core::placement::slots::slot(key));
+        (!entry.mode.uses_consensus()).then(|| group_of(ShardId { keyspace: entry.id, shard }))
+    }
+
+    fn check(&mut self, world: &World, node: NodeIndex, event: &ProtocolEvent<'_>) -> Checked {
+        match event {
+            ProtocolEvent::Effect { group, core, effect } => {
+                self.logs.check(world, (*group, node), core, effect)
+            }
+            ProtocolEvent::Applied(entry) => self.entries.check(world, entry),
+            ProtocolEvent::AbortLearned { group, id } => self.entries.check_abort(*group, *id),
+            ProtocolEvent::MapChanged(map)
+                if self.map().is_some_and(|it| map.epoch() <= it.epoch()) =>
+            {
+                Ok(())
+            }
+            ProtocolEvent::MapChanged(map) => match self.map.replace((*map).clone()) {
+                Some(old) if old.epoch() + 1 == map.epoch() => {
+                    in_sync::check_succession(world, &old, map)
+                }
+                _ => Ok(()),
+            },
+            ProtocolEvent::Serving(shard, serving) => self
+                .map
+                .as_ref()
+                .map_or(Ok(()), |map| self.in_sync.check(world, map, *shard, serving)),
+            ProtocolEvent::CopyDiscarded(shard, map) => in_sync::check_discard(map, *shard, node),
+            ProtocolEvent::Versions(keyspace, key, event) => {
+                if let (VersionEvent::Purged(versions), Some(map)) = (event, self.map()) {
+                    versions::check_purge(world, map, (*keyspace, key), versions)?;
+                }
+                let group = self.group_of_key(keyspace.0, key).unwrap_or(0);
+                self.versions.check(world, (group, node), (*keyspace, key), event)
+            }
+            ProtocolEvent::RebalancerPlanned(map, observed, step) => {
+                self.rebalancer.check(world, node, (map, observed, step))
+            }
+            ProtocolEvent::RebalancerActs(map) => rebalancer::check_not_paused(map),
+        }
+    }
+}
+
+/// Numbers a shard of any mode like a consensus group.
+fn group_of(id: ShardId) -> u32 {
+    (u32::from(id.keyspace.0) << 16) + u32::from(id.shard) + 1
+}
+
+/// Returns the host of a member.
+fn host_of(map: &PlacementMap, member: ReplicaId) -> Option<NodeIndex> {
+    map.node(member)?.name.strip_prefix("node-")?.parse::<NodeIndex>().ok()?.checked_sub(1)
+}

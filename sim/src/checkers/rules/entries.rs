@@ -1,0 +1,96 @@
+//! Passes each entry to the models of its keyspace, when the first replica applies it.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use evenkeel_core::ascending::Ascending;
+use evenkeel_engine::ValueType;
+use evenkeel_engine::batch::Operation;
+use evenkeel_node::protocol_events::AppliedEntry;
+
+use super::Checked;
+use super::chunks::{Chunks, is_hidden};
+use super::intents::Intents;
+use super::ranges::Ranges;
+use crate::reports::events::KeyEvent;
+use crate::simulation::World;
+
+#[derive(Default)]
+pub(super) struct Entries {
+    groups: BTreeMap<u32, Group>,
+    keyspaces: BTreeMap<u32, Keyspace>,
+}
+
+#[derive(Default)]
+struct Group {
+    digests: Ascending<u64>,
+    requests: BTreeSet<(u64, u64)>,
+    chunks: Chunks,
+}
+
+#[derive(Default)]
+struct Keyspace {
+    intents: Intents,
+    ranges: Ranges,
+    /// An entry was first applied during a restart, which reports none, so the models are incomplete.
+    has_gap: bool,
+}
+
+/// One operation of an entry. A delete has no value.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Write<'a> {
+    pub(super) key: &'a [u8],
+    pub(super) value: Option<(&'a [u8], ValueType)>,
+    pub(super) expires_at_ms: u64,
+}
+
+impl Entries {
+    pub(super) fn check(&mut self, world: &World, entry: &AppliedEntry<'_>) -> Checked {
+        let (group, index) = (self.groups.entry(entry.group).or_default(), entry.index.0);
+        let last = group.digests.last().unwrap_or(0);
+        require!(
+            "same-intents-and-bounds",
+            *group.digests.or_insert(index, entry.digest) == entry.digest,
+            "has other intents, decisions or bounds after index {index} than another replica"
+        );
+        let keyspace = self.keyspaces.entry(entry.group >> 16).or_default();
+        keyspace.has_gap |= last + 1 < index && entry.group != 0;
+        if index <= last || keyspace.has_gap {
+            return Ok(());
+        }
+        let operations = entry.batch.into_iter().flat_map(|batch| batch.typed_operations());
+        let writes = Vec::from_iter(operations.map(|(operation, value_type)| match operation {
+            Operation::Put { key, value, expires_at_ms } => {
+                Write { key, value: Some((value, value_type)), expires_at_ms }
+            }
+            Operation::Delete { key } => Write { key, value: None, expires_at_ms: 0 },
+        }));
+        if entry.record.is_none() && keys_of(&writes).next().is_some() {
+            world.note_write(|| {
+                KeyEvent::new(entry.group, format!("index {index} writes"), keys_of(&writes))
+            });
+        }
+        require!(
+            "write-applied-once",
+            entry.request.is_none_or(|it| group.requests.insert(it)),
+            "applies a write to {} again at index {index}",
+            list(keys_of(&writes))
+        );
+        keyspace.intents.check(world, entry, &writes)?;
+        keyspace.ranges.check(world, entry, &writes, keyspace.intents.is_empty(entry.group))?;
+        group.chunks.check(&writes)
+    }
+
+    pub(super) fn check_abort(&self, group: u32, id: u64) -> Checked {
+        let keyspace = self.keyspaces.get(&(group >> 16)).filter(|it| !it.has_gap);
+        keyspace.map_or(Ok(()), |it| it.intents.check_abort(group, id))
+    }
+}
+
+/// Returns the keys that clients can see.
+pub(super) fn keys_of<'a>(writes: &[Write<'a>]) -> impl Iterator<Item = &'a [u8]> {
+    writes.iter().map(|write| write.key).filter(|key| !is_hidden(key))
+}
+
+pub(super) fn list<'a>(keys: impl Iterator<Item = &'a [u8]>) -> String {
+    Vec::from_iter(keys.map(|key| key.escape_ascii().to_string())).join(", ")
+}

@@ -1,0 +1,175 @@
+//! The rules for the primaries and the in-sync sets of primary-replica keyspaces.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::catalog::{ShardId, VERSION_CACHE};
+use evenkeel_core::placement::{PlacementMap, slots};
+use evenkeel_core::primary_replica::Serving;
+use evenkeel_node::node::Node;
+
+use super::{Checked, group_of, host_of};
+use crate::checkers::invariants::names::ShardName;
+use crate::environment::fault::NodeIndex;
+use crate::reports::events::KeyEvent;
+use crate::simulation::World;
+
+/// No workload fills a budget of this size before the check phase.
+const AMPLE_BYTES_MIN: u64 = 1 << 20;
+
+#[derive(Default)]
+pub(super) struct InSync(BTreeMap<ShardId, Shard>);
+
+#[derive(Default)]
+struct Shard {
+    /// The latest epoch in which a primary could serve.
+    epoch: u64,
+    /// The map epoch and the round of the last comparison.
+    compared: (u64, u64),
+}
+
+impl InSync {
+    /// Compares the copies whenever the primary takes all of its writes to be committed.
+    pub(super) fn check(
+        &mut self,
+        world: &World,
+        map: &PlacementMap,
+        id: ShardId,
+        serving: &Serving,
+    ) -> Checked {
+        let shard = self.0.entry(id).or_default();
+        require!(
+            "one-primary-at-a-time",
+            shard.epoch <= serving.epoch,
+            "serves in epoch {}, after the primary of epoch {}",
+            serving.epoch,
+            shard.epoch
+        );
+        shard.epoch = serving.epoch;
+        let state = (map.epoch(), serving.written);
+        if serving.committed < serving.written
+            || std::mem::replace(&mut shard.compared, state) == state
+        {
+            return Ok(());
+        }
+        let Some(entry) = map.catalog().get(id.keyspace) else { return Ok(()) };
+        let primary = entry.shards[usize::from(id.shard)].primary.as_ref();
+        let Some(primary) = primary.filter(|it| it.epoch == serving.epoch && is_upgraded(map))
+        else {
+            return Ok(());
+        };
+        let items = |member| running(world, map, member)?.cached_items(id);
+        let may_evict = world.is_healed.get()
+            || entry.name != "shared" && entry.memory_bytes_max < AMPLE_BYTES_MIN;
+        let own = std::cell::LazyCell::new(|| items(primary.node).unwrap_or_default());
+        // A replica that has restarted has no copy.
+        for (replica, copy) in
+            primary.in_sync.voters.iter().filter_map(|it| Some((it, items(*it)?)))
+        {
+            for (key, (_, expires_at_ms)) in own.iter().chain(&copy) {
+                let (one, other) = (own.get(key), copy.get(key));
+                let may_be_absent = may_evict || *expires_at_ms != 0;
+                require!(
+                    "in-sync-copies-are-equal",
+                    one == other || may_be_absent && one.and(other).is_none(),
+                    "has committed all writes, but {} differs on {replica:?}, which is listed as in sync",
+                    key.escape_ascii()
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) fn check_succession(
+    world: &World,
+    before: &PlacementMap,
+    map: &PlacementMap,
+) -> Checked {
+    for (id, _, shard) in map.catalog().shards() {
+        let old = before.catalog().shard(id).and_then(|it| it.primary.as_ref());
+        let Some((old, new)) = old.zip(shard.primary.as_ref()).filter(|(old, new)| old != new)
+        else {
+            continue;
+        };
+        let start = if old.epoch != new.epoch && new.inherited_epoch == 0 {
+            ", which starts empty"
+        } else {
+            ""
+        };
+        let text = || {
+            format!(
+                "epoch {} has the primary {:?}{start}; in sync: {:?}",
+                map.epoch(),
+                new.node,
+                new.in_sync.voters
+            )
+        };
+        world.note_write(|| KeyEvent::new(group_of(id), text(), []));
+        let had_copy = |it: &ReplicaId| *it == old.node || old.in_sync.contains(*it);
+        let is_valid = old.epoch < new.epoch
+            && (new.inherited_epoch != 0) == old.in_sync.contains(new.node)
+            && new.in_sync.voters.iter().all(had_copy);
+        require!(
+            "successor-was-in-sync",
+            is_valid || (old.epoch, old.node) == (new.epoch, new.node),
+            "changes shard {}, in which {:?} were in sync: {}",
+            ShardName(group_of(id)),
+            old.in_sync.voters,
+            text()
+        );
+    }
+    Ok(())
+}
+
+pub(super) fn check_discard(map: &PlacementMap, id: ShardId, node: NodeIndex) -> Checked {
+    let Some(primary) = map.catalog().shard(id).and_then(|it| it.primary.as_ref()) else {
+        return Ok(());
+    };
+    let heir = (primary.inherited_epoch != 0).then_some(&primary.node);
+    let is_listed =
+        primary.in_sync.voters.iter().chain(heir).any(|it| host_of(map, *it) == Some(node));
+    require!(
+        "listed-copy-is-kept",
+        !is_listed || !is_upgraded(map),
+        "discards a copy on which the map of epoch {} counts",
+        map.epoch()
+    );
+    Ok(())
+}
+
+/// Returns an in-sync replica whose value of a key lacks some bytes that the primary's has. With `acks
+/// sync` there is none, once a client has been told of them.
+pub(crate) fn replica_without(
+    world: &World,
+    keyspace: u8,
+    key: &[u8],
+    part: &[u8],
+) -> Option<ReplicaId> {
+    let rules = world.rules.borrow();
+    let map = rules.map().filter(|map| is_upgraded(map))?;
+    let entry = map.catalog().numbered(keyspace)?;
+    let shard = usize::from(entry.shard_of(slots::slot(key)));
+    let primary = entry.shards.get(shard)?.primary.as_ref()?;
+    let has_part = |member| {
+        let node = running(world, map, member)?;
+        node.cache_shards(keyspace)
+            .get(shard)
+            .filter(|(known, _)| known.epoch == primary.epoch)?
+            .1?;
+        let value = node.stored_value(keyspace, key)??;
+        Some(value.windows(part.len()).rev().any(|it| it == part))
+    };
+    let mut replicas = primary.in_sync.voters.iter().copied();
+    replicas.find(|it| has_part(*it) == Some(false) && has_part(primary.node) == Some(true))
+}
+
+/// Below this version, a primary refills replicas that are still listed.
+fn is_upgraded(map: &PlacementMap) -> bool {
+    VERSION_CACHE <= map.catalog().version()
+}
+
+pub(super) fn running(world: &World, map: &PlacementMap, member: ReplicaId) -> Option<Rc<Node>> {
+    world.hosts[host_of(map, member)?].node.borrow().upgrade()
+}

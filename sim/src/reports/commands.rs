@@ -1,0 +1,212 @@
+//! The commands and replies of all clients but the main ones, and the choice of those that a failure
+//! concerns. Every workload's keys have a `:` in their names, which tells them from other words.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use evenkeel_runtime::simulated::{self, NodeId, record::record};
+use evenkeel_wire::reply::Reply;
+
+use super::failure::marked;
+use super::text::{describe, push_word, seconds};
+use crate::environment::fault::{NodeIndex, node_name};
+use crate::simulation::world;
+
+/// Number of operations in a report, apart from earlier marked ones.
+const LEDGER_LENGTH: usize = 40;
+/// The words of a pipeline are omitted beyond this many bytes.
+const TEXT_SIZE_MAX: usize = 400;
+
+/// Logs the pipelines of one connection.
+#[derive(Debug, Clone)]
+pub(crate) struct Recorder {
+    node: NodeIndex,
+    keyspace: u8,
+    /// The consistency level, if the client has chosen one.
+    level: String,
+}
+
+/// The pipelines, in the order in which they were sent.
+#[derive(Debug, Default)]
+pub(crate) struct CommandLog {
+    exchanges: Vec<Exchange>,
+    /// The client and the time of the entry of a decision log that each host is replaying.
+    steps: BTreeMap<NodeId, (u32, u64)>,
+}
+
+#[derive(Debug)]
+struct Exchange {
+    host: NodeId,
+    origin: Recorder,
+    step: Option<(u32, u64)>,
+    sent_ns: u64,
+    commands: String,
+    replies: Option<(u64, String)>,
+}
+
+/// The keys that a failure concerns, with the operations on them.
+#[derive(Default)]
+pub(crate) struct Subject {
+    pub(crate) keyspace: u8,
+    pub(crate) keys: BTreeSet<String>,
+    pub(crate) ledger: Vec<String>,
+    /// When each marked operation ended.
+    pub(crate) marked_ns: Vec<u64>,
+}
+
+impl Recorder {
+    pub(crate) fn new(node: NodeIndex) -> Recorder {
+        Recorder { node, keyspace: 0, level: String::new() }
+    }
+
+    /// Returns the selected keyspace.
+    pub(crate) fn keyspace(&self) -> u8 {
+        self.keyspace
+    }
+
+    /// Logs a pipeline, also for the timeline. Pass the result to `end`.
+    pub(crate) fn begin(
+        &self,
+        commands: impl IntoIterator<Item: IntoIterator<Item: AsRef<[u8]>>>,
+    ) -> usize {
+        let (mut text, host, world) = (String::new(), simulated::this_node(), world());
+        for (position, word) in commands.into_iter().flat_map(|it| it.into_iter().enumerate()) {
+            text += if text.is_empty() {
+                ""
+            } else if position == 0 {
+                "; "
+            } else {
+                " "
+            };
+            if TEXT_SIZE_MAX < text.len() {
+                text += "...";
+                break;
+            }
+            push_word(&mut text, word.as_ref());
+        }
+        record("ask", host, || &text);
+        let log = &mut *world.command_log.borrow_mut();
+        let (origin, step, sent_ns) =
+            (self.clone(), log.steps.get(&host).copied(), simulated::now_ns());
+        log.exchanges.push(Exchange { host, origin, step, sent_ns, commands: text, replies: None });
+        log.exchanges.len() - 1
+    }
+
+    /// Logs the replies, and follows the settings that begin the pipeline.
+    pub(crate) fn end(&mut self, sent: usize, replies: &[Reply]) {
+        let world = world();
+        let exchange = &mut world.command_log.borrow_mut().exchanges[sent];
+        for (command, _) in
+            exchange.commands.split("; ").zip(replies).filter(|it| *it.1 == Reply::OK)
+        {
+            match command.split_once(' ') {
+                Some(("SELECT", number)) => self.keyspace = number.parse().unwrap_or_default(),
+                Some(("CONSISTENCY", level)) => self.level = format!(" at {level}"),
+                _ => break,
+            }
+            exchange.origin = self.clone();
+        }
+        let text = Vec::from_iter(replies.iter().map(describe)).join("; ");
+        record("answer", exchange.host, || &text);
+        exchange.replies = Some((simulated::now_ns(), text));
+    }
+}
+
+impl CommandLog {
+    /// Attributes this host's next commands to an entry of the decision log, or to none.
+    pub(crate) fn set_step(&mut self, step: Option<(u32, u64)>) {
+        self.steps.remove(&simulated::this_node());
+        self.steps.extend(step.map(|step| (simulated::this_node(), step)));
+    }
+
+    /// Returns the commands of each entry of the decision log.
+    pub(crate) fn by_step(&self) -> BTreeMap<(u32, u64), Vec<&str>> {
+        let mut all = BTreeMap::<_, Vec<_>>::new();
+        for (step, exchange) in self.exchanges.iter().filter_map(|it| Some((it.step?, it))) {
+            all.entry(step).or_default().push(exchange.commands.as_str());
+        }
+        all
+    }
+
+    /// Finds the operations on the keys that `claim` names, or else on those of the marked operations. An
+    /// operation is marked if it is the failing client's last, or the claim has its time or its value.
+    pub(crate) fn subject(&self, claim: &str, keyspace: Option<u8>) -> Option<Subject> {
+        let own = self.exchanges.iter().rfind(|it| it.host == simulated::this_node());
+        let values = values_in(claim);
+        let is_marked = |it: &Exchange| {
+            own.is_some_and(|own| std::ptr::eq(own, it))
+                || claim.contains(&format!(" {}", seconds(it.sent_ns)))
+                || values.iter().any(|value| it.has_value(value))
+        };
+        let all = || {
+            self.exchanges
+                .iter()
+                .rev()
+                .filter(|it| keyspace.is_none_or(|of| of == it.origin.keyspace))
+        };
+        let mut keys = BTreeSet::from_iter(keys_in(claim));
+        if !all().any(|it| it.uses(&keys)) {
+            keys.extend(all().filter(|it| is_marked(it)).flat_map(|it| keys_in(&it.commands)));
+        }
+        let first = || own.into_iter().chain(all()).find(|it| it.uses(&keys));
+        let keyspace = keyspace.or_else(|| Some(first()?.origin.keyspace))?;
+        let related = all().filter(|it| {
+            it.origin.keyspace == keyspace && (it.uses(&keys) || it.commands.contains("FLUSHDB"))
+        });
+        let (mut subject, mut distance) = (Subject { keyspace, ..Subject::default() }, 0);
+        for exchange in related {
+            let is_marked = is_marked(exchange);
+            distance = if is_marked { 0 } else { distance + 1 };
+            subject
+                .ledger
+                .extend((distance < LEDGER_LENGTH).then(|| marked(is_marked, &exchange.line())));
+            subject.marked_ns.extend(exchange.replies.iter().filter(|_| is_marked).map(|it| it.0));
+        }
+        subject.ledger.reverse();
+        Some(Subject { keys: keys.into_iter().map(str::to_owned).collect(), ..subject })
+    }
+}
+
+impl Exchange {
+    fn uses(&self, keys: &BTreeSet<&str>) -> bool {
+        keys_in(&self.commands).any(|key| keys.contains(key))
+    }
+
+    /// A job also counts in the reply that delivers it.
+    fn has_value(&self, value: &str) -> bool {
+        let is_delivery = value.starts_with("0..") && !self.commands.contains("RANGE");
+        let replies = self.replies.iter().filter(|_| is_delivery).flat_map(|(_, it)| words_in(it));
+        words_in(&self.commands).chain(replies).any(|word| word == value)
+    }
+
+    fn line(&self) -> String {
+        let (Recorder { node, level, .. }, commands) = (&self.origin, &self.commands);
+        let (end, replies) = self
+            .replies
+            .as_ref()
+            .map_or(("no reply".to_owned(), "?"), |(ns, it)| (seconds(*ns), it));
+        let (start, client, node) =
+            (seconds(self.sent_ns), simulated::name(self.host), node_name(*node));
+        format!("{start:>11}..{end:<10}  {client} via {node}{level}: {commands} -> {replies}")
+    }
+}
+
+fn words_in(text: &str) -> impl Iterator<Item = &str> {
+    text.split([' ', ',', ';', '\'', '"', '`', '(', ')', '[', ']'])
+        .map(|it| it.trim_end_matches(':'))
+}
+
+fn keys_in(text: &str) -> impl Iterator<Item = &str> {
+    words_in(text).filter(|word| word.contains(':') && word.starts_with(char::is_alphabetic))
+}
+
+/// Returns the values that a claim names, as they appear in commands.
+fn values_in(claim: &str) -> Vec<String> {
+    let pairs = words_in(claim).zip(words_in(claim).skip(1));
+    let values = pairs.filter_map(|(kind, number)| match (kind, number.parse::<u64>().ok()?) {
+        ("write", number) => Some(number.to_string()),
+        ("job", number) => Some(format!("0..{number}")),
+        ("element", number) => Some(format!("<{number}>")),
+        _ => None,
+    });
+    values.collect()
+}
