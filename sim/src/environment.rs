@@ -28,3 +28,5 @@ pub(crate) mod readmission;
 pub mod real;
 #[cfg(madsim)]
 pub(crate) mod scripts;
+#[cfg(madsim)]
+pub(crate) mod stalls;

@@ -19,7 +19,6 @@ use std::time::Duration;
 
 use evenkeel_core::consensus::{Ballot, LogIndex};
 use evenkeel_node::node::Node;
-use evenkeel_node::observe::set_observer;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated::record::record;
 use evenkeel_runtime::simulated::{self, NodeId};
@@ -35,14 +34,14 @@ use crate::checkers::invariants::Invariants;
 use crate::checkers::monitor::{self, Monitor};
 use crate::checkers::nonces;
 use crate::checkers::range_scan::RangeChecker;
-use crate::checkers::rules::{self, Rules};
+use crate::checkers::rules::Rules;
 use crate::checkers::versions::VersionChecker;
 use crate::environment::active_faults::LinkFaultWindows;
 use crate::environment::disk::image::{PowerLossStats, Tearing};
 use crate::environment::disk::{DiskFaults, Drive};
 use crate::environment::fault::{NodeIndex, node_name};
 use crate::environment::fault_windows::FaultWindows;
-use crate::environment::{hosts, injector, probes};
+use crate::environment::{hosts, injector, probes, stalls};
 use crate::random::Random;
 use crate::reports::commands::CommandLog;
 use crate::reports::coverage::{Coverage, Kind};
@@ -152,6 +151,7 @@ pub(crate) struct World {
     pub(crate) only_reads: Cell<u32>,
     /// The active faults of the links.
     pub(crate) link_faults: RefCell<LinkFaultWindows>,
+    pub(crate) stalls: RefCell<stalls::Stalls>,
     pub(crate) probe_waiters: probes::Waiters,
     /// Set when all faults have ended.
     pub(crate) is_healed: Signal,
@@ -252,9 +252,7 @@ pub async fn run(plan: Plan, run_options: RunOptions) -> Report {
     };
     // The first failure ends the run.
     runtime::either(wait_for_failure(&world), run_phases).await;
-    set_observer(None);
-    evenkeel_node::protocol_events::set_listener(None);
-    evenkeel_core::probes::set_listener(None);
+    observer::set_enabled(false);
     let report = world.report();
     WORLD.with(|slot| slot.borrow_mut().take());
     report
@@ -276,7 +274,7 @@ async fn run_phases(world: &Rc<World>) {
     named::start::<bank::Client>(world);
     named::start::<queues::Client>(world);
     named::start::<pubsub::Client>(world);
-    named::start::<tracking::Client>(world);
+    tracking::start_all(world);
     named::start::<redis_port::Client>(world);
     named::start::<appends::Client>(world);
     injector::start(world);
@@ -337,6 +335,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         asks: Cell::new(true),
         only_reads: Cell::new(0),
         link_faults: RefCell::default(),
+        stalls: RefCell::default(),
         probe_waiters: probes::Waiters::default(),
         is_healed: Signal::default(),
         has_unknown_admin_outcome: Cell::new(false),
@@ -363,9 +362,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
     });
     WORLD.with(|slot| *slot.borrow_mut() = Some(Rc::clone(&world)));
     evenkeel_node::observe::set_default_on_raft(world.plan.knobs.has_workload(NamedWorkload::Raft));
-    set_observer(Some(Box::new(observer::observe)));
-    evenkeel_node::protocol_events::set_listener(Some(rules::on_event));
-    evenkeel_core::probes::set_listener(Some(probes::on_reached));
+    observer::set_enabled(true);
     world
 }
 

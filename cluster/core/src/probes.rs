@@ -109,12 +109,16 @@ probes! {
     /// A restart finds uncommitted entries.
     OpenEntriesRecovered => "storage/open-entries-recovered",
 
+    /// A coordinator has read its keys and has not validated them.
+    Evaluated => "transaction/evaluated",
     /// A participant proposes an intent.
     IntentProposed => "transaction/intent-proposed",
     /// A coordinator has open intents and has not decided.
     AllPrepared => "transaction/all-prepared",
     /// The primary shard proposes a commit.
     DecisionProposed => "transaction/decision-proposed",
+    /// A coordinator knows the outcome and has not told the participants.
+    OutcomeKnown => "transaction/outcome-known",
     /// A participant proposes the end of an intent.
     IntentFinished => "transaction/intent-finished",
     /// A coordinator does not learn the decision.
@@ -138,6 +142,8 @@ probes! {
     /// A checkpoint or a snapshot that is read has an open intent.
     IntentRestored => "transaction/intent-restored",
 
+    /// A leader has chosen the next step of a split.
+    StepPlanned => "split/step-planned",
     /// A range proposes to stop the writes to some keys.
     KeysFrozen => "split/keys-frozen",
     /// A new range proposes to store the frozen keys.
@@ -186,6 +192,8 @@ probes! {
     RefillBegun => "primary-replica/refill-begun",
     /// A primary proposes another in-sync set.
     InSyncSetChanged => "primary-replica/in-sync-set-changed",
+    /// A node sends a change of the map to the placement group.
+    ProposalSent => "primary-replica/proposal-sent",
     /// A primary pauses its writes for a handover.
     HandoverPlanned => "primary-replica/handover-planned",
     /// A replica becomes the primary with its copy.
@@ -205,6 +213,8 @@ probes! {
     HintSent => "multi-master/hint-sent",
     /// Anti-entropy fetches a key.
     KeyRepaired => "multi-master/key-repaired",
+    /// Two replicas have merged their keys, and not yet their floors.
+    KeysExchanged => "multi-master/keys-exchanged",
     /// A replica has purged a key, and its peers have not.
     TombstonePurged => "multi-master/tombstone-purged",
     /// The last versions of a lost replica enter the floor.
@@ -224,6 +234,8 @@ probes! {
     TooManyDown => "rebalancer/too-many-down",
     /// A shard is to move for an even share.
     BalancePlanned => "rebalancer/balance-planned",
+    /// The rebalancer is about to commit moves.
+    MovesProposed => "rebalancer/moves-proposed",
     /// Leaders or primaries are to move.
     LeadersSpread => "rebalancer/leaders-spread",
     /// A member has been impaired for the delay.

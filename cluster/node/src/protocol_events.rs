@@ -4,15 +4,19 @@
 //! Without the feature `planted-bugs`, no event is ever built.
 
 use std::cell::Cell;
+use std::time::Duration;
 
+use bytes::Bytes;
 use evenkeel_core::consensus::{Effect, LogIndex};
 use evenkeel_core::placement::PlacementMap;
-use evenkeel_core::placement::catalog::{Consistency, KeyspaceId, ShardId};
+use evenkeel_core::placement::catalog::{CatalogCommand, Consistency, KeyspaceId, ShardId};
 use evenkeel_core::placement::rebalance::{Observed, Step};
 use evenkeel_core::primary_replica::Serving;
+use evenkeel_core::probes::Probe;
 use evenkeel_core::replica::Replica;
 use evenkeel_engine::batch::Batch;
 use evenkeel_engine::version::{Dot, VersionSet, VersionVector};
+use evenkeel_wire::peer::pubsub::Change;
 
 use crate::diagnostics::observe::is_ignored;
 pub use crate::encoding::bounds::Bounds;
@@ -27,12 +31,25 @@ pub enum ProtocolEvent<'a> {
         effect: &'a Effect,
     },
     Applied(&'a AppliedEntry<'a>),
+    /// A leader reads keys for a transaction, at this applied index.
+    KeysRead {
+        id: u64,
+        keys: &'a [Bytes],
+        index: LogIndex,
+    },
+    /// A coordinator begins a commit that depends on these keys, each given with its group.
+    CommitBegun {
+        id: u64,
+        reads: &'a [(u32, Bytes)],
+    },
     /// The primary shard has told a participant that a transaction is aborted.
     AbortLearned {
         group: u32,
         id: u64,
     },
     MapChanged(&'a PlacementMap),
+    /// The node proposes other primaries or in-sync sets.
+    PrimariesProposed(&'a CatalogCommand),
     /// The node may serve a primary-replica shard now.
     Serving(ShardId, Serving),
     /// The node deletes its copy of such a shard, under this map.
@@ -42,6 +59,12 @@ pub enum ProtocolEvent<'a> {
     RebalancerPlanned(&'a PlacementMap, &'a Observed, &'a Step),
     /// The rebalancer carries out its last step.
     RebalancerActs(&'a PlacementMap),
+    /// Whether the node now has a subscriber to the changes of keys.
+    Subscribed(bool),
+    /// The node checks whether its peers still report changes, as it does five times a second.
+    ChangesAwaited,
+    /// The node tells its clients of changes in the keyspace with this number.
+    ChangesDelivered(u8, &'a [Change]),
 }
 
 /// An entry that a replica has applied, and the state that it has led to.
@@ -68,17 +91,32 @@ pub enum VersionEvent<'a> {
     Merged { old: &'a VersionSet, new: &'a VersionSet },
     /// It is about to drop a key that has no value.
     Purged(&'a VersionSet),
-    /// A coordinator answers a client, and the shard has not moved during the request.
+    /// A reply to a client rests on these versions, and the shard has not moved during the request.
     Answered(&'a VersionSet, Consistency, &'a PlacementMap),
 }
 
 thread_local! {
     static LISTENER: Cell<Option<fn(&ProtocolEvent<'_>)>> = const { Cell::new(None) };
+    static STALLS: Cell<fn(Probe) -> Option<Duration>> = const { Cell::new(|_| None) };
 }
 
 /// Sets the function that receives the events of this thread.
 pub fn set_listener(listener: Option<fn(&ProtocolEvent<'_>)>) {
     LISTENER.set(listener);
+}
+
+/// Sets the function that decides whether, and for how long, a task stalls at a probe.
+pub fn set_stalls(decide: fn(Probe) -> Option<Duration>) {
+    STALLS.set(decide);
+}
+
+/// Reaches a probe between two steps of a protocol, where the simulator may hold up this task alone.
+pub(crate) async fn stall_at(probe: Probe) {
+    probe.reach();
+    #[cfg(feature = "planted-bugs")]
+    if let Some(duration) = STALLS.get()(probe) {
+        evenkeel_runtime::sleep(duration).await;
+    }
 }
 
 /// Callers check this first if an event takes work to build.

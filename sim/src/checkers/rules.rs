@@ -28,8 +28,10 @@ mod chunks;
 mod entries;
 pub(crate) mod in_sync;
 mod intents;
+mod invalidations;
 mod logs;
 mod ranges;
+mod reads;
 mod rebalancer;
 mod versions;
 
@@ -40,6 +42,7 @@ pub(crate) struct Rules {
     logs: logs::Logs,
     entries: entries::Entries,
     in_sync: in_sync::InSync,
+    invalidations: invalidations::Invalidations,
     versions: versions::Versions,
     rebalancer: rebalancer::Rebalancer,
     /// The newest map that any node has had.
@@ -59,6 +62,9 @@ pub(crate) fn on_event(event: &ProtocolEvent<'_>) {
         }
         ProtocolEvent::Versions(keyspace, key, _) => {
             world.rules.borrow().group_of_key(keyspace.0, key).unwrap_or(0)
+        }
+        ProtocolEvent::ChangesAwaited => {
+            return world.fail(invariant, format!("{} {claim}", node_name(node)), Vec::new());
         }
         _ => 0,
     };
@@ -88,7 +94,25 @@ impl Rules {
             ProtocolEvent::Effect { group, core, effect } => {
                 self.logs.check(world, (*group, node), core, effect)
             }
-            ProtocolEvent::Applied(entry) => self.entries.check(world, entry),
+            ProtocolEvent::Applied(entry) => {
+                let id = (entry.group >> 16) as u16;
+                let mut all = self.map.iter().flat_map(|map| map.catalog().client_keyspaces());
+                let number = if id == 0 {
+                    Some(0)
+                } else {
+                    all.find(|it| it.id.0 == id).map(|it| it.number)
+                };
+                let written = |key: &[u8]| {
+                    number.into_iter().for_each(|it| self.invalidations.written(it, key))
+                };
+                self.entries.check(world, entry, written)
+            }
+            ProtocolEvent::ChangesAwaited => {
+                let running = world.hosts[node].node.borrow().upgrade();
+                self.invalidations.check(node, |number| {
+                    running.as_ref().is_some_and(|it| it.has_keyspace(number))
+                })
+            }
             ProtocolEvent::AbortLearned { group, id } => self.entries.check_abort(*group, *id),
             ProtocolEvent::MapChanged(map)
                 if self.map().is_some_and(|it| map.epoch() <= it.epoch()) =>
@@ -117,6 +141,26 @@ impl Rules {
                 self.rebalancer.check(world, node, (map, observed, step))
             }
             ProtocolEvent::RebalancerActs(map) => rebalancer::check_not_paused(map),
+            other => {
+                self.record(node, other);
+                Ok(())
+            }
+        }
+    }
+
+    /// Handles the events that violate nothing by themselves.
+    fn record(&mut self, node: NodeIndex, event: &ProtocolEvent<'_>) {
+        match *event {
+            ProtocolEvent::KeysRead { id, keys, index } => {
+                self.entries.reads.add(id, keys, index.0)
+            }
+            ProtocolEvent::CommitBegun { id, reads } => self.entries.reads.depend_on(id, reads),
+            ProtocolEvent::PrimariesProposed(command) => self.in_sync.propose(command),
+            ProtocolEvent::Subscribed(is_on) => self.invalidations.set_subscribed(node, is_on),
+            ProtocolEvent::ChangesDelivered(keyspace, changes) => {
+                self.invalidations.delivered(node, keyspace, changes)
+            }
+            _ => unreachable!("`check` handles the other events"),
         }
     }
 }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use evenkeel_runtime::simulated::{self, NodeId, network};
 use evenkeel_wire::reply::Reply;
 
-use super::{RunOptions, WORLD, World, begin, set_observer};
+use super::{RunOptions, WORLD, World, begin};
 use crate::environment::fault::NodeIndex;
 use crate::environment::hosts;
 use crate::scenarios::plan::{Scenario, plan};
@@ -125,7 +125,7 @@ pub async fn measure() -> Result<Vec<Cost>, String> {
     let link = network::Link { latency_us, jitter_us: 0, ..network::Link::default() };
     network::set_default_link(link);
     let result = measure_all(&world).await;
-    set_observer(None);
+    super::observer::set_enabled(false);
     WORLD.with(|slot| slot.borrow_mut().take());
     result
 }
@@ -139,7 +139,7 @@ pub async fn idle(duration: Duration) {
     let world = begin(plan, RunOptions::default());
     hosts::start_all(&world);
     simulated::sleep_true(duration).await;
-    set_observer(None);
+    super::observer::set_enabled(false);
     WORLD.with(|slot| slot.borrow_mut().take());
 }
 

@@ -3,19 +3,29 @@
 use std::fmt;
 
 use evenkeel_core::consensus::{Ballot, LogIndex, ReplicaId};
-use evenkeel_node::observe::{Fact, Observation};
+use evenkeel_node::observe::{Fact, Observation, set_observer};
+use evenkeel_node::protocol_events;
 use evenkeel_runtime::simulated::record::{CompactDetail, record, record_compact};
 use evenkeel_runtime::simulated::{self, NodeId};
 
 use super::{host_name, world};
 use crate::checkers::invariants::names::ShardName;
-use crate::environment::{hosts, lost_flush};
+use crate::checkers::rules;
+use crate::environment::{hosts, lost_flush, probes, stalls};
 use crate::reports::coverage::Kind;
 use crate::reports::events::FactText;
 use crate::workloads::expiry;
 
+/// Installs or removes all hooks through which this thread's nodes call the simulator.
+pub(super) fn set_enabled(is_on: bool) {
+    set_observer(if is_on { Some(Box::new(observe)) } else { None });
+    protocol_events::set_listener(is_on.then_some(rules::on_event));
+    protocol_events::set_stalls(if is_on { stalls::decide } else { |_| None });
+    evenkeel_core::probes::set_listener(is_on.then_some(probes::on_reached));
+}
+
 /// Records an observation and checks it.
-pub(super) fn observe(observation: Observation) {
+fn observe(observation: Observation) {
     let world = world();
     let Some(node) = world.this_node() else { return };
     note(world.id(node), &observation);

@@ -10,7 +10,7 @@ use evenkeel_node::api::Liveness;
 use evenkeel_runtime::simulated::{self, NodeId, network};
 
 use super::costs::{Client, words};
-use super::{RunOptions, WORLD, World, begin, host_name, set_observer};
+use super::{RunOptions, WORLD, World, begin, host_name};
 use crate::checkers::gossip::wait_until_none;
 use crate::environment::fault::{NodeIndex, PartitionKind};
 use crate::environment::{hosts, injector};
@@ -55,7 +55,7 @@ pub async fn measure(node_count: usize) -> Result<Figures, String> {
     let world = begin(plan, RunOptions::default());
     hosts::start_all(&world);
     let result = measure_world(&world).await;
-    set_observer(None);
+    super::observer::set_enabled(false);
     WORLD.with(|slot| slot.borrow_mut().take());
     result
 }

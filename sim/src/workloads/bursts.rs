@@ -1,8 +1,10 @@
 //! The `bursts` workload: short periods in which the clients of the other workloads hardly pause, and
 //! all use the same two or three keys. Each begins just before a fault, if the plan has any.
 
+use std::cell::Cell;
 use std::ops::Range;
 
+use evenkeel_core::probes::Probe;
 use evenkeel_runtime::simulated;
 
 use crate::random::Random;
@@ -11,10 +13,14 @@ use crate::scenarios::plan::{NamedWorkload, Plan};
 const BURST_COUNT: usize = 4;
 const HALF_DURATION_NS: u64 = 120_000_000;
 /// Pauses are this many times shorter.
-const SPEEDUP: u64 = 8;
+pub(super) const SPEEDUP: u64 = 8;
 
-/// The time of each burst, and its number of keys.
-pub(crate) struct Bursts(Vec<(Range<u64>, u64)>);
+pub(crate) struct Bursts {
+    /// The time of each burst, and its number of keys.
+    planned: Vec<(Range<u64>, u64)>,
+    /// The probe at which a task has last stalled, and the end of the burst that meets it.
+    at_stall: Cell<Option<(Probe, u64)>>,
+}
 
 impl Bursts {
     pub(crate) fn of(plan: &Plan) -> Bursts {
@@ -27,7 +33,21 @@ impl Bursts {
             (at_ns.saturating_sub(HALF_DURATION_NS)..at_ns + HALF_DURATION_NS, random.between(2, 3))
         };
         let count = if plan.knobs.has_workload(NamedWorkload::Bursts) { BURST_COUNT } else { 0 };
-        Bursts((0..count).map(draw).collect())
+        Bursts { planned: (0..count).map(draw).collect(), at_stall: Cell::default() }
+    }
+
+    /// Starts a burst for the clients of the probe's protocol, unless the run has no bursts.
+    pub(crate) fn begin_at(&self, probe: Probe, duration_ns: u64) {
+        self.at_stall
+            .set((!self.planned.is_empty()).then(|| (probe, simulated::now_ns() + duration_ns)));
+    }
+
+    /// Returns whether a protocol is stalled. Its clients then send their rare commands as often as the
+    /// common ones.
+    pub(super) fn is_stalled(&self, area: &str) -> bool {
+        self.at_stall.get().is_some_and(|(probe, end_ns)| {
+            simulated::now_ns() < end_ns && probe.name().starts_with(area)
+        })
     }
 
     /// Returns the longest pause that a client makes now.
@@ -42,6 +62,6 @@ impl Bursts {
 
     fn current(&self) -> Option<u64> {
         let now_ns = simulated::now_ns();
-        self.0.iter().find(|(span, _)| span.contains(&now_ns)).map(|(_, count)| *count)
+        self.planned.iter().find(|(span, _)| span.contains(&now_ns)).map(|(_, count)| *count)
     }
 }

@@ -15,7 +15,7 @@ use evenkeel_runtime::simulated;
 use self::client::Client;
 use self::session::{Session, is_typed};
 use super::tables::{Settings, TYPED_CALLS};
-use super::{named, replay};
+use super::{bursts, named, replay};
 use crate::checkers::stale_reads::{Key, StaleReadChecker};
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
@@ -43,6 +43,20 @@ const THINK_US: u64 = 20_000;
 const ADMIN_THINK_US: u64 = 2_000_000;
 /// One pipeline in this many is followed by a change of node.
 const PIPELINES_PER_CONNECTION: u64 = 30;
+/// The commands of a pipeline, with their usual weights.
+const VERBS: &[(&str, usize)] = &[
+    ("FLUSHDB", 1),
+    ("SET", 69),
+    ("SETNX", 10),
+    ("SETXX", 10),
+    ("GETSET", 10),
+    ("PSETEX", 10),
+    ("MSET", 10),
+    ("DEL", 15),
+    ("GETDEL", 5),
+    ("MGET", 80),
+    ("GET", 180),
+];
 
 /// The state that the clients share.
 #[derive(Debug, Default)]
@@ -102,6 +116,7 @@ async fn run_random(world: &World, client: &mut Client, number: u32) {
                 ADMIN_THINK_US / 3
             }
             true => ADMIN_THINK_US,
+            false if is_stalled(world, workload) => THINK_US / bursts::SPEEDUP,
             false => world.bursts.think_us(THINK_US),
         };
         let rest = Duration::from_micros(1 + random.below(think_us));
@@ -134,9 +149,12 @@ fn draw_step(world: &World, workload: NamedWorkload, number: u32, random: &mut R
     let shared = &mut *world.keyspaces.borrow_mut();
     let admin = |command: String| format!("EVENKEEL KEYSPACE {command}");
     let draw_pipeline = |(keyspace, key_count), random: &mut Random| {
-        let draw = if is_typed(world, workload, number) { draw_batch } else { draw_pipeline };
         // The three keys of a pipeline must differ.
-        draw((keyspace, world.bursts.key_count(key_count).max(3)), random)
+        let keys = (keyspace, world.bursts.key_count(key_count).max(3));
+        match is_typed(world, workload, number) {
+            true => draw_batch(keys, random),
+            false => draw_pipeline(keys, is_stalled(world, workload), random),
+        }
     };
     match (workload, number == workload.clients().start) {
         (NamedWorkload::MultiMaster, true) => admin(multi_master::draw_change(world, random)),
@@ -157,7 +175,19 @@ fn draw_step(world: &World, workload: NamedWorkload, number: u32, random: &mut R
     }
 }
 
-fn draw_pipeline((keyspace, key_count): (u8, u64), random: &mut Random) -> String {
+fn is_stalled(world: &World, workload: NamedWorkload) -> bool {
+    world.bursts.is_stalled(if workload == NamedWorkload::PaxosKeyspaces {
+        "split"
+    } else {
+        workload.name()
+    })
+}
+
+fn draw_pipeline(
+    (keyspace, key_count): (u8, u64),
+    is_uniform: bool,
+    random: &mut Random,
+) -> String {
     let (key, length) = (random.below(key_count), *random.pick(&[1, 1, 1, 2, 4]));
     if random.below(16) == 0 {
         let [second, third] = [1, 2].map(|step| (key + step * 7) % key_count);
@@ -165,18 +195,16 @@ fn draw_pipeline((keyspace, key_count): (u8, u64), random: &mut Random) -> Strin
     }
     let command = |_| {
         let [second, third] = [1, 2].map(|step| (key + step * 7) % key_count);
-        match random.below(400) {
-            0 => "FLUSHDB".to_owned(),
-            1..70 => format!("SET {key}"),
-            70..80 => format!("SETNX {key}"),
-            80..90 => format!("SETXX {key}"),
-            90..100 => format!("GETSET {key}"),
-            100..110 => format!("PSETEX {key}"),
-            110..120 => format!("MSET {key} {second}"),
-            120..135 => format!("DEL {key}"),
-            135..140 => format!("GETDEL {key}"),
-            140..220 => format!("MGET {key} {second} {third}"),
-            _ => format!("GET {key}"),
+        let weighted = |it: &'static (&str, usize)| {
+            std::iter::repeat_n(it.0, if is_uniform { 1 } else { it.1 })
+        };
+        let mut verbs = VERBS.iter().flat_map(weighted);
+        let position = random.below(verbs.clone().count() as u64) as usize;
+        match verbs.nth(position).expect("the position is below the count") {
+            "FLUSHDB" => "FLUSHDB".to_owned(),
+            "MSET" => format!("MSET {key} {second}"),
+            "MGET" => format!("MGET {key} {second} {third}"),
+            verb => format!("{verb} {key}"),
         }
     };
     format!("{keyspace} {}", (0..length).map(command).collect::<Vec<_>>().join(";"))

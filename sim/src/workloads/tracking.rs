@@ -2,16 +2,20 @@
 //! they read until it is invalidated. Half of them use a primary-replica keyspace. See
 //! `checkers::client_cache`.
 
-use evenkeel_runtime::simulated::now_ns;
+use std::net::IpAddr;
+use std::time::Duration;
+
+use evenkeel_runtime::simulated::{self, now_ns};
 use evenkeel_wire::reply::Reply;
 
 use super::named::keyspaces::{self, CACHE};
-use super::named::{NamedClient, PREFIX};
+use super::named::{self, NamedClient, PREFIX};
 use super::push_session::PushSession;
 use crate::checkers::client_cache::{ClientCache, Read};
+use crate::environment::fault::NodeIndex;
 use crate::random::Random;
 use crate::scenarios::plan::NamedWorkload;
-use crate::simulation::World;
+use crate::simulation::{World, world};
 
 pub(crate) mod healed;
 
@@ -60,6 +64,28 @@ pub(crate) struct Client {
     opened_ns: u64,
     cache: ClientCache,
     hit_count: u64,
+}
+
+/// Starts the clients, and two that only listen. Those keep their nodes subscribed
+/// through any partition, whereas the others leave when a read fails.
+pub(crate) fn start_all(simulation: &World) {
+    named::start::<Client>(simulation);
+    let nodes = (0..simulation.hosts.len()).step_by(2);
+    for node in nodes.filter(|_| named::is_enabled(simulation, Client::WORKLOAD)).take(2) {
+        let address = IpAddr::from([10, 2, 1, node as u8 + 1]);
+        simulated::create_node(&format!("listener-{node}"), address, move || listen(node));
+    }
+}
+
+async fn listen(node: NodeIndex) {
+    let (world, mut session) = (&*world(), None::<PushSession>);
+    while world.asks.get() {
+        session = match session {
+            Some(mut open) => open.ask("PING", 1).await.map(|_| open),
+            None => PushSession::connect(world, node, &["CLIENT TRACKING ON".to_owned()]).await,
+        };
+        simulated::sleep_true(Duration::from_millis(200)).await;
+    }
 }
 
 impl NamedClient for Client {

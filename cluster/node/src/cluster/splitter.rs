@@ -20,6 +20,7 @@ use bytes::Bytes;
 use evenkeel_core::placement::catalog::{
     Boundary, KeyRange, RANGE_COUNT_MAX, SPLIT_KEY_SIZE_MAX, ShardId,
 };
+use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 
@@ -28,6 +29,7 @@ use crate::command::WriteClass;
 use crate::command::range_task::{RangeState, RangeTask};
 use crate::context::group_of;
 use crate::placement::Placement;
+use crate::protocol_events::stall_at;
 use crate::replication::Groups;
 use crate::router::GroupClient;
 use crate::storage::{Quota, Storage};
@@ -194,6 +196,7 @@ impl Splitter {
                 self.check_space()?;
                 (source, RangeTask::Freeze(start.clone()))
             };
+            stall_at(Probe::StepPlanned).await;
             self.client.write(group_of(range), step.into(), WriteClass::Put).await.into_result()?;
         }
         Ok(())

@@ -27,6 +27,7 @@ use super::replica::{position, positions};
 use super::serve::LISTED_COUNT_MAX;
 use super::{MultiMaster, Result, decode_vector, digest, join_all, malformed};
 use crate::api::RepairReport;
+use crate::protocol_events::stall_at;
 
 /// Number of leaves below an inner node of the Merkle tree.
 const FANOUT: u16 = 128;
@@ -107,6 +108,7 @@ impl MultiMaster {
         let [own_refusal, peer_refusal] = exchange.refusals.each_ref().map(Cell::take);
         let floor = decode_vector(&theirs.versions)?;
         if own.versions != theirs.versions {
+            stall_at(Probe::KeysExchanged).await;
             // Each response also shows that its sender has lost no data since the start.
             exchange.ask_both(hashes(&layout.slots, u16::MAX)).await?;
             let advance = |to: &Response, from: &Response| {

@@ -24,7 +24,7 @@ use super::{
     encode_set, is_deleted,
 };
 use crate::context::now;
-use crate::protocol_events::{ProtocolEvent, VersionEvent, has_listener};
+use crate::protocol_events::{ProtocolEvent, VersionEvent, has_listener, stall_at};
 
 /// The keyspace, the consistency level and the deadline of a client's command.
 #[derive(Debug, Clone, Copy)]
@@ -111,8 +111,9 @@ impl MultiMaster {
         let (wanted, count) = (digest(&key, &merged), digests.len());
         let current: Vec<_> =
             digests.into_iter().filter(|it| it.1 == wanted).map(|it| it.0).collect();
-        let answer = (has_listener() && !is_replaced)
-            .then(|| (layout.clone(), key.clone(), encode_set(&merged)));
+        let answer = (has_listener()
+            && (!is_replaced || merged.siblings().iter().all(|it| it.is_delete())))
+        .then(|| (layout.clone(), key.clone(), encode_set(&merged)));
         let writes_back = !is_replaced || is_deleted(&merged);
         if current.len() < count && writes_back && !PlantedBug::NoWriteBack.is_planted() {
             Probe::ReadRepaired.reach();
@@ -144,7 +145,7 @@ impl MultiMaster {
                 Err(_) => return Err(not_applied(&layout, call.level, 0)),
             }
         };
-        Probe::WriteOnOneReplica.reach();
+        stall_at(Probe::WriteOnOneReplica).await;
         let versions = match operation {
             Operation::Merge(merge) if response.versions.is_empty() => merge.versions,
             _ => response.versions,

@@ -152,6 +152,7 @@ impl PrimaryReplica {
             Effect::Committed(id, round) => for_replies.push((id, Some(round))),
             Effect::Deposed(id) => for_replies.push((id, None)),
             Effect::Propose(command) => {
+                ProtocolEvent::PrimariesProposed(&command).emit();
                 self.proposal.set(Some(command));
                 self.wake();
             }

@@ -7,6 +7,7 @@ use std::rc::Rc;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{CatalogCommand, Change};
 use evenkeel_core::primary_replica::Input;
+use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::primary_replica::Message;
@@ -15,6 +16,7 @@ use evenkeel_wire::reply::Reply;
 use super::PrimaryReplica;
 use crate::command::Task;
 use crate::context::PLACEMENT_GROUP;
+use crate::protocol_events::stall_at;
 
 /// An undecided proposal is sent to one random node once in this many ticks. Sending it to all would
 /// multiply the load on a placement group that is only slow.
@@ -24,6 +26,7 @@ impl PrimaryReplica {
     /// Commits a change of the map. Returns the new epoch, or `Err` with the current one if the
     /// command was for another. Returns `None` if the outcome is unknown.
     pub(super) async fn change_map(&self, command: &CatalogCommand) -> Option<Result<u64, u64>> {
+        stall_at(Probe::ProposalSent).await;
         let task = Task::ChangePlacement(command.encode().into());
         match self.client.try_call(PLACEMENT_GROUP, task).await {
             Ok(Reply::Integer(epoch)) => Some(Ok(epoch as u64)),

@@ -45,7 +45,7 @@ impl ChangeFeed {
             if self.broker.placement.route(keyspace).is_some_and(Route::has_leaders) {
                 self.broker.send_changes(keyspace, changes);
             }
-            self.broker.tell(|listener| listener.on_changes(keyspace, changes, true));
+            self.broker.deliver_changes(keyspace, changes, true);
         }
     }
 

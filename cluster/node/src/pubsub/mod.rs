@@ -26,6 +26,7 @@ use crate::config::ClusterMode;
 use crate::context::{NodeContext, now};
 use crate::diagnostics::counters::count;
 use crate::placement::Placement;
+use crate::protocol_events::ProtocolEvent;
 use crate::transport::Peers;
 
 mod blocked;
@@ -152,6 +153,7 @@ impl Broker {
             self.next_silence_check_us.set(now().0 + SILENCE_US_MAX);
         }
         self.add_subscribers(Kind::Changes, &[b""], if is_added { 1 } else { -1 });
+        ProtocolEvent::Subscribed(self.table.borrow().wants_changes()).emit();
         self.update_demand();
     }
 
@@ -258,7 +260,7 @@ impl Broker {
         } else if let Some(publication) = &frame.publication {
             self.tell(|listener| listener.on_publication(publication));
         } else if let Ok(keyspace) = frame.keyspace.try_into() {
-            self.tell(|listener| listener.on_changes(keyspace, &frame.changes, !self.redirects()));
+            self.deliver_changes(keyspace, &frame.changes, !self.redirects());
         }
     }
 
@@ -269,6 +271,7 @@ impl Broker {
             return;
         }
         self.next_ping_us.set(now_us + PING_INTERVAL_US);
+        ProtocolEvent::ChangesAwaited.emit();
         self.end_unused_subscriptions();
         let mut is_any_silent = false;
         let pings_all = self.is_ping_due(now_us);
@@ -370,7 +373,12 @@ impl Broker {
     }
 
     fn invalidate(&self, keyspace: u8) {
-        self.tell(|listener| listener.on_changes(keyspace, &[Change::of_all_keys()], false));
+        self.deliver_changes(keyspace, &[Change::of_all_keys()], false);
+    }
+
+    fn deliver_changes(&self, keyspace: u8, changes: &[Change], notifies: bool) {
+        ProtocolEvent::ChangesDelivered(keyspace, changes).emit();
+        self.tell(|listener| listener.on_changes(keyspace, changes, notifies));
     }
 
     fn tell(&self, call: impl Fn(&dyn Listener)) {

@@ -22,7 +22,7 @@ use crate::cluster::Admin;
 use crate::context::{NodeContext, PLACEMENT_GROUP, group_of, now, shard_of};
 use crate::health::LeaderReports;
 use crate::placement::Placement;
-use crate::protocol_events::ProtocolEvent;
+use crate::protocol_events::{ProtocolEvent, stall_at};
 
 mod backoff;
 mod members;
@@ -119,6 +119,9 @@ impl Rebalancer {
             (step, map.epoch())
         };
         ProtocolEvent::RebalancerActs(&self.placement.map()).emit();
+        if !step.moves.is_empty() {
+            stall_at(Probe::MovesProposed).await;
+        }
         if let Err(error) = self.admin.commit_step(&step, epoch).await {
             tracing::debug!(%error, "cannot commit a step of the rebalancer");
         }

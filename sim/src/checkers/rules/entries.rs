@@ -11,6 +11,7 @@ use super::Checked;
 use super::chunks::{Chunks, is_hidden};
 use super::intents::Intents;
 use super::ranges::Ranges;
+use super::reads::Reads;
 use crate::reports::events::KeyEvent;
 use crate::simulation::World;
 
@@ -18,6 +19,7 @@ use crate::simulation::World;
 pub(super) struct Entries {
     groups: BTreeMap<u32, Group>,
     keyspaces: BTreeMap<u32, Keyspace>,
+    pub(super) reads: Reads,
 }
 
 #[derive(Default)]
@@ -44,7 +46,13 @@ pub(super) struct Write<'a> {
 }
 
 impl Entries {
-    pub(super) fn check(&mut self, world: &World, entry: &AppliedEntry<'_>) -> Checked {
+    /// Calls `written` with each key of an entry that no replica has applied before.
+    pub(super) fn check(
+        &mut self,
+        world: &World,
+        entry: &AppliedEntry<'_>,
+        written: impl FnMut(&[u8]),
+    ) -> Checked {
         let (group, index) = (self.groups.entry(entry.group).or_default(), entry.index.0);
         let last = group.digests.last().unwrap_or(0);
         require!(
@@ -77,6 +85,8 @@ impl Entries {
         );
         keyspace.intents.check(world, entry, &writes)?;
         keyspace.ranges.check(world, entry, &writes, keyspace.intents.is_empty(entry.group))?;
+        self.reads.check(entry, &writes)?;
+        keys_of(&writes).for_each(written);
         group.chunks.check(&writes)
     }
 

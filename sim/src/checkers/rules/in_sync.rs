@@ -1,10 +1,10 @@
 //! The rules for the primaries and the in-sync sets of primary-replica keyspaces.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::catalog::{ShardId, VERSION_CACHE};
+use evenkeel_core::placement::catalog::{CatalogCommand, Change, ShardId, VERSION_CACHE};
 use evenkeel_core::placement::{PlacementMap, slots};
 use evenkeel_core::primary_replica::Serving;
 use evenkeel_node::node::Node;
@@ -27,9 +27,22 @@ struct Shard {
     epoch: u64,
     /// The map epoch and the round of the last comparison.
     compared: (u64, u64),
+    /// The replicas that any proposal lists, and the map epoch at which it can still take effect.
+    proposed: (Vec<ReplicaId>, u64),
 }
 
 impl InSync {
+    pub(super) fn propose(&mut self, CatalogCommand { at_epoch, change }: &CatalogCommand) {
+        let Change::SetPrimaries(changes) = change else { return };
+        for (id, new) in changes {
+            let (replicas, epoch) = &mut self.0.entry(*id).or_default().proposed;
+            if *epoch < *at_epoch {
+                (*replicas, *epoch) = (Vec::new(), *at_epoch);
+            }
+            replicas.extend(new.in_sync.voters.iter().filter(|_| epoch == at_epoch));
+        }
+    }
+
     /// Compares the copies whenever the primary takes all of its writes to be committed.
     pub(super) fn check(
         &mut self,
@@ -63,17 +76,17 @@ impl InSync {
         let may_evict = world.is_healed.get()
             || entry.name != "shared" && entry.memory_bytes_max < AMPLE_BYTES_MIN;
         let own = std::cell::LazyCell::new(|| items(primary.node).unwrap_or_default());
+        let proposed = shard.proposed.0.iter().filter(|_| shard.proposed.1 == map.epoch());
+        let listed = BTreeSet::from_iter(primary.in_sync.voters.iter().chain(proposed));
         // A replica that has restarted has no copy.
-        for (replica, copy) in
-            primary.in_sync.voters.iter().filter_map(|it| Some((it, items(*it)?)))
-        {
+        for (replica, copy) in listed.into_iter().filter_map(|it| Some((it, items(*it)?))) {
             for (key, (_, expires_at_ms)) in own.iter().chain(&copy) {
                 let (one, other) = (own.get(key), copy.get(key));
                 let may_be_absent = may_evict || *expires_at_ms != 0;
                 require!(
                     "in-sync-copies-are-equal",
                     one == other || may_be_absent && one.and(other).is_none(),
-                    "has committed all writes, but {} differs on {replica:?}, which is listed as in sync",
+                    "has committed all writes, but {} differs on {replica:?}, which the map or an open proposal lists as in sync",
                     key.escape_ascii()
                 );
             }

@@ -67,10 +67,12 @@ pub enum NamedWorkload {
     Bursts,
     /// Appends to a few keys in each mode with leaders take effect once, and in one order.
     Appends,
+    /// Single tasks of the nodes stall between two steps of a protocol.
+    Stalls,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 24] = [
+    pub(crate) const ALL: [NamedWorkload; 25] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -95,6 +97,7 @@ impl NamedWorkload {
         NamedWorkload::RedisPort,
         NamedWorkload::Bursts,
         NamedWorkload::Appends,
+        NamedWorkload::Stalls,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -124,6 +127,7 @@ impl NamedWorkload {
             NamedWorkload::RedisPort => "redis-port",
             NamedWorkload::Bursts => "bursts",
             NamedWorkload::Appends => "appends",
+            NamedWorkload::Stalls => "stalls",
         }
     }
 
@@ -148,6 +152,7 @@ impl NamedWorkload {
             | NamedWorkload::Queues
             | NamedWorkload::RedisPort
             | NamedWorkload::Bursts
+            | NamedWorkload::Stalls
             | NamedWorkload::Appends
             | NamedWorkload::Bank => self.name(),
             NamedWorkload::PrimaryReplica => "stale-reads",
@@ -183,6 +188,7 @@ impl NamedWorkload {
             | NamedWorkload::Raft
             | NamedWorkload::Splits
             | NamedWorkload::Bursts
+            | NamedWorkload::Stalls
             | NamedWorkload::KeyOrder => 0..0,
         }
     }

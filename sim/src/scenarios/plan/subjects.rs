@@ -14,7 +14,7 @@ use crate::environment::fault::{Fault, KillMode, LinkFaults, PartitionKind};
 use crate::random::Random;
 
 /// With more faults at fixed times, the protocols would seldom get as far as a probe.
-const TIMED_FAULT_COUNT_MAX: usize = 16;
+const TIMED_FAULT_COUNT_MAX: usize = 10;
 /// The cluster has its leaders and keyspaces by this time.
 const START_MS: u64 = 1_500;
 
@@ -59,6 +59,7 @@ impl Subject {
             random.shuffle(&mut plan.faults);
             plan.faults.truncate(TIMED_FAULT_COUNT_MAX);
         }
+        plan.knobs = plan.knobs.with_workloads(&[NamedWorkload::Stalls]);
         self.add_timed_faults(&mut plan, &mut random);
         for (area, count) in self.areas().iter().chain(areas_of(mode)) {
             let probes = Vec::from_iter(Probe::ALL.iter().filter(|it| it.name().starts_with(area)));
@@ -117,6 +118,11 @@ impl Subject {
         let mut faults = vec![Fault::Network { weather, lasts: Duration::from_secs(1) }];
         let mut nodes = Vec::from_iter(0..plan.node_count);
         random.shuffle(&mut nodes);
+        // One broken link leaves every quorum intact, so it can outlast all timeouts under full load.
+        if let ([one, other, _, ..], true) = (&nodes[..], random.coin()) {
+            let lasts = Duration::from_millis(random.between(3_000, 4_500));
+            faults.push(Fault::Partition { cut: PartitionKind::Pair(*one, *other), lasts });
+        }
         match self {
             // A leader that cannot send keeps appending, so its log diverges.
             Subject::Elections => {
@@ -147,7 +153,9 @@ impl Subject {
 fn areas_of(mode: Replication) -> &'static [(&'static str, usize)] {
     match mode {
         Replication::Paxos => &[("consensus/", 2), ("storage/", 1)],
-        Replication::PrimaryReplica => &[("primary-replica/", 4), ("tracking/", 1)],
+        Replication::PrimaryReplica => {
+            &[("primary-replica/", 3), ("primary-replica/in-sync", 2), ("tracking/", 1)]
+        }
         Replication::MultiMaster => &[("multi-master/", 4)],
     }
 }

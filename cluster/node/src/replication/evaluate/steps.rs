@@ -21,6 +21,7 @@ use crate::command::step::{
 };
 use crate::command::{Seen, View};
 use crate::encoding::transaction::{Decision, Event, Intent, KeyWrite, Record, TransactionId};
+use crate::protocol_events::ProtocolEvent;
 use crate::replication::group::Group;
 use crate::state_machine::{GroupView, Missing, Write, is_expired};
 
@@ -111,6 +112,7 @@ impl Draft<'_> {
             }
             state
         };
+        ProtocolEvent::KeysRead { id, keys: &read.keys, index: group.machine.applied }.emit();
         let states = KeyStates {
             keys: read.keys.iter().map(state_of).collect(),
             commit_count: group.machine.transactions.commit_count(),

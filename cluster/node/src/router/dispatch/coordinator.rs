@@ -21,6 +21,7 @@ use bytes::Bytes;
 use evenkeel_core::placement::catalog::VERSION_TRANSACTIONS;
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
@@ -37,6 +38,7 @@ use crate::config::ClusterMode;
 use crate::context::{Shards, now};
 use crate::diagnostics::counters::count;
 use crate::pipeline::Caller;
+use crate::protocol_events::stall_at;
 
 mod attempt;
 mod read_set;
@@ -224,12 +226,14 @@ impl Router {
             }
             let reads =
                 effects.keys.iter().filter(|(_, it)| it.version_read.is_some()).map(|it| it.0);
-            let reads =
-                BTreeSet::from_iter(reads.chain(conditions.iter().map(|it| &it.0))).into_iter();
+            let reads = BTreeSet::from_iter(reads.chain(conditions.iter().map(|it| &it.0)));
+            stall_at(Probe::Evaluated).await;
+
             if effects.writes().next().is_none() {
-                attempt.validate(reads, Changes::All).await?;
+                attempt.validate(reads.into_iter(), Changes::All).await?;
             } else {
-                attempt.commit(reads, &effects).await?;
+                attempt.observe_reads(reads.iter().copied());
+                attempt.commit(reads.into_iter(), &effects).await?;
                 count(&self.counters.commits);
             }
             return Ok(reply);

@@ -25,6 +25,7 @@ use crate::command::{REPLY_SIZE_MAX, Request, Update, View};
 use crate::context::{Shards, now};
 use crate::encoding::transaction::{KeyWrite, TransactionId};
 use crate::pipeline::Caller;
+use crate::protocol_events::{ProtocolEvent, has_listener, stall_at};
 use crate::router::dispatch::Router;
 use crate::router::group_client::retry::{RetryLoop, timed_out};
 
@@ -186,6 +187,14 @@ impl<'a> Attempt<'a> {
         try_join_all(checks).await.map(drop)
     }
 
+    /// Tells the simulator which keys a commit depends on.
+    pub(super) fn observe_reads<'k>(&self, keys: impl Iterator<Item = &'k Bytes>) {
+        if has_listener() {
+            let reads = Vec::from_iter(keys.map(|key| (self.read_set.group(key), key.clone())));
+            ProtocolEvent::CommitBegun { id: self.id, reads: &reads }.emit();
+        }
+    }
+
     /// Commits the writes if `reads` are unchanged. Panics if there are no writes.
     pub(super) async fn commit(
         &mut self,
@@ -203,7 +212,9 @@ impl<'a> Attempt<'a> {
             |(group, part)| self.call(group, Action::Prepare(Part { primary, read_index, ..part }));
         let failure =
             join_all(parts.into_iter().map(prepare)).await.into_iter().find_map(Result::err);
-        Probe::AllPrepared.reach_if(|| failure.is_none() && !others.is_empty());
+        if failure.is_none() && !others.is_empty() {
+            stall_at(Probe::AllPrepared).await;
+        }
         let decide = Action::Decide(Part { read_index, participants: others.clone(), ..own });
         let result = match failure {
             Some(failure) if failure.may_be_applied() => Err(Failure::Error(timed_out(false))),
@@ -214,6 +225,7 @@ impl<'a> Attempt<'a> {
             Probe::OutcomeUnknown.reach();
             return Err(Failure::Error(timed_out(true)));
         }
+        stall_at(Probe::OutcomeKnown).await;
         others.iter().for_each(|group| self.send(*group, Action::Finish(result.is_ok())));
         // A record ends the reservation in its group.
         result.inspect(|()| self.reserved.retain(|it| *it != primary && !others.contains(it)))
