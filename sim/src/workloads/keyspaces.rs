@@ -113,7 +113,7 @@ async fn run_random(world: &World, client: &mut Client, number: u32) {
         let waits_long = is_admin && connection.is_some() && !is_creating();
         let think_us = match waits_long {
             true if workload == NamedWorkload::PaxosKeyspaces && splits::is_enabled(world) => {
-                ADMIN_THINK_US / 3
+                ADMIN_THINK_US / 6
             }
             true => ADMIN_THINK_US,
             false if is_stalled(world, workload) => THINK_US / bursts::SPEEDUP,

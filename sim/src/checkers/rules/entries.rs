@@ -86,7 +86,7 @@ impl Entries {
         keyspace.intents.check(world, entry, &writes)?;
         keyspace.ranges.check(world, entry, &writes, keyspace.intents.is_empty(entry.group))?;
         self.reads.check(entry, &writes)?;
-        keys_of(&writes).for_each(written);
+        BTreeSet::from_iter(keys_of(&writes)).into_iter().for_each(written);
         group.chunks.check(&writes)
     }
 

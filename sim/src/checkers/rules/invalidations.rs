@@ -21,8 +21,14 @@ pub(super) struct Invalidations(BTreeMap<NodeIndex, Subscriber>);
 struct Subscriber {
     process_run: u64,
     check_count: u64,
-    /// By keyspace number and key: the count and the time of the first write that is not delivered.
-    awaited: BTreeMap<u8, BTreeMap<Vec<u8>, (u64, u64)>>,
+    /// By keyspace number and key: the writes that are not delivered. Each needs a delivery of its own,
+    /// or the next write to a busy key would hide the loss.
+    awaited: BTreeMap<u8, BTreeMap<Vec<u8>, Vec<Written>>>,
+}
+
+struct Written {
+    check_count: u64,
+    at_ns: u64,
 }
 
 impl Invalidations {
@@ -34,8 +40,8 @@ impl Invalidations {
 
     pub(super) fn written(&mut self, keyspace: u8, key: &[u8]) {
         for Subscriber { awaited, check_count, .. } in self.0.values_mut() {
-            let since = (*check_count, simulated::now_ns());
-            awaited.entry(keyspace).or_default().entry(key.to_vec()).or_insert(since);
+            let since = Written { check_count: *check_count, at_ns: simulated::now_ns() };
+            awaited.entry(keyspace).or_default().entry(key.to_vec()).or_default().push(since);
         }
     }
 
@@ -46,7 +52,7 @@ impl Invalidations {
         };
         for change in changes {
             match &change.key {
-                Some(key) => _ = awaited.remove(&key[..]),
+                Some(key) => _ = awaited.get_mut(&key[..]).and_then(Vec::pop),
                 None => awaited.clear(),
             }
         }
@@ -58,8 +64,10 @@ impl Invalidations {
         let Some(subscriber) = self.0.get_mut(&node) else { return Ok(()) };
         subscriber.check_count += 1;
         subscriber.awaited.retain(|keyspace, _| is_known(*keyspace));
-        for (keyspace, keys) in &subscriber.awaited {
-            for (key, (count, at_ns)) in keys {
+        for (keyspace, keys) in &mut subscriber.awaited {
+            keys.retain(|_, writes| !writes.is_empty());
+            for (key, writes) in keys {
+                let Written { check_count: count, at_ns } = &writes[0];
                 require!(
                     "every-change-is-delivered",
                     subscriber.check_count <= count + CHECK_COUNT_MAX,

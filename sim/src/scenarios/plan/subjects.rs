@@ -13,10 +13,11 @@ use super::{NamedWorkload, Plan, Planned, Replication, Trigger};
 use crate::environment::fault::{Fault, KillMode, LinkFaults, PartitionKind};
 use crate::random::Random;
 
-/// With more faults at fixed times, the protocols would seldom get as far as a probe.
-const TIMED_FAULT_COUNT_MAX: usize = 10;
-/// The cluster has its leaders and keyspaces by this time.
-const START_MS: u64 = 1_500;
+/// How many of its drawn faults a run keeps, and the probability of each trigger in parts per million.
+const INTENSITIES: [(usize, u32); 5] =
+    [(1, 300_000), (2, 1_000_000), (6, 500_000), (10, 1_000_000), (usize::MAX, 500_000)];
+/// Without faults, the cluster has its leaders, keyspaces and first keys by this time.
+const START_MS: u64 = 2_500;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Subject {
@@ -55,15 +56,20 @@ impl Subject {
         }
         if plan.faults.is_empty() {
             return plan;
-        } else if random.below(4) != 0 {
+        }
+        // Under many faults most clients wait, and one recovery hides the mistakes of another.
+        let (timed_count, trigger_ppm) = *random.pick(&INTENSITIES);
+        if timed_count != usize::MAX {
             random.shuffle(&mut plan.faults);
-            plan.faults.truncate(TIMED_FAULT_COUNT_MAX);
+            plan.faults.retain(|planned| Duration::from_millis(START_MS) <= planned.at);
+            plan.faults.truncate(timed_count);
         }
         plan.knobs = plan.knobs.with_workloads(&[NamedWorkload::Stalls]);
         self.add_timed_faults(&mut plan, &mut random);
         for (area, count) in self.areas().iter().chain(areas_of(mode)) {
             let probes = Vec::from_iter(Probe::ALL.iter().filter(|it| it.name().starts_with(area)));
-            (0..*count).for_each(|_| add_trigger(&mut plan, **random.pick(&probes), &mut random));
+            let count = (0..*count).filter(|_| random.chance_ppm(trigger_ppm)).count();
+            (0..count).for_each(|_| add_trigger(&mut plan, **random.pick(&probes), &mut random));
         }
         plan.faults.sort_by_key(|planned| planned.at);
         plan
@@ -101,8 +107,10 @@ impl Subject {
             knobs.log_size_max = 0;
         }
         if self != Subject::Storage {
+            // The time of the run goes to the subject's clients.
+            plan.think = plan.think.max(Duration::from_millis(10));
             knobs.shard_count = knobs.shard_count.max(4);
-            knobs.padding = knobs.padding.min(6_000);
+            knobs.padding = knobs.padding.min(2_000);
         }
         // Snapshots and checkpoints then happen in the middle of the subject's protocol.
         if random.coin() {

@@ -51,7 +51,7 @@ impl Keyspaces {
             return settings.create(&format!("durable-{next}"), next);
         }
         let index = random.below(self.live.len() as u64) as usize;
-        if splits::is_enabled(world) && random.below(4) != 0 {
+        if splits::is_enabled(world) && random.below(6) != 0 {
             return splits::draw_split(&format!("durable-{}", self.live[index]), random);
         }
         match random.below(3) != 0 && is_paxos(next) {
