@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::{Command, OwnedCommand};
+use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::reply::Reply;
 
 use crate::command::{REPLY_SIZE_MAX, reply_too_large, value_size};
@@ -118,6 +119,21 @@ pub fn merge(plan: &Plan, replies: Vec<Reply>) -> Reply {
     merged.unwrap_or_else(|| {
         Reply::error("ERR a shard returned a reply that does not match the command")
     })
+}
+
+/// Returns whether a reply is an error that guarantees that nothing was changed.
+pub(crate) fn is_unapplied(reply: &Reply) -> bool {
+    reply.error_kind().is_some_and(|kind| kind.outcome() == Outcome::NotApplied)
+}
+
+/// Removes that guarantee from the reply of one part, because another part may have taken effect.
+pub(crate) fn after_partial_write(reply: Reply) -> Reply {
+    match reply.into_result() {
+        Err(error) if error.outcome() == Outcome::NotApplied => ErrorKind::Incomplete
+            .reply(format_args!("{}; other shards may have changed", error.detail())),
+        Err(error) => error.into(),
+        Ok(reply) => reply,
+    }
 }
 
 /// A key argument and, for `MSET`, its value.

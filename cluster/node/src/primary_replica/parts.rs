@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::OwnedCommand;
-use evenkeel_wire::error::{ErrorKind, Outcome};
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::PrimaryReplica;
@@ -64,18 +64,11 @@ impl PrimaryReplica {
 /// Merges the replies of a command's parts. An error says that nothing was changed only if that
 /// holds for every part.
 pub(super) fn merge(plan: &Plan, replies: Vec<Reply>, is_write: bool) -> Reply {
-    let is_unapplied =
-        |reply: &Reply| reply.error_kind().is_some_and(|it| it.outcome() == Outcome::NotApplied);
-    let may_have_changed = is_write && !replies.iter().all(is_unapplied);
-    match scatter::merge(plan, replies).into_result() {
-        Err(error) if may_have_changed && error.outcome() == Outcome::NotApplied => {
-            match error.kind() {
-                ErrorKind::NoLeader => unanswered(true),
-                _ => ErrorKind::Incomplete
-                    .reply(format_args!("{}; other shards may have changed", error.detail())),
-            }
-        }
-        Err(error) => error.into(),
-        Ok(reply) => reply,
+    let may_have_changed = is_write && !replies.iter().all(scatter::is_unapplied);
+    let reply = scatter::merge(plan, replies);
+    match reply.error_kind() {
+        _ if !may_have_changed => reply,
+        Some(ErrorKind::NoLeader) => unanswered(true),
+        _ => scatter::after_partial_write(reply),
     }
 }

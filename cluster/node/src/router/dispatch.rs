@@ -20,7 +20,7 @@ use evenkeel_wire::reply::Reply;
 use crate::api::{Execution, KEYSPACE_DEFAULT};
 use crate::cache::LocalCache;
 use crate::command::scatter::{self, Plan, Split};
-use crate::command::{Access, Invocation, Request, Task, is_capacity_error, scan, string_size_max};
+use crate::command::{Access, Invocation, Request, Task, scan, string_size_max};
 use crate::config::ClusterMode;
 use crate::context::{DEFAULT_ID, NodeContext, Shards};
 use crate::pipeline::{Caller, Entry, Kind, PartIntervals, Permit, PipelineOrder, Slots};
@@ -409,32 +409,18 @@ pub(crate) fn leader_only_caller(order: &PipelineOrder) -> Caller {
 }
 
 fn merge_parts(plan: &Plan, replies: Vec<Reply>, writes: bool) -> Reply {
-    let may_have_changed =
-        writes && !replies.iter().all(|reply| had_no_effect(reply) || is_rejected(reply));
+    let may_have_changed = writes && !replies.iter().all(scatter::is_unapplied);
     combine_outcome(scatter::merge(plan, replies), may_have_changed)
 }
 
 /// Returns the reply for a whole multi-part write, given the reply of one part. If another part may
 /// have taken effect, an error that says "nothing was changed" is replaced by "outcome unknown".
 fn combine_outcome(reply: Reply, may_have_changed: bool) -> Reply {
-    match reply {
+    match reply.error_kind() {
         _ if !may_have_changed => reply,
-        _ if had_no_effect(&reply) => timed_out(true),
-        Reply::Error(ref text) if is_rejected(&reply) => {
-            let cause = text.strip_prefix("ERR ").unwrap_or(text);
-            ErrorKind::Incomplete.reply(format_args!("{cause}; other shards may have changed"))
-        }
-        _ => reply,
+        Some(kind) if kind.is_out_of_capacity() || kind == ErrorKind::NoLeader => timed_out(true),
+        _ => scatter::after_partial_write(reply),
     }
-}
-
-fn is_rejected(reply: &Reply) -> bool {
-    reply.error_kind() == Some(ErrorKind::Rejected)
-}
-
-/// Returns whether the reply is an error that guarantees that the write had no effect.
-fn had_no_effect(reply: &Reply) -> bool {
-    is_capacity_error(reply) || reply.error_kind() == Some(ErrorKind::NoLeader)
 }
 
 /// Rejects arguments above the value size limit before they are copied. The parser has already
@@ -455,3 +441,6 @@ pub(super) fn check_limits(arguments: &Arguments<'_>, max: usize) -> Result<(), 
 fn stopping_error() -> Reply {
     ErrorKind::Stopping.reply("")
 }
+
+#[cfg(test)]
+mod tests;
