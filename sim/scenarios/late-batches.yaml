@@ -1,4 +1,4 @@
-about: A primary is replaced and gets its shards back, while its old batches are still on their way to a replica.
+about: A replaced primary gets its shards back while its old batches are still on their way.
 nodes: 3
 lasts: 12s
 clients: 1

@@ -21,6 +21,8 @@ macro_rules! planted_bugs {
 
 planted_bugs! {
     // Raft
+    /// A replica does not adopt the term of a snapshot.
+    SnapshotTermIgnored => "core/snapshot-term-ignored",
     /// An entry of an earlier term is committed by counting its replicas.
     EarlierTermCounted => "core/earlier-term-counted",
     /// A replica votes for a second candidate in one term.
@@ -57,6 +59,8 @@ planted_bugs! {
     ColdValueTreatedAsAbsent => "node/cold-value-treated-as-absent",
 
     // Transactions across shards
+    /// An intent does not lock the keys that its transaction has only read.
+    ReadKeyNotLocked => "node/read-key-not-locked",
     /// A read does not wait for a prepared transaction.
     LockedKeyRead => "node/locked-key-read",
     /// A shard prepares although a key has changed since it was read.
@@ -77,6 +81,8 @@ planted_bugs! {
     ReadOvertakesLoggedWrite => "node/read-overtakes-logged-write",
 
     // Pub/sub and client tracking
+    /// An in-memory keyspace does not report the keys that expire or are evicted.
+    RemovalNotReported => "node/removal-not-reported",
     /// A frame that the network has duplicated is handled twice.
     DuplicateDelivered => "node/duplicate-delivered",
     /// A lost frame invalidates nothing.
@@ -107,6 +113,8 @@ planted_bugs! {
     DeadAfterDirectProbe => "node/dead-after-direct-probe",
 
     // Primary-replica keyspaces
+    /// A primary executes a forwarded request again if the network duplicates it.
+    ForwardedRequestRepeated => "node/forwarded-request-repeated",
     /// A replica applies a delayed entry from an earlier term of its present primary.
     LateBatchApplied => "node/late-batch-applied",
 

@@ -190,6 +190,8 @@ probes! {
     AckFromNewerMap => "primary-replica/ack-from-newer-map",
     /// A primary begins to copy a shard.
     RefillBegun => "primary-replica/refill-begun",
+    /// A refill stops in the middle of a shard, until its next step.
+    RefillPaused => "primary-replica/refill-paused",
     /// A primary proposes another in-sync set.
     InSyncSetChanged => "primary-replica/in-sync-set-changed",
     /// A node sends a change of the map to the placement group.

@@ -52,6 +52,8 @@ pub enum ProtocolEvent<'a> {
     PrimariesProposed(&'a CatalogCommand),
     /// The node may serve a primary-replica shard now.
     Serving(ShardId, Serving),
+    /// A primary, whose map has the second epoch, counts an acknowledgement from a map with the first.
+    AckCounted(u64, u64),
     /// The node deletes its copy of such a shard, under this map.
     CopyDiscarded(ShardId, &'a PlacementMap),
     /// An event for a key of a multi-master keyspace.
@@ -75,6 +77,8 @@ pub struct AppliedEntry<'a> {
     pub bounds: Option<Bounds>,
     /// A digest of the bounds, intents, decisions and fence.
     pub digest: u64,
+    /// False if the state was encoded as for a checkpoint, and came back different.
+    pub survives_checkpoint: bool,
     /// The operations, if the entry is a write that took effect. Only then are the next fields set.
     pub batch: Option<&'a Batch<'a>>,
     /// The session and the sequence number, if the write has them.
@@ -87,6 +91,8 @@ pub enum VersionEvent<'a> {
     Held(&'a VersionSet),
     /// It is about to store a new version.
     Written { dot: Dot, replaced: &'a VersionVector },
+    /// It has stored that version, and this was the floor of its shard until then.
+    Stored { dot: Dot, floor: &'a VersionVector },
     /// It is about to replace its versions by the result of a merge.
     Merged { old: &'a VersionSet, new: &'a VersionSet },
     /// It is about to drop a key that has no value.

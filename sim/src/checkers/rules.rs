@@ -1,7 +1,7 @@
 //! Checks the internal rules of each protocol at every step, so that a broken rule fails a run
 //! without the rare race in which a client would see the harm.
 //!
-//! **Invariant.** Each checker keeps its own model, and does not call the code that it checks.
+//! **Invariant.** A checker keeps its own model, and has no effect on the run.
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
@@ -54,6 +54,9 @@ pub(crate) fn on_event(event: &ProtocolEvent<'_>) {
     let Some(node) = world.this_node() else { return };
     let result = world.rules.borrow_mut().check(world, node, event);
     let Err(InvariantViolation { invariant, claim }) = result else { return };
+    if world.plan.knobs.ignores_rules() {
+        return;
+    }
     let group = match event {
         ProtocolEvent::Effect { group, .. } | ProtocolEvent::AbortLearned { group, .. } => *group,
         ProtocolEvent::Applied(entry) => entry.group,
@@ -129,6 +132,7 @@ impl Rules {
                 .map
                 .as_ref()
                 .map_or(Ok(()), |map| self.in_sync.check(world, map, *shard, serving)),
+            ProtocolEvent::AckCounted(theirs, own) => in_sync::check_ack(*theirs, *own),
             ProtocolEvent::CopyDiscarded(shard, map) => in_sync::check_discard(map, *shard, node),
             ProtocolEvent::Versions(keyspace, key, event) => {
                 if let (VersionEvent::Purged(versions), Some(map)) = (event, self.map()) {

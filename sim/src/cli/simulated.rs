@@ -24,6 +24,7 @@ const USAGE: &str = "\
 evenkeel-sim run SEED [--scenario NAME] [--mode MODE] [--faults ORIGIN,..] [--planted BUG]
                       [--story] [--log] [--without N,N..] [--until MS] [--record FILE]
                       [--timeline FILE] [--capsule FILE [--requests|--for-replay]] [--sites] [--brief]
+                      [--without-rules]
 evenkeel-sim replay FILE [--story] [--log] [--record FILE] [--timeline FILE] [--brief] [--healthy]
 evenkeel-sim shrink SEED|FILE [--scenario NAME] [--planted BUG] [--seconds S] [--jobs N] [--enough]
                     --out FILE
@@ -112,6 +113,9 @@ impl Options {
             plan = replication.apply(plan);
         }
         self.plan_filter.narrow(&mut plan);
+        if self.filter_arguments.iter().any(|it| it == "--without-rules") {
+            plan.knobs.ignore_rules();
+        }
         Ok(if self.is_raft { plan.on_raft() } else { plan })
     }
 
@@ -291,6 +295,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
                 let numbers = value()?.split(',').map(|text| number(text).map(|at| at as usize));
                 options.without = numbers.collect::<Result<_, _>>()?;
             }
+            "--without-rules" => options.filter_arguments.push(argument.clone()),
             "--healthy" => options.is_healthy = true,
             "--story" => options.story = true,
             "--log" => options.log = true,

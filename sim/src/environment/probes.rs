@@ -5,7 +5,7 @@ use std::fmt::Write as _;
 use std::rc::Rc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use evenkeel_core::probes::Probe;
+use evenkeel_core::probes::{Probe, set_listener};
 
 use super::fault::NodeIndex;
 use crate::simulation::signal::Signal;
@@ -44,6 +44,14 @@ pub(crate) fn on_reached(probe: Probe) {
         waiter.node.set(node);
         waiter.is_reached.set();
     }
+}
+
+/// Runs code of the product for a checker. The probes that it reaches do not count.
+pub(crate) fn uncounted<T>(run: impl FnOnce() -> T) -> T {
+    set_listener(None);
+    let result = run();
+    set_listener(Some(on_reached));
+    result
 }
 
 /// Returns the line `probes: NAME=COUNT ..`, which `cargo sim` sums over its runs.

@@ -256,7 +256,8 @@ impl Repro {
         for (name, value) in in_seconds(head).as_object().into_iter().flatten() {
             let _ = writeln!(text, " {}: {value},", json!(name));
         }
-        let _ = writeln!(text, " \"plan\": {},", in_seconds(plan));
+        let plan = in_seconds(plan).to_string().replace(",\"trigger ", ",\n  \"trigger ");
+        let _ = writeln!(text, " \"plan\": {plan},");
         let _ = writeln!(text, " \"faults\": {},", lines(faults));
         let line = |record| serde_json::to_string(record).expect("a request is plain data");
         let requests = self.requests.as_ref().map(|requests| lines(requests.iter().map(line)));

@@ -279,7 +279,7 @@ fn draw_node_count(
         (Scenario::Swarm | Scenario::Quiet, 0) => 1,
         (Scenario::Swarm, 1 | 2) => 5,
         (Scenario::Swarm, 3 | 4) => 4,
-        (Scenario::Swarm, _) if random.child(SIZE).below(16) == 0 => {
+        (Scenario::Swarm, _) if random.child(SIZE).below(8) == 0 => {
             *random.child(SIZE).child("which").pick(&[2, 6, 7])
         }
         _ => 3,

@@ -24,7 +24,7 @@ use crate::simulation::{Host, World};
 const ACCOUNT_COUNT: u64 = 8;
 const VERSION: i64 = 100_000_000;
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(20);
-const VERBS: &str = "multi multi multi watch guard script script spread skew bump get get audit mget mget pair pair rare";
+const VERBS: &str = "multi multi multi watch guard script script spread skew bump get get audit mget mget pair pair attach rare";
 
 /// The state that the clients share.
 #[derive(Debug, Default)]
@@ -116,6 +116,12 @@ impl NamedClient for Client {
             "get" if self.index != 0 => step.run(&format!("GET {a}"), &[from], &[]).await?,
             "audit" => {
                 step.run(&format!("MULTI\nGET {}\nEXEC", names().join("\nGET ")), &all, &[]).await?
+            }
+            // Its chunks are written ahead of the intent, and those of the old value are swept.
+            "attach" if world.plan.knobs.log_size_max == 0 && operand < 500 => {
+                let lines =
+                    format!("MULTI\nSET {a}:note 1\nDEL {b}:page\nSETRANGE {b}:page 33000 x\nEXEC");
+                step.ask(&lines, &[]).await?;
             }
             "pair" => step.use_pair(operand).await?,
             "rare" if operand < 500 => step.back_up().await?,

@@ -66,12 +66,12 @@ pub(crate) struct Client {
     hit_count: u64,
 }
 
-/// Starts the clients, and two that only listen. Those keep their nodes subscribed
+/// Starts the clients, and a few that only listen. Those keep their nodes subscribed
 /// through any partition, whereas the others leave when a read fails.
 pub(crate) fn start_all(simulation: &World) {
     named::start::<Client>(simulation);
-    let nodes = (0..simulation.hosts.len()).step_by(2);
-    for node in nodes.filter(|_| named::is_enabled(simulation, Client::WORKLOAD)).take(2) {
+    let nodes = 1..simulation.hosts.len();
+    for node in nodes.filter(|_| named::is_enabled(simulation, Client::WORKLOAD)).take(4) {
         let address = IpAddr::from([10, 2, 1, node as u8 + 1]);
         simulated::create_node(&format!("listener-{node}"), address, move || listen(node));
     }

@@ -50,6 +50,7 @@ options:
                    replica (Paxos, and every node serves reads) or cache (the disk tier of `cache`)
   --faults A,B     inject only these fault classes: crash, network, clock, disk, operator, series
   --planted BUG    enable this planted bug
+  --without-rules  continue past a broken internal rule, to see what clients suffer
   --shrink         bugs: also shrink each failure
   --older BINARY   --real: start the nodes with this binary and upgrade each when it restarts
   --hours H        soak: time limit (default: 8)
@@ -84,6 +85,7 @@ struct Options {
     planted: Option<String>,
     mode: Option<String>,
     faults: Option<String>,
+    without_rules: bool,
     jobs: usize,
     keep_going: bool,
     is_tuned: bool,
@@ -303,6 +305,7 @@ impl Options {
             planted: self.planted.clone(),
             mode: self.mode.clone(),
             faults: self.faults.clone(),
+            without_rules: self.without_rules,
         }
     }
 }
@@ -322,6 +325,7 @@ fn parse(arguments: Vec<String>) -> Result<Options, String> {
         planted: None,
         mode: None,
         faults: None,
+        without_rules: false,
         jobs: std::thread::available_parallelism().map_or(1, usize::from),
         keep_going: false,
         is_tuned: false,
@@ -344,6 +348,7 @@ fn parse(arguments: Vec<String>) -> Result<Options, String> {
             "--planted" => options.planted = Some(value()?),
             "--mode" => options.mode = Some(value()?),
             "--faults" => options.faults = Some(value()?),
+            "--without-rules" => options.without_rules = true,
             "--keep-going" => options.keep_going = true,
             "--hours" => options.hours = at_least_one("--hours", &value()?)?,
             "--out" => options.out = Some(value()?),

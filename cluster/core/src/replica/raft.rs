@@ -135,7 +135,9 @@ impl Replica {
             self.matched = mark.slot;
         }
         self.log.install(mark);
-        self.log.set_raft_base(term);
+        if !PlantedBug::SnapshotTermIgnored.is_planted() {
+            self.log.set_raft_base(term);
+        }
         self.on_fence(now, term, effects);
         if !matches!(self.state, State::Follower { .. }) {
             self.become_follower(now, None, effects); // Its votes were for another log.

@@ -27,7 +27,8 @@ pub enum BuggifyPoint {
     FewSessions = 1 << 6,
     /// `snapshot`, `state_machine`, `maintenance`: batched work proceeds one key at a time. This
     /// covers taking and installing snapshots, `FLUSHDB`, scans within a hash slot and base pages.
-    /// A checkpoint also writes all of a group's pages ahead of the group's state.
+    /// A checkpoint also writes all of a group's pages ahead of the group's state. Refills,
+    /// sweeps, hints and listings also take small steps, and the sweeper never rests.
     KeyByKey = 1 << 7,
     /// `maintenance`: a checkpoint waits 200 ms for pending work instead of 10 s. Not waiting
     /// at all would be a bug, because large snapshots would restart forever.
@@ -92,6 +93,12 @@ pub fn was_triggered(point: BuggifyPoint) -> bool {
 /// Returns whether to take the rare path, which is always the case if the point is enabled.
 pub(crate) fn buggify(point: BuggifyPoint) -> bool {
     trigger(point, || true)
+}
+
+/// Returns the most items that one step of some background work takes. With `KeyByKey` that is a few,
+/// so that small data also needs several steps.
+pub(crate) fn batch_limit(usual: usize) -> usize {
+    if buggify(BuggifyPoint::KeyByKey) { 3 } else { usual }
 }
 
 /// Like `buggify`, but true for only one call in 16 on average.

@@ -14,6 +14,7 @@ use evenkeel_wire::peer::multi_master::{Merge, Operation};
 
 use super::layout::Layout;
 use super::{MultiMaster, join_all};
+use crate::diagnostics::buggify::batch_limit;
 
 /// The memory budget of all hints of a node, in bytes.
 const BYTES_MAX: u64 = 16 * 1024 * 1024;
@@ -39,7 +40,7 @@ impl Hints {
 
     fn take(&mut self, node: ReplicaId) -> Vec<Hint> {
         let queue = self.queues.entry(node).or_default();
-        let hints: Vec<Hint> = queue.drain(..queue.len().min(WINDOW)).collect();
+        let hints: Vec<Hint> = queue.drain(..queue.len().min(batch_limit(WINDOW))).collect();
         self.bytes -= hints.iter().map(|(_, merge)| size(merge)).sum::<u64>();
         hints
     }

@@ -19,6 +19,7 @@ use super::{MultiMaster, Result, dropped, join_all, malformed};
 use crate::api::RepairReport;
 use crate::command::Task;
 use crate::context::{PLACEMENT_GROUP, now};
+use crate::diagnostics::buggify::batch_limit;
 
 /// The pause between two rounds over all shards, in heartbeat intervals.
 const ROUND_HEARTBEATS: u32 = 40;
@@ -198,7 +199,7 @@ impl MultiMaster {
         let mut start = all.start;
         while start < all.end && self.is_current(layout) {
             let keys;
-            (keys, start) = replica.keys(start..all.end, WINDOW);
+            (keys, start) = replica.keys(start..all.end, batch_limit(WINDOW));
             let remove = |key: Bytes| {
                 let (this, replica, layout) = (Rc::clone(self), Rc::clone(replica), layout.clone());
                 async move {

@@ -18,7 +18,8 @@ use super::{
     encode_set, encode_vector, is_deleted, malformed,
 };
 use crate::command::WriteClass;
-use crate::protocol_events::VersionEvent;
+use crate::diagnostics::buggify::batch_limit;
+use crate::protocol_events::{VersionEvent, has_listener};
 
 /// Maximum number of keys in one listing.
 pub(super) const LISTED_COUNT_MAX: u32 = 512;
@@ -117,6 +118,9 @@ impl MultiMaster {
         }
         replica.emit(&key, VersionEvent::Written { dot, replaced: &replaced });
         locked.store(versions, WriteClass::Put).await?;
+        if has_listener() {
+            replica.emit(&key, VersionEvent::Stored { dot, floor: &shard.floor() });
+        }
         if replica.dead_from_ms(&locked.versions) == Some(0)
             && PlantedBug::TombstonePurgedEarly.is_planted()
         {
@@ -182,7 +186,8 @@ async fn list(replica: &Replica, shard: &Shard, layout: &Layout, list: List) -> 
     let range = list.start.max(all.start)..list.end.min(all.end);
     // The floor must not be later than the list of keys.
     let floor = shard.floor();
-    let (keys, end) = replica.keys(range, list.count.clamp(1, LISTED_COUNT_MAX) as usize);
+    let (keys, end) =
+        replica.keys(range, batch_limit(LISTED_COUNT_MAX as usize).min(list.count.max(1) as usize));
     let mut sets = Vec::new();
     for (index, key) in keys.iter().enumerate() {
         let versions = replica.lock(key).await?.versions;

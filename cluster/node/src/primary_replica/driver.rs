@@ -38,8 +38,13 @@ impl PrimaryReplica {
                 if self.map_epoch.get() < ack.map_epoch {
                     self.placement.compare_maps(from, name, ack.map_epoch);
                 }
-                self.step(Input::Ack(from, messages::decode_ack(ack)));
+                let ack = messages::decode_ack(ack);
+                let is_new = has_listener() && self.core.borrow().acknowledged(from) < ack.round;
+                self.step(Input::Ack(from, ack));
                 let round = self.core.borrow().acknowledged(from);
+                if is_new && ack.round == round {
+                    ProtocolEvent::AckCounted(ack.map_epoch, self.map_epoch.get()).emit();
+                }
                 self.outbox.borrow_mut().acknowledge(from, round);
                 if !self.refills.borrow().is_empty() {
                     self.wake();

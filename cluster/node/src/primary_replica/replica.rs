@@ -10,6 +10,7 @@ use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::primary_replica::{Input, Process};
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_engine::store::{Rank, Value};
@@ -18,6 +19,7 @@ use evenkeel_wire::peer::primary_replica::{self as wire, Entries, Entry};
 use super::hot_keys::TOUCH_COUNT;
 use super::keyspace::Keyspace;
 use super::{PrimaryReplica, messages};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 
 /// A refill pauses while a replica has not acknowledged this many bytes. Writes and heartbeats then
 /// wait behind no more than this.
@@ -93,6 +95,7 @@ impl PrimaryReplica {
         }
         let (slots, sends_touches) = (keyspace.slots_of(id.shard), self.is_upgraded());
         let (first_slot, mut first_rank) = next.unwrap_or((slots.start, Rank::default()));
+        let mut is_step_over = false;
         for slot in first_slot..slots.end {
             let first_rank = std::mem::take(&mut first_rank);
             if store.len_in(slot) == 0 || keyspace.is_discarded(slot) {
@@ -100,10 +103,11 @@ impl PrimaryReplica {
             }
             let mut last_rank = None;
             for (rank, key, found) in store.keys_from(slot, first_rank) {
-                if outbox.is_full() && last_rank != Some(rank) {
+                if (outbox.is_full() || is_step_over) && last_rank != Some(rank) {
+                    Probe::RefillPaused.reach();
                     return Some((slot, rank));
                 }
-                last_rank = Some(rank);
+                (last_rank, is_step_over) = (Some(rank), buggify(BuggifyPoint::KeyByKey));
                 if let Value::Memory(value) = found.value {
                     let entry = Entry::put(
                         key,

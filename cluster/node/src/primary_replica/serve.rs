@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::primary_replica::Process;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
@@ -65,7 +66,10 @@ impl PrimaryReplica {
         let latest = latest.entry(from.node).or_default();
         for request in requests {
             let id = request.id;
-            if latest.0 == run_id && id <= latest.1 {
+            if latest.0 == run_id
+                && id <= latest.1
+                && !PlantedBug::ForwardedRequestRepeated.is_planted()
+            {
                 Probe::RequestDuplicated.reach();
                 continue;
             }

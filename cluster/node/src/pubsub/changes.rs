@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
 use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_wire::peer::pubsub::Change;
 
@@ -91,7 +92,9 @@ impl ChangeFeed {
             return;
         }
         Probe::RemovalReported.reach();
-        self.report(keyspace, &[Change::new(key, event)]);
+        if !PlantedBug::RemovalNotReported.is_planted() {
+            self.report(keyspace, &[Change::new(key, event)]);
+        }
     }
 
     /// Invalidates the keyspaces that were dropped, or whose new primaries may lack keys.

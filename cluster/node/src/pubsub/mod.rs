@@ -24,6 +24,7 @@ use self::stream::{PING_INTERVAL_US, SILENCE_US_MAX, Stream};
 use self::table::{NAME_OVERHEAD, Table};
 use crate::config::ClusterMode;
 use crate::context::{NodeContext, now};
+use crate::diagnostics::buggify::batch_limit;
 use crate::diagnostics::counters::count;
 use crate::placement::Placement;
 use crate::protocol_events::ProtocolEvent;
@@ -306,7 +307,7 @@ impl Broker {
 
     fn send_changes(&self, keyspace: u8, changes: &[Change]) {
         let mut frame = Frame::default();
-        for chunk in changes.chunks(FRAME_CHANGE_COUNT_MAX) {
+        for chunk in changes.chunks(batch_limit(FRAME_CHANGE_COUNT_MAX)) {
             (frame.keyspace, frame.changes) = (keyspace.into(), chunk.to_vec());
             for (to, stream) in &mut *self.streams.borrow_mut() {
                 if stream.table().wants_changes() {

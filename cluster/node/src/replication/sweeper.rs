@@ -27,6 +27,7 @@ use super::{Group, Groups, Leader, ValueFetcher};
 use crate::command::collection::id_of;
 use crate::command::hidden_keys::{chunks_of, decode_owner, owners_in};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::encoding::entry::{Conditions, LeaderTerm, RequestId, WriteContext};
 use crate::encoding::reply;
 use crate::state_machine::{Fetched, Missing, value_of};
@@ -98,7 +99,8 @@ impl Sweeper {
                 all.insert(number, progress);
                 runtime::yield_now().await;
             }
-            runtime::next_tick(if all.is_empty() { IDLE_PAUSE } else { BUSY_PAUSE }).await;
+            let is_idle = all.is_empty() && !buggify(BuggifyPoint::KeyByKey);
+            runtime::next_tick(if is_idle { IDLE_PAUSE } else { BUSY_PAUSE }).await;
         }
     }
 
@@ -219,8 +221,8 @@ fn deletes(group: &Group, store: &Store, orphans: &[Owner<'_>]) -> Bytes {
         conditions: Conditions::Borrowed(&[]),
     };
     let mut batch = BatchBuilder::new(&context.encode());
-    let mut delete =
-        |key: &[u8]| (batch.size() < KEYS_SIZE_MAX).then(|| batch.delete(key)).is_some();
+    let size_max = if buggify(BuggifyPoint::KeyByKey) { batch.size() + 256 } else { KEYS_SIZE_MAX };
+    let mut delete = |key: &[u8]| (batch.size() < size_max).then(|| batch.delete(key)).is_some();
     for (owner, root, id) in orphans {
         let prefix = chunks_of(root, *id);
         walk(store, &prefix, |key| key.starts_with(&prefix) && delete(key));

@@ -227,6 +227,12 @@ impl StateMachine {
         self.digest = digest(digest(state, &[outcome_code]), payload);
     }
 
+    /// Returns whether decoding restores all of this state, including what is derived from it.
+    pub(crate) fn survives_checkpoint(&self) -> bool {
+        let restored = StateMachine::decode(&mut Reader::new(&self.encode()));
+        restored.is_some_and(|it| StateMachine { lost_upto: self.lost_upto, ..it } == *self)
+    }
+
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut target = Vec::new();
         target.extend_from_slice(&self.applied.0.to_le_bytes());

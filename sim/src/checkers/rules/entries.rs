@@ -60,6 +60,11 @@ impl Entries {
             *group.digests.or_insert(index, entry.digest) == entry.digest,
             "has other intents, decisions or bounds after index {index} than another replica"
         );
+        require!(
+            "state-survives-checkpoint",
+            entry.survives_checkpoint,
+            "would restore another state than it has after index {index}"
+        );
         let keyspace = self.keyspaces.entry(entry.group >> 16).or_default();
         keyspace.has_gap |= last + 1 < index && entry.group != 0;
         if index <= last || keyspace.has_gap {

@@ -136,6 +136,16 @@ pub(super) fn check_succession(
     Ok(())
 }
 
+/// A replica skips the entries of a primary that its map has replaced, and still acknowledges them.
+pub(super) fn check_ack(theirs: u64, own: u64) -> Checked {
+    require!(
+        "ack-from-known-map",
+        theirs <= own,
+        "counts an acknowledgement from the map of epoch {theirs}, but has only epoch {own}"
+    );
+    Ok(())
+}
+
 pub(super) fn check_discard(map: &PlacementMap, id: ShardId, node: NodeIndex) -> Checked {
     let Some(primary) = map.catalog().shard(id).and_then(|it| it.primary.as_ref()) else {
         return Ok(());

@@ -11,7 +11,7 @@ use crate::environment::fault::NodeIndex;
 use crate::reports::text::seconds;
 
 /// Time is counted in the node's own checks, five a second, because it may be paused.
-const CHECK_COUNT_MAX: u64 = 12;
+const CHECK_COUNT_MAX: u64 = 10;
 
 /// The nodes that have subscribers.
 #[derive(Default)]

@@ -8,12 +8,14 @@ use evenkeel_core::placement::catalog::{Mode, ShardId};
 use evenkeel_core::placement::rebalance::MemberState::{
     self, Down, Full, Impaired, Lost, Ready, Stalled,
 };
-use evenkeel_core::placement::rebalance::{Observed, Step};
-use evenkeel_runtime::simulated::clocks;
+use evenkeel_core::placement::rebalance::{Observed, Scheduler, Step};
+use evenkeel_runtime::simulated::{self, clocks};
 
-use super::{Checked, group_of};
+use super::{Checked, InvariantViolation, group_of};
 use crate::checkers::invariants::names::ShardName;
 use crate::environment::fault::NodeIndex;
+use crate::environment::probes;
+use crate::random::Random;
 use crate::reports::events::KeyEvent;
 use crate::simulation::World;
 
@@ -48,31 +50,17 @@ impl Rebalancer {
     ) -> Checked {
         let (leader, view) = (self.0.entry(node).or_default(), View { map, observed });
         if leader.states != observed.members {
-            let states = observed
-                .members
-                .iter()
-                .map(|(member, state)| format!("{member:?} is {}", name(*state)));
             world.note_step(KeyEvent::new(
                 0,
-                format!("the rebalancer sees: {}", Vec::from_iter(states).join(", ")),
+                format!("the rebalancer sees: {}", states(observed)),
                 [],
             ));
         }
         let delay_us = map.catalog().rebalancing().delay_ms * 1_000;
         leader.advance(clocks::reading(world.id(node)).monotonic_us, observed, delay_us)?;
-        let (up, mut down): (Vec<ReplicaId>, Vec<_>) =
-            observed.members.keys().partition(|it| view.is_up(**it));
-        down.retain(|member| map.has_replicas(*member));
-        let change_count = step.moves.len() + step.leaders.len() + step.primaries.len();
-        if 1 < down.len() && up.len() + down.len() < 3 * down.len() {
-            require!(
-                "no-move-in-large-outage",
-                change_count == 0,
-                "plans changes while {down:?} are down"
-            );
+        if view.is_large_outage() {
             (leader.outages_us, leader.now_us) = (BTreeMap::new(), u64::MAX);
         }
-        let mut repair_count = 0;
         for (id, new) in &step.moves {
             let text = format!(
                 "the rebalancer plans {:?} for shard {}",
@@ -80,24 +68,36 @@ impl Rebalancer {
                 ShardName(group_of(*id))
             );
             world.note_write(|| KeyEvent::new(0, text, []));
-            repair_count += usize::from(view.check_move(*id, new)?);
         }
-        let is_stable = delay_us.min(STABLE_US_MAX) <= leader.stable_us
-            && down.iter().all(|it| view.state(*it) == Lost);
-        require!(
-            "balance-only-when-stable",
-            is_stable || repair_count == change_count,
-            "balances although a member is down or has just changed its state"
-        );
-        let moving = step.moves.len() + if repair_count == 0 { view.advancing_count() } else { 0 };
-        let limit = map.catalog().rebalancing().moves_max as usize;
-        require!(
-            "moves-within-limit",
-            step.moves.is_empty() || moving <= limit,
-            "has {moving} shards moving, but the limit is {limit}"
-        );
-        step.leaders.iter().try_for_each(|(id, to)| view.check_transfer(*id, *to))
+        view.check_step(step, delay_us.min(STABLE_US_MAX) <= leader.stable_us)?;
+        check_other_states(world, map, observed)
     }
+}
+
+/// A run has few outages, so the scheduler also plans for its map with random states of the members.
+fn check_other_states(world: &World, map: &PlacementMap, observed: &Observed) -> Checked {
+    let mut random = Random::new(world.plan.seed ^ simulated::now_ns(), "member states");
+    if map.nodes().len() < 4 || random.coin() {
+        return Ok(());
+    }
+    let mut observed = observed.clone();
+    for _ in 0..random.between(1, 3) {
+        let state = *random.pick(&[Lost, Lost, Lost, Down, Full, Impaired, Stalled]);
+        observed.members.insert(random.pick(map.nodes()).replica, state);
+    }
+    let step = probes::uncounted(|| Scheduler::default().step(map, &observed));
+    View { map, observed: &observed }.check_step(&step, observed.is_stable).map_err(|it| {
+        InvariantViolation {
+            claim: format!("{}, given that {}", it.claim, states(&observed)),
+            ..it
+        }
+    })
+}
+
+fn states(observed: &Observed) -> String {
+    let states =
+        observed.members.iter().map(|(member, state)| format!("{member:?} is {}", name(*state)));
+    Vec::from_iter(states).join(", ")
 }
 
 pub(super) fn check_not_paused(map: &PlacementMap) -> Checked {
@@ -141,12 +141,48 @@ impl Leader {
 }
 
 impl View<'_> {
+    fn check_step(&self, step: &Step, is_stable: bool) -> Checked {
+        let change_count = step.moves.len() + step.leaders.len() + step.primaries.len();
+        require!(
+            "no-move-in-large-outage",
+            change_count == 0 || !self.is_large_outage(),
+            "plans changes while {:?} are down",
+            self.down()
+        );
+        let mut repair_count = 0;
+        for (id, new) in &step.moves {
+            repair_count += usize::from(self.check_move(*id, new)?);
+        }
+        let is_stable = is_stable && self.down().iter().all(|it| self.state(*it) == Lost);
+        require!(
+            "balance-only-when-stable",
+            is_stable || repair_count == change_count,
+            "balances although a member is down or has just changed its state"
+        );
+        let moving = step.moves.len() + if repair_count == 0 { self.advancing_count() } else { 0 };
+        let limit = self.map.catalog().rebalancing().moves_max as usize;
+        require!(
+            "moves-within-limit",
+            step.moves.is_empty() || moving <= limit,
+            "has {moving} shards moving, but the limit is {limit}"
+        );
+        step.leaders.iter().try_for_each(|(id, to)| self.check_transfer(*id, *to))
+    }
+
+    /// Returns the members that have replicas and do not run.
+    fn down(&self) -> Vec<ReplicaId> {
+        let members = self.observed.members.keys().copied();
+        members.filter(|it| !self.is_up(*it) && self.map.has_replicas(*it)).collect()
+    }
+
+    fn is_large_outage(&self) -> bool {
+        let (up, down) =
+            (self.observed.members.values().filter(|it| is_up(**it)).count(), self.down().len());
+        1 < down && up + down < 3 * down
+    }
+
     /// Returns whether the move is a repair.
-    fn check_move(
-        &self,
-        id: ShardId,
-        new: &Configuration,
-    ) -> Result<bool, super::InvariantViolation> {
+    fn check_move(&self, id: ShardId, new: &Configuration) -> Result<bool, InvariantViolation> {
         let (shard, (old, holders)) = (ShardName(group_of(id)), self.replicas_and_holders(id));
         let removed = Vec::from_iter(
             old.voters.iter().filter(|it| !new.contains(**it)).map(|it| self.state(*it)),

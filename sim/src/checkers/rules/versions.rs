@@ -67,6 +67,14 @@ impl Versions {
                 );
                 history.replaced.join(replaced);
             }
+            VersionEvent::Stored { dot, floor } => {
+                require!(
+                    "floor-has-only-stored",
+                    !floor.contains(dot),
+                    "had the version {} of {name} in its floor before it was stored",
+                    text(dot)
+                );
+            }
             VersionEvent::Merged { old, new } if dots(old).ne(dots(new)) => {
                 note("merges to the versions", &mut dots(new));
                 for dot in dots(old).filter(|old| !dots(new).any(|new| new == *old)) {

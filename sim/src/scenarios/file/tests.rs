@@ -141,3 +141,22 @@ fn every_scenario_file_loads_and_has_a_description() {
         assert!(file.about().ends_with('.') && file.about().len() <= 100, "{name}");
     }
 }
+
+#[test]
+fn a_fault_can_wait_for_a_probe() {
+    let entry =
+        |keys| format!("\n  - {{ at: 1s, {keys} fault: {{ pause-leader: {{ lasts: 1s }} }} }}");
+    let waiting = entry("on: split/keys-frozen, delay: 2ms,");
+    let plan = file(&format!("faults:{waiting}")).unwrap().plan(1).unwrap();
+    assert_eq!(
+        plan.describe(&plan.faults[0].fault),
+        "2ms after a node reaches split/keys-frozen: pause that node for 1s"
+    );
+    for (entries, error) in [
+        (entry("on: split/other,"), "unknown probe `split/other`"),
+        (entry("delay: 2ms,"), "needs a probe"),
+        (waiting + &entry(""), "an equal fault"),
+    ] {
+        assert!(error_of(&format!("faults:{entries}")).contains(error), "{entries}");
+    }
+}

@@ -9,6 +9,8 @@ use crate::random::Random;
 use crate::reports::repro::DecisionRecord;
 
 const PREFIX: &str = "workload/";
+/// The entry that turns off the checks of `checkers::rules`.
+const WITHOUT_RULES: &str = "without-rules";
 /// Memory budget in bytes that holds the keys of `Commands`, including replaced ones.
 const COMMANDS_BYTES_MIN: u64 = 64 << 10;
 /// Memory budget in bytes that holds the keys of `ManyKeys`, including replaced ones.
@@ -199,9 +201,10 @@ impl NamedWorkload {
         NamedWorkload::ALL.into_iter().find(|workload| workload.clients().contains(&record.client))
     }
 
-    /// Returns whether this entry of `Knobs::buggify_points` stands for a workload.
+    /// Returns whether this entry of `Knobs::buggify_points` stands for a workload or a check.
     pub(crate) fn is_entry(entry: &str) -> bool {
-        NamedWorkload::ALL.iter().any(|workload| workload.entry() == entry)
+        entry == WITHOUT_RULES
+            || NamedWorkload::ALL.iter().any(|workload| workload.entry() == entry)
     }
 
     fn entry(self) -> String {
@@ -220,6 +223,17 @@ impl Knobs {
     pub fn with_workloads(mut self, workloads: &[NamedWorkload]) -> Knobs {
         workloads.iter().for_each(|workload| self.enable(workload.entry()));
         self
+    }
+
+    /// Lets a run continue past a broken internal rule, to the harm that clients see.
+    #[doc(hidden)]
+    pub fn ignore_rules(&mut self) {
+        self.enable(WITHOUT_RULES.to_owned());
+    }
+
+    #[cfg(madsim)]
+    pub(crate) fn ignores_rules(&self) -> bool {
+        self.buggify_points().iter().any(|entry| entry == WITHOUT_RULES)
     }
 
     pub(super) fn enable(&mut self, entry: String) {

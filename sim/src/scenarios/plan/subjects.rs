@@ -10,7 +10,7 @@ use evenkeel_core::probes::Probe;
 
 use super::families::{self, Family};
 use super::{NamedWorkload, Plan, Planned, Replication, Trigger};
-use crate::environment::fault::{Fault, KillMode, LinkFaults, PartitionKind};
+use crate::environment::fault::{Fault, KillMode, LinkFaults, NodeIndex, PartitionKind};
 use crate::random::Random;
 
 /// How many of its drawn faults a run keeps, and the probability of each trigger in parts per million.
@@ -61,7 +61,8 @@ impl Subject {
         let (timed_count, trigger_ppm) = *random.pick(&INTENSITIES);
         if timed_count != usize::MAX {
             random.shuffle(&mut plan.faults);
-            plan.faults.retain(|planned| Duration::from_millis(START_MS) <= planned.at);
+            plan.faults.retain(|it| Duration::from_millis(START_MS) <= it.at || is_rare(&it.fault));
+            plan.faults.sort_by_key(|planned| !is_rare(&planned.fault));
             plan.faults.truncate(timed_count);
         }
         plan.knobs = plan.knobs.with_workloads(&[NamedWorkload::Stalls]);
@@ -117,19 +118,20 @@ impl Subject {
             (knobs.history, knobs.retained) = (0, 16);
             knobs.enable("engine/short-replay".to_owned());
         }
+        if matches!(self, Subject::Transactions | Subject::Storage) && random.coin() {
+            knobs.enable("node/key-by-key".to_owned());
+        }
         *knobs = knobs.clone().with_workloads(workloads);
     }
 
     /// Adds the faults after which the subject's recovery begins.
     fn add_timed_faults(self, plan: &mut Plan, random: &mut Random) {
-        let weather = LinkFaults { duplicate_ppm: 200_000, ..plan.knobs.link };
-        let mut faults = vec![Fault::Network { weather, lasts: Duration::from_secs(1) }];
+        let link = LinkFaults { duplicate_ppm: 200_000, ..plan.knobs.link };
+        let mut faults = vec![Fault::Network { weather: link, lasts: Duration::from_secs(1) }];
         let mut nodes = Vec::from_iter(0..plan.node_count);
         random.shuffle(&mut nodes);
-        // One broken link leaves every quorum intact, so it can outlast all timeouts under full load.
-        if let ([one, other, _, ..], true) = (&nodes[..], random.coin()) {
-            let lasts = Duration::from_millis(random.between(3_000, 4_500));
-            faults.push(Fault::Partition { cut: PartitionKind::Pair(*one, *other), lasts });
+        if let [one, other, _, ..] = nodes[..] {
+            degrade_link(plan, (one, other), random);
         }
         match self {
             // A leader that cannot send keeps appending, so its log diverges.
@@ -155,6 +157,32 @@ impl Subject {
         for fault in faults {
             plan.faults.push(Planned { at: draw_time(plan, random), fault });
         }
+    }
+}
+
+/// Returns whether so few runs allow a fault that one which has drawn it should keep it.
+fn is_rare(fault: &Fault) -> bool {
+    matches!(fault, Fault::FlushLies { .. } | Fault::Readmit { .. } | Fault::NewAddresses { .. })
+}
+
+/// One bad link leaves every quorum intact, so it can outlast all timeouts under full load. It breaks, or
+/// slows down so gradually that its connection stays open.
+fn degrade_link(plan: &mut Plan, (from, to): (NodeIndex, NodeIndex), random: &mut Random) {
+    let (at, lasts) =
+        (draw_time(plan, random) * 2 / 3, Duration::from_millis(random.between(3_000, 4_500)));
+    let slowdown = |step: u32| Planned {
+        at: at + step * Duration::from_millis(200),
+        fault: Fault::SlowLink { from, to, latency: Duration::from_millis(450), lasts },
+    };
+    match random.below(3) {
+        0 => plan.faults.push(Planned {
+            at,
+            fault: Fault::Partition { cut: PartitionKind::Pair(from, to), lasts },
+        }),
+        draw if draw == 1 || plan.knobs.has_workload(NamedWorkload::Tracking) => {
+            plan.faults.extend((0..6).map(slowdown))
+        }
+        _ => (),
     }
 }
 

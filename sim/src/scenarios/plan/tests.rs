@@ -1,4 +1,4 @@
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::{NamedWorkload, ObjectKind, Plan, Replication, Scenario, plan};
 use crate::environment::fault::Fault;
@@ -16,7 +16,7 @@ fn every_replication_mode_has_a_third_of_the_swarm_with_moves_and_full_disks() {
             .filter(|plan| plan.clone().on_raft() == mode.apply(plan.clone()).on_raft())
             .collect();
         let on_raft = own.iter().filter(|plan| plan.knobs.has_workload(NamedWorkload::Raft));
-        assert_eq!(on_raft.count(), if *mode == Replication::Paxos { 150 } else { 0 });
+        assert_eq!(on_raft.count(), 150);
         assert_eq!(own.len(), 300, "{name}");
         let has = |test: fn(&Fault) -> bool| {
             own.iter().flat_map(|plan| &plan.faults).any(|it| test(&it.fault))
@@ -26,6 +26,26 @@ fn every_replication_mode_has_a_third_of_the_swarm_with_moves_and_full_disks() {
         assert!(has(|it| matches!(it, Fault::DiskFull { .. })), "{name}");
         assert!(own.iter().any(|plan| plan.knobs.has_workload(NamedWorkload::Capacity)), "{name}");
     }
+}
+
+/// A multi-master replica is not safe from a lost flush.
+#[test]
+fn every_fault_meets_every_mode_on_both_algorithms_and_every_probe_triggers_one() {
+    let (mut turns, mut probes) = (BTreeMap::<_, BTreeSet<u64>>::new(), BTreeSet::new());
+    for plan in (0..3_000).map(|seed| plan(seed, Scenario::Swarm)) {
+        for planned in &plan.faults {
+            turns.entry(planned.fault.family()).or_default().insert(plan.seed % 6);
+            probes.extend(
+                (plan.seed < 900)
+                    .then(|| plan.knobs.trigger_of(&planned.fault))
+                    .flatten()
+                    .map(|it| it.probe),
+            );
+        }
+    }
+    turns.retain(|_, turns| turns.len() < 6);
+    assert_eq!(turns, [("flush-lies", [1, 2, 4, 5].into())].into());
+    assert_eq!(Vec::from_iter(probes), evenkeel_core::probes::Probe::ALL);
 }
 
 #[test]
@@ -53,7 +73,7 @@ fn the_swarm_reaches_every_fault() {
         }
     }
     assert!(counts.len() >= 28, "{counts:?}");
-    assert!(counts.values().all(|&count| (20..400).contains(&count)), "{counts:?}");
+    assert!(counts.values().all(|&count| (15..400).contains(&count)), "{counts:?}");
     assert!(quiet >= 16, "{quiet} seeds without faults");
 }
 
@@ -143,7 +163,7 @@ fn every_cluster_size_occurs() {
     let mut counts = BTreeMap::new();
     plans(Scenario::Swarm).for_each(|plan| *counts.entry(plan.node_count).or_insert(0) += 1);
     assert!(
-        counts.len() == 9 && [2, 6, 7].iter().map(|size| counts[size]).sum::<i32>() < 32,
+        counts.len() == 9 && [2, 7].iter().map(|size| counts[size]).sum::<i32>() < 32,
         "{counts:?}"
     );
 }

@@ -68,7 +68,11 @@ impl Session {
 
     async fn logged(
         &mut self,
-        #[cfg_attr(not(madsim), expect(unused_variables))] commands: &[Command],
+        #[cfg_attr(
+            not(madsim),
+            expect(unused_variables, reason = "only a simulation records them")
+        )]
+        commands: &[Command],
         exchange: impl AsyncFnOnce(&mut Session) -> Result<Vec<Reply>, Outcome>,
     ) -> Result<Vec<Reply>, Outcome> {
         #[cfg(madsim)]

@@ -15,7 +15,6 @@ pub(super) struct Session {
     recorder: Recorder,
 }
 
-#[expect(clippy::large_enum_variant, reason = "a client has only one")]
 enum Connection {
     Resp(clients::Session),
     Typed(TypedConnection),

@@ -32,8 +32,11 @@ impl Row {
     fn verified(&self) -> Result<Row, String> {
         let Row { bug, scenario, checker: wanted, .. } = self;
         let finds = |seed: &String| {
-            let (_, text) = run(&[seed, "--scenario", scenario, "--planted", bug, "--brief"]);
-            checker(&text) == Some(wanted)
+            let case = [seed, "--scenario", scenario, "--planted", bug, "--brief"];
+            let mut runs = wanted.split(',').zip([&[][..], &["--without-rules"]]);
+            runs.all(|(wanted, flags)| {
+                checker(&run(&[&case[..], flags].concat()).1) == Some(wanted)
+            })
         };
         if finds(&self.seed) {
             return Ok(self.clone());

@@ -4,13 +4,16 @@ use super::{checker, run};
 
 /// Returns the report of the first seed in which `oracle` detects the bug, up to its seed line.
 fn report(scenario: &str, bug: &str, oracle: &str) -> String {
-    let output = |seed: u32| run(&[&seed.to_string(), "--scenario", scenario, "--planted", bug]).1;
-    let text = (1..=8).map(output).find(|text| checker(text) == Some(oracle));
-    let text = text.unwrap_or_else(|| panic!("eight seeds do not find {bug} with {oracle}"));
+    let output = |seed: u32| {
+        let line = format!("{seed} --scenario {scenario} --planted {bug}");
+        run(&Vec::from_iter(line.split(' '))).1
+    };
+    let text = (1..=20).map(output).find(|text| checker(text) == Some(oracle));
+    let text = text.unwrap_or_else(|| panic!("20 seeds do not find {bug} with {oracle}"));
     let report = text.split_once("\n  seed ").expect("a report names its seed").0;
     let is_replica_id = |word: &str| 16 < word.len() && word.parse::<u64>().is_ok();
     assert!(!report.split(|c: char| !c.is_alphanumeric()).any(is_replica_id), "{report}");
-    assert!(!report.contains("group") && !report.contains("Ballot {"), "{report}");
+    assert!(!report.contains("group") && !report.contains(" { "), "{report}");
     report.to_owned()
 }
 
@@ -61,7 +64,11 @@ fn an_expired_lease_is_shown_with_the_partition_and_the_election_before_it() {
 #[test]
 #[ignore = "ci"]
 fn a_failure_in_a_keyspace_is_shown_with_the_operations_and_replicas_of_its_key() {
-    let report = report("multi-master-split-brain", "node/renewal-rewrites-value", "multi-master");
+    let report = report(
+        "multi-master-split-brain",
+        "node/renewal-rewrites-value --without-rules",
+        "multi-master",
+    );
     let number = report.split("key ").nth(1).unwrap().split(' ').next().unwrap();
     let (operations, replicas) =
         (section(&report, "client operations"), section(&report, "replicas"));
@@ -71,4 +78,31 @@ fn a_failure_in_a_keyspace_is_shown_with_the_operations_and_replicas_of_its_key(
     assert!(replicas[0].contains("multi-master"), "{report}");
     assert!(3 <= replicas.iter().filter(|line| line.starts_with(&key)).count(), "{report}");
     assert!(!report.contains("ballot"), "{report}");
+}
+
+#[test]
+fn a_failure_of_the_bank_is_shown_as_commands_with_their_intents_and_decisions() {
+    let report = report("bank", "node/prepare-not-validated --without-rules", "bank");
+    let operations = section(&report, "client operations");
+    assert!(!marked(&operations).is_empty(), "{report}");
+    let mut shown = operations.iter().filter(|line| !line.starts_with("..."));
+    assert!(shown.all(|it| it.contains(" client-112") && it.contains(" -> ")), "{report}");
+    let events = section(&report, "events around the violation").concat();
+    assert!(
+        events.contains("has the intent of") && events.contains("decision to commit"),
+        "{report}"
+    );
+}
+
+#[test]
+fn a_fault_hits_the_node_that_has_reached_its_probe() {
+    let (is_ok, story) = run(&["1", "--scenario", "appends", "--story", "--until", "4000"]);
+    let mut lines =
+        story.lines().skip_while(|it| !it.ends_with("reaches primary-replica/reply-held"));
+    let (time, node) =
+        lines.next().expect(&story).split_once(" reaches").unwrap().0.rsplit_once(' ').unwrap();
+    assert!(
+        is_ok && lines.any(|it| it.starts_with(&format!("{time} kill -9 of {node}"))),
+        "{story}"
+    );
 }

@@ -140,6 +140,17 @@ fn auxiliary_workload_requests_shrink_too() {
     assert!(is_ok && small["plan"]["knobs"]["renewals"] == true, "{text}");
 }
 
+#[test]
+#[ignore = "ci"]
+fn shrunk_requests_of_a_named_workload_are_printed_as_commands() {
+    let (path, bug) = (scratch("bank.json"), "node/read-key-not-locked");
+    let (path, Row { scenario, seed, .. }) = (path.to_str().unwrap(), Row::finding(bug));
+    let (is_ok, text) = shrink(&[&seed, "--scenario", &scenario, "--planted", bug, "--out", path]);
+    assert!(is_ok && text.contains("; INCRBY named:account"), "{text}");
+    let (_, again) = sim(&["replay", path]);
+    assert!(again.contains("found read-key-is-locked; the same events"), "{again}");
+}
+
 /// Shrinking must not introduce a failure of its own. One case has a liveness guarantee that few
 /// requests cannot meet; the other needed thousands of requests to fill a log.
 #[test]

@@ -31,6 +31,7 @@ pub(crate) struct Run {
     /// `--mode` and `--faults` restrict the run.
     pub(crate) mode: Option<String>,
     pub(crate) faults: Option<String>,
+    pub(crate) without_rules: bool,
 }
 
 impl Run {
@@ -47,6 +48,7 @@ impl Run {
                 arguments.extend([name.to_owned(), value.clone()]);
             }
         }
+        arguments.extend(self.without_rules.then(|| "--without-rules".to_owned()));
         arguments
     }
 }

@@ -37,7 +37,14 @@ fn collect_profile(dir: &Path, profile: &Path) -> Result<(), Error> {
     for (scenario, count) in TRAINING_RUNS {
         for seed in SEED_FIRST..SEED_FIRST + count {
             let scenario = Some(scenario.to_owned());
-            instrumented.run(&Run { seed, scenario, planted: None, mode: None, faults: None })?;
+            instrumented.run(&Run {
+                without_rules: false,
+                seed,
+                scenario,
+                planted: None,
+                mode: None,
+                faults: None,
+            })?;
         }
     }
     let merged =

@@ -153,7 +153,11 @@ impl Draft<'_> {
         if RECORD_PAYLOAD_SIZE_MAX < size + FINISH_OVERHEAD {
             return self.refuse(write_too_large(size + FINISH_OVERHEAD));
         }
-        let slots: BTreeSet<u32> = part.keys().map(|key| slots::slot(key).into()).collect();
+        let locked = part.keys().filter(|key| {
+            !PlantedBug::ReadKeyNotLocked.is_planted()
+                || part.writes.iter().any(|it| it.key == **key)
+        });
+        let slots: BTreeSet<u32> = locked.map(|key| slots::slot(key).into()).collect();
         let intent = Intent {
             primary: part.primary,
             read_index: part.read_index,

@@ -49,6 +49,9 @@ const RECORDS_PER_PAGE: usize = 32;
 /// first ones from the CPU cache. One entry can have thousands of keys.
 const PREFETCH_KEY_COUNT_MAX: usize = 256;
 
+/// The simulator has the state encoded and decoded after one entry in this many.
+const ROUND_TRIP_INTERVAL: u64 = 31;
+
 impl Groups {
     /// Applies committed entries up to the first one that needs a spilled key, and wakes the
     /// requests that wait for them.
@@ -202,12 +205,16 @@ impl Groups {
         };
         let request = write.as_ref().map(|it| (it.request_id.session, it.request_id.sequence));
         let bounds = machine.bounds.as_ref().map(|it| it.encode()).unwrap_or_default();
+        // Each of the first entries is checked, so that a failure shrinks to a few requests.
+        let is_sampled =
+            index.0 < ROUND_TRIP_INTERVAL || index.0.is_multiple_of(ROUND_TRIP_INTERVAL);
         let entry = AppliedEntry {
             group: group.number,
             index,
             time_ms: machine.time_ms,
             bounds: group.bounds(&self.context),
             digest: digest(digest(0, &bounds), &machine.transactions.encode()),
+            survives_checkpoint: !is_sampled || machine.survives_checkpoint(),
             batch: write.is_some().then_some(batch),
             request: request.filter(|(session, _)| *session != 0),
             record: match write.and_then(|it| it.attachment) {
