@@ -39,6 +39,7 @@ mod context;
 mod diagnostics;
 mod encoding;
 pub mod error;
+mod evaluation;
 #[doc(hidden)]
 pub mod fuzzing;
 mod gossip;
@@ -59,7 +60,9 @@ mod server;
 mod snapshot;
 mod state_machine;
 mod storage;
+mod task;
 mod transport;
+mod types;
 
 pub use self::compat::root::*;
 pub use self::diagnostics::{buggify, bugs, observe};

@@ -12,7 +12,7 @@ use crate::programs::{output_of, program, python_program};
 use crate::standalone::Standalone;
 
 /// Relative to the package directory, where Cargo runs the tests.
-const SOURCES: &str = "../proto/gateway/console";
+const SOURCES: &str = "../cluster/gateway/console";
 
 /// Writes an admin key into the directory, and returns its path.
 fn write_admin_key(directory: &Path) -> String {

@@ -4,8 +4,6 @@
 //! Commands run synchronously, unless they need the optional disk tier (`disk_tier`), which keeps
 //! evicted values on SSD.
 
-use evenkeel_engine::ValueType;
-
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -13,6 +11,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::KeyspaceEntry;
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
+use evenkeel_engine::ValueType;
 use evenkeel_engine::flash::KeyHash;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_engine::store::{Found, Removal, RemovalListener, Store, StoreOptions, Tier, Value};
@@ -23,20 +22,21 @@ use evenkeel_wire::reply::Reply;
 
 use self::disk_tier::fetched::FetchedValues;
 use self::disk_tier::{DiskTier, access};
+pub(crate) use self::keyspaces::MemoryKeyspaces;
 use crate::api::{KEYSPACE_CACHE, KEYSPACE_NAMES, NodeStatus};
-use crate::command::{
-    self, Access, Done, Invocation, REPLY_SIZE_MAX, Seen, View, check_transaction_reply_size,
-    events,
-};
+use crate::command::{self, Access, Invocation, changes, check_transaction_reply_size};
 use crate::context::{NodeContext, eviction_of};
 use crate::diagnostics::observe::digest;
+use crate::evaluation::events::Event;
+use crate::evaluation::{
+    Done, REPLY_SIZE_MAX, Seen, View, hidden_keys, reply_too_large, value_size,
+};
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 use crate::pubsub::ChangeFeed;
 use crate::state_machine::{
     ABSENT, Fetched, is_expired, key_scan, no_ordered_index_error, read_range, touch_keys,
 };
-
-pub(crate) use self::keyspaces::MemoryKeyspaces;
+use crate::task::is_token_query;
 
 mod disk_tier;
 mod keyspaces;
@@ -276,7 +276,7 @@ impl LocalCache {
             && !self.feed.is_wanted()
             && self.default_ttl_ms.get() == 0
             && key.len() <= KEY_SIZE_MAX
-            && !command::hidden_keys::is_hidden(key)
+            && !hidden_keys::is_hidden(key)
             && value.len() <= VALUE_SIZE_MAX
             && self.store().fits(key.len(), value.len())
     }
@@ -393,7 +393,7 @@ impl LocalCache {
                 // fetched for them must not be promoted later.
                 let absent = reads.iter().filter(|(_, version)| *version == 0);
                 absent.for_each(|(key, _)| self.disk_tier.record_change(key));
-                let changes = self.feed.is_wanted().then(|| events::changes(command, &writes));
+                let changes = self.feed.is_wanted().then(|| changes::changes(command, &writes));
                 let changes = Vec::from_iter(changes.into_iter().flatten());
                 if let Err(refusal) = self.apply_writes(store, writes, || hashes(command).collect())
                 {
@@ -458,7 +458,7 @@ impl LocalCache {
         let reply_size = Cell::new(0);
         self.processed.set(0);
         let run = |owned: &OwnedCommand| match Invocation::parse(&owned.arguments()) {
-            Ok(_) if command::is_token_query(owned) => {
+            Ok(_) if is_token_query(owned) => {
                 Reply::Integer(self.watch_token(&owned.arguments[1]) as i64)
             }
             Ok(command) if command.is_on_collections() => {
@@ -481,15 +481,11 @@ impl LocalCache {
         if let Err(refusal) = command::check_processed(self.processed.get()) {
             return refusal;
         } else if REPLY_SIZE_MAX / if command.is_write() { 2 } else { 1 } < size.get() {
-            return command::reply_too_large();
+            return reply_too_large();
         }
         let reply = self.execute_in_memory(command, fetched);
-        size.update(|it| it + command::value_size(&reply));
-        if size.get() <= REPLY_SIZE_MAX || command.is_write() {
-            reply
-        } else {
-            command::reply_too_large()
-        }
+        size.update(|it| it + value_size(&reply));
+        if size.get() <= REPLY_SIZE_MAX || command.is_write() { reply } else { reply_too_large() }
     }
 
     fn check_reply_size(
@@ -580,10 +576,10 @@ fn removal_listener(
 ) -> RemovalListener {
     Box::new(move |key, removal| match removal {
         _ if !feed.is_wanted() => (),
-        Removal::Expired => feed.report_removal(keyspace, key, events::EXPIRED),
+        Removal::Expired => feed.report_removal(keyspace, key, Event::Expired),
         // The key still exists, but the disk tier will not report its end.
-        _ if disk_tier.has(key) => feed.report_removal(keyspace, key, events::SILENT),
-        _ => feed.report_removal(keyspace, key, events::EVICTED),
+        _ if disk_tier.has(key) => feed.report_removal(keyspace, key, Event::Silent),
+        _ => feed.report_removal(keyspace, key, Event::Evicted),
     })
 }
 

@@ -10,7 +10,7 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::{LocalCache, Origin, remove_if_expired};
-use crate::command::Update;
+use crate::evaluation::Update;
 
 impl LocalCache {
     /// Applies all writes, or none if they do not fit. `hashes` covers their keys.

@@ -22,11 +22,11 @@ use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{Decided, ShardState};
-use crate::command::Task;
 use crate::context::{NodeContext, PLACEMENT_GROUP, Shards};
 use crate::placement::{Placement, group_of_shard};
 use crate::replication::{Groups, ReadIndex};
 use crate::router::GroupClient;
+use crate::task::Task;
 use crate::transport::Peers;
 
 mod keyspaces;

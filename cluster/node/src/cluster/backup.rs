@@ -12,12 +12,12 @@ use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::SnapshotBegun;
-use crate::command::{Request, Task};
 use crate::context::{NodeContext, Shards};
 use crate::encoding::bounds::Bounds;
 use crate::placement::{Placement, group_of_shard};
 use crate::router::{GroupClient, LocalExecutor, Router};
 use crate::snapshot::{set_of, snapshot_gone};
+use crate::task::{Request, Task};
 use crate::transport::{ForwardResult, Forwarder};
 
 mod keyspace;

@@ -8,7 +8,6 @@
 //! **Invariant.** A node cannot become a member on its own request alone. Its name must be a
 //! pending member, or an earlier incarnation with that name must be in the map.
 
-use crate::error::FatalError;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -21,14 +20,15 @@ use evenkeel_core::placement::{MapCommand, PlacementMap};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::messages::{Join, JoinReply};
 
-use crate::command::Task;
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::conditions::{ConditionKind, Finding, quoted};
 use crate::diagnostics::recent::RecentEvents;
+use crate::error::FatalError;
 use crate::placement::{KnownMembers, Placement};
 use crate::replication::Groups;
 use crate::router::GroupClient;
+use crate::task::Task;
 use crate::transport::{AdvertisedAddresses, Peers, REFUSED_AS_KNOWN};
 
 mod reconcile;

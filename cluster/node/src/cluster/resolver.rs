@@ -14,14 +14,14 @@ use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
 
 use crate::api::TransactionStatus;
-use crate::command::WriteClass;
-use crate::command::step::{Action, Summary, decode_reply};
 use crate::context::NodeContext;
 use crate::diagnostics::counters::count;
 use crate::encoding::transaction::{Decision, Ids, TransactionId};
 use crate::protocol_events::ProtocolEvent;
 use crate::replication::{Groups, lock_timeout};
 use crate::router::GroupClient;
+use crate::task::WriteClass;
+use crate::task::step::{Action, Summary, decode_reply};
 
 /// Decisions are forgotten together, once one of them has this age.
 const DECISION_AGE_MS: u64 = 500;

@@ -25,14 +25,14 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 
 use crate::cluster::Admin;
-use crate::command::WriteClass;
-use crate::command::range_task::{RangeState, RangeTask};
 use crate::context::group_of;
 use crate::placement::Placement;
 use crate::protocol_events::stall_at;
 use crate::replication::Groups;
 use crate::router::GroupClient;
 use crate::storage::{Quota, Storage};
+use crate::task::WriteClass;
+use crate::task::range::{RangeState, RangeTask};
 
 /// The pause after a failed step, during which a chunk may be frozen.
 const STEP_PAUSE: Duration = Duration::from_millis(100);

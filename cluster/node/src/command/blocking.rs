@@ -8,10 +8,10 @@ use evenkeel_wire::command::{CommandError, OwnedCommand};
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::{FLAG_BLOCKING, FLAG_DENYOOM, FLAG_WRITE};
 
-use super::arguments::parse_score;
-use super::collection::Kind;
+use super::handlers::arguments::parse_score;
+use super::handlers::streams::{LAST_ID, PROBE, Read};
 use super::registry::{DataCommand, Registered};
-use super::streams::{LAST_ID, PROBE, Read};
+use crate::types::collection::Kind;
 
 /// A longer timeout, of about 50 days, counts as none.
 const TIMEOUT_MS_MAX: f64 = u32::MAX as f64;

@@ -13,9 +13,9 @@ use super::permissions::{self, KeyPermissions};
 use super::registry::{self, Registered};
 use super::scatter::{self, Split};
 use super::script::Script;
-use super::{
-    Access, Done, Evaluation, View, check_value_sizes, rejected, reply_size, string_size_max,
-};
+use super::{Access, check_value_sizes, reply_size};
+use crate::evaluation::{Done, Evaluation, View, rejected};
+use crate::types::string::string_size_max;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Invocation<'a> {

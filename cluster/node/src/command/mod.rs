@@ -12,71 +12,32 @@
 
 use std::borrow::Cow;
 
-use evenkeel_core::placement::slots::SLOT_COUNT;
-use evenkeel_engine::ValueType;
-use evenkeel_engine::batch::OPERATION_COUNT_MAX;
-use evenkeel_engine::limits::{KEY_SIZE_MAX, RECORD_PAYLOAD_SIZE_MAX, VALUE_SIZE_MAX};
-use evenkeel_engine::store;
+use evenkeel_engine::limits::{RECORD_PAYLOAD_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_wire::arguments::{List, Pairs};
 use evenkeel_wire::command::{Command, Expiry};
 use evenkeel_wire::error::{ErrorKind, RequestError};
-use evenkeel_wire::limits::{self, ARGUMENT_COUNT_MAX, FRAME_BODY_SIZE_MAX};
 use evenkeel_wire::reply::Reply;
 
 pub use self::blocking::BlockingPop;
 pub(crate) use self::blocking::Wanted;
-pub(crate) use self::collection::hidden_keys;
-pub(crate) use self::evaluation::{Done, Update};
-use self::evaluation::{EvalError, EvalResult, Evaluation, LiveKey, ValueLocation, rejected};
+pub use self::handlers::restore;
 pub(crate) use self::invocation::Invocation;
 pub use self::permissions::key_permissions;
 pub(crate) use self::reply_size::check_transaction_reply_size;
-pub(crate) use self::request::{
-    Request, Task, Unserved, VALUE_LOST_ERROR, WriteClass, is_capacity_error, is_token_query,
-};
-pub(crate) use self::string_value::{read_string, string_size_max};
+use crate::evaluation::{Done, Update};
+pub use crate::evaluation::{REPLY_SIZE_MAX, STRING_SIZE_MAX, Seen, View};
 
-mod arguments;
-mod bits;
 mod blocking;
-pub(crate) mod collection;
-mod collection_commands;
-mod evaluation;
-pub(crate) mod events;
-mod hashes;
+pub(crate) mod changes;
+mod handlers;
 mod invocation;
-mod keys;
-mod lists;
-mod number;
 mod permissions;
 pub mod publish;
-pub(crate) mod range_task;
 pub mod registry;
 mod reply_size;
-mod request;
-pub mod restore;
-mod sampling;
 pub mod scan;
 pub mod scatter;
 pub mod script;
-mod set_algebra;
-mod sets;
-mod sort;
-mod sorted_sets;
-pub(crate) mod step;
-mod streams;
-mod string_value;
-mod strings;
-
-/// Maximum size of a string in chunks, in bytes.
-pub const STRING_SIZE_MAX: usize = 8 * 1024 * 1024;
-
-/// Maximum size in bytes of a reply, or of one shard's part of a reply.
-pub const REPLY_SIZE_MAX: usize = 15 * 1024 * 1024;
-
-/// Maximum RESP overhead in bytes of one value in a reply: the type byte, the length and two line
-/// endings.
-pub(crate) const VALUE_FRAMING_SIZE: usize = 16;
 
 /// Maximum total size of the writes of one transaction, including overwritten ones. Evaluation
 /// blocks the node's only thread.
@@ -84,100 +45,6 @@ const PRODUCED_BYTES_MAX: usize = 64 * RECORD_PAYLOAD_SIZE_MAX;
 
 /// Like `PRODUCED_BYTES_MAX`, for what is read of collections.
 const PROCESSED_BYTES_MAX: usize = 96 * 1024 * 1024;
-
-const _: () = {
-    assert!(limits::KEY_SIZE_MAX <= KEY_SIZE_MAX, "the engine accepts every parsed key");
-    assert!(ARGUMENT_COUNT_MAX <= OPERATION_COUNT_MAX, "one command fits in a batch");
-    assert!(STRING_SIZE_MAX < REPLY_SIZE_MAX, "the largest value fits in a reply");
-    assert!(SLOT_COUNT == store::SLOT_COUNT, "the engine has a table for each hash slot");
-    assert!(SLOT_COUNT == limits::SLOT_COUNT, "every parsed hash slot exists");
-    assert!(REPLY_SIZE_MAX < FRAME_BODY_SIZE_MAX, "a forwarded reply fits in a peer frame");
-};
-
-/// Read-only view of the keys that a command is evaluated against.
-pub trait View {
-    /// Returns the state of `key`: the applied state, overlaid with the leader's pending proposals.
-    /// The result must not change during one evaluation. An expired key may be returned as
-    /// `Present`.
-    fn get(&self, key: &[u8]) -> Seen<'_>;
-
-    /// Like `get`, with the type of the value.
-    #[doc(hidden)]
-    fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
-        (self.get(key), ValueType::STRING)
-    }
-
-    /// Returns whether a collection may have chunks.
-    #[doc(hidden)]
-    fn stores_chunks(&self) -> bool {
-        false
-    }
-
-    /// Returns whether a string may get chunks, which an earlier release could not read.
-    #[doc(hidden)]
-    fn chunks_strings(&self) -> bool {
-        false
-    }
-
-    /// Returns how often values were fetched for this request, and their size in bytes.
-    #[doc(hidden)]
-    fn fetch_totals(&self) -> (u32, usize) {
-        (0, 0)
-    }
-
-    /// Returns the seed of a command's random choices. A view that lacks values must repeat its seeds in
-    /// the next evaluation, which would otherwise need other chunks.
-    #[doc(hidden)]
-    fn random_seed(&self) -> u64 {
-        evenkeel_runtime::random_u64()
-    }
-
-    /// Returns the maximum percentage by which a requested TTL is shortened.
-    fn ttl_jitter_percent(&self) -> u8 {
-        0
-    }
-
-    /// Returns the TTL of a key that is written without one, in milliseconds, or 0 for none.
-    fn default_ttl_ms(&self) -> u64 {
-        0
-    }
-}
-
-/// The state of a key in a `View`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Seen<'a> {
-    /// The key does not exist.
-    Absent,
-    /// The key exists and its value is in memory.
-    Present {
-        /// The key's version, which is reported in `reads`.
-        version: u64,
-        /// Expiry time in Unix milliseconds, or 0 for no expiry.
-        expires_at_ms: u64,
-        /// The value.
-        value: &'a [u8],
-    },
-    /// The key exists, but its value is only on disk.
-    PresentElsewhere {
-        /// The key's version, which is reported in `reads`.
-        version: u64,
-        /// Expiry time in Unix milliseconds, or 0 for no expiry.
-        expires_at_ms: u64,
-        /// Size of the value in bytes.
-        size: u32,
-    },
-}
-
-impl Seen<'_> {
-    /// Returns the size of the value in bytes, or 0 if the key is absent.
-    pub(crate) fn size(&self) -> usize {
-        match self {
-            Seen::Absent => 0,
-            Seen::Present { value, .. } => value.len(),
-            Seen::PresentElsewhere { size, .. } => *size as usize,
-        }
-    }
-}
 
 /// The result of evaluating a command.
 #[derive(Debug, Clone, PartialEq)]
@@ -359,27 +226,6 @@ pub(crate) fn unknown_keyspace_error(number: i64) -> RequestError {
     };
     ErrorKind::Rejected
         .error(format_args!("DB index is out of range: there is no keyspace {number}; {remedy}"))
-}
-
-/// Returns the approximate encoded size in bytes of one value in a reply.
-pub(crate) fn value_size(value: &Reply) -> usize {
-    VALUE_FRAMING_SIZE
-        + match value {
-            Reply::Bulk(value) | Reply::Verbatim { text: value, .. } => value.len(),
-            Reply::Simple(text) => text.len(),
-            Reply::Error(text) | Reply::BigNumber(text) => text.len(),
-            Reply::Array(items) | Reply::Set(items) => items.iter().map(value_size).sum(),
-            Reply::Map(pairs) => pairs.iter().map(|it| value_size(&it.0) + value_size(&it.1)).sum(),
-            _ => 0,
-        }
-}
-
-/// Returns the error for a reply that would exceed `REPLY_SIZE_MAX`.
-pub(crate) fn reply_too_large() -> Reply {
-    Reply::error(format!(
-        "ERR the reply would be more than {REPLY_SIZE_MAX} bytes: ask for fewer keys at \
-         once"
-    ))
 }
 
 /// Fails with the error for a transaction whose writes have exceeded `PRODUCED_BYTES_MAX`.

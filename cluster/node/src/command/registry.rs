@@ -12,25 +12,13 @@ use evenkeel_wire::limits::KEY_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::{FLAG_BLOCKING, Spec};
 
-use super::collection::Kind;
-use super::collection_commands::nest_pairs;
+use super::handlers::collections::nest_pairs;
+use super::handlers::{FAMILIES, streams};
 pub use super::permissions::KeyPermissions;
 use super::permissions::pair_with_keys;
-use super::{
-    EvalResult, Evaluation, REPLY_SIZE_MAX, Seen, View, bits, events, hashes, lists, rejected,
-    restore, sets, sort, sorted_sets, streams, value_size,
-};
-
-const FAMILIES: &[&[DataCommand]] = &[
-    bits::COMMANDS,
-    hashes::COMMANDS,
-    lists::COMMANDS,
-    sets::COMMANDS,
-    sorted_sets::COMMANDS,
-    streams::COMMANDS,
-    sort::COMMANDS,
-    restore::COMMANDS,
-];
+use crate::evaluation::events::Event;
+use crate::evaluation::{EvalResult, Evaluation, REPLY_SIZE_MAX, Seen, View, rejected, value_size};
+use crate::types::collection::Kind;
 
 /// More bytes than the name of any row has.
 const NAME_SIZE_MAX: usize = 32;
@@ -61,7 +49,7 @@ pub struct DataCommand {
     /// Returns the size to which the command may extend a value beyond the largest of its keys.
     extent: fn(List<'_>) -> usize,
     /// The notification for a key that the command puts; see `events`.
-    pub(super) event: &'static str,
+    pub(super) event: Event,
     /// The type of collection that the command is for.
     pub(crate) kind: Option<Kind>,
     /// Bounds the number of elements in the reply, if it has any.
@@ -113,7 +101,7 @@ impl DataCommand {
             version_min,
             runs_in_multi_master: false,
             extent,
-            event: events::SET,
+            event: Event::String("set"),
             kind: None,
             returned_count: None,
             has_pairs: false,
@@ -126,7 +114,7 @@ impl DataCommand {
         DataCommand { runs_in_multi_master: true, ..self }
     }
 
-    pub(super) const fn notifying(self, event: &'static str) -> DataCommand {
+    pub(super) const fn notifying(self, event: Event) -> DataCommand {
         DataCommand { event, ..self }
     }
 

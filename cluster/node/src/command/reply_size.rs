@@ -11,7 +11,8 @@ use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::{FLAG_FAST, FLAG_WRITE};
 
-use crate::command::{self, Invocation, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, reply_too_large};
+use crate::command::{self, Invocation};
+use crate::evaluation::{REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, reply_too_large};
 
 /// Number of values without chunks that always fit in a reply. Others are checked as they are read.
 const VALUE_COUNT_SAFE: usize = 14;

@@ -21,8 +21,8 @@ use evenkeel_engine::ValueType;
 use evenkeel_wire::glob;
 use evenkeel_wire::reply::Reply;
 
-use crate::command::collection::{Kind, type_name};
 use crate::diagnostics::observe::digest;
+use crate::types::collection::{Kind, type_name};
 
 const SLOT_BITS: u32 = SLOT_COUNT.ilog2();
 

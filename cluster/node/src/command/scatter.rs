@@ -12,7 +12,7 @@ use evenkeel_wire::command::{Command, OwnedCommand};
 use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::reply::Reply;
 
-use crate::command::{REPLY_SIZE_MAX, reply_too_large, value_size};
+use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
 
 /// How a command is routed to shards.
 #[derive(Debug, Clone, PartialEq)]

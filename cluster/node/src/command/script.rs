@@ -22,7 +22,7 @@ use prost::Message as _;
 pub(crate) use self::buffer::Effects;
 pub(crate) use self::host::evaluate;
 pub use self::rights::Rights;
-use super::View;
+use crate::evaluation::View;
 
 mod buffer;
 mod host;

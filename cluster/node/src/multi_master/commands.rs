@@ -22,7 +22,8 @@ use super::{
     join_all,
 };
 use crate::api::Execution;
-use crate::command::{self, Access, Invocation, REPLY_SIZE_MAX, Seen, View};
+use crate::command::{Access, Invocation};
+use crate::evaluation::{Done, REPLY_SIZE_MAX, Seen, Update, View};
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 
 /// Number of keys of one command that are read or written at one time.
@@ -167,7 +168,7 @@ impl MultiMaster {
             view.by_key = self.read_all(call, command, is_replaced, keeps_values).await?;
         }
         let now_ms = self.now_ms();
-        let Ok(command::Done { reply, writes, .. }) = command.evaluate(&view, now_ms) else {
+        let Ok(Done { reply, writes, .. }) = command.evaluate(&view, now_ms) else {
             unreachable!("the view has all values");
         };
         if command.access() == Access::Read {
@@ -178,7 +179,7 @@ impl MultiMaster {
             Some(Command::Expire { .. } | Command::Persist { .. } | Command::GetEx { .. })
         );
         let mut changes: BTreeMap<&[u8], (Option<Bytes>, u64)> = BTreeMap::new();
-        for &command::Update { ref key, ref value, expires_at_ms, .. } in &writes {
+        for &Update { ref key, ref value, expires_at_ms, .. } in &writes {
             match value {
                 Some(_) if changes_only_ttl && self.has_renewals() => {
                     let read = view.by_key.pop_first().expect("the command has one key");

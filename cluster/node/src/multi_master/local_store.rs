@@ -14,10 +14,10 @@ use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::reply::Reply;
 
 use super::{RESERVED_PREFIX, Result};
-use crate::command::{Task, VALUE_LOST_ERROR, WriteClass};
 use crate::context::{NodeContext, Shards};
 use crate::router::GroupClient;
 use crate::storage::Storage;
+use crate::task::{Task, VALUE_LOST_ERROR, WriteClass};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// A read error may be transient, so a value counts as lost only after this many attempts.

@@ -17,9 +17,9 @@ use super::purge::Purger;
 use super::replica::{Replica, positions};
 use super::{MultiMaster, Result, dropped, join_all, malformed};
 use crate::api::RepairReport;
-use crate::command::Task;
 use crate::context::{PLACEMENT_GROUP, now};
 use crate::diagnostics::buggify::batch_limit;
+use crate::task::Task;
 
 /// The pause between two rounds over all shards, in heartbeat intervals.
 const ROUND_HEARTBEATS: u32 = 40;

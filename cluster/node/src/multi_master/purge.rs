@@ -24,9 +24,9 @@ use super::anti_entropy::{Pass, hashes};
 use super::layout::Layout;
 use super::replica::Replica;
 use super::{MultiMaster, RENEWAL_DELAY_MS_MAX, Result, encode_set, join_all};
-use crate::command::WriteClass;
 use crate::context::now;
 use crate::protocol_events::VersionEvent;
+use crate::task::WriteClass;
 
 /// The margin covers two clocks that differ from the majority's time by the tolerated amount.
 const PURGE_DELAY_MS: u64 = RENEWAL_DELAY_MS_MAX + 1_000;

@@ -22,8 +22,8 @@ use super::local_store::LocalStore;
 use super::shard::Shard;
 use super::{Result, digest, stable_hash};
 use crate::api::KeyspaceStatus;
-use crate::command::{VALUE_LOST_ERROR, WriteClass};
 use crate::protocol_events::{ProtocolEvent, VersionEvent};
+use crate::task::{VALUE_LOST_ERROR, WriteClass};
 
 /// Hash slots share this many locks.
 const LOCK_COUNT: usize = 1024;

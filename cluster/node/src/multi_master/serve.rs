@@ -17,9 +17,9 @@ use super::{
     MultiMaster, Result, WRITTEN_BYTES_MAX, WRITTEN_COUNT_MAX, decode_set, decode_vector, digest,
     encode_set, encode_vector, is_deleted, malformed,
 };
-use crate::command::WriteClass;
 use crate::diagnostics::buggify::batch_limit;
 use crate::protocol_events::{VersionEvent, has_listener};
+use crate::task::WriteClass;
 
 /// Maximum number of keys in one listing.
 pub(super) const LISTED_COUNT_MAX: u32 = 512;

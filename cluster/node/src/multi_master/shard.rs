@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 use super::layout::Layout;
 use super::local_store::LocalStore;
 use super::{RESERVED_PREFIX, Result};
-use crate::command::{VALUE_LOST_ERROR, WriteClass};
+use crate::task::{VALUE_LOST_ERROR, WriteClass};
 
 /// Number of counters that one write of the state reserves.
 const RESERVED_COUNT: u64 = 1 << 16;

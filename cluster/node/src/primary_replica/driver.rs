@@ -11,10 +11,10 @@ use evenkeel_wire::peer::primary_replica::Message;
 
 use super::keyspace::Keyspace;
 use super::{PrimaryReplica, messages};
-use crate::command::Task;
 use crate::context::{PLACEMENT_GROUP, now};
 use crate::protocol_events::{ProtocolEvent, has_listener};
 use crate::replication::ReadIndex;
+use crate::task::Task;
 
 impl PrimaryReplica {
     /// Spawns the background tasks, which run until the log is closed.

@@ -10,8 +10,9 @@ use evenkeel_wire::reply::Reply;
 use super::PrimaryReplica;
 use super::dispatch::Call;
 use super::primary::unanswered;
+use crate::command::Invocation;
 use crate::command::scatter::{self, Plan};
-use crate::command::{Invocation, REPLY_SIZE_MAX, reply_too_large, value_size};
+use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
 use crate::pipeline::Caller;
 use crate::router::values_size;
 

@@ -24,10 +24,11 @@ use super::keyspace::Keyspace;
 use super::uncommitted::{Held, Recipient};
 use super::work::Work;
 use crate::cache::salt_token;
-use crate::command::{self, Invocation, script};
+use crate::command::{Invocation, script};
 use crate::context::now;
 use crate::pipeline::PipelineOrder;
 use crate::state_machine::{is_expired, key_scan};
+use crate::task::is_token_query;
 
 /// Writes wait while a replica has not acknowledged this many bytes.
 const BACKLOG_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -273,7 +274,7 @@ impl PrimaryReplica {
         let mut reply = cache.execute_transaction_now(commands, &watches);
         if let Reply::Array(replies) = &mut reply {
             for (owned, reply) in commands.iter().zip(replies) {
-                if let (true, Reply::Integer(token)) = (command::is_token_query(owned), reply) {
+                if let (true, Reply::Integer(token)) = (is_token_query(owned), reply) {
                     *token = salt_token(*token as u64, serving.epoch) as i64;
                 }
             }

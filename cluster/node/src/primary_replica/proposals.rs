@@ -14,9 +14,9 @@ use evenkeel_wire::peer::primary_replica::Message;
 use evenkeel_wire::reply::Reply;
 
 use super::PrimaryReplica;
-use crate::command::Task;
 use crate::context::PLACEMENT_GROUP;
 use crate::protocol_events::stall_at;
+use crate::task::Task;
 
 /// An undecided proposal is sent to one random node once in this many ticks. Sending it to all would
 /// multiply the load on a placement group that is only slow.

@@ -22,9 +22,10 @@ use super::PrimaryReplica;
 use super::keyspace::Keyspace;
 use super::uncommitted::Recipient;
 use super::work::Work;
-use crate::command::{Invocation, REPLY_SIZE_MAX};
+use crate::command::Invocation;
 use crate::context::now;
 use crate::encoding;
+use crate::evaluation::REPLY_SIZE_MAX;
 use crate::router::transaction;
 
 /// A peer's requests are refused while this many bytes of replies are queued for it.

@@ -7,7 +7,7 @@ use evenkeel_core::primary_replica::{Process, Round, Serving};
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
-use crate::command::value_size;
+use crate::evaluation::value_size;
 
 /// The primary takes no more requests while the held replies have this many bytes.
 const HELD_BYTES_MAX: usize = 32 * 1024 * 1024;

@@ -13,6 +13,7 @@ use evenkeel_wire::peer::pubsub::Change;
 use super::Broker;
 use crate::api::KEYSPACE_DEFAULT;
 use crate::context::{DEFAULT_ID, shard_of};
+use crate::evaluation::events::Event;
 use crate::placement::Route;
 
 pub(crate) struct ChangeFeed {
@@ -82,7 +83,7 @@ impl ChangeFeed {
     }
 
     /// Reports a key that an in-memory store has removed on its own, unless that store is a replica.
-    pub(crate) fn report_removal(&self, keyspace: u8, key: &[u8], event: &'static str) {
+    pub(crate) fn report_removal(&self, keyspace: u8, key: &[u8], event: Event) {
         let Broker { placement, context, .. } = &*self.broker;
         if let Some(Route::PrimaryReplica(id)) = placement.route(keyspace)
             && let Some(entry) = placement.map().catalog().get(id)
@@ -93,7 +94,7 @@ impl ChangeFeed {
         }
         Probe::RemovalReported.reach();
         if !PlantedBug::RemovalNotReported.is_planted() {
-            self.report(keyspace, &[Change::new(key, event)]);
+            self.report(keyspace, &[event.of(key)]);
         }
     }
 

@@ -24,7 +24,6 @@ use std::time::Duration;
 use evenkeel_engine::DamagedRange;
 use evenkeel_runtime as runtime;
 
-use crate::command::Task;
 use crate::context::NodeContext;
 use crate::placement::Placement;
 use crate::recovery::lazy_load::Loader;
@@ -33,6 +32,7 @@ use crate::replication::{Group, Groups, ReadIndex};
 use crate::router::GroupClient;
 use crate::snapshot::SnapshotReceiver;
 use crate::storage::{Quota, Storage};
+use crate::task::Task;
 
 pub(crate) mod salvage;
 

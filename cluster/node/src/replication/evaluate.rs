@@ -3,9 +3,6 @@
 //! Evaluation changes no state. A request with a request id sees the leader's pending writes, and
 //! any other request sees only applied state.
 
-use crate::command::hidden_keys::is_chunk;
-use crate::encoding::bounds::Bounds;
-use crate::state_machine::TimeMapping;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
@@ -20,21 +17,21 @@ use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
 pub(super) use self::entries::Entries;
-use crate::command::{
-    self, Done, Invocation, REPLY_SIZE_MAX, Request, Task, View, check_transaction_reply_size,
-    events, is_token_query, script,
-};
+use crate::command::{self, Invocation, changes, check_transaction_reply_size, script};
 use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
+use crate::encoding::bounds::Bounds;
 use crate::encoding::transaction::Record;
+use crate::evaluation::hidden_keys::is_chunk;
+use crate::evaluation::{Done, REPLY_SIZE_MAX, View, reply_too_large, value_size};
 use crate::pubsub::ChangeFeed;
 use crate::replication::group::Group;
-
 use crate::state_machine::{
-    ABSENT, Fetched, GroupView, Missing, Moment, Write, flushdb, key_scan, touch_keys,
+    ABSENT, Fetched, GroupView, Missing, Moment, TimeMapping, Write, flushdb, key_scan, touch_keys,
 };
 use crate::storage::{Quota, Storage};
+use crate::task::{Request, Task, is_token_query};
 
 mod entries;
 mod key_range;
@@ -343,7 +340,7 @@ impl Draft<'_> {
             let earlier = self.writes.len();
             match self.run(owned, view) {
                 Ok(reply) => {
-                    size_tracker.replies += command::value_size(&reply);
+                    size_tracker.replies += value_size(&reply);
                     replies.push(reply);
                 }
                 // Continue, to find all missing values and read them concurrently.
@@ -352,7 +349,7 @@ impl Draft<'_> {
             }
             view.write(&self.writes[earlier..], self.now_ms);
             if REPLY_SIZE_MAX < size_tracker.replies && view.saw_structure() {
-                return Ok(self.refuse(command::reply_too_large()));
+                return Ok(self.refuse(reply_too_large()));
             }
             match size_tracker
                 .add(&mut self.writes, earlier)
@@ -429,7 +426,7 @@ impl Draft<'_> {
                 self.processed += processed;
                 self.may_add |= !writes.is_empty() && command.may_add();
                 if self.feed.is_wanted() {
-                    self.changes.extend(events::changes(&command, &writes));
+                    self.changes.extend(changes::changes(&command, &writes));
                 }
                 for write in &mut writes {
                     write.expires_at_ms = mapping.to_group(write.expires_at_ms);

@@ -16,12 +16,12 @@ use evenkeel_runtime::Either;
 
 use self::repair::PeerValue;
 use crate::api::NodeStatus;
-use crate::command::Unserved;
 use crate::context::NodeContext;
 use crate::placement::Placement;
 use crate::replication::groups::Groups;
 use crate::state_machine::{Fetched, Missing, SnapshotView, ViewEntry};
 use crate::storage::{Hold, KeySpill, Quota, Storage};
+use crate::task::Unserved;
 use crate::transport::Forwarder;
 
 pub(super) mod repair;

@@ -26,7 +26,6 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::{Notify, oneshot};
 
 use crate::api::NodeStatus;
-use crate::command::{Request, Task};
 use crate::context::NodeContext;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
@@ -37,6 +36,7 @@ use crate::replication::fetch::ValueFetcher;
 use crate::replication::group::Group;
 use crate::replication::groups::Groups;
 use crate::state_machine::{Fetched, Moment};
+use crate::task::{Request, Task};
 use crate::transport::{ForwardResult, Forwarder};
 
 /// A read that the follower cannot serve within this time falls back to the leader.

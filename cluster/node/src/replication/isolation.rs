@@ -9,14 +9,15 @@ use evenkeel_core::placement::slots;
 use evenkeel_core::probes::Probe;
 use tokio::sync::oneshot;
 
-use crate::command::range_task::RangeTask;
-use crate::command::step::{Action, Step};
-use crate::command::{Invocation, Request, Task};
+use crate::command::Invocation;
 use crate::context::now;
 use crate::encoding::transaction::{Event, Record};
 use crate::replication::evaluate::Evaluated;
 use crate::replication::group::Group;
 use crate::replication::locks::Need;
+use crate::task::range::RangeTask;
+use crate::task::step::{Action, Step};
+use crate::task::{Request, Task};
 
 /// Completes when the request should be tried again.
 type Wait = oneshot::Receiver<()>;

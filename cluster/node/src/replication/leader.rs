@@ -21,9 +21,7 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
-use crate::command::range_task::RangeTask;
-use crate::command::step::conflict;
-use crate::command::{Request, Task, Unserved, WriteClass, script};
+use crate::command::script;
 use crate::config::NODE_COUNT_MAX_OLD;
 use crate::context::{NodeContext, keyspace_of, now};
 use crate::diagnostics::bugs::{Bug, planted};
@@ -42,6 +40,9 @@ use crate::state_machine::{
     Fetched, Missing, Moment, Outcome, SessionLookup, VERSION_IMPOSSIBLE, Write,
 };
 use crate::storage::{Quota, Storage, WriteRefusal};
+use crate::task::range::RangeTask;
+use crate::task::step::conflict;
+use crate::task::{Request, Task, Unserved, WriteClass};
 
 mod expired_keys;
 mod range;

@@ -24,14 +24,14 @@ use evenkeel_runtime as runtime;
 use super::leader::Proposal;
 use super::locks::Need;
 use super::{Group, Groups, Leader, ValueFetcher};
-use crate::command::collection::id_of;
-use crate::command::hidden_keys::{chunks_of, decode_owner, owners_in};
 use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::encoding::entry::{Conditions, LeaderTerm, RequestId, WriteContext};
 use crate::encoding::reply;
+use crate::evaluation::hidden_keys::{chunks_of, decode_owner, owners_in};
 use crate::state_machine::{Fetched, Missing, value_of};
 use crate::storage::{Quota, Storage};
+use crate::types::collection::id_of;
 
 const IDLE_PAUSE: Duration = Duration::from_millis(500);
 const BUSY_PAUSE: Duration = Duration::from_millis(10);

@@ -7,8 +7,9 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
 
+use crate::command::scan;
 use crate::command::scatter::{self, Plan};
-use crate::command::{REPLY_SIZE_MAX, scan, value_size};
+use crate::evaluation::{REPLY_SIZE_MAX, value_size};
 use crate::state_machine::{SCANNED_COUNT_MAX, invalid_cursor, too_many_keys};
 
 /// The shards of one keyspace, as one client reads them.

@@ -10,7 +10,6 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
-
 use evenkeel_runtime as runtime;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, OwnedCommand};
@@ -20,7 +19,7 @@ use evenkeel_wire::reply::Reply;
 use crate::api::{Execution, KEYSPACE_DEFAULT};
 use crate::cache::LocalCache;
 use crate::command::scatter::{self, Plan, Split};
-use crate::command::{Access, Invocation, Request, Task, scan, string_size_max};
+use crate::command::{Access, Invocation, scan};
 use crate::config::ClusterMode;
 use crate::context::{DEFAULT_ID, NodeContext, Shards};
 use crate::pipeline::{Caller, Entry, Kind, PartIntervals, Permit, PipelineOrder, Slots};
@@ -32,6 +31,8 @@ use crate::router::reply_size::ReplySizes;
 use crate::router::transaction;
 use crate::state_machine::{key_scan, no_ordered_index_error};
 use crate::storage::Storage;
+use crate::task::{Request, Task};
+use crate::types::string::string_size_max;
 
 mod all_keys;
 pub(super) mod coordinator;

@@ -19,7 +19,6 @@ use evenkeel_wire::peer::messages::{
 use evenkeel_wire::reply::Reply;
 
 use self::admission::{AdmittedRequest, Queue};
-use crate::command::{Request, Task, Unserved, VALUE_LOST_ERROR};
 use crate::context::{DEFAULT_ID, NodeContext, PLACEMENT_GROUP, keyspace_of};
 use crate::encoding::reply;
 use crate::replication::{Attempt, Groups, ProposalResult, Recipient, to_response};
@@ -27,6 +26,7 @@ use crate::router::local::LocalExecutor;
 use crate::router::local::read_validation::ReadSet;
 use crate::router::reply_size::ReplySizes;
 use crate::state_machine::{Outcome, SessionLookup};
+use crate::task::{Request, Task, Unserved, VALUE_LOST_ERROR};
 use crate::transport::{Peers, decode_request};
 
 mod admission;

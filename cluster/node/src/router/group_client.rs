@@ -15,12 +15,12 @@ use evenkeel_wire::reply::Reply;
 use self::client_session::ClientSession;
 use self::retry::RetryLoop;
 use crate::api::{NodeStatus, PendingReply};
-use crate::command::{Request, Task, WriteClass};
 use crate::context::{NodeContext, PerGroup, now};
 use crate::placement::Placement;
 use crate::replication::{FollowerReads, Groups};
 use crate::router::local::LocalExecutor;
 use crate::storage::Storage;
+use crate::task::{Request, Task, WriteClass};
 use crate::transport::Forwarder;
 
 mod client_session;

@@ -9,7 +9,7 @@ use evenkeel_core::consensus::LogIndex;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
-use crate::command::{Request, Task, Unserved, script};
+use crate::command::script;
 use crate::context::NodeContext;
 use crate::replication::{
     Attempt, AttemptState, Groups, Leader, ProposalResult, ReadOutcome, Recipient, ValueFetcher,
@@ -17,6 +17,7 @@ use crate::replication::{
 };
 use crate::snapshot::Backups;
 use crate::storage::Storage;
+use crate::task::{Request, Task, Unserved};
 
 pub(super) mod read_validation;
 

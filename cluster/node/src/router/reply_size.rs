@@ -9,11 +9,13 @@ use evenkeel_engine::store::Value;
 use evenkeel_wire::command::{Command, OwnedCommand};
 
 use crate::cache::LocalCache;
-use crate::command::{Invocation, REPLY_SIZE_MAX, collection};
+use crate::command::Invocation;
 use crate::context::{NodeContext, Shards, keyspace_of};
+use crate::evaluation::REPLY_SIZE_MAX;
 use crate::placement::{Placement, Route};
 use crate::state_machine::{PAGE_SIZE_MAX, string_size};
 use crate::storage::Storage;
+use crate::types::collection;
 
 /// Estimates the size of a reply before the command runs.
 pub(crate) struct ReplySizes {

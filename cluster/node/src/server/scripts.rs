@@ -8,12 +8,13 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::Watched;
-use crate::command::{Invocation, Task, script};
+use crate::command::{Invocation, script};
 use crate::multi_master::needs_consensus;
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
 use crate::router::leader_only_caller;
 use crate::server::Node;
+use crate::task::Task;
 
 impl Node {
     /// Like `transaction`, for commands of which some come from `script::command`. A script may

@@ -14,9 +14,9 @@ use crate::api::{
     NodeMetrics, NodeStatus, PeerSummary, ReportedCondition, SummarySource, Topology,
     TopologyMember, TopologyShard,
 };
-use crate::command::hidden_keys::is_hidden;
 use crate::config::{ClusterMode, NodeProfile};
 use crate::context::Shards;
+use crate::evaluation::hidden_keys::is_hidden;
 use crate::health::configured_hosts;
 use crate::placement::{Route, initial_replica_id};
 use crate::server::Node;

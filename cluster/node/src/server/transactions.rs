@@ -10,13 +10,14 @@ use evenkeel_wire::reply::Reply;
 
 use super::items::{interpret, transaction_of};
 use crate::api::{ItemCommand, ItemCondition, ItemReply, TransactionStatus};
-use crate::command::{is_token_query, unknown_keyspace_error};
+use crate::command::unknown_keyspace_error;
 use crate::context::Shards;
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
 use crate::router::{Transaction, leader_only_caller, transaction};
 use crate::server::Node;
 use crate::state_machine::ABSENT;
+use crate::task::is_token_query;
 
 impl Node {
     /// Runs operations in order and atomically, in a Paxos or Raft keyspace. Returns `None`, and changes

@@ -16,8 +16,6 @@
 //! and no write after its log index. If the client is idle, the pin holds space that the log needs,
 //! or too many keys change, the whole snapshot is dropped and the client gets `NOSNAPSHOT`.
 
-use crate::encoding::bounds::Bounds;
-use crate::state_machine::TimeMapping;
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
@@ -33,12 +31,13 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
-use crate::command::{Task, Unserved};
 use crate::context::{NodeContext, now, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
+use crate::encoding::bounds::Bounds;
 use crate::replication::{Attempt, Groups, Leader, ValueFetcher};
-use crate::state_machine::{Moment, SnapshotView, ViewEntry, is_expired};
+use crate::state_machine::{Moment, SnapshotView, TimeMapping, ViewEntry, is_expired};
 use crate::storage::{Quota, Storage};
+use crate::task::{Task, Unserved};
 
 /// Maximum number of sets of snapshots that are open on one node.
 const BACKUP_COUNT_MAX: usize = 4;

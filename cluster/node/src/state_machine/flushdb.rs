@@ -19,10 +19,10 @@ use evenkeel_core::placement::slots;
 use evenkeel_engine::store::Store;
 use evenkeel_wire::reply::Reply;
 
-use crate::command::hidden_keys::is_hidden;
 use crate::command::scan::{self, Place};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
+use crate::evaluation::hidden_keys::is_hidden;
 use crate::state_machine::key_scan::{invalid_cursor, require_resident};
 use crate::state_machine::overlay::Overlay;
 use crate::state_machine::view::{Missing, Write};

@@ -17,11 +17,11 @@ use evenkeel_wire::command::Command;
 use evenkeel_wire::glob;
 use evenkeel_wire::reply::Reply;
 
-use crate::command::hidden_keys::is_hidden;
 use crate::command::scan::{self, Filter, Place};
-use crate::command::{REPLY_SIZE_MAX, value_size};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
+use crate::evaluation::hidden_keys::is_hidden;
+use crate::evaluation::{REPLY_SIZE_MAX, value_size};
 use crate::state_machine::flushdb;
 use crate::state_machine::overlay::Overlay;
 use crate::state_machine::view::{Missing, Write, is_expired};

@@ -16,7 +16,6 @@ use evenkeel_engine::store::Store;
 use evenkeel_engine::{Location, ValueType};
 use prost::Message as _;
 
-use crate::command::hidden_keys::is_hidden;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{digest, observed};
 use crate::encoding::Reader;
@@ -26,6 +25,7 @@ use crate::encoding::entry::{
 };
 use crate::encoding::reply::OK;
 use crate::encoding::transaction::Record;
+use crate::evaluation::hidden_keys::is_hidden;
 use crate::state_machine::sessions::{SessionLookup, Sessions};
 use crate::state_machine::transactions::Transactions;
 

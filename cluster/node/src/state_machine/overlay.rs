@@ -11,7 +11,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 use hashbrown::hash_map::EntryRef;
 
-use crate::command::hidden_keys::is_hidden;
+use crate::evaluation::hidden_keys::is_hidden;
 
 /// An empty overlay keeps room for this many keys.
 const RETAINED_KEY_COUNT: usize = 64;

@@ -29,9 +29,10 @@ use evenkeel_wire::command::{KeyRange, OwnedCommand};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::KEYSPACE_NAMES;
-use crate::command::collection::large_string;
-use crate::command::{REPLY_SIZE_MAX, STRING_SIZE_MAX, read_string};
+use crate::evaluation::{REPLY_SIZE_MAX, STRING_SIZE_MAX};
 use crate::state_machine::view::{Fetched, GroupView, is_expired};
+use crate::types::collection::large_string;
+use crate::types::string::read_string;
 
 /// Maximum size of the keys and values in one page, in bytes. The first key may exceed it.
 pub(crate) const PAGE_SIZE_MAX: usize = 1024 * 1024;

@@ -6,7 +6,7 @@
 
 use evenkeel_engine::ValueType;
 
-use crate::command::{Seen, View};
+use crate::evaluation::{Seen, View};
 use crate::state_machine::clock::SLEW_DIVISOR;
 
 /// A smaller lead is normal after a leader change, and deadlines are then stored unchanged.

@@ -15,12 +15,13 @@ use evenkeel_engine::ValueType;
 use evenkeel_engine::store::{Found, Rank, Store, Value};
 use evenkeel_wire::command::OwnedCommand;
 
-use crate::command::collection::Kind;
-use crate::command::{Invocation, Seen, Update, View};
+use crate::command::Invocation;
 use crate::diagnostics::bugs::{Bug, planted};
+use crate::evaluation::{Seen, Update, View};
 use crate::state_machine::machine::{ABSENT, DeleteWatermarks, watch_token};
 use crate::state_machine::overlay::Overlay;
 use crate::storage::Hold;
+use crate::types::collection::Kind;
 
 /// A command over all keys may return a key that expired up to this long ago and is about to be
 /// deleted.

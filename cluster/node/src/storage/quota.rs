@@ -4,23 +4,23 @@
 //! compaction and the next checkpoint, so that the node can always free space. Work that cannot be
 //! refused gets a grant, which lets the log exceed its size limit until the next checkpoint.
 
-use evenkeel_core::probes::Probe;
-use evenkeel_wire::error::ErrorKind;
 use std::cell::Cell;
 use std::rc::Rc;
 
 use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::compaction::{self, HEADROOM_MOVE_SEGMENTS, Headroom, Plan, WriteReserve};
 use evenkeel_engine::disk::BLOCK_SIZE;
 use evenkeel_runtime as runtime;
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::NodeStatus;
-use crate::command::WriteClass;
 use crate::context::{DEFAULT_ID, NodeContext};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::storage::Storage;
+use crate::task::WriteClass;
 
 /// Keys may always use this many bytes of memory, however small the keyspace's budget is.
 const KEYS_BYTES_MIN: u64 = 16 * 1024 * 1024;

@@ -14,8 +14,8 @@ use evenkeel_wire::reply::Reply;
 
 use self::wire::{encode_request, from_outcome};
 use crate::api::NodeStatus;
-use crate::command::{Request, Unserved, is_capacity_error};
 use crate::diagnostics::bugs::{Bug, planted};
+use crate::task::{Request, Unserved, is_capacity_error};
 use crate::transport::{Peers, PendingRequests};
 
 pub(super) mod wire;

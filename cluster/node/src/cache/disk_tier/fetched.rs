@@ -11,7 +11,7 @@ use bytes::Bytes;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::flash::{Found, KeyHash, Position};
 
-use crate::command::Seen;
+use crate::evaluation::Seen;
 
 /// The version reported for fetched values, since the disk tier stores none. Version 0 would mean
 /// that the key is absent.

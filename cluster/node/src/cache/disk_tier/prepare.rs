@@ -15,7 +15,8 @@ use crate::cache::LocalCache;
 use crate::cache::disk_tier::access::AccessIntent;
 use crate::cache::disk_tier::fetched::{ChangeWatch, FetchedValues};
 use crate::cache::disk_tier::has_expired;
-use crate::command::{REPLY_SIZE_MAX, events};
+use crate::evaluation::REPLY_SIZE_MAX;
+use crate::evaluation::events::Event;
 use crate::pipeline::Permit;
 
 /// Maximum number of concurrent disk reads for one command.
@@ -57,7 +58,7 @@ impl LocalCache {
         // Only a key in memory is reported when it ends, so clients must not cache the others.
         for key in fetched.keys().filter(|_| self.feed.is_wanted()) {
             if !is_in_memory(&self.store(), key) {
-                self.feed.report_removal(self.number, key, events::SILENT);
+                self.feed.report_removal(self.number, key, Event::Silent);
             }
         }
     }

@@ -16,10 +16,10 @@ use futures_util::future::{join_all, try_join_all};
 
 use super::{BackupClient, Token};
 use crate::api::SnapshotBegun;
-use crate::command::step::{Action, Summary, decode_reply};
-use crate::command::{Request, Task};
 use crate::context::{Shards, now};
 use crate::snapshot::{new_set, set_of};
+use crate::task::step::{Action, Summary, decode_reply};
+use crate::task::{Request, Task};
 
 /// How often the holders of a set learn that it is still being read.
 const KEEPALIVE_US: u64 = 5_000_000;

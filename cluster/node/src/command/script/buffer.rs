@@ -11,9 +11,10 @@ use evenkeel_wire::reply::Reply;
 
 use super::Environment;
 use super::rights::shown;
-use crate::command::collection::{READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX};
-use crate::command::string_value::missing_chunks;
-use crate::command::{Done, Invocation, Seen, Update, View, check_processed, events, hidden_keys};
+use crate::command::{Invocation, changes, check_processed};
+use crate::evaluation::{Done, Seen, Update, View, hidden_keys};
+use crate::types::collection::{READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX};
+use crate::types::string::missing_chunks;
 
 /// Maximum memory of the accessed keys and the new values, in bytes. They fit into a peer frame.
 const SIZE_MAX: usize = 9 * 1024 * 1024;
@@ -114,7 +115,7 @@ impl<'a> Buffer<'a> {
                     }
                 }
                 if self.environment.wants_changes {
-                    events::changes(command, &writes).for_each(|it| self.add_change(it));
+                    changes::changes(command, &writes).for_each(|it| self.add_change(it));
                 }
                 check_processed(self.processed)?;
                 writes.into_iter().try_for_each(|write| self.write(write)).map(|()| reply)

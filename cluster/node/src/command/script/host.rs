@@ -11,9 +11,8 @@ use evenkeel_wire::reply::Reply;
 
 use super::buffer::{Buffer, Effects};
 use super::{Environment, FIRST_KEY_INDEX, Header, Script, ScriptReply, header_of, rights};
-use crate::command::{
-    Access, Invocation, REPLY_SIZE_MAX, check_produced, publish, reply_too_large, value_size,
-};
+use crate::command::{Access, Invocation, check_produced, publish};
+use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
 
 const NOT_ALLOWED: &str = "ERR This command is not allowed from script";
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";

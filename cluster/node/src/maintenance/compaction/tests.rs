@@ -6,9 +6,9 @@ use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
 use evenkeel_wire::reply::Reply;
 
 use super::*;
-use crate::command::is_capacity_error;
 use crate::common;
 use crate::server::Node;
+use crate::task::is_capacity_error;
 
 const SEGMENT_SIZE: u64 = 64 << 10;
 

@@ -20,12 +20,12 @@ use evenkeel_wire::limits::KEY_RANGE_COUNT_MAX;
 use evenkeel_wire::reply::Reply;
 
 use super::{Draft, Evaluator};
-use crate::command::range_task::{RangeState, RangeTask, covered, moved_on};
-use crate::command::{Request, Task, Unserved};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::encoding::bounds::{Bounds, Interval, key_bounds};
 use crate::replication::{Attempt, Group};
 use crate::state_machine::{GroupView, Missing, Write, is_expired, read_range, value_of};
+use crate::task::range::{RangeState, RangeTask, covered, moved_on};
+use crate::task::{Request, Task, Unserved};
 
 /// The limits of the keys that one entry moves or deletes. The first key may exceed the size.
 const CHUNK_COUNT_MAX: usize = 2_048;

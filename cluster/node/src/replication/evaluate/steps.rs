@@ -15,15 +15,15 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::{Draft, operation_size, write_too_large};
-use crate::command::hidden_keys::is_chunk;
-use crate::command::step::{
-    Action, KeyState, KeyStates, Part, Read, Step, Summary, conflict, encode_reply,
-};
-use crate::command::{Seen, View};
 use crate::encoding::transaction::{Decision, Event, Intent, KeyWrite, Record, TransactionId};
+use crate::evaluation::hidden_keys::is_chunk;
+use crate::evaluation::{Seen, View};
 use crate::protocol_events::ProtocolEvent;
 use crate::replication::group::Group;
 use crate::state_machine::{GroupView, Missing, Write, is_expired};
+use crate::task::step::{
+    Action, KeyState, KeyStates, Part, Read, Step, Summary, conflict, encode_reply,
+};
 
 /// More than the size of the entry that commits an intent, without its writes.
 const FINISH_OVERHEAD: usize = 256;

@@ -22,13 +22,13 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
-use crate::command::{Request, Task, Unserved};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, observe};
 use crate::replication::fetch::ValueFetcher;
 use crate::replication::leader::Attempt;
 use crate::storage::Hold;
+use crate::task::{Request, Task, Unserved};
 use crate::transport::ForwardResult;
 
 /// How long to wait for one replica's answer.

@@ -17,19 +17,20 @@ use evenkeel_engine::store;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::pubsub::Change;
 
-use crate::command::collection::Kind;
-use crate::command::{events, hidden_keys};
 use crate::context::{PLACEMENT_GROUP, now};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, digest, observe};
 use crate::encoding::entry::{self, Context, context};
 use crate::encoding::reply;
+use crate::evaluation::events::Event;
+use crate::evaluation::hidden_keys;
 use crate::protocol_events::{AppliedEntry, ProtocolEvent, has_listener};
 use crate::replication::group::Group;
 use crate::replication::groups::Groups;
 use crate::replication::proposals::{ProposalResult, Waiter};
 use crate::state_machine::{MetaRecord, Outcome, VERSION_IMPOSSIBLE, is_expired};
 use crate::storage::{Hold, to_log_record};
+use crate::types::collection::Kind;
 
 /// Maximum number of committed entries whose keys are prefetched together. More would not stay in
 /// the CPU cache.
@@ -257,8 +258,8 @@ impl Groups {
             // An expired key may also be replaced before it is deleted.
             let others = keys.iter().filter(|(key, _)| !hidden_keys::is_hidden(key)).filter_map(
                 |(key, at_ms)| match is_expired(*at_ms, group.machine.time_ms) {
-                    true => Some(Change::new(key, events::EXPIRED)),
-                    false => own.is_empty().then(|| Change::new(key, events::SILENT)),
+                    true => Some(Event::Expired.of(key)),
+                    false => own.is_empty().then(|| Event::Silent.of(key)),
                 },
             );
             report(&Vec::from_iter(others));

@@ -13,12 +13,12 @@ use evenkeel_wire::limits::KEY_RANGE_COUNT_MAX;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::KEYSPACE_DEFAULT;
-use crate::command::Task;
 use crate::context::now;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::Group;
 use crate::replication::leader::{Attempt, AttemptState, Leader};
 use crate::state_machine::{EXPIRY_SLACK_MS, Missing, no_ordered_index_error, read_range};
+use crate::task::Task;
 
 /// Maximum number of keys examined for one reply. Most may belong to shards that other nodes lead.
 const SCAN_KEY_COUNT_MAX: usize = KEY_RANGE_COUNT_MAX;

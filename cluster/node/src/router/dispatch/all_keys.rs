@@ -15,7 +15,6 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::command::scan::Place;
-use crate::command::{Request, Task};
 use crate::config::ClusterMode;
 use crate::context::Shards;
 use crate::pipeline::Caller;
@@ -24,6 +23,7 @@ use crate::router::all_keys::{self, ShardReader};
 use crate::router::dispatch::range_walk::RangeWalk;
 use crate::router::dispatch::{Router, combine_outcome};
 use crate::router::group_client::retry::RetryLoop;
+use crate::task::{Request, Task};
 
 struct Reader<'a> {
     router: &'a Router,

@@ -32,13 +32,15 @@ use self::read_set::ReadSet;
 use super::{CROSS_SLOT, Router, stopping_error};
 use crate::api::{ItemCondition, TransactionStatus};
 use crate::command::script::{self, Effects, Environment};
-use crate::command::step::is_conflict;
-use crate::command::{Invocation, Task, View, check_transaction_reply_size};
+use crate::command::{Invocation, check_transaction_reply_size};
 use crate::config::ClusterMode;
 use crate::context::{Shards, now};
 use crate::diagnostics::counters::count;
+use crate::evaluation::View;
 use crate::pipeline::Caller;
 use crate::protocol_events::stall_at;
+use crate::task::Task;
+use crate::task::step::is_conflict;
 
 mod attempt;
 mod read_set;

@@ -15,12 +15,13 @@ use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
 
 use super::{Router, merge_parts};
-use crate::command::range_task::decode_moved_on;
+use crate::command::Invocation;
 use crate::command::scatter::Split;
-use crate::command::{Invocation, Task};
 use crate::context::{group_of, now, shard_of};
 use crate::pipeline::Caller;
 use crate::router::group_client::retry::timed_out;
+use crate::task::Task;
+use crate::task::range::decode_moved_on;
 
 /// The pause while this node's map lacks a split.
 const MAP_PAUSE: Duration = Duration::from_millis(10);

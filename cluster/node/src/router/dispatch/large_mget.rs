@@ -10,9 +10,10 @@ use evenkeel_wire::command::{Command, OwnedCommand};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::Execution;
-use crate::command::{Invocation, REPLY_SIZE_MAX, reply_too_large, value_size};
+use crate::command::Invocation;
 use crate::config::ClusterMode;
 use crate::context::Shards;
+use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
 use crate::pipeline::{Caller, Entry, Kind, PipelineOrder, Slots};
 use crate::placement::Route;
 use crate::router::dispatch::{Router, leader_only_caller};

@@ -10,13 +10,13 @@ use evenkeel_wire::command::{Command, KeyRange, OwnedCommand, parse};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use crate::command::{Request, Task};
 use crate::context::Shards;
 use crate::pipeline::Caller;
 use crate::router::dispatch::range_walk::RangeWalk;
 use crate::router::dispatch::{Router, stopping_error};
 use crate::router::group_client::retry::RetryLoop;
 use crate::state_machine::{Part, range_from};
+use crate::task::{Request, Task};
 
 /// Maximum number of concurrent requests for one range.
 const CONCURRENT_REQUESTS_MAX: usize = 16;

@@ -17,13 +17,13 @@ use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
 
 use super::Router;
-use crate::command::range_task::{RangeTask, decode_covered};
 use crate::command::scan::{self, Place};
 use crate::context::{now, shard_of};
 use crate::encoding::bounds::{Interval, has_key};
 use crate::pipeline::Caller;
 use crate::router::all_keys::ShardReader;
 use crate::state_machine::Part;
+use crate::task::range::{RangeTask, decode_covered};
 
 const ALL_KEYS: Interval = Boundary::START..Boundary::End;
 /// Upper limit on the `COUNT` of `SCAN` for all ranges together, which bounds the reply.

@@ -18,8 +18,8 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::messages::{Busy, ForwardOutcome, ForwardReply};
 
-use crate::command::{Request, Task};
 use crate::router::forward_server::ForwardServer;
+use crate::task::{Request, Task};
 use crate::transport::ReplyReservation;
 
 /// A request that has been queued for longer is rejected. Its sender will soon consider the reply

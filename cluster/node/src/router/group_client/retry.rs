@@ -17,8 +17,7 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::api::{Execution, PendingReply};
-use crate::command::step::conflict;
-use crate::command::{Invocation, Request, Task, Unserved, VALUE_LOST_ERROR, is_capacity_error};
+use crate::command::Invocation;
 use crate::config::ClusterMode;
 use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
@@ -32,6 +31,8 @@ use crate::router::group_client::client_session::OpeningGuard;
 use crate::router::local::read_validation::ReadSet;
 use crate::router::transaction;
 use crate::state_machine::Outcome;
+use crate::task::step::conflict;
+use crate::task::{Request, Task, Unserved, VALUE_LOST_ERROR, is_capacity_error};
 use crate::transport::ForwardResult;
 
 /// Pause between two attempts.

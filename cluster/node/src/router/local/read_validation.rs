@@ -7,11 +7,12 @@
 
 use evenkeel_core::placement::slots;
 
-use crate::command::{Invocation, Request, Task};
+use crate::command::Invocation;
 use crate::context::now;
 use crate::replication::Attempt;
 use crate::router::local::LocalExecutor;
 use crate::state_machine::{ABSENT, watch_token};
+use crate::task::{Request, Task};
 
 /// The state that a read saw at its first attempt.
 #[derive(Debug)]

@@ -3,10 +3,10 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
 use super::*;
-use crate::api::Execution;
-use crate::api::{KEYSPACE_CACHE, KEYSPACE_DEFAULT};
-use crate::command::{check_transaction_reply_size, reply_too_large};
+use crate::api::{Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT};
+use crate::command::check_transaction_reply_size;
 use crate::common;
+use crate::evaluation::reply_too_large;
 use crate::pipeline::PipelineOrder;
 use crate::server::Node;
 

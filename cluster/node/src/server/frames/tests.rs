@@ -12,9 +12,9 @@ use evenkeel_wire::peer::messages::{Forward, ForwardedCommand, MapReply};
 use evenkeel_wire::reply::Reply;
 
 use super::*;
-use crate::command::{Request, Task};
 use crate::common;
 use crate::replication::Attempt;
+use crate::task::{Request, Task};
 
 /// Runs `test` on a single node with two shards, then checks that the node still serves.
 fn with_node(test: impl AsyncFnOnce(&Rc<Node>)) {

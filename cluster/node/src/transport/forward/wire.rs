@@ -9,11 +9,11 @@ use evenkeel_wire::peer::messages::{
 use evenkeel_wire::reply::Reply;
 use prost::Message as _;
 
-use crate::command::range_task::RangeTask;
-use crate::command::step::Step;
-use crate::command::{Request, Task, Unserved};
 use crate::encoding::entry::RequestId;
 use crate::encoding::reply;
+use crate::task::range::RangeTask;
+use crate::task::step::Step;
+use crate::task::{Request, Task, Unserved};
 use crate::transport::forward::ForwardResult;
 
 /// As `Forward::range_of`, marks a `RangeTask`. No shard has this group number.

@@ -15,19 +15,20 @@ use futures_util::future::{join_all, try_join_all};
 use prost::Message as _;
 
 use super::read_set::ReadSet;
-use crate::command::hidden_keys::is_hidden;
-use crate::command::range_task::decode_moved_on;
 use crate::command::script::Effects;
-use crate::command::step::{
-    Action, KeyState, KeyStates, KeyToken, Part, Read, decode_reply, is_conflict,
-};
-use crate::command::{REPLY_SIZE_MAX, Request, Update, View};
 use crate::context::{Shards, now};
 use crate::encoding::transaction::{KeyWrite, TransactionId};
+use crate::evaluation::hidden_keys::is_hidden;
+use crate::evaluation::{REPLY_SIZE_MAX, Update, View};
 use crate::pipeline::Caller;
 use crate::protocol_events::{ProtocolEvent, has_listener, stall_at};
 use crate::router::dispatch::Router;
 use crate::router::group_client::retry::{RetryLoop, timed_out};
+use crate::task::Request;
+use crate::task::range::decode_moved_on;
+use crate::task::step::{
+    Action, KeyState, KeyStates, KeyToken, Part, Read, decode_reply, is_conflict,
+};
 
 /// Values of about this size come with the first read of their keys, which may not need them.
 pub(super) const EARLY_VALUE_SIZE: usize = 4096;

@@ -7,10 +7,10 @@ use bytes::Bytes;
 use evenkeel_engine::ValueType;
 
 use crate::api::ItemCondition;
-use crate::command::hidden_keys::is_hidden;
-use crate::command::step::{KeyState, KeyStates};
-use crate::command::{Seen, View};
 use crate::context::{DEFAULT_ID, NodeContext, Shards};
+use crate::evaluation::hidden_keys::is_hidden;
+use crate::evaluation::{Seen, View};
+use crate::task::step::{KeyState, KeyStates};
 
 /// The assumed size of a chunk that has not been read, in bytes.
 const CHUNK_SIZE: u32 = 2048;

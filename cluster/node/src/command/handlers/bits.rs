@@ -1,0 +1,237 @@
+//! Commands on the bits of string values. Bit 0 is the most significant bit of the first byte.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use evenkeel_core::placement::catalog::VERSION_BITS;
+use evenkeel_engine::ValueType;
+use evenkeel_wire::arguments::List;
+use evenkeel_wire::command::CommandError;
+use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::{FLAG_DENYOOM, FLAG_FAST, FLAG_READONLY, FLAG_WRITE, Spec};
+
+use self::field::{Field, Operation, parse_offset};
+use super::arguments::{argument, integer, keyword};
+use crate::command::permissions::{READ, UPDATE, WRITE};
+use crate::command::registry::DataCommand;
+use crate::evaluation::events::Event;
+use crate::evaluation::{EvalError, EvalResult, Evaluation, REPLY_SIZE_MAX, rejected};
+use crate::types::collection::each;
+
+mod field;
+
+/// `BITPOS` searches this many bits first, and then ever larger parts.
+const SEARCHED_BITS_MIN: usize = 8 * 4096;
+const READS: u16 = FLAG_READONLY;
+const WRITES: u16 = FLAG_WRITE | FLAG_DENYOOM;
+
+#[rustfmt::skip] // One row per line.
+pub(super) const COMMANDS: &[DataCommand] = &[
+    DataCommand::new(spec("bitcount", -2, READS, "2.6.0", "Counts the set bits of a value."), &[READ], VERSION_BITS, bit_count).in_multi_master(),
+    DataCommand::new(spec("bitfield", -2, WRITES, "3.2.0", "Reads and changes integers of any width in a value."), &[UPDATE], VERSION_BITS, bit_field).extending_to(bit_field_extent).notifying(Event::String("setbit")),
+    DataCommand::new(spec("bitfield_ro", -2, READS | FLAG_FAST, "6.0.0", "Reads integers of any width in a value."), &[READ], VERSION_BITS, bit_field_ro).in_multi_master(),
+    DataCommand::new(spec("bitop", -4, WRITES, "2.6.0", "Combines values of one shard bit by bit.").with_keys(2, -1), &[WRITE, READ], VERSION_BITS, bit_op).extending_to(|_| 0),
+    DataCommand::new(spec("bitpos", -3, READS, "2.8.7", "Finds the first set or clear bit of a value."), &[READ], VERSION_BITS, bit_pos).in_multi_master(),
+    DataCommand::new(spec("getbit", 3, READS | FLAG_FAST, "2.2.0", "Returns one bit of a value."), &[READ], VERSION_BITS, get_bit).in_multi_master(),
+    DataCommand::new(spec("setbit", 4, WRITES, "2.2.0", "Sets or clears one bit, and returns its old state."), &[UPDATE], VERSION_BITS, set_bit).extending_to(set_bit_extent).notifying(Event::String("setbit")),
+];
+
+/// The optional `start end BYTE|BIT` of a command.
+struct Span {
+    start: i64,
+    end: Option<i64>,
+    bits_per_unit: usize,
+}
+
+const fn spec(
+    name: &'static str,
+    arity: i8,
+    flags: u16,
+    since: &'static str,
+    summary: &'static str,
+) -> Spec {
+    Spec::new(name, arity, flags, summary).in_group("bitmap", since).with_keys(1, 1)
+}
+
+fn get_bit<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let field = Field::bit(parse_offset(argument(arguments, 1)?, 1)?);
+    Ok(apply(evaluation, argument(arguments, 0)?, &[Operation::get(field)])?.remove(0))
+}
+
+fn set_bit<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let field = Field::bit(parse_offset(argument(arguments, 1)?, 1)?);
+    let Ok(bit @ 0..=1) = integer(arguments, 2) else {
+        return Err(rejected("ERR bit is not an integer or out of range"));
+    };
+    Ok(apply(evaluation, argument(arguments, 0)?, &[Operation::set(field, bit)])?.remove(0))
+}
+
+fn set_bit_extent(arguments: List<'_>) -> usize {
+    argument(arguments, 1).and_then(|it| parse_offset(it, 1)).map_or(0, |offset| offset / 8 + 1)
+}
+
+fn bit_field<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    apply(evaluation, argument(arguments, 0)?, &field::parse(arguments)?).map(Reply::Array)
+}
+
+fn bit_field_extent(arguments: List<'_>) -> usize {
+    field::parse(arguments).map_or(0, |operations| field::extent(&operations))
+}
+
+fn bit_field_ro<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let operations = field::parse(arguments)?;
+    if field::extent(&operations) != 0 {
+        return Err(rejected("ERR BITFIELD_RO only supports the GET subcommand"));
+    }
+    apply(evaluation, argument(arguments, 0)?, &operations).map(Reply::Array)
+}
+
+/// Runs operations on a key, and writes it if its value has changed or grown.
+fn apply<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    key: &'a [u8],
+    operations: &[Operation],
+) -> Result<Vec<Reply>, EvalError<'a>> {
+    let extent = field::extent(operations);
+    evaluation.check_size(extent)?;
+    let (string, windows) = (evaluation.open_string(key)?, field::windows(operations));
+    let old = each(&windows, |window| string.read(window.clone()).map(Cow::into_owned))?;
+    let mut new = old.clone();
+    for (bytes, window) in new.iter_mut().zip(&windows) {
+        bytes.resize(bytes.len().max(extent.min(window.end).saturating_sub(window.start)), 0);
+    }
+    let replies = Vec::from_iter(operations.iter().map(|operation| {
+        let at = windows.partition_point(|it| it.end <= operation.bytes().start);
+        operation
+            .relative_to(windows[at].start)
+            .apply(&mut new[at])
+            .map_or(Reply::Null, Reply::Integer)
+    }));
+    if new != old {
+        let changed = (0..new.len()).filter(|at| new[*at] != old[*at]);
+        string.write(
+            evaluation,
+            &Vec::from_iter(changed.map(|at| (windows[at].start, &new[at][..]))),
+        )?;
+    }
+    Ok(replies)
+}
+
+fn bit_count<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let span = Span::parse(arguments, 1)?;
+    let string = evaluation.open_string(argument(arguments, 0)?)?;
+    // Both ends of such a span could be clamped to the first unit.
+    if span.start < 0 && span.end.is_some_and(|end| end < span.start) {
+        return Ok(Reply::Integer(0));
+    }
+    let (bytes, bits) = in_bytes(span.bits(string.size()));
+    let value = &string.read(bytes)?;
+    let (head, whole, tail) = split_at_words(value, bits);
+    let at_edges: i64 = head.chain(tail).map(|at| Field::bit(at).read(value)).sum();
+    let inside: u32 = whole.iter().map(|word| u64::from_le_bytes(*word).count_ones()).sum();
+    Ok(Reply::Integer(at_edges + i64::from(inside)))
+}
+
+fn bit_pos<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let bit @ 0..=1 = integer(arguments, 1)? else {
+        return Err(rejected("ERR The bit argument must be 1 or 0."));
+    };
+    let span = Span::parse(arguments, 2)?;
+    let string = evaluation.open_string(argument(arguments, 0)?)?;
+    if !string.exists {
+        return Ok(Reply::Integer(-bit));
+    }
+    let bits = span.bits(string.size());
+    let mut start = bits.start;
+    while start < bits.end {
+        let end = bits.end.min(start + SEARCHED_BITS_MIN + 3 * (start - bits.start));
+        let (bytes, part) = in_bytes(start..end);
+        if let Some(at) = find_bit(&string.read(bytes.clone())?, part, bit) {
+            return Ok(Reply::Integer((8 * bytes.start + at) as i64));
+        }
+        start = end;
+    }
+    // Without an end, the value counts as followed by zeros.
+    let padding = (bit == 0 && span.end.is_none() && !bits.is_empty()).then_some(bits.end);
+    Ok(Reply::Integer(padding.map_or(-1, |at| at as i64)))
+}
+
+fn find_bit(value: &[u8], bits: Range<usize>, bit: i64) -> Option<usize> {
+    let (head, whole, _) = split_at_words(value, bits.clone());
+    let without = [if bit == 1 { 0 } else { u8::MAX }; 8];
+    let rest = head.end + 64 * whole.iter().take_while(|word| **word == without).count()..bits.end;
+    head.chain(rest).find(|at| Field::bit(*at).read(value) == bit)
+}
+
+/// Returns the bytes that cover a range of bits, and the range within those bytes.
+fn in_bytes(bits: Range<usize>) -> (Range<usize>, Range<usize>) {
+    (bits.start / 8..bits.end.div_ceil(8), bits.start % 8..bits.start % 8 + bits.len())
+}
+
+/// Divides a range of bits into whole 64-bit words, and the bits before and after them.
+fn split_at_words(value: &[u8], bits: Range<usize>) -> (Range<usize>, &[[u8; 8]], Range<usize>) {
+    let start = bits.start.next_multiple_of(8).min(bits.end);
+    let (whole, _) = value[start / 8..bits.end / 8].as_chunks();
+    (bits.start..start, whole, start + 64 * whole.len()..bits.end)
+}
+
+fn bit_op<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let (operator, target) =
+        (keyword(arguments, 0, &["and", "or", "xor", "not"])?, argument(arguments, 1)?);
+    if operator == "not" && arguments.count() != 3 {
+        return Err(rejected("ERR BITOP NOT must be called with a single source key."));
+    }
+    let sources = evaluation.read_strings(
+        arguments.iter().skip(2),
+        |it, key| it.lookup_as(key, ValueType::STRING),
+        Option::unwrap_or_default,
+    )?;
+    let sources = sources.ok_or_else(|| {
+        rejected(format!(
+            "ERR the source values are more than {REPLY_SIZE_MAX} bytes: combine fewer keys at once"
+        ))
+    })?;
+    let size = sources.iter().map(|source| source.len()).max().unwrap_or(0);
+    let mut result = sources[0].to_vec();
+    result.resize(size, 0);
+    for source in &sources[usize::from(operator != "not")..] {
+        let pairs = result.iter_mut().zip(&source[..]);
+        match operator {
+            "and" => pairs.for_each(|(byte, other)| *byte &= other),
+            "or" => pairs.for_each(|(byte, other)| *byte |= other),
+            "xor" => pairs.for_each(|(byte, other)| *byte ^= other),
+            _ => pairs.for_each(|(byte, other)| *byte = !other),
+        }
+    }
+    if operator == "and" {
+        result[sources.iter().map(|source| source.len()).min().unwrap_or(0)..].fill(0);
+    }
+    if size != 0 {
+        evaluation.put(target, result, evaluation.default_expiry(target))?;
+    } else if evaluation.lookup(target).is_some() {
+        evaluation.delete(target);
+    }
+    Ok(Reply::Integer(size as i64))
+}
+
+impl Span {
+    fn parse(arguments: List<'_>, first: usize) -> Result<Span, CommandError> {
+        let optional =
+            |index| (index < arguments.count()).then(|| integer(arguments, index)).transpose();
+        let bits_per_unit = match arguments.count() - first {
+            4.. => return Err(CommandError::Syntax),
+            3 if keyword(arguments, first + 2, &["byte", "bit"])? == "bit" => 1,
+            _ => 8,
+        };
+        Ok(Span { start: optional(first)?.unwrap_or(0), end: optional(first + 1)?, bits_per_unit })
+    }
+
+    /// Returns the bits of a value of `size` bytes in the span. A negative index counts from the end.
+    fn bits(&self, size: usize) -> Range<usize> {
+        let count = (8 * size / self.bits_per_unit) as i64;
+        let resolve = |index: i64| if index < 0 { (index + count).max(0) } else { index };
+        let end = resolve(self.end.unwrap_or(-1)).saturating_add(1).min(count);
+        let start = resolve(self.start).min(end);
+        start as usize * self.bits_per_unit..end as usize * self.bits_per_unit
+    }
+}

@@ -1,0 +1,305 @@
+//! One attempt of `XREAD` or `XREADGROUP`; see `blocking`.
+//!
+//! A reply ends early at a size limit, so that a reader without `COUNT` can work off any backlog.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+use evenkeel_wire::arguments::List;
+use evenkeel_wire::command::CommandError;
+use evenkeel_wire::reply::Reply;
+
+use super::groups::{Counter, DELIVERY_SIZE_MAX, Member, open_group};
+use super::ids::{id_reply, parse_id};
+use super::{entries_reply, entry_reply};
+use crate::command::handlers::arguments::{argument, integer, keyword};
+use crate::evaluation::{EvalResult, Evaluation, rejected};
+use crate::types::collection::Kind::Stream;
+use crate::types::collection::stream::{Entry, Id};
+use crate::types::collection::{Collection, Result, each};
+
+/// Like `DELIVERY_SIZE_MAX`, for `XREAD`.
+const READ_SIZE_MAX: usize = 8 * 1024 * 1024;
+/// This many entries are read together even if they may be too large for the reply.
+const STEP_LEN_MIN: usize = 8;
+const IN_GROUP_READ: &str = " in XREADGROUP with GROUP option";
+
+/// The arguments of `XREAD` or `XREADGROUP`.
+#[derive(Default)]
+pub(crate) struct Read<'a> {
+    /// The names of the group and of the consumer.
+    pub(crate) member: Option<(&'a [u8], &'a [u8])>,
+    pub(crate) block_ms: Option<u64>,
+    pub(super) count: usize,
+    is_acknowledged: bool,
+    /// The indexes of the keys. As many ids follow.
+    keys: Range<usize>,
+}
+
+/// The bytes of a reply. Each stream gets an equal share, or one larger entry if that fits.
+struct Budget {
+    total: usize,
+    share: usize,
+    used: usize,
+    /// What an entry counts beyond its size in the reply.
+    overhead: usize,
+    /// The latest stream has entries for which the others have left too little space.
+    is_exceeded: bool,
+}
+
+impl<'a> Read<'a> {
+    pub(crate) fn parse(arguments: List<'a>, has_group: bool) -> Result<Read<'a>> {
+        let (mut read, mut at) = (Read { count: usize::MAX, ..Read::default() }, 0);
+        loop {
+            let name = keyword(arguments, at, &["block", "count", "group", "noack", "streams"])?;
+            let value_count = match name {
+                "noack" => 0,
+                "group" => 2,
+                _ => 1,
+            };
+            argument(arguments, at + value_count)?;
+            match name {
+                "block" => read.block_ms = Some(parse_timeout_ms(arguments, at + 1)?),
+                "count" => {
+                    read.count = Some(integer(arguments, at + 1)?)
+                        .filter(|it| 0 < *it)
+                        .map_or(usize::MAX, |it| it as usize)
+                }
+                "streams" => break,
+                _ if !has_group => {
+                    let name = name.to_uppercase();
+                    return Err(rejected(format!(
+                        "ERR The {name} option is only supported by XREADGROUP. You called XREAD instead."
+                    )));
+                }
+                "group" => read.member = arguments.get(at + 1).zip(arguments.get(at + 2)),
+                _ => read.is_acknowledged = true,
+            }
+            at += 1 + value_count;
+        }
+        let rest = arguments.count() - at - 1;
+        if !rest.is_multiple_of(2) {
+            let (name, id) = if has_group { ("xreadgroup", '>') } else { ("xread", '$') };
+            return Err(rejected(format!(
+                "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{id}' must be specified."
+            )));
+        } else if has_group && read.member.is_none() {
+            return Err(rejected("ERR Missing GROUP option for XREADGROUP"));
+        }
+        Ok(Read { keys: at + 1..at + 1 + rest / 2, ..read })
+    }
+}
+
+impl Budget {
+    /// Reads the first items with these ranks that fit into a share, and at least one unless `is_exceeded`.
+    fn take<'v, 'a, T>(
+        &mut self,
+        stream: &mut Collection<'v, 'a>,
+        mut ranks: Range<usize>,
+        read: impl Fn(&mut Collection<'v, 'a>, Range<usize>) -> Result<Vec<T>>,
+        size_of: impl Fn(&T) -> usize,
+    ) -> Result<Vec<T>> {
+        self.is_exceeded = self.total <= self.used && !ranks.is_empty();
+        if self.is_exceeded {
+            return Ok(Vec::new());
+        }
+        let (mut taken, before, limit) =
+            (Vec::new(), self.used, self.total.min(self.used + self.share));
+        while !ranks.is_empty() && (taken.is_empty() || self.used < limit) {
+            let len = STEP_LEN_MIN.max((limit - self.used) / stream.element_size_max().max(1));
+            let step = first(ranks.clone(), len);
+            ranks.start = step.end;
+            for item in read(stream, step)? {
+                let used = self.used + size_of(&item) + self.overhead;
+                if limit < used && !taken.is_empty() {
+                    return Ok(taken);
+                }
+                self.used = used;
+                self.is_exceeded = before != 0 && self.total < used;
+                if self.is_exceeded {
+                    return Ok(taken);
+                }
+                taken.push(item);
+            }
+        }
+        Ok(taken)
+    }
+
+    fn entries(
+        &mut self,
+        stream: &mut Collection<'_, '_>,
+        ranks: Range<usize>,
+    ) -> Result<Vec<Entry>> {
+        self.take(stream, ranks, Collection::entries, Entry::size)
+    }
+}
+
+pub(super) fn read<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    arguments: List<'a>,
+    has_group: bool,
+) -> EvalResult<'a> {
+    let read = Read::parse(arguments, has_group)?;
+    read_streams(evaluation, arguments, &read, read.keys.clone())
+}
+
+fn read_streams<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    arguments: List<'a>,
+    read: &Read<'a>,
+    keys: Range<usize>,
+) -> EvalResult<'a> {
+    let total = if read.member.is_some() { DELIVERY_SIZE_MAX } else { READ_SIZE_MAX };
+    let overhead = read.member.map_or(0, |(_, consumer)| consumer.len());
+    let mut budget =
+        Budget { total, share: total / keys.len(), used: 0, overhead, is_exceeded: false };
+    // A key may be named twice, so each stream is opened once and saved at the end.
+    let (mut members, mut active) = (BTreeMap::new(), BTreeSet::new());
+    let mut left_out = Vec::new();
+    let replies = each(keys, |at| {
+        let (key, id) = (argument(arguments, at)?, argument(arguments, at + read.keys.len())?);
+        let entries = if let Some((group, consumer)) = read.member {
+            let mut member = match members.remove(key) {
+                Some(member) => member,
+                None => open_group(evaluation, key, group, IN_GROUP_READ)
+                    .and_then(|(stream, group)| Member::join(stream, group, consumer))?,
+            };
+            let entries = match parse_group_id(id)? {
+                Some(id) => {
+                    Some(redeliver(&mut member, id, read.count, &mut budget, evaluation.now_ms)?)
+                }
+                None => deliver(&mut member, read, &mut budget, evaluation.now_ms)?
+                    .inspect(|_| active.extend((!read.is_acknowledged).then_some(key))),
+            };
+            members.insert(key, member);
+            entries
+        } else {
+            read_after(&mut evaluation.open(key, Stream)?, id, read.count, &mut budget)?
+        };
+        left_out.extend(budget.is_exceeded.then_some(at));
+        Ok(entries
+            .filter(|_| !budget.is_exceeded)
+            .map(|entries| Reply::Array(vec![Reply::bulk(key), entries])))
+    })?;
+    // Half of the time, one such stream is read instead, so that busy streams before it cannot starve it.
+    if !left_out.is_empty()
+        && let Some(&at) =
+            left_out.get(evaluation.view.random_seed() as usize % (2 * left_out.len()))
+    {
+        return read_streams(evaluation, arguments, read, at..at + 1);
+    }
+    each(members, |(key, member)| member.save(evaluation, active.contains(key)))?;
+    let replies = Vec::from_iter(replies.into_iter().flatten());
+    Ok(if replies.is_empty() { Reply::NullArray } else { Reply::Array(replies) })
+}
+
+pub(super) fn probe<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    arguments: List<'a>,
+) -> EvalResult<'a> {
+    let (mut stream, group) =
+        open_group(evaluation, argument(arguments, 0)?, argument(arguments, 1)?, IN_GROUP_READ)?;
+    Ok(if stream.ranks_of(group.last_id.after())?.is_empty() {
+        Reply::Null
+    } else {
+        Reply::simple(Stream.name())
+    })
+}
+
+/// Returns the first `count` ranks.
+pub(super) fn first(ranks: Range<usize>, count: usize) -> Range<usize> {
+    ranks.start..ranks.start + count.min(ranks.len())
+}
+
+fn read_after(
+    stream: &mut Collection<'_, '_>,
+    id: &[u8],
+    count: usize,
+    budget: &mut Budget,
+) -> Result<Option<Reply>> {
+    let ranks = match id {
+        b"$" => 0..0,
+        b"+" => stream.ranks_of(stream.state().last_id..=Id::MAX)?,
+        b">" => {
+            return Err(rejected(
+                "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
+            ));
+        }
+        _ => stream.ranks_of(parse_id(id)?.after())?,
+    };
+    Ok(Some(budget.entries(stream, first(ranks, count))?)
+        .filter(|it| !it.is_empty())
+        .map(entries_reply))
+}
+
+/// Delivers entries that are new to the group.
+fn deliver(
+    member: &mut Member<'_, '_>,
+    read: &Read<'_>,
+    budget: &mut Budget,
+    now_ms: u64,
+) -> Result<Option<Reply>> {
+    let Member { stream, group, consumer, .. } = member;
+    let ranks = first(stream.ranks_of(group.last_id.after())?, read.count);
+    let entries = budget.entries(stream, ranks)?;
+    if entries.is_empty() {
+        return Ok(None);
+    } else if !read.is_acknowledged {
+        each(&entries, |it| stream.put_pending(group, &consumer.delivery(it.id, now_ms, 1)))?;
+    }
+    let counter = Counter::of(stream)?;
+    entries.iter().for_each(|it| counter.advance(group, it.id));
+    stream.extend(&[group.export()]).map(|()| Some(entries_reply(entries)))
+}
+
+/// Delivers the consumer's pending entries again. One that was deleted has no fields.
+fn redeliver(
+    member: &mut Member<'_, '_>,
+    after: Id,
+    count: usize,
+    budget: &mut Budget,
+    now_ms: u64,
+) -> Result<Reply> {
+    let Member { stream, group, consumer, .. } = member;
+    let ranks = first(stream.pending_ranks(group, Some(consumer), after.after())?, count);
+    let load = |stream: &mut Collection<'_, '_>, ranks| {
+        each(stream.pending_at(group, ranks)?, |it| {
+            Ok((
+                stream.entry(it.id)?.unwrap_or(Entry { id: it.id, fields: Vec::new() }),
+                it.delivery_count,
+            ))
+        })
+    };
+    let replies =
+        each(budget.take(stream, ranks, load, |(entry, _)| entry.size())?, |(entry, count)| {
+            if entry.fields.is_empty() {
+                return Ok(Reply::Array(vec![id_reply(entry.id), Reply::NullArray]));
+            }
+            stream.put_pending(
+                group,
+                &consumer.delivery(entry.id, now_ms, count.saturating_add(1)),
+            )?;
+            Ok(entry_reply(entry))
+        });
+    replies.map(Reply::Array)
+}
+
+/// Returns `None` for new entries.
+fn parse_group_id(text: &[u8]) -> Result<Option<Id>> {
+    match text {
+        b">" => Ok(None),
+        [id @ (b'$' | b'+')] => Err(rejected(format!(
+            "ERR The {id} ID is meaningless in the context of XREADGROUP: you want to read the history of this \
+             consumer by specifying a proper ID, or use the > ID to get new messages. The {id} ID would just \
+             return an empty result set.",
+            id = char::from(*id)
+        ))),
+        _ => Ok(Some(parse_id(text)?).filter(|id| *id != Id::MAX)),
+    }
+}
+
+fn parse_timeout_ms(arguments: List<'_>, index: usize) -> std::result::Result<u64, CommandError> {
+    let ms = integer(arguments, index)
+        .or(Err(CommandError::Other("ERR timeout is not an integer or out of range")))?;
+    ms.try_into().or(Err(CommandError::Other("ERR timeout is negative")))
+}

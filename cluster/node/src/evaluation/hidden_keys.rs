@@ -1,0 +1,86 @@
+//! The names of the keys that hold a large collection. Clients can neither see nor use them.
+//!
+//! ```text
+//! both:   PREFIX, then `{`, two bytes and `}`, which give the hash slot of the root
+//! owner:  0, the size of the root's key (2), that key, the collection's id (8)
+//! chunk:  1, the collection's id (8), the chunk's number (varint)
+//! ```
+
+use std::sync::LazyLock;
+
+use evenkeel_core::placement::slots::{self, SLOT_COUNT};
+
+/// Random bytes, so that no key of an earlier release starts with them.
+const PREFIX: &[u8] = b"\xff\x00\xc7\x1e\x93\xb5\x68\xd2";
+const OWNER: u8 = 0;
+const CHUNK: u8 = 1;
+/// The size of the prefix, the hash tag and the kind.
+const HEAD_SIZE: usize = PREFIX.len() + 5;
+
+/// The last two-byte hash tag of each slot. Every slot has four, and one without `}`.
+static TAGS: LazyLock<Vec<[u8; 2]>> = LazyLock::new(|| {
+    let mut tags = vec![[0; 2]; SLOT_COUNT.into()];
+    for tag in (0..=u16::MAX).map(u16::to_be_bytes).filter(|tag| !tag.contains(&b'}')) {
+        tags[usize::from(slots::slot(&tag))] = tag;
+    }
+    tags
+});
+
+#[inline]
+pub(crate) fn is_hidden(key: &[u8]) -> bool {
+    key.starts_with(PREFIX)
+}
+
+pub(crate) fn is_chunk(key: &[u8]) -> bool {
+    is_hidden(key) && key.get(HEAD_SIZE - 1) == Some(&CHUNK)
+}
+
+/// Returns the common prefix of the owners in a slot.
+pub(crate) fn owners_in(slot: u16) -> Vec<u8> {
+    head(slot, OWNER)
+}
+
+/// Returns the common prefix of a collection's chunks.
+pub(crate) fn chunks_of(root: &[u8], id: u64) -> Vec<u8> {
+    let mut key = head(slots::slot(root), CHUNK);
+    key.extend(id.to_le_bytes());
+    key
+}
+
+pub(crate) fn chunk(root: &[u8], id: u64, number: u64) -> Vec<u8> {
+    let mut key = chunks_of(root, id);
+    prost::encoding::encode_varint(number, &mut key);
+    key
+}
+
+pub(crate) fn owner(root: &[u8], id: u64) -> Vec<u8> {
+    [&owners_in(slots::slot(root))[..], &(root.len() as u16).to_le_bytes(), root, &id.to_le_bytes()]
+        .concat()
+}
+
+/// Returns the root's key and the collection's id, if `key` is an owner.
+pub(crate) fn decode_owner(key: &[u8]) -> Option<(&[u8], u64)> {
+    let [OWNER, _, _, rest @ ..] = key.get(HEAD_SIZE - 1..).filter(|_| is_hidden(key))? else {
+        return None;
+    };
+    rest.split_last_chunk().map(|(root, id)| (root, u64::from_le_bytes(*id)))
+}
+
+fn head(slot: u16, kind: u8) -> Vec<u8> {
+    let ([first, second], mut key) = (TAGS[usize::from(slot)], Vec::with_capacity(32));
+    key.extend_from_slice(PREFIX);
+    key.extend([b'{', first, second, b'}', kind]);
+    key
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_slot_has_a_tag() {
+        (0..SLOT_COUNT).for_each(|slot| assert_eq!(slots::slot(&owners_in(slot)), slot));
+        assert_eq!(decode_owner(&owner(b"a{b}", 7)), Some((&b"a{b}"[..], 7)));
+        assert_eq!(decode_owner(&chunk(b"a", 7, u64::MAX)), None);
+    }
+}

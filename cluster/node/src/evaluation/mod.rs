@@ -1,0 +1,286 @@
+//! The state of one command's evaluation, through which its handler reads and writes keys.
+
+use std::borrow::Cow;
+use std::cell::Cell;
+use std::rc::Rc;
+
+use evenkeel_engine::ValueType;
+use evenkeel_wire::command::{Command, CommandError, Deadline};
+use evenkeel_wire::reply::Reply;
+
+use self::events::Events;
+use self::hidden_keys::is_hidden;
+pub use self::limits::{REPLY_SIZE_MAX, STRING_SIZE_MAX};
+pub(crate) use self::limits::{VALUE_FRAMING_SIZE, reply_too_large, value_size};
+pub use self::view::{Seen, View};
+use crate::diagnostics::observe::digest;
+
+pub(crate) mod events;
+pub(crate) mod hidden_keys;
+mod limits;
+mod view;
+
+/// Like `Outcome::Done`, for values of any type.
+pub(crate) struct Done<'a> {
+    pub(crate) reply: Reply,
+    pub(crate) writes: Vec<Update<'a>>,
+    pub(crate) reads: Vec<(&'a [u8], u64)>,
+    /// See `check_processed`.
+    pub(crate) processed: usize,
+}
+
+/// Like `Write`, for values of any type and for hidden keys.
+pub(crate) struct Update<'a> {
+    pub(crate) key: Cow<'a, [u8]>,
+    /// `None` deletes the key.
+    pub(crate) value: Option<Cow<'a, [u8]>>,
+    pub(crate) value_type: ValueType,
+    pub(crate) expires_at_ms: u64,
+    /// The events of a collection. Those of other writes follow from the command.
+    pub(crate) events: Events,
+}
+
+impl<'a> Update<'a> {
+    pub(crate) fn put(
+        key: impl Into<Cow<'a, [u8]>>,
+        (value, value_type): (impl Into<Cow<'a, [u8]>>, ValueType),
+        expires_at_ms: u64,
+    ) -> Update<'a> {
+        Update {
+            key: key.into(),
+            value: Some(value.into()),
+            value_type,
+            expires_at_ms,
+            events: &[],
+        }
+    }
+
+    pub(crate) fn delete(key: impl Into<Cow<'a, [u8]>>) -> Update<'a> {
+        Update {
+            key: key.into(),
+            value: None,
+            value_type: ValueType::STRING,
+            expires_at_ms: 0,
+            events: &[],
+        }
+    }
+}
+
+/// An evaluation in progress. It records the read set and the writes.
+pub(crate) struct Evaluation<'v, 'a> {
+    pub(crate) view: &'v dyn View,
+    pub(crate) now_ms: u64,
+    reads: Vec<(&'a [u8], u64)>,
+    pub(crate) writes: Vec<Update<'a>>,
+    /// The bytes that the command has read of collections.
+    pub(crate) read_size: Option<Rc<Cell<usize>>>,
+    names_hidden_key: bool,
+}
+
+impl<'v, 'a> Evaluation<'v, 'a> {
+    pub(crate) fn new(view: &'v dyn View, now_ms: u64) -> Evaluation<'v, 'a> {
+        Evaluation {
+            view,
+            now_ms,
+            reads: Vec::new(),
+            writes: Vec::new(),
+            read_size: None,
+            names_hidden_key: false,
+        }
+    }
+
+    /// Fails with the keys whose values are on disk.
+    pub(crate) fn finish(self, result: EvalResult<'a>) -> Result<Done<'a>, Vec<Cow<'a, [u8]>>> {
+        let Evaluation { writes, reads, .. } = self;
+        let processed = self.read_size.map_or(0, |it| it.get());
+        let reserved = || {
+            rejected(
+                "ERR the key starts with bytes that are reserved for the chunks of collections",
+            )
+        };
+        match if self.names_hidden_key { Err(reserved()) } else { result } {
+            Ok(reply) => Ok(Done { reply, writes, reads, processed }),
+            Err(EvalError::Rejected(text)) => {
+                Ok(Done { reply: Reply::error(text), writes: Vec::new(), reads, processed })
+            }
+            Err(EvalError::NeedValues(mut keys)) => {
+                keys.sort_unstable();
+                keys.dedup();
+                Err(keys)
+            }
+        }
+    }
+
+    /// Converts `deadline` to Unix milliseconds. A relative TTL is shortened by the keyspace's
+    /// jitter. The amount is derived from the key and the current time, so that keys written
+    /// together do not expire together.
+    pub(crate) fn at_ms(&self, key: &[u8], deadline: Deadline) -> u64 {
+        let at_ms = deadline.at_ms(self.now_ms);
+        let percent = u64::from(self.view.ttl_jitter_percent());
+        let ttl_ms = at_ms.saturating_sub(self.now_ms);
+        if percent == 0 || ttl_ms == 0 || matches!(deadline, Deadline::AtMs(_)) {
+            return at_ms;
+        }
+        let jitter_max_ms = u128::from(ttl_ms) * u128::from(percent) / 100;
+        let jitter_ms = (u128::from(digest(self.now_ms, key)) * (jitter_max_ms + 1)) >> 64;
+        at_ms - jitter_ms as u64
+    }
+
+    /// Returns the expiry time of a key that is written without a TTL, or 0 for no expiry.
+    pub(crate) fn default_expiry(&self, key: &[u8]) -> u64 {
+        match self.view.default_ttl_ms() {
+            0 => 0,
+            ttl_ms => self.at_ms(key, Deadline::InMs(ttl_ms as i64)),
+        }
+    }
+
+    pub(crate) fn run(&mut self, command: &Command<'a>) -> EvalResult<'a> {
+        use Command as C;
+        match *command {
+            C::Get { key } => self.get(key),
+            C::Set { key, value, options } => self.set(key, value, options),
+            C::SetNx { key, value } => self.set_nx(key, value),
+            C::GetDel { key } => self.get_del(key),
+            C::GetEx { key, expiry } => self.get_ex(key, expiry),
+            C::Append { key, value } => self.append(key, value),
+            C::StrLen { key } => self.str_len(key),
+            C::GetRange { key, start, end } => self.get_range(key, start, end),
+            C::SetRange { key, offset, value } => self.set_range(key, offset, value),
+            C::IncrBy { key, delta } => self.incr_by(key, delta),
+            C::IncrByFloat { key, delta } => self.incr_by_float(key, delta),
+            C::MGet { keys } => self.m_get(keys),
+            C::MSet { pairs } => self.m_set(pairs),
+            C::MSetNx { pairs } => self.m_set_nx(pairs),
+            C::Del { keys } => self.del(keys),
+            C::Exists { keys } | C::Touch { keys } => self.exists(keys),
+            C::Expire { key, deadline, condition } => self.expire(key, deadline, condition),
+            C::Ttl { key } => self.ttl(key).map(in_seconds),
+            C::PTtl { key } => self.ttl(key),
+            C::ExpireTime { key } => self.expire_time(key).map(in_seconds),
+            C::PExpireTime { key } => self.expire_time(key),
+            C::Persist { key } => self.persist(key),
+            C::Type { key } => self.type_of(key),
+            C::Rename { from, to } => self.rename(from, to),
+            C::RenameNx { from, to } => self.rename_nx(from, to),
+            C::Copy { from, to, replace, .. } => self.copy(from, to, replace),
+            C::Object { question, key } => self.object(question, key),
+            C::MemoryUsage { key } => self.memory_usage(key),
+            _ => Err(rejected("ERR this command does not operate on individual keys")),
+        }
+    }
+
+    /// Looks up a key and adds it to the read set. Does not need the value to be in memory. Returns
+    /// `None` if the key is absent or expired.
+    pub(crate) fn lookup(&mut self, key: &'a [u8]) -> Option<LiveKey<'v>> {
+        if is_hidden(key) {
+            self.names_hidden_key = true;
+            return None;
+        }
+        let (seen, value_type) = self.view.get_typed(key);
+        let (version, expires_at_ms, location) = match seen {
+            Seen::Absent => {
+                self.reads.push((key, 0));
+                return None;
+            }
+            Seen::Present { version, expires_at_ms, value } => {
+                (version, expires_at_ms, ValueLocation::Memory(value))
+            }
+            Seen::PresentElsewhere { version, expires_at_ms, size } => {
+                (version, expires_at_ms, ValueLocation::Disk { size: size as usize })
+            }
+        };
+        let expired = expires_at_ms != 0 && expires_at_ms <= self.now_ms;
+        self.reads.push((key, if expired { 0 } else { version }));
+        (!expired).then_some(LiveKey { expires_at_ms, location, value_type })
+    }
+
+    /// Like `lookup`, but fails for a value of another type.
+    pub(crate) fn lookup_as(
+        &mut self,
+        key: &'a [u8],
+        expected: ValueType,
+    ) -> Result<Option<LiveKey<'v>>, EvalError<'a>> {
+        match self.lookup(key) {
+            Some(found) if found.value_type.with_chunks(false) != expected => {
+                Err(rejected("WRONGTYPE Operation against a key holding the wrong kind of value"))
+            }
+            found => Ok(found),
+        }
+    }
+
+    /// Records a put whose expiry time has not passed.
+    pub(crate) fn put_typed(
+        &mut self,
+        key: &'a [u8],
+        value: (impl Into<Cow<'a, [u8]>>, ValueType),
+        expires_at_ms: u64,
+    ) {
+        self.names_hidden_key |= is_hidden(key);
+        self.writes.push(Update::put(key, value, expires_at_ms));
+    }
+
+    pub(crate) fn delete(&mut self, key: &'a [u8]) {
+        self.writes.push(Update::delete(key));
+    }
+}
+
+/// The reason why an evaluation ended early.
+pub(crate) enum EvalError<'a> {
+    /// The command failed. Holds the error text, including the error code.
+    Rejected(Cow<'static, str>),
+    /// The values of these keys must be read from disk first.
+    NeedValues(Vec<Cow<'a, [u8]>>),
+}
+
+impl From<CommandError> for EvalError<'_> {
+    fn from(error: CommandError) -> Self {
+        rejected(error.to_string())
+    }
+}
+
+pub(crate) type EvalResult<'a> = Result<Reply, EvalError<'a>>;
+
+/// A key that exists and has not expired.
+pub(crate) struct LiveKey<'v> {
+    pub(crate) expires_at_ms: u64,
+    pub(crate) location: ValueLocation<'v>,
+    pub(crate) value_type: ValueType,
+}
+
+impl<'v> LiveKey<'v> {
+    pub(crate) fn load<'a>(&self, key: &'a [u8]) -> Result<&'v [u8], EvalError<'a>> {
+        match self.location {
+            ValueLocation::Memory(value) => Ok(value),
+            ValueLocation::Disk { .. } => Err(EvalError::NeedValues(vec![key.into()])),
+        }
+    }
+
+    pub(crate) fn is_string(&self) -> bool {
+        self.value_type.with_chunks(false) == ValueType::STRING
+    }
+
+    pub(crate) fn size(&self) -> usize {
+        match self.location {
+            ValueLocation::Memory(value) => value.len(),
+            ValueLocation::Disk { size } => size,
+        }
+    }
+}
+
+pub(crate) enum ValueLocation<'v> {
+    Memory(&'v [u8]),
+    Disk { size: usize },
+}
+
+/// Rounds a reply in milliseconds to the nearest second. The special negative replies are
+/// unchanged.
+fn in_seconds(reply: Reply) -> Reply {
+    match reply {
+        Reply::Integer(ms) if 0 <= ms => Reply::Integer(ms / 1000 + i64::from(500 <= ms % 1000)),
+        other => other,
+    }
+}
+
+pub(crate) fn rejected<'a>(text: impl Into<Cow<'static, str>>) -> EvalError<'a> {
+    EvalError::Rejected(text.into())
+}

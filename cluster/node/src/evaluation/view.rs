@@ -1,0 +1,88 @@
+//! The keys as an evaluation sees them.
+
+use evenkeel_engine::ValueType;
+
+/// Read-only view of the keys that a command is evaluated against.
+pub trait View {
+    /// Returns the state of `key`: the applied state, overlaid with the leader's pending proposals.
+    /// The result must not change during one evaluation. An expired key may be returned as
+    /// `Present`.
+    fn get(&self, key: &[u8]) -> Seen<'_>;
+
+    /// Like `get`, with the type of the value.
+    #[doc(hidden)]
+    fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+        (self.get(key), ValueType::STRING)
+    }
+
+    /// Returns whether a collection may have chunks.
+    #[doc(hidden)]
+    fn stores_chunks(&self) -> bool {
+        false
+    }
+
+    /// Returns whether a string may get chunks, which an earlier release could not read.
+    #[doc(hidden)]
+    fn chunks_strings(&self) -> bool {
+        false
+    }
+
+    /// Returns how often values were fetched for this request, and their size in bytes.
+    #[doc(hidden)]
+    fn fetch_totals(&self) -> (u32, usize) {
+        (0, 0)
+    }
+
+    /// Returns the seed of a command's random choices. A view that lacks values must repeat its seeds in
+    /// the next evaluation, which would otherwise need other chunks.
+    #[doc(hidden)]
+    fn random_seed(&self) -> u64 {
+        evenkeel_runtime::random_u64()
+    }
+
+    /// Returns the maximum percentage by which a requested TTL is shortened.
+    fn ttl_jitter_percent(&self) -> u8 {
+        0
+    }
+
+    /// Returns the TTL of a key that is written without one, in milliseconds, or 0 for none.
+    fn default_ttl_ms(&self) -> u64 {
+        0
+    }
+}
+
+/// The state of a key in a `View`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Seen<'a> {
+    /// The key does not exist.
+    Absent,
+    /// The key exists and its value is in memory.
+    Present {
+        /// The key's version, which is reported in `reads`.
+        version: u64,
+        /// Expiry time in Unix milliseconds, or 0 for no expiry.
+        expires_at_ms: u64,
+        /// The value.
+        value: &'a [u8],
+    },
+    /// The key exists, but its value is only on disk.
+    PresentElsewhere {
+        /// The key's version, which is reported in `reads`.
+        version: u64,
+        /// Expiry time in Unix milliseconds, or 0 for no expiry.
+        expires_at_ms: u64,
+        /// Size of the value in bytes.
+        size: u32,
+    },
+}
+
+impl Seen<'_> {
+    /// Returns the size of the value in bytes, or 0 if the key is absent.
+    pub(crate) fn size(&self) -> usize {
+        match self {
+            Seen::Absent => 0,
+            Seen::Present { value, .. } => value.len(),
+            Seen::PresentElsewhere { size, .. } => *size as usize,
+        }
+    }
+}

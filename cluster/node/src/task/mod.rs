@@ -1,0 +1,250 @@
+//! A request for one consensus group, in the form in which it is executed locally or forwarded to
+//! another node.
+
+use bytes::Bytes;
+use evenkeel_core::consensus::{LogIndex, ReplicaId};
+use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::reply::Reply;
+
+use self::range::RangeTask;
+use self::step::Step;
+use crate::command::{Invocation, script};
+use crate::encoding::entry::RequestId;
+
+pub(crate) mod range;
+pub(crate) mod step;
+
+/// The error for a value that is corrupt and has no other replica.
+pub(crate) const VALUE_LOST_ERROR: &str = "ERR the value is damaged on disk and there is no other copy: `evenkeel scrub` \
+    counts such values and the node's log messages locate them; overwrite or delete the key";
+
+/// A task for one group, with the information needed to retry it safely.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Request {
+    pub(crate) group: u32,
+    pub(crate) task: Task,
+    /// Identifies a write, so that a retry is applied at most once. `None` for reads.
+    pub(crate) request_id: Option<RequestId>,
+    /// Another copy of this write may be in flight. This one must then be logged even if it changes
+    /// nothing. Otherwise the other copy could be evaluated on different data and take effect after
+    /// the client was told that nothing changed.
+    pub(crate) is_retry: bool,
+    /// An earlier write of the same connection and hash slot is in this node's log but may still
+    /// lose its position. This write must then be logged even if it changes nothing. Otherwise it
+    /// would be answered while the earlier write could still be evaluated again, on a newer state.
+    pub(crate) has_earlier_write: bool,
+    /// How the request's puts are admitted. It is not sent to other nodes.
+    pub(crate) put_class: WriteClass,
+    /// If not 0, this read fails with `step::conflict` if a transaction across shards has committed in
+    /// the shard within so many milliseconds.
+    pub(crate) quiet_ms: u32,
+}
+
+/// Decides when a write is refused. As the log fills up, the classes are refused in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum WriteClass {
+    /// A client's new value. Only this class is refused for lack of memory.
+    Put,
+    /// A copy of a value that another multi-master replica has accepted.
+    Copy,
+    /// A multi-master tombstone that is larger than what it replaces, an intent without puts, or a
+    /// removal from a collection.
+    Tombstone,
+    /// A delete, or another write that frees space.
+    Delete,
+}
+
+/// The operation that a request asks for.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Task {
+    /// Execute one command and return its reply.
+    Command(OwnedCommand),
+    /// Execute commands atomically. The reply is an array, or the null array if a watched key has
+    /// changed. A transaction that starts with a token query (see `is_token_query`) only reads.
+    Transaction { commands: Vec<OwnedCommand>, watches: Vec<(Bytes, u64)> },
+    /// One step of `FLUSHDB`: delete the keys last written at or before `upto`, then all keys from
+    /// the cursor `from` on. See `state_machine::flushdb`.
+    ///
+    /// The reply is an array of the number of deleted keys and, unless the shard is done, the next
+    /// cursor. Without a cursor, only the keys up to `upto` are deleted and the reply is their
+    /// number.
+    FlushDb { upto: LogIndex, from: Option<u64> },
+    /// Run `KEYRANGE` in those of `groups` that the receiving node leads. See
+    /// `state_machine::range`.
+    Range { command: OwnedCommand, groups: Vec<u32> },
+    /// A task for a shard of the range partitioner.
+    InRange(Box<RangeTask>),
+    /// A step of a transaction across shards.
+    Step(Box<Step>),
+    /// Read the `WATCH` tokens of these keys. The reply is an array of integers.
+    Versions(Vec<Bytes>),
+    /// Open a client session. The reply is its id.
+    OpenSession { nonce: u64 },
+    /// Commit a change to the placement map. The reply is the new epoch. For the placement group
+    /// only.
+    ChangePlacement(Bytes),
+    /// Transfer leadership to this replica, or to the best candidate. The reply is an immediate
+    /// `OK`.
+    Transfer(Option<ReplicaId>),
+    /// Report the group's leader, learner, replication lag and voters.
+    Describe,
+    /// Report the log index that a follower must apply before it serves a read. See `ReadIndex`.
+    ReadIndex,
+    /// Take a snapshot for a backup under this id. The reply is an array: the node that holds the
+    /// snapshot, its log index and its time.
+    BackupBegin { id: u64 },
+    /// Read one part of a backup from the node that holds it, which need not be the leader. The
+    /// reply is the part, or null after the last one.
+    BackupNext { id: u64, index: u64 },
+    /// Release a backup's snapshot on the node that holds it. The reply is `OK`.
+    BackupEnd { id: u64 },
+    /// Read this version of a key's value from any replica, for repair. The reply is null if that
+    /// replica's copy is corrupt.
+    Value { key: Bytes, version: u64 },
+}
+
+/// The reason why this node did not serve a request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Unserved {
+    /// This node is not the leader. Holds the leader, if known.
+    NotLeader(Option<ReplicaId>),
+    /// The outcome is unknown: the request may have been logged before a leader change, or no
+    /// result arrived.
+    OutcomeUnknown,
+    /// The node is overloaded or not ready. Retry later.
+    Busy,
+    /// The value is corrupt on this node, and some other replicas have not answered.
+    Damaged,
+    /// The value is corrupt on this node, and there is no other replica.
+    ValueLost,
+    /// The session is unknown. This attempt had no effect, but an earlier one may have.
+    NoSession,
+}
+
+impl Request {
+    /// Creates a request without a request id.
+    pub(crate) fn new(group: u32, task: Task) -> Request {
+        Request {
+            group,
+            task,
+            request_id: None,
+            is_retry: false,
+            has_earlier_write: false,
+            put_class: WriteClass::Put,
+            quiet_ms: 0,
+        }
+    }
+
+    /// Returns whether the task is a write, which needs a request id.
+    pub(crate) fn needs_session(&self) -> bool {
+        match &self.task {
+            Task::Command(owned) => {
+                let arguments = owned.arguments();
+                Invocation::parse(&arguments).is_ok_and(|command| command.is_write())
+            }
+            Task::Transaction { commands, .. } => {
+                !commands.first().is_some_and(is_token_query) && !script::only_reads(commands)
+            }
+            Task::FlushDb { .. } => true,
+            Task::InRange(task) => task.is_write(),
+            Task::Step(step) => step.is_write(),
+            Task::Range { .. }
+            | Task::Versions(_)
+            | Task::OpenSession { .. }
+            | Task::ChangePlacement(_)
+            | Task::Transfer(_)
+            | Task::Describe
+            | Task::ReadIndex
+            | Task::BackupBegin { .. }
+            | Task::BackupNext { .. }
+            | Task::BackupEnd { .. }
+            | Task::Value { .. } => false,
+        }
+    }
+
+    /// Returns the approximate size of the request's arguments, in bytes.
+    pub(crate) fn size(&self) -> usize {
+        let size = |arguments: &[Bytes]| arguments.iter().map(Bytes::len).sum::<usize>();
+        match &self.task {
+            Task::Command(owned) => size(&owned.arguments),
+            Task::Transaction { commands, .. } => {
+                commands.iter().map(|owned| size(&owned.arguments)).sum()
+            }
+            Task::Step(step) => prost::Message::encoded_len(step),
+            _ => 0,
+        }
+    }
+}
+
+impl From<RangeTask> for Task {
+    fn from(task: RangeTask) -> Task {
+        Task::InRange(Box::new(task))
+    }
+}
+
+impl Task {
+    /// Calls `visit` with each key that a command, a transaction or a `WATCH` names.
+    pub(crate) fn for_each_key(&self, mut visit: impl FnMut(&[u8])) {
+        let commands = match self {
+            Task::Command(owned) => std::slice::from_ref(owned),
+            Task::Transaction { commands, watches } => {
+                watches.iter().for_each(|(key, _)| visit(key));
+                commands
+            }
+            Task::Versions(keys) => return keys.iter().for_each(|key| visit(key)),
+            Task::Step(step) => return step.for_each_key(visit),
+            _ => return,
+        };
+        for arguments in commands.iter().map(OwnedCommand::arguments) {
+            let command = Invocation::parse(&arguments);
+            command.iter().flat_map(Invocation::keys).for_each(&mut visit);
+        }
+    }
+
+    /// Returns whether the task has a write that replies with elements, or a script.
+    pub(crate) fn has_pop(&self) -> bool {
+        let pops = |it: &OwnedCommand| {
+            Invocation::parse(&it.arguments())
+                .is_ok_and(|it| it.is_write() && it.returned_count().is_some())
+        };
+        match self {
+            Task::Command(owned) => pops(owned),
+            Task::Transaction { commands, .. } => {
+                script::is_among(commands) || commands.iter().any(pops)
+            }
+            _ => false,
+        }
+    }
+
+    /// Returns whether only the group's leader can execute the task.
+    pub(crate) fn needs_leader(&self) -> bool {
+        match self {
+            Task::Command(_)
+            | Task::Transaction { .. }
+            | Task::FlushDb { .. }
+            | Task::Range { .. }
+            | Task::InRange(_)
+            | Task::Step(_)
+            | Task::Versions(_)
+            | Task::OpenSession { .. }
+            | Task::ChangePlacement(_)
+            | Task::Transfer(_)
+            | Task::Describe
+            | Task::ReadIndex
+            | Task::BackupBegin { .. } => true,
+            Task::BackupNext { .. } | Task::BackupEnd { .. } | Task::Value { .. } => false,
+        }
+    }
+}
+
+/// Returns whether a command of a transaction is `WATCH key`. Its reply is the key's watch token at
+/// that point of the transaction. Only the node itself puts it there.
+pub(crate) fn is_token_query(command: &OwnedCommand) -> bool {
+    matches!(&command.arguments[..], [name, _key] if name == "WATCH")
+}
+
+/// Returns whether a reply rejects a write for lack of disk space or memory.
+pub(crate) fn is_capacity_error(reply: &Reply) -> bool {
+    reply.error_kind().is_some_and(ErrorKind::is_out_of_capacity)
+}

@@ -1,0 +1,191 @@
+//! The steps of a transaction across shards that a shard's leader serves, and their replies.
+//! `router::dispatch::coordinator` describes how they fit together.
+
+use bytes::Bytes;
+use evenkeel_wire::error::{ErrorKind, RequestError};
+use evenkeel_wire::peer::pubsub::Change;
+use evenkeel_wire::reply::Reply;
+
+use super::Task;
+use crate::encoding::transaction::{Ids, KeyWrite, TransactionId};
+
+/// The error for a step that had no effect because of another request. It never reaches a client.
+const CONFLICT: &str = "CONFLICT";
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Step {
+    #[prost(fixed64, tag = "1")]
+    pub(crate) id: TransactionId,
+    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    pub(crate) action: Option<Action>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub(crate) enum Action {
+    /// The reply is `KeyStates`.
+    #[prost(message, tag = "2")]
+    Read(Read),
+    /// Validate the part, lock its keys and store its writes. The reply is `OK` or `conflict`.
+    #[prost(message, tag = "3")]
+    Prepare(Part),
+    /// Validate the part, write it and commit the transaction. The reply is `OK` or `conflict`.
+    #[prost(message, tag = "4")]
+    Decide(Part),
+    /// Remove the intent, if there is one. With `true`, apply its writes.
+    #[prost(bool, tag = "5")]
+    Finish(bool),
+    /// Abort the transaction with this read index unless it has committed. The reply is whether it has.
+    #[prost(uint64, tag = "6")]
+    Resolve(u64),
+    /// Remove these decisions.
+    #[prost(message, tag = "7")]
+    Forget(Ids),
+    /// The reply is a `Summary`.
+    #[prost(message, tag = "8")]
+    Describe(()),
+    /// Admit no more transactions, and reply with a `Summary` once there are no intents.
+    #[prost(message, tag = "9")]
+    Pause(()),
+    /// End a reservation or a pause.
+    #[prost(message, tag = "10")]
+    Release(()),
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Read {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub(crate) keys: Vec<Bytes>,
+    /// Values are left out once they exceed this size together.
+    #[prost(uint64, tag = "2")]
+    pub(crate) value_bytes_max: u64,
+    /// Otherwise, values that are not in memory are left out.
+    #[prost(bool, tag = "3")]
+    pub(crate) reads_disk: bool,
+    /// Make other writers of these keys wait.
+    #[prost(bool, tag = "4")]
+    pub(crate) reserves: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct KeyStates {
+    /// In the order of the request.
+    #[prost(message, repeated, tag = "1")]
+    pub(crate) keys: Vec<KeyState>,
+    #[prost(uint64, tag = "2")]
+    pub(crate) applied_index: u64,
+    #[prost(uint64, tag = "3")]
+    pub(crate) wall_ms: u64,
+    /// Another transaction has reserved one of the keys, or is locking it.
+    #[prost(bool, tag = "4")]
+    pub(crate) is_contended: bool,
+    #[prost(uint64, tag = "5")]
+    pub(crate) commit_count: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct KeyState {
+    /// See `watch_token`.
+    #[prost(uint64, tag = "1")]
+    pub(crate) token: u64,
+    /// `None` if the key is absent or has expired.
+    #[prost(uint32, optional, tag = "2")]
+    pub(crate) size: Option<u32>,
+    #[prost(bytes = "bytes", optional, tag = "3")]
+    pub(crate) value: Option<Bytes>,
+    /// In wall time.
+    #[prost(uint64, tag = "4")]
+    pub(crate) expires_at_ms: u64,
+    #[prost(uint32, tag = "5")]
+    pub(crate) value_type: u32,
+}
+
+/// What a transaction has read and will write in one shard.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Part {
+    #[prost(uint32, tag = "1")]
+    pub(crate) primary: u32,
+    /// See `Intent::read_index`.
+    #[prost(uint64, tag = "2")]
+    pub(crate) read_index: u64,
+    /// Only for the primary shard: the other groups.
+    #[prost(uint32, repeated, tag = "3")]
+    pub(crate) participants: Vec<u32>,
+    #[prost(message, repeated, tag = "4")]
+    pub(crate) reads: Vec<KeyToken>,
+    /// Their expiry times are in wall time.
+    #[prost(message, repeated, tag = "5")]
+    pub(crate) writes: Vec<KeyWrite>,
+    #[prost(message, repeated, tag = "6")]
+    pub(crate) changes: Vec<Change>,
+    /// Its puts only remove elements from collections.
+    #[prost(bool, tag = "7")]
+    pub(crate) only_removes: bool,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct KeyToken {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub(crate) key: Bytes,
+    #[prost(uint64, tag = "2")]
+    pub(crate) token: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Summary {
+    #[prost(uint64, tag = "1")]
+    pub(crate) commit_count: u64,
+    #[prost(uint64, repeated, tag = "2")]
+    pub(crate) intents: Vec<u64>,
+}
+
+impl Action {
+    pub(crate) fn of(self, id: TransactionId) -> Task {
+        Task::Step(Box::new(Step { id, action: Some(self) }))
+    }
+}
+
+impl Step {
+    pub(crate) fn is_write(&self) -> bool {
+        use Action as A;
+        !matches!(self.action, Some(A::Read(_) | A::Describe(()) | A::Pause(()) | A::Release(())))
+    }
+
+    pub(crate) fn for_each_key(&self, visit: impl FnMut(&[u8])) {
+        match &self.action {
+            Some(Action::Read(read)) => read.keys.iter().map(|key| &key[..]).for_each(visit),
+            Some(Action::Prepare(part) | Action::Decide(part)) => part.keys().for_each(visit),
+            _ => (),
+        }
+    }
+
+    /// Estimates the size of the reply, in bytes.
+    pub(crate) fn reply_size(&self) -> usize {
+        let Some(Action::Read(read)) = &self.action else { return 0 };
+        (read.value_bytes_max as usize).saturating_add(24 * read.keys.len())
+    }
+}
+
+impl Part {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        self.reads.iter().map(|it| &it.key[..]).chain(self.writes.iter().map(|it| &it.key[..]))
+    }
+}
+
+pub(crate) fn conflict() -> Reply {
+    Reply::error(CONFLICT)
+}
+
+pub(crate) fn is_conflict(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text == CONFLICT)
+}
+
+pub(crate) fn encode_reply(message: &impl prost::Message) -> Reply {
+    Reply::Bulk(message.encode_to_vec().into())
+}
+
+pub(crate) fn decode_reply<T: prost::Message + Default>(reply: Reply) -> Result<T, RequestError> {
+    match reply.into_result()? {
+        Reply::Bulk(bytes) if let Ok(message) = T::decode(bytes.clone()) => Ok(message),
+        _ => Err(ErrorKind::InvalidPeerReply.error("an invalid reply to a step of a transaction")),
+    }
+}

@@ -1,0 +1,287 @@
+//! How hashes, lists, sets, sorted sets and streams are stored. See docs/design/collections.md.
+//!
+//! The key's own value is the *root*. If the keyspace has no chunks, it contains all nodes.
+//!
+//! ```text
+//! root:  only with chunks: the id (8), the next chunk number (varint)
+//!        the number of fields ever added, the size of the largest element ever added (varints)
+//!        the elements in order, and a sorted set's members or a stream's groups: each a height (1)
+//!        and a subtree
+//!        only in a stream: its state
+//! ```
+
+use std::rc::Rc;
+
+use evenkeel_core::placement::slots;
+use evenkeel_core::probes::Probe;
+use evenkeel_engine::ValueType;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
+
+use self::chunks::{Chunks, put_owner};
+pub(crate) use self::chunks::{ELEMENT_SIZE_MAX, READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX};
+pub(crate) use self::elements::Element;
+use self::tree::Tree;
+use self::tree_node::{put_number, take_number};
+use crate::evaluation::events::Events;
+use crate::evaluation::{
+    EvalError, Evaluation, LiveKey, Update, VALUE_FRAMING_SIZE, hidden_keys, rejected,
+};
+
+mod chunks;
+pub(crate) mod consumer_groups;
+mod elements;
+pub(crate) mod large_string;
+pub(crate) mod stream;
+mod tree;
+mod tree_node;
+
+pub(crate) type Result<T> = std::result::Result<T, EvalError<'static>>;
+
+/// The type of a collection. The numbers are stored.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Kind {
+    Hash = 1,
+    List = 2,
+    Set = 3,
+    SortedSet = 4,
+    Stream = 5,
+}
+
+/// A collection that a command reads or changes. That of an absent key is empty.
+pub(crate) struct Collection<'v, 'a> {
+    pub(crate) kind: Kind,
+    pub(crate) expires_at_ms: u64,
+    chunks: Chunks<'v, 'a>,
+    /// By position, by score, by id, or by the hash of the name.
+    ordered: Tree<'v>,
+    /// The scores of a sorted set, by the hash of the member, or the consumer groups of a stream.
+    members: Tree<'v>,
+    state: stream::State,
+    added_count: u64,
+    element_size_max: usize,
+    pub(crate) key_exists: bool,
+    is_changed: bool,
+}
+
+impl Kind {
+    pub(crate) const ALL: [Kind; 5] =
+        [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream];
+
+    pub(crate) fn of(value_type: ValueType) -> Option<Kind> {
+        Kind::ALL.into_iter().find(|it| it.value_type() == value_type.with_chunks(false))
+    }
+
+    pub(crate) fn named(name: &str) -> Option<Kind> {
+        Kind::ALL.into_iter().find(|it| it.name() == name)
+    }
+
+    pub(crate) fn value_type(self) -> ValueType {
+        ValueType::from_byte(self as u8)
+    }
+
+    /// Returns the reply to `TYPE`.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Kind::Hash => "hash",
+            Kind::List => "list",
+            Kind::Set => "set",
+            Kind::SortedSet => "zset",
+            Kind::Stream => "stream",
+        }
+    }
+}
+
+impl<'v, 'a> Evaluation<'v, 'a> {
+    pub(crate) fn open(
+        &mut self,
+        key: &'a [u8],
+        kind: Kind,
+    ) -> std::result::Result<Collection<'v, 'a>, EvalError<'a>> {
+        let mut collection = self.empty(key, kind);
+        if let Some(found) = self.lookup_as(key, kind.value_type())? {
+            (collection.expires_at_ms, collection.key_exists) = (found.expires_at_ms, true);
+            collection
+                .decode(found.load(key)?, found.value_type.has_chunks())
+                .ok_or_else(damaged)?;
+        }
+        Ok(collection)
+    }
+
+    /// Starts a collection that replaces the key's value.
+    pub(crate) fn create(&mut self, key: &'a [u8], kind: Kind) -> Collection<'v, 'a> {
+        Collection {
+            key_exists: self.lookup(key).is_some(),
+            is_changed: true,
+            ..self.empty(key, kind)
+        }
+    }
+
+    /// Writes a collection if it has changed. An empty one deletes its key, unless it is a stream.
+    pub(crate) fn save(
+        &mut self,
+        mut collection: Collection<'v, 'a>,
+        events: Events,
+    ) -> Result<()> {
+        let key = collection.chunks.root;
+        if collection.is_changed && collection.needs_key() {
+            let root = collection.encode(self.view.stores_chunks())?;
+            let chunks: Vec<Update<'a>> = collection.chunks.writes;
+            self.writes.extend(chunks);
+            self.writes.push(Update { events, ..Update::put(key, root, collection.expires_at_ms) });
+        } else if collection.is_changed && collection.key_exists {
+            self.writes.push(Update { events, ..Update::delete(key) });
+        }
+        Ok(())
+    }
+
+    /// Replaces a key's value with these elements, and returns their number.
+    pub(crate) fn store(
+        &mut self,
+        key: &'a [u8],
+        kind: Kind,
+        elements: &[Element],
+        events: Events,
+    ) -> Result<usize> {
+        let mut collection = self.create(key, kind);
+        collection.extend(elements)?;
+        self.save(collection, if elements.is_empty() { &[] } else { events })
+            .map(|()| elements.len())
+    }
+
+    /// Copies a value with chunks. If `from` is deleted next, `to` takes them over where it can.
+    pub(crate) fn copy_chunked(
+        &mut self,
+        from: &'a [u8],
+        to: &'a [u8],
+        found: &LiveKey<'v>,
+        is_move: bool,
+    ) -> std::result::Result<(), EvalError<'a>> {
+        if is_move && slots::slot(from) == slots::slot(to) {
+            let root = found.load(from)?;
+            let id = id_of(root).ok_or_else(damaged)?;
+            Probe::OwnerRenamed.reach();
+            self.writes.extend([Update::delete(hidden_keys::owner(from, id)), put_owner(to, id)]);
+            self.put_typed(to, (root.to_vec(), found.value_type), found.expires_at_ms);
+            return Ok(());
+        }
+        let Some(kind) = Kind::of(found.value_type) else {
+            let bytes = self.load_string(from, found)?.all()?;
+            return self.put(to, bytes.into_owned(), found.expires_at_ms);
+        };
+        let mut source = self.open(from, kind)?;
+        let mut copy = Collection { expires_at_ms: source.expires_at_ms, ..self.create(to, kind) };
+        copy.extend(&source.export(0..source.item_count())?)?;
+        self.save(copy, &[])
+    }
+
+    fn chunks_of(&mut self, key: &'a [u8]) -> Chunks<'v, 'a> {
+        Chunks::new(self.view, key, Rc::clone(self.read_size.get_or_insert_default()))
+    }
+
+    fn empty(&mut self, key: &'a [u8], kind: Kind) -> Collection<'v, 'a> {
+        Collection {
+            kind,
+            expires_at_ms: self.default_expiry(key),
+            chunks: self.chunks_of(key),
+            ordered: Tree::default(),
+            members: Tree::default(),
+            state: stream::State::default(),
+            added_count: 0,
+            element_size_max: 0,
+            key_exists: false,
+            is_changed: false,
+        }
+    }
+}
+
+impl<'v> Collection<'v, '_> {
+    fn needs_key(&self) -> bool {
+        self.len() != 0 || self.kind == Kind::Stream
+    }
+
+    fn decode(&mut self, mut root: &'v [u8], has_chunks: bool) -> Option<()> {
+        if has_chunks {
+            self.chunks.decode_head(&mut root)?;
+        }
+        self.added_count = take_number(&mut root)?;
+        self.element_size_max = u32::try_from(take_number(&mut root)?).ok()? as usize;
+        self.ordered = Tree::decode(&mut root)?;
+        if self.kind == Kind::SortedSet {
+            self.members = Tree::decode(&mut root).filter(|it| it.len() == self.len())?;
+        } else if self.kind == Kind::Stream {
+            (self.members, self.state) =
+                (Tree::decode(&mut root)?, stream::State::take(&mut root)?);
+        }
+        (root.is_empty() && self.needs_key()).then_some(())
+    }
+
+    fn encode(&mut self, stores_chunks: bool) -> Result<(Vec<u8>, ValueType)> {
+        let mut root = Vec::with_capacity(64);
+        put_number(self.added_count, &mut root);
+        put_number(self.element_size_max as u64, &mut root);
+        let mut is_large = self.ordered.store(&mut self.chunks, &mut root)?;
+        if matches!(self.kind, Kind::SortedSet | Kind::Stream) {
+            is_large |= self.members.store(&mut self.chunks, &mut root)?;
+        }
+        if self.kind == Kind::Stream {
+            root.extend(self.state.encode());
+        }
+        let id = self.chunks.id.filter(|_| is_large && stores_chunks);
+        if id.is_some() {
+            root = [self.chunks.encode_head(), root].concat();
+        }
+        if u32::try_from(self.item_count()).is_err() {
+            return Err(rejected(format!("ERR a collection can have {} elements", u32::MAX)));
+        } else if VALUE_SIZE_MAX < root.len() {
+            return Err(rejected(format!(
+                "ERR the {} would take {} bytes, at most {VALUE_SIZE_MAX} are allowed in this keyspace: \
+                 a larger one needs a Paxos or Raft keyspace without the range partitioner",
+                self.kind.name(),
+                root.len()
+            )));
+        }
+        Ok((root, self.kind.value_type().with_chunks(id.is_some())))
+    }
+}
+
+/// Returns the id in the root of a collection with chunks.
+pub(crate) fn id_of(root: &[u8]) -> Option<u64> {
+    root.first_chunk().copied().map(u64::from_le_bytes)
+}
+
+/// Bounds the size of `count` elements in a reply, from the root of a collection with chunks.
+pub(crate) fn reply_size_max(root: &[u8], count: usize) -> Option<usize> {
+    let rest = &mut root.get(size_of::<u64>()..)?;
+    let [_, _, size_max] = [(); 3].map(|()| take_number(rest));
+    let size_max = u32::try_from(size_max?).ok()? as usize + 2 * VALUE_FRAMING_SIZE;
+    Some(count.min(Tree::decode(rest)?.len()).saturating_mul(size_max))
+}
+
+/// Returns the reply to `TYPE` for an existing key.
+pub(crate) fn type_name(value_type: ValueType) -> &'static str {
+    Kind::of(value_type).map_or("string", Kind::name)
+}
+
+/// Maps all inputs. It goes on if a value is on disk, so that all such values are read together.
+pub(crate) fn each<'a, I, T>(
+    inputs: impl IntoIterator<Item = I>,
+    mut run: impl FnMut(I) -> std::result::Result<T, EvalError<'a>>,
+) -> std::result::Result<Vec<T>, EvalError<'a>> {
+    let (mut results, mut missing) = (Vec::new(), Vec::new());
+    for input in inputs {
+        match run(input) {
+            Ok(result) => results.push(result),
+            Err(EvalError::NeedValues(keys)) => missing.extend(keys),
+            Err(error) if missing.is_empty() => return Err(error),
+            Err(_) => break, // The error may come from what is missing.
+        }
+    }
+    if missing.is_empty() { Ok(results) } else { Err(EvalError::NeedValues(missing)) }
+}
+
+pub(crate) fn damaged() -> EvalError<'static> {
+    rejected("ERR the value is damaged: restore the key from a backup, or delete it")
+}
+
+#[cfg(test)]
+mod tests;

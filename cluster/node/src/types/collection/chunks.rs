@@ -1,0 +1,201 @@
+//! Loads and stores the chunks of one collection or large string.
+//!
+//! **Invariant.** A chunk never changes. A changed node gets a new number, and its old chunk is deleted,
+//! so the version of the root is the only condition of a write.
+
+use std::borrow::Cow;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use evenkeel_core::probes::Probe;
+use evenkeel_engine::ValueType;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
+
+use super::tree_node::{LEAF_SIZE_MAX, Stored, Subtree, TreeNode, put_number, take_number};
+use super::{Result, damaged, id_of};
+use crate::evaluation::{EvalError, Seen, Update, View, hidden_keys, rejected};
+
+/// Maximum size of a field or member together with its value, in bytes.
+pub(crate) const ELEMENT_SIZE_MAX: usize = VALUE_SIZE_MAX + 4096;
+const CHUNK_SIZE_MAX: usize = ELEMENT_SIZE_MAX + LEAF_SIZE_MAX;
+/// A larger top node goes into a chunk. Only a single large element makes it that large.
+const TOP_SIZE_MAX: usize = VALUE_SIZE_MAX / 4;
+/// Maximum number of bytes that one command reads. Evaluation blocks the node's only thread.
+const READ_SIZE_MAX: usize = 64 * 1024 * 1024;
+
+/// A request that has fetched chunks this often finds them one by one, as a series of pops does. It then
+/// also asks for their siblings, until it has `READ_AHEAD_TOTAL_MAX` bytes.
+pub(crate) const READ_AHEAD_ROUND_MIN: u32 = 8;
+pub(crate) const READ_AHEAD_TOTAL_MAX: usize = 8 * 1024 * 1024;
+/// Larger chunks are not read ahead.
+const READ_AHEAD_SIZE_MAX: usize = 8 * LEAF_SIZE_MAX;
+
+pub(super) struct Chunks<'v, 'a> {
+    view: &'v dyn View,
+    pub(super) root: &'a [u8],
+    /// `None` if the collection has no chunks.
+    pub(super) id: Option<u64>,
+    next_number: u64,
+    /// The bytes that the command has read of all its collections.
+    read_size: Rc<Cell<usize>>,
+    /// The leaves below the branch that was decoded last, while the request reads ahead.
+    siblings: RefCell<Vec<u64>>,
+    pub(super) writes: Vec<Update<'static>>,
+}
+
+impl<'v, 'a> Chunks<'v, 'a> {
+    pub(super) fn new(view: &'v dyn View, root: &'a [u8], read_size: Rc<Cell<usize>>) -> Self {
+        Chunks {
+            view,
+            root,
+            id: None,
+            next_number: 0,
+            read_size,
+            siblings: RefCell::default(),
+            writes: Vec::new(),
+        }
+    }
+
+    /// Reads the start of a root with chunks.
+    pub(super) fn decode_head(&mut self, root: &mut &[u8]) -> Option<()> {
+        self.id = id_of(root.split_off(..size_of::<u64>())?);
+        self.next_number = take_number(root).filter(|it| *it < 1 << 62)?;
+        Some(())
+    }
+
+    pub(super) fn encode_head(&self) -> Vec<u8> {
+        let mut head = Vec::with_capacity(64);
+        head.extend(self.id.expect("the value has chunks").to_le_bytes());
+        put_number(self.next_number, &mut head);
+        head
+    }
+
+    pub(super) fn load<'n>(
+        &self,
+        subtree: &'n mut Subtree<'v>,
+        height: u8,
+    ) -> Result<&'n mut TreeNode<'v>> {
+        if let (None, Some(stored)) = (&subtree.node, subtree.stored) {
+            let bytes = match stored {
+                Stored::Inline(bytes) => {
+                    self.charge(if height == 0 { bytes.len() } else { 0 }).map(|()| bytes)?
+                }
+                Stored::Chunk(number) => self.read(number)?,
+            };
+            subtree.node = TreeNode::decode(bytes, height == 0, subtree.len);
+            if let (1, Some(TreeNode::Branch(children))) = (height, &subtree.node)
+                && let (READ_AHEAD_ROUND_MIN.., ..READ_AHEAD_TOTAL_MAX) = self.view.fetch_totals()
+            {
+                let numbers = children.iter().filter_map(|it| {
+                    if let Stored::Chunk(number) = it.stored? { Some(number) } else { None }
+                });
+                self.siblings.replace(numbers.collect());
+            }
+        }
+        subtree.node.as_mut().ok_or_else(damaged)
+    }
+
+    /// Gives up the stored copy of a node that is changed or removed.
+    pub(super) fn release(&mut self, subtree: &mut Subtree<'v>) {
+        if let Some(Stored::Chunk(number)) = subtree.stored.take() {
+            self.delete(number);
+        }
+    }
+
+    pub(super) fn delete(&mut self, number: u64) {
+        self.writes
+            .extend(self.id.map(|id| Update::delete(hidden_keys::chunk(self.root, id, number))));
+    }
+
+    /// Appends a subtree to its parent's encoding. Returns whether its node is in a chunk.
+    pub(super) fn store(
+        &mut self,
+        subtree: &mut Subtree<'v>,
+        is_top: bool,
+        target: &mut Vec<u8>,
+    ) -> Result<bool> {
+        let bytes = match (subtree.stored, &mut subtree.node) {
+            (Some(Stored::Inline(bytes)), _) => Cow::Borrowed(bytes),
+            (Some(chunk), _) => {
+                subtree.encode(chunk, target);
+                return Ok(true);
+            }
+            (None, Some(TreeNode::Leaf(bytes))) => std::mem::take(bytes),
+            (None, Some(TreeNode::Branch(children))) => {
+                let mut bytes = Vec::with_capacity(12 * children.len());
+                for child in children {
+                    self.store(child, false, &mut bytes)?;
+                }
+                bytes.into()
+            }
+            (None, None) => unreachable!("a changed node is loaded"),
+        };
+        let is_chunk = (!is_top || TOP_SIZE_MAX < bytes.len()) && self.view.stores_chunks();
+        match is_chunk {
+            true => subtree.encode(Stored::Chunk(self.write(bytes.into_owned())?), target),
+            false => subtree.encode(Stored::Inline(&bytes), target),
+        }
+        Ok(is_chunk)
+    }
+
+    pub(super) fn has_read_much(&self) -> bool {
+        READ_SIZE_MAX / 8 < self.read_size.get()
+    }
+
+    pub(super) fn charge(&self, size: usize) -> Result<()> {
+        self.read_size.update(|it| it.saturating_add(size));
+        if self.read_size.get() <= READ_SIZE_MAX {
+            return Ok(());
+        }
+        Err(rejected(format!(
+            "ERR the command would process more than {READ_SIZE_MAX} bytes of elements: use a scan or smaller ranges"
+        )))
+    }
+
+    pub(super) fn read(&self, number: u64) -> Result<&'v [u8]> {
+        self.read_using(number, usize::MAX)
+    }
+
+    /// Counts only the bytes that the caller uses, unless the chunk must be fetched.
+    pub(super) fn read_using(&self, number: u64, used: usize) -> Result<&'v [u8]> {
+        let id = self.id.ok_or_else(damaged)?;
+        let key = hidden_keys::chunk(self.root, id, number);
+        match self.view.get(&key) {
+            Seen::Present { value, .. } => self.charge(value.len().min(used)).map(|()| value),
+            Seen::PresentElsewhere { size, .. } => {
+                Probe::ChunkReadFromDisk.reach();
+                self.charge(size as usize)?;
+                let is_wanted = |key: &Vec<u8>| matches!(self.view.get(key), Seen::PresentElsewhere { size, .. } if size as usize <= READ_AHEAD_SIZE_MAX);
+                let siblings = self
+                    .siblings
+                    .take()
+                    .into_iter()
+                    .map(|it| hidden_keys::chunk(self.root, id, it));
+                Err(EvalError::NeedValues(
+                    siblings.filter(is_wanted).chain([key]).map(Cow::Owned).collect(),
+                ))
+            }
+            Seen::Absent => Err(damaged()),
+        }
+    }
+
+    /// Returns the number of the new chunk.
+    pub(super) fn write(&mut self, bytes: Vec<u8>) -> Result<u64> {
+        if CHUNK_SIZE_MAX < bytes.len() {
+            return Err(rejected("ERR the members have too long a prefix in common: shorten them"));
+        }
+        let id = *self.id.get_or_insert_with(|| {
+            let id = evenkeel_runtime::random_u64();
+            self.writes.push(put_owner(self.root, id));
+            id
+        });
+        self.next_number += 1;
+        let key = hidden_keys::chunk(self.root, id, self.next_number - 1);
+        self.writes.push(Update::put(key, (bytes, ValueType::CHUNK), 0));
+        Ok(self.next_number - 1)
+    }
+}
+
+pub(super) fn put_owner(root: &[u8], id: u64) -> Update<'static> {
+    Update::put(hidden_keys::owner(root, id), (Vec::new(), ValueType::OWNER), 0)
+}

@@ -1,0 +1,353 @@
+//! Collections with deep trees, against plain containers. The command model checks the replies.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+use evenkeel_wire::backup::Entry;
+use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::reply::Reply;
+
+use super::*;
+use crate::command::restore::Parts;
+use crate::command::{Invocation, scan};
+use crate::diagnostics::observe::digest;
+use crate::evaluation::{Seen, View, hidden_keys};
+
+/// Keys whose values are all on disk when a command starts.
+#[derive(Default, Clone)]
+struct Keys {
+    values: BTreeMap<Vec<u8>, (Vec<u8>, ValueType, u64)>,
+    is_packed: bool,
+    loaded: BTreeSet<Vec<u8>>,
+    accessed: RefCell<BTreeSet<Vec<u8>>>,
+    /// The evaluations and the written bytes of the last command.
+    cost: (usize, usize),
+    seed: u64,
+}
+
+impl View for Keys {
+    fn get(&self, key: &[u8]) -> Seen<'_> {
+        self.accessed.borrow_mut().insert(key.to_vec());
+        self.values.get(key).map_or(Seen::Absent, |&(ref value, _, expires_at_ms)| {
+            match self.loaded.contains(key) {
+                true => Seen::Present { version: 1, expires_at_ms, value },
+                false => {
+                    Seen::PresentElsewhere { version: 1, expires_at_ms, size: value.len() as u32 }
+                }
+            }
+        })
+    }
+
+    fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+        (self.get(key), self.values.get(key).map_or(ValueType::STRING, |it| it.1))
+    }
+
+    fn chunks_strings(&self) -> bool {
+        !self.is_packed
+    }
+
+    fn stores_chunks(&self) -> bool {
+        !self.is_packed
+    }
+
+    fn random_seed(&self) -> u64 {
+        self.seed
+    }
+}
+
+impl Keys {
+    fn ask(&mut self, line: &str) -> Reply {
+        self.run(&OwnedCommand::of(&Vec::from_iter(
+            line.split_ascii_whitespace().map(str::as_bytes),
+        )))
+    }
+
+    fn run(&mut self, command: &OwnedCommand) -> Reply {
+        let arguments = command.arguments();
+        (self.loaded, self.cost) = Default::default();
+        let done = loop {
+            self.cost.0 += 1;
+            match Invocation::parse(&arguments).unwrap().evaluate(self, 1) {
+                Ok(done) => break done,
+                Err(keys) => self.loaded.extend(keys.into_iter().map(Into::into)),
+            }
+        };
+        for Update { key, value, value_type, expires_at_ms, .. } in done.writes {
+            self.cost.1 += key.len() + value.as_ref().map_or(0, |it| it.len());
+            match value {
+                Some(value) => {
+                    self.values.insert(key.into(), (value.into(), value_type, expires_at_ms))
+                }
+                None => self.values.remove(&*key),
+            };
+        }
+        done.reply
+    }
+
+    fn below(&mut self, limit: usize) -> usize {
+        self.seed = digest(self.seed, b"next");
+        (self.seed >> 32) as usize % limit
+    }
+
+    /// Returns the elements of `k` in the pages of a scan. `between` runs after each page.
+    fn scan(&mut self, name: &str, mut between: impl FnMut(&mut Keys, &[Reply])) -> Vec<Reply> {
+        let (mut cursor, mut all) = (0, Vec::new());
+        loop {
+            let page;
+            (cursor, page) = scan::parts(self.ask(&format!("{name} k {cursor} COUNT 50"))).unwrap();
+            between(self, &page);
+            all.extend(page);
+            if cursor == 0 {
+                return all;
+            }
+        }
+    }
+
+    /// Checks that `read` needs every chunk with the id of `k`.
+    fn check_no_leak(&mut self, read: impl FnOnce(&mut Keys)) {
+        self.accessed.take();
+        read(self);
+        let Some((root, ..)) = self.values.get(&b"k"[..]).filter(|it| it.1.has_chunks()) else {
+            return;
+        };
+        let prefix = hidden_keys::chunks_of(b"k", id_of(root).unwrap());
+        assert!(
+            self.values
+                .keys()
+                .filter(|it| it.starts_with(&prefix))
+                .all(|it| self.accessed.borrow().contains(it))
+        );
+    }
+}
+
+/// A long common prefix makes long separators, and so a deep tree.
+fn name(number: usize) -> String {
+    format!("{}{number}", "x".repeat([0, 150, 150, 700, 3000][number % 5]))
+}
+
+fn bulks<T: AsRef<[u8]>>(all: impl IntoIterator<Item = T>) -> Reply {
+    Reply::Array(all.into_iter().map(Reply::bulk).collect())
+}
+
+#[test]
+fn a_list_agrees_with_a_vector() {
+    for seed in 0..4 {
+        let (mut keys, mut list) =
+            (Keys { seed, is_packed: seed == 0, ..Keys::default() }, Vec::<String>::new());
+        for step in 0..1500 {
+            let (new, at) = (name(keys.below(400)), keys.below(list.len().max(1)));
+            let (line, ()) = match keys.below(if list.is_empty() { 2 } else { 6 + step / 300 }) {
+                0 => (format!("LPUSH k {new}"), list.insert(0, new)),
+                1 | 2 => (format!("RPUSH k {new}"), list.push(new)),
+                3 => (
+                    format!("LINSERT k AFTER {} {new}", list[at]),
+                    list.insert(list.iter().position(|it| *it == list[at]).unwrap() + 1, new),
+                ),
+                4 => (format!("LSET k {at} {new}"), list[at] = new),
+                5 => ("RPOPLPUSH k k".into(), list.rotate_right(1)),
+                6 | 7 => (format!("LREM k 0 {new}"), list.retain(|it| *it != new)),
+                8 => ("RPOP k".into(), list.truncate(list.len() - 1)),
+                _ => (format!("LTRIM k {} -1", at / 2), drop(list.drain(..at / 2))),
+            };
+            assert!(!keys.ask(&line).is_error());
+            if step % 25 == 0 {
+                keys.check_no_leak(|it| {
+                    assert!(it.ask("LRANGE k 0 -1") == bulks(&list), "{seed}, {step}")
+                });
+            }
+        }
+    }
+}
+
+#[test]
+fn a_sorted_set_agrees_with_an_ordered_set() {
+    for seed in 0..4 {
+        let (mut keys, mut set) =
+            (Keys { seed, is_packed: seed == 0, ..Keys::default() }, BTreeSet::new());
+        for step in 0..1200 {
+            let (member, score, at) =
+                (name(keys.below(450)), keys.below(4) as i64 - 2, keys.below(set.len().max(1)));
+            let rank = set.iter().position(|(_, it)| *it == member);
+            assert_eq!(
+                keys.ask(&format!("ZRANK k {member}")),
+                rank.map_or(Reply::Null, |it| Reply::Integer(it as i64))
+            );
+            let (verb, mut ranks) = (keys.below(5 + step / 400), 0..);
+            set.retain(|(_, it)| {
+                if verb < 6 {
+                    *it != member
+                } else {
+                    !(at..=2 * at).contains(&ranks.next().unwrap())
+                }
+            });
+            set.extend((verb < 4).then(|| (score, member.clone())));
+            let line = match verb {
+                ..4 => format!("ZADD k {score} {member}"),
+                4 | 5 => format!("ZREM k {member}"),
+                _ => format!("ZREMRANGEBYRANK k {at} {}", 2 * at),
+            };
+            assert!(!keys.ask(&line).is_error());
+            if step % 25 == 0 {
+                keys.check_no_leak(|keys| {
+                    assert!(
+                        keys.ask("ZRANGE k 0 -1") == bulks(set.iter().map(|it| &it.1)),
+                        "{seed}, {step}"
+                    );
+                    keys.ask("ZSCAN k 1 COUNT 1000");
+                    assert_eq!(keys.scan("ZSCAN", |_, _| ()).len(), 2 * set.len());
+                });
+            }
+        }
+    }
+}
+
+fn filled(command: &str, count: usize) -> Keys {
+    let mut keys = Keys::default();
+    keys.ask(&format!(
+        "{command} k {}",
+        String::from_iter((0..count).map(|it| format!("{it} member:{it:020} ")))
+    ));
+    keys
+}
+
+#[test]
+fn a_change_of_a_large_collection_writes_little_and_takes_few_rounds() {
+    let many = format!("HDEL k {}", String::from_iter((0..100).map(|it| format!("{it} "))));
+    for (fill, change, size_max) in [
+        ("HSET", "HSET k 5 x", 4096),
+        ("RPUSH", "LPOP k", 4096),
+        ("SADD", "SPOP k", 4096),
+        ("ZADD", "ZADD k 5 x", 8192),
+        ("HSET", &many, 250_000),
+        ("ZADD", "ZREMRANGEBYRANK k 0 -1", 1),
+        ("RPUSH", "LTRIM k 0 9", 1024),
+        ("SADD", "RENAME k {k}2", 1024),
+    ] {
+        let mut keys = filled(fill, 10_000);
+        assert!(!keys.ask(change).is_error());
+        assert!(
+            keys.cost.0 <= 7 && (1..=size_max).contains(&keys.cost.1),
+            "{change}: {:?}",
+            keys.cost
+        );
+    }
+}
+
+#[test]
+fn a_range_of_names_needs_only_ordered_names() {
+    assert_eq!(
+        filled("ZADD", 300).ask(&format!("ZLEXCOUNT k (member:{:020} [member:{:020}", 7, 207)),
+        Reply::Integer(200)
+    );
+}
+
+#[test]
+fn a_scan_returns_every_member_while_those_before_it_are_removed() {
+    let mut keys = filled("SADD", 1000);
+    let remove = |keys: &mut Keys, page: &[Reply]| {
+        for member in page {
+            let Reply::Bulk(member) = member else { panic!("{member:?}") };
+            keys.run(&OwnedCommand::of(&[b"SREM", b"k", member]));
+        }
+    };
+    assert_eq!(keys.scan("SSCAN", remove).len(), 2000);
+    assert_eq!(keys.ask("EXISTS k"), Reply::Integer(0));
+}
+
+#[test]
+fn an_interrupted_restore_with_repeated_parts_gives_the_same_collection() {
+    for (fill, read) in [
+        ("HSET", "HGETALL k"),
+        ("RPUSH", "LRANGE k 0 -1"),
+        ("SADD", "SMEMBERS k"),
+        ("ZADD", "ZRANGE k 0 -1 WITHSCORES"),
+    ] {
+        let (mut source, mut target) = (filled(fill, 2100), Keys::default());
+        let (value, value_type, _) = &source.values[&b"k"[..]];
+        for (count, expected) in [(2, Reply::OK), (9, Reply::OK), (1, Reply::Null)] {
+            let mut parts =
+                Parts::of(&Entry { key: b"k", value, expires_at_ms: 77 }, *value_type).unwrap();
+            for _ in 0..count.min(parts.remaining().div_ceil(1024)) {
+                let part =
+                    parts.next(true, &|key| Some(source.values.get(key)?.0.clone())).unwrap();
+                (0..2).for_each(|_| assert_eq!(target.run(&part), expected));
+            }
+        }
+        assert!(source.ask(read) == target.ask(read));
+        assert_eq!(target.ask("PEXPIRETIME k"), Reply::Integer(77));
+    }
+}
+
+#[test]
+fn damaged_bytes_cause_errors_and_no_panic() {
+    for (fill, lines) in [
+        (
+            "ZADD",
+            "ZADD k 1 x;ZPOPMIN k 70;ZSCAN k 1;ZRANGE k (5 90 BYSCORE;ZRANDMEMBER k 9;ZREMRANGEBYRANK k 1 -2;BZPOPMAX k 0",
+        ),
+        ("RPUSH", "LPUSH k x;LREM k 0 7;LSET k 99 x;RPOP k 99;LTRIM k 1 1"),
+    ] {
+        let (mut intact, mut error_count) = (filled(fill, 150), 0);
+        for _ in 0..300 {
+            let (mut keys, [key, at, byte]) =
+                (intact.clone(), [3, 40, 256].map(|limit| intact.below(limit)));
+            let value =
+                &mut keys.values.values_mut().filter(|it| !it.0.is_empty()).nth(key).unwrap().0;
+            value.get_mut(at).into_iter().for_each(|it| *it = byte as u8);
+            error_count +=
+                usize::from(lines.split(';').filter(|line| keys.ask(line).is_error()).count() != 0);
+            assert!(!keys.ask("DEL k").is_error());
+        }
+        assert!(50 < error_count, "{error_count}");
+    }
+}
+
+#[test]
+fn a_client_cannot_use_a_hidden_key() {
+    let mut keys = filled("SADD", 200);
+    let hidden = keys.values.keys().next_back().unwrap().clone();
+    for arguments in [
+        &[b"SET", &hidden[..], b"x"][..],
+        &[b"DEL", &hidden],
+        &[b"SADD", &hidden, b"x"],
+        &[b"RENAME", b"k", &hidden],
+    ] {
+        assert!(format!("{:?}", keys.run(&OwnedCommand::of(arguments))).contains("reserved"));
+    }
+}
+
+#[test]
+fn a_large_string_agrees_with_a_vector_and_writes_only_what_changes() {
+    let (mut keys, mut string) = (Keys::default(), "s".repeat(40_000).into_bytes());
+    keys.run(&OwnedCommand::of(&[b"SET", b"k", &string]));
+    keys.ask("EXPIRE k 9");
+    for round in 0..300 {
+        let near_boundary =
+            |keys: &mut Keys, limit| (keys.below(limit) * 4096 + keys.below(3)).max(2) - 1;
+        let (size, before) = (near_boundary(&mut keys, 5), string.len());
+        let offset =
+            if round % 3 == 0 { before } else { near_boundary(&mut keys, before / 4096 + 9) };
+        let text =
+            String::from_iter((round..round + size).map(|it| char::from(b'a' + (it % 23) as u8)));
+        string.resize(before.max(offset + size), 0);
+        string[offset..offset + size].copy_from_slice(text.as_bytes());
+        let command =
+            if offset == before { "APPEND k".to_owned() } else { format!("SETRANGE k {offset}") };
+        assert_eq!(keys.ask(&format!("{command} {text}")), Reply::Integer(string.len() as i64));
+        assert!(keys.cost.0 <= 3 && keys.cost.1 < size + offset.saturating_sub(before) + 18_000);
+
+        let at = near_boundary(&mut keys, before / 4096);
+        let old = std::mem::replace(&mut string[at], 7);
+        assert_eq!(
+            keys.ask(&format!("BITFIELD k SET u8 #{at} 7")),
+            Reply::Array(vec![Reply::Integer(old.into())])
+        );
+        let part = &string[at..string.len().min(at + size + 1)];
+        assert!(keys.ask(&format!("GETRANGE k {at} {}", at + size)) == Reply::bulk(part));
+    }
+    assert_eq!(keys.ask("PERSIST k"), Reply::Integer(1));
+    assert!(keys.cost.1 < 500);
+    keys.check_no_leak(|keys| assert!(keys.ask("GET k") == Reply::bulk(&string)));
+    ["COPY k a", "RENAME a {k}b", "RENAME {k}b {k}c"].iter().for_each(|it| drop(keys.ask(it)));
+    assert!(keys.ask("MGET k {k}c") == bulks([&string; 2]));
+}

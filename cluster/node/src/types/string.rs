@@ -1,0 +1,222 @@
+//! Reads and writes a string, whether it is one value or in chunks.
+//!
+//! A string that is written whole stays one value if it fits, because that is the fastest to read. It moves
+//! to chunks with the first change to a part of it or to its TTL.
+
+use std::borrow::Cow;
+use std::ops::Range;
+
+use evenkeel_engine::ValueType;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
+
+use super::collection::large_string::{self, LargeString};
+use super::collection::{damaged, each};
+use crate::evaluation::{
+    EvalError, Evaluation, LiveKey, REPLY_SIZE_MAX, STRING_SIZE_MAX, Seen, VALUE_FRAMING_SIZE,
+    View, rejected,
+};
+
+/// A change to a string of at most this many bytes rewrites all of it.
+const REWRITTEN_SIZE_MAX: usize = 32 * 1024;
+
+type Result<'a, T> = std::result::Result<T, EvalError<'a>>;
+
+/// A string that a command reads or changes. That of an absent key is empty.
+pub(crate) struct StringValue<'v, 'a> {
+    key: &'a [u8],
+    pub(crate) exists: bool,
+    pub(crate) expires_at_ms: u64,
+    form: Form<'v, 'a>,
+}
+
+enum Form<'v, 'a> {
+    Whole(&'v [u8]),
+    Chunked(Box<LargeString<'v, 'a>>),
+}
+
+impl<'v, 'a> StringValue<'v, 'a> {
+    pub(crate) fn size(&self) -> usize {
+        match &self.form {
+            Form::Whole(bytes) => bytes.len(),
+            Form::Chunked(string) => string.size(),
+        }
+    }
+
+    /// Returns the bytes of the range that exist.
+    pub(crate) fn read(&self, range: Range<usize>) -> Result<'a, Cow<'v, [u8]>> {
+        let range = range.start.min(self.size())..range.end.min(self.size());
+        match &self.form {
+            Form::Whole(bytes) => Ok(bytes[range].into()),
+            Form::Chunked(string) => string.read(range).map(Cow::Owned),
+        }
+    }
+
+    pub(crate) fn all(&self) -> Result<'a, Cow<'v, [u8]>> {
+        self.read(0..usize::MAX)
+    }
+
+    /// Writes the key with `expires_at_ms`, and with bytes at these offsets. Returns the new size.
+    pub(crate) fn write(
+        self,
+        evaluation: &mut Evaluation<'v, 'a>,
+        patches: &[(usize, &[u8])],
+    ) -> Result<'a, usize> {
+        let size = patches
+            .iter()
+            .map(|(offset, bytes)| offset.saturating_add(bytes.len()))
+            .fold(self.size(), usize::max);
+        if size != self.size() {
+            evaluation.check_size(size)?;
+        }
+        match self.form {
+            Form::Chunked(mut string) => {
+                string.write(size, patches)?;
+                string.save(evaluation, self.expires_at_ms);
+            }
+            Form::Whole(old) => {
+                let mut new = Vec::with_capacity(size);
+                new.extend_from_slice(old);
+                new.resize(size, 0);
+                for &(offset, bytes) in patches {
+                    new[offset..offset + bytes.len()].copy_from_slice(bytes);
+                }
+                match REWRITTEN_SIZE_MAX < size && evaluation.view.chunks_strings() {
+                    true => evaluation.put_chunked(self.key, &new, self.expires_at_ms)?,
+                    false => evaluation.put(self.key, new, self.expires_at_ms)?,
+                }
+            }
+        }
+        Ok(size)
+    }
+}
+
+impl<'v, 'a> Evaluation<'v, 'a> {
+    /// Fails with `NeedValues` if the key's own value is only on disk.
+    pub(crate) fn open_string(&mut self, key: &'a [u8]) -> Result<'a, StringValue<'v, 'a>> {
+        match self.lookup_as(key, ValueType::STRING)? {
+            Some(found) => self.load_string(key, &found),
+            None => Ok(StringValue {
+                key,
+                exists: false,
+                expires_at_ms: self.default_expiry(key),
+                form: Form::Whole(&[]),
+            }),
+        }
+    }
+
+    pub(crate) fn load_string(
+        &mut self,
+        key: &'a [u8],
+        found: &LiveKey<'v>,
+    ) -> Result<'a, StringValue<'v, 'a>> {
+        let form = match found.value_type.has_chunks() {
+            true => Form::Chunked(Box::new(LargeString::open(self, key, found.load(key)?)?)),
+            false => Form::Whole(found.load(key)?),
+        };
+        Ok(StringValue { key, exists: true, expires_at_ms: found.expires_at_ms, form })
+    }
+
+    pub(crate) fn string_size(&mut self, key: &'a [u8], found: &LiveKey<'v>) -> Result<'a, usize> {
+        Ok(if found.value_type.has_chunks() {
+            large_string::size_in(found.load(key)?).ok_or_else(damaged)?
+        } else {
+            found.size()
+        })
+    }
+
+    /// Reads the strings that `find` returns, and asks for all that are on disk at once. Returns `None` if
+    /// they exceed the size of a reply, because a command may repeat one large key a million times.
+    pub(crate) fn read_strings<T>(
+        &mut self,
+        keys: impl Iterator<Item = &'a [u8]>,
+        find: impl Fn(&mut Self, &'a [u8]) -> Result<'a, Option<LiveKey<'v>>>,
+        convert: impl Fn(Option<Cow<'v, [u8]>>) -> T,
+    ) -> Result<'a, Option<Vec<T>>> {
+        let mut size = 0;
+        let all = each(keys, |key| {
+            let found = find(self, key)?;
+            size += VALUE_FRAMING_SIZE
+                + found.as_ref().map_or(Ok(0), |it| self.string_size(key, it))?;
+            if REPLY_SIZE_MAX < size {
+                return Err(rejected("ERR the strings are too large"));
+            }
+            found.map(|it| self.load_string(key, &it)?.all()).transpose().map(&convert)
+        });
+        (size <= REPLY_SIZE_MAX).then_some(all).transpose()
+    }
+
+    /// Records a put. If the expiry time has already passed, deletes the key instead, provided that
+    /// it exists. That check adds the key to the read set.
+    pub(crate) fn put(
+        &mut self,
+        key: &'a [u8],
+        value: impl Into<Cow<'a, [u8]>>,
+        expires_at_ms: u64,
+    ) -> Result<'a, ()> {
+        let value = value.into();
+        if expires_at_ms != 0 && expires_at_ms <= self.now_ms {
+            if self.lookup(key).is_some() {
+                self.delete(key);
+            }
+        } else if value.len() <= VALUE_SIZE_MAX {
+            self.put_typed(key, (value, ValueType::STRING), expires_at_ms);
+        } else {
+            self.put_chunked(key, &value, expires_at_ms)?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn check_size(&self, size: usize) -> Result<'a, ()> {
+        match string_size_max(self.view.chunks_strings()) {
+            max if size <= max => Ok(()),
+            max => Err(rejected(format!(
+                "ERR string exceeds maximum allowed size: it would be {size} bytes, at most {max} are allowed"
+            ))),
+        }
+    }
+
+    fn put_chunked(&mut self, key: &'a [u8], bytes: &[u8], expires_at_ms: u64) -> Result<'a, ()> {
+        let mut string = LargeString::new(self, key);
+        string.write(bytes.len(), &[(0, bytes)]).map(|()| string.save(self, expires_at_ms))
+    }
+}
+
+/// See `View::chunks_strings`.
+pub(crate) fn string_size_max(chunks_strings: bool) -> usize {
+    if chunks_strings { STRING_SIZE_MAX } else { VALUE_SIZE_MAX }
+}
+
+/// Reads a string outside of a command, whatever its TTL. Fails with the keys whose values are on disk, and
+/// returns `None` if it is damaged.
+pub(crate) fn read_string(
+    view: &dyn View,
+    key: &[u8],
+) -> std::result::Result<Option<Vec<u8>>, Vec<Vec<u8>>> {
+    match Evaluation::new(view, 0).open_string(key).and_then(|it| it.all()) {
+        Err(EvalError::NeedValues(keys)) => Err(keys.into_iter().map(Cow::into_owned).collect()),
+        result => Ok(result.ok().map(Cow::into_owned)),
+    }
+}
+
+/// Returns the keys that must be fetched to read these strings with chunks, up to `size_max` bytes.
+pub(crate) fn missing_chunks<'k>(
+    view: &dyn View,
+    keys: impl Iterator<Item = &'k [u8]>,
+    size_max: usize,
+) -> Vec<Vec<u8>> {
+    let (mut missing, mut size) = (Vec::new(), 0);
+    for key in keys {
+        size += match view.get_typed(key) {
+            (Seen::Present { value, .. }, large_string::VALUE_TYPE) => {
+                large_string::size_in(value).unwrap_or(0)
+            }
+            (root, large_string::VALUE_TYPE) => root.size(),
+            _ => continue,
+        };
+        if size_max < size {
+            break;
+        }
+        missing.extend(read_string(view, key).err().unwrap_or_default());
+    }
+    missing
+}
