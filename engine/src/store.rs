@@ -21,12 +21,21 @@
 
 use self::arena::{Arena, Effort, QUEUES, SLACK_BYTES};
 use self::deadlines::Deadlines;
+pub use self::deadlines::Due;
 use self::hidden::HiddenKeys;
-use self::item::{HEADER_SIZE_MAX, Header, ValuePointer};
+use self::item::{Header, ValuePointer};
+pub use self::ordered_index::KeyRange;
 use self::ordered_index::OrderedIndex;
+pub use self::pages::Append;
+pub use self::policy::Eviction;
 use self::policy::Policy;
+pub use self::prefetch::Hint;
 use self::segment_usage::SegmentUsage;
+pub use self::segment_usage::{Allowance, Live, Stale};
+pub use self::set::StoreSet;
+pub use self::spill::Spilled;
 use self::spill_table::SpillTable;
+pub use self::walk::{Rank, UnspilledKey};
 use crate::batch::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use crate::buggify::{BuggifyPoint, buggify};
 pub use crate::compat::store::*;
@@ -34,18 +43,9 @@ use crate::histogram::Histogram;
 use crate::index::{self, Index, ItemAddress, Tag};
 use crate::{Location, ValueType};
 
-pub use self::deadlines::Due;
-pub use self::ordered_index::KeyRange;
-pub use self::pages::Append;
-pub use self::policy::Eviction;
-pub use self::prefetch::Hint;
-pub use self::segment_usage::{Allowance, Live, Stale};
-pub use self::set::StoreSet;
-pub use self::spill::Spilled;
-pub use self::walk::{Rank, UnspilledKey};
-
 mod arena;
 mod budget;
+mod capacity;
 mod change;
 mod deadlines;
 mod hidden;
@@ -526,31 +526,6 @@ impl Store {
             self.drop_expired(slot, tag, address, now_ms);
         }
         count_max
-    }
-
-    /// Returns whether a key and value of these sizes in bytes would be kept. They must fit into
-    /// the budget or, with `Eviction::None`, into its unused part.
-    pub fn fits(&self, key_size: usize, value_size: usize) -> bool {
-        let ordered_index =
-            if self.is_ordered() { OrderedIndex::entry_size_max(key_size) } else { 0 };
-        let size = Store::item_size_max(key_size, value_size) + ordered_index;
-        let taken = match self.eviction {
-            Eviction::None if self.arena.is_out_of_addresses() => return false,
-            Eviction::None => self.bytes_used(),
-            _ if self.is_shrinking() => 0, // The policy's history shrinks too.
-            _ => self.policy.bytes(),
-        };
-        taken.saturating_add(size) <= self.memory_bytes_max
-    }
-
-    /// Returns the maximum memory for a key and value of these sizes, in bytes. Includes the index
-    /// and expiry entries but not the ordered index.
-    pub fn item_size_max(key_size: usize, value_size: usize) -> u64 {
-        // An index word plus a run's spare capacity.
-        let index = 24;
-        arena::taken_by(HEADER_SIZE_MAX + key_size + value_size) as u64
-            + index
-            + deadlines::ENTRY_BYTES
     }
 
     /// Returns the memory used by a key in bytes, including its index, ordered index and expiry

@@ -37,6 +37,7 @@ use crate::limits::{
 };
 use crate::metrics::Counter;
 use crate::prefetch::prefetch_pipeline;
+use crate::registry::Registry;
 use crate::replies::Replies;
 use crate::service::Service;
 use crate::session::Session;
@@ -60,6 +61,7 @@ const BATCH_WAIT_MAX: Duration = Duration::from_millis(5);
 /// The state shared by the read half and the write half.
 struct Connection<S> {
     shared: Rc<Shared<S>>,
+    registry: Rc<Registry<S>>,
     client: Rc<Client>,
     replies: RefCell<Replies>,
     /// Bytes that the write half has taken from `replies` and not yet written to the socket.
@@ -114,13 +116,14 @@ enum Stop {
 
 /// Serves a client until either side closes the connection.
 pub(crate) async fn serve<S: Service>(
-    shared: Rc<Shared<S>>,
+    (shared, registry): (Rc<Shared<S>>, Rc<Registry<S>>),
     client: Rc<Client>,
     stream: TcpStream,
 ) {
     let (mut reader, mut writer) = stream.into_split();
     let connection = Connection {
         shared,
+        registry,
         client,
         replies: RefCell::default(),
         sending: Cell::new(0),

@@ -17,6 +17,7 @@ use crate::limits::Limits;
 use crate::process::Usage;
 use crate::protocol::Listener;
 pub use crate::push::notifications::Notifications;
+use crate::registry::Registry;
 use crate::security::{FirewallOptions, SecurityOptions};
 use crate::service::Service;
 use crate::session::InitialKeyspace;
@@ -43,6 +44,7 @@ impl GatewayConfig {
 /// shutdown.
 pub struct Gateway<S: Service = Node> {
     pub(crate) shared: Rc<Shared<S>>,
+    registry: Rc<Registry<S>>,
     pub(crate) tasks: RefCell<Vec<Task<()>>>,
 }
 
@@ -66,16 +68,18 @@ impl<S: Service> Gateway<S> {
     ) -> io::Result<Gateway<S>> {
         let listener = TcpListener::bind(config.listen).await?;
         let listen = listener.local_addr()?;
-        let shared = Rc::new(Shared::new(service, listen, config.limits, security));
+        let registry = Rc::new(Registry::new(service.node().is_some()));
+        let specs = registry.rows().iter().map(|row| row.spec).collect();
+        let shared = Rc::new(Shared::new(service, listen, config.limits, security, specs));
         crate::telemetry::stats::report_to_peers(&shared);
         shared.broker().inspect(|broker| broker.listen(Rc::<Shared<S>>::downgrade(&shared)));
-        let state = Rc::clone(&shared);
-        let serve = move |client, stream| connection::serve(Rc::clone(&state), client, stream);
+        let state = (Rc::clone(&shared), Rc::clone(&registry));
+        let serve = move |client, stream| connection::serve(state.clone(), client, stream);
         let tasks = vec![
             listener::listen(Rc::clone(&shared), (Listener::Resp, listener), serve),
             listener::spawn_client_checks(Rc::clone(&shared)),
         ];
-        Ok(Gateway { shared, tasks: RefCell::new(tasks) })
+        Ok(Gateway { shared, registry, tasks: RefCell::new(tasks) })
     }
 
     /// Returns the address that the gateway listens on.
@@ -177,10 +181,11 @@ impl Gateway<Node> {
         let listener = TcpListener::bind(address).await?;
         let (address, shared) = (listener.local_addr()?, Rc::clone(&self.shared));
         shared.redis_listen.set(Some(address));
+        let registry = Rc::clone(&self.registry);
         let serve = move |client: Rc<Client>, stream| {
             let first = shared.initial_keyspace.borrow().clone().unwrap_or_default();
             client.first_database.replace(Some(first));
-            connection::serve(Rc::clone(&shared), client, stream)
+            connection::serve((Rc::clone(&shared), Rc::clone(&registry)), client, stream)
         };
         let task = listener::listen(Rc::clone(&self.shared), (Listener::Resp, listener), serve);
         self.tasks.borrow_mut().push(task);

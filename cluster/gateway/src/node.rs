@@ -8,12 +8,13 @@ use evenkeel_node::api::{
     NodeStatus, Operation, PipelineOrder, RepairReport, ShardState, SnapshotBegun, SummarySource,
     Topology, VersionedCommand, Watched,
 };
+use evenkeel_node::command::{Invocation, Statement};
 use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{Command, OwnedCommand};
+use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
 use evenkeel_wire::reply::{write_bulk, write_null};
 
-use crate::service::{PendingOperation, PendingResult, PendingWatch, ReplyWriter, Service};
+use crate::service::{Call, PendingOperation, PendingResult, PendingWatch, ReplyWriter, Service};
 
 /// `Reply::OK` in wire format.
 const OK: &[u8] = b"+OK\r\n";
@@ -33,31 +34,62 @@ impl Service for Node {
         Node::reply_size(self, keyspace, command)
     }
 
-    #[inline]
     fn execute_into(
         self: &Rc<Self>,
         keyspace: u8,
-        _arguments: &Arguments<'_>,
-        command: &Command<'_>,
+        arguments: &Arguments<'_>,
+        _command: &Command<'_>,
         order: &PipelineOrder,
         writer: ReplyWriter<'_>,
     ) -> bool {
-        match command {
-            Command::Get { key } => self
-                .fast_get(keyspace, key, order, |value| match value {
-                    Some(value) => write_bulk(value, writer.output),
-                    None => write_null(writer.protocol, writer.output),
-                })
-                .is_some(),
-            Command::Set { key, value, options } => {
-                let set = self.fast_set(keyspace, key, value, *options, order);
-                if set {
-                    writer.output.extend_from_slice(OK);
-                }
-                set
-            }
-            _ => false,
+        let Some(Ok(command)) = Invocation::parse(arguments.list(0)) else { return false };
+        self.start_command_into(keyspace, (&command, arguments), order, writer)
+    }
+
+    fn start_command(
+        self: &Rc<Self>,
+        keyspace: u8,
+        call: Call<'_>,
+        order: &PipelineOrder,
+    ) -> Execution {
+        self.invoke(keyspace, call.0, order)
+    }
+
+    #[inline]
+    fn start_command_into(
+        self: &Rc<Self>,
+        keyspace: u8,
+        (command, _): Call<'_>,
+        order: &PipelineOrder,
+        writer: ReplyWriter<'_>,
+    ) -> bool {
+        if let Some(key) = command.as_get() {
+            let write = |value: Option<&[u8]>| match value {
+                Some(value) => write_bulk(value, writer.output),
+                None => write_null(writer.protocol, writer.output),
+            };
+            return self.fast_get(keyspace, key, order, write).is_some();
         }
+        let set = |(key, value)| self.fast_set(keyspace, key, value, SetOptions::default(), order);
+        let is_set = command.as_plain_set().is_some_and(set);
+        if is_set {
+            writer.output.extend_from_slice(OK);
+        }
+        is_set
+    }
+
+    fn estimate_reply(self: &Rc<Self>, keyspace: u8, (command, _): Call<'_>) -> usize {
+        self.reply_size_of(keyspace, command)
+    }
+
+    fn start_statements(
+        self: &Rc<Self>,
+        keyspace: u8,
+        statements: Vec<Statement>,
+        watches: &[Watched],
+        order: &PipelineOrder,
+    ) -> Execution {
+        self.start_transaction(keyspace, statements, watches, order)
     }
 
     #[inline]

@@ -1,22 +1,25 @@
 //! The registry of all RESP commands. Dispatch, permissions, the firewall, metrics and `COMMAND` use
 //! its rows.
 //!
-//! | Kind of command | Where it is declared |
-//! | --- | --- |
-//! | A variant of `Command` | The wire crate's command table |
-//! | Another data command | `evenkeel_node::command::registry` |
-//! | Another command that the gateway answers | `rows` in its family's file under `commands` |
+//! The rows of data commands come from the node. Each other command is declared in `rows` of its
+//! family's file.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
-use evenkeel_node::command::registry::{self as data, DataCommand, Registered};
+use evenkeel_node::command::Invocation;
+use evenkeel_node::command::registry::{self as data, DataCommand};
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self, Command, CommandError};
-use evenkeel_wire::table::{self, COMMANDS, CommandInfo, FLAG_BLOCKING, Spec, Specs};
+use evenkeel_wire::table::{
+    self, COMMANDS, CommandInfo, FLAG_BLOCKING, FLAG_NO_MULTI, Spec, Specs,
+};
 
-use crate::commands::{self, CommandContext, Outcome};
+use crate::commands::{self, CommandContext, Outcome, redis_port};
 use crate::security::Access;
+use crate::security::rules::any_user;
 use crate::service::Service;
+use crate::session::Order;
 
 /// The name under which unknown commands are counted.
 const UNKNOWN: &str = "unknown";
@@ -35,20 +38,13 @@ pub(crate) struct Row<S> {
     /// The position of the row under which the command is counted.
     pub(crate) number: usize,
     pub(crate) order: Order,
+    pub(crate) in_multi: InMulti<S>,
+    /// What the command needs besides the permissions on its keys.
+    pub(crate) access: AccessRule<S>,
+    /// The bytes that count against the pipeline limits until the gateway's reply is ready.
+    reply_size: usize,
     standing: Standing,
     handler: Handler<S>,
-}
-
-/// How a command is ordered against the others of its pipeline.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
-pub(crate) enum Order {
-    /// It starts at once. The service orders the commands on keys.
-    #[default]
-    Free,
-    /// It starts when all earlier commands have completed.
-    AfterEarlier,
-    /// Later commands also wait for it.
-    Alone,
 }
 
 /// How a row appears to clients and operators.
@@ -62,31 +58,34 @@ enum Standing {
     Stub,
 }
 
-enum Handler<S> {
-    Table(&'static CommandInfo),
-    /// The parser looks the name up itself, and words the error if it is unknown.
-    Parser,
-    Data(&'static DataCommand),
-    Local(Local<S>),
+/// What happens to a command between `MULTI` and `EXEC`.
+pub(crate) enum InMulti<S> {
+    Queued,
+    /// It controls the transaction or the connection.
+    RunsAtOnce,
+    /// It is queued if this finds that it would change nothing.
+    QueuedIf(fn(&CommandContext<'_, S>) -> bool),
+    Refused,
 }
 
-/// A command that the gateway answers from its raw arguments.
-pub(crate) struct Local<S> {
-    pub(crate) access: AccessRule<S>,
-    pub(crate) run: Run<S>,
-    /// The bytes that count against the pipeline limits until the reply is ready.
-    pub(crate) reply_size: usize,
+enum Handler<S> {
+    Data(&'static DataCommand),
+    /// It gets the result of the wire crate's parser, which also words the error for an unknown name.
+    Typed(RunTyped<S>),
+    /// It reads its arguments itself.
+    Raw(Run<S>),
 }
 
 /// Returns the access that a command needs, given the selected keyspace.
 pub(crate) type AccessRule<S> = for<'a> fn(&S, u8, &'a Arguments<'_>) -> Access<'a>;
 pub(crate) type Run<S> = fn(&mut CommandContext<'_, S>) -> Outcome;
+pub(crate) type RunTyped<S> = fn(&mut CommandContext<'_, S>, &Command<'_>) -> Outcome;
 
 /// A request that its row has checked.
 pub(crate) enum Parsed<'a, S> {
-    Table(Command<'a>),
-    Data(Registered<'a>),
-    Local(&'a Local<S>),
+    Data(Invocation<'a>),
+    Typed(Command<'a>, RunTyped<S>),
+    Raw(Run<S>),
     Invalid(CommandError),
 }
 
@@ -98,22 +97,18 @@ impl<S: Service> Registry<S> {
             .flat_map(|info| std::iter::once(info).chain(info.subcommands))
             .collect();
         infos.sort_by_key(|info| info.id as usize);
-        let from_table = |info: &'static CommandInfo| match info.subcommands {
-            [] => Row::with_handler(info.into(), Handler::Table(info)),
-            _ => Row::with_handler(info.into(), Handler::Parser),
-        };
-        let from_node = |it: &'static DataCommand| Row::with_handler(*it.spec(), Handler::Data(it));
         let mut registry =
             Registry { rows: Vec::new(), by_name: BTreeMap::new(), specs: Specs::default() };
-        let all = infos
-            .into_iter()
-            .map(from_table)
-            .chain(data::all().filter(|_| has_node).map(from_node));
-        all.chain(commands::rows()).for_each(|row| registry.insert(row));
+        // These keep the positions, and remain for `HELP` and for a subcommand that is unknown.
+        infos.into_iter().for_each(|info| registry.insert(Row::typed(info.into(), any_user, help)));
+        for row in data::all() {
+            if has_node || registry.by_name.contains_key(row.spec().name.as_bytes()) {
+                registry.insert(Row::with_handler(*row.spec(), any_user, Handler::Data(row)));
+            }
+        }
+        commands::rows().for_each(|row| registry.insert(row));
         let unknown = registry.rows.len();
-        registry
-            .rows
-            .push(Row::with_handler(Spec::new(UNKNOWN, -1, 0, ""), Handler::Parser).stub());
+        registry.rows.push(Row::typed(Spec::new(UNKNOWN, -1, 0, ""), any_user, help).stub());
         for (position, row) in registry.rows.iter_mut().enumerate() {
             let first_word = row.spec.name.split('|').next().unwrap_or_default();
             let group = registry.by_name.get(first_word.as_bytes()).map_or(unknown, |it| *it);
@@ -157,11 +152,6 @@ impl<S: Service> Registry<S> {
         found
     }
 
-    /// Returns the name by which the firewall and the audit log know a command.
-    pub(crate) fn name_of(&self, row: &Row<S>) -> &'static str {
-        if row.is_stub() { self.rows[row.number].spec.name } else { row.spec.name }
-    }
-
     pub(crate) fn rows(&self) -> &[Row<S>] {
         &self.rows
     }
@@ -174,17 +164,35 @@ impl<S: Service> Registry<S> {
 
 impl<S> Row<S> {
     pub(crate) fn new(spec: Spec, access: AccessRule<S>, run: Run<S>) -> Row<S> {
-        Row::local(spec, Local { access, run, reply_size: 0 })
+        Row::with_handler(spec, access, Handler::Raw(run))
     }
 
-    pub(crate) fn local(spec: Spec, local: Local<S>) -> Row<S> {
-        Row::with_handler(spec, Handler::Local(local))
+    pub(crate) fn typed(spec: Spec, access: AccessRule<S>, run: RunTyped<S>) -> Row<S> {
+        Row::with_handler(spec, access, Handler::Typed(run))
     }
 
-    fn with_handler(spec: Spec, handler: Handler<S>) -> Row<S> {
+    fn with_handler(spec: Spec, access: AccessRule<S>, handler: Handler<S>) -> Row<S> {
         // `WAIT` counts the replicas that have the earlier writes, so those must have completed.
         let order = if spec.has(FLAG_BLOCKING) { Order::AfterEarlier } else { Order::Free };
-        Row { spec, number: 0, order, standing: Standing::Own, handler }
+        let in_multi = if spec.has(FLAG_NO_MULTI) { InMulti::Refused } else { InMulti::Queued };
+        Row {
+            spec,
+            number: 0,
+            order,
+            in_multi,
+            access,
+            reply_size: 0,
+            standing: Standing::Own,
+            handler,
+        }
+    }
+
+    pub(crate) fn in_multi(self, in_multi: InMulti<S>) -> Row<S> {
+        Row { in_multi, ..self }
+    }
+
+    pub(crate) fn reserving(self, reply_size: usize) -> Row<S> {
+        Row { reply_size, ..self }
     }
 
     pub(crate) fn ordered(self, order: Order) -> Row<S> {
@@ -205,43 +213,47 @@ impl<S> Row<S> {
 
     #[inline]
     pub(crate) fn parse<'a>(&'a self, arguments: &'a Arguments<'_>) -> Parsed<'a, S> {
-        match &self.handler {
-            Handler::Table(info) => {
-                command::parse_as(info, arguments).map_or_else(Parsed::Invalid, Parsed::Table)
-            }
-            Handler::Parser => {
-                command::parse(arguments).map_or_else(Parsed::Invalid, Parsed::Table)
-            }
-            Handler::Data(row) => row.bind(arguments).map_or_else(Parsed::Invalid, Parsed::Data),
-            Handler::Local(local) if self.spec.takes(arguments.count()) => Parsed::Local(local),
-            Handler::Local(_) => {
-                Parsed::Invalid(CommandError::ArgumentCount { name: self.spec.name.into() })
-            }
-        }
+        let parsed = match self.handler {
+            Handler::Data(row) => Invocation::new(row, arguments.list(0)).map(Parsed::Data),
+            Handler::Typed(run) => command::parse(arguments).map(|typed| Parsed::Typed(typed, run)),
+            Handler::Raw(run) if self.spec.takes(arguments.count()) => Ok(Parsed::Raw(run)),
+            Handler::Raw(_) => Err(CommandError::ArgumentCount { name: self.spec.name.into() }),
+        };
+        parsed.unwrap_or_else(Parsed::Invalid)
     }
 }
 
 impl<'a, S: Service> Parsed<'a, S> {
-    pub(crate) fn as_table(&self) -> Option<&Command<'a>> {
-        if let Parsed::Table(command) = self { Some(command) } else { None }
+    pub(crate) fn as_typed(&self) -> Option<&Command<'a>> {
+        if let Parsed::Typed(command, _) = self { Some(command) } else { None }
     }
 
-    /// Returns true for a command that the service executes.
-    pub(crate) fn is_data(&self) -> bool {
-        matches!(self, Parsed::Data(_)) || self.as_table().is_some_and(commands::is_data)
+    pub(crate) fn run(&self, ctx: &mut CommandContext<'_, S>) -> Outcome {
+        match self {
+            Parsed::Data(command) => commands::data::start(ctx, command),
+            Parsed::Typed(command, run) => {
+                redis_port::execute(ctx, command).unwrap_or_else(|| run(ctx, command))
+            }
+            Parsed::Raw(run) => run(ctx),
+            Parsed::Invalid(error) => Outcome::error(error.to_string()),
+        }
     }
 
     /// Estimates the size of the reply, in bytes.
-    pub(crate) fn reply_size(&self, service: &std::rc::Rc<S>, keyspace: u8) -> usize {
-        match self {
-            Parsed::Table(command) if self.is_data() => service.reply_size(keyspace, command),
-            Parsed::Data(command) => {
-                service.node().map_or(0, |node| node.registered_reply_size(keyspace, *command))
-            }
-            Parsed::Local(local) => local.reply_size,
-            Parsed::Table(_) | Parsed::Invalid(_) => 0,
-        }
+    pub(crate) fn reply_size(
+        &self,
+        (row, arguments): (&Row<S>, &Arguments<'_>),
+        service: &Rc<S>,
+        keyspace: u8,
+    ) -> usize {
+        let Parsed::Data(command) = self else { return row.reply_size };
+        service.estimate_reply(keyspace, (command, arguments))
     }
+}
+
+fn help<S: Service>(ctx: &mut CommandContext<'_, S>, command: &Command<'_>) -> Outcome {
+    let Command::Help { command } = command else { unreachable!("every other command has a row") };
+    Outcome::Reply(ctx.registry.specs().help(command))
 }
 
 /// Returns the description that the wire crate publishes for a command.

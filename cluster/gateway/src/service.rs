@@ -15,9 +15,10 @@ use evenkeel_node::api::{
     MemoryUsage, Mode, MultiMasterStatus, NodeStatus, Operated, Operation, PipelineOrder,
     RepairReport, ShardState, SnapshotBegun, SummarySource, Topology, VersionedCommand, Watched,
 };
+use evenkeel_node::command::{Invocation, Statement};
 use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{Command, OwnedCommand};
+use evenkeel_wire::command::{Command, OwnedCommand, parse};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::{Protocol, Reply};
 
@@ -29,6 +30,10 @@ pub type PendingOperation = Pin<Box<dyn Future<Output = Result<Operated, String>
 
 /// Resolves to the result of a request about a keyspace.
 pub type PendingResult<T> = Pin<Box<dyn Future<Output = Result<T, RequestError>>>>;
+
+/// A data command, and the request in which it came.
+#[doc(hidden)]
+pub type Call<'a> = (&'a Invocation<'a>, &'a Arguments<'a>);
 
 /// Lets the service encode a reply directly, without building a `Reply`.
 #[derive(Debug)]
@@ -95,6 +100,54 @@ pub trait Service: 'static {
         watches: &[Watched],
         order: &PipelineOrder,
     ) -> Execution;
+
+    /// Starts a data command that is bound to its row. The gateway calls only this method and the
+    /// next three for data commands; by default they call those above.
+    #[doc(hidden)]
+    fn start_command(
+        self: &Rc<Self>,
+        keyspace: u8,
+        (command, arguments): Call<'_>,
+        order: &PipelineOrder,
+    ) -> Execution {
+        match (parse(arguments), self.node()) {
+            (Ok(parsed), _) => self.execute(keyspace, arguments, &parsed, order),
+            (_, Some(node)) => node.invoke(keyspace, command, order),
+            (Err(error), None) => Execution::Done(Reply::error(error.to_string())),
+        }
+    }
+
+    #[doc(hidden)]
+    fn start_command_into(
+        self: &Rc<Self>,
+        keyspace: u8,
+        (_, arguments): Call<'_>,
+        order: &PipelineOrder,
+        writer: ReplyWriter<'_>,
+    ) -> bool {
+        parse(arguments).is_ok_and(|it| self.execute_into(keyspace, arguments, &it, order, writer))
+    }
+
+    #[doc(hidden)]
+    fn estimate_reply(self: &Rc<Self>, keyspace: u8, (command, arguments): Call<'_>) -> usize {
+        let of_node = |_| self.node().map_or(0, |node| node.reply_size_of(keyspace, command));
+        parse(arguments).map_or_else(of_node, |parsed| self.reply_size(keyspace, &parsed))
+    }
+
+    #[doc(hidden)]
+    fn start_statements(
+        self: &Rc<Self>,
+        keyspace: u8,
+        statements: Vec<Statement>,
+        watches: &[Watched],
+        order: &PipelineOrder,
+    ) -> Execution {
+        if let Some(node) = self.node().filter(|_| statements.iter().any(Statement::is_script)) {
+            return node.start_transaction(keyspace, statements, watches, order);
+        }
+        let commands = statements.iter().map(|it| OwnedCommand { arguments: it.encode() });
+        self.transaction(keyspace, commands.collect(), watches, order)
+    }
 
     /// Reads the current versions of `keys` for `WATCH`.
     fn watch(

@@ -6,12 +6,12 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_node::api::{KEYSPACE_DEFAULT, PipelineOrder, Watched};
+use evenkeel_node::command::OwnedInvocation;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::{Protocol, Reply};
 
 pub(crate) use self::initial_keyspace::InitialKeyspace;
 use self::initial_keyspace::KeyspaceChoice;
-use crate::registry::Order;
 
 mod initial_keyspace;
 
@@ -93,15 +93,19 @@ pub(crate) struct Transaction {
     pub(crate) has_key: bool,
     /// The `MOVED` reply for that key, which later commands with keys and `EXEC` get too.
     pub(crate) redirect: Option<Reply>,
+    /// The position of the first command that may write.
+    pub(crate) first_write: Option<usize>,
+    /// A read over all keys follows that command.
+    pub(crate) has_read_after_write: bool,
     /// The strictest order of the commands.
     pub(crate) order: Order,
 }
 
 /// A queued command.
-#[derive(Debug, PartialEq, Eq)]
+#[derive(Debug)]
 pub(crate) enum Queued {
     /// A data command. `EXEC` passes all of them to the service together.
-    Data(OwnedCommand),
+    Data(OwnedInvocation),
     /// A command that the gateway handles itself at `EXEC`.
     Local(OwnedCommand),
 }
@@ -124,4 +128,16 @@ impl Session {
             transaction.aborted = true;
         }
     }
+}
+
+/// How a command is ordered against the others of its pipeline.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default)]
+pub(crate) enum Order {
+    /// It starts at once. The service orders the commands on keys.
+    #[default]
+    Free,
+    /// It starts when all earlier commands have completed.
+    AfterEarlier,
+    /// Later commands also wait for it.
+    Alone,
 }

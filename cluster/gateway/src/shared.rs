@@ -8,7 +8,7 @@ use bytes::Bytes;
 use evenkeel_node::api::{KeyspaceInfo, Topology};
 use evenkeel_runtime::clock;
 use evenkeel_wire::reply::Protocol;
-use evenkeel_wire::table::FLAG_BLOCKING;
+use evenkeel_wire::table::{FLAG_BLOCKING, Spec};
 
 use crate::api::logs::Logs;
 use crate::clients::{Clients, CloseReason};
@@ -22,7 +22,6 @@ use crate::prefetch::PrefetchBatch;
 use crate::process::Usage;
 use crate::protocol::FrontEnd;
 use crate::push::PushState;
-use crate::registry::Registry;
 use crate::replies::CommandRecord;
 use crate::security::{Security, SecurityOptions};
 use crate::service::Service;
@@ -39,7 +38,8 @@ pub(crate) struct Shared<S> {
     pub(crate) security: Security,
     pub(crate) metrics: Metrics,
     pub(crate) requests: RequestMetrics,
-    pub(crate) registry: Registry<S>,
+    /// The description of each entry in `metrics.commands`.
+    command_specs: Vec<Spec>,
     /// The name of each entry in `metrics.commands`. The last entry counts unknown commands.
     pub(crate) command_names: Vec<&'static str>,
     /// The class of each entry in `metrics.commands`.
@@ -69,19 +69,19 @@ impl<S: Service> Shared<S> {
         listen: SocketAddr,
         limits: Limits,
         security: SecurityOptions,
+        command_specs: Vec<Spec>,
     ) -> Shared<S> {
         let settings = Settings::new(limits);
         let slowlog = SlowLog::new(settings.slowlog_count_max);
-        let registry = Registry::new(service.node().is_some());
-        let command_names: Vec<&str> = registry.rows().iter().map(|row| row.spec.name).collect();
+        let command_names: Vec<&str> = command_specs.iter().map(|spec| spec.name).collect();
         Shared {
             service,
             settings: RefCell::new(settings),
             metrics: Metrics::new(command_names.len()),
             security: Security::new(security),
             requests: RequestMetrics::default(),
-            command_classes: registry.rows().iter().map(|row| resp::class_of(&row.spec)).collect(),
-            registry,
+            command_classes: command_specs.iter().map(resp::class_of).collect(),
+            command_specs,
             command_names,
             clients: Clients::default(),
             memory: MemoryQueues::default(),
@@ -276,7 +276,7 @@ impl<S: Service> Shared<S> {
         client: &crate::clients::Client,
     ) {
         // The time for which a queue is empty is no latency.
-        let spec = &self.registry.rows()[record.command].spec;
+        let spec = &self.command_specs[record.command];
         let is_blocking_pop = spec.has(FLAG_BLOCKING) && spec.has_keys();
         let duration_us =
             if is_blocking_pop { 0 } else { now_us.saturating_sub(record.started_us) };

@@ -119,18 +119,19 @@ impl<'a> Arguments<'a> {
     }
 
     /// Returns the arguments from index `first` to the end.
+    #[inline]
     pub fn list(&self, first: usize) -> List<'_> {
         let end = self.count();
-        List { arguments: self, first: first.min(end), end }
+        let source = match self.source {
+            Source::Shared(arguments) => ListSource::Shared(arguments),
+            _ => ListSource::Arguments(self),
+        };
+        List { source, first: first.min(end) as u32, end: end as u32 }
     }
 
     /// Copies all arguments into one shared allocation.
     pub fn to_bytes(&self) -> Vec<Bytes> {
-        let size = self.iter().map(<[u8]>::len).sum();
-        let mut bytes = Vec::with_capacity(size);
-        self.iter().for_each(|argument| bytes.extend_from_slice(argument));
-        let mut bytes = Bytes::from(bytes);
-        self.iter().map(|argument| bytes.split_to(argument.len())).collect()
+        self.list(0).to_bytes()
     }
 }
 
@@ -150,15 +151,46 @@ impl PartialEq for Arguments<'_> {
 /// argument data.
 #[derive(Clone, Copy)]
 pub struct List<'a> {
-    arguments: &'a Arguments<'a>,
-    first: usize,
-    end: usize,
+    source: ListSource<'a>,
+    first: u32,
+    end: u32,
+}
+
+#[derive(Clone, Copy)]
+enum ListSource<'a> {
+    Arguments(&'a Arguments<'a>),
+    Shared(&'a [Bytes]),
 }
 
 impl<'a> List<'a> {
+    /// Creates a view of owned arguments.
+    #[doc(hidden)]
+    #[inline]
+    pub fn of(arguments: &'a [Bytes]) -> List<'a> {
+        List { source: ListSource::Shared(arguments), first: 0, end: arguments.len() as u32 }
+    }
+
+    /// Leaves out the first arguments.
+    #[doc(hidden)]
+    #[inline]
+    pub fn skip(self, count: u32) -> List<'a> {
+        List { first: self.first.saturating_add(count).min(self.end), ..self }
+    }
+
+    /// Copies the arguments into one shared allocation.
+    #[doc(hidden)]
+    pub fn to_bytes(self) -> Vec<Bytes> {
+        let size = self.iter().map(<[u8]>::len).sum();
+        let mut bytes = Vec::with_capacity(size);
+        self.iter().for_each(|argument| bytes.extend_from_slice(argument));
+        let mut bytes = Bytes::from(bytes);
+        self.iter().map(|argument| bytes.split_to(argument.len())).collect()
+    }
+
     /// Returns the number of arguments in the list.
+    #[inline]
     pub fn count(&self) -> usize {
-        self.end - self.first
+        (self.end - self.first) as usize
     }
 
     /// Returns true if the list has no arguments.
@@ -167,9 +199,13 @@ impl<'a> List<'a> {
     }
 
     /// Returns the argument at `index`, relative to the start of the list.
+    #[inline]
     pub fn get(&self, index: usize) -> Option<&'a [u8]> {
-        let index = self.first.checked_add(index)?;
-        if index < self.end { self.arguments.get(index) } else { None }
+        let index = (index < self.count()).then(|| self.first as usize + index)?;
+        match self.source {
+            ListSource::Arguments(arguments) => arguments.get(index),
+            ListSource::Shared(arguments) => Some(&arguments[index]),
+        }
     }
 
     /// Iterates over the arguments in order.

@@ -11,6 +11,8 @@ use crate::arguments::{List, Pairs};
 
 mod administration;
 mod error;
+#[doc(hidden)]
+pub mod options;
 mod owned;
 mod parse;
 
@@ -175,7 +177,7 @@ pub enum Command<'a> {
         /// The key.
         key: &'a [u8],
     },
-    /// `TYPE`. The reply is `string` or `none`.
+    /// `TYPE`. The reply is the name of the type, or `none`.
     Type {
         /// The key.
         key: &'a [u8],

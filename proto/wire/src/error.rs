@@ -59,6 +59,14 @@ pub enum ErrorKind {
     NoReplicas,
     /// The key's value has another type than the command needs.
     WrongType,
+    /// The value is corrupt on disk, and there is no other replica.
+    ValueLost,
+    /// A step of a transaction met another request. Only nodes get this error.
+    #[doc(hidden)]
+    Conflict,
+    /// Keys have left the range that was asked. Only nodes get this error.
+    #[doc(hidden)]
+    RangeMoved,
 }
 
 /// What a failed request did to the data.
@@ -82,7 +90,10 @@ pub struct RequestError {
 
 impl ErrorKind {
     /// Every kind but `Rejected`, which is the default.
-    const DECODABLE: [ErrorKind; 20] = [
+    const DECODABLE: [ErrorKind; 23] = [
+        ErrorKind::ValueLost,
+        ErrorKind::Conflict,
+        ErrorKind::RangeMoved,
         ErrorKind::WrongType,
         ErrorKind::NoReplicas,
         ErrorKind::TransactionAborted,
@@ -130,6 +141,9 @@ impl ErrorKind {
             ErrorKind::Loading => "LOADING ",
             ErrorKind::TryAgain => "TRYAGAIN ",
             ErrorKind::SnapshotGone => "NOSNAPSHOT ",
+            ErrorKind::Conflict => "CONFLICT",
+            ErrorKind::RangeMoved => "MOVEDON ",
+            ErrorKind::ValueLost => "ERR the value is damaged on disk and there is no other copy: ",
             ErrorKind::Stopping => "ERR the node is stopping",
             ErrorKind::ReplyLost => "ERR the request was applied, but its reply is no longer kept",
             ErrorKind::ReplyTooLarge => "ERR the reply is too large to be sent on by another node",
@@ -163,6 +177,9 @@ impl ErrorKind {
             | ErrorKind::Loading
             | ErrorKind::TryAgain
             | ErrorKind::WrongType
+            | ErrorKind::ValueLost
+            | ErrorKind::Conflict
+            | ErrorKind::RangeMoved
             | ErrorKind::SnapshotGone => Outcome::NotApplied,
             ErrorKind::Incomplete
             | ErrorKind::Timeout

@@ -1,5 +1,6 @@
 //! The command table: the name, arity, key positions and flags of the commands that `Command`
-//! represents. Both are closed; other commands are described by a `Spec`.
+//! represents. Both are closed; other commands are described by a `Spec`. A node declares its data
+//! commands itself, so their entries here only serve programs that use `Command`.
 //!
 //! `rows` has one entry per command. Lookup is case-insensitive and does not allocate. It uses a
 //! hash table that is built at compile time.
@@ -7,6 +8,8 @@
 use crate::arguments::List;
 
 mod names;
+#[doc(hidden)]
+pub mod permissions;
 mod replies;
 mod rows;
 mod spec;
@@ -105,7 +108,7 @@ impl CommandInfo {
 
     /// Returns the keys among the arguments in `command`, whose name is at index 0.
     pub fn keys_of<'a>(&self, command: List<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        self.keys.select(command)
+        Spec::from(self).keys_of(command)
     }
 
     /// Looks up a subcommand by name, ignoring case.
@@ -114,20 +117,6 @@ impl CommandInfo {
         self.subcommands
             .iter()
             .find(|info| info.name.as_bytes()[prefix..].eq_ignore_ascii_case(name))
-    }
-}
-
-impl KeyPositions {
-    fn select(self, command: List<'_>) -> impl Iterator<Item = &[u8]> {
-        let KeyPositions { first, last, step } = self;
-        let count = command.count();
-        let end = match last {
-            0.. => usize::from(last.unsigned_abs()) + 1,
-            ..0 => (count + 1).saturating_sub(usize::from(last.unsigned_abs())),
-        };
-        let end = if first == 0 { 0 } else { end.min(count) };
-        let positions = (usize::from(first)..end).step_by(usize::from(step.max(1)));
-        positions.filter_map(move |position| command.get(position))
     }
 }
 

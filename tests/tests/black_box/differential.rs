@@ -16,6 +16,7 @@ use crate::cluster::{Cluster, free_ports, wait_until};
 use crate::programs::redis_server;
 use crate::resp::{Reply, Resp};
 
+mod key_positions;
 mod transcripts;
 
 const SEED: u64 = 1;

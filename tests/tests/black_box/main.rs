@@ -42,6 +42,7 @@ mod logging;
 mod membership;
 mod memory;
 mod metrics;
+mod multi;
 mod multi_master;
 mod node_budget;
 mod partition;

@@ -39,7 +39,8 @@ fn a_stopped_script_writes_nothing() {
             check(client, "EXEC", "CROSSSLOT the script accessed `b`");
         }
         eval(client, "redis.call('keys', '*')", "every shard");
-        eval(client, r"redis.call('\0script', '', '', '\0\0\0\0')", "not allowed");
+        eval(client, r"redis.call('\0script', '', '', '\0\0\0\0')", "Unknown command");
+        eval(client, r"redis.call('\0xlastid', KEYS[1])", "Unknown command");
         check(client, "DBSIZE", "Integer(0)");
     }
     eval(client, &" ".repeat(300_000), "at most 262144");

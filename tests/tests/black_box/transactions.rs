@@ -96,7 +96,7 @@ fn a_transaction_past_a_limit_or_on_a_full_disk_writes_nothing() {
     );
     exec(
         client,
-        &format!("SET a 1; SETRANGE b 999999 x{}", "; BITCOUNT b".repeat(300)),
+        &format!("SET a 1; SET b {}{}", "x".repeat(999_999), "; BITCOUNT b".repeat(300)),
         "would process",
     );
     eval(client, "redis.call('mset', 'a', 1, 'b', 1) while true do end", "instructions");

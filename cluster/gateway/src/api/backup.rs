@@ -23,7 +23,7 @@ use evenkeel_wire::backup::{BODY_SIZE_MAX, Keyspace, PART_SIZE, Sibling};
 use futures_util::Stream;
 use tokio::sync::mpsc;
 
-use super::kv::{self, BatchOperation, BatchResult, execute, finish};
+use super::kv::{self, BatchOperation, BatchResult, finish};
 use super::memory::Reservation;
 use super::scan::bulk_strings;
 use super::{ApiError, Call, Caller, Code, Operation, Result};
@@ -114,7 +114,11 @@ pub(crate) fn scan_page(node: &Rc<Node>, keyspace: u8, cursor: u64) -> Execution
     let order = PipelineOrder::default();
     order.set_never_redirects();
     order.set_consistency(Some(Consistency::Quorum));
-    execute(node, keyspace, &[b"SCAN", cursor.to_string().as_bytes(), b"COUNT", SCAN_COUNT], &order)
+    node.parse_and_invoke(
+        keyspace,
+        &[b"SCAN", cursor.to_string().as_bytes(), b"COUNT", SCAN_COUNT],
+        &order,
+    )
 }
 
 impl Stream for BackupStream {

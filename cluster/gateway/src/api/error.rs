@@ -113,7 +113,9 @@ impl From<RequestError> for ApiError {
     fn from(error: RequestError) -> ApiError {
         let (kind, outcome) = (error.kind(), error.outcome());
         let code = match kind {
-            ErrorKind::Rejected | ErrorKind::CrossSlot => Code::InvalidArgument,
+            ErrorKind::Rejected | ErrorKind::CrossSlot | ErrorKind::ValueLost => {
+                Code::InvalidArgument
+            }
             ErrorKind::FailedPrecondition | ErrorKind::StaleEpoch => Code::FailedPrecondition,
             ErrorKind::WrongType => return Code::FailedPrecondition.error(WRONG_TYPE),
             ErrorKind::SnapshotGone => Code::NotFound,

@@ -4,23 +4,21 @@
 //! keyspace. A condition on the version is a watch.
 
 use bytes::Bytes;
-
 use evenkeel_node::api::{
     Execution, ItemCommand, ItemCondition, ItemReply, Mode, PipelineOrder, VersionedCommand,
     VersionedExpiry,
 };
 use evenkeel_node::command::REPLY_SIZE_MAX;
-use evenkeel_wire::command::{Command, OwnedCommand, parse};
+use evenkeel_wire::command::Command;
 use evenkeel_wire::limits::KEY_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
 
+pub(crate) use self::txn::check_txn_count;
 use super::memory::{Reservation, Use};
 use super::{ApiError, Call, Caller, Code, Operation, Result};
 use crate::security::{Access, Permission};
 use crate::telemetry::requests::Class;
-
-pub(crate) use self::txn::check_txn_count;
 
 mod txn;
 
@@ -407,9 +405,8 @@ fn start_multi_master(
                     let expiry = ttl_ms.map(VersionedExpiry::InMs);
                     versioned(VersionedCommand::Set { key, value, context, expiry })
                 }
-                (None, None) => execute(node, keyspace, &[b"SET", &key, &value], order),
-                (None, Some(ms)) => execute(
-                    node,
+                (None, None) => node.parse_and_invoke(keyspace, &[b"SET", &key, &value], order),
+                (None, Some(ms)) => node.parse_and_invoke(
                     keyspace,
                     &[b"SET", &key, &value, b"PX", ms.to_string().as_bytes()],
                     order,
@@ -420,7 +417,7 @@ fn start_multi_master(
         BatchOperation::Delete { key, condition } => {
             let execution = match context_of(condition)? {
                 Some(context) => versioned(VersionedCommand::Delete { key, context }),
-                None => execute(node, keyspace, &[b"DEL", &key], order),
+                None => node.parse_and_invoke(keyspace, &[b"DEL", &key], order),
             };
             (execution, |reply| Some(BatchResult::Delete { existed: reply != Reply::Integer(0) }))
         }
@@ -465,21 +462,6 @@ fn parse_siblings(reply: Reply) -> Option<Lookup> {
         })
     });
     Some(Lookup { item, context: Some(String::from_utf8_lossy(context).into_owned()), siblings })
-}
-
-/// Starts a RESP data command.
-pub(super) fn execute(
-    node: &std::rc::Rc<evenkeel_node::node::Node>,
-    keyspace: u8,
-    words: &[&[u8]],
-    order: &PipelineOrder,
-) -> Execution {
-    let owned = OwnedCommand::of(words);
-    let arguments = owned.arguments();
-    match parse(&arguments) {
-        Ok(command) => node.execute(keyspace, &arguments, &command, order),
-        Err(error) => Execution::Done(Reply::error(error.to_string())),
-    }
 }
 
 /// Waits for the reply to a command.

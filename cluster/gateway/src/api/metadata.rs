@@ -1,10 +1,10 @@
 //! Reads the type, the length and the expiry time of a key without transferring its value.
 
-use evenkeel_node::command::registry;
+use evenkeel_node::command::OwnedInvocation;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
-use super::kv::{execute, finish};
+use super::kv::finish;
 use super::{ApiError, Call, Code, Result};
 use crate::security::{Access, Permission};
 
@@ -105,16 +105,12 @@ impl Call {
         let node = self.authorize(Access::Key(Permission::Read, keyspace, key))?;
         let mut words = vec![name.as_bytes(), key];
         words.extend(options.iter().map(|it| it.as_bytes()));
-        let Some(row) = registry::find(name.as_bytes()) else {
-            return finish(execute(node, keyspace, &words, &self.order())).await;
-        };
-        let owned = OwnedCommand::of(&words);
-        let arguments = owned.arguments();
-        let command =
-            row.bind(&arguments).map_err(|it| Code::InvalidArgument.error(it.to_string()))?;
-        let mut reservation = self.reservation();
-        reservation.grow(node.registered_reply_size(keyspace, command)).await?;
-        finish(node.execute_registered(keyspace, command, &self.order())).await
+        let owned = OwnedInvocation::parse(OwnedCommand::of(&words).arguments)?;
+        let (command, mut reservation) = (&owned.borrowed(), self.reservation());
+        if command.is_on_collections() {
+            reservation.grow(node.reply_size_of(keyspace, command)).await?;
+        }
+        finish(node.invoke(keyspace, command, &self.order())).await
     }
 }
 

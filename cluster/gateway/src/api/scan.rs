@@ -17,7 +17,7 @@ use evenkeel_wire::limits::{KEY_SIZE_MAX, PATTERN_SIZE_MAX};
 use evenkeel_wire::reply::Reply;
 use futures_util::future::try_join_all;
 
-use super::kv::{BatchOperation, BatchResult, Item, Lookup, execute, finish};
+use super::kv::{BatchOperation, BatchResult, Item, Lookup, finish};
 use super::metadata::{Kind, Metadata};
 use super::{ApiError, Call, Caller, Code, Operation, Result};
 use crate::security::{Access, Permission};
@@ -147,7 +147,7 @@ impl Call {
             };
             let count = (limit - keys.len()).to_string();
             let words: [&[u8]; 5] = [b"KEYRANGE", &min, &max, b"COUNT", count.as_bytes()];
-            let reply = finish(execute(node, keyspace, &words, &self.order())).await?;
+            let reply = finish(node.parse_and_invoke(keyspace, &words, &self.order())).await?;
             let Reply::Array(found) = reply else { return Err(ApiError::unexpected_reply()) };
             let start = keys.len();
             keys.extend(bulk_strings(found));
@@ -177,7 +177,7 @@ impl Call {
             let start = cursor.to_string();
             let words: [&[u8]; 6] =
                 [b"SCAN", start.as_bytes(), b"MATCH", &pattern, b"COUNT", count.as_bytes()];
-            let reply = finish(execute(node, keyspace, &words, &order)).await?;
+            let reply = finish(node.parse_and_invoke(keyspace, &words, &order)).await?;
             let (next, keys) = scan::parts(reply).ok_or_else(ApiError::unexpected_reply)?;
             let is_wanted = |key: &Bytes| {
                 key.starts_with(prefix) && self.allows(Access::Key(Permission::Scan, keyspace, key))

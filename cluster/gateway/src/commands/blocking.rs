@@ -4,25 +4,23 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_node::api::PendingReply;
-use evenkeel_node::command::BlockingPop;
-use evenkeel_node::command::registry::{DataCommand, Registered};
+use evenkeel_node::command::{BlockingPop, Invocation};
 use evenkeel_node::node::Node;
 use evenkeel_node::pubsub::Waiter;
 use evenkeel_node::requests::unknown_keyspace;
 use evenkeel_runtime::{sleep, timeout};
-use evenkeel_wire::command::{CommandError, OwnedCommand};
+use evenkeel_wire::command::CommandError;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
-use evenkeel_wire::table::{FLAG_ADMIN, FLAG_DANGEROUS, FLAG_LOADING, FLAG_READONLY, Spec};
+use evenkeel_wire::table::{FLAG_ADMIN, FLAG_DANGEROUS, FLAG_LOADING, Spec};
 use futures_util::FutureExt;
 
 use super::{CommandContext, Outcome, Protocol, is};
 use crate::registry::Row;
-use crate::security::resp::{check_queued, error_text};
+use crate::security::resp::{check_again, check_data, error_text};
 use crate::security::rules::admin;
 use crate::service::Service;
-use crate::session::Queued;
 
 /// Maximum time that a read waits for blocked clients, and the pause between its checks.
 const READ_DELAY_MAX: Duration = Duration::from_millis(100);
@@ -43,17 +41,17 @@ pub(super) fn start<S: Service>(
     ctx: &mut CommandContext<'_, S>,
     node: Rc<Node>,
     pop: BlockingPop,
-    row: &'static DataCommand,
+    command: &Invocation<'_>,
 ) -> Outcome {
     let (shared, client, waiter) =
         (Rc::clone(ctx.shared), Rc::clone(ctx.client), Rc::<Waiter>::default());
     let (keyspace, order) = (ctx.session.keyspace, ctx.session.order.clone());
     let is_resp3 = ctx.session.protocol == Protocol::Resp3;
-    let command = [Queued::Data(OwnedCommand::new(ctx.arguments))];
+    let (row, command) = (command.row, command.into_owned());
     client.waiter.replace(Rc::downgrade(&waiter));
     let mut reply: PendingReply = Box::pin(async move {
         let refusal = || {
-            check_queued(&shared, &client, keyspace, &command)
+            check_again(&shared, &client, |need| check_data(&command.borrowed(), keyspace, need))
                 .err()
                 .map(|it| Reply::Error(error_text(&it)))
         };
@@ -81,28 +79,26 @@ pub(super) fn start<S: Service>(
 pub(super) fn read_after_pops<S>(
     ctx: &mut CommandContext<'_, S>,
     node: &Rc<Node>,
-    command: Registered<'_>,
+    command: &Invocation<'_>,
 ) -> Option<PendingReply> {
-    let (keyspace, row) = (ctx.session.keyspace, command.row());
-    let must_wait = move |node: &Node, command: Registered<'_>| {
-        command.keys().any(|(key, _)| node.broker().is_being_popped(keyspace, key))
+    let keyspace = ctx.session.keyspace;
+    let must_wait = move |node: &Node, command: &Invocation<'_>| {
+        command.keys().any(|key| node.broker().is_being_popped(keyspace, key))
     };
-    if !row.spec().has(FLAG_READONLY) || !must_wait(node, command) {
+    if command.is_write() || !must_wait(node, command) {
         return None;
     }
     ctx.session.is_barrier_pending = true;
-    let (node, order, owned) =
-        (Rc::clone(node), ctx.session.order.clone(), OwnedCommand::new(ctx.arguments));
+    let (node, order, owned) = (Rc::clone(node), ctx.session.order.clone(), command.into_owned());
     Some(Box::pin(async move {
-        let arguments = owned.arguments();
-        let command = row.bind(&arguments).expect("the arguments were valid before");
+        let command = &owned.borrowed();
         let pops = async {
             while must_wait(&node, command) {
                 sleep(READ_PAUSE).await;
             }
         };
         let _elapsed = timeout(READ_DELAY_MAX, pops).await;
-        node.execute_registered(keyspace, command, &order).reply().await
+        node.invoke(keyspace, command, &order).reply().await
     }))
 }
 

@@ -1,18 +1,20 @@
-//! Commands that set up a connection: `HELLO`, `AUTH`, `SELECT` and `RESET`.
+//! Commands on a connection, such as `HELLO`, `AUTH`, `SELECT` and `RESET`.
 
 use std::net::SocketAddr;
 use std::rc::Rc;
 
 use evenkeel_node::api::redis_port::DATABASE_COUNT;
 use evenkeel_node::requests::unknown_keyspace;
-use evenkeel_wire::command::Hello;
+use evenkeel_wire::command::{Command, Hello};
 use evenkeel_wire::reply::{Protocol, Reply};
 
-use super::{CommandContext, Outcome, client, info};
+use super::{CommandContext, Outcome, client, info, is, subcommands, typed};
 use crate::protocol::FrontEnd;
+use crate::registry::{InMulti, Row, RunTyped};
 use crate::security::resp::error_text;
+use crate::security::rules::{admin, any_user, monitor, public};
 use crate::service::Service;
-use crate::session::InitialKeyspace;
+use crate::session::{InitialKeyspace, Mute};
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const HELLO_NEEDS_LOGIN: &str = "NOAUTH HELLO must be called with the client already authenticated, \
@@ -20,9 +22,54 @@ const HELLO_NEEDS_LOGIN: &str = "NOAUTH HELLO must be called with the client alr
 const NO_PASSWORD_SET: &str = "ERR AUTH <password> called without any password configured for the \
                                default user. Are you sure your configuration is correct?";
 
+#[rustfmt::skip] // One row per line.
+pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
+    let client: RunTyped<S> = on!(ctx, Command::Client(it) => client::execute(ctx, it));
+    let mut rows = subcommands("client", client, &[
+        ("getname id info no-evict no-touch setinfo setname", any_user),
+        ("list", monitor),
+        ("kill", admin),
+    ]);
+    rows.extend([
+        typed("asking", any_user, |_, _| Reply::OK.into()),
+        typed("auth", public, on!(ctx, Command::Auth { user, password } => auth(ctx, user, password))).in_multi(InMulti::Refused),
+        typed("client|reply", any_user, client).in_multi(InMulti::QueuedIf(|ctx| is(ctx.arguments, 2, "on") && ctx.session.mute == Mute::Off)),
+        typed("echo", any_user, on!(_, Command::Echo { message } => Reply::bulk(message))),
+        typed("hello", public, on!(ctx, Command::Hello(it) => hello(ctx, it))).in_multi(InMulti::QueuedIf(keeps_protocol)),
+        typed("ping", any_user, on!(ctx, Command::Ping { message } => ping(ctx, *message))),
+        typed("quit", public, |ctx, _| quit(ctx)).in_multi(InMulti::RunsAtOnce),
+        typed("readonly", any_user, |ctx, _| set_read_only(ctx, true)),
+        typed("readwrite", any_user, |ctx, _| set_read_only(ctx, false)),
+        typed("reset", public, |ctx, _| reset(ctx)).in_multi(InMulti::RunsAtOnce),
+    ]);
+    rows
+}
+
+fn ping<S>(ctx: &CommandContext<'_, S>, message: Option<&[u8]>) -> Reply {
+    match ctx.client.is_resp2_subscriber() {
+        true => Reply::Array(vec![Reply::text("pong"), Reply::bulk(message.unwrap_or_default())]),
+        false => message.map_or(Reply::simple("PONG"), Reply::bulk),
+    }
+}
+
+fn quit<S>(ctx: &mut CommandContext<'_, S>) -> Outcome {
+    ctx.session.closing = true;
+    Reply::OK.into()
+}
+
+fn set_read_only<S>(ctx: &CommandContext<'_, S>, is_read_only: bool) -> Outcome {
+    ctx.client.read_only.set(is_read_only);
+    Reply::OK.into()
+}
+
+fn keeps_protocol<S>(ctx: &CommandContext<'_, S>) -> bool {
+    let current = version(ctx.session.protocol).to_string();
+    ctx.arguments.list(1).iter().all(|argument| argument == current.as_bytes())
+}
+
 /// Executes `HELLO` atomically: if an option is rejected, neither the protocol nor the name
 /// changes.
-pub(super) fn hello<S: Service>(ctx: &mut CommandContext<'_, S>, hello: &Hello<'_>) -> Outcome {
+fn hello<S: Service>(ctx: &mut CommandContext<'_, S>, hello: &Hello<'_>) -> Outcome {
     if let Some((user, secret)) = hello.auth
         && let Err(text) = log_in(ctx, user, secret)
     {
@@ -53,11 +100,7 @@ pub(super) fn hello<S: Service>(ctx: &mut CommandContext<'_, S>, hello: &Hello<'
 }
 
 /// Executes `AUTH`.
-pub(super) fn auth<S: Service>(
-    ctx: &mut CommandContext<'_, S>,
-    user: &[u8],
-    secret: &[u8],
-) -> Outcome {
+fn auth<S: Service>(ctx: &mut CommandContext<'_, S>, user: &[u8], secret: &[u8]) -> Outcome {
     // As in Redis, a password without a user name is rejected as a likely misconfiguration.
     if ctx.arguments.count() == 2 && !ctx.shared.security.authenticator.is_enabled() {
         return Outcome::error(NO_PASSWORD_SET);
@@ -128,7 +171,7 @@ fn unknown_database(index: i64, redis_listen: Option<SocketAddr>) -> Reply {
     }
 }
 
-pub(super) fn reset<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
+fn reset<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     ctx.session.reset();
     ctx.shared.stop_pushes(ctx.client);
     ctx.shared.security.log_out(ctx.client);

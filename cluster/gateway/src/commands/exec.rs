@@ -2,18 +2,17 @@
 
 use std::rc::Rc;
 
-use bytes::Bytes;
-use evenkeel_node::api::{Execution, PendingReply, Watched};
-use evenkeel_node::command::registry::{self, DataCommand};
-use evenkeel_node::command::script::ScriptReply;
+use evenkeel_node::api::{PendingReply, Watched};
+use evenkeel_node::command::registry::DataCommand;
+use evenkeel_node::command::script::{Script, ScriptReply};
+use evenkeel_node::command::{OwnedInvocation, REPLY_SIZE_MAX, Statement};
 use evenkeel_runtime::spawn;
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::pubsub::Publication;
 use evenkeel_wire::reply::{Protocol, Reply};
 use futures_util::FutureExt;
 
-use super::{CommandContext, NEEDS_NODE, Outcome};
+use super::{CommandContext, NEEDS_NODE, Outcome, data};
 use crate::clients::Client;
 use crate::security::resp::record_script_denial;
 use crate::service::Service;
@@ -22,10 +21,10 @@ use crate::shared::Shared;
 /// A transaction that is about to start.
 #[derive(Default)]
 pub(crate) struct Exec {
-    data: Vec<OwnedCommand>,
-    /// The size of `data`. With the texts of its scripts, that can be far more than the client sent.
-    size: usize,
+    statements: Vec<Statement>,
     parts: Vec<Part>,
+    /// The number of parts before the first one that may write, or 0 if none does.
+    before_writes: usize,
 }
 
 /// The source of one command's reply.
@@ -36,18 +35,33 @@ enum Part {
     Local(Reply),
     /// A command of the gateway that involves other nodes. It runs after the commit.
     Deferred(PendingReply),
+    /// A read over all keys. It runs before the transaction if a write follows it, and else after.
+    Read(PendingReply),
     Publication(Publication),
 }
 
 impl Exec {
-    pub(super) fn add_data(&mut self, command: OwnedCommand, protocol: Protocol) {
-        let name = command.arguments.first().filter(|_| protocol == Protocol::Resp3);
-        let part = Part::Data(name.and_then(|name| registry::find(name)));
-        self.add(command, part);
+    pub(super) fn new(before_writes: usize) -> Exec {
+        Exec { before_writes, ..Exec::default() }
     }
 
-    pub(super) fn add_script(&mut self, command: OwnedCommand) {
-        self.add(command, Part::Script);
+    pub(super) fn add_data<S: Service>(
+        &mut self,
+        ctx: &CommandContext<'_, S>,
+        owned: OwnedInvocation,
+    ) {
+        let command = owned.borrowed();
+        if command.over_all_keys().is_some() {
+            return self.parts.push(Part::Read(data::read_later(ctx, owned)));
+        }
+        let row = (ctx.session.protocol == Protocol::Resp3).then_some(command.row);
+        self.parts.push(Part::Data(row));
+        self.statements.push(Statement::Command(owned));
+    }
+
+    pub(super) fn add_script(&mut self, script: Script) {
+        self.parts.push(Part::Script);
+        self.statements.push(script.into());
     }
 
     pub(super) fn add_reply(&mut self, reply: Reply) {
@@ -62,64 +76,76 @@ impl Exec {
         self.parts.push(Part::Publication(publication));
     }
 
-    fn add(&mut self, command: OwnedCommand, part: Part) {
-        self.size += command.arguments.iter().map(Bytes::len).sum::<usize>();
-        self.data.push(command);
-        self.parts.push(part);
-    }
-
     pub(super) fn start<S: Service>(
         self,
         ctx: &CommandContext<'_, S>,
         watched: Vec<Watched>,
         reply_size: usize,
     ) -> Outcome {
-        let Exec { data, size, parts } = self;
-        let (service, keyspace) = (&ctx.shared.service, ctx.session.keyspace);
-        let execution = if data.is_empty() && watched.is_empty() {
-            Execution::Done(Reply::Array(Vec::new()))
-        } else if parts.iter().any(|part| matches!(part, Part::Script)) {
-            let Some(node) = service.node() else { return Outcome::error(NEEDS_NODE) };
-            let (order, max) =
-                (ctx.session.order.clone(), ctx.shared.limits().transaction_size_max);
-            if max < size {
-                return Outcome::error(format!(
-                    "ERR with the text of each script, the request is larger than {max} bytes"
-                ));
-            }
-            Execution::Pending(Box::pin(async move {
-                node.run_scripts(keyspace, data, &watched, &order).await
-            }))
-        } else {
-            service.transaction(keyspace, data, &watched, &ctx.session.order)
-        };
-        let continues = parts
-            .iter()
-            .any(|part| matches!(part, Part::Script | Part::Publication(_) | Part::Deferred(_)));
+        let Exec { statements, mut parts, before_writes } = self;
+        let max = ctx.shared.limits().transaction_size_max;
+        if statements.iter().any(Statement::is_script) && ctx.shared.service.node().is_none() {
+            return Outcome::error(NEEDS_NODE);
+        } else if max < statements.iter().flat_map(Statement::sizes).sum() {
+            return Outcome::error(format!(
+                "ERR with the text of each script, the request is larger than {max} bytes"
+            ));
+        }
+        let continues = parts.iter().any(|part| !matches!(part, Part::Data(_) | Part::Local(_)));
         let (shared, client) = (Rc::clone(ctx.shared), Rc::clone(ctx.client));
-        let is_done = matches!(execution, Execution::Done(_));
-        let reply = async move { assemble(&shared, &client, parts, execution.reply().await).await };
-        if continues {
+        let (keyspace, order) = (ctx.session.keyspace, ctx.session.order.clone());
+        let mut reply: PendingReply = Box::pin(async move {
+            let size = run_reads(parts.iter_mut().take(before_writes), 0).await;
+            let reply = match statements.is_empty() && watched.is_empty() {
+                true => Reply::Array(Vec::new()),
+                false => {
+                    shared
+                        .service
+                        .start_statements(keyspace, statements, &watched, &order)
+                        .reply()
+                        .await
+                }
+            };
+            let Reply::Array(replies) = reply else { return reply };
+            run_reads(parts.iter_mut(), size).await;
+            assemble(&shared, &client, parts, replies).await
+        });
+        // This starts the transaction before any later command of the pipeline.
+        if let Some(reply) = (&mut reply).now_or_never() {
+            Outcome::Reply(reply)
+        } else if continues {
             // The messages of a committed transaction are sent even if its client disconnects.
             let task = spawn(reply).map(|it| it.unwrap_or_else(|| ErrorKind::Stopping.reply("")));
             Outcome::Pending { reply: Box::pin(task), reply_size }
-        } else if is_done {
-            Outcome::Reply(reply.now_or_never().expect("no other part waits"))
         } else {
-            Outcome::Pending { reply: Box::pin(reply), reply_size }
+            Outcome::Pending { reply, reply_size }
         }
     }
 }
 
-/// Publishes the messages of a committed transaction. The reply of an aborted or failed one is
-/// returned unchanged.
+/// Replaces the reads over all keys by their replies, and adds the size of those to `size`.
+async fn run_reads(parts: impl Iterator<Item = &mut Part>, mut size: usize) -> usize {
+    for part in parts {
+        if let Part::Read(read) = part
+            && size <= REPLY_SIZE_MAX
+        {
+            let reply = read.await;
+            size += encoded_size(&reply);
+            if size <= REPLY_SIZE_MAX {
+                *part = Part::Local(reply);
+            }
+        }
+    }
+    size
+}
+
+/// Publishes the messages of a committed transaction, and builds its reply.
 async fn assemble<S: Service>(
     shared: &Shared<S>,
     client: &Client,
     parts: Vec<Part>,
-    reply: Reply,
+    replies: Vec<Reply>,
 ) -> Reply {
-    let Reply::Array(replies) = reply else { return reply };
     let (mut replies, mut assembled) = (replies.into_iter(), Vec::with_capacity(parts.len()));
     let publish = async |publication: Publication| {
         Some(Reply::Integer(shared.broker()?.publish_paced(&publication).await as i64))
@@ -127,6 +153,8 @@ async fn assemble<S: Service>(
     for part in parts {
         match part {
             Part::Deferred(reply) => assembled.push(reply.await),
+Part::Read(_) => assembled.push(Reply::error(format!(
+"ERR the reply would be more than {REPLY_SIZE_MAX} bytes: ask for fewer keys at once"))),
             Part::Local(reply) => assembled.push(reply),
             Part::Publication(publication) => assembled.extend(publish(publication).await),
             Part::Data(None) => assembled.extend(replies.next()),
@@ -144,4 +172,11 @@ async fn assemble<S: Service>(
         }
     }
     Reply::Array(assembled)
+}
+
+/// Returns the encoded size of a reply, in bytes.
+pub(super) fn encoded_size(reply: &Reply) -> usize {
+    let mut bytes = Vec::new();
+    reply.encode(Protocol::Resp3, &mut bytes);
+    bytes.len()
 }

@@ -10,12 +10,12 @@ use evenkeel_node::api::{
 };
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self, Command, CommandError};
+use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
-use evenkeel_wire::table::FLAG_NO_MULTI;
 
 use super::{CommandContext, Outcome, admin, admin_spec, connect};
 use crate::api::keyspaces::check_budget;
-use crate::registry::{AccessRule, Row, Run, published};
+use crate::registry::{AccessRule, InMulti, Row, Run, published};
 use crate::security::{Access, Denial, Permission, resp, rules};
 use crate::service::Service;
 
@@ -60,10 +60,10 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
         let run: Run<S> = |ctx| Outcome::or_rejected(subcommand(ctx, &words(ctx.arguments)[2..]));
         Row::new(admin_spec(name, -2, summary), access, run).grouped()
     };
-    let (mut select_spec, its_admin) = (published("select"), rules::keyspace_admin::<S, 3>);
-    select_spec.flags |= FLAG_NO_MULTI;
+    let its_admin = rules::keyspace_admin::<S, 3>;
     vec![
-        Row::new(select_spec, rules::any_user, select),
+        Row::new(published("select"), rules::any_user, select)
+            .in_multi(InMulti::QueuedIf(is_selected)),
         // This row has its own handler, so that a subcommand without a row cannot run unchecked.
         Row::new(admin_spec("evenkeel|keyspace", -2, summary), rules::any_user, |ctx| {
             Outcome::or_rejected(subcommand(ctx, &[]))
@@ -90,7 +90,23 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
     ]
 }
 
+/// Returns whether `SELECT` names the connection's keyspace. Some clients repeat it after a script.
+fn is_selected<S: Service>(ctx: &CommandContext<'_, S>) -> bool {
+    let (name, keyspace) = (ctx.arguments.get(1), ctx.session.keyspace);
+    ctx.session.missing_keyspace().is_none()
+        && match name.and_then(parse_integer) {
+            None => {
+                name.and_then(|it| ctx.shared.service.keyspace_number(str::from_utf8(it).ok()?))
+                    == Some(keyspace)
+            }
+            number => number == ctx.shared.database_number(ctx.client, keyspace).map(i64::from),
+        }
+}
+
 fn select<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
+    if ctx.exec.is_some() {
+        return Reply::OK.into(); // See `is_selected`.
+    }
     let error = match command::parse(ctx.arguments) {
         Ok(Command::Select { index }) => return connect::select(ctx, index),
         other => other.err().unwrap_or(CommandError::NotInteger),

@@ -4,13 +4,13 @@
 use bytes::Bytes;
 use evenkeel_node::api::{Consistency, Execution, RepairReport, VersionedCommand, VersionedExpiry};
 use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{self, Command, CommandError, Deadline, Expiry};
+use evenkeel_wire::command::{CommandError, Deadline, Expiry, options};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::limits::KEY_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
 
 use super::{CommandContext, Outcome, admin_spec, is, keyspaces};
-use crate::registry::{Local, Row, published};
+use crate::registry::{Row, published};
 use crate::security::{Access, Permission, rules};
 use crate::service::Service;
 use crate::session::Session;
@@ -28,16 +28,16 @@ enum Kind {
 }
 
 pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
-    let get: Local<S> = Local {
-        access: |_, keyspace, words| Kind::Get.access(Permission::Read, keyspace, words),
-        run: |ctx| execute(ctx, Kind::Get),
-        reply_size: SIBLINGS_SIZE_MAX,
-    };
     let mut delete = published("vdel");
     delete.arity = -3; // For `RESTORE`.
     let summary = "Synchronizes the replicas of a shard of a multi-master keyspace.";
     vec![
-        Row::local(published("vget"), get),
+        Row::new(
+            published("vget"),
+            |_, keyspace, words| Kind::Get.access(Permission::Read, keyspace, words),
+            |ctx| execute(ctx, Kind::Get),
+        )
+        .reserving(SIBLINGS_SIZE_MAX),
         Row::new(
             published("vset"),
             |_, keyspace, words| Kind::Set.access(Permission::Write, keyspace, words),
@@ -121,17 +121,14 @@ fn parse(kind: Kind, arguments: &Arguments<'_>) -> Result<VersionedCommand, Comm
 
 /// Parses the expiry option of `VSET` with the parser of `SET`, so that both have the same limits.
 fn expiry(arguments: &Arguments<'_>) -> Result<Option<VersionedExpiry>, CommandError> {
-    let set: [&[u8]; 5] = match (arguments.get(4), arguments.get(5), arguments.get(6)) {
-        (None, ..) => return Ok(None),
-        (Some(option), Some(time), None) => [b"SET", b"", b"", option, time],
+    match arguments.count() {
+        ..=4 => return Ok(None),
+        6 => (),
         _ => return Err(CommandError::Syntax),
-    };
-    match command::parse(&Arguments::from_slices(&set)) {
-        Ok(Command::Set { options, .. }) => match options.expiry {
-            Expiry::At(Deadline::InMs(ms)) => Ok(Some(VersionedExpiry::InMs(ms.unsigned_abs()))),
-            Expiry::At(Deadline::AtMs(ms)) => Ok(Some(VersionedExpiry::AtMs(ms.unsigned_abs()))),
-            Expiry::Clear | Expiry::Keep => Err(CommandError::Syntax),
-        },
+    }
+    match options::set(arguments.list(2)).map(|options| options.expiry) {
+        Ok(Expiry::At(Deadline::InMs(ms))) => Ok(Some(VersionedExpiry::InMs(ms.unsigned_abs()))),
+        Ok(Expiry::At(Deadline::AtMs(ms))) => Ok(Some(VersionedExpiry::AtMs(ms.unsigned_abs()))),
         Ok(_) => Err(CommandError::Syntax),
         Err(CommandError::InvalidExpire { .. }) => {
             Err(CommandError::InvalidExpire { command: "vset" })

@@ -14,11 +14,12 @@ use evenkeel_wire::table::{FLAG_FAST, FLAG_LOADING, FLAG_NO_MULTI, Spec};
 
 use super::{CommandContext, NEEDS_NODE, Outcome, container};
 use crate::push::INVALIDATION_CHANNEL;
-use crate::registry::{Order, Row, Run};
+use crate::registry::{Row, Run};
 use crate::security::resp::authorize;
 use crate::security::rules::any_user;
 use crate::security::{Access, Permission};
 use crate::service::Service;
+use crate::session::Order;
 
 /// Maximum number of names in one command. Each gets a reply of its own.
 const NAME_COUNT_MAX: usize = 65_536;

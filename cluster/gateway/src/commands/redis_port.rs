@@ -10,7 +10,6 @@ use evenkeel_node::api::redis_port::{DATABASE_COUNT, database_name, database_num
 use evenkeel_node::api::{KeyspaceInfo, Mode, PipelineOrder};
 use evenkeel_node::node::Node;
 use evenkeel_runtime::timeout;
-use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, ConfigCommand};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -51,14 +50,13 @@ pub(crate) fn refusal<S>(shared: &Shared<S>, spec: &Spec) -> Option<String> {
 }
 
 /// Returns `None` for a client of the other port, or a command that is the same on both.
-pub(super) fn execute<S: Service>(
+pub(crate) fn execute<S: Service>(
     ctx: &mut CommandContext<'_, S>,
     command: &Command<'_>,
 ) -> Option<Outcome> {
     let first = ctx.client.first_database.borrow().clone()?;
     let (shared, node) = (ctx.shared, ctx.shared.service.node()?);
     Some(match command {
-        Command::FlushAll => flush_all(ctx, &node, &first.name),
         Command::Info { .. } => {
             let (databases, sections) =
                 (databases(&node, &first.name), ctx.arguments.to_bytes().split_off(1));
@@ -80,27 +78,25 @@ pub(super) fn execute<S: Service>(
     })
 }
 
-/// Empties the sixteen databases, and no other keyspace.
-fn flush_all<S>(ctx: &mut CommandContext<'_, S>, node: &Rc<Node>, first: &str) -> Outcome {
-    let arguments = Arguments::from_slices(&[b"FLUSHDB"]);
+/// Empties the sixteen databases, and no other keyspace. Returns `None` on the other port.
+pub(super) fn flush_all<S: Service>(ctx: &CommandContext<'_, S>) -> Option<Outcome> {
+    let (first, node) = (ctx.client.first_database.borrow().clone()?, ctx.shared.service.node()?);
     let flushes =
         join_all(
             (0..DATABASE_COUNT).filter_map(|database| {
-                let keyspace = node.keyspace_number(&database_name(first, database))?;
-                let flush =
-                    node.execute(keyspace, &arguments, &Command::FlushDb, &ctx.session.order);
+                let keyspace = node.keyspace_number(&database_name(&first.name, database))?;
+                let flush = node.parse_and_invoke(keyspace, &[b"FLUSHDB"], &ctx.session.order);
                 Some(async move {
                     flush.reply().await.into_result().err().map(|error| (database, error))
                 })
             }),
         );
-    ctx.session.is_barrier_pending = true;
-    Outcome::pending(async {
+    Some(Outcome::pending(async {
         flushes.await.into_iter().flatten().next().map_or(Reply::OK, |(database, error)| {
             ErrorKind::Incomplete
                 .reply(format_args!("FLUSHALL has not emptied database {database}: {error}"))
         })
-    })
+    }))
 }
 
 /// Returns the number and the keyspace of each database, in order.
@@ -157,8 +153,7 @@ async fn count_keys(node: &Rc<Node>, own_name: &str, keyspace: &mut KeyspaceInfo
     if leads_all || keyspace.mode == Mode::MultiMaster {
         return;
     }
-    let (arguments, order) = (Arguments::from_slices(&[b"DBSIZE"]), PipelineOrder::default());
-    let count = node.execute(keyspace.number, &arguments, &Command::DbSize, &order);
+    let count = node.parse_and_invoke(keyspace.number, &[b"DBSIZE"], &PipelineOrder::default());
     if let Reply::Integer(count) = count.reply().await {
         let (status, count) = (&mut keyspace.status, count.unsigned_abs());
         status.volatile_keys = status.volatile_keys.saturating_mul(count) / status.keys.max(1);

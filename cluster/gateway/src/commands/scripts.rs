@@ -6,10 +6,10 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_node::api::redis_port::VERSION_REDIS_PORT;
-use evenkeel_node::command::script::{self, Source};
+use evenkeel_node::command::script::{self, Script, Source};
 use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{CommandError, OwnedCommand};
+use evenkeel_wire::command::CommandError;
 use evenkeel_wire::error::RequestError;
 use evenkeel_wire::limits::KEY_SIZE_MAX;
 use evenkeel_wire::number::parse_integer;
@@ -21,11 +21,12 @@ pub(crate) use self::cache::ScriptCache;
 use super::exec::Exec;
 use super::{CommandContext, Outcome, container, extras};
 use crate::clients::Client;
-use crate::registry::{Order, Row, Run};
+use crate::registry::{Row, Run};
 use crate::security::Access;
 use crate::security::resp::script_rights;
 use crate::security::rules::admin;
 use crate::service::Service;
+use crate::session::Order;
 use crate::shared::Shared;
 
 mod cache;
@@ -60,12 +61,6 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
     ];
     rows.extend(container(spec("script", -2, "Manages the script cache."), "script|help"));
     rows
-}
-
-/// Returns the first declared key, if the command runs a script.
-pub(super) fn first_key<'a>(spec: &Spec, arguments: &'a Arguments<'_>) -> Option<&'a [u8]> {
-    let has_keys = spec.name.starts_with("eval") && 0 < parse_integer(arguments.get(2)?)?;
-    arguments.get(3).filter(|_| has_keys)
 }
 
 /// Returns the digests in a command that this node lacks, if the cluster may have them.
@@ -132,32 +127,32 @@ fn start<S: Service>(
     source: Result<Source, String>,
     is_read_only: bool,
 ) -> Outcome {
-    let command = match source.and_then(|source| to_command(ctx, source, is_read_only)) {
-        Ok(command) => command,
+    let script = match source.and_then(|source| to_script(ctx, source, is_read_only)) {
+        Ok(script) => script,
         Err(text) => return Outcome::error(text),
     };
     if let Some(exec) = &mut ctx.exec {
-        exec.add_script(command);
+        exec.add_script(script);
         return Outcome::Nothing;
     }
     let mut exec = Exec::default();
-    exec.add_script(command);
+    exec.add_script(script);
+    let only = |reply| match reply {
+        Reply::Array(mut replies) => replies.pop().unwrap_or(Reply::Null),
+        error => error,
+    };
     match exec.start(ctx, Vec::new(), 0) {
-        Outcome::Pending { reply, .. } => Outcome::pending(async {
-            match reply.await {
-                Reply::Array(mut replies) => replies.pop().unwrap_or(Reply::Null),
-                error => error,
-            }
-        }),
-        refusal => refusal,
+        Outcome::Pending { reply, .. } => Outcome::pending(async move { only(reply.await) }),
+        Outcome::Reply(reply) => Outcome::pending(async move { only(reply) }),
+        other => other,
     }
 }
 
-fn to_command<S: Service>(
+fn to_script<S: Service>(
     ctx: &CommandContext<'_, S>,
     mut source: Source,
     is_read_only: bool,
-) -> Result<OwnedCommand, String> {
+) -> Result<Script, String> {
     let words = ctx.arguments.to_bytes();
     let count = parse_integer(&words[2]).ok_or_else(|| CommandError::NotInteger.to_string())?;
     let count = usize::try_from(count).map_err(|_| "ERR Number of keys can't be negative")?;
@@ -168,7 +163,7 @@ fn to_command<S: Service>(
     }
     source.is_read_only |= is_read_only;
     let rights = script_rights(ctx.shared, ctx.client, ctx.session.keyspace);
-    Ok(script::command(&source, keys, values, rights))
+    Ok(Script::new(&source, keys, values, rights))
 }
 
 fn load<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {

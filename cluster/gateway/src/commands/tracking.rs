@@ -16,9 +16,10 @@ use super::{CommandContext, Outcome, is};
 use crate::clients::{Client, ClientId};
 use crate::protocol::Listener;
 use crate::push::tracking::{Mode, Options};
-use crate::registry::{Order, Row, Run};
+use crate::registry::{Row, Run};
 use crate::security::rules::any_user;
 use crate::service::Service;
+use crate::session::Order;
 
 /// Maximum number of a client's prefixes. Each change is compared with all.
 const PREFIX_COUNT_MAX: usize = 64;

@@ -15,22 +15,37 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_node::PlantedBug;
-use evenkeel_node::command::{REPLY_SIZE_MAX, keys};
-use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{ClientCommand, Command, OwnedCommand};
-use evenkeel_wire::reply::{Protocol, Reply};
+use evenkeel_node::command::REPLY_SIZE_MAX;
+use evenkeel_wire::command::{Command, OwnedCommand};
+use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::FLAG_READONLY;
+use evenkeel_wire::table::permissions::READ;
 
-use super::exec::Exec;
-use super::{CommandContext, Outcome};
+use super::exec::{Exec, encoded_size};
+use super::{CommandContext, Outcome, typed};
 use crate::limits::{Limits, RETAINED_BUFFER_SIZE};
-use crate::registry::{Parsed, Row};
+use crate::registry::{InMulti, Parsed, Row, published};
 use crate::security::resp::{check_queued, error_text};
+use crate::security::rules::any_user;
 use crate::service::Service;
-use crate::session::{Queued, Session, Transaction, Watches};
+use crate::session::{Order, Queued, Session, Transaction, Watches};
 
-pub(crate) const NOT_ALLOWED_IN_MULTI: &str = "ERR Command not allowed inside a transaction";
+pub(super) const NOT_ALLOWED_IN_MULTI: &str = "ERR Command not allowed inside a transaction";
 
-pub(super) fn multi(session: &mut Session) -> Outcome {
+#[rustfmt::skip] // One row per line.
+pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
+    let mut watch_spec = published("watch");
+    watch_spec.permissions = &[READ];
+    vec![
+        typed("discard", any_user, |ctx, _| discard(ctx.session)).in_multi(InMulti::RunsAtOnce),
+        typed("exec", any_user, |ctx, _| exec(ctx)).in_multi(InMulti::RunsAtOnce),
+        typed("multi", any_user, |ctx, _| multi(ctx.session)).in_multi(InMulti::RunsAtOnce),
+        typed("unwatch", any_user, |ctx, _| unwatch(ctx.session)),
+        Row::typed(watch_spec, any_user, on!(ctx, Command::Watch { keys } => watch(ctx, keys.to_bytes()))).in_multi(InMulti::RunsAtOnce),
+    ]
+}
+
+fn multi(session: &mut Session) -> Outcome {
     if session.transaction.is_some() {
         return Outcome::error("ERR MULTI calls can not be nested");
     }
@@ -38,7 +53,7 @@ pub(super) fn multi(session: &mut Session) -> Outcome {
     Outcome::Reply(Reply::OK)
 }
 
-pub(super) fn discard(session: &mut Session) -> Outcome {
+fn discard(session: &mut Session) -> Outcome {
     if session.transaction.take().is_none() {
         return Outcome::error("ERR DISCARD without MULTI");
     }
@@ -48,13 +63,13 @@ pub(super) fn discard(session: &mut Session) -> Outcome {
     Outcome::Reply(Reply::OK)
 }
 
-pub(super) fn unwatch(session: &mut Session) -> Outcome {
+fn unwatch(session: &mut Session) -> Outcome {
     session.watches = Watches::default();
     Outcome::Reply(Reply::OK)
 }
 
 /// Starts reading the versions of `keys`. The reply is sent once all versions are known.
-pub(super) fn watch<S: Service>(ctx: &mut CommandContext<'_, S>, keys: Vec<Bytes>) -> Outcome {
+fn watch<S: Service>(ctx: &mut CommandContext<'_, S>, keys: Vec<Bytes>) -> Outcome {
     let session = &mut *ctx.session;
     if session.transaction.is_some() {
         return Outcome::error("ERR WATCH inside MULTI is not allowed");
@@ -91,21 +106,6 @@ pub(super) fn watch<S: Service>(ctx: &mut CommandContext<'_, S>, keys: Vec<Bytes
     })
 }
 
-/// Returns true if the command must be queued instead of executed.
-#[inline]
-pub(crate) fn is_queueing(session: &Session, command: &Command<'_>) -> bool {
-    session.transaction.is_some()
-        && !matches!(
-            command,
-            Command::Multi
-                | Command::Exec
-                | Command::Discard
-                | Command::Watch { .. }
-                | Command::Quit
-                | Command::Reset
-        )
-}
-
 /// Returns true if the next command must wait for a `WATCH` in flight. The `WATCH` has to read the
 /// versions from before any later command.
 #[inline]
@@ -114,56 +114,54 @@ pub(crate) fn must_wait(session: &Session) -> bool {
     *count != 0 && versions.borrow().len() + failed_count.get() < *count
 }
 
-/// Queues a command in the open transaction. `size` is the size of the request, `reply_size` the
-/// estimated size of the reply, and `total` the size of all clients' large query buffers and
-/// transactions, all in bytes.
+/// Queues a valid command in the open transaction. `size` is the size of the request, in bytes.
 pub(crate) fn queue<S: Service>(
-    session: &mut Session,
-    command: &Parsed<'_, S>,
-    arguments: &Arguments<'_>,
-    (size, reply_size): (usize, usize),
-    (limits, total): (&Limits, u64),
+    ctx: &mut CommandContext<'_, S>,
+    (row, parsed): (&Row<S>, &Parsed<'_, S>),
+    size: usize,
+    limits: &Limits,
 ) -> Outcome {
-    let transaction = session.transaction.as_mut().expect("the caller checked `is_queueing`");
-    let all = transaction.size.max(total as usize) + size;
-    let check = command.as_table().map_or(Ok(()), check_allowed);
-    let check = check.and_then(|()| check_limits(transaction, size, all, limits));
-    if let Err(text) = check {
+    let allowed = check_allowed(ctx, row, parsed);
+    let (service, keyspace, arguments) = (&ctx.shared.service, ctx.session.keyspace, ctx.arguments);
+    let transaction = ctx.session.transaction.as_mut().expect("the caller has checked that");
+    let is_script = row.spec.group == "scripting" && row.spec.has_keys();
+    let (first_key, is_write) = match parsed {
+        Parsed::Data(command) => (command.keys().next(), command.is_write()),
+        _ if is_script => {
+            (row.spec.keys_of(arguments.list(0)).next(), !row.spec.has(FLAG_READONLY))
+        }
+        _ => (None, false),
+    };
+    if let Parsed::Raw(_) = parsed {
+        transaction.order = transaction.order.max(row.order);
+    }
+    // Some cluster clients look for a redirect only here.
+    if let Some(key) = first_key {
+        if !std::mem::replace(&mut transaction.has_key, true) {
+            transaction.redirect = service.node().and_then(|node| node.redirect(keyspace, key));
+        }
+        if let Some(moved) = &transaction.redirect {
+            return moved.clone().into();
+        }
+    }
+    let covers_all_keys = matches!(parsed, Parsed::Data(_)) && !row.spec.has_keys();
+    let all_size = transaction.size.max(ctx.shared.metrics.query_bytes.get() as usize) + size;
+    if let Err(text) = allowed
+        .and_then(|()| add_access(transaction, is_write, covers_all_keys))
+        .and_then(|()| check_limits(transaction, size, all_size, limits))
+    {
         transaction.aborted = true;
         return Outcome::error(text);
     }
     if !transaction.aborted {
-        let owned = OwnedCommand::new(arguments);
         transaction.size += size;
-        transaction.reply_size += reply_size;
-        transaction.commands.push(if command.is_data() {
-            Queued::Data(owned)
-        } else {
-            Queued::Local(owned)
+        transaction.reply_size += parsed.reply_size((row, arguments), service, keyspace);
+        transaction.commands.push(match parsed {
+            Parsed::Data(command) => Queued::Data(command.into_owned()),
+            _ => Queued::Local(OwnedCommand::new(arguments)),
         });
     }
     Outcome::Reply(Reply::QUEUED)
-}
-
-/// Returns `MOVED` for a command that is being queued, if another node must run its transaction. Some
-/// cluster clients look for a redirect only here.
-pub(crate) fn redirect<S: Service>(
-    service: &Rc<S>,
-    session: &mut Session,
-    (row, command): (&Row<S>, &Parsed<'_, S>),
-    arguments: &Arguments<'_>,
-) -> Option<Reply> {
-    let key = match command {
-        Parsed::Table(command) => keys(command).next()?,
-        Parsed::Data(command) => command.keys().next()?.0,
-        Parsed::Local(_) => super::scripts::first_key(&row.spec, arguments)?,
-        Parsed::Invalid(_) => return None,
-    };
-    let transaction = session.transaction.as_mut()?;
-    if !std::mem::replace(&mut transaction.has_key, true) {
-        transaction.redirect = service.node()?.redirect(session.keyspace, key);
-    }
-    transaction.redirect.clone()
 }
 
 fn check_limits(
@@ -196,28 +194,49 @@ fn check_total(size: usize, all_size: usize, limits: &Limits) -> Result<(), Stri
     }
 }
 
-fn check_allowed(command: &Command<'_>) -> Result<(), String> {
-    match command {
-        Command::Scan { .. }
-        | Command::KeyRange(_)
-        | Command::Keys { .. }
-        | Command::RandomKey
-        | Command::DbSize
-        | Command::FlushDb
-        | Command::FlushAll => Err(format!(
-            "{NOT_ALLOWED_IN_MULTI}: it accesses every shard, but a transaction is \
-             atomic only within one"
-        )),
-        Command::Hello(_)
-        | Command::Auth { .. }
-        | Command::Client(ClientCommand::Reply(_))
-        | Command::Evenkeel(_)
-        | Command::DebugSleep { .. } => Err(NOT_ALLOWED_IN_MULTI.to_owned()),
+fn check_allowed<S: Service>(
+    ctx: &mut CommandContext<'_, S>,
+    row: &Row<S>,
+    parsed: &Parsed<'_, S>,
+) -> Result<(), String> {
+    match row.in_multi {
+        InMulti::Refused => Err(NOT_ALLOWED_IN_MULTI.to_owned()),
+        InMulti::QueuedIf(changes_nothing) if !changes_nothing(ctx) => {
+            Err(NOT_ALLOWED_IN_MULTI.to_owned())
+        }
+        // A stub has no effect, so it is tried now, and its error aborts the transaction.
+        _ if row.is_stub()
+            && let Outcome::Reply(Reply::Error(text)) = parsed.run(ctx) =>
+        {
+            Err(text)
+        }
         _ => Ok(()),
     }
 }
 
-pub(super) fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
+/// A read over all keys runs before or after the transaction's writes, so it cannot be among them.
+fn add_access(
+    transaction: &mut Transaction,
+    is_write: bool,
+    covers_all_keys: bool,
+) -> Result<(), String> {
+    if is_write && covers_all_keys {
+        return Err(format!("{NOT_ALLOWED_IN_MULTI}: it accesses every shard, one after another"));
+    } else if is_write && transaction.has_read_after_write {
+        return Err(format!(
+            "{NOT_ALLOWED_IN_MULTI}: a read over all keys, such as KEYS or DBSIZE, must come before \
+             or after all writes"
+        ));
+    } else if is_write {
+        transaction.first_write.get_or_insert(transaction.commands.len());
+    } else if covers_all_keys {
+        transaction.has_read_after_write = transaction.first_write.is_some();
+        transaction.order = Order::Alone;
+    }
+    Ok(())
+}
+
+fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     let Some(transaction) = ctx.session.transaction.take() else {
         return Outcome::error("ERR EXEC without MULTI");
     };
@@ -231,15 +250,13 @@ pub(super) fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     if let Some(moved) = transaction.redirect {
         return Outcome::Reply(moved);
     }
-    if let Err(denial) =
-        check_queued(ctx.shared, ctx.client, ctx.session.keyspace, &transaction.commands)
-    {
+    if let Err(denial) = check_queued(ctx, &transaction.commands) {
         return Outcome::error(error_text(&denial));
     }
-    let (mut exec, mut local_size) = (Exec::default(), 0);
+    let (mut exec, mut local_size) = (Exec::new(transaction.first_write.unwrap_or(0)), 0);
     for queued in transaction.commands {
         match queued {
-            Queued::Data(command) => exec.add_data(command, ctx.session.protocol),
+            Queued::Data(command) => exec.add_data(ctx, command),
             Queued::Local(command) => {
                 let Some(reply) = execute_local(ctx, &command, &mut exec) else { continue };
                 local_size += encoded_size(&reply);
@@ -255,13 +272,6 @@ pub(super) fn exec<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     exec.start(ctx, watches.versions.take(), transaction.reply_size)
 }
 
-/// Returns the encoded size of a reply, in bytes.
-fn encoded_size(reply: &Reply) -> usize {
-    let mut bytes = Vec::new();
-    reply.encode(Protocol::Resp3, &mut bytes);
-    bytes.len()
-}
-
 /// Returns `None` if the command has added itself to `exec`.
 fn execute_local<S: Service>(
     ctx: &mut CommandContext<'_, S>,
@@ -271,17 +281,13 @@ fn execute_local<S: Service>(
     let arguments = owned.arguments();
     let mut ctx = CommandContext {
         shared: ctx.shared,
+        registry: ctx.registry,
         client: ctx.client,
         session: &mut *ctx.session,
         arguments: &arguments,
         exec: Some(exec),
     };
-    let outcome = match ctx.shared.registry.find(&arguments).parse(&arguments) {
-        Parsed::Table(Command::Wait { .. }) => super::wait::current_count(&ctx),
-        Parsed::Table(command) => super::execute(&mut ctx, &command),
-        Parsed::Local(local) => (local.run)(&mut ctx),
-        Parsed::Data(_) | Parsed::Invalid(_) => Outcome::error(NOT_ALLOWED_IN_MULTI),
-    };
+    let outcome = ctx.registry.find(&arguments).parse(&arguments).run(&mut ctx);
     Some(match outcome {
         Outcome::Nothing => return None,
         Outcome::Reply(reply) => reply,

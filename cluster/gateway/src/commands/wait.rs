@@ -22,6 +22,9 @@ pub(super) fn execute<S: Service>(
     replica_count: i64,
     timeout_ms: u64,
 ) -> Outcome {
+    if ctx.exec.is_some() {
+        return current_count(ctx);
+    }
     let (service, client) = (Rc::clone(&ctx.shared.service), Rc::clone(ctx.client));
     let (keyspace, order) = (ctx.session.keyspace, ctx.session.order.clone());
     let wanted = usize::try_from(replica_count).unwrap_or(0);
@@ -57,6 +60,6 @@ pub(super) fn execute<S: Service>(
 }
 
 /// Returns the reply inside a transaction, where `WAIT` does not block.
-pub(super) fn current_count<S: Service>(ctx: &CommandContext<'_, S>) -> Outcome {
+fn current_count<S: Service>(ctx: &CommandContext<'_, S>) -> Outcome {
     Outcome::Reply(Reply::Integer(ctx.shared.service.replicas_in_sync(ctx.session.keyspace) as i64))
 }

@@ -118,12 +118,15 @@ impl<S: Service> Connection<S> {
     /// Returns the bytes that a command holds while it is in flight, including its reply.
     #[cold]
     fn estimate(&self, session: &Session, arguments: &Arguments<'_>, size: usize) -> usize {
-        match (self.shared.registry.find(arguments).parse(arguments), &session.transaction) {
-            (Parsed::Table(Command::Exec), Some(transaction)) => {
+        let row = self.registry.find(arguments);
+        match (row.parse(arguments), &session.transaction) {
+            (Parsed::Typed(Command::Exec, _), Some(transaction)) => {
                 transaction.size + transaction.reply_size.min(REPLY_SIZE_MAX)
             }
             (_, Some(_)) => 0, // A queued command counts as input.
-            (parsed, None) => size + parsed.reply_size(&self.shared.service, session.keyspace),
+            (parsed, None) => {
+                size + parsed.reply_size((row, arguments), &self.shared.service, session.keyspace)
+            }
         }
     }
 }

@@ -77,9 +77,12 @@ impl<S: Service> Connection<S> {
             Ok(())
         };
         let executed = session.transaction.iter().filter(|_| spec.name == "exec");
-        for Queued::Data(owned) | Queued::Local(owned) in executed.flat_map(|it| &it.commands) {
-            let arguments = owned.arguments();
-            track(&self.shared.registry.find(&arguments).spec, &arguments)?;
+        for queued in executed.flat_map(|it| &it.commands) {
+            let arguments = match queued {
+                Queued::Data(command) => Arguments::from_bytes(command.arguments()),
+                Queued::Local(command) => command.arguments(),
+            };
+            track(&self.registry.find(&arguments).spec, &arguments)?;
         }
         track(spec, arguments)
     }

@@ -2,25 +2,23 @@
 //! handles it in the gateway.
 
 use bytes::{Bytes, BytesMut};
-use evenkeel_node::api::{Execution, PendingReply};
-use evenkeel_node::command::REPLY_SIZE_MAX;
+use evenkeel_node::api::PendingReply;
+use evenkeel_node::command::{Invocation, REPLY_SIZE_MAX};
 use evenkeel_runtime::clock;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self, ClientCommand, Command, CommandError, ReplyMode};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::{Reply, write_error};
-use evenkeel_wire::table::FLAG_NO_MULTI;
 
 use super::Connection;
-use crate::commands::{self, CommandContext, Outcome, redis_port, scripts, transaction};
+use crate::commands::{CommandContext, Outcome, data, redis_port, scripts, transaction};
 use crate::limits::{ARGUMENT_OVERHEAD, Limits, SLOWLOG_ARGUMENT_SIZE_MAX, WATCH_OVERHEAD};
-use crate::registry::{Local, Order, Parsed, Row};
+use crate::registry::{InMulti, Parsed, Row};
 use crate::replies::{CommandRecord, encode};
-use crate::security;
 use crate::service::{ReplyWriter, Service};
-use crate::session::{Mute, Session};
-use crate::slowlog;
+use crate::session::{Mute, Order, Session};
 use crate::stopwatch::Stopwatch;
+use crate::{security, slowlog};
 
 /// The data needed to reply to a command and to record its statistics.
 #[derive(Clone, Copy)]
@@ -49,7 +47,7 @@ impl<S: Service> Connection<S> {
         size: usize,
         limits: &Limits,
     ) -> bool {
-        let row = self.shared.registry.find(arguments);
+        let row = self.registry.find(arguments);
         if !self.may_start(session, row, arguments) {
             return false;
         }
@@ -77,21 +75,19 @@ impl<S: Service> Connection<S> {
             return true;
         }
         match &parsed {
-            Parsed::Table(Command::Copy { keyspace: Some(other), .. })
-                if Some(*other)
-                    != self.shared.database_number(&self.client, keyspace).map(i64::from) =>
+            Parsed::Data(command)
+                if let Some(other) = command.database()
+                    && Some(other)
+                        != self.shared.database_number(&self.client, keyspace).map(i64::from) =>
             {
                 let error = CommandError::Other("ERR COPY to another database is not supported");
                 self.run_timed(stopwatch, request, |request| {
-                    self.execute_local(session, (row, &Parsed::Invalid(error)), request, limits)
+                    self.run_or_queue(session, (row, &Parsed::Invalid(error)), request, limits)
                 });
             }
-            Parsed::Table(command)
-                if self.is_for_service(command) && session.transaction.is_none() =>
-            {
-                session.is_barrier_pending = matches!(command, Command::FlushAll);
+            Parsed::Data(command) if session.transaction.is_none() => {
                 // With a slow log threshold of 0, fast commands must be timed individually too.
-                if !is_fast(command) || self.shared.is_slow(0) {
+                if !command.is_timed_in_batches() || self.shared.is_slow(0) {
                     self.run_timed(stopwatch, request, |request| {
                         self.execute(session, command, request)
                     });
@@ -101,16 +97,10 @@ impl<S: Service> Connection<S> {
                 }
             }
             parsed => self.run_timed(stopwatch, request, |request| {
-                self.execute_local(session, (row, parsed), request, limits)
+                self.run_or_queue(session, (row, parsed), request, limits)
             }),
         }
         true
-    }
-
-    #[inline]
-    fn is_for_service(&self, command: &Command<'_>) -> bool {
-        commands::is_data(command)
-            && !(matches!(command, Command::FlushAll) && self.client.is_on_redis_port())
     }
 
     #[inline]
@@ -147,17 +137,22 @@ impl<S: Service> Connection<S> {
         (row, parsed): (&Row<S>, &Parsed<'_, S>),
         request: &Request<'_>,
     ) -> Option<String> {
-        let (shared, client, command) = (&self.shared, &self.client, parsed.as_table());
+        let (shared, client, is_data) =
+            (&self.shared, &self.client, matches!(parsed, Parsed::Data(_)));
         // This comes first, because no grant can be checked against a missing keyspace.
         if let Some(missing) = session.missing_keyspace()
             && !shared.security.must_log_in(client)
-            && let Some(text) =
-                missing.refusal(command, &row.spec, shared.service.cluster_version())
+            && let Some(text) = missing.refusal(
+                is_data,
+                parsed.as_typed(),
+                &row.spec,
+                shared.service.cluster_version(),
+            )
         {
             return Some(text);
         }
         // Admin commands are checked in any case, for the audit log.
-        if !shared.security.checks_requests() && command.is_some_and(is_fast) {
+        if !shared.security.checks_requests() && is_data && row.spec.has_keys() {
             return None;
         }
         if client.is_on_redis_port()
@@ -187,6 +182,10 @@ impl<S: Service> Connection<S> {
         }
         session.record_rejection();
         self.publish(session);
+        self.reject(request, text);
+    }
+
+    fn reject(&self, request: &Request<'_>, text: &str) {
         self.shared.record_rejection(request.number, request.keyspace, text);
         if !request.suppressed {
             self.replies.borrow_mut().write(|output| write_error(text, output));
@@ -220,41 +219,27 @@ impl<S: Service> Connection<S> {
         stopwatch.interrupt();
     }
 
-    /// Passes a data command to the service. This is the hot path. Returns true if the command
-    /// completed immediately.
+    /// Runs a data command outside a transaction. This is the hot path. Returns true if the command
+    /// has completed.
     #[inline]
-    fn execute(&self, session: &Session, command: &Command<'_>, request: &Request<'_>) -> bool {
-        let (service, keyspace) = (&self.shared.service, session.keyspace);
-        let (protocol, order) = (session.protocol, &session.order);
-        let size_max = self.shared.reply_size_max();
-        let mut replies = self.replies.borrow_mut();
-        let pending = replies.write(|output| {
+    fn execute(
+        &self,
+        session: &mut Session,
+        command: &Invocation<'_>,
+        request: &Request<'_>,
+    ) -> bool {
+        let (service, call) = (&self.shared.service, (command, request.arguments));
+        let is_done = self.replies.borrow_mut().write(|output| {
             let size_before = output.len();
-            let writer = ReplyWriter { output, protocol };
-            if !service.execute_into(keyspace, request.arguments, command, order, writer) {
-                let mut execution = service.execute(keyspace, request.arguments, command, order);
-                if matches!(command, Command::Scan { .. } | Command::Keys { .. }) {
-                    execution = security::resp::filter_keys(
-                        &self.shared,
-                        &self.client,
-                        keyspace,
-                        execution,
-                    );
-                }
-                match execution {
-                    Execution::Done(reply) => encode(&reply, protocol, size_max, output),
-                    Execution::Pending(pending) => return Some(pending),
-                }
-            }
+            let writer = ReplyWriter { output, protocol: session.protocol };
+            let is_done =
+                service.start_command_into(request.keyspace, call, &session.order, writer);
             self.finish_reply(request, size_before, output);
-            None
+            is_done
         });
-        drop(replies);
-        match pending {
-            None => true,
-            Some(pending) => {
-                self.defer_reply(session, pending, service.reply_size(keyspace, command), request)
-            }
+        is_done || {
+            let outcome = data::start(&mut self.command_context(session, request), command);
+            self.reply(session, outcome, request)
         }
     }
 
@@ -296,9 +281,8 @@ impl<S: Service> Connection<S> {
         false
     }
 
-    /// Handles all but the data commands of the command table outside `MULTI`. Returns true if the
-    /// command was executed and has completed.
-    fn execute_local(
+    /// Runs, queues or rejects any other request. Returns true if it was executed and has completed.
+    fn run_or_queue(
         &self,
         session: &mut Session,
         (row, parsed): (&Row<S>, &Parsed<'_, S>),
@@ -307,64 +291,55 @@ impl<S: Service> Connection<S> {
     ) -> bool {
         // Only `EXEC` is pending inside a transaction. It holds the queued commands until it completes.
         let queued_size = session.transaction.as_ref().map_or(0, |transaction| transaction.size);
-        let outcome = match parsed {
-            Parsed::Table(command) if !transaction::is_queueing(session, command) => {
-                commands::execute(&mut self.command_context(session, request), command)
-            }
-            Parsed::Data(command) if session.transaction.is_none() => {
-                commands::execute_registered(&mut self.command_context(session, request), *command)
-            }
-            Parsed::Table(_) | Parsed::Data(_) => {
-                self.queue(session, (row, parsed), request, limits)
-            }
-            Parsed::Local(local) => self.run_or_queue(session, (row, local), request, limits),
-            Parsed::Invalid(error) => {
-                // `WATCH` without a key is harmless, as in Redis.
-                session.watches.was_rejected |=
-                    row.spec.name == "watch" && 1 < request.arguments.count();
-                Outcome::error(error.to_string())
-            }
+        let is_invalid = matches!(parsed, Parsed::Invalid(_));
+        let is_queued =
+            session.transaction.is_some() && !matches!(row.in_multi, InMulti::RunsAtOnce);
+        let outcome = match is_queued && !is_invalid {
+            true => self.queue(session, (row, parsed), request, limits),
+            false => parsed.run(&mut self.command_context(session, request)),
         };
-        let is_rejected = matches!(parsed, Parsed::Local(_) | Parsed::Invalid(_))
-            && matches!(&outcome, Outcome::Reply(Reply::Error(text)) if ErrorKind::of(text) != ErrorKind::Moved);
-        if is_rejected {
+        if is_invalid {
+            // `WATCH` without a key is harmless, as in Redis.
+            session.watches.was_rejected |=
+                row.spec.name == "watch" && 1 < request.arguments.count();
             session.record_rejection();
         }
-        // `SELECT` of an absent number is well formed, and counts as a failed call.
-        let is_rejected = is_rejected
-            && (matches!(parsed, Parsed::Invalid(_)) || command::parse(request.arguments).is_err());
         self.publish(session);
+        // A rejected command does not count as a failed call. `SELECT` of an absent number does,
+        // because it is well formed.
+        if let (Outcome::Reply(Reply::Error(text)), Parsed::Raw(_) | Parsed::Invalid(_)) =
+            (&outcome, parsed)
+            && ErrorKind::of(text) != ErrorKind::Moved
+            && (is_invalid || command::parse(request.arguments).is_err())
+        {
+            self.reject(request, text);
+            return false;
+        }
         // A command that re-enables replies gets a reply itself.
         let enables_replies = matches!(
-            parsed,
-            Parsed::Table(Command::Client(ClientCommand::Reply(ReplyMode::On)) | Command::Reset)
+            parsed.as_typed(),
+            Some(Command::Client(ClientCommand::Reply(ReplyMode::On)) | Command::Reset)
         );
-        let request = &Request { suppressed: request.suppressed && !enables_replies, ..*request };
-        // Read the protocol after execution, so that `HELLO` replies in the new protocol.
-        let protocol = session.protocol;
+        let (size, suppressed) =
+            (request.size + queued_size, request.suppressed && !enables_replies);
+        self.reply(session, outcome, &Request { size, suppressed, ..*request })
+    }
+
+    /// Writes or defers a reply, in the protocol that the session has now. Returns true if the
+    /// command has completed.
+    #[inline]
+    fn reply(&self, session: &Session, outcome: Outcome, request: &Request<'_>) -> bool {
         match outcome {
             Outcome::Reply(reply) => self.replies.borrow_mut().write(|output| {
                 let size_before = output.len();
-                encode(&reply, protocol, self.shared.reply_size_max(), output);
-                match &reply {
-                    Reply::Error(text) if is_rejected => {
-                        // A rejected command does not count as a failed call.
-                        self.shared.record_rejection(request.number, request.keyspace, text);
-                        output.truncate(if request.suppressed {
-                            size_before
-                        } else {
-                            output.len()
-                        });
-                    }
-                    _ => self.finish_reply(request, size_before, output),
-                }
+                encode(&reply, session.protocol, self.shared.reply_size_max(), output);
+                self.finish_reply(request, size_before, output);
             }),
             Outcome::Encoded(encoded) if !request.suppressed => {
                 self.replies.borrow_mut().write(|output| output.extend_from_slice(&encoded));
             }
             Outcome::Pending { reply, reply_size } => {
-                let size = queued_size + reply_size.min(REPLY_SIZE_MAX);
-                return self.defer_reply(session, reply, size, request);
+                return self.defer_reply(session, reply, reply_size.min(REPLY_SIZE_MAX), request);
             }
             Outcome::Hold(until) => {
                 self.defer_reply(session, until, 0, &Request { suppressed: true, ..*request });
@@ -373,27 +348,7 @@ impl<S: Service> Connection<S> {
             }
             Outcome::Encoded(_) | Outcome::Nothing => (),
         }
-        !is_rejected
-    }
-
-    fn run_or_queue(
-        &self,
-        session: &mut Session,
-        (row, local): (&Row<S>, &Local<S>),
-        request: &Request<'_>,
-        limits: &Limits,
-    ) -> Outcome {
-        let run = |session: &mut Session| (local.run)(&mut self.command_context(session, request));
-        let Some(transaction) = &mut session.transaction else { return run(session) };
-        transaction.order = transaction.order.max(row.order);
-        if row.spec.has(FLAG_NO_MULTI) {
-            return Outcome::error(transaction::NOT_ALLOWED_IN_MULTI);
-        }
-        // A stub has no effect, so it is tried now, and its error aborts the transaction.
-        match row.is_stub().then(|| run(session)) {
-            Some(refusal @ Outcome::Reply(Reply::Error(_))) => refusal,
-            _ => self.queue(session, (row, &Parsed::Local(local)), request, limits),
-        }
+        true
     }
 
     /// Queues a command for `EXEC`; see `transaction::queue`.
@@ -404,16 +359,8 @@ impl<S: Service> Connection<S> {
         request: &Request<'_>,
         limits: &Limits,
     ) -> Outcome {
-        if let Some(moved) =
-            transaction::redirect(&self.shared.service, session, (row, command), request.arguments)
-        {
-            return Outcome::Reply(moved);
-        }
-        let reply_size = command.reply_size(&self.shared.service, session.keyspace);
-        let total = self.shared.metrics.query_bytes.get();
-        let sizes = (request.size, reply_size);
-        let outcome =
-            transaction::queue(session, command, request.arguments, sizes, (limits, total));
+        let ctx = &mut self.command_context(session, request);
+        let outcome = transaction::queue(ctx, (row, command), request.size, limits);
         if session.transaction.as_ref().is_some_and(|transaction| !transaction.aborted) {
             let overhead = (request.arguments.count() + 1) * ARGUMENT_OVERHEAD;
             self.queued_overhead.set(self.queued_overhead.get() + overhead);
@@ -428,6 +375,7 @@ impl<S: Service> Connection<S> {
     ) -> CommandContext<'a, S> {
         CommandContext {
             shared: &self.shared,
+            registry: &self.registry,
             client: &self.client,
             session,
             arguments: request.arguments,
@@ -460,26 +408,4 @@ impl<S: Service> Connection<S> {
         self.has_fatal_error.set(true);
         self.replies.borrow_mut().write(|output| write_error(text, output));
     }
-}
-
-/// Returns true for single-key commands that are always fast. They are timed in batches.
-#[inline]
-fn is_fast(command: &Command<'_>) -> bool {
-    matches!(
-        command,
-        Command::Get { .. }
-            | Command::Set { .. }
-            | Command::SetNx { .. }
-            | Command::GetDel { .. }
-            | Command::GetEx { .. }
-            | Command::Append { .. }
-            | Command::StrLen { .. }
-            | Command::IncrBy { .. }
-            | Command::IncrByFloat { .. }
-            | Command::Expire { .. }
-            | Command::Ttl { .. }
-            | Command::PTtl { .. }
-            | Command::Persist { .. }
-            | Command::Type { .. }
-    )
 }

@@ -6,19 +6,17 @@ use std::rc::Rc;
 use evenkeel_node::api::Execution;
 use evenkeel_node::command::registry::KeyPermissions;
 use evenkeel_node::command::script::Rights;
-use evenkeel_node::command::{key_permissions, keys};
+use evenkeel_node::command::{AllKeys, Invocation};
 use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{
-    AclCommand, ClientCommand, ClusterCommand, Command, ConfigCommand, EvenkeelCommand, KeyRange,
-    LatencyCommand, SlowLogCommand, SnapshotCommand,
-};
+use evenkeel_wire::command::{Command, EvenkeelCommand, KeyRange, SlowLogCommand, SnapshotCommand};
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::FLAG_NO_AUTH;
 
-use super::Permission::{Admin, Delete, Monitor, Publish, Read, Scan, Write};
+use super::Permission::{Admin, Delete, Publish, Read, Scan, Write};
 use super::{Access, Denial, Login, Subject, audit};
 use crate::clients::Client;
+use crate::commands::CommandContext;
 use crate::protocol::FrontEnd;
 use crate::registry::{Parsed, Registry, Row};
 use crate::service::Service;
@@ -45,9 +43,12 @@ pub(crate) fn check<S: Service>(
     let (security, service) = (&shared.security, &*shared.service);
     let login = client.identity.login.borrow();
     let subject = Subject { client, front_end: FrontEnd::Resp, login: login.as_deref() };
-    let (name, command) = (shared.registry.name_of(row), parsed.as_table());
+    let (name, command) = (
+        if row.is_stub() { shared.command_names[row.number] } else { row.spec.name },
+        parsed.as_typed(),
+    );
     security.admit(subject, name)?;
-    let mut is_admin_action = matches!(command, Some(Command::FlushDb));
+    let mut is_admin_action = name == "flushdb" && matches!(parsed, Parsed::Data(_));
     let mut need = |access: Access<'_>| {
         is_admin_action |= matches!(access, Access::Cluster(Admin) | Access::Keyspace(Admin, _));
         security.authorize(service, subject, name, access)
@@ -63,30 +64,33 @@ pub(crate) fn check<S: Service>(
     Ok(())
 }
 
-/// Checks the queued commands of a transaction again at `EXEC`, because the client's roles may have
-/// changed since they were queued.
+/// Checks the queued commands of a transaction again at `EXEC`.
 pub(crate) fn check_queued<S: Service>(
+    ctx: &CommandContext<'_, S>,
+    queued: &[Queued],
+) -> Result<(), Denial> {
+    let (service, keyspace) = (&*ctx.shared.service, ctx.session.keyspace);
+    check_again(ctx.shared, ctx.client, |need| {
+        queued.iter().try_for_each(|queued| match queued {
+            Queued::Data(command) => check_data(&command.borrowed(), keyspace, need),
+            Queued::Local(command) => {
+                let arguments = &command.arguments();
+                let row = ctx.registry.find(arguments);
+                check_request(service, keyspace, (row, &row.parse(arguments)), arguments, need)
+            }
+        })
+    })
+}
+
+/// Repeats a check, because the client's roles may have changed since its command arrived.
+pub(crate) fn check_again<S: Service>(
     shared: &Shared<S>,
     client: &Client,
-    keyspace: u8,
-    queued: &[Queued],
+    check: impl FnOnce(Need<'_>) -> Result<(), Denial>,
 ) -> Result<(), Denial> {
     let Some(login) = client.identity.login() else { return Ok(()) };
     let subject = Subject { client, front_end: FrontEnd::Resp, login: Some(&login) };
-    let mut need =
-        |access: Access<'_>| shared.security.authorize(&*shared.service, subject, "exec", access);
-    for Queued::Data(owned) | Queued::Local(owned) in queued {
-        let arguments = owned.arguments();
-        let row = shared.registry.find(&arguments);
-        check_request(
-            &*shared.service,
-            keyspace,
-            (row, &row.parse(&arguments)),
-            &arguments,
-            &mut need,
-        )?;
-    }
-    Ok(())
+    check(&mut |access| shared.security.authorize(&*shared.service, subject, "exec", access))
 }
 
 /// Checks one more access of a command. An error is the text of its reply.
@@ -147,12 +151,17 @@ pub(crate) fn error_text(denial: &Denial) -> String {
 }
 
 /// Removes the keys that the client may not list from the reply to `SCAN` or `KEYS`.
+#[inline]
 pub(crate) fn filter_keys<S: Service>(
     shared: &Rc<Shared<S>>,
     client: &Client,
     keyspace: u8,
+    command: &Invocation<'_>,
     execution: Execution,
 ) -> Execution {
+    if !matches!(command.over_all_keys(), Some(AllKeys::Scan(_) | AllKeys::Keys { .. })) {
+        return execution;
+    }
     let login = client.identity.login();
     if shared.security.allows(&*shared.service, login.as_deref(), Access::Keyspace(Scan, keyspace))
     {
@@ -211,27 +220,35 @@ fn check_request<S>(
     need: Need<'_>,
 ) -> Result<(), Denial> {
     match parsed {
-        Parsed::Table(command) => check_parsed(command, keyspace, need),
-        Parsed::Data(command) => check_keys(command.keys(), keyspace, need),
-        Parsed::Local(local) => need((local.access)(service, keyspace, arguments)),
+        Parsed::Data(command) => check_data(command, keyspace, need),
+        Parsed::Typed(..) | Parsed::Raw(_) => {
+            need((row.access)(service, keyspace, arguments))?;
+            let needed = row.spec.permissions.iter().copied().cycle();
+            check_keys(row.spec.keys_of(arguments.list(0)).zip(needed), keyspace, need)
+        }
         // An invalid command has no effect, and needs at most a login to get its error.
         Parsed::Invalid(_) if row.spec.has(FLAG_NO_AUTH) => need(Access::Public),
         Parsed::Invalid(_) => need(Access::Authenticated),
     }
 }
 
-/// Checks every key of a command of the command table.
 #[inline]
-fn check_parsed(command: &Command<'_>, keyspace: u8, need: Need<'_>) -> Result<(), Denial> {
-    match *command {
-        Command::Get { key } => need(Access::Key(Read, keyspace, key)),
-        Command::KeyRange(range) => {
+pub(crate) fn check_data(
+    command: &Invocation<'_>,
+    keyspace: u8,
+    need: Need<'_>,
+) -> Result<(), Denial> {
+    match command.over_all_keys() {
+        None => check_keys(command.key_permissions(), keyspace, need),
+        Some(AllKeys::Scan(_) | AllKeys::Keys { .. }) => need(Access::SomeKeys(Scan, keyspace)),
+        Some(AllKeys::RandomKey | AllKeys::DbSize) => need(Access::Keyspace(Scan, keyspace)),
+        Some(AllKeys::KeyRange(range)) => {
             let prefix = common_prefix(&range);
             need(Access::Key(Scan, keyspace, prefix))?;
             if range.with_values { need(Access::Key(Read, keyspace, prefix)) } else { Ok(()) }
         }
-        _ if keys(command).next().is_none() => need(keyless_access(command, keyspace)),
-        _ => check_keys(key_permissions(command), keyspace, need),
+        Some(AllKeys::FlushDb) => need(Access::Keyspace(Delete, keyspace)),
+        Some(AllKeys::FlushAll) => need(Access::Cluster(Admin)),
     }
 }
 
@@ -245,72 +262,6 @@ fn check_keys<'a>(
         let all = [it.read.then_some(Read), it.write.then_some(Write), it.delete.then_some(Delete)];
         all.into_iter().flatten().try_for_each(|it| need(Access::Key(it, keyspace, key)))
     })
-}
-
-/// Returns the access of a command that names no key. A command that is not listed needs `admin`.
-fn keyless_access(command: &Command<'_>, keyspace: u8) -> Access<'static> {
-    match command {
-        Command::Auth { .. } | Command::Hello(_) | Command::Quit | Command::Reset => Access::Public,
-        Command::Scan { .. } | Command::Keys { .. } => Access::SomeKeys(Scan, keyspace),
-        Command::RandomKey
-        | Command::DbSize
-        | Command::Cluster(
-            ClusterCommand::CountKeysInSlot { .. } | ClusterCommand::GetKeysInSlot { .. },
-        ) => Access::Keyspace(Scan, keyspace),
-        Command::FlushDb => Access::Keyspace(Delete, keyspace),
-        // Client libraries send these when they connect, and in their health checks.
-        Command::Info { sections } if are_among(sections.iter(), &["server", "replication"]) => {
-            Access::Authenticated
-        }
-        Command::Config(ConfigCommand::Get { patterns })
-            if are_among(patterns.iter(), &["databases"]) =>
-        {
-            Access::Authenticated
-        }
-        Command::Info { .. }
-        | Command::LastSave
-        | Command::ModuleList
-        | Command::Client(ClientCommand::List)
-        | Command::Cluster(ClusterCommand::Links)
-        | Command::Config(ConfigCommand::Get { .. })
-        | Command::SlowLog(SlowLogCommand::Len)
-        | Command::Latency(
-            LatencyCommand::Latest
-            | LatencyCommand::History { .. }
-            | LatencyCommand::Histogram { .. },
-        )
-        | Command::Evenkeel(
-            EvenkeelCommand::Shards
-            | EvenkeelCommand::Nodes
-            | EvenkeelCommand::Scrub { begin: false },
-        ) => Access::Cluster(Monitor),
-        Command::Client(ClientCommand::Kill { .. }) => Access::Cluster(Admin),
-        Command::Multi
-        | Command::Exec
-        | Command::Discard
-        | Command::Unwatch
-        | Command::Ping { .. }
-        | Command::Echo { .. }
-        | Command::Client(_)
-        | Command::ReadOnly
-        | Command::ReadWrite
-        | Command::Asking
-        | Command::Command(_)
-        | Command::Cluster(_)
-        | Command::Time
-        | Command::Role
-        | Command::Wait { .. }
-        | Command::Acl(AclCommand::WhoAmI | AclCommand::Cat { .. })
-        | Command::Help { .. } => Access::Authenticated,
-        _ => Access::Cluster(Admin),
-    }
-}
-
-/// Returns whether there are words, and all are in `allowed`.
-fn are_among<'a>(words: impl Iterator<Item = &'a [u8]>, allowed: &[&str]) -> bool {
-    let is_allowed =
-        |word: &[u8]| allowed.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes()));
-    words.map(is_allowed).min() == Some(true)
 }
 
 /// Returns a prefix that all keys of a range have. Filtering the reply instead could leave a page

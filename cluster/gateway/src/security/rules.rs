@@ -5,6 +5,10 @@ use evenkeel_wire::arguments::Arguments;
 use super::{Access, Permission};
 use crate::service::Service;
 
+pub(crate) fn public<'a, S>(_: &S, _: u8, _: &'a Arguments<'_>) -> Access<'a> {
+    Access::Public
+}
+
 pub(crate) fn any_user<'a, S>(_: &S, _: u8, _: &'a Arguments<'_>) -> Access<'a> {
     Access::Authenticated
 }

@@ -12,7 +12,6 @@ use evenkeel_wire::command::{ClusterCommand, Command};
 use evenkeel_wire::table::Spec;
 
 use super::Session;
-use crate::commands::is_data;
 use crate::service::Service;
 
 /// The keyspace that the listener or a user names.
@@ -116,13 +115,13 @@ impl Session {
 }
 
 impl InitialKeyspace {
-    /// Returns the error for a command that needs this keyspace while it is missing. `command` is
-    /// `None` if the parser rejected the arguments.
+    /// Returns the error for a command that needs this keyspace while it is missing.
     ///
     /// The topology commands still work, because cluster clients hide the text of their errors.
     #[cold]
     pub(crate) fn refusal(
         &self,
+        is_data: bool,
         command: Option<&Command<'_>>,
         spec: &Spec,
         cluster_version: u32,
@@ -136,8 +135,7 @@ impl InitialKeyspace {
                     ClusterCommand::CountKeysInSlot { .. } | ClusterCommand::GetKeysInSlot { .. },
                 ),
             ) => true,
-            Some(command) => is_data(command),
-            None => spec.has_keys(),
+            _ => is_data || spec.has_keys(),
         };
         needs_keyspace.then(|| {
             if let InitialKeyspace { name, database: database @ 1.., .. } = self {

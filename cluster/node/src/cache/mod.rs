@@ -5,7 +5,6 @@
 //! evicted values on SSD.
 
 use std::cell::{Cell, Ref, RefCell, RefMut};
-use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -16,38 +15,32 @@ use evenkeel_engine::flash::KeyHash;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_engine::store::{Found, Removal, RemovalListener, Store, StoreOptions, Tier, Value};
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{Command, Expiry, KeyRange, OwnedCommand, SetOptions};
 use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
+pub(crate) use self::all_keys::no_key_range_error;
 use self::disk_tier::fetched::FetchedValues;
 use self::disk_tier::{DiskTier, access};
 pub(crate) use self::keyspaces::MemoryKeyspaces;
+pub(crate) use self::transactions::Scope;
 use crate::api::{KEYSPACE_CACHE, KEYSPACE_NAMES, NodeStatus};
-use crate::command::{self, Access, Invocation, changes, check_transaction_reply_size};
+use crate::command::Invocation;
 use crate::context::{NodeContext, eviction_of};
 use crate::diagnostics::observe::digest;
 use crate::evaluation::events::Event;
-use crate::evaluation::{
-    Done, REPLY_SIZE_MAX, Seen, View, hidden_keys, reply_too_large, value_size,
-};
+use crate::evaluation::{REPLY_SIZE_MAX, Seen, View, hidden_keys};
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 use crate::pubsub::ChangeFeed;
-use crate::state_machine::{
-    ABSENT, Fetched, is_expired, key_scan, no_ordered_index_error, read_range, touch_keys,
-};
-use crate::task::is_token_query;
+use crate::state_machine::{ABSENT, is_expired, touch_keys};
 
+mod all_keys;
 mod disk_tier;
 mod keyspaces;
-mod scripts;
+mod transactions;
 mod writes;
 
 /// Maximum number of expired keys removed per call, a few milliseconds of work.
 const EXPIRED_COUNT_MAX: usize = 2000;
-
-/// Maximum number of keys that `RANDOMKEY` draws to find one that has not expired.
-const RANDOM_TRIES_MAX: usize = 64;
 
 /// The keys of one in-memory keyspace on this node.
 pub(crate) struct LocalCache {
@@ -61,8 +54,6 @@ pub(crate) struct LocalCache {
     last_version: Cell<u64>,
     /// The size of the largest value that was ever stored or forwarded.
     value_size_max: Cell<usize>,
-    /// What commands have read of collections since the last transaction began, in bytes.
-    processed: Cell<usize>,
     disk_tier: Rc<DiskTier>,
 }
 
@@ -140,7 +131,6 @@ impl LocalCache {
             store: RefCell::new(store),
             last_version: Cell::default(),
             value_size_max: Cell::default(),
-            processed: Cell::default(),
             disk_tier,
         })
     }
@@ -179,15 +169,8 @@ impl LocalCache {
 
     /// Fast path for a `SET` without options. Returns `false` if nothing was written and the caller
     /// must use `execute_command`.
-    pub(crate) fn cache_set(
-        &self,
-        key: &[u8],
-        value: &[u8],
-        options: SetOptions,
-        order: &PipelineOrder,
-    ) -> bool {
-        let is_accepted =
-            self.accepts(key, value, options) && !self.disk_tier.blocks_write(key, order);
+    pub(crate) fn cache_set(&self, key: &[u8], value: &[u8], order: &PipelineOrder) -> bool {
+        let is_accepted = self.accepts(key, value) && !self.disk_tier.blocks_write(key, order);
         if is_accepted {
             self.disk_tier.record_change(key);
             self.put(slots::slot(key), key, value, 0);
@@ -208,8 +191,8 @@ impl LocalCache {
 
     /// Like `cache_set`, for a keyspace without a disk tier.
     #[inline]
-    pub(crate) fn set(&self, slot: u16, key: &[u8], value: &[u8], options: SetOptions) -> bool {
-        let is_accepted = self.accepts(key, value, options);
+    pub(crate) fn set(&self, slot: u16, key: &[u8], value: &[u8]) -> bool {
+        let is_accepted = self.accepts(key, value);
         if is_accepted {
             self.put(slot, key, value, 0);
         }
@@ -246,15 +229,6 @@ impl LocalCache {
         self.execute_in_memory(command, &FetchedValues::default())
     }
 
-    /// Executes a transaction in a keyspace without a disk tier.
-    pub(crate) fn execute_transaction_now(
-        &self,
-        commands: &[OwnedCommand],
-        watches: &[(Bytes, u64)],
-    ) -> Reply {
-        self.run_transaction(commands, watches, &FetchedValues::default())
-    }
-
     #[inline]
     pub(crate) fn record_value_size(&self, size: usize) {
         self.value_size_max.update(|known| known.max(size.min(VALUE_SIZE_MAX)));
@@ -271,9 +245,8 @@ impl LocalCache {
 
     /// Returns whether a `SET` can take the fast path.
     #[inline]
-    fn accepts(&self, key: &[u8], value: &[u8], options: SetOptions) -> bool {
-        is_plain(options)
-            && !self.feed.is_wanted()
+    fn accepts(&self, key: &[u8], value: &[u8]) -> bool {
+        !self.feed.is_wanted()
             && self.default_ttl_ms.get() == 0
             && key.len() <= KEY_SIZE_MAX
             && !hidden_keys::is_hidden(key)
@@ -366,7 +339,7 @@ impl LocalCache {
     fn execute_in_memory(&self, command: &Invocation<'_>, fetched: &FetchedValues) -> Reply {
         let now_ms = runtime::clock::wall_ms();
         let store = &mut *self.store_mut();
-        if let Invocation::Table(Command::Get { key }) = *command
+        if let Some(key) = command.as_get()
             && fetched.is_empty()
             && let Some(value) = get_unexpired(store, slots::slot(key), key)
         {
@@ -385,117 +358,30 @@ impl LocalCache {
         if let Some(command) = command.over_all_keys() {
             return self.evaluate_on_all_keys(store, command, now_ms);
         }
-        match command.evaluate(&self.view(store, fetched), now_ms) {
-            Err(_) => Reply::error("ERR internal error: a cached value is not in memory"),
-            Ok(Done { reply, writes, reads, processed }) => {
-                self.processed.update(|it| it.wrapping_add(processed));
-                // The client sees these keys as absent, so values that waiting commands have
-                // fetched for them must not be promoted later.
-                let absent = reads.iter().filter(|(_, version)| *version == 0);
-                absent.for_each(|(key, _)| self.disk_tier.record_change(key));
-                let changes = self.feed.is_wanted().then(|| changes::changes(command, &writes));
-                let changes = Vec::from_iter(changes.into_iter().flatten());
-                if let Err(refusal) = self.apply_writes(store, writes, || hashes(command).collect())
-                {
-                    return refusal;
-                }
-                self.feed.report(self.number, &changes);
-                // Touch after the writes: touching a key can evict it, and the evicted value must
-                // be the new one.
-                if command.is_use() && fetched.is_empty() {
-                    touch_keys(store, command);
-                }
-                reply
-            }
+        let Ok(done) = command.evaluate(&self.view(store, fetched), now_ms) else {
+            return not_in_memory();
+        };
+        // The client sees these keys as absent, so values that waiting commands have fetched for
+        // them must not be promoted later.
+        let absent = done.reads.iter().filter(|(_, version)| *version == 0);
+        absent.for_each(|(key, _)| self.disk_tier.record_change(key));
+        if let Err(refusal) = self.check_space(store, &done.writes) {
+            return refusal;
         }
+        let changes = if self.feed.is_wanted() { done.changes().collect() } else { Vec::new() };
+        self.apply_writes(store, done.writes, || command.keys().map(KeyHash::of).collect());
+        self.feed.report(self.number, &changes);
+        // Touch after the writes: touching a key can evict it, and the evicted value must be the
+        // new one.
+        if command.is_use() && fetched.is_empty() {
+            touch_keys(store, command);
+        }
+        done.reply
     }
 
     fn view<'a>(&self, store: &'a Store, fetched: &'a FetchedValues) -> CacheView<'a> {
         let default_ttl_ms = self.default_ttl_ms.get();
         CacheView { store, fetched, ttl_jitter_percent: self.ttl_jitter_percent, default_ttl_ms }
-    }
-
-    fn evaluate_on_all_keys(&self, store: &mut Store, command: &Command<'_>, now_ms: u64) -> Reply {
-        match command {
-            Command::DbSize => Reply::Integer(store.len() as i64),
-            Command::RandomKey => {
-                let mut keys = (0..RANDOM_TRIES_MAX)
-                    .filter_map(|_| store.random_key(runtime::random_u64()))
-                    .filter(|(slot, key)| {
-                        store
-                            .peek(*slot, key)
-                            .is_some_and(|found| !is_expired(found.expires_at_ms, now_ms))
-                    });
-                keys.next().map_or(Reply::Null, |(_, key)| Reply::bulk(key))
-            }
-            Command::FlushDb | Command::FlushAll => {
-                store.clear_slots(0..SLOT_COUNT);
-                self.record_clear();
-                Reply::OK
-            }
-            Command::KeyRange(range) => self.key_range(store, range, now_ms),
-            _ => {
-                key_scan::evaluate(command, store, 0..SLOT_COUNT, now_ms, None)
-                    .expect("keys of `cache` are never spilled")
-                    .0
-            }
-        }
-    }
-
-    fn run_transaction(
-        &self,
-        commands: &[OwnedCommand],
-        watches: &[(Bytes, u64)],
-        fetched: &FetchedValues,
-    ) -> Reply {
-        if watches.iter().any(|(key, token)| self.watch_token(key) != *token) {
-            return Reply::NullArray;
-        }
-        // There is no rollback, so check the reply size before executing the first command.
-        if let Some(refusal) = self.check_reply_size(commands, fetched) {
-            return refusal;
-        }
-        let reply_size = Cell::new(0);
-        self.processed.set(0);
-        let run = |owned: &OwnedCommand| match Invocation::parse(&owned.arguments()) {
-            Ok(_) if is_token_query(owned) => {
-                Reply::Integer(self.watch_token(&owned.arguments[1]) as i64)
-            }
-            Ok(command) if command.is_on_collections() => {
-                self.execute_within(&command, fetched, &reply_size)
-            }
-            Ok(command) => self.execute_in_memory(&command, fetched),
-            Err(error) => Reply::error(error.to_string()),
-        };
-        let run_all = || Reply::Array(commands.iter().map(run).collect());
-        self.disk_tier.while_changing(|| changed_by(commands), run_all)
-    }
-
-    /// Executes a transaction's command on collections, unless that exceeds a limit of the transaction.
-    fn execute_within(
-        &self,
-        command: &Invocation<'_>,
-        fetched: &FetchedValues,
-        size: &Cell<usize>,
-    ) -> Reply {
-        if let Err(refusal) = command::check_processed(self.processed.get()) {
-            return refusal;
-        } else if REPLY_SIZE_MAX / if command.is_write() { 2 } else { 1 } < size.get() {
-            return reply_too_large();
-        }
-        let reply = self.execute_in_memory(command, fetched);
-        size.update(|it| it + value_size(&reply));
-        if size.get() <= REPLY_SIZE_MAX || command.is_write() { reply } else { reply_too_large() }
-    }
-
-    fn check_reply_size(
-        &self,
-        commands: &[OwnedCommand],
-        fetched: &FetchedValues,
-    ) -> Option<Reply> {
-        let store = &*self.store();
-        let view = self.view(store, fetched);
-        check_transaction_reply_size(commands, |key| view.get(key).size())
     }
 
     /// Removes all keys from memory. The caller clears the disk tier.
@@ -521,20 +407,6 @@ impl LocalCache {
         let version = self.last_version.get() + 1;
         self.last_version.set(version);
         version
-    }
-
-    /// Returns the reply to `KEYRANGE`. All keys of `cache` are local.
-    fn key_range(&self, store: &Store, range: &KeyRange<'_>, now_ms: u64) -> Reply {
-        if !store.is_ordered() {
-            return match &self.origin {
-                Origin::Configuration { node } => no_ordered_index_error(KEYSPACE_CACHE, node),
-                Origin::Catalog { name } => no_key_range_error(name),
-            };
-        }
-        match read_range(store, range, usize::MAX, &Fetched::default(), |_| Some(now_ms)) {
-            Ok(part) => part.reply(range),
-            Err(_) => Reply::error("ERR internal error: a cached value is not in memory"),
-        }
     }
 }
 
@@ -589,11 +461,6 @@ pub(crate) fn salt_token(token: u64, salt: u64) -> u64 {
     token ^ (digest(0, &salt.to_le_bytes()) & !ABSENT)
 }
 
-/// Returns the reply to `KEYRANGE` in a keyspace of the catalog.
-pub(crate) fn no_key_range_error(name: &str) -> Reply {
-    Reply::error(format!("ERR the keyspace `{name}` does not keep its keys in order: use SCAN"))
-}
-
 /// Returns a key's value and records the access. Returns `Some(None)` if the key is absent or has
 /// expired, and `None` if it is no string.
 fn get_unexpired<'a>(store: &'a mut Store, slot: u16, key: &[u8]) -> Option<Option<&'a [u8]>> {
@@ -609,23 +476,6 @@ fn get_unexpired<'a>(store: &'a mut Store, slot: u16, key: &[u8]) -> Option<Opti
     }
 }
 
-fn hashes<'a>(command: &Invocation<'a>) -> impl Iterator<Item = KeyHash> + use<'a> {
-    command.keys().map(KeyHash::of)
-}
-
-/// Returns the hashes of the keys that a transaction may change.
-fn changed_by(commands: &[OwnedCommand]) -> BTreeSet<KeyHash> {
-    let mut changed = BTreeSet::new();
-    for owned in commands {
-        if let Ok(command) = Invocation::parse(&owned.arguments())
-            && command.access() == Access::Write
-        {
-            changed.extend(hashes(&command));
-        }
-    }
-    changed
-}
-
-fn is_plain(options: SetOptions) -> bool {
-    options == SetOptions { condition: None, get: false, expiry: Expiry::default() }
+fn not_in_memory() -> Reply {
+    Reply::error("ERR internal error: a cached value is not in memory")
 }

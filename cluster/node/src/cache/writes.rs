@@ -13,26 +13,34 @@ use super::{LocalCache, Origin, remove_if_expired};
 use crate::evaluation::Update;
 
 impl LocalCache {
-    /// Applies all writes, or none if they do not fit. `hashes` covers their keys.
+    /// Fails with the error reply unless the new values fit beside the old ones.
+    pub(super) fn check_space(
+        &self,
+        store: &mut Store,
+        writes: &[Update<'_>],
+    ) -> Result<(), Reply> {
+        if let Some(size) = too_large(store, writes) {
+            store.reclaim(memory_needed(writes));
+            if too_large(store, writes).is_some() && !only_shrink(store, writes) {
+                return Err(self.out_of_memory(store, size));
+            }
+        }
+        Ok(())
+    }
+
+    /// `hashes` covers the keys of the writes.
     pub(super) fn apply_writes(
         &self,
         store: &mut Store,
         writes: Vec<Update<'_>>,
         hashes: impl FnOnce() -> BTreeSet<KeyHash>,
-    ) -> Result<(), Reply> {
-        if let Some(size) = too_large(store, &writes) {
-            store.reclaim(memory_needed(&writes));
-            if too_large(store, &writes).is_some() && !only_shrink(store, &writes) {
-                return Err(self.out_of_memory(store, size));
-            }
-        }
+    ) {
         let has_several = 1 < writes.len();
         let write_all = || writes.into_iter().for_each(|write| self.apply_write(store, write));
         match has_several {
             true => self.disk_tier.while_changing(hashes, write_all),
             false => write_all(),
         }
-        Ok(())
     }
 
     fn apply_write(
@@ -82,6 +90,28 @@ impl LocalCache {
             )),
         }
     }
+}
+
+/// Returns whether a keyspace without eviction has space for a transaction's writes once it has
+/// freed the values that they replace. The writes of one key are adjacent.
+pub(super) fn fit_in_place(store: &mut Store, writes: &[Update<'_>]) -> bool {
+    let growth_of = |Update { key, value, expires_at_ms, .. }: &Update<'_>| {
+        let new =
+            value.as_ref().map_or(0, |value| Store::item_size(key, value.len(), *expires_at_ms));
+        let found = store.peek(slots::slot(key), key);
+        let old =
+            found.map_or(0, |old| Store::item_size(key, old.size as usize, old.expires_at_ms));
+        i128::from(new) - i128::from(old)
+    };
+    let last_writes = writes.chunk_by(|one, other| one.key == other.key).filter_map(<[_]>::last);
+    let growth: i128 = last_writes.map(growth_of).sum();
+    // The index may have to grow too.
+    let needed = growth + if 0 < growth { Store::item_size_max(0, 0).into() } else { 0 };
+    let Some(free) = store.bytes_free().filter(|_| store.eviction() == Eviction::None) else {
+        return false;
+    };
+    store.reclaim((needed - free).max(0) as u64);
+    store.bytes_free().is_some_and(|free| needed <= free)
 }
 
 /// Returns the size of the writes that do not fit, or `None` if all fit. Without an eviction

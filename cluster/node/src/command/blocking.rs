@@ -9,8 +9,10 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::{FLAG_BLOCKING, FLAG_DENYOOM, FLAG_WRITE};
 
 use super::handlers::arguments::parse_score;
-use super::handlers::streams::{LAST_ID, PROBE, Read};
-use super::registry::{DataCommand, Registered};
+use super::handlers::streams::Read;
+use super::registry::DataCommand;
+use super::{Invocation, OwnedInvocation, codec};
+use crate::evaluation::{Seen, View};
 use crate::types::collection::Kind;
 
 /// A longer timeout, of about 50 days, counts as none.
@@ -20,7 +22,7 @@ const TIMEOUT_MS_MAX: f64 = u32::MAX as f64;
 #[derive(Debug)]
 pub struct BlockingPop {
     row: &'static DataCommand,
-    pub(crate) command: OwnedCommand,
+    pub(crate) command: OwnedInvocation,
     /// The keys to pop from, by priority.
     pub(crate) keys: Vec<Bytes>,
     /// The keys that the command may change.
@@ -40,27 +42,36 @@ pub(crate) enum Wanted {
     Entry,
 }
 
+struct NoKeys;
+
+impl View for NoKeys {
+    fn get(&self, _: &[u8]) -> Seen<'_> {
+        Seen::Absent
+    }
+}
+
 impl BlockingPop {
     /// Returns `None` for a command that does not block, or that fails whatever its keys hold.
-    pub fn of(command: Registered<'_>) -> Option<BlockingPop> {
-        let (Registered { row, arguments }, spec) = (command, command.row.spec());
+    #[doc(hidden)]
+    pub fn new(command: &Invocation<'_>) -> Option<BlockingPop> {
+        let (Invocation { row, arguments, .. }, spec) = (*command, command.row.spec());
         if !spec.has(FLAG_BLOCKING) {
             return None;
         }
-        let targets = Vec::from_iter(command.keys().map(|(key, _)| Bytes::copy_from_slice(key)));
+        let targets = Vec::from_iter(command.keys().map(Bytes::copy_from_slice));
         if spec.has_stream_keys {
-            let read = Read::parse(arguments.list(1), spec.has(FLAG_WRITE)).ok()?;
+            let read = Read::parse(arguments.skip(1), spec.has(FLAG_WRITE)).ok()?;
             return Some(BlockingPop {
                 row,
                 timeout: to_timeout(read.block_ms? as f64),
-                command: OwnedCommand::new(arguments),
+                command: command.into_owned(),
                 keys: targets.clone(),
                 targets: read.member.map_or(Vec::new(), |_| targets),
                 wanted: read.member.map_or(Wanted::Entry, |(group, _)| {
                     Wanted::Delivery(Bytes::copy_from_slice(group))
                 }),
             });
-        } else if command.is_invalid() {
+        } else if command.evaluate(&NoKeys, 0).ok()?.reply.is_error() {
             return None;
         }
         let timeout = arguments.get(if spec.key_count_index.is_some() {
@@ -68,7 +79,7 @@ impl BlockingPop {
         } else {
             arguments.count() - 1
         })?;
-        let (owned, is_move) = (OwnedCommand::new(arguments), spec.has(FLAG_DENYOOM));
+        let (owned, is_move) = (command.into_owned(), spec.has(FLAG_DENYOOM));
         let keys = if is_move { targets[..1].to_vec() } else { targets.clone() };
         Some(BlockingPop {
             row,
@@ -87,27 +98,25 @@ impl BlockingPop {
     }
 
     /// Returns a read, and its reply if an attempt on this key can succeed.
-    pub(crate) fn probe(&self, key: &[u8]) -> (OwnedCommand, Reply) {
+    pub(crate) fn probe(&self, key: &[u8]) -> (OwnedInvocation, Reply) {
         let command = match &self.wanted {
-            Wanted::Delivery(group) => {
-                OwnedCommand::of(&[PROBE.spec().name.as_bytes(), key, group])
-            }
-            _ => OwnedCommand::of(&[b"TYPE", key]),
+            Wanted::Delivery(group) => codec::delivery_query(key, group),
+            _ => OwnedInvocation::of(&[b"TYPE", key]),
         };
         (command, Reply::simple(self.row.kind.map_or("", Kind::name)))
     }
 
     /// Returns the index of each `$` in an `XREAD`, with a read whose reply replaces it.
-    pub(crate) fn open_ids(&self) -> impl Iterator<Item = (usize, OwnedCommand)> {
-        let all = &self.command.arguments;
+    pub(crate) fn open_ids(&self) -> impl Iterator<Item = (usize, OwnedInvocation)> {
+        let all = self.command.arguments();
         let open =
             (all.len() - self.keys.len()..).zip(&self.keys).filter(|(at, _)| all[*at] == "$");
-        open.map(|(at, key)| (at, OwnedCommand::of(&[LAST_ID.spec().name.as_bytes(), key])))
+        open.map(|(at, key)| (at, codec::last_id_query(key)))
     }
 
     /// Returns a pop or an `XREADGROUP` for one of its keys alone.
-    pub(crate) fn for_key(&self, key: &Bytes) -> OwnedCommand {
-        let (all, key) = (&self.command.arguments, key.clone());
+    pub(crate) fn for_key(&self, key: &Bytes) -> OwnedInvocation {
+        let (all, key) = (self.command.arguments(), key.clone());
         let arguments = match self.row.spec().key_count_index {
             Some(_) => [&all[..2], &["1".into(), key], &all[3 + self.keys.len()..]].concat(),
             None if self.row.spec().has_stream_keys => {
@@ -115,7 +124,7 @@ impl BlockingPop {
             }
             None => [&all[..1], &[key], &all[1 + self.keys.len()..]].concat(),
         };
-        OwnedCommand { arguments }
+        self.command.borrowed().with_arguments(OwnedCommand { arguments })
     }
 }
 

@@ -1,170 +1,269 @@
-//! A parsed command, from either the command table or the registry. The rest of the node asks this
-//! type about a command, so a new row needs no change there.
+//! A data command that is bound to its row. A node creates one where a command arrives, and then
+//! asks it for everything else, so a new row needs no change in routing or replication.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
 
-use evenkeel_core::placement::slots;
-use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{self as wire, Command, CommandError};
+use bytes::Bytes;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
+use evenkeel_wire::arguments::List;
+use evenkeel_wire::command::{CommandError, OwnedCommand, options};
+use evenkeel_wire::error::{ErrorKind, RequestError};
+use evenkeel_wire::limits::KEY_SIZE_MAX;
+use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::permissions::KeyPermissions;
 use evenkeel_wire::table::{FLAG_DENYOOM, FLAG_WRITE};
 
-use super::permissions::{self, KeyPermissions};
-use super::registry::{self, Registered};
-use super::scatter::{self, Split};
-use super::script::Script;
-use super::{Access, check_value_sizes, reply_size};
-use crate::evaluation::{Done, Evaluation, View, rejected};
+use super::AllKeys;
+use super::properties::{
+    NAMES_DATABASE, NO_TOUCH, ONLY_READS, PLAIN_GET, PLAIN_SET, Properties, RETURNS_STRINGS,
+    TIMED_IN_BATCHES, TOUCHES,
+};
+use super::registry::{self, Action, DataCommand};
+use super::scatter::Merge;
+use crate::evaluation::{Done, EvalResult, Evaluation, REPLY_SIZE_MAX, View, rejected, value_size};
 use crate::types::string::string_size_max;
 
+/// A command whose arguments have passed the checks of its row.
+#[doc(hidden)]
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Invocation<'a> {
-    Table(Command<'a>),
-    Registered(Registered<'a>),
-    /// Occurs only in a transaction, which `script::evaluate` evaluates as a whole.
-    Script(Script<'a>),
+pub struct Invocation<'a> {
+    pub row: &'static DataCommand,
+    /// They start with the name.
+    pub arguments: List<'a>,
+    properties: Properties,
+}
+
+/// An `Invocation` that outlives its receive buffer.
+#[doc(hidden)]
+#[derive(Debug, Clone)]
+pub struct OwnedInvocation {
+    row: &'static DataCommand,
+    command: OwnedCommand,
+    properties: Properties,
 }
 
 impl<'a> Invocation<'a> {
+    /// Returns `None` if the arguments name no data command.
+    pub fn parse(arguments: List<'a>) -> Option<Result<Invocation<'a>, CommandError>> {
+        Some(Invocation::new(registry::find_for(arguments)?, arguments))
+    }
+
+    /// Fails if the number of arguments is wrong, a key is too long, or the row's check fails.
     #[inline]
-    pub(crate) fn parse(arguments: &'a Arguments<'_>) -> Result<Invocation<'a>, CommandError> {
-        let name = arguments.get(0).unwrap_or_default();
-        match evenkeel_wire::table::lookup(name) {
-            Some(info) if info.subcommands.is_empty() => {
-                wire::parse_as(info, arguments).map(Invocation::Table)
-            }
-            _ => match registry::find_for(arguments) {
-                Some(row) => row.bind(arguments).map(Invocation::Registered),
-                None => match Script::parse(arguments) {
-                    Some(script) => Ok(Invocation::Script(script)),
-                    None => wire::parse(arguments).map(Invocation::Table),
-                },
-            },
+    pub fn new(
+        row: &'static DataCommand,
+        arguments: List<'a>,
+    ) -> Result<Invocation<'a>, CommandError> {
+        let (spec, count) = (row.spec(), arguments.count());
+        if !spec.takes(count) || spec.keys.step == 2 && count.is_multiple_of(2) {
+            return Err(CommandError::ArgumentCount { name: spec.name.into() });
         }
+        let mut command = Invocation { row, arguments, properties: row.properties };
+        if let Some(key) = command.keys().find(|key| KEY_SIZE_MAX < key.len()) {
+            return Err(CommandError::KeySize { size: key.len() });
+        }
+        match (row.check, row.action) {
+            (Some(check), _) => command.properties |= check(arguments.skip(1))?,
+            (_, Action::OnAllKeys(read)) => read(arguments.skip(1)).map(drop)?,
+            (None, Action::OnKeys(_)) => (),
+        }
+        Ok(command)
     }
 
-    pub(crate) fn as_table(&self) -> Option<&Command<'a>> {
-        match self {
-            Invocation::Table(command) => Some(command),
-            Invocation::Registered(_) | Invocation::Script(_) => None,
-        }
+    /// Copies the arguments.
+    pub fn into_owned(self) -> OwnedInvocation {
+        self.with_arguments(OwnedCommand { arguments: self.arguments.to_bytes() })
     }
 
-    /// Returns the command if it covers the whole keyspace instead of naming its keys.
-    pub(crate) fn over_all_keys(&self) -> Option<&Command<'a>> {
-        use Command as C;
-        self.as_table().filter(|command| {
-            matches!(
-                command,
-                C::Scan { .. }
-                    | C::KeyRange(_)
-                    | C::Keys { .. }
-                    | C::RandomKey
-                    | C::DbSize
-                    | C::FlushDb
-                    | C::FlushAll
-            )
-        })
+    /// Returns the command with other arguments, which must be valid and have the same options.
+    pub(crate) fn with_arguments(&self, command: OwnedCommand) -> OwnedInvocation {
+        OwnedInvocation { row: self.row, command, properties: self.properties }
+    }
+
+    /// Returns whether the command has any of these properties.
+    #[inline]
+    pub(crate) fn has(&self, properties: Properties) -> bool {
+        self.properties & properties != 0
+    }
+
+    /// Returns the key of a `GET`.
+    #[inline]
+    pub fn as_get(&self) -> Option<&'a [u8]> {
+        self.has(PLAIN_GET).then(|| self.arguments.get(1))?
+    }
+
+    /// Returns the key and the value of a `SET` without options.
+    #[inline]
+    pub fn as_plain_set(&self) -> Option<(&'a [u8], &'a [u8])> {
+        self.has(PLAIN_SET).then(|| self.arguments.get(1).zip(self.arguments.get(2)))?
+    }
+
+    /// Returns the request of a command that covers the whole keyspace instead of naming its keys.
+    #[inline]
+    pub fn over_all_keys(&self) -> Option<AllKeys<'a>> {
+        let Action::OnAllKeys(read) = self.row.action else { return None };
+        read(self.arguments.skip(1)).ok()
+    }
+
+    /// Returns the database that an option names.
+    #[inline]
+    pub fn database(&self) -> Option<i64> {
+        self.has(NAMES_DATABASE).then(|| options::copy(self.arguments.skip(1)).ok()?.1)?
+    }
+
+    #[inline]
+    pub fn is_on_collections(&self) -> bool {
+        self.row.kind.is_some()
+    }
+
+    #[inline]
+    pub fn is_timed_in_batches(&self) -> bool {
+        self.has(TIMED_IN_BATCHES)
     }
 
     /// Returns the keys, including duplicates.
     #[inline]
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
-        let (mut table, mut registered, mut script) = match self {
-            Invocation::Table(command) => (Some(super::keys(command)), None, None),
-            Invocation::Registered(command) => (None, Some(command.keys()), None),
-            Invocation::Script(script) => (None, None, Some(script.routing_keys())),
-        };
-        std::iter::from_fn(move || match (&mut table, &mut script) {
-            (Some(keys), _) => keys.next(),
-            (_, Some(keys)) => keys.next(),
-            _ => Some(registered.as_mut()?.next()?.0),
-        })
+    pub fn keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let (spec, arguments) = (self.row.spec(), self.arguments);
+        let mut keys = spec.keys_of(arguments);
+        // If the keys cannot be found, another argument routes the command, which then fails.
+        let first = keys.next().or_else(|| {
+            let index = spec.key_count_index.map_or(1, |index| usize::from(index) + 1);
+            arguments.get(index).filter(|_| spec.has_keys())
+        });
+        first.into_iter().chain(keys)
     }
 
     /// Returns each key with the permissions that the command needs on it.
-    pub(crate) fn key_permissions(&self) -> impl Iterator<Item = (&'a [u8], KeyPermissions)> {
-        let needed = match self {
-            Invocation::Table(command) => permissions::of_command(command),
-            Invocation::Registered(command) => command.row.permissions,
-            Invocation::Script(_) => &[permissions::UPDATE],
-        };
-        permissions::pair_with_keys(self.keys(), needed)
-    }
-
-    pub(crate) fn key_slots(&self) -> BTreeSet<u16> {
-        self.keys().filter(|_| self.access() != Access::Elsewhere).map(slots::slot).collect()
-    }
-
-    pub(crate) fn access(&self) -> Access {
-        match self {
-            Invocation::Table(command) => super::access(command),
-            Invocation::Registered(it) if it.row.spec().has(FLAG_WRITE) => Access::Write,
-            Invocation::Registered(_) => Access::Read,
-            Invocation::Script(_) => Access::Write,
-        }
+    #[inline]
+    pub fn key_permissions(&self) -> impl Iterator<Item = (&'a [u8], KeyPermissions)> + use<'a> {
+        let (all, reveals) = (self.row.spec().permissions, self.has(RETURNS_STRINGS));
+        self.keys().enumerate().map(move |(index, key)| {
+            let mut needed = all[index.min(all.len() - 1)];
+            needed.read |= reveals;
+            (key, needed)
+        })
     }
 
     /// Returns whether the command may modify data. Such a command needs a client session.
-    pub(crate) fn is_write(&self) -> bool {
-        self.access() == Access::Write
-            || matches!(self, Invocation::Table(Command::FlushDb | Command::FlushAll))
+    #[inline]
+    pub fn is_write(&self) -> bool {
+        self.row.spec().has(FLAG_WRITE) && !self.has(ONLY_READS)
     }
 
-    /// See `command::is_use`.
+    /// Returns whether the eviction policy counts the command as a read of its keys.
     pub(crate) fn is_use(&self) -> bool {
-        self.as_table().map_or_else(|| !self.is_write(), super::is_use)
+        self.has(TOUCHES) || !self.is_write() && !self.has(NO_TOUCH)
     }
 
-    /// Returns whether the reply contains the values of the keys. For a script, this is a guess.
+    /// Returns whether the reply contains strings or elements.
     pub(crate) fn returns_values(&self) -> bool {
-        matches!(self, Invocation::Script(_))
-            || self.as_table().is_some_and(reply_size::returns_values)
-            || self.returned_count().is_some()
+        self.has(RETURNS_STRINGS) || self.row.returned_count.is_some()
     }
 
-    /// See `scatter::split`. Registered commands and scripts are atomic.
-    pub(crate) fn split(&self, shard_of: impl Fn(&[u8]) -> u32) -> Split {
-        match self {
-            Invocation::Table(command) => scatter::split(command, shard_of),
-            _ => scatter::require_one_shard(self.keys(), &shard_of),
+    /// Returns a bound on the number of elements in the reply, if it has those of a collection.
+    pub(crate) fn returned_count(&self) -> Option<usize> {
+        Some(self.row.returned_count?(self.arguments.skip(1)))
+    }
+
+    /// Returns whether the command is a write that replies with elements.
+    pub(crate) fn is_pop(&self) -> bool {
+        self.is_write() && self.row.returned_count.is_some()
+    }
+
+    pub(crate) fn merge(&self) -> Option<Merge> {
+        self.row.merge
+    }
+
+    /// Returns whether the command may do more than delete keys and remove elements.
+    pub(crate) fn may_add(&self) -> bool {
+        let spec = self.row.spec();
+        spec.has(FLAG_DENYOOM)
+            || self.row.kind.is_none() && spec.permissions.iter().any(|needed| needed.write)
+    }
+
+    /// See `DataCommand::extent`.
+    pub(crate) fn extent(&self) -> usize {
+        if self.is_write() {
+            (self.row.extent)(self.arguments.skip(1)).min(VALUE_SIZE_MAX)
+        } else {
+            0
         }
     }
 
-    /// See `command::evaluate`. Fails with the keys whose values are on disk.
+    /// Returns the error reply if the command would store a longer string.
+    pub(crate) fn check_string_size(&self, max: usize) -> Option<Reply> {
+        let is_checked = self.row.kind.is_none() && self.is_write();
+        let size = is_checked.then(|| self.arguments.skip(2).iter().map(<[u8]>::len).max())??;
+        (max < size)
+            .then(|| Reply::error(format!("ERR value is {size} bytes, at most {max} are allowed")))
+    }
+
+    /// Evaluates the command at a time in Unix milliseconds. Fails with the keys whose values are on disk.
     pub(crate) fn evaluate(
         &self,
         view: &dyn View,
         now_ms: u64,
     ) -> Result<Done<'a>, Vec<Cow<'a, [u8]>>> {
         let mut evaluation = Evaluation::new(view, now_ms);
-        let result = match self {
-            Invocation::Table(command) => {
-                check_value_sizes(command, string_size_max(view.chunks_strings()))
-                    .map_or_else(|| evaluation.run(command), Ok)
-            }
-            Invocation::Registered(command) => command.run(&mut evaluation),
-            Invocation::Script(_) => Err(rejected("ERR a script cannot run here")),
-        };
+        evaluation.events.put = self.row.events;
+        let refusal = self.check_string_size(string_size_max(view.chunks_strings()));
+        let result = refusal.map_or_else(|| self.run(&mut evaluation), Ok);
         evaluation.finish(result)
     }
 
-    pub(crate) fn is_on_collections(&self) -> bool {
-        matches!(self, Invocation::Registered(it) if it.row.kind.is_some())
-    }
-
-    /// Returns a bound on the number of elements in the reply, if it has those of a collection.
-    pub(crate) fn returned_count(&self) -> Option<usize> {
-        let Invocation::Registered(command) = self else { return None };
-        Some(command.row.returned_count?(command.arguments.list(1)))
-    }
-
-    /// Returns whether the command may add data.
-    pub(crate) fn may_add(&self) -> bool {
-        match self {
-            Invocation::Registered(it) => it.row.spec().has(FLAG_DENYOOM),
-            Invocation::Table(Command::Del { .. } | Command::GetDel { .. }) => false,
-            _ => self.is_write(),
+    fn run(&self, evaluation: &mut Evaluation<'_, 'a>) -> EvalResult<'a> {
+        let Action::OnKeys(handler) = self.row.action else { return Ok(not_on_keys().into()) };
+        match handler(evaluation, self.arguments.skip(1))? {
+            // Strings are checked before they are read.
+            reply if self.has(RETURNS_STRINGS) || value_size(&reply) <= REPLY_SIZE_MAX => Ok(reply),
+            _ => Err(rejected(format!(
+                "ERR the reply would be more than {REPLY_SIZE_MAX} bytes: use a scan or smaller ranges"
+            ))),
         }
     }
+}
+
+impl OwnedInvocation {
+    /// Like `Invocation::new`.
+    pub(super) fn new(
+        row: Option<&'static DataCommand>,
+        arguments: Vec<Bytes>,
+    ) -> Result<OwnedInvocation, RequestError> {
+        let checked = Invocation::new(row.ok_or_else(not_on_keys)?, List::of(&arguments));
+        let Invocation { row, properties, .. } =
+            checked.map_err(|error| RequestError::decode(error.to_string()))?;
+        Ok(OwnedInvocation { row, command: OwnedCommand { arguments }, properties })
+    }
+
+    pub fn parse(arguments: Vec<Bytes>) -> Result<OwnedInvocation, RequestError> {
+        OwnedInvocation::new(registry::find_for(List::of(&arguments)), arguments)
+    }
+
+    /// Builds a command of the node's own. Panics if it is invalid.
+    pub(crate) fn of(arguments: &[&[u8]]) -> OwnedInvocation {
+        OwnedInvocation::parse(OwnedCommand::of(arguments).arguments).expect("the command is valid")
+    }
+
+    #[inline]
+    pub fn borrowed(&self) -> Invocation<'_> {
+        Invocation {
+            row: self.row,
+            arguments: List::of(self.arguments()),
+            properties: self.properties,
+        }
+    }
+
+    pub fn arguments(&self) -> &[Bytes] {
+        &self.command.arguments
+    }
+
+    /// See `OwnedCommand::share`.
+    pub(crate) fn share(&self, bytes: &[u8]) -> Bytes {
+        self.command.share(bytes)
+    }
+}
+
+pub(crate) fn not_on_keys() -> RequestError {
+    ErrorKind::Rejected.error("this command does not operate on individual keys")
 }

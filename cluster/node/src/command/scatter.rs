@@ -7,12 +7,16 @@
 use std::collections::BTreeMap;
 
 use evenkeel_core::planted::PlantedBug;
-use evenkeel_wire::arguments::List;
-use evenkeel_wire::command::{Command, OwnedCommand};
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::reply::Reply;
 
+use super::Invocation;
+pub use super::compat::split;
 use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
+
+/// The same text as in Redis. Cluster clients match on the error code in front of it.
+pub(crate) const CROSS_SLOT: &str = "Keys in request don't hash to the same slot";
 
 /// How a command is routed to shards.
 #[derive(Debug, Clone, PartialEq)]
@@ -55,43 +59,54 @@ pub enum Plan {
     AllOk,
 }
 
-/// Splits a command by shard. `shard_of` must return the same shard for a key throughout the call.
-pub fn split<'a>(command: &Command<'a>, shard_of: impl Fn(&[u8]) -> u32) -> Split {
-    use Command as C;
-    match *command {
-        C::MGet { keys } => scatter(b"MGET", items_of_keys(keys), &shard_of, Plan::Gather),
-        C::Del { keys } => scatter(b"DEL", items_of_keys(keys), &shard_of, |_| Plan::Sum),
-        C::Exists { keys } => scatter(b"EXISTS", items_of_keys(keys), &shard_of, |_| Plan::Sum),
-        C::Touch { keys } => scatter(b"TOUCH", items_of_keys(keys), &shard_of, |_| Plan::Sum),
-        C::MSet { pairs } => {
-            let items = pairs.iter().map(|(key, value)| Item { key, value: Some(value) });
-            scatter(b"MSET", items, &shard_of, |_| Plan::AllOk)
+/// The kind of `Plan` that a row has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Merge {
+    Gather,
+    Sum,
+    AllOk,
+}
+
+impl Invocation<'_> {
+    /// Splits the command by shard. `shard_of` must return the same shard for a key throughout the call.
+    pub(crate) fn split(&self, shard_of: impl Fn(&[u8]) -> u32) -> Split {
+        let mut shards = self.keys().map(shard_of);
+        let Some(first) = shards.next() else { return Split::NoKeys };
+        let others = Vec::from_iter(shards);
+        if others.iter().all(|shard| *shard == first) {
+            return Split::One { shard: first };
         }
-        C::MSetNx { pairs } => require_one_shard(pairs.iter().map(|(key, _)| key), &shard_of),
-        C::Rename { from, to } | C::RenameNx { from, to } | C::Copy { from, to, .. } => {
-            require_one_shard([from, to].into_iter(), &shard_of)
+        let Some(merge) = self.merge() else {
+            return Split::Refused(ErrorKind::CrossSlot.reply(CROSS_SLOT));
+        };
+        let mut by_shard = BTreeMap::<u32, Vec<u32>>::new();
+        for (position, shard) in (0..).zip([first].into_iter().chain(others)) {
+            by_shard.entry(shard).or_default().push(position);
         }
-        C::Get { key }
-        | C::Set { key, .. }
-        | C::SetNx { key, .. }
-        | C::GetDel { key }
-        | C::GetEx { key, .. }
-        | C::Append { key, .. }
-        | C::StrLen { key }
-        | C::GetRange { key, .. }
-        | C::SetRange { key, .. }
-        | C::IncrBy { key, .. }
-        | C::IncrByFloat { key, .. }
-        | C::Expire { key, .. }
-        | C::Ttl { key }
-        | C::PTtl { key }
-        | C::ExpireTime { key }
-        | C::PExpireTime { key }
-        | C::Persist { key }
-        | C::Type { key }
-        | C::Object { key, .. }
-        | C::MemoryUsage { key } => Split::One { shard: shard_of(key) },
-        _ => Split::NoKeys,
+        let mut by_shard = Vec::from_iter(by_shard);
+        by_shard.sort_by_key(|(_, positions)| positions[0]);
+        let part = |(shard, positions): &(u32, Vec<u32>)| Part {
+            shard: *shard,
+            command: self.part(positions),
+        };
+        let parts = by_shard.iter().map(part).collect();
+        let plan = match merge {
+            Merge::Gather => {
+                Plan::Gather(by_shard.into_iter().map(|(_, positions)| positions).collect())
+            }
+            Merge::Sum => Plan::Sum,
+            Merge::AllOk => Plan::AllOk,
+        };
+        Split::Many { parts, plan }
+    }
+
+    /// Returns the command with only the keys at these positions, and their values.
+    fn part(&self, positions: &[u32]) -> OwnedCommand {
+        let step = self.row.spec().keys.step;
+        let of_key =
+            |at: &u32| self.arguments.skip(1 + at * u32::from(step)).iter().take(step.into());
+        let name = self.arguments.get(0).into_iter();
+        OwnedCommand::of(&Vec::from_iter(name.chain(positions.iter().flat_map(of_key))))
     }
 }
 
@@ -133,72 +148,6 @@ pub(crate) fn after_partial_write(reply: Reply) -> Reply {
             .reply(format_args!("{}; other shards may have changed", error.detail())),
         Err(error) => error.into(),
         Ok(reply) => reply,
-    }
-}
-
-/// A key argument and, for `MSET`, its value.
-struct Item<'a> {
-    key: &'a [u8],
-    value: Option<&'a [u8]>,
-}
-
-fn items_of_keys<'a>(keys: List<'a>) -> impl Iterator<Item = Item<'a>> {
-    keys.iter().map(|key| Item { key, value: None })
-}
-
-/// A `Part` under construction.
-struct PartBuilder<'a> {
-    shard: u32,
-    arguments: Vec<&'a [u8]>,
-    /// Positions of this part's keys among the keys of the command.
-    positions: Vec<u32>,
-}
-
-fn scatter<'a>(
-    name: &'static [u8],
-    items: impl Iterator<Item = Item<'a>>,
-    shard_of: &impl Fn(&[u8]) -> u32,
-    plan: impl Fn(Vec<Vec<u32>>) -> Plan,
-) -> Split {
-    let mut builders: Vec<PartBuilder<'_>> = Vec::new();
-    let mut index_of: BTreeMap<u32, usize> = BTreeMap::new();
-    for (position, item) in items.enumerate() {
-        let shard = shard_of(item.key);
-        let index = *index_of.entry(shard).or_insert(builders.len());
-        if index == builders.len() {
-            builders.push(PartBuilder { shard, arguments: vec![name], positions: Vec::new() });
-        }
-        let builder = &mut builders[index];
-        builder.arguments.push(item.key);
-        builder.arguments.extend(item.value);
-        builder.positions.push(position as u32);
-    }
-    match &builders[..] {
-        [] => Split::NoKeys,
-        [only] => Split::One { shard: only.shard },
-        _ => {
-            let parts = builders.iter().map(PartBuilder::build).collect();
-            Split::Many { parts, plan: plan(builders.into_iter().map(|it| it.positions).collect()) }
-        }
-    }
-}
-
-impl PartBuilder<'_> {
-    fn build(&self) -> Part {
-        Part { shard: self.shard, command: OwnedCommand::of(&self.arguments) }
-    }
-}
-
-/// Routes a command whose keys must all be in one shard.
-pub(super) fn require_one_shard<'a>(
-    mut keys: impl Iterator<Item = &'a [u8]>,
-    shard_of: &impl Fn(&[u8]) -> u32,
-) -> Split {
-    let Some(shard) = keys.next().map(shard_of) else { return Split::NoKeys };
-    if keys.all(|key| shard_of(key) == shard) {
-        Split::One { shard }
-    } else {
-        Split::Refused(Reply::error("CROSSSLOT Keys in request don't hash to the same slot"))
     }
 }
 

@@ -4,6 +4,7 @@
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command;
 

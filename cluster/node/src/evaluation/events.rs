@@ -4,6 +4,12 @@ use evenkeel_wire::peer::pubsub::Change;
 
 pub(crate) type Events = &'static [Event];
 
+/// The events of a command's writes. A collection has its own in place of `put`.
+pub(crate) struct WriteEvents {
+    pub(crate) put: Events,
+    pub(crate) delete: Events,
+}
+
 /// The class of an event in `notify-keyspace-events`, with the event's name.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Event {

@@ -1,8 +1,8 @@
-//! The limits on the size of a string and of a reply.
+//! The limits on the size of a string, a reply and a write.
 
 use evenkeel_core::placement::slots::SLOT_COUNT;
 use evenkeel_engine::batch::OPERATION_COUNT_MAX;
-use evenkeel_engine::limits::KEY_SIZE_MAX;
+use evenkeel_engine::limits::{KEY_SIZE_MAX, RECORD_PAYLOAD_SIZE_MAX};
 use evenkeel_engine::store;
 use evenkeel_wire::limits::{self, ARGUMENT_COUNT_MAX, FRAME_BODY_SIZE_MAX};
 use evenkeel_wire::reply::Reply;
@@ -44,5 +44,12 @@ pub(crate) fn reply_too_large() -> Reply {
     Reply::error(format!(
         "ERR the reply would be more than {REPLY_SIZE_MAX} bytes: ask for fewer keys at \
          once"
+    ))
+}
+
+pub(crate) fn write_too_large(size: usize) -> Reply {
+    Reply::error(format!(
+        "ERR the request writes {size} bytes or more to one shard, but the limit is \
+         {RECORD_PAYLOAD_SIZE_MAX}: split it"
     ))
 }

@@ -5,64 +5,50 @@ use std::cell::Cell;
 use std::rc::Rc;
 
 use evenkeel_engine::ValueType;
-use evenkeel_wire::command::{Command, CommandError, Deadline};
+use evenkeel_wire::command::{CommandError, Deadline};
+use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
-use self::events::Events;
+use self::events::{Event, WriteEvents};
 use self::hidden_keys::is_hidden;
 pub use self::limits::{REPLY_SIZE_MAX, STRING_SIZE_MAX};
-pub(crate) use self::limits::{VALUE_FRAMING_SIZE, reply_too_large, value_size};
+pub(crate) use self::limits::{VALUE_FRAMING_SIZE, reply_too_large, value_size, write_too_large};
 pub use self::view::{Seen, View};
+pub(crate) use self::write::{Update, Write};
 use crate::diagnostics::observe::digest;
 
 pub(crate) mod events;
 pub(crate) mod hidden_keys;
 mod limits;
 mod view;
+mod write;
 
-/// Like `Outcome::Done`, for values of any type.
+/// The result of a command. The reply may be sent once the writes have taken effect.
 pub(crate) struct Done<'a> {
     pub(crate) reply: Reply,
     pub(crate) writes: Vec<Update<'a>>,
+    /// The keys on which the result depends, with their versions; 0 for an absent or expired key.
     pub(crate) reads: Vec<(&'a [u8], u64)>,
-    /// See `check_processed`.
+    /// The bytes that the command has read of collections.
     pub(crate) processed: usize,
+    events: WriteEvents,
 }
 
-/// Like `Write`, for values of any type and for hidden keys.
-pub(crate) struct Update<'a> {
-    pub(crate) key: Cow<'a, [u8]>,
-    /// `None` deletes the key.
-    pub(crate) value: Option<Cow<'a, [u8]>>,
-    pub(crate) value_type: ValueType,
-    pub(crate) expires_at_ms: u64,
-    /// The events of a collection. Those of other writes follow from the command.
-    pub(crate) events: Events,
-}
-
-impl<'a> Update<'a> {
-    pub(crate) fn put(
-        key: impl Into<Cow<'a, [u8]>>,
-        (value, value_type): (impl Into<Cow<'a, [u8]>>, ValueType),
-        expires_at_ms: u64,
-    ) -> Update<'a> {
-        Update {
-            key: key.into(),
-            value: Some(value.into()),
-            value_type,
-            expires_at_ms,
-            events: &[],
-        }
-    }
-
-    pub(crate) fn delete(key: impl Into<Cow<'a, [u8]>>) -> Update<'a> {
-        Update {
-            key: key.into(),
-            value: None,
-            value_type: ValueType::STRING,
-            expires_at_ms: 0,
-            events: &[],
-        }
+impl Done<'_> {
+    /// Returns the keyspace notifications of the writes.
+    pub(crate) fn changes(&self) -> impl Iterator<Item = Change> {
+        // `rename_from` precedes `rename_to`.
+        let is_first = |write: &&Update<'_>| write.value.is_none() && write.events.is_empty();
+        let writes = self.writes.iter().filter(|write| !is_hidden(&write.key));
+        let ordered = writes.clone().filter(is_first).chain(writes.filter(move |it| !is_first(it)));
+        ordered.flat_map(|write| {
+            let of_command = match (&write.value, write.events) {
+                (None, _) => self.events.delete,
+                (Some(_), []) => self.events.put,
+                (Some(_), _) => &[],
+            };
+            write.events.iter().chain(of_command).map(|event| event.of(&write.key))
+        })
     }
 }
 
@@ -74,6 +60,7 @@ pub(crate) struct Evaluation<'v, 'a> {
     pub(crate) writes: Vec<Update<'a>>,
     /// The bytes that the command has read of collections.
     pub(crate) read_size: Option<Rc<Cell<usize>>>,
+    pub(crate) events: WriteEvents,
     names_hidden_key: bool,
 }
 
@@ -85,13 +72,14 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             reads: Vec::new(),
             writes: Vec::new(),
             read_size: None,
+            events: WriteEvents { put: &[], delete: &[Event::Generic("del")] },
             names_hidden_key: false,
         }
     }
 
     /// Fails with the keys whose values are on disk.
     pub(crate) fn finish(self, result: EvalResult<'a>) -> Result<Done<'a>, Vec<Cow<'a, [u8]>>> {
-        let Evaluation { writes, reads, .. } = self;
+        let Evaluation { writes, reads, events, .. } = self;
         let processed = self.read_size.map_or(0, |it| it.get());
         let reserved = || {
             rejected(
@@ -99,9 +87,9 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             )
         };
         match if self.names_hidden_key { Err(reserved()) } else { result } {
-            Ok(reply) => Ok(Done { reply, writes, reads, processed }),
+            Ok(reply) => Ok(Done { reply, writes, reads, processed, events }),
             Err(EvalError::Rejected(text)) => {
-                Ok(Done { reply: Reply::error(text), writes: Vec::new(), reads, processed })
+                Ok(Done { reply: Reply::error(text), writes: Vec::new(), reads, processed, events })
             }
             Err(EvalError::NeedValues(mut keys)) => {
                 keys.sort_unstable();
@@ -131,41 +119,6 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         match self.view.default_ttl_ms() {
             0 => 0,
             ttl_ms => self.at_ms(key, Deadline::InMs(ttl_ms as i64)),
-        }
-    }
-
-    pub(crate) fn run(&mut self, command: &Command<'a>) -> EvalResult<'a> {
-        use Command as C;
-        match *command {
-            C::Get { key } => self.get(key),
-            C::Set { key, value, options } => self.set(key, value, options),
-            C::SetNx { key, value } => self.set_nx(key, value),
-            C::GetDel { key } => self.get_del(key),
-            C::GetEx { key, expiry } => self.get_ex(key, expiry),
-            C::Append { key, value } => self.append(key, value),
-            C::StrLen { key } => self.str_len(key),
-            C::GetRange { key, start, end } => self.get_range(key, start, end),
-            C::SetRange { key, offset, value } => self.set_range(key, offset, value),
-            C::IncrBy { key, delta } => self.incr_by(key, delta),
-            C::IncrByFloat { key, delta } => self.incr_by_float(key, delta),
-            C::MGet { keys } => self.m_get(keys),
-            C::MSet { pairs } => self.m_set(pairs),
-            C::MSetNx { pairs } => self.m_set_nx(pairs),
-            C::Del { keys } => self.del(keys),
-            C::Exists { keys } | C::Touch { keys } => self.exists(keys),
-            C::Expire { key, deadline, condition } => self.expire(key, deadline, condition),
-            C::Ttl { key } => self.ttl(key).map(in_seconds),
-            C::PTtl { key } => self.ttl(key),
-            C::ExpireTime { key } => self.expire_time(key).map(in_seconds),
-            C::PExpireTime { key } => self.expire_time(key),
-            C::Persist { key } => self.persist(key),
-            C::Type { key } => self.type_of(key),
-            C::Rename { from, to } => self.rename(from, to),
-            C::RenameNx { from, to } => self.rename_nx(from, to),
-            C::Copy { from, to, replace, .. } => self.copy(from, to, replace),
-            C::Object { question, key } => self.object(question, key),
-            C::MemoryUsage { key } => self.memory_usage(key),
-            _ => Err(rejected("ERR this command does not operate on individual keys")),
         }
     }
 
@@ -270,15 +223,6 @@ impl<'v> LiveKey<'v> {
 pub(crate) enum ValueLocation<'v> {
     Memory(&'v [u8]),
     Disk { size: usize },
-}
-
-/// Rounds a reply in milliseconds to the nearest second. The special negative replies are
-/// unchanged.
-fn in_seconds(reply: Reply) -> Reply {
-    match reply {
-        Reply::Integer(ms) if 0 <= ms => Reply::Integer(ms / 1000 + i64::from(500 <= ms % 1000)),
-        other => other,
-    }
 }
 
 pub(crate) fn rejected<'a>(text: impl Into<Cow<'static, str>>) -> EvalError<'a> {

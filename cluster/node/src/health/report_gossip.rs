@@ -8,7 +8,8 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::NodeInfo;
-use evenkeel_runtime::{self as runtime, clock::monotonic_us};
+use evenkeel_runtime as runtime;
+use evenkeel_runtime::clock::monotonic_us;
 use evenkeel_wire::peer::membership::Message;
 use evenkeel_wire::peer::messages::{Forward, StatusReply};
 use prost::Message as _;
@@ -16,7 +17,7 @@ use prost::Message as _;
 use super::report_table::{Packet, ReportTable};
 use super::{LeaderReports, SettingsReports, next_report_us};
 use crate::placement::Placement;
-use crate::transport::Peers;
+use crate::transport::{NodeMessage, Peers};
 
 const EXCHANGE_INTERVAL_US: u64 = 200_000;
 
@@ -125,7 +126,11 @@ impl ReportGossip {
             && let Ok(Report { leaders, settings }) = Report::decode(report)
         {
             leaders.inspect(|it| self.leaders.on_report(node.replica, it));
-            settings.inspect(|it| self.settings.on_report(&node.name, it, age_us));
+            if let Some(NodeMessage::Settings(pairs)) =
+                settings.as_ref().and_then(NodeMessage::decode)
+            {
+                self.settings.on_report(&node.name, pairs, age_us);
+            }
         }
     }
 

@@ -1,9 +1,8 @@
 //! Compares the settings that must be the same on all nodes.
 //!
-//! Once a second, each node sends its peers the command `SETTINGS name value ...` in a `Forward`
-//! frame for the placement group. The command has no reply. It goes only to peers that report their
-//! leaderships, because release 0.1.0 would reject it as an invalid request. The names `summary`
-//! and `health` carry the node's load and health, and are not compared.
+//! Once a second, each node sends a `NodeMessage::Settings` to the peers that report their
+//! leaderships, which release 0.1.0 does not. The names `summary` and `health` carry the node's
+//! load and health, and are not compared.
 //!
 //! **Invariant.** Only names that both nodes know are compared, so a later release can add names.
 
@@ -13,11 +12,11 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::Message as Frame;
-use evenkeel_wire::peer::messages::{Forward, ForwardedCommand};
+use evenkeel_wire::peer::messages::Forward;
 use prost::Message as _;
 
 use crate::config::ClusterMode;
-use crate::context::{NodeContext, PLACEMENT_GROUP};
+use crate::context::NodeContext;
 use crate::diagnostics::conditions::{Condition, ConditionKind, Finding};
 use crate::diagnostics::recent::RecentEvents;
 use crate::health::peer_health::Report;
@@ -26,10 +25,7 @@ use crate::health::{
 };
 use crate::placement::Placement;
 use crate::storage::Storage;
-use crate::transport::Peers;
-
-/// The name of the command. Part of the wire format.
-const COMMAND: &[u8] = b"SETTINGS";
+use crate::transport::{NodeMessage, Peers};
 
 /// The names of the pairs that are not settings. Part of the wire format.
 const SUMMARY: &str = "summary";
@@ -89,14 +85,8 @@ impl SettingsReports {
         })
     }
 
-    /// Returns whether a frame is a report of settings and not a request.
-    pub(crate) fn is_report(forward: &Forward) -> bool {
-        forward.shard == PLACEMENT_GROUP && reported_pairs(forward).is_some()
-    }
-
     /// Compares the report of the peer named `peer` with this node's settings.
-    pub(crate) fn on_report(&self, peer: &str, report: &Forward, age_us: u64) {
-        let theirs = reported_pairs(report).unwrap_or_default();
+    pub(crate) fn on_report(&self, peer: &str, theirs: &[Bytes], age_us: u64) {
         let found = differences((&self.context.config().name, &self.settings()), (peer, theirs));
         self.differences.record(runtime::clock::monotonic_us(), peer, found);
         if let Some(summary) = value_of(SUMMARY, theirs) {
@@ -126,14 +116,12 @@ impl SettingsReports {
                 now_us / DETAILS_INTERVAL_US,
             ));
             if self.gossiped.replace(state.clone()) != state {
-                self.unsent.set(Some(with_health(encode_report(pairs, 0), &health)));
+                self.unsent.set(Some(encode_report(pairs, &health, 0)));
             }
         } else if !peers.is_empty() {
             pairs.extend(self.summaries.own().map(|summary| (SUMMARY, summary)));
-            let report = Frame::Forward(Box::new(with_health(
-                encode_report(pairs, self.peers.map_epoch()),
-                &health,
-            )));
+            let report =
+                Frame::Forward(Box::new(encode_report(pairs, &health, self.peers.map_epoch())));
             for peer in peers {
                 self.peers.send(peer, &report);
             }
@@ -175,24 +163,11 @@ impl SettingsReports {
     }
 }
 
-fn encode_report(settings: Vec<Setting>, map_epoch: u64) -> Forward {
-    let pairs = settings.into_iter().flat_map(|(name, value)| [name.into(), value.into()]);
-    let arguments = std::iter::once(Bytes::from_static(COMMAND)).chain(pairs).collect();
-    let commands = vec![ForwardedCommand { arguments }];
-    Forward { shard: PLACEMENT_GROUP, map_epoch, commands, ..Forward::default() }
-}
-
-fn with_health(mut report: Forward, health: &Report) -> Forward {
-    if *health != Report::default() {
-        report.commands[0].arguments.extend([HEALTH.into(), health.encode_to_vec().into()]);
-    }
-    report
-}
-
-/// Returns the alternating names and values of a report, or `None` for any other command.
-fn reported_pairs(forward: &Forward) -> Option<&[Bytes]> {
-    let (name, pairs) = forward.commands.first()?.arguments.split_first()?;
-    (name == COMMAND).then_some(pairs)
+fn encode_report(settings: Vec<Setting>, health: &Report, map_epoch: u64) -> Forward {
+    let pairs = settings.into_iter().map(|(name, value)| [name.into(), value.into()]);
+    let health =
+        (*health != Report::default()).then(|| [HEALTH.into(), health.encode_to_vec().into()]);
+    NodeMessage::Settings(&Vec::from_iter(pairs.chain(health).flatten())).encode(0, map_epoch)
 }
 
 fn value_of<'a>(name: &str, pairs: &'a [Bytes]) -> Option<&'a [u8]> {

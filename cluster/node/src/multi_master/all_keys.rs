@@ -12,7 +12,7 @@ use evenkeel_core::placement::catalog::{KeyspaceEntry, Mode};
 use evenkeel_core::placement::slots::SLOT_COUNT;
 use evenkeel_engine::version::VersionSet;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{Command, OwnedCommand, parse};
+use evenkeel_wire::command::options::Scan;
 use evenkeel_wire::peer::multi_master::{List, Operation, Write};
 use evenkeel_wire::reply::Reply;
 
@@ -24,6 +24,7 @@ use super::serve::LISTED_COUNT_MAX;
 use super::{MultiMaster, Result, decode_vector, dropped, encode_vector, is_deleted, malformed};
 use crate::cache::no_key_range_error;
 use crate::command::scan::{self, Filter};
+use crate::command::{AllKeys, OwnedInvocation};
 use crate::pipeline::PipelineOrder;
 use crate::router::all_keys::{self, ShardReader};
 
@@ -51,13 +52,13 @@ impl ShardReader for Reader<'_> {
         (cursor < END).then(|| self.entry.shard_of((cursor >> HASH_BITS) as u16))
     }
 
-    async fn read(&self, shard: u16, command: &OwnedCommand) -> Option<Reply> {
+    async fn read(&self, shard: u16, command: &OwnedInvocation) -> Option<Reply> {
         let (&Reader { this, call, .. }, range) = (self, positions(&self.entry.slots_of(shard)));
-        let result = match parse(&command.arguments()) {
-            Ok(Command::Scan { cursor, pattern, count, kind }) => {
+        let result = match command.borrowed().over_all_keys() {
+            Some(AllKeys::Scan(Scan { cursor, pattern, count, kind })) => {
                 this.scan(call, cursor, count, Filter::new(pattern, kind)).await
             }
-            Ok(Command::RandomKey) => this.random_key(call, range).await,
+            Some(AllKeys::RandomKey) => this.random_key(call, range).await,
             _ => this.count_keys(call, range).await,
         };
         Some(result.unwrap_or_else(Reply::from))
@@ -86,12 +87,12 @@ impl MultiMaster {
     pub(super) async fn run_on_all_keys(
         self: &Rc<Self>,
         call: Call,
-        command: &Command<'_>,
-        owned: &OwnedCommand,
+        command: AllKeys<'_>,
+        owned: &OwnedInvocation,
     ) -> Result<Reply> {
         match command {
-            Command::FlushDb => self.flush(call).await.map(|()| Reply::OK),
-            Command::KeyRange(_) => {
+            AllKeys::FlushDb => self.flush(call).await.map(|()| Reply::OK),
+            AllKeys::KeyRange(_) => {
                 Ok(no_key_range_error(&self.context.keyspace_name(call.keyspace)))
             }
             _ => {

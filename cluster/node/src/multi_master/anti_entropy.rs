@@ -152,7 +152,8 @@ impl Exchange {
     async fn offer(&self, side: usize, merge: Operation) -> Result<Option<Response>> {
         match self.ask(side, merge).await {
             Err(error)
-                if error.kind().is_out_of_capacity() || error.kind() == ErrorKind::Rejected =>
+                if error.kind().is_out_of_capacity()
+                    || matches!(error.kind(), ErrorKind::Rejected | ErrorKind::ValueLost) =>
             {
                 self.refusals[side].set(Some(error));
                 Ok(None)

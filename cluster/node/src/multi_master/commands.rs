@@ -10,8 +10,6 @@ use evenkeel_core::placement::catalog::{Consistency, KeyspaceId, VERSION_RENEWAL
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::version::VersionSet;
-use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{Command, Expiry, OwnedCommand, SetOptions};
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
 use evenkeel_wire::peer::multi_master::Write;
 use evenkeel_wire::reply::Reply;
@@ -22,9 +20,10 @@ use super::{
     join_all,
 };
 use crate::api::Execution;
-use crate::command::{Access, Invocation};
+use crate::command::Invocation;
+use crate::command::properties::{CHANGES_TTL, CONDITIONAL, DELETES, MULTI_MASTER, OVERWRITES};
 use crate::evaluation::{Done, REPLY_SIZE_MAX, Seen, Update, View};
-use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
+use crate::pipeline::{Entry, Kind, PipelineOrder};
 
 /// Number of keys of one command that are read or written at one time.
 const WINDOW: usize = 128;
@@ -79,36 +78,25 @@ impl MultiMaster {
     pub(crate) fn execute(
         self: &Rc<Self>,
         keyspace: KeyspaceId,
-        arguments: &Arguments<'_>,
         command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        let slots = || command.keys().map(slots::slot).collect();
-        let (kind, slots) = match command.access() {
-            Access::Read if is_supported(command) => (self.read_kind(), slots()),
-            Access::Elsewhere => (Kind::Exclusive, Slots::None),
-            Access::Write if is_supported(command) => (Kind::Write, slots()),
-            Access::Read | Access::Write => {
-                let name = String::from_utf8_lossy(arguments.get(0).unwrap_or_default());
-                let name = name.to_ascii_uppercase();
-                return Execution::Done(match command.as_table() {
-                    Some(Command::Set { .. } | Command::Expire { .. }) => {
-                        needs_consensus(&format!("{name} with a condition or GET"))
-                    }
-                    _ => needs_consensus(&name),
-                });
-            }
+        if command.has(CONDITIONAL) || !command.has(MULTI_MASTER) {
+            let name = String::from_utf8_lossy(command.arguments.get(0).unwrap_or_default());
+            let options = if command.has(CONDITIONAL) { " with a condition or GET" } else { "" };
+            return Execution::Done(needs_consensus(&(name.to_ascii_uppercase() + options)));
+        }
+        let kind = match command.over_all_keys() {
+            Some(_) => Kind::Exclusive,
+            None if command.is_write() => Kind::Write,
+            None => self.read_kind(),
         };
-        let (this, owned) = (Rc::clone(self), OwnedCommand::new(arguments));
-        self.start(keyspace, order, order.enter(kind, slots), async move |call| {
-            let arguments = owned.arguments();
-            let command =
-                Invocation::parse(&arguments).map_err(|it| RequestError::decode(it.to_string()))?;
-            match (kind, command) {
-                (Kind::Exclusive, Invocation::Table(command)) => {
-                    Box::pin(this.run_on_all_keys(call, &command, &owned)).await
-                }
-                _ => this.run(call, &command).await,
+        let entry = order.enter(kind, command.keys().map(slots::slot).collect());
+        let (this, owned) = (Rc::clone(self), command.into_owned());
+        self.start(keyspace, order, entry, async move |call| {
+            match owned.borrowed().over_all_keys() {
+                Some(command) => Box::pin(this.run_on_all_keys(call, command, &owned)).await,
+                None => this.run(call, &owned.borrowed()).await,
             }
         })
     }
@@ -156,11 +144,7 @@ impl MultiMaster {
         command: &Invocation<'_>,
     ) -> Result<Reply> {
         command.keys().try_for_each(|key| check(key, 0))?;
-        let is_blind = match command.as_table() {
-            Some(Command::Set { options, .. }) => options.expiry != Expiry::Keep,
-            other => matches!(other, Some(Command::MSet { .. })),
-        };
-        let is_replaced = is_blind || matches!(command.as_table(), Some(Command::Del { .. }));
+        let (is_blind, is_replaced) = (command.has(OVERWRITES), command.has(OVERWRITES | DELETES));
         let default_ttl_ms = self.default_ttl_ms(call.keyspace);
         let mut view = Versions { by_key: BTreeMap::new(), default_ttl_ms };
         if !(is_blind && call.level == Consistency::One) {
@@ -171,13 +155,10 @@ impl MultiMaster {
         let Ok(Done { reply, writes, .. }) = command.evaluate(&view, now_ms) else {
             unreachable!("the view has all values");
         };
-        if command.access() == Access::Read {
+        if !command.is_write() {
             view.by_key.values().for_each(|it| self.count_read(call.keyspace, it, now_ms));
         }
-        let changes_only_ttl = matches!(
-            command.as_table(),
-            Some(Command::Expire { .. } | Command::Persist { .. } | Command::GetEx { .. })
-        );
+        let changes_only_ttl = command.has(CHANGES_TTL);
         let mut changes: BTreeMap<&[u8], (Option<Bytes>, u64)> = BTreeMap::new();
         for &Update { ref key, ref value, expires_at_ms, .. } in &writes {
             match value {
@@ -284,23 +265,4 @@ pub(super) fn partial(error: RequestError) -> RequestError {
     }
     let detail = error.detail().trim_end_matches("; nothing was changed");
     ErrorKind::Incomplete.error(format_args!("only some keys may have been written: {detail}"))
-}
-
-/// Returns whether a command has a meaning without consensus.
-fn is_supported(command: &Invocation<'_>) -> bool {
-    let command = match command {
-        Invocation::Registered(command) => return command.row.runs_in_multi_master,
-        Invocation::Script(_) => return false,
-        Invocation::Table(_) if !command.is_write() => return true,
-        Invocation::Table(command) => command,
-    };
-    matches!(
-        command,
-        Command::Set { options: SetOptions { condition: None, get: false, .. }, .. }
-            | Command::MSet { .. }
-            | Command::Del { .. }
-            | Command::Expire { condition: None, .. }
-            | Command::Persist { .. }
-            | Command::GetEx { .. }
-    )
 }

@@ -203,7 +203,11 @@ impl MultiMaster {
             match self.call(node, layout, operation.clone(), deadline_us).await {
                 Ok(response) => return Ok((node, response)),
                 Err(error) if error.kind().outcome() != Outcome::NotApplied => return Err(error),
-                Err(error) if error.kind() == ErrorKind::Rejected => return Err(error),
+                Err(error)
+                    if matches!(error.kind(), ErrorKind::Rejected | ErrorKind::ValueLost) =>
+                {
+                    return Err(error);
+                }
                 Err(_) if last_error.kind().is_out_of_capacity() => (),
                 Err(error) => last_error = error,
             }

@@ -14,10 +14,11 @@ use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::reply::Reply;
 
 use super::{RESERVED_PREFIX, Result};
+use crate::command::OwnedInvocation;
 use crate::context::{NodeContext, Shards};
 use crate::router::GroupClient;
 use crate::storage::Storage;
-use crate::task::{Task, VALUE_LOST_ERROR, WriteClass};
+use crate::task::{Task, WriteClass};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// A read error may be transient, so a value counts as lost only after this many attempts.
@@ -72,13 +73,13 @@ impl LocalStore {
         let mut attempt_count = 0;
         loop {
             attempt_count += 1;
-            let task = Task::Command(OwnedCommand::of(&[b"GET", key]));
+            let task = task_of(&[b"GET", key])?;
             match self.client.try_call(self.group, task).await {
                 Ok(Reply::Bulk(value)) => return Ok(Some(value)),
                 Ok(_) => return Ok(None),
                 Err(error)
                     if attempt_count < READ_ATTEMPT_COUNT
-                        && error.to_string() == VALUE_LOST_ERROR =>
+                        && error.kind() == ErrorKind::ValueLost =>
                 {
                     runtime::sleep(RETRY_PAUSE).await
                 }
@@ -96,12 +97,12 @@ impl LocalStore {
         class: WriteClass,
     ) -> Result<()> {
         let command = || match value {
-            Some(value) => OwnedCommand::of(&[b"SET", key, value]),
-            None => OwnedCommand::of(&[b"DEL", key]),
+            Some(value) => task_of(&[b"SET", key, value]),
+            None => task_of(&[b"DEL", key]),
         };
         let mut is_in_doubt = false;
         loop {
-            let task = Task::Command(command());
+            let task = command()?;
             // The caller holds a lock that a delete may need, so a retry must not wait for space.
             let class = if is_in_doubt { WriteClass::Delete } else { class };
             let Err(error) = self.client.write(self.group, task, class).await.into_result() else {
@@ -129,4 +130,9 @@ impl LocalStore {
     pub(super) fn size_of(&self, slot: u16, key: &[u8]) -> Option<usize> {
         Some(self.storage.store_of(self.group).peek(slot, key)?.size as usize)
     }
+}
+
+/// The key may come from a peer, and so be too long.
+fn task_of(arguments: &[&[u8]]) -> Result<Task> {
+    Ok(Task::Command(OwnedInvocation::parse(OwnedCommand::of(arguments).arguments)?))
 }

@@ -16,6 +16,7 @@ use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::version::{Sibling, VersionSet};
 use evenkeel_runtime as runtime;
+use evenkeel_wire::error::ErrorKind;
 use tokio::sync::{Mutex, MutexGuard};
 
 use super::local_store::LocalStore;
@@ -23,7 +24,7 @@ use super::shard::Shard;
 use super::{Result, digest, stable_hash};
 use crate::api::KeyspaceStatus;
 use crate::protocol_events::{ProtocolEvent, VersionEvent};
-use crate::task::{VALUE_LOST_ERROR, WriteClass};
+use crate::task::WriteClass;
 
 /// Hash slots share this many locks.
 const LOCK_COUNT: usize = 1024;
@@ -215,7 +216,7 @@ impl Replica {
         let versions = match self.store.get(key).await {
             Ok(Some(bytes)) => VersionSet::decode(bytes, &shard.floor()),
             Ok(None) => Some(VersionSet::empty(shard.floor())),
-            Err(error) if error.to_string() == VALUE_LOST_ERROR => None,
+            Err(error) if error.kind() == ErrorKind::ValueLost => None,
             Err(error) => return Err(error),
         };
         if let Some(versions) = versions {

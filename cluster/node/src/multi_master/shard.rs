@@ -21,7 +21,7 @@ use tokio::sync::Mutex;
 use super::layout::Layout;
 use super::local_store::LocalStore;
 use super::{RESERVED_PREFIX, Result};
-use crate::task::{VALUE_LOST_ERROR, WriteClass};
+use crate::task::WriteClass;
 
 /// Number of counters that one write of the state reserves.
 const RESERVED_COUNT: u64 = 1 << 16;
@@ -108,7 +108,7 @@ impl Shard {
         let stored = match store.get(&self.key).await {
             Ok(None) => return Ok(()),
             Ok(Some(bytes)) => Stored::decode(bytes),
-            Err(error) if error.to_string() == VALUE_LOST_ERROR => None,
+            Err(error) if error.kind() == ErrorKind::ValueLost => None,
             Err(error) => return Err(error),
         };
         let Some(stored) = stored else { return self.reset(store, true).await };

@@ -6,7 +6,6 @@
 
 use std::rc::Rc;
 
-use evenkeel_wire::command::{Command, OwnedCommand, parse};
 use evenkeel_wire::reply::Reply;
 
 use super::PrimaryReplica;
@@ -17,6 +16,7 @@ use crate::api::Execution;
 use crate::cache::no_key_range_error;
 use crate::command::scan::Place;
 use crate::command::scatter::Plan;
+use crate::command::{AllKeys, OwnedInvocation};
 use crate::context::now;
 use crate::pipeline::{Caller, Kind, PipelineOrder, Slots};
 use crate::router::all_keys::{self, ShardReader};
@@ -25,16 +25,16 @@ impl PrimaryReplica {
     pub(super) fn execute_on_all_keys(
         self: &Rc<Self>,
         keyspace: Rc<Keyspace>,
-        owned: OwnedCommand,
+        owned: OwnedInvocation,
         order: &PipelineOrder,
     ) -> Execution {
         let (this, caller) = (Rc::clone(self), caller(order));
         let entry = order.enter(Kind::Exclusive, Slots::None);
         Execution::Pending(Box::pin(async move {
             let _permit = permit(entry).await;
-            match parse(&owned.arguments()) {
-                Ok(Command::FlushDb | Command::FlushAll) => this.flush(&keyspace, &caller).await,
-                Ok(Command::KeyRange(_)) => no_key_range_error(keyspace.cache().name()),
+            match owned.borrowed().over_all_keys() {
+                Some(AllKeys::FlushDb | AllKeys::FlushAll) => this.flush(&keyspace, &caller).await,
+                Some(AllKeys::KeyRange(_)) => no_key_range_error(keyspace.cache().name()),
                 _ => {
                     all_keys::read(&Reader { this: &this, keyspace: &keyspace, caller }, &owned)
                         .await
@@ -45,7 +45,7 @@ impl PrimaryReplica {
 
     /// Deletes all keys of a keyspace.
     pub(super) async fn flush(self: &Rc<Self>, keyspace: &Keyspace, caller: &Caller) -> Reply {
-        let flush = |shard| Call::on_all_keys(shard, OwnedCommand::of(&[b"FLUSHDB"]));
+        let flush = |shard| Call::on_all_keys(shard, OwnedInvocation::of(&[b"FLUSHDB"]));
         let calls = keyspace.shards().map(flush).collect();
         keyspace.shards().for_each(|id| self.record_write(&caller.order, id, self.map_epoch.get()));
         let mut replies = self.call_all(calls, caller).await;
@@ -72,7 +72,7 @@ impl ShardReader for Reader<'_> {
         Some(self.keyspace.shard_of(Place::of(cursor)?.slot).shard)
     }
 
-    async fn read(&self, shard: u16, command: &OwnedCommand) -> Option<Reply> {
+    async fn read(&self, shard: u16, command: &OwnedInvocation) -> Option<Reply> {
         let (Reader { this, caller, .. }, shard) = (self, self.keyspace.shard(shard));
         // Every node reports a shard without a running primary, because otherwise none might.
         if this.redirects() && !caller.order.never_redirects() && this.route(shard, now()).is_some()

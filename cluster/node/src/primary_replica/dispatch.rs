@@ -15,9 +15,8 @@ use std::time::Duration;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::primary_replica::EncodedWork;
 use evenkeel_wire::reply::Reply;
@@ -33,12 +32,11 @@ use super::uncommitted::Recipient;
 use super::value_sizes::expect_values;
 use super::work::Work;
 use crate::api::Execution;
-use crate::command::scatter::{Part, Split};
-use crate::command::{self, Invocation};
+use crate::command::scatter::{CROSS_SLOT, Part, Split};
+use crate::command::{Invocation, OwnedInvocation};
 use crate::config::ClusterMode;
 use crate::context::now;
 use crate::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
-use crate::router::CROSS_SLOT;
 
 /// Pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
@@ -61,15 +59,14 @@ impl PrimaryReplica {
     pub(crate) fn execute(
         self: &Rc<Self>,
         id: KeyspaceId,
-        arguments: &Arguments<'_>,
         command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
         let Some(keyspace) = self.keyspace(id) else { return Execution::Done(dropped()) };
         if command.over_all_keys().is_some() {
-            return self.execute_on_all_keys(keyspace, OwnedCommand::new(arguments), order);
+            return self.execute_on_all_keys(keyspace, command.into_owned(), order);
         }
-        if let Some(error) = command.as_table().and_then(command::check_limits) {
+        if let Some(error) = command.check_string_size(VALUE_SIZE_MAX) {
             return Execution::Done(error);
         }
         expect_values(&keyspace, command);
@@ -83,17 +80,15 @@ impl PrimaryReplica {
         match split {
             Split::NoKeys => Execution::Done(Reply::error("ERR this is not a data command")),
             Split::Refused(error) => Execution::Done(error),
-            Split::One { .. } => {
-                self.execute_in_shard(&keyspace, slots.take(), arguments, command, order)
-            }
+            Split::One { .. } => self.execute_in_shard(&keyspace, slots.take(), command, order),
             // One part could get `MOVED` after another had taken effect.
             Split::Many { .. } if self.redirects() => {
                 Execution::Done(ErrorKind::CrossSlot.reply(CROSS_SLOT))
             }
             Split::Many { parts, plan } => {
-                let call = |Part { shard, command }| {
-                    let (shard, work) = (keyspace.shard(shard as u16), Work::Command(command));
-                    Call { shard, work, is_repeatable, slot: None }
+                let call = |Part { shard, command: part }| {
+                    let work = Work::Command(command.with_arguments(part));
+                    Call { shard: keyspace.shard(shard as u16), work, is_repeatable, slot: None }
                 };
                 let (this, calls) = (Rc::clone(self), parts.into_iter().map(call).collect());
                 let (entry, caller) = (order.enter(Kind::Write, slots.take()), caller(order));
@@ -111,7 +106,6 @@ impl PrimaryReplica {
         self: &Rc<Self>,
         keyspace: &Keyspace,
         slots: Slots,
-        arguments: &Arguments<'_>,
         command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
@@ -128,11 +122,15 @@ impl PrimaryReplica {
         }
         let route = (!self.redirects()).then(|| self.route(shard, self.round_time())).flatten();
         match (order.enter(Kind::Write, slots), route) {
-            (Entry::Now(permit), Some(route)) => {
-                self.forward_now(route, EncodedWork::of_command(arguments), is_write, permit, order)
-            }
+            (Entry::Now(permit), Some(route)) => self.forward_now(
+                route,
+                EncodedWork::of_list(command.arguments),
+                is_write,
+                permit,
+                order,
+            ),
             (entry, _) => {
-                let work = Work::Command(OwnedCommand::new(arguments));
+                let work = Work::Command(command.into_owned());
                 self.start(
                     Call { shard, work, is_repeatable: !is_write, slot: Some(slot) },
                     entry,
@@ -168,7 +166,8 @@ impl PrimaryReplica {
                 Some(Ok(Forwarded::Refused)) | None => false,
                 Some(Err(_)) => is_write,
             };
-            let work = Work::decode(work.decode());
+            let work =
+                Work::decode(work.decode()).expect("the command was valid when it was encoded");
             let call = Call { shard, work, is_repeatable: !is_write, slot: None };
             Box::pin(this.call_until(deadline_us, may_be_applied, call, order, Some(permit))).await
         }))
@@ -202,7 +201,7 @@ impl PrimaryReplica {
                     self.record_write(&order, call.shard, map_epoch);
                 }
             };
-            if let Some(executed) = self.execute_work(&keyspace, call.shard, &call.work) {
+            if let Some(executed) = self.execute_work(&keyspace, call.shard, &call.work, now()) {
                 record_write();
                 drop((keyspace, permit));
                 return match self.reply_when_committed(call.shard, executed) {
@@ -280,7 +279,7 @@ impl PrimaryReplica {
 impl Call {
     /// Returns a call of a command over all keys of a shard. `FLUSHDB` is repeated only after its
     /// primary was replaced, so the first attempt cannot take effect later.
-    pub(super) fn on_all_keys(shard: ShardId, command: OwnedCommand) -> Call {
+    pub(super) fn on_all_keys(shard: ShardId, command: OwnedInvocation) -> Call {
         Call { shard, work: Work::Command(command), is_repeatable: true, slot: None }
     }
 }

@@ -3,14 +3,13 @@
 use std::rc::Rc;
 
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::PrimaryReplica;
 use super::dispatch::Call;
 use super::primary::unanswered;
-use crate::command::Invocation;
+use super::work::Work;
 use crate::command::scatter::{self, Plan};
 use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
 use crate::pipeline::Caller;
@@ -52,13 +51,17 @@ impl PrimaryReplica {
     }
 
     fn estimate_reply_size(&self, call: &Call) -> usize {
-        let size = |owned: &OwnedCommand| match Invocation::parse(&owned.arguments()) {
-            Ok(command) if command.returns_values() => {
-                values_size(&command, |key| self.value_size(call.shard.keyspace, key))
+        let size_of = |key: &[u8]| self.value_size(call.shard.keyspace, key);
+        match &call.work {
+            Work::Command(command) if command.borrowed().returns_values() => {
+                values_size(command.borrowed().keys(), size_of)
+            }
+            Work::Transaction(transaction) => {
+                let reads = transaction.statements.iter().filter(|it| it.returns_values());
+                reads.map(|statement| values_size(statement.keys(), size_of)).sum()
             }
             _ => 0,
-        };
-        call.work.commands().iter().map(size).sum()
+        }
     }
 }
 

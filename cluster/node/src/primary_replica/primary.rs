@@ -6,7 +6,6 @@
 
 use std::collections::BTreeSet;
 
-use bytes::Bytes;
 use evenkeel_core::consensus::Micros;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
@@ -14,7 +13,6 @@ use evenkeel_core::primary_replica::{Input, Round, Serving};
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::store::Value;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::primary_replica::Entry;
 use evenkeel_wire::reply::Reply;
@@ -23,12 +21,12 @@ use super::PrimaryReplica;
 use super::keyspace::Keyspace;
 use super::uncommitted::{Held, Recipient};
 use super::work::Work;
-use crate::cache::salt_token;
-use crate::command::{Invocation, script};
+use crate::cache::{Scope, salt_token};
+use crate::command::transaction::Transaction;
+use crate::command::{AllKeys, Invocation};
 use crate::context::now;
 use crate::pipeline::PipelineOrder;
 use crate::state_machine::{is_expired, key_scan};
-use crate::task::is_token_query;
 
 /// Writes wait while a replica has not acknowledged this many bytes.
 const BACKLOG_BYTES_MAX: usize = 4 * 1024 * 1024;
@@ -83,7 +81,6 @@ impl PrimaryReplica {
         id: KeyspaceId,
         key: &[u8],
         value: &[u8],
-        options: SetOptions,
         order: &PipelineOrder,
     ) -> bool {
         let Some(keyspace) = self.keyspace(id) else { return false };
@@ -96,9 +93,7 @@ impl PrimaryReplica {
         }
         let (id, now) = (keyspace.shard_of(slot), now());
         let Some(serving) = self.serving(&keyspace, id, true, now) else { return false };
-        if serving.has_followers && keyspace.is_sync()
-            || !keyspace.cache().set(slot, key, value, options)
-        {
+        if serving.has_followers && keyspace.is_sync() || !keyspace.cache().set(slot, key, value) {
             return false;
         }
         if serving.has_followers {
@@ -109,25 +104,32 @@ impl PrimaryReplica {
         true
     }
 
-    /// Executes a request. Returns `None`, and does nothing, if this node cannot serve it now.
+    /// Executes a request that arrived before `now`. Returns `None`, and does nothing, if this node
+    /// cannot serve it.
     pub(super) fn execute_work(
         &self,
         keyspace: &Keyspace,
         id: ShardId,
         work: &Work,
+        now: Micros,
     ) -> Option<Executed> {
         match work {
-            Work::Command(owned) => match Invocation::parse(&owned.arguments()) {
-                Ok(command) => self.execute_command(keyspace, id, &command, now()),
-                Err(error) => Some(Executed::at_once(Reply::error(error.to_string()))),
-            },
-            Work::Transaction { commands, watches } => {
-                self.execute_transaction(keyspace, id, commands, watches)
+            Work::Command(command) => self.execute_command(keyspace, id, &command.borrowed(), now),
+            Work::Transaction(transaction) => self.execute_transaction(keyspace, id, transaction),
+            Work::Watch(key) => {
+                let epoch = self.serving(keyspace, id, false, now)?.epoch;
+                let token = salt_token(keyspace.cache().watch(key), epoch);
+                Some(Executed::at_once(Reply::Array(vec![Reply::Integer(token as i64)])))
+            }
+            Work::AwaitCommit => {
+                let Serving { committed, written, .. } = self.serving(keyspace, id, false, now)?;
+                let awaits = (committed < written).then_some(written);
+                Some(Executed { reply: Reply::OK, awaits, is_write: false })
             }
         }
     }
 
-    /// Like `execute_work`, for a parsed command. It must have arrived before `now`.
+    /// Like `execute_work`, for a command.
     pub(super) fn execute_command(
         &self,
         keyspace: &Keyspace,
@@ -137,38 +139,29 @@ impl PrimaryReplica {
     ) -> Option<Executed> {
         let (is_write, cache) = (command.is_write(), keyspace.cache());
         let serving = self.serving(keyspace, id, is_write, now)?;
-        if let Invocation::Table(Command::Set { key, value, options }) = *command
+        if let Some((key, value)) = command.as_plain_set()
             && serving.has_followers
         {
             let slot = slots::slot(key);
-            if cache.set(slot, key, value, options) {
+            if cache.set(slot, key, value) {
                 self.replicate_put(keyspace, slot, key, value);
                 return Some(self.finish_write(keyspace, id, Reply::OK, now));
             }
         }
         let version_before = cache.last_version();
-        let reply = match command.as_table() {
-            Some(Command::Watch { keys }) => {
-                let token = |key| salt_token(cache.watch(key), serving.epoch) as i64;
-                let tokens = keys.iter().map(|key| Reply::Integer(token(key)));
-                return Some(Executed::at_once(Reply::Array(tokens.collect())));
-            }
-            Some(Command::Wait { .. }) => {
-                let awaits = (serving.committed < serving.written).then_some(serving.written);
-                return Some(Executed { reply: Reply::OK, awaits, is_write });
-            }
-            Some(Command::FlushDb | Command::FlushAll) => {
+        let reply = match command.over_all_keys() {
+            Some(AllKeys::FlushDb | AllKeys::FlushAll) => {
                 self.discard(id);
                 cache.record_clear();
                 self.replicate(id, &Entry::Clear { shard: id.shard });
                 Reply::OK
             }
-            Some(scan) if command.over_all_keys().is_some() => {
+            Some(scan) => {
                 let (slots, now_ms) = (keyspace.slots_of(id.shard), runtime::clock::wall_ms());
                 let evaluated = key_scan::evaluate(scan, &cache.store(), slots, now_ms, None);
                 evaluated.expect("keys of an in-memory keyspace are never spilled").0
             }
-            _ => cache.execute_now(command),
+            None => cache.execute_now(command),
         };
         if !serving.has_followers {
             return Some(Executed::at_once(reply));
@@ -240,59 +233,31 @@ impl PrimaryReplica {
         &self,
         keyspace: &Keyspace,
         id: ShardId,
-        commands: &[OwnedCommand],
-        watches: &[(Bytes, u64)],
+        transaction: &Transaction,
     ) -> Option<Executed> {
-        let (now, cache, is_write) = (now(), keyspace.cache(), !script::only_reads(commands));
+        let (now, cache, is_write) = (now(), keyspace.cache(), !transaction.only_reads());
         let serving =
-            self.serving(keyspace, id, is_write, now).filter(|_| !script::must_wait(commands))?;
-        // A token of another epoch turns into a random number, which matches no key.
-        let unsalt = |(key, token): &(Bytes, u64)| (key.clone(), salt_token(*token, serving.epoch));
-        let watches: Vec<(Bytes, u64)> = watches.iter().map(unsalt).collect();
+            self.serving(keyspace, id, is_write, now).filter(|_| !transaction.must_wait())?;
         let version_before = cache.last_version();
-        if script::is_among(commands) {
-            let is_in_shard = |key: &[u8]| keyspace.shard_of(slots::slot(key)) == id;
-            let (reply, effects) = cache.run_scripts_now(commands, &watches, &is_in_shard);
-            if !serving.has_followers {
-                return Some(Executed::at_once(reply));
-            }
-            for (key, _) in effects.keys.iter().filter(|(_, it)| !it.is_target) {
-                self.report_read(keyspace, &serving, slots::slot(key), key);
-            }
-            if !is_write {
-                let must_wait = keyspace.is_sync() && serving.committed < serving.written;
-                return Some(Executed {
-                    reply,
-                    awaits: must_wait.then_some(serving.written),
-                    is_write,
-                });
-            }
-            let targets = effects.keys.iter().filter(|(_, it)| it.is_target);
-            self.replicate_keys(keyspace, id, targets.map(|(key, _)| &key[..]), version_before);
-            return Some(self.finish_write(keyspace, id, reply, now));
-        }
-        let mut reply = cache.execute_transaction_now(commands, &watches);
-        if let Reply::Array(replies) = &mut reply {
-            for (owned, reply) in commands.iter().zip(replies) {
-                if let (true, Reply::Integer(token)) = (is_token_query(owned), reply) {
-                    *token = salt_token(*token as u64, serving.epoch) as i64;
-                }
-            }
-        }
+        let has_key = &|key: &[u8]| keyspace.shard_of(slots::slot(key)) == id;
+        // A token of another epoch turns into a random number, which matches no key.
+        let scope = Scope { has_key, token_mask: salt_token(0, serving.epoch) };
+        let (reply, effects) = cache.run_transaction(transaction, scope);
         if !serving.has_followers {
             return Some(Executed::at_once(reply));
         }
-        let mut written = BTreeSet::new();
-        for owned in commands {
-            match Invocation::parse(&owned.arguments()) {
-                Ok(it) if it.is_write() => written.extend(it.keys().map(|key| owned.share(key))),
-                Ok(read) => read
-                    .keys()
-                    .for_each(|key| self.report_read(keyspace, &serving, slots::slot(key), key)),
-                Err(_) => (),
-            }
+        for (key, _) in effects.keys.iter().filter(|(_, it)| !it.is_target) {
+            self.report_read(keyspace, &serving, slots::slot(key), key);
         }
-        self.replicate_keys(keyspace, id, written.iter().map(|key| &key[..]), version_before);
+        if !is_write {
+            let must_wait = keyspace.is_sync() && serving.committed < serving.written;
+            return Some(Executed {
+                reply,
+                awaits: must_wait.then_some(serving.written),
+                is_write,
+            });
+        }
+        self.replicate_keys(keyspace, id, effects.targets(), version_before);
         Some(self.finish_write(keyspace, id, reply, now))
     }
 

@@ -12,8 +12,6 @@ use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::primary_replica::Process;
 use evenkeel_core::probes::Probe;
-use evenkeel_engine::limits::VALUE_SIZE_MAX;
-use evenkeel_wire::command::Command;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::primary_replica::{Request, Requests};
 use evenkeel_wire::reply::{Protocol, Reply, write_bulk, write_null};
@@ -22,11 +20,9 @@ use super::PrimaryReplica;
 use super::keyspace::Keyspace;
 use super::uncommitted::Recipient;
 use super::work::Work;
-use crate::command::Invocation;
 use crate::context::now;
 use crate::encoding;
 use crate::evaluation::REPLY_SIZE_MAX;
-use crate::router::transaction;
 
 /// A peer's requests are refused while this many bytes of replies are queued for it.
 const QUEUED_REPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
@@ -111,34 +107,20 @@ impl PrimaryReplica {
         let keyspace = self.keyspace(KeyspaceId(request.keyspace.try_into().ok()?))?;
         let shard = keyspace.shard(request.shard.try_into().ok()?);
         self.core.borrow().primary_of(shard).filter(|primary| primary.epoch == request.epoch)?;
-        let (id, work) = (request.id, Work::decode(request));
-        let is_within = |slot| keyspace.shard_of(slot) == shard;
-        let executed = match &work {
-            Work::Command(owned) => match Invocation::parse(&owned.arguments()) {
-                Ok(Invocation::Table(Command::Get { key }))
-                    if self.serve_get((from, id), &keyspace, shard, key, now).is_some() =>
-                {
-                    return Some(());
-                }
-                Ok(command) if command.keys().map(slots::slot).all(is_within) => {
-                    Some(self.execute_command(&keyspace, shard, &command, now)?)
-                }
-                _ => None,
-            },
-            Work::Transaction { commands, watches } => {
-                match transaction::slots_of(commands, watches, VALUE_SIZE_MAX) {
-                    Ok(slots) if slots.iter().copied().all(is_within) => {
-                        Some(self.execute_work(&keyspace, shard, &work)?)
-                    }
-                    _ => None,
-                }
+        let id = request.id;
+        match Work::decode(request) {
+            Ok(Work::Command(command))
+                if let Some(key) = command.borrowed().as_get()
+                    && self.serve_get((from, id), &keyspace, shard, key, now).is_some() => {}
+            Ok(work) if work.is_within(|key| keyspace.shard_of(slots::slot(key)) == shard) => {
+                let executed = self.execute_work(&keyspace, shard, &work, now)?;
+                self.hold(shard, executed, Recipient::Peer(from, id));
             }
-        };
-        if let Some(executed) = executed {
-            self.hold(shard, executed, Recipient::Peer(from, id));
-        } else {
-            let error = ErrorKind::CrossSlot.reply("a forwarded request has keys of another shard");
-            self.respond(from, id, Some(&error));
+            other => {
+                let foreign =
+                    || ErrorKind::CrossSlot.error("a forwarded request has keys of another shard");
+                self.respond(from, id, Some(&other.err().unwrap_or_else(foreign).into()));
+            }
         }
         Some(())
     }

@@ -8,7 +8,6 @@ use bytes::Bytes;
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
@@ -18,49 +17,43 @@ use super::parts::merge;
 use super::value_sizes::expect_values;
 use super::work::Work;
 use crate::api::Execution;
-use crate::command::scatter::Plan;
-use crate::command::{Invocation, script};
+use crate::command::scatter::{CROSS_SLOT, Plan};
+use crate::command::transaction::Transaction;
 use crate::pipeline::{Kind, PipelineOrder, Slots};
-use crate::router::{CROSS_SLOT, transaction};
+use crate::router::transaction;
 
 impl PrimaryReplica {
     /// Starts a transaction. `Err` is the reply if nothing is executed.
     pub(crate) fn transaction(
         self: &Rc<Self>,
         id: KeyspaceId,
-        commands: Vec<OwnedCommand>,
-        watches: Vec<(Bytes, u64)>,
+        transaction: Transaction,
         order: &PipelineOrder,
     ) -> Result<Execution, Reply> {
         let keyspace = self.keyspace(id).ok_or_else(dropped)?;
-        let slots = transaction::slots_of(&commands, &watches, VALUE_SIZE_MAX)?;
-        let first =
-            *slots.first().ok_or_else(|| Reply::Array(vec![Reply::Null; commands.len()]))?;
+        let slots = transaction::slots_of(&transaction, VALUE_SIZE_MAX)?;
+        let first = *slots.first().ok_or(Reply::Array(Vec::new()))?;
         let refuse = |hint| Err(ErrorKind::CrossSlot.reply(format_args!("{CROSS_SLOT}{hint}")));
         if 1 < slots.len() && !self.is_upgraded() {
             return refuse(": run `evenkeel cluster upgrade` to allow that");
         }
-        for owned in &commands {
-            Invocation::parse(&owned.arguments())
-                .iter()
-                .for_each(|command| expect_values(&keyspace, command));
-        }
+        transaction.commands().for_each(|command| expect_values(&keyspace, &command));
         let shard = keyspace.shard_of(first);
         if slots.iter().all(|slot| keyspace.shard_of(*slot) == shard) {
-            let is_repeatable = script::only_reads(&commands);
-            let work = Work::Transaction { commands, watches };
+            let is_repeatable = transaction.only_reads();
+            let work = Work::Transaction(transaction);
             let call = Call { shard, work, is_repeatable, slot: Some(first) };
             return Ok(self.start(call, order.enter(Kind::Write, Slots::from_iter(slots)), order));
         } else if self.redirects() {
             return refuse("");
-        } else if !watches.is_empty() {
+        } else if !transaction.watches.is_empty() {
             return refuse(": with WATCH, all keys must be in one shard; give them the same {tag}");
         }
         let shard_of = |key: &[u8]| keyspace.shard_of(slots::slot(key)).shard.into();
-        let (parts, layout) = transaction::split(&commands, shard_of)?;
+        let (parts, layout) = transaction::split(transaction.statements, shard_of)?;
         let shards: Vec<u32> = parts.keys().copied().collect();
-        let call = |(shard, commands)| {
-            let work = Work::Transaction { commands, watches: Vec::new() };
+        let call = |(shard, statements)| {
+            let work = Work::Transaction(Transaction::of(statements));
             Call { shard: keyspace.shard(shard as u16), work, is_repeatable: false, slot: None }
         };
         let (this, calls) = (Rc::clone(self), parts.into_iter().map(call).collect());
@@ -86,7 +79,7 @@ impl PrimaryReplica {
         for key in keys {
             let slot = slots::slot(key);
             let shard = self.keyspace(id).ok_or_else(dropped)?.shard_of(slot);
-            let work = Work::Command(OwnedCommand::of(&[b"WATCH", key]));
+            let work = Work::Watch(key.clone());
             let call = Call { shard, work, is_repeatable: true, slot: Some(slot) };
             let caller = caller(order);
             let permit = permit(order.enter(Kind::Write, Slots::One(slot))).await;

@@ -11,7 +11,6 @@ use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
-use evenkeel_wire::command::Command;
 use evenkeel_wire::peer::primary_replica::Message;
 
 use super::PrimaryReplica;
@@ -91,22 +90,5 @@ impl PrimaryReplica {
 /// Counts the values of a command that has not run yet, for the reads behind it in its pipeline.
 #[inline]
 pub(super) fn expect_values(keyspace: &Keyspace, command: &Invocation<'_>) {
-    let command = match command {
-        Invocation::Table(command) => command,
-        Invocation::Script(_) => return,
-        Invocation::Registered(_) if !command.is_write() => return,
-        Invocation::Registered(it) => {
-            return keyspace.cache().record_value_size(it.written_size(|_| 0));
-        }
-    };
-    keyspace.cache().record_value_size(match *command {
-        Command::Set { value, .. }
-        | Command::SetNx { value, .. }
-        | Command::Append { value, .. } => value.len(),
-        Command::SetRange { offset, value, .. } => value.len().saturating_add(offset as usize),
-        Command::MSet { pairs } | Command::MSetNx { pairs } => {
-            pairs.iter().map(|(_, value)| value.len()).fold(0, usize::max)
-        }
-        _ => return,
-    });
+    keyspace.cache().record_value_size(command.extent());
 }

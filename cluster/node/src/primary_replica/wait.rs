@@ -6,11 +6,11 @@ use std::rc::Rc;
 
 use evenkeel_core::placement::catalog::{KeyspaceId, Shard, ShardId};
 use evenkeel_core::primary_replica::Process;
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use super::PrimaryReplica;
 use super::dispatch::{Call, caller};
+use super::work::Work;
 use crate::context::now;
 use crate::pipeline::PipelineOrder;
 
@@ -23,7 +23,7 @@ impl PrimaryReplica {
         order: &PipelineOrder,
     ) -> Option<usize> {
         let (keyspace, written) = (self.keyspace(id)?, order.written_shards().of(id));
-        let ask = |shard| Call::on_all_keys(shard, OwnedCommand::of(&[b"WAIT", b"0", b"0"]));
+        let ask = |shard| Call { shard, work: Work::AwaitCommit, is_repeatable: true, slot: None };
         let asynchronous = written.iter().filter(|(_, epoch)| keyspace.may_be_async_at(*epoch));
         let calls: Vec<Call> = asynchronous.map(|(shard, _)| ask(*shard)).collect();
         // The primaries of an older release cannot report their progress.

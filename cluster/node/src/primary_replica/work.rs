@@ -1,60 +1,77 @@
-//! A command or a transaction for one shard, and its wire form.
+//! What a request asks of one shard, and its wire form.
 
 use bytes::Bytes;
-use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::arguments::List;
+use evenkeel_wire::error::RequestError;
 use evenkeel_wire::peer::messages::Watch;
 use evenkeel_wire::peer::primary_replica::{EncodedWork, QueuedCommand, Request};
 
-use crate::command::Invocation;
+use crate::command::transaction::Transaction;
+use crate::command::{OwnedInvocation, Statement};
 
-/// What a request asks of one shard.
+/// The arguments of `Work::AwaitCommit`.
+const WAIT: [&str; 3] = ["WAIT", "0", "0"];
+
 #[derive(Debug, Clone)]
 pub(super) enum Work {
-    /// A data command, `WATCH`, or `WAIT`, which returns once the shard's writes are committed. A
-    /// command over all keys covers this shard only.
-    Command(OwnedCommand),
-    Transaction {
-        commands: Vec<OwnedCommand>,
-        watches: Vec<(Bytes, u64)>,
-    },
+    /// A command over all keys covers this shard only.
+    Command(OwnedInvocation),
+    Transaction(Transaction),
+    /// The reply is an array with the key's token for `WATCH`.
+    Watch(Bytes),
+    /// The reply is `OK`, once the shard's writes are committed.
+    AwaitCommit,
 }
 
 impl Work {
-    pub(super) fn decode(Request { arguments, commands, watches, .. }: Request) -> Work {
-        if !arguments.is_empty() {
-            return Work::Command(OwnedCommand { arguments });
+    pub(super) fn decode(request: Request) -> Result<Work, RequestError> {
+        let Request { arguments, commands, watches, .. } = request;
+        if arguments.is_empty() {
+            let statements = commands.into_iter().map(|queued| Statement::decode(queued.arguments));
+            return Ok(Work::Transaction(Transaction {
+                statements: statements.collect::<Result<_, _>>()?,
+                watches: watches.into_iter().map(|watch| (watch.key, watch.version)).collect(),
+            }));
+        } else if arguments == WAIT {
+            return Ok(Work::AwaitCommit);
         }
-        Work::Transaction {
-            commands: commands
-                .into_iter()
-                .map(|it| OwnedCommand { arguments: it.arguments })
-                .collect(),
-            watches: watches.into_iter().map(|watch| (watch.key, watch.version)).collect(),
-        }
+        Ok(match Statement::decode(arguments)? {
+            Statement::Command(command) => Work::Command(command),
+            Statement::Token(key) => Work::Watch(key),
+            script => Work::Transaction(Transaction::of(vec![script])),
+        })
     }
 
     pub(super) fn encode(&self) -> EncodedWork {
-        let queued = |owned: &OwnedCommand| QueuedCommand { arguments: owned.arguments.clone() };
+        let single = |arguments: &[Bytes]| EncodedWork::of_list(List::of(arguments));
+        let queued = |statement: &Statement| QueuedCommand { arguments: statement.encode() };
         let watch = |(key, version): &(Bytes, u64)| Watch { key: key.clone(), version: *version };
         match self {
-            Work::Command(owned) => EncodedWork::of_command(&owned.arguments()),
-            Work::Transaction { commands, watches } => EncodedWork::of(Request {
-                commands: commands.iter().map(queued).collect(),
+            Work::Command(command) => single(command.arguments()),
+            Work::Transaction(Transaction { statements, watches }) => EncodedWork::of(Request {
+                commands: statements.iter().map(queued).collect(),
                 watches: watches.iter().map(watch).collect(),
                 ..Request::default()
             }),
-        }
-    }
-
-    pub(super) fn commands(&self) -> &[OwnedCommand] {
-        match self {
-            Work::Command(owned) => std::slice::from_ref(owned),
-            Work::Transaction { commands, .. } => commands,
+            Work::Watch(key) => single(&Statement::Token(key.clone()).encode()),
+            Work::AwaitCommit => single(&WAIT.map(Bytes::from)),
         }
     }
 
     pub(super) fn is_write(&self) -> bool {
-        let Work::Command(owned) = self else { return true };
-        Invocation::parse(&owned.arguments()).is_ok_and(|command| command.is_write())
+        match self {
+            Work::Command(command) => command.borrowed().is_write(),
+            Work::Transaction(_) => true,
+            Work::Watch(_) | Work::AwaitCommit => false,
+        }
+    }
+
+    pub(super) fn is_within(&self, has_key: impl Fn(&[u8]) -> bool) -> bool {
+        match self {
+            Work::Command(command) => command.borrowed().keys().all(has_key),
+            Work::Transaction(transaction) => transaction.keys().all(has_key),
+            Work::Watch(key) => has_key(key),
+            Work::AwaitCommit => true,
+        }
     }
 }

@@ -3,48 +3,39 @@
 //! Evaluation changes no state. A request with a request id sees the leader's pending writes, and
 //! any other request sees only applied state.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::slots;
 use evenkeel_engine::batch::operation_size_max;
-use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_engine::store::Store;
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
 pub(super) use self::entries::Entries;
-use crate::command::{self, Invocation, changes, check_transaction_reply_size, script};
+use crate::command::OwnedInvocation;
 use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::bounds::Bounds;
 use crate::encoding::transaction::Record;
-use crate::evaluation::hidden_keys::is_chunk;
-use crate::evaluation::{Done, REPLY_SIZE_MAX, View, reply_too_large, value_size};
+use crate::evaluation::Write;
 use crate::pubsub::ChangeFeed;
 use crate::replication::group::Group;
 use crate::state_machine::{
-    ABSENT, Fetched, GroupView, Missing, Moment, TimeMapping, Write, flushdb, key_scan, touch_keys,
+    ABSENT, Fetched, GroupView, Missing, Moment, TimeMapping, flushdb, key_scan, touch_keys,
 };
 use crate::storage::{Quota, Storage};
-use crate::task::{Request, Task, is_token_query};
+use crate::task::{Request, Task};
 
 mod entries;
 mod key_range;
-mod scripts;
 mod steps;
+mod transactions;
 
 /// A key range adds its number to watch tokens at this bit, so that no token matches after its key has
 /// moved. The log index is below it, and `server::items` puts the keyspace id above it.
 const RANGE_TOKEN_SHIFT: u32 = 41;
-
-/// Maximum size of the values that one transaction reads from disk. They stay in memory until it
-/// finishes, regardless of the memory budget.
-const FETCHED_BYTES_MAX: usize = 2 * REPLY_SIZE_MAX;
 
 /// Evaluates requests against the state of a group.
 pub(crate) struct Evaluator {
@@ -66,7 +57,7 @@ pub(crate) struct Evaluated {
     pub(crate) speculative: bool,
     /// The reply may hold elements that the writes remove, so a retry must get it too.
     may_pop: bool,
-    /// Otherwise, the puts only remove elements from collections.
+    /// The puts may do more than remove elements from collections.
     pub(super) may_add: bool,
     /// The writes of the leading entries; see `entries`.
     leading: Vec<Write>,
@@ -100,30 +91,10 @@ struct Draft<'a> {
     conditions: Vec<(Bytes, u64)>,
     leading: Vec<Write>,
     may_add: bool,
-    /// See `command::check_processed`.
-    processed: usize,
+    has_popped: bool,
     bounds: Option<Bounds>,
     new_bounds: Option<Vec<u8>>,
     record: Option<Box<Record>>,
-}
-
-/// Tracks the size of a transaction's writes.
-///
-/// No client can see a value that a later command of the transaction overwrites or deletes, so its
-/// bytes are dropped. The put itself stays, because `WATCH` must notice a key that was created and
-/// deleted again. Only the writes in `replaced` are left out.
-#[derive(Default)]
-struct TransactionSize {
-    /// Position of each key's last write in the list of writes.
-    last: BTreeMap<Bytes, usize>,
-    /// The positions of the puts that a put follows, and of the writes of chunks that did not last.
-    replaced: BTreeSet<usize>,
-    /// Size of the replies, in bytes.
-    replies: usize,
-    /// Size of the writes in the last entry, in bytes. Chunks may precede it.
-    size: usize,
-    /// Size of the writes including the dropped values, in bytes.
-    produced: usize,
 }
 
 impl Evaluator {
@@ -161,7 +132,7 @@ impl Evaluator {
         // A split could separate a collection from its chunks.
         let bounds = group.bounds(&self.context);
         let chunks_strings = self.context.chunks_strings(keyspace_of(group.number));
-        let mut view =
+        let view =
             view.with_chunks(bounds.is_none(), chunks_strings).at(now_ms, group.machine.time_ms);
         let (store, slots) = (&*store, self.context.slots_of(group.number));
         let time_mapping = group.time_mapping(now_ms, now);
@@ -177,14 +148,15 @@ impl Evaluator {
             conditions: vec![],
             leading: vec![],
             may_add: false,
-            processed: 0,
+            has_popped: false,
             bounds,
             new_bounds: None,
             record: None,
         };
-        let reply = draft.run_task(group, &request.task, &mut view);
+        let reply = draft.run_task(group, &request.task, &view);
         view.check()?;
         draft.move_chunks_ahead(group);
+        let may_pop = view.saw_collection() || draft.has_popped;
         let (
             reply,
             Draft { writes, changes, mut conditions, new_bounds, leading, may_add, record, .. },
@@ -200,7 +172,7 @@ impl Evaluator {
             writes,
             changes,
             conditions,
-            may_pop: view.saw_collection(),
+            may_pop,
             may_add,
             leading,
             speculative,
@@ -242,18 +214,16 @@ impl Evaluator {
 
     /// Records the accesses of an answered read for the eviction policy.
     pub(crate) fn record_access(&self, request: &Request, fetched: &Fetched) {
-        let owned = match &request.task {
-            Task::Command(owned) => owned,
-            Task::Transaction { commands, .. }
-                if !request.needs_session() && 1 < commands.len() =>
-            {
-                &commands[1]
+        let command = match &request.task {
+            Task::Command(command) => Some(command.borrowed()),
+            Task::Transaction(transaction) if transaction.only_reads() => {
+                transaction.commands().next()
             }
-            _ => return,
+            _ => None,
         };
         // Fetched values were counted when they were loaded into memory.
         if fetched.values.is_empty()
-            && let Ok(command) = Invocation::parse(&owned.arguments())
+            && let Some(command) = command
             && command.is_use()
         {
             touch_keys(&mut self.storage.store_of_mut(request.group), &command);
@@ -266,10 +236,9 @@ impl Draft<'_> {
         &mut self,
         group: &Group,
         task: &Task,
-        view: &mut GroupView<'_>,
+        view: &GroupView<'_>,
     ) -> Result<Reply, Missing> {
-        let (now_ms, salt) = (self.now_ms, self.token_salt(group));
-        let token = |key: &Bytes| view.token(&group.machine.delete_watermarks, key, now_ms) ^ salt;
+        let token = |key: &Bytes| self.token(group, key, view);
         match task {
             Task::InRange(task) => self.run_in_range(group, task, view),
             Task::Step(step) => self.run_step(group, step, view),
@@ -289,26 +258,7 @@ impl Draft<'_> {
             Task::Versions(keys) => {
                 Ok(Reply::Array(keys.iter().map(|key| Reply::Integer(token(key) as i64)).collect()))
             }
-            Task::Transaction { commands, watches } => {
-                // `count` visits every key, so that all spilled ones are reloaded in one batch.
-                if watches.iter().filter(|(key, watched)| token(key) != *watched).count() != 0 {
-                    return Ok(Reply::NullArray);
-                }
-                let has_scripts = script::is_among(commands);
-                if !has_scripts
-                    && let Some(refusal) =
-                        check_transaction_reply_size(commands, |key| view.get(key).size())
-                {
-                    return Ok(refusal);
-                }
-                self.conditions
-                    .extend(watches.iter().rev().map(|(key, it)| (key.clone(), it ^ salt)));
-                if has_scripts {
-                    self.run_scripts(commands, view)
-                } else {
-                    self.run_all(group, commands, view)
-                }
-            }
+            Task::Transaction(transaction) => self.run_transaction(group, transaction, view),
             Task::OpenSession { .. }
             | Task::Range { .. }
             | Task::ChangePlacement(_)
@@ -322,63 +272,8 @@ impl Draft<'_> {
         }
     }
 
-    /// Evaluates the commands of a transaction, each on top of the previous ones. A short command
-    /// can write a megabyte, so the size limits are checked after each.
-    fn run_all(
-        &mut self,
-        group: &Group,
-        commands: &[OwnedCommand],
-        view: &mut GroupView<'_>,
-    ) -> Result<Reply, Missing> {
-        let mut replies = Vec::with_capacity(commands.len());
-        let (mut size_tracker, mut missing) = (TransactionSize::default(), BTreeSet::new());
-        for owned in commands {
-            if is_token_query(owned) {
-                replies.push(Reply::Integer(self.token(group, &owned.arguments[1], view) as i64));
-                continue;
-            }
-            let earlier = self.writes.len();
-            match self.run(owned, view) {
-                Ok(reply) => {
-                    size_tracker.replies += value_size(&reply);
-                    replies.push(reply);
-                }
-                // Continue, to find all missing values and read them concurrently.
-                Err(Missing::Values(keys)) => missing.extend(keys),
-                Err(missing) => return Err(missing),
-            }
-            view.write(&self.writes[earlier..], self.now_ms);
-            if REPLY_SIZE_MAX < size_tracker.replies && view.saw_structure() {
-                return Ok(self.refuse(reply_too_large()));
-            }
-            match size_tracker
-                .add(&mut self.writes, earlier)
-                .and(command::check_processed(self.processed))
-            {
-                Ok(()) => (),
-                Err(refusal) if missing.is_empty() => return Ok(self.refuse(refusal)),
-                Err(_) => break, // The size may differ once the missing values are loaded.
-            }
-        }
-        size_tracker.drop_replaced(&mut self.writes);
-        if missing.is_empty() { Ok(Reply::Array(replies)) } else { self.fetch_or_refuse(missing) }
-    }
-
-    fn fetch_or_refuse(&mut self, missing: BTreeSet<Bytes>) -> Result<Reply, Missing> {
-        let size_of = |key: &Bytes| self.store.peek(slots::slot(key), key).map(|found| found.size);
-        let size = self.fetched.bytes()
-            + missing.iter().filter_map(size_of).map(|size| size as usize).sum::<usize>();
-        if FETCHED_BYTES_MAX < size {
-            return Ok(self.refuse(Reply::error(format!(
-                "ERR the transaction needs {size} bytes of values that are not in memory, but the \
-                 limit is {FETCHED_BYTES_MAX}: split it"
-            ))));
-        }
-        Err(Missing::Values(missing.into_iter().collect()))
-    }
-
-    /// Answers a token query in a transaction on one key. A put takes the index of the entry that is
-    /// proposed next as its version.
+    /// Returns a key's watch token. Any writes so far must be to this key; a put takes the index of
+    /// the entry that is proposed next as its version.
     fn token(&self, group: &Group, key: &[u8], view: &GroupView<'_>) -> u64 {
         let token = match self.writes.last() {
             Some(Write::Put { .. }) => group.last_proposed().next().0,
@@ -403,12 +298,8 @@ impl Draft<'_> {
     }
 
     /// Evaluates one command.
-    fn run(&mut self, owned: &OwnedCommand, view: &GroupView<'_>) -> Result<Reply, Missing> {
-        let arguments = owned.arguments();
-        let command = match Invocation::parse(&arguments) {
-            Ok(command) => command,
-            Err(error) => return Ok(Reply::error(error.to_string())),
-        };
+    fn run(&mut self, owned: &OwnedInvocation, view: &GroupView<'_>) -> Result<Reply, Missing> {
+        let (command, mapping) = (owned.borrowed(), self.time_mapping);
         if let Some(command) = command.over_all_keys() {
             let time_ms = view.scan_time_ms(&self.slots);
             let (slots, random) = (self.slots.clone(), self.fetched.random);
@@ -417,69 +308,28 @@ impl Draft<'_> {
             self.writes.extend(scan_writes);
             return Ok(reply);
         }
-        let mapping = self.time_mapping;
-        match command.evaluate(&mapping.view(view), mapping.wall_ms()) {
-            Err(keys) => {
-                Err(Missing::Values(keys.iter().map(|key| Bytes::copy_from_slice(key)).collect()))
-            }
-            Ok(Done { reply, mut writes, reads, processed }) => {
-                self.processed += processed;
-                self.may_add |= !writes.is_empty() && command.may_add();
-                if self.feed.is_wanted() {
-                    self.changes.extend(changes::changes(&command, &writes));
-                }
-                for write in &mut writes {
-                    write.expires_at_ms = mapping.to_group(write.expires_at_ms);
-                }
-                let read_set = reads.into_iter().map(|(key, version)| (owned.share(key), version));
-                self.conditions.extend(read_set);
-                self.writes
-                    .extend(writes.into_iter().map(|write| Write::from_command(write, owned)));
-                Ok(reply)
-            }
+        let done = command.evaluate(&mapping.view(view), mapping.wall_ms()).map_err(|keys| {
+            Missing::Values(keys.iter().map(|key| Bytes::copy_from_slice(key)).collect())
+        })?;
+        self.may_add = !done.writes.is_empty() && command.may_add();
+        if self.feed.is_wanted() {
+            self.changes.extend(done.changes());
         }
-    }
-}
-
-impl TransactionSize {
-    /// Adds the writes from position `first` on. Fails with an error reply if a size limit is
-    /// exceeded.
-    fn add(&mut self, writes: &mut [Write], first: usize) -> Result<(), Reply> {
-        for index in first..writes.len() {
-            let (key, size) = (writes[index].key().clone(), operation_size(&writes[index]));
-            let (is_chunk, is_put) = (is_chunk(&key), matches!(writes[index], Write::Put { .. }));
-            self.size += if is_chunk { 0 } else { size };
-            self.produced += size;
-            let Some(earlier) = self.last.insert(key, index) else { continue };
-            let Write::Put { key, value, .. } = &mut writes[earlier] else { continue };
-            let freed = std::mem::take(value).len();
-            if is_chunk {
-                self.replaced.extend([earlier, index]);
-            } else if is_put {
-                self.replaced.insert(earlier);
-                self.size -= operation_size_max(key.len(), freed);
-            } else {
-                self.size -= freed;
-            }
-        }
-
-        if RECORD_PAYLOAD_SIZE_MAX < self.size {
-            return Err(write_too_large(self.size));
-        }
-        command::check_produced(self.produced)
+        let share = |bytes: &[u8]| owned.share(bytes);
+        self.conditions.extend(done.reads.into_iter().map(|(key, version)| (share(key), version)));
+        self.add_writes(done.writes.into_iter().map(|update| Write::of(update, share)));
+        Ok(done.reply)
     }
 
-    fn drop_replaced(&self, writes: &mut Vec<Write>) {
-        let mut positions = 0..;
-        writes.retain(|_| positions.next().is_some_and(|it| !self.replaced.contains(&it)));
+    /// Adds writes whose expiry times are in wall time.
+    fn add_writes(&mut self, writes: impl Iterator<Item = Write>) {
+        self.writes.extend(writes.map(|mut write| {
+            if let Write::Put { expires_at_ms, .. } = &mut write {
+                *expires_at_ms = self.time_mapping.to_group(*expires_at_ms);
+            }
+            write
+        }));
     }
-}
-
-fn write_too_large(size: usize) -> Reply {
-    Reply::error(format!(
-        "ERR the request writes {size} bytes or more to one shard, but the limit is \
-         {RECORD_PAYLOAD_SIZE_MAX}: split it"
-    ))
 }
 
 fn operation_size(write: &Write) -> usize {

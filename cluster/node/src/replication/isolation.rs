@@ -9,7 +9,6 @@ use evenkeel_core::placement::slots;
 use evenkeel_core::probes::Probe;
 use tokio::sync::oneshot;
 
-use crate::command::Invocation;
 use crate::context::now;
 use crate::encoding::transaction::{Event, Record};
 use crate::replication::evaluate::Evaluated;
@@ -99,7 +98,7 @@ impl Group {
         wait_count: u32,
         result: &Evaluated,
     ) -> Option<Wait> {
-        let is_transaction = matches!(request.task, Task::Transaction { .. });
+        let is_transaction = matches!(request.task, Task::Transaction(_));
         if !is_transaction || self.locks.is_idle(&self.machine.transactions) {
             return None;
         }
@@ -174,9 +173,7 @@ impl Group {
 
 fn covers_all_keys(task: &Task) -> bool {
     match task {
-        Task::Command(owned) => {
-            Invocation::parse(&owned.arguments()).is_ok_and(|it| it.over_all_keys().is_some())
-        }
+        Task::Command(owned) => owned.borrowed().over_all_keys().is_some(),
         Task::FlushDb { .. } => true,
         Task::InRange(task) => {
             matches!(**task, RangeTask::Read { .. } | RangeTask::Flush(_) | RangeTask::Freeze(_))

@@ -21,7 +21,6 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::api::NodeStatus;
-use crate::command::script;
 use crate::config::NODE_COUNT_MAX_OLD;
 use crate::context::{NodeContext, keyspace_of, now};
 use crate::diagnostics::bugs::{Bug, planted};
@@ -30,15 +29,14 @@ use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::entry::{self, Conditions, RequestId, WriteContext};
 use crate::encoding::reply;
 use crate::encoding::transaction::Event;
+use crate::evaluation::Write;
 use crate::placement::{self, Placement};
 use crate::replication::evaluate::{Entries, Evaluated, Evaluator};
 use crate::replication::follower_read::ReadIndex;
 use crate::replication::group::{Group, ReadOutcome};
 use crate::replication::groups::Groups;
 use crate::replication::proposals::{ProposalResult, Recipient, Waiter};
-use crate::state_machine::{
-    Fetched, Missing, Moment, Outcome, SessionLookup, VERSION_IMPOSSIBLE, Write,
-};
+use crate::state_machine::{Fetched, Missing, Moment, Outcome, SessionLookup, VERSION_IMPOSSIBLE};
 use crate::storage::{Quota, Storage, WriteRefusal};
 use crate::task::range::RangeTask;
 use crate::task::step::conflict;
@@ -150,7 +148,7 @@ impl Leader {
             Task::Range { .. } => {
                 return self.attempt_range(group, &request.task, state);
             }
-            Task::Transaction { ref commands, .. } if script::must_wait(commands) => {
+            Task::Transaction(ref transaction) if transaction.must_wait() => {
                 return Attempt::Unserved(Unserved::Busy);
             }
             _ => (),
@@ -349,7 +347,7 @@ impl Leader {
             }
             Task::Describe => Some(Attempt::Answered(self.describe(group))),
             Task::Command(_)
-            | Task::Transaction { .. }
+            | Task::Transaction(_)
             | Task::FlushDb { .. }
             | Task::Range { .. }
             | Task::InRange(_)

@@ -8,7 +8,8 @@ use evenkeel_wire::peer::pubsub::Change;
 use tokio::sync::oneshot;
 
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::state_machine::{Outcome, Overlay, PendingWrite, Write};
+use crate::evaluation::Write;
+use crate::state_machine::{Outcome, Overlay, PendingWrite};
 
 #[derive(Default)]
 pub(super) struct Proposals {

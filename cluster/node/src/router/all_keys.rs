@@ -2,13 +2,13 @@
 //! atomic across shards. A replication mode only supplies the read of one shard.
 
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{Command, OwnedCommand, parse};
+use evenkeel_wire::command::options::Scan;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
 
-use crate::command::scan;
 use crate::command::scatter::{self, Plan};
+use crate::command::{AllKeys, OwnedInvocation, scan};
 use crate::evaluation::{REPLY_SIZE_MAX, value_size};
 use crate::state_machine::{SCANNED_COUNT_MAX, invalid_cursor, too_many_keys};
 
@@ -24,20 +24,20 @@ pub(crate) trait ShardReader {
 
     /// Runs `DBSIZE`, `RANDOMKEY` or `SCAN` in one shard. Returns `None` for a shard that another
     /// node reports, because a client in redirect mode asks every node.
-    async fn read(&self, shard: u16, command: &OwnedCommand) -> Option<Reply>;
+    async fn read(&self, shard: u16, command: &OwnedInvocation) -> Option<Reply>;
 }
 
-pub(crate) async fn read(shards: &impl ShardReader, command: &OwnedCommand) -> Reply {
-    match parse(&command.arguments()) {
-        Ok(Command::DbSize) => count(shards, command).await,
-        Ok(Command::RandomKey) => random_key(shards, command).await,
-        Ok(Command::Scan { cursor, .. }) => scan_page(shards, command, cursor).await,
-        Ok(Command::Keys { pattern }) => scan_all(shards, pattern).await,
+pub(crate) async fn read(shards: &impl ShardReader, command: &OwnedInvocation) -> Reply {
+    match command.borrowed().over_all_keys() {
+        Some(AllKeys::DbSize) => count(shards, command).await,
+        Some(AllKeys::RandomKey) => random_key(shards, command).await,
+        Some(AllKeys::Scan(Scan { cursor, .. })) => scan_page(shards, command, cursor).await,
+        Some(AllKeys::Keys { pattern }) => scan_all(shards, pattern).await,
         _ => Reply::error("ERR this command does not read a whole keyspace"),
     }
 }
 
-async fn count<R: ShardReader>(shards: &R, command: &OwnedCommand) -> Reply {
+async fn count<R: ShardReader>(shards: &R, command: &OwnedInvocation) -> Reply {
     let mut replies = Vec::new();
     for first in (0..shards.shard_count()).step_by(R::CONCURRENCY) {
         let batch = (first..shards.shard_count()).take(R::CONCURRENCY);
@@ -50,7 +50,7 @@ async fn count<R: ShardReader>(shards: &R, command: &OwnedCommand) -> Reply {
     scatter::merge(&Plan::Sum, replies)
 }
 
-async fn random_key(shards: &impl ShardReader, command: &OwnedCommand) -> Reply {
+async fn random_key(shards: &impl ShardReader, command: &OwnedInvocation) -> Reply {
     let first = (runtime::random_u64() % u64::from(shards.shard_count())) as u16;
     for shard in (first..shards.shard_count()).chain(0..first) {
         if let Some(reply) = shards.read(shard, command).await.filter(|it| *it != Reply::Null) {
@@ -61,7 +61,7 @@ async fn random_key(shards: &impl ShardReader, command: &OwnedCommand) -> Reply 
 }
 
 /// Runs one `SCAN` call in the first shard, from that of the cursor on, that this node reports.
-async fn scan_page(shards: &impl ShardReader, command: &OwnedCommand, cursor: u64) -> Reply {
+async fn scan_page(shards: &impl ShardReader, command: &OwnedInvocation, cursor: u64) -> Reply {
     let Some(first) = shards.shard_at(cursor) else { return invalid_cursor() };
     for shard in first..shards.shard_count() {
         if let Some(reply) = shards.read(shard, command).await {
@@ -77,7 +77,7 @@ async fn scan_all(shards: &impl ShardReader, pattern: &[u8]) -> Reply {
     loop {
         let (from, count) = (cursor.to_string(), SCANNED_COUNT_MAX.to_string());
         let arguments = [b"SCAN", from.as_bytes(), b"MATCH", pattern, b"COUNT", count.as_bytes()];
-        let reply = scan_page(shards, &OwnedCommand::of(&arguments), cursor).await;
+        let reply = scan_page(shards, &OwnedInvocation::of(&arguments), cursor).await;
         if reply.is_error() {
             return reply;
         }

@@ -11,15 +11,15 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{Command, OwnedCommand};
+use evenkeel_wire::command::options::Scan;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{Execution, KEYSPACE_DEFAULT};
 use crate::cache::LocalCache;
-use crate::command::scatter::{self, Plan, Split};
-use crate::command::{Access, Invocation, scan};
+use crate::command::scatter::{self, CROSS_SLOT, Plan, Split};
+use crate::command::transaction::Transaction;
+use crate::command::{AllKeys, Invocation, OwnedInvocation, scan};
 use crate::config::ClusterMode;
 use crate::context::{DEFAULT_ID, NodeContext, Shards};
 use crate::pipeline::{Caller, Entry, Kind, PartIntervals, Permit, PipelineOrder, Slots};
@@ -41,9 +41,6 @@ mod key_ranges;
 mod large_mget;
 mod range;
 mod range_walk;
-
-/// The same text as in Redis. Cluster clients match on the error code in front of it.
-pub(crate) const CROSS_SLOT: &str = "Keys in request don't hash to the same slot";
 
 /// Dispatches the commands of clients by shard.
 pub(crate) struct Router {
@@ -71,11 +68,11 @@ enum Job {
     /// A command or a transaction that must be atomic across shards.
     Atomic(Shards, Task),
     /// `KEYRANGE`, across all shards.
-    Range(Shards, OwnedCommand),
+    Range(Shards, OwnedInvocation),
     /// A task whose keys are in key ranges. Which ones is decided when it runs, and may change.
     InRanges(Shards, Task),
     /// `DBSIZE`, `RANDOMKEY`, `KEYS`, or a `SCAN` whose shard this node may have to skip.
-    ReadAll(Shards, OwnedCommand),
+    ReadAll(Shards, OwnedInvocation),
     FlushDb(Shards),
     /// `FLUSHALL`, across all keyspaces.
     FlushAll,
@@ -129,11 +126,10 @@ impl Router {
 
     /// Starts a data command. Returns `Execution::Done` if the reply is available without waiting.
     ///
-    /// `order` belongs to the client's connection. Any other kind of command gets an error reply.
+    /// `order` belongs to the client's connection.
     pub(crate) fn execute(
         self: &Rc<Self>,
         shards: Shards,
-        arguments: &Arguments<'_>,
         command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
@@ -143,10 +139,10 @@ impl Router {
             (true, false) => Kind::Write,
             (false, _) => Kind::Read,
         };
-        let is_read = command.access() == Access::Read;
+        let is_read = kind == Kind::Read && command.row.spec().has_keys();
         let reads_replicas = is_read && order.reads_replicas();
         let slots = RefCell::default();
-        match self.job(shards, arguments, command, &slots) {
+        match self.job(shards, command, &slots) {
             Ok(job) => {
                 let is_by_slot = kind == Kind::Write || self.context.orders_reads_by_key();
                 let slots = if is_by_slot { slots.take() } else { Slots::None };
@@ -166,24 +162,23 @@ impl Router {
     pub(crate) fn transaction(
         self: &Rc<Self>,
         shards: Shards,
-        commands: Vec<OwnedCommand>,
-        watches: Vec<(Bytes, u64)>,
+        transaction: Transaction,
         order: &PipelineOrder,
     ) -> Execution {
-        let slots = match transaction::slots_of(&commands, &watches, self.string_size_max(shards)) {
+        let slots = match transaction::slots_of(&transaction, self.string_size_max(shards)) {
             Ok(slots) => slots,
             Err(rejection) => return Execution::Done(rejection),
         };
         let Some(group) = slots.first().map(|slot| shards.group_of(*slot)) else {
             // Without keys there is no shard to send the transaction to.
-            return Execution::Done(Reply::Array(vec![Reply::Null; commands.len()]));
+            return Execution::Done(Reply::Array(Vec::new()));
         };
         let spans_shards =
             !shards.are_ranges() && slots.iter().any(|slot| shards.group_of(*slot) != group);
         if spans_shards && !self.coordinates() {
             return Execution::Done(ErrorKind::CrossSlot.reply(CROSS_SLOT));
         }
-        let request = Request::new(group, Task::Transaction { commands, watches });
+        let request = Request::new(group, Task::Transaction(transaction));
         let (kind, slots) = match request.needs_session() {
             true => (Kind::Write, Slots::from_iter(slots)),
             false if self.context.orders_reads_by_key() => (Kind::Read, Slots::from_iter(slots)),
@@ -228,38 +223,37 @@ impl Router {
     fn job(
         &self,
         shards: Shards,
-        arguments: &Arguments<'_>,
         command: &Invocation<'_>,
         slots: &RefCell<Slots>,
     ) -> Result<Job, Reply> {
-        check_limits(arguments, self.string_size_max(shards))?;
-        let owned = || OwnedCommand::new(arguments);
+        check_limits(command.arguments.iter().map(<[u8]>::len), self.string_size_max(shards))?;
+        let owned = || command.into_owned();
         let one = |group| Job::One(Request::new(group, Task::Command(owned())));
-        match command.as_table() {
-            Some(Command::Scan { .. }) if shards.are_ranges() => Ok(Job::ReadAll(shards, owned())),
-            Some(Command::KeyRange(_)) if shards.are_ranges() => Ok(Job::Range(shards, owned())),
-            Some(Command::Scan { cursor, .. }) => {
-                let place = scan::Place::of(*cursor);
+        match command.over_all_keys() {
+            Some(AllKeys::Scan(_)) if shards.are_ranges() => Ok(Job::ReadAll(shards, owned())),
+            Some(AllKeys::KeyRange(_)) if shards.are_ranges() => Ok(Job::Range(shards, owned())),
+            Some(AllKeys::Scan(Scan { cursor, .. })) => {
+                let place = scan::Place::of(cursor);
                 let place = place.ok_or_else(key_scan::invalid_cursor)?;
                 let group = shards.group_of(place.slot);
                 Ok(if self.is_covered(group) { one(group) } else { Job::ReadAll(shards, owned()) })
             }
-            Some(Command::KeyRange(_)) if shards.keyspace != DEFAULT_ID => Err(ErrorKind::Rejected
+            Some(AllKeys::KeyRange(_)) if shards.keyspace != DEFAULT_ID => Err(ErrorKind::Rejected
                 .reply(
                     "KEYRANGE needs an ordered index, which only `default` and `cache` can have, \
                      or a keyspace with the range partitioner",
                 )),
-            Some(Command::KeyRange(_)) if self.context.config().default_ordered => {
+            Some(AllKeys::KeyRange(_)) if self.context.config().default_ordered => {
                 Ok(Job::Range(shards, owned()))
             }
-            Some(Command::KeyRange(_)) => {
+            Some(AllKeys::KeyRange(_)) => {
                 Err(no_ordered_index_error(KEYSPACE_DEFAULT, &self.context.config().name))
             }
-            Some(Command::DbSize | Command::Keys { .. } | Command::RandomKey) => {
+            Some(AllKeys::DbSize | AllKeys::Keys { .. } | AllKeys::RandomKey) => {
                 Ok(Job::ReadAll(shards, owned()))
             }
-            Some(Command::FlushDb) => Ok(Job::FlushDb(shards)),
-            Some(Command::FlushAll) => Ok(Job::FlushAll),
+            Some(AllKeys::FlushDb) => Ok(Job::FlushDb(shards)),
+            Some(AllKeys::FlushAll) => Ok(Job::FlushAll),
             _ if shards.are_ranges() => {
                 slots.replace(command.keys().map(slots::slot).collect());
                 Ok(Job::InRanges(shards, Task::Command(owned())))
@@ -272,7 +266,6 @@ impl Router {
                 Split::NoKeys => Err(Reply::error("ERR this is not a data command")),
                 Split::One { shard } => Ok(one(shard)),
                 Split::Refused(_) if self.coordinates() => {
-                    slots.replace(command.keys().map(slots::slot).collect());
                     Ok(Job::Atomic(shards, Task::Command(owned())))
                 }
                 Split::Refused(rejection) => Err(rejection),
@@ -281,9 +274,12 @@ impl Router {
                     Err(ErrorKind::CrossSlot.reply(CROSS_SLOT))
                 }
                 Split::Many { parts, plan } => {
-                    let requests = parts
-                        .into_iter()
-                        .map(|part| Request::new(part.shard, Task::Command(part.command)));
+                    let requests = parts.into_iter().map(|part| {
+                        Request::new(
+                            part.shard,
+                            Task::Command(command.with_arguments(part.command)),
+                        )
+                    });
                     Ok(Job::Many(requests.collect(), plan))
                 }
             },
@@ -426,16 +422,13 @@ fn combine_outcome(reply: Reply, may_have_changed: bool) -> Reply {
 
 /// Rejects arguments above the value size limit before they are copied. The parser has already
 /// checked the key sizes.
-pub(super) fn check_limits(arguments: &Arguments<'_>, max: usize) -> Result<(), Reply> {
-    for argument in arguments.list(1).iter() {
-        if max < argument.len() {
-            return Err(Reply::error(format!(
-                "ERR value is {} bytes, this keyspace allows {max}",
-                argument.len()
-            )));
-        }
-    }
-    Ok(())
+pub(super) fn check_limits(
+    mut sizes: impl Iterator<Item = usize>,
+    max: usize,
+) -> Result<(), Reply> {
+    sizes.find(|size| max < *size).map_or(Ok(()), |size| {
+        Err(Reply::error(format!("ERR value is {size} bytes, this keyspace allows {max}")))
+    })
 }
 
 /// Returns the reply for a request whose task was cancelled by shutdown.

@@ -26,7 +26,7 @@ use crate::router::local::LocalExecutor;
 use crate::router::local::read_validation::ReadSet;
 use crate::router::reply_size::ReplySizes;
 use crate::state_machine::{Outcome, SessionLookup};
-use crate::task::{Request, Task, Unserved, VALUE_LOST_ERROR};
+use crate::task::{Request, Task, Unserved, value_lost};
 use crate::transport::{Peers, decode_request};
 
 mod admission;
@@ -179,7 +179,7 @@ impl ForwardServer {
                 ForwardOutcome::NotLeader(NotLeader { leader })
             }
             Err(Unserved::NoSession) => ForwardOutcome::UnknownSession(UnknownSession {}),
-            Err(Unserved::ValueLost) => ForwardOutcome::Failed(VALUE_LOST_ERROR.to_string()),
+            Err(Unserved::ValueLost) => ForwardOutcome::Failed(value_lost().into()),
             // `NotLeader` would be wrong here: it tells the sender that the request had no effect.
             Err(Unserved::Busy | Unserved::Damaged | Unserved::OutcomeUnknown) => {
                 ForwardOutcome::Busy(Busy {})

@@ -93,8 +93,7 @@ impl LocalExecutor {
                 }
             }
             // A refusal would discard what was confirmed and fetched.
-            if matches!(&request.task, Task::Transaction { commands, .. } if script::must_wait(commands))
-            {
+            if matches!(&request.task, Task::Transaction (transaction) if transaction.must_wait()) {
                 Box::pin(script::wait_for_turn()).await;
             }
             attempt = self.subscribe_to_result(request.group, self.try_request(request, &known));

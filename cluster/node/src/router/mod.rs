@@ -10,8 +10,8 @@
 //! | `forward_server` | serves the requests that other nodes forward to this one |
 //! | `reply_size` | estimates the size of a reply before the command runs |
 
-pub(crate) use self::dispatch::coordinator::Transaction;
-pub(crate) use self::dispatch::{CROSS_SLOT, Router, leader_only_caller};
+pub(crate) use self::dispatch::coordinator::Conditional;
+pub(crate) use self::dispatch::{Router, leader_only_caller};
 pub(crate) use self::forward_server::{ForwardServer, SERVED_COUNT_MAX};
 pub(crate) use self::group_client::GroupClient;
 pub(crate) use self::local::LocalExecutor;

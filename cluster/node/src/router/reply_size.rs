@@ -6,15 +6,15 @@ use std::rc::Rc;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_engine::store::Value;
-use evenkeel_wire::command::{Command, OwnedCommand};
 
 use crate::cache::LocalCache;
-use crate::command::Invocation;
+use crate::command::{AllKeys, Invocation, Statement};
 use crate::context::{NodeContext, Shards, keyspace_of};
 use crate::evaluation::REPLY_SIZE_MAX;
 use crate::placement::{Placement, Route};
 use crate::state_machine::{PAGE_SIZE_MAX, string_size};
 use crate::storage::Storage;
+use crate::task::{Request, Task};
 use crate::types::collection;
 
 /// Estimates the size of a reply before the command runs.
@@ -46,20 +46,19 @@ impl ReplySizes {
     /// A value that this node has no replica of counts with the maximum size. Values that must be
     /// read from the cache's disk tier count even if they are not returned.
     pub(crate) fn reply_size(&self, route: Route, command: &Invocation<'_>) -> usize {
-        if matches!(command.as_table(), Some(Command::Keys { .. })) {
-            return REPLY_SIZE_MAX;
-        }
-        if matches!(command.as_table(), Some(Command::KeyRange(_))) {
-            return PAGE_SIZE_MAX;
+        match command.over_all_keys() {
+            Some(AllKeys::Keys { .. }) => return REPLY_SIZE_MAX,
+            Some(AllKeys::KeyRange(_)) => return PAGE_SIZE_MAX,
+            _ => (),
         }
         if !command.returns_values() {
             return if route == Route::Cache { self.cache.disk_read_size(command) } else { 0 };
         }
         match (route, command.returned_count()) {
             (Route::Consensus(shards), Some(count)) if !shards.are_ranges() => {
-                values_size(command, |key| self.elements_size(shards, key, count))
+                values_size(command.keys(), |key| self.elements_size(shards, key, count))
             }
-            _ => values_size(command, |key| self.value_size(route, key)),
+            _ => values_size(command.keys(), |key| self.value_size(route, key)),
         }
     }
 
@@ -76,11 +75,21 @@ impl ReplySizes {
         Some(size.min(REPLY_SIZE_MAX))
     }
 
-    /// Like `reply_size`, for an owned command in a consensus group.
-    pub(crate) fn reply_size_of(&self, group: u32, owned: &OwnedCommand) -> usize {
-        let route = Route::Consensus(self.context.shards(keyspace_of(group)));
-        let arguments = owned.arguments();
-        Invocation::parse(&arguments).map_or(0, |command| self.reply_size(route, &command))
+    /// Like `reply_size`, for a command or a transaction in a consensus group.
+    pub(crate) fn of_request(&self, request: &Request) -> usize {
+        let route = Route::Consensus(self.context.shards(keyspace_of(request.group)));
+        let size_of = |statement: &Statement| match statement {
+            Statement::Command(command) => self.reply_size(route, &command.borrowed()),
+            Statement::Script(_) => {
+                values_size(statement.keys(), |key| self.value_size(route, key))
+            }
+            Statement::Token(_) => 0,
+        };
+        match &request.task {
+            Task::Command(command) => self.reply_size(route, &command.borrowed()),
+            Task::Transaction(transaction) => transaction.statements.iter().map(size_of).sum(),
+            _ => 0,
+        }
     }
 
     /// Returns the size of a key's value, or an upper bound if the key is spilled. Returns `None`
@@ -116,11 +125,11 @@ impl ReplySizes {
 
 /// Returns an upper bound on the size of a command's values in its reply. `size_of` returns `None`
 /// for a value of unknown size.
-pub(crate) fn values_size(
-    command: &Invocation<'_>,
+pub(crate) fn values_size<'a>(
+    keys: impl Iterator<Item = &'a [u8]>,
     size_of: impl Fn(&[u8]) -> Option<usize>,
 ) -> usize {
-    let sizes = command.keys().map(|key| size_of(key).unwrap_or(VALUE_SIZE_MAX));
+    let sizes = keys.map(|key| size_of(key).unwrap_or(VALUE_SIZE_MAX));
     sizes.sum::<usize>().min(REPLY_SIZE_MAX)
 }
 

@@ -2,61 +2,54 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::Bytes;
 use evenkeel_core::placement::slots;
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::dispatch::check_limits;
-use crate::command::Invocation;
-use crate::command::scatter::{Part, Plan, Split};
+use crate::command::Statement;
+use crate::command::scatter::{CROSS_SLOT, Part, Plan, Split};
+use crate::command::transaction::Transaction;
 
 /// The commands of a transaction for each shard, in their original order.
-pub(crate) type Parts = BTreeMap<u32, Vec<OwnedCommand>>;
+pub(crate) type Parts = BTreeMap<u32, Vec<Statement>>;
 
 /// For each command of a split transaction: its shards, and how to merge their replies.
 pub(crate) struct Layout(Vec<(Vec<u32>, Option<Plan>)>);
 
-/// Returns the hash slots of a transaction's keys. Fails if a command is not allowed in one.
+/// Returns the hash slots of a transaction's keys. Fails if an argument is too large.
 pub(crate) fn slots_of(
-    commands: &[OwnedCommand],
-    watches: &[(Bytes, u64)],
+    transaction: &Transaction,
     argument_size_max: usize,
 ) -> Result<BTreeSet<u16>, Reply> {
-    let mut slots: BTreeSet<u16> = watches.iter().map(|(key, _)| slots::slot(key)).collect();
-    for owned in commands {
-        let arguments = owned.arguments();
-        let command =
-            Invocation::parse(&arguments).map_err(|error| Reply::error(error.to_string()))?;
-        if command.over_all_keys().is_some() {
-            return Err(not_routable());
-        }
-        check_limits(&arguments, argument_size_max)?;
-        slots.extend(command.key_slots());
-    }
-    Ok(slots)
+    check_limits(transaction.statements.iter().flat_map(Statement::sizes), argument_size_max)?;
+    Ok(transaction.keys().map(slots::slot).collect())
 }
 
-/// Splits a transaction by shard. Fails if a command that must be atomic has keys in several.
+/// Splits a transaction by shard. Fails if a statement that must be atomic has keys in several.
 pub(crate) fn split(
-    commands: &[OwnedCommand],
+    statements: Vec<Statement>,
     shard_of: impl Fn(&[u8]) -> u32,
 ) -> Result<(Parts, Layout), Reply> {
-    let (mut by_shard, mut layout) = (Parts::new(), Vec::with_capacity(commands.len()));
-    for owned in commands {
-        let arguments = owned.arguments();
-        let command =
-            Invocation::parse(&arguments).map_err(|error| Reply::error(error.to_string()))?;
-        let (parts, plan) = match command.split(&shard_of) {
-            Split::One { shard } => (vec![Part { shard, command: owned.clone() }], None),
-            Split::Many { parts, plan } => (parts, Some(plan)),
-            Split::Refused(error) => return Err(error),
-            Split::NoKeys => return Err(not_routable()),
-        };
-        layout.push((parts.iter().map(|part| part.shard).collect(), plan));
-        for Part { shard, command } in parts {
-            by_shard.entry(shard).or_default().push(command);
+    let (mut by_shard, mut layout) = (Parts::new(), Vec::with_capacity(statements.len()));
+    for statement in statements {
+        let mut shards = Vec::from_iter(statement.keys().map(&shard_of));
+        shards.dedup();
+        if let [shard] = shards[..] {
+            layout.push((shards, None));
+            by_shard.entry(shard).or_default().push(statement);
+        } else if let Some(whole) = statement.command()
+            && let Split::Many { parts, plan } = whole.split(&shard_of)
+        {
+            layout.push((parts.iter().map(|part| part.shard).collect(), Some(plan)));
+            for Part { shard, command } in parts {
+                by_shard
+                    .entry(shard)
+                    .or_default()
+                    .push(Statement::Command(whole.with_arguments(command)));
+            }
+        } else {
+            return Err(ErrorKind::CrossSlot.reply(CROSS_SLOT));
         }
     }
     Ok((by_shard, Layout(layout)))
@@ -86,8 +79,4 @@ impl Layout {
             None => ErrorKind::InvalidPeerReply.reply("an invalid reply to a transaction"),
         }
     }
-}
-
-fn not_routable() -> Reply {
-    Reply::error("ERR a command over all keys cannot be part of a transaction")
 }

@@ -16,7 +16,7 @@ use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::reply::Reply;
 use futures_util::FutureExt;
 
-use crate::command::{BlockingPop, Invocation, Wanted};
+use crate::command::{BlockingPop, OwnedInvocation, Wanted};
 use crate::context::now;
 use crate::pipeline::PipelineOrder;
 use crate::pubsub::{Place, Waiter};
@@ -91,21 +91,21 @@ impl Blocked<'_> {
     }
 
     /// Fixes the meaning of `$`, so that no entry between two attempts is missed.
-    async fn with_ids(&self) -> Step<OwnedCommand> {
-        let mut command = self.pop.command.clone();
+    async fn with_ids(&self) -> Step<OwnedInvocation> {
+        let (command, mut arguments) = (&self.pop.command, self.pop.command.arguments().to_vec());
         for (at, query) in self.pop.open_ids().filter(|_| self.pop.wanted == Wanted::Entry) {
-            command.arguments[at] = match self.execute(&query, self.order).await {
+            arguments[at] = match self.execute(&query, self.order).await {
                 Reply::Bulk(id) => id,
                 // The first attempt finds this error, or one that precedes it.
                 error if error.error_kind() == Some(ErrorKind::WrongType) => "0".into(),
                 // The keys may be in several hash slots, which is the error to report.
                 error if error.error_kind() == Some(ErrorKind::Moved) => {
-                    return self.try_pop(&command).await.and(Err(error));
+                    return self.try_pop(command).await.and(Err(error));
                 }
                 error => return Err(error),
             };
         }
-        Ok(command)
+        Ok(command.borrowed().with_arguments(OwnedCommand { arguments }))
     }
 
     /// Reads before it pops, so that no write is left retrying while a shard has no leader.
@@ -127,7 +127,7 @@ impl Blocked<'_> {
     }
 
     /// Ends the command only for an error that lasts.
-    async fn read(&self, command: &OwnedCommand) -> Step<Option<Reply>> {
+    async fn read(&self, command: &OwnedInvocation) -> Step<Option<Reply>> {
         let order = PipelineOrder::default();
         match self
             .within(self.node.context.config().request_timeout, self.execute(command, &order))
@@ -145,7 +145,7 @@ impl Blocked<'_> {
         }
     }
 
-    async fn try_pop(&self, command: &OwnedCommand) -> Step {
+    async fn try_pop(&self, command: &OwnedInvocation) -> Step {
         self.check()?;
         match self.execute(command, self.order).await {
             Reply::Null | Reply::NullArray => Ok(()),
@@ -170,13 +170,7 @@ impl Blocked<'_> {
         end.or_else(self.refusal).map_or(Ok(()), Err)
     }
 
-    async fn execute(&self, command: &OwnedCommand, order: &PipelineOrder) -> Reply {
-        let arguments = command.arguments();
-        match Invocation::parse(&arguments)
-            .map(|it| self.node.invoke(self.keyspace, &arguments, &it, order))
-        {
-            Ok(execution) => execution.reply().await,
-            Err(error) => Reply::error(error.to_string()),
-        }
+    async fn execute(&self, command: &OwnedInvocation, order: &PipelineOrder) -> Reply {
+        self.node.invoke(self.keyspace, &command.borrowed(), order).reply().await
     }
 }

@@ -6,16 +6,16 @@ use bytes::Bytes;
 use evenkeel_core::placement::catalog::{KeyspaceId, VERSION_COLLECTIONS};
 use evenkeel_core::placement::slots;
 use evenkeel_engine::store;
-use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{Command, OwnedCommand, SetOptions};
+use evenkeel_wire::command::{OwnedCommand, SetOptions};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::keyspace_limits::MULTI_MASTER_VALUE_SIZE_MAX;
 use crate::api::{Execution, Hint, VALUE_SIZE_MAX, Watched};
 use crate::cache::{LocalCache, salt_token};
-use crate::command::registry::{self, DataCommand, Registered};
-use crate::command::{Invocation, unknown_keyspace};
+use crate::command::registry::DataCommand;
+use crate::command::transaction::Transaction;
+use crate::command::{AllKeys, Invocation, OwnedInvocation, Statement, unknown_keyspace};
 use crate::config::ClusterMode;
 use crate::multi_master::needs_consensus;
 use crate::pipeline::PipelineOrder;
@@ -24,31 +24,50 @@ use crate::router::values_size;
 use crate::server::Node;
 
 impl Node {
-    /// Starts a data command. Returns `Execution::Done` if the command does not have to wait.
-    ///
-    /// `order` is the connection's pipeline order. Any other kind of command gets an error reply.
-    pub fn execute(
+    /// Starts a data command. `order` is the connection's pipeline order.
+    #[doc(hidden)]
+    pub fn invoke(
         self: &Rc<Node>,
         keyspace: u8,
-        arguments: &Arguments<'_>,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        self.invoke(keyspace, arguments, &Invocation::Table(*command), order)
+        if let Some(refusal) = self.version_refusal(keyspace, command.row) {
+            return Execution::Done(refusal);
+        } else if command.is_write() {
+            self.record_memory_usage();
+        }
+        let route = self.placement.route(keyspace);
+        match route {
+            // `FLUSHALL` covers all keyspaces, whichever one is selected.
+            Some(_) if matches!(command.over_all_keys(), Some(AllKeys::FlushAll)) => {
+                self.flush_all(command, order)
+            }
+            Some(Route::Consensus(shards)) => self
+                .router
+                .mget_in_pieces(shards, command, order)
+                .unwrap_or_else(|| self.router.execute(shards, command, order)),
+            Some(Route::Cache) => self.cache.execute_command(command, order),
+            Some(Route::Local(id)) => {
+                Execution::Done(self.memory_keyspace(id).execute_now(command))
+            }
+            Some(Route::PrimaryReplica(id)) => self.primary_replica.execute(id, command, order),
+            Some(Route::MultiMaster(id)) => self.multi_master.execute(id, command, order),
+            None => Execution::Done(unknown_keyspace(keyspace.into())),
+        }
     }
 
-    /// Like `execute`, for a command of the registry.
-    pub fn execute_registered(
+    /// Like `invoke`. Arguments that are no valid data command get an error reply.
+    #[doc(hidden)]
+    pub fn parse_and_invoke(
         self: &Rc<Node>,
         keyspace: u8,
-        command: Registered<'_>,
+        arguments: &[&[u8]],
         order: &PipelineOrder,
     ) -> Execution {
-        match self.version_refusal(keyspace, command.row) {
-            Some(refusal) => Execution::Done(refusal),
-            None => {
-                self.invoke(keyspace, command.arguments, &Invocation::Registered(command), order)
-            }
+        match OwnedInvocation::parse(OwnedCommand::of(arguments).arguments) {
+            Ok(command) => self.invoke(keyspace, &command.borrowed(), order),
+            Err(error) => Execution::Done(error.into()),
         }
     }
 
@@ -57,8 +76,8 @@ impl Node {
         if row.kind.is_some() {
             return self.collections_refusal().map(Reply::from);
         }
-        let name = row.spec().name;
-        self.is_forwarded(keyspace).then(|| self.require_version(name, row.version_min).err())?
+        let is_checked = 1 < row.version_min && self.is_forwarded(keyspace);
+        is_checked.then(|| self.require_version(row.spec().name, row.version_min).err())?
     }
 
     /// An earlier release could not read a collection, so it needs a cluster that cannot go back to one.
@@ -100,49 +119,16 @@ impl Node {
         )))
     }
 
-    pub(super) fn invoke(
-        self: &Rc<Node>,
-        keyspace: u8,
-        arguments: &Arguments<'_>,
-        command: &Invocation<'_>,
-        order: &PipelineOrder,
-    ) -> Execution {
-        if command.is_write() {
-            self.record_memory_usage();
-        }
-        let route = self.placement.route(keyspace);
-        match route {
-            // `FLUSHALL` covers all keyspaces, whichever one is selected.
-            Some(_) if matches!(command.as_table(), Some(Command::FlushAll)) => {
-                self.flush_all(arguments, command, order)
-            }
-            Some(Route::Consensus(shards)) => command
-                .as_table()
-                .and_then(|command| self.router.mget_in_pieces(shards, command, order))
-                .unwrap_or_else(|| self.router.execute(shards, arguments, command, order)),
-            Some(Route::Cache) => {
-                self.cache.execute_command(command, || OwnedCommand::new(arguments), order)
-            }
-            Some(Route::Local(id)) => {
-                Execution::Done(self.memory_keyspace(id).execute_now(command))
-            }
-            Some(Route::PrimaryReplica(id)) => {
-                self.primary_replica.execute(id, arguments, command, order)
-            }
-            Some(Route::MultiMaster(id)) => {
-                self.multi_master.execute(id, arguments, command, order)
-            }
-            None => Execution::Done(unknown_keyspace(keyspace.into())),
-        }
-    }
-
     /// Starts a transaction, which applies all of its commands or none. The reply is an array, or
     /// the null array if a watched key has changed. In a primary-replica keyspace, that holds
     /// for the commands of each shard separately.
-    pub fn transaction(
+    ///
+    /// A script may access any key, so its connection must have no other command in flight.
+    #[doc(hidden)]
+    pub fn start_transaction(
         self: &Rc<Node>,
         keyspace: u8,
-        commands: Vec<OwnedCommand>,
+        statements: Vec<Statement>,
         watches: &[Watched],
         order: &PipelineOrder,
     ) -> Execution {
@@ -152,24 +138,41 @@ impl Node {
                 "ERR WATCH and EXEC must be in the same keyspace: SELECT it before WATCH",
             ));
         }
-        let mut rows = commands.iter().filter_map(|it| registry::find_for(&it.arguments()));
-        if let Some(refusal) = rows.find_map(|row| self.version_refusal(keyspace, row)) {
-            return Execution::Done(refusal);
-        }
         let watches = watches.iter().map(|watch| (watch.key.clone(), watch.version)).collect();
-        match self.placement.route(keyspace) {
-            Some(Route::Consensus(shards)) => {
-                self.router.transaction(shards, commands, watches, order)
+        let transaction = Transaction { statements, watches };
+        let refusal = transaction.commands().find_map(|command| match command.over_all_keys() {
+            Some(_) => {
+                Some(Reply::error("ERR a command over all keys cannot be part of a transaction"))
             }
-            Some(Route::Cache) => self.cache.execute_transaction(commands, watches, order),
+            None => self.version_refusal(keyspace, command.row),
+        });
+        match refusal {
+            Some(refusal) => Execution::Done(refusal),
+            None if transaction.has_scripts() => Execution::Pending(Box::pin(
+                Rc::clone(self).route_scripts(keyspace, transaction, order.clone()),
+            )),
+            None => self.route_transaction(keyspace, transaction, order),
+        }
+    }
+
+    pub(super) fn route_transaction(
+        &self,
+        keyspace: u8,
+        mut transaction: Transaction,
+        order: &PipelineOrder,
+    ) -> Execution {
+        match self.placement.route(keyspace) {
+            Some(Route::Consensus(shards)) => self.router.transaction(shards, transaction, order),
+            Some(Route::Cache) => self.cache.execute_transaction(transaction, order),
             Some(Route::Local(id)) => {
-                let unsalt = |(key, token)| (key, salt_token(token, id.0.into()));
-                let watches = watches.into_iter().map(unsalt).collect();
-                self.memory_keyspace(id).execute_transaction(commands, watches, order)
+                for (_, token) in &mut transaction.watches {
+                    *token = salt_token(*token, id.0.into());
+                }
+                self.memory_keyspace(id).execute_transaction(transaction, order)
             }
             Some(Route::PrimaryReplica(id)) => self
                 .primary_replica
-                .transaction(id, commands, watches, order)
+                .transaction(id, transaction, order)
                 .unwrap_or_else(Execution::Done),
             Some(Route::MultiMaster(_)) => Execution::Done(needs_consensus("a transaction")),
             None => Execution::Done(unknown_keyspace(keyspace.into())),
@@ -229,81 +232,26 @@ impl Node {
         self.primary_replica.count_replicas(id, wanted, order).await
     }
 
-    /// Estimates an upper bound on the size of a command's reply, in bytes.
-    ///
-    /// A value of which this node has no replica counts as the maximum value size. Values that must
-    /// be read from the disk tier count even if they are not returned. Costs one lookup per key for
-    /// commands that return values.
-    pub fn reply_size(&self, keyspace: u8, command: &Command<'_>) -> usize {
-        self.reply_size_of(keyspace, &Invocation::Table(*command))
-    }
-
-    /// Like `reply_size`, for a command of the registry.
-    pub fn registered_reply_size(&self, keyspace: u8, command: Registered<'_>) -> usize {
-        self.reply_size_of(keyspace, &Invocation::Registered(command))
-    }
-
-    fn reply_size_of(&self, keyspace: u8, command: &Invocation<'_>) -> usize {
+    /// Estimates an upper bound on the size of a command's reply, in bytes; see `ReplySizes`.
+    #[doc(hidden)]
+    pub fn reply_size_of(&self, keyspace: u8, command: &Invocation<'_>) -> usize {
         let Some(route) = self.placement.route(keyspace) else { return 0 };
         match route {
             Route::Local(id) if command.returns_values() => {
-                values_size(command, |key| self.memory_keyspace(id).value_size(key))
+                values_size(command.keys(), |key| self.memory_keyspace(id).value_size(key))
             }
             Route::PrimaryReplica(id) if command.returns_values() => {
-                values_size(command, |key| self.primary_replica.value_size(id, key))
+                values_size(command.keys(), |key| self.primary_replica.value_size(id, key))
             }
             Route::MultiMaster(id) if command.returns_values() => {
-                values_size(command, |key| Some(self.multi_master.value_size(id, key)))
+                values_size(command.keys(), |key| Some(self.multi_master.value_size(id, key)))
             }
             _ => self.reply_sizes.reply_size(route, command),
         }
     }
 
-    /// Starts an `MGET` in `default` whose values may be too large to fetch at once, and fetches
-    /// them in batches. Returns `None` for any other command. `execute` does this too.
-    pub fn mget_in_pieces(
-        self: &Rc<Node>,
-        command: &Command<'_>,
-        order: &PipelineOrder,
-    ) -> Option<Execution> {
-        self.router.mget_in_pieces(self.context.default_shards(), command, order)
-    }
-
-    /// Fast path for `GET` in `cache`: passes the value to `take` without building a `Reply`.
-    /// Returns `None` if nothing was done and the caller must use `execute`.
-    pub fn cache_get<T>(
-        &self,
-        key: &[u8],
-        order: &PipelineOrder,
-        take: impl FnOnce(Option<&[u8]>) -> T,
-    ) -> Option<T> {
-        self.cache.cache_get(key, order, take)
-    }
-
-    /// Fast path for `SET` in `cache`, which builds no `Reply`. Returns `false` if nothing was done
-    /// and the caller must use `execute`.
-    pub fn cache_set(
-        &self,
-        key: &[u8],
-        value: &[u8],
-        options: SetOptions,
-        order: &PipelineOrder,
-    ) -> bool {
-        self.cache.cache_set(key, value, options, order)
-    }
-
-    /// Fast path for `GET` in `default`: passes the value to `take` if this node may answer
-    /// immediately and has the value in memory. Returns `None` if the caller must use `execute`.
-    pub fn get_now<T>(
-        &self,
-        key: &[u8],
-        order: &PipelineOrder,
-        take: impl FnOnce(Option<&[u8]>) -> T,
-    ) -> Option<T> {
-        self.router.get_now(self.context.default_shards(), key, order, take)
-    }
-
-    /// Like `get_now` and `cache_get`, for any keyspace.
+    /// Fast path for `GET`: passes the value to `take` without building a `Reply`. Returns `None` if
+    /// nothing was done, and the command must be started as any other.
     #[inline]
     pub fn fast_get<T>(
         &self,
@@ -321,7 +269,7 @@ impl Node {
         }
     }
 
-    /// Like `cache_set`, for any keyspace.
+    /// Like `fast_get`, for `SET`. Returns whether the key was set.
     #[inline]
     pub fn fast_set(
         &self,
@@ -332,13 +280,10 @@ impl Node {
         order: &PipelineOrder,
     ) -> bool {
         match self.placement.route(keyspace) {
-            Some(Route::Cache) => self.cache.cache_set(key, value, options, order),
-            Some(Route::Local(id)) => {
-                self.memory_keyspace(id).set(slots::slot(key), key, value, options)
-            }
-            Some(Route::PrimaryReplica(id)) => {
-                self.primary_replica.fast_set(id, key, value, options, order)
-            }
+            _ if options != SetOptions::default() => false,
+            Some(Route::Cache) => self.cache.cache_set(key, value, order),
+            Some(Route::Local(id)) => self.memory_keyspace(id).set(slots::slot(key), key, value),
+            Some(Route::PrimaryReplica(id)) => self.primary_replica.fast_set(id, key, value, order),
             Some(Route::Consensus(_) | Route::MultiMaster(_)) | None => false,
         }
     }
@@ -377,13 +322,8 @@ impl Node {
     }
 
     /// Flushes the durable keyspaces, and then those in memory.
-    fn flush_all(
-        self: &Rc<Node>,
-        arguments: &Arguments<'_>,
-        command: &Invocation<'_>,
-        order: &PipelineOrder,
-    ) -> Execution {
-        let durable = self.router.execute(self.context.default_shards(), arguments, command, order);
+    fn flush_all(self: &Rc<Node>, command: &Invocation<'_>, order: &PipelineOrder) -> Execution {
+        let durable = self.router.execute(self.context.default_shards(), command, order);
         let (this, order) = (Rc::clone(self), order.clone());
         Execution::Pending(Box::pin(async move {
             let reply = match durable {

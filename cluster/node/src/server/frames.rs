@@ -1,14 +1,14 @@
 //! Dispatches frames from peers to the modules that handle them.
 
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::consensus::ConsensusBatch;
 use evenkeel_wire::peer::messages::{Hello, Join, JoinReply};
-use evenkeel_wire::peer::{membership, multi_master, primary_replica, pubsub, raft};
+use evenkeel_wire::peer::{
+    Message as Frame, membership, multi_master, primary_replica, pubsub, raft,
+};
 
-use crate::health::SettingsReports;
 use crate::server::Node;
-use crate::transport::{PeerHandler, Peers, codec, is_clock_probe};
+use crate::transport::{NodeMessage, PeerHandler, Peers, codec};
 
 impl PeerHandler for Node {
     fn peers(&self) -> &Peers {
@@ -64,14 +64,14 @@ impl PeerHandler for Node {
     fn receive(&self, from: ReplicaId, name: &str, frame: Frame) {
         match frame {
             Frame::Consensus(batch) => self.receive_batch(from, name, batch, &[]),
-            Frame::Forward(probe) if is_clock_probe(&probe) => {
-                self.peers.on_clock_probe(name, probe.id);
-            }
-            Frame::Forward(report) if SettingsReports::is_report(&report) => {
-                self.settings_reports.on_report(name, &report, 0);
-            }
             Frame::StatusReply(report) => self.leader_reports.on_report(from, &report),
-            Frame::Forward(forward) => self.forward_server.serve_forward(from, *forward),
+            Frame::Forward(forward) => match NodeMessage::decode(&forward) {
+                Some(NodeMessage::ClockProbe) => self.peers.on_clock_probe(name, forward.id),
+                Some(NodeMessage::Settings(pairs)) => {
+                    self.settings_reports.on_report(name, pairs, 0)
+                }
+                None => self.forward_server.serve_forward(from, *forward),
+            },
             Frame::ForwardReply(answer) => {
                 if let Some(unclaimed) = self.forwarder.handle_reply(answer) {
                     self.peers.on_clock_reply(name, &unclaimed);

@@ -1,7 +1,6 @@
 //! Reads and writes one key together with its version, as one transaction.
 //!
-//! Clients cannot queue `WATCH` in a transaction, so the node uses it there to ask for a key's
-//! watch token. A version is that token, masked so that a keyspace never repeats the versions of an
+//! A version is the key's watch token, masked so that a keyspace never repeats the versions of an
 //! earlier one with the same name, or those of another cluster. A condition on the version is a watch.
 
 use std::pin::Pin;
@@ -10,13 +9,12 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::VERSION_SALT;
 use evenkeel_runtime::random_u64;
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{ItemCommand, ItemCondition, ItemReply, Watched};
 use crate::cache::salt_token;
-use crate::command::unknown_keyspace_error;
+use crate::command::{OwnedInvocation, Statement, unknown_keyspace_error};
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
 use crate::server::Node;
@@ -61,7 +59,7 @@ impl Node {
         let Some(route) = self.placement.route(keyspace) else {
             return Box::pin(async move { Err(unknown_keyspace_error(keyspace.into())) });
         };
-        let (key, condition, commands) = transaction_of(&command);
+        let (key, condition) = key_and_condition(&command);
         let mask = self.version_mask(route);
         let watch = match condition {
             ItemCondition::Version(version) if version & ABSENT != 0 => {
@@ -76,10 +74,12 @@ impl Node {
             }
             _ => None,
         };
-        let execution = self.transaction(keyspace, commands, watch.as_slice(), order);
+        let execution = statements_of(&command).map(|statements| {
+            self.start_transaction(keyspace, statements, watch.as_slice(), order)
+        });
         let (this, key) = (Rc::clone(self), key.clone());
         Box::pin(async move {
-            let reply = interpret(&command, execution.reply().await, mask)?;
+            let reply = interpret(&command, execution?.reply().await, mask)?;
             let (Route::Cache, ItemReply::Found { version: None, value, .. }) = (route, &reply)
             else {
                 return Ok(reply);
@@ -87,7 +87,7 @@ impl Node {
             // A key in the disk tier gets a version when a watch loads it into memory.
             let order = PipelineOrder::default();
             this.cache.watch_keys(&[key], &order).await;
-            let again = this.transaction(keyspace, transaction_of(&command).2, &[], &order);
+            let again = this.start_transaction(keyspace, statements_of(&command)?, &[], &order);
             // A later command of the same pipeline may have changed the key meanwhile.
             Ok(match interpret(&command, again.reply().await, mask) {
                 Ok(ItemReply::Found { value: same, version, expires_at_ms }) if same == *value => {
@@ -116,32 +116,37 @@ impl Node {
     }
 }
 
-/// Returns the key, the condition and the commands of an operation.
-pub(super) fn transaction_of(command: &ItemCommand) -> (&Bytes, ItemCondition, Vec<OwnedCommand>) {
-    let word = |word: &'static str| Bytes::from_static(word.as_bytes());
-    let on = |name, key: &Bytes| OwnedCommand { arguments: vec![word(name), key.clone()] };
+pub(super) fn key_and_condition(command: &ItemCommand) -> (&Bytes, ItemCondition) {
     match command {
-        ItemCommand::Get { key } => (
-            key,
-            ItemCondition::Always,
-            ["WATCH", "GET", "PEXPIRETIME"].map(|it| on(it, key)).into(),
-        ),
-        ItemCommand::Put { key, value, ttl_ms, condition } => {
-            let mut set = on("SET", key);
-            set.arguments.push(value.clone());
-            set.arguments.extend(ttl_ms.iter().flat_map(|ms| [word("PX"), ms.to_string().into()]));
-            set.arguments.extend(match condition {
-                ItemCondition::Absent => Some(word("NX")),
-                ItemCondition::Present => Some(word("XX")),
-                ItemCondition::Always | ItemCondition::Version(_) => None,
-            });
-            (key, *condition, vec![set, on("WATCH", key)])
-        }
-        ItemCommand::Delete { key, condition } => {
-            let name = if *condition == ItemCondition::Absent { "EXISTS" } else { "DEL" };
-            (key, *condition, vec![on(name, key)])
+        ItemCommand::Get { key } => (key, ItemCondition::Always),
+        ItemCommand::Put { key, condition, .. } | ItemCommand::Delete { key, condition } => {
+            (key, *condition)
         }
     }
+}
+
+/// Fails if the key or the TTL is invalid.
+pub(super) fn statements_of(command: &ItemCommand) -> Result<Vec<Statement>, RequestError> {
+    let (key, condition) = key_and_condition(command);
+    let parse = |arguments| OwnedInvocation::parse(arguments).map(Statement::Command);
+    let on = |name: &'static str| parse(vec![name.into(), key.clone()]);
+    Ok(match command {
+        ItemCommand::Get { .. } => {
+            vec![Statement::Token(key.clone()), on("GET")?, on("PEXPIRETIME")?]
+        }
+        ItemCommand::Put { value, ttl_ms, .. } => {
+            let mut set = vec!["SET".into(), key.clone(), value.clone()];
+            set.extend(ttl_ms.iter().flat_map(|ms| ["PX".into(), ms.to_string().into()]));
+            set.extend(match condition {
+                ItemCondition::Absent => Some("NX".into()),
+                ItemCondition::Present => Some("XX".into()),
+                ItemCondition::Always | ItemCondition::Version(_) => None,
+            });
+            vec![parse(set)?, Statement::Token(key.clone())]
+        }
+        ItemCommand::Delete { .. } if condition == ItemCondition::Absent => vec![on("EXISTS")?],
+        ItemCommand::Delete { .. } => vec![on("DEL")?],
+    })
 }
 
 pub(super) fn interpret(

@@ -34,6 +34,7 @@ mod admin;
 mod background;
 mod blocking;
 mod commands;
+mod compat;
 mod frames;
 mod inspect;
 mod items;

@@ -1,14 +1,15 @@
-//! The node's interface for scripts.
+//! Finds the shards of a transaction with scripts, which may access keys that they do not declare.
 
 use std::rc::Rc;
 
+use bytes::Bytes;
 use evenkeel_core::placement::catalog::VERSION_SCRIPTS;
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use crate::api::Watched;
-use crate::command::{Invocation, script};
+use crate::cache::Scope;
+use crate::command::script;
+use crate::command::transaction::{Effects, Transaction};
 use crate::multi_master::needs_consensus;
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
@@ -17,56 +18,42 @@ use crate::server::Node;
 use crate::task::Task;
 
 impl Node {
-    /// Like `transaction`, for commands of which some come from `script::command`. A script may
-    /// access any key, so the connection must have no other command in flight until this returns.
-    pub async fn run_scripts(
-        self: &Rc<Node>,
+    pub(super) async fn route_scripts(
+        self: Rc<Node>,
         keyspace: u8,
-        mut commands: Vec<OwnedCommand>,
-        watches: &[Watched],
-        order: &PipelineOrder,
+        mut transaction: Transaction,
+        order: PipelineOrder,
     ) -> Reply {
-        if let Some(refusal) = self.collections_refusal() {
-            script::refuse_collections(&mut commands, &refusal.to_string());
-        }
+        let refusal = self.collections_refusal().map(String::from);
+        transaction.scripts_mut().for_each(|script| script.collections_refusal = refusal.clone());
         if let Some(Route::MultiMaster(_)) = self.placement.route(keyspace) {
             return needs_consensus("a script");
         } else if self.is_forwarded(keyspace) {
             if let Err(refusal) = self.require_version("eval", VERSION_SCRIPTS) {
                 return refusal;
             }
-            let first_key = |owned: &OwnedCommand| {
-                Some(owned.share(Invocation::parse(&owned.arguments()).ok()?.keys().next()?))
-            };
-            let watched = watches.first().map(|watch| watch.key.clone());
-            let key = match commands.iter().find_map(first_key).or(watched) {
-                Some(key) => key,
-                // A run in which every key is foreign finds the first one, or needs no shard at all.
-                None => {
-                    script::wait_for_turn().await;
-                    let (reply, effects) = self.cache.run_scripts_now(&commands, &[], &|_| false);
-                    let Some(key) = effects.foreign_key else { return reply };
-                    key
+            let mut key = transaction.keys().next().map(Bytes::copy_from_slice);
+            // A run in which every key is foreign finds the first one, or needs no shard at all.
+            if key.is_none() {
+                script::wait_for_turn().await;
+                let scope = Scope { has_key: &|_| false, token_mask: 0 };
+                match self.cache.run_transaction(&transaction, scope) {
+                    (reply, Effects { foreign_key: None, .. }) => return reply,
+                    (_, effects) => key = effects.foreign_key,
                 }
-            };
-            script::route_by(&mut commands, &key);
+            }
+            transaction.scripts_mut().for_each(|script| script.routing_key = key.clone());
         }
         let shards = match self.placement.route(keyspace) {
             Some(Route::Consensus(shards)) if self.router.coordinates() => shards,
-            _ => return self.transaction(keyspace, commands, watches, order).reply().await,
+            _ => return self.route_transaction(keyspace, transaction, &order).reply().await,
         };
-        let reply = self.transaction(keyspace, commands.clone(), watches, order).reply().await;
+        let reply = self.route_transaction(keyspace, transaction.clone(), &order).reply().await;
         if reply.error_kind() != Some(ErrorKind::CrossSlot) {
             return reply;
         }
         // A script has stopped at an undeclared key of another shard, and nothing was written.
-        let watches = watches.iter().map(|it| (it.key.clone(), it.version)).collect();
-        self.router
-            .run_atomically(
-                shards,
-                Task::Transaction { commands, watches },
-                leader_only_caller(order),
-            )
-            .await
+        let (task, caller) = (Task::Transaction(transaction), leader_only_caller(&order));
+        self.router.run_atomically(shards, task, caller).await
     }
 }

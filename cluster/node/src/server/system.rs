@@ -7,11 +7,13 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 
+use super::items::{key_and_condition, statements_of};
 use crate::api::{ItemCommand, ItemCondition, ItemReply};
+use crate::command::transaction::Transaction;
 use crate::context::{PLACEMENT_GROUP, Shards};
 use crate::pipeline::PipelineOrder;
 use crate::server::Node;
-use crate::server::items::{VersionMask, interpret, transaction_of};
+use crate::server::items::{VersionMask, interpret};
 use crate::state_machine::ABSENT;
 
 impl Node {
@@ -34,12 +36,13 @@ impl Node {
             self.admin.confirm_map().await?;
         }
         let Some(shards) = self.system_shards()? else { return Ok(ItemReply::NotFound) };
-        let (key, condition, commands) = transaction_of(&command);
+        let (key, condition) = key_and_condition(&command);
         let watches = match condition {
             ItemCondition::Version(version) => vec![(key.clone(), version)],
             _ => Vec::new(),
         };
-        let execution = self.router.transaction(shards, commands, watches, &order());
+        let transaction = Transaction { statements: statements_of(&command)?, watches };
+        let execution = self.router.transaction(shards, transaction, &order());
         interpret(&command, execution.reply().await, VersionMask::default())
     }
 

@@ -8,16 +8,16 @@ use evenkeel_core::placement::catalog::VERSION_TRANSACTIONS;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
-use super::items::{interpret, transaction_of};
+use super::items::{interpret, key_and_condition, statements_of};
 use crate::api::{ItemCommand, ItemCondition, ItemReply, TransactionStatus};
-use crate::command::unknown_keyspace_error;
+use crate::command::transaction::Transaction;
+use crate::command::{Statement, unknown_keyspace_error};
 use crate::context::Shards;
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
-use crate::router::{Transaction, leader_only_caller, transaction};
+use crate::router::{Conditional, leader_only_caller, transaction};
 use crate::server::Node;
 use crate::state_machine::ABSENT;
-use crate::task::is_token_query;
 
 impl Node {
     /// Runs operations in order and atomically, in a Paxos or Raft keyspace. Returns `None`, and changes
@@ -50,24 +50,22 @@ impl Node {
                 _ => (),
             }
         }
-        let commands = operations.iter().flat_map(|it| transaction_of(it).2);
-        let commands = Vec::from_iter(commands.filter(|it| !is_token_query(it)));
-        transaction::slots_of(&commands, &[], self.string_size_max(keyspace)).map_err(to_error)?;
-        let (all, caller) = (
-            Transaction { commands, conditions, fails_as_a_whole: true },
-            leader_only_caller(&PipelineOrder::new()),
-        );
+        let statements = operations.iter().map(statements_of).collect::<Result<Vec<_>, _>>()?;
+        let transaction = Transaction::of(statements.concat());
+        transaction::slots_of(&transaction, self.string_size_max(keyspace)).map_err(to_error)?;
+        let all = Conditional { transaction, conditions, fails_as_a_whole: true };
+        let caller = leader_only_caller(&PipelineOrder::new());
         let (reply, before) =
             self.router.coordinate(shards, all, caller).await.map_err(to_error)?;
         let Reply::Array(replies) = reply.into_result()? else { return Ok(None) };
         let (mut replies, mut written) = (replies.into_iter(), BTreeSet::new());
-        let results = operations.iter().map(|operation| {
-            let (key, _, commands) = transaction_of(operation);
+        let results = operations.iter().zip(statements).map(|(operation, statements)| {
+            let (key, _) = key_and_condition(operation);
             written.extend(matches!(operation, ItemCommand::Put { .. }).then_some(key));
             let token = if written.contains(key) { ABSENT } else { before.token(key) };
-            let own = commands.iter().filter_map(|it| match is_token_query(it) {
-                true => Some(Reply::Integer(token as i64)),
-                false => replies.next(),
+            let own = statements.iter().zip(&mut replies).map(|pair| match pair {
+                (Statement::Token(_), _) => Reply::Integer(token as i64),
+                (_, reply) => reply,
             });
             interpret(operation, Reply::Array(own.collect()), mask)
         });

@@ -22,10 +22,11 @@ use evenkeel_wire::reply::Reply;
 use crate::command::scan::{self, Place};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
+use crate::evaluation::Write;
 use crate::evaluation::hidden_keys::is_hidden;
 use crate::state_machine::key_scan::{invalid_cursor, require_resident};
 use crate::state_machine::overlay::Overlay;
-use crate::state_machine::view::{Missing, Write};
+use crate::state_machine::view::Missing;
 
 /// Maximum number of keys that one entry deletes.
 const COUNT_MAX: usize = 2048;

@@ -13,18 +13,19 @@ use bytes::Bytes;
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_engine::store::{Due, Rank, Spilled, Store, UnspilledKey};
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::Command;
+use evenkeel_wire::command::options::Scan;
 use evenkeel_wire::glob;
 use evenkeel_wire::reply::Reply;
 
+use crate::command::AllKeys;
 use crate::command::scan::{self, Filter, Place};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::evaluation::hidden_keys::is_hidden;
-use crate::evaluation::{REPLY_SIZE_MAX, value_size};
+use crate::evaluation::{REPLY_SIZE_MAX, Write, value_size};
 use crate::state_machine::flushdb;
 use crate::state_machine::overlay::Overlay;
-use crate::state_machine::view::{Missing, Write, is_expired};
+use crate::state_machine::view::{Missing, is_expired};
 
 /// Maximum number of hash slots that one `SCAN` call visits, which bounds its time on a sparse
 /// keyspace.
@@ -47,24 +48,24 @@ const MATCHING_STEPS_MAX: usize = 8 << 20;
 /// Evaluates a command over the keys in `slots` and returns its reply and writes. `random` is the
 /// number that an earlier attempt of `RANDOMKEY` drew, if any.
 pub(crate) fn evaluate(
-    command: &Command<'_>,
+    command: AllKeys<'_>,
     store: &Store,
     slots: Range<u16>,
     now_ms: u64,
     random: Option<u64>,
 ) -> Result<(Reply, Vec<Write>), Missing> {
-    let reply = match *command {
-        Command::Scan { cursor, pattern, count, kind } => {
+    let reply = match command {
+        AllKeys::Scan(Scan { cursor, pattern, count, kind }) => {
             scan_page(store, slots, cursor, Filter::new(pattern, kind), count, now_ms)?
         }
-        Command::Keys { pattern } => {
+        AllKeys::Keys { pattern } => {
             slots.clone().try_for_each(|slot| require_resident(store, slot))?;
             let keys = slots.flat_map(|slot| store.keys_in(slot));
             let keys = keys.filter(|(_, found)| !is_expired(found.expires_at_ms, now_ms));
             let keys = keys.filter(|(key, _)| !is_hidden(key) && glob::matches(pattern, key));
             keys_reply(keys.map(|(key, _)| Reply::bulk(key)))
         }
-        Command::RandomKey => {
+        AllKeys::RandomKey => {
             let random = random.unwrap_or_else(runtime::random_u64);
             match random_key(store, slots, now_ms, random) {
                 Some(Ok(UnspilledKey { key, .. })) => Reply::bulk(key),
@@ -74,7 +75,7 @@ pub(crate) fn evaluate(
                 None => Reply::Null,
             }
         }
-        Command::DbSize => {
+        AllKeys::DbSize => {
             let due = store.due(Due::default(), now_ms).filter(|due| slots.contains(&due.slot()));
             let expired: usize = due.map(|due| store.keys_due(due).count()).sum();
             let hidden = store.hidden_len(slots.clone());
@@ -82,10 +83,10 @@ pub(crate) fn evaluate(
             Reply::Integer(count as i64)
         }
         // Only an older release forwards these as commands instead of `Task::FlushDb`.
-        Command::FlushDb | Command::FlushAll => {
+        AllKeys::FlushDb | AllKeys::FlushAll => {
             return flushdb::step(store, &Overlay::default(), slots, LogIndex(u64::MAX), None);
         }
-        _ => Reply::error("ERR not a command over all keys"),
+        AllKeys::KeyRange(_) => Reply::error("ERR malformed range request from a peer"),
     };
     Ok((reply, Vec::new()))
 }

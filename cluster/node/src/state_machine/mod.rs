@@ -30,9 +30,7 @@ pub(crate) use self::sessions::{SAVED_REPLY_SIZE_MAX, SESSION_WINDOW_MAX, Sessio
 pub(crate) use self::snapshot_view::{SnapshotView, ViewEntry};
 pub(crate) use self::time_mapping::TimeMapping;
 pub(crate) use self::transactions::Transactions;
-pub(crate) use self::view::{
-    EXPIRY_SLACK_MS, Fetched, GroupView, Missing, Write, is_expired, touch_keys,
-};
+pub(crate) use self::view::{EXPIRY_SLACK_MS, Fetched, GroupView, Missing, is_expired, touch_keys};
 
 mod clock;
 pub(crate) mod flushdb;

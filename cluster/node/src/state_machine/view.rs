@@ -4,7 +4,6 @@
 //! The view also records what the evaluation depended on (unapplied writes, expiries that are not
 //! logged yet, spilled keys), so that the caller can decide whether the reply may be sent.
 
-use std::borrow::Cow;
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -13,11 +12,10 @@ use bytes::Bytes;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::store::{Found, Rank, Store, Value};
-use evenkeel_wire::command::OwnedCommand;
 
 use crate::command::Invocation;
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::evaluation::{Seen, Update, View};
+use crate::evaluation::{Seen, View};
 use crate::state_machine::machine::{ABSENT, DeleteWatermarks, watch_token};
 use crate::state_machine::overlay::Overlay;
 use crate::storage::Hold;
@@ -26,13 +24,6 @@ use crate::types::collection::Kind;
 /// A command over all keys may return a key that expired up to this long ago and is about to be
 /// deleted.
 pub(crate) const EXPIRY_SLACK_MS: u64 = 50;
-
-/// An owned change to one key, which can outlive its command.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Write {
-    Put { key: Bytes, value: Bytes, value_type: ValueType, expires_at_ms: u64 },
-    Delete { key: Bytes },
-}
 
 /// Data that must be read from the log before a request can be evaluated.
 #[derive(Debug, PartialEq, Eq)]
@@ -62,20 +53,15 @@ pub(crate) struct Fetched {
     pub(crate) totals: (u32, usize),
 }
 
-/// A group's applied state, with the writes of the current transaction on top.
-///
-/// With an overlay, proposed writes are visible too. A key that an earlier command of the
-/// transaction wrote keeps the version that it had before the transaction.
+/// A group's applied state. With an overlay, proposed writes are visible too.
 pub(crate) struct GroupView<'a> {
     store: &'a Store,
     overlay: Option<&'a Overlay>,
     /// Values that were read from the log for this evaluation.
     fetched: &'a Fetched,
-    scratch: BTreeMap<Bytes, Scratch>,
     /// The evaluation saw an unapplied write, so its reply must wait for that write to commit.
     speculative: Cell<bool>,
     saw_collection: Cell<bool>,
-    saw_chunks: Cell<bool>,
     stores_chunks: bool,
     chunks_strings: bool,
     seed_count: Cell<u64>,
@@ -90,46 +76,6 @@ pub(crate) struct GroupView<'a> {
     /// Keys that may be spilled and were treated as absent. If there are any, the result of the
     /// evaluation is invalid.
     maybe_spilled: RefCell<Vec<Bytes>>,
-}
-
-struct Scratch {
-    value: Option<(Bytes, u64, ValueType)>,
-    version: u64,
-}
-
-impl Write {
-    /// Converts a write that borrows from `command` into an owned one that shares its buffers.
-    pub(crate) fn from_command(
-        Update { key, value, value_type, expires_at_ms, .. }: Update<'_>,
-        command: &OwnedCommand,
-    ) -> Write {
-        let share = |bytes: Cow<'_, [u8]>| match bytes {
-            Cow::Borrowed(bytes) => command.share(bytes),
-            Cow::Owned(bytes) => Bytes::from(bytes),
-        };
-        match value {
-            Some(value) => {
-                Write::Put { key: share(key), value: share(value), value_type, expires_at_ms }
-            }
-            None => Write::Delete { key: share(key) },
-        }
-    }
-
-    pub(crate) fn key(&self) -> &Bytes {
-        match self {
-            Write::Put { key, .. } | Write::Delete { key } => key,
-        }
-    }
-
-    /// Returns the value, its expiry time and its type, or `None` for a delete.
-    pub(crate) fn value(&self) -> Option<(Bytes, u64, ValueType)> {
-        match self {
-            Write::Put { value, expires_at_ms, value_type, .. } => {
-                Some((value.clone(), *expires_at_ms, *value_type))
-            }
-            Write::Delete { .. } => None,
-        }
-    }
 }
 
 impl Fetched {
@@ -149,10 +95,8 @@ impl<'a> GroupView<'a> {
             store,
             overlay,
             fetched,
-            scratch: BTreeMap::new(),
             speculative: Cell::new(false),
             saw_collection: Cell::new(false),
-            saw_chunks: Cell::new(false),
             stores_chunks: false,
             chunks_strings: false,
             seed_count: Cell::new(0),
@@ -177,11 +121,6 @@ impl<'a> GroupView<'a> {
 
     pub(crate) fn with_chunks(self, stores_chunks: bool, chunks_strings: bool) -> GroupView<'a> {
         GroupView { stores_chunks, chunks_strings, ..self }
-    }
-
-    /// Returns whether a reply may be larger than the values of its keys.
-    pub(crate) fn saw_structure(&self) -> bool {
-        self.saw_collection() || self.saw_chunks.get()
     }
 
     pub(crate) fn saw_collection(&self) -> bool {
@@ -221,24 +160,13 @@ impl<'a> GroupView<'a> {
         self.speculative.get()
     }
 
-    /// Makes a command's writes visible to the later commands of the transaction.
-    pub(crate) fn write(&mut self, writes: &[Write], now_ms: u64) {
-        for write in writes {
-            let version = self.version(write.key(), now_ms);
-            let scratch = Scratch { value: write.value(), version };
-            self.scratch.insert(write.key().clone(), scratch);
-        }
-    }
-
-    /// Returns the `WATCH` token of a key (see `watch_token`), including unapplied writes. Must be
-    /// called before the transaction writes anything.
+    /// Returns the `WATCH` token of a key (see `watch_token`), including unapplied writes.
     pub(crate) fn token(
         &self,
         delete_watermarks: &DeleteWatermarks,
         key: &[u8],
         now_ms: u64,
     ) -> u64 {
-        assert!(self.scratch.is_empty(), "watched keys are checked before any write");
         match self.overlay.and_then(|overlay| overlay.newest(key)) {
             None if !self.is_resident(key) => ABSENT,
             None => {
@@ -265,30 +193,7 @@ impl<'a> GroupView<'a> {
         }
     }
 
-    /// Returns the version to use in a condition on this key; 0 if it is absent or has expired.
-    pub(crate) fn version(&self, key: &[u8], now_ms: u64) -> u64 {
-        if let Some(scratch) = self.scratch.get(key) {
-            return scratch.version;
-        }
-        if let Some(pending) = self.overlay.and_then(|overlay| overlay.newest(key)) {
-            self.speculative.set(true);
-            return match &pending.value {
-                Some((_, expires_at_ms, _)) if is_expired(*expires_at_ms, now_ms) => 0,
-                Some(_) => pending.index.0,
-                None => 0,
-            };
-        }
-        match self.peek(key).map(|(found, _)| found) {
-            Some(found) if is_expired(found.expires_at_ms, now_ms) => 0,
-            Some(found) => found.version,
-            None => 0,
-        }
-    }
-
     fn find(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
-        if let Some(Scratch { value, version }) = self.scratch.get(key) {
-            return present(value.as_ref(), *version);
-        }
         if let Some(pending) = self.overlay.and_then(|overlay| overlay.newest(key)) {
             self.speculative.set(true);
             return present(pending.value.as_ref(), pending.index.0);
@@ -341,7 +246,6 @@ impl View for GroupView<'_> {
     fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
         let (seen, value_type) = self.find(key);
         self.saw_collection.update(|it| it || Kind::of(value_type).is_some());
-        self.saw_chunks.update(|it| it || value_type.has_chunks());
         (seen, value_type)
     }
 

@@ -3,24 +3,20 @@
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{LogIndex, ReplicaId};
-use evenkeel_wire::command::OwnedCommand;
-use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
 use self::range::RangeTask;
 use self::step::Step;
-use crate::command::{Invocation, script};
+use crate::command::transaction::Transaction;
+use crate::command::{OwnedInvocation, Statement};
 use crate::encoding::entry::RequestId;
 
 pub(crate) mod range;
 pub(crate) mod step;
 
-/// The error for a value that is corrupt and has no other replica.
-pub(crate) const VALUE_LOST_ERROR: &str = "ERR the value is damaged on disk and there is no other copy: `evenkeel scrub` \
-    counts such values and the node's log messages locate them; overwrite or delete the key";
-
 /// A task for one group, with the information needed to retry it safely.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) struct Request {
     pub(crate) group: u32,
     pub(crate) task: Task,
@@ -56,13 +52,12 @@ pub(crate) enum WriteClass {
 }
 
 /// The operation that a request asks for.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) enum Task {
     /// Execute one command and return its reply.
-    Command(OwnedCommand),
-    /// Execute commands atomically. The reply is an array, or the null array if a watched key has
-    /// changed. A transaction that starts with a token query (see `is_token_query`) only reads.
-    Transaction { commands: Vec<OwnedCommand>, watches: Vec<(Bytes, u64)> },
+    Command(OwnedInvocation),
+    /// Execute statements atomically.
+    Transaction(Transaction),
     /// One step of `FLUSHDB`: delete the keys last written at or before `upto`, then all keys from
     /// the cursor `from` on. See `state_machine::flushdb`.
     ///
@@ -72,7 +67,7 @@ pub(crate) enum Task {
     FlushDb { upto: LogIndex, from: Option<u64> },
     /// Run `KEYRANGE` in those of `groups` that the receiving node leads. See
     /// `state_machine::range`.
-    Range { command: OwnedCommand, groups: Vec<u32> },
+    Range { command: OwnedInvocation, groups: Vec<u32> },
     /// A task for a shard of the range partitioner.
     InRange(Box<RangeTask>),
     /// A step of a transaction across shards.
@@ -139,13 +134,8 @@ impl Request {
     /// Returns whether the task is a write, which needs a request id.
     pub(crate) fn needs_session(&self) -> bool {
         match &self.task {
-            Task::Command(owned) => {
-                let arguments = owned.arguments();
-                Invocation::parse(&arguments).is_ok_and(|command| command.is_write())
-            }
-            Task::Transaction { commands, .. } => {
-                !commands.first().is_some_and(is_token_query) && !script::only_reads(commands)
-            }
+            Task::Command(command) => command.borrowed().is_write(),
+            Task::Transaction(transaction) => !transaction.only_reads(),
             Task::FlushDb { .. } => true,
             Task::InRange(task) => task.is_write(),
             Task::Step(step) => step.is_write(),
@@ -165,12 +155,9 @@ impl Request {
 
     /// Returns the approximate size of the request's arguments, in bytes.
     pub(crate) fn size(&self) -> usize {
-        let size = |arguments: &[Bytes]| arguments.iter().map(Bytes::len).sum::<usize>();
         match &self.task {
-            Task::Command(owned) => size(&owned.arguments),
-            Task::Transaction { commands, .. } => {
-                commands.iter().map(|owned| size(&owned.arguments)).sum()
-            }
+            Task::Command(command) => command.arguments().iter().map(Bytes::len).sum(),
+            Task::Transaction(all) => all.statements.iter().flat_map(Statement::sizes).sum(),
             Task::Step(step) => prost::Message::encoded_len(step),
             _ => 0,
         }
@@ -186,33 +173,20 @@ impl From<RangeTask> for Task {
 impl Task {
     /// Calls `visit` with each key that a command, a transaction or a `WATCH` names.
     pub(crate) fn for_each_key(&self, mut visit: impl FnMut(&[u8])) {
-        let commands = match self {
-            Task::Command(owned) => std::slice::from_ref(owned),
-            Task::Transaction { commands, watches } => {
-                watches.iter().for_each(|(key, _)| visit(key));
-                commands
-            }
-            Task::Versions(keys) => return keys.iter().for_each(|key| visit(key)),
-            Task::Step(step) => return step.for_each_key(visit),
-            _ => return,
-        };
-        for arguments in commands.iter().map(OwnedCommand::arguments) {
-            let command = Invocation::parse(&arguments);
-            command.iter().flat_map(Invocation::keys).for_each(&mut visit);
+        match self {
+            Task::Command(command) => command.borrowed().keys().for_each(visit),
+            Task::Transaction(transaction) => transaction.keys().for_each(visit),
+            Task::Versions(keys) => keys.iter().for_each(|key| visit(key)),
+            Task::Step(step) => step.for_each_key(visit),
+            _ => (),
         }
     }
 
     /// Returns whether the task has a write that replies with elements, or a script.
     pub(crate) fn has_pop(&self) -> bool {
-        let pops = |it: &OwnedCommand| {
-            Invocation::parse(&it.arguments())
-                .is_ok_and(|it| it.is_write() && it.returned_count().is_some())
-        };
         match self {
-            Task::Command(owned) => pops(owned),
-            Task::Transaction { commands, .. } => {
-                script::is_among(commands) || commands.iter().any(pops)
-            }
+            Task::Command(command) => command.borrowed().is_pop(),
+            Task::Transaction(all) => all.has_scripts() || all.commands().any(|it| it.is_pop()),
             _ => false,
         }
     }
@@ -221,7 +195,7 @@ impl Task {
     pub(crate) fn needs_leader(&self) -> bool {
         match self {
             Task::Command(_)
-            | Task::Transaction { .. }
+            | Task::Transaction(_)
             | Task::FlushDb { .. }
             | Task::Range { .. }
             | Task::InRange(_)
@@ -238,13 +212,15 @@ impl Task {
     }
 }
 
-/// Returns whether a command of a transaction is `WATCH key`. Its reply is the key's watch token at
-/// that point of the transaction. Only the node itself puts it there.
-pub(crate) fn is_token_query(command: &OwnedCommand) -> bool {
-    matches!(&command.arguments[..], [name, _key] if name == "WATCH")
-}
-
 /// Returns whether a reply rejects a write for lack of disk space or memory.
 pub(crate) fn is_capacity_error(reply: &Reply) -> bool {
     reply.error_kind().is_some_and(ErrorKind::is_out_of_capacity)
+}
+
+/// Returns the error for `Unserved::ValueLost`.
+pub(crate) fn value_lost() -> RequestError {
+    ErrorKind::ValueLost.error(
+        "`evenkeel scrub` counts such values and the node's log messages locate them; overwrite or \
+         delete the key",
+    )
 }

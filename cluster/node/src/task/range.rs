@@ -3,19 +3,17 @@
 
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::Boundary;
-use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
+use crate::command::OwnedInvocation;
 use crate::encoding::bounds::{Bounds, Interval, decode_boundary, encode_boundary};
 
-/// The error for keys that have left a range. It never reaches a client.
-const MOVED_ON: &str = "MOVEDON ";
-
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone)]
 pub(crate) enum RangeTask {
     /// Run a read over all keys on the first part of the interval, or with `is_reverse` on the last.
     /// The reply is `covered`.
-    Read { interval: Interval, is_reverse: bool, command: OwnedCommand },
+    Read { interval: Interval, is_reverse: bool, command: OwnedInvocation },
     /// Delete some keys from this position on. The reply is `covered`, with their number.
     Flush(Boundary),
     /// The reply is a `RangeState`.
@@ -50,7 +48,7 @@ impl RangeTask {
         match self {
             RangeTask::Read { interval, is_reverse, command } => {
                 let name = if *is_reverse { "reverse" } else { "read" };
-                [&[name.into(), at(&interval.start), at(&interval.end)], &command.arguments[..]]
+                [&[name.into(), at(&interval.start), at(&interval.end)], command.arguments()]
                     .concat()
             }
             RangeTask::Flush(start) => vec!["flush".into(), at(start)],
@@ -78,7 +76,7 @@ impl RangeTask {
             (b"read" | b"reverse", [start, end, command @ ..]) => RangeTask::Read {
                 interval: at(start)?..at(end)?,
                 is_reverse: name == "reverse",
-                command: OwnedCommand { arguments: command.to_vec() },
+                command: OwnedInvocation::parse(command.to_vec()).ok()?,
             },
             (b"flush", [start]) => RangeTask::Flush(at(start)?),
             (b"describe", []) => RangeTask::Describe,
@@ -140,11 +138,11 @@ pub(crate) fn decode_covered(reply: Reply) -> Option<(Boundary, Reply)> {
 /// Builds the reply that the keys from `end` on have left a range for good. No copy of a write that
 /// gets it has been or will be applied there.
 pub(crate) fn moved_on(end: &[u8]) -> Reply {
-    Reply::Error(end.iter().fold(MOVED_ON.to_owned(), |text, byte| text + &format!("{byte:02x}")))
+    ErrorKind::RangeMoved.reply(String::from_iter(end.iter().map(|byte| format!("{byte:02x}"))))
 }
 
 pub(crate) fn decode_moved_on(reply: &Reply) -> Option<Bytes> {
     let Reply::Error(text) = reply else { return None };
-    let pairs = text.strip_prefix(MOVED_ON)?.as_bytes().chunks(2);
+    let pairs = text.strip_prefix(ErrorKind::RangeMoved.prefix())?.as_bytes().chunks(2);
     pairs.map(|pair| u8::from_str_radix(str::from_utf8(pair).ok()?, 16).ok()).collect()
 }

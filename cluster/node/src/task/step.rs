@@ -9,9 +9,6 @@ use evenkeel_wire::reply::Reply;
 use super::Task;
 use crate::encoding::transaction::{Ids, KeyWrite, TransactionId};
 
-/// The error for a step that had no effect because of another request. It never reaches a client.
-const CONFLICT: &str = "CONFLICT";
-
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Step {
     #[prost(fixed64, tag = "1")]
@@ -58,7 +55,7 @@ pub(crate) struct Read {
     /// Values are left out once they exceed this size together.
     #[prost(uint64, tag = "2")]
     pub(crate) value_bytes_max: u64,
-    /// Otherwise, values that are not in memory are left out.
+    /// Values that are not in memory are read from disk, instead of being left out.
     #[prost(bool, tag = "3")]
     pub(crate) reads_disk: bool,
     /// Make other writers of these keys wait.
@@ -172,11 +169,11 @@ impl Part {
 }
 
 pub(crate) fn conflict() -> Reply {
-    Reply::error(CONFLICT)
+    ErrorKind::Conflict.reply("")
 }
 
 pub(crate) fn is_conflict(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(text) if text == CONFLICT)
+    reply.error_kind() == Some(ErrorKind::Conflict)
 }
 
 pub(crate) fn encode_reply(message: &impl prost::Message) -> Reply {

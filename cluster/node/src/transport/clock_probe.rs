@@ -1,15 +1,14 @@
 //! Reads a peer's wall clock.
 //!
-//! A probe is a `TIME` command forwarded to the placement group. Release 0.1.0 rejects it, and so
-//! gives no reading. Probes and their replies bypass the send queue: they are encoded just before
-//! they are written, and they do not count as traffic that replaces a keepalive.
+//! Probes and their replies bypass the send queue: they are encoded just before they are written,
+//! and they do not count as traffic that replaces a keepalive.
 
 use bytes::{Bytes, BytesMut};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::Message as Frame;
-use evenkeel_wire::peer::messages::{Forward, ForwardOutcome, ForwardReply, ForwardedCommand};
+use evenkeel_wire::peer::messages::{ForwardOutcome, ForwardReply};
 
-use crate::context::PLACEMENT_GROUP;
+use super::NodeMessage;
 use crate::transport::link::encode;
 use crate::transport::majority_clock::Offset;
 
@@ -22,8 +21,6 @@ const READING_AGE_US_MAX: u64 = 10_000_000;
 /// Readings after the year 9999 are ignored.
 const WALL_MS_MAX: i64 = 253_402_300_800_000;
 
-const COMMAND: Bytes = Bytes::from_static(b"TIME");
-
 /// The probes that this node exchanges with one peer. Times are on this node's monotonic clock.
 #[derive(Debug, Default)]
 pub(super) struct ClockProbe {
@@ -35,12 +32,6 @@ pub(super) struct ClockProbe {
     received: Option<u64>,
     /// The latest reading, and when it arrived.
     reading: Option<(Offset, u64)>,
-}
-
-/// Returns whether a forwarded request is a probe.
-pub(crate) fn is_clock_probe(forward: &Forward) -> bool {
-    forward.shard == PLACEMENT_GROUP
-        && matches!(&forward.commands[..], [command] if command.arguments == [COMMAND])
 }
 
 impl ClockProbe {
@@ -85,9 +76,7 @@ impl ClockProbe {
         if std::mem::take(&mut self.is_due) {
             let id = runtime::random_u64();
             (self.pending, self.sent_us) = (Some(id), runtime::clock::monotonic_us());
-            let commands = vec![ForwardedCommand { arguments: vec![COMMAND] }];
-            let probe =
-                Forward { id, map_epoch, shard: PLACEMENT_GROUP, commands, ..Forward::default() };
+            let probe = NodeMessage::ClockProbe.encode(id, map_epoch);
             encode(&Frame::Forward(Box::new(probe)), bytes);
         }
     }

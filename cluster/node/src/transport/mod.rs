@@ -18,7 +18,7 @@
 //! | `clock_probe` | readings of a peer's wall clock |
 //! | `majority_clock` | the wall time on which most nodes agree |
 
-pub(crate) use self::clock_probe::is_clock_probe;
+pub(crate) use self::forward::wire::NodeMessage;
 pub(crate) use self::forward::wire::decode_request;
 pub(crate) use self::forward::{ForwardResult, Forwarder};
 pub(crate) use self::link::resolver::AdvertisedAddresses;

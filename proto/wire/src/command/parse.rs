@@ -10,13 +10,12 @@ use crate::limits::KEY_SIZE_MAX;
 use crate::number::parse_integer;
 use crate::table::{self, CommandInfo, Group, Name};
 
+mod compat;
 mod connection;
-mod keys;
 mod server;
-mod strings;
 
 /// Maximum number of bytes of client input that an error message repeats.
-const ECHO_SIZE_MAX: usize = 128;
+pub(super) const ECHO_SIZE_MAX: usize = 128;
 
 /// Parses a command. Allocates only on error.
 ///
@@ -56,8 +55,9 @@ pub fn parse_as<'a>(
         return Err(args.wrong_count());
     }
     match info.group {
-        Group::String => strings::parse(args),
-        Group::Generic => keys::parse(args),
+        Group::String => compat::string(args),
+        Group::Generic if matches!(info.id, Name::Wait | Name::ObjectHelp) => server::parse(args),
+        Group::Generic => compat::generic(args),
         Group::Transactions => transaction(args),
         Group::Connection => connection::parse(args),
         Group::Server | Group::Cluster => server::parse(args),
@@ -168,7 +168,7 @@ impl<'a> Args<'a> {
 }
 
 /// Compares an argument with a keyword, ignoring ASCII case.
-fn is_keyword(arg: &[u8], expected: &str) -> bool {
+pub(super) fn is_keyword(arg: &[u8], expected: &str) -> bool {
     arg.eq_ignore_ascii_case(expected.as_bytes())
 }
 

@@ -2,11 +2,11 @@
 //! clients expect.
 
 use alloc::collections::BTreeSet;
-use alloc::format;
 use alloc::string::{String, ToString};
-use alloc::vec;
 use alloc::vec::Vec;
+use alloc::{format, vec};
 
+use super::permissions::{READ, WRITE};
 use super::rows::MULTI_MASTER_COMMANDS;
 use super::{
     COMMANDS, FLAG_ADMIN, FLAG_BLOCKING, FLAG_DANGEROUS, FLAG_DENYOOM, FLAG_FAST, FLAG_LOADING,
@@ -163,7 +163,7 @@ impl Specs {
     /// step, categories, tips, key specifications and subcommands.
     fn entry(&self, info: &Spec) -> Reply {
         let flags = FLAG_NAMES.iter().filter(|(flag, _)| info.has(*flag));
-        let is_movable = info.key_count_index.is_some() || info.has_stream_keys;
+        let is_movable = info.has_movable_keys();
         let flags = flags.map(|(_, name)| *name).chain(is_movable.then_some("movablekeys"));
         let categories = categories_of(info).into_iter();
         Reply::Array(vec![
@@ -234,43 +234,42 @@ impl Specs {
 }
 
 fn key_specifications(info: &Spec) -> Vec<Reply> {
-    let fixed = info.key_count_index.map(|_| Spec { key_count_index: None, ..*info });
-    fixed.iter().chain([info]).filter_map(key_specification).collect()
-}
-
-fn key_specification(info: &Spec) -> Option<Reply> {
-    if !info.has_keys() {
-        return None;
-    }
-    let (first, last) = (i64::from(info.keys.first), i64::from(info.keys.last));
+    let index = |at: i64| search("index", map([("index", Reply::Integer(at))]));
+    let keyword = |name, from| {
+        search(
+            "keyword",
+            map([("keyword", Reply::text(name)), ("startfrom", Reply::Integer(from))]),
+        )
+    };
+    let find = |kind, fields: [(&'static str, i64); 3]| {
+        search(kind, map(fields.map(|(name, at)| (name, Reply::Integer(at)))))
+    };
+    let step = i64::from(info.keys.step.max(1));
+    let range =
+        |last, limit| find("range", [("lastkey", last), ("keystep", step), ("limit", limit)]);
     let is_write =
         info.has(FLAG_WRITE) || info.key_count_index.is_some() && !info.has(FLAG_READONLY);
-    let flags: &[&'static str] = if is_write { &["RW", "UPDATE"] } else { &["RO", "ACCESS"] };
+    let (mut first, last) = (i64::from(info.keys.first), i64::from(info.keys.last));
+    let mut searches = Vec::new();
+    if 1 < info.permissions.len() && first != last {
+        searches.push((index(first), range(0, 0)));
+        first += 1;
+    }
     // `lastkey` is relative to the first key, unless it is negative.
     let last = if last < 0 { last } else { last - first };
-    let (first, kind, fields) = match info.key_count_index {
-        Some(index) => {
-            (index.into(), "keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)])
-        }
-        None if info.has_stream_keys => {
-            (if is_write { 4 } else { 1 }, "range", [("lastkey", -1), ("keystep", 1), ("limit", 2)])
-        }
-        None => {
-            (first, "range", [("lastkey", last), ("keystep", info.keys.step.into()), ("limit", 0)])
-        }
+    searches.extend((first != 0).then(|| (index(first), range(last, 0))));
+    let counted = || find("keynum", [("keynumidx", 0), ("firstkey", 1), ("keystep", 1)]);
+    searches.extend(info.key_count_index.map(|at| (index(at.into()), counted())));
+    let streams = || (keyword("STREAMS", if is_write { 4 } else { 1 }), range(-1, 2));
+    searches.extend(info.has_stream_keys.then(streams));
+    searches.extend(info.key_option.map(|(name, _)| (keyword(name, -2), range(0, 0))));
+    let rest = info.permissions.last().unwrap_or(if is_write { &WRITE } else { &READ });
+    let describe = |(at, (begin, find)): (usize, _)| {
+        let flags = info.permissions.get(at).unwrap_or(rest).flags();
+        let flags = Reply::Set(flags.iter().copied().map(Reply::simple).collect());
+        map([("flags", flags), ("begin_search", begin), ("find_keys", find)])
     };
-    let start = match info.has_stream_keys {
-        true => search(
-            "keyword",
-            map([("keyword", Reply::text("STREAMS")), ("startfrom", Reply::Integer(first))]),
-        ),
-        false => search("index", map([("index", Reply::Integer(first))])),
-    };
-    Some(map([
-        ("flags", Reply::Set(flags.iter().map(|flag| Reply::simple(flag)).collect())),
-        ("begin_search", start),
-        ("find_keys", search(kind, map(fields.map(|(name, at)| (name, Reply::Integer(at)))))),
-    ]))
+    searches.into_iter().enumerate().map(describe).collect()
 }
 
 fn search(kind: &'static str, specification: Reply) -> Reply {

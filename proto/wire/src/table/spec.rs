@@ -1,5 +1,8 @@
 //! Describes a command independently of the command table, whose types cannot be extended.
 
+use core::ops::Range;
+
+use super::permissions::KeyPermissions;
 use super::{CommandInfo, Group, KeyPositions};
 use crate::arguments::List;
 use crate::number::parse_integer;
@@ -26,7 +29,16 @@ pub struct Spec {
     pub since: &'static str,
     /// A one-line description.
     pub summary: &'static str,
+    /// The permissions for each key of a data command. The last one applies to all further keys.
+    #[doc(hidden)]
+    pub permissions: &'static [KeyPermissions],
+    /// An option that names one more key, such as `STORE`.
+    #[doc(hidden)]
+    pub key_option: Option<(&'static str, FindKey)>,
 }
+
+/// Finds the key of an option in the arguments after the command's name.
+type FindKey = fn(List<'_>) -> Option<&[u8]>;
 
 impl Spec {
     /// Describes a server command without keys.
@@ -42,6 +54,8 @@ impl Spec {
             group: "server",
             since: "7.2.0",
             summary,
+            permissions: &[],
+            key_option: None,
         }
     }
 
@@ -85,14 +99,42 @@ impl Spec {
     }
 
     /// Returns the keys among the arguments in `command`, whose name is at index 0.
+    #[inline]
     pub fn keys_of<'a>(&self, command: List<'a>) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let KeyPositions { first, last, step } = self.keys;
+        let end = match last {
+            _ if first == 0 => 0,
+            0.. => usize::from(last.unsigned_abs()) + 1,
+            ..0 => (command.count() + 1).saturating_sub(last.unsigned_abs().into()),
+        };
+        let (mut next, step) = (usize::from(first), usize::from(step.max(1)));
+        let (mut listed, mut optional) =
+            if self.has_movable_keys() { self.movable_keys(command) } else { (0..0, None) };
+        core::iter::from_fn(move || {
+            if next < end {
+                next += step;
+                return command.get(next - step);
+            }
+            listed.next().map_or_else(|| optional.take(), |index| command.get(index))
+        })
+    }
+
+    /// Returns whether the positions of some keys depend on the arguments.
+    #[doc(hidden)]
+    #[inline]
+    pub const fn has_movable_keys(&self) -> bool {
+        self.key_count_index.is_some() || self.has_stream_keys || self.key_option.is_some()
+    }
+
+    /// Returns the positions of the counted keys or streams, and the key of the option.
+    fn movable_keys<'a>(&self, command: List<'a>) -> (Range<usize>, Option<&'a [u8]>) {
         let counted = self.key_count_index.map(usize::from).and_then(|index| {
             let count = usize::try_from(parse_integer(command.get(index)?)?).ok()?;
             (count < command.count() - index).then_some((index + 1, count))
         });
         let found = counted.or_else(|| self.has_stream_keys.then(|| stream_keys(command))?);
-        let found = found.map(|(first, count)| command.iter().skip(first).take(count));
-        self.keys.select(command).chain(found.into_iter().flatten())
+        let optional = self.key_option.and_then(|(_, find)| find(command.skip(1)));
+        (found.map_or(0..0, |(first, count)| first..first + count), optional)
     }
 
     /// Returns the name of the command that this is a subcommand of.
@@ -113,17 +155,7 @@ impl From<&CommandInfo> for Spec {
             Group::Server => "server",
             Group::Cluster => "cluster",
         };
-        Spec {
-            name,
-            arity,
-            flags,
-            keys,
-            has_stream_keys: false,
-            key_count_index: None,
-            group,
-            since,
-            summary,
-        }
+        Spec { keys, group, since, ..Spec::new(name, arity, flags, summary) }
     }
 }
 

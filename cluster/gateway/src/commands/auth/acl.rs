@@ -35,7 +35,7 @@ pub(in crate::commands) fn execute_parsed<S: Service>(
         AclCommand::Users => Reply::Array(vec![Reply::text("default")]),
         AclCommand::List if is_enabled => list(rules),
         AclCommand::List => Reply::Array(vec![Reply::text("user default on nopass ~* &* +@all")]),
-        AclCommand::Cat { category } => ctx.shared.registry.specs().categories(*category),
+        AclCommand::Cat { category } => ctx.registry.specs().categories(*category),
     })
 }
 

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use evenkeel_wire::command::{Command, Expiry, OwnedCommand, SetOptions};
 
-use crate::command::{Access, Invocation};
+use crate::command::Invocation;
+use crate::command::properties::OVERWRITES;
+use crate::command::scatter::Merge;
 
 /// How commands access their keys, or one particular key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -27,28 +28,15 @@ pub(crate) fn inspects(command: &Invocation<'_>) -> bool {
 
 impl AccessIntent {
     pub(super) fn of(command: &Invocation<'_>) -> AccessIntent {
-        let is_blind_write = match command.as_table() {
-            Some(Command::Set {
-                options: SetOptions { condition: None, get: false, expiry },
-                ..
-            }) => *expiry != Expiry::Keep,
-            Some(Command::MSet { .. }) => true,
-            _ => false,
-        };
         // A command on a single key fetches the value anyway, because it is often read next.
-        let only_counts = match command.as_table() {
-            Some(Command::Del { keys } | Command::Exists { keys } | Command::Touch { keys }) => {
-                1 < keys.count()
-            }
-            _ => false,
-        };
-        let access = command.access();
-        let inspects = access != Access::Elsewhere && !is_blind_write;
+        let only_counts = command.merge() == Some(Merge::Sum) && command.keys().nth(1).is_some();
+        let has_keys = command.row.spec().has_keys();
+        let inspects = has_keys && !command.has(OVERWRITES);
         AccessIntent {
             inspects,
             reads: inspects && !only_counts,
-            changes: access == Access::Write,
-            clears: matches!(command.as_table(), Some(Command::FlushDb | Command::FlushAll)),
+            changes: has_keys && command.is_write(),
+            clears: !has_keys && command.is_write(),
         }
     }
 
@@ -63,11 +51,11 @@ impl AccessIntent {
 }
 
 /// Returns the combined intent of `commands` for each of their keys.
-pub(super) fn intents_of(commands: &[OwnedCommand]) -> BTreeMap<Bytes, AccessIntent> {
+pub(super) fn intents_of<'a>(
+    commands: impl IntoIterator<Item = Invocation<'a>>,
+) -> BTreeMap<Bytes, AccessIntent> {
     let mut intents: BTreeMap<Bytes, AccessIntent> = BTreeMap::new();
-    for owned in commands {
-        let arguments = owned.arguments();
-        let Ok(command) = Invocation::parse(&arguments) else { continue };
+    for command in commands {
         let all = AccessIntent::of(&command);
         for (key, permissions) in command.key_permissions() {
             let changes = all.changes && permissions.may_change();

@@ -4,6 +4,7 @@
 //! A command that waits takes a permit of its connection's pipeline order, so later commands cannot
 //! overtake it.
 
+use std::collections::BTreeMap;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
@@ -14,16 +15,16 @@ use evenkeel_engine::EngineError;
 use evenkeel_engine::flash::{Flash, Taken};
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::Execution;
-use crate::cache::LocalCache;
 use crate::cache::disk_tier::access::{AccessIntent, intents_of};
 use crate::cache::disk_tier::dirty::DirtyKeys;
 use crate::cache::disk_tier::fetched::FetchedValues;
 use crate::cache::disk_tier::{DiskTier, Stage, has_expired, reads_overtake};
-use crate::command::{Invocation, script};
+use crate::cache::{LocalCache, Scope};
+use crate::command::Invocation;
+use crate::command::transaction::Transaction;
 use crate::config::CacheDisk;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 
@@ -40,7 +41,6 @@ impl LocalCache {
     pub(crate) fn execute_command(
         self: &Rc<Self>,
         command: &Invocation<'_>,
-        to_owned: impl FnOnce() -> OwnedCommand,
         order: &PipelineOrder,
     ) -> Execution {
         if !self.disk_tier.is_enabled.get()
@@ -48,47 +48,39 @@ impl LocalCache {
         {
             return Execution::Done(self.execute_in_memory(command, &FetchedValues::default()));
         }
-        let run = |this: &Self, commands: &[OwnedCommand], fetched: &FetchedValues| match commands
-            .first()
-            .map(|owned| owned.arguments())
-        {
-            Some(arguments) => match Invocation::parse(&arguments) {
-                Ok(command) => this.execute_in_memory(&command, fetched),
-                Err(error) => Reply::error(error.to_string()),
-            },
-            None => Reply::Null,
-        };
-        self.execute_after_prepare(vec![to_owned()], AccessIntent::of(command), order, run)
+        let (owned, intents) = (command.into_owned(), intents_of([*command]));
+        self.execute_after_prepare(
+            intents,
+            AccessIntent::of(command),
+            order,
+            move |this, fetched| this.execute_in_memory(&owned.borrowed(), fetched),
+        )
     }
 
     /// Like `execute_command`, for a transaction.
     pub(crate) fn execute_transaction(
         self: &Rc<Self>,
-        commands: Vec<OwnedCommand>,
-        watches: Vec<(Bytes, u64)>,
+        transaction: Transaction,
         order: &PipelineOrder,
     ) -> Execution {
-        if script::is_among(&commands) {
+        if transaction.has_scripts() {
             let this = Rc::clone(self);
             return Execution::Pending(Box::pin(async move {
-                this.run_scripts(&commands, &watches).await.unwrap_or_else(|refusal| refusal)
+                this.run_scripts(&transaction).await.unwrap_or_else(|refusal| refusal)
             }));
         }
-        let mut intent = AccessIntent::default();
-        let mut waits = false;
-        for owned in &commands {
-            if let Ok(command) = Invocation::parse(&owned.arguments()) {
-                intent = intent.union(AccessIntent::of(&command));
-                waits |= self.disk_tier.is_enabled.get()
-                    && self.must_wait(&command, AccessIntent::of(&command), order);
-            }
+        let (mut intent, mut waits) = (AccessIntent::default(), false);
+        for command in transaction.commands().filter(|_| self.disk_tier.is_enabled.get()) {
+            intent = intent.union(AccessIntent::of(&command));
+            waits |= self.must_wait(&command, AccessIntent::of(&command), order);
         }
         if !waits {
-            let reply = self.run_transaction(&commands, &watches, &FetchedValues::default());
-            return Execution::Done(reply);
+            return Execution::Done(self.run_transaction(&transaction, Scope::ALL).0);
         }
-        self.execute_after_prepare(commands, intent, order, move |this, commands, fetched| {
-            this.run_transaction(commands, &watches, fetched)
+        let intents = intents_of(transaction.commands());
+        self.execute_after_prepare(intents, intent, order, move |this, fetched| {
+            let evaluated = this.evaluate_transaction(&transaction, Scope::ALL, fetched);
+            this.commit(&transaction, Scope::ALL, evaluated).0
         })
     }
 
@@ -169,10 +161,10 @@ impl LocalCache {
     /// Returns a future that waits for a pipeline permit, prepares the keys, and calls `run`.
     fn execute_after_prepare(
         self: &Rc<Self>,
-        commands: Vec<OwnedCommand>,
+        intents: BTreeMap<Bytes, AccessIntent>,
         intent: AccessIntent,
         order: &PipelineOrder,
-        run: impl FnOnce(&Self, &[OwnedCommand], &FetchedValues) -> Reply + 'static,
+        run: impl FnOnce(&Self, &FetchedValues) -> Reply + 'static,
     ) -> Execution {
         let waiting = WaitGuard::new(&self.disk_tier);
         let kind = if intent.changes || intent.clears { Kind::Exclusive } else { Kind::Read };
@@ -189,9 +181,9 @@ impl LocalCache {
                 false => None,
             };
             let read_permit = permit.as_ref().filter(|_| kind == Kind::Read && !reads_overtake());
-            match this.prepare_in_order(&intents_of(&commands), read_permit).await {
+            match this.prepare_in_order(&intents, read_permit).await {
                 Ok(fetched) => {
-                    let reply = run(&this, &commands, &fetched);
+                    let reply = run(&this, &fetched);
                     this.promote_unchanged(&fetched);
                     reply
                 }

@@ -4,38 +4,33 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::access::AccessIntent;
 use super::execute::is_live_in_memory;
 use super::fetched::FetchedValues;
-use crate::cache::LocalCache;
-use crate::command::script::{self, Effects};
+use crate::cache::{LocalCache, Scope};
+use crate::command::script;
+use crate::command::transaction::{Effects, Transaction};
 
 /// Maximum number of evaluations of one transaction.
 const ROUND_COUNT_MAX: usize = 256;
 
 impl LocalCache {
     /// The connection must have no other command in flight.
-    pub(crate) async fn run_scripts(
-        &self,
-        commands: &[OwnedCommand],
-        watches: &[(Bytes, u64)],
-    ) -> Result<Reply, Reply> {
+    pub(crate) async fn run_scripts(&self, transaction: &Transaction) -> Result<Reply, Reply> {
         let (mut intents, mut fetched) = (BTreeMap::new(), FetchedValues::default());
         for _ in 0..ROUND_COUNT_MAX {
             script::wait_for_turn().await;
             fetched = self.prepare(&intents, fetched).await?;
-            if script::must_wait(commands) {
+            if transaction.must_wait() {
                 continue;
             }
-            let (reply, mut effects) =
-                self.evaluate_scripts(commands, watches, &|_| true, &fetched);
+            let (reply, effects) = self.evaluate_transaction(transaction, Scope::ALL, &fetched);
             // The writes of an evaluation that lacked a value mean nothing.
             if ![false, true].into_iter().any(|it| self.add_intents(&effects, it, &mut intents)) {
-                let reply = self.commit(reply, &mut effects);
+                let (reply, _) = self.commit(transaction, Scope::ALL, (reply, effects));
                 self.promote_unchanged(&fetched);
                 return Ok(reply);
             }

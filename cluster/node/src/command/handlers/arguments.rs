@@ -1,16 +1,9 @@
-//! Reads the arguments of a registered command, with the errors of Redis.
+//! Reads the arguments of a command, with the errors of Redis.
 
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
+pub(super) use evenkeel_wire::command::options::{argument, integer};
 use evenkeel_wire::number::{parse_float, parse_integer};
-
-pub(super) fn argument(arguments: List<'_>, index: usize) -> Result<&[u8], CommandError> {
-    arguments.get(index).ok_or(CommandError::Syntax)
-}
-
-pub(super) fn integer(arguments: List<'_>, index: usize) -> Result<i64, CommandError> {
-    parse_integer(argument(arguments, index)?).ok_or(CommandError::NotInteger)
-}
 
 /// Returns which of the keywords an argument is, ignoring case.
 pub(super) fn keyword(

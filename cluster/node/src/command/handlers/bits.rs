@@ -8,12 +8,13 @@ use evenkeel_engine::ValueType;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
-use evenkeel_wire::table::{FLAG_DENYOOM, FLAG_FAST, FLAG_READONLY, FLAG_WRITE, Spec};
+use evenkeel_wire::table::permissions::{READ, UPDATE, WRITE};
 
 use self::field::{Field, Operation, parse_offset};
 use super::arguments::{argument, integer, keyword};
-use crate::command::permissions::{READ, UPDATE, WRITE};
-use crate::command::registry::DataCommand;
+use super::{ADDS, Docs, FAST, READS, basic_row, spec};
+use crate::command::properties::PROCESSES_STRINGS;
+use crate::command::registry::{DataCommand, Handler};
 use crate::evaluation::events::Event;
 use crate::evaluation::{EvalError, EvalResult, Evaluation, REPLY_SIZE_MAX, rejected};
 use crate::types::collection::each;
@@ -22,18 +23,16 @@ mod field;
 
 /// `BITPOS` searches this many bits first, and then ever larger parts.
 const SEARCHED_BITS_MIN: usize = 8 * 4096;
-const READS: u16 = FLAG_READONLY;
-const WRITES: u16 = FLAG_WRITE | FLAG_DENYOOM;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const COMMANDS: &[DataCommand] = &[
-    DataCommand::new(spec("bitcount", -2, READS, "2.6.0", "Counts the set bits of a value."), &[READ], VERSION_BITS, bit_count).in_multi_master(),
-    DataCommand::new(spec("bitfield", -2, WRITES, "3.2.0", "Reads and changes integers of any width in a value."), &[UPDATE], VERSION_BITS, bit_field).extending_to(bit_field_extent).notifying(Event::String("setbit")),
-    DataCommand::new(spec("bitfield_ro", -2, READS | FLAG_FAST, "6.0.0", "Reads integers of any width in a value."), &[READ], VERSION_BITS, bit_field_ro).in_multi_master(),
-    DataCommand::new(spec("bitop", -4, WRITES, "2.6.0", "Combines values of one shard bit by bit.").with_keys(2, -1), &[WRITE, READ], VERSION_BITS, bit_op).extending_to(|_| 0),
-    DataCommand::new(spec("bitpos", -3, READS, "2.8.7", "Finds the first set or clear bit of a value."), &[READ], VERSION_BITS, bit_pos).in_multi_master(),
-    DataCommand::new(spec("getbit", 3, READS | FLAG_FAST, "2.2.0", "Returns one bit of a value."), &[READ], VERSION_BITS, get_bit).in_multi_master(),
-    DataCommand::new(spec("setbit", 4, WRITES, "2.2.0", "Sets or clears one bit, and returns its old state."), &[UPDATE], VERSION_BITS, set_bit).extending_to(set_bit_extent).notifying(Event::String("setbit")),
+    row("bitcount", -2, READS, ("2.6.0", "Counts the set bits of a value."), bit_count),
+    row("bitfield", -2, ADDS, ("3.2.0", "Reads and changes integers of any width in a value."), bit_field).needing(&[UPDATE]).extending_to(bit_field_extent).notifying(&[Event::String("setbit")]),
+    row("bitfield_ro", -2, READS | FAST, ("6.0.0", "Reads integers of any width in a value."), bit_field_ro),
+    row("bitop", -4, ADDS, ("2.6.0", "Combines values bit by bit."), bit_op).keys(2, -1).needing(&[WRITE, READ]).extending_to(|_| 0),
+    row("bitpos", -3, READS, ("2.8.7", "Finds the first set or clear bit of a value."), bit_pos),
+    row("getbit", 3, READS | FAST, ("2.2.0", "Returns one bit of a value."), get_bit),
+    row("setbit", 4, ADDS, ("2.2.0", "Sets or clears one bit, and returns its old state."), set_bit).needing(&[UPDATE]).extending_to(set_bit_extent).notifying(&[Event::String("setbit")]),
 ];
 
 /// The optional `start end BYTE|BIT` of a command.
@@ -43,14 +42,15 @@ struct Span {
     bits_per_unit: usize,
 }
 
-const fn spec(
+const fn row(
     name: &'static str,
     arity: i8,
     flags: u16,
-    since: &'static str,
-    summary: &'static str,
-) -> Spec {
-    Spec::new(name, arity, flags, summary).in_group("bitmap", since).with_keys(1, 1)
+    docs: Docs,
+    handler: Handler,
+) -> DataCommand {
+    let row = basic_row(spec("bitmap", name, arity, flags, docs), VERSION_BITS, handler);
+    row.with(if flags & FAST == 0 { PROCESSES_STRINGS } else { 0 })
 }
 
 fn get_bit<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {

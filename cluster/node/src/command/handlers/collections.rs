@@ -6,20 +6,15 @@ use evenkeel_core::placement::catalog::VERSION_COLLECTIONS;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
-use evenkeel_wire::table::{FLAG_DENYOOM, FLAG_FAST, FLAG_READONLY, FLAG_WRITE, Spec};
+use evenkeel_wire::table::permissions::{READ, UPDATE, WRITE};
 
 use super::arguments::{argument, at_least, integer, keyword};
+use super::{Docs, spec};
 use crate::command::blocking::parse_timeout;
-use crate::command::permissions::{READ, UPDATE, WRITE};
-use crate::command::registry::{DataCommand, Handler};
+use crate::command::registry::{Action, DataCommand, Handler};
 use crate::evaluation::events::{Event, Events};
 use crate::evaluation::{EvalError, EvalResult, Evaluation};
 use crate::types::collection::{Element, Kind, each};
-
-pub(super) const READS: u16 = FLAG_READONLY;
-pub(super) const ADDS: u16 = FLAG_WRITE | FLAG_DENYOOM;
-pub(super) const REMOVES: u16 = FLAG_WRITE;
-pub(super) const FAST: u16 = FLAG_FAST;
 
 /// An end of a list or a sorted set.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -32,12 +27,12 @@ pub(super) enum End {
 type Popped<'a> = Option<(&'a [u8], Vec<Element>)>;
 
 /// Describes a command whose first argument is its key.
-pub(super) const fn row(
+pub(in crate::command) const fn row(
     kind: Kind,
     name: &'static str,
     arity: i8,
     flags: u16,
-    (since, summary): (&'static str, &'static str),
+    docs: Docs,
     handler: Handler,
 ) -> DataCommand {
     let group = match kind {
@@ -47,9 +42,8 @@ pub(super) const fn row(
         Kind::SortedSet => "sorted-set",
         Kind::Stream => "stream",
     };
-    let spec = Spec::new(name, arity, flags, summary).in_group(group, since).with_keys(1, 1);
-    let permissions = if spec.has(FLAG_WRITE) { &[WRITE] } else { &[READ] };
-    DataCommand::new(spec, permissions, VERSION_COLLECTIONS, handler).on(kind)
+    let spec = spec(group, name, arity, flags, docs);
+    DataCommand::new(spec, VERSION_COLLECTIONS, Action::OnKeys(handler)).on(kind)
 }
 
 impl DataCommand {

@@ -4,15 +4,14 @@ use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::number::{parse_float, parse_integer};
 use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::permissions::UPDATE;
 
 use super::arguments::{argument, integer, pairs_from, parse_score};
 use super::collections::{
-    ADDS, FAST, READS, REMOVES, contains, count_reply, count_true, len, names, pairs, remove,
-    returns, row,
+    contains, count_reply, count_true, len, names, pairs, remove, returns, row,
 };
-use super::number;
 use super::sampling::{WHOLE_LEN_MAX, random, scan};
-use crate::command::permissions::UPDATE;
+use super::{ADDS, FAST, READS, REMOVES, number};
 use crate::command::registry::DataCommand;
 use crate::evaluation::events::Event;
 use crate::evaluation::{EvalResult, Evaluation, rejected};

@@ -3,15 +3,16 @@
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::permissions::{UPDATE, WRITE};
 
 use super::arguments::{argument, at_least, integer, keyword, symmetric};
 use super::collections::End::{self, First, Last};
 use super::collections::{
-    ADDS, FAST, READS, REMOVES, count_reply, first_name, len, names, pop, pop_any, pop_count,
-    pop_events, pop_many, ranks_between, returns, row,
+    count_reply, first_name, len, names, pop, pop_any, pop_count, pop_events, pop_many,
+    ranks_between, returns, row,
 };
+use super::{ADDS, FAST, READS, REMOVES};
 use crate::command::blocking::parse_timeout;
-use crate::command::permissions::{UPDATE, WRITE};
 use crate::command::registry::DataCommand;
 use crate::evaluation::events::{Event, Events};
 use crate::evaluation::{EvalResult, Evaluation, rejected};

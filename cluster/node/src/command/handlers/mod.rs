@@ -1,7 +1,11 @@
 //! The rows and handlers of the data commands, one file for each family.
 
-use super::registry::DataCommand;
+use evenkeel_wire::table::{FLAG_DENYOOM, FLAG_FAST, FLAG_READONLY, FLAG_WRITE, Spec};
 
+use super::properties::MULTI_MASTER;
+use super::registry::{Action, DataCommand, Handler};
+
+pub(super) mod all_keys;
 pub(super) mod arguments;
 mod bits;
 pub(super) mod collections;
@@ -19,6 +23,9 @@ pub(super) mod streams;
 mod strings;
 
 pub(super) const FAMILIES: &[&[DataCommand]] = &[
+    strings::COMMANDS,
+    keys::COMMANDS,
+    all_keys::COMMANDS,
     bits::COMMANDS,
     hashes::COMMANDS,
     lists::COMMANDS,
@@ -28,3 +35,26 @@ pub(super) const FAMILIES: &[&[DataCommand]] = &[
     sort::COMMANDS,
     restore::COMMANDS,
 ];
+
+const READS: u16 = FLAG_READONLY;
+const ADDS: u16 = FLAG_WRITE | FLAG_DENYOOM;
+/// A write that Redis allows when its memory is full.
+const REMOVES: u16 = FLAG_WRITE;
+const FAST: u16 = FLAG_FAST;
+
+/// The cluster version of the commands on strings and keys.
+const VERSION_FIRST: u32 = 1;
+
+/// Describes a command whose first argument is its key. `docs` has the version of Redis that
+/// introduced it, and its summary.
+const fn spec(group: &'static str, name: &'static str, arity: i8, flags: u16, docs: Docs) -> Spec {
+    Spec::new(name, arity, flags, docs.1).in_group(group, docs.0).with_keys(1, 1)
+}
+
+type Docs = (&'static str, &'static str);
+
+/// The row of a command on strings or keys. Every read among them works without consensus.
+const fn basic_row(spec: Spec, version_min: u32, handler: Handler) -> DataCommand {
+    let row = DataCommand::new(spec, version_min, Action::OnKeys(handler));
+    row.with(if spec.has(FLAG_READONLY) { MULTI_MASTER } else { 0 })
+}

@@ -17,10 +17,9 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::Spec;
 
 pub use self::builder::{EntryId, PartBuilder};
+use super::ADDS;
 use super::arguments::{argument, at_least, keyword, parse_score};
-use super::collections::ADDS;
-use crate::command::permissions::WRITE;
-use crate::command::registry::DataCommand;
+use crate::command::registry::{Action, DataCommand};
 use crate::evaluation::events::Event;
 use crate::evaluation::{EvalError, EvalResult, Evaluation, Seen, View, rejected};
 use crate::types::collection::{Element, Kind, each, large_string};
@@ -34,7 +33,7 @@ const SPEC: Spec =
         .with_keys(1, 1);
 
 pub(super) const COMMANDS: &[DataCommand] =
-    &[DataCommand::new(SPEC, &[WRITE], VERSION_COLLECTIONS, restore_part).on(Kind::List)];
+    &[DataCommand::new(SPEC, VERSION_COLLECTIONS, Action::OnKeys(restore_part)).on(Kind::List)];
 
 /// The expiry time, in the year 2255, of a collection that lacks parts. `NX` replaces such a one.
 const INCOMPLETE_EXPIRY_MS: u64 = 9_000_000_000_002;

@@ -2,16 +2,16 @@
 
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::permissions::{UPDATE, WRITE};
 
 use super::arguments::{argument, at_least, keyword};
 use super::collections::{
-    ADDS, FAST, READS, REMOVES, contains, count_reply, count_true, first_name, len, names,
-    pop_count, remove, returns, row,
+    contains, count_reply, count_true, first_name, len, names, pop_count, remove, returns, row,
 };
 use super::sampling::{WHOLE_LEN_MAX, draw, random, scan};
 use super::set_algebra::Operator::{self, Difference, Intersection, Union};
 use super::set_algebra::{Operand, combine, count_common, sum};
-use crate::command::permissions::{UPDATE, WRITE};
+use super::{ADDS, FAST, READS, REMOVES};
 use crate::command::registry::DataCommand;
 use crate::evaluation::events::{Event, Events};
 use crate::evaluation::{EvalError, EvalResult, Evaluation, rejected};

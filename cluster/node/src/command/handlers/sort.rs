@@ -4,11 +4,12 @@ use evenkeel_core::placement::catalog::VERSION_COLLECTIONS;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::Spec;
+use evenkeel_wire::table::permissions::{READ, WRITE};
 
+use super::ADDS;
 use super::arguments::{argument, integer, keyword, parse_score};
-use super::collections::{ADDS, End, count_reply, names, returns};
-use crate::command::permissions::{READ, WRITE};
-use crate::command::registry::DataCommand;
+use super::collections::{End, count_reply, names, returns};
+use crate::command::registry::{Action, DataCommand};
 use crate::evaluation::events::Event;
 use crate::evaluation::{EvalResult, Evaluation, rejected};
 use crate::types::collection::{Kind, Result};
@@ -18,10 +19,11 @@ const SPEC: Spec = Spec::new("sort", -2, ADDS, "Sorts the elements of a list, se
     .with_keys(1, 1);
 
 pub(super) const COMMANDS: &[DataCommand] =
-    &[DataCommand::new(SPEC, &[READ, WRITE], VERSION_COLLECTIONS, sort)
+    &[DataCommand::new(SPEC, VERSION_COLLECTIONS, Action::OnKeys(sort))
+        .needing(&[READ, WRITE])
         .on(Kind::List)
         .returning(returns::all)
-        .with_optional_key(|arguments| Options::parse(arguments).ok()?.target)];
+        .with_key_option("STORE", |arguments| Options::parse(arguments).ok()?.target)];
 
 /// What sorting one element counts against the limit of a command, in bytes.
 const ELEMENT_COST: usize = 64;

@@ -3,17 +3,17 @@
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::permissions::UPDATE;
 
 use self::ranges::By::{Name, Rank, Score};
 use super::arguments::{argument, keyword, pairs_from, parse_score};
 use super::collections::End::{self, First, Last};
 use super::collections::{
-    ADDS, FAST, READS, REMOVES, count_reply, count_true, len, pairs, pop, pop_any, pop_count,
-    pop_many, remove, returns, row,
+    count_reply, count_true, len, pairs, pop, pop_any, pop_count, pop_many, remove, returns, row,
 };
 use super::sampling::{WHOLE_LEN_MAX, random, scan};
 use super::set_algebra::Operator::{Difference, Intersection, Union};
-use crate::command::permissions::UPDATE;
+use super::{ADDS, FAST, READS, REMOVES};
 use crate::command::registry::DataCommand;
 use crate::evaluation::events::Event;
 use crate::evaluation::{EvalResult, Evaluation, rejected};

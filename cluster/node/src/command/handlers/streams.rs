@@ -5,12 +5,11 @@ use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
 
 use self::ids::{NewId, id_reply, parse_id, parse_interval};
-pub(crate) use self::read::Read;
+pub(crate) use self::read::{Read, probe};
 use self::trim::Trim;
 use super::arguments::{argument, integer, keyword};
-use super::collections::{
-    ADDS, End, FAST, READS, REMOVES, count_reply, count_true, len, returns, row,
-};
+use super::collections::{End, count_reply, count_true, len, returns, row};
+use super::{ADDS, FAST, READS, REMOVES};
 use crate::command::registry::DataCommand;
 use crate::evaluation::events::Event;
 use crate::evaluation::{EvalResult, Evaluation, rejected};
@@ -50,13 +49,13 @@ pub(super) const COMMANDS: &[DataCommand] = &[
     row(Stream, "xtrim", -4, REMOVES, ("5.0.0", "Removes the oldest entries."), trim),
 ];
 
-/// With a key, it returns the stream's last id. Only the node of a blocked client sends it.
-pub(crate) const LAST_ID: DataCommand =
-    row(Stream, "\0xlastid", 2, READS, ("", ""), |evaluation, arguments| {
-        Ok(id_reply(evaluation.open(argument(arguments, 0)?, Stream)?.state().last_id))
-    });
-/// With a key and a group, it returns null if `XREADGROUP` would block. It is internal like `LAST_ID`.
-pub(crate) const PROBE: DataCommand = row(Stream, "\0xprobe", 3, READS, ("", ""), read::probe);
+/// Returns a stream's last id, to the node of a blocked client.
+pub(crate) fn last_id<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    arguments: List<'a>,
+) -> EvalResult<'a> {
+    Ok(id_reply(evaluation.open(argument(arguments, 0)?, Stream)?.state().last_id))
+}
 
 fn add<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
     let trim = Trim::parse(arguments, true)?;

@@ -5,159 +5,248 @@ use std::ops::Range;
 
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
-use evenkeel_wire::arguments::{List, Pairs};
-use evenkeel_wire::command::{Expiry, SetCondition, SetOptions};
+use evenkeel_wire::arguments::List;
+use evenkeel_wire::command::options::{self, Time};
+use evenkeel_wire::command::{CommandError, Expiry, SetCondition, SetOptions};
 use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::permissions::{TAKE, UPDATE};
 
-use super::number;
+use super::arguments::{argument, integer, pairs_from};
+use super::collections::count_reply;
+use super::keys::set_expiry;
+use super::{ADDS, Docs, FAST, READS, REMOVES, VERSION_FIRST, basic_row, number, spec};
+use crate::command::properties::{
+    CHANGES_TTL, CONDITIONAL, MULTI_MASTER, ONLY_READS, OVERWRITES, PLAIN_GET, PLAIN_SET,
+    Properties, RETURNS_STRINGS, TIMED_IN_BATCHES, TOUCHES, only_if,
+};
+use crate::command::registry::{DataCommand, Handler};
+use crate::command::scatter::Merge;
+use crate::evaluation::events::Event;
 use crate::evaluation::{EvalResult, Evaluation, LiveKey, rejected, reply_too_large};
 use crate::types::string::StringValue;
 
-impl<'a> Evaluation<'_, 'a> {
-    pub(crate) fn get(&mut self, key: &'a [u8]) -> EvalResult<'a> {
-        bulk_or_null(&self.open_string(key)?)
-    }
+#[rustfmt::skip] // One row per line.
+pub(super) const COMMANDS: &[DataCommand] = &[
+    row("append", 3, ADDS | FAST, ("2.0.0", "Appends bytes to a key's value."), append).with(TIMED_IN_BATCHES).notifying(&[Event::String("append")]),
+    row("decr", 2, ADDS | FAST, ("1.0.0", "Subtracts 1 from an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, -1)).needing(&[UPDATE]).with(TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
+    row("decrby", 3, ADDS | FAST, ("1.0.0", "Subtracts the given amount from an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, options::decrement(arguments)?)).checked_by(|arguments| options::decrement(arguments).map(|_| 0)).needing(&[UPDATE]).with(TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
+    row("get", 2, READS | FAST, ("1.0.0", "Returns a key's value."), get).with(RETURNS_STRINGS | PLAIN_GET | TIMED_IN_BATCHES),
+    row("getdel", 2, REMOVES | FAST, ("6.2.0", "Returns a key's value and deletes the key."), get_del).needing(&[TAKE]).with(RETURNS_STRINGS | TIMED_IN_BATCHES),
+    row("getex", -2, REMOVES | FAST, ("6.2.0", "Returns a key's value and sets its expiry."), get_ex).checked_by(check_get_ex).needing(&[UPDATE]).with(RETURNS_STRINGS | TOUCHES | CHANGES_TTL | MULTI_MASTER | TIMED_IN_BATCHES),
+    row("getrange", 4, READS, ("2.4.0", "Returns a byte range of a value."), get_range).checked_by(|arguments| offsets(arguments).map(|_| 0)).with(RETURNS_STRINGS),
+    row("getset", 3, ADDS | FAST, ("1.0.0", "Sets a key and returns its old value."), |evaluation, arguments| set(evaluation, arguments, 1, SetOptions { get: true, ..SetOptions::default() })).needing(&[UPDATE]).with(RETURNS_STRINGS | CONDITIONAL | TIMED_IN_BATCHES),
+    row("incr", 2, ADDS | FAST, ("1.0.0", "Adds 1 to an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, 1)).needing(&[UPDATE]).with(TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
+    row("incrby", 3, ADDS | FAST, ("1.0.0", "Adds the given amount to an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, integer(arguments, 1)?)).checked_by(|arguments| integer(arguments, 1).map(|_| 0)).needing(&[UPDATE]).with(TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
+    row("incrbyfloat", 3, ADDS | FAST, ("2.6.0", "Adds a floating-point amount to a numeric value."), incr_by_float).checked_by(|arguments| options::float_increment(arguments).map(|_| 0)).needing(&[UPDATE]).with(TIMED_IN_BATCHES).notifying(&[Event::String("incrbyfloat")]),
+    row("mget", -2, READS | FAST, ("1.0.0", "Returns the values of several keys."), m_get).keys_every(1).split_and(Merge::Gather).with(RETURNS_STRINGS),
+    row("mset", -3, ADDS, ("1.0.1", "Sets several keys. Atomic for keys in the same shard."), m_set).keys_every(2).split_and(Merge::AllOk).with(OVERWRITES | MULTI_MASTER),
+    row("msetnx", -3, ADDS, ("1.0.1", "Sets several keys if none of them exists."), m_set_nx).keys_every(2),
+    row("psetex", 4, ADDS, ("2.6.0", "Sets a key with a TTL in milliseconds."), |evaluation, arguments| set(evaluation, arguments, 2, options::set_ex(arguments, Time::InMs)?)).checked_by(|arguments| options::set_ex(arguments, Time::InMs).map(|_| 0)).with(OVERWRITES | MULTI_MASTER | TIMED_IN_BATCHES),
+    row("set", -3, ADDS, ("1.0.0", "Sets a key."), |evaluation, arguments| set(evaluation, arguments, 1, options::set(arguments)?)).checked_by(check_set).with(MULTI_MASTER | TIMED_IN_BATCHES),
+    row("setex", 4, ADDS, ("2.0.0", "Sets a key with a TTL in seconds."), |evaluation, arguments| set(evaluation, arguments, 2, options::set_ex(arguments, Time::InSeconds)?)).checked_by(|arguments| options::set_ex(arguments, Time::InSeconds).map(|_| 0)).with(OVERWRITES | MULTI_MASTER | TIMED_IN_BATCHES),
+    row("setnx", 3, ADDS | FAST, ("1.0.0", "Sets a key if it does not exist."), set_nx).with(TIMED_IN_BATCHES),
+    row("setrange", 4, ADDS, ("2.2.0", "Overwrites a value starting at an offset."), set_range).checked_by(|arguments| options::offset(arguments).map(|_| 0)).extending_to(set_range_extent).notifying(&[Event::String("setrange")]),
+    row("strlen", 2, READS | FAST, ("2.2.0", "Returns the length of a value in bytes."), str_len).with(TIMED_IN_BATCHES),
+    row("substr", 4, READS, ("1.0.0", "Returns a byte range of a value."), get_range).checked_by(|arguments| offsets(arguments).map(|_| 0)).with(RETURNS_STRINGS),
+];
 
-    pub(crate) fn set(
-        &mut self,
-        key: &'a [u8],
-        value: &'a [u8],
-        options: SetOptions,
-    ) -> EvalResult<'a> {
-        // Read the key only if an option needs it, so that a plain `SET` has an empty read set.
-        let (present, old) = if options.get {
-            let old = self.open_string(key)?;
-            (old.exists.then_some(old.expires_at_ms), bulk_or_null(&old)?)
-        } else if options.condition.is_some() || options.expiry == Expiry::Keep {
-            (self.lookup(key).map(|present| present.expires_at_ms), Reply::Null)
-        } else {
-            (None, Reply::Null)
-        };
-        let allowed = match options.condition {
-            None => true,
-            Some(SetCondition::Absent) => present.is_none(),
-            Some(SetCondition::Present) => present.is_some(),
-        };
-        if !allowed {
-            return Ok(old);
+const fn row(
+    name: &'static str,
+    arity: i8,
+    flags: u16,
+    docs: Docs,
+    handler: Handler,
+) -> DataCommand {
+    basic_row(spec("string", name, arity, flags, docs), VERSION_FIRST, handler)
+        .extending_to(value_extent)
+}
+
+fn value_extent(arguments: List<'_>) -> usize {
+    arguments.skip(1).iter().map(<[u8]>::len).fold(0, usize::max)
+}
+
+fn set_range_extent(arguments: List<'_>) -> usize {
+    value_extent(arguments.skip(1)) + options::offset(arguments).unwrap_or(0) as usize
+}
+
+fn check_set(arguments: List<'_>) -> Result<Properties, CommandError> {
+    if arguments.count() == 2 {
+        return Ok(OVERWRITES | PLAIN_SET);
+    }
+    Ok(match options::set(arguments)? {
+        SetOptions { get: true, .. } => CONDITIONAL | RETURNS_STRINGS,
+        SetOptions { condition: Some(_), .. } => CONDITIONAL,
+        SetOptions { expiry, .. } => only_if(expiry != Expiry::Keep, OVERWRITES),
+    })
+}
+
+fn check_get_ex(arguments: List<'_>) -> Result<Properties, CommandError> {
+    Ok(only_if(options::get_ex(arguments)? == Expiry::Keep, ONLY_READS))
+}
+
+fn get<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    bulk_or_null(&evaluation.open_string(argument(arguments, 0)?)?)
+}
+
+fn set<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    arguments: List<'a>,
+    value_index: usize,
+    options: SetOptions,
+) -> EvalResult<'a> {
+    let (key, value) = (argument(arguments, 0)?, argument(arguments, value_index)?);
+    // Read the key only if an option needs it, so that a plain `SET` has an empty read set.
+    let (present, old) = if options.get {
+        let old = evaluation.open_string(key)?;
+        (old.exists.then_some(old.expires_at_ms), bulk_or_null(&old)?)
+    } else if options.condition.is_some() || options.expiry == Expiry::Keep {
+        (evaluation.lookup(key).map(|present| present.expires_at_ms), Reply::Null)
+    } else {
+        (None, Reply::Null)
+    };
+    let allowed = match options.condition {
+        None => true,
+        Some(SetCondition::Absent) => present.is_none(),
+        Some(SetCondition::Present) => present.is_some(),
+    };
+    if !allowed {
+        return Ok(old);
+    }
+    let expires_at_ms = match options.expiry {
+        Expiry::Clear => evaluation.default_expiry(key),
+        Expiry::Keep if PlantedBug::KeepTtlIgnored.is_planted() => 0,
+        Expiry::Keep => present.unwrap_or_else(|| evaluation.default_expiry(key)),
+        Expiry::At(deadline) => evaluation.at_ms(key, deadline),
+    };
+    if expires_at_ms != 0 && options.expiry != Expiry::Keep {
+        evaluation.events.put = &[Event::String("set"), Event::Generic("expire")];
+    }
+    evaluation.put(key, value, expires_at_ms)?;
+    Ok(if options.get { old } else { Reply::OK })
+}
+
+fn set_nx<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let (key, value) = (argument(arguments, 0)?, argument(arguments, 1)?);
+    let absent = evaluation.lookup(key).is_none();
+    if absent {
+        evaluation.put(key, value, evaluation.default_expiry(key))?;
+    }
+    Ok(Reply::Integer(i64::from(absent)))
+}
+
+fn get_del<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let key = argument(arguments, 0)?;
+    let old = evaluation.open_string(key)?;
+    if old.exists {
+        evaluation.delete(key);
+    }
+    bulk_or_null(&old)
+}
+
+fn get_ex<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let (key, expiry) = (argument(arguments, 0)?, options::get_ex(arguments)?);
+    let string = evaluation.open_string(key)?;
+    let reply = bulk_or_null(&string)?;
+    let expires_at_ms = match expiry {
+        Expiry::Keep => string.expires_at_ms,
+        Expiry::Clear => 0,
+        Expiry::At(deadline) => evaluation.at_ms(key, deadline),
+    };
+    if string.exists && expires_at_ms != string.expires_at_ms {
+        match (1..=evaluation.now_ms).contains(&expires_at_ms) {
+            true => evaluation.delete(key),
+            false => set_expiry(evaluation, key, expires_at_ms)?,
         }
-        let expires_at_ms = match options.expiry {
-            Expiry::Clear => self.default_expiry(key),
-            Expiry::Keep if PlantedBug::KeepTtlIgnored.is_planted() => 0,
-            Expiry::Keep => present.unwrap_or_else(|| self.default_expiry(key)),
-            Expiry::At(deadline) => self.at_ms(key, deadline),
-        };
-        self.put(key, value, expires_at_ms)?;
-        Ok(if options.get { old } else { Reply::OK })
     }
+    Ok(reply)
+}
 
-    pub(crate) fn set_nx(&mut self, key: &'a [u8], value: &'a [u8]) -> EvalResult<'a> {
-        let absent = self.lookup(key).is_none();
-        if absent {
-            self.put(key, value, self.default_expiry(key))?;
+fn append<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let (key, value) = (argument(arguments, 0)?, argument(arguments, 1)?);
+    let string = evaluation.open_string(key)?;
+    let end = string.size();
+    string.write(evaluation, &[(end, value)]).map(count_reply)
+}
+
+fn str_len<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let key = argument(arguments, 0)?;
+    evaluation
+        .lookup_as(key, ValueType::STRING)?
+        .map_or(Ok(0), |it| evaluation.string_size(key, &it))
+        .map(count_reply)
+}
+
+fn get_range<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let key = argument(arguments, 0)?;
+    let (start, end) = offsets(arguments)?;
+    let string = evaluation.open_string(key)?;
+    string.read(range(string.size(), start, end)).map(bulk)
+}
+
+fn set_range<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let (offset, value) = (options::offset(arguments)? as usize, argument(arguments, 2)?);
+    if value.is_empty() {
+        return str_len(evaluation, arguments); // An empty value writes nothing, not even padding.
+    }
+    let key = argument(arguments, 0)?;
+    evaluation.open_string(key)?.write(evaluation, &[(offset, value)]).map(count_reply)
+}
+
+fn incr_by<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    arguments: List<'a>,
+    delta: i64,
+) -> EvalResult<'a> {
+    let key = argument(arguments, 0)?;
+    let string = evaluation.open_string(key)?;
+    let old = if string.exists { parse_integer(&string.all()?) } else { Some(0) };
+    let old = old.ok_or_else(|| rejected("ERR value is not an integer or out of range"))?;
+    let new = old
+        .checked_add(delta)
+        .ok_or_else(|| rejected("ERR increment or decrement would overflow"))?;
+    evaluation.put(key, new.to_string().into_bytes(), string.expires_at_ms)?;
+    Ok(Reply::Integer(new))
+}
+
+fn incr_by_float<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let (key, delta) = (argument(arguments, 0)?, argument(arguments, 1)?);
+    let string = evaluation.open_string(key)?;
+    let old = if string.exists { string.all()? } else { b"0".into() };
+    let new = number::add_float(&old, delta).map_err(rejected)?;
+    let reply = Reply::bulk(&new);
+    evaluation.put(key, new.into_bytes(), string.expires_at_ms)?;
+    Ok(reply)
+}
+
+fn m_get<'v, 'a>(evaluation: &mut Evaluation<'v, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    let find = |evaluation: &mut Evaluation<'v, 'a>, key| {
+        Ok(evaluation.lookup(key).filter(LiveKey::is_string))
+    };
+    let values =
+        evaluation.read_strings(arguments.iter(), find, |it| it.map_or(Reply::Null, bulk))?;
+    Ok(values.map_or_else(reply_too_large, Reply::Array))
+}
+
+fn m_set<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    for (key, value) in pairs_from(arguments, 0) {
+        evaluation.put(key, value, evaluation.default_expiry(key))?;
+    }
+    Ok(Reply::OK)
+}
+
+fn m_set_nx<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
+    for (key, _) in pairs_from(arguments, 0) {
+        if evaluation.lookup(key).is_some() {
+            return Ok(Reply::Integer(0));
         }
-        Ok(Reply::Integer(i64::from(absent)))
     }
+    m_set(evaluation, arguments)?;
+    Ok(Reply::Integer(1))
+}
 
-    pub(crate) fn get_del(&mut self, key: &'a [u8]) -> EvalResult<'a> {
-        let old = self.open_string(key)?;
-        if old.exists {
-            self.delete(key);
-        }
-        bulk_or_null(&old)
-    }
-
-    pub(crate) fn get_ex(&mut self, key: &'a [u8], expiry: Expiry) -> EvalResult<'a> {
-        let string = self.open_string(key)?;
-        let reply = bulk_or_null(&string)?;
-        let expires_at_ms = match expiry {
-            Expiry::Keep => string.expires_at_ms,
-            Expiry::Clear => 0,
-            Expiry::At(deadline) => self.at_ms(key, deadline),
-        };
-        if string.exists && expires_at_ms != string.expires_at_ms {
-            match (1..=self.now_ms).contains(&expires_at_ms) {
-                true => self.delete(key),
-                false => self.set_expiry(key, expires_at_ms)?,
-            }
-        }
-        Ok(reply)
-    }
-
-    pub(crate) fn append(&mut self, key: &'a [u8], value: &'a [u8]) -> EvalResult<'a> {
-        let string = self.open_string(key)?;
-        let end = string.size();
-        string.write(self, &[(end, value)]).map(integer)
-    }
-
-    pub(crate) fn str_len(&mut self, key: &'a [u8]) -> EvalResult<'a> {
-        self.lookup_as(key, ValueType::STRING)?
-            .map_or(Ok(0), |it| self.string_size(key, &it))
-            .map(integer)
-    }
-
-    pub(crate) fn get_range(&mut self, key: &'a [u8], start: i64, end: i64) -> EvalResult<'a> {
-        let string = self.open_string(key)?;
-        string.read(range(string.size(), start, end)).map(bulk)
-    }
-
-    pub(crate) fn set_range(
-        &mut self,
-        key: &'a [u8],
-        offset: u64,
-        value: &'a [u8],
-    ) -> EvalResult<'a> {
-        if value.is_empty() {
-            return self.str_len(key); // An empty value writes nothing, not even padding.
-        }
-        let offset = usize::try_from(offset).unwrap_or(usize::MAX);
-        self.open_string(key)?.write(self, &[(offset, value)]).map(integer)
-    }
-
-    pub(crate) fn incr_by(&mut self, key: &'a [u8], delta: i64) -> EvalResult<'a> {
-        let string = self.open_string(key)?;
-        let old = if string.exists { parse_integer(&string.all()?) } else { Some(0) };
-        let old = old.ok_or_else(|| rejected("ERR value is not an integer or out of range"))?;
-        let new = old
-            .checked_add(delta)
-            .ok_or_else(|| rejected("ERR increment or decrement would overflow"))?;
-        self.put(key, new.to_string().into_bytes(), string.expires_at_ms)?;
-        Ok(Reply::Integer(new))
-    }
-
-    pub(crate) fn incr_by_float(&mut self, key: &'a [u8], delta: &[u8]) -> EvalResult<'a> {
-        let string = self.open_string(key)?;
-        let old = if string.exists { string.all()? } else { b"0".into() };
-        let new = number::add_float(&old, delta).map_err(rejected)?;
-        let reply = Reply::bulk(&new);
-        self.put(key, new.into_bytes(), string.expires_at_ms)?;
-        Ok(reply)
-    }
-
-    pub(crate) fn m_get(&mut self, keys: List<'a>) -> EvalResult<'a> {
-        let find =
-            |evaluation: &mut Self, key| Ok(evaluation.lookup(key).filter(LiveKey::is_string));
-        let values = self.read_strings(keys.iter(), find, |it| it.map_or(Reply::Null, bulk))?;
-        Ok(values.map_or_else(reply_too_large, Reply::Array))
-    }
-
-    pub(crate) fn m_set(&mut self, pairs: Pairs<'a>) -> EvalResult<'a> {
-        for (key, value) in pairs.iter() {
-            self.put(key, value, self.default_expiry(key))?;
-        }
-        Ok(Reply::OK)
-    }
-
-    pub(crate) fn m_set_nx(&mut self, pairs: Pairs<'a>) -> EvalResult<'a> {
-        for (key, _) in pairs.iter() {
-            if self.lookup(key).is_some() {
-                return Ok(Reply::Integer(0));
-            }
-        }
-        self.m_set(pairs)?;
-        Ok(Reply::Integer(1))
-    }
+fn offsets(arguments: List<'_>) -> Result<(i64, i64), CommandError> {
+    Ok((integer(arguments, 1)?, integer(arguments, 2)?))
 }
 
 /// Returns the bytes from `start` to `end` inclusive. As in `GETRANGE`, negative offsets count from
@@ -179,8 +268,4 @@ fn bulk_or_null<'a>(string: &StringValue<'_, 'a>) -> EvalResult<'a> {
 
 fn bulk(bytes: Cow<'_, [u8]>) -> Reply {
     Reply::Bulk(bytes.into_owned().into())
-}
-
-fn integer(size: usize) -> Reply {
-    Reply::Integer(size as i64)
 }

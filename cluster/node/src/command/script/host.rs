@@ -1,18 +1,16 @@
-//! Evaluates a transaction with scripts, and the commands that they call.
+//! Runs a script, and the commands that it calls.
 
 use bytes::Bytes;
-use evenkeel_core::planted::PlantedBug;
-use evenkeel_lua::{Budget, Host, Source, Stop};
+use evenkeel_lua::{Budget, Host};
 use evenkeel_wire::arguments::Arguments;
-use evenkeel_wire::command::{Command, CommandError, OwnedCommand};
+use evenkeel_wire::command::{Command, CommandError};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::pubsub::Publication;
 use evenkeel_wire::reply::Reply;
 
-use super::buffer::{Buffer, Effects};
-use super::{Environment, FIRST_KEY_INDEX, Header, Script, ScriptReply, header_of, rights};
-use crate::command::{Access, Invocation, check_produced, publish};
-use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
+use super::{Script, ScriptReply, rights};
+use crate::command::transaction::Buffer;
+use crate::command::{Invocation, publish};
 
 const NOT_ALLOWED: &str = "ERR This command is not allowed from script";
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
@@ -21,66 +19,36 @@ const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scrip
 enum Call<'a> {
     Data(Invocation<'a>),
     Publish(Publication),
+    Server(Command<'a>),
 }
 
 struct ScriptHost<'a, 'b> {
     buffer: &'a mut Buffer<'b>,
-    header: &'a Header,
+    script: &'a Script,
     result: ScriptReply,
     /// The error with which the transaction ends.
     abort: Option<Reply>,
 }
 
-/// Evaluates a transaction. The reply is an array, or an error if nothing may be written.
-pub(crate) fn evaluate(
-    commands: &[OwnedCommand],
-    environment: &Environment<'_>,
-) -> (Reply, Effects) {
-    let (mut buffer, budget) = (Buffer::new(environment), Budget::start());
-    let (mut size, has_scripts) = (0, super::is_among(commands));
-    let replies = commands.iter().map(|owned| {
-        match has_scripts {
-            true => budget.check().map_err(stopped)?,
-            false => check_produced(buffer.produced)?,
+impl Script {
+    /// Returns the script's element of the reply. An error ends the transaction.
+    pub(in crate::command) fn run(
+        &self,
+        buffer: &mut Buffer<'_>,
+        budget: &Budget,
+    ) -> Result<Reply, Reply> {
+        let result = ScriptReply { reply: Reply::Null, denial: None, publications: Vec::new() };
+        let mut host = ScriptHost { buffer, script: self, result, abort: None };
+        let inputs = [&self.keys[..], &self.values];
+        let outcome = evenkeel_lua::run(&self.source, inputs, self.seed, &mut host, budget);
+        host.buffer.read_ahead(self.routing_keys());
+        match outcome {
+            Ok(reply) => Ok(ScriptReply { reply, ..host.result }.encode()),
+            Err(stop) => {
+                Err(host.abort.unwrap_or_else(|| ErrorKind::FailedPrecondition.reply(stop)))
+            }
         }
-        let reply = match Invocation::parse(&owned.arguments()) {
-            Ok(Invocation::Script(script)) => run(script, owned, &mut buffer, &budget)?,
-            Ok(command) => buffer.execute(&command)?,
-            Err(error) => Reply::error(error.to_string()),
-        };
-        size += value_size(&reply);
-        if REPLY_SIZE_MAX < size { Err(reply_too_large()) } else { Ok(reply) }
-    });
-    let (Ok(reply) | Err(reply)) = replies.collect::<Result<_, _>>().map(Reply::Array);
-    if reply.is_error() && !PlantedBug::StoppedScriptWrites.is_planted() {
-        buffer.effects.roll_back();
     }
-    (reply, buffer.effects)
-}
-
-fn run(
-    script: Script<'_>,
-    owned: &OwnedCommand,
-    buffer: &mut Buffer<'_>,
-    budget: &Budget,
-) -> Result<Reply, Reply> {
-    let header = &header_of(owned).ok_or_else(|| Reply::error("ERR invalid forwarded request"))?;
-    let source =
-        Source::from_parts(owned.arguments[2].clone(), header.digest.clone(), header.is_read_only);
-    let (keys, values) = owned.arguments[FIRST_KEY_INDEX..].split_at(script.key_count);
-    let inputs = [if header.has_keys { keys } else { &[] }, values];
-    let result = ScriptReply { reply: Reply::Null, denial: None, publications: Vec::new() };
-    let mut host = ScriptHost { buffer, header, result, abort: None };
-    let outcome = evenkeel_lua::run(&source, inputs, header.seed, &mut host, budget);
-    host.buffer.read_ahead(keys);
-    match outcome {
-        Ok(reply) => Ok(ScriptReply { reply, ..host.result }.encode()),
-        Err(stop) => Err(host.abort.unwrap_or_else(|| stopped(stop))),
-    }
-}
-
-fn stopped(stop: Stop) -> Reply {
-    ErrorKind::FailedPrecondition.reply(stop)
 }
 
 impl Host for ScriptHost<'_, '_> {
@@ -96,10 +64,11 @@ impl Host for ScriptHost<'_, '_> {
             return Some(error);
         }
         let result = match call {
-            Call::Data(command @ Invocation::Registered(it)) if is_resp3 => {
-                self.execute(&command).map(|reply| it.row.reply_for_resp3(reply))
+            Call::Data(command) if is_resp3 => {
+                self.execute(&command).map(|reply| command.row.reply_for_resp3(reply))
             }
             Call::Data(command) => self.execute(&command),
+            Call::Server(command) => Ok(self.answer(&command)),
             Call::Publish(publication) => self.publish(publication),
         };
         result.map_err(|error| self.abort = Some(error)).ok()
@@ -113,16 +82,17 @@ impl Host for ScriptHost<'_, '_> {
 
 impl ScriptHost<'_, '_> {
     fn check(&self, words: &[Bytes], call: &Call<'_>) -> Result<(), String> {
-        let rights = &self.header.rights;
+        let rights = &self.script.rights;
         rights.check_name(words)?;
         match call {
             Call::Data(command) => rights.check_keys(command),
+            Call::Server(_) => Ok(()),
             Call::Publish(it) => rights::check("publish", &rights.publish, &it.channel),
         }
     }
 
     fn publish(&mut self, publication: Publication) -> Result<Reply, Reply> {
-        if self.header.is_read_only {
+        if self.script.source.is_read_only {
             return Ok(Reply::error(READ_ONLY));
         }
         let size = size_of::<Publication>() + publication.channel.len() + publication.message.len();
@@ -132,36 +102,46 @@ impl ScriptHost<'_, '_> {
         Ok(Reply::Integer(count as i64))
     }
 
-    fn execute(&mut self, command: &Invocation<'_>) -> Result<Reply, Reply> {
-        Ok(match command.as_table() {
-            Some(Command::Ping { message: None }) => Reply::simple("PONG"),
-            Some(Command::Ping { message: Some(message) } | Command::Echo { message }) => {
+    fn answer(&self, command: &Command<'_>) -> Reply {
+        match command {
+            Command::Ping { message: None } => Reply::simple("PONG"),
+            Command::Ping { message: Some(message) } | Command::Echo { message } => {
                 Reply::bulk(message)
             }
-            Some(Command::Time) => {
+            Command::Time => {
                 let now_ms = self.buffer.environment.now_ms;
                 let parts = [now_ms / 1000, now_ms % 1000 * 1000];
                 Reply::Array(parts.map(|part| Reply::bulk(part.to_string())).into())
             }
-            Some(Command::Copy { keyspace: Some(_), .. }) => {
-                Reply::error(format!("{NOT_ALLOWED} with the option DB"))
-            }
-            _ if matches!(command, Invocation::Script(_)) => Reply::error(NOT_ALLOWED),
-            _ if command.over_all_keys().is_some() => {
-                Reply::error(format!("{NOT_ALLOWED}: it accesses every shard"))
-            }
-            _ if command.access() == Access::Elsewhere => Reply::error(NOT_ALLOWED),
-            _ if command.is_write() && self.header.is_read_only => Reply::error(READ_ONLY),
-            _ => match self
-                .header
-                .collections_refusal
-                .as_ref()
-                .filter(|_| command.is_on_collections())
-            {
-                Some(error) => Reply::error(error),
-                None => self.buffer.execute(command)?,
-            },
-        })
+            _ => Reply::error(NOT_ALLOWED),
+        }
+    }
+
+    fn execute(&mut self, command: &Invocation<'_>) -> Result<Reply, Reply> {
+        let Script { source, collections_refusal, .. } = self.script;
+        Ok(Reply::Error(if command.database().is_some() {
+            format!("{NOT_ALLOWED} with the option DB")
+        } else if command.over_all_keys().is_some() {
+            format!("{NOT_ALLOWED}: it accesses every shard")
+        } else if command.is_write() && source.is_read_only {
+            READ_ONLY.into()
+        } else if let (Some(error), Some(_)) = (collections_refusal, command.row.kind) {
+            error.clone()
+        } else {
+            self.check_shard(command)?;
+            return self.buffer.execute(command, &Bytes::copy_from_slice);
+        }))
+    }
+
+    fn check_shard(&mut self, command: &Invocation<'_>) -> Result<(), Reply> {
+        let is_in_shard = self.buffer.environment.is_in_shard;
+        let Some(key) = command.keys().find(|key| !is_in_shard(key)) else { return Ok(()) };
+        self.buffer.effects.foreign_key = Some(Bytes::copy_from_slice(key));
+        Err(ErrorKind::CrossSlot.reply(format_args!(
+            "the script accessed `{}`, which is in another shard; nothing was changed: give its \
+             keys the same {{tag}}, or use a keyspace with one shard",
+            rights::shown(key)
+        )))
     }
 }
 
@@ -169,7 +149,11 @@ fn parse<'a>(arguments: &'a Arguments<'_>) -> Result<Call<'a>, String> {
     if let Some(publication) = publish::parse(arguments) {
         return publication.map(Call::Publish);
     }
-    Invocation::parse(arguments).map(Call::Data).map_err(|error| match error {
+    let call = match Invocation::parse(arguments.list(0)) {
+        Some(command) => command.map(Call::Data),
+        None => evenkeel_wire::command::parse(arguments).map(Call::Server),
+    };
+    call.map_err(|error| match error {
         CommandError::Unknown { name, .. } => {
             format!("ERR Unknown command called from script: '{name}'")
         }

@@ -17,16 +17,16 @@ use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
 
-use super::{Draft, Evaluated, operation_size, write_too_large};
+use super::{Draft, Evaluated, operation_size};
 use crate::encoding::entry::{
     Attachment, CONDITION_COUNT_MAX, Conditions, RequestId, WriteContext,
 };
 use crate::encoding::reply;
-use crate::evaluation::STRING_SIZE_MAX;
 use crate::evaluation::hidden_keys::decode_owner;
+use crate::evaluation::{STRING_SIZE_MAX, Write, write_too_large};
 use crate::replication::group::Group;
 use crate::replication::leader::Proposal;
-use crate::state_machine::{SAVED_REPLY_SIZE_MAX, Write};
+use crate::state_machine::SAVED_REPLY_SIZE_MAX;
 use crate::task::Request;
 
 /// The size of the writes in a leading entry, unless it has only one.

@@ -14,16 +14,18 @@ use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::batch::{Batch, BatchBuilder, Operation, operation_size_max};
 use evenkeel_engine::store::Found;
-use evenkeel_wire::command::{Command, KeyRange, OwnedCommand, parse};
+use evenkeel_wire::command::KeyRange;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::limits::KEY_RANGE_COUNT_MAX;
 use evenkeel_wire::reply::Reply;
 
 use super::{Draft, Evaluator};
+use crate::command::{AllKeys, OwnedInvocation};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::encoding::bounds::{Bounds, Interval, key_bounds};
+use crate::evaluation::Write;
 use crate::replication::{Attempt, Group};
-use crate::state_machine::{GroupView, Missing, Write, is_expired, read_range, value_of};
+use crate::state_machine::{GroupView, Missing, is_expired, read_range, value_of};
 use crate::task::range::{RangeState, RangeTask, covered, moved_on};
 use crate::task::{Request, Task, Unserved};
 
@@ -150,11 +152,11 @@ impl Draft<'_> {
     fn read_interval(
         &mut self,
         interval: &Interval,
-        command: &OwnedCommand,
+        command: &OwnedInvocation,
         view: &GroupView<'_>,
     ) -> Result<Reply, Missing> {
         let time_ms = view.scan_time_ms(&self.slots);
-        if let Ok(Command::KeyRange(range)) = parse(&command.arguments()) {
+        if let Some(AllKeys::KeyRange(range)) = command.borrowed().over_all_keys() {
             let (min, max) = key_bounds(interval);
             let range = KeyRange { min, max, ..range };
             let part = read_range(self.store, &range, KEY_RANGE_COUNT_MAX, self.fetched, |_| {

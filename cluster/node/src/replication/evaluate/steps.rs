@@ -14,13 +14,13 @@ use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use super::{Draft, operation_size, write_too_large};
+use super::{Draft, operation_size};
 use crate::encoding::transaction::{Decision, Event, Intent, KeyWrite, Record, TransactionId};
 use crate::evaluation::hidden_keys::is_chunk;
-use crate::evaluation::{Seen, View};
+use crate::evaluation::{Seen, View, Write, write_too_large};
 use crate::protocol_events::ProtocolEvent;
 use crate::replication::group::Group;
-use crate::state_machine::{GroupView, Missing, Write, is_expired};
+use crate::state_machine::{GroupView, Missing, is_expired};
 use crate::task::step::{
     Action, KeyState, KeyStates, Part, Read, Step, Summary, conflict, encode_reply,
 };

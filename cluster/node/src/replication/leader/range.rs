@@ -8,11 +8,11 @@
 use std::collections::BTreeMap;
 
 use evenkeel_core::consensus::LogIndex;
-use evenkeel_wire::command::{Command, parse};
 use evenkeel_wire::limits::KEY_RANGE_COUNT_MAX;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::KEYSPACE_DEFAULT;
+use crate::command::AllKeys;
 use crate::context::now;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::Group;
@@ -36,8 +36,7 @@ impl Leader {
         let Task::Range { command, groups } = task else {
             unreachable!("called only for `Task::Range`")
         };
-        let arguments = command.arguments();
-        let Ok(Command::KeyRange(range)) = parse(&arguments) else {
+        let Some(AllKeys::KeyRange(range)) = command.borrowed().over_all_keys() else {
             return Attempt::Answered(Reply::error("ERR malformed range request from a peer"));
         };
         if let Some(wait) = group.wait_for_intents() {

@@ -10,10 +10,10 @@
 
 use evenkeel_core::consensus::LogIndex;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
+use crate::command::OwnedInvocation;
 use crate::command::scan::Place;
 use crate::config::ClusterMode;
 use crate::context::Shards;
@@ -42,7 +42,7 @@ impl ShardReader for Reader<'_> {
         Some((self.shards.group_of(Place::of(cursor)?.slot) - self.shards.groups().start) as u16)
     }
 
-    async fn read(&self, shard: u16, command: &OwnedCommand) -> Option<Reply> {
+    async fn read(&self, shard: u16, command: &OwnedInvocation) -> Option<Reply> {
         let Reader { router, shards, caller } = self;
         let group = shards.groups().start + u32::from(shard);
         match router.must_read(group, caller).await {
@@ -58,7 +58,7 @@ impl Router {
     pub(super) async fn read_all(
         &self,
         shards: Shards,
-        command: &OwnedCommand,
+        command: &OwnedInvocation,
         caller: &Caller,
     ) -> Reply {
         match shards.are_ranges() {

@@ -23,20 +23,19 @@ use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use self::attempt::{Attempt, Changes, Failure};
 use self::read_set::ReadSet;
-use super::{CROSS_SLOT, Router, stopping_error};
+use super::{Router, stopping_error};
 use crate::api::{ItemCondition, TransactionStatus};
-use crate::command::script::{self, Effects, Environment};
-use crate::command::{Invocation, check_transaction_reply_size};
+use crate::command::scatter::CROSS_SLOT;
+use crate::command::transaction::{Destination, Effects, Environment, Transaction};
+use crate::command::{Statement, script};
 use crate::config::ClusterMode;
 use crate::context::{Shards, now};
 use crate::diagnostics::counters::count;
-use crate::evaluation::View;
 use crate::pipeline::Caller;
 use crate::protocol_events::stall_at;
 use crate::task::Task;
@@ -51,9 +50,10 @@ const BACKOFF_US_MAX: u64 = 10_000;
 /// Maximum number of evaluations in one attempt. Each runs the script from its start.
 const ROUND_COUNT_MAX: usize = 256;
 
-/// Commands that run if all conditions hold. A version in a condition is a `WATCH` token.
-pub(crate) struct Transaction {
-    pub(crate) commands: Vec<OwnedCommand>,
+/// A transaction that runs if all conditions hold. They replace its watches, and a version in one
+/// is a `WATCH` token.
+pub(crate) struct Conditional {
+    pub(crate) transaction: Transaction,
     pub(crate) conditions: Vec<(Bytes, ItemCondition)>,
     /// A command's error is the reply, and nothing is written.
     pub(crate) fails_as_a_whole: bool,
@@ -92,21 +92,18 @@ impl Router {
         caller: Caller,
     ) -> Reply {
         let is_single = matches!(task, Task::Command(_));
-        let (commands, watches) = match task {
-            Task::Command(command) => (vec![command], Vec::new()),
-            Task::Transaction { commands, watches } => (commands, watches),
+        let mut transaction = match task {
+            Task::Command(command) => Transaction::of(vec![Statement::Command(command)]),
+            Task::Transaction(transaction) => transaction,
             _ => return ErrorKind::CrossSlot.reply(CROSS_SLOT),
         };
-        let conditions =
-            watches.into_iter().map(|(key, it)| (key, ItemCondition::Version(it))).collect();
-        match self
-            .coordinate(
-                shards,
-                Transaction { commands, conditions, fails_as_a_whole: false },
-                caller,
-            )
-            .await
-        {
+        let conditions = transaction
+            .watches
+            .drain(..)
+            .map(|(key, it)| (key, ItemCondition::Version(it)))
+            .collect();
+        let request = Conditional { transaction, conditions, fails_as_a_whole: false };
+        match self.coordinate(shards, request, caller).await {
             Ok((Reply::Array(mut replies), _)) if is_single => replies.swap_remove(0),
             Ok((reply, _)) | Err(reply) => reply,
         }
@@ -117,14 +114,14 @@ impl Router {
     pub(crate) async fn coordinate(
         self: &Rc<Self>,
         shards: Shards,
-        transaction: Transaction,
+        request: Conditional,
         caller: Caller,
     ) -> Result<(Reply, ReadSet), Reply> {
         let this = Rc::clone(self);
         let task = runtime::spawn(async move {
             let run =
-                async |attempt: &mut Attempt<'_>| this.try_transaction(&transaction, attempt).await;
-            this.retry(shards, transaction.keys(), &caller, run).await
+                async |attempt: &mut Attempt<'_>| this.try_transaction(&request, attempt).await;
+            this.retry(shards, request.keys(), &caller, run).await
         });
         task.await.unwrap_or_else(|| Err(stopping_error()))
     }
@@ -201,22 +198,18 @@ impl Router {
 
     async fn try_transaction(
         &self,
-        transaction: &Transaction,
+        request: &Conditional,
         attempt: &mut Attempt<'_>,
     ) -> Result<Reply, Failure> {
-        let Transaction { commands, conditions, fails_as_a_whole } = transaction;
+        let Conditional { transaction, conditions, fails_as_a_whole } = request;
         attempt.begin(attempt::EARLY_VALUE_SIZE).await?;
         for _ in 0..ROUND_COUNT_MAX {
             if !conditions.iter().all(|(key, it)| attempt.read_set().satisfies(key, *it)) {
                 return Ok(Reply::NullArray);
-            } else if script::is_among(commands) {
+            } else if transaction.has_scripts() {
                 script::wait_for_turn().await;
-            } else if let Some(refusal) =
-                check_transaction_reply_size(commands, |key| attempt.read_set().get(key).size())
-            {
-                return Err(Failure::Error(refusal));
             }
-            let (mut reply, mut effects) = self.evaluate(commands, attempt.read_set());
+            let (mut reply, mut effects) = self.evaluate(transaction, attempt.read_set());
             if attempt.read_missing(&effects).await? {
                 continue;
             }
@@ -246,32 +239,23 @@ impl Router {
         ))))
     }
 
-    fn evaluate(&self, commands: &[OwnedCommand], read_set: &ReadSet) -> (Reply, Effects) {
+    fn evaluate(&self, transaction: &Transaction, read_set: &ReadSet) -> (Reply, Effects) {
         let feed = self.groups.feed();
         let environment = Environment {
             view: read_set,
+            destination: Destination::Shards,
             is_in_shard: &|_| true,
             count_receivers: &|it| feed.broker().count_receivers(it),
             wants_changes: feed.is_wanted(),
             now_ms: read_set.wall_ms(),
         };
-        script::evaluate(commands, &environment)
+        transaction.evaluate(&environment)
     }
 }
 
-impl Transaction {
+impl Conditional {
     fn keys(&self) -> BTreeSet<Bytes> {
-        let mut keys: BTreeSet<Bytes> =
-            self.conditions.iter().map(|(key, _)| key.clone()).collect();
-        for owned in &self.commands {
-            let arguments = owned.arguments();
-            keys.extend(
-                Invocation::parse(&arguments)
-                    .iter()
-                    .flat_map(Invocation::keys)
-                    .map(Bytes::copy_from_slice),
-            );
-        }
-        keys
+        let named = self.transaction.keys().map(Bytes::copy_from_slice);
+        named.chain(self.conditions.iter().map(|(key, _)| key.clone())).collect()
     }
 }

@@ -4,18 +4,18 @@
 //! takes no more writes for that key. So no write is applied in both.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
+use evenkeel_core::placement::slots;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
 
 use super::{Router, merge_parts};
-use crate::command::Invocation;
 use crate::command::scatter::Split;
 use crate::context::{group_of, now, shard_of};
 use crate::pipeline::Caller;
@@ -79,19 +79,20 @@ impl Router {
     ) -> Reply {
         let began_us = now().0;
         loop {
-            let group = match self.divide(keyspace, task) {
+            let group = match (self.divide(keyspace, task), task) {
                 (Split::One { shard }, _) => shard,
-                (Split::Many { parts, plan }, writes) => {
+                (Split::Many { parts, plan }, Task::Command(whole)) => {
+                    let whole = whole.borrowed();
                     let parts = parts.into_iter().map(async |part| {
-                        Box::pin(self.run_in_ranges(keyspace, &Task::Command(part.command), caller))
-                            .await
+                        let task = Task::Command(whole.with_arguments(part.command));
+                        Box::pin(self.run_in_ranges(keyspace, &task, caller)).await
                     });
-                    return merge_parts(&plan, join_all(parts).await, writes);
+                    return merge_parts(&plan, join_all(parts).await, whole.is_write());
                 }
                 (Split::Refused(_), _) => {
                     return ErrorKind::CrossSlot.reply("Keys in request are not in the same range");
                 }
-                (Split::NoKeys, _) => return Reply::error("ERR this is not a data command"),
+                _ => return Reply::error("ERR this is not a data command"),
             };
             if let Some(reply) = self.try_range(group, task.clone(), caller, began_us).await {
                 return reply;
@@ -116,20 +117,23 @@ impl Router {
         (began_us + limit_us <= now().0).then(|| timed_out(false))
     }
 
-    /// Divides a task by group, and returns whether its parts write.
+    /// Divides a task by group.
     ///
     /// A task that must be atomic, or whose keys have one hash tag, stays whole if the keys will share
     /// a range. It follows its last key, which moves first, and waits there for the others.
-    fn divide(&self, keyspace: KeyspaceId, task: &Task) -> (Split, bool) {
+    fn divide(&self, keyspace: KeyspaceId, task: &Task) -> Split {
         let locate = |key: &[u8]| self.locate(keyspace, |start| start <= key);
-        let mut divided = (Split::Refused(Reply::Null), false);
-        if let Task::Command(owned) = task
-            && let Ok(command) = Invocation::parse(&owned.arguments())
-        {
-            divided = (command.split(locate), command.is_write());
-            match divided.0 {
+        let mut divided = Split::Refused(Reply::Null);
+        if let Task::Command(owned) = task {
+            let command = owned.borrowed();
+            divided = command.split(locate);
+            match divided {
                 Split::Refused(_) => (),
-                Split::Many { .. } if command.key_slots().len() == 1 => (),
+                Split::Many { .. }
+                    if BTreeSet::from_iter(command.keys().map(slots::slot)).len() == 1 =>
+                {
+                    ()
+                }
                 _ => return divided,
             }
         }
@@ -144,6 +148,6 @@ impl Router {
             }
         });
         ranges.dedup();
-        if ranges.len() == 1 { (Split::One { shard: locate(&last) }, false) } else { divided }
+        if ranges.len() == 1 { Split::One { shard: locate(&last) } } else { divided }
     }
 }

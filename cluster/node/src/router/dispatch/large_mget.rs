@@ -6,11 +6,11 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
-use evenkeel_wire::command::{Command, OwnedCommand};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::Execution;
-use crate::command::Invocation;
+use crate::command::scatter::Merge;
+use crate::command::{Invocation, OwnedInvocation};
 use crate::config::ClusterMode;
 use crate::context::Shards;
 use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
@@ -31,10 +31,10 @@ impl Router {
     pub(crate) fn mget_in_pieces(
         self: &Rc<Self>,
         shards: Shards,
-        command: &Command<'_>,
+        command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Option<Execution> {
-        let Command::MGet { keys } = command else { return None };
+        let keys = (command.merge()? == Merge::Gather).then(|| command.arguments.skip(1))?;
         // In redirect mode, all keys of a command are in one shard.
         if self.context.config().mode == ClusterMode::Redirect {
             return None;
@@ -114,11 +114,9 @@ impl Router {
         keys: impl Iterator<Item = &Bytes>,
         caller: &Caller,
     ) -> Reply {
-        let name = std::iter::once(Bytes::from_static(b"MGET"));
-        let owned = OwnedCommand { arguments: name.chain(keys.cloned()).collect() };
-        let arguments = owned.arguments();
-        let command = Invocation::parse(&arguments).expect("the keys were parsed before");
-        match self.job(shards, &arguments, &command, &Default::default()) {
+        let arguments = Vec::from_iter([&b"MGET"[..]].into_iter().chain(keys.map(|key| &key[..])));
+        let command = OwnedInvocation::of(&arguments);
+        match self.job(shards, &command.borrowed(), &Default::default()) {
             Ok(job) => Rc::clone(self).run_parts(job, caller.clone()).await,
             Err(rejection) => rejection,
         }

@@ -6,10 +6,11 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{Command, KeyRange, OwnedCommand, parse};
+use evenkeel_wire::command::KeyRange;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
+use crate::command::{AllKeys, OwnedInvocation};
 use crate::context::Shards;
 use crate::pipeline::Caller;
 use crate::router::dispatch::range_walk::RangeWalk;
@@ -26,13 +27,12 @@ impl Router {
     pub(super) async fn range(
         self: Rc<Self>,
         shards: Shards,
-        mut command: OwnedCommand,
+        mut command: OwnedInvocation,
         caller: Caller,
     ) -> Reply {
         loop {
             let next = {
-                let arguments = command.arguments();
-                let Ok(Command::KeyRange(range)) = parse(&arguments) else {
+                let Some(AllKeys::KeyRange(range)) = command.borrowed().over_all_keys() else {
                     return Reply::error("ERR the command is not a valid KEYRANGE");
                 };
                 let walk = RangeWalk { router: &self, keyspace: shards.keyspace, caller: &caller };
@@ -49,14 +49,17 @@ impl Router {
                     None => return part.reply(&range),
                 }
             };
-            command = next;
+            command = match OwnedInvocation::parse(next.arguments) {
+                Ok(next) => next,
+                Err(error) => return error.into(),
+            };
         }
     }
 
     /// Collects and merges one partial result for every shard.
     async fn query_all_shards(
         &self,
-        command: &OwnedCommand,
+        command: &OwnedInvocation,
         range: &KeyRange<'_>,
         caller: &Caller,
     ) -> Result<Part, Reply> {

@@ -11,13 +11,15 @@ use evenkeel_core::placement::catalog::{Boundary, KeyspaceId};
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::{Command, KeyRange, OwnedCommand, parse};
+use evenkeel_wire::command::KeyRange;
+use evenkeel_wire::command::options::Scan;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
 
 use super::Router;
 use crate::command::scan::{self, Place};
+use crate::command::{AllKeys, OwnedInvocation};
 use crate::context::{now, shard_of};
 use crate::encoding::bounds::{Interval, has_key};
 use crate::pipeline::Caller;
@@ -50,12 +52,12 @@ impl ShardReader for RangeWalk<'_> {
         Place::of(cursor).map(|_| 0)
     }
 
-    async fn read(&self, _: u16, command: &OwnedCommand) -> Option<Reply> {
-        let reply = match parse(&command.arguments()) {
-            Ok(Command::Scan { pattern, count, .. }) => {
+    async fn read(&self, _: u16, command: &OwnedInvocation) -> Option<Reply> {
+        let reply = match command.borrowed().over_all_keys() {
+            Some(AllKeys::Scan(Scan { pattern, count, .. })) => {
                 self.scan(command, interval_of(pattern.unwrap_or_default()), count).await
             }
-            Ok(Command::RandomKey) => self.random_key(command).await,
+            Some(AllKeys::RandomKey) => self.random_key(command).await,
             _ => self.count(command).await,
         };
         Some(reply.unwrap_or_else(|error| error))
@@ -66,7 +68,7 @@ impl RangeWalk<'_> {
     /// Returns the first page of `KEYRANGE`.
     pub(super) async fn page(
         &self,
-        command: &OwnedCommand,
+        command: &OwnedInvocation,
         range: &KeyRange<'_>,
     ) -> Result<Part, Reply> {
         let start = match range.min {
@@ -97,7 +99,7 @@ impl RangeWalk<'_> {
         Ok(())
     }
 
-    async fn count(&self, command: &OwnedCommand) -> Result<Reply, Reply> {
+    async fn count(&self, command: &OwnedInvocation) -> Result<Reply, Reply> {
         let (mut rest, mut sum) = (ALL_KEYS, 0);
         while !rest.is_empty() {
             let Reply::Integer(count) = self.read_next(&mut rest, false, command).await? else {
@@ -108,7 +110,7 @@ impl RangeWalk<'_> {
         Ok(Reply::Integer(sum))
     }
 
-    async fn random_key(&self, command: &OwnedCommand) -> Result<Reply, Reply> {
+    async fn random_key(&self, command: &OwnedInvocation) -> Result<Reply, Reply> {
         let mut starts = self.starts_in(&ALL_KEYS);
         let first = starts.swap_remove(runtime::random_u64() as usize % starts.len());
         for mut rest in [first.clone()..Boundary::End, Boundary::START..first] {
@@ -124,17 +126,15 @@ impl RangeWalk<'_> {
     /// Scans each range from the same cursor, and returns the keys up to the earliest next cursor.
     async fn scan(
         &self,
-        command: &OwnedCommand,
+        command: &OwnedInvocation,
         interval: Interval,
         count: u64,
     ) -> Result<Reply, Reply> {
         let mut starts = self.starts_in(&interval);
         starts.sort_unstable();
         let share = count.min(SCAN_COUNT_MAX).div_ceil(starts.len() as u64);
-        let mut command = command.clone();
-        command
-            .arguments
-            .extend(["COUNT".into(), share.max(count.min(SCAN_SHARE_MIN)).to_string().into()]);
+        let option = ["COUNT".into(), share.max(count.min(SCAN_SHARE_MIN)).to_string().into()];
+        let command = OwnedInvocation::parse([command.arguments(), &option].concat())?;
         let ends = starts.iter().skip(1).chain([&interval.end]);
         let scans = starts
             .iter()
@@ -157,7 +157,7 @@ impl RangeWalk<'_> {
     /// Scans what the catalog lists as one range. During a split, two hold its keys.
     async fn scan_one(
         &self,
-        command: &OwnedCommand,
+        command: &OwnedInvocation,
         mut rest: Interval,
     ) -> Result<(Place, Vec<Bytes>), Reply> {
         let (mut keys, mut next) = (Vec::new(), Place::start(SLOT_COUNT));
@@ -190,7 +190,7 @@ impl RangeWalk<'_> {
         &self,
         rest: &mut Interval,
         is_reverse: bool,
-        command: &OwnedCommand,
+        command: &OwnedInvocation,
     ) -> Result<Reply, Reply> {
         let task = RangeTask::Read { interval: rest.clone(), is_reverse, command: command.clone() };
         self.advance(rest, is_reverse, task).await

@@ -157,11 +157,7 @@ impl ForwardServer {
         }
         REPLY_OVERHEAD
             + match &request.task {
-                Task::Command(owned) => self.reply_sizes.reply_size_of(request.group, owned),
-                Task::Transaction { commands, .. } => commands
-                    .iter()
-                    .map(|owned| self.reply_sizes.reply_size_of(request.group, owned))
-                    .sum(),
+                Task::Command(_) | Task::Transaction(_) => self.reply_sizes.of_request(request),
                 Task::Range { .. }
                 | Task::InRange(_)
                 | Task::BackupNext { .. }
@@ -185,7 +181,7 @@ fn is_order_sensitive(task: &Task) -> bool {
     matches!(
         task,
         Task::Command(_)
-            | Task::Transaction { .. }
+            | Task::Transaction(_)
             | Task::FlushDb { .. }
             | Task::Range { .. }
             | Task::InRange(_)

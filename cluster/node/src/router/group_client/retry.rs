@@ -17,7 +17,6 @@ use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
 use crate::api::{Execution, PendingReply};
-use crate::command::Invocation;
 use crate::config::ClusterMode;
 use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
@@ -29,10 +28,9 @@ use crate::replication::{Attempt, ProposalResult};
 use crate::router::group_client::GroupClient;
 use crate::router::group_client::client_session::OpeningGuard;
 use crate::router::local::read_validation::ReadSet;
-use crate::router::transaction;
 use crate::state_machine::Outcome;
 use crate::task::step::conflict;
-use crate::task::{Request, Task, Unserved, VALUE_LOST_ERROR, is_capacity_error};
+use crate::task::{Request, Task, Unserved, is_capacity_error, value_lost};
 use crate::transport::ForwardResult;
 
 /// Pause between two attempts.
@@ -256,7 +254,7 @@ impl RetryLoop {
                         self.leader_hint = leader
                     }
                     ForwardResult::Unserved(Unserved::ValueLost) => {
-                        break Reply::error(VALUE_LOST_ERROR);
+                        break value_lost().into();
                     }
                     ForwardResult::Unserved(
                         Unserved::Busy | Unserved::Damaged | Unserved::OutcomeUnknown,
@@ -426,29 +424,11 @@ impl RetryLoop {
     fn moved(&self, leader: ReplicaId) -> Option<Reply> {
         let slot = match &self.request.task {
             _ if self.client.placement.is_range(self.request.group) => return None,
-            Task::Command(owned) => {
-                let arguments = owned.arguments();
-                let command = Invocation::parse(&arguments).ok()?;
-                *command.key_slots().first()?
-            }
-            Task::Transaction { commands, watches } => {
-                *transaction::slots_of(commands, watches, usize::MAX).ok()?.first()?
-            }
+            Task::Command(command) => command.borrowed().keys().map(slots::slot).min()?,
+            Task::Transaction(transaction) => transaction.keys().map(slots::slot).min()?,
             Task::Versions(keys) => slots::slot(keys.first()?),
-            // These tasks are always forwarded.
-            Task::FlushDb { .. }
-            | Task::Range { .. }
-            | Task::InRange(_)
-            | Task::Step(_)
-            | Task::OpenSession { .. }
-            | Task::ChangePlacement(_)
-            | Task::Transfer(_)
-            | Task::Describe
-            | Task::ReadIndex
-            | Task::BackupBegin { .. }
-            | Task::BackupNext { .. }
-            | Task::BackupEnd { .. }
-            | Task::Value { .. } => return None,
+            // The other tasks are always forwarded.
+            _ => return None,
         };
         self.client.placement.moved(slot, leader)
     }

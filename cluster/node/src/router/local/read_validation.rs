@@ -7,7 +7,6 @@
 
 use evenkeel_core::placement::slots;
 
-use crate::command::Invocation;
 use crate::context::now;
 use crate::replication::Attempt;
 use crate::router::local::LocalExecutor;
@@ -53,8 +52,6 @@ impl LocalExecutor {
     /// shard's logged time has reached its expiry, even if it is not deleted yet.
     pub(crate) fn current_read_set(&self, request: &Request) -> ReadSet {
         let Task::Command(owned) = &request.task else { return ReadSet::Unknown };
-        let arguments = owned.arguments();
-        let Ok(command) = Invocation::parse(&arguments) else { return ReadSet::Unknown };
         let (group, store) = (self.groups.get(request.group), self.storage.store_of(request.group));
         let machine = group.machine();
         let is_unknown = |slot, key| {
@@ -69,7 +66,7 @@ impl LocalExecutor {
                 machine.time_ms,
             )),
         };
-        let versions: Box<[Version]> = command.keys().map(version).collect();
+        let versions: Box<[Version]> = owned.borrowed().keys().map(version).collect();
         // A command over all keys names none.
         if versions.is_empty() { ReadSet::Unknown } else { ReadSet::Versions(versions) }
     }

@@ -1,10 +1,10 @@
 use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_runtime as runtime;
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use super::*;
 use crate::api::{Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT};
-use crate::command::check_transaction_reply_size;
 use crate::common;
 use crate::evaluation::reply_too_large;
 use crate::pipeline::PipelineOrder;
@@ -14,46 +14,6 @@ fn transaction(lines: &[&str]) -> Vec<OwnedCommand> {
     let command =
         |line: &&str| OwnedCommand::of(&line.split(' ').map(str::as_bytes).collect::<Vec<_>>());
     lines.iter().map(command).collect()
-}
-
-/// The estimate accounts for the transaction's own writes. Each command is followed by 16 reads of
-/// the key, which exceed the limit with a value of 1 MiB but not with half of that.
-#[test]
-fn a_transaction_is_refused_if_its_reply_would_be_too_large() {
-    let [large, half] = [1, 2].map(|share| "v".repeat(VALUE_SIZE_MAX / share));
-    let is_refused = |first: &str, size_before: usize| {
-        let first = first.replace("LARGE", &large).replace("HALF", &half);
-        let lines: Vec<&str> = [&first[..]].into_iter().chain(["GET k"; 16]).collect();
-        check_transaction_reply_size(&transaction(&lines), |_| size_before).is_some()
-    };
-    for (first, size_before, expected) in [
-        ("GET other", 100, false),
-        ("GET other", VALUE_SIZE_MAX, true),
-        ("SET k LARGE", 0, true),
-        ("SET k HALF", VALUE_SIZE_MAX, false),
-        ("SET k HALF NX", VALUE_SIZE_MAX, true),
-        ("SETNX k LARGE", 0, true),
-        ("MSET a 1 k LARGE", 0, true),
-        ("APPEND k HALF", VALUE_SIZE_MAX / 2, true),
-        ("SETRANGE k 1048575 x", 0, true),
-        ("SETRANGE k 10 x", 10, false),
-        ("INCR k", 1, false),
-        ("DEL k", VALUE_SIZE_MAX, false),
-        ("GETDEL k", VALUE_SIZE_MAX, false),
-    ] {
-        assert_eq!(is_refused(first, size_before), expected, "{first} after {size_before}");
-    }
-    // `GETRANGE` counts only the requested range.
-    let parts = |line| {
-        check_transaction_reply_size(&transaction(&[line; 17]), |_| VALUE_SIZE_MAX).is_some()
-    };
-    assert!(!parts("GETRANGE k 0 99") && !parts("GETRANGE k -9 -1") && parts("GETRANGE k 0 -1"));
-    let lines =
-        [format!("SET a {large}"), "COPY a k".to_owned(), format!("MGET{}", " k".repeat(16))];
-    assert!(
-        check_transaction_reply_size(&transaction(&lines.each_ref().map(|line| &line[..])), |_| 0)
-            .is_some()
-    );
 }
 
 /// Reads 16 values of almost 1 MiB: across shards, within one shard, and in a transaction. No reply
@@ -155,7 +115,6 @@ fn a_transaction_stops_at_the_entry_size_limit() {
     });
 }
 
-/// Commands in `cache` take effect one by one, so the size must be checked before the first one.
 #[test]
 fn a_transaction_in_cache_is_refused_before_it_changes_anything() {
     runtime::block_on(async {

@@ -6,12 +6,12 @@ use bytes::Bytes;
 use evenkeel_core::placement::{MapCommand, NodeInfo, PlacementMap};
 use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::peer::consensus::Configuration;
 use evenkeel_wire::peer::messages::{Forward, ForwardedCommand, MapReply};
 use evenkeel_wire::reply::Reply;
 
 use super::*;
+use crate::command::OwnedInvocation;
 use crate::common;
 use crate::replication::Attempt;
 use crate::task::{Request, Task};
@@ -32,7 +32,7 @@ fn with_node(test: impl AsyncFnOnce(&Rc<Node>)) {
 #[test]
 fn a_range_request_may_name_groups_that_are_not_shards() {
     with_node(async |node| {
-        let command = OwnedCommand::of(&[b"KEYRANGE", b"-", b"+"]);
+        let command = OwnedInvocation::of(&[b"KEYRANGE", b"-", b"+"]);
         let task = Task::Range { command, groups: vec![0, 1, 2, 99] };
         let request = Request::new(1, task);
         let attempt = node.leader.try_request(&request, &Default::default());
@@ -71,6 +71,7 @@ fn only_time_for_the_placement_group_is_a_clock_probe() {
         let commands = vec![ForwardedCommand { arguments: vec![Bytes::from(name)] }];
         Forward { shard, commands, ..Forward::default() }
     };
+    let is_clock_probe = |it: &Forward| NodeMessage::decode(it) == Some(NodeMessage::ClockProbe);
     assert!(is_clock_probe(&forward(0, "TIME")));
     assert!(!is_clock_probe(&forward(1, "TIME")) && !is_clock_probe(&forward(0, "DBSIZE")));
 }

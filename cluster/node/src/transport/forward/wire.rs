@@ -2,13 +2,16 @@
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{LogIndex, ReplicaId};
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::peer::messages::{
     BackupPart, Forward, ForwardOutcome, ForwardedCommand, NotLeader, Watch,
 };
 use evenkeel_wire::reply::Reply;
 use prost::Message as _;
 
+use crate::command::codec::decode_command;
+use crate::command::transaction::Transaction;
+use crate::command::{OwnedInvocation, Statement};
+use crate::context::PLACEMENT_GROUP;
 use crate::encoding::entry::RequestId;
 use crate::encoding::reply;
 use crate::task::range::RangeTask;
@@ -22,6 +25,37 @@ const IN_RANGE: [u32; 1] = [0];
 const STEP: [u32; 2] = [0, 1];
 /// Likewise, precedes `Request::quiet_ms`.
 const QUIET: [u32; 2] = [0, 2];
+
+/// A message for a node, and not for one of its groups. Released nodes expect it as a command for
+/// the placement group, and release 0.1.0 rejects it.
+#[derive(Debug, PartialEq, Eq)]
+pub(crate) enum NodeMessage<'a> {
+    /// Asks for the wall clock.
+    ClockProbe,
+    /// Reports alternating names and values, and has no reply.
+    Settings(&'a [Bytes]),
+}
+
+impl NodeMessage<'_> {
+    pub(crate) fn encode(&self, id: u64, map_epoch: u64) -> Forward {
+        let arguments = match self {
+            NodeMessage::ClockProbe => vec!["TIME".into()],
+            NodeMessage::Settings(pairs) => [&["SETTINGS".into()], *pairs].concat(),
+        };
+        let commands = vec![ForwardedCommand { arguments }];
+        Forward { id, map_epoch, shard: PLACEMENT_GROUP, commands, ..Forward::default() }
+    }
+
+    /// Returns `None` for a request.
+    pub(crate) fn decode(forward: &Forward) -> Option<NodeMessage<'_>> {
+        let command = forward.commands.first().filter(|_| forward.shard == PLACEMENT_GROUP)?;
+        match &command.arguments[..] {
+            [name] if name == "TIME" => Some(NodeMessage::ClockProbe),
+            [name, pairs @ ..] if name == "SETTINGS" => Some(NodeMessage::Settings(pairs)),
+            _ => None,
+        }
+    }
+}
 
 pub(super) fn from_outcome(outcome: ForwardOutcome) -> ForwardResult {
     match outcome {
@@ -49,7 +83,7 @@ pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
         ..Forward::default()
     };
     let to_wire =
-        |command: &OwnedCommand| ForwardedCommand { arguments: command.arguments.clone() };
+        |command: &OwnedInvocation| ForwardedCommand { arguments: command.arguments().to_vec() };
     match &request.task {
         Task::Command(command) => {
             forward.commands = vec![to_wire(command)];
@@ -63,9 +97,10 @@ pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
                 .push(ForwardedCommand { arguments: vec![step.encode_to_vec().into()] });
             forward.range_of = STEP.into();
         }
-        Task::Transaction { commands, watches } => {
+        Task::Transaction(Transaction { statements, watches }) => {
             forward.transaction = true;
-            forward.commands = commands.iter().map(to_wire).collect();
+            forward.commands =
+                statements.iter().map(|it| ForwardedCommand { arguments: it.encode() }).collect();
             let watch =
                 |(key, version): &(Bytes, u64)| Watch { key: key.clone(), version: *version };
             forward.watches = watches.iter().map(watch).collect();
@@ -109,11 +144,7 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
         sequence: forward.sequence,
         acknowledged_below: forward.acknowledged_below,
     });
-    let mut commands: Vec<OwnedCommand> = forward
-        .commands
-        .into_iter()
-        .map(|command| OwnedCommand { arguments: command.arguments })
-        .collect();
+    let mut commands = forward.commands.into_iter().map(|command| command.arguments);
     let quiet_ms =
         forward.range_of.strip_prefix(&QUIET).and_then(<[u32]>::first).map_or(0, |it| *it);
     let task = if let Some(nonce) = forward.open_session {
@@ -140,15 +171,16 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
         Task::Versions(forward.versions_of)
     } else if forward.transaction {
         let watches = forward.watches.into_iter().map(|watch| (watch.key, watch.version));
-        Task::Transaction { commands, watches: watches.collect() }
+        let statements = commands.map(Statement::decode).collect::<Result<_, _>>().ok()?;
+        Task::Transaction(Transaction { statements, watches: watches.collect() })
     } else if forward.range_of == IN_RANGE {
-        RangeTask::decode(&commands.first()?.arguments)?.into()
+        RangeTask::decode(&commands.next()?)?.into()
     } else if forward.range_of == STEP {
-        Task::Step(Box::new(Step::decode(commands.first()?.arguments.first()?.clone()).ok()?))
+        Task::Step(Box::new(Step::decode(commands.next()?.first()?.clone()).ok()?))
     } else if commands.len() == 1 && !forward.range_of.is_empty() && quiet_ms == 0 {
-        Task::Range { command: commands.remove(0), groups: forward.range_of }
+        Task::Range { command: decode_command(commands.next()?).ok()?, groups: forward.range_of }
     } else if commands.len() == 1 {
-        Task::Command(commands.remove(0))
+        Task::Command(decode_command(commands.next()?).ok()?)
     } else {
         return None;
     };

@@ -67,7 +67,7 @@ impl Keys {
         (self.loaded, self.cost) = Default::default();
         let done = loop {
             self.cost.0 += 1;
-            match Invocation::parse(&arguments).unwrap().evaluate(self, 1) {
+            match Invocation::parse(arguments.list(0)).unwrap().unwrap().evaluate(self, 1) {
                 Ok(done) => break done,
                 Err(keys) => self.loaded.extend(keys.into_iter().map(Into::into)),
             }

@@ -1,9 +1,9 @@
 //! Parses server and cluster commands such as `COMMAND`, `CONFIG` and `CLUSTER`.
 
-use super::{Args, help, is_keyword, keys};
+use super::{Args, help, is_keyword};
 use crate::command::{
     AclCommand, ClusterCommand, Command, CommandError, CommandQuery, ConfigCommand,
-    EvenkeelCommand, LatencyCommand, ListFilter, SlowLogCommand, SnapshotCommand,
+    EvenkeelCommand, LatencyCommand, ListFilter, SlowLogCommand, SnapshotCommand, options,
 };
 use crate::limits::SLOT_COUNT;
 use crate::number::{parse_float, parse_integer};
@@ -19,8 +19,10 @@ pub(super) fn parse<'a>(args: Args<'a>) -> Result<Command<'a>, CommandError> {
     Ok(match args.info.id {
         Name::Info => Command::Info { sections: args.list(1) },
         Name::DbSize => Command::DbSize,
-        Name::FlushDb => flush_command(args, Command::FlushDb)?,
-        Name::FlushAll => flush_command(args, Command::FlushAll)?,
+        Name::FlushDb => options::flush(args.list(1)).map(|()| Command::FlushDb)?,
+        Name::FlushAll => options::flush(args.list(1)).map(|()| Command::FlushAll)?,
+        Name::Wait => wait(args)?,
+        Name::ObjectHelp => help(args.info),
         Name::Time => Command::Time,
         Name::Role => Command::Role,
         Name::LastSave => Command::LastSave,
@@ -28,11 +30,14 @@ pub(super) fn parse<'a>(args: Args<'a>) -> Result<Command<'a>, CommandError> {
         Name::ReadWrite => Command::ReadWrite,
         Name::Asking => Command::Asking,
         Name::ModuleList => Command::ModuleList,
-        Name::MemoryUsage => memory_usage(args)?,
+        Name::MemoryUsage => {
+            options::memory_usage(args.list(1))?;
+            Command::MemoryUsage { key: args.key(2)? }
+        }
         Name::DebugSleep => Command::DebugSleep { ms: sleep_ms(args)? },
         Name::ConfigGet => {
             let patterns = args.list(2);
-            keys::check_pattern_size(patterns.iter().map(|pattern| pattern.len().max(1)).sum())?;
+            options::check_pattern_size(patterns.iter().map(|pattern| pattern.len().max(1)).sum())?;
             Command::Config(ConfigCommand::Get { patterns })
         }
         Name::ConfigSet => Command::Config(ConfigCommand::Set { pairs: args.pairs(2)? }),
@@ -167,29 +172,10 @@ fn list_filter<'a>(args: Args<'a>) -> Result<Option<ListFilter<'a>>, CommandErro
         (by, _) if is_keyword(by, "module") => Ok(Some(ListFilter::Module)),
         (by, category) if is_keyword(by, "aclcat") => Ok(Some(ListFilter::Category(category))),
         (by, pattern) if is_keyword(by, "pattern") => {
-            Ok(Some(ListFilter::Pattern(keys::pattern(pattern)?)))
+            Ok(Some(ListFilter::Pattern(options::pattern(pattern)?)))
         }
         _ => Err(CommandError::Syntax),
     }
-}
-
-/// Parses `FLUSHDB` or `FLUSHALL`. The `ASYNC` and `SYNC` options are accepted and ignored.
-fn flush_command<'a>(args: Args<'a>, command: Command<'a>) -> Result<Command<'a>, CommandError> {
-    match (args.count(), args.list(1).get(0)) {
-        (1, _) => Ok(command),
-        (2, Some(arg)) if is_keyword(arg, "async") || is_keyword(arg, "sync") => Ok(command),
-        _ => Err(CommandError::Syntax),
-    }
-}
-
-fn memory_usage<'a>(args: Args<'a>) -> Result<Command<'a>, CommandError> {
-    for index in (3..args.count()).step_by(2) {
-        if !is_keyword(args.arg(index)?, "samples") || args.count() == index + 1 {
-            return Err(CommandError::Syntax);
-        }
-        args.integer(index + 1)?;
-    }
-    Ok(Command::MemoryUsage { key: args.key(2)? })
 }
 
 fn sleep_ms(args: Args<'_>) -> Result<u64, CommandError> {
@@ -217,4 +203,13 @@ const SLOWLOG_COUNT_ERROR: CommandError =
 fn slot(args: Args<'_>, error: &'static str) -> Result<u16, CommandError> {
     let slot = u16::try_from(args.integer(2)?).ok().filter(|&slot| slot < SLOT_COUNT);
     slot.ok_or(CommandError::Other(error))
+}
+
+fn wait<'a>(args: Args<'a>) -> Result<Command<'a>, CommandError> {
+    let replica_count = args.integer(1)?;
+    let timeout = parse_integer(args.arg(2)?)
+        .ok_or(CommandError::Other("ERR timeout is not an integer or out of range"))?;
+    let timeout_ms =
+        u64::try_from(timeout).map_err(|_| CommandError::Other("ERR timeout is negative"))?;
+    Ok(Command::Wait { replica_count, timeout_ms })
 }

@@ -7,7 +7,7 @@ use bytes::BytesMut;
 use prost::Message as _;
 
 use super::{Message, REQUESTS, RESPONSES, Relayed, Request, Requests, Responses};
-use crate::arguments::Arguments;
+use crate::arguments::{Arguments, List};
 use crate::peer::{PeerError, encode_frame};
 
 /// The protobuf wire types.
@@ -31,6 +31,12 @@ impl EncodedWork {
     /// Encodes one command.
     #[inline]
     pub fn of_command(arguments: &Arguments<'_>) -> EncodedWork {
+        EncodedWork::of_list(arguments.list(0))
+    }
+
+    #[doc(hidden)]
+    #[inline]
+    pub fn of_list(arguments: List<'_>) -> EncodedWork {
         let size = |argument: &[u8]| field_size(argument.len() as u64) + argument.len();
         let mut bytes = Vec::with_capacity(arguments.iter().map(size).sum());
         for argument in arguments.iter() {

@@ -193,7 +193,7 @@ fn read_streams<'a>(
     Ok(if replies.is_empty() { Reply::NullArray } else { Reply::Array(replies) })
 }
 
-pub(super) fn probe<'a>(
+pub(crate) fn probe<'a>(
     evaluation: &mut Evaluation<'_, 'a>,
     arguments: List<'a>,
 ) -> EvalResult<'a> {

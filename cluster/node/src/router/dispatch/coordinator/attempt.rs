@@ -15,7 +15,7 @@ use futures_util::future::{join_all, try_join_all};
 use prost::Message as _;
 
 use super::read_set::ReadSet;
-use crate::command::script::Effects;
+use crate::command::transaction::Effects;
 use crate::context::{Shards, now};
 use crate::encoding::transaction::{KeyWrite, TransactionId};
 use crate::evaluation::hidden_keys::is_hidden;
@@ -259,13 +259,15 @@ impl<'a> Attempt<'a> {
             let read = KeyToken { key: key.clone(), token: self.read_set.token(key) };
             parts.entry(self.read_set.group(key)).or_default().reads.push(read);
         }
-        for Update { key, value, value_type, expires_at_ms, .. } in effects.writes() {
+        for write in effects.writes() {
+            let key = write.key().clone();
             let group = if is_hidden(&key) {
                 self.shards.group_of(slots::slot(&key))
             } else {
                 self.read_set.group(&key)
             };
-            let (key, value) = (key.into_owned().into(), value.map(|it| it.into_owned().into()));
+            let Update { value_type, expires_at_ms, .. } = write.borrowed();
+            let value = write.value().map(|(value, ..)| value);
             let write =
                 KeyWrite { key, value, expires_at_ms, value_type: value_type.to_byte().into() };
             parts.entry(group).or_default().writes.push(write);

@@ -1,9 +1,9 @@
 use evenkeel_core::consensus::Configuration;
 use evenkeel_core::placement::MapCommand;
 use evenkeel_engine::disk::memory::MemoryDisk;
-use evenkeel_wire::command::OwnedCommand;
 
 use super::*;
+use crate::command::OwnedInvocation;
 use crate::common;
 use crate::pipeline::PipelineOrder;
 use crate::replication::ReadOutcome;
@@ -56,7 +56,7 @@ fn a_confirmed_read_is_not_newer_than_a_remote_reply() {
                 parts: None,
                 quiet_since_us: None,
             };
-            let read = Request::new(1, Task::Command(OwnedCommand::of(&[b"GET", b"key"])));
+            let read = Request::new(1, Task::Command(OwnedInvocation::of(&[b"GET", b"key"])));
             let mut retry_loop = RetryLoop::new(&node.client, read, false).with_caller(caller);
             let (confirm, confirmed) = oneshot::channel();
             retry_loop.restart_interval();

@@ -1,9 +1,9 @@
 use evenkeel_engine::disk::memory::MemoryDisk;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use super::*;
+use crate::command::OwnedInvocation;
 use crate::common;
 use crate::server::Node;
 
@@ -33,7 +33,7 @@ fn writes_and_expiries_invalidate_a_read_set() {
         );
         let read = |words: &[&str]| {
             let words: Vec<&[u8]> = words.iter().map(|word| word.as_bytes()).collect();
-            Request::new(1, Task::Command(OwnedCommand::of(&words)))
+            Request::new(1, Task::Command(OwnedInvocation::of(&words)))
         };
         common::run(&node, &["MSET", "a", "1", "b", "1"]).await;
         let (both, all) = (read(&["MGET", "a", "b"]), read(&["DBSIZE"]));

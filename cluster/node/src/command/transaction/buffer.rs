@@ -1,4 +1,4 @@
-//! Collects the reads and the writes of a transaction with scripts, on top of a view.
+//! Collects the reads and the writes of a transaction, on top of a view.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,16 +10,20 @@ use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
 use super::Environment;
-use super::rights::shown;
-use crate::command::{Invocation, changes, check_processed};
-use crate::evaluation::{Done, Seen, Update, View, hidden_keys};
+use super::limits::Usage;
+use crate::command::Invocation;
+use crate::evaluation::{Seen, View, Write, hidden_keys};
 use crate::types::collection::{READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX};
 use crate::types::string::missing_chunks;
 
-/// Maximum memory of the accessed keys and the new values, in bytes. They fit into a peer frame.
+/// Maximum memory of the accessed keys, new values and messages of a transaction's scripts, or of a
+/// whole transaction across shards, in bytes. They fit into a peer frame.
 const SIZE_MAX: usize = 9 * 1024 * 1024;
 
-/// What a transaction with scripts has done. None of it is applied yet.
+/// What an accessed key counts against that, besides its bytes.
+const KEY_OVERHEAD: usize = 88;
+
+/// What a transaction has done. None of it is applied yet.
 #[derive(Default)]
 pub(crate) struct Effects {
     pub(crate) keys: BTreeMap<Bytes, KeyEffects>,
@@ -30,6 +34,8 @@ pub(crate) struct Effects {
     pub(crate) changes: Vec<Change>,
     /// See `Invocation::may_add`.
     pub(crate) may_add: bool,
+    /// A command outside the scripts has replied with elements that it removed.
+    pub(crate) has_popped: bool,
 }
 
 #[derive(Default)]
@@ -38,35 +44,42 @@ pub(crate) struct KeyEffects {
     pub(crate) version_read: Option<u64>,
     /// A command could have changed the key.
     pub(crate) is_target: bool,
-    /// See `command::is_use`.
+    /// See `Invocation::is_use`.
     pub(crate) is_used: bool,
-    /// The last value that was put, and its expiry time.
-    put: Option<(Vec<u8>, u64)>,
-    value_type: ValueType,
-    is_deleted: bool,
+    /// The last put, as in `Write::value`. Its value is empty if a delete has followed.
+    put: Option<(Bytes, u64, ValueType)>,
+    pub(crate) is_deleted: bool,
 }
 
-pub(super) struct Buffer<'a> {
-    pub(super) environment: &'a Environment<'a>,
-    pub(super) effects: Effects,
-    size: usize,
+pub(crate) struct Buffer<'a> {
+    pub(crate) environment: &'a Environment<'a>,
+    pub(crate) effects: Effects,
+    pub(super) usage: Usage,
+    /// What is held counts against `SIZE_MAX`.
+    pub(super) is_limited: bool,
+    limited_size: usize,
     changes_size: usize,
-    processed: usize,
     seed_count: Cell<u64>,
-    /// The size of all values that were written, including overwritten ones.
-    pub(super) produced: usize,
 }
 
 impl Effects {
     /// Returns the writes. A put precedes the delete of a key that was written, because `WATCH` must
     /// notice a key that was created and deleted again.
-    pub(crate) fn writes(&self) -> impl Iterator<Item = Update<'_>> {
+    pub(crate) fn writes(&self) -> impl Iterator<Item = Write> {
         self.keys.iter().flat_map(|(key, it)| {
-            let put = it.put.iter().map(|(value, expires_at_ms)| {
-                Update::put(&key[..], (&value[..], it.value_type), *expires_at_ms)
+            let put = it.put.clone().map(|(value, expires_at_ms, value_type)| Write::Put {
+                key: key.clone(),
+                value,
+                value_type,
+                expires_at_ms,
             });
-            put.chain(it.is_deleted.then_some(Update::delete(&key[..])))
+            put.into_iter().chain(it.is_deleted.then(|| Write::Delete { key: key.clone() }))
         })
+    }
+
+    /// Returns the keys that a command could have changed.
+    pub(crate) fn targets(&self) -> impl Iterator<Item = &[u8]> {
+        self.keys.iter().filter(|(_, it)| it.is_target).map(|(key, _)| &key[..])
     }
 
     /// Discards the writes.
@@ -79,52 +92,55 @@ impl Effects {
 }
 
 impl<'a> Buffer<'a> {
-    pub(super) fn new(environment: &'a Environment<'a>) -> Buffer<'a> {
+    pub(crate) fn new(environment: &'a Environment<'a>) -> Buffer<'a> {
         Buffer {
             environment,
             effects: Effects::default(),
-            size: 0,
+            usage: Usage::default(),
+            is_limited: false,
+            limited_size: 0,
             changes_size: 0,
-            processed: 0,
             seed_count: Cell::new(0),
-            produced: 0,
         }
     }
 
-    /// Evaluates a command on individual keys. An error ends the transaction.
-    pub(super) fn execute(&mut self, command: &Invocation<'_>) -> Result<Reply, Reply> {
+    /// Evaluates a command on individual keys. `keep` converts bytes of its arguments. An error ends
+    /// the transaction.
+    pub(crate) fn execute(
+        &mut self,
+        command: &Invocation<'_>,
+        keep: &dyn Fn(&[u8]) -> Bytes,
+    ) -> Result<Reply, Reply> {
         for (key, permissions) in command.key_permissions() {
-            self.add_key(key)?;
-            let it = self.key_mut(key);
-            it.is_target |= command.is_write() && permissions.may_change();
-            it.is_used |= command.is_use();
+            let effects = self.add_key(key, keep)?;
+            effects.is_target |= command.is_write() && permissions.may_change();
+            effects.is_used |= command.is_use();
         }
-        match command.evaluate(self, self.environment.now_ms) {
-            // The script continues, so that most of its values are found now and read concurrently.
+        let done = match command.evaluate(self, self.environment.now_ms) {
+            Ok(done) => done,
+            // Evaluation continues, so that most missing values are found now and read concurrently.
             Err(keys) => {
                 self.effects.missing.extend(keys.iter().map(|key| Bytes::copy_from_slice(key)));
-                Ok(Reply::Null)
+                return Ok(Reply::Null);
             }
-            Ok(Done { reply, writes, reads, processed }) => {
-                self.processed += processed;
-                self.effects.may_add |= !writes.is_empty() && command.may_add();
-                for (key, version) in reads {
-                    let it = self.key_mut(key);
-                    if it.put.is_none() && !it.is_deleted {
-                        it.version_read = Some(version);
-                    }
-                }
-                if self.environment.wants_changes {
-                    changes::changes(command, &writes).for_each(|it| self.add_change(it));
-                }
-                check_processed(self.processed)?;
-                writes.into_iter().try_for_each(|write| self.write(write)).map(|()| reply)
+        };
+        self.usage.add_elements(done.processed)?;
+        self.effects.may_add |= !done.writes.is_empty() && command.may_add();
+        for (key, version) in &done.reads {
+            let effects = self.key_mut(key);
+            if effects.put.is_none() && !effects.is_deleted {
+                effects.version_read = Some(*version);
             }
         }
+        if self.environment.wants_changes {
+            done.changes().for_each(|change| self.add_change(change));
+        }
+        done.writes.into_iter().try_for_each(|update| self.write(Write::of(update, keep)))?;
+        Ok(done.reply)
     }
 
     /// Also asks for the large strings among the declared keys, if a script finds its values one by one.
-    pub(super) fn read_ahead(&mut self, keys: &[Bytes]) {
+    pub(crate) fn read_ahead(&mut self, keys: &[Bytes]) {
         let view = self.environment.view;
         if let (READ_AHEAD_ROUND_MIN.., size @ ..READ_AHEAD_TOTAL_MAX) = view.fetch_totals()
             && !self.effects.missing.is_empty()
@@ -137,9 +153,9 @@ impl<'a> Buffer<'a> {
     }
 
     /// Counts memory that is held until the transaction ends.
-    pub(super) fn reserve(&mut self, size: usize) -> Result<(), Reply> {
-        self.size += size;
-        if self.size <= SIZE_MAX {
+    pub(crate) fn reserve(&mut self, size: usize) -> Result<(), Reply> {
+        self.limited_size += if self.is_limited { size } else { 0 };
+        if self.limited_size <= SIZE_MAX {
             return Ok(());
         }
         Err(ErrorKind::FailedPrecondition.reply(format_args!(
@@ -151,46 +167,39 @@ impl<'a> Buffer<'a> {
     /// Too many changes are summed up, because other clients' subscriptions must not fail a script.
     fn add_change(&mut self, change: Change) {
         if self.changes_size <= SIZE_MAX {
-            self.changes_size += size_of::<Change>() + change.key.as_ref().map_or(0, Bytes::len);
+            let size = size_of::<Change>() + change.key.as_ref().map_or(0, Bytes::len);
+            self.changes_size += if self.is_limited { size } else { 0 };
             let fits = self.changes_size <= SIZE_MAX;
             self.effects.changes.push(if fits { change } else { Change::of_all_keys() });
         }
     }
 
-    fn add_key(&mut self, key: &[u8]) -> Result<(), Reply> {
+    fn add_key(
+        &mut self,
+        key: &[u8],
+        keep: &dyn Fn(&[u8]) -> Bytes,
+    ) -> Result<&mut KeyEffects, Reply> {
         if self.effects.keys.contains_key(key) {
-            return Ok(());
-        } else if !(self.environment.is_in_shard)(key) {
-            self.effects.foreign_key = Some(Bytes::copy_from_slice(key));
-            return Err(ErrorKind::CrossSlot.reply(format_args!(
-                "the script accessed `{}`, which is in another shard; nothing was changed: give \
-                 its keys the same {{tag}}, or use a keyspace with one shard",
-                shown(key)
-            )));
+            return Ok(self.key_mut(key));
         }
-        self.effects.keys.insert(Bytes::copy_from_slice(key), KeyEffects::default());
-        self.reserve(key.len() + size_of::<(Bytes, KeyEffects)>())
+        self.reserve(key.len() + KEY_OVERHEAD)?;
+        Ok(self.effects.keys.entry(keep(key)).or_default())
     }
 
-    fn write(
-        &mut self,
-        Update { key, value, value_type, expires_at_ms, .. }: Update<'_>,
-    ) -> Result<(), Reply> {
-        self.add_key(&key)?;
-        let it = self.key_mut(&key);
-        let freed = it.put.as_mut().map_or(0, |(value, _)| std::mem::take(value).len());
-        it.is_deleted = value.is_none();
-        if let Some(value) = value {
-            it.value_type = value_type;
-            it.put = Some((value.into_owned(), expires_at_ms));
+    fn write(&mut self, write: Write) -> Result<(), Reply> {
+        let key = write.key().clone();
+        let effects = self.add_key(&key, &|_| key.clone())?;
+        let freed = effects.put.as_mut().map_or(0, |(value, ..)| std::mem::take(value).len());
+        let (put, mut released) = (write.value(), freed);
+        let size = put.as_ref().map_or(0, |(value, ..)| value.len());
+        effects.is_deleted = put.is_none();
+        effects.put = put.or(effects.put.take());
+        if effects.is_deleted && effects.put.is_some() && hidden_keys::is_chunk(&key) {
+            self.effects.keys.remove(&key);
+            released += key.len() + KEY_OVERHEAD;
         }
-        let size = it.put.as_ref().map_or(0, |(value, _)| value.len());
-        if it.is_deleted && it.put.is_some() && hidden_keys::is_chunk(&key) {
-            self.effects.keys.remove(&*key);
-            self.size -= key.len() + size_of::<(Bytes, KeyEffects)>();
-        }
-        self.size -= freed;
-        self.produced += size;
+        self.limited_size = self.limited_size.saturating_sub(released);
+        self.usage.add_write(&key, size, freed);
         self.reserve(size)
     }
 
@@ -208,7 +217,7 @@ impl View for Buffer<'_> {
         match self.effects.keys.get(key) {
             Some(KeyEffects { is_deleted: true, .. }) => (Seen::Absent, ValueType::STRING),
             // The version of a buffered value is never used.
-            Some(KeyEffects { put: Some((value, expires_at_ms)), value_type, .. }) => {
+            Some(KeyEffects { put: Some((value, expires_at_ms, value_type)), .. }) => {
                 (Seen::Present { version: 1, expires_at_ms: *expires_at_ms, value }, *value_type)
             }
             _ => self.environment.view.get_typed(key),

@@ -1,0 +1,63 @@
+//! Passes a data command to the service.
+
+use std::rc::Rc;
+
+use evenkeel_node::api::{Execution, PendingReply};
+use evenkeel_node::command::{AllKeys, BlockingPop, Invocation, OwnedInvocation};
+use evenkeel_wire::arguments::Arguments;
+use evenkeel_wire::reply::Protocol;
+use futures_util::FutureExt;
+
+use super::{CommandContext, Outcome, blocking, redis_port};
+use crate::security::resp::filter_keys;
+use crate::service::Service;
+
+/// Starts a command outside a transaction.
+pub(crate) fn start<S: Service>(
+    ctx: &mut CommandContext<'_, S>,
+    command: &Invocation<'_>,
+) -> Outcome {
+    let (service, keyspace) = (&ctx.shared.service, ctx.session.keyspace);
+    let mut delayed = None;
+    if command.is_on_collections()
+        && let Some(node) = service.node()
+    {
+        if let Some(pop) = BlockingPop::new(command) {
+            return blocking::start(ctx, node, pop, command);
+        }
+        delayed = blocking::read_after_pops(ctx, &node, command).map(Execution::Pending);
+    } else if let Some(AllKeys::FlushAll) = command.over_all_keys() {
+        ctx.session.is_barrier_pending = true;
+        if let Some(outcome) = redis_port::flush_all(ctx) {
+            return outcome;
+        }
+    }
+    let (call, row) = ((command, ctx.arguments), command.row);
+    let execution =
+        delayed.unwrap_or_else(|| service.start_command(keyspace, call, &ctx.session.order));
+    let adapts = command.is_on_collections() && ctx.session.protocol == Protocol::Resp3;
+    match filter_keys(ctx.shared, ctx.client, keyspace, command, execution) {
+        Execution::Done(reply) if adapts => row.reply_for_resp3(reply).into(),
+        Execution::Done(reply) => reply.into(),
+        Execution::Pending(mut reply) => {
+            if adapts {
+                reply = Box::pin(reply.map(|reply| row.reply_for_resp3(reply)));
+            }
+            Outcome::Pending { reply, reply_size: service.estimate_reply(keyspace, call) }
+        }
+    }
+}
+
+/// Returns a future that starts a read over all keys when it is first polled.
+pub(super) fn read_later<S: Service>(
+    ctx: &CommandContext<'_, S>,
+    owned: OwnedInvocation,
+) -> PendingReply {
+    let (shared, client) = (Rc::clone(ctx.shared), Rc::clone(ctx.client));
+    let (keyspace, order) = (ctx.session.keyspace, ctx.session.order.clone());
+    Box::pin(async move {
+        let (command, arguments) = (&owned.borrowed(), &Arguments::from_bytes(owned.arguments()));
+        let execution = shared.service.start_command(keyspace, (command, arguments), &order);
+        filter_keys(&shared, &client, keyspace, command, execution).reply().await
+    })
+}

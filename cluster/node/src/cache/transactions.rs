@@ -1,0 +1,100 @@
+//! Runs a transaction in memory. Its writes are applied together, after the last statement.
+
+use evenkeel_core::placement::slots;
+use evenkeel_engine::flash::KeyHash;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::reply::Reply;
+
+use super::disk_tier::fetched::FetchedValues;
+use super::writes::fit_in_place;
+use super::{LocalCache, not_in_memory};
+use crate::command::transaction::{Destination, Effects, Environment, Transaction};
+use crate::evaluation::Write;
+
+/// The part of a keyspace in which a transaction runs.
+#[derive(Clone, Copy)]
+pub(crate) struct Scope<'a> {
+    pub(crate) has_key: &'a dyn Fn(&[u8]) -> bool,
+    /// The transaction's watch tokens differ from those of the store in these bits.
+    pub(crate) token_mask: u64,
+}
+
+impl Scope<'_> {
+    pub(super) const ALL: Scope<'static> = Scope { has_key: &|_| true, token_mask: 0 };
+}
+
+impl LocalCache {
+    /// Runs a transaction that needs nothing of the disk tier.
+    pub(crate) fn run_transaction(
+        &self,
+        transaction: &Transaction,
+        scope: Scope<'_>,
+    ) -> (Reply, Effects) {
+        let evaluated = self.evaluate_transaction(transaction, scope, &FetchedValues::default());
+        self.commit(transaction, scope, evaluated)
+    }
+
+    pub(super) fn evaluate_transaction(
+        &self,
+        transaction: &Transaction,
+        scope: Scope<'_>,
+        fetched: &FetchedValues,
+    ) -> (Reply, Effects) {
+        let mut watches = transaction.watches.iter();
+        if watches.any(|(key, token)| self.watch_token(key) ^ scope.token_mask != *token) {
+            return (Reply::NullArray, Effects::default());
+        }
+        let store = self.store();
+        let (reply, effects) = transaction.evaluate(&Environment {
+            view: &self.view(&store, fetched),
+            destination: Destination::Memory { budget: store.memory_bytes_max() },
+            is_in_shard: scope.has_key,
+            count_receivers: &|publication| self.feed.broker().count_receivers(publication),
+            wants_changes: self.feed.is_wanted(),
+            now_ms: runtime::clock::wall_ms(),
+        });
+        match effects.missing.is_empty() {
+            true => (reply, effects),
+            false => (not_in_memory(), Effects::default()),
+        }
+    }
+
+    /// Applies the effects in the same way as `evaluate` does for one command.
+    pub(super) fn commit(
+        &self,
+        transaction: &Transaction,
+        scope: Scope<'_>,
+        (mut reply, mut effects): (Reply, Effects),
+    ) -> (Reply, Effects) {
+        let absent = effects.keys.iter().filter(|(_, it)| it.version_read == Some(0));
+        absent.for_each(|(key, _)| self.disk_tier.record_change(key));
+        if let Err(refusal) = self.apply_effects(&effects) {
+            effects.roll_back();
+            return (refusal, effects);
+        }
+        self.feed.report(self.number, &effects.changes);
+        transaction.fill_in_tokens(&mut reply, |key| self.watch_token(key) ^ scope.token_mask);
+        let store = &mut *self.store_mut();
+        for (key, _) in effects.keys.iter().filter(|(_, it)| it.is_used) {
+            let _found = store.get(slots::slot(key), key);
+        }
+        (reply, effects)
+    }
+
+    fn apply_effects(&self, effects: &Effects) -> Result<(), Reply> {
+        let (store, writes) = (&mut *self.store_mut(), Vec::from_iter(effects.writes()));
+        let mut writes = Vec::from_iter(writes.iter().map(Write::borrowed));
+        if let Err(refusal) = self.check_space(store, &writes)
+            && !fit_in_place(store, &writes)
+        {
+            return Err(refusal);
+        }
+        // The deleted keys come first, so that no other key is evicted for the space that they free.
+        writes.sort_by_cached_key(|write| !effects.keys[&*write.key].is_deleted);
+        self.apply_writes(store, writes, || effects.targets().map(KeyHash::of).collect());
+        if let Some(free @ ..0) = store.bytes_free() {
+            store.reclaim(-free as u64);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,122 @@
+//! The form in which nodes send commands and statements: a list of arguments. Released nodes expect
+//! the internal requests under these names, which no client or script can use.
+//!
+//! | Request | Arguments |
+//! | --- | --- |
+//! | A script | `\0script`, `Header`, the text, the number of routing keys (4 bytes), those keys, `ARGV` |
+//! | A key's watch token | `WATCH`, the key |
+//! | A stream's last id | `\0xlastid`, the key |
+//! | Whether a consumer group has an entry to deliver | `\0xprobe`, the key, the group |
+
+use bytes::Bytes;
+use evenkeel_wire::arguments::List;
+use evenkeel_wire::command::OwnedCommand;
+use evenkeel_wire::error::RequestError;
+use evenkeel_wire::table::FLAG_READONLY;
+use prost::Message as _;
+
+use super::handlers::collections::row;
+use super::handlers::streams;
+use super::registry::{self, DataCommand};
+use super::script::{Rights, Script, Source};
+use super::{OwnedInvocation, Statement};
+use crate::types::collection::Kind::Stream;
+
+const SCRIPT: &str = "\0script";
+const TOKEN: &str = "WATCH";
+static LAST_ID: DataCommand =
+    row(Stream, "\0xlastid", 2, FLAG_READONLY, ("", ""), streams::last_id);
+static DELIVERY: DataCommand = row(Stream, "\0xprobe", 3, FLAG_READONLY, ("", ""), streams::probe);
+
+/// The other fields of a `Script`.
+#[derive(Clone, PartialEq, prost::Message)]
+struct Header {
+    #[prost(bytes = "bytes", tag = "1")]
+    digest: Bytes,
+    #[prost(bool, tag = "2")]
+    is_read_only: bool,
+    /// The routing keys are `KEYS`.
+    #[prost(bool, tag = "3")]
+    has_keys: bool,
+    #[prost(fixed32, tag = "4")]
+    seed: u32,
+    #[prost(message, required, tag = "5")]
+    rights: Rights,
+    #[prost(string, optional, tag = "6")]
+    collections_refusal: Option<String>,
+}
+
+pub(super) fn last_id_query(key: &[u8]) -> OwnedInvocation {
+    query(&LAST_ID, &[key])
+}
+
+/// Its reply is null if `XREADGROUP` would block.
+pub(super) fn delivery_query(key: &[u8], group: &[u8]) -> OwnedInvocation {
+    query(&DELIVERY, &[key, group])
+}
+
+fn query(row: &'static DataCommand, inputs: &[&[u8]]) -> OwnedInvocation {
+    let command = OwnedCommand::of(&[&[row.spec().name.as_bytes()], inputs].concat());
+    OwnedInvocation::new(Some(row), command.arguments).expect("the key is that of a valid command")
+}
+
+pub(crate) fn decode_command(arguments: Vec<Bytes>) -> Result<OwnedInvocation, RequestError> {
+    let is_named =
+        |row: &&DataCommand| arguments.first().is_some_and(|name| name == row.spec().name);
+    let row = registry::find_for(List::of(&arguments));
+    OwnedInvocation::new(
+        row.or_else(|| [&LAST_ID, &DELIVERY].into_iter().find(is_named)),
+        arguments,
+    )
+}
+
+impl Statement {
+    pub fn encode(&self) -> Vec<Bytes> {
+        match self {
+            Statement::Command(command) => command.arguments().to_vec(),
+            Statement::Script(script) => encode_script(script),
+            Statement::Token(key) => vec![TOKEN.into(), key.clone()],
+        }
+    }
+
+    pub(crate) fn decode(arguments: Vec<Bytes>) -> Result<Statement, RequestError> {
+        match &arguments[..] {
+            [name, key] if name == TOKEN => Ok(Statement::Token(key.clone())),
+            [name, rest @ ..]
+                if name == SCRIPT
+                    && let Some(script) = decode_script(rest) =>
+            {
+                Ok(script.into())
+            }
+            _ => decode_command(arguments).map(Statement::Command),
+        }
+    }
+}
+
+fn encode_script(script: &Script) -> Vec<Bytes> {
+    let (source, keys) = (&script.source, script.routing_keys());
+    let header = Header {
+        digest: source.digest.clone(),
+        is_read_only: source.is_read_only,
+        has_keys: !script.keys.is_empty(),
+        seed: script.seed,
+        rights: script.rights.clone(),
+        collections_refusal: script.collections_refusal.clone(),
+    };
+    let count = Bytes::copy_from_slice(&(keys.len() as u32).to_le_bytes());
+    let head = [SCRIPT.into(), header.encode_to_vec().into(), source.text.clone(), count];
+    [&head, keys, &script.values].concat()
+}
+
+fn decode_script(arguments: &[Bytes]) -> Option<Script> {
+    let ([header, text, count], inputs) = arguments.split_first_chunk()?;
+    let Header { digest, is_read_only, has_keys, seed, rights, collections_refusal } =
+        Header::decode(header.clone()).ok()?;
+    let count = u32::from_le_bytes(count[..].try_into().ok()?);
+    let (keys, values) = inputs.split_at_checked(count as usize)?;
+    let (source, values) =
+        (Source::from_parts(text.clone(), digest, is_read_only), values.to_vec());
+    let (routing_key, keys) =
+        (keys.first().cloned(), if has_keys { keys.to_vec() } else { vec![] });
+    Some(Script { source, keys, values, rights, seed, routing_key, collections_refusal })
+}

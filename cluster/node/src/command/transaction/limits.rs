@@ -1,0 +1,89 @@
+//! Bounds the work and the memory of a transaction. A short command can read or write a megabyte,
+//! and evaluation blocks the node's only thread.
+
+use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
+use evenkeel_wire::reply::Reply;
+
+use super::Destination;
+use crate::evaluation::hidden_keys::is_chunk;
+use crate::evaluation::{
+    REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, reply_too_large, value_size, write_too_large,
+};
+
+const MIB: usize = 1024 * 1024;
+const PRODUCED_SIZE_MAX: usize = 64 * RECORD_PAYLOAD_SIZE_MAX;
+const ELEMENTS_SIZE_MAX: usize = 96 * MIB;
+const STRINGS_SIZE_MAX: usize = 256 * MIB;
+/// In memory, the new values may have this size even if the keyspace's budget is smaller.
+const HELD_SIZE_MIN: usize = 64 * MIB;
+
+/// What a transaction has used so far. Sizes are in bytes.
+#[derive(Default)]
+pub(super) struct Usage {
+    pub(super) write_count: usize,
+    /// The strings that commands such as `BITCOUNT` have processed whole.
+    pub(super) strings: usize,
+    /// What was read of collections.
+    elements: usize,
+    /// All values that were written, including overwritten ones.
+    produced: usize,
+    /// The last value of each key, without chunks.
+    held: usize,
+    held_chunks: usize,
+    replies: usize,
+}
+
+impl Usage {
+    pub(super) fn add_write(&mut self, key: &[u8], size: usize, freed: usize) {
+        self.write_count += 1;
+        self.produced += size;
+        let held = if is_chunk(key) { &mut self.held_chunks } else { &mut self.held };
+        *held = *held + size - freed;
+    }
+
+    pub(super) fn add_elements(&mut self, size: usize) -> Result<(), Reply> {
+        self.elements += size;
+        check(self.elements, ELEMENTS_SIZE_MAX, |_, max| {
+            format!("processes more than {max} bytes of elements")
+        })
+    }
+
+    pub(super) fn add_reply(&mut self, reply: &Reply) -> Result<(), Reply> {
+        self.replies += value_size(reply) - VALUE_FRAMING_SIZE;
+        if REPLY_SIZE_MAX < self.replies { Err(reply_too_large()) } else { Ok(()) }
+    }
+
+    /// Checks the work of a transaction that has no script, and so no time limit.
+    pub(super) fn check_work(&self, destination: Destination) -> Result<(), Reply> {
+        check(self.strings, STRINGS_SIZE_MAX, |size, max| {
+            format!("would process {size} bytes of values, but the limit is {max}")
+        })?;
+        match destination {
+            Destination::Memory { .. } => Ok(()),
+            Destination::Log if RECORD_PAYLOAD_SIZE_MAX < self.held => {
+                Err(write_too_large(self.held))
+            }
+            _ => check(self.produced, PRODUCED_SIZE_MAX, |size, max| {
+                format!(
+                    "produces at least {size} bytes including overwritten values, but the limit \
+                     is {max}"
+                )
+            }),
+        }
+    }
+
+    pub(super) fn check_memory(&self, destination: Destination) -> Result<(), Reply> {
+        let max = match destination {
+            Destination::Memory { budget } => HELD_SIZE_MIN.max(budget as usize),
+            _ => PRODUCED_SIZE_MAX,
+        };
+        check(self.held + self.held_chunks, max, |_, max| {
+            format!("writes more than {max} bytes of values")
+        })
+    }
+}
+
+fn check(size: usize, max: usize, describe: fn(usize, usize) -> String) -> Result<(), Reply> {
+    let error = || Reply::error(format!("ERR the transaction {}: split it", describe(size, max)));
+    if size <= max { Ok(()) } else { Err(error()) }
+}

@@ -1,0 +1,67 @@
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
+
+use super::*;
+use crate::evaluation::{Seen, reply_too_large};
+
+const ALL: [Destination; 3] =
+    [Destination::Memory { budget: 0 }, Destination::Log, Destination::Shards];
+
+/// Every key has this value.
+struct Uniform(Vec<u8>);
+
+impl View for Uniform {
+    fn get(&self, _: &[u8]) -> Seen<'_> {
+        Seen::Present { version: 7, expires_at_ms: 0, value: &self.0 }
+    }
+}
+
+fn evaluate(lines: &[impl AsRef<str>], destination: Destination) -> (Reply, Effects) {
+    let parse =
+        |line: &str| OwnedInvocation::of(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
+    let statements = lines.iter().map(|line| Statement::Command(parse(line.as_ref())));
+    Transaction::of(statements.collect()).evaluate(&Environment {
+        view: &Uniform(vec![b'v'; VALUE_SIZE_MAX]),
+        destination,
+        is_in_shard: &|_| true,
+        count_receivers: &|_| 0,
+        wants_changes: true,
+        now_ms: 1,
+    })
+}
+
+#[test]
+fn a_reply_that_is_too_large_leaves_no_write() {
+    for destination in ALL {
+        let after = |first, read| evaluate(&[&[first][..], &[read; 16]].concat(), destination);
+        let (reply, effects) = after("SET other 1", "GET k");
+        assert_eq!(
+            (reply, effects.writes().count(), effects.changes.len()),
+            (reply_too_large(), 0, 0)
+        );
+        for (first, read) in
+            [("SET k 1", "GET k"), ("DEL k", "GET k"), ("DEL other", "GETRANGE k 0 99")]
+        {
+            let (reply, effects) = after(first, read);
+            assert_eq!((reply.is_error(), effects.writes().count()), (false, 1), "{first}");
+        }
+    }
+}
+
+#[test]
+fn the_destination_decides_how_much_may_be_written() {
+    let accepts = |count: usize, key_count: usize, destination| {
+        let lines = Vec::from_iter((0..count).map(|at| format!("EXPIRE {} 9", at % key_count)));
+        !evaluate(&lines, destination).0.is_error()
+    };
+    assert_eq!(ALL.map(|it| accepts(12, 12, it)), [true, false, false]);
+    assert_eq!(ALL.map(|it| accepts(4, 4, it)), [true, false, true]);
+    assert_eq!(ALL.map(|it| accepts(80, 1, it)), [true, false, false]);
+    assert_eq!(ALL.map(|it| accepts(80, 80, it)), [false; 3]);
+    assert!(accepts(80, 80, Destination::Memory { budget: 100 << 20 }));
+}
+
+#[test]
+fn the_result_depends_only_on_keys_that_are_read_before_they_are_written() {
+    let (_, effects) = evaluate(&["SET a 1", "INCR a", "STRLEN b", "SET b 1"], Destination::Log);
+    assert_eq!(Vec::from_iter(effects.keys.values().map(|it| it.version_read)), [None, Some(7)]);
+}

@@ -1,0 +1,96 @@
+//! A change to one key, borrowed from its command or owned.
+
+use std::borrow::Cow;
+
+use bytes::Bytes;
+use evenkeel_engine::ValueType;
+
+use super::events::Events;
+
+/// A change that a command makes. The key may be hidden.
+pub(crate) struct Update<'a> {
+    pub(crate) key: Cow<'a, [u8]>,
+    /// `None` deletes the key.
+    pub(crate) value: Option<Cow<'a, [u8]>>,
+    pub(crate) value_type: ValueType,
+    pub(crate) expires_at_ms: u64,
+    /// The events of a collection. Those of other writes follow from the command.
+    pub(crate) events: Events,
+}
+
+/// An owned change to one key, which can outlive its command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Write {
+    Put { key: Bytes, value: Bytes, value_type: ValueType, expires_at_ms: u64 },
+    Delete { key: Bytes },
+}
+
+impl<'a> Update<'a> {
+    pub(crate) fn put(
+        key: impl Into<Cow<'a, [u8]>>,
+        (value, value_type): (impl Into<Cow<'a, [u8]>>, ValueType),
+        expires_at_ms: u64,
+    ) -> Update<'a> {
+        Update {
+            key: key.into(),
+            value: Some(value.into()),
+            value_type,
+            expires_at_ms,
+            events: &[],
+        }
+    }
+
+    pub(crate) fn delete(key: impl Into<Cow<'a, [u8]>>) -> Update<'a> {
+        Update {
+            key: key.into(),
+            value: None,
+            value_type: ValueType::STRING,
+            expires_at_ms: 0,
+            events: &[],
+        }
+    }
+}
+
+impl Write {
+    /// Takes over an update. `keep` converts the bytes that it borrows.
+    pub(crate) fn of(
+        Update { key, value, value_type, expires_at_ms, .. }: Update<'_>,
+        keep: impl Fn(&[u8]) -> Bytes,
+    ) -> Write {
+        let share = |bytes: Cow<'_, [u8]>| match bytes {
+            Cow::Borrowed(bytes) => keep(bytes),
+            Cow::Owned(bytes) => Bytes::from(bytes),
+        };
+        match value {
+            Some(value) => {
+                Write::Put { key: share(key), value: share(value), value_type, expires_at_ms }
+            }
+            None => Write::Delete { key: share(key) },
+        }
+    }
+
+    pub(crate) fn borrowed(&self) -> Update<'_> {
+        match self {
+            Write::Put { key, value, value_type, expires_at_ms } => {
+                Update::put(&key[..], (&value[..], *value_type), *expires_at_ms)
+            }
+            Write::Delete { key } => Update::delete(&key[..]),
+        }
+    }
+
+    pub(crate) fn key(&self) -> &Bytes {
+        match self {
+            Write::Put { key, .. } | Write::Delete { key } => key,
+        }
+    }
+
+    /// Returns the value, its expiry time and its type, or `None` for a delete.
+    pub(crate) fn value(&self) -> Option<(Bytes, u64, ValueType)> {
+        match self {
+            Write::Put { value, expires_at_ms, value_type, .. } => {
+                Some((value.clone(), *expires_at_ms, *value_type))
+            }
+            Write::Delete { .. } => None,
+        }
+    }
+}

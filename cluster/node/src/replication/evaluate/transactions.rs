@@ -1,0 +1,75 @@
+//! Evaluates a transaction into the writes and conditions of one entry.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
+use evenkeel_wire::reply::Reply;
+
+use super::Draft;
+use crate::command::transaction::{Destination, Environment, Transaction};
+use crate::encoding::bounds::has_key;
+use crate::evaluation::REPLY_SIZE_MAX;
+use crate::replication::group::Group;
+use crate::state_machine::{GroupView, Missing};
+
+/// Maximum size of the values that one transaction reads from disk. They stay in memory until it
+/// finishes, regardless of the memory budget.
+const FETCHED_BYTES_MAX: usize = 2 * REPLY_SIZE_MAX;
+
+impl Draft<'_> {
+    pub(super) fn run_transaction(
+        &mut self,
+        group: &Group,
+        transaction: &Transaction,
+        view: &GroupView<'_>,
+    ) -> Result<Reply, Missing> {
+        let (watches, salt) = (transaction.watches.iter(), self.token_salt(group));
+        // `count` visits every key, so that all spilled ones are reloaded in one batch.
+        if watches.clone().filter(|(key, token)| self.token(group, key, view) != *token).count()
+            != 0
+        {
+            return Ok(Reply::NullArray);
+        }
+        self.conditions.extend(watches.rev().map(|(key, token)| (key.clone(), token ^ salt)));
+        let (mapping, only_reads) = (self.time_mapping, transaction.only_reads());
+        // The shards of a keyspace share a store, so the view itself accepts any key.
+        let is_in_shard = |key: &[u8]| match &self.bounds {
+            Some(bounds) => has_key(if only_reads { &bounds.held } else { &bounds.writable }, key),
+            None => self.slots.contains(&slots::slot(key)),
+        };
+        let environment = Environment {
+            view: &mapping.view(view),
+            destination: Destination::Log,
+            is_in_shard: &is_in_shard,
+            count_receivers: &|it| self.feed.broker().count_receivers(it),
+            wants_changes: self.feed.is_wanted(),
+            now_ms: mapping.wall_ms(),
+        };
+        let (mut reply, effects) = transaction.evaluate(&environment);
+        if !effects.missing.is_empty() && !PlantedBug::ColdValueTreatedAsAbsent.is_planted() {
+            return self.fetch_or_refuse(effects.missing);
+        }
+        let keys = effects.keys.iter();
+        self.conditions.extend(keys.filter_map(|(key, it)| Some((key.clone(), it.version_read?))));
+        self.add_writes(effects.writes());
+        transaction.fill_in_tokens(&mut reply, |key| self.token(group, key, view));
+        self.has_popped = effects.has_popped;
+        (self.changes, self.may_add) = (effects.changes, effects.may_add);
+        Ok(reply)
+    }
+
+    fn fetch_or_refuse(&mut self, missing: BTreeSet<Bytes>) -> Result<Reply, Missing> {
+        let size_of = |key: &Bytes| self.store.peek(slots::slot(key), key).map(|found| found.size);
+        let size = self.fetched.bytes()
+            + missing.iter().filter_map(size_of).map(|size| size as usize).sum::<usize>();
+        if FETCHED_BYTES_MAX < size {
+            return Ok(self.refuse(Reply::error(format!(
+                "ERR the transaction needs {size} bytes of values that are not in memory, but the \
+                 limit is {FETCHED_BYTES_MAX}: split it"
+            ))));
+        }
+        Err(Missing::Values(missing.into_iter().collect()))
+    }
+}
