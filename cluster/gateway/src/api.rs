@@ -19,19 +19,18 @@ use evenkeel_node::node::Node;
 use evenkeel_runtime::{clock, timeout};
 use send_wrapper::SendWrapper;
 
-pub(crate) use self::error::{ApiError, Code};
 use crate::clients::Client;
+pub(crate) use crate::error::{ApiError, Code, Result};
+use crate::metrics::requests::{Class, RequestRecord};
 use crate::protocol::FrontEnd;
 use crate::security::{Access, Denial, Login, Permission, Subject, audit};
 use crate::shared::Shared;
 use crate::slowlog;
-use crate::telemetry::requests::{Class, RequestRecord};
 
 pub(crate) mod admin;
 pub(crate) mod auth;
 pub(crate) mod backup;
 pub(crate) mod elements;
-mod error;
 pub(crate) mod keyspaces;
 pub(crate) mod kv;
 pub(crate) mod logs;
@@ -39,9 +38,6 @@ pub(crate) mod memory;
 pub(crate) mod metadata;
 pub(crate) mod rebalancer;
 pub(crate) mod scan;
-
-/// The result of an operation.
-pub(crate) type Result<T> = std::result::Result<T, ApiError>;
 
 /// The sender and the options of one request.
 #[derive(Clone)]
@@ -89,7 +85,8 @@ impl Caller {
     ) -> Caller {
         let security = &shared.security;
         let credential = credential.filter(|_| security.authenticator.is_enabled());
-        let login = credential.map(|secret| security.resume_or_log_in(client, front_end, secret));
+        let login =
+            credential.map(|secret| security.resume_or_log_in(&client.identity, front_end, secret));
         Caller::new(shared, client, front_end, login.transpose())
     }
 
@@ -325,7 +322,7 @@ impl Origin {
 
     fn subject(&self) -> Subject<'_> {
         let login = self.login.as_ref().ok().and_then(Option::as_deref);
-        Subject { client: &self.client, front_end: self.front_end, login }
+        Subject { client: &self.client.identity, front_end: self.front_end, login }
     }
 
     fn allows(&self, access: Access<'_>) -> bool {

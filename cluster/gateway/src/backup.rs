@@ -11,12 +11,10 @@ use evenkeel_wire::backup::{Header, Keyspace, Manifest, SIBLINGS_SIZE_MAX, Sibli
 
 use crate::security::audit::quote;
 use crate::security::credentials::accounts::Accounts;
+pub use crate::security::credentials::store::ACCOUNTS_KEY;
 
 /// The `COUNT` of each `SCAN`. The siblings of that many keys may be in memory together.
 pub const SCAN_COUNT: &[u8] = b"128";
-
-/// The key of the system keyspace that has the accounts.
-pub const ACCOUNTS_KEY: &[u8] = b"auth";
 
 /// Why a step of a backup did not complete.
 #[derive(Debug)]

@@ -1,9 +1,6 @@
 //! The registry of connected clients. Each `Client` is shared between its connection's task and
 //! commands such as `CLIENT LIST`.
 
-use evenkeel_node::pubsub::Waiter;
-use evenkeel_wire::reply::Reply;
-
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -11,12 +8,17 @@ use std::net::SocketAddr;
 use std::rc::{Rc, Weak};
 use std::task::{Context, Poll, Waker};
 
+use evenkeel_node::pubsub::Waiter;
+use evenkeel_wire::reply::Reply;
+
+use self::inbox::Inbox;
+use self::subscriptions::{KINDS, Subscriptions};
 use crate::protocol::Listener;
-use crate::push::channels::{KINDS, Subscriptions};
-use crate::push::inbox::Inbox;
-use crate::push::tracking;
 use crate::security::{Identity, audit};
 use crate::session::InitialKeyspace;
+
+pub(crate) mod inbox;
+pub(crate) mod subscriptions;
 
 /// Counts up from 1 and is never reused within a process.
 pub(crate) type ClientId = u64;
@@ -72,7 +74,7 @@ pub(crate) struct Client {
     pub(crate) command_count: Cell<u64>,
     pub(crate) inbox: Inbox,
     pub(crate) subscriptions: Subscriptions,
-    pub(crate) tracking: Cell<Option<tracking::Options>>,
+    pub(crate) tracking: Cell<Option<subscriptions::Options>>,
     /// It exists while the client is in a blocking pop.
     pub(crate) waiter: RefCell<Weak<Waiter>>,
     pub(crate) signal: Signal,
@@ -97,7 +99,7 @@ impl Client {
             address,
             local_address,
             listener: Listener::Resp,
-            identity: Identity::default(),
+            identity: Identity::new(Listener::Resp, address),
             connected_us: now_us,
             active_us: Cell::new(now_us),
             stalled_us: Cell::new(0),

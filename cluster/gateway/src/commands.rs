@@ -12,8 +12,8 @@ use evenkeel_wire::reply::{Protocol, Reply};
 use evenkeel_wire::table::{FLAG_ADMIN, FLAG_DANGEROUS, FLAG_LOADING, FLAG_NO_MULTI, Spec};
 use futures_util::FutureExt;
 
+use self::registry::{AccessRule, Registry, Row, RunTyped, published};
 use crate::clients::Client;
-use crate::registry::{AccessRule, Registry, Row, RunTyped, published};
 use crate::security::audit;
 use crate::security::rules::any_user;
 use crate::service::Service;
@@ -30,22 +30,22 @@ macro_rules! on {
     };
 }
 
+pub(crate) mod access;
 mod admin;
 mod auth;
 mod blocking;
 mod client;
-pub(crate) mod cluster;
 mod config;
 mod connect;
 pub(crate) mod data;
 mod exec;
 mod extras;
-pub(crate) mod info;
 mod keyspaces;
 mod multi_master;
 pub(crate) mod pubsub;
 mod rebalancer;
 pub(crate) mod redis_port;
+pub(crate) mod registry;
 pub(crate) mod scripts;
 mod server;
 pub(crate) mod tracking;

@@ -30,14 +30,14 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::resp::{Parse, Parser, ProtocolError};
 
 use crate::clients::{Client, CloseReason};
+use crate::commands::registry::Registry;
 use crate::commands::scripts;
 use crate::limits::{
     LINGER_MAX, PREFETCH_COUNT_MAX, READ_SIZE_MAX, READ_SIZE_MIN, RETAINED_BUFFER_SIZE,
     TIME_SLICE_US, WRITE_SIZE_MAX,
 };
-use crate::metrics::Counter;
+use crate::metrics::gauges::{Blocked, Contribution};
 use crate::prefetch::prefetch_pipeline;
-use crate::registry::Registry;
 use crate::replies::Replies;
 use crate::service::Service;
 use crate::session::Session;
@@ -407,7 +407,7 @@ impl<S: Service> Connection<S> {
     fn consume(&self, query: &mut BytesMut, taken: usize) {
         self.client.query_bytes.set(query.len() - taken);
         // `capacity` omits the bytes that `advance` has skipped, although they stay allocated.
-        let is_large = 4 * RETAINED_BUFFER_SIZE < self.counted_query.0.get() as usize;
+        let is_large = 4 * RETAINED_BUFFER_SIZE < self.counted_query.get() as usize;
         if taken < query.len() {
             query.advance(taken);
             let is_mostly_consumed = RETAINED_BUFFER_SIZE < taken || (is_large && 0 < taken);
@@ -579,39 +579,5 @@ impl<S> Drop for Connection<S> {
         metrics.commands_pending.subtract(replies.pending_count() as u64);
         metrics.pending_bytes.subtract(replies.pending_size() as u64);
         self.shared.memory.replies.wake_first(&self.client);
-    }
-}
-
-/// A connection's contribution to a gateway-wide total. Sizes up to `RETAINED_BUFFER_SIZE` are not
-/// counted.
-#[derive(Debug, Default)]
-struct Contribution(Cell<u64>);
-
-impl Contribution {
-    /// Sets this connection's contribution to `total` to `size` bytes.
-    #[inline]
-    fn update(&self, size: usize, total: &Counter) {
-        let size = if size <= RETAINED_BUFFER_SIZE { 0 } else { size as u64 };
-        let counted = self.0.replace(size);
-        if counted != size {
-            total.subtract(counted);
-            total.add(size);
-        }
-    }
-}
-
-/// Counts a connection as blocked until it is dropped.
-struct Blocked<'a>(&'a Counter);
-
-impl Blocked<'_> {
-    fn new(counter: &Counter) -> Blocked<'_> {
-        counter.add(1);
-        Blocked(counter)
-    }
-}
-
-impl Drop for Blocked<'_> {
-    fn drop(&mut self) {
-        self.0.subtract(1);
     }
 }

@@ -10,19 +10,21 @@ use evenkeel_node::node::Node;
 use evenkeel_runtime::Task;
 use evenkeel_runtime::net::TcpListener;
 
-pub use crate::api::logs::{Event, LogControl};
 use crate::clients::Client;
+use crate::commands::registry::Registry;
 use crate::http::{self, HttpOptions};
 use crate::limits::Limits;
+pub use crate::logs::{Event, LogControl};
 use crate::process::Usage;
 use crate::protocol::Listener;
 pub use crate::push::notifications::Notifications;
-use crate::registry::Registry;
 use crate::security::{FirewallOptions, SecurityOptions};
 use crate::service::Service;
 use crate::session::InitialKeyspace;
 use crate::shared::Shared;
 use crate::{connection, listener, thrift};
+
+pub(crate) mod credentials;
 
 /// The configuration of a gateway.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,14 +130,19 @@ impl<S: Service> Gateway<S> {
         });
     }
 
+    /// Sets the logger behind `/v1/log-level`, `/v1/events` and the metric of dropped lines.
+    pub fn set_log_control(&self, control: Rc<dyn LogControl>) {
+        self.shared.logs.set(control);
+    }
+
     /// Sets the name of the global allocator that `INFO` reports. The default is `system`.
     pub fn report_allocator(&self, name: &'static str) {
-        self.shared.run.set_allocator(name);
+        self.shared.run.allocator.set(name);
     }
 
     /// Sets the memory limit of the process, in bytes, that `INFO` reports. The default is 0.
     pub fn report_memory_limit(&self, bytes: u64) {
-        self.shared.run.set_memory_limit(bytes);
+        self.shared.run.memory_limit.set(bytes);
     }
 
     /// Shuts down gracefully: stops accepting connections, waits up to `Limits::stop_wait_max` for
@@ -212,5 +219,16 @@ impl<S: Service> Drop for Gateway<S> {
             task.abort();
         }
         self.shared.clients.for_each(|client| client.close(crate::clients::CloseReason::Killed));
+    }
+}
+
+impl FirewallOptions {
+    /// Looks up a command such as `FLUSHALL` or `CONFIG SET` for `disabled_commands`.
+    pub fn command_name(text: &str) -> Option<&'static str> {
+        let words: Vec<&str> = text.split([' ', '|']).filter(|word| !word.is_empty()).collect();
+        let wanted = words.join("|");
+        let registry = Registry::<Node>::new(true);
+        let rows = registry.rows().iter().filter(|row| !row.is_stub());
+        rows.map(|row| row.spec.name).find(|name| name.eq_ignore_ascii_case(&wanted))
     }
 }

@@ -32,10 +32,11 @@ use crate::api::{ApiError, Caller};
 use crate::clients::{Client, CloseReason};
 use crate::protocol::FrontEnd;
 use crate::shared::Shared;
-use crate::{console, grpc, rest, telemetry};
+use crate::{console, grpc, rest};
 
 mod body;
 mod http2;
+pub(crate) mod monitoring;
 pub(crate) mod origin;
 mod socket;
 
@@ -75,7 +76,7 @@ pub(crate) struct InFlight(Rc<Shared<Node>>, Rc<Client>);
 
 impl Server {
     pub(crate) fn new(shared: &Rc<Shared<Node>>, options: HttpOptions) -> Rc<Server> {
-        let web = rest::router().merge(telemetry::router()).merge(console::router());
+        let web = rest::router().merge(monitoring::router()).merge(console::router());
         let web = rest::with_fallbacks(web);
         Rc::new(Server {
             shared: Rc::clone(shared),

@@ -143,7 +143,7 @@ impl<S: Service> ConnectionGuard<S> {
         match Box::pin(either(handshake, client.closed())).await {
             Either::Left(Ok(Ok(stream))) => Some(stream),
             Either::Left(Ok(Err(error))) => {
-                self.shared.security.record_failed_handshake(client, &error);
+                self.shared.security.record_failed_handshake(&client.identity, &error);
                 None
             }
             Either::Left(Err(_)) | Either::Right(_) => None,

@@ -5,6 +5,11 @@ use std::collections::BTreeMap;
 
 use crate::limits::ERROR_KIND_COUNT_MAX;
 
+pub(crate) mod gauges;
+pub(crate) mod requests;
+pub(crate) mod resp;
+pub(crate) mod run;
+
 /// The counter for error codes beyond the first `ERROR_KIND_COUNT_MAX`.
 const ERROR_KIND_OTHER: &str = "OTHER";
 

@@ -17,7 +17,7 @@ pub use self::firewall::{AddressFilter, FirewallOptions};
 pub(crate) use self::roles::{Access, Permission, Principal};
 use self::tls::Acceptors;
 pub use self::tls::{ListenerTls, TlsOptions};
-use crate::clients::{Client, CloseReason};
+use crate::error::{ApiError, Code};
 use crate::limits::LOGIN_TIME_MAX_US;
 use crate::metrics::Counter;
 use crate::protocol::{FrontEnd, Listener};
@@ -26,7 +26,6 @@ use crate::service::Service;
 pub(crate) mod audit;
 pub mod credentials;
 pub(crate) mod firewall;
-pub(crate) mod resp;
 pub(crate) mod roles;
 pub(crate) mod rules;
 pub(crate) mod tls;
@@ -70,10 +69,12 @@ pub(crate) struct DenialCounters {
 }
 
 /// The security state of one connection.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct Identity {
+    listener: Listener,
+    address: SocketAddr,
     /// The firewall's record of the client's IP address.
-    address: RefCell<Option<Rc<Address>>>,
+    source: RefCell<Option<Rc<Address>>>,
     login: RefCell<Option<Rc<Login>>>,
     /// Until when the connection may stay without a login, on the monotonic clock.
     deadline_us: std::cell::Cell<Option<u64>>,
@@ -92,7 +93,7 @@ pub(crate) struct Login {
 /// The sender of a request.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Subject<'a> {
-    pub(crate) client: &'a Client,
+    pub(crate) client: &'a Identity,
     pub(crate) front_end: FrontEnd,
     /// `None` if the client has not logged in.
     pub(crate) login: Option<&'a Login>,
@@ -129,7 +130,9 @@ impl Security {
             Ok(record) => {
                 let has_deadline = self.authenticator.is_enabled() || listener == Listener::Http;
                 Some(Identity {
-                    address: RefCell::new(Some(record)),
+                    listener,
+                    address,
+                    source: RefCell::new(Some(record)),
                     login: RefCell::default(),
                     deadline_us: has_deadline.then_some(now_us + LOGIN_TIME_MAX_US).into(),
                 })
@@ -149,13 +152,13 @@ impl Security {
     /// login.
     pub(crate) fn log_in(
         &self,
-        client: &Client,
+        client: &Identity,
         front_end: FrontEnd,
         user: Option<&[u8]>,
         secret: &[u8],
     ) -> Result<Rc<Login>, Denial> {
         let subject = Subject { client, front_end, login: None };
-        let (address, now_us) = (client.identity.address.borrow().clone(), clock::monotonic_us());
+        let (address, now_us) = (client.source.borrow().clone(), clock::monotonic_us());
         let address = address.unwrap_or_default();
         // An application may pass the contents of a file unchanged.
         let secret = secret.strip_prefix("\u{feff}".as_bytes()).unwrap_or(secret).trim_ascii();
@@ -170,11 +173,7 @@ impl Security {
             Some(user) if user != b"default" && user != login.principal.name.as_bytes() => {
                 Err(Denial::WrongCredential("the credential belongs to another user".to_owned()))
             }
-            _ if client
-                .identity
-                .login()
-                .is_some_and(|it| it.principal.name == login.principal.name) =>
-            {
+            _ if client.login().is_some_and(|it| it.principal.name == login.principal.name) => {
                 Ok(login)
             }
             _ => self.firewall.check_user_connections(&login.requests).map(|()| login),
@@ -183,8 +182,8 @@ impl Security {
             Ok(login) => {
                 self.firewall.record_login(&address, secret);
                 audit::login(Subject { login: Some(&login), ..subject });
-                client.identity.login.replace(Some(Rc::clone(&login)));
-                client.identity.deadline_us.set(None);
+                client.login.replace(Some(Rc::clone(&login)));
+                client.deadline_us.set(None);
                 Ok(login)
             }
             Err(Denial::WrongCredential(_))
@@ -199,7 +198,7 @@ impl Security {
     /// Like `log_in`, for protocols that send the credential with every request.
     pub(crate) fn resume_or_log_in(
         &self,
-        client: &Client,
+        client: &Identity,
         front_end: FrontEnd,
         secret: &[u8],
     ) -> Result<Rc<Login>, Denial> {
@@ -207,7 +206,7 @@ impl Security {
         let is_same = |login: &Rc<Login>| {
             aws_lc_rs::constant_time::verify_slices_are_equal(&login.secret, secret).is_ok()
         };
-        match client.identity.login().filter(is_same) {
+        match client.login().filter(is_same) {
             Some(login) => Ok(login),
             None => self.log_in(client, front_end, None, secret),
         }
@@ -215,12 +214,12 @@ impl Security {
 
     /// Returns whether the connection has no login and needs one.
     #[inline]
-    pub(crate) fn must_log_in(&self, client: &Client) -> bool {
-        self.authenticator.is_enabled() && client.identity.login.borrow().is_none()
+    pub(crate) fn must_log_in(&self, client: &Identity) -> bool {
+        self.authenticator.is_enabled() && client.login.borrow().is_none()
     }
 
     /// Counts and logs a connection that ended in its TLS handshake.
-    pub(crate) fn record_failed_handshake(&self, client: &Client, error: &std::io::Error) {
+    pub(crate) fn record_failed_handshake(&self, client: &Identity, error: &std::io::Error) {
         // Load balancers check a port by connecting and closing.
         if error.kind() == std::io::ErrorKind::InvalidData {
             self.denials.connection.add(1);
@@ -232,25 +231,20 @@ impl Security {
     }
 
     /// Ends the connection's login.
-    pub(crate) fn log_out(&self, client: &Client) {
-        if client.identity.login.take().is_some() {
-            client.identity.restart_deadline();
+    pub(crate) fn log_out(&self, client: &Identity) {
+        if client.login.take().is_some() {
+            client.restart_deadline();
         }
     }
 
-    /// Ends a login that was revoked or has expired, applies changed roles, and closes a
-    /// connection that has not logged in in time.
-    pub(crate) fn review(&self, client: &Client, now_us: u64, wall_ms: u64) {
-        let identity = &client.identity;
-        if identity.deadline_us.get().is_some_and(|deadline_us| deadline_us < now_us) {
-            client.close(CloseReason::Killed);
-        }
+    /// Ends a login that was revoked or has expired, and applies changed roles.
+    pub(crate) fn review(&self, identity: &Identity, wall_ms: u64) {
         let Some(login) = identity.login() else { return };
         match self.renew(&login, wall_ms) {
             Ok(renewed) => drop(identity.login.replace(Some(renewed))),
             Err(denial) => {
-                audit::login_ended(client, &login, denial.reason());
-                self.log_out(client);
+                audit::login_ended(identity, &login, denial.reason());
+                self.log_out(identity);
             }
         }
     }
@@ -271,7 +265,7 @@ impl Security {
         if !self.firewall.checks_requests() {
             return Ok(());
         }
-        let address = subject.client.identity.address.borrow();
+        let address = subject.client.source.borrow();
         let principal = subject.login.map(|login| &*login.requests);
         self.firewall
             .admit(address.as_deref(), principal, command, clock::monotonic_us())
@@ -332,7 +326,7 @@ impl Security {
 
     /// Counts and logs a denial.
     #[cold]
-    fn deny(&self, subject: Subject<'_>, command: &str, denial: Denial) -> Denial {
+    pub(crate) fn deny(&self, subject: Subject<'_>, command: &str, denial: Denial) -> Denial {
         self.deny_with_key(subject, subject.login.and_then(Login::key_id), command, denial)
     }
 
@@ -372,6 +366,16 @@ impl Login {
 }
 
 impl Identity {
+    pub(crate) fn new(listener: Listener, address: SocketAddr) -> Identity {
+        let (source, login, deadline_us) = Default::default();
+        Identity { listener, address, source, login, deadline_us }
+    }
+
+    /// Returns whether the connection has not logged in in time.
+    pub(crate) fn is_overdue(&self, now_us: u64) -> bool {
+        self.deadline_us.get().is_some_and(|deadline_us| deadline_us < now_us)
+    }
+
     /// Returns the connection's current login.
     #[inline]
     pub(crate) fn login(&self) -> Option<Rc<Login>> {
@@ -410,5 +414,17 @@ impl Denial {
 impl std::fmt::Debug for Login {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.debug_struct("Login").field("principal", &self.principal).finish_non_exhaustive()
+    }
+}
+
+impl From<Denial> for ApiError {
+    fn from(denial: Denial) -> ApiError {
+        let code = match denial {
+            Denial::NotAuthenticated | Denial::WrongCredential(_) => Code::Unauthenticated,
+            Denial::Unavailable(_) => Code::Unavailable,
+            Denial::Forbidden(_) => Code::PermissionDenied,
+            Denial::RateLimited(_) => Code::RateLimited,
+        };
+        code.error(denial.reason())
     }
 }

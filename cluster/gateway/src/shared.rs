@@ -10,26 +10,27 @@ use evenkeel_runtime::clock;
 use evenkeel_wire::reply::Protocol;
 use evenkeel_wire::table::{FLAG_BLOCKING, Spec};
 
-use crate::api::logs::Logs;
+use self::push::PushState;
 use crate::clients::{Clients, CloseReason};
-use crate::commands::cluster::{Cache, View};
-use crate::commands::info::{self, InfoData, RunInfo};
-use crate::commands::scripts::ScriptCache;
 use crate::limits::Limits;
+use crate::logs::Logs;
 use crate::memory::MemoryQueues;
-use crate::metrics::Metrics;
+use crate::metrics::requests::{Class, RequestMetrics, SeriesKey};
+use crate::metrics::run::RunInfo;
+use crate::metrics::{Metrics, resp};
 use crate::prefetch::PrefetchBatch;
 use crate::process::Usage;
 use crate::protocol::FrontEnd;
-use crate::push::PushState;
 use crate::replies::CommandRecord;
+use crate::script_cache::ScriptCache;
 use crate::security::{Security, SecurityOptions};
 use crate::service::Service;
 use crate::session::InitialKeyspace;
 use crate::settings::{self, Environment, Settings};
 use crate::slowlog::{SlowCommand, SlowLog};
-use crate::telemetry::requests::{Class, RequestMetrics, SeriesKey};
-use crate::telemetry::resp;
+use crate::topology::{Cache, View};
+
+pub(crate) mod push;
 
 /// The service, settings, metrics and client registry of a gateway.
 pub(crate) struct Shared<S> {
@@ -108,7 +109,7 @@ impl<S: Service> Shared<S> {
 
     /// Returns the limits of a connection that logs in once, which are lower until it has.
     pub(crate) fn limits_of(&self, client: &crate::clients::Client) -> Limits {
-        match self.security.must_log_in(client) {
+        match self.security.must_log_in(&client.identity) {
             true => self.limits().before_login(),
             false => self.limits(),
         }
@@ -152,51 +153,6 @@ impl<S: Service> Shared<S> {
             generation,
             topology,
         )
-    }
-
-    /// Returns the text of `INFO`.
-    pub(crate) fn info<'a>(&self, sections: impl Iterator<Item = &'a [u8]> + Clone) -> String {
-        self.with_info_data(|data| info::info(data, sections))
-    }
-
-    /// Collects the inputs of `INFO` and `/metrics`, and passes them to `format`.
-    pub(crate) fn with_info_data<T>(&self, format: impl FnOnce(&InfoData<'_>) -> T) -> T {
-        let now_us = clock::monotonic_us();
-        let (mut client_output_max, mut client_query_max) = (0, 0);
-        self.clients.for_each(|client| {
-            client_output_max = client_output_max.max(client.output_bytes.get());
-            client_query_max = client_query_max.max(client.query_bytes.get());
-        });
-        self.run.record_memory(self.service.memory_usage(), &self.metrics);
-        let status = &self.service.status();
-        let data = InfoData {
-            policy_name: &settings::policy_name(status),
-            conditions: &self.service.conditions(),
-            is_node_ready: self.service.node().is_none_or(|node| node.own_readiness().is_ok()),
-            voter_change_count: self.service.node().map_or(0, |node| node.voter_change_count()),
-            colocations: &self.service.node().map(|node| node.colocations()).unwrap_or_default(),
-            rebalancer: &self.service.node().map(|it| it.rebalancer_status()).unwrap_or_default(),
-            transactions: self.service.node().map(|it| it.transaction_status()).unwrap_or_default(),
-            time_ahead_ms: self.service.time_ahead_ms(),
-            keyspaces: &self.service.keyspaces(),
-            cluster_version: self.service.cluster_version(),
-            multi_master: &self.service.multi_master_status(),
-            run: &self.run,
-            status,
-            topology: &self.service.topology(),
-            metrics: &self.metrics,
-            command_names: &self.command_names,
-            usage: (self.usage.get())(),
-            listen: self.listen,
-            connection_count_max: self.limits().connection_count_max,
-            wall_ms: clock::wall_ms(),
-            uptime_us: now_us.saturating_sub(self.started_us),
-            push: self.push_figures(),
-            script_bytes: self.scripts.borrow().size(),
-            client_output_max,
-            client_query_max,
-        };
-        format(&data)
     }
 
     /// Records `count` executions of a RESP command that took `total_us` together.
@@ -310,8 +266,11 @@ impl<S: Service> Shared<S> {
         self.update_change_subscription();
         self.security.firewall.prune(now_us);
         self.clients.for_each(|client| {
-            self.security.review(client, now_us, wall_ms);
-            if client.takes_pushes() && self.security.must_log_in(client) {
+            if client.identity.is_overdue(now_us) {
+                client.close(CloseReason::Killed);
+            }
+            self.security.review(&client.identity, wall_ms);
+            if client.takes_pushes() && self.security.must_log_in(&client.identity) {
                 client.close(CloseReason::Killed); // It would not notice that nothing arrives.
             } else if !client.inbox.is_empty() {
                 client.wake(); // Its messages may have waited for memory.

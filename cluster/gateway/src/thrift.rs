@@ -116,11 +116,14 @@ impl Connection {
         Ok(match method {
             Method::Authenticate(credential) => {
                 self.client.last_command.set("auth");
-                let subject =
-                    Subject { client: &self.client, front_end: FrontEnd::Thrift, login: None };
+                let subject = Subject {
+                    client: &self.client.identity,
+                    front_end: FrontEnd::Thrift,
+                    login: None,
+                };
                 security.admit(subject, "auth")?;
                 if security.authenticator.is_enabled() {
-                    security.log_in(&self.client, FrontEnd::Thrift, None, &credential)?;
+                    security.log_in(&self.client.identity, FrontEnd::Thrift, None, &credential)?;
                 }
                 Response::Void
             }
@@ -185,7 +188,7 @@ impl Connection {
     }
 
     async fn too_large(&mut self, size_max: usize) -> End {
-        let remedy = match self.shared.security.must_log_in(&self.client) {
+        let remedy = match self.shared.security.must_log_in(&self.client.identity) {
             true => "call `authenticate` first",
             false => "see `limits.query_max`",
         };

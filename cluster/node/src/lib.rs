@@ -23,7 +23,11 @@
 //! | `transport` | connections to peers, request forwarding |
 //! | `state_machine` | applying entries, client sessions, views of the keys |
 //! | `storage` | the log and the stores, disk quota, key spilling |
-//! | `command`, `pipeline`, `encoding` | command evaluation, pipeline order, entry formats; no I/O |
+//! | `task` | requests for a consensus group, local or forwarded |
+//! | `command` | rows and handlers of the data commands, transactions, scripts; no I/O |
+//! | `types` | how strings and collections are stored |
+//! | `evaluation` | the view, the read set and the writes of one command |
+//! | `pipeline`, `encoding` | pipeline order, entry formats |
 //! | `protocol_events`, `diagnostics` | counters and the simulator's hooks |
 //!
 //! Everything runs on one thread. A `RefCell` is never borrowed across an `await`, and a group is

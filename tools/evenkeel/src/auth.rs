@@ -11,11 +11,11 @@ use evenkeel_wire::reply::Reply;
 use serde_json::{Value, json};
 
 pub(crate) use self::admin_key::write_admin_key;
-use crate::arguments::{Output, Target, duration, keyspace_name, path};
+use crate::arguments::{Target, keyspace_name};
 use crate::failure::{Exit, Failure};
+use crate::flag_values::{duration, path};
 use crate::input::{self, SECONDS};
-use crate::snapshot::show;
-use crate::{print_notice, write_out};
+use crate::output::{Output, print_notice, show, write_out};
 
 mod admin_key;
 pub(crate) mod local_copy;

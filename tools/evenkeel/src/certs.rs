@@ -12,9 +12,9 @@ use evenkeel_runtime::tls::{CertificateInfo, Identity, NODE_HOST_NAME, NodeTls, 
 
 pub(crate) use self::file::read as read_pem;
 use self::issue::{Holder, Pair, parse_host};
-use crate::arguments::path;
 use crate::failure::{Exit, Failure};
-use crate::write_out;
+use crate::flag_values::path;
+use crate::output::write_out;
 
 mod file;
 mod issue;

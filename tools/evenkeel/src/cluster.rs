@@ -12,17 +12,19 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
-use crate::arguments::{ClusterCommand, ClusterTarget, Output};
+use self::arguments::ClusterCommand;
+use crate::arguments::ClusterTarget;
 use crate::connection::Connection;
+use crate::connection::replies::{field, integer, list, string};
 use crate::failure::{Exit, Failure};
-use crate::keyspace::listing::{self, Keyspace, Placement};
-use crate::status::write_table;
-use crate::{print_notice, write_out};
+use crate::listing::{self, Keyspace, Placement};
+use crate::output::{Output, print_notice, write_out, write_table};
 
 /// Longer than the nodes' own timeout of ten seconds.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
+pub(crate) mod arguments;
 pub(crate) mod members;
 mod ready;
 pub(crate) mod rebalancer;
@@ -278,41 +280,6 @@ fn shard(reply: &Reply) -> Shard {
         learner: optional("learner"),
         lag_max: number("lag_max"),
         settled: number("settled") == 1,
-    }
-}
-
-/// Looks up a field in a map reply. RESP2 encodes a map as a flat array of keys and values.
-pub(crate) fn field<'a>(reply: &'a Reply, name: &str) -> Option<&'a Reply> {
-    match reply {
-        Reply::Map(rows) => {
-            rows.iter().find(|(key, _)| string(key) == name).map(|(_, value)| value)
-        }
-        Reply::Array(parts) => {
-            let mut rows = parts.chunks_exact(2);
-            rows.find(|row| string(&row[0]) == name).map(|row| &row[1])
-        }
-        _ => None,
-    }
-}
-
-pub(crate) fn list<T>(reply: &Reply, read: impl Fn(&Reply) -> T) -> Vec<T> {
-    match reply {
-        Reply::Array(parts) => parts.iter().map(read).collect(),
-        _ => Vec::new(),
-    }
-}
-
-pub(crate) fn integer(reply: &Reply) -> i64 {
-    match reply {
-        Reply::Integer(number) => *number,
-        _ => 0,
-    }
-}
-
-pub(crate) fn string(reply: &Reply) -> String {
-    match reply {
-        Reply::Bulk(bytes) => String::from_utf8_lossy(bytes).into_owned(),
-        _ => String::new(),
     }
 }
 

@@ -26,6 +26,7 @@ mod declared;
 mod file;
 mod firewall;
 mod keys;
+pub(crate) mod keyspace_settings;
 mod listen;
 pub(crate) mod log;
 mod security;

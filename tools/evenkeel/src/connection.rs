@@ -13,6 +13,7 @@ pub(crate) use self::options::{
 use crate::failure::{Exit, Failure};
 
 mod options;
+pub(crate) mod replies;
 
 /// Maximum number of redirects for one command, to stop redirect loops.
 const MOVED_COUNT_MAX: usize = 5;

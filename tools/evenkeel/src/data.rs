@@ -14,13 +14,14 @@ use evenkeel_wire::reply::Reply;
 use crate::arguments::{
     DelArguments, GetArguments, KeyspaceTarget, ScanArguments, SetArguments, TtlArguments,
 };
+use crate::cluster::keyspace_shards;
 use crate::cluster::members::{Node, list_nodes};
-use crate::cluster::{field, keyspace_shards, string};
 use crate::connection::Connection;
+use crate::connection::replies::{Info, field, string};
 use crate::failure::{Exit, Failure};
-use crate::keyspace::{Keyspace, listing};
-use crate::status::Info;
-use crate::write_out;
+use crate::keyspace::Keyspace;
+use crate::listing;
+use crate::output::write_out;
 
 /// `COUNT` argument of each `SCAN` call.
 const SCAN_COUNT: &[u8] = b"1000";

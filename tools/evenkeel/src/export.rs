@@ -14,14 +14,15 @@ use evenkeel_runtime::{block_on, clock};
 use evenkeel_wire::backup::{Header, Keyspace, Writer};
 use serde::Serialize;
 
-use crate::arguments::{Output, path};
 use crate::failure::{Exit, Failure};
+use crate::flag_values::path;
+use crate::output::{Output, show};
 use crate::progress::{Progress, mib};
 use crate::snapshot::encryption::BackupKey;
 use crate::snapshot::keyspaces::{self, DEFAULT_NAME};
 use crate::snapshot::target::Target;
-use crate::snapshot::{encryption_note, show, show_on_stderr, warn_of_plaintext};
-use crate::{input, key};
+use crate::snapshot::{encryption_note, show_on_stderr, warn_of_plaintext};
+use crate::{input, key_file};
 
 mod warnings;
 
@@ -78,7 +79,7 @@ struct Shard {
 
 pub(crate) fn run(arguments: &ExportArguments) -> Result<(), Failure> {
     let dir = &arguments.dir;
-    let encryption = arguments.key_file.as_deref().map(key::encryption).transpose()?;
+    let encryption = arguments.key_file.as_deref().map(key_file::encryption).transpose()?;
     let disk = open_read_only(dir).map_err(|error| open_failure(dir, &error))?;
     let is_streamed = input::is_standard_stream(&arguments.to);
     if !is_streamed {

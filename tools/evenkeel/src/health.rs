@@ -13,10 +13,11 @@ use evenkeel_runtime::net::TcpStream;
 use evenkeel_runtime::tls::Connector;
 use evenkeel_runtime::{block_on, timeout};
 
-use crate::arguments::path;
+use crate::certs;
 use crate::config::{Config, Sources};
 use crate::failure::{Exit, Failure};
-use crate::{certs, write_out};
+use crate::flag_values::path;
+use crate::output::write_out;
 
 const TIMEOUT: Duration = Duration::from_secs(4);
 /// Maximum size of a response that is read, in bytes.

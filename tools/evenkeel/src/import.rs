@@ -22,9 +22,10 @@ use self::live::Servers;
 use self::report::Report;
 use self::url::Url;
 use self::writer::Writer;
-use crate::arguments::{Output, SnapshotTarget, path};
+use crate::arguments::SnapshotTarget;
 use crate::failure::{Exit, Failure};
-use crate::snapshot::show;
+use crate::flag_values::path;
+use crate::output::{Output, show};
 use crate::snapshot::writer::RestoreClient;
 
 mod batcher;

@@ -14,7 +14,7 @@ use evenkeel_engine::{EngineError, Identity, RecordKind};
 
 use crate::arguments::InspectArguments;
 use crate::failure::{Exit, Failure};
-use crate::write_out;
+use crate::output::write_out;
 
 /// Buffered chunk and record lines are written out when they reach this many bytes.
 const DETAILS_SIZE_MAX: usize = 64 * 1024;

@@ -6,22 +6,21 @@ use std::path::Path;
 
 use evenkeel_engine::disk::{DirectoryState, directory_state, open_disk};
 use evenkeel_engine::inspect::superblocks;
-use evenkeel_engine::keys::{Encryption, KEY_SIZE, KeyId, Seed};
+use evenkeel_engine::keys::KeyId;
 use evenkeel_engine::{Engine, EngineError};
-use evenkeel_runtime::{block_on, random_u64};
-use zeroize::Zeroizing;
+use evenkeel_runtime::block_on;
 
 use crate::arguments::KeyCommand;
 use crate::failure::{Exit, Failure};
-use crate::{serve, write_out};
-
-pub(crate) mod file;
+use crate::key_file::{self, encryption, random_bytes};
+use crate::output::write_out;
+use crate::serve;
 
 /// Runs a `key` subcommand.
 pub(crate) fn run(command: &KeyCommand) -> Result<(), Failure> {
     match command {
         KeyCommand::New { file } => {
-            let key = file::create(file, &random_bytes())?;
+            let key = key_file::create(file, &random_bytes())?;
             write_out(format!("{}: root key {}\n", file.display(), key.id()).as_bytes())
         }
         KeyCommand::Show { path } => show(path),
@@ -29,22 +28,10 @@ pub(crate) fn run(command: &KeyCommand) -> Result<(), Failure> {
     }
 }
 
-/// Loads the root key from `file` and returns the engine's encryption settings.
-pub(crate) fn encryption(file: &Path) -> Result<Encryption, Failure> {
-    Ok(Encryption { root: file::read(file)?, seed: Seed::new(*random_bytes()) })
-}
-
-/// Returns one key's worth of random bytes from the operating system.
-pub(crate) fn random_bytes() -> Zeroizing<[u8; KEY_SIZE]> {
-    let mut bytes = Zeroizing::new([0; KEY_SIZE]);
-    bytes.chunks_exact_mut(8).for_each(|part| part.copy_from_slice(&random_u64().to_le_bytes()));
-    bytes
-}
-
 /// Prints the ID of the root key in a key file, or of the key that encrypts a data directory.
 fn show(path: &Path) -> Result<(), Failure> {
     if !path.is_dir() {
-        let key = file::read(path)?;
+        let key = key_file::read(path)?;
         return write_out(format!("{}: root key {}\n", path.display(), key.id()).as_bytes());
     }
     let to_failure = |error: &EngineError| {
@@ -75,7 +62,7 @@ fn show(path: &Path) -> Result<(), Failure> {
 
 /// Changes the root key of a data directory from the key in `old` to the key in `new`.
 fn rotate(dir: &Path, old: &Path, new: &Path) -> Result<(), Failure> {
-    let (old_key, new_key) = (file::read(old)?, encryption(new)?);
+    let (old_key, new_key) = (key_file::read(old)?, encryption(new)?);
     let (old_id, new_id) = (old_key.id(), new_key.root.id());
     if old_id == new_id {
         let message = format!("`{}` and `{}` hold the same key", old.display(), new.display());

@@ -12,19 +12,17 @@ use evenkeel_runtime::block_on;
 use serde::Serialize;
 
 pub(crate) use self::listing::Keyspace;
-use self::listing::Placement;
-use self::settings::{Alterable, Settings, Ttl};
-use crate::arguments::{Output, TIMEOUT_S_MAX, duration};
+use crate::config::keyspace_settings::{Alterable, Settings, Ttl};
+use crate::connection::replies::Info;
 use crate::connection::{ClientArguments, Connection};
 use crate::failure::{Exit, Failure};
+use crate::flag_values::{TIMEOUT_S_MAX, duration};
 use crate::input::{ByteSize, SECONDS};
-use crate::snapshot::show;
-use crate::status::{Info, write_table};
-use crate::{memory, print_notice};
+use crate::listing::{self, Placement};
+use crate::memory;
+use crate::output::{Output, print_notice, show, write_table};
 
-pub(crate) mod listing;
 mod ranges;
-pub(crate) mod settings;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum KeyspaceCommand {

@@ -3,34 +3,40 @@
 //! `up` runs a cluster on one machine, and `serve` runs one node of any cluster. The other commands
 //! access a node as an ordinary client, or work on its files.
 
-use std::io::Write;
 use std::process::ExitCode;
 
 use clap::Parser;
 use evenkeel_bench::{BenchError, Benchmark};
 
-use crate::arguments::{Arguments, Command, ConfigCommand};
+use crate::arguments::ConfigCommand;
+use crate::command_line::{Arguments, Command, completions};
 use crate::config::Sources;
 use crate::failure::{Exit, Failure};
+use crate::output::{print_notice, write_out};
 
 mod arguments;
 mod auth;
 mod certs;
 mod cluster;
-mod completions;
+mod command_line;
 mod config;
 mod connection;
 mod data;
 mod descriptors;
 mod export;
 mod failure;
+mod flag_values;
 mod health;
 mod import;
 mod input;
 mod inspect;
 mod key;
+mod key_file;
 mod keyspace;
+mod listing;
 mod memory;
+mod memory_limit;
+mod output;
 mod progress;
 mod repair;
 mod scrub;
@@ -111,20 +117,4 @@ fn bench(benchmark: &Benchmark) -> Result<(), Failure> {
         BenchError::Broken(message) => Failure::new(Exit::Failed, message),
         error => Failure::new(Exit::Unavailable, "the benchmark failed").because(&error),
     })
-}
-
-/// Prints a diagnostic message to stderr.
-fn print_notice(text: &str) {
-    writeln!(std::io::stderr(), "evenkeel: {text}").ok();
-}
-
-/// Writes bytes to stdout. A broken pipe (as with `| head`) is not an error.
-fn write_out(bytes: &[u8]) -> Result<(), Failure> {
-    let mut output = std::io::stdout().lock();
-    match output.write_all(bytes).and_then(|()| output.flush()) {
-        Err(error) if error.kind() != std::io::ErrorKind::BrokenPipe => {
-            Err(Failure::new(Exit::Internal, "cannot write to stdout").because(&error))
-        }
-        _ => Ok(()),
-    }
 }

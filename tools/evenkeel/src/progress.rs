@@ -5,7 +5,7 @@ use std::io::{IsTerminal, Write};
 
 use evenkeel_runtime::clock;
 
-use crate::print_notice;
+use crate::output::print_notice;
 
 /// Update interval on a terminal, in microseconds.
 const TERMINAL_US: u64 = 200_000;

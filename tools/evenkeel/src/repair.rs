@@ -7,15 +7,13 @@ use evenkeel_node::api::Mode;
 use evenkeel_runtime::block_on;
 use serde::Serialize;
 
-use crate::arguments::{Output, TIMEOUT_S_MAX, duration};
-use crate::cluster::{field, integer};
+use crate::connection::replies::{field, integer};
 use crate::connection::{ClientArguments, Connection};
 use crate::failure::{Exit, Failure};
+use crate::flag_values::{TIMEOUT_S_MAX, duration};
 use crate::input::SECONDS;
-use crate::keyspace::listing::{self, Keyspace};
-use crate::print_notice;
-use crate::snapshot::show;
-use crate::status::write_table;
+use crate::listing::{self, Keyspace};
+use crate::output::{Output, print_notice, show, write_table};
 
 #[derive(Debug, Args)]
 pub(crate) struct RepairArguments {

@@ -8,13 +8,13 @@ use evenkeel_runtime::{block_on, sleep};
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
-use crate::arguments::{Output, ScrubArguments};
-use crate::cluster::{field, integer, members};
+use crate::arguments::ScrubArguments;
+use crate::cluster::members;
 use crate::connection::Connection;
+use crate::connection::replies::{field, integer};
 use crate::failure::{Exit, Failure};
+use crate::output::{Output, write_out, write_table};
 use crate::progress::{Progress, mib};
-use crate::status::write_table;
-use crate::write_out;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 const REPLY_TIMEOUT: Duration = Duration::from_secs(15);

@@ -35,7 +35,7 @@ use self::tls::Certificates;
 use crate::arguments::ServeArguments;
 use crate::config::{ByteSize, Compression, Config, DiskIo, Mode, PipelineOrder, Sources};
 use crate::failure::{Exit, Failure};
-use crate::{descriptors, memory};
+use crate::{descriptors, memory_limit};
 
 mod auth;
 mod auto_join;
@@ -191,7 +191,7 @@ async fn start(
     let gateway = listeners::start(config, &node, gateway_config, security).await?;
     gateway.report_process(evenkeel_gateway::process::usage);
     gateway.report_allocator("mimalloc");
-    gateway.report_memory_limit(memory::limit_bytes());
+    gateway.report_memory_limit(memory_limit::limit_bytes());
     Ok(Running { node, gateway })
 }
 

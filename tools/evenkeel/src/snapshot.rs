@@ -13,12 +13,13 @@ use std::io::Write;
 
 use serde::Serialize;
 
+use self::arguments::SnapshotCommand;
 use self::encryption::BackupKey;
-use crate::arguments::{Output, SnapshotCommand};
 use crate::failure::Failure;
-use crate::{print_notice, write_out};
+use crate::output::{Output, format_result, print_notice, show};
 
 pub(crate) mod accounts;
+pub(crate) mod arguments;
 mod collections;
 mod contents;
 mod create;
@@ -61,21 +62,7 @@ pub(crate) fn encryption_note(key_id: Option<&str>) -> String {
     key_id.map_or_else(String::new, |id| format!(", encrypted with root key {id}"))
 }
 
-/// Prints a result in the requested output format.
-pub(crate) fn show(output: Output, document: &impl Serialize, text: &str) -> Result<(), Failure> {
-    write_out(format_result(output, document, text).as_bytes())
-}
-
 /// Like `show`, on stderr, for when stdout carries the backup.
 pub(crate) fn show_on_stderr(output: Output, document: &impl Serialize, text: &str) {
     std::io::stderr().write_all(format_result(output, document, text).as_bytes()).ok();
-}
-
-fn format_result(output: Output, document: &impl Serialize, text: &str) -> String {
-    match output {
-        Output::Text => text.to_owned(),
-        Output::Json => {
-            serde_json::to_string_pretty(document).expect("the report serializes to JSON") + "\n"
-        }
-    }
 }

@@ -6,23 +6,22 @@
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Write;
-use std::net::SocketAddr;
 
 use evenkeel_node::api::Mode;
 use evenkeel_runtime::block_on;
-use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
 use serde::Serialize;
 
-use crate::arguments::{Output, StatusArguments, Target};
+use crate::arguments::{StatusArguments, Target};
 use crate::cluster::members::{Node, list_nodes};
 use crate::cluster::rebalancer::{self, Rebalancer};
 use crate::cluster::{self, Shard};
 use crate::connection::Connection;
+use crate::connection::replies::{Info, fetch_info, text};
 use crate::failure::{Exit, Failure};
-use crate::keyspace::{Keyspace, if_sharded, listing};
-use crate::write_out;
+use crate::keyspace::{Keyspace, if_sharded};
+use crate::listing;
+use crate::output::{Output, write_out, write_table};
 
 mod colocation;
 mod conditions;
@@ -112,9 +111,6 @@ struct RangeStatus {
     leader: String,
     replicas: Vec<String>,
 }
-
-/// The fields of a node's `INFO` reply.
-pub(crate) struct Info(BTreeMap<String, String>);
 
 pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     let target = &arguments.target;
@@ -247,11 +243,6 @@ async fn fetch_node(first: &Connection, id: String, advertised: String) -> NodeS
     }
 }
 
-pub(crate) async fn fetch_info(first: &Connection, address: SocketAddr) -> Result<Info, Failure> {
-    let mut connection = first.open_other(address).await?;
-    Info::of(connection.call(&[b"INFO"]).await?)
-}
-
 /// Takes the names of unreachable nodes from the member list. Members that have not advertised an
 /// address yet share the unspecified one, so each name is used only once.
 fn name_unreachable_nodes(nodes: &mut [NodeStatus], mut members: Vec<Node>) {
@@ -286,46 +277,7 @@ fn details(info: &Info) -> NodeDetails {
     }
 }
 
-impl NodeStatus {
-    fn conditions(&self) -> &[Condition] {
-        self.details.as_ref().map_or(&[], |details| &details.conditions)
-    }
-}
-
 impl Info {
-    pub(crate) fn of(reply: Reply) -> Result<Info, Failure> {
-        let text = text(reply)?;
-        let lines = text.lines().filter_map(|line| line.split_once(':'));
-        Ok(Info(lines.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()))
-    }
-
-    pub(crate) fn word(&self, name: &str) -> String {
-        self.0.get(name).cloned().unwrap_or_default()
-    }
-
-    /// Returns a numeric field, or 0 if the node's release does not report it.
-    pub(crate) fn number(&self, name: &str) -> u64 {
-        self.0.get(name).and_then(|value| value.parse().ok()).unwrap_or_default()
-    }
-
-    /// Returns the parts of a field such as `name=a,keys=3`.
-    fn pairs(&self, name: &str) -> Option<BTreeMap<&str, &str>> {
-        Some(self.0.get(name)?.split(',').filter_map(|pair| pair.split_once('=')).collect())
-    }
-
-    /// Returns the usage of each keyspace, from lines such as `keyspace2:name=a,keys=3`.
-    fn keyspaces(&self) -> Vec<KeyspaceUsage> {
-        let usage = |number: u8| {
-            let pairs = self.pairs(&format!("keyspace{number}"))?;
-            Some(KeyspaceUsage {
-                name: (*pairs.get("name")?).to_owned(),
-                keys: pairs.get("keys")?.parse().ok()?,
-                memory_bytes: pairs.get("bytes_used")?.parse().ok()?,
-            })
-        };
-        (0..=u8::MAX).filter_map(usage).collect()
-    }
-
     /// Returns the conditions, from lines such as `condition0:kind=peer_down,peer=a,duration_s=4`.
     fn conditions(&self) -> Vec<Condition> {
         let condition = |number: u64| {
@@ -341,13 +293,23 @@ impl Info {
         (0..).map_while(condition).collect()
     }
 
-    /// Returns the number of keys in all keyspaces, from lines such as `db0:keys=3,expires=0`.
-    fn keys(&self) -> u64 {
-        let counts =
-            self.0.iter().filter(|(name, _)| name.starts_with("db")).filter_map(|(_, value)| {
-                value.strip_prefix("keys=")?.split(',').next()?.parse::<u64>().ok()
-            });
-        counts.sum()
+    /// Returns the usage of each keyspace, from lines such as `keyspace2:name=a,keys=3`.
+    fn keyspaces(&self) -> Vec<KeyspaceUsage> {
+        let usage = |number: u8| {
+            let pairs = self.pairs(&format!("keyspace{number}"))?;
+            Some(KeyspaceUsage {
+                name: (*pairs.get("name")?).to_owned(),
+                keys: pairs.get("keys")?.parse().ok()?,
+                memory_bytes: pairs.get("bytes_used")?.parse().ok()?,
+            })
+        };
+        (0..=u8::MAX).filter_map(usage).collect()
+    }
+}
+
+impl NodeStatus {
+    fn conditions(&self) -> &[Condition] {
+        self.details.as_ref().map_or(&[], |details| &details.conditions)
     }
 }
 
@@ -380,16 +342,6 @@ fn ranges(shards: Vec<Shard>) -> Option<Vec<RangeStatus>> {
         }
     }
     Some(ranges)
-}
-
-fn text(reply: Reply) -> Result<String, Failure> {
-    match reply {
-        Reply::Bulk(text) | Reply::Verbatim { text, .. } => {
-            Ok(String::from_utf8_lossy(&text).into_owned())
-        }
-        _ => Err(Failure::new(Exit::Failed, "expected a text reply from the node")
-            .hint("Check that the server is a compatible Evenkeel release.")),
-    }
 }
 
 fn format_text(status: &ClusterStatus) -> String {
@@ -514,20 +466,6 @@ pub(crate) fn abridged(names: &[impl Borrow<str>]) -> String {
     match names.split_at_checked(NAMED_COUNT_MAX) {
         Some((first, rest @ [_, ..])) => format!("{} and {} more", first.join(", "), rest.len()),
         _ => names.join(", "),
-    }
-}
-
-/// Appends `rows` as a table in which each column is as wide as its widest cell.
-pub(crate) fn write_table<const COLUMNS: usize>(text: &mut String, rows: &[[String; COLUMNS]]) {
-    let width = |column: usize| rows.iter().map(|row| row[column].len()).max().unwrap_or_default();
-    let widths: Vec<usize> = (0..COLUMNS).map(width).collect();
-    for row in rows {
-        let mut line = String::new();
-        for (cell, &width) in row.iter().zip(&widths) {
-            write!(line, "{cell:width$}  ").expect("writing to a String cannot fail");
-        }
-        text.push_str(line.trim_end());
-        text.push('\n');
     }
 }
 

@@ -23,7 +23,7 @@ use crate::arguments::UpArguments;
 use crate::config::{self, Config, ConfigError, Environment, Mode, Override};
 use crate::connection::Connection;
 use crate::failure::{Exit, Failure};
-use crate::{print_notice, write_out};
+use crate::output::{print_notice, write_out};
 
 mod child;
 mod cluster_dir;

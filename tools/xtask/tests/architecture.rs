@@ -1,4 +1,4 @@
-//! Checks the rules of `ARCHITECTURE.md`: imports between crates and between the node's modules,
+//! Checks the rules of `ARCHITECTURE.md`: imports between crates and between modules,
 //! where simulation and `unsafe` may appear, and the length of files.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,42 +32,20 @@ const CRATES: &[(&str, &[&str])] = &[
 
 const NODE_SOURCE: &str = "cluster/node/src/";
 
-/// The top-level modules of the node crate. A module may import only those listed after it, which
+/// The top-level modules of a crate. A module may import only those listed after it, which
 /// rules out cycles.
-const NODE_MODULES: &[&str] = &[
-    "fuzzing",
-    "server",
-    "rebalancer",
-    "health",
-    "cluster",
-    "recovery",
-    "multi_master",
-    "primary_replica",
-    "router",
-    "maintenance",
-    "snapshot",
-    "replication",
-    "cache",
-    "pubsub",
-    "placement",
-    "gossip",
-    "transport",
-    "state_machine",
-    "storage",
-    "task",
-    "command",
-    "types",
-    "evaluation",
-    "api",
-    "compat",
-    "pipeline",
-    "protocol_events",
-    "encoding",
-    "context",
-    "config",
-    "error",
-    "diagnostics",
-];
+const NODE_MODULES: &str = "fuzzing server rebalancer health cluster recovery multi_master \
+    primary_replica router maintenance snapshot replication cache pubsub placement gossip \
+    transport state_machine storage task command types evaluation api compat pipeline \
+    protocol_events encoding context config error diagnostics";
+
+const GATEWAY_MODULES: &str = "gateway connection commands thrift http grpc rest console listener \
+    telemetry api backup node shared memory prefetch settings push topology script_cache clients \
+    security session replies slowlog stopwatch service metrics logs error process protocol limits";
+
+const CLI_MODULES: &str = "command_line up key export repair import data scrub status cluster \
+    serve keyspace snapshot auth inspect health descriptors memory listing arguments config \
+    memory_limit connection certs key_file progress flag_values output failure input";
 
 /// The only directories that may know whether the build is simulated.
 const SIMULATION_DIRECTORIES: &[&str] = &["cluster/runtime", "sim", "tools/xtask"];
@@ -101,14 +79,22 @@ fn every_workspace_member_is_in_the_table() {
 }
 
 #[test]
-fn node_modules_import_only_lower_modules() {
+fn modules_import_only_lower_modules() {
     let mut violations = BTreeSet::new();
-    for (name, module, text) in node_files() {
-        let level = NODE_MODULES.iter().position(|known| *known == module);
-        let level = level.unwrap_or_else(|| panic!("add `{module}` to NODE_MODULES"));
-        for import in imported_modules(&text) {
-            if !NODE_MODULES[level..].contains(&import.as_str()) {
-                violations.insert(format!("{name} must not import crate::{import}"));
+    for (source, modules) in [
+        (NODE_SOURCE, NODE_MODULES),
+        ("cluster/gateway/src/", GATEWAY_MODULES),
+        ("tools/evenkeel/src/", CLI_MODULES),
+    ] {
+        let modules = Vec::from_iter(modules.split(' '));
+        let found = BTreeSet::from_iter(module_files(source).map(|(_, module, _)| module));
+        assert_eq!(found, modules.iter().map(ToString::to_string).collect(), "in {source}");
+        for (name, module, text) in module_files(source) {
+            let level = modules.iter().position(|known| *known == module).unwrap();
+            for import in imported_modules(&text) {
+                if !modules[level..].contains(&import.as_str()) {
+                    violations.insert(format!("{name} must not import crate::{import}"));
+                }
             }
         }
     }
@@ -120,7 +106,7 @@ fn node_modules_import_only_lower_modules() {
 #[test]
 fn only_the_server_module_uses_the_node_struct() {
     let mut violations = Vec::new();
-    for (name, _, text) in node_files().filter(|(_, module, _)| module != "server") {
+    for (name, _, text) in module_files(NODE_SOURCE).filter(|(_, module, _)| module != "server") {
         let lines = matching_lines(&text, |code| has_word(code, "Node"));
         violations.extend(lines.iter().map(|line| format!("{name}:{line}")));
     }
@@ -215,7 +201,6 @@ fn the_checks_detect_violations() {
     let imports =
         "use crate::a::B;\nuse crate::{\n c::{D, e},\n f,\n};\n// crate::g\ncrate::h::i();";
     assert_eq!(imported_modules(imports), ["a", "c", "f", "h"]);
-    assert!(50 < node_files().count(), "the node's sources were not found");
 }
 
 fn root() -> PathBuf {
@@ -248,11 +233,12 @@ fn collect(directory: &Path, suffix: &str, found: &mut BTreeMap<String, String>)
     }
 }
 
-/// The node's source files, without tests and `lib.rs`: path, top-level module, text.
-fn node_files() -> impl Iterator<Item = (String, String, String)> {
-    files(".rs").into_iter().filter_map(|(name, text)| {
-        let module = name.strip_prefix(NODE_SOURCE)?.split(['/', '.']).next()?.to_owned();
-        (module != "lib" && !name.ends_with("/tests.rs")).then_some((name, module, text))
+/// A crate's source files, without its tests and its root: path, top-level module, text.
+fn module_files(source: &str) -> impl Iterator<Item = (String, String, String)> {
+    files(".rs").into_iter().filter_map(move |(name, text)| {
+        let module = name.strip_prefix(source)?.split(['/', '.']).next()?.to_owned();
+        (module != "lib" && module != "main" && !name.ends_with("/tests.rs"))
+            .then_some((name, module, text))
     })
 }
 

@@ -3,14 +3,15 @@
 
 use std::collections::BTreeSet;
 
-use evenkeel_node::api::{Decided, Mode, NodeState, Operated, Operation as Command, slots};
-use evenkeel_node::api::{Partitioner, ReportedCondition};
+use evenkeel_node::api::{
+    Decided, Mode, NodeState, Operated, Operation as Command, Partitioner, ReportedCondition, slots,
+};
 use serde::Serialize;
 use utoipa::ToSchema;
 
 use super::{ApiError, Caller, Code, Operation, Result};
+use crate::metrics::requests::Class;
 use crate::security::{Access, Permission, audit};
-use crate::telemetry::requests::Class;
 
 const MONITOR: Access<'static> = Access::Cluster(Permission::Monitor);
 

@@ -9,13 +9,13 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Caller, Code, Operation, Result};
+use crate::metrics::requests::Class;
 use crate::security::Login;
 use crate::security::audit::quote;
 use crate::security::credentials::accounts::{Accounts, StoredKey, StoredUser};
 use crate::security::credentials::store::Store;
 use crate::security::credentials::{ADMIN, KeyHash, generate_key, key_id};
 use crate::security::roles::{ALL_KEYSPACES, BUILT_IN_ROLES, Grant};
-use crate::telemetry::requests::Class;
 
 const LIST: Operation = Operation { name: "evenkeel|auth", class: Class::Monitor };
 const CHANGE: Operation = Operation { name: "evenkeel|auth", class: Class::Admin };

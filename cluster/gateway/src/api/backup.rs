@@ -28,8 +28,8 @@ use super::memory::Reservation;
 use super::scan::bulk_strings;
 use super::{ApiError, Call, Caller, Code, Operation, Result};
 use crate::backup::{self, SCAN_COUNT, Sink, Source, Step, Stop};
+use crate::metrics::requests::Class;
 use crate::security::{Access, Permission};
-use crate::telemetry::requests::Class;
 
 const BACKUP: Operation = Operation { name: "evenkeel|snapshot", class: Class::Admin };
 /// The memory that is reserved for a backup, in bytes: a part, the chunk that is being written and

@@ -12,8 +12,8 @@ use super::kv::BatchOperation;
 use super::metadata::{Kind, Metadata, type_changed};
 use super::scan::{bulk_strings, check_limit, invalid_token};
 use super::{ApiError, Call, Caller, Code, Operation, Result};
+use crate::metrics::requests::Class;
 use crate::security::{Access, Permission};
-use crate::telemetry::requests::Class;
 
 /// Number of elements that fit in a reply even at their maximum size.
 const COUNT_SAFE: u64 = 8;

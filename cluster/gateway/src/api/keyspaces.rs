@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Call, Caller, Code, Operation, Result};
+use crate::metrics::requests::Class;
 use crate::security::{Access, Login, Permission, audit};
 use crate::service::Service;
 use crate::shared::Shared;
-use crate::telemetry::requests::Class;
 
 /// A keyspace and its settings.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, ToSchema)]
@@ -281,7 +281,7 @@ pub(crate) fn check_budget<S: Service>(
     name: &str,
     options: &KeyspaceOptions,
 ) -> std::result::Result<(), String> {
-    let (keyspaces, limit) = (shared.service.keyspaces(), shared.run.memory_limit());
+    let (keyspaces, limit) = (shared.service.keyspaces(), shared.run.memory_limit.get());
     let old = keyspaces.iter().find(|it| it.name == name).map_or(0, |it| it.status.bytes_max);
     let is_uncounted = keyspaces.iter().any(|it| it.name == name && it.is_unused_database());
     let uncounted = if is_uncounted { old } else { 0 };

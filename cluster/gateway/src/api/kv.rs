@@ -17,8 +17,8 @@ use futures_util::future::join_all;
 pub(crate) use self::txn::check_txn_count;
 use super::memory::{Reservation, Use};
 use super::{ApiError, Call, Caller, Code, Operation, Result};
+use crate::metrics::requests::Class;
 use crate::security::{Access, Permission};
-use crate::telemetry::requests::Class;
 
 mod txn;
 

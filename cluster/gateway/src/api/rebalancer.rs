@@ -5,8 +5,8 @@ use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
 use super::{Caller, Operation, Result};
+use crate::metrics::requests::Class;
 use crate::security::{Access, Permission};
-use crate::telemetry::requests::Class;
 
 /// The state and the settings of the rebalancer.
 #[derive(Debug, Serialize, ToSchema)]

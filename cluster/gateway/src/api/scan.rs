@@ -20,8 +20,8 @@ use futures_util::future::try_join_all;
 use super::kv::{BatchOperation, BatchResult, Item, Lookup, finish};
 use super::metadata::{Kind, Metadata};
 use super::{ApiError, Call, Caller, Code, Operation, Result};
+use crate::metrics::requests::Class;
 use crate::security::{Access, Permission};
-use crate::telemetry::requests::Class;
 
 /// The number of keys in a page if the client gives none.
 pub(crate) const LIMIT_DEFAULT: usize = 100;

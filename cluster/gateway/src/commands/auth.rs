@@ -8,10 +8,10 @@ use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
 pub(super) use self::acl::execute_parsed as acl;
+use super::registry::{AccessRule, Row};
 use super::{CommandContext, Outcome, admin_spec, is};
 use crate::api::auth::{Manager, NewApiKey, WhoAmI};
 use crate::api::{self, ApiError, Code};
-use crate::registry::{AccessRule, Row};
 use crate::security::audit::quote;
 use crate::security::roles::Grant;
 use crate::security::{Access, Permission};

@@ -16,9 +16,9 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::{FLAG_ADMIN, FLAG_DANGEROUS, FLAG_LOADING, Spec};
 use futures_util::FutureExt;
 
+use super::access::{check_again, check_data, error_text};
+use super::registry::Row;
 use super::{CommandContext, Outcome, Protocol, is};
-use crate::registry::Row;
-use crate::security::resp::{check_again, check_data, error_text};
 use crate::security::rules::admin;
 use crate::service::Service;
 

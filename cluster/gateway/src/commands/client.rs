@@ -6,12 +6,12 @@ use evenkeel_runtime::clock;
 use evenkeel_wire::command::{ClientAttribute, ClientCommand, KillFilter, ReplyMode};
 use evenkeel_wire::reply::Reply;
 
-use super::cluster::text;
 use super::{CommandContext, Outcome};
 use crate::clients::{Client, CloseReason, is_valid_name};
 use crate::limits::CLIENT_NAME_SIZE_MAX;
 use crate::service::Service;
 use crate::session::Mute;
+use crate::topology::text;
 
 pub(super) fn execute<S: Service>(
     ctx: &mut CommandContext<'_, S>,

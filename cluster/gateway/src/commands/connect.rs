@@ -8,13 +8,14 @@ use evenkeel_node::requests::unknown_keyspace;
 use evenkeel_wire::command::{Command, Hello};
 use evenkeel_wire::reply::{Protocol, Reply};
 
-use super::{CommandContext, Outcome, client, info, is, subcommands, typed};
+use super::access::error_text;
+use super::registry::{InMulti, Row, RunTyped};
+use super::{CommandContext, Outcome, client, is, subcommands, typed};
 use crate::protocol::FrontEnd;
-use crate::registry::{InMulti, Row, RunTyped};
-use crate::security::resp::error_text;
 use crate::security::rules::{admin, any_user, monitor, public};
 use crate::service::Service;
 use crate::session::{InitialKeyspace, Mute};
+use crate::telemetry::info;
 
 const WRONG_PASSWORD: &str = "WRONGPASS invalid username-password pair or user is disabled.";
 const HELLO_NEEDS_LOGIN: &str = "NOAUTH HELLO must be called with the client already authenticated, \
@@ -75,7 +76,7 @@ fn hello<S: Service>(ctx: &mut CommandContext<'_, S>, hello: &Hello<'_>) -> Outc
     {
         return Outcome::error(text);
     }
-    if ctx.shared.security.must_log_in(ctx.client) {
+    if ctx.shared.security.must_log_in(&ctx.client.identity) {
         return Outcome::error(HELLO_NEEDS_LOGIN);
     }
     if let Some(name) = hello.name
@@ -118,7 +119,7 @@ fn log_in<S: Service>(
     if !security.authenticator.is_enabled() {
         return if user == b"default" { Ok(()) } else { Err(WRONG_PASSWORD.to_owned()) };
     }
-    let login = security.log_in(ctx.client, FrontEnd::Resp, Some(user), secret);
+    let login = security.log_in(&ctx.client.identity, FrontEnd::Resp, Some(user), secret);
     login.map_err(|denial| error_text(&denial))?;
     enter_initial_keyspace(ctx);
     Ok(())
@@ -174,7 +175,7 @@ fn unknown_database(index: i64, redis_listen: Option<SocketAddr>) -> Reply {
 fn reset<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     ctx.session.reset();
     ctx.shared.stop_pushes(ctx.client);
-    ctx.shared.security.log_out(ctx.client);
+    ctx.shared.security.log_out(&ctx.client.identity);
     enter_initial_keyspace(ctx);
     let client = ctx.client;
     client.name.borrow_mut().clear();

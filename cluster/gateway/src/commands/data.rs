@@ -8,8 +8,8 @@ use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::reply::Protocol;
 use futures_util::FutureExt;
 
+use super::access::filter_keys;
 use super::{CommandContext, Outcome, blocking, redis_port};
-use crate::security::resp::filter_keys;
 use crate::service::Service;
 
 /// Starts a command outside a transaction.

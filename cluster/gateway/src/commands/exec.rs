@@ -12,9 +12,9 @@ use evenkeel_wire::peer::pubsub::Publication;
 use evenkeel_wire::reply::{Protocol, Reply};
 use futures_util::FutureExt;
 
+use super::access::record_script_denial;
 use super::{CommandContext, NEEDS_NODE, Outcome, data};
 use crate::clients::Client;
-use crate::security::resp::record_script_denial;
 use crate::service::Service;
 use crate::shared::Shared;
 

@@ -6,8 +6,8 @@ use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::Spec;
 
+use super::registry::{AccessRule, Row, Run};
 use super::{CommandContext, Outcome, is};
-use crate::registry::{AccessRule, Row, Run};
 use crate::security::rules::{admin, any_user, monitor};
 use crate::service::Service;
 

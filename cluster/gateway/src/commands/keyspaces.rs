@@ -13,10 +13,11 @@ use evenkeel_wire::command::{self, Command, CommandError};
 use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
 
+use super::access::error_text;
+use super::registry::{AccessRule, InMulti, Row, Run, published};
 use super::{CommandContext, Outcome, admin, admin_spec, connect};
 use crate::api::keyspaces::check_budget;
-use crate::registry::{AccessRule, InMulti, Row, Run, published};
-use crate::security::{Access, Denial, Permission, resp, rules};
+use crate::security::{Access, Denial, Permission, rules};
 use crate::service::Service;
 
 const USAGE: &[&str] = &[
@@ -216,7 +217,7 @@ fn alter<S: Service>(
     }
     Ok(match check_budget(ctx.shared, login.as_deref(), name, &options) {
         Ok(()) => change(service, KeyspaceChange::Alter { name: name.to_owned(), options }),
-        Err(reason) => Outcome::error(resp::error_text(&Denial::Forbidden(reason))),
+        Err(reason) => Outcome::error(error_text(&Denial::Forbidden(reason))),
     })
 }
 

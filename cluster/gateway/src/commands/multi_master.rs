@@ -9,8 +9,8 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::limits::KEY_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
 
+use super::registry::{Row, published};
 use super::{CommandContext, Outcome, admin_spec, is, keyspaces};
-use crate::registry::{Row, published};
 use crate::security::{Access, Permission, rules};
 use crate::service::Service;
 use crate::session::Session;

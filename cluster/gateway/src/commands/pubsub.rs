@@ -12,14 +12,14 @@ use evenkeel_wire::peer::pubsub::Kind::{self, Channel, Pattern, Sharded};
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::{FLAG_FAST, FLAG_LOADING, FLAG_NO_MULTI, Spec};
 
+use super::access::authorize;
+use super::registry::{Row, Run};
 use super::{CommandContext, NEEDS_NODE, Outcome, container};
-use crate::push::INVALIDATION_CHANNEL;
-use crate::registry::{Row, Run};
-use crate::security::resp::authorize;
 use crate::security::rules::any_user;
 use crate::security::{Access, Permission};
 use crate::service::Service;
 use crate::session::Order;
+use crate::shared::push::INVALIDATION_CHANNEL;
 
 /// Maximum number of names in one command. Each gets a reply of its own.
 const NAME_COUNT_MAX: usize = 65_536;

@@ -6,9 +6,9 @@ use evenkeel_wire::reply::Reply;
 
 use super::admin::bulk_array;
 use super::keyspaces::{number, words};
+use super::registry::{AccessRule, Row};
 use super::{CommandContext, NEEDS_NODE, Outcome, admin_spec};
 use crate::api::rebalancer::Rebalancer;
-use crate::registry::{AccessRule, Row};
 use crate::security::rules;
 use crate::service::Service;
 

@@ -16,12 +16,13 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::Spec;
 use futures_util::future::join_all;
 
-use super::info::{self, InfoData};
-use super::{CommandContext, Outcome, cluster, config};
+use super::{CommandContext, Outcome, config};
 use crate::clients::Client;
 use crate::service::Service;
 use crate::settings::{self, Environment, Settings};
 use crate::shared::Shared;
+use crate::telemetry::info::{self, InfoData};
+use crate::topology;
 
 /// Clients use `INFO` as a health check, so it waits only this long for the key counts of other nodes.
 const COUNT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -143,7 +144,7 @@ async fn info<S: Service>(
     let text = |data: &InfoData<'_>| {
         info::info(&InfoData { listen, policy_name, keyspaces, ..*data }, sections)
     };
-    cluster::text(shared.with_info_data(text))
+    topology::text(shared.with_info_data(text))
 }
 
 /// Replaces this node's key count with the cluster's, and scales the count of keys with a TTL. In a

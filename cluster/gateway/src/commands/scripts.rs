@@ -16,20 +16,18 @@ use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::{FLAG_READONLY, Spec};
 
-use self::cache::Origin;
-pub(crate) use self::cache::ScriptCache;
+use super::access::script_rights;
 use super::exec::Exec;
+use super::registry::{Row, Run};
 use super::{CommandContext, Outcome, container, extras};
 use crate::clients::Client;
-use crate::registry::{Row, Run};
+use crate::script_cache::{Origin, ScriptCache};
 use crate::security::Access;
-use crate::security::resp::script_rights;
 use crate::security::rules::admin;
 use crate::service::Service;
 use crate::session::Order;
 use crate::shared::Shared;
 
-mod cache;
 mod store;
 
 pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
@@ -75,7 +73,7 @@ pub(crate) fn missing<S: Service>(
         "script|exists" => 2..arguments.count(),
         _ => return None,
     };
-    sharing_node(shared, client).filter(|_| !shared.security.must_log_in(client))?;
+    sharing_node(shared, client).filter(|_| !shared.security.must_log_in(&client.identity))?;
     let cache = cache(shared);
     let digests = positions.filter_map(|position| store::parse_digest(arguments.get(position)?));
     Some(BTreeSet::from_iter(digests.filter(|digest| cache.origin(digest).is_none())))

@@ -13,13 +13,13 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::permissions::{READ, UPDATE};
 use evenkeel_wire::table::{FLAG_LOADING, FLAG_READONLY, Spec};
 
-use super::cluster::{self, View};
+use super::registry::{InMulti, Parsed, Row, RunTyped};
 use super::{CommandContext, Outcome, auth, config, subcommands, typed, wait};
-use crate::registry::{InMulti, Parsed, Row, RunTyped};
 use crate::security::rules::{admin, any_user, monitor};
 use crate::security::{Access, Permission};
 use crate::service::Service;
 use crate::shared::Shared;
+use crate::topology::{self, View};
 
 #[rustfmt::skip] // One row per line.
 pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
@@ -29,7 +29,7 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
         typed("command", any_user, describe),
         Row::new(key_flags.in_group("server", "7.0.0"), any_user, |ctx| keys_and_flags(ctx).into()),
         typed("debug|sleep", admin, on!(_, &Command::DebugSleep { ms } => pause(ms))).in_multi(InMulti::Refused),
-        typed("info", |_, _, it| monitor_unless(it.list(1), &["server", "replication"]), on!(ctx, Command::Info { sections } => cluster::text(ctx.shared.info(sections.iter())))),
+        typed("info", |_, _, it| monitor_unless(it.list(1), &["server", "replication"]), on!(ctx, Command::Info { sections } => topology::text(ctx.shared.info(sections.iter())))),
         typed("lastsave", monitor, |ctx, _| Reply::Integer((ctx.shared.started_ms / 1000) as i64).into()),
         typed("module|list", monitor, |_, _| Reply::Array(Vec::new()).into()),
         typed("role", any_user, |ctx, _| role(ctx).into()),
@@ -142,14 +142,14 @@ fn cluster_command<S: Service>(
             }
         }
         ClusterCommand::Replicas { node } => {
-            match cluster::replicas(&shared.service.keyspace_topology(keyspace), node) {
+            match topology::replicas(&shared.service.keyspace_topology(keyspace), node) {
                 Some(reply) => Outcome::Reply(reply),
                 None => {
                     Outcome::error(format!("ERR Unknown node {}", String::from_utf8_lossy(node)))
                 }
             }
         }
-        ClusterCommand::Links => Outcome::Reply(cluster::links(&shared.service.topology())),
+        ClusterCommand::Links => Outcome::Reply(topology::links(&shared.service.topology())),
     }
 }
 

@@ -11,12 +11,12 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::{FLAG_LOADING, Spec};
 
 use super::pubsub::checked_broker;
+use super::registry::{Row, Run};
 use super::transaction::NOT_ALLOWED_IN_MULTI;
 use super::{CommandContext, Outcome, is};
+use crate::clients::subscriptions::{Mode, Options};
 use crate::clients::{Client, ClientId};
 use crate::protocol::Listener;
-use crate::push::tracking::{Mode, Options};
-use crate::registry::{Row, Run};
 use crate::security::rules::any_user;
 use crate::service::Service;
 use crate::session::Order;

@@ -21,11 +21,11 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::FLAG_READONLY;
 use evenkeel_wire::table::permissions::READ;
 
+use super::access::{check_queued, error_text};
 use super::exec::{Exec, encoded_size};
+use super::registry::{InMulti, Parsed, Row, published};
 use super::{CommandContext, Outcome, typed};
 use crate::limits::{Limits, RETAINED_BUFFER_SIZE};
-use crate::registry::{InMulti, Parsed, Row, published};
-use crate::security::resp::{check_queued, error_text};
 use crate::security::rules::any_user;
 use crate::service::Service;
 use crate::session::{Order, Queued, Session, Transaction, Watches};

@@ -2,8 +2,8 @@
 
 use evenkeel_wire::reply::Reply;
 
+use super::registry::Row;
 use super::{CommandContext, NEEDS_NODE, Outcome, admin_spec};
-use crate::registry::Row;
 use crate::security::rules;
 use crate::service::Service;
 

@@ -7,10 +7,10 @@ use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::Command;
 
 use super::Connection;
+use crate::commands::registry::Parsed;
 use crate::limits::{LARGE_READ_SIZE_MAX, Limits, RETAINED_BUFFER_SIZE};
 use crate::memory::QueueEntry;
 use crate::metrics::Counter;
-use crate::registry::Parsed;
 use crate::service::Service;
 use crate::session::Session;
 

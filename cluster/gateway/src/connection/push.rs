@@ -9,9 +9,9 @@ use evenkeel_wire::reply::Protocol;
 use evenkeel_wire::table::{FLAG_READONLY, Spec};
 
 use super::Connection;
+use crate::clients::subscriptions::Mode;
 use crate::commands::{pubsub, tracking};
 use crate::limits::RETAINED_BUFFER_SIZE;
-use crate::push::tracking::Mode;
 use crate::replies::encode;
 use crate::security::{Access, Permission};
 use crate::service::Service;

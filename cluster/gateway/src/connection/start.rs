@@ -11,14 +11,14 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::{Reply, write_error};
 
 use super::Connection;
-use crate::commands::{CommandContext, Outcome, data, redis_port, scripts, transaction};
+use crate::commands::registry::{InMulti, Parsed, Row};
+use crate::commands::{CommandContext, Outcome, access, data, redis_port, scripts, transaction};
 use crate::limits::{ARGUMENT_OVERHEAD, Limits, SLOWLOG_ARGUMENT_SIZE_MAX, WATCH_OVERHEAD};
-use crate::registry::{InMulti, Parsed, Row};
 use crate::replies::{CommandRecord, encode};
 use crate::service::{ReplyWriter, Service};
 use crate::session::{Mute, Order, Session};
+use crate::slowlog;
 use crate::stopwatch::Stopwatch;
-use crate::{security, slowlog};
 
 /// The data needed to reply to a command and to record its statistics.
 #[derive(Clone, Copy)]
@@ -141,7 +141,7 @@ impl<S: Service> Connection<S> {
             (&self.shared, &self.client, matches!(parsed, Parsed::Data(_)));
         // This comes first, because no grant can be checked against a missing keyspace.
         if let Some(missing) = session.missing_keyspace()
-            && !shared.security.must_log_in(client)
+            && !shared.security.must_log_in(&client.identity)
             && let Some(text) = missing.refusal(
                 is_data,
                 parsed.as_typed(),
@@ -156,19 +156,14 @@ impl<S: Service> Connection<S> {
             return None;
         }
         if client.is_on_redis_port()
-            && !shared.security.must_log_in(client)
+            && !shared.security.must_log_in(&client.identity)
             && let Some(text) = redis_port::refusal(shared, &row.spec)
         {
             return Some(text);
         }
-        let checked = security::resp::check(
-            shared,
-            client,
-            session.keyspace,
-            (row, parsed),
-            request.arguments,
-        );
-        checked.err().map(|denial| security::resp::error_text(&denial))
+        let checked =
+            access::check(shared, client, session.keyspace, (row, parsed), request.arguments);
+        checked.err().map(|denial| access::error_text(&denial))
     }
 
     /// Replies to a command that the client may not run.

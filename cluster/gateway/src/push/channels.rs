@@ -1,7 +1,6 @@
 //! Which clients subscribe to which channels and patterns.
 
-use std::cell::RefCell;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -9,9 +8,8 @@ use evenkeel_wire::glob;
 use evenkeel_wire::peer::pubsub::Kind;
 use evenkeel_wire::reply::Reply;
 
+use crate::clients::subscriptions::KINDS;
 use crate::clients::{Client, ClientId};
-
-pub(crate) const KINDS: [Kind; 3] = [Kind::Channel, Kind::Pattern, Kind::Sharded];
 
 /// Maximum number of subscriptions of all clients together.
 const COUNT_MAX: usize = 1_000_000;
@@ -23,10 +21,6 @@ pub(crate) struct Channels {
     by_kind: [BTreeMap<Bytes, Subscribers>; KINDS.len()],
     count: usize,
 }
-
-/// The subscriptions of one client.
-#[derive(Debug, Default)]
-pub(crate) struct Subscriptions(RefCell<[BTreeSet<Bytes>; KINDS.len()]>);
 
 impl Channels {
     pub(crate) fn check_room(&self, count: usize) -> Result<(), String> {
@@ -56,7 +50,7 @@ impl Channels {
     }
 
     /// Returns whether a subscribed channel or pattern starts with `prefix`.
-    pub(super) fn has_prefix(&self, prefix: &'static [u8]) -> bool {
+    pub(crate) fn has_prefix(&self, prefix: &'static [u8]) -> bool {
         let mut nearest = self
             .by_kind
             .iter()
@@ -64,12 +58,12 @@ impl Channels {
         nearest.any(|(name, _)| name.starts_with(prefix))
     }
 
-    pub(super) fn name_count(&self, kind: Kind) -> usize {
+    pub(crate) fn name_count(&self, kind: Kind) -> usize {
         self.by_kind[kind as usize].len()
     }
 
     /// Returns the groups of clients that get a channel's messages, with the start of each message.
-    pub(super) fn receivers(
+    pub(crate) fn receivers(
         &self,
         kind: Kind,
         channel: &[u8],
@@ -81,23 +75,5 @@ impl Channels {
             .filter(move |(pattern, _)| kind == Kind::Channel && glob::matches(pattern, channel))
             .map(|(it, clients)| (vec![Reply::text("pmessage"), Reply::Bulk(it.clone())], clients));
         direct.map(|clients| (vec![Reply::text(label)], clients)).into_iter().chain(matching)
-    }
-}
-
-impl Subscriptions {
-    pub(crate) fn has_any(&self) -> bool {
-        self.0.borrow().iter().any(|names| !names.is_empty())
-    }
-
-    pub(crate) fn has(&self, kind: Kind, name: &[u8]) -> bool {
-        self.0.borrow()[kind as usize].contains(name)
-    }
-
-    pub(crate) fn count(&self, kind: Kind) -> usize {
-        self.0.borrow()[kind as usize].len()
-    }
-
-    pub(crate) fn names(&self, kind: Kind) -> Vec<Bytes> {
-        self.0.borrow()[kind as usize].iter().cloned().collect()
     }
 }

@@ -18,7 +18,7 @@ impl Notifications {
     }
 
     /// Returns the channel and the message of each notification of an event.
-    pub(super) fn messages<'a>(
+    pub(crate) fn messages<'a>(
         self,
         keyspace: u8,
         key: &'a [u8],

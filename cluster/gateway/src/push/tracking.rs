@@ -8,39 +8,18 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 
+use crate::clients::subscriptions::Options;
 use crate::clients::{Client, ClientId};
 
 /// Maximum size of the table, and what an entry takes beyond its key, in bytes.
 const SIZE_MAX: usize = 32 * 1024 * 1024;
 const ENTRY_OVERHEAD: usize = 80;
 
-/// Which keys a client is told about.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) enum Mode {
-    /// Those that it has read.
-    #[default]
-    Reads,
-    /// Those that it has read after `CLIENT CACHING YES`.
-    OptIn,
-    /// Those that it has read, except after `CLIENT CACHING NO`.
-    OptOut,
-    /// All that have one of its prefixes.
-    Broadcast,
-}
-
-/// The options of `CLIENT TRACKING ON`, apart from the prefixes.
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct Options {
-    pub(crate) mode: Mode,
+pub(crate) struct Invalidation<'a> {
+    pub(crate) client: &'a Client,
     pub(crate) redirect: Option<ClientId>,
-    pub(crate) has_no_loop: bool,
-}
-
-pub(super) struct Invalidation<'a> {
-    pub(super) client: &'a Client,
-    pub(super) redirect: Option<ClientId>,
     /// `None` for all keys.
-    pub(super) key: Option<&'a [u8]>,
+    pub(crate) key: Option<&'a [u8]>,
 }
 
 #[derive(Default)]
@@ -76,12 +55,12 @@ impl Tracking {
         }
     }
 
-    pub(super) fn client_count(&self) -> usize {
+    pub(crate) fn client_count(&self) -> usize {
         self.clients.len()
     }
 
     /// Adds a key. If the table is full, the keys that follow it are invalidated.
-    pub(super) fn track(
+    pub(crate) fn track(
         &mut self,
         client: ClientId,
         keyspace: u8,
@@ -105,7 +84,7 @@ impl Tracking {
 
     /// Handles the change of a key, or of all keys. A client that has not read the key learns of it
     /// only if `may_see` allows that.
-    pub(super) fn invalidate(
+    pub(crate) fn invalidate(
         &mut self,
         keyspace: u8,
         key: Option<&[u8]>,

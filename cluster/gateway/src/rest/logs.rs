@@ -9,7 +9,7 @@ use utoipa_axum::routes;
 use super::json::json_response;
 use super::{Authenticated, JsonBody};
 use crate::api::Result;
-use crate::api::logs::Event;
+use crate::logs::Event;
 
 /// Recent cluster events, newest first.
 #[derive(Serialize, ToSchema)]

@@ -5,8 +5,7 @@
 use std::net::SocketAddr;
 
 use super::credentials::api_key::without_secret;
-use super::{Denial, Login, Subject};
-use crate::clients::Client;
+use super::{Denial, Identity, Login, Subject};
 use crate::protocol::Listener;
 
 /// Maximum size of a quoted text before escaping, in bytes.
@@ -28,7 +27,7 @@ pub(super) fn login(subject: Subject<'_>) {
     );
 }
 
-pub(super) fn login_ended(client: &Client, login: &Login, reason: &str) {
+pub(super) fn login_ended(client: &Identity, login: &Login, reason: &str) {
     tracing::info!(
         target: "audit", event = "login_ended", user = quote(login.principal.name.as_bytes()),
         key_id = login.key_id(),

@@ -8,10 +8,7 @@
 //! | `token`, `token_keys` | JSON Web Tokens and the keys that verify them |
 
 use std::cell::Cell;
-use std::convert::Infallible;
 use std::rc::Rc;
-
-use evenkeel_runtime::{Either, either};
 
 use self::accounts::Accounts;
 pub use self::api_key::{KeyHash, generate_key, key_id};
@@ -21,7 +18,6 @@ pub use self::token::{RoleMapping, TokenOptions};
 pub use self::token_keys::TokenKeys;
 use super::roles::Grant;
 use super::{Denial, Principal};
-use crate::gateway::Gateway;
 
 pub(crate) mod accounts;
 pub(super) mod api_key;
@@ -129,63 +125,24 @@ impl Authenticator {
         })
     }
 
-    fn count_key_change(&self, has_changed: bool) -> bool {
-        self.key_changes.update(|count| count + u64::from(has_changed));
-        has_changed
-    }
-}
-
-impl Gateway {
-    /// Replaces the admin key, which ends the logins with the old one. Returns whether it changed.
-    pub fn set_admin_key(&self, key: Option<KeyHash>) -> bool {
-        let authenticator = self.authenticator();
-        authenticator.count_key_change(authenticator.admin_key.replace(key) != key)
+    pub(crate) fn set_admin_key(&self, key: Option<KeyHash>) -> bool {
+        self.count_key_change(self.admin_key.replace(key) != key)
     }
 
-    /// Replaces the keys that verify tokens, which ends the logins that a removed key has verified.
-    /// `None` reports a failed fetch, and keeps the keys. Returns whether they changed.
-    pub fn set_token_keys(&self, keys: Option<TokenKeys>) -> bool {
-        let authenticator = self.authenticator();
-        let tokens = authenticator.tokens.as_ref();
-        authenticator.count_key_change(tokens.is_some_and(|tokens| tokens.set_keys(keys)))
+    pub(crate) fn set_token_keys(&self, keys: Option<TokenKeys>) -> bool {
+        let tokens = self.tokens.as_ref();
+        self.count_key_change(tokens.is_some_and(|tokens| tokens.set_keys(keys)))
     }
 
-    /// Waits for a token that names an unknown key. The caller must fetch the keys next: until it
-    /// calls `set_token_keys`, clients with such tokens are told to try again.
-    pub async fn wait_for_unknown_token_key(&self) {
-        match &self.authenticator().tokens {
+    pub(crate) async fn wait_for_unknown_token_key(&self) {
+        match &self.tokens {
             Some(tokens) => tokens.wait_for_unknown_key().await,
             None => std::future::pending().await,
         }
     }
 
-    /// Keeps this node's users, roles and API keys current. No API key works unless it runs.
-    ///
-    /// `save` gets each new state for `restore_accounts`, and returns whether it has stored it.
-    pub async fn follow_accounts(&self, save: impl AsyncFnMut(Vec<u8>) -> bool) -> Infallible {
-        let (store, node) = (&self.authenticator().store, &self.shared.service);
-        let (Either::Left(never) | Either::Right(never)) =
-            either(store.poll(node), store.save_changes(node, save)).await;
-        never
-    }
-
-    /// Authenticates from a saved state until the cluster answers.
-    ///
-    /// # Errors
-    /// Returns why the state cannot be used.
-    pub fn restore_accounts(&self, saved: &[u8]) -> Result<(), String> {
-        if !self.shared.service.has_system_keyspace() {
-            return Err("this cluster has stored no users, roles or API keys".to_owned());
-        }
-        Accounts::decode(saved).map(|accounts| self.authenticator().store.restore(accounts))
-    }
-
-    /// Returns the number of API keys, or `None` until this node has loaded them.
-    pub fn api_key_count(&self) -> Option<usize> {
-        self.authenticator().store.last_known().map(|accounts| accounts.keys.len())
-    }
-
-    fn authenticator(&self) -> &Authenticator {
-        &self.shared.security.authenticator
+    fn count_key_change(&self, has_changed: bool) -> bool {
+        self.key_changes.update(|count| count + u64::from(has_changed));
+        has_changed
     }
 }

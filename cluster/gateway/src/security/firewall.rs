@@ -108,15 +108,6 @@ pub(crate) struct Firewall {
     pruned_us: Cell<u64>,
 }
 
-impl FirewallOptions {
-    /// Looks up a command such as `FLUSHALL` or `CONFIG SET` for `disabled_commands`.
-    pub fn command_name(text: &str) -> Option<&'static str> {
-        let words: Vec<&str> = text.split([' ', '|']).filter(|word| !word.is_empty()).collect();
-        let wanted = words.join("|");
-        super::resp::command_names().into_iter().find(|name| name.eq_ignore_ascii_case(&wanted))
-    }
-}
-
 impl AddressFilter {
     /// Returns whether an address may connect.
     pub fn allows(&self, address: IpAddr) -> bool {
@@ -214,7 +205,7 @@ impl Firewall {
         }
     }
 
-    pub(super) fn disabled_commands(&self) -> Vec<String> {
+    pub(crate) fn disabled_commands(&self) -> Vec<String> {
         self.options.borrow().disabled_commands.iter().copied().map(String::from).collect()
     }
 

@@ -6,21 +6,21 @@ use evenkeel_node::api::{LatencyHistogram, NodeMetrics};
 use evenkeel_node::node::Node;
 
 use super::figure::{Figure, KeyspaceSource, Metric, Source};
+use super::info::InfoData;
 use super::table::SECTIONS;
-use crate::commands::info::InfoData;
 use crate::shared::Shared;
 
 /// The media type of the format.
-pub(super) const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
+pub(crate) const MEDIA_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// The initial capacity of the text, in bytes.
 const TEXT_SIZE_TYPICAL: usize = 64 * 1024;
 
 /// The inputs of a scrape.
 pub(crate) struct Scrape<'a> {
-    pub(super) info: &'a InfoData<'a>,
-    pub(super) node: NodeMetrics,
-    pub(super) shared: &'a Shared<Node>,
+    pub(crate) info: &'a InfoData<'a>,
+    pub(crate) node: NodeMetrics,
+    pub(crate) shared: &'a Shared<Node>,
 }
 
 /// Writes the samples of one metric.
@@ -31,7 +31,7 @@ pub(crate) struct Family<'a> {
 }
 
 /// Returns the text of `/metrics`.
-pub(super) fn render(shared: &Shared<Node>) -> String {
+pub(crate) fn render(shared: &Shared<Node>) -> String {
     let mut text = String::with_capacity(TEXT_SIZE_TYPICAL);
     shared.with_info_data(|info| {
         let scrape = Scrape { info, node: shared.service.metrics(), shared };
@@ -78,7 +78,7 @@ fn write_keyspaces(text: &mut String, figure: &Figure<KeyspaceSource>, info: &In
 
 impl Family<'_> {
     /// Writes a sample of a counter or a gauge. `value` is in the unit of the figure's source.
-    pub(super) fn sample(&mut self, labels: &[(&str, &str)], value: u64) {
+    pub(crate) fn sample(&mut self, labels: &[(&str, &str)], value: u64) {
         let labels = format_labels(labels);
         match self.metric.divisor {
             1 => self.line("", &labels, value),
@@ -86,7 +86,7 @@ impl Family<'_> {
         }
     }
 
-    pub(super) fn histogram(&mut self, labels: &[(&str, &str)], histogram: &LatencyHistogram) {
+    pub(crate) fn histogram(&mut self, labels: &[(&str, &str)], histogram: &LatencyHistogram) {
         let labels = format_labels(labels);
         let separator = if labels.is_empty() { "" } else { "," };
         let mut with_bound = String::new();

@@ -4,7 +4,7 @@
 use evenkeel_node::api::{KeyspaceInfo, LatencyHistogram, NodeMetrics};
 
 use super::exposition::{Family, Scrape};
-use crate::commands::info::{InfoData, Text};
+use super::info::{InfoData, Text};
 
 /// A row of the table.
 #[derive(Clone, Copy)]

@@ -15,12 +15,12 @@ pub(crate) fn readiness(shared: &Shared<Node>) -> Result<(), String> {
 
 /// Answers `/livez`. The handler runs on the node's only request thread, so an answer shows that
 /// the thread is not blocked.
-pub(super) async fn live() -> &'static str {
+pub(crate) async fn live() -> &'static str {
     "ok\n"
 }
 
 /// Answers `/readyz`. With `scope=node`, shards without a leader do not count.
-pub(super) async fn ready(Extension(caller): Extension<Caller>, uri: Uri) -> (StatusCode, String) {
+pub(crate) async fn ready(Extension(caller): Extension<Caller>, uri: Uri) -> (StatusCode, String) {
     let mut pairs = uri.query().unwrap_or_default().split('&');
     let result = match pairs.any(|pair| pair == "scope=node") {
         true => caller.shared().service.own_readiness(),

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use evenkeel_node::api::{ConditionKind, Liveness, RebalancerState};
 
 use super::exposition::{Family, Scrape};
-use super::requests::Series;
-use crate::commands::info::{self, EVENKEEL_VERSION};
+use super::info::{self, EVENKEEL_VERSION};
 use crate::metrics::CommandCounters;
+use crate::metrics::requests::Series;
 
 /// The conditions that have a series even while they are not active.
 const CONDITION_KINDS: [ConditionKind; 13] = [

@@ -9,9 +9,9 @@ use evenkeel_node::api::{KeyspaceInfo, KeyspaceStatus};
 use serde::{Deserialize, Serialize};
 use utoipa::ToSchema;
 
-use super::requests::Class;
+use super::info;
 use crate::api::{self, Caller, Operation};
-use crate::commands::info;
+use crate::metrics::requests::Class;
 use crate::security::{Access, Permission};
 use crate::service::Service;
 use crate::shared::Shared;

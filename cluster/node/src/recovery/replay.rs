@@ -7,32 +7,29 @@
 //! **Invariant.** An entry is applied only if a record shows that it is committed. All other
 //! entries go to the consensus core. The one exception is `RecoveredGroup::skip_corrupt_ranges`.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{
-    Ballot, Configuration, Entry, HardState, LogIndex, Recovered, ReplicaId, SnapshotMark,
-};
+use evenkeel_core::consensus::{Ballot, LogIndex, ReplicaId};
 use evenkeel_core::placement::PlacementMap;
-use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::raft;
 use evenkeel_engine::store::Store;
 use evenkeel_engine::{DamagedRange, Location, Record, RecordKind, Replay, StoredPayload};
 
+pub(crate) use self::group::RecoveredGroup;
+use self::group::restore_page;
 use crate::context::{DEFAULT_ID, PLACEMENT_GROUP, Shards, keyspace_of};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::entry;
 use crate::placement;
 use crate::recovery::replay_stores::ReplayStores;
-use crate::replication::{EntryLocations, RETAINED_BYTES_MAX, fencing};
+use crate::replication::fencing;
 use crate::state_machine::{
-    CheckpointState, MetaRecord, OpenedKeyspace, Outcome, Parts, SnapshotItems, Start, StateMachine,
+    CheckpointState, MetaRecord, OpenedKeyspace, Outcome, SnapshotItems, Start,
 };
 
-/// Maximum number of applied entries that a group keeps in memory, so that a slightly lagging
-/// follower needs no snapshot. `RETAINED_BYTES_MAX` limits their size.
-const APPLIED_KEPT_MAX: usize = 256;
+mod group;
 
 /// Maximum size of the unapplied entries of all groups. Above it, entries are applied as they are
 /// read, which requires loading the group's index pages first.
@@ -47,9 +44,6 @@ const WAITING_BYTES_PER_PAGE_BYTE: usize = 2;
 const PAGE_BUDGET_DIVISOR: u64 = 4;
 
 const PAGE_BUDGET_BYTES_MIN: u64 = 16 * 1024 * 1024;
-
-/// Number of entries applied in one loading step.
-const ENTRIES_PER_STEP: usize = 64;
 
 /// The smallest group that has a quorum without one of its voters.
 const REPAIR_VOTERS_MIN: usize = 3;
@@ -92,41 +86,6 @@ pub(crate) struct Recovery<'a> {
     pub(crate) has_incomplete_index: bool,
     /// Whether replay has passed a corrupt range, so that further records may depend on lost ones.
     is_after_corruption: bool,
-}
-
-/// The state of one group, as far as the log has been replayed.
-#[derive(Default)]
-pub(crate) struct RecoveredGroup {
-    pub(crate) machine: StateMachine,
-    pub(crate) entry_locations: EntryLocations,
-    /// Whether the group's checkpoint state has been read.
-    has_checkpoint: bool,
-    /// The parts of the checkpoint state that have been read so far.
-    checkpoint: Parts,
-    /// The locations of the checkpoint's pages, until a snapshot supersedes them.
-    checkpoint_pages: BTreeSet<Location>,
-    /// Pages that are not in the index yet, in order, with their contents if those were kept in
-    /// memory.
-    pages: VecDeque<(Location, Option<StoredPayload>)>,
-    /// Size of the entries read since entries were last applied.
-    waiting_bytes: usize,
-    /// The parts read so far of a `MetaRecord` that is too large for one log record.
-    parts: Parts,
-    promised: Ballot,
-    /// Voter configurations, by the log index at which they took effect.
-    configurations: BTreeMap<LogIndex, Configuration>,
-    entries: BTreeMap<LogIndex, (Ballot, Bytes, Location)>,
-    /// Entries read since the last `sort_entries`, in on-disk order. Sorting is deferred until the
-    /// shard is loaded.
-    unsorted: Vec<(LogIndex, (Ballot, Bytes, Location))>,
-    /// Size of the applied entries in `entries`.
-    applied_bytes: usize,
-    commit: LogIndex,
-    /// The items of an incomplete snapshot, whose id is `snapshot_id`.
-    items: SnapshotItems,
-    snapshot_id: u64,
-    /// See `skip_corrupt_ranges`.
-    skips_gaps: bool,
 }
 
 impl<'a> Recovery<'a> {
@@ -508,152 +467,6 @@ impl Replay for Recovery<'_> {
             self.unreadable_record.get_or_insert(location);
         }
         self.advance_commit(record.stream, LogIndex(record.commit), location);
-    }
-}
-
-fn restore_page(store: &mut Store, page: StoredPayload) -> Option<()> {
-    store.restore_page(&page.open()?)
-}
-
-impl RecoveredGroup {
-    /// Returns up to `count_max` of the next pages, stopping at the first that is in memory.
-    pub(crate) fn pages_to_read(&self, count_max: usize) -> Vec<Location> {
-        let next = self.pages.iter().take(count_max).take_while(|(_, page)| page.is_none());
-        next.map(|(location, _)| *location).collect()
-    }
-
-    /// Stores the contents of a prefix of the pages that `pages_to_read` returned.
-    pub(crate) fn set_page_contents(&mut self, read: Vec<Bytes>) {
-        for ((_, page), bytes) in self.pages.iter_mut().zip(read) {
-            *page = Some(StoredPayload::from(bytes));
-        }
-    }
-
-    /// Loads one page or a few entries into the index. Returns `false` once the group is fully
-    /// loaded.
-    ///
-    /// # Errors
-    /// Returns the location of a page that this release cannot read.
-    pub(crate) fn load_step(
-        &mut self,
-        store: &mut Store,
-        cached_locations_max: usize,
-    ) -> Result<bool, Location> {
-        if let Some((location, page)) = self.pages.pop_front() {
-            let page = page.expect("the caller reads missing pages first");
-            return restore_page(store, page).map(|()| true).ok_or(location);
-        }
-        let mut applied =
-            (0..ENTRIES_PER_STEP).map(|_| self.apply_next(store, cached_locations_max));
-        Ok(applied.all(|outcome| outcome.is_some()))
-    }
-
-    /// Returns whether the last configuration entry has more than one voter.
-    pub(crate) fn has_other_voters(&mut self) -> bool {
-        self.sort_entries();
-        let mut named =
-            self.entries.values().filter_map(|(_, payload, _)| entry::voters_in(payload));
-        named.next_back().is_some_and(|named| 1 < named.voters.len())
-    }
-
-    /// Returns whether one of the checkpoint's index pages is corrupt.
-    pub(crate) fn has_damaged_page(&self, damaged: &[DamagedRange]) -> bool {
-        self.checkpoint_pages.iter().any(|page| {
-            let location = (page.segment, u64::from(page.offset));
-            damaged.iter().any(|range| (range.segment, range.offset) == location)
-        })
-    }
-
-    /// Returns the number of entries that no record shows to be committed.
-    pub(crate) fn uncommitted_count(&mut self) -> usize {
-        self.sort_entries();
-        self.entries.range(self.commit.next()..).count()
-    }
-
-    /// Makes the group treat all of its entries as committed and skip missing ones. Valid only for
-    /// a single replica or an export, where no other copy of a lost entry is available.
-    pub(crate) fn skip_corrupt_ranges(&mut self) {
-        self.sort_entries();
-        self.commit = self.entries.keys().copied().fold(self.commit, LogIndex::max);
-        self.skips_gaps = true;
-    }
-
-    /// Returns the consensus core's recovered state, the state machine and the disk locations of
-    /// the unapplied entries.
-    ///
-    /// `initial_voters` is used if the log contains no configuration.
-    pub(crate) fn into_core(
-        mut self,
-        initial_voters: &Configuration,
-    ) -> (Recovered, StateMachine, BTreeMap<LogIndex, Location>) {
-        self.sort_entries();
-        let applied = self.machine.applied;
-        let first = self.entries.keys().next().map_or(applied.0, |index| index.0 - 1);
-        let mark = LogIndex(first.min(applied.0));
-        let voters = self.configurations.range(..=mark).next_back().map(|(_, voters)| voters);
-        let configuration = voters.unwrap_or(initial_voters).clone();
-        let mut locations = BTreeMap::new();
-        let mut entries = Vec::new();
-        for (index, (ballot, payload, location)) in self.entries {
-            if applied < index || planted(Bug::AppliedHoldsSegments) {
-                locations.insert(index, location); // Only unapplied entries pin their segments.
-            }
-            let payload = entry::decode(payload).expect("validated during replay");
-            entries.push(Entry { slot: index, ballot, payload });
-        }
-        let snapshot = SnapshotMark { slot: mark, configuration };
-        let hard_state = HardState { promised: self.promised };
-        let recovered = Recovered { hard_state, snapshot, entries, commit: applied };
-        (recovered, StateMachine { lost_upto: LogIndex(0), ..self.machine }, locations)
-    }
-
-    /// Moves `unsorted` into `entries`. Of two entries with the same log index, the later one wins.
-    fn sort_entries(&mut self) {
-        for (index, entry) in std::mem::take(&mut self.unsorted) {
-            self.truncate_on_conflict(index, entry.0);
-            self.entries.insert(index, entry);
-        }
-    }
-
-    /// Applies the rule by which Raft truncates a log: see `evenkeel_core::raft`.
-    fn truncate_on_conflict(&mut self, index: LogIndex, new: Ballot) {
-        if raft::term_of(new) != 0
-            && self.entries.get(&index).is_some_and(|(old, ..)| raft::conflicts(*old, new))
-            && !PlantedBug::TruncatedSuffixReturns.is_planted()
-        {
-            self.entries.split_off(&index);
-        }
-    }
-
-    /// Applies the next entry if it is present and known to be committed.
-    fn apply_next(&mut self, store: &mut Store, cached_locations_max: usize) -> Option<Outcome> {
-        self.sort_entries();
-        if self.skips_gaps
-            && let Some((&next, _)) = self.entries.range(self.machine.applied.next()..).next()
-            && next != self.machine.applied.next()
-        {
-            (self.machine.applied, self.machine.lost_upto) = (next.previous(), next.previous());
-            (self.entries, self.applied_bytes) = (self.entries.split_off(&next), 0);
-        }
-        let index = self.machine.applied.next();
-        let (ballot, payload, location) =
-            self.entries.get(&index).filter(|_| index <= self.commit)?;
-        self.entry_locations.push(index, *location, cached_locations_max, None);
-        self.machine.term = raft::term_of(*ballot);
-        self.entry_locations.record_term(index, self.machine.term);
-        let outcome = self.machine.apply(index, payload, *location, store);
-        if let Some(voters) = entry::voters_in(payload) {
-            self.configurations.insert(index, voters);
-        }
-        let kept_max = if buggify(BuggifyPoint::NothingKept) { 0 } else { APPLIED_KEPT_MAX as u64 };
-        let kept = index.0.saturating_sub(kept_max);
-        self.applied_bytes += payload.len();
-        while let Some(first) = self.entries.first_entry()
-            && (first.key().0 <= kept || RETAINED_BYTES_MAX < self.applied_bytes as u64)
-        {
-            self.applied_bytes -= first.remove().1.len();
-        }
-        Some(outcome)
     }
 }
 

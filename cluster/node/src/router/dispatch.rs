@@ -310,7 +310,7 @@ impl Router {
     fn start_one(&self, request: Request, kind: Kind, caller: Caller, permit: Permit) -> Execution {
         let mut retry_loop =
             RetryLoop::new(&self.client, request, kind == Kind::Write).with_caller(caller);
-        retry_loop.permit = Some(permit);
+        retry_loop.position.permit = Some(permit);
         retry_loop.start()
     }
 
@@ -319,7 +319,7 @@ impl Router {
         if let Job::One(request) = job {
             let writes = request.needs_session();
             let mut retry_loop = RetryLoop::new(&self.client, request, writes).with_caller(caller);
-            retry_loop.permit = permit;
+            retry_loop.position.permit = permit;
             return retry_loop.run().await;
         }
         let Some(permit) = permit else { return self.run_parts(job, caller).await };

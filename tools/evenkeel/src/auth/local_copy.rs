@@ -28,7 +28,7 @@ use zeroize::Zeroizing;
 
 use crate::config::Config;
 use crate::failure::{Exit, Failure};
-use crate::key;
+use crate::key_file;
 
 /// The subdirectory of the data directory that has the file.
 pub(crate) const DIR: &str = "auth";
@@ -48,7 +48,7 @@ pub(crate) struct LocalCopy {
 
 impl LocalCopy {
     pub(crate) fn of(config: &Config) -> Result<LocalCopy, Failure> {
-        let root_key = config.storage.key_file().map(key::file::read_bytes).transpose()?;
+        let root_key = config.storage.key_file().map(key_file::read_bytes).transpose()?;
         Ok(LocalCopy { dir: config.node.dir.join(DIR), cluster: config.cluster.id, root_key })
     }
 
@@ -128,9 +128,9 @@ pub(crate) fn rotate_key(data_dir: &Path, old: &Path, new: &Path) -> Result<(), 
     let dir = data_dir.join(DIR);
     let bytes = fs::read(dir.join(FILE)).unwrap_or_default();
     let Some(cluster) = cluster_of(&bytes) else { return Ok(()) };
-    let mut copy = LocalCopy { dir, cluster, root_key: Some(key::file::read_bytes(old)?) };
+    let mut copy = LocalCopy { dir, cluster, root_key: Some(key_file::read_bytes(old)?) };
     let Ok(document) = copy.decode(bytes) else { return Ok(()) };
-    copy.root_key = Some(key::file::read_bytes(new)?);
+    copy.root_key = Some(key_file::read_bytes(new)?);
     copy.save(&document).map_err(|error| {
         let message = format!("cannot write `{}`", copy.path().display());
         Failure::new(Exit::Internal, message).because(&error)

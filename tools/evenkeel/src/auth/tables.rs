@@ -5,7 +5,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use evenkeel_runtime::clock;
 use serde_json::Value;
 
-use crate::status::write_table;
+use crate::output::write_table;
 
 /// The end of the year 9999, in Unix milliseconds. A later time cannot be formatted.
 const TIME_MS_MAX: u64 = 253_402_300_799_000;

@@ -10,12 +10,12 @@ use evenkeel_runtime::{block_on, sleep};
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
-use super::{POLL_INTERVAL, Report, drain, field, integer, list, open, rebalancer, show, string};
-use crate::arguments::{ClusterTarget, Output};
+use super::{POLL_INTERVAL, Report, drain, open, rebalancer, show};
+use crate::arguments::ClusterTarget;
 use crate::connection::Connection;
+use crate::connection::replies::{Info, field, integer, list, string};
 use crate::failure::{Exit, Failure};
-use crate::status::{Info, write_table};
-use crate::{print_notice, write_out};
+use crate::output::{Output, print_notice, write_out, write_table};
 
 /// One element of the list that `--output json` prints. Fields may be added but never renamed or
 /// removed.

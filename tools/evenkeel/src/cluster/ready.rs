@@ -5,12 +5,12 @@ use evenkeel_runtime::block_on;
 
 use super::members::{check_connected, list_nodes};
 use super::{Report, Scope, open};
-use crate::arguments::{ClusterTarget, Output};
+use crate::arguments::ClusterTarget;
 use crate::connection::Connection;
+use crate::connection::replies::fetch_info;
 use crate::failure::{Exit, Failure};
-use crate::keyspace::listing::{self, Placement};
-use crate::status::fetch_info;
-use crate::write_out;
+use crate::listing::{self, Placement};
+use crate::output::{Output, write_out};
 
 /// The `INFO` fields that count shards in which a node cannot complete a quorum.
 const PENDING_FIELDS: [&str; 3] = ["shards_loading", "shards_in_repair", "snapshots_arriving"];

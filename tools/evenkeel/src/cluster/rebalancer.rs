@@ -8,13 +8,13 @@ use evenkeel_runtime::{block_on, sleep};
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
-use super::{POLL_INTERVAL, field, integer, list, open, string};
-use crate::arguments::{ClusterTarget, Output};
+use super::{POLL_INTERVAL, open};
+use crate::arguments::ClusterTarget;
 use crate::connection::Connection;
+use crate::connection::replies::{Info, field, integer, list, string};
 use crate::failure::{Exit, Failure};
 use crate::input::{self, SECONDS};
-use crate::status::{Info, write_table};
-use crate::{print_notice, write_out};
+use crate::output::{Output, print_notice, write_out, write_table};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RebalancerCommand {

@@ -6,7 +6,7 @@ use super::members::{self, list_nodes};
 use super::{drain, open};
 use crate::arguments::ClusterTarget;
 use crate::failure::{Exit, Failure};
-use crate::print_notice;
+use crate::output::print_notice;
 
 pub(super) fn run(target: &ClusterTarget, keep: &[String]) -> Result<(), Failure> {
     let nodes = block_on(async { list_nodes(&mut open(target).await?).await })?;

@@ -2,11 +2,11 @@
 
 use evenkeel_runtime::block_on;
 
-use super::{integer, open};
-use crate::arguments::{ClusterTarget, Output};
+use super::open;
+use crate::arguments::ClusterTarget;
+use crate::connection::replies::{Info, integer};
 use crate::failure::{Exit, Failure};
-use crate::status::Info;
-use crate::write_out;
+use crate::output::{Output, write_out};
 
 pub(super) fn run(target: &ClusterTarget) -> Result<(), Failure> {
     let (before, after) = block_on(async {

@@ -11,8 +11,8 @@ use serde::Serialize;
 use yaml_serde::{Mapping, Value};
 
 use super::keys::{self, Override};
+use super::keyspace_settings::{KEYS, Settings};
 use super::{ConfigError, ensure, one_line};
-use crate::keyspace::settings::{KEYS, Settings};
 
 /// The declared keyspaces, by name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -174,7 +174,7 @@ pub(super) fn memory_size<'de, D: Deserializer<'de>>(value: D) -> Result<ByteSiz
     let Some(percent) = text.trim().strip_suffix('%') else {
         return ByteSize::deserialize(text.into_deserializer());
     };
-    match (percent.trim().parse::<u64>(), crate::memory::limit_bytes()) {
+    match (percent.trim().parse::<u64>(), crate::memory_limit::limit_bytes()) {
         (Ok(1..=100), 0) => Err(D::Error::custom("the machine's memory is unknown; give a size")),
         (Ok(percent @ 1..=100), bytes) => {
             // Machines of one type differ by a few pages, and should still get the same budget.

@@ -18,10 +18,11 @@ use evenkeel_runtime::tls::{Connector, TlsError};
 use zeroize::Zeroizing;
 
 use super::Connection;
-use crate::arguments::path;
 use crate::certs::read_pem;
 use crate::failure::{Exit, Failure};
-use crate::{input, print_notice};
+use crate::flag_values::path;
+use crate::input;
+use crate::output::print_notice;
 
 const ADDRESS_VARIABLE: &str = "EVENKEEL_ADDRESS";
 pub(crate) const SOURCE_PASSWORD_VARIABLE: &str = "EVENKEEL_SOURCE_PASSWORD";

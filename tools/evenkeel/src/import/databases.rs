@@ -9,10 +9,10 @@ use evenkeel_node::api::{KEYSPACE_CACHE, KEYSPACE_DEFAULT, KEYSPACE_NAMES};
 use evenkeel_wire::backup::Keyspace;
 
 use super::ImportArguments;
-use crate::cluster::string;
 use crate::connection::failure;
+use crate::connection::replies::string;
 use crate::failure::{Exit, Failure};
-use crate::keyspace::listing;
+use crate::listing;
 use crate::snapshot::keyspaces::DEFAULT_NAME;
 use crate::snapshot::writer::RestoreClient;
 

@@ -6,12 +6,12 @@ use evenkeel_runtime::sleep;
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
-use super::listing::{Placement, optional_number};
-use crate::cluster::{field, list};
 use crate::connection::Connection;
+use crate::connection::replies::{field, list};
 use crate::failure::{Exit, Failure};
+use crate::listing::{Placement, optional_number};
+use crate::output::write_table;
 use crate::progress::{Progress, mib};
-use crate::status::write_table;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

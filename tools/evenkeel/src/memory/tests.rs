@@ -1,3 +1,5 @@
+use std::fs;
+
 use super::*;
 
 /// Returns the limit on a machine with 8 GiB that has these other files.

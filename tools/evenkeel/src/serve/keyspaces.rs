@@ -15,8 +15,8 @@ use evenkeel_node::node::Node;
 use evenkeel_runtime::sleep;
 use tracing::{info, warn};
 
+use crate::config::keyspace_settings::Settings;
 use crate::config::{Config, Declared};
-use crate::keyspace::settings::Settings;
 use crate::memory;
 
 /// The first delay before a keyspace is tried again. It doubles up to `RETRY_DELAY_MAX`.

@@ -16,7 +16,8 @@ use super::{CACHE_DIR, disk_failure, logging, tls};
 use crate::auth::local_copy;
 use crate::config::{Config, Environment, Sources};
 use crate::failure::{Exit, Failure};
-use crate::{descriptors, inspect, key, memory, print_notice, write_out};
+use crate::output::{print_notice, write_out};
+use crate::{descriptors, inspect, key_file, memory};
 
 /// Implements `evenkeel config check`.
 pub(crate) fn check(file: &Path, settings: &[String]) -> Result<(), Failure> {
@@ -89,7 +90,7 @@ fn exposure(config: &Config) -> Option<String> {
 fn encryption(config: &Config) -> Result<Option<Encryption>, Failure> {
     let dir = &config.node.dir;
     let Some(file) = config.storage.key_file() else { return Ok(None) };
-    let encryption = key::encryption(file)?;
+    let encryption = key_file::encryption(file)?;
     if let (Ok(file), Ok(dir)) = (file.canonicalize(), dir.canonicalize())
         && file.starts_with(&dir)
     {

@@ -14,7 +14,7 @@ use serde_json::Value;
 
 use crate::connection::failure;
 use crate::failure::Failure;
-use crate::print_notice;
+use crate::output::print_notice;
 
 const FIELDS: [&str; 3] = ["users", "roles", "keys"];
 

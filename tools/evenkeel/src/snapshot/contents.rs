@@ -12,8 +12,8 @@ use super::keyspaces::DEFAULT_NAME;
 use super::source::Source;
 use super::time::utc;
 use crate::failure::{Exit, Failure};
+use crate::output::write_table;
 use crate::progress::{Progress, mib};
-use crate::status::write_table;
 
 /// Schema of `--output json`. Fields may be added but never renamed or removed.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]

@@ -9,18 +9,19 @@ use evenkeel_gateway::backup::{self, Sink, Step, Stop};
 use evenkeel_runtime::{block_on, clock, sleep};
 use evenkeel_wire::backup::FileReader;
 
+use super::arguments::CreateArguments;
 use super::contents::Contents;
 use super::encryption::BackupKey;
 use super::remote::RemoteSource;
 use super::target::Target;
 use super::time::stamp;
-use super::{accounts, encryption_note, retention, show, show_on_stderr, warn_of_plaintext};
-use crate::arguments::CreateArguments;
+use super::{accounts, encryption_note, retention, show_on_stderr, warn_of_plaintext};
 use crate::connection::failure;
+use crate::connection::replies::Info;
 use crate::failure::{Exit, Failure};
 use crate::input;
+use crate::output::show;
 use crate::progress::{Progress, mib};
-use crate::status::Info;
 
 /// Maximum number of attempts to fetch one shard's snapshot.
 const TRIES_MAX: u32 = 10;

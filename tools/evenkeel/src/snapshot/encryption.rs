@@ -21,7 +21,7 @@ use evenkeel_engine::keys::{KEY_SIZE, KeyId, RootKey};
 use zeroize::Zeroizing;
 
 use crate::failure::Failure;
-use crate::key;
+use crate::key_file;
 
 pub(super) const MAGIC: [u8; 4] = *b"EKEB";
 const VERSION: u32 = 1;
@@ -63,7 +63,7 @@ pub(super) enum DecryptError {
 impl BackupKey {
     /// Reads the key file of `--backup-key-file`, if the option was given.
     pub(crate) fn read(file: Option<&Path>) -> Result<Option<BackupKey>, Failure> {
-        file.map(|file| key::file::read_bytes(file).map(BackupKey)).transpose()
+        file.map(|file| key_file::read_bytes(file).map(BackupKey)).transpose()
     }
 
     pub(crate) fn id(&self) -> KeyId {
@@ -101,7 +101,7 @@ impl Encryptor {
         header[..4].copy_from_slice(&MAGIC);
         header[4..8].copy_from_slice(&VERSION.to_le_bytes());
         header[8..16].copy_from_slice(&root.id().0);
-        header[16..48].copy_from_slice(&*key::random_bytes());
+        header[16..48].copy_from_slice(&*key_file::random_bytes());
         let checksum = crc32fast::hash(&header[..48]);
         header[48..].copy_from_slice(&checksum.to_le_bytes());
         output.extend_from_slice(&header);

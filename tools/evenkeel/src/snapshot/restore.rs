@@ -11,18 +11,19 @@ use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
 use super::accounts::{self, Counts};
+use super::arguments::RestoreArguments;
 use super::collections::{CollectionItem, Deferred};
 use super::contents::{self, Contents};
 use super::encryption::BackupKey;
 use super::keyspaces::{self, DEFAULT_NAME};
 use super::multi_master::is_multi_master;
-use super::show;
 use super::siblings::SiblingsItem;
 use super::source::Source;
 use super::writer::{Item, Outcome, Restorable, RestoreClient};
-use crate::arguments::{RestoreArguments, SnapshotTarget};
+use crate::arguments::SnapshotTarget;
 use crate::connection::failure;
 use crate::failure::{Exit, Failure};
+use crate::output::show;
 use crate::progress::Progress;
 
 /// Approximate size limit of a batch, in bytes of entries.

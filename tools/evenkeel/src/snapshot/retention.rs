@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::failure::{Exit, Failure};
-use crate::print_notice;
+use crate::output::print_notice;
 
 /// A partial file may be in use for this long after its last write, on a file system without locks.
 const IDLE_MAX: Duration = Duration::from_secs(120);

@@ -3,7 +3,7 @@
 
 use serde::Serialize;
 
-use super::Info;
+use crate::connection::replies::Info;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Colocation {

@@ -3,7 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{NodeStatus, write_table};
+use super::NodeStatus;
+use crate::output::write_table;
 
 /// A kind with more reports than this gets one row.
 const REPORT_COUNT_MAX: usize = 12;

@@ -1,10 +1,10 @@
 use evenkeel_wire::reply::Reply;
 
 use super::{
-    ClusterStatus, Info, NodeDetails, NodeStatus, RangeStatus, check_health, format_text, members,
-    ranges,
+    ClusterStatus, NodeDetails, NodeStatus, RangeStatus, check_health, format_text, members, ranges,
 };
 use crate::cluster::Shard;
+use crate::connection::replies::Info;
 use crate::keyspace::Keyspace;
 
 fn node(name: &str) -> NodeStatus {

@@ -5,11 +5,12 @@ use evenkeel_node::api::{KEYSPACE_NAMES, SHARED_NAME};
 use evenkeel_runtime::{clock, sleep};
 
 use super::{NodePlan, READY_POLL_INTERVAL};
+use crate::connection::replies::Info;
 use crate::failure::{Exit, Failure};
-use crate::keyspace::{Keyspace, listing};
+use crate::keyspace::Keyspace;
+use crate::output::print_notice;
 use crate::serve::difference_warning;
-use crate::status::Info;
-use crate::{memory, print_notice};
+use crate::{listing, memory};
 
 /// How long to wait for declared keyspaces and for leaders. The nodes keep trying afterwards.
 const WAIT_US_MAX: u64 = 15_000_000;

@@ -14,7 +14,8 @@ use crate::config::Config;
 use crate::config::tls::ClientCertificates;
 use crate::connection::{connector, read_token};
 use crate::failure::{Exit, Failure};
-use crate::{auth, certs, print_notice};
+use crate::output::print_notice;
+use crate::{auth, certs};
 
 const HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 

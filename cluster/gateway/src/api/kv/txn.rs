@@ -5,8 +5,8 @@ use super::{
     item_result,
 };
 use crate::api::{ApiError, Call, Caller, Code, Operation, Result};
+use crate::metrics::requests::Class;
 use crate::security::Access;
-use crate::telemetry::requests::Class;
 
 impl Caller {
     /// Runs operations in order and atomically. Fails with `ConditionFailed` unless the checks and the

@@ -9,10 +9,10 @@ use evenkeel_runtime::clock;
 use evenkeel_wire::command::AclCommand;
 use evenkeel_wire::reply::Reply;
 
+use crate::commands::access::error_text;
 use crate::commands::extras::stub;
+use crate::commands::registry::Row;
 use crate::commands::{CommandContext, Outcome, is};
-use crate::registry::Row;
-use crate::security::resp::error_text;
 use crate::security::roles::Grant;
 use crate::security::{Principal, rules};
 use crate::service::Service;

@@ -11,7 +11,7 @@ use evenkeel_node::api::check_name;
 use serde::{Deserialize, Serialize};
 
 use super::{ADMIN, KeyHash, api_key};
-use crate::api::{ApiError, Code, Result};
+use crate::error::{ApiError, Code, Result};
 use crate::security::audit::quote;
 use crate::security::roles::{ALL_KEYSPACES, Grant};
 use crate::security::{Permission, Principal};

@@ -15,10 +15,10 @@ use evenkeel_runtime::{clock, random_u64, sleep, timeout};
 use tokio::sync::{Mutex, MutexGuard, Notify};
 
 use super::accounts::Accounts;
-use crate::api::{ApiError, Code, Result};
+use crate::error::{ApiError, Code, Result};
 
 /// The key of the document.
-const DOCUMENT_KEY: Bytes = Bytes::from_static(crate::backup::ACCOUNTS_KEY);
+const DOCUMENT_KEY: Bytes = Bytes::from_static(ACCOUNTS_KEY);
 /// How often a node asks for the document's version.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a change waits for the connected nodes to report that they have it.
@@ -70,7 +70,7 @@ impl Store {
     }
 
     /// Uses the copy from this node's disk until the cluster answers.
-    pub(super) fn restore(&self, accounts: Accounts) {
+    pub(crate) fn restore(&self, accounts: Accounts) {
         if self.latest.borrow().is_none() {
             self.install(Snapshot { accounts: Rc::new(accounts), origin: Origin::Disk });
         }
@@ -107,7 +107,7 @@ impl Store {
     }
 
     /// Follows the changes that other nodes make.
-    pub(super) async fn poll(&self, node: &Rc<Node>) -> Infallible {
+    pub(crate) async fn poll(&self, node: &Rc<Node>) -> Infallible {
         let mut has_warned = false;
         loop {
             match self.refresh(node).await {
@@ -130,7 +130,7 @@ impl Store {
 
     /// Passes each new document to `save`, which returns whether it succeeded, and then reports the
     /// revision to the other nodes. A slow disk thus does not delay `poll`.
-    pub(super) async fn save_changes(
+    pub(crate) async fn save_changes(
         &self,
         node: &Rc<Node>,
         mut save: impl AsyncFnMut(Vec<u8>) -> bool,
@@ -249,6 +249,9 @@ fn report_key(node_name: &str) -> Bytes {
 fn busy() -> ApiError {
     Code::Unavailable.error("too many concurrent requests for users, roles and keys: try again")
 }
+
+/// The key of the system keyspace that has the accounts.
+pub const ACCOUNTS_KEY: &[u8] = b"auth";
 
 #[cfg(test)]
 mod tests {

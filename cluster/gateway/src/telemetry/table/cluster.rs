@@ -2,10 +2,9 @@
 
 use evenkeel_node::api::{KeyspaceInfo, KeyspaceShard, Mode, VERSION_SUPPORTED};
 
-use crate::commands::info;
 use crate::telemetry::figure::Source::{Keyspaces, Lines, Number, Samples, Text};
 use crate::telemetry::figure::{Figure, KeyspaceSource as Each, field, unnamed};
-use crate::telemetry::{probes, samples};
+use crate::telemetry::{info, probes, samples};
 
 #[rustfmt::skip] // One line for the source, and one for the metric.
 pub(super) const CLUSTER: &[Figure] = &[

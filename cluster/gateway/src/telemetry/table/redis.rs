@@ -2,9 +2,10 @@
 
 use evenkeel_node::api::KeyspaceInfo;
 
-use crate::commands::info::{self, EVENKEEL_VERSION, REDIS_VERSION, human, kibibytes, seconds};
+use crate::metrics::run::buffer_bytes;
 use crate::telemetry::figure::Source::{Constant, Lines, Number, Samples, Text};
 use crate::telemetry::figure::{Figure, field, unnamed};
+use crate::telemetry::info::{self, EVENKEEL_VERSION, REDIS_VERSION, human, kibibytes, seconds};
 use crate::telemetry::samples;
 
 #[rustfmt::skip] // One line for the source, and one for the metric.
@@ -18,7 +19,7 @@ pub(super) const SERVER: &[Figure] = &[
     field("os", Constant(std::env::consts::OS)),
     field("arch_bits", Number(|_| usize::BITS.into())),
     field("process_id", Number(|it| it.usage.process_id.into())),
-    field("run_id", Text(|it| it.run.id().to_owned())),
+    field("run_id", Text(|it| it.run.id.clone())),
     field("tcp_port", Number(|it| it.listen.port().into())),
     field("server_time_usec", Number(|it| it.wall_ms * 1000)),
     field("uptime_in_seconds", Number(|it| it.uptime_us / 1_000_000)),
@@ -58,9 +59,9 @@ pub(super) const MEMORY: &[Figure] = &[
         .gauge("evenkeel_memory_peak_bytes", "The most memory that keyspaces and client buffers have used since the start."),
     field("used_memory_peak_human", Text(|it| human(info::memory_peak(it)))),
     field("used_memory_dataset", Number(|it| it.sum(|keyspace| keyspace.bytes_used))),
-    field("used_memory_overhead", Number(|it| info::buffer_bytes(it.metrics)))
+    field("used_memory_overhead", Number(|it| buffer_bytes(it.metrics)))
         .gauge("evenkeel_client_buffer_bytes", "Memory used by client buffers."),
-    field("total_system_memory", Number(|it| it.run.memory_limit()))
+    field("total_system_memory", Number(|it| it.run.memory_limit.get()))
         .gauge("evenkeel_system_memory_bytes", "The memory of the machine, or the cgroup limit if that is lower; 0 if unknown."),
     field("used_memory_lua", Constant("0")),
     field("used_memory_scripts", Number(|it| it.script_bytes as u64)),
@@ -68,8 +69,8 @@ pub(super) const MEMORY: &[Figure] = &[
     field("maxmemory_human", Text(|it| human(KeyspaceInfo::total_budget(it.keyspaces)))),
     field("maxmemory_policy", Text(|it| it.policy_name.to_owned())),
     field("mem_fragmentation_ratio", Text(info::fragmentation_ratio)),
-    field("mem_clients_normal", Number(|it| info::buffer_bytes(it.metrics))),
-    field("mem_allocator", Text(|it| it.run.allocator().to_owned())),
+    field("mem_clients_normal", Number(|it| buffer_bytes(it.metrics))),
+    field("mem_allocator", Text(|it| it.run.allocator.get().to_owned())),
     field("lazyfree_pending_objects", Constant("0")),
 ];
 

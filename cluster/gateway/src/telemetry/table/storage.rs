@@ -1,8 +1,8 @@
 //! The figures of the log, the index, scrubbing and the cache's disk tier.
 
-use crate::commands::info;
 use crate::telemetry::figure::Source::{Latency, Lines, Number, Optional, Samples, Text};
 use crate::telemetry::figure::{Figure, field, unnamed};
+use crate::telemetry::info;
 
 #[rustfmt::skip] // One line for the source, and one for the metric.
 pub(super) const LOG: &[Figure] = &[

@@ -1,11 +1,12 @@
 //! Commands that cover a whole keyspace instead of naming their keys.
 
+use evenkeel_core::placement::catalog::VERSION_FIRST;
 use evenkeel_wire::arguments::List;
 use evenkeel_wire::command::options::{self, Scan, argument};
 use evenkeel_wire::command::{CommandError, KeyRange};
 use evenkeel_wire::table::FLAG_DANGEROUS as DANGEROUS;
 
-use super::{Docs, FAST, READS, REMOVES, VERSION_FIRST, spec};
+use super::{Docs, FAST, READS, REMOVES, spec};
 use crate::command::properties::{MULTI_MASTER, NO_TOUCH};
 use crate::command::registry::{Action, DataCommand};
 

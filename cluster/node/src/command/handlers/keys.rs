@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use evenkeel_core::placement::catalog::VERSION_FIRST;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::store::Store;
 use evenkeel_wire::arguments::List;
@@ -12,7 +13,7 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::permissions::{DELETE, READ, TAKE, WRITE};
 
 use super::arguments::argument;
-use super::{ADDS, Docs, FAST, READS, REMOVES, VERSION_FIRST, basic_row, spec};
+use super::{ADDS, Docs, FAST, READS, REMOVES, basic_row, spec};
 use crate::command::properties::{
     CHANGES_TTL, CONDITIONAL, DELETES, MULTI_MASTER, NAMES_DATABASE, NO_TOUCH, Properties,
     TIMED_IN_BATCHES, only_if,

@@ -42,9 +42,6 @@ const ADDS: u16 = FLAG_WRITE | FLAG_DENYOOM;
 const REMOVES: u16 = FLAG_WRITE;
 const FAST: u16 = FLAG_FAST;
 
-/// The cluster version of the commands on strings and keys.
-const VERSION_FIRST: u32 = 1;
-
 /// Describes a command whose first argument is its key. `docs` has the version of Redis that
 /// introduced it, and its summary.
 const fn spec(group: &'static str, name: &'static str, arity: i8, flags: u16, docs: Docs) -> Spec {

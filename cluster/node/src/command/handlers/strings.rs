@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::ops::Range;
 
+use evenkeel_core::placement::catalog::VERSION_FIRST;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
 use evenkeel_wire::arguments::List;
@@ -15,7 +16,7 @@ use evenkeel_wire::table::permissions::{TAKE, UPDATE};
 use super::arguments::{argument, integer, pairs_from};
 use super::collections::count_reply;
 use super::keys::set_expiry;
-use super::{ADDS, Docs, FAST, READS, REMOVES, VERSION_FIRST, basic_row, number, spec};
+use super::{ADDS, Docs, FAST, READS, REMOVES, basic_row, number, spec};
 use crate::command::properties::{
     CHANGES_TTL, CONDITIONAL, MULTI_MASTER, ONLY_READS, OVERWRITES, PLAIN_GET, PLAIN_SET,
     Properties, RETURNS_STRINGS, TIMED_IN_BATCHES, TOUCHES, only_if,

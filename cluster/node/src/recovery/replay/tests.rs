@@ -1,20 +1,18 @@
-use evenkeel_core::consensus::{Consensus, Effect, Input, Message, Micros};
+use evenkeel_core::consensus::{Configuration, Consensus, Effect, Input, Message, Micros};
 use evenkeel_core::paxos::Paxos;
 use evenkeel_core::paxos::timing::Timing;
 use evenkeel_core::placement::catalog::{
-    CatalogCommand, Change, KeyspaceOptions, VERSION_SUPPORTED, plan,
+    CatalogCommand, Change, KeyspaceOptions, Mode, VERSION_SUPPORTED, plan,
 };
 use evenkeel_core::placement::slots;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_engine::store::{Eviction, StoreOptions, Tier};
 
-use evenkeel_core::placement::catalog::Mode;
-
 use super::*;
 use crate::encoding::entry::{Conditions, RequestId};
-use crate::state_machine::KeyspacesRecord;
 use crate::state_machine::meta_record::part_size;
+use crate::state_machine::{KeyspacesRecord, StateMachine};
 
 const SHARD_COUNT: u32 = 1;
 const GROUP: u32 = 1;

@@ -130,10 +130,7 @@ impl Router {
             match divided {
                 Split::Refused(_) => (),
                 Split::Many { .. }
-                    if BTreeSet::from_iter(command.keys().map(slots::slot)).len() == 1 =>
-                {
-                    ()
-                }
+                    if BTreeSet::from_iter(command.keys().map(slots::slot)).len() == 1 => {}
                 _ => return divided,
             }
         }

@@ -16,6 +16,7 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
+use self::position::Position;
 use crate::api::{Execution, PendingReply};
 use crate::config::ClusterMode;
 use crate::context::PLACEMENT_GROUP;
@@ -23,7 +24,7 @@ use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::encoding::reply;
-use crate::pipeline::{Caller, LogicalTime, Permit, ReadInterval};
+use crate::pipeline::Caller;
 use crate::replication::{Attempt, ProposalResult};
 use crate::router::group_client::GroupClient;
 use crate::router::group_client::client_session::OpeningGuard;
@@ -32,6 +33,8 @@ use crate::state_machine::Outcome;
 use crate::task::step::conflict;
 use crate::task::{Request, Task, Unserved, is_capacity_error, value_lost};
 use crate::transport::ForwardResult;
+
+mod position;
 
 /// Pause between two attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
@@ -62,15 +65,7 @@ pub(crate) struct RetryLoop {
     /// The most recently reported leader.
     leader_hint: Option<ReplicaId>,
     attempt_count: u32,
-    /// When the latest attempt looked up its keys, in the connection's logical time.
-    interval: ReadInterval,
-    /// The read has been retried once while earlier reads were still running.
-    retried_early: bool,
-    /// The pipeline permit. `None` for an internal request, and for one part of a command whose
-    /// permit covers all parts.
-    pub(crate) permit: Option<Permit>,
-    /// The client connection. `None` for a request that the node makes itself.
-    caller: Option<Caller>,
+    pub(crate) position: Position,
 }
 
 impl Drop for RetryLoop {
@@ -90,7 +85,7 @@ impl RetryLoop {
             request.request_id = client_session.next_request_id();
         }
         let leader_hint = client_session.leader.filter(|it| client.placement.is_alive(*it));
-        let (client, interval) = (Rc::clone(client), ReadInterval::at(request.group, 0));
+        let (client, position) = (Rc::clone(client), Position::new(request.group));
         RetryLoop {
             client,
             request,
@@ -99,16 +94,13 @@ impl RetryLoop {
             may_be_logged: false,
             leader_hint,
             attempt_count: 0,
-            interval,
-            retried_early: false,
-            permit: None,
-            caller: None,
+            position,
         }
     }
 
     /// Associates the request with a client connection.
     pub(crate) fn with_caller(mut self, caller: Caller) -> RetryLoop {
-        self.caller = Some(caller);
+        self.position.caller = Some(caller);
         if let Some(needed) = self.quiet_needed() {
             let quiet = 2 * (needed + self.client.context.config().request_timeout);
             self.request.quiet_ms = quiet.as_millis().try_into().unwrap_or(u32::MAX);
@@ -118,7 +110,7 @@ impl RetryLoop {
 
     /// Returns for how long the shard must have been quiet by now; see `Caller::quiet_since_us`.
     fn quiet_needed(&self) -> Option<Duration> {
-        let since_us = self.caller.as_ref()?.quiet_since_us?;
+        let since_us = self.position.caller.as_ref()?.quiet_since_us?;
         let elapsed = Duration::from_micros(runtime::clock::monotonic_us() - since_us);
         Some(elapsed + self.client.context.config().replica_staleness_max)
     }
@@ -154,12 +146,13 @@ impl RetryLoop {
             return None;
         }
         match self.attempt() {
-            Attempt::Answered(reply) if self.is_write || !self.has_earlier_reads() => {
+            Attempt::Answered(reply) if self.is_write || !self.position.has_earlier_reads() => {
                 self.release_request_id();
                 Some(reply)
             }
             attempt => {
-                self.set_logged(matches!(attempt, Attempt::Proposed { is_final: true, .. }));
+                self.position
+                    .set_logged(matches!(attempt, Attempt::Proposed { is_final: true, .. }));
                 let read_set = self.client.local.read_set(&self.request, &attempt);
                 self.pending_attempt = Some((attempt, read_set));
                 None
@@ -198,7 +191,8 @@ impl RetryLoop {
 
     fn deadline(&self) -> u64 {
         let (now, group) = (runtime::clock::monotonic_us(), self.request.group);
-        let start = self.caller.as_ref().map_or(now, |caller| caller.timeout_start_us(group, now));
+        let start =
+            self.position.caller.as_ref().map_or(now, |caller| caller.timeout_start_us(group, now));
         start + self.client.context.config().request_timeout.as_micros() as u64
     }
 
@@ -217,18 +211,18 @@ impl RetryLoop {
             let group = self.request.group;
             let reply = loop {
                 let has_reply = matches!(self.pending_attempt, Some((Attempt::Answered(_), _)));
-                if has_reply && let Some(earlier) = self.wait_for_earlier_reads() {
+                if has_reply && let Some(earlier) = self.position.wait_for_earlier_reads() {
                     let _woken = earlier.await;
                 }
                 let now = runtime::clock::monotonic_us();
                 if deadline <= now && !has_reply {
-                    self.caller.iter().for_each(|caller| caller.order.record_timeout(group, now));
+                    self.position.record_timeout(now);
                     break timed_out(self.may_be_applied());
                 }
                 if !has_reply && self.client.placement.is_dropped(group) {
                     break keyspace_dropped(self.may_be_applied());
                 }
-                if 0 < self.attempt_count && self.has_earlier_write() {
+                if 0 < self.attempt_count && self.position.has_earlier_write() {
                     runtime::sleep(RETRY_PAUSE).await;
                     continue;
                 }
@@ -244,18 +238,20 @@ impl RetryLoop {
                     ForwardResult::Reply(reply) if may_be_logged && is_capacity_error(&reply) => {
                         break timed_out(true);
                     }
-                    ForwardResult::Reply(reply) if self.has_earlier_reads() => {
+                    ForwardResult::Reply(reply) if self.position.has_earlier_reads() => {
                         self.buffer_reply(reply);
                         continue;
                     }
-                    ForwardResult::Reply(reply) if self.finish_read() => break reply,
+                    ForwardResult::Reply(reply)
+                        if self.position.finish_read(&self.request.task, self.is_write) =>
+                    {
+                        break reply;
+                    }
                     ForwardResult::Reply(_) => continue,
                     ForwardResult::Unserved(Unserved::NotLeader(leader)) => {
                         self.leader_hint = leader
                     }
-                    ForwardResult::Unserved(Unserved::ValueLost) => {
-                        break value_lost().into();
-                    }
+                    ForwardResult::Unserved(Unserved::ValueLost) => break value_lost().into(),
                     ForwardResult::Unserved(
                         Unserved::Busy | Unserved::Damaged | Unserved::OutcomeUnknown,
                     )
@@ -271,7 +267,7 @@ impl RetryLoop {
                 if planted(Bug::RepeatedUnderNewNumber) {
                     self.release_request_id();
                 }
-                self.set_logged(false);
+                self.position.set_logged(false);
                 match self.client.storage.loading().count() {
                     0 => runtime::sleep(RETRY_PAUSE).await,
                     _ => Box::pin(self.client.groups.wait_for_election(RETRY_PAUSE)).await,
@@ -295,7 +291,7 @@ impl RetryLoop {
         // A proposal may be committed under this request id even if the attempt fails.
         let proposed = matches!(attempt, Attempt::Proposed { .. });
         if matches!(attempt, Attempt::Proposed { is_final: true, .. }) {
-            self.set_logged(true);
+            self.position.set_logged(true);
         }
         let leader = match self.complete_local_attempt(attempt, deadline).await {
             Ok(reply) => {
@@ -304,10 +300,10 @@ impl RetryLoop {
                     // log, it was looked up just now. However, a quorum confirms leadership only as
                     // of the time of asking, so if a remote leader has replied to this connection
                     // since, this reply may be the older one.
-                    if proposed || self.has_remote_reply() {
-                        self.extend_interval()
+                    if proposed || self.position.has_remote_reply() {
+                        self.position.extend_interval()
                     } else {
-                        self.restart_interval()
+                        self.position.restart_interval()
                     }
                 }
                 return ForwardResult::Reply(reply);
@@ -325,7 +321,7 @@ impl RetryLoop {
             }
         };
         self.may_be_logged |= proposed;
-        if self.has_earlier_write() {
+        if self.position.has_earlier_write() {
             return ForwardResult::Unserved(Unserved::NotLeader(leader));
         }
         if let Some(reply) = self.follower_read(deadline).await {
@@ -341,7 +337,7 @@ impl RetryLoop {
         let may_be_applied = self.is_write && self.may_be_logged;
         let may_bounce_back = is_guess || self.client.groups.get(self.request.group).is_leader();
         if self.client.context.config().mode == ClusterMode::Redirect
-            && !self.caller.as_ref().is_some_and(|caller| caller.order.never_redirects())
+            && !self.position.caller.as_ref().is_some_and(|caller| caller.order.never_redirects())
             && !may_be_applied
             && !may_bounce_back
             && let Some(moved) = self.moved(leader)
@@ -353,8 +349,8 @@ impl RetryLoop {
 
     /// Makes one attempt on this node, without waiting.
     fn attempt(&mut self) -> Attempt {
-        self.restart_interval();
-        self.request.has_earlier_write = self.is_write && self.has_earlier_write();
+        self.position.restart_interval();
+        self.request.has_earlier_write = self.is_write && self.position.has_earlier_write();
         self.client.local.attempt(&self.request)
     }
 
@@ -374,7 +370,7 @@ impl RetryLoop {
     /// Serves a read from the local replica, if the client allows follower reads. Returns `None` if
     /// the leader must serve it.
     async fn follower_read(&mut self, deadline: u64) -> Option<Reply> {
-        let caller = self.caller.as_mut()?;
+        let caller = self.position.caller.as_mut()?;
         // A follower read is tried only once; later attempts go to the leader. It is skipped after
         // a remote leader has served earlier reads of the group, because the pipeline order check
         // would then force a retry at the leader anyway.
@@ -384,7 +380,7 @@ impl RetryLoop {
             return None;
         }
         let last_remote_reply_us = caller.order.last_remote_reply_us();
-        self.restart_interval(); // The attempt as leader may have taken a while to fail.
+        self.position.restart_interval(); // The attempt as leader may have taken a while to fail.
         let read_set = self.client.local.current_read_set(&self.request);
         let reading = self.client.follower_reads.try_follower_read(
             &self.request,
@@ -396,8 +392,12 @@ impl RetryLoop {
             // The reply is at least as new as all earlier replies of this replica, but may be older
             // than one that a remote leader has sent in the meantime.
             let has_remote_reply =
-                self.has_remote_reply() && !planted(Bug::ReplicaReplyTreatedAsFresh);
-            if has_remote_reply { self.extend_interval() } else { self.restart_interval() }
+                self.position.has_remote_reply() && !planted(Bug::ReplicaReplyTreatedAsFresh);
+            if has_remote_reply {
+                self.position.extend_interval()
+            } else {
+                self.position.restart_interval()
+            }
         }
         Some(reply)
     }
@@ -439,7 +439,7 @@ impl RetryLoop {
         if self.request.group != PLACEMENT_GROUP {
             count(&self.client.forwarded);
         }
-        self.restart_interval(); // The local attempt may have taken a while to fail.
+        self.position.restart_interval(); // The local attempt may have taken a while to fail.
         let forwarded = self.client.forwarder.forward_in_order(leader, &self.request, deadline);
         let answer = match forwarded.await {
             (ForwardResult::Reply(_), _) if buggify_sometimes(BuggifyPoint::AnswerLost) => {
@@ -451,14 +451,14 @@ impl RetryLoop {
                     runtime::sleep(2 * RETRY_PAUSE).await;
                 }
                 if is_late || is_delayed {
-                    self.extend_interval();
+                    self.position.extend_interval();
                 }
-                self.interval.remote_reply = Some((leader, self.tick()));
+                self.position.record_reply_of(leader);
                 answer
             }
         };
         let served_by = matches!(answer, ForwardResult::Reply(_)).then_some(leader);
-        if let (Some(caller), Some(_)) = (&self.caller, served_by) {
+        if let (Some(caller), Some(_)) = (&self.position.caller, served_by) {
             caller.order.record_remote_reply();
         }
         self.client.client_sessions.borrow_mut().get_mut(self.request.group).leader = served_by;
@@ -518,84 +518,11 @@ impl RetryLoop {
         self.may_be_logged.then(|| timed_out(true))
     }
 
-    /// Tells the pipeline whether the write is in this node's log. Later writes to the same hash
-    /// slot wait for that.
-    fn set_logged(&self, is_logged: bool) {
-        if let Some(permit) = &self.permit {
-            permit.set_logged(is_logged);
-        }
-    }
-
-    /// Returns whether an earlier write of the connection to the same hash slot is still running.
-    /// That write may yet be retried, and this request must not overtake it.
-    fn has_earlier_write(&self) -> bool {
-        self.permit.as_ref().is_some_and(Permit::has_earlier_write)
-    }
-
-    /// Returns whether earlier reads of the connection are still running.
-    fn has_earlier_reads(&self) -> bool {
-        self.permit.as_ref().is_some_and(Permit::has_earlier_reads)
-    }
-
-    /// See `Permit::wait_for_earlier_reads`.
-    fn wait_for_earlier_reads(&self) -> Option<oneshot::Receiver<()>> {
-        self.permit.as_ref().and_then(Permit::wait_for_earlier_reads)
-    }
-
-    /// Buffers a reply until the earlier reads have finished.
-    ///
-    /// If the reply is already known to be possibly stale, it is dropped instead and the read is
-    /// retried at once. This happens only once: otherwise each read of a long pipeline could cause
-    /// another retry of all reads after it.
+    /// Buffers a reply until the earlier reads have finished, unless the read is retried at once.
     fn buffer_reply(&mut self, reply: Reply) {
-        let may_be_stale = |permit: &Permit| permit.may_be_stale(self.interval);
-        if !self.retried_early && self.permit.as_ref().is_some_and(may_be_stale) {
-            self.retried_early = true;
-        } else {
+        if !self.position.retries_early() {
             self.pending_attempt = Some((Attempt::Answered(reply), ReadSet::NotNeeded));
         }
-    }
-
-    /// Records the read interval and returns whether the reply may be sent. See
-    /// `Permit::finish_read`.
-    fn finish_read(&self) -> bool {
-        // One part of a multi-part read only reports its interval. `Router::run_job` checks the
-        // order for the whole command.
-        if let Some(parts) = self.caller.as_ref().and_then(|caller| caller.parts.as_ref()) {
-            let groups = match &self.request.task {
-                Task::Range { groups, .. } => groups.as_slice(),
-                _ => &[self.request.group],
-            };
-            parts
-                .borrow_mut()
-                .extend(groups.iter().map(|&group| ReadInterval { group, ..self.interval }));
-        }
-        self.is_write || self.permit.as_ref().is_none_or(|permit| permit.finish_read(self.interval))
-    }
-
-    /// Resets the read interval to now, because the keys are looked up at this point.
-    fn restart_interval(&mut self) {
-        self.interval = ReadInterval::at(self.request.group, self.tick());
-    }
-
-    /// Extends the read interval to now: the reply may reflect any state since the interval began.
-    fn extend_interval(&mut self) {
-        self.interval.end = self.tick();
-        if planted(Bug::LateReplyTreatedAsFresh) {
-            self.interval.start = self.interval.end;
-        }
-    }
-
-    /// Returns whether a remote leader has replied to this connection since the read interval
-    /// began.
-    fn has_remote_reply(&self) -> bool {
-        self.caller
-            .as_ref()
-            .is_some_and(|caller| caller.order.has_remote_reply_since(self.interval.start))
-    }
-
-    fn tick(&self) -> LogicalTime {
-        self.caller.as_ref().map_or(0, |caller| caller.order.tick())
     }
 }
 

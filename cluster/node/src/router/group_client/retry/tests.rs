@@ -59,7 +59,7 @@ fn a_confirmed_read_is_not_newer_than_a_remote_reply() {
             let read = Request::new(1, Task::Command(OwnedInvocation::of(&[b"GET", b"key"])));
             let mut retry_loop = RetryLoop::new(&node.client, read, false).with_caller(caller);
             let (confirm, confirmed) = oneshot::channel();
-            retry_loop.restart_interval();
+            retry_loop.position.restart_interval();
             retry_loop.pending_attempt = Some((Attempt::Confirming(confirmed), ReadSet::Unknown));
             let meanwhile = order.tick();
             if has_remote_reply {
@@ -68,7 +68,7 @@ fn a_confirmed_read_is_not_newer_than_a_remote_reply() {
             assert!(confirm.send(ReadOutcome::Ready).is_ok());
             let answer = retry_loop.try_once(runtime::clock::monotonic_us() + 1_000_000).await;
             assert!(matches!(answer, ForwardResult::Reply(reply) if reply == Reply::bulk("value")));
-            assert_eq!(retry_loop.interval.start < meanwhile, has_remote_reply);
+            assert_eq!(retry_loop.position.interval.start < meanwhile, has_remote_reply);
         }
     });
 }

@@ -8,7 +8,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
 use std::path::Path;
 
-use evenkeel_engine::keys::{KEY_SIZE, RootKey};
+use evenkeel_engine::keys::{Encryption, KEY_SIZE, RootKey, Seed};
+use evenkeel_runtime::random_u64;
 use zeroize::Zeroizing;
 
 use crate::failure::{Exit, Failure};
@@ -156,6 +157,18 @@ fn read_base64(text: &[u8], key: &mut [u8; KEY_SIZE]) -> bool {
         }
     }
     size == KEY_SIZE && bits & 3 == 0
+}
+
+/// Loads the root key from `file` and returns the engine's encryption settings.
+pub(crate) fn encryption(file: &Path) -> Result<Encryption, Failure> {
+    Ok(Encryption { root: read(file)?, seed: Seed::new(*random_bytes()) })
+}
+
+/// Returns one key's worth of random bytes from the operating system.
+pub(crate) fn random_bytes() -> Zeroizing<[u8; KEY_SIZE]> {
+    let mut bytes = Zeroizing::new([0; KEY_SIZE]);
+    bytes.chunks_exact_mut(8).for_each(|part| part.copy_from_slice(&random_u64().to_le_bytes()));
+    bytes
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::table::{FLAG_ADMIN, FLAG_READONLY, FLAG_WRITE, Spec};
 
 use super::requests::Class;
-use crate::api::{ApiError, Code};
+use crate::error::{ApiError, Code};
 
 /// Returns the class of a command or subcommand, such as `get` or `client|kill`.
 pub(crate) fn class_of(spec: &Spec) -> Class {
@@ -46,24 +46,6 @@ pub(crate) fn code_of(class: Class, text: &str) -> Option<Code> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn commands_have_the_class_of_what_they_do() {
-        let registry = crate::registry::Registry::<evenkeel_node::node::Node>::new(true);
-        let class_of = |name: &str| {
-            class_of(&registry.rows().iter().find(|row| row.spec.name == name).unwrap().spec)
-        };
-        for (class, names) in [
-            (Class::Read, ["get", "vget", "memory|usage"]),
-            (Class::Write, ["set", "exec", "flushdb"]),
-            (Class::Scan, ["scan", "keys", "keyrange"]),
-            (Class::Monitor, ["info", "evenkeel|nodes", "config|get"]),
-            (Class::Admin, ["evenkeel|drain", "config|set", "evenkeel|repair"]),
-            (Class::Other, ["ping", "select", "unknown"]),
-        ] {
-            assert_eq!(names.map(class_of), [class; 3], "{names:?}");
-        }
-    }
 
     #[test]
     fn errors_have_the_code_of_the_typed_api() {

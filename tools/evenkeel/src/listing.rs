@@ -8,12 +8,11 @@ use evenkeel_node::api::{KEYSPACE_NAMES, Mode, printable};
 use evenkeel_wire::reply::Reply;
 use serde::Serialize;
 
-use super::settings::{Alterable, Settings, Ttl};
-use crate::cluster::{field, integer, list, string};
+use crate::config::keyspace_settings::{Alterable, Settings, Ttl};
 use crate::connection::Connection;
+use crate::connection::replies::{Info, field, integer, list, string};
 use crate::failure::{Exit, Failure};
 use crate::input::ByteSize;
-use crate::status::Info;
 
 /// The command that lists the keyspaces.
 pub(crate) const LIST: [&[u8]; 3] = [b"EVENKEEL", b"KEYSPACE", b"LIST"];
@@ -192,7 +191,7 @@ fn number<T: TryFrom<i64> + Default>(reply: &Reply, name: &str) -> T {
     T::try_from(field(reply, name).map_or(0, integer)).unwrap_or_default()
 }
 
-pub(super) fn optional_number(reply: &Reply, name: &str) -> Option<u64> {
+pub(crate) fn optional_number(reply: &Reply, name: &str) -> Option<u64> {
     field(reply, name).filter(|it| **it != Reply::Null).map(|it| integer(it) as u64)
 }
 

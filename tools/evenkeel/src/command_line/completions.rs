@@ -3,9 +3,9 @@
 use clap::{Args, CommandFactory};
 use clap_complete::Shell;
 
-use crate::arguments::Arguments;
+use super::Arguments;
 use crate::failure::Failure;
-use crate::write_out;
+use crate::output::write_out;
 
 const INSTALL_HELP: &str = "\
 To install the script:

@@ -3,19 +3,18 @@
 //!
 //! The output is a pure function of `InfoData`.
 
-use std::cell::Cell;
 use std::fmt::Write;
 use std::net::SocketAddr;
 
 use evenkeel_node::api::{
-    Colocation, Condition, ConditionKind, KeyspaceInfo, KeyspaceStatus, MemoryUsage,
-    MultiMasterStatus, NodeStatus, RebalancerStatus, Topology, TransactionStatus,
+    Colocation, Condition, ConditionKind, KeyspaceInfo, KeyspaceStatus, MultiMasterStatus,
+    NodeStatus, RebalancerStatus, Topology, TransactionStatus,
 };
-use evenkeel_runtime::random_u64;
 
 use crate::metrics::Metrics;
+use crate::metrics::run::{RunInfo, buffer_bytes};
 use crate::process::Usage;
-use crate::push::PushFigures;
+use crate::shared::push::PushFigures;
 use crate::telemetry::figure::{Figure, KeyspaceSource, Source};
 use crate::telemetry::table::{SECTIONS, Section};
 
@@ -58,59 +57,10 @@ pub(crate) struct InfoData<'a> {
     pub(crate) push: PushFigures,
 }
 
-/// What `INFO` reports about the current run of the process.
-pub(crate) struct RunInfo {
-    /// 40 random hexadecimal digits. Clients and exporters detect a restart by a change of them.
-    id: String,
-    allocator: Cell<&'static str>,
-    /// The highest `used_memory` so far, in bytes.
-    memory_peak: Cell<u64>,
-    /// The most memory that the process can use, in bytes, or 0 if that is unknown.
-    memory_limit: Cell<u64>,
-}
-
 impl InfoData<'_> {
     /// Adds up a figure over all keyspaces.
     pub(crate) fn sum(&self, field: fn(&KeyspaceStatus) -> u64) -> u64 {
         sum(self.keyspaces, field)
-    }
-}
-
-impl RunInfo {
-    pub(crate) fn new() -> RunInfo {
-        let id = format!("{:016x}{:016x}{:08x}", random_u64(), random_u64(), random_u64() as u32);
-        RunInfo {
-            id,
-            allocator: Cell::new("system"),
-            memory_peak: Cell::default(),
-            memory_limit: Cell::default(),
-        }
-    }
-
-    pub(crate) fn id(&self) -> &str {
-        &self.id
-    }
-
-    pub(crate) fn allocator(&self) -> &'static str {
-        self.allocator.get()
-    }
-
-    pub(crate) fn memory_limit(&self) -> u64 {
-        self.memory_limit.get()
-    }
-
-    pub(crate) fn set_allocator(&self, name: &'static str) {
-        self.allocator.set(name);
-    }
-
-    pub(crate) fn set_memory_limit(&self, bytes: u64) {
-        self.memory_limit.set(bytes);
-    }
-
-    /// Updates the peak with the keyspaces' usage and the current client buffers.
-    pub(crate) fn record_memory(&self, keyspaces: MemoryUsage, metrics: &Metrics) {
-        let used = keyspaces.bytes + buffer_bytes(metrics);
-        self.memory_peak.update(|peak| peak.max(used).max(keyspaces.bytes_peak));
     }
 }
 
@@ -128,7 +78,7 @@ pub(crate) fn info<'a>(
     text.0
 }
 
-pub(super) fn selected<'a>(
+pub(crate) fn selected<'a>(
     wanted: impl Iterator<Item = &'a [u8]> + Clone,
 ) -> impl Iterator<Item = &'static Section> {
     let use_defaults = wanted.clone().next().is_none()
@@ -192,10 +142,6 @@ impl Text {
 /// Adds up a figure over keyspaces.
 pub(crate) fn sum(keyspaces: &[KeyspaceInfo], field: fn(&KeyspaceStatus) -> u64) -> u64 {
     keyspaces.iter().map(|it| field(&it.status)).fold(0, u64::saturating_add)
-}
-
-pub(crate) fn buffer_bytes(metrics: &Metrics) -> u64 {
-    metrics.query_bytes.get() + metrics.output_bytes.get()
 }
 
 pub(crate) fn memory_used(data: &InfoData<'_>) -> u64 {

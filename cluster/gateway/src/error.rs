@@ -2,8 +2,6 @@
 
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
 
-use crate::security::Denial;
-
 const WRONG_TYPE: &str = "the key holds a collection or a stream, and a get reads only \
     strings: use a Redis client, or `GET /v1/keyspaces/{keyspace}/elements/{key}`";
 
@@ -85,20 +83,20 @@ impl ApiError {
     }
 
     /// Returns the error for a request that was still running at its deadline.
-    pub(super) fn deadline_passed() -> ApiError {
+    pub(crate) fn deadline_passed() -> ApiError {
         let error =
             Code::DeadlineExceeded.error("the deadline passed while the request was running");
         ApiError { outcome: Outcome::Unknown, ..error }
     }
 
     /// Returns the error for a reply of the node that does not have the expected form.
-    pub(super) fn unexpected_reply() -> ApiError {
+    pub(crate) fn unexpected_reply() -> ApiError {
         let message = "another node sent an unexpected reply: upgrade all nodes to use this API";
         ApiError { outcome: Outcome::Unknown, ..Code::Internal.error(message) }
     }
 
     /// Returns whether the node refused a command because of the type of its key.
-    pub(super) fn is_wrong_type(&self) -> bool {
+    pub(crate) fn is_wrong_type(&self) -> bool {
         self.code == Code::FailedPrecondition && self.message == WRONG_TYPE
     }
 
@@ -131,17 +129,8 @@ impl From<RequestError> for ApiError {
     }
 }
 
-impl From<Denial> for ApiError {
-    fn from(denial: Denial) -> ApiError {
-        let code = match denial {
-            Denial::NotAuthenticated | Denial::WrongCredential(_) => Code::Unauthenticated,
-            Denial::Unavailable(_) => Code::Unavailable,
-            Denial::Forbidden(_) => Code::PermissionDenied,
-            Denial::RateLimited(_) => Code::RateLimited,
-        };
-        code.error(denial.reason())
-    }
-}
+/// The result of an operation.
+pub(crate) type Result<T> = std::result::Result<T, ApiError>;
 
 #[cfg(test)]
 mod tests {

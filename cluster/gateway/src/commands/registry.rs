@@ -266,12 +266,32 @@ mod tests {
     use evenkeel_node::node::Node;
 
     use super::*;
+    use crate::metrics::requests::Class;
+    use crate::metrics::resp::class_of;
 
     /// Returns the names of a request's row, and of the row under which it is counted.
     fn names(registry: &Registry<Node>, line: &str) -> [&'static str; 2] {
         let words: Vec<&[u8]> = line.split_whitespace().map(str::as_bytes).collect();
         let row = registry.find(&Arguments::from_slices(&words));
         [row.spec.name, registry.rows[row.number].spec.name]
+    }
+
+    #[test]
+    fn commands_have_the_class_of_what_they_do() {
+        let registry = Registry::<Node>::new(true);
+        let class_of = |name: &str| {
+            class_of(&registry.rows().iter().find(|row| row.spec.name == name).unwrap().spec)
+        };
+        for (class, names) in [
+            (Class::Read, ["get", "vget", "memory|usage"]),
+            (Class::Write, ["set", "exec", "flushdb"]),
+            (Class::Scan, ["scan", "keys", "keyrange"]),
+            (Class::Monitor, ["info", "evenkeel|nodes", "config|get"]),
+            (Class::Admin, ["evenkeel|drain", "config|set", "evenkeel|repair"]),
+            (Class::Other, ["ping", "select", "unknown"]),
+        ] {
+            assert_eq!(names.map(class_of), [class; 3], "{names:?}");
+        }
     }
 
     #[test]

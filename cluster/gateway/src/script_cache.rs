@@ -14,7 +14,7 @@ const OVERHEAD: usize = 320;
 type Rank = (Origin, u64);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Origin {
+pub(crate) enum Origin {
     Eval,
     /// `SCRIPT LOAD`, for this node only.
     Load,
@@ -37,24 +37,24 @@ impl ScriptCache {
     }
 
     /// Empties the cache if it holds the scripts of another generation.
-    pub(super) fn set_generation(&mut self, generation: u64) {
+    pub(crate) fn set_generation(&mut self, generation: u64) {
         if self.generation != generation {
             *self = ScriptCache { generation, ..ScriptCache::default() };
         }
     }
 
     /// `digest` is in lower case.
-    pub(super) fn origin(&self, digest: &[u8]) -> Option<Origin> {
+    pub(crate) fn origin(&self, digest: &[u8]) -> Option<Origin> {
         Some(self.ranks.get(digest)?.0)
     }
 
-    pub(super) fn get(&mut self, digest: &[u8]) -> Option<Source> {
+    pub(crate) fn get(&mut self, digest: &[u8]) -> Option<Source> {
         let source = self.sources[self.ranks.get(&digest.to_ascii_lowercase()[..])?].clone();
         self.insert(&source, Origin::Eval);
         Some(source)
     }
 
-    pub(super) fn insert(&mut self, source: &Source, origin: Origin) {
+    pub(crate) fn insert(&mut self, source: &Source, origin: Origin) {
         let earlier = self.ranks.get(&source.digest).copied();
         if earlier.and_then(|rank| self.sources.remove(&rank)).is_none() {
             self.size += OVERHEAD + source.text.len();

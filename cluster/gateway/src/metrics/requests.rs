@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use evenkeel_node::api::LatencyHistogram;
 
-use crate::api::Code;
+use crate::error::Code;
 use crate::protocol::FrontEnd;
 
 /// The recent latencies cover the current second and the seconds before it, this many in total.

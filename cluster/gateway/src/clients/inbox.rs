@@ -16,7 +16,7 @@ const TOTAL_SIZE_MAX: usize = 128 * 1024 * 1024;
 const OVERHEAD: usize = 128;
 
 /// The size of all messages of a gateway, in bytes.
-pub(super) type Total = Rc<Cell<usize>>;
+pub(crate) type Total = Rc<Cell<usize>>;
 
 #[derive(Debug)]
 pub(crate) struct Push {
@@ -32,7 +32,7 @@ pub(crate) struct Inbox {
 }
 
 impl Push {
-    pub(super) fn new(parts: Vec<Reply>, total: &Total) -> Rc<Push> {
+    pub(crate) fn new(parts: Vec<Reply>, total: &Total) -> Rc<Push> {
         let size = OVERHEAD + parts.iter().map(values_size).sum::<usize>();
         total.update(|total| total + size);
         Rc::new(Push { reply: Reply::Push(parts), size, total: Rc::clone(total) })
@@ -62,7 +62,7 @@ impl Inbox {
     }
 
     /// Returns `false` if the message does not fit.
-    pub(super) fn add(&self, push: &Rc<Push>, is_stalled: bool) -> bool {
+    pub(crate) fn add(&self, push: &Rc<Push>, is_stalled: bool) -> bool {
         let is_short = is_stalled && !self.is_empty() && TOTAL_SIZE_MAX < push.total.get();
         let fits = !is_short && self.size.get() + push.size <= SIZE_MAX;
         if fits {

@@ -7,30 +7,23 @@ use evenkeel_node::api::Execution;
 use evenkeel_node::command::registry::KeyPermissions;
 use evenkeel_node::command::script::Rights;
 use evenkeel_node::command::{AllKeys, Invocation};
-use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, EvenkeelCommand, KeyRange, SlowLogCommand, SnapshotCommand};
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::FLAG_NO_AUTH;
 
-use super::Permission::{Admin, Delete, Publish, Read, Scan, Write};
-use super::{Access, Denial, Login, Subject, audit};
+use super::registry::{Parsed, Row};
 use crate::clients::Client;
 use crate::commands::CommandContext;
 use crate::protocol::FrontEnd;
-use crate::registry::{Parsed, Registry, Row};
+use crate::security::Permission::{Admin, Delete, Publish, Read, Scan, Write};
+use crate::security::{Access, Denial, Login, Subject, audit};
 use crate::service::Service;
 use crate::session::Queued;
 use crate::shared::Shared;
 
 /// Checks one access.
 type Need<'a> = &'a mut dyn FnMut(Access<'_>) -> Result<(), Denial>;
-
-/// Returns the names of the commands and subcommands that can be disabled.
-pub(super) fn command_names() -> Vec<&'static str> {
-    let registry = Registry::<Node>::new(true);
-    registry.rows().iter().filter(|row| !row.is_stub()).map(|row| row.spec.name).collect()
-}
 
 /// Decides whether a client may run a command in a keyspace, and logs it if it is an admin action.
 pub(crate) fn check<S: Service>(
@@ -41,8 +34,9 @@ pub(crate) fn check<S: Service>(
     arguments: &Arguments<'_>,
 ) -> Result<(), Denial> {
     let (security, service) = (&shared.security, &*shared.service);
-    let login = client.identity.login.borrow();
-    let subject = Subject { client, front_end: FrontEnd::Resp, login: login.as_deref() };
+    let login = client.identity.login();
+    let subject =
+        Subject { client: &client.identity, front_end: FrontEnd::Resp, login: login.as_deref() };
     let (name, command) = (
         if row.is_stub() { shared.command_names[row.number] } else { row.spec.name },
         parsed.as_typed(),
@@ -89,7 +83,8 @@ pub(crate) fn check_again<S: Service>(
     check: impl FnOnce(Need<'_>) -> Result<(), Denial>,
 ) -> Result<(), Denial> {
     let Some(login) = client.identity.login() else { return Ok(()) };
-    let subject = Subject { client, front_end: FrontEnd::Resp, login: Some(&login) };
+    let subject =
+        Subject { client: &client.identity, front_end: FrontEnd::Resp, login: Some(&login) };
     check(&mut |access| shared.security.authorize(&*shared.service, subject, "exec", access))
 }
 
@@ -101,7 +96,8 @@ pub(crate) fn authorize<S: Service>(
     access: Access<'_>,
 ) -> Result<(), String> {
     let login = client.identity.login();
-    let subject = Subject { client, front_end: FrontEnd::Resp, login: login.as_deref() };
+    let subject =
+        Subject { client: &client.identity, front_end: FrontEnd::Resp, login: login.as_deref() };
     shared.security.authorize(&*shared.service, subject, name, access).map_err(|it| error_text(&it))
 }
 
@@ -135,7 +131,8 @@ pub(crate) fn script_rights<S: Service>(
 /// Counts and logs a command that a client's script was refused.
 pub(crate) fn record_script_denial<S>(shared: &Shared<S>, client: &Client, reason: &str) {
     let login = client.identity.login();
-    let subject = Subject { client, front_end: FrontEnd::Resp, login: login.as_deref() };
+    let subject =
+        Subject { client: &client.identity, front_end: FrontEnd::Resp, login: login.as_deref() };
     shared.security.deny(subject, "eval", Denial::Forbidden(audit::quote(reason.as_bytes())));
 }
 

@@ -1,0 +1,55 @@
+//! The channels to which a client has subscribed, and how it tracks keys.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use evenkeel_wire::peer::pubsub::Kind;
+
+use super::ClientId;
+
+pub(crate) const KINDS: [Kind; 3] = [Kind::Channel, Kind::Pattern, Kind::Sharded];
+
+/// The subscriptions of one client.
+#[derive(Debug, Default)]
+pub(crate) struct Subscriptions(pub(crate) RefCell<[BTreeSet<Bytes>; KINDS.len()]>);
+
+impl Subscriptions {
+    pub(crate) fn has_any(&self) -> bool {
+        self.0.borrow().iter().any(|names| !names.is_empty())
+    }
+
+    pub(crate) fn has(&self, kind: Kind, name: &[u8]) -> bool {
+        self.0.borrow()[kind as usize].contains(name)
+    }
+
+    pub(crate) fn count(&self, kind: Kind) -> usize {
+        self.0.borrow()[kind as usize].len()
+    }
+
+    pub(crate) fn names(&self, kind: Kind) -> Vec<Bytes> {
+        self.0.borrow()[kind as usize].iter().cloned().collect()
+    }
+}
+
+/// Which keys a client is told about.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Mode {
+    /// Those that it has read.
+    #[default]
+    Reads,
+    /// Those that it has read after `CLIENT CACHING YES`.
+    OptIn,
+    /// Those that it has read, except after `CLIENT CACHING NO`.
+    OptOut,
+    /// All that have one of its prefixes.
+    Broadcast,
+}
+
+/// The options of `CLIENT TRACKING ON`, apart from the prefixes.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Options {
+    pub(crate) mode: Mode,
+    pub(crate) redirect: Option<ClientId>,
+    pub(crate) has_no_loop: bool,
+}

@@ -1,0 +1,232 @@
+//! Delivers what the node's broker receives to this gateway's clients: messages on channels, keyspace
+//! notifications, and invalidations for client-side caches.
+
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+
+use evenkeel_node::pubsub::{Broker, Listener};
+use evenkeel_wire::peer::pubsub::{Change, Kind, Publication};
+use evenkeel_wire::reply::Reply;
+
+use crate::clients::inbox::{Push, Total};
+use crate::clients::subscriptions::KINDS;
+use crate::clients::{Client, CloseReason};
+use crate::push::channels::Channels;
+use crate::push::notifications::Notifications;
+use crate::push::tracking::{Invalidation, Tracking};
+use crate::security::{Access, Permission};
+use crate::service::Service;
+use crate::shared::Shared;
+
+/// The channel on which a RESP2 client gets invalidations.
+pub(crate) const INVALIDATION_CHANNEL: &str = "__redis__:invalidate";
+
+/// The subscribers and the tracking clients of a gateway.
+#[derive(Default)]
+pub(crate) struct PushState {
+    pub(crate) channels: RefCell<Channels>,
+    pub(crate) tracking: RefCell<Tracking>,
+    total: Total,
+    has_subscribed_to_changes: Cell<bool>,
+}
+
+/// The figures of `INFO`.
+#[derive(Default, Clone, Copy)]
+pub(crate) struct PushFigures {
+    pub(crate) channels: u64,
+    pub(crate) patterns: u64,
+    pub(crate) tracking_clients: u64,
+    pub(crate) published: u64,
+    pub(crate) dropped: u64,
+}
+
+/// The subscribers of one port that know a keyspace by one number.
+struct Audience {
+    is_redis_port: bool,
+    database: u8,
+    flags: Notifications,
+}
+
+impl<S: Service> Listener for Shared<S> {
+    fn on_publication(&self, publication: &Publication) {
+        self.deliver(publication.kind(), &publication.channel, &publication.message, |_| true);
+    }
+
+    fn on_changes(&self, keyspace: u8, changes: &[Change], notifies: bool) {
+        let audiences = self.audiences(keyspace);
+        for change in changes {
+            let key = change.key.as_deref();
+            let may_see = |client: &Client| {
+                let all = Access::SomeKeys(Permission::Read, keyspace);
+                self.allows(
+                    client,
+                    key.map_or(all, |it| Access::Key(Permission::Read, keyspace, it)),
+                )
+            };
+            let send = |it: Invalidation<'_>| self.invalidate(it);
+            self.push.tracking.borrow_mut().invalidate(keyspace, key, may_see, send);
+            let Some(key) = key.filter(|_| notifies) else { continue };
+            for &Audience { is_redis_port, database, flags } in audiences.iter().flatten() {
+                let receives = |client: &Client| {
+                    client.is_on_redis_port() == is_redis_port
+                        && self.database_number(client, keyspace) == Some(database)
+                        && may_see(client)
+                };
+                for (channel, message) in flags.messages(database, key, &change.event) {
+                    self.deliver(Kind::Channel, &channel, message, receives);
+                }
+            }
+        }
+    }
+}
+
+impl<S: Service> Shared<S> {
+    pub(crate) fn broker(&self) -> Option<Rc<Broker>> {
+        self.service.node().map(|node| Rc::clone(node.broker()))
+    }
+
+    /// Queues a push message for one client.
+    pub(crate) fn push_to(&self, client: &Client, parts: Vec<Reply>) {
+        self.send(client, &Push::new(parts, &self.push.total));
+    }
+
+    /// Remembers that a client is about to read a key.
+    pub(crate) fn track(&self, client: &Client, keyspace: u8, key: &[u8]) {
+        self.push.tracking.borrow_mut().track(client.id, keyspace, key, |it| self.invalidate(it));
+    }
+
+    /// Ends a client's subscriptions and its tracking.
+    pub(crate) fn stop_pushes(&self, client: &Client) {
+        let Some(broker) = self.broker() else { return };
+        for kind in KINDS {
+            let names = client.subscriptions.names(kind);
+            names
+                .iter()
+                .for_each(|it| _ = self.push.channels.borrow_mut().remove(client, kind, it));
+            broker.unsubscribe(kind, &Vec::from_iter(names.iter().map(|name| &name[..])));
+        }
+        self.push.tracking.borrow_mut().stop(client);
+        self.update_change_subscription();
+    }
+
+    /// Subscribes to the changes of keys while a client tracks, or notifications are on.
+    pub(crate) fn update_change_subscription(&self) {
+        let is_needed = self.push.tracking.borrow().client_count() != 0
+            || self.settings.borrow().notifications.is_enabled()
+            || self.redis_port_needs_changes();
+        if self.push.has_subscribed_to_changes.replace(is_needed) != is_needed {
+            self.broker().inspect(|broker| broker.subscribe_to_changes(is_needed));
+        }
+    }
+
+    /// Returns the notifications of `listen.redis`: the cluster's, or until they are set this node's.
+    pub(crate) fn redis_notifications(&self) -> Notifications {
+        let of_cluster = self.service.node().and_then(|node| {
+            node.with_redis_state(|state| state.notifications.as_ref()?.parse().ok())
+        });
+        of_cluster.unwrap_or_else(|| self.settings.borrow().notifications)
+    }
+
+    /// A client that names a notification channel gets the changes even while notifications are off,
+    /// so it misses none when they are turned on through another node.
+    fn redis_port_needs_changes(&self) -> bool {
+        let channels = self.push.channels.borrow();
+        self.redis_listen.get().is_some()
+            && (channels.has_prefix(b"__key")
+                || channels.name_count(Kind::Pattern) != 0
+                    && self.redis_notifications().is_enabled())
+    }
+
+    /// On `listen.redis`, `a-3` is database 3 for clients that start in `a`, and database 0 for those
+    /// that start in it.
+    fn audiences(&self, keyspace: u8) -> [Option<Audience>; 3] {
+        let flags = self.settings.borrow().notifications;
+        let first = Audience { is_redis_port: false, database: keyspace, flags };
+        let flags = self.redis_notifications();
+        let Some(node) =
+            self.service.node().filter(|_| flags.is_enabled() && self.redis_listen.get().is_some())
+        else {
+            return [Some(first), None, None];
+        };
+        let on_redis_port = |database| Audience { is_redis_port: true, database, flags };
+        [Some(first), Some(on_redis_port(0)), node.database_suffix(keyspace).map(on_redis_port)]
+    }
+
+    pub(crate) fn push_figures(&self) -> PushFigures {
+        let (channels, broker) = (self.push.channels.borrow(), self.broker());
+        PushFigures {
+            channels: channels.name_count(Kind::Channel) as u64,
+            patterns: channels.name_count(Kind::Pattern) as u64,
+            tracking_clients: self.push.tracking.borrow().client_count() as u64,
+            published: broker.as_deref().map_or(0, Broker::published_count),
+            dropped: broker.as_deref().map_or(0, Broker::dropped_count),
+        }
+    }
+
+    pub(crate) fn allows(&self, client: &Client, access: Access<'_>) -> bool {
+        self.security.allows(&*self.service, client.identity.login().as_deref(), access)
+    }
+
+    /// Sends a message to those of its subscribers that `receives` accepts.
+    fn deliver(
+        &self,
+        kind: Kind,
+        channel: &[u8],
+        message: &[u8],
+        receives: impl Fn(&Client) -> bool,
+    ) {
+        if channel == INVALIDATION_CHANNEL.as_bytes() {
+            return;
+        }
+        // The copies are shared, and do not keep a frame in memory.
+        let body = std::cell::LazyCell::new(|| [Reply::bulk(channel), Reply::bulk(message)]);
+        for (mut parts, clients) in self.push.channels.borrow().receivers(kind, channel) {
+            parts.extend_from_slice(&*body);
+            let push = Push::new(parts, &self.push.total);
+            for client in clients.values() {
+                if !self.allows(client, Access::Channel(Permission::Subscribe, channel)) {
+                    client.close(CloseReason::Killed); // Its permission was withdrawn.
+                } else if receives(client) {
+                    self.send(client, &push);
+                }
+            }
+        }
+    }
+
+    fn invalidate(&self, Invalidation { client, redirect, key }: Invalidation<'_>) {
+        let keys = key.map_or(Reply::Null, |key| Reply::Array(vec![Reply::bulk(key)]));
+        let is_resp3 = |client: &Client| client.protocol_version.get() == 3;
+        let id = redirect.unwrap_or(client.id);
+        let has_same_user =
+            |to: &Rc<Client>| to.identity.user_name() == client.identity.user_name();
+        match self.clients.get(id).filter(|to| redirect.is_none() || has_same_user(to)) {
+            Some(to) if is_resp3(&to) => self.push_to(&to, vec![Reply::text("invalidate"), keys]),
+            Some(to) if to.subscriptions.has_any() => {
+                self.push_to(
+                    &to,
+                    vec![Reply::text("message"), Reply::text(INVALIDATION_CHANNEL), keys],
+                );
+            }
+            None if is_resp3(client) => {
+                let id = Reply::Integer(id as i64);
+                self.push_to(client, vec![Reply::text("tracking-redir-broken"), id]);
+            }
+            Some(_) | None => (),
+        }
+    }
+
+    /// Disconnects a client whose queue is full, so that it notices the loss.
+    fn send(&self, client: &Client, push: &Rc<Push>) {
+        if client.close_reason().is_some() {
+            return;
+        } else if client.inbox.add(push, client.stalled_us.get() != 0) {
+            return client.wake();
+        }
+        tracing::warn!(
+            id = client.id, address = %client.address,
+            "disconnected a client that is not reading its messages"
+        );
+        self.metrics.connections_output_closed.add(1);
+        client.close(CloseReason::Killed);
+    }
+}

@@ -1,0 +1,55 @@
+//! Collects the figures of the gateway and its node.
+
+use evenkeel_runtime::clock;
+
+use super::info::{self, InfoData};
+use crate::service::Service;
+use crate::settings;
+use crate::shared::Shared;
+
+impl<S: Service> Shared<S> {
+    /// Returns the text of `INFO`.
+    pub(crate) fn info<'a>(&self, sections: impl Iterator<Item = &'a [u8]> + Clone) -> String {
+        self.with_info_data(|data| info::info(data, sections))
+    }
+
+    /// Collects the inputs of `INFO` and `/metrics`, and passes them to `format`.
+    pub(crate) fn with_info_data<T>(&self, format: impl FnOnce(&InfoData<'_>) -> T) -> T {
+        let now_us = clock::monotonic_us();
+        let (mut client_output_max, mut client_query_max) = (0, 0);
+        self.clients.for_each(|client| {
+            client_output_max = client_output_max.max(client.output_bytes.get());
+            client_query_max = client_query_max.max(client.query_bytes.get());
+        });
+        self.run.record_memory(self.service.memory_usage(), &self.metrics);
+        let status = &self.service.status();
+        let data = InfoData {
+            policy_name: &settings::policy_name(status),
+            conditions: &self.service.conditions(),
+            is_node_ready: self.service.node().is_none_or(|node| node.own_readiness().is_ok()),
+            voter_change_count: self.service.node().map_or(0, |node| node.voter_change_count()),
+            colocations: &self.service.node().map(|node| node.colocations()).unwrap_or_default(),
+            rebalancer: &self.service.node().map(|it| it.rebalancer_status()).unwrap_or_default(),
+            transactions: self.service.node().map(|it| it.transaction_status()).unwrap_or_default(),
+            time_ahead_ms: self.service.time_ahead_ms(),
+            keyspaces: &self.service.keyspaces(),
+            cluster_version: self.service.cluster_version(),
+            multi_master: &self.service.multi_master_status(),
+            run: &self.run,
+            status,
+            topology: &self.service.topology(),
+            metrics: &self.metrics,
+            command_names: &self.command_names,
+            usage: (self.usage.get())(),
+            listen: self.listen,
+            connection_count_max: self.limits().connection_count_max,
+            wall_ms: clock::wall_ms(),
+            uptime_us: now_us.saturating_sub(self.started_us),
+            push: self.push_figures(),
+            script_bytes: self.scripts.borrow().size(),
+            client_output_max,
+            client_query_max,
+        };
+        format(&data)
+    }
+}
