@@ -280,7 +280,8 @@ pub(crate) fn watch(processes: &[u32], window: Window) -> u64 {
     cpu::used_us(processes) - before
 }
 
-fn share(pace: &PaceArguments, thread: usize, threads: usize, window: Window) -> Share {
+/// Returns the part of a load that one of `threads` threads sends.
+pub(crate) fn share(pace: &PaceArguments, thread: usize, threads: usize, window: Window) -> Share {
     let connections = usize::from(pace.connections);
     Share {
         connections: connections / threads + usize::from(thread < connections % threads),

@@ -6,7 +6,7 @@ use std::io::Write;
 /// The classification of a reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Outcome {
-    /// `+OK`, or a value.
+    /// `+OK`, a value, or a flat array.
     Done,
     /// An integer reply.
     Number(i64),
@@ -37,7 +37,19 @@ pub(crate) fn answer(buffer: &[u8]) -> Result<Option<Answer>, String> {
         Some(b'-') => complete(Outcome::Refused),
         Some(b'_') => complete(Outcome::Miss),
         Some(b':') => complete(Outcome::Number(number(line)?)),
-        Some(b'*') if line == b"*0" => complete(Outcome::Done),
+        Some(b'*') => {
+            let count = usize::try_from(number(line)?).map_err(|_| excerpt(line))?;
+            let mut size = end + 1;
+            for _ in 0..count {
+                // Nested arrays are unsupported, which bounds the recursion.
+                if buffer.get(size) == Some(&b'*') {
+                    return Err(excerpt(buffer));
+                }
+                let Some(element) = answer(&buffer[size..])? else { return Ok(None) };
+                size += element.size;
+            }
+            Ok(Some(Answer { outcome: Outcome::Done, size }))
+        }
         Some(b'$') => match number(line)? {
             -1 => complete(Outcome::Miss),
             size => {

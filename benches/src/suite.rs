@@ -18,6 +18,7 @@ use crate::target::{self, ServerArguments, Target};
 use crate::workload::{Mix, WorkloadArguments};
 
 mod cases;
+mod commands;
 mod table;
 
 /// The warm-up before each measurement, as a share of the measurement.
@@ -28,7 +29,7 @@ const WARM_UP_SHARE: f64 = 0.2;
 pub struct SuiteArguments {
     /// Run only these cases.
     #[arg(long = "case", value_name = "NAME", value_delimiter = ',')]
-    #[arg(value_parser = PossibleValuesParser::new(cases::ALL.iter().map(|case| case.name)))]
+    #[arg(value_parser = PossibleValuesParser::new(all_cases().map(|case| case.name)))]
     cases: Vec<String>,
     /// An older `evenkeel` binary to measure too.
     #[arg(long, value_name = "FILE")]
@@ -97,15 +98,30 @@ pub(crate) fn run(arguments: &SuiteArguments) -> Result<(), BenchError> {
     peers.dedup_by(|one, other| one.name == other.name); // Valkey may be installed under both names.
     let (mut table, file) =
         (Table::new(arguments.older.is_some()), arguments.report.join("table.md"));
-    for case in cases::ALL {
-        if arguments.cases.is_empty() || arguments.cases.iter().any(|name| name == case.name) {
-            say(&format!("\n{}: {}", case.name, case.title));
-            run_case(case, &peers, arguments, &mut table)?;
-            std::fs::write(&file, table.text()).map_err(BenchError::file(&file))?;
-        }
+    let is_selected = |case: &Case| {
+        arguments.cases.is_empty() || arguments.cases.iter().any(|name| name == case.name)
+    };
+    let mut text = String::new();
+    for case in cases::ALL.iter().filter(|case| is_selected(case)) {
+        say(&format!("\n{}: {}", case.name, case.title));
+        run_case(case, &peers, arguments, &mut table)?;
+        table.text().clone_into(&mut text);
+        std::fs::write(&file, &text).map_err(BenchError::file(&file))?;
     }
-    say(&format!("\n{}\nThe reports are in {}.", table.text(), arguments.report.display()));
+    let preceding = if text.is_empty() { String::new() } else { format!("{text}\n") };
+    let mut columns = Vec::new();
+    for (case, keyspace) in commands::ALL.iter().filter(|(case, _)| is_selected(case)) {
+        say(&format!("\n{}: {}", case.name, case.title));
+        columns.extend(commands::run(case, *keyspace, &peers, arguments)?);
+        text = format!("{preceding}{}", commands::table(&columns));
+        std::fs::write(&file, &text).map_err(BenchError::file(&file))?;
+    }
+    say(&format!("\n{text}\nThe reports are in {}.", arguments.report.display()));
     Ok(())
+}
+
+fn all_cases() -> impl Iterator<Item = &'static Case> {
+    cases::ALL.iter().chain(commands::ALL.iter().map(|(case, _)| case))
 }
 
 fn run_case(
@@ -234,7 +250,7 @@ mod tests {
 
     #[test]
     fn every_case_has_a_valid_target_and_load() {
-        for case in cases::ALL {
+        for case in all_cases() {
             assert!(case.target.parse::<Variant>().is_ok(), "{}", case.name);
             assert!(Load::try_parse_from(case.load.split(' ')).is_ok(), "{}", case.name);
         }

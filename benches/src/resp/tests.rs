@@ -25,6 +25,7 @@ fn a_reply_ends_where_the_next_begins() {
     check(b"_\r\n", Some((Outcome::Miss, 3)));
     check(b":-7\r\n", Some((Outcome::Number(-7), 5)));
     check(b"*0\r\n", Some((Outcome::Done, 4)));
+    check(b"*2\r\n$1\r\na\r\n:1\r\n+OK\r\n", Some((Outcome::Done, 15)));
     check(b"-ERR no\r\n", Some((Outcome::Refused, 9)));
 }
 
@@ -33,6 +34,7 @@ fn an_invalid_reply_is_an_error() {
     for bytes in [&b"HTTP/1.1 400\r\n"[..], b"$x\r\n", b"$-2\r\n", b":\r\n", b"\r\n", b"\n"] {
         assert!(answer(bytes).is_err(), "{}", excerpt(bytes));
     }
+    assert!(answer(b"*1\r\n*0\r\n").is_err());
 }
 
 #[test]

@@ -51,7 +51,7 @@ impl Table {
 }
 
 /// Formats the median and the range of the ratios of the rounds.
-fn ratio(own: &[f64], other: Option<&[f64]>) -> String {
+pub(super) fn ratio(own: &[f64], other: Option<&[f64]>) -> String {
     let ratios = own.iter().zip(other.unwrap_or_default()).map(|(own, other)| own / other);
     let mut ratios: Vec<f64> = ratios.filter(|ratio| ratio.is_finite()).collect();
     ratios.sort_by(f64::total_cmp);
@@ -59,7 +59,7 @@ fn ratio(own: &[f64], other: Option<&[f64]>) -> String {
     format!("{} ({}–{})", rounded(ratios[ratios.len() / 2]), rounded(*min), rounded(*max))
 }
 
-fn rounded(figure: f64) -> String {
+pub(super) fn rounded(figure: f64) -> String {
     let decimals = usize::from(figure < 100.0) + usize::from(figure < 10.0);
     format!("{figure:.decimals$}")
 }
