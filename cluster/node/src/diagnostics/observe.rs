@@ -214,8 +214,8 @@ pub(crate) fn is_ignored(number: u32) -> bool {
     IGNORED.with_borrow(|groups| groups.contains(&number))
 }
 
-/// Mixes `bytes` into the 64-bit digest `state`. The digest is not cryptographic. It is the same on
-/// every machine but may change between releases, so stored data must not depend on it.
+/// Mixes `bytes` into the 64-bit digest `state`. The digest is not cryptographic. It must never
+/// change, because stored hashes and sets are ordered by it.
 pub(crate) fn digest(state: u64, bytes: &[u8]) -> u64 {
     const MULTIPLIER: u64 = 0x9e37_79b9_7f4a_7c15;
     let mix = |state: u64, word: u64| {

@@ -20,6 +20,7 @@ use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use self::chunks::{Chunks, put_owner};
 pub(crate) use self::chunks::{ELEMENT_SIZE_MAX, READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX};
 pub(crate) use self::elements::Element;
+pub(crate) use self::leaf::Edit;
 use self::tree::Tree;
 use self::tree_node::{put_number, take_number};
 use crate::evaluation::events::Events;
@@ -27,10 +28,12 @@ use crate::evaluation::{
     EvalError, Evaluation, LiveKey, Update, VALUE_FRAMING_SIZE, hidden_keys, rejected,
 };
 
+mod branch;
 mod chunks;
 pub(crate) mod consumer_groups;
 mod elements;
 pub(crate) mod large_string;
+mod leaf;
 pub(crate) mod stream;
 mod tree;
 mod tree_node;
@@ -169,9 +172,9 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             return self.put(to, bytes.into_owned(), found.expires_at_ms);
         };
         let mut source = self.open(from, kind)?;
-        let mut copy = Collection { expires_at_ms: source.expires_at_ms, ..self.create(to, kind) };
-        copy.extend(&source.export(0..source.item_count())?)?;
-        self.save(copy, &[])
+        each([&mut source.ordered, &mut source.members], |tree| tree.detach(&mut source.chunks))?;
+        let Collection { chunks, key_exists, .. } = self.create(to, kind);
+        self.save(Collection { chunks, key_exists, is_changed: true, ..source }, &[])
     }
 
     fn chunks_of(&mut self, key: &'a [u8]) -> Chunks<'v, 'a> {

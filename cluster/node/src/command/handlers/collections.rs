@@ -14,7 +14,7 @@ use crate::command::blocking::parse_timeout;
 use crate::command::registry::{Action, DataCommand, Handler};
 use crate::evaluation::events::{Event, Events};
 use crate::evaluation::{EvalError, EvalResult, Evaluation};
-use crate::types::collection::{Element, Kind, each};
+use crate::types::collection::{Element, Kind};
 
 /// An end of a list or a sorted set.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -150,8 +150,8 @@ pub(super) fn remove<'a>(
     events: Events,
 ) -> EvalResult<'a> {
     let mut collection = evaluation.open(argument(arguments, 0)?, kind)?;
-    let removed = each(arguments.iter().skip(1), |name| collection.remove(name))?;
-    evaluation.save(collection, events).map(|()| count_true(&removed))
+    let removed = collection.remove_all(arguments.skip(1))?;
+    evaluation.save(collection, events).map(|()| count_reply(removed))
 }
 
 /// Pops from the first of the keys that exists.

@@ -6,10 +6,8 @@ use evenkeel_wire::number::{parse_float, parse_integer};
 use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::permissions::UPDATE;
 
-use super::arguments::{argument, integer, pairs_from, parse_score};
-use super::collections::{
-    contains, count_reply, count_true, len, names, pairs, remove, returns, row,
-};
+use super::arguments::{argument, integer, parse_score};
+use super::collections::{contains, count_reply, len, names, pairs, remove, returns, row};
 use super::sampling::{WHOLE_LEN_MAX, random, scan};
 use super::{ADDS, FAST, READS, REMOVES, number};
 use crate::command::registry::DataCommand;
@@ -79,14 +77,16 @@ fn set<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>, name: &str)
         return Err(CommandError::ArgumentCount { name: name.into() }.into());
     }
     let mut hash = evaluation.open(argument(arguments, 0)?, Hash)?;
-    let added = each(pairs_from(arguments, 1), |(field, value)| hash.put(field, value, 0.0))?;
-    evaluation.save(hash, &[Event::Hash("hset")]).map(|()| count_true(&added))
+    let at = |index| arguments.get(index).unwrap_or_default();
+    let added =
+        hash.put_all(arguments.count() / 2, |pair| (at(2 * pair + 1), at(2 * pair + 2), 0.0))?;
+    evaluation.save(hash, &[Event::Hash("hset")]).map(|()| count_reply(added))
 }
 
 fn set_if_absent<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
     let (mut hash, field) =
         (evaluation.open(argument(arguments, 0)?, Hash)?, argument(arguments, 1)?);
-    let is_added = hash.get(field)?.is_none() && hash.put(field, argument(arguments, 2)?, 0.0)?;
+    let is_added = hash.get(field)?.is_none() && hash.put(field, argument(arguments, 2)?)?;
     evaluation.save(hash, &[Event::Hash("hset")]).map(|()| Reply::Integer(is_added.into()))
 }
 
@@ -98,7 +98,7 @@ fn increment<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Ev
     let new = old
         .checked_add(delta)
         .ok_or_else(|| rejected("ERR increment or decrement would overflow"))?;
-    hash.put(field, new.to_string().as_bytes(), 0.0)?;
+    hash.put(field, new.to_string().as_bytes())?;
     evaluation.save(hash, &[Event::Hash("hincrby")]).map(|()| Reply::Integer(new))
 }
 
@@ -111,6 +111,6 @@ fn increment_float<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>)
     let old = hash.get(field)?.map_or(&b"0"[..], |(value, _)| value);
     parse_float(old).ok_or_else(|| rejected("ERR hash value is not a float"))?;
     let new = number::add_float(old, delta).map_err(rejected)?;
-    hash.put(field, new.as_bytes(), 0.0)?;
+    hash.put(field, new.as_bytes())?;
     evaluation.save(hash, &[Event::Hash("hincrbyfloat")]).map(|()| Reply::bulk(new))
 }

@@ -54,14 +54,19 @@ fn push<'a>(
 ) -> EvalResult<'a> {
     let mut list = evaluation.open(argument(arguments, 0)?, LIST)?;
     if creates || list.len() != 0 {
-        arguments.iter().skip(1).try_for_each(|element| push_one(&mut list, end, element))?;
+        match end {
+            First => {
+                list.insert(0, (1..arguments.count()).rev().filter_map(|at| arguments.get(at)))?
+            }
+            Last => list.insert(list.len(), arguments.skip(1))?,
+        }
     }
     let reply = count_reply(list.len());
     evaluation.save(list, push_events(end)).map(|()| reply)
 }
 
 fn push_one(list: &mut Collection<'_, '_>, end: End, element: &[u8]) -> Result<()> {
-    list.insert(if end == First { 0 } else { list.len() }, element)
+    list.insert(if end == First { 0 } else { list.len() }, [element])
 }
 
 fn push_events(end: End) -> Events {
@@ -139,7 +144,7 @@ fn set<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResu
         .next()
         .ok_or_else(|| rejected("ERR index out of range"))?;
     list.remove_ranks(rank..rank + 1)?;
-    list.insert(rank, argument(arguments, 2)?)?;
+    list.insert(rank, [argument(arguments, 2)?])?;
     evaluation.save(list, &[Event::List("lset")]).map(|()| Reply::OK)
 }
 
@@ -165,7 +170,7 @@ fn insert<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalR
     let Some(rank) = search(&mut list, argument(arguments, 2)?, First, 1, usize::MAX)?.pop() else {
         return Ok(Reply::Integer(if list.len() == 0 { 0 } else { -1 }));
     };
-    list.insert(rank + usize::from(is_after), argument(arguments, 3)?)?;
+    list.insert(rank + usize::from(is_after), [argument(arguments, 3)?])?;
     let reply = count_reply(list.len());
     evaluation.save(list, &[Event::List("linsert")]).map(|()| reply)
 }

@@ -201,17 +201,18 @@ fn restore_part<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) ->
     } else if collection.item_count() != offset {
         return Err(rejected("ERR the collection was changed while it was being restored"));
     }
-    each(indexes, |at| {
+    let elements = each(indexes, |at| {
         let second = if has_pairs { argument(arguments, at + 1)? } else { &[] };
-        match kind {
-            Kind::SortedSet => collection.put(
+        Ok(match kind {
+            Kind::SortedSet => (
                 argument(arguments, at)?,
-                &[],
+                &[][..],
                 parse_score(second).ok_or(CommandError::NotFloat)?,
             ),
-            _ => collection.put(argument(arguments, at)?, second, 0.0),
-        }
+            _ => (argument(arguments, at)?, second, 0.0),
+        })
     })?;
+    collection.put_all(elements.len(), |index| elements[index])?;
     collection.expires_at_ms = if end < len { INCOMPLETE_EXPIRY_MS } else { expires_at_ms };
     evaluation.save(collection, &[Event::Generic("restore")]).map(|()| Reply::OK)
 }

@@ -1,11 +1,11 @@
 //! Unions, intersections and differences of sets and sorted sets.
 
-use std::collections::BTreeMap;
-
 use crate::types::collection::{Collection, Element, Result, each};
 
 /// What looking up or merging one member counts against the limit of a command, in bytes.
-const MEMBER_COST: usize = 64;
+const MEMBER_COST: usize = 24;
+/// A union of up to this many members is sorted by name.
+const SORTED_LEN_MAX: usize = 4096;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Operator {
@@ -37,14 +37,19 @@ pub(super) fn combine(
         return filter(weighted(&mut operands[0])?, operator, &mut operands[1..], aggregate);
     }
     operands.iter().try_for_each(|(set, _)| set.charge(set.len() * MEMBER_COST))?;
-    let mut scores = BTreeMap::new();
-    for Element { name, score, .. } in each(operands, weighted)?.into_iter().flatten() {
-        scores.entry(name).and_modify(|it| *it = aggregate(*it, score)).or_insert(score);
+    let mut members: Vec<Element> = each(operands, weighted)?.into_iter().flatten().collect();
+    match members.len() <= SORTED_LEN_MAX {
+        true => members.sort_by(|one, other| one.name.cmp(&other.name)),
+        // Sets are stored in this order, so this merges them.
+        false => members
+            .sort_by(|one, other| (one.order(), &one.name).cmp(&(other.order(), &other.name))),
     }
-    Ok(scores
-        .into_iter()
-        .map(|(name, score)| Element { name, score, ..Element::default() })
-        .collect())
+    members.dedup_by(|later, first| {
+        let is_equal = later.name == first.name;
+        first.score = if is_equal { aggregate(first.score, later.score) } else { first.score };
+        is_equal
+    });
+    Ok(members)
 }
 
 /// Counts the members of an intersection, up to `limit` unless that is 0.
@@ -68,7 +73,7 @@ fn filter(
 ) -> Result<Vec<Element>> {
     for (other, weight) in others.iter_mut().filter(|(it, _)| it.len() != 0) {
         other.charge(members.len() * MEMBER_COST)?;
-        let mut scores = each(&members, |it| other.score(&it.name))?.into_iter();
+        let mut scores = other.scores(members.iter().map(|member| &member.name[..]))?.into_iter();
         members.retain_mut(|it| {
             let score = scores.next().flatten();
             it.score = score.map_or(it.score, |score| aggregate(it.score, score * *weight));
@@ -79,7 +84,7 @@ fn filter(
 }
 
 fn weighted((set, weight): &mut Operand<'_, '_>) -> Result<Vec<Element>> {
-    let mut members = set.all()?;
+    let mut members = set.all_by_name()?;
     members.iter_mut().for_each(|it| it.score = zero_if_nan(it.score * *weight));
     Ok(members)
 }

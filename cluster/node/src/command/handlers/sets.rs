@@ -6,7 +6,7 @@ use evenkeel_wire::table::permissions::{UPDATE, WRITE};
 
 use super::arguments::{argument, at_least, keyword};
 use super::collections::{
-    contains, count_reply, count_true, first_name, len, names, pop_count, remove, returns, row,
+    contains, count_reply, first_name, len, names, pop_count, remove, returns, row,
 };
 use super::sampling::{WHOLE_LEN_MAX, draw, random, scan};
 use super::set_algebra::Operator::{self, Difference, Intersection, Union};
@@ -41,14 +41,15 @@ pub(super) const COMMANDS: &[DataCommand] = &[
 
 fn add<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
     let mut set = evaluation.open(argument(arguments, 0)?, Set)?;
-    let added = each(arguments.iter().skip(1), |member| set.put(member, &[], 0.0))?;
-    evaluation.save(set, &[Event::Set("sadd")]).map(|()| count_true(&added))
+    let member = |index| (arguments.get(index + 1).unwrap_or_default(), &[][..], 0.0);
+    let added = set.put_all(arguments.count() - 1, member)?;
+    evaluation.save(set, &[Event::Set("sadd")]).map(|()| count_reply(added))
 }
 
 fn contains_many<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
     let mut set = evaluation.open(argument(arguments, 0)?, Set)?;
-    each(arguments.iter().skip(1), |member| Ok(Reply::Integer(set.get(member)?.is_some().into())))
-        .map(Reply::Array)
+    let scores = set.scores(arguments.skip(1).iter())?;
+    Ok(Reply::Array(scores.iter().map(|score| Reply::Integer(score.is_some().into())).collect()))
 }
 
 fn move_member<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
@@ -58,9 +59,9 @@ fn move_member<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> 
         return Ok(Reply::Integer(source.get(member)?.is_some().into()));
     }
     let mut target = evaluation.open(argument(arguments, 1)?, Set)?;
-    let is_moved = source.remove(member)?;
+    let is_moved = source.remove_all([member])? == 1;
     if is_moved {
-        target.put(member, &[], 0.0)?;
+        target.put(member, &[])?;
     }
     evaluation.save(source, &[Event::Set("srem")])?;
     evaluation.save(target, &[Event::Set("sadd")]).map(|()| Reply::Integer(is_moved.into()))
@@ -72,7 +73,7 @@ fn pop<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResu
     let members = draw(&mut set, count.unwrap_or(1) as i64, seed)?;
     match members.len() == set.len() {
         true => set.remove_ranks(0..members.len())?,
-        false => drop(each(&members, |member| set.remove(&member.name))?),
+        false => drop(set.remove_all(members.iter().map(|member| &member.name[..]))?),
     }
     evaluation.save(set, &[Event::Set("spop")])?;
     Ok(if count.is_some() { Reply::Set(names(members)) } else { first_name(members) })

@@ -9,7 +9,7 @@ use self::ranges::By::{Name, Rank, Score};
 use super::arguments::{argument, keyword, pairs_from, parse_score};
 use super::collections::End::{self, First, Last};
 use super::collections::{
-    count_reply, count_true, len, pairs, pop, pop_any, pop_count, pop_many, remove, returns, row,
+    count_reply, len, pairs, pop, pop_any, pop_count, pop_many, remove, returns, row,
 };
 use super::sampling::{WHOLE_LEN_MAX, random, scan};
 use super::set_algebra::Operator::{Difference, Intersection, Union};
@@ -18,7 +18,7 @@ use crate::command::registry::DataCommand;
 use crate::evaluation::events::Event;
 use crate::evaluation::{EvalResult, Evaluation, rejected};
 use crate::types::collection::Kind::SortedSet;
-use crate::types::collection::{Collection, Result, each};
+use crate::types::collection::{Edit, Result};
 
 mod algebra;
 mod ranges;
@@ -126,31 +126,35 @@ fn add<'a>(
     let members: Vec<(f64, &[u8])> =
         members.collect::<Option<_>>().ok_or(CommandError::NotFloat)?;
     let (mut set, mut last) = (evaluation.open(argument(arguments, 0)?, SortedSet)?, None);
-    let counted = each(members, |(score, name)| {
-        let old = set.score(name)?;
-        last = options.new_score(old, score)?;
-        let Some(new) = last else { return Ok(false) };
-        Ok(set.put(name, &[], new)? || options.counts_changes && old != last)
+    let mut count = 0;
+    set.edit(members.iter().map(|(_, name)| *name), |index, old| {
+        last = options.new_score(old, members[index].0)?;
+        let Some(new) = last else { return Ok(Edit::Keep) };
+        count += usize::from(old.is_none() || options.counts_changes && old != last);
+        Ok(Edit::Put((&[][..], new)))
     })?;
     match options.increments {
         true => evaluation
             .save(set, &[Event::SortedSet("zincr")])
             .map(|()| last.map_or(Reply::Null, Reply::Double)),
-        false => evaluation.save(set, &[Event::SortedSet("zadd")]).map(|()| count_true(&counted)),
+        false => evaluation.save(set, &[Event::SortedSet("zadd")]).map(|()| count_reply(count)),
     }
 }
 
 fn score<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    score_of(&mut evaluation.open(argument(arguments, 0)?, SortedSet)?, argument(arguments, 1)?)
+    evaluation
+        .open(argument(arguments, 0)?, SortedSet)?
+        .score(argument(arguments, 1)?)
+        .map(score_reply)
 }
 
 fn scores<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
     let mut set = evaluation.open(argument(arguments, 0)?, SortedSet)?;
-    each(arguments.iter().skip(1), |name| score_of(&mut set, name)).map(Reply::Array)
+    Ok(Reply::Array(set.scores(arguments.skip(1).iter())?.into_iter().map(score_reply).collect()))
 }
 
-fn score_of(set: &mut Collection<'_, '_>, name: &[u8]) -> Result<Reply> {
-    Ok(set.score(name)?.map_or(Reply::Null, Reply::Double))
+fn score_reply(score: Option<f64>) -> Reply {
+    score.map_or(Reply::Null, Reply::Double)
 }
 
 fn rank<'a>(

@@ -11,7 +11,8 @@ use evenkeel_core::probes::Probe;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
-use super::tree_node::{LEAF_SIZE_MAX, Stored, Subtree, TreeNode, put_number, take_number};
+use super::leaf::LEAF_SIZE_MAX;
+use super::tree_node::{Stored, Subtree, TreeNode, put_number, take_number};
 use super::{Result, damaged, id_of};
 use crate::evaluation::{EvalError, Seen, Update, View, hidden_keys, rejected};
 
@@ -81,12 +82,14 @@ impl<'v, 'a> Chunks<'v, 'a> {
                     self.charge(if height == 0 { bytes.len() } else { 0 }).map(|()| bytes)?
                 }
                 Stored::Chunk(number) => self.read(number)?,
+                Stored::Run(_) => unreachable!("a child is decoded before it is loaded"),
             };
-            subtree.node = TreeNode::decode(bytes, height == 0, subtree.len);
-            if let (1, Some(TreeNode::Branch(children))) = (height, &subtree.node)
+            subtree.node = TreeNode::new(bytes, height == 0, subtree.len);
+            if let (1, Some(TreeNode::Branch(branch))) = (height, &mut subtree.node)
                 && let (READ_AHEAD_ROUND_MIN.., ..READ_AHEAD_TOTAL_MAX) = self.view.fetch_totals()
             {
-                let numbers = children.iter().filter_map(|it| {
+                branch.decode_all()?;
+                let numbers = branch.children.iter().filter_map(|it| {
                     if let Stored::Chunk(number) = it.stored? { Some(number) } else { None }
                 });
                 self.siblings.replace(numbers.collect());
@@ -121,9 +124,9 @@ impl<'v, 'a> Chunks<'v, 'a> {
                 return Ok(true);
             }
             (None, Some(TreeNode::Leaf(bytes))) => std::mem::take(bytes),
-            (None, Some(TreeNode::Branch(children))) => {
-                let mut bytes = Vec::with_capacity(12 * children.len());
-                for child in children {
+            (None, Some(TreeNode::Branch(branch))) => {
+                let mut bytes = Vec::with_capacity(LEAF_SIZE_MAX / 2);
+                for child in &mut branch.children {
                     self.store(child, false, &mut bytes)?;
                 }
                 bytes.into()

@@ -14,6 +14,7 @@ use std::ops::{Range, RangeInclusive};
 use bytes::Bytes;
 
 use super::elements::{ELEMENT_OVERHEAD, read_items, remove};
+use super::leaf::Key;
 use super::stream::Id;
 use super::tree_node::{put_number, take_number};
 use super::{Collection, Element, Result, damaged, each};
@@ -158,9 +159,9 @@ impl Collection<'_, '_> {
     pub(crate) fn remove_consumer(&mut self, group: &Group, consumer: &Consumer) -> Result<usize> {
         let ranks = self.pending_ranks(group, Some(consumer), Id::MIN..=Id::MAX)?;
         self.charge(ranks.len() * 8 * ELEMENT_OVERHEAD)?;
-        let all = each(read_items(&mut self.members, &self.chunks, ranks.clone())?, |it| {
+        let all = each(read_items(&mut self.members, &mut self.chunks, ranks.clone())?, |it| {
             let key = group.pending_key(None, Id::at_end_of(&it.name).ok_or_else(damaged)?);
-            let (rank, found) = self.members.find(&self.chunks, &key)?;
+            let (rank, found) = self.members.find(&self.chunks, Key::whole(&key))?;
             found.map(|_| rank).ok_or_else(damaged)
         })?;
         if !all.is_sorted_by(|one, next| one < next) {
@@ -194,7 +195,7 @@ impl Collection<'_, '_> {
         group: &Group,
         ranks: Range<usize>,
     ) -> Result<Vec<Pending>> {
-        each(read_items(&mut self.members, &self.chunks, ranks)?, |it| {
+        each(read_items(&mut self.members, &mut self.chunks, ranks)?, |it| {
             let id = Id::at_end_of(&it.name).ok_or_else(damaged)?;
             let found = if it.value.is_empty() {
                 self.pending(group, id)?
@@ -221,7 +222,11 @@ impl Collection<'_, '_> {
     }
 
     fn find<T>(&mut self, key: &[u8], decode: impl Fn(&[u8]) -> Option<T>) -> Result<Option<T>> {
-        self.members.find(&self.chunks, key)?.1.map(|it| decode(it).ok_or_else(damaged)).transpose()
+        self.members
+            .find(&self.chunks, Key::whole(key))?
+            .1
+            .map(|it| decode(it).ok_or_else(damaged))
+            .transpose()
     }
 
     fn list<T>(
@@ -230,7 +235,7 @@ impl Collection<'_, '_> {
         decode: fn(&[u8], &[u8]) -> Option<T>,
     ) -> Result<Vec<T>> {
         let (name_start, ranks) = (prefix.len(), self.ranks_with(prefix)?);
-        each(read_items(&mut self.members, &self.chunks, ranks)?, |it| {
+        each(read_items(&mut self.members, &mut self.chunks, ranks)?, |it| {
             it.name.get(name_start..).and_then(|name| decode(name, &it.value)).ok_or_else(damaged)
         })
     }
@@ -243,13 +248,14 @@ impl Collection<'_, '_> {
     }
 
     fn ranks_between(&mut self, keys: [Vec<u8>; 2]) -> Result<Range<usize>> {
-        let ranks = each(keys, |key| Ok(self.members.find(&self.chunks, &key)?.0))?;
+        let ranks = each(keys, |key| Ok(self.members.find(&self.chunks, Key::whole(&key))?.0))?;
         Ok(ranks[0].min(ranks[1])..ranks[1])
     }
 
     fn remove_items(&mut self, items: impl IntoIterator<Item = Element>) -> Result<()> {
         self.is_changed = true;
-        each(items, |it| remove(&mut self.members, &mut self.chunks, &it.name)).map(drop)
+        let items = Vec::from_iter(items);
+        remove(&mut self.members, &mut self.chunks, items.iter().map(|it| Key::whole(&it.name)))
     }
 }
 

@@ -19,8 +19,9 @@ use evenkeel_wire::number::parse_integer;
 use smallvec::SmallVec;
 
 use super::chunks::{Chunks, ELEMENT_SIZE_MAX};
-use super::tree::{Position, Tree};
-use super::tree_node::{put_number, take_number};
+use super::leaf::{Edit, Key, take_item};
+use super::tree::Tree;
+use super::tree_node::{put_number, put_sized, take_number};
 use super::{Collection, Kind, Result, damaged, each};
 use crate::diagnostics::observe::digest;
 use crate::evaluation::rejected;
@@ -33,7 +34,11 @@ pub(super) const ELEMENT_OVERHEAD: usize = 24;
 /// If more elements are removed and few remain, those are copied instead.
 pub(super) const REBUILD_LEN_MIN: usize = 1024;
 
-type Key = SmallVec<[u8; 64]>;
+/// As `Key::index`, these tell a member's two places in the order of scores apart.
+const OLD: u32 = 0;
+const NEW: u32 = 1;
+
+type Keys<'k, const N: usize> = SmallVec<[Key<'k, N>; 4]>;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Element {
@@ -91,7 +96,7 @@ impl<'v, 'a> Collection<'v, 'a> {
 
     pub(crate) fn read(&mut self, ranks: Range<usize>) -> Result<Vec<Element>> {
         let kind = self.kind;
-        read(&mut self.ordered, &self.chunks, ranks, |key, value| match kind {
+        read(&mut self.ordered, &mut self.chunks, ranks, |key, value| match kind {
             Kind::List => Some((value, &[], 0.0)),
             Kind::Stream => Some((key, value, 0.0)),
             Kind::SortedSet => {
@@ -112,6 +117,11 @@ impl<'v, 'a> Collection<'v, 'a> {
         Ok(all)
     }
 
+    /// Like `all`, but a large sorted set is in the order of `Element::order` too.
+    pub(crate) fn all_by_name(&mut self) -> Result<Vec<Element>> {
+        if self.len() <= ORDERED_LEN_MAX { self.all() } else { Ok(self.scan(0, self.len())?.0) }
+    }
+
     /// Estimates the size of all elements from the first few, in bytes.
     pub(crate) fn estimate_size(&mut self) -> Result<usize> {
         let sample = self.read(0..self.len().min(8))?;
@@ -123,26 +133,33 @@ impl<'v, 'a> Collection<'v, 'a> {
     pub(crate) fn scan(&mut self, cursor: u64, count: usize) -> Result<(Vec<Element>, u64)> {
         let (kind, len) = (self.kind, self.len());
         let (tree, chunks) = self.by_name();
-        let rank_of = |tree: &mut Tree<'v>, cursor: u64| match u32::try_from(cursor) {
-            Ok(hash) => tree.find(chunks, &hash.to_be_bytes()).map(|(rank, _)| rank),
-            Err(_) => Ok(len),
-        };
-        let read = |tree: &mut Tree<'v>, ranks| {
+        let rank_of =
+            |tree: &mut Tree<'v>, chunks: &Chunks<'v, 'a>, cursor: u64| match u32::try_from(cursor)
+            {
+                Ok(hash) => {
+                    tree.find(chunks, Key::whole(&hash.to_be_bytes())).map(|(rank, _)| rank)
+                }
+                Err(_) => Ok(len),
+            };
+        let read = |tree: &mut Tree<'v>, chunks: &mut Chunks<'v, 'a>, ranks| {
             read(tree, chunks, ranks, |key, value| decode_named(kind, key, value))
         };
-        let start = rank_of(tree, cursor)?;
-        let mut page = read(tree, start..len.min(start + count))?;
+        let start = rank_of(tree, chunks, cursor)?;
+        let mut page = read(tree, chunks, start..len.min(start + count))?;
         let next = page.last().map_or(u64::MAX, |it| u64::from(hash(&it.name)) + 1);
-        let end = rank_of(tree, next)?;
-        page.extend(read(tree, start + page.len()..end)?);
+        let end = rank_of(tree, chunks, next)?;
+        page.extend(read(tree, chunks, start + page.len()..end)?);
         Ok((page, if end < len { next } else { 0 }))
     }
 
     /// Returns the ranks at which a list has an element.
     pub(crate) fn positions(&mut self, ranks: Range<usize>, element: &[u8]) -> Result<Vec<usize>> {
         let (mut found, mut next) = (Vec::new(), ranks.clone());
-        self.ordered.visit(&self.chunks, ranks, &mut |_, it| {
-            found.extend(next.next().filter(|_| it == element))
+        self.ordered.visit(&mut self.chunks, ranks, &mut |mut items, count| {
+            for rank in next.by_ref().take(count) {
+                found.extend((take_item(&mut items)?.1 == element).then_some(rank));
+            }
+            Ok(())
         })?;
         self.charge(found.len() * ELEMENT_OVERHEAD).map(|()| found)
     }
@@ -151,7 +168,7 @@ impl<'v, 'a> Collection<'v, 'a> {
     pub(crate) fn get(&mut self, name: &[u8]) -> Result<Option<(&[u8], f64)>> {
         let kind = self.kind;
         let (tree, chunks) = self.by_name();
-        tree.find(chunks, &name_key(name))?
+        tree.find(chunks, name_key(name, 0))?
             .1
             .map(|it| decode_value(kind, it).ok_or_else(damaged))
             .transpose()
@@ -163,61 +180,140 @@ impl<'v, 'a> Collection<'v, 'a> {
 
     /// Returns how many members of a sorted set precede this score and name.
     pub(crate) fn rank(&mut self, score: f64, name: &[u8]) -> Result<usize> {
-        Ok(self.ordered.find(&self.chunks, &score_key(score, name))?.0)
+        Ok(self.ordered.find(&self.chunks, score_key(score, name, 0))?.0)
     }
 
-    /// Inserts an element into a list.
-    pub(crate) fn insert(&mut self, rank: usize, element: &[u8]) -> Result<()> {
-        self.admit(element.len())?;
-        self.ordered.put(&mut self.chunks, Position::Rank(rank), element)
-    }
-
-    /// Sets a field or member, or appends to a list. Returns whether the element is new.
-    pub(crate) fn put(&mut self, name: &[u8], value: &[u8], score: f64) -> Result<bool> {
-        if self.kind == Kind::List {
-            return self.insert(self.len(), name).map(|()| true);
-        } else if self.kind == Kind::Stream {
-            return self.put_in_stream(name, value).map(|()| true);
+    /// Inserts elements into a list.
+    pub(crate) fn insert<'e>(
+        &mut self,
+        rank: usize,
+        elements: impl IntoIterator<Item = &'e [u8]>,
+    ) -> Result<()> {
+        let (mut items, mut count) = (Vec::with_capacity(64), 0);
+        for element in elements {
+            self.admit(element.len())?;
+            put_sized(&[], &mut items);
+            put_sized(element, &mut items);
+            count += 1;
         }
-        let (old, mut stored) = (self.score(name)?, Vec::new());
+        self.ordered.insert(&mut self.chunks, rank, (&items, count))
+    }
+
+    /// Reads, sets or removes fields or members, in one pass over each tree. `decide` gets the index
+    /// of each name and its score, and puts a value with a score. Only equal names keep their order.
+    pub(crate) fn edit<'e>(
+        &mut self,
+        names: impl IntoIterator<Item = &'e [u8]>,
+        mut decide: impl FnMut(usize, Option<f64>) -> Result<Edit<(&'e [u8], f64)>>,
+    ) -> Result<()> {
+        let mut keys =
+            Keys::from_iter(names.into_iter().zip(0..).map(|(name, at)| name_key(name, at)));
+        keys.sort_unstable();
+        let (kind, first_serial) = (self.kind, self.added_count.wrapping_add(1));
+        let (mut by_score, mut size_max) = (Keys::new(), None);
+        let tree = if kind == Kind::SortedSet { &mut self.members } else { &mut self.ordered };
+        let by_name = tree.edit(&mut self.chunks, &keys, &mut |equal, stored, target| {
+            let old = stored.map(|it| decode_value(kind, it).ok_or_else(damaged)).transpose()?;
+            let (old, name) = (old.map(|(_, score)| score), equal[0].tail);
+            let (mut new, mut value) = (old, None);
+            for key in equal {
+                match decide(key.index as usize, new)? {
+                    Edit::Put(_) if kind == Kind::Set => new = Some(1.0),
+                    Edit::Put((bytes, score)) if kind == Kind::Hash => {
+                        (new, value) = (Some(score), Some(bytes))
+                    }
+                    Edit::Put((_, score)) => {
+                        // A score that changes and changes back is still a write.
+                        value = value.or((new != Some(score)).then_some(&[][..]));
+                        new = Some(score);
+                    }
+                    Edit::Remove => new = None,
+                    Edit::Keep => (),
+                }
+            }
+            if new == old && value.is_none() {
+                return Ok(Edit::Keep);
+            }
+            size_max = size_max.max(Some(name.len() + value.map_or(0, <[u8]>::len)));
+            if kind == Kind::SortedSet {
+                by_score.extend(old.map(|score| score_key(score, name, OLD)));
+                by_score.extend(new.map(|score| score_key(score, name, NEW)));
+                target.extend(score_key(new.unwrap_or(0.0), &[], 0).head);
+            } else if let Some(value) = value {
+                let next = first_serial.wrapping_add(equal[0].index.into());
+                let serial = old.map_or(next, |serial| serial as u64);
+                self.added_count = self.added_count.max(serial);
+                target.reserve(value.len() + 5);
+                put_number(serial, target);
+                target.extend_from_slice(value);
+            }
+            Ok(if new.is_some() { Edit::Put(()) } else { Edit::Remove })
+        });
+        size_max.map_or(Ok(()), |size| self.admit(size))?;
+        if by_score.is_empty() {
+            return by_name;
+        }
+        by_score.sort_unstable();
+        let moved = self.ordered.edit(&mut self.chunks, &by_score, &mut |equal, _, _| {
+            Ok(if equal.iter().any(|key| key.index == NEW) { Edit::Put(()) } else { Edit::Remove })
+        });
+        each([by_name, moved], |result| result).map(drop)
+    }
+
+    /// Returns the score of each name.
+    pub(crate) fn scores<'e>(
+        &mut self,
+        names: impl ExactSizeIterator<Item = &'e [u8]>,
+    ) -> Result<Vec<Option<f64>>> {
+        let mut scores = vec![None; names.len()];
+        self.edit(names, |index, score| {
+            scores[index] = score;
+            Ok(Edit::Keep)
+        })?;
+        Ok(scores)
+    }
+
+    /// Sets a field or member. Returns whether it is new.
+    pub(crate) fn put(&mut self, name: &[u8], value: &[u8]) -> Result<bool> {
+        self.put_all(1, |_| (name, value, 0.0)).map(|count| count == 1)
+    }
+
+    /// Sets `count` fields or members, or appends to a list. Returns how many are new.
+    pub(crate) fn put_all<'e>(
+        &mut self,
+        count: usize,
+        get: impl Fn(usize) -> Fields<'e>,
+    ) -> Result<usize> {
+        let (len, names) = (self.len(), (0..count).map(|index| get(index).0));
         match self.kind {
-            Kind::Set if old.is_some() => return Ok(false),
-            Kind::SortedSet if old == Some(score) => return Ok(false),
-            _ => self.admit(name.len() + value.len())?,
+            Kind::List => self.insert(len, names)?,
+            Kind::Stream => drop(each((0..count).map(&get), |(name, value, _)| {
+                self.put_in_stream(name, value)
+            })?),
+            _ => self.edit(names, |index, _| {
+                let (_, value, score) = get(index);
+                Ok(Edit::Put((value, score)))
+            })?,
         }
-        if self.kind == Kind::Hash {
-            self.added_count = self.added_count.wrapping_add(old.is_none().into());
-            stored.reserve(value.len() + 5);
-            put_number(old.map_or(self.added_count, |serial| serial as u64), &mut stored);
-            stored.extend_from_slice(value);
-        } else if self.kind == Kind::SortedSet {
-            let removed = old.map_or(Ok(true), |old| {
-                remove(&mut self.ordered, &mut self.chunks, &score_key(old, name))
-            });
-            let put =
-                self.ordered.put(&mut self.chunks, Position::Key(&score_key(score, name)), &[]);
-            each([removed.map(drop), put], |it| it)?;
-            stored.extend(score_key(score, &[]));
-        }
-        let (tree, chunks) = self.by_name();
-        tree.put(chunks, Position::Key(&name_key(name)), &stored).map(|()| old.is_none())
+        Ok(self.len().saturating_sub(len))
     }
 
     pub(crate) fn extend(&mut self, elements: &[Element]) -> Result<()> {
-        // An insertion costs several times as much as a read.
-        self.charge(elements.len() * 4 * ELEMENT_OVERHEAD)?;
-        each(elements, |it| self.put(&it.name, &it.value, it.score).map(drop)).map(drop)
+        self.charge(elements.len() * ELEMENT_OVERHEAD)?;
+        let fields = |index: usize| {
+            let Element { name, value, score } = &elements[index];
+            (&name[..], &value[..], *score)
+        };
+        self.put_all(elements.len(), fields).map(drop)
     }
 
-    /// Removes a field or member. Returns whether it existed.
-    pub(crate) fn remove(&mut self, name: &[u8]) -> Result<bool> {
-        if self.kind == Kind::SortedSet
-            && let Some(score) = self.score(name)?
-        {
-            remove(&mut self.ordered, &mut self.chunks, &score_key(score, name))?;
-        }
-        let (tree, chunks) = self.by_name();
-        remove(tree, chunks, &name_key(name)).inspect(|existed| self.is_changed |= existed)
+    /// Removes fields or members. Returns how many existed.
+    pub(crate) fn remove_all<'e>(
+        &mut self,
+        names: impl IntoIterator<Item = &'e [u8]>,
+    ) -> Result<usize> {
+        let len = self.len();
+        self.edit(names, |_, _| Ok(Edit::Remove)).map(|()| len - self.len())
     }
 
     pub(crate) fn remove_ranks(&mut self, ranks: Range<usize>) -> Result<()> {
@@ -235,10 +331,12 @@ impl<'v, 'a> Collection<'v, 'a> {
             self.clear();
             return self.extend(&kept.concat());
         } else if self.kind == Kind::SortedSet {
-            self.charge(ranks.len() * 4 * ELEMENT_OVERHEAD)?;
-            each(self.read(ranks.clone())?, |it| {
-                remove(&mut self.members, &mut self.chunks, &name_key(&it.name))
-            })?;
+            let removed = self.read(ranks.clone())?;
+            remove(
+                &mut self.members,
+                &mut self.chunks,
+                removed.iter().map(|it| name_key(&it.name, 0)),
+            )?;
         }
         self.ordered.remove(&mut self.chunks, ranks)
     }
@@ -271,18 +369,27 @@ type Fields<'i> = (&'i [u8], &'i [u8], f64);
 
 fn read<'v>(
     tree: &mut Tree<'v>,
-    chunks: &Chunks<'v, '_>,
+    chunks: &mut Chunks<'v, '_>,
     ranks: Range<usize>,
     decode: impl for<'i> Fn(&'i [u8], &'i [u8]) -> Option<Fields<'i>>,
 ) -> Result<Vec<Element>> {
     let count = ranks.len();
     chunks.charge(count * ELEMENT_OVERHEAD)?;
     let mut elements = Vec::with_capacity(count);
-    tree.visit(chunks, ranks, &mut |key, value| {
-        elements.extend(decode(key, value).map(|(name, value, score)| {
-            let [name, value] = [name, value].map(Bytes::copy_from_slice);
-            Element { name, value, score }
-        }));
+    tree.visit(chunks, ranks, &mut |items, count| {
+        // The elements of a leaf share one allocation.
+        let shared = Bytes::copy_from_slice(items);
+        let rest = &mut &shared[..];
+        for _ in 0..count {
+            let (key, value) = take_item(rest)?;
+            let (name, value, score) = decode(key, value).ok_or_else(damaged)?;
+            elements.push(Element {
+                name: shared.slice_ref(name),
+                value: shared.slice_ref(value),
+                score,
+            });
+        }
+        if rest.is_empty() { Ok(()) } else { Err(damaged()) }
     })?;
     if elements.len() == count { Ok(elements) } else { Err(damaged()) }
 }
@@ -290,19 +397,20 @@ fn read<'v>(
 /// Returns the items as they are stored, with each key as the name.
 pub(super) fn read_items<'v>(
     tree: &mut Tree<'v>,
-    chunks: &Chunks<'v, '_>,
+    chunks: &mut Chunks<'v, '_>,
     ranks: Range<usize>,
 ) -> Result<Vec<Element>> {
     read(tree, chunks, ranks, |key, value| Some((key, value, 0.0)))
 }
 
-pub(super) fn remove<'v>(
+pub(super) fn remove<'v, 'k, const N: usize>(
     tree: &mut Tree<'v>,
     chunks: &mut Chunks<'v, '_>,
-    key: &[u8],
-) -> Result<bool> {
-    let (rank, Some(_)) = tree.find(chunks, key)? else { return Ok(false) };
-    tree.remove(chunks, rank..rank + 1).map(|()| true)
+    keys: impl IntoIterator<Item = Key<'k, N>>,
+) -> Result<()> {
+    let mut keys = Keys::from_iter(keys);
+    keys.sort_unstable();
+    tree.edit(chunks, &keys, &mut |_, _, _| Ok(Edit::Remove))
 }
 
 fn decode_named<'i>(kind: Kind, key: &'i [u8], value: &'i [u8]) -> Option<Fields<'i>> {
@@ -322,18 +430,13 @@ fn hash(name: &[u8]) -> u32 {
     (digest(0, name) >> u32::BITS) as u32
 }
 
-fn name_key(name: &[u8]) -> Key {
-    let mut key = Key::from_slice(&hash(name).to_be_bytes());
-    key.extend_from_slice(name);
-    key
+fn name_key(tail: &[u8], index: u32) -> Key<'_, 4> {
+    Key { head: hash(tail).to_be_bytes(), tail, index }
 }
 
-fn score_key(score: f64, name: &[u8]) -> Key {
+fn score_key(score: f64, tail: &[u8], index: u32) -> Key<'_, 8> {
     let bits = (score + 0.0).to_bits(); // The addition turns -0 into 0.
-    let mut key =
-        Key::from_slice(&(if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }).to_be_bytes());
-    key.extend_from_slice(name);
-    key
+    Key { head: (if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }).to_be_bytes(), tail, index }
 }
 
 fn decode_score(bytes: [u8; 8]) -> f64 {

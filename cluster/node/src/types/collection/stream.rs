@@ -14,7 +14,7 @@ use bytes::Bytes;
 
 use super::chunks::ELEMENT_SIZE_MAX;
 use super::elements::{ELEMENT_OVERHEAD, REBUILD_LEN_MIN, read_items};
-use super::tree::Position;
+use super::leaf::{Key, take_item};
 use super::tree_node::{put_number, put_sized, take_number, take_sized};
 use super::{Collection, Element, Result, damaged, each};
 use crate::evaluation::VALUE_FRAMING_SIZE;
@@ -143,7 +143,7 @@ impl Collection<'_, '_> {
         let mut rank = |id: Option<Id>| match id {
             Some(Id::MIN) => Ok(0),
             Some(id) if id <= self.state.last_id => {
-                Ok(self.ordered.find(&self.chunks, &id.encode())?.0)
+                Ok(self.ordered.find(&self.chunks, Key::whole(&id.encode()))?.0)
             }
             _ => Ok(self.len()),
         };
@@ -153,7 +153,7 @@ impl Collection<'_, '_> {
 
     pub(crate) fn entries(&mut self, ranks: Range<usize>) -> Result<Vec<Entry>> {
         each(
-            read_items(&mut self.ordered, &self.chunks, ranks)?,
+            read_items(&mut self.ordered, &mut self.chunks, ranks)?,
             |Element { name, value, .. }| {
                 let fields = Vec::from_iter(fields_in(&value).map(|it| value.slice_ref(it)));
                 self.charge(fields.len() * ELEMENT_OVERHEAD)?;
@@ -170,7 +170,9 @@ impl Collection<'_, '_> {
     /// Returns `Id::MIN` if there is no such entry.
     pub(crate) fn id_at(&mut self, rank: usize) -> Result<Id> {
         let mut id = None;
-        self.ordered.visit(&self.chunks, rank..rank + 1, &mut |key, _| id = Id::at_end_of(key))?;
+        self.ordered.visit(&mut self.chunks, rank..rank + 1, &mut |mut item, _| {
+            take_item(&mut item).map(|(key, _)| id = Id::at_end_of(key))
+        })?;
         Ok(id.unwrap_or_default())
     }
 
@@ -195,10 +197,13 @@ impl Collection<'_, '_> {
     /// Returns the state, and the items with these ranks in both trees together.
     pub(super) fn export_stream(&mut self, ranks: Range<usize>) -> Result<Vec<Element>> {
         let len = self.len();
-        let entries =
-            read_items(&mut self.ordered, &self.chunks, ranks.start.min(len)..ranks.end.min(len))?;
+        let entries = read_items(
+            &mut self.ordered,
+            &mut self.chunks,
+            ranks.start.min(len)..ranks.end.min(len),
+        )?;
         let others = ranks.start.saturating_sub(len)..ranks.end.saturating_sub(len);
-        let others = read_items(&mut self.members, &self.chunks, others)?;
+        let others = read_items(&mut self.members, &mut self.chunks, others)?;
         let tag = |it: Element| Element::pair([&[ENTRY], &it.name[..]].concat(), it.value);
         Ok(entries.into_iter().map(tag).chain(others).chain([self.state.export()]).collect())
     }
@@ -209,11 +214,11 @@ impl Collection<'_, '_> {
             [STATE] => State::take(&mut value).map(|it| *self.state_mut() = it).ok_or_else(damaged),
             [ENTRY, id @ ..] if id.len() == size_of::<Id>() => {
                 self.admit(size_of_fields(fields_in(value)).max(value.len()))?;
-                self.ordered.put(&mut self.chunks, Position::Key(id), value)
+                self.ordered.put(&mut self.chunks, id, value)
             }
             _ => {
                 self.admit(name.len() + value.len())?;
-                self.members.put(&mut self.chunks, Position::Key(name), value)
+                self.members.put(&mut self.chunks, name, value)
             }
         }
     }

@@ -201,6 +201,46 @@ fn a_sorted_set_agrees_with_an_ordered_set() {
     }
 }
 
+/// Each command names up to 300 members, some of them twice.
+#[test]
+fn changes_in_bulk_agree_with_a_map() {
+    for seed in 0..3 {
+        let mut keys = Keys { seed, ..Keys::default() };
+        let mut scores = BTreeMap::new();
+        for step in 0..60 {
+            let (count, is_add, before) =
+                (1 + keys.below(300), keys.below(60) >= step, scores.len());
+            let mut line = String::from(if is_add { "ZADD k" } else { "ZREM k" });
+            for _ in 0..count {
+                let (member, score) = (name(keys.below(900)), keys.below(50));
+                line += &if is_add { format!(" {score} {member}") } else { format!(" {member}") };
+                let _old =
+                    if is_add { scores.insert(member, score) } else { scores.remove(&member) };
+            }
+            assert_eq!(keys.ask(&line), Reply::Integer(before.abs_diff(scores.len()) as i64));
+            let ordered = BTreeSet::from_iter(scores.iter().map(|(member, score)| (score, member)));
+            let expected = bulks(ordered.iter().map(|(_, member)| member));
+            keys.check_no_leak(|keys| {
+                assert!(keys.ask("ZRANGE k 0 -1") == expected, "{seed}, {step}");
+                keys.ask("ZSCAN k 1 COUNT 1000");
+            });
+            ["DEL c", "COPY k c"].iter().for_each(|line| drop(keys.ask(line)));
+            for line in ["ZRANGE c 0 -1", "ZINTER 2 k c", "ZUNION 2 c k"] {
+                assert!(keys.ask(line) == expected, "{seed}, {step}: {line}");
+            }
+        }
+    }
+}
+
+#[test]
+fn pushes_at_either_end_fill_their_leaves() {
+    let mut keys = Keys::default();
+    for name in ["LPUSH", "RPUSH"].repeat(1000) {
+        keys.ask(&format!("{name} k {}", "x".repeat(98)));
+    }
+    assert!((100..110).contains(&keys.values.len()), "{}", keys.values.len());
+}
+
 fn filled(command: &str, count: usize) -> Keys {
     let mut keys = Keys::default();
     keys.ask(&format!(

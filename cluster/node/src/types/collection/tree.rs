@@ -3,17 +3,23 @@
 //!
 //! After an error, a tree may be used to find further missing chunks, but must not be stored.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
+use super::branch::Branch;
 use super::chunks::Chunks;
-use super::tree_node::{LEAF_SIZE_MAX, Subtree, TreeNode, encode_item, items, separator};
-use super::{Result, each};
+use super::leaf::{self, Edit, Editor, Key, LEAF_SIZE_MAX, size_of_items, take_item};
+use super::tree_node::{Subtree, TreeNode};
+use super::{Result, damaged};
+use crate::evaluation::EvalError;
 
 /// This bounds the recursion. It suffices for 2^32 items.
 const HEIGHT_MAX: u8 = 40;
 /// A node that is less full is merged with a neighbour, if both fit into `MERGED_PERCENT_MAX`.
 const FILL_PERCENT_MIN: usize = 25;
 const MERGED_PERCENT_MAX: usize = 80;
+/// A queue's first and last node are often small, so they are merged only in a branch this short.
+const MERGED_ENDS_LEN_MAX: usize = 256;
 
 #[derive(Default)]
 pub(super) struct Tree<'v> {
@@ -22,16 +28,25 @@ pub(super) struct Tree<'v> {
     top: Subtree<'v>,
 }
 
-/// Where an item is put.
-#[derive(Clone, Copy)]
-pub(super) enum Position<'k> {
-    /// In key order. It replaces an item with this key.
-    Key(&'k [u8]),
-    /// Before the item with this rank.
-    Rank(usize),
+/// Gets encoded items and their number.
+type Visitor<'f> = dyn FnMut(&[u8], usize) -> Result<()> + 'f;
+
+/// The new subtrees that follow one that was split.
+type Siblings<'v> = Vec<Subtree<'v>>;
+
+/// One operation on a tree. It goes on if a node is on disk, so that all those are read together.
+struct Walk<'c, 'v, 'a> {
+    chunks: &'c mut Chunks<'v, 'a>,
+    missing: Vec<Cow<'static, [u8]>>,
 }
 
-type Visitor<'f> = dyn FnMut(&[u8], &[u8]) + 'f;
+/// Where a subtree is in its tree.
+#[derive(Clone, Copy)]
+struct Place {
+    height: u8,
+    is_first: bool,
+    is_last: bool,
+}
 
 impl<'v> Tree<'v> {
     pub(super) fn decode(bytes: &mut &'v [u8]) -> Option<Tree<'v>> {
@@ -54,54 +69,76 @@ impl<'v> Tree<'v> {
     }
 
     /// Returns the number of smaller keys, and the key's value.
-    pub(super) fn find(
+    pub(super) fn find<const N: usize>(
         &mut self,
         chunks: &Chunks<'v, '_>,
-        key: &[u8],
+        key: Key<'_, N>,
     ) -> Result<(usize, Option<&[u8]>)> {
         let (mut subtree, mut height, mut rank) = (&mut self.top, self.height, 0);
         loop {
+            let len = subtree.len;
             match chunks.load(subtree, height)? {
-                TreeNode::Branch(children) => {
-                    let index = child_with(children, key);
-                    rank += children[..index].iter().map(|it| it.len).sum::<usize>();
-                    (subtree, height) = (&mut children[index], height - 1);
+                TreeNode::Branch(branch) => {
+                    let index = branch.child_with(&key)?;
+                    rank += branch.children[..index].iter().map(|child| child.len).sum::<usize>();
+                    (subtree, height) = (&mut branch.children[index], height - 1);
                 }
                 TreeNode::Leaf(bytes) => {
-                    for item in items(bytes) {
-                        if is_at_most(key, item.key) {
-                            return Ok((rank, (key == item.key).then_some(item.value)));
+                    let rest = &mut &bytes[..];
+                    return match leaf::seek(rest, &key)? {
+                        (count, true) if count < len => {
+                            Ok((rank + count, Some(take_item(rest)?.1)))
                         }
-                        rank += 1;
-                    }
-                    return Ok((rank, None));
+                        (count, false) if count <= len => Ok((rank + count, None)),
+                        _ => Err(damaged()),
+                    };
                 }
             }
         }
     }
 
-    /// Passes the key and the value of each item with these ranks to `visitor`, in order.
+    /// Passes the items with these ranks to `visitor`, in order, one leaf at a time.
     pub(super) fn visit(
         &mut self,
-        chunks: &Chunks<'v, '_>,
+        chunks: &mut Chunks<'v, '_>,
         ranks: Range<usize>,
         visitor: &mut Visitor<'_>,
     ) -> Result<()> {
-        visit(chunks, &mut self.top, self.height, ranks, visitor)
+        let mut walk = Walk::new(chunks);
+        let result = walk.visit(&mut self.top, self.height, ranks, visitor);
+        walk.finish(result)
+    }
+
+    /// Reads, sets or removes the items with these keys, in one pass. The keys must be sorted.
+    pub(super) fn edit<'k, const N: usize>(
+        &mut self,
+        chunks: &mut Chunks<'v, '_>,
+        keys: &[Key<'k, N>],
+        editor: &mut Editor<'_, 'k, N>,
+    ) -> Result<()> {
+        self.change(chunks, |walk, top, place| walk.edit(top, place, keys, editor))
     }
 
     pub(super) fn put(
         &mut self,
         chunks: &mut Chunks<'v, '_>,
-        position: Position<'_>,
+        key: &[u8],
         value: &[u8],
     ) -> Result<()> {
-        let mut siblings = put(chunks, &mut self.top, self.height, position, value)?;
-        if !siblings.is_empty() {
-            siblings.insert(0, std::mem::take(&mut self.top));
-            *self = Tree { height: self.height + 1, top: Subtree::new(TreeNode::Branch(siblings)) };
-        }
-        Ok(())
+        self.edit(chunks, &[Key::whole(key)], &mut |_, _, new| {
+            new.extend_from_slice(value);
+            Ok(Edit::Put(()))
+        })
+    }
+
+    /// Inserts encoded items, given with their number, before the one with this rank.
+    pub(super) fn insert(
+        &mut self,
+        chunks: &mut Chunks<'v, '_>,
+        rank: usize,
+        items: (&[u8], usize),
+    ) -> Result<()> {
+        self.change(chunks, |walk, top, place| walk.insert(top, place, rank, items))
     }
 
     pub(super) fn remove(
@@ -109,193 +146,319 @@ impl<'v> Tree<'v> {
         chunks: &mut Chunks<'v, '_>,
         ranks: Range<usize>,
     ) -> Result<()> {
+        self.change(chunks, |walk, top, place| {
+            walk.remove(top, place.height, ranks).map(|()| vec![])
+        })
+    }
+
+    /// Loads every node and forgets its chunk, so that the tree can be stored under another id.
+    pub(super) fn detach(&mut self, chunks: &mut Chunks<'v, '_>) -> Result<()> {
+        let mut walk = Walk::new(chunks);
+        let result = walk.detach(&mut self.top, self.height);
+        walk.finish(result)
+    }
+
+    /// Changes the top subtree, and then adapts the height.
+    fn change(
+        &mut self,
+        chunks: &mut Chunks<'v, '_>,
+        run: impl FnOnce(&mut Walk<'_, 'v, '_>, &mut Subtree<'v>, Place) -> Result<Siblings<'v>>,
+    ) -> Result<()> {
+        let mut walk = Walk::new(chunks);
+        let place = Place { height: self.height, is_first: true, is_last: true };
+        let result = run(&mut walk, &mut self.top, place).map(|mut siblings| {
+            while !siblings.is_empty() {
+                siblings.insert(0, std::mem::take(&mut self.top));
+                let mut branch = Branch { children: siblings };
+                siblings = branch.split();
+                *self = Tree { height: self.height + 1, top: branch.into_subtree() };
+            }
+        });
+        if self.top.len == 0 || result.is_err() {
+            *self = Tree::default();
+        }
+        while let (None, Some(TreeNode::Branch(branch))) = (self.top.stored, &mut self.top.node)
+            && branch.children.len() == 1
+            && branch.fill_percent().is_some()
+        {
+            let top = Subtree { separator: Cow::default(), ..branch.children.remove(0) };
+            *self = Tree { height: self.height - 1, top };
+        }
+        walk.finish(result)
+    }
+}
+
+impl Place {
+    fn of_child(self, index: usize, branch: &Branch<'_>) -> Place {
+        let is_last = self.is_last && index + 1 == branch.children.len();
+        Place { height: self.height - 1, is_first: self.is_first && index == 0, is_last }
+    }
+}
+
+impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
+    fn new(chunks: &'c mut Chunks<'v, 'a>) -> Self {
+        Walk { chunks, missing: Vec::new() }
+    }
+
+    /// An error may come from what is missing.
+    fn finish(self, result: Result<()>) -> Result<()> {
+        if self.missing.is_empty() { result } else { Err(EvalError::NeedValues(self.missing)) }
+    }
+
+    /// Returns `None` if the node is on disk.
+    #[inline]
+    fn load<'n>(
+        &mut self,
+        subtree: &'n mut Subtree<'v>,
+        height: u8,
+    ) -> Result<Option<&'n mut TreeNode<'v>>> {
+        match self.chunks.load(subtree, height) {
+            Err(EvalError::NeedValues(keys)) => self.missing.extend(keys),
+            loaded => return loaded.map(Some),
+        }
+        Ok(None)
+    }
+
+    fn visit(
+        &mut self,
+        subtree: &mut Subtree<'v>,
+        height: u8,
+        ranks: Range<usize>,
+        visitor: &mut Visitor<'_>,
+    ) -> Result<()> {
+        let (len, ranks) = (subtree.len, ranks.start..ranks.end.min(subtree.len));
         if ranks.is_empty() {
             return Ok(());
         }
-        let result = remove(chunks, &mut self.top, self.height, ranks);
-        if self.top.len == 0 {
-            *self = Tree::default();
-        }
-        while let Some(TreeNode::Branch(children)) = &mut self.top.node
-            && let [only] = &mut children[..]
-        {
-            let top = std::mem::take(only);
-            chunks.release(&mut self.top);
-            *self = Tree { height: self.height - 1, top };
-        }
-        result
-    }
-}
-
-/// Most keys start with a hash, so their first bytes decide without a call of `memcmp`.
-#[inline]
-#[expect(clippy::big_endian_bytes, reason = "the numbers compare like the bytes")]
-fn is_at_most(key: &[u8], other: &[u8]) -> bool {
-    match key.first_chunk().zip(other.first_chunk()) {
-        Some((head, other)) if head != other => {
-            u32::from_be_bytes(*head) < u32::from_be_bytes(*other)
-        }
-        _ => key <= other,
-    }
-}
-
-fn child_with(children: &[Subtree<'_>], key: &[u8]) -> usize {
-    children[1..].partition_point(|it| *it.separator <= *key)
-}
-
-/// Returns the children that have some of these ranks, each with its own ranks.
-fn overlapping<'n, 'v>(
-    children: &'n mut [Subtree<'v>],
-    mut ranks: Range<usize>,
-) -> impl Iterator<Item = (&'n mut Subtree<'v>, Range<usize>)> {
-    children.iter_mut().filter_map(move |child| {
-        let own = ranks.start..ranks.end.min(child.len);
-        ranks = ranks.start.saturating_sub(child.len)..ranks.end.saturating_sub(child.len);
-        (!own.is_empty()).then_some((child, own))
-    })
-}
-
-fn visit<'v>(
-    chunks: &Chunks<'v, '_>,
-    subtree: &mut Subtree<'v>,
-    height: u8,
-    ranks: Range<usize>,
-    visitor: &mut Visitor<'_>,
-) -> Result<()> {
-    match chunks.load(subtree, height)? {
-        TreeNode::Leaf(bytes) => {
-            items(bytes).take(ranks.end).skip(ranks.start).for_each(|it| visitor(it.key, it.value))
-        }
-        TreeNode::Branch(children) => {
-            each(overlapping(children, ranks), |(child, own)| {
-                visit(chunks, child, height - 1, own, visitor)
-            })?;
-        }
-    }
-    Ok(())
-}
-
-/// Returns the new subtrees that follow this one, if it was split.
-fn put<'v>(
-    chunks: &mut Chunks<'v, '_>,
-    subtree: &mut Subtree<'v>,
-    height: u8,
-    mut position: Position<'_>,
-    value: &[u8],
-) -> Result<Vec<Subtree<'v>>> {
-    let len = subtree.len;
-    subtree.len = match chunks.load(subtree, height)? {
-        TreeNode::Branch(children) => {
-            let mut index = 0;
-            match &mut position {
-                Position::Key(key) => index = child_with(children, key),
-                Position::Rank(rank) => {
-                    while index + 1 < children.len() && children[index].len < *rank {
-                        (*rank, index) = (*rank - children[index].len, index + 1);
-                    }
-                }
+        match self.load(subtree, height)? {
+            Some(TreeNode::Leaf(bytes)) if self.missing.is_empty() => {
+                visitor(&bytes[span(bytes, len, &ranks)?], ranks.len())
             }
-            let siblings = put(chunks, &mut children[index], height - 1, position, value)?;
-            children.splice(index + 1..index + 1, siblings);
-            children.iter().map(|it| it.len).sum()
-        }
-        TreeNode::Leaf(bytes) => {
-            let (key, span) = place_in(bytes, position);
-            let (item, is_new) = (encode_item(key, value), span.is_empty());
-            // A large item gets a neighbour without being written again.
-            let only = items(bytes).next().filter(|_| len == 1 && is_new);
-            if let Some(only) = only
-                && LEAF_SIZE_MAX <= bytes.len() + item.len()
-            {
-                let separator = separator(key.min(only.key), key.max(only.key));
-                let mut upper = Subtree { separator, ..Subtree::new(TreeNode::Leaf(item.into())) };
-                if span.start == 0 {
-                    std::mem::swap(&mut subtree.stored, &mut upper.stored);
-                    std::mem::swap(&mut subtree.node, &mut upper.node);
-                }
-                return Ok(vec![upper]);
+            Some(TreeNode::Branch(branch)) => {
+                for_ranks(branch, ranks, |child, own| self.visit(child, height - 1, own, visitor))
             }
-            *bytes = [&bytes[..span.start], &item, &bytes[span.end..]].concat().into();
-            len + usize::from(is_new)
+            _ => Ok(()),
         }
-    };
-    chunks.release(subtree);
-    Ok(split(subtree))
-}
+    }
 
-/// Returns the key of a new item, and the bytes of the leaf that it replaces.
-fn place_in<'k>(leaf: &[u8], position: Position<'k>) -> (&'k [u8], Range<usize>) {
-    let (key, next) = match position {
-        Position::Rank(rank) => (&[][..], items(leaf).nth(rank)),
-        Position::Key(key) => match items(leaf).find(|it| is_at_most(key, it.key)) {
-            Some(same) if same.key == key => return (key, same.span),
-            next => (key, next),
-        },
-    };
-    let at = next.map_or(leaf.len(), |it| it.span.start);
-    (key, at..at)
-}
-
-fn split<'v>(subtree: &mut Subtree<'v>) -> Vec<Subtree<'v>> {
-    let Some(mut upper) = subtree.node.as_mut().and_then(TreeNode::split) else {
-        return Vec::new();
-    };
-    subtree.len -= upper.len;
-    let after = split(&mut upper);
-    split(subtree).into_iter().chain([upper]).chain(after).collect()
-}
-
-/// The caller drops the subtree if it is empty afterwards, even after an error.
-fn remove<'v>(
-    chunks: &mut Chunks<'v, '_>,
-    subtree: &mut Subtree<'v>,
-    height: u8,
-    ranks: Range<usize>,
-) -> Result<()> {
-    let (len, mut result) = (subtree.len, Ok(()));
-    let is_whole_leaf = height == 0 && len <= ranks.len();
-    subtree.len = match (!is_whole_leaf).then(|| chunks.load(subtree, height)).transpose()? {
-        None => 0,
-        Some(TreeNode::Leaf(bytes)) => {
-            let offset = |rank| items(bytes).nth(rank).map_or(bytes.len(), |it| it.span.start);
-            *bytes = [&bytes[..offset(ranks.start)], &bytes[offset(ranks.end)..]].concat().into();
-            len - ranks.len()
+    fn detach(&mut self, subtree: &mut Subtree<'v>, height: u8) -> Result<()> {
+        let ranks = 0..subtree.len;
+        match self.load(subtree, height)? {
+            Some(TreeNode::Branch(branch)) => {
+                for_ranks(branch, ranks, |child, _| self.detach(child, height - 1))?
+            }
+            Some(TreeNode::Leaf(_)) => (),
+            None => return Ok(()),
         }
-        Some(TreeNode::Branch(children)) => {
-            let removed = each(overlapping(children, ranks), |(child, own)| {
-                remove(chunks, child, height - 1, own)
+        subtree.stored = None;
+        Ok(())
+    }
+
+    fn edit<'k, const N: usize>(
+        &mut self,
+        subtree: &mut Subtree<'v>,
+        place: Place,
+        mut keys: &[Key<'k, N>],
+        editor: &mut Editor<'_, 'k, N>,
+    ) -> Result<Siblings<'v>> {
+        let len = subtree.len;
+        let branch = match self.load(subtree, place.height)? {
+            // Only separators that are out of order lead to a branch that has been emptied.
+            Some(TreeNode::Branch(_)) if len == 0 => return Err(damaged()),
+            Some(TreeNode::Branch(branch)) => branch,
+            Some(TreeNode::Leaf(bytes)) => {
+                let edited = leaf::edit(bytes, len, keys, editor)?;
+                return edited.map_or(Ok(Vec::new()), |new| self.replace_leaf(subtree, place, new));
+            }
+            None => return Ok(Vec::new()),
+        };
+        let (mut has_grown, mut has_shrunk, mut is_changed) = (false, false, false);
+        while let [first, others @ ..] = keys {
+            let index = branch.child_with(first)?;
+            let count = branch.children.get(index + 1).map_or(others.len(), |next| {
+                others.partition_point(|key| key.compare(&next.separator).is_lt())
             });
-            children.retain(|it| it.len != 0);
-            children.iter_mut().take(1).for_each(|it| it.separator = Vec::new().into());
-            result = removed.and_then(|_| merge_small(chunks, children, height - 1));
-            children.iter().map(|it| it.len).sum()
+            let own;
+            (own, keys) = keys.split_at(1 + count);
+            let (place, child) = (place.of_child(index, branch), &mut branch.children[index]);
+            let (len, siblings) = (child.len, self.edit(child, place, own, editor)?);
+            is_changed |= child.stored.is_none();
+            has_shrunk |= child.len < len && siblings.is_empty();
+            if !siblings.is_empty() {
+                has_grown = true;
+                branch.children.splice(index + 1..index + 1, siblings);
+            }
         }
-    };
-    chunks.release(subtree);
-    result
+        if has_shrunk {
+            self.merge_small(branch, place.height - 1)?;
+        }
+        if is_changed || has_grown {
+            self.update_branch(subtree, has_grown)
+        } else {
+            Ok(Vec::new())
+        }
+    }
+
+    fn insert(
+        &mut self,
+        subtree: &mut Subtree<'v>,
+        place: Place,
+        rank: usize,
+        items: (&[u8], usize),
+    ) -> Result<Siblings<'v>> {
+        let len = subtree.len;
+        match self.load(subtree, place.height)? {
+            Some(TreeNode::Branch(branch)) => {
+                let (index, first) = branch.child_at(rank)?;
+                let (place, child) = (place.of_child(index, branch), &mut branch.children[index]);
+                let siblings = self.insert(child, place, rank - first, items)?;
+                let has_grown = !siblings.is_empty();
+                branch.children.splice(index + 1..index + 1, siblings);
+                self.update_branch(subtree, has_grown)
+            }
+            Some(TreeNode::Leaf(bytes)) => {
+                let (before, after) = bytes.split_at(size_of_items(bytes, len, rank)?);
+                let new = [before, items.0, after].concat();
+                self.replace_leaf(subtree, place, (new, len + items.1))
+            }
+            None => Ok(Vec::new()),
+        }
+    }
+
+    /// The caller drops the subtree if it is empty afterwards.
+    fn remove(&mut self, subtree: &mut Subtree<'v>, height: u8, ranks: Range<usize>) -> Result<()> {
+        let (len, ranks) = (subtree.len, ranks.start..ranks.end.min(subtree.len));
+        subtree.len = match ranks.len() {
+            0 => return Ok(()),
+            count if height == 0 && count == len => 0,
+            count => match self.load(subtree, height)? {
+                Some(TreeNode::Leaf(bytes)) => {
+                    let span = span(bytes, len, &ranks)?;
+                    *bytes = [&bytes[..span.start], &bytes[span.end..]].concat().into();
+                    len - count
+                }
+                Some(TreeNode::Branch(branch)) => {
+                    for_ranks(branch, ranks, |child, own| self.remove(child, height - 1, own))?;
+                    self.merge_small(branch, height - 1).map(|()| branch.len())?
+                }
+                None => return Ok(()),
+            },
+        };
+        self.chunks.release(subtree);
+        Ok(())
+    }
+
+    /// A leaf at an end of the tree, or one large item, gets neighbours without being written again.
+    fn replace_leaf(
+        &mut self,
+        subtree: &mut Subtree<'v>,
+        place: Place,
+        (new, len): (Vec<u8>, usize),
+    ) -> Result<Siblings<'v>> {
+        let Some(TreeNode::Leaf(old)) = &mut subtree.node else { unreachable!("it was loaded") };
+        if new.len() < LEAF_SIZE_MAX || len <= 1 {
+            (*old, subtree.len) = (new.into(), len);
+            self.chunks.release(subtree);
+            return Ok(Vec::new());
+        }
+        let may_stay =
+            |is_end| subtree.len == 1 || is_end && (1..LEAF_SIZE_MAX).contains(&old.len());
+        let stays_first = may_stay(place.is_last) && new.starts_with(old);
+        // Only an offset at which an item starts can be a boundary.
+        let start = size_of_items(&new, len, len.saturating_sub(subtree.len))?;
+        let stays_last = may_stay(place.is_first) && new[start..] == **old;
+        let boundary = if stays_first { old.len() } else { usize::from(stays_last) * start };
+        let mut leaves: Siblings<'v> = leaf::split(&new, boundary)?;
+        if leaves.iter().map(|leaf| leaf.len).sum::<usize>() != len {
+            return Err(damaged());
+        } else if stays_first || stays_last {
+            let index = if stays_first { 0 } else { leaves.len() - 1 };
+            leaves[index].stored = subtree.stored.take();
+        }
+        self.chunks.release(subtree);
+        *subtree =
+            Subtree { separator: std::mem::take(&mut subtree.separator), ..leaves.remove(0) };
+        Ok(leaves)
+    }
+
+    /// Records that children of a branch have changed.
+    fn update_branch(
+        &mut self,
+        subtree: &mut Subtree<'v>,
+        has_grown: bool,
+    ) -> Result<Siblings<'v>> {
+        let Some(TreeNode::Branch(branch)) = &mut subtree.node else {
+            unreachable!("it was loaded")
+        };
+        let siblings =
+            if has_grown { branch.decode_all().map(|()| branch.split())? } else { vec![] };
+        subtree.len = branch.len();
+        self.chunks.release(subtree);
+        Ok(siblings)
+    }
+
+    /// Drops the empty children, and merges changed ones that are small with their neighbours.
+    fn merge_small(&mut self, branch: &mut Branch<'v>, height: u8) -> Result<()> {
+        let is_small = |child: &Subtree<'_>| {
+            let percent = child.node.as_ref().and_then(TreeNode::fill_percent);
+            child.stored.is_none() && percent.is_some_and(|percent| percent < FILL_PERCENT_MIN)
+        };
+        let (count, ends) =
+            (branch.children.len(), usize::from(MERGED_ENDS_LEN_MAX < branch.len()));
+        branch.children.retain(|child| child.len != 0);
+        if count == branch.children.len()
+            && !branch.children[..count - ends].iter().skip(ends).any(is_small)
+        {
+            return Ok(());
+        }
+        branch.decode_all()?;
+        let children = &mut branch.children;
+        children.iter_mut().take(1).for_each(|first| first.separator = Cow::default());
+        for upper in (1..children.len()).rev() {
+            let pair = &mut children[upper - 1..=upper];
+            if !pair.iter().any(is_small) || LEAF_SIZE_MAX < pair[1].separator.len() {
+                continue;
+            }
+            if self.fill_percent(&mut pair[0], height)? + self.fill_percent(&mut pair[1], height)?
+                <= MERGED_PERCENT_MAX
+            {
+                pair.iter_mut().for_each(|child| self.chunks.release(child));
+                let next = children.remove(upper);
+                children[upper - 1].len += next.len;
+                self.chunks.load(&mut children[upper - 1], height)?.append(next);
+            }
+        }
+        Ok(())
+    }
+
+    /// A node on disk counts as full.
+    fn fill_percent(&mut self, subtree: &mut Subtree<'v>, height: u8) -> Result<usize> {
+        if let Some(TreeNode::Branch(branch)) = self.load(subtree, height)? {
+            branch.decode_all()?;
+        }
+        Ok(subtree.node.as_ref().and_then(TreeNode::fill_percent).unwrap_or(100))
+    }
 }
 
-fn merge_small<'v>(
-    chunks: &mut Chunks<'v, '_>,
-    children: &mut Vec<Subtree<'v>>,
-    height: u8,
+/// Returns where the items with these ranks are in a leaf of `len` items.
+fn span(bytes: &[u8], len: usize, ranks: &Range<usize>) -> Result<Range<usize>> {
+    let start = size_of_items(bytes, len, ranks.start)?;
+    Ok(start..start + size_of_items(&bytes[start..], len - ranks.start, ranks.len())?)
+}
+
+/// Calls `run` for each child that has some of these ranks, with its own ranks.
+fn for_ranks<'v>(
+    branch: &mut Branch<'v>,
+    ranks: Range<usize>,
+    mut run: impl FnMut(&mut Subtree<'v>, Range<usize>) -> Result<()>,
 ) -> Result<()> {
-    let is_small = |it: &Subtree<'_>| {
-        it.stored.is_none()
-            && it.node.as_ref().is_some_and(|it| it.fill_percent() < FILL_PERCENT_MIN)
-    };
-    for upper in (1..children.len()).rev() {
-        let pair = &mut children[upper - 1..=upper];
-        if !pair.iter().any(is_small) || LEAF_SIZE_MAX < pair[1].separator.len() {
-            continue;
-        }
-        let percents = each(&mut *pair, |it| Ok(chunks.load(it, height)?.fill_percent()))?;
-        if percents.iter().sum::<usize>() <= MERGED_PERCENT_MAX {
-            pair.iter_mut().for_each(|it| chunks.release(it));
-            let next = children.remove(upper);
-            children[upper - 1].len += next.len;
-            chunks.load(&mut children[upper - 1], height)?.append(next);
-        }
+    let (mut index, mut first) = branch.child_at(ranks.start)?;
+    while first < ranks.end
+        && let Some(child) = branch.child(index)?
+    {
+        let own = ranks.start.saturating_sub(first)..ranks.end - first;
+        (index, first) = (index + 1, first + child.len);
+        run(child, own)?;
     }
     Ok(())
 }
