@@ -89,10 +89,9 @@ pub struct RequestError {
 }
 
 impl ErrorKind {
-    /// Every kind but `Rejected`, which is the default.
-    const DECODABLE: [ErrorKind; 23] = [
+    /// Every kind but `Rejected`, which is the default, and `Conflict`, which has no detail.
+    const DECODABLE: [ErrorKind; 22] = [
         ErrorKind::ValueLost,
-        ErrorKind::Conflict,
         ErrorKind::RangeMoved,
         ErrorKind::WrongType,
         ErrorKind::NoReplicas,
@@ -118,6 +117,9 @@ impl ErrorKind {
 
     /// The kind of an error reply with this text.
     pub fn of(text: &str) -> ErrorKind {
+        if text == ErrorKind::Conflict.prefix() {
+            return ErrorKind::Conflict;
+        }
         let matches =
             |kind: &ErrorKind| text.starts_with(kind.prefix()) && text.ends_with(kind.suffix());
         ErrorKind::DECODABLE.into_iter().find(matches).unwrap_or(ErrorKind::Rejected)
@@ -325,6 +327,7 @@ mod tests {
     #[test]
     fn a_code_inside_the_detail_is_not_a_prefix() {
         assert_eq!(ErrorKind::of("ERR unknown command 'TIMEOUT '"), ErrorKind::Rejected);
+        assert_eq!(ErrorKind::of("CONFLICT from a script"), ErrorKind::Rejected);
         assert_eq!(ErrorKind::of("TIMEOUTS are fine"), ErrorKind::Rejected);
     }
 }

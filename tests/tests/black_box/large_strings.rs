@@ -20,8 +20,10 @@ fn each_mode_has_its_size_limit() {
     {
         let (path, value) =
             (format!("/v1/keyspaces/{keyspace}/keys/k"), incompressible(1, max + 8));
-        let put = |size| request(node.http_port, "PUT", &path, &[], &value[..size]).unwrap().status;
-        assert_eq!([put(max) / 100, put(max + 1)], [2, 413], "{keyspace}");
+        let put = |size| request(node.http_port, "PUT", &path, &[], &value[..size]).unwrap();
+        let (written, read) = (put(max), request(node.http_port, "GET", &path, &[], b"").unwrap());
+        assert_eq!(written.header("etag"), read.header("etag"), "{keyspace}");
+        assert_eq!([written.status / 100, put(max + 1).status], [2, 413], "{keyspace}");
         check(client, &format!("SELECT {keyspace}"), "OK");
         check(client, "APPEND k x", &format!("at most {max}"));
         assert!(client.ask("GETEX k EX 900") == Reply::Bulk(value[..max].to_vec()), "{keyspace}");

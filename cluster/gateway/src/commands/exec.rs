@@ -6,7 +6,7 @@ use evenkeel_node::api::{PendingReply, Watched};
 use evenkeel_node::command::registry::DataCommand;
 use evenkeel_node::command::script::{Script, ScriptReply};
 use evenkeel_node::command::{OwnedInvocation, REPLY_SIZE_MAX, Statement};
-use evenkeel_runtime::spawn;
+use evenkeel_runtime::{spawn, yield_now};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::pubsub::Publication;
 use evenkeel_wire::reply::{Protocol, Reply};
@@ -91,7 +91,9 @@ impl Exec {
                 "ERR with the text of each script, the request is larger than {max} bytes"
             ));
         }
-        let continues = parts.iter().any(|part| !matches!(part, Part::Data(_) | Part::Local(_)));
+        let continues = parts
+            .iter()
+            .any(|part| !matches!(part, Part::Data(_) | Part::Local(_) | Part::Read(_)));
         let (shared, client) = (Rc::clone(ctx.shared), Rc::clone(ctx.client));
         let (keyspace, order) = (ctx.session.keyspace, ctx.session.order.clone());
         let mut reply: PendingReply = Box::pin(async move {
@@ -129,6 +131,7 @@ async fn run_reads(parts: impl Iterator<Item = &mut Part>, mut size: usize) -> u
         if let Part::Read(read) = part
             && size <= REPLY_SIZE_MAX
         {
+            yield_now().await; // A keyspace in memory answers without yielding.
             let reply = read.await;
             size += encoded_size(&reply);
             if size <= REPLY_SIZE_MAX {

@@ -101,7 +101,7 @@ impl<S: Service> Registry<S> {
             Registry { rows: Vec::new(), by_name: BTreeMap::new(), specs: Specs::default() };
         // These keep the positions, and remain for `HELP` and for a subcommand that is unknown.
         infos.into_iter().for_each(|info| registry.insert(Row::typed(info.into(), any_user, help)));
-        for row in data::all() {
+        for row in data::rows() {
             if has_node || registry.by_name.contains_key(row.spec().name.as_bytes()) {
                 registry.insert(Row::with_handler(*row.spec(), any_user, Handler::Data(row)));
             }

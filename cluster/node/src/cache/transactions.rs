@@ -89,8 +89,8 @@ impl LocalCache {
         {
             return Err(refusal);
         }
-        // The deleted keys come first, so that no other key is evicted for the space that they free.
-        writes.sort_by_cached_key(|write| !effects.keys[&*write.key].is_deleted);
+        // The order of the commands decides which keys are evicted.
+        writes.sort_by_cached_key(|write| effects.keys[&*write.key].position);
         self.apply_writes(store, writes, || effects.targets().map(KeyHash::of).collect());
         if let Some(free @ ..0) = store.bytes_free() {
             store.reclaim(-free as u64);

@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
+use evenkeel_core::placement::catalog::VERSION_FIRST;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::arguments::{Arguments, List};
 use evenkeel_wire::command::{Command, CommandError, Deadline, Expiry, OwnedCommand};
@@ -13,7 +14,7 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::permissions::{KeyPermissions, READ};
 
 use super::invocation::not_on_keys;
-use super::registry::DataCommand;
+use super::registry::{self, DataCommand};
 use super::scatter::Split;
 use super::script::{Rights, Script, Source};
 use super::{BlockingPop, Invocation, OwnedInvocation, Statement};
@@ -75,6 +76,16 @@ pub enum Access {
 /// A command of the registry with its arguments, whose number and key sizes are valid.
 #[derive(Debug, Clone, Copy)]
 pub struct Registered<'a>(pub(crate) Invocation<'a>);
+
+/// Returns the rows of the commands that `Command` does not represent.
+pub fn all() -> impl Iterator<Item = &'static DataCommand> {
+    registry::rows().filter(|row| VERSION_FIRST < row.version_min)
+}
+
+/// Returns the one of those rows with this name, ignoring case.
+pub fn find(name: &[u8]) -> Option<&'static DataCommand> {
+    registry::named(name).filter(|row| VERSION_FIRST < row.version_min)
+}
 
 impl DataCommand {
     /// Combines the row with a request for this command.
@@ -192,7 +203,7 @@ pub(crate) fn bind(command: &Command<'_>) -> Result<OwnedInvocation, RequestErro
     let fill = |word| if word == "?" { inputs.next() } else { Some(str::as_bytes(word)) };
     let mut arguments = Vec::from_iter(template.split_whitespace().filter_map(fill));
     arguments.extend(inputs);
-    OwnedInvocation::parse(OwnedCommand::of(&arguments).arguments)
+    OwnedInvocation::unchecked(OwnedCommand::of(&arguments)).ok_or_else(not_on_keys)
 }
 
 /// Returns a function that finds a copy of a key or a value in the command.
@@ -207,6 +218,7 @@ fn spell<'a>(command: &Command<'a>) -> Option<(String, Vec<&'a [u8]>)> {
     let option = |expiry, [clear, keep]: [&str; 2]| match expiry {
         Expiry::Clear => clear.to_owned(),
         Expiry::Keep => keep.to_owned(),
+        Expiry::At(Deadline::InMs(..=0) | Deadline::AtMs(..=0)) => "PXAT 1".to_owned(),
         Expiry::At(Deadline::InMs(ms)) => format!("PX {ms}"),
         Expiry::At(Deadline::AtMs(ms)) => format!("PXAT {ms}"),
     };

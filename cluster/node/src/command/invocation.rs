@@ -240,6 +240,14 @@ impl OwnedInvocation {
         OwnedInvocation::new(registry::find_for(List::of(&arguments)), arguments)
     }
 
+    /// Like `parse`, but leaves invalid arguments to the handler.
+    pub(super) fn unchecked(command: OwnedCommand) -> Option<OwnedInvocation> {
+        let arguments = List::of(&command.arguments);
+        let row = registry::find_for(arguments)?;
+        let added = row.check.and_then(|check| check(arguments.skip(1)).ok());
+        Some(OwnedInvocation { row, command, properties: row.properties | added.unwrap_or(0) })
+    }
+
     /// Builds a command of the node's own. Panics if it is invalid.
     pub(crate) fn of(arguments: &[&[u8]]) -> OwnedInvocation {
         OwnedInvocation::parse(OwnedCommand::of(arguments).arguments).expect("the command is valid")

@@ -25,13 +25,13 @@ use crate::types::collection::Kind;
 #[doc(inline)]
 pub use evenkeel_wire::table::permissions::KeyPermissions;
 
-pub use super::compat::Registered;
+pub use super::compat::{Registered, all, find};
 
 /// More bytes than the name of any row has.
 const NAME_SIZE_MAX: usize = 32;
 
 static BY_NAME: LazyLock<HashMap<&[u8], &DataCommand, FixedState>> =
-    LazyLock::new(|| all().map(|row| (row.spec.name.as_bytes(), row)).collect());
+    LazyLock::new(|| rows().map(|row| (row.spec.name.as_bytes(), row)).collect());
 
 /// Evaluates a command. It gets the arguments after the name, in a number that the arity allows. It
 /// must access only the keys that the row declares.
@@ -73,12 +73,13 @@ pub struct DataCommand {
 }
 
 /// Returns all rows.
-pub fn all() -> impl Iterator<Item = &'static DataCommand> {
+#[doc(hidden)]
+pub fn rows() -> impl Iterator<Item = &'static DataCommand> {
     FAMILIES.iter().copied().flatten()
 }
 
 /// Returns the row with this name, ignoring case.
-pub fn find(name: &[u8]) -> Option<&'static DataCommand> {
+pub(super) fn named(name: &[u8]) -> Option<&'static DataCommand> {
     let mut buffer = [0; NAME_SIZE_MAX];
     let lower_case = buffer.get_mut(..name.len())?;
     lower_case.copy_from_slice(name);
@@ -90,7 +91,7 @@ pub fn find(name: &[u8]) -> Option<&'static DataCommand> {
 pub(super) fn find_for(arguments: List<'_>) -> Option<&'static DataCommand> {
     let name = arguments.get(0).filter(|it| !it.contains(&b'|'))?;
     let subcommand = arguments.get(1).filter(|it| name.len() + it.len() <= NAME_SIZE_MAX);
-    find(name).or_else(|| find(&[name, b"|", subcommand?].concat()))
+    named(name).or_else(|| named(&[name, b"|", subcommand?].concat()))
 }
 
 impl DataCommand {
@@ -217,7 +218,7 @@ mod tests {
         let (released, shape) =
             (Specs::default(), |it: &Spec| (it.arity, it.flags, it.keys, it.group, it.since));
         let pairs = Vec::from_iter(
-            all().filter_map(|row| Some((row.spec, released.get(row.spec.name.as_bytes())?))),
+            rows().filter_map(|row| Some((row.spec, released.get(row.spec.name.as_bytes())?))),
         );
         assert_eq!(pairs.len(), 50);
         pairs.iter().for_each(|(new, old)| assert_eq!(shape(new), shape(old), "{}", new.name));
@@ -225,7 +226,7 @@ mod tests {
 
     #[test]
     fn the_flags_of_each_row_agree_with_its_permissions() {
-        for row in all() {
+        for row in rows() {
             let writes = row.spec.permissions.iter().any(|needed| needed.may_change());
             let flags = [FLAG_WRITE, FLAG_READONLY].map(|flag| row.spec.has(flag));
             assert_eq!(flags, [writes, !writes], "{}", row.spec.name);

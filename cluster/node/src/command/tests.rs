@@ -581,3 +581,12 @@ fn ttl_jitter_is_uniform_and_bounded() {
     assert_eq!(expiry_of(&format!("PEXPIREAT key {at_ms}")), at_ms);
     assert_eq!(expiry_of("SET key v"), 0);
 }
+
+#[test]
+fn a_command_that_the_parser_would_refuse_still_has_its_keys() {
+    let invalid = command::Command::IncrByFloat { key: b"k", delta: b"x" };
+    assert_eq!(
+        (Vec::from_iter(keys(&invalid)), access(&invalid)),
+        (vec![&b"k"[..]], Access::Write)
+    );
+}

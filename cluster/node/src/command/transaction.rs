@@ -73,12 +73,10 @@ impl Transaction {
         let (mut buffer, destination) = (Buffer::new(environment), environment.destination);
         let mut budget = self.has_scripts().then(Budget::start);
         let replies = self.statements.iter().map(|statement| {
-            match &budget {
-                Some(budget) => {
-                    budget.check().map_err(|stop| ErrorKind::FailedPrecondition.reply(stop))?
-                }
-                None => buffer.usage.check_work(destination)?,
-            }
+            budget
+                .as_ref()
+                .map_or(Ok(()), Budget::check)
+                .map_err(|stop| ErrorKind::FailedPrecondition.reply(stop))?;
             buffer.is_limited = statement.is_script() || destination == Destination::Shards;
             let reply = match statement {
                 Statement::Command(command) => execute(command, &mut buffer)?,
@@ -87,8 +85,13 @@ impl Transaction {
                 }
                 Statement::Token(_) => Reply::Null,
             };
+            if budget.is_none() {
+                buffer.usage.check_work(destination)?;
+            }
             buffer.usage.check_memory(destination)?;
-            buffer.usage.add_reply(&reply).map(|()| reply)
+            let is_apart = matches!(destination, Destination::Memory { .. })
+                && statement.command().is_some_and(|command| command.is_on_collections());
+            buffer.usage.add_reply(&reply, is_apart).map(|()| reply)
         });
         let (Ok(reply) | Err(reply)) = replies.collect::<Result<_, _>>().map(Reply::Array);
         if reply.is_error() && !PlantedBug::StoppedScriptWrites.is_planted() {

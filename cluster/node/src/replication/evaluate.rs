@@ -272,11 +272,12 @@ impl Draft<'_> {
         }
     }
 
-    /// Returns a key's watch token. Any writes so far must be to this key; a put takes the index of
-    /// the entry that is proposed next as its version.
+    /// Returns a key's watch token. A put takes the index of the request's last entry as its version.
     fn token(&self, group: &Group, key: &[u8], view: &GroupView<'_>) -> u64 {
-        let token = match self.writes.last() {
-            Some(Write::Put { .. }) => group.last_proposed().next().0,
+        let token = match self.writes.iter().rfind(|write| write.key() == key) {
+            Some(Write::Put { .. }) => {
+                group.last_proposed().next().0 + entries::by_entry(&self.leading).count() as u64
+            }
             Some(Write::Delete { .. }) => ABSENT,
             None => view.token(&group.machine.delete_watermarks, key, self.now_ms),
         };

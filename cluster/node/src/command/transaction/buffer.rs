@@ -48,7 +48,9 @@ pub(crate) struct KeyEffects {
     pub(crate) is_used: bool,
     /// The last put, as in `Write::value`. Its value is empty if a delete has followed.
     put: Option<(Bytes, u64, ValueType)>,
-    pub(crate) is_deleted: bool,
+    is_deleted: bool,
+    /// The position of the last write among those of the transaction.
+    pub(crate) position: usize,
 }
 
 pub(crate) struct Buffer<'a> {
@@ -187,12 +189,12 @@ impl<'a> Buffer<'a> {
     }
 
     fn write(&mut self, write: Write) -> Result<(), Reply> {
-        let key = write.key().clone();
+        let (key, position) = (write.key().clone(), self.usage.write_count);
         let effects = self.add_key(&key, &|_| key.clone())?;
         let freed = effects.put.as_mut().map_or(0, |(value, ..)| std::mem::take(value).len());
         let (put, mut released) = (write.value(), freed);
         let size = put.as_ref().map_or(0, |(value, ..)| value.len());
-        effects.is_deleted = put.is_none();
+        (effects.is_deleted, effects.position) = (put.is_none(), position);
         effects.put = put.or(effects.put.take());
         if effects.is_deleted && effects.put.is_some() && hidden_keys::is_chunk(&key) {
             self.effects.keys.remove(&key);

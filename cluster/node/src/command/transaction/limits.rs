@@ -30,7 +30,8 @@ pub(super) struct Usage {
     /// The last value of each key, without chunks.
     held: usize,
     held_chunks: usize,
-    replies: usize,
+    /// In memory, replies with elements have a limit of their own.
+    replies: [usize; 2],
 }
 
 impl Usage {
@@ -41,16 +42,19 @@ impl Usage {
         *held = *held + size - freed;
     }
 
+    /// The command that crosses the limit still succeeds.
     pub(super) fn add_elements(&mut self, size: usize) -> Result<(), Reply> {
+        let before = self.elements;
         self.elements += size;
-        check(self.elements, ELEMENTS_SIZE_MAX, |_, max| {
+        check(if size == 0 { 0 } else { before }, ELEMENTS_SIZE_MAX, |_, max| {
             format!("processes more than {max} bytes of elements")
         })
     }
 
-    pub(super) fn add_reply(&mut self, reply: &Reply) -> Result<(), Reply> {
-        self.replies += value_size(reply) - VALUE_FRAMING_SIZE;
-        if REPLY_SIZE_MAX < self.replies { Err(reply_too_large()) } else { Ok(()) }
+    pub(super) fn add_reply(&mut self, reply: &Reply, is_apart: bool) -> Result<(), Reply> {
+        let size = &mut self.replies[usize::from(is_apart)];
+        *size += value_size(reply) - VALUE_FRAMING_SIZE;
+        if REPLY_SIZE_MAX < *size { Err(reply_too_large()) } else { Ok(()) }
     }
 
     /// Checks the work of a transaction that has no script, and so no time limit.

@@ -127,18 +127,11 @@ impl Evaluated {
 
 fn leading_entries<'a>(
     context: &WriteContext<'_>,
-    mut rest: &'a [Write],
+    all: &'a [Write],
     is_final: bool,
 ) -> Result<Vec<Proposal<'a>>, Reply> {
     let (mut entries, mut total) = (Vec::new(), 0);
-    while !rest.is_empty() {
-        let mut size = 0;
-        let fitting = rest.iter().take_while(|write| {
-            size += operation_size(write);
-            size <= LEADING_ENTRY_SIZE
-        });
-        let writes;
-        (writes, rest) = rest.split_at(fitting.count().max(1));
+    for writes in by_entry(all) {
         let payload = encode(context, writes)?;
         total += payload.len();
         if LEADING_SIZE_MAX < total {
@@ -149,6 +142,18 @@ fn leading_entries<'a>(
         entries.push(Proposal { payload, writes, changes: &[], reply: None, is_final });
     }
     Ok(entries)
+}
+
+/// Divides the writes of the leading entries.
+pub(super) fn by_entry(mut rest: &[Write]) -> impl Iterator<Item = &[Write]> {
+    std::iter::from_fn(move || {
+        let mut size = 0;
+        let fitting = rest.iter().take_while(|write| {
+            size += operation_size(write);
+            size <= LEADING_ENTRY_SIZE
+        });
+        rest.split_off(..fitting.count().max(1))
+    })
 }
 
 fn encode(context: &WriteContext<'_>, writes: &[Write]) -> Result<Bytes, Reply> {

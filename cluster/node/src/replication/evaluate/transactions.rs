@@ -54,6 +54,7 @@ impl Draft<'_> {
         let keys = effects.keys.iter();
         self.conditions.extend(keys.filter_map(|(key, it)| Some((key.clone(), it.version_read?))));
         self.add_writes(effects.writes());
+        self.move_chunks_ahead(group);
         transaction.fill_in_tokens(&mut reply, |key| self.token(group, key, view));
         self.has_popped = effects.has_popped;
         (self.changes, self.may_add) = (effects.changes, effects.may_add);
