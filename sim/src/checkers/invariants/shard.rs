@@ -80,6 +80,10 @@ impl Shard {
         id: ReplicaId,
         ballot: Ballot,
     ) -> Result<(), InvariantViolation> {
+        let replica = self.replica(id);
+        // The term of a snapshot is no vote, and a replica in repair may not know its last one.
+        let is_term = replica.is_in_repair() && ballot.replica == ReplicaId(0);
+        let ballot = if is_term { ballot.max(replica.promised) } else { ballot };
         self.check_single_vote(id, ballot)?;
         let replica = self.replica(id);
         if ballot < replica.promised {
