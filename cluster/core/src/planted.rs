@@ -45,6 +45,12 @@ planted_bugs! {
     // Collections
     /// A retried pop of a large element does not get its reply.
     LongPopNotSaved => "node/long-pop-not-saved",
+    /// The sweeper takes a chunk for garbage that was written after the marking.
+    NewChunkCollected => "node/new-chunk-collected",
+    /// A copy in steps is committed without checking that the sweeper has left it alone.
+    SweptCopyCommitted => "node/swept-copy-committed",
+    /// `ZSCAN` returns members that have left only the tree by score.
+    StaleMemberScanned => "node/stale-member-scanned",
     /// Of several owners of a key, the sweeper keeps the first, and not the one that the root names.
     SweeperKeepsFirstOwner => "node/sweeper-keeps-first-owner",
     /// A blocked client pops although its disconnect was seen.

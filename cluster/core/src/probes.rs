@@ -167,6 +167,14 @@ probes! {
     LeadingEntries => "chunks/leading-entries",
     /// A leader deletes the chunks of a removed collection.
     OrphansSwept => "chunks/orphans-swept",
+    /// The sweeper deletes unused chunks of a value that still exists.
+    GarbageSwept => "chunks/garbage-swept",
+    /// The sweeper removes stale members from a sorted set.
+    StaleMembersPurged => "chunks/stale-members-purged",
+    /// A coordinator has copied some chunks that have no root yet.
+    ChunksStaged => "chunks/staged",
+    /// A write waits for some of its entries before it proposes more.
+    LargeWritePaused => "chunks/large-write-paused",
     /// The sweeper finds several owners for one key.
     SeveralOwners => "chunks/several-owners",
     /// A renamed collection keeps its chunks.

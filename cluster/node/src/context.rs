@@ -7,7 +7,7 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{
-    Boundary, KeyspaceEntry, KeyspaceId, Mode, VERSION_COLLECTIONS,
+    Boundary, KeyspaceEntry, KeyspaceId, Mode, VERSION_BULK_WORK, VERSION_COLLECTIONS,
 };
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::replica::Algorithm;
@@ -70,6 +70,11 @@ impl NodeContext {
 
     pub(crate) fn set_cluster_version(&self, version: u32) {
         self.cluster_version.set(version);
+    }
+
+    /// See `VERSION_BULK_WORK`.
+    pub(crate) fn has_bulk_work(&self) -> bool {
+        VERSION_BULK_WORK <= self.cluster_version.get()
     }
 
     /// Returns whether the strings of a keyspace may get chunks.

@@ -24,10 +24,10 @@ use crate::simulation::check_phase::{SERVE_TIMEOUT, is_done_within};
 use crate::simulation::{World, world};
 
 mod large_string;
+mod sorted_set;
 mod stream;
 
-const PRODUCER_VERBS: &str =
-    "push push push push push push schedule schedule append text replace change audit audit";
+const PRODUCER_VERBS: &str = "push push push push push push schedule schedule append text rank rank replace change audit audit";
 const CONSUMER_VERBS: &str = "pop pop pop pop pop pop take take take move move move audit leave deliver deliver claim inspect";
 const JOB_SIZES: [usize; 5] = [20, 300, 1_100, 2_500, 1_500];
 /// The number of elements of a list that is replaced.
@@ -75,6 +75,7 @@ impl NamedClient for Client {
                 stream::work(world, session, self.index, verb == "claim").await?
             }
             "text" => large_string::act(world, session, operand).await?,
+            "rank" => sorted_set::act(world, session, operand).await?,
             "inspect" => stream::inspect(world, session).await?,
             "move" => {
                 drop(ask(world, session, &format!("BLMOVE {first} {second} LEFT RIGHT 0.1")).await?)

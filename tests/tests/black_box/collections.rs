@@ -54,8 +54,12 @@ fn each_mode_has_its_size_limit() {
             &format!("HSET h{}", pairs(900..3000, 1000)),
             if is_large { "2100" } else { "allowed in this keyspace" },
         );
-        check(client, &format!("HSET h{}", pairs(0..9900, 1000)), "Error");
-        check(client, "HLEN h", if is_large { "3000" } else { "900" });
+        check(
+            client,
+            &format!("HSET h{}", pairs(0..9900, 1000)),
+            if is_large { "6900" } else { "Error" },
+        );
+        check(client, "HLEN h", if is_large { "9900" } else { "900" });
         check(client, "PERSIST h", &format!("Integer({})", u8::from(keyspace == "raft")));
         check(client, "HRANDFIELD h -9999999999", "use a scan");
         check(client, "HRANDFIELD h -20000 WITHVALUES", "use a scan");

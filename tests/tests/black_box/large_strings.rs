@@ -41,7 +41,8 @@ fn the_largest_string_works_from_disk_and_across_shards() {
     check(client, "RENAME b {b}2", "OK");
     ["MGET a a", "MGET a {b}2"].iter().for_each(|it| check(client, it, "ask for fewer keys"));
     exec(client, "GET a; GETDEL a", "ask for fewer keys");
-    exec(client, "COPY a {a}2; COPY a {a}3", "split it");
+    exec(client, "COPY a {a}2; COPY a {a}3", "[Integer(1), Integer(1)]");
+    check(client, "DEL {a}2 {a}3", "Integer(2)");
     eval(
         client,
         "return #redis.call('get', '{b}2') + redis.call('strlen', 'a')",

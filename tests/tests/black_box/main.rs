@@ -15,6 +15,7 @@ mod backup_keyspaces;
 mod binary;
 mod bitmaps;
 mod budgets;
+mod bulk_work;
 mod cli;
 mod cluster;
 mod collections;

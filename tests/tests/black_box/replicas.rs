@@ -5,7 +5,7 @@ use crate::cluster::Cluster;
 use crate::resp::{Reply, Resp};
 
 /// Returns a numeric field of `INFO evenkeel`.
-fn info(resp: &mut Resp, name: &str) -> u64 {
+pub(crate) fn info(resp: &mut Resp, name: &str) -> u64 {
     let Reply::Bulk(text) = resp.ask("INFO evenkeel") else { panic!("expected a bulk reply") };
     let text = String::from_utf8(text).unwrap();
     let value = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'));

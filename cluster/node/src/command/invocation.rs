@@ -207,7 +207,7 @@ impl<'a> Invocation<'a> {
     ) -> Result<Done<'a>, Vec<Cow<'a, [u8]>>> {
         let mut evaluation = Evaluation::new(view, now_ms);
         evaluation.events.put = self.row.events;
-        let refusal = self.check_string_size(string_size_max(view.chunks_strings()));
+        let refusal = self.check_string_size(string_size_max(view.chunking().strings));
         let result = refusal.map_or_else(|| self.run(&mut evaluation), Ok);
         evaluation.finish(result)
     }

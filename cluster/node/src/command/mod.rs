@@ -20,7 +20,7 @@ pub use self::handlers::all_keys::AllKeys;
 pub use self::handlers::restore;
 pub use self::invocation::{Invocation, OwnedInvocation};
 pub use self::transaction::Statement;
-pub use crate::evaluation::{REPLY_SIZE_MAX, STRING_SIZE_MAX, Seen, View};
+pub use crate::evaluation::{Chunking, REPLY_SIZE_MAX, STRING_SIZE_MAX, Seen, View};
 
 mod blocking;
 pub(crate) mod codec;

@@ -31,6 +31,8 @@ pub(crate) const PLAIN_GET: Properties = 1 << 11;
 pub(crate) const PLAIN_SET: Properties = 1 << 12;
 /// `COPY` with the option `DB`.
 pub(crate) const NAMES_DATABASE: Properties = 1 << 13;
+/// The command copies or moves its first key to its second.
+pub(crate) const COPIES: Properties = 1 << 14;
 
 pub(super) fn only_if(condition: bool, properties: Properties) -> Properties {
     if condition { properties } else { 0 }

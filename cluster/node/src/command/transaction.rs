@@ -100,6 +100,10 @@ impl Transaction {
         (reply, buffer.effects)
     }
 
+    pub(crate) fn has_tokens(&self) -> bool {
+        self.statements.iter().any(|statement| matches!(statement, Statement::Token(_)))
+    }
+
     /// Completes the reply from `evaluate`. Only the caller knows the versions of new values.
     pub(crate) fn fill_in_tokens(&self, reply: &mut Reply, token_of: impl Fn(&[u8]) -> u64) {
         let Reply::Array(replies) = reply else { return };

@@ -5,6 +5,8 @@
 //! owner:  0, the size of the root's key (2), that key, the collection's id (8)
 //! chunk:  1, the collection's id (8), the chunk's number (varint)
 //! ```
+//!
+//! An owner without chunks is a *marker*: it tells the sweeper that its root may have garbage.
 
 use std::sync::LazyLock;
 
@@ -14,6 +16,7 @@ use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 const PREFIX: &[u8] = b"\xff\x00\xc7\x1e\x93\xb5\x68\xd2";
 const OWNER: u8 = 0;
 const CHUNK: u8 = 1;
+const COPY_REQUEST: u8 = 2;
 /// The size of the prefix, the hash tag and the kind.
 const HEAD_SIZE: usize = PREFIX.len() + 5;
 
@@ -25,6 +28,33 @@ static TAGS: LazyLock<Vec<[u8; 2]>> = LazyLock::new(|| {
     }
     tags
 });
+
+/// Asks a coordinator to copy the chunks of a root. It is passed as a key that is never stored, and
+/// whose value is the id of the copy.
+#[derive(Clone, Copy)]
+pub(crate) struct CopyRequest<'a> {
+    pub(crate) from: &'a [u8],
+    pub(crate) to: &'a [u8],
+    pub(crate) root: &'a [u8],
+}
+
+impl CopyRequest<'_> {
+    pub(crate) fn encode(self) -> Vec<u8> {
+        let sizes = [self.from, self.to].map(|key| key.len().to_le_bytes());
+        [&head(0, COPY_REQUEST), sizes.as_flattened(), self.from, self.to, self.root].concat()
+    }
+
+    pub(crate) fn decode(key: &[u8]) -> Option<CopyRequest<'_>> {
+        let [COPY_REQUEST, rest @ ..] = key.get(HEAD_SIZE - 1..).filter(|_| is_hidden(key))? else {
+            return None;
+        };
+        let (from_size, rest) = rest.split_first_chunk()?;
+        let (to_size, rest) = rest.split_first_chunk()?;
+        let (from, rest) = rest.split_at_checked(usize::from_le_bytes(*from_size))?;
+        let (to, root) = rest.split_at_checked(usize::from_le_bytes(*to_size))?;
+        Some(CopyRequest { from, to, root })
+    }
+}
 
 #[inline]
 pub(crate) fn is_hidden(key: &[u8]) -> bool {
@@ -45,6 +75,11 @@ pub(crate) fn chunks_of(root: &[u8], id: u64) -> Vec<u8> {
     let mut key = head(slots::slot(root), CHUNK);
     key.extend(id.to_le_bytes());
     key
+}
+
+/// Returns the key of the empty chunk that precedes all others while they are being copied.
+pub(crate) fn sentinel(root: &[u8], id: u64) -> Vec<u8> {
+    chunks_of(root, id)
 }
 
 pub(crate) fn chunk(root: &[u8], id: u64, number: u64) -> Vec<u8> {

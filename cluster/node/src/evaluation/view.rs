@@ -15,16 +15,10 @@ pub trait View {
         (self.get(key), ValueType::STRING)
     }
 
-    /// Returns whether a collection may have chunks.
+    /// Returns how values may be stored.
     #[doc(hidden)]
-    fn stores_chunks(&self) -> bool {
-        false
-    }
-
-    /// Returns whether a string may get chunks, which an earlier release could not read.
-    #[doc(hidden)]
-    fn chunks_strings(&self) -> bool {
-        false
+    fn chunking(&self) -> Chunking {
+        Chunking::default()
     }
 
     /// Returns how often values were fetched for this request, and their size in bytes.
@@ -49,6 +43,18 @@ pub trait View {
     fn default_ttl_ms(&self) -> u64 {
         0
     }
+}
+
+/// What the keyspace and the cluster version allow for values with chunks.
+#[doc(hidden)]
+#[derive(Debug, Default, Clone, Copy)]
+pub struct Chunking {
+    pub(crate) collections: bool,
+    pub(crate) strings: bool,
+    /// A write may leave unused chunks and stale members to the sweeper.
+    pub(crate) garbage: bool,
+    /// The view answers a `hidden_keys::CopyRequest`.
+    pub(crate) copies: bool,
 }
 
 /// The state of a key in a `View`.

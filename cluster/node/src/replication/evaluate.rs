@@ -12,14 +12,14 @@ use evenkeel_engine::store::Store;
 use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
-pub(super) use self::entries::Entries;
+pub(super) use self::entries::{Entries, encode};
 use crate::command::OwnedInvocation;
 use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::bounds::Bounds;
 use crate::encoding::transaction::Record;
-use crate::evaluation::Write;
+use crate::evaluation::{Chunking, Write};
 use crate::pubsub::ChangeFeed;
 use crate::replication::group::Group;
 use crate::state_machine::{
@@ -61,6 +61,8 @@ pub(crate) struct Evaluated {
     pub(super) may_add: bool,
     /// The writes of the leading entries; see `entries`.
     leading: Vec<Write>,
+    /// The first key and the index of each leading entry that is proposed already.
+    proposed: Vec<(Bytes, u64)>,
     /// Whether the result depends on a key that has expired by the leader's clock, but not by the
     /// time of any applied entry.
     pub(crate) sees_unlogged_expiry: bool,
@@ -129,11 +131,11 @@ impl Evaluator {
             DEFAULT_ID => view.with_ttl_jitter(self.context.config().default_ttl_jitter_percent),
             keyspace => view.with_default_ttl(self.context.default_ttl_ms(keyspace)),
         };
-        // A split could separate a collection from its chunks.
+
         let bounds = group.bounds(&self.context);
-        let chunks_strings = self.context.chunks_strings(keyspace_of(group.number));
-        let view =
-            view.with_chunks(bounds.is_none(), chunks_strings).at(now_ms, group.machine.time_ms);
+        let view = view
+            .with_chunking(self.chunking(group, bounds.is_some()))
+            .at(now_ms, group.machine.time_ms);
         let (store, slots) = (&*store, self.context.slots_of(group.number));
         let time_mapping = group.time_mapping(now_ms, now);
         let mut draft = Draft {
@@ -176,10 +178,20 @@ impl Evaluator {
             may_add,
             leading,
             speculative,
+            proposed: Vec::new(),
             sees_unlogged_expiry,
             new_bounds,
             record,
         })
+    }
+
+    fn chunking(&self, group: &Group, is_range: bool) -> Chunking {
+        Chunking {
+            collections: !is_range, // A split could separate a collection from its chunks.
+            strings: self.context.chunks_strings(keyspace_of(group.number)),
+            garbage: self.context.has_bulk_work(),
+            copies: false,
+        }
     }
 
     /// Evaluates a read on the applied state at `now_ms`. Returns `None` if the reply depends on an

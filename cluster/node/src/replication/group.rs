@@ -3,10 +3,6 @@
 //!
 //! A `Group` does no I/O. `Groups` steps the core and executes its effects.
 
-use crate::context::NodeContext;
-use crate::encoding::bounds::Bounds;
-use crate::state_machine::TimeMapping;
-use crate::transport::MajorityClock;
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::rc::{Rc, Weak};
@@ -21,7 +17,10 @@ use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 use tokio::sync::{Notify, oneshot};
 
+use super::leader::large_write::LargeWrite;
+use crate::context::NodeContext;
 use crate::diagnostics::bugs::{Bug, planted};
+use crate::encoding::bounds::Bounds;
 use crate::encoding::entry::LeaderTerm;
 use crate::replication::entry_locations::EntryLocations;
 use crate::replication::fencing::Repair;
@@ -33,8 +32,9 @@ use crate::replication::proposals::{Proposals, Recipient};
 use crate::replication::staging::Staged;
 use crate::replication::stall::Stall;
 use crate::replication::unapplied::Unapplied;
-use crate::state_machine::{Clock, Moment, SnapshotView, StateMachine};
+use crate::state_machine::{Clock, Moment, SnapshotView, StateMachine, TimeMapping};
 use crate::storage::UnappliedBytes;
+use crate::transport::MajorityClock;
 
 /// This node's replica of one consensus group.
 pub(crate) struct Group {
@@ -46,6 +46,7 @@ pub(crate) struct Group {
     pub(super) majority_clock: Rc<MajorityClock>,
     pub(super) proposals: Proposals,
     pub(super) locks: Locks,
+    pub(super) large_write: Option<Box<LargeWrite>>,
     pub(super) last_commit: LastCommit,
     pub(super) role: Role,
     /// This replica's current or latest term as leader.
@@ -110,6 +111,7 @@ impl Group {
             majority_clock: Rc::default(),
             proposals: Proposals::default(),
             locks: Locks::default(),
+            large_write: None,
             last_commit: LastCommit::default(),
             role,
             term: LeaderTerm::default(),
@@ -407,6 +409,7 @@ impl Group {
     /// Clears the leader state after leadership was lost, and ends the pending requests.
     pub(crate) fn abandon_requests(&mut self) {
         self.locks = Locks::default();
+        self.large_write = None;
         self.deposed.notify_waiters();
         for (_, sender) in std::mem::take(&mut self.reads) {
             let _gone = sender.send(ReadOutcome::Refused);

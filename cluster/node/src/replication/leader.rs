@@ -43,6 +43,7 @@ use crate::task::step::conflict;
 use crate::task::{Request, Task, Unserved, WriteClass};
 
 mod expired_keys;
+pub(super) mod large_write;
 mod range;
 
 /// Serves requests in the groups that this node leads.
@@ -99,8 +100,8 @@ pub(crate) struct AttemptState {
     pub(crate) fetched: Fetched,
     /// The group's time at the first attempt of a read.
     pub(crate) since_ms: u64,
-    /// Number of earlier attempts that ended with `Attempt::AwaitingBarrier`.
-    pub(crate) wait_count: u32,
+    /// Number of earlier attempts that waited for a lock.
+    wait_count: Cell<u32>,
 }
 
 impl Leader {
@@ -154,7 +155,9 @@ impl Leader {
             _ => (),
         }
         if let Some(request_id) = request.request_id
-            && let Some(attempt) = self.check_write_request(group, request_id, confirmed)
+            && let Some(attempt) = self
+                .check_write_request(group, request_id, confirmed)
+                .or_else(|| self.join_large_write(group, request))
         {
             return attempt;
         }
@@ -164,9 +167,12 @@ impl Leader {
         if !group.is_quiet_for(request) {
             return Attempt::Answered(conflict());
         }
-        match group.wait_for_locks(request, state.wait_count, self.context.config().request_timeout)
-        {
-            Some(wait) => Attempt::AwaitingBarrier(wait),
+        match group.wait_for_locks(
+            request,
+            state.wait_count.get(),
+            self.context.config().request_timeout,
+        ) {
+            Some(wait) => state.await_lock(wait),
             None => self.serve(group, request, state),
         }
     }
@@ -194,8 +200,10 @@ impl Leader {
             Ok(evaluated) => evaluated,
             Err(missing) => return Attempt::Fetch(missing),
         };
-        if let Some(wait) = group.wait_for_accessed_keys(request, state.wait_count, &evaluated) {
-            return Attempt::AwaitingBarrier(wait);
+        if let Some(wait) =
+            group.wait_for_accessed_keys(request, state.wait_count.get(), &evaluated)
+        {
+            return state.await_lock(wait);
         }
         if let Task::Versions(keys) = &request.task
             && self.expire_watched(group, keys, now_ms)
@@ -230,7 +238,11 @@ impl Leader {
         if let Some(refusal) = self.check_quota(request, &evaluated) {
             return refusal;
         }
-        match evaluated.entries(group, request, now_ms) {
+        let entries = match evaluated.is_large(group, request) {
+            Ok(true) => return self.propose_large_write(group, request, evaluated),
+            checked => checked.and_then(|_| evaluated.entries(group, request, now_ms)),
+        };
+        match entries {
             Ok(entries)
                 if entries.saves_long_reply && group.machine.sessions.is_full_for(request_id) =>
             {
@@ -538,6 +550,13 @@ impl Proposal<'_> {
     }
 }
 
+impl AttemptState {
+    fn await_lock(&self, wait: oneshot::Receiver<()>) -> Attempt<LogIndex> {
+        self.wait_count.update(|count| count + 1);
+        Attempt::AwaitingBarrier(wait)
+    }
+}
+
 impl Default for AttemptState {
     /// Returns the state for a first attempt.
     fn default() -> AttemptState {
@@ -545,7 +564,7 @@ impl Default for AttemptState {
             confirmed: false,
             fetched: Fetched::default(),
             since_ms: u64::MAX,
-            wait_count: 0,
+            wait_count: Cell::new(0),
         }
     }
 }

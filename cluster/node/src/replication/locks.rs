@@ -103,7 +103,7 @@ impl Locks {
             if self.holder(slot) != Some(id) && !self.allows(applied, Need::Reserve(slot)) {
                 return Some(Need::Reserve(slot));
             }
-            self.reservations.entry(slot).or_insert((id, until_us));
+            self.reservations.insert(slot, (id, until_us));
         }
         None
     }

@@ -11,7 +11,7 @@
 //! | `evaluate` | turns a request into a reply, writes and conditions |
 //! | `follower_read` | serves reads on followers (ReadIndex and bounded staleness) |
 //! | `expiry` | deletes expired keys through the replication log |
-//! | `sweeper` | deletes the chunks of removed collections |
+//! | `sweeper` | deletes the chunks that no root refers to |
 //! | `fetch` | reads values from the log and repairs corrupt ones from other replicas |
 //! | `unapplied`, `entry_locations` | map log indexes to locations in the log |
 //! | `lagging` | passes a lagging follower's requests to its catch-up task |

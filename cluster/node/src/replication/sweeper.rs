@@ -1,9 +1,11 @@
 //! Deletes the chunks of collections that no longer exist, a few at a time.
 //!
 //! `DEL`, `SET`, expiry and `FLUSHDB` remove only a root. Its owner key is then an *orphan*. The sweeper
-//! deletes the chunks of an orphan, and the orphan last. It keeps no durable state.
+//! deletes the chunks of an orphan, and the orphan last. It keeps no durable state. An orphan without
+//! chunks whose key has another value with chunks is a *marker*, which `garbage` handles.
 //!
-//! **Invariant.** No root gets the id of an orphan, unless its write puts all chunks again. An owner in a
+//! **Invariant.** No root gets the id of an orphan, unless its write puts all chunks again or requires
+//! the first one. An owner in a
 //! leading entry (see `evaluate::entries`) precedes its root, so it counts as an orphan only once all that
 //! was proposed with it is applied, and while no transaction, which may be retried, is writing it.
 
@@ -17,10 +19,11 @@ use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
-use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 
+use self::garbage::Collector;
+use super::evaluate::encode;
 use super::leader::Proposal;
 use super::locks::Need;
 use super::{Group, Groups, Leader, ValueFetcher};
@@ -28,10 +31,13 @@ use crate::context::{NodeContext, PLACEMENT_GROUP};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::encoding::entry::{Conditions, LeaderTerm, RequestId, WriteContext};
 use crate::encoding::reply;
+use crate::evaluation::Write;
 use crate::evaluation::hidden_keys::{chunks_of, decode_owner, owners_in};
 use crate::state_machine::{Fetched, Missing, value_of};
 use crate::storage::{Quota, Storage};
 use crate::types::collection::id_of;
+
+mod garbage;
 
 const IDLE_PAUSE: Duration = Duration::from_millis(500);
 const BUSY_PAUSE: Duration = Duration::from_millis(10);
@@ -58,6 +64,7 @@ struct Progress {
     /// The owner at which the next step starts.
     cursor: Option<Bytes>,
     fetched: Fetched,
+    collector: Option<Collector>,
 }
 
 impl Sweeper {
@@ -85,16 +92,10 @@ impl Sweeper {
             let mut earlier = std::mem::take(&mut all);
             for number in self.context.groups().filter(|it| self.has_work(*it)) {
                 let mut progress = earlier.remove(&number).unwrap_or_default();
-                let on_disk = self.step(&mut self.groups.get_mut(number), &mut progress);
-                if !on_disk.is_empty() {
-                    let read = self.fetcher.fetch_while_leading(
-                        number,
-                        Missing::Values(on_disk),
-                        &mut progress.fetched,
-                    );
-                    if read.await.is_err() {
-                        runtime::sleep(IDLE_PAUSE).await;
-                    }
+                let [roots, chunks] = self.step(&mut self.groups.get_mut(number), &mut progress);
+                self.fetch(number, roots, &mut progress.fetched).await;
+                if let Some(collector) = &mut progress.collector {
+                    self.fetch(number, chunks, &mut collector.fetched).await;
                 }
                 all.insert(number, progress);
                 runtime::yield_now().await;
@@ -120,9 +121,20 @@ impl Sweeper {
             && !self.quota.is_out_of_space()
     }
 
-    /// Proposes one entry. Returns the roots that must be read from disk.
-    fn step(&self, group: &mut Group, progress: &mut Progress) -> Vec<Bytes> {
-        let mut on_disk = Vec::new();
+    async fn fetch(&self, number: u32, missing: Option<Missing>, fetched: &mut Fetched) {
+        if let Some(missing) = missing
+            && self.context.has_group(number)
+            && self.fetcher.fetch_while_leading(number, missing, fetched).await.is_err()
+        {
+            runtime::sleep(IDLE_PAUSE).await;
+        }
+    }
+
+    /// Returns the keys that must be read from disk, for the orphans and for the collector.
+    fn step(&self, group: &mut Group, progress: &mut Progress) -> [Option<Missing>; 2] {
+        if group.has_large_write() {
+            return Default::default();
+        }
         if progress.term != group.term {
             *progress = Progress {
                 term: group.term,
@@ -131,42 +143,87 @@ impl Sweeper {
             };
         }
         if group.machine.applied < progress.horizon {
-            return on_disk;
+            return Default::default();
         }
+        let on_disk = [self.sweep_orphans(group, progress), self.collect_garbage(group, progress)];
+        progress.horizon = group.last_proposed();
+        on_disk
+    }
+
+    fn collect_garbage(&self, group: &mut Group, progress: &mut Progress) -> Option<Missing> {
+        let collector = progress.collector.as_mut()?;
+        if group.unmet(Need::Write(slots::slot(&collector.root))).is_some() {
+            return None;
+        }
+        let work = collector.step(group, &self.storage.store_of(group.number), progress.horizon);
+        self.propose(group, &work.writes, &work.conditions);
+        progress.collector.take_if(|collector| collector.is_done());
+        work.missing
+    }
+
+    /// A later step repeats what is refused.
+    fn propose(&self, group: &mut Group, writes: &[Write], conditions: &[(Bytes, u64)]) {
+        let time_ms = group.time_ms();
+        let context = WriteContext {
+            attachment: None,
+            term_of_evaluation: group.term,
+            time_ms,
+            request_id: RequestId::default(),
+            reply: reply::OK,
+            conditions: Conditions::Borrowed(conditions),
+        };
+        if !writes.is_empty()
+            && let Ok(payload) = encode(&context, writes)
+        {
+            let proposal = Proposal { writes, is_final: true, ..Proposal::from_payload(payload) };
+            let _attempt = self.leader.propose_at(group, time_ms, proposal);
+        }
+    }
+
+    /// Proposes one entry, and starts a collector if there is none.
+    fn sweep_orphans(&self, group: &mut Group, progress: &mut Progress) -> Option<Missing> {
         let store = self.storage.store_of(group.number);
         let (owners, fetched) = (
             self.next_owners(group.number, &store, progress),
             std::mem::take(&mut progress.fetched),
         );
-        let mut orphans = Vec::new();
+        let (mut orphans, mut on_disk, mut collectors) = (Vec::new(), Vec::new(), Vec::new());
         let decoded = Vec::from_iter(
             owners.iter().filter_map(|key| decode_owner(key).map(|(root, id)| (key, root, id))),
         );
+        let is_settled = |key: &[u8]| is_settled(group, &store, key, progress.horizon);
         for same_root in decoded.chunk_by(|one, other| one.1 == other.1) {
-            match live_id(&store, same_root, &fetched) {
-                Ok(live) => orphans.extend(same_root.iter().filter(|(.., id)| Some(*id) != live)),
-                Err(root) => on_disk.push(root),
+            let Ok(live) = live_id(&store, same_root, &fetched).map_err(|root| on_disk.push(root))
+            else {
+                continue;
+            };
+            let (markers, others): (Vec<Owner<'_>>, Vec<_>) = same_root
+                .iter()
+                .filter(|(key, _, id)| Some(*id) != live && is_settled(key))
+                .partition(|(_, root, id)| live.is_some() && !has_chunks(&store, root, *id));
+            orphans.extend(others);
+            if let (Some(id), [(_, root, _), ..], None) = (live, &markers[..], &progress.collector)
+            {
+                let keys = markers
+                    .iter()
+                    .take(1 + KEYS_SIZE_MAX / (root.len() + 1))
+                    .map(|(key, ..)| Bytes::clone(key));
+                collectors.push(Collector::new(root, id, keys.collect(), progress.horizon));
             }
         }
-        orphans.retain(|(key, ..): &Owner<'_>| {
-            let slot = slots::slot(key);
-            let is_settled =
-                store.peek_unspilled(slot, key).is_some_and(|it| it.version <= progress.horizon.0);
-            is_settled
-                && group.proposals.overlay().newest(key).is_none()
-                && group.unmet(Need::Write(slot)).is_none()
-        });
+        // A random choice, because one value may always have garbage.
+        if !collectors.is_empty() {
+            let index = runtime::random_u64() as usize % collectors.len();
+            progress.collector = Some(collectors.swap_remove(index));
+        }
         if orphans.is_empty() && (on_disk.is_empty() || !fetched.values.is_empty()) {
             progress.cursor = owners.get(OWNER_COUNT_MAX - 1).cloned();
         }
         Probe::OrphansSwept.reach_if(|| !orphans.is_empty());
-        let payload = (!orphans.is_empty()).then(|| deletes(group, &store, &orphans));
+        let writes = deletes(&store, &orphans);
         drop(store);
-        let _retried_later = payload.map(|it| {
-            self.leader.propose_at(group, group.machine.time_ms, Proposal::from_payload(it))
-        });
-        progress.horizon = group.last_proposed();
-        on_disk
+        self.propose(group, &writes, &[]);
+        values(on_disk)
     }
 
     fn next_owners(
@@ -211,18 +268,36 @@ fn live_id(store: &Store, owners: &[Owner<'_>], fetched: &Fetched) -> Result<Opt
     }
 }
 
-fn deletes(group: &Group, store: &Store, orphans: &[Owner<'_>]) -> Bytes {
-    let context = WriteContext {
-        attachment: None,
-        term_of_evaluation: group.term,
-        time_ms: group.machine.time_ms,
-        request_id: RequestId::default(),
-        reply: reply::OK,
-        conditions: Conditions::Borrowed(&[]),
+/// Returns whether the last write of an owner has ended by `horizon`.
+fn is_settled(group: &Group, store: &Store, key: &[u8], horizon: LogIndex) -> bool {
+    let slot = slots::slot(key);
+    store.peek_unspilled(slot, key).is_some_and(|found| found.version <= horizon.0)
+        && group.proposals.overlay().newest(key).is_none()
+        && group.unmet(Need::Write(slot)).is_none()
+}
+
+fn values(keys: Vec<Bytes>) -> Option<Missing> {
+    (!keys.is_empty()).then_some(Missing::Values(keys))
+}
+
+fn has_chunks(store: &Store, root: &[u8], id: u64) -> bool {
+    let (prefix, mut is_found) = (chunks_of(root, id), false);
+    walk(store, &prefix, |key| {
+        is_found = key.starts_with(&prefix);
+        false
+    });
+    is_found
+}
+
+fn deletes(store: &Store, orphans: &[Owner<'_>]) -> Vec<Write> {
+    let (mut writes, mut size) = (Vec::new(), 0);
+    let size_max = if buggify(BuggifyPoint::KeyByKey) { 256 } else { KEYS_SIZE_MAX };
+    let mut delete = |key: &[u8]| {
+        let has_space = size < size_max;
+        writes.extend(has_space.then(|| Write::Delete { key: Bytes::copy_from_slice(key) }));
+        size += key.len();
+        has_space
     };
-    let mut batch = BatchBuilder::new(&context.encode());
-    let size_max = if buggify(BuggifyPoint::KeyByKey) { batch.size() + 256 } else { KEYS_SIZE_MAX };
-    let mut delete = |key: &[u8]| (batch.size() < size_max).then(|| batch.delete(key)).is_some();
     for (owner, root, id) in orphans {
         let prefix = chunks_of(root, *id);
         walk(store, &prefix, |key| key.starts_with(&prefix) && delete(key));
@@ -230,7 +305,7 @@ fn deletes(group: &Group, store: &Store, orphans: &[Owner<'_>]) -> Bytes {
             break;
         }
     }
-    batch.finish()
+    writes
 }
 
 /// Visits the hidden keys from `first` on, while `visit` returns true.

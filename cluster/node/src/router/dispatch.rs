@@ -173,8 +173,9 @@ impl Router {
             // Without keys there is no shard to send the transaction to.
             return Execution::Done(Reply::Array(Vec::new()));
         };
-        let spans_shards =
-            !shards.are_ranges() && slots.iter().any(|slot| shards.group_of(*slot) != group);
+        let spans_shards = !shards.are_ranges()
+            && (slots.iter().any(|slot| shards.group_of(*slot) != group)
+                || transaction.commands().any(|command| self.may_copy_in_steps(&command)));
         if spans_shards && !self.coordinates() {
             return Execution::Done(ErrorKind::CrossSlot.reply(CROSS_SLOT));
         }
@@ -264,6 +265,9 @@ impl Router {
                 shards.group_of(slot)
             }) {
                 Split::NoKeys => Err(Reply::error("ERR this is not a data command")),
+                Split::One { .. } if self.may_copy_in_steps(command) => {
+                    Ok(Job::Atomic(shards, Task::Command(owned())))
+                }
                 Split::One { shard } => Ok(one(shard)),
                 Split::Refused(_) if self.coordinates() => {
                     Ok(Job::Atomic(shards, Task::Command(owned())))

@@ -81,7 +81,6 @@ impl LocalExecutor {
                 },
                 // The next attempt checks whether this node is still the leader.
                 Attempt::AwaitingBarrier(receiver) => {
-                    known.wait_count += 1;
                     let _woken = receiver.await;
                 }
                 Attempt::Proposed { result, .. } => {

@@ -6,7 +6,7 @@
 
 use evenkeel_engine::ValueType;
 
-use crate::evaluation::{Seen, View};
+use crate::evaluation::{Chunking, Seen, View};
 use crate::state_machine::clock::SLEW_DIVISOR;
 
 /// A smaller lead is normal after a leader change, and deadlines are then stored unchanged.
@@ -76,12 +76,8 @@ impl View for WallTimeView<'_> {
         (seen, value_type)
     }
 
-    fn chunks_strings(&self) -> bool {
-        self.view.chunks_strings()
-    }
-
-    fn stores_chunks(&self) -> bool {
-        self.view.stores_chunks()
+    fn chunking(&self) -> Chunking {
+        self.view.chunking()
     }
 
     fn fetch_totals(&self) -> (u32, usize) {

@@ -15,7 +15,7 @@ use evenkeel_engine::store::{Found, Rank, Store, Value};
 
 use crate::command::Invocation;
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::evaluation::{Seen, View};
+use crate::evaluation::{Chunking, Seen, View};
 use crate::state_machine::machine::{ABSENT, DeleteWatermarks, watch_token};
 use crate::state_machine::overlay::Overlay;
 use crate::storage::Hold;
@@ -62,8 +62,7 @@ pub(crate) struct GroupView<'a> {
     /// The evaluation saw an unapplied write, so its reply must wait for that write to commit.
     speculative: Cell<bool>,
     saw_collection: Cell<bool>,
-    stores_chunks: bool,
-    chunks_strings: bool,
+    chunking: Chunking,
     seed_count: Cell<u64>,
     ttl_jitter_percent: u8,
     default_ttl_ms: u64,
@@ -97,8 +96,7 @@ impl<'a> GroupView<'a> {
             fetched,
             speculative: Cell::new(false),
             saw_collection: Cell::new(false),
-            stores_chunks: false,
-            chunks_strings: false,
+            chunking: Chunking::default(),
             seed_count: Cell::new(0),
             ttl_jitter_percent: 0,
             default_ttl_ms: 0,
@@ -119,8 +117,8 @@ impl<'a> GroupView<'a> {
         GroupView { default_ttl_ms, ..self }
     }
 
-    pub(crate) fn with_chunks(self, stores_chunks: bool, chunks_strings: bool) -> GroupView<'a> {
-        GroupView { stores_chunks, chunks_strings, ..self }
+    pub(crate) fn with_chunking(self, chunking: Chunking) -> GroupView<'a> {
+        GroupView { chunking, ..self }
     }
 
     pub(crate) fn saw_collection(&self) -> bool {
@@ -249,12 +247,8 @@ impl View for GroupView<'_> {
         (seen, value_type)
     }
 
-    fn chunks_strings(&self) -> bool {
-        self.chunks_strings
-    }
-
-    fn stores_chunks(&self) -> bool {
-        self.stores_chunks
+    fn chunking(&self) -> Chunking {
+        self.chunking
     }
 
     fn fetch_totals(&self) -> (u32, usize) {

@@ -8,12 +8,13 @@ use evenkeel_wire::reply::Reply;
 
 use super::Task;
 use crate::encoding::transaction::{Ids, KeyWrite, TransactionId};
+use crate::evaluation::{Update, Write};
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
 pub(crate) struct Step {
     #[prost(fixed64, tag = "1")]
     pub(crate) id: TransactionId,
-    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
+    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
     pub(crate) action: Option<Action>,
 }
 
@@ -46,6 +47,9 @@ pub(crate) enum Action {
     /// End a reservation or a pause.
     #[prost(message, tag = "10")]
     Release(()),
+    /// Write chunks that no root refers to yet, if the reads are valid. The reply is `OK` or `conflict`.
+    #[prost(message, tag = "11")]
+    Stage(Part),
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -150,7 +154,9 @@ impl Step {
     pub(crate) fn for_each_key(&self, visit: impl FnMut(&[u8])) {
         match &self.action {
             Some(Action::Read(read)) => read.keys.iter().map(|key| &key[..]).for_each(visit),
-            Some(Action::Prepare(part) | Action::Decide(part)) => part.keys().for_each(visit),
+            Some(Action::Prepare(part) | Action::Decide(part) | Action::Stage(part)) => {
+                part.keys().for_each(visit)
+            }
             _ => (),
         }
     }
@@ -166,6 +172,12 @@ impl Part {
     pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         self.reads.iter().map(|it| &it.key[..]).chain(self.writes.iter().map(|it| &it.key[..]))
     }
+}
+
+pub(crate) fn to_key_write(write: Write) -> KeyWrite {
+    let Update { value_type, expires_at_ms, .. } = write.borrowed();
+    let (key, value) = (write.key().clone(), write.value().map(|(value, ..)| value));
+    KeyWrite { key, value, expires_at_ms, value_type: value_type.to_byte().into() }
 }
 
 pub(crate) fn conflict() -> Reply {

@@ -12,31 +12,35 @@
 
 use std::rc::Rc;
 
-use evenkeel_core::placement::slots;
-use evenkeel_core::probes::Probe;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 
-use self::chunks::{Chunks, put_owner};
-pub(crate) use self::chunks::{ELEMENT_SIZE_MAX, READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX};
+use self::chunks::Chunks;
+pub(crate) use self::chunks::{
+    ELEMENT_SIZE_MAX, READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX, put_marker,
+};
 pub(crate) use self::elements::Element;
 pub(crate) use self::leaf::Edit;
 use self::tree::Tree;
 use self::tree_node::{put_number, take_number};
 use crate::evaluation::events::Events;
-use crate::evaluation::{
-    EvalError, Evaluation, LiveKey, Update, VALUE_FRAMING_SIZE, hidden_keys, rejected,
-};
+use crate::evaluation::{EvalError, Evaluation, Update, VALUE_FRAMING_SIZE, rejected};
 
 mod branch;
 mod chunks;
 pub(crate) mod consumer_groups;
+mod copy;
 mod elements;
 pub(crate) mod large_string;
 mod leaf;
+pub(crate) mod links;
+mod stale_members;
 pub(crate) mod stream;
 mod tree;
 mod tree_node;
+
+pub(crate) const DAMAGED: &str =
+    "ERR the value is damaged: restore the key from a backup, or delete it";
 
 pub(crate) type Result<T> = std::result::Result<T, EvalError<'static>>;
 
@@ -127,7 +131,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
     ) -> Result<()> {
         let key = collection.chunks.root;
         if collection.is_changed && collection.needs_key() {
-            let root = collection.encode(self.view.stores_chunks())?;
+            let root = collection.encode(self.view.chunking().collections)?;
             let chunks: Vec<Update<'a>> = collection.chunks.writes;
             self.writes.extend(chunks);
             self.writes.push(Update { events, ..Update::put(key, root, collection.expires_at_ms) });
@@ -149,32 +153,6 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         collection.extend(elements)?;
         self.save(collection, if elements.is_empty() { &[] } else { events })
             .map(|()| elements.len())
-    }
-
-    /// Copies a value with chunks. If `from` is deleted next, `to` takes them over where it can.
-    pub(crate) fn copy_chunked(
-        &mut self,
-        from: &'a [u8],
-        to: &'a [u8],
-        found: &LiveKey<'v>,
-        is_move: bool,
-    ) -> std::result::Result<(), EvalError<'a>> {
-        if is_move && slots::slot(from) == slots::slot(to) {
-            let root = found.load(from)?;
-            let id = id_of(root).ok_or_else(damaged)?;
-            Probe::OwnerRenamed.reach();
-            self.writes.extend([Update::delete(hidden_keys::owner(from, id)), put_owner(to, id)]);
-            self.put_typed(to, (root.to_vec(), found.value_type), found.expires_at_ms);
-            return Ok(());
-        }
-        let Some(kind) = Kind::of(found.value_type) else {
-            let bytes = self.load_string(from, found)?.all()?;
-            return self.put(to, bytes.into_owned(), found.expires_at_ms);
-        };
-        let mut source = self.open(from, kind)?;
-        each([&mut source.ordered, &mut source.members], |tree| tree.detach(&mut source.chunks))?;
-        let Collection { chunks, key_exists, .. } = self.create(to, kind);
-        self.save(Collection { chunks, key_exists, is_changed: true, ..source }, &[])
     }
 
     fn chunks_of(&mut self, key: &'a [u8]) -> Chunks<'v, 'a> {
@@ -210,7 +188,7 @@ impl<'v> Collection<'v, '_> {
         self.element_size_max = u32::try_from(take_number(&mut root)?).ok()? as usize;
         self.ordered = Tree::decode(&mut root)?;
         if self.kind == Kind::SortedSet {
-            self.members = Tree::decode(&mut root).filter(|it| it.len() == self.len())?;
+            self.members = Tree::decode(&mut root).filter(|it| self.len() <= it.len())?;
         } else if self.kind == Kind::Stream {
             (self.members, self.state) =
                 (Tree::decode(&mut root)?, stream::State::take(&mut root)?);
@@ -283,7 +261,7 @@ pub(crate) fn each<'a, I, T>(
 }
 
 pub(crate) fn damaged() -> EvalError<'static> {
-    rejected("ERR the value is damaged: restore the key from a backup, or delete it")
+    rejected(DAMAGED)
 }
 
 #[cfg(test)]

@@ -80,7 +80,7 @@ impl<'v, 'a> StringValue<'v, 'a> {
                 for &(offset, bytes) in patches {
                     new[offset..offset + bytes.len()].copy_from_slice(bytes);
                 }
-                match REWRITTEN_SIZE_MAX < size && evaluation.view.chunks_strings() {
+                match REWRITTEN_SIZE_MAX < size && evaluation.view.chunking().strings {
                     true => evaluation.put_chunked(self.key, &new, self.expires_at_ms)?,
                     false => evaluation.put(self.key, new, self.expires_at_ms)?,
                 }
@@ -167,7 +167,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
     }
 
     pub(crate) fn check_size(&self, size: usize) -> Result<'a, ()> {
-        match string_size_max(self.view.chunks_strings()) {
+        match string_size_max(self.view.chunking().strings) {
             max if size <= max => Ok(()),
             max => Err(rejected(format!(
                 "ERR string exceeds maximum allowed size: it would be {size} bytes, at most {max} are allowed"
@@ -181,7 +181,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
     }
 }
 
-/// See `View::chunks_strings`.
+/// See `Chunking::strings`.
 pub(crate) fn string_size_max(chunks_strings: bool) -> usize {
     if chunks_strings { STRING_SIZE_MAX } else { VALUE_SIZE_MAX }
 }

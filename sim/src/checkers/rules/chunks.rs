@@ -11,6 +11,8 @@ use super::entries::Write;
 const PREFIX: &[u8] = b"\xff\x00\xc7\x1e\x93\xb5\x68\xd2";
 /// The size of the hash tag that follows the prefix.
 const TAG_SIZE: usize = 4;
+/// Stands for the chunk without a number that a copy in progress has.
+const SENTINEL: u64 = u64::MAX;
 
 #[derive(Default)]
 pub(super) struct Chunks {
@@ -47,31 +49,25 @@ impl Chunks {
                         owners.remove(root)
                     };
                     touched.insert(id_of(id));
+                    touched.extend(self.roots.get(root));
                 }
                 Some([_, rest @ ..]) => {
-                    self.write_chunk(id_of(rest), number(&mut &rest[size_of::<u64>()..]), value)?;
+                    let suffix = &mut &rest[size_of::<u64>()..];
+                    let number = if suffix.is_empty() { SENTINEL } else { number(suffix) };
+                    self.write_chunk(id_of(rest), number, value)?;
                     touched.insert(id_of(rest));
                 }
                 _ => _ = roots.insert(write.key, write.value.filter(|(_, it)| it.has_chunks())),
             }
         }
         for (key, root) in roots {
-            let old_id = self.roots.remove(key);
+            self.roots.remove(key);
             let Some((root, value_type)) = root else { continue };
             let id = id_of(root);
             self.roots.insert(key.to_vec(), id);
             touched.insert(id);
             let value = self.values.entry(id).or_default();
-            let used = value.reachable(root, value_type);
-            for chunk in value.used.difference(&used).filter(|_| old_id == Some(id)) {
-                require!(
-                    "no-unused-chunk",
-                    !value.chunks.contains_key(chunk),
-                    "keeps chunk {chunk} of {}, which the root no longer refers to",
-                    key.escape_ascii()
-                );
-            }
-            value.used = used;
+            value.used = value.reachable(root, value_type);
         }
         touched.into_iter().try_for_each(|id| self.check_value(id))
     }
@@ -111,6 +107,15 @@ impl Chunks {
                 "leaves the chunks of {} without an owner, or with that of another key",
                 key.escape_ascii()
             );
+            let is_marker = |other: &Value| other.chunks.is_empty() && other.owners.contains(key);
+            if let Some(chunk) = value.chunks.keys().find(|chunk| !value.used.contains(chunk)) {
+                require!(
+                    "no-unused-chunk",
+                    self.values.values().any(is_marker),
+                    "keeps chunk {chunk} of {}, which has neither a link to it nor a marker",
+                    key.escape_ascii()
+                );
+            }
             for chunk in &value.used {
                 require!(
                     "root-has-its-chunks",

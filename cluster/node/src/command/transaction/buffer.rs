@@ -12,7 +12,8 @@ use evenkeel_wire::reply::Reply;
 use super::Environment;
 use super::limits::Usage;
 use crate::command::Invocation;
-use crate::evaluation::{Seen, View, Write, hidden_keys};
+use crate::evaluation::hidden_keys::{self, CopyRequest};
+use crate::evaluation::{Chunking, Seen, View, Write};
 use crate::types::collection::{READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX};
 use crate::types::string::missing_chunks;
 
@@ -222,16 +223,18 @@ impl View for Buffer<'_> {
             Some(KeyEffects { put: Some((value, expires_at_ms, value_type)), .. }) => {
                 (Seen::Present { version: 1, expires_at_ms: *expires_at_ms, value }, *value_type)
             }
+            // Only a stored root can be copied in steps.
+            None if let Some(CopyRequest { from, root, .. }) = CopyRequest::decode(key)
+                && !matches!(self.environment.view.get(from), Seen::Present { value, .. } if value == root) =>
+            {
+                (Seen::Absent, ValueType::STRING)
+            }
             _ => self.environment.view.get_typed(key),
         }
     }
 
-    fn chunks_strings(&self) -> bool {
-        self.environment.view.chunks_strings()
-    }
-
-    fn stores_chunks(&self) -> bool {
-        self.environment.view.stores_chunks()
+    fn chunking(&self) -> Chunking {
+        self.environment.view.chunking()
     }
 
     fn fetch_totals(&self) -> (u32, usize) {

@@ -4,11 +4,12 @@
 //! those chunks until the last entry takes effect, so the write is still atomic.
 //!
 //! **Invariant.** All entries of a write have its conditions, and the last one also requires a key of each
-//! leading entry. They are proposed together.
+//! leading entry. They are proposed together, or else by `leader::large_write`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use evenkeel_core::consensus::LogIndex;
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
@@ -18,21 +19,26 @@ use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
 
 use super::{Draft, Evaluated, operation_size};
+use crate::diagnostics::buggify::batch_limit;
 use crate::encoding::entry::{
     Attachment, CONDITION_COUNT_MAX, Conditions, RequestId, WriteContext,
 };
 use crate::encoding::reply;
-use crate::evaluation::hidden_keys::decode_owner;
+use crate::evaluation::hidden_keys::{decode_owner, is_hidden};
 use crate::evaluation::{STRING_SIZE_MAX, Write, write_too_large};
 use crate::replication::group::Group;
 use crate::replication::leader::Proposal;
 use crate::state_machine::SAVED_REPLY_SIZE_MAX;
-use crate::task::Request;
+use crate::task::{Request, Task};
+use crate::types::collection::put_marker;
 
 /// The size of the writes in a leading entry, unless it has only one.
 const LEADING_ENTRY_SIZE: usize = 64 * 1024;
 /// Maximum size of all leading entries. With the last one, they fit into the window of the consensus core.
 const LEADING_SIZE_MAX: usize = STRING_SIZE_MAX + 768 * 1024;
+
+/// Maximum size of the leading entries of a large write.
+const LARGE_SIZE_MAX: usize = 72 * 1024 * 1024;
 
 pub(crate) struct Entries<'a> {
     pub(crate) leading: Vec<Proposal<'a>>,
@@ -64,36 +70,119 @@ impl Draft<'_> {
                 .filter(|(it, id)| it.value().is_some() && !renamed.contains(id))
                 .map(|(it, id)| (id, it.clone())),
         );
-        self.leading.extend(new.into_values().chain(self.writes.extract_if(.., |it| is_chunk(it))));
+        self.leading.extend(new.into_values());
+        self.add_markers(group);
+        self.leading.extend(self.writes.extract_if(.., |it| is_chunk(it)));
+    }
+
+    /// Gives each existing value with chunks a marker that remains only if the write fails.
+    fn add_markers(&mut self, group: &Group) {
+        let has_chunks = |key: &&Bytes| match group.proposals.overlay().newest(key) {
+            Some(pending) => {
+                pending.value.as_ref().is_some_and(|(.., value_type)| value_type.has_chunks())
+            }
+            None => {
+                self.store.peek_unspilled(slots::slot(key), key).is_some()
+                    && self.store.value_type(slots::slot(key), key).has_chunks()
+            }
+        };
+        let roots =
+            self.writes.iter().map(Write::key).filter(|key| !is_hidden(key)).filter(has_chunks);
+        let markers =
+            Vec::from_iter(roots.map(|key| Write::of(put_marker(key), Bytes::copy_from_slice)));
+        self.writes
+            .extend(markers.iter().map(|marker| Write::Delete { key: marker.key().clone() }));
+        self.leading.extend(markers);
     }
 }
 
 impl Evaluated {
+    /// Returns whether the entries are to be proposed in steps. Fails if the write is too large even so.
+    pub(crate) fn is_large(&self, group: &Group, request: &Request) -> Result<bool, Reply> {
+        // A record has no conditions, and a token predicts the index of the last entry.
+        let is_possible = || match &request.task {
+            Task::Transaction(transaction) => !transaction.has_tokens(),
+            task => matches!(task, Task::Command(_)),
+        };
+        if self.leading.is_empty() || !is_possible() {
+            return Ok(false);
+        }
+        let size = self.leading.iter().map(operation_size).sum::<usize>()
+            + by_entry(&self.leading).count() * self.context(group, 0).encode().len();
+        if size <= batch_limit(STRING_SIZE_MAX) {
+            return Ok(false);
+        } else if LARGE_SIZE_MAX < size {
+            return Err(too_many_chunks(LARGE_SIZE_MAX));
+        }
+        self.with_last_entry(Vec::new(), group, request, 0).map(|_| true)
+    }
+
+    pub(crate) fn has_leading_entries(&self) -> bool {
+        !self.leading.is_empty()
+    }
+
+    /// Returns the next entry of a large write. Its keys may have expired since the evaluation.
+    pub(crate) fn next_entry(
+        &self,
+        group: &Group,
+        request: &Request,
+        now_ms: u64,
+    ) -> Result<Proposal<'_>, Reply> {
+        let Some(writes) = by_entry(&self.leading).next() else {
+            return Ok(Proposal { is_final: false, ..self.entries(group, request, now_ms)?.last });
+        };
+        Ok(Proposal {
+            writes,
+            ..Proposal::from_payload(encode(&self.context(group, now_ms), writes)?)
+        })
+    }
+
+    /// Records the index of the leading entry from `next_entry`.
+    pub(crate) fn set_proposed(&mut self, index: LogIndex) {
+        let count = by_entry(&self.leading).next().map_or(0, <[Write]>::len);
+        self.proposed
+            .extend(self.leading.drain(..count).next().map(|first| (first.key().clone(), index.0)));
+    }
+
     /// Fails with an error reply if the write is too large.
     pub(crate) fn entries(
         &self,
         group: &Group,
         request: &Request,
-
         now_ms: u64,
     ) -> Result<Entries<'_>, Reply> {
-        let mut context = WriteContext {
+        let leading =
+            leading_entries(&self.context(group, now_ms), &self.leading, !request.is_retry)?;
+        self.with_last_entry(leading, group, request, now_ms)
+    }
+
+    fn context(&self, group: &Group, now_ms: u64) -> WriteContext<'_> {
+        WriteContext {
             term_of_evaluation: group.term,
             time_ms: now_ms,
             request_id: RequestId::default(),
             reply: reply::OK,
             conditions: Conditions::Borrowed(&self.conditions),
             attachment: None,
-        };
+        }
+    }
+
+    fn with_last_entry<'a>(
+        &'a self,
+        leading: Vec<Proposal<'a>>,
+        group: &Group,
+        request: &Request,
+        now_ms: u64,
+    ) -> Result<Entries<'a>, Reply> {
         let is_final = !request.is_retry; // An earlier attempt may be applied first.
-        let (leading, mut conditions) =
-            (leading_entries(&context, &self.leading, is_final)?, Vec::new());
-        if !leading.is_empty() {
+        let (mut context, mut conditions) = (self.context(group, now_ms), Vec::new());
+        if !leading.is_empty() || !self.proposed.is_empty() {
             Probe::LeadingEntries.reach();
             let first_keys = leading.iter().map(|it| it.writes[0].key().clone());
             conditions.extend(
                 self.conditions
                     .iter()
+                    .chain(&self.proposed)
                     .cloned()
                     .chain(first_keys.zip(group.last_proposed().next().0..)),
             );
@@ -135,9 +224,7 @@ fn leading_entries<'a>(
         let payload = encode(context, writes)?;
         total += payload.len();
         if LEADING_SIZE_MAX < total {
-            return Err(Reply::error(format!(
-                "ERR the request changes more than {LEADING_SIZE_MAX} bytes of collections and large strings in one shard: split it"
-            )));
+            return Err(too_many_chunks(LEADING_SIZE_MAX));
         }
         entries.push(Proposal { payload, writes, changes: &[], reply: None, is_final });
     }
@@ -156,7 +243,13 @@ pub(super) fn by_entry(mut rest: &[Write]) -> impl Iterator<Item = &[Write]> {
     })
 }
 
-fn encode(context: &WriteContext<'_>, writes: &[Write]) -> Result<Bytes, Reply> {
+fn too_many_chunks(size_max: usize) -> Reply {
+    Reply::error(format!(
+        "ERR the request changes more than {size_max} bytes of collections and large strings in one shard: split it"
+    ))
+}
+
+pub(crate) fn encode(context: &WriteContext<'_>, writes: &[Write]) -> Result<Bytes, Reply> {
     let count = context.conditions.clone().count();
     if CONDITION_COUNT_MAX < count {
         return Err(Reply::error(format!(

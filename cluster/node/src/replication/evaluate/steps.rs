@@ -16,13 +16,12 @@ use evenkeel_wire::reply::Reply;
 
 use super::{Draft, operation_size};
 use crate::encoding::transaction::{Decision, Event, Intent, KeyWrite, Record, TransactionId};
-use crate::evaluation::hidden_keys::is_chunk;
 use crate::evaluation::{Seen, View, Write, write_too_large};
 use crate::protocol_events::ProtocolEvent;
 use crate::replication::group::Group;
 use crate::state_machine::{GroupView, Missing, is_expired};
 use crate::task::step::{
-    Action, KeyState, KeyStates, Part, Read, Step, Summary, conflict, encode_reply,
+    Action, KeyState, KeyStates, Part, Read, Step, Summary, conflict, encode_reply, to_key_write,
 };
 
 /// More than the size of the entry that commits an intent, without its writes.
@@ -52,6 +51,7 @@ impl Draft<'_> {
                 let participants = part.participants.clone();
                 self.log(id, Event::Decided(Decision { participants, time_ms: self.now_ms }))
             }
+            Some(Action::Stage(part)) => self.stage(group, part, view),
             Some(Action::Finish(is_committed)) => {
                 let Some(intent) = applied.intents().get(&id) else { return Ok(Reply::OK) };
                 if *is_committed {
@@ -142,14 +142,21 @@ impl Draft<'_> {
         is_allowed && part.keys().all(|key| admits(group, step.id, key))
     }
 
+    fn stage(&mut self, group: &Group, part: &Part, view: &GroupView<'_>) -> Reply {
+        if part.reads.iter().any(|read| self.token(group, &read.key, view) != read.token) {
+            return conflict();
+        }
+        self.conditions.extend(part.reads.iter().map(|read| (read.key.clone(), read.token)));
+        (self.writes, self.may_add) = (part.writes.iter().cloned().map(to_write).collect(), true);
+        Reply::OK
+    }
+
     /// Many new chunks are written at once, so that the intent need not hold them.
     fn prepare(&mut self, group: &Group, id: TransactionId, part: &Part) -> Reply {
         (self.writes, self.may_add) =
             (self.in_group_time(part).map(to_write).collect(), !part.only_removes);
         self.move_chunks_ahead(group);
-        let size: usize = self.writes.drain(..).map(|it| operation_size(&it)).sum();
-        let is_written =
-            |it: &KeyWrite| !self.leading.is_empty() && it.value.is_some() && is_chunk(&it.key);
+        let size: usize = self.writes.iter().map(operation_size).sum();
         if RECORD_PAYLOAD_SIZE_MAX < size + FINISH_OVERHEAD {
             return self.refuse(write_too_large(size + FINISH_OVERHEAD));
         }
@@ -163,7 +170,7 @@ impl Draft<'_> {
             read_index: part.read_index,
             time_ms: self.now_ms,
             slots: slots.into_iter().collect(),
-            writes: self.in_group_time(part).filter(|it| !is_written(it)).collect(),
+            writes: self.writes.drain(..).map(to_key_write).collect(),
             changes: part.changes.clone(),
         };
         Probe::IntentProposed.reach();

@@ -30,9 +30,10 @@ use self::attempt::{Attempt, Changes, Failure};
 use self::read_set::ReadSet;
 use super::{Router, stopping_error};
 use crate::api::{ItemCondition, TransactionStatus};
+use crate::command::properties::COPIES;
 use crate::command::scatter::CROSS_SLOT;
 use crate::command::transaction::{Destination, Effects, Environment, Transaction};
-use crate::command::{Statement, script};
+use crate::command::{Invocation, Statement, script};
 use crate::config::ClusterMode;
 use crate::context::{Shards, now};
 use crate::diagnostics::counters::count;
@@ -76,6 +77,15 @@ impl Router {
     /// Returns whether this node coordinates the commands of RESP clients.
     pub(crate) fn coordinates(&self) -> bool {
         self.context.config().mode == ClusterMode::Proxy && self.has_transactions()
+    }
+
+    /// Returns whether a command needs a coordinator even within one shard, in case its value is large.
+    pub(super) fn may_copy_in_steps(&self, command: &Invocation<'_>) -> bool {
+        let slot = |index: usize| command.keys().nth(index).map(slots::slot);
+        command.has(COPIES)
+            && slot(0) != slot(1)
+            && self.context.has_bulk_work()
+            && self.coordinates()
     }
 
     /// Fills in this module's fields of the status.

@@ -14,6 +14,7 @@ use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use super::leaf::LEAF_SIZE_MAX;
 use super::tree_node::{Stored, Subtree, TreeNode, put_number, take_number};
 use super::{Result, damaged, id_of};
+use crate::diagnostics::buggify::batch_limit;
 use crate::evaluation::{EvalError, Seen, Update, View, hidden_keys, rejected};
 
 /// Maximum size of a field or member together with its value, in bytes.
@@ -23,6 +24,11 @@ const CHUNK_SIZE_MAX: usize = ELEMENT_SIZE_MAX + LEAF_SIZE_MAX;
 const TOP_SIZE_MAX: usize = VALUE_SIZE_MAX / 4;
 /// Maximum number of bytes that one command reads. Evaluation blocks the node's only thread.
 const READ_SIZE_MAX: usize = 64 * 1024 * 1024;
+
+/// After this many deletes, a command leaves whole subtrees to the sweeper.
+const SUBTREE_DELETE_COUNT_MAX: usize = 1024;
+/// After this many, it leaves all unused chunks. The deletes must fit into one log entry.
+const DELETE_COUNT_MAX: usize = 8192;
 
 /// A request that has fetched chunks this often finds them one by one, as a series of pops does. It then
 /// also asks for their siblings, until it has `READ_AHEAD_TOTAL_MAX` bytes.
@@ -41,6 +47,7 @@ pub(super) struct Chunks<'v, 'a> {
     read_size: Rc<Cell<usize>>,
     /// The leaves below the branch that was decoded last, while the request reads ahead.
     siblings: RefCell<Vec<u64>>,
+    has_marker: bool,
     pub(super) writes: Vec<Update<'static>>,
 }
 
@@ -53,6 +60,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
             next_number: 0,
             read_size,
             siblings: RefCell::default(),
+            has_marker: false,
             writes: Vec::new(),
         }
     }
@@ -105,7 +113,26 @@ impl<'v, 'a> Chunks<'v, 'a> {
         }
     }
 
+    pub(super) fn may_leave_garbage(&self) -> bool {
+        self.id.is_some() && self.view.chunking().garbage
+    }
+
+    /// Returns whether a removed subtree should not be read. `missing_count` nodes are on disk.
+    pub(super) fn skips_subtrees(&self, missing_count: usize) -> bool {
+        batch_limit(SUBTREE_DELETE_COUNT_MAX) <= self.writes.len() + missing_count
+            && self.may_leave_garbage()
+    }
+
+    pub(super) fn leave_garbage(&mut self) {
+        if !std::mem::replace(&mut self.has_marker, true) {
+            self.writes.push(put_marker(self.root));
+        }
+    }
+
     pub(super) fn delete(&mut self, number: u64) {
+        if batch_limit(DELETE_COUNT_MAX) <= self.writes.len() && self.may_leave_garbage() {
+            return self.leave_garbage();
+        }
         self.writes
             .extend(self.id.map(|id| Update::delete(hidden_keys::chunk(self.root, id, number))));
     }
@@ -133,7 +160,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
             }
             (None, None) => unreachable!("a changed node is loaded"),
         };
-        let is_chunk = (!is_top || TOP_SIZE_MAX < bytes.len()) && self.view.stores_chunks();
+        let is_chunk = (!is_top || TOP_SIZE_MAX < bytes.len()) && self.view.chunking().collections;
         match is_chunk {
             true => subtree.encode(Stored::Chunk(self.write(bytes.into_owned())?), target),
             false => subtree.encode(Stored::Inline(&bytes), target),
@@ -201,4 +228,8 @@ impl<'v, 'a> Chunks<'v, 'a> {
 
 pub(super) fn put_owner(root: &[u8], id: u64) -> Update<'static> {
     Update::put(hidden_keys::owner(root, id), (Vec::new(), ValueType::OWNER), 0)
+}
+
+pub(crate) fn put_marker(root: &[u8]) -> Update<'static> {
+    put_owner(root, evenkeel_runtime::random_u64())
 }

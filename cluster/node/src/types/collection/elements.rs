@@ -119,7 +119,14 @@ impl<'v, 'a> Collection<'v, 'a> {
 
     /// Like `all`, but a large sorted set is in the order of `Element::order` too.
     pub(crate) fn all_by_name(&mut self) -> Result<Vec<Element>> {
-        if self.len() <= ORDERED_LEN_MAX { self.all() } else { Ok(self.scan(0, self.len())?.0) }
+        if self.len() <= ORDERED_LEN_MAX {
+            return self.all();
+        } else if !self.has_stale_members() {
+            return Ok(self.scan(0, self.len())?.0);
+        }
+        let mut all = self.all()?;
+        all.sort_by_cached_key(|member| (member.order(), member.name.clone()));
+        Ok(all)
     }
 
     /// Estimates the size of all elements from the first few, in bytes.
@@ -131,8 +138,15 @@ impl<'v, 'a> Collection<'v, 'a> {
 
     /// Returns about `count` elements from a cursor on, and the next cursor or 0.
     pub(crate) fn scan(&mut self, cursor: u64, count: usize) -> Result<(Vec<Element>, u64)> {
-        let (kind, len) = (self.kind, self.len());
+        let (page, next) = self.scan_stored(cursor, count)?;
+        Ok((self.without_stale(page)?, next))
+    }
+
+    /// Like `scan`, but with stale members.
+    pub(super) fn scan_stored(&mut self, cursor: u64, count: usize) -> Result<(Vec<Element>, u64)> {
+        let kind = self.kind;
         let (tree, chunks) = self.by_name();
+        let len = tree.len();
         let rank_of =
             |tree: &mut Tree<'v>, chunks: &Chunks<'v, 'a>, cursor: u64| match u32::try_from(cursor)
             {
@@ -166,6 +180,15 @@ impl<'v, 'a> Collection<'v, 'a> {
 
     /// Returns the value and the score of a field or member.
     pub(crate) fn get(&mut self, name: &[u8]) -> Result<Option<(&[u8], f64)>> {
+        if self.has_stale_members() && self.is_stale(name)? {
+            Ok(None)
+        } else {
+            self.get_stored(name)
+        }
+    }
+
+    /// Like `get`, but also finds a stale member.
+    pub(super) fn get_stored(&mut self, name: &[u8]) -> Result<Option<(&[u8], f64)>> {
         let kind = self.kind;
         let (tree, chunks) = self.by_name();
         tree.find(chunks, name_key(name, 0))?
@@ -209,6 +232,7 @@ impl<'v, 'a> Collection<'v, 'a> {
         let mut keys =
             Keys::from_iter(names.into_iter().zip(0..).map(|(name, at)| name_key(name, at)));
         keys.sort_unstable();
+        self.remove_stale(keys.iter().map(|key| key.tail))?;
         let (kind, first_serial) = (self.kind, self.added_count.wrapping_add(1));
         let (mut by_score, mut size_max) = (Keys::new(), None);
         let tree = if kind == Kind::SortedSet { &mut self.members } else { &mut self.ordered };
@@ -330,6 +354,8 @@ impl<'v, 'a> Collection<'v, 'a> {
             )?;
             self.clear();
             return self.extend(&kept.concat());
+        } else if self.kind == Kind::SortedSet && self.may_leave_stale(ranks.len()) {
+            self.chunks.leave_garbage();
         } else if self.kind == Kind::SortedSet {
             let removed = self.read(ranks.clone())?;
             remove(
@@ -430,11 +456,11 @@ fn hash(name: &[u8]) -> u32 {
     (digest(0, name) >> u32::BITS) as u32
 }
 
-fn name_key(tail: &[u8], index: u32) -> Key<'_, 4> {
+pub(super) fn name_key(tail: &[u8], index: u32) -> Key<'_, 4> {
     Key { head: hash(tail).to_be_bytes(), tail, index }
 }
 
-fn score_key(score: f64, tail: &[u8], index: u32) -> Key<'_, 8> {
+pub(super) fn score_key(score: f64, tail: &[u8], index: u32) -> Key<'_, 8> {
     let bits = (score + 0.0).to_bits(); // The addition turns -0 into 0.
     Key { head: (if bits >> 63 == 0 { bits | 1 << 63 } else { !bits }).to_be_bytes(), tail, index }
 }

@@ -11,13 +11,14 @@ use super::*;
 use crate::command::restore::Parts;
 use crate::command::{Invocation, scan};
 use crate::diagnostics::observe::digest;
-use crate::evaluation::{Seen, View, hidden_keys};
+use crate::evaluation::{Chunking, Seen, View, hidden_keys};
 
 /// Keys whose values are all on disk when a command starts.
 #[derive(Default, Clone)]
 struct Keys {
     values: BTreeMap<Vec<u8>, (Vec<u8>, ValueType, u64)>,
     is_packed: bool,
+    leaves_garbage: bool,
     loaded: BTreeSet<Vec<u8>>,
     accessed: RefCell<BTreeSet<Vec<u8>>>,
     /// The evaluations and the written bytes of the last command.
@@ -42,12 +43,9 @@ impl View for Keys {
         (self.get(key), self.values.get(key).map_or(ValueType::STRING, |it| it.1))
     }
 
-    fn chunks_strings(&self) -> bool {
-        !self.is_packed
-    }
-
-    fn stores_chunks(&self) -> bool {
-        !self.is_packed
+    fn chunking(&self) -> Chunking {
+        let is_on = !self.is_packed;
+        Chunking { collections: is_on, strings: is_on, garbage: self.leaves_garbage, copies: false }
     }
 
     fn random_seed(&self) -> u64 {
@@ -199,6 +197,26 @@ fn a_sorted_set_agrees_with_an_ordered_set() {
             }
         }
     }
+}
+
+#[test]
+fn a_large_removal_leaves_stale_members_that_nobody_sees() {
+    let mut keys = Keys { leaves_garbage: true, ..Keys::default() };
+    let pairs = String::from_iter((0..6000).map(|number| format!(" {number} {}", name(number))));
+    keys.ask(&format!("ZADD k{pairs}"));
+    assert_eq!(keys.ask("ZREMRANGEBYSCORE k 0 (4500"), Reply::Integer(4500));
+    assert!(keys.cost.1 < 50_000, "{:?}", keys.cost);
+    assert_eq!(keys.ask("ZREM k 5 4500"), Reply::Integer(1));
+    assert_eq!(keys.ask("ZADD k NX 10 10"), Reply::Integer(1));
+    keys.ask("COPY k c");
+    let expected = bulks([10].into_iter().chain(4501..6000).map(name));
+    for line in ["ZRANGE k 0 -1", "ZINTER 2 k c", "ZUNION 2 c k"] {
+        assert!(keys.ask(line) == expected, "{line}");
+    }
+    for line in ["ZSCORE k 15", "ZRANK c 15", "ZADD k XX INCR 1 15"] {
+        assert_eq!(keys.ask(line), Reply::Null, "{line}");
+    }
+    assert_eq!(keys.scan("ZSCAN", |_, _| ()).len(), 2 * 1500);
 }
 
 /// Each command names up to 300 members, some of them twice.

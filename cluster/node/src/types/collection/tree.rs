@@ -331,6 +331,10 @@ impl<'c, 'v, 'a> Walk<'c, 'v, 'a> {
         subtree.len = match ranks.len() {
             0 => return Ok(()),
             count if height == 0 && count == len => 0,
+            count if count == len && self.chunks.skips_subtrees(self.missing.len()) => {
+                self.chunks.leave_garbage();
+                0
+            }
             count => match self.load(subtree, height)? {
                 Some(TreeNode::Leaf(bytes)) => {
                     let span = span(bytes, len, &ranks)?;

@@ -17,9 +17,9 @@ use prost::Message as _;
 use super::read_set::ReadSet;
 use crate::command::transaction::Effects;
 use crate::context::{Shards, now};
-use crate::encoding::transaction::{KeyWrite, TransactionId};
-use crate::evaluation::hidden_keys::is_hidden;
-use crate::evaluation::{REPLY_SIZE_MAX, Update, View};
+use crate::encoding::transaction::TransactionId;
+use crate::evaluation::hidden_keys::{CopyRequest, is_hidden};
+use crate::evaluation::{REPLY_SIZE_MAX, View};
 use crate::pipeline::Caller;
 use crate::protocol_events::{ProtocolEvent, has_listener, stall_at};
 use crate::router::dispatch::Router;
@@ -27,8 +27,10 @@ use crate::router::group_client::retry::{RetryLoop, timed_out};
 use crate::task::Request;
 use crate::task::range::decode_moved_on;
 use crate::task::step::{
-    Action, KeyState, KeyStates, KeyToken, Part, Read, decode_reply, is_conflict,
+    Action, KeyState, KeyStates, KeyToken, Part, Read, decode_reply, is_conflict, to_key_write,
 };
+
+mod copy;
 
 /// Values of about this size come with the first read of their keys, which may not need them.
 pub(super) const EARLY_VALUE_SIZE: usize = 4096;
@@ -64,6 +66,11 @@ pub(super) struct Attempt<'a> {
     /// The groups that may have a reservation.
     reserved: BTreeSet<u32>,
     read_set: ReadSet,
+    /// See `copy`.
+    sentinels: Vec<KeyToken>,
+    /// The copies that all attempts have begun, and the deadline that those allow.
+    copy_count: u32,
+    extended_us: u64,
     /// This attempt's share of `Counters::value_bytes`.
     value_bytes: usize,
 }
@@ -99,6 +106,9 @@ impl<'a> Attempt<'a> {
             reserves: false,
             value_bytes: 0,
             reserved: BTreeSet::new(),
+            sentinels: Vec::new(),
+            copy_count: 0,
+            extended_us: 0,
             read_set,
         }
     }
@@ -106,11 +116,12 @@ impl<'a> Attempt<'a> {
     /// Becomes the next attempt, which reserves all keys that are known by now.
     pub(super) fn restart(&mut self) {
         self.read_set = ReadSet::new(&self.router.context, self.shards);
+        self.sentinels.clear();
         (self.id, self.reserves) = (runtime::random_u64(), true);
     }
 
     pub(super) fn set_deadline(&mut self, deadline_us: u64) {
-        self.deadline_us = deadline_us;
+        self.deadline_us = deadline_us.max(self.extended_us);
     }
 
     pub(super) fn reserves(&self) -> bool {
@@ -145,6 +156,18 @@ impl<'a> Attempt<'a> {
         let unknown = Vec::from_iter(
             effects.keys.keys().filter(|key| !self.read_set.contains(key) && !is_hidden(key)),
         );
+        let missing =
+            Vec::from_iter(effects.missing.iter().filter(|key| CopyRequest::decode(key).is_none()));
+        // Only an evaluation that lacks nothing else knows which copies it needs.
+        if unknown.is_empty() && missing.is_empty() {
+            for (key, request) in
+                effects.missing.iter().filter_map(|key| Some((key, CopyRequest::decode(key)?)))
+            {
+                let id = Box::pin(self.copy(request)).await?;
+                self.read_set.add_copy(key.clone(), id);
+            }
+            return Ok(!effects.missing.is_empty());
+        }
         let size_of = |key: &Bytes| self.read_set.get(key).size();
         if REPLY_SIZE_MAX
             < self.read_set.size() + effects.missing.iter().map(size_of).sum::<usize>()
@@ -152,10 +175,9 @@ impl<'a> Attempt<'a> {
             return Err(too_large());
         }
         // The allowance also covers a value that has grown since its size was read.
-        let count = unknown.len() + effects.missing.len();
-        let Some(allowance) = EARLY_BYTES_MAX.checked_div(2 * count) else { return Ok(false) };
+        let allowance = EARLY_BYTES_MAX / (2 * (unknown.len() + missing.len()));
         self.keys.extend(unknown.iter().copied().cloned());
-        let keys = unknown.into_iter().chain(&effects.missing);
+        let keys = unknown.into_iter().chain(missing);
         // The size of an unread chunk is an estimate, and that of a string is larger.
         let extra =
             |key: &Bytes| if is_hidden(key) { 2 * EARLY_VALUE_SIZE } else { EARLY_VALUE_SIZE };
@@ -233,7 +255,7 @@ impl<'a> Attempt<'a> {
     }
 
     pub(super) fn release(&mut self) {
-        self.router.counters.value_bytes.update(|it| it - std::mem::take(&mut self.value_bytes));
+        self.refund(self.value_bytes);
         for group in std::mem::take(&mut self.reserved) {
             self.send(group, Action::Release(()));
         }
@@ -249,15 +271,20 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
+    fn refund(&mut self, size: usize) {
+        self.router.counters.value_bytes.update(|total| total - size);
+        self.value_bytes -= size;
+    }
+
     fn parts<'k>(
         &self,
         reads: impl Iterator<Item = &'k Bytes>,
         effects: &Effects,
     ) -> BTreeMap<u32, Part> {
         let mut parts = BTreeMap::<u32, Part>::new();
-        for key in reads {
-            let read = KeyToken { key: key.clone(), token: self.read_set.token(key) };
-            parts.entry(self.read_set.group(key)).or_default().reads.push(read);
+        let reads = reads.map(|key| KeyToken { key: key.clone(), token: self.read_set.token(key) });
+        for read in reads.chain(self.sentinels.iter().cloned()) {
+            parts.entry(self.read_set.group(&read.key)).or_default().reads.push(read);
         }
         for write in effects.writes() {
             let key = write.key().clone();
@@ -266,11 +293,7 @@ impl<'a> Attempt<'a> {
             } else {
                 self.read_set.group(&key)
             };
-            let Update { value_type, expires_at_ms, .. } = write.borrowed();
-            let value = write.value().map(|(value, ..)| value);
-            let write =
-                KeyWrite { key, value, expires_at_ms, value_type: value_type.to_byte().into() };
-            parts.entry(group).or_default().writes.push(write);
+            parts.entry(group).or_default().writes.push(to_key_write(write));
         }
         parts.values_mut().for_each(|it| it.only_removes = !effects.may_add);
         // Events that do not fit are left out. A shard then still invalidates the caches of clients.

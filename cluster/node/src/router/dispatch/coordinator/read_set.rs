@@ -9,7 +9,7 @@ use evenkeel_engine::ValueType;
 use crate::api::ItemCondition;
 use crate::context::{DEFAULT_ID, NodeContext, Shards};
 use crate::evaluation::hidden_keys::is_hidden;
-use crate::evaluation::{Seen, View};
+use crate::evaluation::{Chunking, Seen, View};
 use crate::task::step::{KeyState, KeyStates};
 
 /// The assumed size of a chunk that has not been read, in bytes.
@@ -26,8 +26,7 @@ pub(crate) struct ReadSet {
     size: usize,
     ttl_jitter_percent: u8,
     default_ttl_ms: u64,
-    stores_chunks: bool,
-    chunks_strings: bool,
+    chunking: Chunking,
     seed: OnceCell<u64>,
     round_count: u32,
 }
@@ -39,8 +38,12 @@ impl ReadSet {
         ReadSet {
             ttl_jitter_percent: if keyspace == DEFAULT_ID { jitter } else { 0 },
             default_ttl_ms: context.default_ttl_ms(keyspace),
-            stores_chunks: !shards.are_ranges(),
-            chunks_strings: context.chunks_strings(keyspace),
+            chunking: Chunking {
+                collections: !shards.are_ranges(),
+                strings: context.chunks_strings(keyspace),
+                garbage: context.has_bulk_work(),
+                copies: context.has_bulk_work(),
+            },
             ..ReadSet::default()
         }
     }
@@ -54,6 +57,13 @@ impl ReadSet {
                 + state.value.as_ref().map_or(0, Bytes::len);
             self.keys.insert(key, (group, state));
         }
+    }
+
+    /// Answers a `CopyRequest`.
+    pub(super) fn add_copy(&mut self, request: Bytes, id: u64) {
+        let value = Some(Bytes::copy_from_slice(&id.to_le_bytes()));
+        let size = Some(size_of::<u64>() as u32);
+        self.keys.insert(request, (0, KeyState { size, value, ..KeyState::default() }));
     }
 
     pub(super) fn count_round(&mut self) {
@@ -123,12 +133,8 @@ impl View for ReadSet {
         )
     }
 
-    fn chunks_strings(&self) -> bool {
-        self.chunks_strings
-    }
-
-    fn stores_chunks(&self) -> bool {
-        self.stores_chunks
+    fn chunking(&self) -> Chunking {
+        self.chunking
     }
 
     fn fetch_totals(&self) -> (u32, usize) {

@@ -1,0 +1,138 @@
+//! Copies the chunks of a large collection in steps, before the transaction that gives them a root.
+//!
+//! Until then they are those of an orphan. Reservations keep the sweeper and other writers away, but
+//! may end at any time.
+//!
+//! **Invariant.** The sweeper deletes a copy's sentinel before its other chunks. Every step and the
+//! commit require the sentinel, so a root never gets a copy that is partly swept.
+
+use bytes::Bytes;
+use evenkeel_core::placement::slots;
+use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
+use evenkeel_engine::ValueType;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::reply::Reply;
+
+use super::{Attempt, Failure};
+use crate::context::now;
+use crate::diagnostics::buggify::batch_limit;
+use crate::encoding::transaction::KeyWrite;
+use crate::evaluation::hidden_keys::{self, CopyRequest};
+use crate::evaluation::{Seen, View};
+use crate::protocol_events::stall_at;
+use crate::router::group_client::retry::timed_out;
+use crate::task::step::{Action, KeyToken, Part, Read};
+use crate::types::collection::links::{self, Link};
+use crate::types::collection::{DAMAGED, ELEMENT_SIZE_MAX, id_of};
+
+/// Maximum number and size of the chunks in one step. The largest chunk fits.
+const STEP_COUNT_MAX: usize = 1024;
+const STEP_SIZE_MAX: usize = 2 * ELEMENT_SIZE_MAX;
+
+/// The time of this many copies does not count against later attempts.
+const EXTENDED_COUNT_MAX: u32 = 3;
+
+impl Attempt<'_> {
+    /// Returns the id of the copy.
+    pub(super) async fn copy(&mut self, request: CopyRequest<'_>) -> Result<u64, Failure> {
+        let CopyRequest { from, to, root } = request;
+        let mut pending =
+            links::of_root(root, self.read_set.get_typed(from).1).ok_or_else(damaged)?;
+        self.copy_count += 1;
+        self.charge(STEP_SIZE_MAX)?;
+        self.renew_reservations(from).await?;
+        let (id, group) = (runtime::random_u64(), self.shards.group_of(slots::slot(to)));
+        let owner = put(hidden_keys::owner(to, id), Bytes::new(), ValueType::OWNER);
+        let first = put(hidden_keys::sentinel(to, id), Bytes::new(), ValueType::CHUNK);
+        let sentinel = first.key.clone();
+        self.stage(group, Vec::new(), vec![first, owner.clone()]).await?;
+        self.read_all(self.by_group([&sentinel].into_iter(), |_| 0)).await?;
+        if self.read_set.get(&sentinel) == Seen::Absent {
+            return Err(Failure::Conflict);
+        }
+        let required = KeyToken { token: self.read_set.token(&sentinel), key: sentinel };
+        let required = (!PlantedBug::SweptCopyCommitted.is_planted()).then_some(required);
+        while !pending.is_empty() {
+            let chunks = self.read_chunks(request, &mut pending).await?;
+            let writes = chunks.into_iter().map(|(number, bytes)| {
+                put(hidden_keys::chunk(to, id, number), bytes, ValueType::CHUNK)
+            });
+            let writes = writes.chain([owner.clone()]).collect();
+            self.stage(group, Vec::from_iter(required.clone()), writes).await?;
+            stall_at(Probe::ChunksStaged).await;
+            self.renew_reservations(from).await?;
+        }
+        self.sentinels.extend(required);
+        self.refund(STEP_SIZE_MAX);
+        Ok(id)
+    }
+
+    /// Returns some of the pending chunks with their numbers. Their children become pending.
+    async fn read_chunks(
+        &mut self,
+        CopyRequest { from, root, .. }: CopyRequest<'_>,
+        pending: &mut Vec<Link>,
+    ) -> Result<Vec<(u64, Bytes)>, Failure> {
+        let id = id_of(root).ok_or_else(damaged)?;
+        let wanted = pending.split_off(pending.len().saturating_sub(batch_limit(STEP_COUNT_MAX)));
+        let keys = wanted.iter().map(|link| hidden_keys::chunk(from, id, link.number).into());
+        let read = Read {
+            keys: keys.collect(),
+            value_bytes_max: STEP_SIZE_MAX as u64,
+            reads_disk: true,
+            reserves: false,
+        };
+        let (states, mut chunks) = (self.read(self.read_set.group(from), &read).await?, Vec::new());
+        for (link, state) in wanted.into_iter().zip(states.keys) {
+            match (state.size, state.value) {
+                (_, Some(bytes)) => {
+                    pending.extend(links::of_node(&bytes, link.height).ok_or_else(damaged)?);
+                    chunks.push((link.number, bytes));
+                }
+                (Some(_), None) => pending.push(link),
+                (None, None) => return self.renew_reservations(from).await.and(Err(damaged())),
+            }
+        }
+        Ok(chunks)
+    }
+
+    /// Reserves all known keys, restarts the timeout, and checks that the source is unchanged.
+    async fn renew_reservations(&mut self, source: &[u8]) -> Result<(), Failure> {
+        let timeout = self.router.context.config().request_timeout;
+        self.deadline_us = now().0 + timeout.as_micros() as u64;
+        if self.copy_count <= EXTENDED_COUNT_MAX {
+            self.extended_us = self.deadline_us;
+        }
+        for (group, read) in self.by_group(self.keys.iter(), |_| 0) {
+            self.reserved.insert(group);
+            let read = Read { reserves: true, ..read };
+            let mut states = read.keys.iter().zip(self.read(group, &read).await?.keys);
+            if states.any(|(key, state)| key == source && state.token != self.read_set.token(key)) {
+                return Err(Failure::Conflict);
+            }
+        }
+        Ok(())
+    }
+
+    async fn stage(
+        &self,
+        group: u32,
+        reads: Vec<KeyToken>,
+        writes: Vec<KeyWrite>,
+    ) -> Result<(), Failure> {
+        match self.call(group, Action::Stage(Part { reads, writes, ..Part::default() })).await {
+            Err(failure) if failure.may_be_applied() => Err(Failure::Error(timed_out(false))),
+            result => result.map(drop),
+        }
+    }
+}
+
+fn put(key: Vec<u8>, value: Bytes, value_type: ValueType) -> KeyWrite {
+    let value_type = value_type.to_byte().into();
+    KeyWrite { key: key.into(), value: Some(value), value_type, expires_at_ms: 0 }
+}
+
+fn damaged() -> Failure {
+    Failure::Error(Reply::error(DAMAGED))
+}

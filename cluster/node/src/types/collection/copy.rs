@@ -1,0 +1,67 @@
+//! `COPY` and `RENAME` of a value with chunks.
+
+use evenkeel_core::placement::slots;
+use evenkeel_core::probes::Probe;
+
+use super::chunks::{put_marker, put_owner};
+use super::elements::ELEMENT_OVERHEAD;
+use super::{Collection, Kind, Result, damaged, each, id_of};
+use crate::diagnostics::buggify::batch_limit;
+use crate::evaluation::hidden_keys::{self, CopyRequest};
+use crate::evaluation::{EvalError, Evaluation, LiveKey, Seen, Update};
+
+/// A coordinator copies a collection in steps if it may have more bytes than this.
+const DIRECT_SIZE_MAX: usize = 1024 * 1024;
+
+impl<'v, 'a> Evaluation<'v, 'a> {
+    /// Returns the id under which a coordinator has copied the chunks, unless that is used already.
+    fn copied_id(&self, request: CopyRequest<'_>) -> Result<Option<u64>> {
+        let key = request.encode();
+        let is_unused =
+            |id: &u64| self.view.get(&hidden_keys::sentinel(request.to, *id)) != Seen::Absent;
+        match self.view.get(&key) {
+            Seen::PresentElsewhere { .. } => Err(EvalError::NeedValues(vec![key.into()])),
+            Seen::Present { value, .. } => Ok(id_of(value).filter(is_unused)),
+            Seen::Absent => Ok(None),
+        }
+    }
+
+    /// Copies a value with chunks. If `from` is deleted next, `to` takes them over where it can.
+    pub(crate) fn copy_chunked(
+        &mut self,
+        from: &'a [u8],
+        to: &'a [u8],
+        found: &LiveKey<'v>,
+        is_move: bool,
+    ) -> std::result::Result<(), EvalError<'a>> {
+        let root = found.load(from)?;
+        if is_move && slots::slot(from) == slots::slot(to) {
+            let id = id_of(root).ok_or_else(damaged)?;
+            Probe::OwnerRenamed.reach();
+            // The old name may have markers.
+            let old_owner = Update::delete(hidden_keys::owner(from, id));
+            self.writes.extend([old_owner, put_owner(to, id), put_marker(to)]);
+            self.put_typed(to, (root.to_vec(), found.value_type), found.expires_at_ms);
+            return Ok(());
+        }
+        let Some(kind) = Kind::of(found.value_type) else {
+            let bytes = self.load_string(from, found)?.all()?;
+            return self.put(to, bytes.into_owned(), found.expires_at_ms);
+        };
+        let mut source = self.open(from, kind)?;
+        self.writes.extend(source.has_stale_members().then(|| put_marker(to)));
+        let count = source.len() + source.members.len();
+        if self.view.chunking().copies
+            && batch_limit(DIRECT_SIZE_MAX) < count * (source.element_size_max + ELEMENT_OVERHEAD)
+            && let Some(id) = self.copied_id(CopyRequest { from, to, root })?
+        {
+            self.writes.extend([Update::delete(hidden_keys::sentinel(to, id)), put_owner(to, id)]);
+            let root = [&id.to_le_bytes(), &root[size_of::<u64>()..]].concat();
+            self.put_typed(to, (root, found.value_type), found.expires_at_ms);
+            return Ok(());
+        }
+        each([&mut source.ordered, &mut source.members], |tree| tree.detach(&mut source.chunks))?;
+        let Collection { chunks, key_exists, .. } = self.create(to, kind);
+        self.save(Collection { chunks, key_exists, is_changed: true, ..source }, &[])
+    }
+}
