@@ -12,6 +12,8 @@ pub(crate) mod hosts;
 #[cfg(madsim)]
 pub(crate) mod injector;
 #[cfg(madsim)]
+mod long_work;
+#[cfg(madsim)]
 pub(crate) mod lost_flush;
 #[cfg(madsim)]
 pub(crate) mod machine_faults;

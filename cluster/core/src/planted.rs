@@ -51,6 +51,8 @@ planted_bugs! {
     SweptCopyCommitted => "node/swept-copy-committed",
     /// `ZSCAN` returns members that have left only the tree by score.
     StaleMemberScanned => "node/stale-member-scanned",
+    /// After long work, a node blames its peers for the silence.
+    OwnLongWorkNotExcused => "node/own-long-work-not-excused",
     /// Of several owners of a key, the sweeper keeps the first, and not the one that the root names.
     SweeperKeepsFirstOwner => "node/sweeper-keeps-first-owner",
     /// A blocked client pops although its disconnect was seen.

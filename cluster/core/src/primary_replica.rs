@@ -69,6 +69,8 @@ pub enum Input<'a> {
     /// The last `Map` has every change that was committed before this process started. Until then
     /// the process takes no part, because it may have known a newer map before a restart.
     MapConfirmed,
+    /// A node, which may be this one, has been alive but computing for this long.
+    Busy(ReplicaId, Micros),
     /// A heartbeat has arrived.
     Heartbeat(ReplicaId, Heartbeat),
     /// A batch has arrived. The driver applies its entries if `Effect::Apply` follows.
@@ -180,6 +182,12 @@ impl Replicator {
     pub fn step(&mut self, now: Micros, input: Input<'_>, effects: &mut Vec<Effect>) {
         match input {
             Input::Tick => self.on_tick(now, effects),
+            Input::Busy(node, duration) => {
+                let all = self.leases.health_times().chain(self.streams.progress_times());
+                for (_, since) in all.filter(|(peer, _)| node == *peer || node == self.me.node) {
+                    *since = since.plus(duration).min(now);
+                }
+            }
             Input::Map(map) => self.on_map(map, now, effects),
             Input::MapConfirmed => self.leases.start(now, effects),
             Input::Heartbeat(from, heartbeat) => {

@@ -175,6 +175,8 @@ probes! {
     ChunksStaged => "chunks/staged",
     /// A write waits for some of its entries before it proposes more.
     LargeWritePaused => "chunks/large-write-paused",
+    /// A long request must wait for its turn.
+    LongRequestStopped => "chunks/long-request-stopped",
     /// The sweeper finds several owners for one key.
     SeveralOwners => "chunks/several-owners",
     /// A renamed collection keeps its chunks.

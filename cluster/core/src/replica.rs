@@ -21,6 +21,7 @@
 //! - A committed value never changes.
 //! - No promise or acknowledgement is sent before it is durable.
 
+mod busy;
 mod effects;
 mod election;
 mod flushes;

@@ -20,6 +20,7 @@ pub(crate) use self::shards::{
 pub(crate) use self::tables::{CellMap, PerGroup};
 use crate::config::{NodeConfig, PipelineOrdering};
 use crate::diagnostics::observe;
+use crate::long_work::LongWork;
 
 mod shards;
 mod tables;
@@ -39,6 +40,7 @@ pub(crate) struct NodeContext {
     pipeline_ordering: Cell<PipelineOrdering>,
     /// That of the placement map.
     cluster_version: Cell<u32>,
+    long_work: Rc<LongWork>,
 }
 
 struct OpenKeyspace {
@@ -61,7 +63,12 @@ impl NodeContext {
             catalog_group_count: Cell::default(),
             pipeline_ordering: Cell::default(),
             cluster_version: Cell::default(),
+            long_work: Rc::default(),
         })
+    }
+
+    pub(crate) fn long_work(&self) -> &Rc<LongWork> {
+        &self.long_work
     }
 
     pub(crate) fn set_pipeline_ordering(&self, ordering: PipelineOrdering) {

@@ -28,6 +28,7 @@
 //! | `types` | how strings and collections are stored |
 //! | `evaluation` | the view, the read set and the writes of one command |
 //! | `pipeline`, `encoding` | pipeline order, entry formats |
+//! | `long_work` | makes long requests take turns |
 //! | `protocol_events`, `diagnostics` | counters and the simulator's hooks |
 //!
 //! Everything runs on one thread. A `RefCell` is never borrowed across an `await`, and a group is
@@ -48,6 +49,7 @@ mod evaluation;
 pub mod fuzzing;
 mod gossip;
 mod health;
+mod long_work;
 mod maintenance;
 mod multi_master;
 mod pipeline;

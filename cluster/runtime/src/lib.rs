@@ -13,6 +13,8 @@ use crate::production as backend;
 #[cfg(madsim)]
 use crate::simulated::backend;
 
+#[doc(hidden)]
+pub use crate::backend::watchdog;
 pub use crate::backend::{Task, clock, net, process, random_u64, sleep, spawn, yield_now};
 pub use crate::combinators::{Either, Elapsed, either, next_tick, timeout};
 pub use crate::compat::*;

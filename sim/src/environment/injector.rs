@@ -14,6 +14,7 @@ use super::hosts::{keep_down, link, replace_disk};
 use super::{lost_flush, machine_faults, operator, readmission, scripts};
 use crate::reports::coverage::Kind;
 use crate::reports::fault_effects;
+use crate::scenarios::plan::NamedWorkload;
 use crate::scenarios::plan::{Planned, Trigger};
 use crate::simulation::{World, host_name};
 use crate::workloads::backup;
@@ -280,7 +281,11 @@ async fn crash_in_recovery(world: &Rc<World>, node: NodeIndex, after: Duration) 
 }
 
 async fn pause(world: &Rc<World>, node: NodeIndex, lasts: Duration, kind: Kind) {
-    stop_for(world, node, lasts, kind, simulated::pause).await;
+    let pause = stop_for(world, node, lasts, kind, simulated::pause);
+    match world.plan.knobs.has_workload(NamedWorkload::LongWork) {
+        true => super::long_work::run(world, node, pause).await,
+        false => pause.await,
+    }
 }
 
 /// Stops a node with `stop`, and resumes it when no fault wants it stopped any longer.

@@ -46,6 +46,10 @@ pub(crate) fn on_reached(probe: Probe) {
     }
 }
 
+pub(super) fn count(probe: Probe) -> u64 {
+    COUNTS[probe as usize].load(Ordering::Relaxed)
+}
+
 /// Runs code of the product for a checker. The probes that it reaches do not count.
 pub(crate) fn uncounted<T>(run: impl FnOnce() -> T) -> T {
     set_listener(None);

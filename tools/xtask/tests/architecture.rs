@@ -37,7 +37,7 @@ const NODE_SOURCE: &str = "cluster/node/src/";
 const NODE_MODULES: &str = "fuzzing server rebalancer health cluster recovery multi_master \
     primary_replica router maintenance snapshot replication cache pubsub placement gossip \
     transport state_machine storage task command types evaluation api compat pipeline \
-    protocol_events encoding context config error diagnostics";
+    protocol_events encoding context long_work config error diagnostics";
 
 const GATEWAY_MODULES: &str = "gateway connection commands thrift http grpc rest console listener \
     telemetry api backup node shared memory prefetch settings push topology script_cache clients \

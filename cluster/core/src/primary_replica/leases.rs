@@ -257,6 +257,11 @@ impl Leases {
         true
     }
 
+    /// Returns the time from which the failure timeout of each peer counts.
+    pub(super) fn health_times(&mut self) -> impl Iterator<Item = (ReplicaId, &mut Micros)> {
+        self.peers.iter_mut().map(|(node, peer)| (*node, &mut peer.healthy_at))
+    }
+
     /// Returns a member's process, or 0 if it has sent nothing.
     pub(super) fn run_id_of(&self, node: ReplicaId) -> u64 {
         self.latest(node).map_or(0, |latest| latest.run_id)

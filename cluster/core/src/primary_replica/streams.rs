@@ -104,6 +104,11 @@ impl Streams {
         self.outbound.get(&node).is_some_and(|stream| stream.receiver != run_id)
     }
 
+    /// Returns the time from which the timeout of each stream counts.
+    pub(super) fn progress_times(&mut self) -> impl Iterator<Item = (ReplicaId, &mut Micros)> {
+        self.outbound.iter_mut().map(|(node, stream)| (*node, &mut stream.progress_at))
+    }
+
     /// Returns the nodes that have a stream and are suspect or have stopped acknowledging.
     pub(super) fn failed(
         &self,

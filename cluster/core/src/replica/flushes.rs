@@ -38,6 +38,11 @@ impl Flushes {
         (self.durable < self.issued).then_some(self.issued)
     }
 
+    pub(super) fn postpone(&mut self, postpone: impl Fn(&mut Micros)) {
+        postpone(&mut self.last_progress_at);
+        self.outstanding.iter_mut().for_each(|(_, since)| postpone(since));
+    }
+
     /// Returns true if a write has been pending for longer than `timeout` and the disk reported no
     /// progress in that time.
     ///

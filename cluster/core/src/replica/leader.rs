@@ -39,7 +39,7 @@ pub(super) struct Leadership {
     own_batches: VecDeque<(Token, LogIndex)>,
     /// An index that was committed before the leader's own disk had it, and the time when that was
     /// noticed.
-    disk_lag: Option<(LogIndex, Micros)>,
+    pub(super) disk_lag: Option<(LogIndex, Micros)>,
     /// The latest heartbeat round. `rounds` holds the start times of recent rounds.
     pub(super) round: u64,
     rounds: VecDeque<(u64, Micros)>,

@@ -15,12 +15,13 @@ use evenkeel_wire::table::{FLAG_DENYOOM, FLAG_WRITE};
 
 use super::AllKeys;
 use super::properties::{
-    NAMES_DATABASE, NO_TOUCH, ONLY_READS, PLAIN_GET, PLAIN_SET, Properties, RETURNS_STRINGS,
-    TIMED_IN_BATCHES, TOUCHES,
+    NAMES_DATABASE, NO_TOUCH, ONLY_READS, PLAIN_GET, PLAIN_SET, PROCESSES_STRINGS, Properties,
+    RETURNS_STRINGS, TIMED_IN_BATCHES, TOUCHES,
 };
 use super::registry::{self, Action, DataCommand};
 use super::scatter::Merge;
 use crate::evaluation::{Done, EvalResult, Evaluation, REPLY_SIZE_MAX, View, rejected, value_size};
+use crate::long_work;
 use crate::types::string::string_size_max;
 
 /// A command whose arguments have passed the checks of its row.
@@ -199,6 +200,13 @@ impl<'a> Invocation<'a> {
             .then(|| Reply::error(format!("ERR value is {size} bytes, at most {max} are allowed")))
     }
 
+    /// Estimates the work on arguments and strings, in bytes. Collections count theirs as they go.
+    fn known_work(&self, view: &dyn View) -> usize {
+        let strings = || self.keys().map(|key| view.get(key).size()).sum();
+        long_work::ITEM_SIZE * self.arguments.count()
+            + if self.has(PROCESSES_STRINGS) { strings() } else { 0 }
+    }
+
     /// Evaluates the command at a time in Unix milliseconds. Fails with the keys whose values are on disk.
     pub(crate) fn evaluate(
         &self,
@@ -208,7 +216,11 @@ impl<'a> Invocation<'a> {
         let mut evaluation = Evaluation::new(view, now_ms);
         evaluation.events.put = self.row.events;
         let refusal = self.check_string_size(string_size_max(view.chunking().strings));
-        let result = refusal.map_or_else(|| self.run(&mut evaluation), Ok);
+        let result = match refusal {
+            Some(refusal) => Ok(refusal),
+            None if long_work::allows(self.known_work(view)) => self.run(&mut evaluation),
+            None => Err(rejected(long_work::STOPPED)),
+        };
         evaluation.finish(result)
     }
 

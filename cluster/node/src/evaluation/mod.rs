@@ -16,6 +16,7 @@ pub(crate) use self::limits::{VALUE_FRAMING_SIZE, reply_too_large, value_size, w
 pub use self::view::{Chunking, Seen, View};
 pub(crate) use self::write::{Update, Write};
 use crate::diagnostics::observe::digest;
+use crate::long_work;
 
 pub(crate) mod events;
 pub(crate) mod hidden_keys;
@@ -86,6 +87,8 @@ impl<'v, 'a> Evaluation<'v, 'a> {
                 "ERR the key starts with bytes that are reserved for the chunks of collections",
             )
         };
+        // A handler may have ignored the error.
+        let result = if long_work::allows(0) { result } else { Err(rejected(long_work::STOPPED)) };
         match if self.names_hidden_key { Err(reserved()) } else { result } {
             Ok(reply) => Ok(Done { reply, writes, reads, processed, events }),
             Err(EvalError::Rejected(text)) => {

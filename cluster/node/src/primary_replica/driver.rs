@@ -200,8 +200,17 @@ impl PrimaryReplica {
         }
     }
 
+    /// See `Input::Busy`.
+    pub(crate) fn excuse(&self, node: ReplicaId, duration: Micros) {
+        self.step(Input::Busy(node, duration));
+    }
+
     async fn run_ticks(self: Rc<Self>) {
+        let mut busy_us = 0;
         while !self.context.is_closing() {
+            if let Some(duration) = self.peers.watchdog().busy_since(&mut busy_us) {
+                self.excuse(self.context.replica(), duration);
+            }
             self.refresh();
             let now = now();
             self.report_value_size(now);

@@ -158,10 +158,11 @@ impl PrimaryReplica {
             }
             Some(scan) => {
                 let (slots, now_ms) = (keyspace.slots_of(id.shard), runtime::clock::wall_ms());
-                let evaluated = key_scan::evaluate(scan, &cache.store(), slots, now_ms, None);
+                let evaluate = || key_scan::evaluate(scan, &cache.store(), slots, now_ms, None);
+                let evaluated = self.context.long_work().run(evaluate)?;
                 evaluated.expect("keys of an in-memory keyspace are never spilled").0
             }
-            None => cache.execute_now(command),
+            None => self.context.long_work().run(|| cache.execute_now(command))?,
         };
         if !serving.has_followers {
             return Some(Executed::at_once(reply));
@@ -242,7 +243,8 @@ impl PrimaryReplica {
         let has_key = &|key: &[u8]| keyspace.shard_of(slots::slot(key)) == id;
         // A token of another epoch turns into a random number, which matches no key.
         let scope = Scope { has_key, token_mask: salt_token(0, serving.epoch) };
-        let (reply, effects) = cache.run_transaction(transaction, scope);
+        let (reply, effects) =
+            self.context.long_work().run(|| cache.run_transaction(transaction, scope))?;
         if !serving.has_followers {
             return Some(Executed::at_once(reply));
         }

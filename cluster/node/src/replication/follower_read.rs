@@ -177,7 +177,8 @@ impl FollowerReads {
                 }
                 // Never evaluate at a time before that of an applied entry.
                 let now_ms = time_ms.max(group.machine.time_ms);
-                match self.evaluator.read(&group, request, &fetched, now_ms) {
+                let read = || self.evaluator.read(&group, request, &fetched, now_ms);
+                match self.context.long_work().run(read)? {
                     Ok(reply) => break reply?,
                     Err(missing) => missing,
                 }

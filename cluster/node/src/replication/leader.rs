@@ -71,8 +71,8 @@ pub(crate) enum Attempt<P = oneshot::Receiver<ProposalResult>> {
     },
     /// A quorum is confirming the leader. Wait, then retry with `confirmed` set.
     Confirming(oneshot::Receiver<ReadOutcome>),
-    /// Pending entries may depend on a failed write, or a transaction has locked a key. Wait, then
-    /// retry.
+    /// Pending entries may depend on a failed write, a transaction has locked a key, or a long request
+    /// needs its turn. Wait, then retry.
     AwaitingBarrier(oneshot::Receiver<()>),
     /// The request needs data from the log. Fetch it, then retry.
     Fetch(Missing),
@@ -196,9 +196,11 @@ impl Leader {
             Some(_) => group.time_ms_at(now),
             None => group.time_of_read(since_ms),
         };
-        let evaluated = match self.evaluator.evaluate_task(group, request, fetched, now_ms, now) {
-            Ok(evaluated) => evaluated,
-            Err(missing) => return Attempt::Fetch(missing),
+        let evaluate = || self.evaluator.evaluate_task(group, request, fetched, now_ms, now);
+        let evaluated = match self.context.long_work().run(evaluate) {
+            Some(Ok(evaluated)) => evaluated,
+            Some(Err(missing)) => return Attempt::Fetch(missing),
+            None => return Attempt::AwaitingBarrier(self.context.long_work().wait()),
         };
         if let Some(wait) =
             group.wait_for_accessed_keys(request, state.wait_count.get(), &evaluated)

@@ -1,6 +1,6 @@
 //! Dispatches frames from peers to the modules that handle them.
 
-use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_wire::peer::consensus::ConsensusBatch;
 use evenkeel_wire::peer::messages::{Hello, Join, JoinReply};
 use evenkeel_wire::peer::{
@@ -49,6 +49,11 @@ impl PeerHandler for Node {
             membership::Message::Gossip(packet) => self.gossip.receive(from, packet),
             membership::Message::Reports(packet) => self.report_gossip.receive(from, packet),
             membership::Message::Summary(summary) => self.summaries.receive(from, &summary),
+            membership::Message::Busy(duration_us) => {
+                let duration = Micros(duration_us.min(u32::MAX.into()));
+                self.groups.excuse(from, duration);
+                self.primary_replica.excuse(from, duration);
+            }
             report => self.rebalancer_reports.receive(from, report),
         }
     }

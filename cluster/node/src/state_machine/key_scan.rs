@@ -23,6 +23,7 @@ use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::evaluation::hidden_keys::is_hidden;
 use crate::evaluation::{REPLY_SIZE_MAX, Write, value_size};
+use crate::long_work;
 use crate::state_machine::flushdb;
 use crate::state_machine::overlay::Overlay;
 use crate::state_machine::view::{Missing, is_expired};
@@ -57,6 +58,13 @@ pub(crate) fn evaluate(
     let reply = match command {
         AllKeys::Scan(Scan { cursor, pattern, count, kind }) => {
             scan_page(store, slots, cursor, Filter::new(pattern, kind), count, now_ms)?
+        }
+        AllKeys::Keys { .. }
+            if !long_work::allows(
+                long_work::ITEM_SIZE * slots.clone().map(|slot| store.len_in(slot)).sum::<usize>(),
+            ) =>
+        {
+            Reply::error(long_work::STOPPED)
         }
         AllKeys::Keys { pattern } => {
             slots.clone().try_for_each(|slot| require_resident(store, slot))?;

@@ -32,6 +32,7 @@ use self::demand::Demand;
 use self::resolver::AdvertisedAddresses;
 use self::versions::Reported;
 use self::wakeup::Wakeup;
+use self::watchdog::Watchdog;
 use crate::config::Member;
 use crate::diagnostics::counters::count;
 use crate::transport::clock_drift::{ClockDrift, REPORT_INTERVAL_US, Reading};
@@ -49,6 +50,7 @@ pub(super) mod resolver;
 mod versions;
 mod wakeup;
 mod wall_clocks;
+mod watchdog;
 
 /// A connection to a peer that has sent nothing for this long is presumed half-open.
 const SILENCE_US_MAX: u64 = 1_500_000;
@@ -151,6 +153,7 @@ pub(crate) struct Peers {
     clock_alarms: Cell<u64>,
     majority_clock: Rc<MajorityClock>,
     security: Security,
+    watchdog: Watchdog,
 }
 
 impl Link {
@@ -258,7 +261,12 @@ impl Peers {
             clock_alarms: Cell::new(0),
             majority_clock: Rc::default(),
             security: Security::default(),
+            watchdog: Watchdog::default(),
         }
+    }
+
+    pub(crate) fn watchdog(&self) -> &Watchdog {
+        &self.watchdog
     }
 
     pub(crate) fn with_security(self, security: Security) -> Peers {

@@ -4,10 +4,10 @@
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::BytesMut;
-use socket2::{Domain, Protocol, Socket, TcpKeepalive, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
@@ -250,6 +250,34 @@ pub struct TcpWriter {
 }
 
 impl TcpWriter {
+    /// Like `write_all` for `bytes[*written..]`, but cancel safe: it advances `written`.
+    #[doc(hidden)]
+    pub fn poll_write_rest(
+        &mut self,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+        written: &mut usize,
+    ) -> Poll<io::Result<()>> {
+        match &mut self.writer {
+            Transport::Plain(writer) => poll_write_rest(writer, context, bytes, written),
+            Transport::Tls(writer) => writer.poll_write_rest(context, bytes, written),
+        }
+    }
+
+    /// Like `poll_write_rest`, but it works on any thread and fails with `WouldBlock` instead of waiting.
+    #[doc(hidden)]
+    pub fn write_now(&mut self, bytes: &[u8], written: &mut usize) -> io::Result<()> {
+        match &self.writer {
+            Transport::Plain(writer) => {
+                while *written < bytes.len() {
+                    *written += SockRef::from(writer.as_ref()).send(&bytes[*written..])?;
+                }
+                Ok(())
+            }
+            Transport::Tls(writer) => writer.write_now(bytes, written),
+        }
+    }
+
     /// Writes all of `bytes` to the kernel's send buffer, waiting while it is full. Success does
     /// not mean that the peer received them. It is not cancel safe: an unknown prefix may have been
     /// written.
@@ -273,4 +301,19 @@ impl TcpWriter {
             Transport::Tls(writer) => writer.shutdown(),
         }
     }
+}
+
+pub(super) fn poll_write_rest(
+    writer: &mut (impl AsyncWrite + Unpin),
+    context: &mut Context<'_>,
+    bytes: &[u8],
+    written: &mut usize,
+) -> Poll<io::Result<()>> {
+    while *written < bytes.len() {
+        match ready!(Pin::new(&mut *writer).poll_write(context, &bytes[*written..]))? {
+            0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+            size => *written += size,
+        }
+    }
+    Pin::new(writer).poll_flush(context)
 }

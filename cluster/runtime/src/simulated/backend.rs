@@ -12,3 +12,4 @@ mod random;
 mod task;
 mod time;
 pub(crate) mod tls;
+pub mod watchdog;

@@ -276,6 +276,7 @@ pub(crate) struct Node {
     pub(crate) incarnation: Cell<u64>,
     pub(crate) clock: RefCell<Clock>,
     pub(crate) cpu: Cpu,
+    pub(crate) watchdog: RefCell<Option<super::backend::watchdog::Check>>,
     /// The number of reads of the monotonic clock, over all incarnations. `wall_reads` counts those
     /// of the wall clock.
     pub(crate) clock_reads: Cell<u64>,
@@ -283,11 +284,19 @@ pub(crate) struct Node {
     pub(crate) random: RefCell<Stream>,
     seed: u64,
     state: Cell<State>,
+    /// The node is paused, but its kernel is not.
+    is_computing: Cell<bool>,
     terminating: Cell<bool>,
     terminate_wakers: RefCell<Vec<Waker>>,
 }
 
 impl Node {
+    /// Lets packets reach a paused node. Returns false if it is not paused.
+    pub(crate) fn compute(&self) -> bool {
+        self.is_computing.set(true);
+        self.state.get() == State::Paused
+    }
+
     pub(crate) fn new(
         seed: u64,
         id: NodeId,
@@ -304,6 +313,8 @@ impl Node {
             incarnation: Cell::new(1),
             clock: RefCell::new(clock),
             cpu: Cpu::default(),
+            watchdog: RefCell::default(),
+            is_computing: Cell::new(false),
             clock_reads: Cell::new(0),
             wall_reads: Cell::new(0),
             random: RefCell::new(random_stream(seed, id, 1)),
@@ -316,7 +327,10 @@ impl Node {
 
     /// Returns true if the host responds to packets, even if only with a reset.
     pub(crate) fn host_responds(&self) -> bool {
-        !matches!(self.state.get(), State::Paused | State::PoweredOff)
+        match self.state.get() {
+            State::Paused => self.is_computing.get(),
+            state => state != State::PoweredOff,
+        }
     }
 
     pub(crate) fn poll_terminated(&self, waker: &Waker) -> Poll<()> {
@@ -404,6 +418,7 @@ fn replace_state(id: NodeId, from: State, to: State) -> bool {
     let matches_from = node.state.get() == from;
     if matches_from {
         node.state.set(to);
+        node.is_computing.set(false);
     }
     matches_from
 }

@@ -13,8 +13,9 @@ const PROGRESS: u8 = 27;
 const GOSSIP: u8 = 28;
 const REPORTS: u8 = 31;
 const SUMMARY: u8 = 32;
+const BUSY: u8 = 33;
 
-pub(super) const KINDS: [u8; 5] = [READINESS, PROGRESS, GOSSIP, REPORTS, SUMMARY];
+pub(super) const KINDS: [u8; 6] = [READINESS, PROGRESS, GOSSIP, REPORTS, SUMMARY, BUSY];
 
 /// A message about the state of the members.
 #[derive(Debug, Clone, PartialEq)]
@@ -30,6 +31,8 @@ pub enum Message {
     Reports(Bytes),
     /// The summary of the sender's load. An empty one requests the receiver's.
     Summary(Bytes),
+    /// The sender has been computing for this many more microseconds, and could send nothing else.
+    Busy(u64),
 }
 
 /// Whether the rebalancer may give the sender more work.
@@ -84,6 +87,7 @@ impl Message {
             Message::Gossip(body) => encode_body(GOSSIP, body, target),
             Message::Reports(body) => encode_body(REPORTS, body, target),
             Message::Summary(body) => encode_body(SUMMARY, body, target),
+            Message::Busy(body) => encode_body(BUSY, body, target),
         }
     }
 
@@ -94,6 +98,7 @@ impl Message {
             Message::Gossip(_) => GOSSIP,
             Message::Reports(_) => REPORTS,
             Message::Summary(_) => SUMMARY,
+            Message::Busy(_) => BUSY,
         }
     }
 
@@ -103,6 +108,7 @@ impl Message {
             GOSSIP => Bytes::decode(body).map(Message::Gossip),
             REPORTS => Bytes::decode(body).map(Message::Reports),
             SUMMARY => Bytes::decode(body).map(Message::Summary),
+            BUSY => u64::decode(body).map(Message::Busy),
             _ => Progress::decode(body).map(Message::Progress),
         }
         .map_err(|source| PeerError::Body { kind, source })

@@ -71,10 +71,12 @@ pub enum NamedWorkload {
     Appends,
     /// Single tasks of the nodes stall between two steps of a protocol.
     Stalls,
+    /// A paused node is computing, so its watchdog still runs.
+    LongWork,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 25] = [
+    pub(crate) const ALL: [NamedWorkload; 26] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -100,6 +102,7 @@ impl NamedWorkload {
         NamedWorkload::Bursts,
         NamedWorkload::Appends,
         NamedWorkload::Stalls,
+        NamedWorkload::LongWork,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -130,6 +133,7 @@ impl NamedWorkload {
             NamedWorkload::Bursts => "bursts",
             NamedWorkload::Appends => "appends",
             NamedWorkload::Stalls => "stalls",
+            NamedWorkload::LongWork => "long-work",
         }
     }
 
@@ -156,6 +160,7 @@ impl NamedWorkload {
             | NamedWorkload::Bursts
             | NamedWorkload::Stalls
             | NamedWorkload::Appends
+            | NamedWorkload::LongWork
             | NamedWorkload::Bank => self.name(),
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
@@ -191,6 +196,7 @@ impl NamedWorkload {
             | NamedWorkload::Splits
             | NamedWorkload::Bursts
             | NamedWorkload::Stalls
+            | NamedWorkload::LongWork
             | NamedWorkload::KeyOrder => 0..0,
         }
     }

@@ -66,6 +66,9 @@ impl Subject {
             plan.faults.truncate(timed_count);
         }
         plan.knobs = plan.knobs.with_workloads(&[NamedWorkload::Stalls]);
+        if Random::new(plan.seed, "long-work").below(4) == 0 {
+            plan.knobs = plan.knobs.with_workloads(&[NamedWorkload::LongWork]);
+        }
         self.add_timed_faults(&mut plan, &mut random);
         for (area, count) in self.areas().iter().chain(areas_of(mode)) {
             let probes = Vec::from_iter(Probe::ALL.iter().filter(|it| it.name().starts_with(area)));

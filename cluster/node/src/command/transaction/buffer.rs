@@ -14,6 +14,7 @@ use super::limits::Usage;
 use crate::command::Invocation;
 use crate::evaluation::hidden_keys::{self, CopyRequest};
 use crate::evaluation::{Chunking, Seen, View, Write};
+use crate::long_work;
 use crate::types::collection::{READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX};
 use crate::types::string::missing_chunks;
 
@@ -127,6 +128,9 @@ impl<'a> Buffer<'a> {
                 return Ok(Reply::Null);
             }
         };
+        if !long_work::allows(0) {
+            return Err(Reply::error(long_work::STOPPED));
+        }
         self.usage.add_elements(done.processed)?;
         self.effects.may_add |= !done.writes.is_empty() && command.may_add();
         for (key, version) in &done.reads {

@@ -3,8 +3,6 @@
 //! **Invariant.** A message with an `after` token is sent only when the engine has reported the
 //! records of that token durable. The driver enforces this without knowing what the message means.
 
-use crate::error::FatalError;
-use crate::protocol_events::ProtocolEvent;
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
@@ -12,7 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_core::bugs as core_bugs;
 use evenkeel_core::consensus::{
-    Effect, Entry, HardState, Input, LogIndex, Micros, Refusal, Role, Token,
+    Effect, Entry, HardState, Input, LogIndex, Micros, Refusal, ReplicaId, Role, Token,
 };
 use evenkeel_core::probes::Probe;
 use evenkeel_core::raft::Terms;
@@ -27,6 +25,8 @@ use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, digest, observe, observed};
 use crate::encoding::entry::{self, LeaderTerm};
+use crate::error::FatalError;
+use crate::protocol_events::ProtocolEvent;
 use crate::replication::group::{Group, ReadOutcome};
 use crate::replication::groups::Groups;
 use crate::state_machine::MetaRecord;
@@ -78,12 +78,19 @@ impl Groups {
     /// Ticks the groups until the node shuts down.
     pub(crate) async fn run_ticks(self: Rc<Self>) {
         let mut last_flush = self.storage.last_flush();
+        let (watchdog, mut busy_us) = (self.peers.watchdog(), 0);
         while !self.context.is_closing() {
             runtime::sleep(self.until_next_tick()).await;
             let before = std::mem::replace(&mut last_flush, self.storage.last_flush());
             // Repeating the last token tells a core that the disk is busy and not hung.
             let is_disk_busy = before != last_flush && !self.unflushed.borrow().is_empty();
             let now = now();
+            if self.context.has_bulk_work() {
+                watchdog.feed(now, self.context.config().timing.heartbeat);
+            }
+            if let Some(duration) = watchdog.busy_since(&mut busy_us) {
+                self.excuse(self.context.replica(), duration);
+            }
             for number in self.numbers() {
                 if is_disk_busy {
                     let persisted = self.get(number).persisted;
@@ -93,6 +100,14 @@ impl Groups {
                     self.step(number, Input::Tick);
                 }
             }
+        }
+    }
+
+    /// See `Replica::excuse`.
+    pub(crate) fn excuse(&self, node: ReplicaId, duration: Micros) {
+        let now = now();
+        for number in self.numbers() {
+            self.get_mut(number).core.excuse(now, node, duration);
         }
     }
 
@@ -210,7 +225,9 @@ impl Groups {
     pub(crate) fn is_disk_stalled(&self) -> bool {
         let unflushed = self.unflushed.borrow();
         let Some(oldest) = unflushed.front() else { return false };
-        let idle = now().since(oldest.since.max(self.storage.last_flush()));
+        let idle = now().since(
+            oldest.since.max(self.storage.last_flush()).max(self.peers.watchdog().last_busy()),
+        );
         self.context.config().timing.election_max < idle
     }
 

@@ -219,7 +219,14 @@ impl Router {
             } else if transaction.has_scripts() {
                 script::wait_for_turn().await;
             }
-            let (mut reply, mut effects) = self.evaluate(transaction, attempt.read_set());
+            let (mut reply, mut effects) = loop {
+                let long_work = self.context.long_work();
+                match long_work.run(|| self.evaluate(transaction, attempt.read_set())) {
+                    Some(evaluated) => break evaluated,
+                    None => drop(long_work.wait().await),
+                }
+                attempt.check_deadline()?;
+            };
             if attempt.read_missing(&effects).await? {
                 continue;
             }

@@ -7,7 +7,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::BytesMut;
-use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
+use evenkeel_runtime::net::{TcpReader, TcpStream};
 use evenkeel_runtime::{self as runtime, Either};
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::consensus::Envelope;
@@ -15,6 +15,7 @@ use evenkeel_wire::peer::messages::Hello;
 use evenkeel_wire::peer::raft::RaftBatch;
 
 use super::addresses::Dial;
+use super::watchdog::SharedWriter;
 use super::{Link, PROVEN_US, Peers, SILENCE_US_MAX, encode};
 use crate::transport::codec;
 use crate::transport::security::Channel;
@@ -29,10 +30,6 @@ const REDIAL_PAUSE: Duration = Duration::from_millis(100);
 /// When the peer connects to this node, a connection attempt older than this is restarted. Its SYN
 /// may have been lost while the peer was down, and TCP retransmits only after one second.
 const DIAL_RESTART_AFTER: Duration = Duration::from_millis(100);
-
-/// This many bytes must be written within `SILENCE_US_MAX`, so a link slower than about 3 Mbit/s
-/// counts as broken.
-const PIECE_BYTES: usize = 512 * 1024;
 
 /// A link that has written nothing for this many ticks sends a keepalive. Twice as many ticks equal
 /// `SILENCE_US_MAX`.
@@ -94,10 +91,11 @@ pub(super) async fn run_link(peers: Rc<Peers>, link: Rc<Link>) {
         {
             link.connected.set(true);
             tracing::debug!(peer = link.name, "connected");
-            let (mut reader, mut writer) = stream.into_split();
+            let (mut reader, writer) = stream.into_split();
+            let writer = peers.watchdog.share(writer);
             let since_us = runtime::clock::monotonic_us();
             link.connected_at_us.set(since_us);
-            let writing = pin!(write_link(&peers, &link, &channel, &mut writer));
+            let writing = pin!(write_link(&peers, &link, &channel, &writer));
             let ended = runtime::either(writing, wait_for_close(&link, &mut reader)).await;
             link.connected.set(false);
             link.connected_at_us.set(0);
@@ -146,7 +144,7 @@ async fn write_link(
     peers: &Peers,
     link: &Link,
     channel: &Channel,
-    writer: &mut TcpWriter,
+    writer: &SharedWriter,
 ) -> std::io::Result<()> {
     let mut bytes = BytesMut::new();
     let bootstrap_tokens = peers.bootstrap_tokens.borrow().clone();
@@ -164,8 +162,7 @@ async fn write_link(
     loop {
         while !bytes.is_empty() {
             link.on_written();
-            write_with_stall_timeout(writer, &bytes).await?;
-            bytes.clear();
+            writer.write(&mut bytes).await?;
             if has_traffic {
                 link.idle_ticks.set(0);
             }
@@ -180,8 +177,8 @@ async fn write_link(
         if peers.stopped.get() {
             return Ok(());
         }
-        let silent_since = since.max(link.silent_since_us());
-        if silent_since + SILENCE_US_MAX < runtime::clock::monotonic_us() {
+        let is_old = |time_us: u64| time_us + SILENCE_US_MAX < runtime::clock::monotonic_us();
+        if is_old(since.max(link.silent_since_us())) && is_old(peers.watchdog.last_busy().0) {
             return Err(std::io::ErrorKind::TimedOut.into());
         }
         link.wakeup.notified().await;
@@ -198,20 +195,6 @@ async fn write_link(
         has_traffic = !bytes.is_empty();
         fill_probes(peers, link, &mut bytes);
     }
-}
-
-/// Writes `bytes`. The timeout applies to each piece, so that a slow connection is kept and a
-/// stalled one fails.
-pub(super) async fn write_with_stall_timeout(
-    writer: &mut TcpWriter,
-    bytes: &[u8],
-) -> std::io::Result<()> {
-    for piece in bytes.chunks(PIECE_BYTES) {
-        let written =
-            runtime::timeout(Duration::from_micros(SILENCE_US_MAX), writer.write_all(piece));
-        written.await.map_err(|_| std::io::ErrorKind::TimedOut)??;
-    }
-    Ok(())
 }
 
 /// Encodes all queued consensus messages and one batch of the other frames.

@@ -5,7 +5,7 @@ use evenkeel_core::placement::MapCommand;
 use evenkeel_runtime::net::TcpStream;
 use evenkeel_wire::peer::consensus::Envelope;
 
-use super::connection::{close_batch, wait_for_close, write_with_stall_timeout};
+use super::connection::{close_batch, wait_for_close};
 use super::*;
 use crate::config::Endpoint;
 
@@ -97,8 +97,8 @@ fn a_write_to_a_slow_peer_does_not_time_out() {
                 }
             }
         });
-        let (_, mut writer) = stream.into_split();
-        write_with_stall_timeout(&mut writer, &vec![0; STEP_COUNT * STEP_BYTES]).await.unwrap();
+        let writer = Watchdog::default().share(stream.into_split().1);
+        writer.write(&mut BytesMut::zeroed(STEP_COUNT * STEP_BYTES)).await.unwrap();
         reading.abort();
     });
 }
@@ -250,4 +250,32 @@ fn a_link_that_was_never_used_is_asked_for_its_version() {
         assert_eq!(peers.supported_version(&member.name), Some(catalog::VERSION_SUPPORTED));
     }
     assert!(peers.have_reported_since(since_us));
+}
+
+#[test]
+fn the_watchdog_completes_a_write_and_reports_while_the_thread_computes() {
+    use std::io::Read as _;
+
+    use evenkeel_core::consensus::Micros;
+    use futures_util::FutureExt as _;
+
+    const SIZE: usize = 16 << 20;
+    runtime::block_on(async {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (watchdog, mut peer) = (Watchdog::default(), listener.accept().unwrap().0);
+        let writer = watchdog.share(stream.into_split().1);
+        assert!(writer.write(&mut BytesMut::zeroed(SIZE)).now_or_never().is_none());
+        watchdog.feed(crate::context::now(), Micros(1000));
+        let reading = std::thread::spawn(move || {
+            let mut bytes = vec![0; SIZE + 100];
+            peer.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+            peer.read_exact(&mut bytes).unwrap();
+            BytesMut::from(&bytes[SIZE..])
+        });
+        while !reading.is_finished() {}
+        let frame = peer::decode_any(&mut reading.join().unwrap());
+        assert!(format!("{frame:?}").contains("Busy("), "{frame:?}");
+        assert!(watchdog.busy_since(&mut 0).is_some());
+    });
 }

@@ -16,6 +16,7 @@ use super::tree_node::{Stored, Subtree, TreeNode, put_number, take_number};
 use super::{Result, damaged, id_of};
 use crate::diagnostics::buggify::batch_limit;
 use crate::evaluation::{EvalError, Seen, Update, View, hidden_keys, rejected};
+use crate::long_work;
 
 /// Maximum size of a field or member together with its value, in bytes.
 pub(crate) const ELEMENT_SIZE_MAX: usize = VALUE_SIZE_MAX + 4096;
@@ -175,7 +176,11 @@ impl<'v, 'a> Chunks<'v, 'a> {
     pub(super) fn charge(&self, size: usize) -> Result<()> {
         self.read_size.update(|it| it.saturating_add(size));
         if self.read_size.get() <= READ_SIZE_MAX {
-            return Ok(());
+            return if long_work::allows(size) {
+                Ok(())
+            } else {
+                Err(rejected(long_work::STOPPED))
+            };
         }
         Err(rejected(format!(
             "ERR the command would process more than {READ_SIZE_MAX} bytes of elements: use a scan or smaller ranges"

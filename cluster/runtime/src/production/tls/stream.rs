@@ -16,6 +16,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 use super::errors::explain;
+use crate::production::net::poll_write_rest;
 
 /// The size of a read during a bulk transfer, in bytes. rustls itself reads 4 KiB at a time.
 const READ_AHEAD_SIZE: usize = 32 * 1024;
@@ -211,17 +212,33 @@ pub(crate) struct TlsWriter(Arc<Mutex<TlsStream>>);
 
 impl TlsWriter {
     /// Completes when all records are in the kernel's send buffer.
-    pub(crate) fn write_all(&self, mut bytes: &[u8]) -> impl Future<Output = io::Result<()>> {
-        poll_fn(move |context| {
-            let mut stream = lock(&self.0);
-            while !bytes.is_empty() {
-                match ready!(Pin::new(&mut *stream).poll_write(context, bytes))? {
-                    0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                    size => bytes = &bytes[size..],
-                }
+    pub(crate) fn write_all(&self, bytes: &[u8]) -> impl Future<Output = io::Result<()>> {
+        let mut written = 0;
+        poll_fn(move |context| self.poll_write_rest(context, bytes, &mut written))
+    }
+
+    pub(crate) fn poll_write_rest(
+        &self,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+        written: &mut usize,
+    ) -> Poll<io::Result<()>> {
+        poll_write_rest(&mut *lock(&self.0), context, bytes, written)
+    }
+
+    /// Works only on the side that has connected.
+    pub(crate) fn write_now(&self, bytes: &[u8], written: &mut usize) -> io::Result<()> {
+        let tokio_rustls::TlsStream::Client(stream) = &mut lock(&self.0).0 else {
+            return Err(io::ErrorKind::Unsupported.into());
+        };
+        let (socket, session) = stream.get_mut();
+        loop {
+            *written += io::Write::write(&mut session.writer(), &bytes[*written..])?;
+            if !session.wants_write() {
+                return Ok(());
             }
-            Pin::new(&mut *stream).poll_flush(context)
-        })
+            session.write_tls(&mut &*SockRef::from(&socket.stream))?;
+        }
     }
 
     pub(crate) fn shutdown(&self) -> io::Result<()> {

@@ -246,24 +246,49 @@ pub struct TcpWriter {
 }
 
 impl TcpWriter {
+    /// Like `write_all` for `bytes[*written..]`, but cancel safe: it advances `written`.
+    #[doc(hidden)]
+    pub fn poll_write_rest(
+        &mut self,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+        written: &mut usize,
+    ) -> Poll<io::Result<()>> {
+        let world = world();
+        let mut network = world.network.borrow_mut();
+        while *written < bytes.len() {
+            *written += std::task::ready!(network.poll_write(
+                world,
+                self.end,
+                &bytes[*written..],
+                context
+            ))?;
+        }
+        network.written(world, self.end, bytes);
+        Poll::Ready(Ok(()))
+    }
+
+    /// Like `poll_write_rest`, but it works on any thread and fails with `WouldBlock` instead of waiting.
+    #[doc(hidden)]
+    pub fn write_now(&mut self, bytes: &[u8], written: &mut usize) -> io::Result<()> {
+        match self.poll_write_rest(
+            &mut Context::from_waker(std::task::Waker::noop()),
+            bytes,
+            written,
+        ) {
+            Poll::Ready(result) => result,
+            Poll::Pending => Err(io::ErrorKind::WouldBlock.into()),
+        }
+    }
+
     /// Writes all of `bytes`, waiting while the connection's window is full. It is not cancel safe:
     /// an unknown prefix may have been written.
     ///
     /// # Errors
     /// `ConnectionReset`, `TimedOut`, or `BrokenPipe` after `shutdown`.
     pub async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        let mut rest = bytes;
-        while !rest.is_empty() {
-            let size = poll_fn(|context| {
-                let world = world();
-                world.network.borrow_mut().poll_write(world, self.end, rest, context)
-            })
-            .await?;
-            rest = &rest[size..];
-        }
-        let world = world();
-        world.network.borrow_mut().written(world, self.end, bytes);
-        Ok(())
+        let mut written = 0;
+        poll_fn(|context| self.poll_write_rest(context, bytes, &mut written)).await
     }
 
     /// Shuts down the write half. The peer reads the remaining data and then the end of the stream.

@@ -345,12 +345,18 @@ impl<'a> Attempt<'a> {
         Ok(states)
     }
 
-    async fn call(&self, group: u32, action: Action) -> Result<Reply, Failure> {
+    pub(super) fn check_deadline(&self) -> Result<(), Failure> {
         if self.deadline_us <= now().0 {
             return Err(Failure::Error(ErrorKind::TryAgain.reply(
                 "the transaction did not finish within the request timeout; nothing was changed",
             )));
-        } else if REPLY_SIZE_MAX < action.encoded_len() {
+        }
+        Ok(())
+    }
+
+    async fn call(&self, group: u32, action: Action) -> Result<Reply, Failure> {
+        self.check_deadline()?;
+        if REPLY_SIZE_MAX < action.encoded_len() {
             return Err(too_large());
         }
         let call = self.request(group, action).with_caller(self.caller.clone());

@@ -1,0 +1,13 @@
+about: The leader crashes in the middle of long work, and is replaced as fast as ever.
+nodes: 3
+lasts: 10s
+clients: 5
+think: 10ms
+objects: [register, register, counter]
+workloads: [long-work, primary-replica]
+promises: { unled_max: 2500ms }
+faults:
+  - at: 3s
+    fault: { pause-leader: { lasts: 5s } }
+  - at: 3600ms..4s
+    fault: { kill-leader: { death: process, down: 5s } }
