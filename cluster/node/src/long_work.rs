@@ -34,6 +34,7 @@ pub(crate) struct LongWork {
     turn_us: Cell<Option<u64>>,
     waiters: RefCell<VecDeque<oneshot::Sender<()>>>,
     has_task: Cell<bool>,
+    stop_count: Cell<u64>,
 }
 
 /// The evaluation that is running on this thread.
@@ -72,6 +73,7 @@ impl LongWork {
         match METER.replace(Meter::Off) {
             Meter::Stopped => {
                 Probe::LongRequestStopped.reach();
+                self.stop_count.update(|count| count + 1);
                 return None;
             }
             Meter::Long { turn_us } => self.begin_turn(turn_us),
@@ -87,6 +89,12 @@ impl LongWork {
         receiver
     }
 
+    /// Lets the caller of a function that calls `run` tell a stop from its other failures.
+    #[inline]
+    pub(crate) fn stop_count(&self) -> u64 {
+        self.stop_count.get()
+    }
+
     #[cold]
     fn begin_turn(self: &Rc<Self>, turn_us: u64) {
         self.turn_us.set(Some(turn_us));
@@ -98,6 +106,10 @@ impl LongWork {
     async fn end_turns(self: Rc<Self>) {
         while self.has_task.get() {
             runtime::yield_now().await;
+            if self.turn_us.get().is_none() {
+                // The request that was woken must be sent again by another node.
+                runtime::sleep(Duration::from_millis(1)).await;
+            }
             if let Some(turn_us) = self.turn_us.get().filter(|turn_us| is_over(*turn_us)) {
                 let pause_us = ((monotonic_us() - turn_us).max(TURN_US) / SHARE).min(PAUSE_US_MAX);
                 runtime::sleep(Duration::from_micros(pause_us)).await;

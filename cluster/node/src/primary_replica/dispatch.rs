@@ -201,6 +201,7 @@ impl PrimaryReplica {
                     self.record_write(&order, call.shard, map_epoch);
                 }
             };
+            let stop_count = self.context.long_work().stop_count();
             if let Some(executed) = self.execute_work(&keyspace, call.shard, &call.work, now()) {
                 record_write();
                 drop((keyspace, permit));
@@ -210,7 +211,11 @@ impl PrimaryReplica {
                 };
             }
             drop(keyspace);
-            if let Some(moved) = self.moved(&call, &order) {
+            if stop_count != self.context.long_work().stop_count() {
+                let left = Duration::from_micros(deadline_us.saturating_sub(now().0));
+                let _turn = runtime::timeout(left, self.context.long_work().wait()).await;
+                continue;
+            } else if let Some(moved) = self.moved(&call, &order) {
                 return moved;
             }
             let forward =

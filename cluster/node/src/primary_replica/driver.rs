@@ -203,6 +203,7 @@ impl PrimaryReplica {
     /// See `Input::Busy`.
     pub(crate) fn excuse(&self, node: ReplicaId, duration: Micros) {
         self.step(Input::Busy(node, duration));
+        self.forwards.postpone(duration, |primary| node == primary || node == self.me.node);
     }
 
     async fn run_ticks(self: Rc<Self>) {

@@ -4,6 +4,7 @@
 //! **Invariant.** A request is sent once. It counts as refused only if it was certainly not executed.
 
 use std::cell::Cell;
+use std::rc::Rc;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{Primary, ShardId};
@@ -43,14 +44,24 @@ pub(super) struct Route {
 
 #[derive(Default)]
 pub(super) struct Forwards {
-    /// The route and the deadline of each request.
-    in_flight: PendingRequests<(Route, Micros), Forwarded>,
+    /// The route of each request, the deadline of this attempt, and that of the request.
+    in_flight: PendingRequests<(Route, Micros, Micros), Forwarded>,
     sent_count: Cell<u64>,
     /// The highest map epoch that a response has reported.
     newest_map_epoch: Cell<u64>,
 }
 
 impl Forwards {
+    /// Gives the reads more time whose primary matches.
+    pub(super) fn postpone(&self, duration: Micros, matches: impl Fn(ReplicaId) -> bool) {
+        self.in_flight.retain(|(route, deadline, last)| {
+            if matches(route.primary.node) {
+                *deadline = deadline.plus(duration).min(*last);
+            }
+            true
+        });
+    }
+
     pub(super) fn sent_count(&self) -> u64 {
         self.sent_count.get()
     }
@@ -85,8 +96,11 @@ impl PrimaryReplica {
             return None;
         }
         let until_us = if is_write { u64::MAX } else { self.round_time().0 + READ_TIMEOUT_US };
-        let (id, receiver) =
-            self.forwards.in_flight.register((route, Micros(deadline_us.min(until_us))));
+        let (id, receiver) = self.forwards.in_flight.register((
+            route,
+            Micros(deadline_us.min(until_us)),
+            Micros(deadline_us),
+        ));
         self.forwards.sent_count.update(|count| count + 1);
         self.outbox.borrow_mut().add_request(self.me.run_id, route, id, work);
         self.end_round_soon();
@@ -97,7 +111,7 @@ impl PrimaryReplica {
     /// was replaced. After a handover, the former primary still answers.
     pub(super) fn abandon_forwards(&self, now: Micros) {
         let core = self.core.borrow();
-        self.forwards.in_flight.retain(|(route, deadline)| {
+        self.forwards.in_flight.retain(|(route, deadline, _)| {
             let is_current = |primary: &Primary| primary.epoch == route.epoch;
             let is_current = core.primary_of(route.shard).is_some_and(is_current);
             if !is_current && core.is_indirect(route.primary.node) {
@@ -124,7 +138,7 @@ impl PrimaryReplica {
     }
 
     /// Handles a frame for this node, or passes it on once.
-    pub(super) fn on_relayed(&self, sender: ReplicaId, relayed: Relayed) {
+    pub(super) fn on_relayed(self: &Rc<Self>, sender: ReplicaId, relayed: Relayed) {
         let (from, to) = (ReplicaId(relayed.from), ReplicaId(relayed.to));
         if to != self.me.node {
             if from == sender {

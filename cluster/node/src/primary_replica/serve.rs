@@ -5,6 +5,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
@@ -12,6 +13,7 @@ use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::primary_replica::Process;
 use evenkeel_core::probes::Probe;
+use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::primary_replica::{Request, Requests};
 use evenkeel_wire::reply::{Protocol, Reply, write_bulk, write_null};
@@ -51,7 +53,12 @@ impl Served {
 }
 
 impl PrimaryReplica {
-    pub(super) fn on_requests(&self, from: ReplicaId, last_hop: ReplicaId, requests: Requests) {
+    pub(super) fn on_requests(
+        self: &Rc<Self>,
+        from: ReplicaId,
+        last_hop: ReplicaId,
+        requests: Requests,
+    ) {
         self.served.last_hops.borrow_mut().insert(from, last_hop);
         let Requests { run_id, requests } = requests;
         let keys =
@@ -71,13 +78,26 @@ impl PrimaryReplica {
                 continue;
             }
             *latest = (run_id, id);
+            let stop_count = self.context.long_work().stop_count();
             match self.peers.queued_reply_bytes(last_hop) {
                 ..QUEUED_REPLY_BYTES_MAX if self.serve(from, request, now).is_some() => (),
+                _ if stop_count != self.context.long_work().stop_count() => {
+                    self.refuse_in_turn(from, id)
+                }
                 // A peer that reads nothing gets no refusals either, and times out.
                 bytes if bytes < 4 * RESPONSE_BYTES_MAX => self.respond(from, id, None),
                 _ => (),
             }
         }
+    }
+
+    /// A long request cannot wait here, because later ones would overtake it. So its retry is delayed.
+    fn refuse_in_turn(self: &Rc<Self>, from: Process, id: u64) {
+        let (this, turn) = (Rc::clone(self), self.context.long_work().wait());
+        drop(runtime::spawn(async move {
+            let _turn = runtime::timeout(this.context.config().request_timeout / 4, turn).await;
+            this.respond(from, id, None);
+        }));
     }
 
     /// Adds a reply, or a refusal, to the responses of this round.

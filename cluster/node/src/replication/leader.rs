@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::consensus::{Input, LogIndex, Refusal, ReplicaId};
+use evenkeel_core::consensus::{Input, LogIndex, Micros, Refusal, ReplicaId};
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_wire::error::ErrorKind;
@@ -144,7 +144,7 @@ impl Leader {
         }
         match request.task {
             Task::ReadIndex => {
-                return self.answer_read(group, self.progress_reply(group), confirmed);
+                return self.answer_read(group, self.progress_reply(group), confirmed, now());
             }
             Task::Range { .. } => {
                 return self.attempt_range(group, &request.task, state);
@@ -216,7 +216,8 @@ impl Leader {
             if !self.evaluator.is_valid_after_failover(request, &evaluated) {
                 return self.propose_time_advance(group, now_ms);
             }
-            let attempt = self.answer_read(group, evaluated.reply, confirmed);
+            let attempt =
+                self.answer_read(group, evaluated.reply, confirmed, Micros(now.monotonic_us));
             if matches!(attempt, Attempt::Answered(_)) {
                 self.evaluator.record_access(request, fetched);
             }
@@ -428,13 +429,19 @@ impl Leader {
         Reply::Array(numbers.map(|number| Reply::Integer(number as i64)).collect())
     }
 
-    /// Returns a reply that depends only on applied state if the lease holds or a quorum has
-    /// confirmed the leader. Otherwise starts a confirmation.
-    fn answer_read(&self, group: &mut Group, reply: Reply, confirmed: bool) -> Attempt<LogIndex> {
+    /// Returns a reply that depends only on applied state if the lease held at the `start` of its
+    /// evaluation, or a quorum has confirmed the leader. Otherwise starts a confirmation.
+    fn answer_read(
+        &self,
+        group: &mut Group,
+        reply: Reply,
+        confirmed: bool,
+        start: Micros,
+    ) -> Attempt<LogIndex> {
         if confirmed {
             return Attempt::Answered(reply);
         }
-        if group.lease_holds(now()) || planted(Bug::LeaseNotChecked) {
+        if group.lease_holds(start) || planted(Bug::LeaseNotChecked) {
             self.observe_lease(group);
             return Attempt::Answered(reply);
         }

@@ -51,6 +51,7 @@ impl PeerHandler for Node {
             membership::Message::Summary(summary) => self.summaries.receive(from, &summary),
             membership::Message::Busy(duration_us) => {
                 let duration = Micros(duration_us.min(u32::MAX.into()));
+                self.peers.excuse(from, duration);
                 self.groups.excuse(from, duration);
                 self.primary_replica.excuse(from, duration);
             }

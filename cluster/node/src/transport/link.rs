@@ -17,7 +17,7 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 
 use bytes::{Bytes, BytesMut};
-use evenkeel_core::consensus::{Message, ReplicaId};
+use evenkeel_core::consensus::{Message, Micros, ReplicaId};
 use evenkeel_core::placement::{NodeInfo, PlacementMap, catalog};
 use evenkeel_core::raft::Terms;
 use evenkeel_runtime as runtime;
@@ -84,6 +84,8 @@ pub(super) struct Link {
     demand: Demand,
     /// Ticks since the last write.
     idle_ticks: Cell<u64>,
+    /// The total time for which the peer has reported itself busy.
+    busy_us: Cell<u64>,
     /// Bytes reserved for replies to the peer's requests that are being served.
     reserved_bytes: Cell<usize>,
     /// Notified when queued replies are sent or a reservation is released.
@@ -166,6 +168,7 @@ impl Link {
             wakeup: Wakeup::new(),
             demand: Demand::default(),
             idle_ticks: Cell::new(0),
+            busy_us: Cell::new(0),
             reserved_bytes: Cell::new(0),
             space_freed: Notify::new(),
             connected: Cell::new(false),
@@ -267,6 +270,13 @@ impl Peers {
 
     pub(crate) fn watchdog(&self) -> &Watchdog {
         &self.watchdog
+    }
+
+    /// Gives a peer that was busy more time to read.
+    pub(crate) fn excuse(&self, node: ReplicaId, duration: Micros) {
+        if let Some(link) = self.by_replica.borrow().get(&node) {
+            link.busy_us.update(|total| total + duration.0);
+        }
     }
 
     pub(crate) fn with_security(self, security: Security) -> Peers {

@@ -225,10 +225,11 @@ impl Groups {
     pub(crate) fn is_disk_stalled(&self) -> bool {
         let unflushed = self.unflushed.borrow();
         let Some(oldest) = unflushed.front() else { return false };
-        let idle = now().since(
-            oldest.since.max(self.storage.last_flush()).max(self.peers.watchdog().last_busy()),
-        );
-        self.context.config().timing.election_max < idle
+        self.is_overdue(oldest.since.max(self.storage.last_flush()))
+    }
+
+    fn is_overdue(&self, since: Micros) -> bool {
+        self.peers.watchdog().has_elapsed(since, self.context.config().timing.election_max)
     }
 
     /// Transfers leadership of the groups that wait for a read from a hung disk. A core detects a
@@ -238,7 +239,7 @@ impl Groups {
             return;
         };
         let last_completion = self.storage.last_completion();
-        if now().since(since.max(last_completion)) <= self.context.config().timing.election_max
+        if !self.is_overdue(since.max(last_completion))
             || core_bugs::planted(core_bugs::Bug::HungLeaderBeatsOn)
         {
             return;

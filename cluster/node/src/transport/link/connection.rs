@@ -7,8 +7,10 @@ use std::task::Poll;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use evenkeel_core::consensus::Micros;
+use evenkeel_runtime as runtime;
+use evenkeel_runtime::Either;
 use evenkeel_runtime::net::{TcpReader, TcpStream};
-use evenkeel_runtime::{self as runtime, Either};
 use evenkeel_wire::peer::Message as Frame;
 use evenkeel_wire::peer::consensus::Envelope;
 use evenkeel_wire::peer::messages::Hello;
@@ -162,7 +164,7 @@ async fn write_link(
     loop {
         while !bytes.is_empty() {
             link.on_written();
-            writer.write(&mut bytes).await?;
+            writer.write(&mut bytes, &link.busy_us).await?;
             if has_traffic {
                 link.idle_ticks.set(0);
             }
@@ -177,8 +179,8 @@ async fn write_link(
         if peers.stopped.get() {
             return Ok(());
         }
-        let is_old = |time_us: u64| time_us + SILENCE_US_MAX < runtime::clock::monotonic_us();
-        if is_old(since.max(link.silent_since_us())) && is_old(peers.watchdog.last_busy().0) {
+        let silent_since = Micros(since.max(link.silent_since_us()));
+        if peers.watchdog.has_elapsed(silent_since, Micros(SILENCE_US_MAX)) {
             return Err(std::io::ErrorKind::TimedOut.into());
         }
         link.wakeup.notified().await;

@@ -98,7 +98,7 @@ fn a_write_to_a_slow_peer_does_not_time_out() {
             }
         });
         let writer = Watchdog::default().share(stream.into_split().1);
-        writer.write(&mut BytesMut::zeroed(STEP_COUNT * STEP_BYTES)).await.unwrap();
+        writer.write(&mut BytesMut::zeroed(STEP_COUNT * STEP_BYTES), &Cell::new(0)).await.unwrap();
         reading.abort();
     });
 }
@@ -256,7 +256,6 @@ fn a_link_that_was_never_used_is_asked_for_its_version() {
 fn the_watchdog_completes_a_write_and_reports_while_the_thread_computes() {
     use std::io::Read as _;
 
-    use evenkeel_core::consensus::Micros;
     use futures_util::FutureExt as _;
 
     const SIZE: usize = 16 << 20;
@@ -265,7 +264,7 @@ fn the_watchdog_completes_a_write_and_reports_while_the_thread_computes() {
         let stream = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (watchdog, mut peer) = (Watchdog::default(), listener.accept().unwrap().0);
         let writer = watchdog.share(stream.into_split().1);
-        assert!(writer.write(&mut BytesMut::zeroed(SIZE)).now_or_never().is_none());
+        assert!(writer.write(&mut BytesMut::zeroed(SIZE), &Cell::new(0)).now_or_never().is_none());
         watchdog.feed(crate::context::now(), Micros(1000));
         let reading = std::thread::spawn(move || {
             let mut bytes = vec![0; SIZE + 100];

@@ -6,8 +6,11 @@
 //!
 //! **Invariant.** Only timeouts are postponed. No lease is extended, so safety does not depend on it.
 
+use std::cell::Cell;
+use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
+use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -23,6 +26,7 @@ use super::SILENCE_US_MAX;
 
 /// A node that computes for longer without a break counts as failed.
 const BUSY_US_MAX: u64 = 10_000_000;
+const PERIOD_COUNT_MAX: usize = 64;
 /// The pause before the watchdog tries a full connection again.
 const RETRY_PAUSE: Duration = Duration::from_millis(2);
 /// This many bytes must be written within `SILENCE_US_MAX`, so a link slower than about 3 Mbit/s
@@ -37,8 +41,8 @@ struct State {
     is_started: bool,
     /// When the node's thread last ran its timers.
     fed_us: u64,
-    /// The end of the last period that was reported, and the sum of all.
-    reported_us: u64,
+    /// The latest periods that were reported, newest first, and the sum of all.
+    periods: VecDeque<Range<u64>>,
     total_us: u64,
     connections: Vec<Weak<Mutex<Outbound>>>,
 }
@@ -53,6 +57,8 @@ struct Outbound {
     written: usize,
     /// The task, while it waits for the connection.
     waker: Option<Waker>,
+    /// The task has added its `Hello`, which must come first.
+    is_open: bool,
 }
 
 impl Watchdog {
@@ -79,13 +85,16 @@ impl Watchdog {
         (busy_us != 0 && !PlantedBug::OwnLongWorkNotExcused.is_planted()).then_some(Micros(busy_us))
     }
 
-    /// Returns when the node was last reported as busy.
-    pub(crate) fn last_busy(&self) -> Micros {
-        Micros(lock(&self.0).reported_us)
+    /// Returns whether `timeout` has passed since a time, not counting the time in which the node was busy.
+    pub(crate) fn has_elapsed(&self, since: Micros, timeout: Micros) -> bool {
+        let overdue_us = runtime::clock::monotonic_us().saturating_sub(since.plus(timeout).0);
+        let overlap = |period: &Range<u64>| period.end.saturating_sub(period.start.max(since.0));
+        overdue_us != 0 && lock(&self.0).periods.iter().map(overlap).sum::<u64>() < overdue_us
     }
 
     pub(super) fn share(&self, writer: TcpWriter) -> SharedWriter {
-        let outbound = Outbound { writer, bytes: BytesMut::new(), written: 0, waker: None };
+        let outbound =
+            Outbound { writer, bytes: BytesMut::new(), written: 0, waker: None, is_open: false };
         let (shared, mut state) = (Arc::new(Mutex::new(outbound)), lock(&self.0));
         state.connections.retain(|connection| connection.strong_count() != 0);
         state.connections.push(Arc::downgrade(&shared));
@@ -108,8 +117,12 @@ impl State {
         } else if self.fed_us + BUSY_US_MAX < now_us || !is_computing() {
             return interval / 2;
         }
-        let busy_us = now_us.saturating_sub(self.fed_us.max(self.reported_us));
-        (self.reported_us, self.total_us) = (now_us, self.total_us + busy_us);
+        if self.periods.front().is_none_or(|period| period.end < self.fed_us) {
+            self.periods.truncate(PERIOD_COUNT_MAX - 1);
+            self.periods.push_front(self.fed_us..self.fed_us);
+        }
+        let busy_us = now_us.saturating_sub(std::mem::replace(&mut self.periods[0].end, now_us));
+        self.total_us += busy_us;
         let connections = self.connections.iter().filter_map(Weak::upgrade);
         let full_count = connections.filter(|outbound| !lock(outbound).report(busy_us)).count();
         if full_count == 0 { interval } else { RETRY_PAUSE }
@@ -119,7 +132,7 @@ impl State {
 impl Outbound {
     /// Returns false if the connection is full. The task notices any other error itself.
     fn report(&mut self, busy_us: u64) -> bool {
-        let Outbound { writer, bytes, written, waker } = self;
+        let Outbound { writer, bytes, written, waker, is_open: true } = self else { return true };
         Message::Busy(busy_us).encode(bytes).expect("a number fits into a frame");
         let result = writer.write_now(bytes, written);
         waker.take().into_iter().for_each(Waker::wake);
@@ -129,13 +142,17 @@ impl Outbound {
 
 impl SharedWriter {
     /// Writes whole frames, and empties `frames`. The timeout applies to each piece, so that a slow
-    /// connection is kept and a stalled one fails.
-    pub(super) async fn write(&self, frames: &mut BytesMut) -> io::Result<()> {
-        let mut piece_end = self.add(frames);
-        loop {
-            piece_end += PIECE_BYTES;
+    /// connection is kept and a stalled one fails. `peer_busy_us` sums the reports of the peer.
+    pub(super) async fn write(
+        &self,
+        frames: &mut BytesMut,
+        peer_busy_us: &Cell<u64>,
+    ) -> io::Result<()> {
+        let (mut piece_end, mut timeout_us) = (self.add(frames) + PIECE_BYTES, SILENCE_US_MAX);
+        while timeout_us != 0 {
+            let busy_us = peer_busy_us.get();
             let piece = poll_fn(|context| {
-                let Outbound { writer, bytes, written, waker } = &mut *lock(&self.0);
+                let Outbound { writer, bytes, written, waker, .. } = &mut *lock(&self.0);
                 if writer.poll_write_rest(context, bytes, written)?.is_ready() {
                     bytes.clear();
                     (*frames, *written, *waker) = (std::mem::take(bytes), 0, None);
@@ -144,17 +161,22 @@ impl SharedWriter {
                 *waker = Some(context.waker().clone());
                 if piece_end <= *written { Poll::Ready(Ok(false)) } else { Poll::Pending }
             });
-            let is_done = runtime::timeout(Duration::from_micros(SILENCE_US_MAX), piece).await;
-            if is_done.map_err(|_| io::ErrorKind::TimedOut)?? {
-                return Ok(());
+            match runtime::timeout(Duration::from_micros(timeout_us), piece).await {
+                Ok(Ok(false)) => {
+                    (piece_end, timeout_us) = (piece_end + PIECE_BYTES, SILENCE_US_MAX)
+                }
+                Ok(end) => return end.map(drop),
+                Err(_) => timeout_us = peer_busy_us.get() - busy_us,
             }
         }
+        Err(io::ErrorKind::TimedOut.into())
     }
 
     /// Returns how much of the watchdog's frames before these is written.
     fn add(&self, frames: &mut BytesMut) -> usize {
         let mut outbound = lock(&self.0);
         outbound.bytes.unsplit(std::mem::take(frames));
+        outbound.is_open = true;
         outbound.written
     }
 }
