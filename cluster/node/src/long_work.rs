@@ -121,6 +121,14 @@ impl LongWork {
     }
 }
 
+/// Waits for a turn, and returns for how many microseconds. That time should not count against the
+/// request's timeout, or a pipeline of long requests would fail.
+pub(crate) async fn time_until(turn: oneshot::Receiver<()>) -> u64 {
+    let start_us = monotonic_us();
+    let _woken = turn.await;
+    monotonic_us() - start_us
+}
+
 /// Simulated requests are small and take no time.
 fn limit(size: usize) -> usize {
     if buggify(BuggifyPoint::KeyByKey) { size / 128 } else { size }

@@ -36,6 +36,7 @@ use crate::command::scatter::{CROSS_SLOT, Part, Split};
 use crate::command::{Invocation, OwnedInvocation};
 use crate::config::ClusterMode;
 use crate::context::now;
+use crate::long_work;
 use crate::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
 
 /// Pause between two attempts.
@@ -187,7 +188,7 @@ impl PrimaryReplica {
     /// The retry loop. `may_be_applied` is the outcome of the attempts so far.
     async fn call_until(
         self: Rc<Self>,
-        deadline_us: u64,
+        mut deadline_us: u64,
         mut may_be_applied: bool,
         call: Call,
         order: PipelineOrder,
@@ -212,8 +213,7 @@ impl PrimaryReplica {
             }
             drop(keyspace);
             if stop_count != self.context.long_work().stop_count() {
-                let left = Duration::from_micros(deadline_us.saturating_sub(now().0));
-                let _turn = runtime::timeout(left, self.context.long_work().wait()).await;
+                deadline_us += long_work::time_until(self.context.long_work().wait()).await;
                 continue;
             } else if let Some(moved) = self.moved(&call, &order) {
                 return moved;

@@ -200,6 +200,8 @@ impl Leader {
         let evaluated = match self.context.long_work().run(evaluate) {
             Some(Ok(evaluated)) => evaluated,
             Some(Err(missing)) => return Attempt::Fetch(missing),
+            // The earlier write could lose its position during the wait.
+            None if request.has_earlier_write => return Attempt::Unserved(Unserved::Busy),
             None => return Attempt::AwaitingBarrier(self.context.long_work().wait()),
         };
         if let Some(wait) =

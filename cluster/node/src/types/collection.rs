@@ -214,12 +214,7 @@ impl<'v> Collection<'v, '_> {
         if u32::try_from(self.item_count()).is_err() {
             return Err(rejected(format!("ERR a collection can have {} elements", u32::MAX)));
         } else if VALUE_SIZE_MAX < root.len() {
-            return Err(rejected(format!(
-                "ERR the {} would take {} bytes, at most {VALUE_SIZE_MAX} are allowed in this keyspace: \
-                 a larger one needs a Paxos or Raft keyspace without the range partitioner",
-                self.kind.name(),
-                root.len()
-            )));
+            return Err(too_large(self.kind, root.len()));
         }
         Ok((root, self.kind.value_type().with_chunks(id.is_some())))
     }
@@ -258,6 +253,15 @@ pub(crate) fn each<'a, I, T>(
         }
     }
     if missing.is_empty() { Ok(results) } else { Err(EvalError::NeedValues(missing)) }
+}
+
+fn too_large(kind: Kind, size: usize) -> EvalError<'static> {
+    rejected(format!(
+        "ERR the {} would take {} bytes or more, at most {VALUE_SIZE_MAX} are allowed in this keyspace: \
+                 a larger one needs a Paxos or Raft keyspace without the range partitioner",
+        kind.name(),
+        size
+    ))
 }
 
 pub(crate) fn damaged() -> EvalError<'static> {

@@ -223,9 +223,8 @@ impl Router {
                 let long_work = self.context.long_work();
                 match long_work.run(|| self.evaluate(transaction, attempt.read_set())) {
                     Some(evaluated) => break evaluated,
-                    None => drop(long_work.wait().await),
+                    None => attempt.wait_for_turn().await,
                 }
-                attempt.check_deadline()?;
             };
             if attempt.read_missing(&effects).await? {
                 continue;

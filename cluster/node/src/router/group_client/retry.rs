@@ -24,6 +24,7 @@ use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::encoding::reply;
+use crate::long_work;
 use crate::pipeline::Caller;
 use crate::replication::{Attempt, ProposalResult};
 use crate::router::group_client::GroupClient;
@@ -65,6 +66,8 @@ pub(crate) struct RetryLoop {
     /// The most recently reported leader.
     leader_hint: Option<ReplicaId>,
     attempt_count: u32,
+    /// The last local attempt was stopped by `long_work`.
+    awaits_turn: bool,
     pub(crate) position: Position,
 }
 
@@ -94,6 +97,7 @@ impl RetryLoop {
             may_be_logged: false,
             leader_hint,
             attempt_count: 0,
+            awaits_turn: false,
             position,
         }
     }
@@ -206,7 +210,7 @@ impl RetryLoop {
         clippy::manual_async_fn,
         reason = "an async fn would store `self` twice in its future, as argument and as local"
     )]
-    pub(crate) fn run_until(mut self, deadline: u64) -> impl Future<Output = Reply> {
+    pub(crate) fn run_until(mut self, mut deadline: u64) -> impl Future<Output = Reply> {
         async move {
             let group = self.request.group;
             let reply = loop {
@@ -233,7 +237,7 @@ impl RetryLoop {
                     continue;
                 }
                 let may_be_logged = self.may_be_logged;
-                match self.try_once(deadline).await {
+                match self.try_once(&mut deadline).await {
                     // This attempt was rejected, but an earlier one may have taken effect.
                     ForwardResult::Reply(reply) if may_be_logged && is_capacity_error(&reply) => {
                         break timed_out(true);
@@ -280,14 +284,11 @@ impl RetryLoop {
 
     /// Makes one full attempt: as the leader, as a follower if the client allows it, or by
     /// redirecting or forwarding to the presumed leader.
-    async fn try_once(&mut self, deadline: u64) -> ForwardResult {
+    async fn try_once(&mut self, deadline: &mut u64) -> ForwardResult {
         self.attempt_count += 1;
         self.request.is_retry = self.is_write && self.may_be_logged;
-        let (attempt, read_set) = self.pending_attempt.take().unwrap_or_else(|| {
-            let attempt = self.attempt();
-            let read_set = self.client.local.read_set(&self.request, &attempt);
-            (attempt, read_set)
-        });
+        let (attempt, read_set) = self.attempt_in_turn(deadline).await;
+        let deadline = *deadline;
         // A proposal may be committed under this request id even if the attempt fails.
         let proposed = matches!(attempt, Attempt::Proposed { .. });
         if matches!(attempt, Attempt::Proposed { is_final: true, .. }) {
@@ -351,7 +352,25 @@ impl RetryLoop {
     fn attempt(&mut self) -> Attempt {
         self.position.restart_interval();
         self.request.has_earlier_write = self.is_write && self.position.has_earlier_write();
-        self.client.local.attempt(&self.request)
+        let stop_count = self.client.context.long_work().stop_count();
+        let attempt = self.client.local.attempt(&self.request);
+        self.awaits_turn = stop_count != self.client.context.long_work().stop_count();
+        attempt
+    }
+
+    /// Returns the pending attempt or a new one. A long request first waits for its turn.
+    async fn attempt_in_turn(&mut self, deadline: &mut u64) -> (Attempt, ReadSet) {
+        loop {
+            let turn = match self.pending_attempt.take().unwrap_or_else(|| {
+                let attempt = self.attempt();
+                let read_set = self.client.local.read_set(&self.request, &attempt);
+                (attempt, read_set)
+            }) {
+                (Attempt::AwaitingBarrier(turn), _) if self.awaits_turn => turn,
+                other => return other,
+            };
+            *deadline += long_work::time_until(turn).await;
+        }
     }
 
     /// Completes a local attempt. If the deadline passes first, the outcome is unknown.

@@ -23,7 +23,8 @@ pub(crate) const ELEMENT_SIZE_MAX: usize = VALUE_SIZE_MAX + 4096;
 const CHUNK_SIZE_MAX: usize = ELEMENT_SIZE_MAX + LEAF_SIZE_MAX;
 /// A larger top node goes into a chunk. Only a single large element makes it that large.
 const TOP_SIZE_MAX: usize = VALUE_SIZE_MAX / 4;
-/// Maximum number of bytes that one command reads. Evaluation blocks the node's only thread.
+/// Maximum number of bytes that one command reads. Evaluation blocks the node's only thread. It is doubled
+/// where the watchdog runs and collections can be that large.
 const READ_SIZE_MAX: usize = 64 * 1024 * 1024;
 
 /// After this many deletes, a command leaves whole subtrees to the sweeper.
@@ -114,6 +115,10 @@ impl<'v, 'a> Chunks<'v, 'a> {
         }
     }
 
+    pub(super) fn are_allowed(&self) -> bool {
+        self.view.chunking().collections
+    }
+
     pub(super) fn may_leave_garbage(&self) -> bool {
         self.id.is_some() && self.view.chunking().garbage
     }
@@ -175,7 +180,8 @@ impl<'v, 'a> Chunks<'v, 'a> {
 
     pub(super) fn charge(&self, size: usize) -> Result<()> {
         self.read_size.update(|it| it.saturating_add(size));
-        if self.read_size.get() <= READ_SIZE_MAX {
+        let size_max = || READ_SIZE_MAX << u8::from(self.view.chunking().garbage);
+        if self.read_size.get() <= READ_SIZE_MAX || self.read_size.get() <= size_max() {
             return if long_work::allows(size) {
                 Ok(())
             } else {
@@ -183,7 +189,8 @@ impl<'v, 'a> Chunks<'v, 'a> {
             };
         }
         Err(rejected(format!(
-            "ERR the command would process more than {READ_SIZE_MAX} bytes of elements: use a scan or smaller ranges"
+            "ERR the command would process more than {} bytes of elements: use a scan or smaller ranges",
+            size_max()
         )))
     }
 

@@ -15,6 +15,7 @@
 use std::ops::Range;
 
 use bytes::Bytes;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::number::parse_integer;
 use smallvec::SmallVec;
 
@@ -22,7 +23,7 @@ use super::chunks::{Chunks, ELEMENT_SIZE_MAX};
 use super::leaf::{Edit, Key, take_item};
 use super::tree::Tree;
 use super::tree_node::{put_number, put_sized, take_number};
-use super::{Collection, Kind, Result, damaged, each};
+use super::{Collection, Kind, Result, damaged, each, too_large};
 use crate::diagnostics::observe::digest;
 use crate::evaluation::rejected;
 
@@ -33,6 +34,9 @@ pub(super) const ELEMENT_OVERHEAD: usize = 24;
 
 /// If more elements are removed and few remain, those are copied instead.
 pub(super) const REBUILD_LEN_MIN: usize = 1024;
+
+/// From this many new elements on, their size is checked before they are sorted.
+const CHECKED_COUNT_MIN: usize = 16 * 1024;
 
 /// As `Key::index`, these tell a member's two places in the order of scores apart.
 const OLD: u32 = 0;
@@ -309,6 +313,9 @@ impl<'v, 'a> Collection<'v, 'a> {
         get: impl Fn(usize) -> Fields<'e>,
     ) -> Result<usize> {
         let (len, names) = (self.len(), (0..count).map(|index| get(index).0));
+        if CHECKED_COUNT_MIN <= count && !self.chunks.are_allowed() {
+            check_packed_size(self.kind, names.clone())?;
+        }
         match self.kind {
             Kind::List => self.insert(len, names)?,
             Kind::Stream => drop(each((0..count).map(&get), |(name, value, _)| {
@@ -418,6 +425,20 @@ fn read<'v>(
         if rest.is_empty() { Ok(()) } else { Err(damaged()) }
     })?;
     if elements.len() == count { Ok(elements) } else { Err(damaged()) }
+}
+
+/// Fails if the distinct names alone exceed a value. A name whose hash was seen before does not count.
+fn check_packed_size<'e>(kind: Kind, mut names: impl Iterator<Item = &'e [u8]>) -> Result<()> {
+    let (mut seen, mut size) = (vec![0_u8; 1 << 17], 0);
+    names.try_for_each(|name| {
+        let hash = hash(name);
+        let (byte, bit) = (&mut seen[(hash >> 15) as usize], 1 << (hash & 7));
+        if *byte & bit == 0 || kind == Kind::List {
+            size += name.len() + 2;
+        }
+        *byte |= bit;
+        if size <= VALUE_SIZE_MAX { Ok(()) } else { Err(too_large(kind, size)) }
+    })
 }
 
 /// Returns the items as they are stored, with each key as the name.

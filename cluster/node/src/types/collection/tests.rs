@@ -219,6 +219,19 @@ fn a_large_removal_leaves_stale_members_that_nobody_sees() {
     assert_eq!(keys.scan("ZSCAN", |_, _| ()).len(), 2 * 1500);
 }
 
+#[test]
+fn only_distinct_members_count_against_the_size_of_a_value() {
+    let mut keys = Keys { is_packed: true, ..Keys::default() };
+    let add = |count| {
+        format!(
+            "SADD k{}",
+            String::from_iter((0..20_000).map(|at| format!(" {:0>99}", at % count)))
+        )
+    };
+    assert!(matches!(keys.ask(&add(20_000)), Reply::Error(text) if text.contains("take 1048")));
+    assert_eq!(keys.ask(&add(9000)), Reply::Integer(9000));
+}
+
 /// Each command names up to 300 members, some of them twice.
 #[test]
 fn changes_in_bulk_agree_with_a_map() {

@@ -20,6 +20,7 @@ use crate::context::{Shards, now};
 use crate::encoding::transaction::TransactionId;
 use crate::evaluation::hidden_keys::{CopyRequest, is_hidden};
 use crate::evaluation::{REPLY_SIZE_MAX, View};
+use crate::long_work;
 use crate::pipeline::Caller;
 use crate::protocol_events::{ProtocolEvent, has_listener, stall_at};
 use crate::router::dispatch::Router;
@@ -345,7 +346,11 @@ impl<'a> Attempt<'a> {
         Ok(states)
     }
 
-    pub(super) fn check_deadline(&self) -> Result<(), Failure> {
+    pub(super) async fn wait_for_turn(&mut self) {
+        self.deadline_us += long_work::time_until(self.router.context.long_work().wait()).await;
+    }
+
+    fn check_deadline(&self) -> Result<(), Failure> {
         if self.deadline_us <= now().0 {
             return Err(Failure::Error(ErrorKind::TryAgain.reply(
                 "the transaction did not finish within the request timeout; nothing was changed",
