@@ -66,7 +66,8 @@ fn a_confirmed_read_is_not_newer_than_a_remote_reply() {
                 order.record_remote_reply();
             }
             assert!(confirm.send(ReadOutcome::Ready).is_ok());
-            let answer = retry_loop.try_once(runtime::clock::monotonic_us() + 1_000_000).await;
+            let answer =
+                retry_loop.try_once(&mut (runtime::clock::monotonic_us() + 1_000_000)).await;
             assert!(matches!(answer, ForwardResult::Reply(reply) if reply == Reply::bulk("value")));
             assert_eq!(retry_loop.position.interval.start < meanwhile, has_remote_reply);
         }
