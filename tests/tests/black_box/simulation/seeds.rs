@@ -5,11 +5,14 @@ use super::{check_all, command, run, sim, value};
 /// Scenario files with partitions and crashes for each replication mode, and for the main features.
 const MAIN_SCENARIOS: &[&str] = &[
     "bank",
+    "bulk-work",
     "cache-on-disk",
     "chained-partition",
     "commands",
     "gossip",
     "leader-killed",
+    "long-work",
+    "long-work-crash",
     "multi-master-lost-disk",
     "multi-master-split-brain",
     "primary-failover",
