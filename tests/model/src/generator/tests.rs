@@ -55,15 +55,10 @@ fn every_data_command_is_drawn_with_each_of_its_options() {
 fn every_keyword_of_the_parser_is_an_option_of_a_model() {
     let options = data_commands().filter_map(model_of).flat_map(|model| model.options);
     let known: BTreeSet<&str> = options.filter_map(|option| option.split(' ').next()).collect();
-    let mut parsed = BTreeSet::new();
-    for file in fs::read_dir("../../proto/wire/src/command/parse").unwrap() {
-        let path = file.unwrap().path();
-        if path.is_file() && !path.ends_with("connection.rs") && !path.ends_with("server.rs") {
-            let source = fs::read_to_string(path).unwrap();
-            let calls = source.split("is_keyword(").skip(1);
-            parsed.extend(calls.filter_map(|call| call.split('"').nth(1)).map(str::to_uppercase));
-        }
-    }
+    let source = fs::read_to_string("../../proto/wire/src/command/options.rs").unwrap();
+    let calls = source.split("is_keyword(").skip(1);
+    let mut parsed =
+        BTreeSet::from_iter(calls.filter_map(|call| call.split('"').nth(1)).map(str::to_uppercase));
     assert!(parsed.contains("KEEPTTL"), "the parser's keywords were not found");
     parsed.retain(|keyword| !known.contains(keyword.as_str()));
     assert!(parsed.is_empty(), "no model has the options {parsed:?}");

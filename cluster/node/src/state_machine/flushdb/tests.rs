@@ -59,7 +59,7 @@ fn flushdb_deletes_proposed_keys() {
         let node = node().await;
         assert_eq!(common::run(&node, &["SET", "a", "old"]).await, Reply::OK);
         let renamed =
-            common::begin(&node, KEYSPACE_DEFAULT, &["RENAME", "a", "b"], &PipelineOrder::new());
+            common::begin(&node, KEYSPACE_DEFAULT, &["RENAME", "a", "{a}b"], &PipelineOrder::new());
         assert_eq!(common::run(&node, &["FLUSHDB"]).await, Reply::OK);
         assert_eq!(renamed.await, Reply::OK);
         assert_eq!(common::run(&node, &["DBSIZE"]).await, Reply::Integer(0));
