@@ -40,8 +40,7 @@ pub trait Host {
 pub enum Stop {
     /// The budget is used up.
     #[error(
-        "the script exceeded its limit of {} ms or {} instructions",
-        meter::TIME_MAX_US / 1000,
+        "the script exceeded its limit of CPU time or of {} instructions",
         meter::STEP_COUNT_MAX
     )]
     Work,

@@ -12,7 +12,9 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::{OUTPUT_SIZE_MAX, Stop};
 
 pub(crate) const STEP_COUNT_MAX: u64 = 20_000_000;
-pub(crate) const TIME_MAX_US: u64 = 100_000;
+const TIME_MAX_US: u64 = 100_000;
+/// Touching a few MiB of new memory can take `TIME_MAX_US` in a virtual machine.
+const LONG_TIME_MAX_US: u64 = 1_000_000;
 
 /// Reading the CPU time is a system call. Most scripts end before the first one.
 const CPU_CHECK_INTERVAL_US: u64 = 1_000;
@@ -34,6 +36,7 @@ struct Meter {
     is_enforcing: Cell<bool>,
     stop: Cell<Option<Stop>>,
     step_count: Cell<u64>,
+    time_max_us: Cell<u64>,
     next_cpu_check_us: Cell<u64>,
     first_cpu_us: Cell<Option<u64>>,
     /// The excess when the last budget ended, and the time of that.
@@ -57,10 +60,17 @@ pub fn pause() -> Option<Duration> {
 impl Budget {
     /// Starts to measure.
     pub fn start() -> Budget {
+        Budget::start_with(false)
+    }
+
+    /// `may_be_long` tells that another thread reports the node as alive meanwhile.
+    #[doc(hidden)]
+    pub fn start_with(may_be_long: bool) -> Budget {
         let started_us = monotonic_us();
         METER.with(|meter| {
             meter.stop.set(None);
             meter.step_count.set(0);
+            meter.time_max_us.set(if may_be_long { LONG_TIME_MAX_US } else { TIME_MAX_US });
             meter.first_cpu_us.set(None);
             meter.next_cpu_check_us.set(started_us + CPU_CHECK_INTERVAL_US);
         });
@@ -90,7 +100,7 @@ impl Drop for Budget {
     fn drop(&mut self) {
         let now_us = monotonic_us();
         // A longer time means that the process was suspended.
-        let used_us = now_us.saturating_sub(self.started_us).min(4 * TIME_MAX_US);
+        let used_us = now_us.saturating_sub(self.started_us).min(LONG_TIME_MAX_US);
         METER.with(|it| it.excess_us.set((it.excess_at(self.started_us) + used_us, now_us)));
     }
 }
@@ -133,7 +143,7 @@ impl Meter {
         let estimate_us = cpu_us.saturating_sub(late_us.min(TIME_MAX_US / 2));
         let first_us = self.first_cpu_us.get().unwrap_or(estimate_us);
         self.first_cpu_us.set(Some(first_us));
-        first_us + TIME_MAX_US < cpu_us
+        first_us + self.time_max_us.get() < cpu_us
     }
 
     fn excess_at(&self, now_us: u64) -> u64 {

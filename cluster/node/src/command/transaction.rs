@@ -71,7 +71,8 @@ impl Transaction {
     /// error if nothing may be written.
     pub(crate) fn evaluate(&self, environment: &Environment<'_>) -> (Reply, Effects) {
         let (mut buffer, destination) = (Buffer::new(environment), environment.destination);
-        let mut budget = self.has_scripts().then(Budget::start);
+        let start = || Budget::start_with(environment.view.chunking().allows_long_work());
+        let mut budget = self.has_scripts().then(start);
         let replies = self.statements.iter().map(|statement| {
             budget
                 .as_ref()
@@ -81,7 +82,7 @@ impl Transaction {
             let reply = match statement {
                 Statement::Command(command) => execute(command, &mut buffer)?,
                 Statement::Script(script) => {
-                    script.run(&mut buffer, budget.get_or_insert_with(Budget::start))?
+                    script.run(&mut buffer, budget.get_or_insert_with(start))?
                 }
                 Statement::Token(_) => Reply::Null,
             };

@@ -57,6 +57,13 @@ pub struct Chunking {
     pub(crate) copies: bool,
 }
 
+impl Chunking {
+    /// Returns whether the cluster version is one at which the watchdog runs.
+    pub(crate) fn allows_long_work(self) -> bool {
+        self.garbage
+    }
+}
+
 /// The state of a key in a `View`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Seen<'a> {

@@ -180,7 +180,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
 
     pub(super) fn charge(&self, size: usize) -> Result<()> {
         self.read_size.update(|it| it.saturating_add(size));
-        let size_max = || READ_SIZE_MAX << u8::from(self.view.chunking().garbage);
+        let size_max = || READ_SIZE_MAX << u8::from(self.view.chunking().allows_long_work());
         if self.read_size.get() <= READ_SIZE_MAX || self.read_size.get() <= size_max() {
             return if long_work::allows(size) {
                 Ok(())
