@@ -20,6 +20,8 @@
 //! checkpoint (`segment_usage`). The store has no clock; the caller compares expiry times.
 
 use self::arena::{Arena, Effort, QUEUES, SLACK_BYTES};
+use self::chunk_tables::ChunkTables;
+pub use self::chunk_tables::{ChunkTable, OpenTable, TableEvictionListener};
 use self::deadlines::Deadlines;
 pub use self::deadlines::Due;
 use self::hidden::HiddenKeys;
@@ -47,6 +49,7 @@ mod arena;
 mod budget;
 mod capacity;
 mod change;
+mod chunk_tables;
 mod deadlines;
 mod hidden;
 mod item;
@@ -211,7 +214,8 @@ pub struct Store {
     /// See `Store::ordered_data_bytes`.
     ordered_data_bytes: u64,
     hidden: HiddenKeys,
-    listener: Option<TypedEvictionListener>,
+    tables: ChunkTables,
+    listener: Option<TableEvictionListener>,
     removal_listener: Option<RemovalListener>,
 }
 
@@ -246,6 +250,7 @@ impl Store {
             ordered_index: None,
             ordered_data_bytes: 0,
             hidden: HiddenKeys::default(),
+            tables: ChunkTables::default(),
             listener: None,
             removal_listener: None,
         }
@@ -267,8 +272,8 @@ impl Store {
     }
 
     /// Like `set_eviction_listener`, for values of any type.
-    pub fn set_typed_eviction_listener(&mut self, listener: TypedEvictionListener) {
-        self.listener = Some(listener);
+    pub fn set_typed_eviction_listener(&mut self, mut listener: TypedEvictionListener) {
+        self.listener = Some(Box::new(move |evicted, value_type, _| listener(evicted, value_type)));
     }
 
     /// Sets the function that learns of each key that expiry or eviction removes.
@@ -536,7 +541,8 @@ impl Store {
         let size = header.item_size(self.tier, self.arena.queue(address).has_values()) as u64;
         let deadline = if header.expires_at_ms == 0 { 0 } else { deadlines::ENTRY_BYTES };
         let shared = self.index_bytes() + self.ordered_index_bytes();
-        Some(size + deadline + shared.div_ceil(self.index.len() as u64))
+        let table = self.table_of(slot, key).map_or(0, ChunkTable::bytes);
+        Some(size + table + deadline + shared.div_ceil(self.index.len() as u64))
     }
 
     /// Finds a key and adds the lookup to the policy's history.

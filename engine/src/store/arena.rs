@@ -36,6 +36,8 @@ pub(super) struct Effort {
     pub(super) scan_max: u32,
 }
 
+/// The unit of the largest allocations, in bytes.
+const SLICE: usize = 64 << 10;
 const OFFSET_BITS: u32 = 16;
 const NONE: u32 = u32::MAX;
 
@@ -524,16 +526,21 @@ pub(super) fn taken_by(size: usize) -> usize {
 /// Returns the real size of an allocation with mimalloc 3. There are four size classes per power of
 /// two, and allocations of one class share a page and its unused end: a 64 KiB page holds six 8 KiB
 /// values with their keys. The largest allocations get their own pages plus one slice.
-fn rounded(size: usize) -> usize {
-    const SLICE: usize = 64 << 10;
-    let class = size.max(1).next_multiple_of(1 << size.max(4).ilog2() >> 2);
+pub(super) fn rounded(size: usize) -> usize {
+    let class = size_class(size);
     let page = match class >> 10 {
         ..=10 => SLICE,
         11..=80 => 8 * SLICE,
         81..=512 => 64 * SLICE,
-        _ => return size.next_multiple_of(SLICE) + SLICE,
+        _ => return class + SLICE,
     };
     page / (page / class)
+}
+
+/// Returns the largest size that takes as much memory as this one.
+pub(super) fn size_class(size: usize) -> usize {
+    let step = if 8 * SLICE < size { SLICE } else { 1 << size.max(4).ilog2() >> 2 };
+    (size.max(1) + step - 1) & !(step - 1)
 }
 
 fn join(number: u32, offset: usize) -> ItemAddress {

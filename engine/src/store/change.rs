@@ -6,12 +6,14 @@ use super::deadlines::Deadlines;
 use super::item::{self, Header};
 use super::policy::{Decision, QueueSizes, Rule};
 use super::{
-    CHANCES_MAX, DEAD_PARTS_MIN, Evicted, Eviction, Found, QUEUES, RECLAIMED_COUNT_MAX, Removal,
-    SLOTS_PER_GROUP, Store, Tier, URGENT, USUAL, Value,
+    CHANCES_MAX, ChunkTable, DEAD_PARTS_MIN, Evicted, Eviction, Found, QUEUES, RECLAIMED_COUNT_MAX,
+    Removal, SLOTS_PER_GROUP, Store, Tier, URGENT, USUAL, Value,
 };
 use crate::ValueType;
 use crate::bugs::{Bug, planted};
 use crate::index::{ItemAddress, Tag, hash};
+
+const LARGE_TABLE_BYTES: usize = 256 * 1024;
 
 impl Store {
     pub(super) fn hash(&self, key: &[u8]) -> u64 {
@@ -90,7 +92,14 @@ impl Store {
             None => self.insert(slot, hash, header, key, value),
             Some(address) => self.replace(slot, hash, address, header, key, value),
         }
+        if header.value_type.has_chunks()
+            && self.tier == Tier::MemoryOnly
+            && let Some(root) = self.find(slot, Tag::of(hash), key)
+        {
+            self.close_table(root);
+        }
         self.evict();
+        self.tables.protected = None;
         self.compact_step();
     }
 
@@ -137,6 +146,9 @@ impl Store {
     ) {
         let tag = Tag::of(hash);
         let old = self.header(address);
+        if old.value_type.has_chunks() {
+            self.release_table(address);
+        }
         if old.value_type.is_hidden() != header.value_type.is_hidden() {
             self.drop_key(slot, tag, address);
             return self.insert(slot, hash, header, key, value);
@@ -206,7 +218,7 @@ impl Store {
     }
 
     fn sizes(&self) -> QueueSizes {
-        let bytes = |queue| self.arena.bytes(queue);
+        let bytes = |queue| self.arena.bytes(queue) + self.tables.bytes_in(queue);
         QueueSizes { young: bytes(Queue::Young), main: bytes(Queue::Main) }
     }
 
@@ -236,6 +248,9 @@ impl Store {
 
     pub(super) fn drop_key(&mut self, slot: u16, tag: Tag, address: ItemAddress) {
         let header = self.header(address);
+        if header.value_type.has_chunks() {
+            self.release_table(address);
+        }
         self.remove_deadline(slot, tag, header.expires_at_ms, address);
         let key = header.key(self.arena.item(address));
         self.hidden.remove(slot, key, header.value_type);
@@ -303,7 +318,7 @@ impl Store {
         }
         let next = self.policy.next(self.sizes(), self.memory_bytes_max);
         let other = if next == Queue::Main { Queue::Young } else { Queue::Main };
-        let mut address = self.arena.oldest(next).or_else(|| self.arena.oldest(other))?;
+        let mut address = self.candidate(next).or_else(|| self.candidate(other))?;
         let mut rival = None;
         if matches!(self.policy.rule(), Rule::Lfu(_))
             && self.arena.queue(address) == Queue::Young
@@ -318,12 +333,26 @@ impl Store {
         let queue = self.arena.queue(address);
         let key = self.key(address);
         let (hash, slot) = (self.hash(key), (self.slot_of)(key));
-        let Header { usage, key_size, value_size, .. } = self.header(address);
-        let decision = self.policy.examine(queue, usage, hash, rival, ghost_len);
+        let Header { usage, key_size, value_size, value_type, .. } = self.header(address);
+        let table =
+            value_type.has_chunks().then(|| self.table(self.owned_table_id(address)?)).flatten();
+        let table_bytes = table.map_or(0, ChunkTable::bytes) as usize;
+        let decision = match self.policy.examine(queue, usage, hash, rival, ghost_len) {
+            Decision::Evict if self.is_protected(address) => Decision::Reinsert(Queue::Main, 0),
+            decision => decision,
+        };
         match decision {
-            Decision::Reinsert(queue, usage) if 0 < *chances => {
-                *chances -= 1;
+            // A large table is too valuable to be evicted only because the chances are used up.
+            Decision::Reinsert(queue, usage)
+                if 0 < *chances
+                    || LARGE_TABLE_BYTES <= table_bytes
+                    || self.is_protected(address) =>
+            {
+                *chances = chances.saturating_sub(1);
                 let new = self.arena.requeue(address, queue, usage);
+                if table_bytes != 0 {
+                    self.requeue_table(new);
+                }
                 let found = self.index.replace(slot, Tag::of(hash), address, new);
                 assert!(found, "every item is in the index");
             }
@@ -339,7 +368,13 @@ impl Store {
                 }
             }
         }
-        Some(key_size as usize + value_size as usize)
+        Some(key_size as usize + value_size as usize + table_bytes)
+    }
+
+    /// Returns the oldest item of a queue, unless it would only be reinserted again and again.
+    fn candidate(&mut self, queue: Queue) -> Option<ItemAddress> {
+        let is_alone = queue == Queue::Main && self.arena.len(queue) == 1;
+        self.arena.oldest(queue).filter(|address| !(is_alone && self.is_protected(*address)))
     }
 
     fn notify_removed(&mut self, address: ItemAddress, removal: Removal) {
@@ -350,6 +385,7 @@ impl Store {
 
     /// Passes an item that is being evicted to the eviction listener.
     fn notify_evicted(&mut self, address: ItemAddress) {
+        let id = self.listener.as_ref().and_then(|_| self.owned_table_id(address));
         let Some(listener) = &mut self.listener else { return };
         let item = self.arena.item(address);
         let header = Header::read(self.tier, item);
@@ -361,6 +397,7 @@ impl Store {
                 was_read: item::was_read(item),
             },
             header.value_type,
+            id.and_then(|id| self.tables.get(id)),
         );
     }
 

@@ -124,7 +124,7 @@ impl Store {
     pub fn bytes_used(&self) -> u64 {
         let items: u64 = QUEUES.map(|queue| self.arena.bytes(queue)).into_iter().sum();
         let index = self.index_bytes() + self.ordered_index_bytes();
-        items + index + self.deadlines.bytes() + self.policy.bytes()
+        items + self.tables.bytes() + index + self.deadlines.bytes() + self.policy.bytes()
     }
 
     /// Returns the bytes used by the index and the spill table, which is all that spilled keys use.
@@ -273,7 +273,7 @@ impl Store {
         self.index = Index::new(usize::from(SLOT_COUNT));
         self.arena = Arena::new(self.tier);
         self.deadlines = Deadlines::default();
-        self.hidden = Default::default();
+        (self.hidden, self.tables) = Default::default();
         (self.volatile, self.ordered_data_bytes) = (0, 0);
         self.group_lens.fill(0);
         self.clear_count = self.clear_count.wrapping_add(1);
