@@ -53,8 +53,9 @@ use crate::scenarios::plan::{NamedWorkload, Plan};
 use crate::workloads::bursts::Bursts;
 use crate::workloads::clients::Decision;
 use crate::workloads::{
-    appends, bank, cache, client_hosts, commands, counters, expiry, flushdb, keyspaces, named,
-    pipelines, pubsub, queues, ranges, redis_port, renewals, scripts, tracking, typed,
+    appends, bank, cache, cached_collections, client_hosts, commands, counters, expiry, flushdb,
+    keyspaces, named, pipelines, pubsub, queues, ranges, redis_port, renewals, scripts, tracking,
+    typed,
 };
 
 pub(crate) mod check_phase;
@@ -277,6 +278,7 @@ async fn run_phases(world: &Rc<World>) {
     tracking::start_all(world);
     named::start::<redis_port::Client>(world);
     named::start::<appends::Client>(world);
+    named::start::<cached_collections::Client>(world);
     injector::start(world);
     simulated::sleep_true(world.plan.duration).await;
     check_phase::finish(world).await;

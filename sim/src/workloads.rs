@@ -14,6 +14,8 @@ pub(crate) mod bursts;
 #[cfg(madsim)]
 pub(crate) mod cache;
 #[cfg(madsim)]
+pub(crate) mod cached_collections;
+#[cfg(madsim)]
 pub(crate) mod client_hosts;
 pub mod clients;
 #[cfg(madsim)]

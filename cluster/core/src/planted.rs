@@ -51,6 +51,12 @@ planted_bugs! {
     SweptCopyCommitted => "node/swept-copy-committed",
     /// `ZSCAN` returns members that have left only the tree by score.
     StaleMemberScanned => "node/stale-member-scanned",
+    /// A replica ignores the changes to a chunk table while that is copied to it.
+    CopyMissesChanges => "node/copy-misses-changes",
+    /// A replica stores a root although it lacks some or all of its chunks.
+    RootWithoutTable => "node/root-without-table",
+    /// A write in parts is committed once its first part is acknowledged.
+    PartCommitsWrite => "node/part-commits-write",
     /// After long work, a node blames its peers for the silence.
     OwnLongWorkNotExcused => "node/own-long-work-not-excused",
     /// Of several owners of a key, the sweeper keeps the first, and not the one that the root names.

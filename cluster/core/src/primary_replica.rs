@@ -83,6 +83,11 @@ pub enum Input<'a> {
     Ack(ReplicaId, Ack),
     /// The driver has changed a shard and added the entries to the batches of its `followers`.
     Wrote(ShardId),
+    /// The entries of the next `Wrote` take several rounds. The shard accepts no other write until
+    /// that one is committed.
+    LargeWriteBegun(ShardId),
+    /// The driver has added the last entries of that write to the batches.
+    LargeWriteEnded(ShardId),
     /// The driver has added entries that are not writes to the node's batch, such as keys of a refill.
     Copied(ReplicaId),
     /// The driver has added the last key of a refill to the node's batch.
@@ -135,7 +140,7 @@ pub struct Serving {
     pub committed: Round,
     /// The shard has other replicas, so a write may not commit at once.
     pub has_followers: bool,
-    /// False during a handover.
+    /// False during a handover or a large write.
     pub accepts_writes: bool,
 }
 
@@ -223,6 +228,8 @@ impl Replicator {
             }
             Input::Ack(from, ack) => self.on_ack(from, ack, now, effects),
             Input::Wrote(id) => self.on_wrote(id),
+            Input::LargeWriteBegun(id) => self.on_large_write_begun(id),
+            Input::LargeWriteEnded(id) => self.on_large_write_ended(id, effects),
             Input::Copied(to) => self.streams.mark_pending(to),
             Input::Refilled(id, to) => {
                 if let Some(shard) = self.primaries.get_mut(&id) {
@@ -393,6 +400,20 @@ impl Replicator {
             }
         }
         shard.streaming().for_each(|node| self.streams.mark_pending(node));
+    }
+
+    fn on_large_write_begun(&mut self, id: ShardId) {
+        let shard = self.primaries.get_mut(&id).expect("only a primary writes");
+        shard.begin_large_write(self.streams.round());
+        self.uncommitted.insert(id);
+    }
+
+    fn on_large_write_ended(&mut self, id: ShardId, effects: &mut Vec<Effect>) {
+        let Some(shard) = self.primaries.get_mut(&id) else { return };
+        shard.end_large_write(self.streams.round());
+        shard.streaming().for_each(|node| self.streams.mark_pending(node));
+        self.uncommitted.insert(id);
+        self.commit(effects);
     }
 
     fn commit(&mut self, effects: &mut Vec<Effect>) {

@@ -202,6 +202,12 @@ probes! {
     RefillBegun => "primary-replica/refill-begun",
     /// A refill stops in the middle of a shard, until its next step.
     RefillPaused => "primary-replica/refill-paused",
+    /// A write changes a chunk table while that is copied to a replica.
+    TableChangedDuringCopy => "primary-replica/table-changed-during-copy",
+    /// A primary copies a chunk table to a replica that has asked for it.
+    TableRepaired => "primary-replica/table-repaired",
+    /// A write is sent in several batches.
+    WriteSentInParts => "primary-replica/write-sent-in-parts",
     /// A primary proposes another in-sync set.
     InSyncSetChanged => "primary-replica/in-sync-set-changed",
     /// A node sends a change of the map to the placement group.

@@ -8,15 +8,15 @@ use crate::resp::{Resp, check};
 use crate::standalone::Standalone;
 use crate::transactions::exec;
 
-fn member(number: usize) -> String {
+pub(crate) fn member(number: usize) -> String {
     format!("{number:x<1000}")
 }
 
-fn members(numbers: impl Iterator<Item = usize>) -> String {
+pub(crate) fn members(numbers: impl Iterator<Item = usize>) -> String {
     numbers.map(|number| format!(" {}", member(number))).collect()
 }
 
-fn scored(numbers: Range<usize>) -> String {
+pub(crate) fn scored(numbers: Range<usize>) -> String {
     numbers.map(|number| format!(" {number} {}", member(number))).collect()
 }
 

@@ -45,14 +45,14 @@ fn each_mode_has_its_size_limit() {
     create(client, "ranges", "raft PARTITIONER range");
     create(client, "any", "multi-master");
     for (keyspace, is_large) in
-        [("default", true), ("raft", true), ("cache", false), ("shared", false), ("ranges", false)]
+        [("default", true), ("raft", true), ("cache", true), ("shared", true), ("ranges", false)]
     {
         check(client, &format!("SELECT {keyspace}"), "OK");
         check(client, &format!("HSET h{}", pairs(0..900, 1000)), "Integer(900)");
         check(
             client,
             &format!("HSET h{}", pairs(900..3000, 1000)),
-            if is_large { "2100" } else { "allowed in this keyspace" },
+            if is_large { "2100" } else { "with the range partitioner" },
         );
         check(
             client,

@@ -4,8 +4,9 @@
 use std::fs;
 
 use crate::binary::{Process, TempDir, run, signal};
+use crate::bulk_work::member;
 use crate::cluster::{free_ports, wait_until};
-use crate::resp::{Reply, Resp};
+use crate::resp::{Reply, Resp, check};
 use crate::serve::{serve, wait_until_serving};
 
 const KEY_COUNT: usize = 8_000;
@@ -184,4 +185,33 @@ fn a_collection_keeps_its_type_on_disk() {
         .filter(|it| *it != Reply::Integer(0));
     let found = lens.inspect(|len| assert_eq!(*len, Reply::Integer(2))).count();
     assert!(count / 2 < found, "{found}");
+}
+
+#[test]
+fn values_with_chunks_are_evicted_to_disk_and_changed_afterwards() {
+    let temp = TempDir::new();
+    let (_node, mut resp) = start(&temp, free_ports(1), "");
+    let values = [
+        ("ZADD z 1", "ZRANGE z 0 -1"),
+        ("RPUSH l", "LRANGE l 0 -1"),
+        ("XADD x * f", "XRANGE x - +"),
+        ("APPEND s", "GET s"),
+    ];
+    for (round, numbers) in [0..60, 60..61].into_iter().enumerate() {
+        let before = values.map(|(write, read)| {
+            for number in numbers.clone() {
+                resp.ask(&format!("{write} {}", member(number)));
+            }
+            resp.ask(read)
+        });
+        let hits = disk_info(&mut resp, "hits");
+        for key in 0..6 * IN_MEMORY_MAX {
+            (0..3).for_each(|_| set(&mut resp, key, round));
+        }
+        assert!(values.map(|(_, read)| resp.ask(read)) == before, "{round}");
+        assert_eq!(disk_info(&mut resp, "hits"), hits + 4);
+    }
+    for length in ["ZCARD z", "LLEN l", "XLEN x", "STRLEN s"] {
+        check(&mut resp, length, "Integer(61");
+    }
 }

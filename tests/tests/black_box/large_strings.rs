@@ -16,7 +16,7 @@ fn each_mode_has_its_size_limit() {
     create(client, "raft", "raft");
     create(client, "ranges", "raft PARTITIONER range");
     for (keyspace, max) in
-        [("raft", SIZE_MAX), ("ranges", 1 << 20), ("cache", 1 << 20), ("shared", 1 << 20)]
+        [("raft", SIZE_MAX), ("ranges", 1 << 20), ("cache", SIZE_MAX), ("shared", SIZE_MAX)]
     {
         let (path, value) =
             (format!("/v1/keyspaces/{keyspace}/keys/k"), incompressible(1, max + 8));

@@ -16,6 +16,7 @@ mod binary;
 mod bitmaps;
 mod budgets;
 mod bulk_work;
+mod cached_collections;
 mod cli;
 mod cluster;
 mod collections;

@@ -2,10 +2,12 @@
 
 use std::process::{Command, Stdio};
 
-use crate::binary::{Process, TempDir, command, run, signal};
+use crate::binary::{Process, TempDir, command, incompressible, run, signal};
+use crate::bulk_work::{member, scored};
 use crate::cluster::{Cluster, wait_until};
 use crate::programs::{output_of, python_program};
-use crate::resp::{Reply, Resp};
+use crate::resp::{Reply, Resp, check};
+use crate::transactions::exec;
 
 const KEY_COUNT: usize = 300;
 
@@ -97,6 +99,42 @@ fn failover_keeps_the_data_and_a_restarted_node_is_refilled() {
     }
     cluster.kill_node(2);
     assert_all_keys_have(&mut select(&cluster, 1, "shared"), "second");
+}
+
+#[test]
+fn large_values_take_writes_through_failovers_and_refills() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start(&dir.path, 3);
+    let (client, string) = (&mut select(&cluster, 3, "shared"), incompressible(1, 8 << 20));
+    wait_until_settled(client);
+    let keys = ["a", "b", "c", "d"];
+    for key in keys {
+        check(client, &format!("ZADD {key}{}", scored(0..1500)), "Integer(1500)");
+    }
+    assert_eq!(client.call(&[b"SET", b"{a}1", &string]).unwrap(), ok());
+    // These writes exceed a frame.
+    exec(client, "COPY {a}1 {a}2; COPY {a}1 {a}3; RENAME {a}1 {a}4", "OK");
+    let mut len = 1500;
+    let mut add = |client: &mut Resp| {
+        for command in keys.map(|key| format!("ZADD {key}{}", scored(len..len + 1))) {
+            wait_until("the member is added", || matches!(client.ask(&command), Reply::Integer(_)));
+        }
+        len += 1;
+    };
+    cluster.kill_node(1);
+    add(client);
+    let _restarted = restart(&cluster, 1);
+    (0..100).for_each(|_| add(client));
+    wait_until_settled(client);
+    cluster.kill_node(2);
+    add(client);
+    let expected = Reply::Array((0..len).map(|number| bulk(&member(number))).collect());
+    for key in keys {
+        assert!(client.ask(&format!("ZRANGE {key} 0 -1")) == expected, "{key}");
+    }
+    assert!(
+        (3..=4).all(|copy| client.ask(&format!("GET {{a}}{copy}")) == Reply::Bulk(string.clone()))
+    );
 }
 
 #[test]

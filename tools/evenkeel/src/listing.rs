@@ -113,15 +113,19 @@ impl Keyspace {
     }
 }
 
+/// Returns `None` if the user may not ask, and 0 for a release without cluster versions.
+pub(crate) async fn cluster_version(connection: &mut Connection) -> Result<Option<u64>, Failure> {
+    match connection.call(&[b"INFO", b"evenkeel"]).await {
+        Ok(reply) => Ok(Some(Info::of(reply)?.number("cluster_version"))),
+        Err(failure) if failure.denial == Some(Denial::Forbidden) => Ok(None),
+        Err(failure) => Err(failure),
+    }
+}
+
 /// Returns all keyspaces, or none if the node runs a release that cannot list them.
 pub(crate) async fn fetch(connection: &mut Connection) -> Result<Vec<Keyspace>, Failure> {
-    let is_old = match connection.call(&[b"INFO", b"evenkeel"]).await {
-        Ok(reply) => Info::of(reply)?.number("cluster_version") == 0,
-        // Every release that has permissions can list keyspaces.
-        Err(failure) if failure.denial == Some(Denial::Forbidden) => false,
-        Err(failure) => return Err(failure),
-    };
-    if is_old {
+    // Every release that has permissions can list keyspaces.
+    if cluster_version(connection).await? == Some(0) {
         return Ok(Vec::new());
     }
     Ok(parse(&connection.call(&LIST).await?))

@@ -84,8 +84,8 @@ pub const VERSION_TRANSACTIONS: u32 = 3;
 pub const VERSION_COLLECTIONS: u32 = 3;
 /// The cluster version from which only some members vote on the map.
 pub const VERSION_LEARNERS: u32 = 3;
-/// The first cluster version that copies collections in steps, collects their garbage, and reports
-/// long work to the peers.
+/// The first cluster version that copies collections in steps, collects their garbage, has chunk
+/// tables in memory, and reports long work to the peers.
 pub const VERSION_BULK_WORK: u32 = 4;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 4;

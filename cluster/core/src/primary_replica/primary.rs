@@ -5,11 +5,13 @@
 //! that an undecided proposal would add.
 
 use alloc::vec::Vec;
+use core::ops::Range;
 
 use super::streams::Streams;
 use super::{Round, Serving};
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::catalog::Primary;
+use crate::planted::PlantedBug;
 
 #[derive(Debug)]
 pub(super) struct PrimaryShard {
@@ -17,6 +19,8 @@ pub(super) struct PrimaryShard {
     /// See `Serving`.
     written: Round,
     committed: Round,
+    /// The rounds of the latest large write, without its last. They do not commit by themselves.
+    large_write: Range<Round>,
     handover: Handover,
     followers: Vec<Follower>,
 }
@@ -68,7 +72,7 @@ impl PrimaryShard {
         let inherited = |node: &ReplicaId| Follower::new(*node, Progress::Inherited);
         let followers = primary.in_sync.voters.iter().map(inherited).collect();
         let (epoch, handover) = (primary.epoch, Handover::None);
-        PrimaryShard { epoch, written: 0, committed: 0, handover, followers }
+        PrimaryShard { epoch, written: 0, committed: 0, large_write: 0..0, handover, followers }
     }
 
     #[inline]
@@ -78,7 +82,9 @@ impl PrimaryShard {
             written: self.written,
             committed: self.committed,
             has_followers: !self.followers.is_empty(),
-            accepts_writes: self.handover == Handover::None && !self.has_inherited_followers(),
+            accepts_writes: self.handover == Handover::None
+                && !self.has_inherited_followers()
+                && self.large_write.end <= self.committed,
         }
     }
 
@@ -141,6 +147,16 @@ impl PrimaryShard {
         core::mem::replace(&mut self.written, round) != round
     }
 
+    /// `round` may be committed already, if an earlier write in it had no replica to wait for.
+    pub(super) fn begin_large_write(&mut self, round: Round) {
+        (self.large_write, self.written) = (round..Round::MAX, round);
+        self.committed = self.committed.min(round - 1);
+    }
+
+    pub(super) fn end_large_write(&mut self, round: Round) {
+        (self.large_write.end, self.written) = (round, round);
+    }
+
     pub(super) fn on_refilled(&mut self, node: ReplicaId, round: Round) {
         let is_refilling =
             |it: &&mut Follower| (it.node, it.progress) == (node, Progress::Refilling);
@@ -160,6 +176,9 @@ impl PrimaryShard {
     pub(super) fn commit(&mut self, streams: &Streams) -> Option<Round> {
         let awaited = self.followers.iter().filter(|follower| follower.is_awaited());
         let round = awaited.map(|it| it.applied(streams)).fold(self.written, Round::min);
+        let is_partial =
+            self.large_write.contains(&round) && !PlantedBug::PartCommitsWrite.is_planted();
+        let round = if is_partial { self.large_write.start - 1 } else { round };
         (self.committed < round).then(|| {
             self.committed = round;
             round

@@ -17,7 +17,8 @@ use evenkeel_engine::ValueType;
 use evenkeel_engine::flash::{
     Candidate, Event, Flash, Found, KeyFilter, KeyHash, PART_COUNT, Position, ReadTicket, Status,
 };
-use evenkeel_engine::store::Evicted;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
+use evenkeel_engine::store::{ChunkTable, Evicted};
 use evenkeel_runtime as runtime;
 use tokio::sync::oneshot;
 
@@ -26,6 +27,7 @@ use self::fetched::Changes;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::pipeline::PipelineOrder;
 use crate::state_machine::is_expired;
+use crate::types::collection::pack;
 
 pub(super) mod access;
 mod dirty;
@@ -58,8 +60,8 @@ pub(super) struct DiskTier {
     stage: RefCell<Stage>,
     /// Whether `stage` is other than `Absent`. Kept separately because every command checks it.
     is_enabled: Cell<bool>,
-    /// Number of commands that wait for the disk. Later commands of their connections must not
-    /// overtake them.
+    /// Number of commands that wait for the disk or for their turn. Later commands of their connections
+    /// must not overtake them.
     waiting: Cell<u32>,
     /// The keys that the running command changes. It may not have written all of them yet.
     changing: RefCell<BTreeSet<KeyHash>>,
@@ -76,6 +78,12 @@ impl DiskTier {
         self.is_enabled.get() && self.position(key).is_some()
     }
 
+    /// Returns whether there is neither a disk nor a waiting command.
+    #[inline]
+    fn is_unused(&self) -> bool {
+        !self.is_enabled.get() && self.waiting.get() == 0
+    }
+
     /// Returns whether a read must wait for an earlier command of its connection.
     #[inline]
     pub(super) fn blocks_read(&self, order: &PipelineOrder) -> bool {
@@ -86,7 +94,7 @@ impl DiskTier {
     /// the disk.
     #[inline]
     pub(super) fn blocks_write(&self, key: &[u8], order: &PipelineOrder) -> bool {
-        if !self.is_enabled.get() {
+        if self.is_unused() {
             return false;
         }
         self.mark_dirty(key);
@@ -144,8 +152,8 @@ impl DiskTier {
         }
     }
 
-    /// Offers an item that was evicted from memory to the disk tier.
-    fn admit(&self, evicted: &Evicted<'_>, value_type: ValueType) {
+    /// Offers an item that was evicted from memory to the disk tier. A root is packed with its table.
+    fn admit(&self, evicted: &Evicted<'_>, value_type: ValueType, table: Option<&ChunkTable>) {
         let Evicted { key, value, expires_at_ms, was_read } = *evicted;
         if has_expired(expires_at_ms) {
             return; // A client may have seen it expired; a clock step back must not revive it.
@@ -154,8 +162,17 @@ impl DiskTier {
         if !changing.is_empty() && changing.contains(&KeyHash::of(key)) {
             return; // The key is about to change, and nothing would invalidate this copy.
         }
-        if let Stage::Ready(flash) = &mut *self.stage.borrow_mut() {
-            flash.admit_typed(&Candidate { key, value, expires_at_ms, was_read }, value_type);
+        let table = table.filter(|table| table.bytes() <= 2 * VALUE_SIZE_MAX as u64);
+        let packed = table
+            .and_then(|table| pack(value, value_type, table))
+            .filter(|it| it.len() <= VALUE_SIZE_MAX);
+        if let Some(value) = if value_type.has_chunks() { packed.as_deref() } else { Some(value) }
+            && let Stage::Ready(flash) = &mut *self.stage.borrow_mut()
+        {
+            flash.admit_typed(
+                &Candidate { key, value, expires_at_ms, was_read },
+                value_type.with_chunks(false),
+            );
         }
     }
 

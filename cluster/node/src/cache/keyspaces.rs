@@ -12,11 +12,13 @@ use evenkeel_core::placement::PlacementMap;
 use evenkeel_core::placement::catalog::{KeyspaceId, Mode};
 
 use crate::cache::LocalCache;
+use crate::context::NodeContext;
 use crate::placement::Placement;
 use crate::pubsub::ChangeFeed;
 
 /// The in-memory keyspaces of the catalog.
 pub(crate) struct MemoryKeyspaces {
+    context: Rc<NodeContext>,
     placement: Rc<Placement>,
     feed: Rc<ChangeFeed>,
     /// The epoch and the flush count of the map that `stores` reflects.
@@ -26,8 +28,13 @@ pub(crate) struct MemoryKeyspaces {
 }
 
 impl MemoryKeyspaces {
-    pub(crate) fn new(placement: &Rc<Placement>, feed: &Rc<ChangeFeed>) -> Rc<MemoryKeyspaces> {
+    pub(crate) fn new(
+        context: &Rc<NodeContext>,
+        placement: &Rc<Placement>,
+        feed: &Rc<ChangeFeed>,
+    ) -> Rc<MemoryKeyspaces> {
         Rc::new(MemoryKeyspaces {
+            context: Rc::clone(context),
             placement: Rc::clone(placement),
             feed: Rc::clone(feed),
             map_epoch: Cell::default(),
@@ -76,8 +83,9 @@ impl MemoryKeyspaces {
         let is_flushed = self.flush_count.replace(catalog.flush_count()) < catalog.flush_count();
         stores.retain(|id, _| catalog.get(*id).is_some());
         for entry in catalog.keyspaces().iter().filter(|entry| !entry.mode.is_durable()) {
-            let cache =
-                stores.entry(entry.id).or_insert_with(|| LocalCache::of_catalog(entry, &self.feed));
+            let cache = stores
+                .entry(entry.id)
+                .or_insert_with(|| LocalCache::of_catalog(&self.context, entry, &self.feed));
             cache.alter(entry);
             if is_flushed && entry.mode == Mode::Local {
                 cache.clear_memory();

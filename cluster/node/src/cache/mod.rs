@@ -2,7 +2,7 @@
 //! A `LocalCache` knows nothing of other nodes; `primary_replica` uses one for its shards.
 //!
 //! Commands run synchronously, unless they need the optional disk tier (`disk_tier`), which keeps
-//! evicted values on SSD.
+//! evicted values on SSD, or are long and must wait for their turn.
 
 use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::rc::Rc;
@@ -13,7 +13,9 @@ use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_engine::ValueType;
 use evenkeel_engine::flash::KeyHash;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
-use evenkeel_engine::store::{Found, Removal, RemovalListener, Store, StoreOptions, Tier, Value};
+use evenkeel_engine::store::{
+    ChunkTable, Found, Removal, RemovalListener, Store, StoreOptions, Tier, Value,
+};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
@@ -22,21 +24,28 @@ pub(crate) use self::all_keys::no_key_range_error;
 use self::disk_tier::fetched::FetchedValues;
 use self::disk_tier::{DiskTier, access};
 pub(crate) use self::keyspaces::MemoryKeyspaces;
-pub(crate) use self::transactions::Scope;
 use crate::api::{KEYSPACE_CACHE, KEYSPACE_NAMES, NodeStatus};
 use crate::command::Invocation;
 use crate::context::{NodeContext, eviction_of};
 use crate::diagnostics::observe::digest;
 use crate::evaluation::events::Event;
-use crate::evaluation::{REPLY_SIZE_MAX, Seen, View, hidden_keys};
+use crate::evaluation::{REPLY_SIZE_MAX, hidden_keys};
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 use crate::pubsub::ChangeFeed;
-use crate::state_machine::{ABSENT, is_expired, touch_keys};
+
+use self::table_writes::TableWrites;
+pub(crate) use self::table_writes::{TableListener, edit_table};
+pub(crate) use self::transactions::Scope;
+use self::view::CacheView;
+use crate::state_machine::{ABSENT, is_expired, string_size, touch_keys};
+use crate::types::collection::{large_string, reply_size_max};
 
 mod all_keys;
 mod disk_tier;
 mod keyspaces;
+mod table_writes;
 mod transactions;
+mod view;
 mod writes;
 
 /// Maximum number of expired keys removed per call, a few milliseconds of work.
@@ -44,6 +53,7 @@ const EXPIRED_COUNT_MAX: usize = 2000;
 
 /// The keys of one in-memory keyspace on this node.
 pub(crate) struct LocalCache {
+    context: Rc<NodeContext>,
     origin: Origin,
     number: u8,
     feed: Rc<ChangeFeed>,
@@ -68,14 +78,6 @@ enum Origin {
     },
 }
 
-struct CacheView<'a> {
-    store: &'a Store,
-    /// Values fetched from the disk tier for keys that are not in memory.
-    fetched: &'a FetchedValues,
-    ttl_jitter_percent: u8,
-    default_ttl_ms: u64,
-}
-
 impl LocalCache {
     /// Creates the keyspace `cache`.
     pub(crate) fn new(context: &Rc<NodeContext>, feed: &Rc<ChangeFeed>) -> Rc<LocalCache> {
@@ -91,6 +93,7 @@ impl LocalCache {
         }
         let origin = Origin::Configuration { node: config.name.clone() };
         LocalCache::with_store(
+            context,
             store,
             (KEYSPACE_CACHE, origin),
             config.cache_ttl_jitter_percent,
@@ -99,7 +102,11 @@ impl LocalCache {
     }
 
     /// Creates the store of a keyspace of the catalog.
-    fn of_catalog(entry: &KeyspaceEntry, feed: &Rc<ChangeFeed>) -> Rc<LocalCache> {
+    fn of_catalog(
+        context: &Rc<NodeContext>,
+        entry: &KeyspaceEntry,
+        feed: &Rc<ChangeFeed>,
+    ) -> Rc<LocalCache> {
         let store = Store::new(StoreOptions {
             tier: Tier::MemoryOnly,
             memory_bytes_max: entry.memory_bytes_max,
@@ -107,10 +114,11 @@ impl LocalCache {
             slot_of: slots::slot,
         });
         let origin = Origin::Catalog { name: entry.name.clone() };
-        LocalCache::with_store(store, (entry.number, origin), 0, feed)
+        LocalCache::with_store(context, store, (entry.number, origin), 0, feed)
     }
 
     fn with_store(
+        context: &Rc<NodeContext>,
         mut store: Store,
         (number, origin): (u8, Origin),
         ttl_jitter_percent: u8,
@@ -123,6 +131,7 @@ impl LocalCache {
             Rc::clone(&disk_tier),
         ));
         Rc::new(LocalCache {
+            context: Rc::clone(context),
             origin,
             number,
             feed: Rc::clone(feed),
@@ -178,7 +187,7 @@ impl LocalCache {
         is_accepted
     }
 
-    /// Like `cache_get`, for a keyspace without a disk tier.
+    /// Like `cache_get`, for a primary.
     #[inline]
     pub(crate) fn get<T>(
         &self,
@@ -189,7 +198,7 @@ impl LocalCache {
         get_unexpired(&mut self.store_mut(), slot, key).map(take)
     }
 
-    /// Like `cache_set`, for a keyspace without a disk tier.
+    /// Like `cache_set`, for a primary.
     #[inline]
     pub(crate) fn set(&self, slot: u16, key: &[u8], value: &[u8]) -> bool {
         let is_accepted = self.accepts(key, value);
@@ -202,7 +211,14 @@ impl LocalCache {
     /// Stores a key in memory. If it does not fit, its old value is removed.
     #[inline]
     pub(crate) fn put(&self, slot: u16, key: &[u8], value: &[u8], expires_at_ms: u64) {
-        self.store_mut().put(slot, key, value, self.record_put(value), expires_at_ms, None);
+        self.store_mut().put(
+            slot,
+            key,
+            value,
+            self.record_put((value, ValueType::STRING)),
+            expires_at_ms,
+            None,
+        );
     }
 
     /// Like `put`, for a replica: without eviction, the key is stored even beyond the budget.
@@ -215,18 +231,16 @@ impl LocalCache {
         value: (&[u8], ValueType),
         expires_at_ms: u64,
     ) -> bool {
-        self.store_mut().put_beyond_budget(
-            slot,
-            key,
-            value,
-            self.record_put(value.0),
-            expires_at_ms,
-        )
+        self.store_mut().put_beyond_budget(slot, key, value, self.record_put(value), expires_at_ms)
     }
 
-    /// Executes a command in a keyspace without a disk tier.
-    pub(crate) fn execute_now(&self, command: &Invocation<'_>) -> Reply {
-        self.execute_in_memory(command, &FetchedValues::default())
+    /// Executes a command that needs nothing of the disk tier.
+    pub(crate) fn execute_now(
+        &self,
+        command: &Invocation<'_>,
+        listener: &mut TableListener<'_>,
+    ) -> Reply {
+        self.execute_in_memory(command, &FetchedValues::default(), listener)
     }
 
     #[inline]
@@ -314,9 +328,21 @@ impl LocalCache {
     }
 
     /// Returns the size of a key's value, 0 if the key is absent, or `None` if it may be on disk
-    /// only.
-    pub(crate) fn value_size(&self, key: &[u8]) -> Option<usize> {
-        let found = self.store().peek(slots::slot(key), key).map(|found| found.size as usize);
+    /// only. Of a large collection, only `count` elements are counted.
+    pub(crate) fn value_size(&self, key: &[u8], count: Option<usize>) -> Option<usize> {
+        let size_of = |(found, value_type): (Found<'_>, ValueType)| match found.value {
+            Value::Memory(root)
+                if value_type.has_chunks() && value_type != large_string::VALUE_TYPE =>
+            {
+                let size =
+                    count.and_then(|count| reply_size_max(root, count)).unwrap_or(VALUE_SIZE_MAX);
+                let table =
+                    self.store().table_of(slots::slot(key), key).map_or(0, ChunkTable::bytes);
+                size.min(table as usize).min(REPLY_SIZE_MAX)
+            }
+            _ => string_size(&found, value_type),
+        };
+        let found = self.store().peek_typed(slots::slot(key), key).map(size_of);
         found.or_else(|| (!self.disk_tier.has(key)).then_some(0))
     }
 
@@ -326,7 +352,7 @@ impl LocalCache {
         if !access::inspects(command) {
             return 0;
         }
-        let is_on_disk = |key: &&[u8]| self.value_size(key).is_none();
+        let is_on_disk = |key: &&[u8]| self.value_size(key, None).is_none();
         REPLY_SIZE_MAX.min(command.keys().filter(is_on_disk).count() * VALUE_SIZE_MAX)
     }
 
@@ -336,7 +362,12 @@ impl LocalCache {
     }
 
     /// Executes a command on the keys in memory and the values that were fetched for it from disk.
-    fn execute_in_memory(&self, command: &Invocation<'_>, fetched: &FetchedValues) -> Reply {
+    fn execute_in_memory(
+        &self,
+        command: &Invocation<'_>,
+        fetched: &FetchedValues,
+        listener: &mut TableListener<'_>,
+    ) -> Reply {
         let now_ms = runtime::clock::wall_ms();
         let store = &mut *self.store_mut();
         if let Some(key) = command.as_get()
@@ -345,16 +376,7 @@ impl LocalCache {
         {
             return value.map_or(Reply::Null, Reply::bulk);
         }
-        self.evaluate(store, command, fetched, now_ms)
-    }
 
-    fn evaluate(
-        &self,
-        store: &mut Store,
-        command: &Invocation<'_>,
-        fetched: &FetchedValues,
-        now_ms: u64,
-    ) -> Reply {
         if let Some(command) = command.over_all_keys() {
             return self.evaluate_on_all_keys(store, command, now_ms);
         }
@@ -365,11 +387,14 @@ impl LocalCache {
         // them must not be promoted later.
         let absent = done.reads.iter().filter(|(_, version)| *version == 0);
         absent.for_each(|(key, _)| self.disk_tier.record_change(key));
-        if let Err(refusal) = self.check_space(store, &done.writes) {
+        let tables = TableWrites::of(&done.writes);
+        if let Err(refusal) = self.check_space(store, &done.writes, &tables, || command.may_add()) {
             return refusal;
         }
         let changes = if self.feed.is_wanted() { done.changes().collect() } else { Vec::new() };
-        self.apply_writes(store, done.writes, || command.keys().map(KeyHash::of).collect());
+        self.apply_writes(store, done.writes, (tables, listener), || {
+            command.keys().map(KeyHash::of).collect()
+        });
         self.feed.report(self.number, &changes);
         // Touch after the writes: touching a key can evict it, and the evicted value must be the
         // new one.
@@ -381,7 +406,13 @@ impl LocalCache {
 
     fn view<'a>(&self, store: &'a Store, fetched: &'a FetchedValues) -> CacheView<'a> {
         let default_ttl_ms = self.default_ttl_ms.get();
-        CacheView { store, fetched, ttl_jitter_percent: self.ttl_jitter_percent, default_ttl_ms }
+        CacheView {
+            store,
+            fetched,
+            has_tables: self.context.has_bulk_work(),
+            ttl_jitter_percent: self.ttl_jitter_percent,
+            default_ttl_ms,
+        }
     }
 
     /// Removes all keys from memory. The caller clears the disk tier.
@@ -398,8 +429,8 @@ impl LocalCache {
 
     /// Returns the version for a new value.
     #[inline]
-    fn record_put(&self, value: &[u8]) -> u64 {
-        self.record_value_size(value.len());
+    fn record_put(&self, (value, value_type): (&[u8], ValueType)) -> u64 {
+        self.record_value_size(if value_type.has_chunks() { VALUE_SIZE_MAX } else { value.len() });
         self.next_version()
     }
 
@@ -407,30 +438,6 @@ impl LocalCache {
         let version = self.last_version.get() + 1;
         self.last_version.set(version);
         version
-    }
-}
-
-impl View for CacheView<'_> {
-    fn get(&self, key: &[u8]) -> Seen<'_> {
-        self.get_typed(key).0
-    }
-
-    fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
-        match self.store.peek_typed(slots::slot(key), key) {
-            Some((
-                Found { value: Value::Memory(value), version, expires_at_ms, .. },
-                value_type,
-            )) => (Seen::Present { version, expires_at_ms, value }, value_type),
-            _ => self.fetched.seen(key),
-        }
-    }
-
-    fn ttl_jitter_percent(&self) -> u8 {
-        self.ttl_jitter_percent
-    }
-
-    fn default_ttl_ms(&self) -> u64 {
-        self.default_ttl_ms
     }
 }
 

@@ -6,6 +6,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
 use super::disk_tier::fetched::FetchedValues;
+use super::table_writes::{TableListener, TableWrites};
 use super::writes::fit_in_place;
 use super::{LocalCache, not_in_memory};
 use crate::command::transaction::{Destination, Effects, Environment, Transaction};
@@ -29,9 +30,10 @@ impl LocalCache {
         &self,
         transaction: &Transaction,
         scope: Scope<'_>,
+        listener: &mut TableListener<'_>,
     ) -> (Reply, Effects) {
         let evaluated = self.evaluate_transaction(transaction, scope, &FetchedValues::default());
-        self.commit(transaction, scope, evaluated)
+        self.commit(transaction, scope, evaluated, listener)
     }
 
     pub(super) fn evaluate_transaction(
@@ -59,16 +61,17 @@ impl LocalCache {
         }
     }
 
-    /// Applies the effects in the same way as `evaluate` does for one command.
+    /// Applies the effects in the same way as `execute_in_memory` does for one command.
     pub(super) fn commit(
         &self,
         transaction: &Transaction,
         scope: Scope<'_>,
         (mut reply, mut effects): (Reply, Effects),
+        listener: &mut TableListener<'_>,
     ) -> (Reply, Effects) {
         let absent = effects.keys.iter().filter(|(_, it)| it.version_read == Some(0));
         absent.for_each(|(key, _)| self.disk_tier.record_change(key));
-        if let Err(refusal) = self.apply_effects(&effects) {
+        if let Err(refusal) = self.apply_effects(&mut effects, listener) {
             effects.roll_back();
             return (refusal, effects);
         }
@@ -81,17 +84,26 @@ impl LocalCache {
         (reply, effects)
     }
 
-    fn apply_effects(&self, effects: &Effects) -> Result<(), Reply> {
+    fn apply_effects(
+        &self,
+        effects: &mut Effects,
+        listener: &mut TableListener<'_>,
+    ) -> Result<(), Reply> {
         let (store, writes) = (&mut *self.store_mut(), Vec::from_iter(effects.writes()));
         let mut writes = Vec::from_iter(writes.iter().map(Write::borrowed));
-        if let Err(refusal) = self.check_space(store, &writes)
-            && !fit_in_place(store, &writes)
+        let key_count = writes.len();
+        writes.extend(effects.take_table_writes());
+        let tables = TableWrites::of(&writes);
+        if let Err(refusal) = self.check_space(store, &writes, &tables, || effects.may_add)
+            && !fit_in_place(store, &writes, &tables)
         {
             return Err(refusal);
         }
         // The order of the commands decides which keys are evicted.
-        writes.sort_by_cached_key(|write| effects.keys[&*write.key].position);
-        self.apply_writes(store, writes, || effects.targets().map(KeyHash::of).collect());
+        writes[..key_count].sort_by_cached_key(|write| effects.keys[&*write.key].position);
+        self.apply_writes(store, writes, (tables, listener), || {
+            effects.targets().map(KeyHash::of).collect()
+        });
         if let Some(free @ ..0) = store.bytes_free() {
             store.reclaim(-free as u64);
         }

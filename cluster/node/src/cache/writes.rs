@@ -5,12 +5,14 @@ use std::collections::BTreeSet;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::flash::KeyHash;
-use evenkeel_engine::store::{Eviction, Store};
+use evenkeel_engine::store::{ChunkTable, Eviction, Store};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
+use super::table_writes::{TableListener, TableWrites};
 use super::{LocalCache, Origin, remove_if_expired};
 use crate::evaluation::Update;
+use crate::evaluation::hidden_keys::is_hidden;
 
 impl LocalCache {
     /// Fails with the error reply unless the new values fit beside the old ones.
@@ -18,7 +20,18 @@ impl LocalCache {
         &self,
         store: &mut Store,
         writes: &[Update<'_>],
+        tables: &TableWrites,
+        may_add: impl Fn() -> bool,
     ) -> Result<(), Reply> {
+        if !tables.is_empty() {
+            let has_space = store.eviction() != Eviction::None
+                && tables.size_max(store, writes) <= store.table_bytes_max();
+            return if has_space || !may_add() {
+                Ok(())
+            } else {
+                self.check_tables(store, writes, tables)
+            };
+        }
         if let Some(size) = too_large(store, writes) {
             store.reclaim(memory_needed(writes));
             if too_large(store, writes).is_some() && !only_shrink(store, writes) {
@@ -28,19 +41,39 @@ impl LocalCache {
         Ok(())
     }
 
+    /// A table is changed in place, so only its growth needs space.
+    fn check_tables(
+        &self,
+        store: &mut Store,
+        writes: &[Update<'_>],
+        tables: &TableWrites,
+    ) -> Result<(), Reply> {
+        let refused_size = if store.eviction() == Eviction::None {
+            (0 < growth(store, writes, tables) && !fit_in_place(store, writes, tables)).then_some(0)
+        } else {
+            let sizes = tables.sizes(store, writes);
+            let grown = sizes.iter().find(|(old, new)| store.table_bytes_max().max(*old) < *new);
+            grown.map(|(_, new)| *new as usize).or_else(|| too_large(store, writes))
+        };
+        refused_size.map_or(Ok(()), |size| Err(self.out_of_memory(store, size)))
+    }
+
     /// `hashes` covers the keys of the writes.
     pub(super) fn apply_writes(
         &self,
         store: &mut Store,
-        writes: Vec<Update<'_>>,
+        mut writes: Vec<Update<'_>>,
+        (tables, listener): (TableWrites, &mut TableListener<'_>),
         hashes: impl FnOnce() -> BTreeSet<KeyHash>,
     ) {
+        tables.apply(store, &mut writes, listener);
         let has_several = 1 < writes.len();
         let write_all = || writes.into_iter().for_each(|write| self.apply_write(store, write));
         match has_several {
             true => self.disk_tier.while_changing(hashes, write_all),
             false => write_all(),
         }
+        tables.finish(store);
     }
 
     fn apply_write(
@@ -61,10 +94,10 @@ impl LocalCache {
             slot,
             &key,
             (&value, value_type),
-            self.record_put(&value),
+            self.record_put((&value, value_type)),
             expires_at_ms,
         );
-        if value_type != ValueType::STRING && self.feed.has_blocked_clients() {
+        if value_type.with_chunks(false) != ValueType::STRING && self.feed.has_blocked_clients() {
             self.feed.report_elements(self.number, &key);
         }
     }
@@ -94,17 +127,8 @@ impl LocalCache {
 
 /// Returns whether a keyspace without eviction has space for a transaction's writes once it has
 /// freed the values that they replace. The writes of one key are adjacent.
-pub(super) fn fit_in_place(store: &mut Store, writes: &[Update<'_>]) -> bool {
-    let growth_of = |Update { key, value, expires_at_ms, .. }: &Update<'_>| {
-        let new =
-            value.as_ref().map_or(0, |value| Store::item_size(key, value.len(), *expires_at_ms));
-        let found = store.peek(slots::slot(key), key);
-        let old =
-            found.map_or(0, |old| Store::item_size(key, old.size as usize, old.expires_at_ms));
-        i128::from(new) - i128::from(old)
-    };
-    let last_writes = writes.chunk_by(|one, other| one.key == other.key).filter_map(<[_]>::last);
-    let growth: i128 = last_writes.map(growth_of).sum();
+pub(super) fn fit_in_place(store: &mut Store, writes: &[Update<'_>], tables: &TableWrites) -> bool {
+    let growth = growth(store, writes, tables);
     // The index may have to grow too.
     let needed = growth + if 0 < growth { Store::item_size_max(0, 0).into() } else { 0 };
     let Some(free) = store.bytes_free().filter(|_| store.eviction() == Eviction::None) else {
@@ -112,6 +136,21 @@ pub(super) fn fit_in_place(store: &mut Store, writes: &[Update<'_>]) -> bool {
     };
     store.reclaim((needed - free).max(0) as u64);
     store.bytes_free().is_some_and(|free| needed <= free)
+}
+
+/// Returns by how many bytes the writes change the memory in use.
+fn growth(store: &Store, writes: &[Update<'_>], tables: &TableWrites) -> i128 {
+    let growth_of = |Update { key, value, expires_at_ms, .. }: &Update<'_>| {
+        let new =
+            value.as_ref().map_or(0, |value| Store::item_size(key, value.len(), *expires_at_ms));
+        let found = store.peek(slots::slot(key), key);
+        let old =
+            found.map_or(0, |old| Store::item_size(key, old.size as usize, old.expires_at_ms));
+        i128::from(new) - i128::from(old + table_size(store, key))
+    };
+    let last_writes = writes.chunk_by(|one, other| one.key == other.key).filter_map(<[_]>::last);
+    let new_tables = tables.sizes(store, writes).into_iter().map(|(_, new)| i128::from(new));
+    last_writes.filter(is_of_key).map(growth_of).chain(new_tables).sum()
 }
 
 /// Returns the size of the writes that do not fit, or `None` if all fit. Without an eviction
@@ -135,7 +174,10 @@ fn memory_needed(writes: &[Update<'_>]) -> u64 {
 
 /// Returns the key size and value size of each put.
 fn puts(writes: &[Update<'_>]) -> impl Iterator<Item = (usize, usize)> + Clone {
-    writes.iter().filter_map(|write| Some((write.key.len(), write.value.as_ref()?.len())))
+    writes
+        .iter()
+        .filter(is_of_key)
+        .filter_map(|write| Some((write.key.len(), write.value.as_ref()?.len())))
 }
 
 /// Returns whether the writes only delete keys and shrink collections, which a full keyspace must allow.
@@ -144,8 +186,17 @@ fn only_shrink(store: &Store, writes: &[Update<'_>]) -> bool {
         |key: &[u8]| store.peek(slots::slot(key), key).map_or(0, |found| found.size as usize);
     let shrinks = |it: &Update<'_>| {
         it.value.as_ref().is_none_or(|value| {
-            it.value_type != ValueType::STRING && value.len() < size_before(&it.key)
+            it.value_type != ValueType::STRING
+                && value.len() < size_before(&it.key) + table_size(store, &it.key) as usize
         })
     };
-    store.eviction() == Eviction::None && writes.iter().all(shrinks)
+    store.eviction() == Eviction::None && writes.iter().filter(is_of_key).all(shrinks)
+}
+
+fn table_size(store: &Store, key: &[u8]) -> u64 {
+    store.table_of(slots::slot(key), key).map_or(0, ChunkTable::bytes)
+}
+
+fn is_of_key(write: &&Update<'_>) -> bool {
+    !is_hidden(&write.key)
 }

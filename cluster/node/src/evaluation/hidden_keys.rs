@@ -88,6 +88,24 @@ pub(crate) fn chunk(root: &[u8], id: u64, number: u64) -> Vec<u8> {
     key
 }
 
+/// Returns the key under which a chunk of a table is written. It is never stored.
+pub(crate) fn table_chunk(id: u64, number: u64) -> Vec<u8> {
+    let mut key = [CHUNK; HEAD_SIZE + 2 * size_of::<u64>()];
+    key[..PREFIX.len()].copy_from_slice(PREFIX);
+    key[HEAD_SIZE..].copy_from_slice([id, number].map(u64::to_le_bytes).as_flattened());
+    key.to_vec()
+}
+
+/// The inverse of `table_chunk`.
+#[inline]
+pub(crate) fn decode_table_chunk(key: &[u8]) -> Option<(u64, u64)> {
+    let [CHUNK, CHUNK, CHUNK, CHUNK, CHUNK, rest @ ..] = key.strip_prefix(PREFIX)? else {
+        return None;
+    };
+    let ([id, number], []) = rest.as_chunks() else { return None };
+    Some((u64::from_le_bytes(*id), u64::from_le_bytes(*number)))
+}
+
 pub(crate) fn owner(root: &[u8], id: u64) -> Vec<u8> {
     [&owners_in(slots::slot(root))[..], &(root.len() as u16).to_le_bytes(), root, &id.to_le_bytes()]
         .concat()

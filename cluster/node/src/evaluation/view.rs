@@ -15,6 +15,12 @@ pub trait View {
         (self.get(key), ValueType::STRING)
     }
 
+    /// Returns a chunk of a keyspace with `Chunking::tables`.
+    #[doc(hidden)]
+    fn table_chunk(&self, _id: u64, _number: u64) -> Option<&[u8]> {
+        None
+    }
+
     /// Returns how values may be stored.
     #[doc(hidden)]
     fn chunking(&self) -> Chunking {
@@ -55,12 +61,15 @@ pub struct Chunking {
     pub(crate) garbage: bool,
     /// The view answers a `hidden_keys::CopyRequest`.
     pub(crate) copies: bool,
+    /// The chunks are in the tables of a store in memory. They keep their numbers when they change, and have
+    /// no owner.
+    pub(crate) tables: bool,
 }
 
 impl Chunking {
     /// Returns whether the cluster version is one at which the watchdog runs.
     pub(crate) fn allows_long_work(self) -> bool {
-        self.garbage
+        self.garbage || self.tables
     }
 }
 

@@ -15,7 +15,6 @@ use std::time::Duration;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
-use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::primary_replica::EncodedWork;
@@ -36,10 +35,13 @@ use crate::command::scatter::{CROSS_SLOT, Part, Split};
 use crate::command::{Invocation, OwnedInvocation};
 use crate::config::ClusterMode;
 use crate::context::now;
-use crate::long_work;
 use crate::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
 
-/// Pause between two attempts.
+use crate::long_work;
+use crate::types::string::string_size_max;
+
+/// Pause between two attempts. It is added once more for each MiB, so that large writes which are
+/// refused do not crowd out small ones.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
 
 /// Stands for all primary-replica shards in `Caller::timeout_start_us`.
@@ -67,7 +69,9 @@ impl PrimaryReplica {
         if command.over_all_keys().is_some() {
             return self.execute_on_all_keys(keyspace, command.into_owned(), order);
         }
-        if let Some(error) = command.check_string_size(VALUE_SIZE_MAX) {
+        if let Some(error) =
+            command.check_string_size(string_size_max(self.context.has_bulk_work()))
+        {
             return Execution::Done(error);
         }
         expect_values(&keyspace, command);
@@ -230,7 +234,7 @@ impl PrimaryReplica {
                     Err(_) => may_be_applied = !call.is_repeatable,
                 }
             }
-            runtime::sleep(RETRY_PAUSE).await;
+            runtime::sleep(RETRY_PAUSE * (1 + (call.work.size() >> 20) as u32)).await;
         }
         if deadline_us <= now().0 {
             order.record_timeout(TIMEOUT_GROUP, now().0);

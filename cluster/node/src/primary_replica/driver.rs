@@ -46,12 +46,11 @@ impl PrimaryReplica {
                     ProtocolEvent::AckCounted(ack.map_epoch, self.map_epoch.get()).emit();
                 }
                 self.outbox.borrow_mut().acknowledge(from, round);
-                if !self.refills.borrow().is_empty() {
-                    self.wake();
-                }
+                self.wake_for_transfers();
             }
             Message::Requests(requests) => self.on_requests(from, from, requests),
             Message::Responses(responses) => self.on_responses(responses),
+            Message::MissingTables(missing) => self.on_missing_tables(from, &missing),
             Message::ValueSize(size) => self.on_value_size(from, size),
             Message::Relayed(relayed) => self.on_relayed(from, relayed),
             Message::Proposal(command) => self.on_proposal(from, &command),
@@ -155,7 +154,12 @@ impl PrimaryReplica {
                 self.discard(id);
             }
             Effect::Committed(id, round) => for_replies.push((id, Some(round))),
-            Effect::Deposed(id) => for_replies.push((id, None)),
+            Effect::Deposed(id) => {
+                self.large_writes.borrow_mut().abandon(id);
+                self.table_copies.borrow_mut().abandon(|_, shard| shard == id);
+                self.refills.borrow_mut().retain(|(_, shard), _| *shard != id);
+                for_replies.push((id, None));
+            }
             Effect::Propose(command) => {
                 ProtocolEvent::PrimariesProposed(&command).emit();
                 self.proposal.set(Some(command));
@@ -170,6 +174,16 @@ impl PrimaryReplica {
             && let Some(serving) = self.core.borrow().serving(id, now)
         {
             ProtocolEvent::Serving(id, serving).emit();
+        }
+    }
+
+    /// Lets the refills, copies and large writes continue.
+    fn wake_for_transfers(&self) {
+        if self.is_refilling()
+            || !self.table_copies.borrow().is_empty()
+            || !self.large_writes.borrow().is_empty()
+        {
+            self.wake();
         }
     }
 
@@ -203,7 +217,13 @@ impl PrimaryReplica {
     /// See `Input::Busy`.
     pub(crate) fn excuse(&self, node: ReplicaId, duration: Micros) {
         self.step(Input::Busy(node, duration));
-        self.forwards.postpone(duration, |primary| node == primary || node == self.me.node);
+        let core = self.core.borrow();
+        let is_awaited = |id: ShardId| {
+            node == self.me.node || core.primary_of(id).is_some_and(|it| it.in_sync.contains(node))
+        };
+        self.forwards
+            .postpone(duration, |route| node == route.primary.node || is_awaited(route.shard));
+        self.uncommitted.borrow_mut().postpone(duration.0, is_awaited);
     }
 
     async fn run_ticks(self: Rc<Self>) {
@@ -218,6 +238,7 @@ impl PrimaryReplica {
             self.update_value_sizes(now);
             self.send_touches();
             self.step_at(now, Input::Tick);
+            self.wake_for_transfers();
             if has_listener() {
                 self.core.borrow().primary_shards().for_each(|id| self.observe_serving(id, now));
             }
@@ -240,7 +261,8 @@ impl PrimaryReplica {
             if let Some(command) = self.proposal.take() {
                 drop(runtime::spawn(Rc::clone(&self).propose(command)));
             }
-            let has_keys_to_copy = self.continue_refills();
+            let has_keys_to_copy = self.continue_large_writes()
+                | (self.continue_table_copies() || self.continue_refills());
             self.is_woken.set(false);
             self.end_round();
             let has_keys_to_delete =

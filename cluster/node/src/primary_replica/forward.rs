@@ -44,19 +44,19 @@ pub(super) struct Route {
 
 #[derive(Default)]
 pub(super) struct Forwards {
-    /// The route of each request, the deadline of this attempt, and that of the request.
-    in_flight: PendingRequests<(Route, Micros, Micros), Forwarded>,
+    /// The route of each request, and the deadline of this attempt.
+    in_flight: PendingRequests<(Route, Micros), Forwarded>,
     sent_count: Cell<u64>,
     /// The highest map epoch that a response has reported.
     newest_map_epoch: Cell<u64>,
 }
 
 impl Forwards {
-    /// Gives the reads more time whose primary matches.
-    pub(super) fn postpone(&self, duration: Micros, matches: impl Fn(ReplicaId) -> bool) {
-        self.in_flight.retain(|(route, deadline, last)| {
-            if matches(route.primary.node) {
-                *deadline = deadline.plus(duration).min(*last);
+    /// Gives the requests with matching routes more time.
+    pub(super) fn postpone(&self, duration: Micros, matches: impl Fn(&Route) -> bool) {
+        self.in_flight.retain(|(route, deadline)| {
+            if matches(route) {
+                *deadline = deadline.plus(duration);
             }
             true
         });
@@ -96,11 +96,8 @@ impl PrimaryReplica {
             return None;
         }
         let until_us = if is_write { u64::MAX } else { self.round_time().0 + READ_TIMEOUT_US };
-        let (id, receiver) = self.forwards.in_flight.register((
-            route,
-            Micros(deadline_us.min(until_us)),
-            Micros(deadline_us),
-        ));
+        let (id, receiver) =
+            self.forwards.in_flight.register((route, Micros(deadline_us.min(until_us))));
         self.forwards.sent_count.update(|count| count + 1);
         self.outbox.borrow_mut().add_request(self.me.run_id, route, id, work);
         self.end_round_soon();
@@ -111,7 +108,7 @@ impl PrimaryReplica {
     /// was replaced. After a handover, the former primary still answers.
     pub(super) fn abandon_forwards(&self, now: Micros) {
         let core = self.core.borrow();
-        self.forwards.in_flight.retain(|(route, deadline, _)| {
+        self.forwards.in_flight.retain(|(route, deadline)| {
             let is_current = |primary: &Primary| primary.epoch == route.epoch;
             let is_current = core.primary_of(route.shard).is_some_and(is_current);
             if !is_current && core.is_indirect(route.primary.node) {

@@ -5,12 +5,12 @@
 
 use evenkeel_core::placement::catalog::ShardId;
 use evenkeel_core::primary_replica::{Input, Serving};
-use evenkeel_engine::store::{Eviction, Store, Value};
-use evenkeel_wire::peer::primary_replica::Entry;
+use evenkeel_engine::store::{ChunkTable, Eviction, Store, Value};
+use evenkeel_wire::peer::primary_replica::{Entry, TableChange};
 
 use super::PrimaryReplica;
 use super::keyspace::Keyspace;
-use super::replica::WINDOW_BYTES;
+use super::refill::WINDOW_BYTES;
 use crate::context::now;
 
 /// S3-FIFO keeps a new key if it is read this often.
@@ -43,6 +43,13 @@ impl ReportedReads {
     #[inline]
     pub(super) fn record_write(&mut self, key: &[u8], value: &[u8]) {
         self.written_bytes += Store::item_size_max(key.len(), value.len());
+    }
+
+    #[inline]
+    pub(super) fn record_change(&mut self, change: TableChange<'_>) {
+        if let TableChange::Put { bytes, .. } | TableChange::Splice { bytes, .. } = change {
+            self.written_bytes += bytes.len() as u64;
+        }
     }
 
     fn record_read(&mut self, key_hash: u64, budget: u64) -> Option<Report> {
@@ -88,10 +95,21 @@ impl PrimaryReplica {
             return;
         }
         if let (Some(Report::Resend), Value::Memory(value)) = (report, found.value) {
-            self.replicate(
-                id,
-                &Entry::put(key, value, store.value_type(slot, key).to_byte(), found.expires_at_ms),
-            );
+            let value_type = store.value_type(slot, key);
+            // A replica that lacks the table asks for a copy.
+            if let Some(table) = ChunkTable::id_in(value, value_type)
+                && let Some(version) = store.table(table).map(ChunkTable::version)
+            {
+                self.replicate(
+                    id,
+                    &Entry::Table {
+                        shard: id.shard,
+                        id: table,
+                        change: TableChange::Open { version },
+                    },
+                );
+            }
+            self.replicate(id, &Entry::put(key, value, value_type.to_byte(), found.expires_at_ms));
             // As a write, so that a handover waits for it and it cannot arrive after a newer value.
             self.step_at(now(), Input::Wrote(id));
             self.replicate(id, &Entry::Touch { key });

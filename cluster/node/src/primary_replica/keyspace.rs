@@ -13,16 +13,22 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{Acks, KeyspaceEntry, KeyspaceId, ShardId};
-use evenkeel_core::placement::slots::SLOT_COUNT;
+use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_engine::ValueType;
-use evenkeel_engine::store::{Rank, Value};
+use evenkeel_engine::store::{ChunkTable, Eviction, Rank, Value};
+use evenkeel_wire::peer::primary_replica::{MissingTables, TableChange};
 
 use super::hot_keys::ReportedReads;
+use super::incoming::Incoming;
 use crate::cache::LocalCache;
 use crate::diagnostics::observe::digest;
 
-/// `delete_discarded` returns after about this many keys, a millisecond of work.
+/// `delete_discarded` returns after about this many keys or bytes, a millisecond of work.
 const DELETED_COUNT_MAX: usize = 4096;
+const DELETED_BYTES_MAX: u64 = 32 * 1024 * 1024;
+
+/// A repair evicts at most one part in this many of the budget, which holds this node's own shards too.
+const REPAIR_PARTS: u64 = 4;
 
 pub(super) struct Keyspace {
     id: KeyspaceId,
@@ -35,6 +41,7 @@ pub(super) struct Keyspace {
     /// The hash slots whose keys are yet to be deleted.
     discarded: RefCell<BTreeSet<u16>>,
     reported_reads: RefCell<ReportedReads>,
+    incoming: RefCell<Incoming>,
     /// By shard.
     terms: Box<[Cell<Term>]>,
 }
@@ -61,6 +68,7 @@ impl Keyspace {
             is_replicated: Cell::default(),
             async_until: Cell::new(0),
             reported_reads: RefCell::default(),
+            incoming: RefCell::default(),
             cache,
             discarded,
             terms,
@@ -69,8 +77,12 @@ impl Keyspace {
 
     pub(super) fn alter(&self, entry: &KeyspaceEntry, map_epoch: u64, me: ReplicaId) {
         self.is_replicated.set(1 < entry.replicas);
-        for (term, new) in self.terms.iter().zip(entry.shards.iter().flat_map(|it| &it.primary)) {
+        let primaries = entry.shards.iter().flat_map(|it| &it.primary);
+        for ((shard, term), new) in (0..).zip(&self.terms).zip(primaries) {
             let Term { epoch, last_loss, .. } = term.get();
+            if new.epoch != epoch {
+                self.incoming().abandon(&mut self.cache.store_mut(), shard);
+            }
             let is_kept = new.epoch == epoch || new.inherited_epoch == epoch;
             term.set(Term {
                 epoch: new.epoch,
@@ -125,6 +137,10 @@ impl Keyspace {
         self.reported_reads.borrow_mut()
     }
 
+    pub(super) fn incoming(&self) -> RefMut<'_, Incoming> {
+        self.incoming.borrow_mut()
+    }
+
     pub(super) fn shard(&self, shard: u16) -> ShardId {
         ShardId { keyspace: self.id, shard }
     }
@@ -153,7 +169,11 @@ impl Keyspace {
         for slot in slots.filter(|it| store.len_in(*it) != 0 && !self.is_discarded(*it)) {
             for (_, key, found) in store.keys_from(slot, Rank::default()) {
                 let Value::Memory(value) = found.value else { continue };
-                let digest = digest(store.value_type(slot, key).to_byte().into(), value);
+                let of_root = digest(store.value_type(slot, key).to_byte().into(), value);
+                let chunks =
+                    store.table_of(slot, key).into_iter().flat_map(|it| it.range(0..u64::MAX));
+                let digest =
+                    chunks.fold(of_root, |sum, (number, chunk)| digest(sum ^ number, chunk));
                 items.insert(key.to_vec(), (digest, found.expires_at_ms));
             }
         }
@@ -162,6 +182,7 @@ impl Keyspace {
 
     /// Marks the keys of a shard for deletion. Returns whether it has any.
     pub(super) fn discard(&self, shard: u16) -> bool {
+        self.incoming().abandon(&mut self.cache.store_mut(), shard);
         let store = self.cache.store();
         if !store.is_empty() {
             let used = self.slots_of(shard).filter(|slot| store.len_in(*slot) != 0);
@@ -184,7 +205,10 @@ impl Keyspace {
     pub(super) fn delete_discarded(&self) -> bool {
         let (mut store, mut discarded) = (self.cache.store_mut(), self.discarded.borrow_mut());
         let len_min = store.len().saturating_sub(DELETED_COUNT_MAX);
-        while let Some(&slot) = discarded.first().filter(|_| len_min <= store.len()) {
+        let bytes_min = store.bytes_used().saturating_sub(DELETED_BYTES_MAX);
+        while let Some(&slot) =
+            discarded.first().filter(|_| len_min <= store.len() && bytes_min <= store.bytes_used())
+        {
             store.clear_some(&mut (slot..slot + 1));
             if store.len_in(slot) == 0 {
                 discarded.remove(&slot);
@@ -202,10 +226,42 @@ impl Keyspace {
         value: (&[u8], ValueType),
         expires_at_ms: u64,
     ) -> bool {
-        if self.discarded.borrow_mut().remove(&slot) {
-            self.cache.store_mut().clear_slots(slot..slot + 1);
+        self.clear_if_discarded(slot);
+        if let Some(id) = ChunkTable::id_in(value.0, value.1)
+            && !self.incoming().accepts_root(&mut self.cache.store_mut(), id)
+        {
+            self.cache.store_mut().remove(slot, key);
+            return true;
         }
         self.reported_reads().record_write(key, value.0);
         self.cache.put_copy(slot, key, value, expires_at_ms)
+    }
+
+    /// Applies a change that the primary sent.
+    pub(super) fn change_table(&self, shard: u16, id: u64, change: TableChange<'_>) {
+        // A discarded table can have the same id and version, but the writes of another primary.
+        if self.has_discarded_keys(shard) {
+            let slot = self.cache.store().table(id).and_then(ChunkTable::key).map(slots::slot);
+            slot.into_iter().for_each(|slot| self.clear_if_discarded(slot));
+        }
+        self.reported_reads().record_change(change);
+        self.incoming().change_table(&mut self.cache.store_mut(), shard, id, change);
+    }
+
+    /// See `Incoming::end_batch`.
+    pub(super) fn end_batch(&self) -> MissingTables {
+        let store = &mut *self.cache.store_mut();
+        let (ids, budget) = (self.incoming().end_batch(store), store.memory_bytes_max());
+        let bytes_max = match store.eviction() {
+            Eviction::None => u64::MAX,
+            _ => budget.saturating_sub(store.bytes_used()).saturating_add(budget / REPAIR_PARTS),
+        };
+        MissingTables { keyspace: self.id.0.into(), ids, bytes_max }
+    }
+
+    fn clear_if_discarded(&self, slot: u16) {
+        if self.discarded.borrow_mut().remove(&slot) {
+            self.cache.store_mut().clear_slots(slot..slot + 1);
+        }
     }
 }

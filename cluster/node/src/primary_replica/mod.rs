@@ -12,7 +12,9 @@
 //! | `value_sizes` | bounds on the size of replies |
 //! | `primary` | executing a request on the primary |
 //! | `uncommitted` | replies that wait for the replicas |
-//! | `replica` | refills, and applying batches |
+//! | `large_writes` | the entries of a write, in one batch or in parts |
+//! | `refill`, `table_copies` | copying a shard's keys; copying the chunks of a large value |
+//! | `replica`, `incoming` | applying batches; what arrives over several entries |
 //! | `hot_keys` | telling replicas which keys are read |
 //! | `proposals` | changes of the placement map |
 //! | `flush_all` | `FLUSHALL` of the in-memory keyspaces of all nodes |
@@ -39,9 +41,11 @@ use tokio::sync::Notify;
 
 use self::forward::Forwards;
 use self::keyspace::Keyspace;
+use self::large_writes::{LargeWrites, WriteEntries};
 use self::outbox::Outbox;
-use self::replica::Refills;
+use self::refill::Refills;
 use self::serve::Served;
+use self::table_copies::TableCopies;
 use self::uncommitted::Uncommitted;
 use self::value_sizes::ValueSizes;
 use crate::api::NodeStatus;
@@ -58,14 +62,18 @@ mod driver;
 mod flush_all;
 mod forward;
 mod hot_keys;
+mod incoming;
 mod keyspace;
+mod large_writes;
 mod messages;
 mod outbox;
 mod parts;
 mod primary;
 mod proposals;
+mod refill;
 mod replica;
 mod serve;
+mod table_copies;
 mod transaction;
 mod uncommitted;
 mod value_sizes;
@@ -94,6 +102,9 @@ pub(crate) struct PrimaryReplica {
     /// See `round_time`.
     round_time: Cell<Option<Micros>>,
     refills: RefCell<Refills>,
+    table_copies: RefCell<TableCopies>,
+    write_entries: RefCell<WriteEntries>,
+    large_writes: RefCell<LargeWrites>,
     /// A change of the map that the background task is about to propose.
     proposal: Cell<Option<CatalogCommand>>,
     /// The nodes whose proposal this node is repeating.
@@ -136,6 +147,9 @@ impl PrimaryReplica {
             value_sizes: ValueSizes::default(),
             round_time: Cell::default(),
             refills: RefCell::default(),
+            table_copies: RefCell::default(),
+            write_entries: RefCell::default(),
+            large_writes: RefCell::default(),
             proposal: Cell::default(),
             proposing_for: RefCell::default(),
             flush_count: Cell::new(map.catalog().flush_count()),

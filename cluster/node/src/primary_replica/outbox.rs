@@ -15,8 +15,8 @@ use super::forward::Route;
 /// A round ends early when one of its frames reaches this size, in bytes.
 const FRAME_BYTES: usize = 128 * 1024;
 
-/// A batch takes no more entries beyond this size, in bytes. Only a transaction that copies large
-/// values gets there. The batch is then dropped, and the replica sees a gap.
+/// A batch takes no more entries beyond this size, in bytes. Only a large transaction below
+/// cluster version 4 gets there. The batch is then dropped, and the replica sees a gap.
 const BATCH_BYTES_MAX: usize = FRAME_BODY_SIZE_MAX - 1024;
 
 #[derive(Default)]
@@ -52,6 +52,16 @@ impl Outbox {
         let entries = &mut self.streams.entry(to).or_default().entries;
         if entries.len() <= BATCH_BYTES_MAX {
             entry.encode(keyspace.0, entries);
+        }
+        self.is_full |= FRAME_BYTES <= entries.len();
+    }
+
+    /// Like `add_entry`, for entries that are encoded.
+    #[inline]
+    pub(super) fn add_encoded(&mut self, to: ReplicaId, encoded: &[u8]) {
+        let entries = &mut self.streams.entry(to).or_default().entries;
+        if entries.len() <= BATCH_BYTES_MAX {
+            entries.extend_from_slice(encoded);
         }
         self.is_full |= FRAME_BYTES <= entries.len();
     }

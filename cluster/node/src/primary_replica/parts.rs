@@ -51,7 +51,7 @@ impl PrimaryReplica {
     }
 
     fn estimate_reply_size(&self, call: &Call) -> usize {
-        let size_of = |key: &[u8]| self.value_size(call.shard.keyspace, key);
+        let size_of = |key: &[u8]| self.value_size(call.shard.keyspace, key, None);
         match &call.work {
             Work::Command(command) if command.borrowed().returns_values() => {
                 values_size(command.borrowed().keys(), size_of)

@@ -11,10 +11,10 @@ use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
 use evenkeel_core::primary_replica::{Input, Round, Serving};
 use evenkeel_core::probes::Probe;
-use evenkeel_engine::store::Value;
+use evenkeel_engine::store::{ChunkTable, Value};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
-use evenkeel_wire::peer::primary_replica::Entry;
+use evenkeel_wire::peer::primary_replica::{Entry, TableChange};
 use evenkeel_wire::reply::Reply;
 
 use super::PrimaryReplica;
@@ -162,7 +162,9 @@ impl PrimaryReplica {
                 let evaluated = self.context.long_work().run(evaluate)?;
                 evaluated.expect("keys of an in-memory keyspace are never spilled").0
             }
-            None => self.context.long_work().run(|| cache.execute_now(command))?,
+            None => self.context.long_work().run(|| {
+                cache.execute_now(command, &mut self.table_listener(keyspace, id, &serving))
+            })?,
         };
         if !serving.has_followers {
             return Some(Executed::at_once(reply));
@@ -243,8 +245,13 @@ impl PrimaryReplica {
         let has_key = &|key: &[u8]| keyspace.shard_of(slots::slot(key)) == id;
         // A token of another epoch turns into a random number, which matches no key.
         let scope = Scope { has_key, token_mask: salt_token(0, serving.epoch) };
-        let (reply, effects) =
-            self.context.long_work().run(|| cache.run_transaction(transaction, scope))?;
+        let (reply, effects) = self.context.long_work().run(|| {
+            cache.run_transaction(
+                transaction,
+                scope,
+                &mut self.table_listener(keyspace, id, &serving),
+            )
+        })?;
         if !serving.has_followers {
             return Some(Executed::at_once(reply));
         }
@@ -285,6 +292,21 @@ impl PrimaryReplica {
         self.core.borrow().followers(id).any(|node| bytes <= self.outbox.borrow().backlog(node))
     }
 
+    /// Collects the changes to tables for `replicate_keys`.
+    fn table_listener(
+        &self,
+        keyspace: &Keyspace,
+        id: ShardId,
+        serving: &Serving,
+    ) -> impl FnMut(u64, TableChange<'_>) {
+        move |table, change| {
+            if serving.has_followers {
+                keyspace.reported_reads().record_change(change);
+                self.write_entries.borrow_mut().add_change(id, table, change);
+            }
+        }
+    }
+
     /// Sends the replicas each key of a write command that is absent, or was written after
     /// `version_before`. The keys must be distinct: copies of a large value could overflow the batch.
     fn replicate_keys<'a>(
@@ -310,6 +332,9 @@ impl PrimaryReplica {
                     Some((found, _)) if !is_new(found.version) => continue,
                     Some((found, value_type)) => match found.value {
                         Value::Memory(value) => {
+                            if let Some(table) = ChunkTable::id_in(value, value_type) {
+                                self.refill_if_renamed(id, &store, table);
+                            }
                             keyspace.reported_reads().record_write(key, value);
                             Entry::put(key, value, value_type.to_byte(), found.expires_at_ms)
                         }
@@ -317,9 +342,10 @@ impl PrimaryReplica {
                     },
                     None => Entry::Delete { key },
                 };
-            self.replicate(id, &entry);
+            self.write_entries.borrow_mut().add(id, &entry);
             self.uncommitted.borrow_mut().record_write(slot, round);
         }
+        self.send_write(id);
     }
 
     #[inline]

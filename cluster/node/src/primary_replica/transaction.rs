@@ -7,7 +7,6 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::placement::slots;
-use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
@@ -20,7 +19,9 @@ use crate::api::Execution;
 use crate::command::scatter::{CROSS_SLOT, Plan};
 use crate::command::transaction::Transaction;
 use crate::pipeline::{Kind, PipelineOrder, Slots};
+
 use crate::router::transaction;
+use crate::types::string::string_size_max;
 
 impl PrimaryReplica {
     /// Starts a transaction. `Err` is the reply if nothing is executed.
@@ -31,7 +32,8 @@ impl PrimaryReplica {
         order: &PipelineOrder,
     ) -> Result<Execution, Reply> {
         let keyspace = self.keyspace(id).ok_or_else(dropped)?;
-        let slots = transaction::slots_of(&transaction, VALUE_SIZE_MAX)?;
+        let slots =
+            transaction::slots_of(&transaction, string_size_max(self.context.has_bulk_work()))?;
         let first = *slots.first().ok_or(Reply::Array(Vec::new()))?;
         let refuse = |hint| Err(ErrorKind::CrossSlot.reply(format_args!("{CROSS_SLOT}{hint}")));
         if 1 < slots.len() && !self.is_upgraded() {

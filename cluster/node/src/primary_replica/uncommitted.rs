@@ -64,6 +64,12 @@ impl Uncommitted {
         self.held.entry(id).or_default().push_back(held);
     }
 
+    /// Gives the replies of matching shards more time.
+    pub(super) fn postpone(&mut self, duration_us: u64, matches: impl Fn(ShardId) -> bool) {
+        let queues = self.held.iter_mut().filter(|(id, _)| matches(**id));
+        queues.flat_map(|(_, queue)| queue).for_each(|held| held.deadline_us += duration_us);
+    }
+
     /// Removes and returns a shard's oldest reply if `is_due` is true for it.
     pub(super) fn pop_if(&mut self, id: ShardId, is_due: impl Fn(&Held) -> bool) -> Option<Held> {
         let queue = self.held.get_mut(&id)?;

@@ -36,14 +36,20 @@ pub(super) struct ValueSizes {
 
 impl PrimaryReplica {
     /// Returns a bound on the size of a key's value, or `None` if there is none but the limit.
+    /// See `LocalCache::value_size`.
     #[inline]
-    pub(crate) fn value_size(&self, id: KeyspaceId, key: &[u8]) -> Option<usize> {
+    pub(crate) fn value_size(
+        &self,
+        id: KeyspaceId,
+        key: &[u8],
+        count: Option<usize>,
+    ) -> Option<usize> {
         let keyspace = self.keyspace(id)?;
         let bound =
             self.value_sizes.of_peers.get().map(|it| it.max(keyspace.cache().value_size_max()));
         let is_held = || self.core.borrow().holds(keyspace.shard_of(slots::slot(key)));
         match bound.is_none_or(|size| SMALL_SIZE_MAX < size) && is_held() {
-            true => keyspace.cache().value_size(key),
+            true => keyspace.cache().value_size(key, count),
             false => bound,
         }
     }

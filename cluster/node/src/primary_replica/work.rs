@@ -58,6 +58,15 @@ impl Work {
         }
     }
 
+    /// Returns the bytes of all arguments.
+    pub(super) fn size(&self) -> usize {
+        match self {
+            Work::Command(command) => command.arguments().iter().map(Bytes::len).sum(),
+            Work::Transaction(it) => it.statements.iter().flat_map(Statement::sizes).sum(),
+            Work::Watch(_) | Work::AwaitCommit => 0,
+        }
+    }
+
     pub(super) fn is_write(&self) -> bool {
         match self {
             Work::Command(command) => command.borrowed().is_write(),

@@ -190,7 +190,7 @@ impl Evaluator {
             collections: !is_range, // A split could separate a collection from its chunks.
             strings: self.context.chunks_strings(keyspace_of(group.number)),
             garbage: self.context.has_bulk_work(),
-            copies: false,
+            ..Chunking::default()
         }
     }
 

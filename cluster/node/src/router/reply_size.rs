@@ -58,6 +58,9 @@ impl ReplySizes {
             (Route::Consensus(shards), Some(count)) if !shards.are_ranges() => {
                 values_size(command.keys(), |key| self.elements_size(shards, key, count))
             }
+            (Route::Cache, count) => {
+                values_size(command.keys(), |key| self.cache.value_size(key, count))
+            }
             _ => values_size(command.keys(), |key| self.value_size(route, key)),
         }
     }
@@ -105,7 +108,7 @@ impl ReplySizes {
                 return Some(size_in(shard)?.max(source.map_or(Some(0), size_in)?));
             }
             Route::Consensus(shards) => shards,
-            Route::Cache => return self.cache.value_size(key),
+            Route::Cache => return self.cache.value_size(key, None),
             Route::Local(_) | Route::PrimaryReplica(_) | Route::MultiMaster(_) => return None,
         };
         self.stored_size(shards, key)

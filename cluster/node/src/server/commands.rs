@@ -11,7 +11,7 @@ use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
 use crate::api::keyspace_limits::MULTI_MASTER_VALUE_SIZE_MAX;
-use crate::api::{Execution, Hint, VALUE_SIZE_MAX, Watched};
+use crate::api::{Execution, Hint, Watched};
 use crate::cache::{LocalCache, salt_token};
 use crate::command::registry::DataCommand;
 use crate::command::transaction::Transaction;
@@ -21,7 +21,9 @@ use crate::multi_master::needs_consensus;
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
 use crate::router::values_size;
+
 use crate::server::Node;
+use crate::types::string::string_size_max;
 
 impl Node {
     /// Starts a data command. `order` is the connection's pipeline order.
@@ -35,7 +37,7 @@ impl Node {
         if let Some(refusal) = self.version_refusal(keyspace, command.row) {
             return Execution::Done(refusal);
         } else if command.is_write() {
-            self.record_memory_usage();
+            self.record_memory_growth(keyspace);
         }
         let route = self.placement.route(keyspace);
         match route {
@@ -48,9 +50,7 @@ impl Node {
                 .mget_in_pieces(shards, command, order)
                 .unwrap_or_else(|| self.router.execute(shards, command, order)),
             Some(Route::Cache) => self.cache.execute_command(command, order),
-            Some(Route::Local(id)) => {
-                Execution::Done(self.memory_keyspace(id).execute_now(command))
-            }
+            Some(Route::Local(id)) => self.memory_keyspace(id).execute_command(command, order),
             Some(Route::PrimaryReplica(id)) => self.primary_replica.execute(id, command, order),
             Some(Route::MultiMaster(id)) => self.multi_master.execute(id, command, order),
             None => Execution::Done(unknown_keyspace(keyspace.into())),
@@ -94,7 +94,7 @@ impl Node {
         match self.placement.route(keyspace) {
             Some(Route::Consensus(shards)) => self.router.string_size_max(shards),
             Some(Route::MultiMaster(_)) => MULTI_MASTER_VALUE_SIZE_MAX,
-            _ => VALUE_SIZE_MAX,
+            _ => string_size_max(self.context.has_bulk_work()),
         }
     }
 
@@ -132,7 +132,7 @@ impl Node {
         watches: &[Watched],
         order: &PipelineOrder,
     ) -> Execution {
-        self.record_memory_usage();
+        self.record_memory_growth(keyspace);
         if watches.iter().any(|watch| watch.keyspace != keyspace) {
             return Execution::Done(Reply::error(
                 "ERR WATCH and EXEC must be in the same keyspace: SELECT it before WATCH",
@@ -206,8 +206,8 @@ impl Node {
             Some(Route::Cache) => self.cache.watch_keys(&keys, &order).await,
             // The salt tells the keyspace from a later one with the same number.
             Some(Route::Local(id)) => {
-                let cache = self.memory_keyspace(id);
-                keys.iter().map(|key| salt_token(cache.watch(key), id.0.into())).collect()
+                let tokens = self.memory_keyspace(id).watch_keys(&keys, &order).await;
+                tokens.into_iter().map(|token| salt_token(token, id.0.into())).collect()
             }
             Some(Route::PrimaryReplica(id)) => {
                 self.primary_replica.watch(id, &keys, &order).await?
@@ -237,11 +237,13 @@ impl Node {
     pub fn reply_size_of(&self, keyspace: u8, command: &Invocation<'_>) -> usize {
         let Some(route) = self.placement.route(keyspace) else { return 0 };
         match route {
-            Route::Local(id) if command.returns_values() => {
-                values_size(command.keys(), |key| self.memory_keyspace(id).value_size(key))
-            }
+            Route::Local(id) if command.returns_values() => values_size(command.keys(), |key| {
+                self.memory_keyspace(id).value_size(key, command.returned_count())
+            }),
             Route::PrimaryReplica(id) if command.returns_values() => {
-                values_size(command.keys(), |key| self.primary_replica.value_size(id, key))
+                values_size(command.keys(), |key| {
+                    self.primary_replica.value_size(id, key, command.returned_count())
+                })
             }
             Route::MultiMaster(id) if command.returns_values() => {
                 values_size(command.keys(), |key| Some(self.multi_master.value_size(id, key)))
@@ -263,7 +265,7 @@ impl Node {
         match self.placement.route(keyspace)? {
             Route::Consensus(shards) => self.router.get_now(shards, key, order, take),
             Route::Cache => self.cache.cache_get(key, order, take),
-            Route::Local(id) => self.memory_keyspace(id).get(slots::slot(key), key, take),
+            Route::Local(id) => self.memory_keyspace(id).cache_get(key, order, take),
             Route::PrimaryReplica(id) => self.primary_replica.fast_get(id, key, order, take),
             Route::MultiMaster(_) => None,
         }
@@ -282,7 +284,7 @@ impl Node {
         match self.placement.route(keyspace) {
             _ if options != SetOptions::default() => false,
             Some(Route::Cache) => self.cache.cache_set(key, value, order),
-            Some(Route::Local(id)) => self.memory_keyspace(id).set(slots::slot(key), key, value),
+            Some(Route::Local(id)) => self.memory_keyspace(id).cache_set(key, value, order),
             Some(Route::PrimaryReplica(id)) => self.primary_replica.fast_set(id, key, value, order),
             Some(Route::Consensus(_) | Route::MultiMaster(_)) | None => false,
         }
@@ -323,6 +325,7 @@ impl Node {
 
     /// Flushes the durable keyspaces, and then those in memory.
     fn flush_all(self: &Rc<Node>, command: &Invocation<'_>, order: &PipelineOrder) -> Execution {
+        self.record_memory_usage();
         let durable = self.router.execute(self.context.default_shards(), command, order);
         let (this, order) = (Rc::clone(self), order.clone());
         Execution::Pending(Box::pin(async move {

@@ -16,6 +16,7 @@ use crate::diagnostics::observe::{KeyState, KeysAtRank, Memory, Queue};
 use crate::router::SERVED_COUNT_MAX;
 use crate::server::Node;
 use crate::transport::SendQueue;
+use crate::types::collection::pack;
 
 impl Node {
     /// Returns how often a peer's clock rate differed from this node's by more than leases allow.
@@ -101,7 +102,11 @@ impl Node {
 
     /// Returns this node's copy of a key, if it has one. The value is `None` unless it is in memory.
     pub fn stored_value(&self, keyspace: u8, key: &[u8]) -> Option<Option<Vec<u8>>> {
-        self.with_stores(keyspace, |store| match store.peek(slots::slot(key), key)?.value {
+        let slot = slots::slot(key);
+        self.with_stores(keyspace, |store| match store.peek(slot, key)?.value {
+            Value::Memory(root) if let Some(table) = store.table_of(slot, key) => {
+                Some(pack(root, store.value_type(slot, key), table))
+            }
             Value::Memory(value) => Some(Some(value.to_vec())),
             _ => Some(None),
         })

@@ -110,6 +110,8 @@ pub struct Node {
     splitter: Rc<Splitter>,
     resolver: Rc<Resolver>,
     memory_bytes_peak: Cell<u64>,
+    /// By keyspace number; see `record_memory_growth`.
+    recorded_memory_bytes: Box<[Cell<u64>]>,
     started_us: u64,
     has_caught_up: Cell<bool>,
     quorum_since_us: Cell<Option<u64>>,

@@ -37,7 +37,7 @@ impl Node {
             if key.is_none() {
                 script::wait_for_turn().await;
                 let scope = Scope { has_key: &|_| false, token_mask: 0 };
-                match self.cache.run_transaction(&transaction, scope) {
+                match self.cache.run_transaction(&transaction, scope, &mut |_, _| ()) {
                     (reply, Effects { foreign_key: None, .. }) => return reply,
                     (_, effects) => key = effects.foreign_key,
                 }

@@ -8,6 +8,7 @@ use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
+use smallvec::{SmallVec, smallvec};
 
 use crate::api::{
     Colocation, Condition, Execution, KEYSPACE_CACHE, KEYSPACE_DEFAULT, Liveness, MemoryUsage,
@@ -21,6 +22,9 @@ use crate::health::configured_hosts;
 use crate::placement::{Route, initial_replica_id};
 use crate::server::Node;
 use crate::storage::Hold;
+
+/// The peak memory usage may miss this much for each keyspace.
+const PEAK_STEP_BYTES: u64 = 8 * 1024;
 
 impl Node {
     /// Returns the cluster topology as known to this node. Takes time linear in the number of
@@ -247,13 +251,25 @@ impl Node {
         self.groups.time_ahead_ms()
     }
 
-    /// Returns the current and the peak memory usage of all keyspaces. Takes constant time.
+    /// Returns the current and the peak memory usage of all keyspaces.
     pub fn memory_usage(&self) -> MemoryUsage {
         MemoryUsage { bytes: self.record_memory_usage(), bytes_peak: self.memory_bytes_peak.get() }
     }
 
-    /// Updates the peak memory usage and returns the current one. Called periodically, and before a
-    /// command that may free memory.
+    /// Updates the peak before a command that may free memory. That visits all stores, so it is
+    /// skipped unless the command's keyspace has grown.
+    pub(super) fn record_memory_growth(&self, keyspace: u8) {
+        let bytes = self.with_stores(keyspace, Store::bytes_used).sum();
+        let recorded = &self.recorded_memory_bytes[usize::from(keyspace)];
+        if recorded.get() + PEAK_STEP_BYTES < bytes {
+            self.record_memory_usage();
+            recorded.set(bytes);
+        } else {
+            recorded.update(|it| it.min(bytes));
+        }
+    }
+
+    /// Updates the peak memory usage and returns the current one. Called periodically.
     pub(super) fn record_memory_usage(&self) -> u64 {
         let bytes = self.storage.all_stores().sum(Store::bytes_used)
             + self.cache.store().bytes_used()
@@ -335,16 +351,17 @@ impl Node {
         read: impl Fn(&Store) -> T,
     ) -> impl Iterator<Item = T> {
         let stores = self.storage.stores();
-        let results = self.placement.route(keyspace).map(|route| match route {
-            Route::Consensus(shards) => {
-                shards.by_store().map(|it| read(&stores.get(it.store()))).collect()
-            }
-            Route::Cache => vec![read(&self.cache.store())],
-            Route::MultiMaster(id) => vec![read(&stores.get(id))],
-            Route::Local(id) | Route::PrimaryReplica(id) => {
-                vec![read(&self.memory_keyspace(id).store())]
-            }
-        });
+        let results: Option<SmallVec<[T; 1]>> =
+            self.placement.route(keyspace).map(|route| match route {
+                Route::Consensus(shards) => {
+                    shards.by_store().map(|it| read(&stores.get(it.store()))).collect()
+                }
+                Route::Cache => smallvec![read(&self.cache.store())],
+                Route::MultiMaster(id) => smallvec![read(&stores.get(id))],
+                Route::Local(id) | Route::PrimaryReplica(id) => {
+                    smallvec![read(&self.memory_keyspace(id).store())]
+                }
+            });
         results.into_iter().flatten()
     }
 }

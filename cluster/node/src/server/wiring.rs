@@ -77,7 +77,7 @@ pub(super) fn assemble(
     let broker = Broker::new(&context, &peers, &placement);
     let feed = ChangeFeed::new(&broker);
     let cache = LocalCache::new(&context, &feed);
-    let memory_keyspaces = MemoryKeyspaces::new(&placement, &feed);
+    let memory_keyspaces = MemoryKeyspaces::new(&context, &placement, &feed);
     let groups = restore_groups(&context, &storage, &placement, &mut recovered);
     let forwarder = Forwarder::new(&peers);
     let groups = Groups::new(
@@ -255,6 +255,7 @@ pub(super) fn assemble(
         rebalancer,
         splitter,
         memory_bytes_peak: Cell::default(),
+        recorded_memory_bytes: (0..=u8::MAX).map(|_| Cell::default()).collect(),
         started_us: runtime::clock::monotonic_us(),
     })
 }

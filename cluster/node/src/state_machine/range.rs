@@ -31,7 +31,7 @@ use evenkeel_wire::reply::Reply;
 use crate::api::KEYSPACE_NAMES;
 use crate::evaluation::{REPLY_SIZE_MAX, STRING_SIZE_MAX};
 use crate::state_machine::view::{Fetched, GroupView, is_expired};
-use crate::types::collection::large_string;
+use crate::types::collection::{large_string, pack};
 use crate::types::string::read_string;
 
 /// Maximum size of the keys and values in one page, in bytes. The first key may exceed it.
@@ -161,6 +161,11 @@ pub(crate) fn read_range(
         }
         let value = match value_type.has_chunks() {
             _ if !has_value => Ok(None),
+            true if let (Some(table), Value::Memory(root)) =
+                (store.table_of(slot, &key), found.value) =>
+            {
+                Ok(pack(root, value_type, table).map(Bytes::from))
+            }
             true => read_string(&GroupView::new(store, None, fetched), &key)
                 .map(|it| it.map(Bytes::from)),
             false => value_of(&found, fetched.values.get(&key))

@@ -21,6 +21,7 @@ pub(crate) use self::chunks::{
 };
 pub(crate) use self::elements::Element;
 pub(crate) use self::leaf::Edit;
+pub(crate) use self::pack::pack;
 use self::tree::Tree;
 use self::tree_node::{put_number, take_number};
 use crate::evaluation::events::Events;
@@ -34,6 +35,7 @@ mod elements;
 pub(crate) mod large_string;
 mod leaf;
 pub(crate) mod links;
+mod pack;
 mod stale_members;
 pub(crate) mod stream;
 mod tree;
@@ -68,6 +70,8 @@ pub(crate) struct Collection<'v, 'a> {
     element_size_max: usize,
     pub(crate) key_exists: bool,
     is_changed: bool,
+    /// The stored root contains nodes below its top nodes.
+    is_packed: bool,
 }
 
 impl Kind {
@@ -171,6 +175,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             element_size_max: 0,
             key_exists: false,
             is_changed: false,
+            is_packed: false,
         }
     }
 }
@@ -193,10 +198,17 @@ impl<'v> Collection<'v, '_> {
             (self.members, self.state) =
                 (Tree::decode(&mut root)?, stream::State::take(&mut root)?);
         }
+        self.is_packed =
+            !has_chunks && (self.ordered.has_branches() || self.members.has_branches());
         (root.is_empty() && self.needs_key()).then_some(())
     }
 
     fn encode(&mut self, stores_chunks: bool) -> Result<(Vec<u8>, ValueType)> {
+        if self.is_packed && self.chunks.are_in_table() {
+            // Otherwise the nodes that never change would be copied with each change of their parent.
+            self.ordered.detach(&mut self.chunks)?;
+            self.members.detach(&mut self.chunks)?;
+        }
         let mut root = Vec::with_capacity(64);
         put_number(self.added_count, &mut root);
         put_number(self.element_size_max as u64, &mut root);
@@ -257,8 +269,8 @@ pub(crate) fn each<'a, I, T>(
 
 fn too_large(kind: Kind, size: usize) -> EvalError<'static> {
     rejected(format!(
-        "ERR the {} would take {} bytes or more, at most {VALUE_SIZE_MAX} are allowed in this keyspace: \
-                 a larger one needs a Paxos or Raft keyspace without the range partitioner",
+        "ERR the {} would take {} bytes or more, at most {VALUE_SIZE_MAX} are allowed with the range \
+         partitioner, and in memory below cluster version 4",
         kind.name(),
         size
     ))

@@ -1,7 +1,7 @@
 //! Reads and writes a string, whether it is one value or in chunks.
 //!
 //! A string that is written whole stays one value if it fits, because that is the fastest to read. It moves
-//! to chunks with the first change to a part of it or to its TTL.
+//! to chunks with the first change to a part of it or, in a log, to its TTL.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -12,8 +12,8 @@ use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use super::collection::large_string::{self, LargeString};
 use super::collection::{damaged, each};
 use crate::evaluation::{
-    EvalError, Evaluation, LiveKey, REPLY_SIZE_MAX, STRING_SIZE_MAX, Seen, VALUE_FRAMING_SIZE,
-    View, rejected,
+    Chunking, EvalError, Evaluation, LiveKey, REPLY_SIZE_MAX, STRING_SIZE_MAX, Seen,
+    VALUE_FRAMING_SIZE, View, rejected,
 };
 
 /// A change to a string of at most this many bytes rewrites all of it.
@@ -80,7 +80,8 @@ impl<'v, 'a> StringValue<'v, 'a> {
                 for &(offset, bytes) in patches {
                     new[offset..offset + bytes.len()].copy_from_slice(bytes);
                 }
-                match REWRITTEN_SIZE_MAX < size && evaluation.view.chunking().strings {
+                let Chunking { strings, tables, .. } = evaluation.view.chunking();
+                match REWRITTEN_SIZE_MAX < size && strings && !(tables && patches.is_empty()) {
                     true => evaluation.put_chunked(self.key, &new, self.expires_at_ms)?,
                     false => evaluation.put(self.key, new, self.expires_at_ms)?,
                 }

@@ -8,11 +8,13 @@ use prost::Message as _;
 
 pub use self::builder::{EncodedWork, FrameBuilder};
 pub use self::entry::{Entries, Entry, MalformedEntry};
+pub use self::table_change::TableChange;
 use super::messages::Watch;
 use super::{PeerError, encode_body};
 
 mod builder;
 mod entry;
+mod table_change;
 #[cfg(test)]
 mod tests;
 
@@ -24,9 +26,10 @@ const RESPONSES: u8 = 19;
 const PROPOSAL: u8 = 23;
 const VALUE_SIZE: u8 = 24;
 const RELAYED: u8 = 25;
+const MISSING_TABLES: u8 = 34;
 
-pub(super) const KINDS: [u8; 8] =
-    [HEARTBEAT, BATCH, ACK, REQUESTS, RESPONSES, PROPOSAL, VALUE_SIZE, RELAYED];
+pub(super) const KINDS: [u8; 9] =
+    [HEARTBEAT, BATCH, ACK, REQUESTS, RESPONSES, PROPOSAL, VALUE_SIZE, RELAYED, MISSING_TABLES];
 
 /// A message of primary-replica replication.
 #[derive(Debug, Clone, PartialEq)]
@@ -51,6 +54,22 @@ pub enum Message {
     Relayed(Relayed),
     /// A `Batch` with the epoch of its sender's map, which is not 0. Earlier releases read it as a `Batch`.
     BatchAtEpoch(Batch, u64),
+    /// Needs cluster version 4.
+    #[doc(hidden)]
+    MissingTables(MissingTables),
+}
+
+/// A replica asks for copies of the chunk tables that a batch has changed and that it lacks.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct MissingTables {
+    #[prost(uint32, tag = "1")]
+    pub keyspace: u32,
+    #[prost(fixed64, repeated, tag = "2")]
+    pub ids: Vec<u64>,
+    /// The replica wants no table that takes more memory.
+    #[prost(uint64, tag = "3")]
+    pub bytes_max: u64,
 }
 
 /// A `Requests` or `Responses` frame that a third node passes on unchanged.
@@ -267,6 +286,7 @@ impl Message {
             Message::Proposal(body) => encode_body(self.kind(), body, target),
             Message::Relayed(body) => encode_body(self.kind(), body, target),
             Message::ValueSize(body) => encode_body(self.kind(), body, target),
+            Message::MissingTables(body) => encode_body(self.kind(), body, target),
         }
     }
 
@@ -280,6 +300,7 @@ impl Message {
             Message::Proposal(_) => PROPOSAL,
             Message::ValueSize(_) => VALUE_SIZE,
             Message::Relayed(_) => RELAYED,
+            Message::MissingTables(_) => MISSING_TABLES,
         }
     }
 
@@ -293,6 +314,7 @@ impl Message {
             PROPOSAL => Bytes::decode(body).map(Message::Proposal),
             VALUE_SIZE => u32::decode(body).map(Message::ValueSize),
             RELAYED => Relayed::decode(body).map(Message::Relayed),
+            MISSING_TABLES => MissingTables::decode(body).map(Message::MissingTables),
             found => return Err(PeerError::Kind { found }),
         }
         .map_err(|source| PeerError::Body { kind, source })

@@ -73,10 +73,12 @@ pub enum NamedWorkload {
     Stalls,
     /// A paused node is computing, so its watchdog still runs.
     LongWork,
+    /// Large sorted sets in primary-replica keyspaces are never stale or partial.
+    CachedCollections,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 26] = [
+    pub(crate) const ALL: [NamedWorkload; 27] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -103,6 +105,7 @@ impl NamedWorkload {
         NamedWorkload::Appends,
         NamedWorkload::Stalls,
         NamedWorkload::LongWork,
+        NamedWorkload::CachedCollections,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -134,6 +137,7 @@ impl NamedWorkload {
             NamedWorkload::Appends => "appends",
             NamedWorkload::Stalls => "stalls",
             NamedWorkload::LongWork => "long-work",
+            NamedWorkload::CachedCollections => "cached-collections",
         }
     }
 
@@ -161,6 +165,7 @@ impl NamedWorkload {
             | NamedWorkload::Stalls
             | NamedWorkload::Appends
             | NamedWorkload::LongWork
+            | NamedWorkload::CachedCollections
             | NamedWorkload::Bank => self.name(),
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
@@ -188,6 +193,7 @@ impl NamedWorkload {
             NamedWorkload::Queues => 1_130..1_135,
             NamedWorkload::RedisPort => 1_140..1_141,
             NamedWorkload::Appends => 1_150..1_154,
+            NamedWorkload::CachedCollections => 1_160..1_165,
             NamedWorkload::Capacity
             | NamedWorkload::Zones
             | NamedWorkload::Rebalancer

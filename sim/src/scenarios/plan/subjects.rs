@@ -53,6 +53,13 @@ impl Subject {
         if mode == Replication::PrimaryReplica && !plan.knobs.redirect {
             plan.knobs =
                 plan.knobs.with_workloads(&[NamedWorkload::Appends, NamedWorkload::Tracking]);
+            let mut random = Random::new(plan.seed, "cached-collections");
+            if random.coin() {
+                plan.knobs = plan.knobs.with_workloads(&[NamedWorkload::CachedCollections]);
+                if random.coin() {
+                    plan.knobs.enable("node/key-by-key".to_owned());
+                }
+            }
         }
         if plan.faults.is_empty() {
             return plan;

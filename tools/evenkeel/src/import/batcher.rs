@@ -10,7 +10,7 @@ use evenkeel_runtime::clock;
 use evenkeel_wire::backup::Entry;
 use evenkeel_wire::limits::KEY_SIZE_MAX;
 
-use super::databases::{Targets, collection_limit};
+use super::databases::Targets;
 use super::writer::{Batch, Part, Work};
 use crate::snapshot::writer::{Item, Outcome};
 
@@ -42,7 +42,7 @@ struct OpenKey {
     string: Vec<u8>,
     builder: Option<PartBuilder>,
     has_sent_parts: bool,
-    /// See `databases::collection_limit`.
+    /// See `Targets::collection_limit`.
     limit: Option<(usize, &'static str)>,
 }
 
@@ -104,7 +104,7 @@ impl Batcher {
 
     fn begin(&mut self, Key { database, name, expires_at_ms, .. }: Key, kind: Kind) {
         let Some(keyspace) = self.targets.by_database.get(&database) else { return };
-        let limit = keyspace.as_ref().and_then(collection_limit);
+        let limit = keyspace.as_ref().and_then(|it| self.targets.collection_limit(it));
         if self.database.replace(database) != Some(database) {
             let select = Work::Select(database, keyspace.clone().map(Box::new));
             self.flush();

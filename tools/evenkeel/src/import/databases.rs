@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use evenkeel_core::placement::catalog::Mode;
+use evenkeel_core::placement::catalog::{Mode, VERSION_BULK_WORK};
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_node::api::redis_port::{DATABASE_COUNT, database_name};
 use evenkeel_node::api::{KEYSPACE_CACHE, KEYSPACE_DEFAULT, KEYSPACE_NAMES};
@@ -22,6 +22,8 @@ pub(super) struct Targets {
     pub(super) by_database: BTreeMap<u64, Option<Keyspace>>,
     /// The user has named the databases, so the others are left out on purpose.
     pub(super) is_explicit: bool,
+    /// The cluster version does not allow large collections in memory.
+    is_old: bool,
 }
 
 pub(super) fn parse(text: &str) -> Result<(u64, String), &'static str> {
@@ -73,7 +75,33 @@ impl Targets {
                 return Err(usage(format!("database {number} has two keyspaces")));
             }
         }
-        Ok(Targets { by_database, is_explicit })
+        let mut is_old = false;
+        if by_database
+            .values()
+            .flatten()
+            .any(|it| matches!(it.mode().parse(), Ok(Mode::PrimaryReplica)))
+        {
+            let mut connection =
+                arguments.target.client.connect(arguments.target.timeout()).await?;
+            is_old = listing::cluster_version(&mut connection)
+                .await?
+                .is_some_and(|version| version < VERSION_BULK_WORK.into());
+        }
+        Ok(Targets { by_database, is_explicit, is_old })
+    }
+
+    /// Returns a size at which a keyspace is sure to refuse a collection, and the reason.
+    pub(super) fn collection_limit(&self, keyspace: &Keyspace) -> Option<(usize, &'static str)> {
+        match keyspace.mode().parse() {
+            Ok(Mode::MultiMaster) => Some((0, "a multi-master keyspace holds only strings")),
+            Ok(Mode::Paxos | Mode::Raft) if !keyspace.replication.contains("+range") => None,
+            Ok(Mode::PrimaryReplica) if !self.is_old => Some((
+                keyspace.memory_bytes_max as usize,
+                "the collection is larger than the keyspace's memory budget",
+            )),
+            // The first part is larger, so it does not replace an existing value.
+            _ => Some((VALUE_SIZE_MAX, "a collection in this keyspace has at most 1 MiB")),
+        }
     }
 
     pub(super) fn numbers(&self) -> Vec<u64> {
@@ -100,16 +128,6 @@ async fn first_database(
         return Err(Failure::new(Exit::Usage, message).hint(hint));
     }
     Ok(first.clone())
-}
-
-/// Returns a size at which a keyspace is sure to refuse a collection, and the reason. Its first part must
-/// then not replace an existing value.
-pub(super) fn collection_limit(keyspace: &Keyspace) -> Option<(usize, &'static str)> {
-    match keyspace.mode().parse() {
-        Ok(Mode::MultiMaster) => Some((0, "a multi-master keyspace holds only strings")),
-        Ok(Mode::Paxos | Mode::Raft) if !keyspace.replication.contains("+range") => None,
-        _ => Some((VALUE_SIZE_MAX, "a collection in this keyspace has at most 1 MiB")),
-    }
 }
 
 fn find(existing: &[Keyspace], name: &str, replaces: bool) -> Result<Option<Keyspace>, Failure> {

@@ -1,4 +1,4 @@
-//! Executes commands in `cache`, synchronously or after waiting for the disk tier, and runs the
+//! Executes commands in `cache` and local keyspaces, synchronously or after waiting, and runs the
 //! disk tier's event loop.
 //!
 //! A command that waits takes a permit of its connection's pipeline order, so later commands cannot
@@ -37,23 +37,25 @@ struct Pause(Option<Rc<DiskTier>>);
 
 impl LocalCache {
     /// Executes a command. It completes immediately unless it, or an earlier command of its
-    /// connection, needs the disk.
+    /// connection, needs the disk or a turn for long work.
     pub(crate) fn execute_command(
         self: &Rc<Self>,
         command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        if !self.disk_tier.is_enabled.get()
-            || !self.must_wait(command, AccessIntent::of(command), order)
+        if (self.disk_tier.is_unused()
+            || !self.must_wait(command, AccessIntent::of(command), order))
+            && let Some(reply) =
+                self.context.long_work().run(|| self.execute_now(command, &mut |_, _| ()))
         {
-            return Execution::Done(self.execute_in_memory(command, &FetchedValues::default()));
+            return Execution::Done(reply);
         }
         let (owned, intents) = (command.into_owned(), intents_of([*command]));
         self.execute_after_prepare(
             intents,
             AccessIntent::of(command),
             order,
-            move |this, fetched| this.execute_in_memory(&owned.borrowed(), fetched),
+            move |this, fetched| this.execute_in_memory(&owned.borrowed(), fetched, &mut |_, _| ()),
         )
     }
 
@@ -69,18 +71,22 @@ impl LocalCache {
                 this.run_scripts(&transaction).await.unwrap_or_else(|refusal| refusal)
             }));
         }
-        let (mut intent, mut waits) = (AccessIntent::default(), false);
-        for command in transaction.commands().filter(|_| self.disk_tier.is_enabled.get()) {
-            intent = intent.union(AccessIntent::of(&command));
+        let mut waits = false;
+        for command in transaction.commands().filter(|_| !self.disk_tier.is_unused()) {
             waits |= self.must_wait(&command, AccessIntent::of(&command), order);
         }
-        if !waits {
-            return Execution::Done(self.run_transaction(&transaction, Scope::ALL).0);
+        let run = || self.run_transaction(&transaction, Scope::ALL, &mut |_, _| ()).0;
+        if !waits && let Some(reply) = self.context.long_work().run(run) {
+            return Execution::Done(reply);
         }
+        let intent = transaction
+            .commands()
+            .map(|it| AccessIntent::of(&it))
+            .fold(AccessIntent::default(), AccessIntent::union);
         let intents = intents_of(transaction.commands());
         self.execute_after_prepare(intents, intent, order, move |this, fetched| {
             let evaluated = this.evaluate_transaction(&transaction, Scope::ALL, fetched);
-            this.commit(&transaction, Scope::ALL, evaluated).0
+            this.commit(&transaction, Scope::ALL, evaluated, &mut |_, _| ()).0
         })
     }
 
@@ -99,9 +105,9 @@ impl LocalCache {
         let taken = Flash::take(cache_disk.disk, cache_disk.options).await?;
         let disk_tier = Rc::clone(&self.disk_tier);
         disk_tier.begin_loading();
-        self.store_mut().set_typed_eviction_listener(Box::new(move |evicted, value_type| {
-            disk_tier.admit(evicted, value_type)
-        }));
+        self.store_mut().set_table_eviction_listener(Box::new(
+            move |evicted, value_type, table| disk_tier.admit(evicted, value_type, table),
+        ));
         drop(runtime::spawn(Rc::clone(self).run_disk_tier(taken)));
         Ok(())
     }
@@ -164,7 +170,7 @@ impl LocalCache {
         intents: BTreeMap<Bytes, AccessIntent>,
         intent: AccessIntent,
         order: &PipelineOrder,
-        run: impl FnOnce(&Self, &FetchedValues) -> Reply + 'static,
+        run: impl Fn(&Self, &FetchedValues) -> Reply + 'static,
     ) -> Execution {
         let waiting = WaitGuard::new(&self.disk_tier);
         let kind = if intent.changes || intent.clears { Kind::Exclusive } else { Kind::Read };
@@ -181,13 +187,19 @@ impl LocalCache {
                 false => None,
             };
             let read_permit = permit.as_ref().filter(|_| kind == Kind::Read && !reads_overtake());
-            match this.prepare_in_order(&intents, read_permit).await {
-                Ok(fetched) => {
-                    let reply = run(&this, &fetched);
-                    this.promote_unchanged(&fetched);
-                    reply
+            let mut prepared = this.prepare_in_order(&intents, read_permit).await;
+            loop {
+                let fetched = match prepared {
+                    Ok(fetched) => fetched,
+                    Err(refusal) => return refusal,
+                };
+                let reply = this.context.long_work().run(|| run(&this, &fetched));
+                this.promote_unchanged(&fetched);
+                if let Some(reply) = reply {
+                    return reply;
                 }
-                Err(refusal) => refusal,
+                let _turn = this.context.long_work().wait().await;
+                prepared = this.prepare(&intents, fetched).await;
             }
         }))
     }

@@ -157,7 +157,7 @@ impl LocalCache {
                 Some((
                     store::Found { value: Value::Memory(value), expires_at_ms, .. },
                     value_type,
-                )) if intent.changes => {
+                )) if intent.changes && !value_type.has_chunks() => {
                     let found = Found { value: Bytes::copy_from_slice(value), expires_at_ms };
                     fetched.insert(
                         key.clone(),

@@ -30,7 +30,8 @@ impl LocalCache {
             let (reply, effects) = self.evaluate_transaction(transaction, Scope::ALL, &fetched);
             // The writes of an evaluation that lacked a value mean nothing.
             if ![false, true].into_iter().any(|it| self.add_intents(&effects, it, &mut intents)) {
-                let (reply, _) = self.commit(transaction, Scope::ALL, (reply, effects));
+                let (reply, _) =
+                    self.commit(transaction, Scope::ALL, (reply, effects), &mut |_, _| ());
                 self.promote_unchanged(&fetched);
                 return Ok(reply);
             }

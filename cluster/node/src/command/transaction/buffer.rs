@@ -1,5 +1,6 @@
 //! Collects the reads and the writes of a transaction, on top of a view.
 
+use std::borrow::Cow;
 use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +14,7 @@ use super::Environment;
 use super::limits::Usage;
 use crate::command::Invocation;
 use crate::evaluation::hidden_keys::{self, CopyRequest};
-use crate::evaluation::{Chunking, Seen, View, Write};
+use crate::evaluation::{Chunking, Seen, Update, View, Write};
 use crate::long_work;
 use crate::types::collection::{READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX};
 use crate::types::string::missing_chunks;
@@ -29,6 +30,8 @@ const KEY_OVERHEAD: usize = 88;
 #[derive(Default)]
 pub(crate) struct Effects {
     pub(crate) keys: BTreeMap<Bytes, KeyEffects>,
+    /// The changed and deleted chunks of tables, by id and number.
+    table_chunks: BTreeMap<(u64, u64), Option<Vec<u8>>>,
     /// The keys whose values are on disk. If there are any, all other results are invalid.
     pub(crate) missing: BTreeSet<Bytes>,
     /// The key of another shard at which the transaction stopped.
@@ -81,6 +84,14 @@ impl Effects {
         })
     }
 
+    /// Removes and returns the writes to tables, which `writes` leaves out.
+    pub(crate) fn take_table_writes<'w>(&mut self) -> impl Iterator<Item = Update<'w>> {
+        std::mem::take(&mut self.table_chunks).into_iter().map(|((id, number), chunk)| Update {
+            value: chunk.map(Cow::Owned),
+            ..Update::delete(hidden_keys::table_chunk(id, number))
+        })
+    }
+
     /// Returns the keys that a command could have changed.
     pub(crate) fn targets(&self) -> impl Iterator<Item = &[u8]> {
         self.keys.iter().filter(|(_, it)| it.is_target).map(|(key, _)| &key[..])
@@ -89,6 +100,7 @@ impl Effects {
     /// Discards the writes.
     pub(crate) fn roll_back(&mut self) {
         self.changes.clear();
+        self.table_chunks.clear();
         for it in self.keys.values_mut() {
             *it = KeyEffects { version_read: it.version_read, ..KeyEffects::default() };
         }
@@ -142,7 +154,12 @@ impl<'a> Buffer<'a> {
         if self.environment.wants_changes {
             done.changes().for_each(|change| self.add_change(change));
         }
-        done.writes.into_iter().try_for_each(|update| self.write(Write::of(update, keep)))?;
+        for update in done.writes {
+            match hidden_keys::decode_table_chunk(&update.key) {
+                Some(place) => self.write_table_chunk(place, update)?,
+                None => self.write(Write::of(update, keep))?,
+            }
+        }
         Ok(done.reply)
     }
 
@@ -210,6 +227,18 @@ impl<'a> Buffer<'a> {
         self.reserve(size)
     }
 
+    /// These are not sent in one frame, so only the keyspace's budget limits them.
+    fn write_table_chunk(
+        &mut self,
+        place: (u64, u64),
+        Update { key, value, .. }: Update<'_>,
+    ) -> Result<(), Reply> {
+        let size = value.as_ref().map_or(0, |chunk| chunk.len());
+        let old = self.effects.table_chunks.insert(place, value.map(Cow::into_owned)).flatten();
+        self.usage.add_write(&key, size, old.map_or(0, |chunk| chunk.len()));
+        self.usage.check_memory(self.environment.destination)
+    }
+
     fn key_mut(&mut self, key: &[u8]) -> &mut KeyEffects {
         self.effects.keys.get_mut(key).expect("a command accesses only the keys that it names")
     }
@@ -234,6 +263,13 @@ impl View for Buffer<'_> {
                 (Seen::Absent, ValueType::STRING)
             }
             _ => self.environment.view.get_typed(key),
+        }
+    }
+
+    fn table_chunk(&self, id: u64, number: u64) -> Option<&[u8]> {
+        match self.effects.table_chunks.get(&(id, number)) {
+            Some(chunk) => chunk.as_deref(),
+            None => self.environment.view.table_chunk(id, number),
         }
     }
 

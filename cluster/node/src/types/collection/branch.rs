@@ -121,5 +121,5 @@ impl<'v> Branch<'v> {
 
 fn run(bytes: &[u8], len: usize) -> Option<Subtree<'_>> {
     let separator = take_sized(&mut &*bytes).filter(|_| len != 0)?.into();
-    Some(Subtree { separator, len, stored: Some(Stored::Run(bytes)), node: None })
+    Some(Subtree { separator, len, stored: Some(Stored::Run(bytes)), node: None, former: None })
 }

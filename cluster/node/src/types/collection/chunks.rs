@@ -1,7 +1,7 @@
 //! Loads and stores the chunks of one collection or large string.
 //!
-//! **Invariant.** A chunk never changes. A changed node gets a new number, and its old chunk is deleted,
-//! so the version of the root is the only condition of a write.
+//! **Invariant.** A chunk in a log never changes. A changed node gets a new number, and its old chunk is
+//! deleted, so the version of the root is the only condition of a write. In a table, it keeps its number.
 
 use std::borrow::Cow;
 use std::cell::{Cell, RefCell};
@@ -15,7 +15,7 @@ use super::leaf::LEAF_SIZE_MAX;
 use super::tree_node::{Stored, Subtree, TreeNode, put_number, take_number};
 use super::{Result, damaged, id_of};
 use crate::diagnostics::buggify::batch_limit;
-use crate::evaluation::{EvalError, Seen, Update, View, hidden_keys, rejected};
+use crate::evaluation::{Chunking, EvalError, Seen, Update, View, hidden_keys, rejected};
 use crate::long_work;
 
 /// Maximum size of a field or member together with its value, in bytes.
@@ -23,6 +23,10 @@ pub(crate) const ELEMENT_SIZE_MAX: usize = VALUE_SIZE_MAX + 4096;
 const CHUNK_SIZE_MAX: usize = ELEMENT_SIZE_MAX + LEAF_SIZE_MAX;
 /// A larger top node goes into a chunk. Only a single large element makes it that large.
 const TOP_SIZE_MAX: usize = VALUE_SIZE_MAX / 4;
+/// The same once a collection has a table, because each write sends the whole root to the replicas.
+const TABLE_TOP_SIZE_MAX: usize = 64;
+/// A table has no sweeper to finish a removal, so that may read this many times more.
+const REMOVAL_FACTOR: usize = 16;
 /// Maximum number of bytes that one command reads. Evaluation blocks the node's only thread. It is doubled
 /// where the watchdog runs and collections can be that large.
 const READ_SIZE_MAX: usize = 64 * 1024 * 1024;
@@ -41,6 +45,7 @@ const READ_AHEAD_SIZE_MAX: usize = 8 * LEAF_SIZE_MAX;
 
 pub(super) struct Chunks<'v, 'a> {
     view: &'v dyn View,
+    chunking: Chunking,
     pub(super) root: &'a [u8],
     /// `None` if the collection has no chunks.
     pub(super) id: Option<u64>,
@@ -50,6 +55,7 @@ pub(super) struct Chunks<'v, 'a> {
     /// The leaves below the branch that was decoded last, while the request reads ahead.
     siblings: RefCell<Vec<u64>>,
     has_marker: bool,
+    is_removing: bool,
     pub(super) writes: Vec<Update<'static>>,
 }
 
@@ -63,6 +69,8 @@ impl<'v, 'a> Chunks<'v, 'a> {
             read_size,
             siblings: RefCell::default(),
             has_marker: false,
+            is_removing: false,
+            chunking: view.chunking(),
             writes: Vec::new(),
         }
     }
@@ -91,6 +99,9 @@ impl<'v, 'a> Chunks<'v, 'a> {
                 Stored::Inline(bytes) => {
                     self.charge(if height == 0 { bytes.len() } else { 0 }).map(|()| bytes)?
                 }
+                Stored::Chunk(number) if height != 0 && self.chunking.tables => {
+                    self.read_using(number, 0)?
+                }
                 Stored::Chunk(number) => self.read(number)?,
                 Stored::Run(_) => unreachable!("a child is decoded before it is loaded"),
             };
@@ -111,16 +122,26 @@ impl<'v, 'a> Chunks<'v, 'a> {
     /// Gives up the stored copy of a node that is changed or removed.
     pub(super) fn release(&mut self, subtree: &mut Subtree<'v>) {
         if let Some(Stored::Chunk(number)) = subtree.stored.take() {
+            subtree.former = self.chunking.tables.then_some(self.writes.len() as u32);
             self.delete(number);
         }
     }
 
     pub(super) fn are_allowed(&self) -> bool {
-        self.view.chunking().collections
+        self.chunking.collections
+    }
+
+    pub(super) fn are_in_table(&self) -> bool {
+        self.chunking.tables
+    }
+
+    /// Tells that the rest of the command removes elements.
+    pub(super) fn begin_removal(&mut self) {
+        self.is_removing = self.chunking.tables;
     }
 
     pub(super) fn may_leave_garbage(&self) -> bool {
-        self.id.is_some() && self.view.chunking().garbage
+        self.id.is_some() && self.chunking.garbage
     }
 
     /// Returns whether a removed subtree should not be read. `missing_count` nodes are on disk.
@@ -139,8 +160,7 @@ impl<'v, 'a> Chunks<'v, 'a> {
         if batch_limit(DELETE_COUNT_MAX) <= self.writes.len() && self.may_leave_garbage() {
             return self.leave_garbage();
         }
-        self.writes
-            .extend(self.id.map(|id| Update::delete(hidden_keys::chunk(self.root, id, number))));
+        self.writes.extend(self.id.map(|id| Update::delete(self.key(id, number))));
     }
 
     /// Appends a subtree to its parent's encoding. Returns whether its node is in a chunk.
@@ -166,11 +186,20 @@ impl<'v, 'a> Chunks<'v, 'a> {
             }
             (None, None) => unreachable!("a changed node is loaded"),
         };
-        let is_chunk = (!is_top || TOP_SIZE_MAX < bytes.len()) && self.view.chunking().collections;
-        match is_chunk {
-            true => subtree.encode(Stored::Chunk(self.write(bytes.into_owned())?), target),
-            false => subtree.encode(Stored::Inline(&bytes), target),
-        }
+        let top_size_max = match self.id {
+            _ if !self.chunking.tables => TOP_SIZE_MAX,
+            Some(_) => TABLE_TOP_SIZE_MAX,
+            None => LEAF_SIZE_MAX,
+        };
+        let is_chunk = (!is_top || top_size_max < bytes.len()) && self.chunking.collections;
+        let stored = match subtree.former {
+            _ if !is_chunk => Stored::Inline(&bytes),
+            Some(index) if bytes.len() <= CHUNK_SIZE_MAX => {
+                Stored::Chunk(self.rewrite(index as usize, bytes.into_owned()))
+            }
+            _ => Stored::Chunk(self.write(bytes.into_owned())?),
+        };
+        subtree.encode(stored, target);
         Ok(is_chunk)
     }
 
@@ -179,8 +208,9 @@ impl<'v, 'a> Chunks<'v, 'a> {
     }
 
     pub(super) fn charge(&self, size: usize) -> Result<()> {
-        self.read_size.update(|it| it.saturating_add(size));
-        let size_max = || READ_SIZE_MAX << u8::from(self.view.chunking().allows_long_work());
+        let counted = if self.is_removing { size / REMOVAL_FACTOR } else { size };
+        self.read_size.update(|it| it.saturating_add(counted));
+        let size_max = || READ_SIZE_MAX << u8::from(self.chunking.allows_long_work());
         if self.read_size.get() <= READ_SIZE_MAX || self.read_size.get() <= size_max() {
             return if long_work::allows(size) {
                 Ok(())
@@ -201,6 +231,10 @@ impl<'v, 'a> Chunks<'v, 'a> {
     /// Counts only the bytes that the caller uses, unless the chunk must be fetched.
     pub(super) fn read_using(&self, number: u64, used: usize) -> Result<&'v [u8]> {
         let id = self.id.ok_or_else(damaged)?;
+        if self.chunking.tables {
+            let chunk = self.view.table_chunk(id, number).ok_or_else(damaged)?;
+            return self.charge(chunk.len().min(used)).map(|()| chunk);
+        }
         let key = hidden_keys::chunk(self.root, id, number);
         match self.view.get(&key) {
             Seen::Present { value, .. } => self.charge(value.len().min(used)).map(|()| value),
@@ -228,13 +262,37 @@ impl<'v, 'a> Chunks<'v, 'a> {
         }
         let id = *self.id.get_or_insert_with(|| {
             let id = evenkeel_runtime::random_u64();
-            self.writes.push(put_owner(self.root, id));
+            self.writes.extend((!self.chunking.tables).then(|| put_owner(self.root, id)));
             id
         });
         self.next_number += 1;
-        let key = hidden_keys::chunk(self.root, id, self.next_number - 1);
+        let key = self.key(id, self.next_number - 1);
         self.writes.push(Update::put(key, (bytes, ValueType::CHUNK), 0));
         Ok(self.next_number - 1)
+    }
+
+    /// Returns the number of the chunk that takes the place of `number`.
+    pub(super) fn replace(&mut self, number: u64, bytes: Vec<u8>) -> Result<u64> {
+        self.delete(number);
+        if self.chunking.tables {
+            Ok(self.rewrite(self.writes.len() - 1, bytes))
+        } else {
+            self.write(bytes)
+        }
+    }
+
+    /// Turns the delete of a table's chunk into a put, and returns the chunk's number.
+    fn rewrite(&mut self, index: usize, bytes: Vec<u8>) -> u64 {
+        let write = &mut self.writes[index];
+        (write.value, write.value_type) = (Some(bytes.into()), ValueType::CHUNK);
+        hidden_keys::decode_table_chunk(&write.key).expect("the write is to a table").1
+    }
+
+    fn key(&self, id: u64, number: u64) -> Vec<u8> {
+        match self.chunking.tables {
+            true => hidden_keys::table_chunk(id, number),
+            false => hidden_keys::chunk(self.root, id, number),
+        }
     }
 }
 

@@ -35,7 +35,10 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         is_move: bool,
     ) -> std::result::Result<(), EvalError<'a>> {
         let root = found.load(from)?;
-        if is_move && slots::slot(from) == slots::slot(to) {
+        if is_move && self.view.chunking().tables {
+            self.put_typed(to, (root.to_vec(), found.value_type), found.expires_at_ms);
+            return Ok(());
+        } else if is_move && slots::slot(from) == slots::slot(to) {
             let id = id_of(root).ok_or_else(damaged)?;
             Probe::OwnerRenamed.reach();
             // The old name may have markers.

@@ -364,6 +364,7 @@ impl<'v, 'a> Collection<'v, 'a> {
         } else if self.kind == Kind::SortedSet && self.may_leave_stale(ranks.len()) {
             self.chunks.leave_garbage();
         } else if self.kind == Kind::SortedSet {
+            self.chunks.begin_removal();
             let removed = self.read(ranks.clone())?;
             remove(
                 &mut self.members,

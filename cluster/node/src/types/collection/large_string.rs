@@ -82,10 +82,9 @@ impl<'v, 'a> LargeString<'v, 'a> {
         }
         for (index, (old, new)) in touched {
             if new != old {
-                let number = self.chunks.write(new)?;
                 match self.numbers.get_mut(index) {
-                    Some(replaced) => self.chunks.delete(std::mem::replace(replaced, number)),
-                    None => self.numbers.push(number),
+                    Some(number) => *number = self.chunks.replace(*number, new)?,
+                    None => self.numbers.push(self.chunks.write(new)?),
                 }
             }
         }

@@ -45,7 +45,12 @@ impl View for Keys {
 
     fn chunking(&self) -> Chunking {
         let is_on = !self.is_packed;
-        Chunking { collections: is_on, strings: is_on, garbage: self.leaves_garbage, copies: false }
+        Chunking {
+            collections: is_on,
+            strings: is_on,
+            garbage: self.leaves_garbage,
+            ..Chunking::default()
+        }
     }
 
     fn random_seed(&self) -> u64 {

@@ -64,6 +64,10 @@ impl<'v> Tree<'v> {
         Ok(chunks.store(&mut self.top, true, target)? || self.height != 0)
     }
 
+    pub(super) fn has_branches(&self) -> bool {
+        self.height != 0
+    }
+
     pub(super) fn len(&self) -> usize {
         self.top.len
     }

@@ -29,6 +29,8 @@ pub(super) struct Subtree<'v> {
     pub(super) stored: Option<Stored<'v>>,
     /// `None` if the node has not been needed.
     pub(super) node: Option<TreeNode<'v>>,
+    /// The chunk of a table that had the node before its change, as an index into `Chunks::writes`.
+    pub(super) former: Option<u32>,
 }
 
 #[derive(Clone, Copy)]
@@ -72,7 +74,7 @@ impl<'v> TreeNode<'v> {
 
 impl<'v> Subtree<'v> {
     pub(super) fn new(node: TreeNode<'v>, len: usize) -> Subtree<'v> {
-        Subtree { separator: Cow::Borrowed(&[]), len, stored: None, node: Some(node) }
+        Subtree { separator: Cow::Borrowed(&[]), len, stored: None, node: Some(node), former: None }
     }
 
     pub(super) fn decode(bytes: &mut &'v [u8]) -> Option<Subtree<'v>> {
@@ -82,6 +84,7 @@ impl<'v> Subtree<'v> {
             len,
             stored: Some(stored),
             node: None,
+            former: None,
         })
     }
 

@@ -10,10 +10,14 @@
 //! | `Refill` | 5 | shard 2, epoch 8 |
 //! | `Touch` | 6 | key size 2, key |
 //! | `PutTyped` | 7 | the fields of tag 2, then the value type 1 |
+//! | `Table` | 8 | shard 2, id 8, a `TableChange` |
+//! | `Part` | 9 | shard 2, index 4, whether it is the last 1, size 4, entries |
 //!
 //! Integers are little-endian.
 
-use bytes::{BufMut, BytesMut};
+use bytes::{Buf, BufMut, BytesMut};
+
+use super::TableChange;
 
 const PUT: u8 = 1;
 const PUT_EXPIRING: u8 = 2;
@@ -22,6 +26,8 @@ const CLEAR: u8 = 4;
 const REFILL: u8 = 5;
 const TOUCH: u8 = 6;
 const PUT_TYPED: u8 = 7;
+const TABLE: u8 = 8;
+const PART: u8 = 9;
 
 /// A change to a replica's copy of a keyspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -69,6 +75,12 @@ pub enum Entry<'a> {
         /// The expiry time in Unix milliseconds, or 0 for none.
         expires_at_ms: u64,
     },
+    /// Changes a chunk table. Needs cluster version 4.
+    #[doc(hidden)]
+    Table { shard: u16, id: u64, change: TableChange<'a> },
+    /// Some entries of a large write, which are applied with the last part. Needs cluster version 4.
+    #[doc(hidden)]
+    Part { shard: u16, index: u32, is_last: bool, entries: &'a [u8] },
 }
 
 /// Iterates over encoded entries, each with its keyspace id. Ends after the first error.
@@ -127,6 +139,17 @@ impl<'a> Entry<'a> {
                 start(REFILL, shard.into());
                 target.put_u64_le(epoch);
             }
+            Entry::Table { shard, id, change } => {
+                start(TABLE, shard.into());
+                target.put_u64_le(id);
+                change.encode(target);
+            }
+            Entry::Part { shard, index, is_last, entries } => {
+                start(PART, shard.into());
+                target.put_u32_le(index);
+                target.put_u8(is_last.into());
+                put_sized(entries, target);
+            }
         }
     }
 }
@@ -143,8 +166,7 @@ impl<'a> Entries<'a> {
         let entry = match tag {
             PUT | PUT_EXPIRING | PUT_TYPED => {
                 let key = self.0.split_off(..usize::from(first))?;
-                let size = u32::from_le_bytes(self.array()?);
-                let value = self.0.split_off(..size as usize)?;
+                let value = take_sized(&mut self.0)?;
                 let expires_at_ms = if tag == PUT { 0 } else { u64::from_le_bytes(self.array()?) };
                 let [value_type] = if tag == PUT_TYPED { self.array()? } else { [0] };
                 Entry::put(key, value, value_type, expires_at_ms)
@@ -153,6 +175,14 @@ impl<'a> Entries<'a> {
             TOUCH => Entry::Touch { key: self.0.split_off(..usize::from(first))? },
             CLEAR => Entry::Clear { shard: first },
             REFILL => Entry::Refill { shard: first, epoch: u64::from_le_bytes(self.array()?) },
+            TABLE => {
+                let id = u64::from_le_bytes(self.array()?);
+                Entry::Table { shard: first, id, change: TableChange::take(&mut self.0)? }
+            }
+            PART => {
+                let (index, is_last) = (u32::from_le_bytes(self.array()?), self.array()? != [0]);
+                Entry::Part { shard: first, index, is_last, entries: take_sized(&mut self.0)? }
+            }
             _ => return None,
         };
         Some((keyspace, entry))
@@ -182,6 +212,17 @@ impl<'a> Iterator for Entries<'a> {
 #[inline]
 fn put_pair(key: &[u8], value: &[u8], target: &mut BytesMut) {
     target.extend_from_slice(key);
+    put_sized(value, target);
+}
+
+#[inline]
+pub(super) fn take_sized<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let size = rest.try_get_u32_le().ok()?;
+    rest.split_off(..size as usize)
+}
+
+#[inline]
+pub(super) fn put_sized(value: &[u8], target: &mut BytesMut) {
     target.put_u32_le(value.len().try_into().expect("the size of a value is limited"));
     target.extend_from_slice(value);
 }

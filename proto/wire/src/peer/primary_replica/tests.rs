@@ -39,6 +39,30 @@ fn a_truncated_or_unknown_entry_is_an_error() {
 }
 
 #[test]
+fn entries_of_large_values_decode_only_when_whole() {
+    let changes = [
+        TableChange::Open { version: 3 },
+        TableChange::Put { number: 4, bytes: b"new" },
+        TableChange::Splice { number: 4, start: 1, end: 2, bytes: b"x" },
+        TableChange::Delete { number: 5 },
+        TableChange::BeginCopy { version: 6 },
+        TableChange::EndCopy { version: 7 },
+        TableChange::CancelCopy,
+    ];
+    let part = Entry::Part { shard: 1, index: 2, is_last: true, entries: ENCODED[0] };
+    for entry in
+        changes.map(|change| Entry::Table { shard: 1, id: 2, change }).into_iter().chain([part])
+    {
+        let mut bytes = BytesMut::new();
+        entry.encode(7, &mut bytes);
+        assert_eq!(Vec::from_iter(Entries::new(&bytes)), [Ok((7, entry))]);
+        assert!(
+            (1..bytes.len()).all(|size| Entries::new(&bytes[..size]).eq([Err(MalformedEntry)]))
+        );
+    }
+}
+
+#[test]
 fn only_decode_any_accepts_these_frames() {
     let request = Request { id: 1, arguments: vec![Bytes::from("GET")], ..Request::default() };
     let response = Response { id: 1, reply: Bytes::from("+OK\r\n") };
@@ -51,8 +75,9 @@ fn only_decode_any_accepts_these_frames() {
         Message::Proposal(Bytes::from("change")),
         Message::ValueSize(1024),
         FrameBuilder::requests(5).into_relayed(1, 2),
+        Message::MissingTables(MissingTables { keyspace: 2, ids: vec![9], bytes_max: 1 }),
     ];
-    for (kind, message) in (15..20).chain(23..).zip(messages) {
+    for (kind, message) in (15..20).chain(23..26).chain(34..).zip(messages) {
         let mut bytes = BytesMut::new();
         message.encode(&mut bytes).unwrap();
         assert_eq!(decode(&mut bytes.clone()), Err(PeerError::Kind { found: kind }));

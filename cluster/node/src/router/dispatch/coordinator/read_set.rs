@@ -43,6 +43,7 @@ impl ReadSet {
                 strings: context.chunks_strings(keyspace),
                 garbage: context.has_bulk_work(),
                 copies: context.has_bulk_work(),
+                tables: false,
             },
             ..ReadSet::default()
         }

@@ -1,0 +1,150 @@
+//! Applies the chunks that a command has written to their tables, and tells what has changed in each.
+//!
+//! **Invariant.** All tables of a command are open before its first key is written. So neither an
+//! eviction nor the order of the keys can free a table whose root is still to be put.
+
+use evenkeel_engine::store::{ChunkTable, OpenTable, Store};
+use evenkeel_wire::peer::primary_replica::TableChange;
+use smallvec::SmallVec;
+
+use crate::evaluation::{Update, hidden_keys};
+
+/// Chunks are compared in blocks of this many bytes.
+const BLOCK_SIZE: usize = 32;
+
+/// Gets each change with the id of its table.
+pub(crate) type TableListener<'f> = dyn FnMut(u64, TableChange<'_>) + 'f;
+
+/// The tables whose roots a command puts. Any other table is freed with its root.
+pub(super) struct TableWrites {
+    /// Sorted.
+    ids: SmallVec<[u64; 2]>,
+}
+
+impl TableWrites {
+    #[inline]
+    pub(super) fn of(writes: &[Update<'_>]) -> TableWrites {
+        let id_in = |it: &Update<'_>| ChunkTable::id_in(it.value.as_ref()?, it.value_type);
+        let mut ids = SmallVec::from_iter(writes.iter().filter_map(id_in));
+        ids.sort_unstable();
+        ids.dedup();
+        TableWrites { ids }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.ids.is_empty()
+    }
+
+    /// Returns the memory of each table before and after the writes, in bytes.
+    pub(super) fn sizes(&self, store: &Store, writes: &[Update<'_>]) -> Vec<(u64, u64)> {
+        let size_of =
+            |id: &u64| store.table(*id).map_or(ChunkTable::EMPTY_BYTES, ChunkTable::bytes);
+        let mut sizes = Vec::from_iter(self.ids.iter().map(size_of).map(|size| (size, size)));
+        let bytes = |chunk: Option<&[u8]>| chunk.map_or(0, |it| ChunkTable::chunk_bytes(it.len()));
+        for Update { key, value, .. } in writes {
+            if let Some((id, number)) = hidden_keys::decode_table_chunk(key)
+                && let Ok(index) = self.ids.binary_search(&id)
+            {
+                let old = store.table(id).and_then(|table| table.get(number));
+                sizes[index].1 =
+                    (sizes[index].1 + bytes(value.as_deref())).saturating_sub(bytes(old));
+            }
+        }
+        sizes
+    }
+
+    /// Returns a bound on each of the new `sizes`, which needs no lookups of chunks.
+    pub(super) fn size_max(&self, store: &Store, writes: &[Update<'_>]) -> u64 {
+        let old = self.ids.iter().filter_map(|id| store.table(*id)).map(ChunkTable::bytes);
+        let added = writes.iter().flat_map(|it| &it.value).map(|it| 2 * it.len() as u64 + 128);
+        old.chain(added).sum()
+    }
+
+    /// Opens the tables, and moves the chunks out of `writes` into them.
+    pub(super) fn apply(
+        &self,
+        store: &mut Store,
+        writes: &mut Vec<Update<'_>>,
+        listener: &mut TableListener<'_>,
+    ) {
+        for &id in &self.ids {
+            listener(id, TableChange::Open { version: store.open_table(id).table().version() });
+        }
+        writes.retain(|Update { key, value, .. }| {
+            let Some((id, number)) = hidden_keys::decode_table_chunk(key) else { return true };
+            if let Some(table) = &mut store.opened_table(id)
+                && let Some(change) =
+                    difference(number, table.table().get(number), value.as_deref())
+            {
+                edit_table(table, change);
+                listener(id, change);
+            }
+            false
+        });
+    }
+
+    /// Frees the tables whose roots the store did not take.
+    pub(super) fn finish(self, store: &mut Store) {
+        for id in self.ids {
+            if store.opened_table(id).is_some() {
+                store.remove_table(id);
+            }
+        }
+    }
+}
+
+/// Returns `false` unless the change is an edit of a chunk that fits the table.
+pub(crate) fn edit_table(table: &mut OpenTable<'_>, change: TableChange<'_>) -> bool {
+    match change {
+        TableChange::Put { number, bytes } => {
+            table.put(number, bytes);
+            true
+        }
+        TableChange::Splice { number, start, end, bytes } => {
+            table.splice(number, start as usize..end as usize, bytes)
+        }
+        TableChange::Delete { number } => table.remove(number),
+        _ => false,
+    }
+}
+
+fn difference<'n>(
+    number: u64,
+    old: Option<&[u8]>,
+    new: Option<&'n [u8]>,
+) -> Option<TableChange<'n>> {
+    let Some(new) = new else { return old.map(|_| TableChange::Delete { number }) };
+    let Some(old) = old else { return Some(TableChange::Put { number, bytes: new }) };
+    if old == new {
+        return None;
+    }
+    let blocks = old.as_chunks::<BLOCK_SIZE>().0.iter().zip(new.as_chunks().0);
+    let start = BLOCK_SIZE * blocks.take_while(|(old, new)| old == new).count();
+    let (old, new) = (&old[start..], &new[start..]);
+    let blocks = old.as_rchunks::<BLOCK_SIZE>().1.iter().rev().zip(new.as_rchunks().1.iter().rev());
+    let kept = BLOCK_SIZE * blocks.take_while(|(old, new)| old == new).count();
+    let (end, bytes) = ((start + old.len() - kept) as u32, &new[..new.len() - kept]);
+    Some(TableChange::Splice { number, start: start as u32, end, bytes })
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_splice_gives_the_new_chunk_and_has_little_else(
+            parts in vec(prop_oneof![vec(0..2_u8, 0..200), vec(Just(0_u8), 0..200), Just(vec![])], 4)
+        ) {
+            let [mut old, new] = [1, 2].map(|at| [&parts[0][..], &parts[at], &parts[3]].concat());
+            if let Some(TableChange::Splice { start, end, bytes, .. }) = difference(0, Some(&old), Some(&new)) {
+                prop_assert!(old != new && bytes.len() < parts[2].len() + 2 * BLOCK_SIZE);
+                old.splice(start as usize..end as usize, bytes.iter().copied());
+            }
+            prop_assert_eq!(old, new);
+        }
+    }
+}

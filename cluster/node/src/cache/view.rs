@@ -1,0 +1,50 @@
+//! The keys and chunks of a keyspace in memory, as an evaluation sees them.
+
+use evenkeel_core::placement::slots;
+use evenkeel_engine::ValueType;
+use evenkeel_engine::store::{Found, Store, Value};
+
+use super::disk_tier::fetched::FetchedValues;
+use crate::evaluation::{Chunking, Seen, View};
+
+pub(super) struct CacheView<'a> {
+    pub(super) store: &'a Store,
+    /// Values fetched from the disk tier for keys that are not in memory.
+    pub(super) fetched: &'a FetchedValues,
+    pub(super) has_tables: bool,
+    pub(super) ttl_jitter_percent: u8,
+    pub(super) default_ttl_ms: u64,
+}
+
+impl View for CacheView<'_> {
+    fn get(&self, key: &[u8]) -> Seen<'_> {
+        self.get_typed(key).0
+    }
+
+    fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+        match self.store.peek_typed(slots::slot(key), key) {
+            Some((
+                Found { value: Value::Memory(value), version, expires_at_ms, .. },
+                value_type,
+            )) => (Seen::Present { version, expires_at_ms, value }, value_type),
+            _ => self.fetched.seen(key),
+        }
+    }
+
+    fn table_chunk(&self, id: u64, number: u64) -> Option<&[u8]> {
+        self.store.table(id)?.get(number)
+    }
+
+    fn chunking(&self) -> Chunking {
+        let tables = self.has_tables;
+        Chunking { collections: tables, strings: tables, tables, ..Chunking::default() }
+    }
+
+    fn ttl_jitter_percent(&self) -> u8 {
+        self.ttl_jitter_percent
+    }
+
+    fn default_ttl_ms(&self) -> u64 {
+        self.default_ttl_ms
+    }
+}

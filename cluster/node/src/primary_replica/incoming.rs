@@ -1,0 +1,109 @@
+//! What a replica receives over several entries: changes and copies of chunk tables, and large writes.
+//!
+//! **Invariant.** A root is stored only with a table that is equal to the primary's. Otherwise its key is
+//! deleted.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
+use evenkeel_engine::store::{ChunkTable, Store};
+use evenkeel_wire::peer::primary_replica::TableChange;
+
+use crate::cache::edit_table;
+
+/// The state for one keyspace.
+#[derive(Default)]
+pub(super) struct Incoming {
+    /// The tables that are being copied here, with their shards. They are open.
+    copies: BTreeMap<u64, u16>,
+    /// The tables that the current batch has changed and that this node lacks.
+    missing: BTreeSet<u64>,
+    /// The parts of each shard's large write.
+    parts: BTreeMap<u16, Vec<Vec<u8>>>,
+}
+
+impl Incoming {
+    pub(super) fn change_table(
+        &mut self,
+        store: &mut Store,
+        shard: u16,
+        id: u64,
+        change: TableChange<'_>,
+    ) {
+        let is_partial = self.copies.contains_key(&id);
+        let has =
+            |store: &Store, version: u64| store.table(id).map(ChunkTable::version) == Some(version);
+        match change {
+            TableChange::BeginCopy { version } if has(store, version) && !is_partial => (),
+            TableChange::BeginCopy { .. } | TableChange::Open { version: 0 } => {
+                store.remove_table(id);
+                store.open_table(id);
+                self.copies
+                    .extend(matches!(change, TableChange::BeginCopy { .. }).then_some((id, shard)));
+            }
+            TableChange::EndCopy { version } if is_partial => {
+                self.copies.remove(&id);
+                store.open_table(id).set_version(version);
+            }
+            TableChange::CancelCopy => _ = self.copies.remove(&id),
+            TableChange::Open { .. } if is_partial => Probe::TableChangedDuringCopy.reach(),
+            TableChange::Open { version } | TableChange::EndCopy { version } => {
+                match has(store, version) {
+                    true => _ = store.open_table(id),
+                    false => store.remove_table(id),
+                }
+            }
+            TableChange::Splice { .. }
+                if is_partial && PlantedBug::CopyMissesChanges.is_planted() => {}
+            // A copy brings the chunks that it still lacks in their new state.
+            edit => {
+                if store.opened_table(id).is_some_and(|mut it| !edit_table(&mut it, edit))
+                    && !is_partial
+                {
+                    store.remove_table(id);
+                }
+            }
+        }
+    }
+
+    /// Returns whether a root with this id may be stored.
+    pub(super) fn accepts_root(&mut self, store: &mut Store, id: u64) -> bool {
+        let is_open = store.opened_table(id).is_some();
+        self.missing.extend((!is_open).then_some(id));
+        is_open && !self.copies.contains_key(&id) || PlantedBug::RootWithoutTable.is_planted()
+    }
+
+    /// Returns the parts to apply now, or `None` if one is missing.
+    pub(super) fn add_part(
+        &mut self,
+        shard: u16,
+        index: u32,
+        is_last: bool,
+        entries: &[u8],
+    ) -> Option<Vec<Vec<u8>>> {
+        let parts =
+            Some(self.parts.entry(shard).or_default()).filter(|it| it.len() == index as usize)?;
+        parts.push(entries.to_vec());
+        Some(if is_last { std::mem::take(parts) } else { Vec::new() })
+    }
+
+    /// Frees the tables that got no root, and returns those of which a copy is needed.
+    pub(super) fn end_batch(&mut self, store: &mut Store) -> Vec<u64> {
+        let unused = Vec::from_iter(store.open_tables().filter(|id| !self.copies.contains_key(id)));
+        unused.into_iter().for_each(|id| store.remove_table(id));
+        if !self.copies.is_empty() {
+            store.evict_to_budget();
+        }
+        std::mem::take(&mut self.missing)
+            .into_iter()
+            .filter(|id| store.table(*id).is_none())
+            .collect()
+    }
+
+    /// Drops what will not be completed, because the shard is cleared or has another primary.
+    pub(super) fn abandon(&mut self, store: &mut Store, shard: u16) {
+        self.parts.remove(&shard);
+        self.copies.extract_if(.., |_, of| *of == shard).for_each(|(id, _)| store.remove_table(id));
+    }
+}
