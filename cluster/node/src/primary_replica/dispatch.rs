@@ -40,9 +40,10 @@ use crate::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
 use crate::long_work;
 use crate::types::string::string_size_max;
 
-/// Pause between two attempts. It is added once more for each MiB, so that large writes which are
-/// refused do not crowd out small ones.
+/// Pause between two attempts. In its first `RECENT_US`, a large request pauses longer, so that it
+/// does not crowd out small and older ones.
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
+const RECENT_US: u64 = 400_000;
 
 /// Stands for all primary-replica shards in `Caller::timeout_start_us`.
 const TIMEOUT_GROUP: u32 = u32::MAX;
@@ -234,7 +235,9 @@ impl PrimaryReplica {
                     Err(_) => may_be_applied = !call.is_repeatable,
                 }
             }
-            runtime::sleep(RETRY_PAUSE * (1 + (call.work.size() >> 20) as u32)).await;
+            let is_recent = self.deadline_from(now().0) < deadline_us + RECENT_US;
+            let size_mib = if is_recent { call.work.size() >> 20 } else { 0 };
+            runtime::sleep(RETRY_PAUSE * (1 + 2 * size_mib as u32)).await;
         }
         if deadline_us <= now().0 {
             order.record_timeout(TIMEOUT_GROUP, now().0);
