@@ -4,7 +4,6 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 use evenkeel_wire::reply::Reply;
-use mlua::chunk::ChunkMode;
 use mlua::debug::DebugEvent;
 use mlua::{Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState};
 
@@ -102,11 +101,8 @@ impl Interpreter {
             if let Some(script) = self.compiled.raw_get(&digest)? {
                 return Ok(script);
             }
-            // Lua 5.1 does not verify bytecode, and its parser does not protect the chunk's name
-            // from the collector.
-            let _name = self.lua.create_string(CHUNK_NAME)?;
-            let chunk = self.lua.load(source.code()).set_name(CHUNK_NAME).set_mode(ChunkMode::Text);
-            let script = chunk.set_environment(self.environment.clone()).into_function()?;
+            let script = library::compile_text(&self.lua, source.code())?;
+            script.set_environment(self.environment.clone())?;
             self.compiled.raw_set(digest, &script).map(|()| script)
         };
         compile().map_err(|error: Error| {

@@ -3,10 +3,13 @@
 //! **Invariant.** No function calls back into Lua, or holds many Lua values at once: mlua panics
 //! beyond 8,000. A variable number of values therefore travels as a table and a count.
 
-use mlua::{FromLuaMulti, IntoLuaMulti, Lua, LuaString, Result, Table, Value};
+use evenkeel_runtime::clock::monotonic_us;
+use mlua::chunk::ChunkMode;
+use mlua::{FromLuaMulti, Function, IntoLuaMulti, Lua, LuaString, Result, Table, Value};
 
+use self::errors::CHUNK_NAME;
 use crate::meter::{charge, check_size};
-use crate::source::sha1_hex;
+use crate::source::{check_limits, sha1_hex};
 
 pub(crate) mod errors;
 mod json;
@@ -30,6 +33,8 @@ pub(crate) fn create(lua: &Lua) -> Result<Table> {
     all.add("caught", errors::caught)?;
     all.add("line", |lua, ()| Ok(errors::script_line(lua)))?;
     all.add("log", log)?;
+    all.add("clock", |_, ()| Ok(monotonic_us() as f64 / 1e6))?;
+    all.add("compile", compile)?;
     all.add("sha1hex", |_, text: LuaString| Ok(sha1_hex(&text.as_bytes())))?;
     all.add("find", strings::find)?;
     all.add("search", strings::search)?;
@@ -64,6 +69,23 @@ fn array_shape(table: &Table) -> Result<Option<(usize, usize)>> {
         (count, highest) = (count + 1, highest.max(index as usize));
     }
     Ok(Some((count, highest)))
+}
+
+/// Returns the function for `loadstring`, which has no environment yet, or the error.
+fn compile(lua: &Lua, text: LuaString) -> Result<(Option<Function>, Option<String>)> {
+    let text = text.as_bytes();
+    charge(text.len() as u64)?;
+    let compiled = check_limits(&text)
+        .and_then(|()| compile_text(lua, &text).map_err(|it| errors::message_of(&it)));
+    Ok((compiled.clone().ok(), compiled.err()))
+}
+
+/// The caller sets the function's environment.
+pub(crate) fn compile_text(lua: &Lua, text: &[u8]) -> Result<Function> {
+    // Lua 5.1 does not verify bytecode, and its parser does not protect the chunk's name from the
+    // collector.
+    let _name = lua.create_string(CHUNK_NAME)?;
+    lua.load(text).set_name(CHUNK_NAME).set_mode(ChunkMode::Text).into_function()
 }
 
 fn log(_: &Lua, (level, text): (i64, LuaString)) -> Result<()> {

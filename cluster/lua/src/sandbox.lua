@@ -9,7 +9,7 @@ local CONCAT_COUNT_MAX = 4096
 local RANDOM_MODULUS = 2147483647
 
 -- The state of the running script.
-local execute, is_resp3, random_state, addresses, log_count, error_line
+local execute, is_resp3, random_state, addresses, log_count, error_line, json_settings
 
 -- The table behind each proxy.
 local targets = {}
@@ -114,6 +114,10 @@ end
 
 function globals.unpack(list, first, last)
   check_table(list, "unpack")
+  -- The arguments count against Lua's limit of 8,000 values.
+  if not first and not last then
+    return unpack(list)
+  end
   return unpack(list, position_of(first or 1), position_of(last or #list))
 end
 
@@ -135,6 +139,13 @@ end
 function globals.collectgarbage(option)
   return (option == nil or option == "collect" or option == "count") and collectgarbage(option) or 0
 end
+
+function globals.loadstring(text)
+  local chunk, problem = native.compile(text_of(text))
+  return chunk and setfenv(chunk, globals._G), problem
+end
+
+globals.os = { clock = native.clock }
 
 globals.coroutine = with(coroutine, "create running status wrap yield", {
   resume = function(...)
@@ -295,7 +306,59 @@ end
 
 -- Encodings
 
-globals.cjson = { encode = native.json_encode, decode = native.json_decode, null = native.null }
+-- The default arguments of each function that changes a setting of `cjson`.
+local JSON_DEFAULTS = {
+  encode_sparse_array = { false, 2, 10 },
+  encode_max_depth = { 1000 },
+  decode_max_depth = { 1000 },
+  encode_number_precision = { 14 },
+  encode_keep_buffer = { true },
+  encode_invalid_numbers = { false },
+  decode_invalid_numbers = { true },
+}
+local SWITCHES = { on = true, off = false, [true] = true, [false] = false }
+
+local function json_argument(name, index, value)
+  if type(JSON_DEFAULTS[name][index]) == "number" then
+    local number, most = tonumber(value), name == "encode_number_precision" and 14 or 2 ^ 31 - 1
+    if number and (index == 1 and 1 or 0) <= number and number <= most then
+      return math.floor(number)
+    end
+  elseif SWITCHES[value] ~= nil then
+    return SWITCHES[value]
+  elseif value == "null" and name == "encode_invalid_numbers" then
+    return value
+  end
+  fail("bad argument #" .. index .. " to '" .. name .. "' (invalid value)")
+end
+
+-- Settings are by library, and end with the script.
+local function new_json()
+  local json = { null = native.null, new = new_json, _NAME = "cjson", _VERSION = "2.1.0" }
+  function json.encode(value)
+    return native.json_encode(value, json_settings and json_settings[json])
+  end
+  function json.decode(text)
+    return native.json_decode(text, json_settings and json_settings[json])
+  end
+  for name, defaults in pairs(JSON_DEFAULTS) do
+    json[name] = function(...)
+      json_settings = json_settings or {}
+      local settings = json_settings[json] or setmetatable({}, { __index = JSON_DEFAULTS })
+      local values = { unpack(settings[name]) }
+      for index = 1, #defaults do
+        local value = select(index, ...)
+        if value ~= nil then
+          values[index] = json_argument(name, index, value)
+        end
+      end
+      json_settings[json], settings[name] = settings, values
+      return unpack(values)
+    end
+  end
+  return json
+end
+globals.cjson = new_json()
 
 local function unpack_limit(input, count_max, offset)
   local values, count, next_offset = native.msgpack_unpack(input, count_max, offset)
@@ -425,7 +488,7 @@ end
 local function enter(script, keys, values, seed, execute_command)
   globals.KEYS, globals.ARGV = keys, values
   execute, is_resp3, addresses, log_count, error_line = execute_command, false, nil, 0, 1
-  random_state = seed % (RANDOM_MODULUS - 1) + 1
+  random_state, json_settings = seed % (RANDOM_MODULUS - 1) + 1, nil
   local is_ok, result = xpcall(script, record_line)
   if is_ok then
     return result, is_resp3

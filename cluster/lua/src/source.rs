@@ -14,6 +14,9 @@ const BRANCH_COUNT_MAX: usize = 4096;
 const LOOKUP_COUNT_MAX: usize = 50_000_000;
 const FUNCTION_LOCAL_COUNT_MAX: usize = 200;
 
+/// A script of this size cannot reach those limits.
+const UNCHECKED_SIZE_MAX: usize = 8 * 1024;
+
 /// The flags of Redis that have no effect here.
 const IGNORED_FLAGS: [&str; 5] =
     ["", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
@@ -36,11 +39,7 @@ impl Source {
     /// # Errors
     /// The text of the error reply, if the script is too large or its shebang line is invalid.
     pub fn new(text: &[u8]) -> Result<Source, String> {
-        let size = text.len();
-        if SIZE_MAX < size {
-            return Err(format!("ERR the script is {size} bytes, at most {SIZE_MAX} are allowed"));
-        }
-        check_compile_time(text)?;
+        check_limits(text)?;
         let is_read_only = has_no_writes(&String::from_utf8_lossy(split_shebang(text).0))?;
         let (digest, text) = (sha1_hex(text).into(), Bytes::copy_from_slice(text));
         Ok(Source { text, digest, is_read_only })
@@ -62,7 +61,13 @@ pub(crate) fn sha1_hex(bytes: &[u8]) -> String {
     digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
 
-fn check_compile_time(text: &[u8]) -> Result<(), String> {
+pub(crate) fn check_limits(text: &[u8]) -> Result<(), String> {
+    let size = text.len();
+    if SIZE_MAX < size {
+        return Err(format!("ERR the script is {size} bytes, at most {SIZE_MAX} are allowed"));
+    } else if size <= UNCHECKED_SIZE_MAX {
+        return Ok(());
+    }
     let words = text.split(|byte| !byte.is_ascii_alphanumeric() && *byte != b'_');
     if BRANCH_COUNT_MAX < words.clone().filter(|word| BRANCH_WORDS.contains(word)).count() {
         return Err(format!(

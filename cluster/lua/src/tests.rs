@@ -68,6 +68,10 @@ fn library_functions_are_stopped_too() {
 fn escapes_and_deep_recursion_are_errors() {
     for (script, expected) in [
         ("x = 1", "readonly"),
+        ("loadstring('x = 1')()", "readonly"),
+        ("loadstring('return setfenv')()", "nonexistent"),
+        ("assert(loadstring('\\27LuaQ'))", "binary"),
+        ("os.exit()", "nil value"),
         ("redis.call = 1", "readonly"),
         ("rawset(_G, 'x', 1)", "readonly"),
         ("table.insert(math, 1)", "readonly"),
@@ -86,15 +90,15 @@ fn escapes_and_deep_recursion_are_errors() {
         let reply = format!("{:?}", eval(script));
         assert!(reply.contains(expected), "{script}: {reply}");
     }
-    for name in "os io debug load loadstring dofile require getfenv setfenv newproxy".split(' ') {
+    for name in "io debug load dofile require getfenv setfenv newproxy".split(' ') {
         assert!(format!("{:?}", eval(&format!("return {name}"))).contains("nonexistent"), "{name}");
     }
 }
 
 #[test]
 fn a_function_takes_as_many_arguments_as_lua_can_pass() {
-    let list = "local t = {} for i = 1, 7990 do t[i] = '1' end";
-    for (call, expected) in [("redis.call", 7990), ("bit.tobit", 1), ("string.find", 1)] {
+    let list = "local t = {} for i = 1, 7999 do t[i] = '1' end";
+    for (call, expected) in [("redis.call", 7999), ("bit.tobit", 1), ("string.find", 1)] {
         let script = format!("{list} return {call}(unpack(t))");
         assert_eq!(eval(&script), Ok(Reply::Integer(expected)), "{call}");
     }
@@ -102,7 +106,8 @@ fn a_function_takes_as_many_arguments_as_lua_can_pass() {
 
 #[test]
 fn a_second_run_has_the_same_result() {
-    let script = "local r = {math.random(1e9), tostring({}), tostring(pcall), #KEYS} \
+    let script = "local r = {math.random(1e9), tostring({}), tostring(pcall), #KEYS, cjson.encode(0.25)} \
+                  cjson.encode_number_precision(1) \
                   KEYS[1] = 1 math.randomseed(1) return r";
     let first = eval(script);
     assert!(matches!(first, Ok(Reply::Array(_))), "{first:?}");

@@ -14,6 +14,7 @@ use evenkeel_core::replica::Algorithm;
 use evenkeel_engine::store::Eviction;
 use evenkeel_runtime as runtime;
 
+pub(crate) use self::script_clock::ScriptClock;
 pub(crate) use self::shards::{
     DEFAULT_ID, PLACEMENT_GROUP, Shards, StoreId, group_of, keyspace_of, shard_of,
 };
@@ -22,6 +23,7 @@ use crate::config::{NodeConfig, PipelineOrdering};
 use crate::diagnostics::observe;
 use crate::long_work::LongWork;
 
+mod script_clock;
 mod shards;
 mod tables;
 
@@ -41,6 +43,7 @@ pub(crate) struct NodeContext {
     /// That of the placement map.
     cluster_version: Cell<u32>,
     long_work: Rc<LongWork>,
+    script_clock: ScriptClock,
 }
 
 struct OpenKeyspace {
@@ -64,11 +67,16 @@ impl NodeContext {
             pipeline_ordering: Cell::default(),
             cluster_version: Cell::default(),
             long_work: Rc::default(),
+            script_clock: ScriptClock::default(),
         })
     }
 
     pub(crate) fn long_work(&self) -> &Rc<LongWork> {
         &self.long_work
+    }
+
+    pub(crate) fn script_clock(&self) -> &ScriptClock {
+        &self.script_clock
     }
 
     pub(crate) fn set_pipeline_ordering(&self, ordering: PipelineOrdering) {

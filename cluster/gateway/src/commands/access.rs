@@ -16,7 +16,7 @@ use super::registry::{Parsed, Row};
 use crate::clients::Client;
 use crate::commands::CommandContext;
 use crate::protocol::FrontEnd;
-use crate::security::Permission::{Admin, Delete, Publish, Read, Scan, Write};
+use crate::security::Permission::{Admin, Delete, Monitor, Publish, Read, Scan, Subscribe, Write};
 use crate::security::{Access, Denial, Login, Subject, audit};
 use crate::service::Service;
 use crate::session::Queued;
@@ -124,6 +124,9 @@ pub(crate) fn script_rights<S: Service>(
     [rights.read, rights.write, rights.delete] =
         [Read, Write, Delete].map(|it| prefixes(&|prefix| Access::Key(it, keyspace, prefix)));
     rights.publish = prefixes(&|prefix| Access::Channel(Publish, prefix));
+    let channels =
+        [Subscribe, Publish, Monitor].map(|it| prefixes(&|prefix| Access::Channel(it, prefix)));
+    rights.channels = channels.into_iter().flatten().collect();
     rights.disabled = shared.security.firewall.disabled_commands();
     rights
 }

@@ -161,7 +161,8 @@ fn to_script<S: Service>(
     }
     source.is_read_only |= is_read_only;
     let rights = script_rights(ctx.shared, ctx.client, ctx.session.keyspace);
-    Ok(Script::new(&source, keys, values, rights))
+    let database = ctx.shared.database_number(ctx.client, ctx.session.keyspace);
+    Ok(Script::new(&source, keys, values, rights).in_database(database))
 }
 
 fn load<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {

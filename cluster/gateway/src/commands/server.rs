@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use evenkeel_node::api::{Execution, slots};
 use evenkeel_node::command::REPLY_SIZE_MAX;
+use evenkeel_node::command::script::time_reply;
 use evenkeel_runtime::{clock, sleep};
 use evenkeel_wire::arguments::{Arguments, List};
 use evenkeel_wire::command::{
@@ -33,7 +34,7 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
         typed("lastsave", monitor, |ctx, _| Reply::Integer((ctx.shared.started_ms / 1000) as i64).into()),
         typed("module|list", monitor, |_, _| Reply::Array(Vec::new()).into()),
         typed("role", any_user, |ctx, _| role(ctx).into()),
-        typed("time", any_user, |_, _| time(clock::wall_ms()).into()),
+        typed("time", any_user, |_, _| time_reply(clock::wall_us()).into()),
         typed("wait", any_user, on!(ctx, &Command::Wait { replica_count, timeout_ms } => wait::execute(ctx, replica_count, timeout_ms))),
     ];
     let cluster_admin = subcommands("evenkeel", on!(ctx, Command::Evenkeel(it) => super::admin::execute(ctx, it)), &[
@@ -151,11 +152,6 @@ fn cluster_command<S: Service>(
         }
         ClusterCommand::Links => Outcome::Reply(topology::links(&shared.service.topology())),
     }
-}
-
-fn time(wall_ms: u64) -> Reply {
-    let us = wall_ms % 1000 * 1000;
-    Reply::Array(vec![Reply::bulk((wall_ms / 1000).to_string()), Reply::bulk(us.to_string())])
 }
 
 /// Every node reports itself as a primary, because roles differ per shard. See `CLUSTER SHARDS`.

@@ -10,6 +10,7 @@ use evenkeel_node::api::{
     Colocation, Condition, ConditionKind, KeyspaceInfo, KeyspaceStatus, MultiMasterStatus,
     NodeStatus, RebalancerStatus, Topology, TransactionStatus,
 };
+pub(crate) use evenkeel_node::command::script::REDIS_VERSION;
 
 use crate::metrics::Metrics;
 use crate::metrics::run::{RunInfo, buffer_bytes};
@@ -18,9 +19,6 @@ use crate::shared::push::PushFigures;
 use crate::telemetry::figure::{Figure, KeyspaceSource, Source};
 use crate::telemetry::table::{SECTIONS, Section};
 
-/// The version of Redis whose command set and reply shapes this server follows.
-/// redis-py refuses client-side caching below 7.4.
-pub(crate) const REDIS_VERSION: &str = "7.4.0";
 /// This server's own version.
 pub(crate) const EVENKEEL_VERSION: &str = env!("CARGO_PKG_VERSION");
 

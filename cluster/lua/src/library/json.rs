@@ -1,40 +1,86 @@
-//! `cjson`, with its default settings. Its strings are bytes, which `serde_json` would refuse unless
-//! they are UTF-8.
+//! `cjson`. Its strings are bytes, which `serde_json` would refuse unless they are UTF-8.
 
 use mlua::{Error, Lua, LuaString, Result, Table, Value};
 
-use super::{NESTING_MAX, append, array_shape};
+use super::{NESTING_MAX, append, array_shape, number_of};
 use crate::meter::charge;
 
 /// The bytes that have a short escape sequence, and the letter of each.
 const ESCAPED: &[u8; 8] = b"\"\\/\x08\x0c\n\r\t";
 const ESCAPES: &[u8; 8] = b"\"\\/bfnrt";
 
-/// An array up to this length may have any number of holes. A longer one must be half full.
-const SPARSE_LENGTH_MAX: usize = 10;
+/// The significant digits with which Lua formats a number.
+const PRECISION_MAX: usize = 14;
+
+struct Settings {
+    /// An excessively sparse array becomes an object.
+    converts_sparse: bool,
+    /// An array is excessively sparse if it is longer than `sparse_safe`, and than this many times its items.
+    sparse_ratio: usize,
+    sparse_safe: usize,
+    encode_depth_max: usize,
+    decode_depth_max: usize,
+    precision: usize,
+    /// Whether NaN and the infinities are encoded. With `None` they become `null`.
+    encodes_invalid: Option<bool>,
+    decodes_invalid: bool,
+}
 
 struct Encoder<'a> {
     lua: &'a Lua,
+    settings: Settings,
     output: Vec<u8>,
 }
 
 struct Decoder<'a> {
     lua: &'a Lua,
+    settings: Settings,
     size: usize,
     rest: &'a [u8],
 }
 
-pub(super) fn encode(lua: &Lua, value: Value) -> Result<LuaString> {
-    let mut encoder = Encoder { lua, output: Vec::new() };
+pub(super) fn encode(lua: &Lua, (value, settings): (Value, Option<Table>)) -> Result<LuaString> {
+    let mut encoder = Encoder { lua, settings: Settings::of(settings)?, output: Vec::new() };
     encoder.value(value, 0)?;
     lua.create_string(encoder.output)
 }
 
-pub(super) fn decode(lua: &Lua, text: LuaString) -> Result<Value> {
+pub(super) fn decode(lua: &Lua, (text, settings): (LuaString, Option<Table>)) -> Result<Value> {
     let text = text.as_bytes();
-    let mut decoder = Decoder { lua, size: text.len(), rest: &text };
+    let mut decoder =
+        Decoder { lua, settings: Settings::of(settings)?, size: text.len(), rest: &text };
     let value = decoder.value(0)?;
     if decoder.rest.trim_ascii().is_empty() { Ok(value) } else { Err(decoder.expected("the end")) }
+}
+
+impl Settings {
+    const DEFAULT: Settings = Settings {
+        converts_sparse: false,
+        sparse_ratio: 2,
+        sparse_safe: 10,
+        encode_depth_max: NESTING_MAX,
+        decode_depth_max: NESTING_MAX,
+        precision: PRECISION_MAX,
+        encodes_invalid: Some(false),
+        decodes_invalid: true,
+    };
+
+    /// Reads a table like `JSON_DEFAULTS` in `sandbox.lua`.
+    fn of(table: Option<Table>) -> Result<Settings> {
+        let Some(table) = table else { return Ok(Settings::DEFAULT) };
+        let arguments = |name: &str| table.get::<Table>(name);
+        let sparse = arguments("encode_sparse_array")?;
+        Ok(Settings {
+            converts_sparse: sparse.get(1)?,
+            sparse_ratio: sparse.get(2)?,
+            sparse_safe: sparse.get(3)?,
+            encode_depth_max: NESTING_MAX.min(arguments("encode_max_depth")?.get(1)?),
+            decode_depth_max: NESTING_MAX.min(arguments("decode_max_depth")?.get(1)?),
+            precision: arguments("encode_number_precision")?.get(1)?,
+            encodes_invalid: arguments("encode_invalid_numbers")?.get::<Value>(1)?.as_boolean(),
+            decodes_invalid: arguments("decode_invalid_numbers")?.get(1)?,
+        })
+    }
 }
 
 impl Encoder<'_> {
@@ -43,22 +89,36 @@ impl Encoder<'_> {
         match value {
             Value::Nil | Value::LightUserData(_) => self.put(b"null"),
             Value::Boolean(value) => self.put(if value { b"true" } else { b"false" }),
-            Value::Number(it) if !it.is_finite() => {
-                Err(refusal("number", "must not be NaN or Inf"))
+            Value::Number(it) if !it.is_finite() => match self.settings.encodes_invalid {
+                Some(false) => Err(refusal("number", "must not be NaN or Inf")),
+                Some(true) => self.put(it.to_string().to_lowercase().as_bytes()),
+                None => self.put(b"null"),
+            },
+            _ if self.settings.precision < PRECISION_MAX
+                && let Some(number) = number_of(&value) =>
+            {
+                self.put(rounded(number, self.settings.precision).as_bytes())
             }
             Value::Integer(_) | Value::Number(_) => {
                 self.put(&self.lua.unpack::<LuaString>(value)?.as_bytes())
             }
             Value::String(text) => self.string(&text),
-            Value::Table(_) if NESTING_MAX <= depth => Err(refusal("table", "excessive nesting")),
+            Value::Table(_) if self.settings.encode_depth_max <= depth => {
+                Err(refusal("table", "excessive nesting"))
+            }
             Value::Table(table) => self.table(&table, depth + 1),
             other => Err(refusal(other.type_name(), "type not supported")),
         }
     }
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
-        if let Some((count @ 1.., length)) = array_shape(table)? {
-            if SPARSE_LENGTH_MAX.max(2 * count) < length {
+        let Settings { converts_sparse, sparse_ratio, sparse_safe, .. } = self.settings;
+        if let Some((count @ 1.., length)) = array_shape(table)?
+            && let is_sparse = sparse_ratio != 0
+            && sparse_safe.max(sparse_ratio * count) < length
+            && !(is_sparse && converts_sparse)
+        {
+            if is_sparse {
                 return Err(refusal("table", "excessively sparse array"));
             }
             for index in 1..=length {
@@ -104,9 +164,7 @@ impl Encoder<'_> {
 impl<'a> Decoder<'a> {
     fn value(&mut self, depth: usize) -> Result<Value> {
         charge(1)?;
-        if NESTING_MAX < depth {
-            return Err(Error::runtime("Found too many nested data structures"));
-        } else if self.accept(b'[') {
+        if self.accept(b'[') {
             return self.table(b']', depth + 1);
         } else if self.accept(b'{') {
             return self.table(b'}', depth + 1);
@@ -119,12 +177,22 @@ impl<'a> Decoder<'a> {
             b"false" => Ok(Value::Boolean(false)),
             word => {
                 let number = str::from_utf8(word).ok().and_then(|word| word.parse().ok());
-                number.map(Value::Number).ok_or_else(|| self.expected("value"))
+                let is_valid = matches!(
+                    word.strip_prefix(b"-").unwrap_or(word),
+                    [b'0'] | [b'0', b'.' | b'e' | b'E', ..] | [b'1'..=b'9', ..]
+                );
+                number
+                    .filter(|_| is_valid || self.settings.decodes_invalid)
+                    .map(Value::Number)
+                    .ok_or_else(|| self.expected("value"))
             }
         }
     }
 
     fn table(&mut self, end: u8, depth: usize) -> Result<Value> {
+        if self.settings.decode_depth_max < depth {
+            return Err(Error::runtime("Found too many nested data structures"));
+        }
         let (table, mut count) = (self.lua.create_table()?, 0);
         while !self.accept(end) {
             if 0 < count {
@@ -184,6 +252,19 @@ impl<'a> Decoder<'a> {
     fn expected(&self, name: &str) -> Error {
         let position = self.size - self.rest.len() + 1;
         Error::runtime(format!("Expected {name} but found invalid token at character {position}"))
+    }
+}
+
+/// Formats a finite number with this many significant digits, as `%g` does in C.
+fn rounded(number: f64, precision: usize) -> String {
+    let text = format!("{number:.*e}", precision - 1);
+    let (digits, exponent) = text.split_once('e').expect("the format has an exponent");
+    let [whole, digits, exponent] =
+        [&text[..], digits, exponent].map(|it| it.parse::<f64>().expect("it was a number"));
+    if (-4.0..precision as f64).contains(&exponent) {
+        whole.to_string()
+    } else {
+        format!("{digits}e{exponent:+03}")
     }
 }
 

@@ -46,14 +46,15 @@ impl LocalCache {
         if watches.any(|(key, token)| self.watch_token(key) ^ scope.token_mask != *token) {
             return (Reply::NullArray, Effects::default());
         }
-        let store = self.store();
+        let (store, now_ms) = (self.store(), runtime::clock::wall_ms());
         let (reply, effects) = transaction.evaluate(&Environment {
             view: &self.view(&store, fetched),
             destination: Destination::Memory { budget: store.memory_bytes_max() },
             is_in_shard: scope.has_key,
-            count_receivers: &|publication| self.feed.broker().count_receivers(publication),
+            subscriptions: self.feed.broker(),
             wants_changes: self.feed.is_wanted(),
-            now_ms: runtime::clock::wall_ms(),
+            now_ms,
+            time_us: &|| self.context.script_clock().next_us(now_ms),
         });
         match effects.missing.is_empty() {
             true => (reply, effects),

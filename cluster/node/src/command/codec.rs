@@ -44,6 +44,10 @@ struct Header {
     rights: Rights,
     #[prost(string, optional, tag = "6")]
     collections_refusal: Option<String>,
+    #[prost(uint32, optional, tag = "7")]
+    database: Option<u32>,
+    #[prost(bool, tag = "8")]
+    is_redirected: bool,
 }
 
 pub(super) fn last_id_query(key: &[u8]) -> OwnedInvocation {
@@ -102,6 +106,8 @@ fn encode_script(script: &Script) -> Vec<Bytes> {
         seed: script.seed,
         rights: script.rights.clone(),
         collections_refusal: script.collections_refusal.clone(),
+        database: script.database.map(u32::from),
+        is_redirected: script.is_redirected,
     };
     let count = Bytes::copy_from_slice(&(keys.len() as u32).to_le_bytes());
     let head = [SCRIPT.into(), header.encode_to_vec().into(), source.text.clone(), count];
@@ -110,13 +116,31 @@ fn encode_script(script: &Script) -> Vec<Bytes> {
 
 fn decode_script(arguments: &[Bytes]) -> Option<Script> {
     let ([header, text, count], inputs) = arguments.split_first_chunk()?;
-    let Header { digest, is_read_only, has_keys, seed, rights, collections_refusal } =
-        Header::decode(header.clone()).ok()?;
+    let Header {
+        digest,
+        is_read_only,
+        has_keys,
+        seed,
+        rights,
+        collections_refusal,
+        database,
+        is_redirected,
+    } = Header::decode(header.clone()).ok()?;
     let count = u32::from_le_bytes(count[..].try_into().ok()?);
     let (keys, values) = inputs.split_at_checked(count as usize)?;
     let (source, values) =
         (Source::from_parts(text.clone(), digest, is_read_only), values.to_vec());
     let (routing_key, keys) =
         (keys.first().cloned(), if has_keys { keys.to_vec() } else { vec![] });
-    Some(Script { source, keys, values, rights, seed, routing_key, collections_refusal })
+    Some(Script {
+        source,
+        keys,
+        values,
+        rights,
+        seed,
+        routing_key,
+        collections_refusal,
+        database: database.map(|it| it as u8),
+        is_redirected,
+    })
 }

@@ -8,10 +8,17 @@ use evenkeel_wire::reply::Reply;
 use prost::Message as _;
 
 pub use self::rights::Rights;
+pub(crate) use self::server_commands::Subscriptions;
 pub use super::compat::command;
 
 mod host;
 mod rights;
+mod server_commands;
+
+/// The version of Redis whose command set and reply shapes this server follows.
+/// redis-py refuses client-side caching below 7.4.
+#[doc(hidden)]
+pub const REDIS_VERSION: &str = "7.4.0";
 
 /// One call of a script.
 #[doc(hidden)]
@@ -29,6 +36,10 @@ pub struct Script {
     pub(crate) routing_key: Option<Bytes>,
     /// The reply to a command on collections, if the cluster version does not allow them.
     pub(crate) collections_refusal: Option<String>,
+    /// The number by which the client has selected the keyspace.
+    pub(super) database: Option<u8>,
+    /// The client sees the nodes as a Redis Cluster.
+    pub(crate) is_redirected: bool,
 }
 
 /// What a script returns to its client's node.
@@ -58,11 +69,34 @@ pub async fn wait_for_turn() {
     }
 }
 
+/// Returns the reply to `TIME`.
+#[doc(hidden)]
+pub fn time_reply(unix_us: u64) -> Reply {
+    Reply::Array(
+        [unix_us / 1_000_000, unix_us % 1_000_000].map(|part| Reply::bulk(part.to_string())).into(),
+    )
+}
+
 impl Script {
     pub fn new(source: &Source, keys: &[Bytes], values: &[Bytes], rights: Rights) -> Script {
         let (source, keys, values) = (source.clone(), keys.to_vec(), values.to_vec());
         let seed = runtime::random_u64() as u32;
-        Script { source, keys, values, rights, seed, routing_key: None, collections_refusal: None }
+        Script {
+            source,
+            keys,
+            values,
+            rights,
+            seed,
+            routing_key: None,
+            collections_refusal: None,
+            database: None,
+            is_redirected: false,
+        }
+    }
+
+    #[must_use]
+    pub fn in_database(self, database: Option<u8>) -> Script {
+        Script { database, ..self }
     }
 
     pub(super) fn routing_keys(&self) -> &[Bytes] {

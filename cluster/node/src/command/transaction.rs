@@ -7,13 +7,12 @@ use bytes::Bytes;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_lua::Budget;
 use evenkeel_wire::error::ErrorKind;
-use evenkeel_wire::peer::pubsub::Publication;
 use evenkeel_wire::reply::Reply;
 
 pub(super) use self::buffer::Buffer;
 pub(crate) use self::buffer::Effects;
 use super::properties::PROCESSES_STRINGS;
-use super::script::Script;
+use super::script::{Script, Subscriptions};
 use super::{Invocation, OwnedInvocation};
 use crate::evaluation::View;
 
@@ -45,10 +44,12 @@ pub(crate) struct Environment<'a> {
     pub(crate) destination: Destination,
     /// A script stops at any other key.
     pub(crate) is_in_shard: &'a dyn Fn(&[u8]) -> bool,
-    pub(crate) count_receivers: &'a dyn Fn(&Publication) -> u64,
+    pub(crate) subscriptions: &'a dyn Subscriptions,
     /// `Effects::changes` is needed.
     pub(crate) wants_changes: bool,
     pub(crate) now_ms: u64,
+    /// Returns the time for a script; see `ScriptClock`.
+    pub(crate) time_us: &'a dyn Fn() -> u64,
 }
 
 /// Where the writes go, which decides how large they may be.

@@ -22,6 +22,7 @@ pub use self::blocked::Waiter;
 pub(crate) use self::changes::ChangeFeed;
 use self::stream::{PING_INTERVAL_US, SILENCE_US_MAX, Stream};
 use self::table::{NAME_OVERHEAD, Table};
+use crate::command::script::Subscriptions;
 use crate::config::ClusterMode;
 use crate::context::{NodeContext, now};
 use crate::diagnostics::buggify::batch_limit;
@@ -422,4 +423,18 @@ fn ping() -> Frame {
     let mut frame = Frame::default();
     frame.ping_us = Some(now().0);
     frame
+}
+
+impl Subscriptions for Broker {
+    fn count_receivers(&self, publication: &Publication) -> u64 {
+        Broker::count_receivers(self, publication)
+    }
+
+    fn count_subscribers(&self, kind: Kind, name: &[u8]) -> u64 {
+        Broker::count_subscribers(self, kind, name)
+    }
+
+    fn names(&self, kind: Kind, pattern: Option<&[u8]>) -> BTreeSet<Bytes> {
+        Broker::names(self, kind, pattern)
+    }
 }

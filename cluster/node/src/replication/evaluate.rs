@@ -14,7 +14,7 @@ use evenkeel_wire::reply::Reply;
 
 pub(super) use self::entries::{Entries, encode};
 use crate::command::OwnedInvocation;
-use crate::context::{DEFAULT_ID, NodeContext, keyspace_of, shard_of};
+use crate::context::{DEFAULT_ID, NodeContext, ScriptClock, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::bounds::Bounds;
@@ -88,6 +88,7 @@ struct Draft<'a> {
     /// Commands are evaluated in wall time.
     time_mapping: TimeMapping,
     feed: &'a ChangeFeed,
+    script_clock: &'a ScriptClock,
     changes: Vec<Change>,
     writes: Vec<Write>,
     conditions: Vec<(Bytes, u64)>,
@@ -145,6 +146,7 @@ impl Evaluator {
             now_ms,
             time_mapping,
             feed: &self.feed,
+            script_clock: self.context.script_clock(),
             changes: vec![],
             writes: vec![],
             conditions: vec![],

@@ -10,6 +10,7 @@ use evenkeel_wire::reply::Reply;
 use crate::cache::Scope;
 use crate::command::script;
 use crate::command::transaction::{Effects, Transaction};
+use crate::config::ClusterMode;
 use crate::multi_master::needs_consensus;
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
@@ -25,7 +26,11 @@ impl Node {
         order: PipelineOrder,
     ) -> Reply {
         let refusal = self.collections_refusal().map(String::from);
-        transaction.scripts_mut().for_each(|script| script.collections_refusal = refusal.clone());
+        let is_redirected =
+            self.context.config().mode == ClusterMode::Redirect && !order.never_redirects();
+        for script in transaction.scripts_mut() {
+            (script.collections_refusal, script.is_redirected) = (refusal.clone(), is_redirected);
+        }
         if let Some(Route::MultiMaster(_)) = self.placement.route(keyspace) {
             return needs_consensus("a script");
         } else if self.is_forwarded(keyspace) {

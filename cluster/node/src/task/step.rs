@@ -81,6 +81,9 @@ pub(crate) struct KeyStates {
     pub(crate) is_contended: bool,
     #[prost(uint64, tag = "5")]
     pub(crate) commit_count: u64,
+    /// From the leader's `ScriptClock`, or 0 from an earlier release.
+    #[prost(uint64, tag = "6")]
+    pub(crate) time_us: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -121,6 +124,9 @@ pub(crate) struct Part {
     /// Its puts only remove elements from collections.
     #[prost(bool, tag = "7")]
     pub(crate) only_removes: bool,
+    /// See `Effects::time_us`.
+    #[prost(uint64, tag = "8")]
+    pub(crate) time_us: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

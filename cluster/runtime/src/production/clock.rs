@@ -24,8 +24,14 @@ fn since_boot_us() -> u64 {
 }
 
 /// Returns the operating system's Unix time in milliseconds. It may jump in either direction.
-#[expect(clippy::disallowed_methods, reason = "the only place that reads the wall clock")]
 pub fn wall_ms() -> u64 {
+    wall_us() / 1000
+}
+
+/// Like `wall_ms`, in microseconds.
+#[doc(hidden)]
+#[expect(clippy::disallowed_methods, reason = "the only place that reads the wall clock")]
+pub fn wall_us() -> u64 {
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH);
-    since_epoch.map_or(0, |duration| duration.as_millis() as u64)
+    since_epoch.map_or(0, |duration| duration.as_micros() as u64)
 }

@@ -8,17 +8,18 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::pubsub::Publication;
 use evenkeel_wire::reply::Reply;
 
+use super::server_commands::NOT_ALLOWED;
 use super::{Script, ScriptReply, rights};
 use crate::command::transaction::Buffer;
 use crate::command::{Invocation, publish};
 
-const NOT_ALLOWED: &str = "ERR This command is not allowed from script";
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 
 /// A command that a script calls.
 enum Call<'a> {
     Data(Invocation<'a>),
     Publish(Publication),
+    PubSub,
     Server(Command<'a>),
 }
 
@@ -28,6 +29,8 @@ struct ScriptHost<'a, 'b> {
     result: ScriptReply,
     /// The error with which the transaction ends.
     abort: Option<Reply>,
+    /// The reply to `TIME`, once the script has asked.
+    time_us: Option<u64>,
 }
 
 impl Script {
@@ -38,7 +41,7 @@ impl Script {
         budget: &Budget,
     ) -> Result<Reply, Reply> {
         let result = ScriptReply { reply: Reply::Null, denial: None, publications: Vec::new() };
-        let mut host = ScriptHost { buffer, script: self, result, abort: None };
+        let mut host = ScriptHost { buffer, script: self, result, abort: None, time_us: None };
         let inputs = [&self.keys[..], &self.values];
         let outcome = evenkeel_lua::run(&self.source, inputs, self.seed, &mut host, budget);
         host.buffer.read_ahead(self.routing_keys());
@@ -59,16 +62,20 @@ impl Host for ScriptHost<'_, '_> {
             Err(text) => return Some(Reply::Error(text)),
         };
         if let Err(reason) = self.check(&words, &call) {
-            let error = Reply::error(format!("NOPERM {reason}"));
-            self.result.denial.get_or_insert(reason);
-            return Some(error);
+            return Some(self.deny(reason));
         }
         let result = match call {
             Call::Data(command) if is_resp3 => {
                 self.execute(&command).map(|reply| command.row.reply_for_resp3(reply))
             }
             Call::Data(command) => self.execute(&command),
-            Call::Server(command) => Ok(self.answer(&command)),
+            Call::Server(command) => Ok(self.script.answer(&command, || {
+                *self.time_us.get_or_insert_with(|| self.buffer.next_time_us())
+            })),
+            Call::PubSub => {
+                let reply = self.script.pubsub(&words[1..], self.buffer.environment.subscriptions);
+                Ok(reply.unwrap_or_else(|reason| self.deny(reason)))
+            }
             Call::Publish(publication) => self.publish(publication),
         };
         result.map_err(|error| self.abort = Some(error)).ok()
@@ -86,9 +93,15 @@ impl ScriptHost<'_, '_> {
         rights.check_name(words)?;
         match call {
             Call::Data(command) => rights.check_keys(command),
-            Call::Server(_) => Ok(()),
+            Call::Server(_) | Call::PubSub => Ok(()),
             Call::Publish(it) => rights::check("publish", &rights.publish, &it.channel),
         }
+    }
+
+    fn deny(&mut self, reason: String) -> Reply {
+        let error = Reply::error(format!("NOPERM {reason}"));
+        self.result.denial.get_or_insert(reason);
+        error
     }
 
     fn publish(&mut self, publication: Publication) -> Result<Reply, Reply> {
@@ -97,24 +110,9 @@ impl ScriptHost<'_, '_> {
         }
         let size = size_of::<Publication>() + publication.channel.len() + publication.message.len();
         self.buffer.reserve(size)?;
-        let count = (self.buffer.environment.count_receivers)(&publication);
+        let count = self.buffer.environment.subscriptions.count_receivers(&publication);
         self.result.publications.push(publication);
         Ok(Reply::Integer(count as i64))
-    }
-
-    fn answer(&self, command: &Command<'_>) -> Reply {
-        match command {
-            Command::Ping { message: None } => Reply::simple("PONG"),
-            Command::Ping { message: Some(message) } | Command::Echo { message } => {
-                Reply::bulk(message)
-            }
-            Command::Time => {
-                let now_ms = self.buffer.environment.now_ms;
-                let parts = [now_ms / 1000, now_ms % 1000 * 1000];
-                Reply::Array(parts.map(|part| Reply::bulk(part.to_string())).into())
-            }
-            _ => Reply::error(NOT_ALLOWED),
-        }
     }
 
     fn execute(&mut self, command: &Invocation<'_>) -> Result<Reply, Reply> {
@@ -151,6 +149,9 @@ fn parse<'a>(arguments: &'a Arguments<'_>) -> Result<Call<'a>, String> {
     }
     let call = match Invocation::parse(arguments.list(0)) {
         Some(command) => command.map(Call::Data),
+        None if arguments.get(0).is_some_and(|name| name.eq_ignore_ascii_case(b"pubsub")) => {
+            Ok(Call::PubSub)
+        }
         None => evenkeel_wire::command::parse(arguments).map(Call::Server),
     };
     call.map_err(|error| match error {

@@ -26,6 +26,9 @@ pub struct Rights {
     /// The channels to which messages may be published.
     #[prost(string, repeated, tag = "5")]
     pub publish: Vec<String>,
+    /// The channels that `PUBSUB` shows.
+    #[prost(string, repeated, tag = "6")]
+    pub channels: Vec<String>,
 }
 
 impl Rights {

@@ -41,6 +41,8 @@ pub(crate) struct Effects {
     pub(crate) may_add: bool,
     /// A command outside the scripts has replied with elements that it removed.
     pub(crate) has_popped: bool,
+    /// The latest reply to `TIME`, or 0.
+    pub(crate) time_us: u64,
 }
 
 #[derive(Default)]
@@ -174,6 +176,11 @@ impl<'a> Buffer<'a> {
             let missing = missing_chunks(view, unread, READ_AHEAD_TOTAL_MAX - size);
             self.effects.missing.extend(missing.into_iter().map(Bytes::from));
         }
+    }
+
+    pub(crate) fn next_time_us(&mut self) -> u64 {
+        self.effects.time_us = (self.environment.time_us)().max(self.effects.time_us + 1);
+        self.effects.time_us
     }
 
     /// Counts memory that is held until the transaction ends.

@@ -1,4 +1,7 @@
+use std::collections::BTreeSet;
+
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
+use evenkeel_wire::peer::pubsub::{Kind, Publication};
 
 use super::*;
 use crate::evaluation::{Seen, reply_too_large};
@@ -15,6 +18,22 @@ impl View for Uniform {
     }
 }
 
+struct NoSubscribers;
+
+impl Subscriptions for NoSubscribers {
+    fn count_receivers(&self, _: &Publication) -> u64 {
+        0
+    }
+
+    fn count_subscribers(&self, _: Kind, _: &[u8]) -> u64 {
+        0
+    }
+
+    fn names(&self, _: Kind, _: Option<&[u8]>) -> BTreeSet<Bytes> {
+        BTreeSet::new()
+    }
+}
+
 fn evaluate(lines: &[impl AsRef<str>], destination: Destination) -> (Reply, Effects) {
     let parse =
         |line: &str| OwnedInvocation::of(&Vec::from_iter(line.split(' ').map(str::as_bytes)));
@@ -23,7 +42,8 @@ fn evaluate(lines: &[impl AsRef<str>], destination: Destination) -> (Reply, Effe
         view: &Uniform(vec![b'v'; VALUE_SIZE_MAX]),
         destination,
         is_in_shard: &|_| true,
-        count_receivers: &|_| 0,
+        subscriptions: &NoSubscribers,
+        time_us: &|| 1000,
         wants_changes: true,
         now_ms: 1,
     })

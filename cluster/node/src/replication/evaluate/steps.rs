@@ -35,6 +35,9 @@ impl Draft<'_> {
         view: &GroupView<'_>,
     ) -> Result<Reply, Missing> {
         let (id, applied) = (step.id, &group.machine.transactions);
+        if let Some(Action::Prepare(part) | Action::Decide(part)) = &step.action {
+            self.script_clock.observe(part.time_us);
+        }
         Ok(match &step.action {
             Some(Action::Read(read)) => encode_reply(&self.read_keys(group, id, read, view)?),
             Some(Action::Prepare(part) | Action::Decide(part))
@@ -118,6 +121,7 @@ impl Draft<'_> {
             commit_count: group.machine.transactions.commit_count(),
             applied_index: group.machine.applied.0,
             wall_ms: self.time_mapping.wall_ms(),
+            time_us: self.script_clock.next_us(self.time_mapping.wall_ms()),
             is_contended: !read.keys.iter().all(|key| admits(group, id, key)),
         };
         if missing.is_empty() { Ok(states) } else { Err(Missing::Values(missing)) }

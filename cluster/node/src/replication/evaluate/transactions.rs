@@ -43,9 +43,10 @@ impl Draft<'_> {
             view: &mapping.view(view),
             destination: Destination::Log,
             is_in_shard: &is_in_shard,
-            count_receivers: &|it| self.feed.broker().count_receivers(it),
+            subscriptions: self.feed.broker(),
             wants_changes: self.feed.is_wanted(),
             now_ms: mapping.wall_ms(),
+            time_us: &|| self.script_clock.next_us(mapping.wall_ms()),
         };
         let (mut reply, effects) = transaction.evaluate(&environment);
         if !effects.missing.is_empty() && !PlantedBug::ColdValueTreatedAsAbsent.is_planted() {

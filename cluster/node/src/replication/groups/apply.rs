@@ -20,8 +20,9 @@ use evenkeel_wire::peer::pubsub::Change;
 use crate::context::{PLACEMENT_GROUP, now};
 use crate::diagnostics::counters::count;
 use crate::diagnostics::observe::{Fact, digest, observe};
-use crate::encoding::entry::{self, Context, context};
+use crate::encoding::entry::{self, Context, WriteContext, context};
 use crate::encoding::reply;
+use crate::encoding::transaction::Record;
 use crate::evaluation::events::Event;
 use crate::evaluation::hidden_keys;
 use crate::protocol_events::{AppliedEntry, ProtocolEvent, has_listener};
@@ -267,12 +268,25 @@ impl Groups {
         }
     }
 
-    /// Returns the keys of an entry that is about to be applied, with their expiry times or 0.
+    /// Returns the keys of an entry that is about to be applied, with their expiry times or 0. A key
+    /// does not expire while it waits for the write of an intent.
     fn deadlines_of<'a>(&self, group: &Group, batch: &Batch<'a>) -> BTreeMap<&'a [u8], u64> {
         let store = self.storage.store_of(group.number);
+        let intent = match context(batch.context()) {
+            Some(Context::Write(WriteContext {
+                attachment: Some(entry::Attachment::Record(bytes)),
+                ..
+            })) => {
+                let record: Option<Record> = prost::Message::decode(bytes).ok();
+                record.and_then(|it| group.machine.transactions.intents().get(&it.id))
+            }
+            _ => None,
+        };
+        let counts = |at_ms: &u64| intent.is_none_or(|intent| *at_ms <= intent.time_ms);
         BTreeMap::from_iter(batch.operations().map(|operation| {
             let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
-            (key, store.peek(slots::slot(key), key).map_or(0, |found| found.expires_at_ms))
+            let at_ms = store.peek(slots::slot(key), key).map(|found| found.expires_at_ms);
+            (key, at_ms.filter(counts).unwrap_or(0))
         }))
     }
 

@@ -261,9 +261,10 @@ impl Router {
             view: read_set,
             destination: Destination::Shards,
             is_in_shard: &|_| true,
-            count_receivers: &|it| feed.broker().count_receivers(it),
+            subscriptions: feed.broker(),
             wants_changes: feed.is_wanted(),
             now_ms: read_set.wall_ms(),
+            time_us: &|| read_set.time_us(),
         };
         transaction.evaluate(&environment)
     }

@@ -21,3 +21,9 @@ pub fn wall_ms() -> u64 {
     node.wall_reads.set(node.wall_reads.get() + 1);
     node.clock.borrow().wall_ms(world.now_ns(), world.wall_base_ms)
 }
+
+/// Like `wall_ms`, in microseconds. The simulated wall clock has whole milliseconds.
+#[doc(hidden)]
+pub fn wall_us() -> u64 {
+    wall_ms().saturating_mul(1000)
+}

@@ -296,7 +296,9 @@ impl<'a> Attempt<'a> {
             };
             parts.entry(group).or_default().writes.push(to_key_write(write));
         }
-        parts.values_mut().for_each(|it| it.only_removes = !effects.may_add);
+        parts
+            .values_mut()
+            .for_each(|it| (it.only_removes, it.time_us) = (!effects.may_add, effects.time_us));
         // Events that do not fit are left out. A shard then still invalidates the caches of clients.
         if effects.changes.iter().all(|change| change.key.is_some()) {
             for change in &effects.changes {

@@ -23,6 +23,8 @@ pub(crate) struct ReadSet {
     shards: BTreeMap<u32, KeyStates>,
     /// The earliest time of any reply, so that only a key's own shard decides that it has expired.
     wall_ms: Option<u64>,
+    /// The time for scripts. It is later than that of any script whose value was read.
+    time_us: u64,
     size: usize,
     ttl_jitter_percent: u8,
     default_ttl_ms: u64,
@@ -52,6 +54,11 @@ impl ReadSet {
     pub(super) fn add(&mut self, group: u32, keys: Vec<Bytes>, states: KeyStates) {
         self.shards.insert(group, KeyStates { keys: Vec::new(), ..states });
         self.wall_ms = Some(self.wall_ms.unwrap_or(u64::MAX).min(states.wall_ms));
+        // Absent keys do not move the time, or a script that names a key after it would never finish.
+        if self.round_count == 0 || states.keys.iter().any(|state| state.size.is_some()) {
+            self.time_us =
+                self.time_us.max(states.time_us).max(states.wall_ms.saturating_mul(1000));
+        }
         for (key, state) in keys.into_iter().zip(states.keys) {
             self.size += size_of::<(Bytes, KeyState)>()
                 + key.len()
@@ -100,6 +107,10 @@ impl ReadSet {
 
     pub(super) fn wall_ms(&self) -> u64 {
         self.wall_ms.unwrap_or_default()
+    }
+
+    pub(super) fn time_us(&self) -> u64 {
+        self.time_us
     }
 
     /// Returns the memory of all that was read, in bytes.
