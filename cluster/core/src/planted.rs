@@ -57,6 +57,8 @@ planted_bugs! {
     RootWithoutTable => "node/root-without-table",
     /// A write in parts is committed once its first part is acknowledged.
     PartCommitsWrite => "node/part-commits-write",
+    /// An intent is removed once the writes of its first entry are applied.
+    IntentFinishedEarly => "node/intent-finished-early",
     /// After long work, a node blames its peers for the silence.
     OwnLongWorkNotExcused => "node/own-long-work-not-excused",
     /// Of several owners of a key, the sweeper keeps the first, and not the one that the root names.

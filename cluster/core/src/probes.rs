@@ -121,6 +121,12 @@ probes! {
     OutcomeKnown => "transaction/outcome-known",
     /// A participant proposes the end of an intent.
     IntentFinished => "transaction/intent-finished",
+    /// A leader adds writes to an intent that does not fit into one entry.
+    IntentExtended => "transaction/intent-extended",
+    /// A leader applies some writes of such an intent, and keeps its locks.
+    IntentContinued => "transaction/intent-continued",
+    /// A script gets the reply of a similar call in place of a value that has not been read.
+    ReplyPredicted => "transaction/reply-predicted",
     /// A coordinator does not learn the decision.
     OutcomeUnknown => "transaction/outcome-unknown",
     /// A key has changed between its read and its validation.

@@ -15,7 +15,10 @@ pub(crate) const DEPTH_MAX: usize = REPLY_DEPTH_MAX - 3;
 /// Status and error replies are cut to this many bytes.
 const LINE_SIZE_MAX: usize = 8 * 1024;
 
-/// Builds a reply, and counts the memory that it takes.
+/// What each value of a reply counts as, besides its bytes.
+const VALUE_OVERHEAD: usize = 12;
+
+/// Builds a reply, and counts its size.
 struct ReplyBuilder {
     is_resp3: bool,
     size: usize,
@@ -101,7 +104,7 @@ pub(crate) fn to_reply(value: Value, is_resp3: bool) -> Result<Reply> {
 impl ReplyBuilder {
     fn value(&mut self, value: Value, depth: usize) -> Result<Reply> {
         charge(1)?;
-        self.add(size_of::<Reply>())?;
+        self.add(VALUE_OVERHEAD)?;
         Ok(match value {
             Value::Boolean(value) if self.is_resp3 => Reply::Boolean(value),
             Value::Boolean(true) => Reply::Integer(1),

@@ -4,14 +4,13 @@ use std::cell::Cell;
 
 use bytes::Bytes;
 use evenkeel_wire::reply::Reply;
-use mlua::debug::DebugEvent;
 use mlua::{Error, Function, HookTriggers, Lua, LuaOptions, StdLib, Table, Value, VmState};
 
 use crate::library::errors::{CHUNK_NAME, message_of};
 use crate::{Budget, Host, MEMORY_MAX, Source, Stop, convert, library, meter};
 
-/// The budget is checked after this many instructions, and before each call.
-const HOOK_INTERVAL: u32 = 32;
+/// The budget is checked after this many instructions, and before each command.
+const HOOK_INTERVAL: u32 = meter::STEPS_PER_CHECK as u32;
 /// The instructions between two checks should process no more bytes than this.
 const HOOK_BYTES_MAX: usize = 8 * 1024 * 1024;
 
@@ -73,18 +72,16 @@ fn with_interpreter<T>(work: impl FnOnce(&Interpreter) -> T) -> T {
 /// One instruction can process a whole string, so the interval shrinks after a large allocation.
 fn set_hook(lua: &Lua, interval: u32) -> mlua::Result<()> {
     let used = Cell::new(lua.used_memory());
-    lua.set_global_hook(
-        HookTriggers::ON_CALLS.every_nth_instruction(interval),
-        move |lua, frame| {
-            meter::charge(if frame.event() == DebugEvent::Count { interval.into() } else { 1 })?;
-            let before = used.replace(lua.used_memory());
-            let growth = used.get().saturating_sub(before);
-            if HOOK_BYTES_MAX < growth * interval as usize {
-                set_hook(lua, (HOOK_BYTES_MAX / growth).max(1) as u32)?;
-            }
-            Ok(VmState::Continue)
-        },
-    )
+    lua.set_global_hook(HookTriggers::new().every_nth_instruction(interval), move |lua, _| {
+        meter::charge(interval.into())
+            .and_then(|()| if interval < HOOK_INTERVAL { meter::check_time() } else { Ok(()) })?;
+        let before = used.replace(lua.used_memory());
+        let growth = used.get().saturating_sub(before);
+        if HOOK_BYTES_MAX < growth * interval as usize {
+            set_hook(lua, (HOOK_BYTES_MAX / growth).max(1) as u32)?;
+        }
+        Ok(VmState::Continue)
+    })
 }
 
 impl Interpreter {
@@ -124,6 +121,7 @@ impl Interpreter {
         let (value, is_resp3, error_line): (Value, bool, Option<u32>) = lua.scope(|scope| {
             let execute = scope.create_function_mut(
                 |lua, (words, count, is_resp3, is_check): (Table, usize, bool, bool)| {
+                    meter::check_time()?;
                     let reply = match convert::to_command(&words, count)? {
                         Ok(command) if is_check => host.allows(command),
                         Ok(command) => {

@@ -20,7 +20,7 @@ mod meter;
 mod source;
 
 /// Maximum memory of one script, in bytes.
-const MEMORY_MAX: usize = 32 * 1024 * 1024;
+const MEMORY_MAX: usize = 128 * 1024 * 1024;
 
 /// Maximum size of a reply, of a command, and of a string that a library builds, in bytes.
 const OUTPUT_SIZE_MAX: usize = evenkeel_wire::limits::BULK_SIZE_MAX;

@@ -11,10 +11,12 @@ use rustix::time::{ClockId, clock_gettime};
 
 use crate::{OUTPUT_SIZE_MAX, Stop};
 
-pub(crate) const STEP_COUNT_MAX: u64 = 20_000_000;
+pub(crate) const STEP_COUNT_MAX: u64 = 200_000_000;
 const TIME_MAX_US: u64 = 100_000;
-/// Touching a few MiB of new memory can take `TIME_MAX_US` in a virtual machine.
-const LONG_TIME_MAX_US: u64 = 1_000_000;
+/// Enough for what Valkey does in a quarter of a second.
+const LONG_TIME_MAX_US: u64 = 3_000_000;
+/// The clock is read after this many steps.
+pub(crate) const STEPS_PER_CHECK: u64 = 64;
 
 /// Reading the CPU time is a system call. Most scripts end before the first one.
 const CPU_CHECK_INTERVAL_US: u64 = 1_000;
@@ -36,7 +38,8 @@ struct Meter {
     is_enforcing: Cell<bool>,
     stop: Cell<Option<Stop>>,
     step_count: Cell<u64>,
-    time_max_us: Cell<u64>,
+    /// See `Budget::start_with`.
+    may_continue: Cell<Option<fn() -> bool>>,
     next_cpu_check_us: Cell<u64>,
     first_cpu_us: Cell<Option<u64>>,
     /// The excess when the last budget ended, and the time of that.
@@ -51,26 +54,29 @@ thread_local! {
 /// consecutive slow scripts would cost the node its leaderships.
 pub fn pause() -> Option<Duration> {
     METER.with(|meter| {
+        if meter.excess_us.get().0 <= EXCESS_MAX_US {
+            return None;
+        }
         let left_us = meter.excess_at(monotonic_us()) / SHARE;
-        (EXCESS_MAX_US < meter.excess_us.get().0 && 0 < left_us)
-            .then(|| Duration::from_micros(left_us))
+        (0 < left_us).then(|| Duration::from_micros(left_us))
     })
 }
 
 impl Budget {
     /// Starts to measure.
     pub fn start() -> Budget {
-        Budget::start_with(false)
+        Budget::start_with(None)
     }
 
-    /// `may_be_long` tells that another thread reports the node as alive meanwhile.
+    /// With `may_continue`, the caller shares the thread's time itself, and scripts may take longer.
+    /// It is called once a millisecond.
     #[doc(hidden)]
-    pub fn start_with(may_be_long: bool) -> Budget {
+    pub fn start_with(may_continue: Option<fn() -> bool>) -> Budget {
         let started_us = monotonic_us();
         METER.with(|meter| {
             meter.stop.set(None);
             meter.step_count.set(0);
-            meter.time_max_us.set(if may_be_long { LONG_TIME_MAX_US } else { TIME_MAX_US });
+            meter.may_continue.set(may_continue);
             meter.first_cpu_us.set(None);
             meter.next_cpu_check_us.set(started_us + CPU_CHECK_INTERVAL_US);
         });
@@ -82,7 +88,7 @@ impl Budget {
     /// # Errors
     /// The budget is used up, or a script was stopped.
     pub fn check(&self) -> Result<(), Stop> {
-        METER.with(|meter| meter.add(0))
+        METER.with(|meter| meter.add(STEPS_PER_CHECK))
     }
 
     /// Runs `work`, in which `charge` fails once the budget is used up.
@@ -98,9 +104,12 @@ impl Budget {
 
 impl Drop for Budget {
     fn drop(&mut self) {
+        if METER.with(|meter| meter.may_continue.get().is_some()) {
+            return;
+        }
         let now_us = monotonic_us();
         // A longer time means that the process was suspended.
-        let used_us = now_us.saturating_sub(self.started_us).min(LONG_TIME_MAX_US);
+        let used_us = now_us.saturating_sub(self.started_us).min(4 * TIME_MAX_US);
         METER.with(|it| it.excess_us.set((it.excess_at(self.started_us) + used_us, now_us)));
     }
 }
@@ -109,6 +118,14 @@ impl Drop for Budget {
 pub(crate) fn charge(step_count: u64) -> mlua::Result<()> {
     let result = METER.with(|it| if it.is_enforcing.get() { it.add(step_count) } else { Ok(()) });
     result.map_err(mlua::Error::runtime)
+}
+
+/// Like `charge`, for a step that may have been slow.
+pub(crate) fn check_time() -> mlua::Result<()> {
+    if METER.with(|meter| meter.is_enforcing.get() && meter.is_out_of_time()) {
+        return Err(stop(Stop::Work));
+    }
+    charge(0)
 }
 
 /// Stops the running script if a buffer outside the interpreter's memory would be too large.
@@ -124,8 +141,9 @@ pub(crate) fn stop(reason: Stop) -> mlua::Error {
 
 impl Meter {
     fn add(&self, step_count: u64) -> Result<(), Stop> {
-        self.step_count.update(|count| count.saturating_add(step_count));
-        if STEP_COUNT_MAX < self.step_count.get() || self.is_out_of_time() {
+        let total = self.step_count.get().saturating_add(step_count);
+        let is_due = self.step_count.replace(total) / STEPS_PER_CHECK != total / STEPS_PER_CHECK;
+        if STEP_COUNT_MAX < total || is_due && self.is_out_of_time() {
             self.stop.update(|earlier| earlier.or(Some(Stop::Work)));
         }
         self.stop.get().map_or(Ok(()), Err)
@@ -143,7 +161,10 @@ impl Meter {
         let estimate_us = cpu_us.saturating_sub(late_us.min(TIME_MAX_US / 2));
         let first_us = self.first_cpu_us.get().unwrap_or(estimate_us);
         self.first_cpu_us.set(Some(first_us));
-        first_us + self.time_max_us.get() < cpu_us
+        match self.may_continue.get() {
+            Some(may_continue) => first_us + LONG_TIME_MAX_US < cpu_us || !may_continue(),
+            None => first_us + TIME_MAX_US < cpu_us,
+        }
     }
 
     fn excess_at(&self, now_us: u64) -> u64 {

@@ -3,9 +3,12 @@
 --
 -- Scripts share these tables, so they see only read-only proxies.
 local native = ...
+local insert, select, type = table.insert, select, type
 
 local LOG_COUNT_MAX = 16
 local CONCAT_COUNT_MAX = 4096
+-- What a slow function counts as, in instructions.
+local SLOW_STEP_COUNT = 64
 local RANDOM_MODULUS = 2147483647
 
 -- The state of the running script.
@@ -124,7 +127,9 @@ end
 -- Real addresses would differ between two runs of a simulation.
 function globals.tostring(value)
   local text, kind = tostring(value), type(value)
-  if kind == "string" or type(text) ~= "string" or string.sub(text, 1, #kind + 4) ~= kind .. ": 0x" then
+  if kind == "number" or kind == "string" then
+    return text
+  elseif type(text) ~= "string" or string.sub(text, 1, #kind + 4) ~= kind .. ": 0x" then
     return text
   end
   addresses = addresses or { count = 0 }
@@ -137,6 +142,7 @@ end
 
 -- The collector's settings would outlast the script.
 function globals.collectgarbage(option)
+  native.charge(SLOW_STEP_COUNT)
   return (option == nil or option == "collect" or option == "count") and collectgarbage(option) or 0
 end
 
@@ -147,9 +153,21 @@ end
 
 globals.os = { clock = native.clock }
 
-globals.coroutine = with(coroutine, "create running status wrap yield", {
+-- Each coroutine counts its own instructions, so a short one never reaches the hook.
+local function charged(...)
+  native.charge(SLOW_STEP_COUNT)
+  return ...
+end
+
+globals.coroutine = with(coroutine, "create running status yield", {
   resume = function(...)
-    return convert_error(coroutine.resume(...))
+    return convert_error(charged(coroutine.resume(charged(...))))
+  end,
+  wrap = function(body)
+    local resume = coroutine.wrap(body)
+    return function(...)
+      return charged(resume(charged(...)))
+    end
   end,
 })
 
@@ -221,8 +239,21 @@ end
 
 -- Tables. Lua's C functions cannot be interrupted, and a sparse table can have a huge length.
 
-local tables = with(table, "foreach foreachi getn maxn", {})
+local tables = with(table, "getn maxn", {})
 globals.table = tables
+
+-- The hook would not run in a loop from one C function to another.
+local function in_lua(callback)
+  return function(one, other)
+    return callback(one, other)
+  end
+end
+
+for name, visit in pairs(with(table, "foreach foreachi", {})) do
+  tables[name] = function(list, callback)
+    return visit(list, in_lua(callback))
+  end
+end
 
 -- Each move through the hash part of a table costs several instructions.
 local function charge_moves(list, position)
@@ -231,11 +262,14 @@ local function charge_moves(list, position)
 end
 
 function tables.insert(list, ...)
+  if select("#", ...) == 1 and type(list) == "table" and not targets[list] then
+    return insert(list, ...)
+  end
   check_table(list, "insert")
   if select("#", ...) == 2 then
     charge_moves(list, position_of((...)))
   end
-  return table.insert(list, ...)
+  return insert(list, ...)
 end
 
 function tables.remove(list, position)
@@ -262,7 +296,7 @@ end
 
 function tables.sort(list, compare)
   check_table(list, "sort")
-  return table.sort(list, compare or is_less)
+  return table.sort(list, compare and in_lua(compare) or is_less)
 end
 
 -- Numbers
@@ -293,9 +327,16 @@ function globals.math.random(low, high)
   return low + math.floor(fraction * (high - low + 1))
 end
 
+-- Surplus arguments could leave no room on the stack for converting a string.
 globals.bit = native.bit
+for name, apply in pairs(with(native.bit, "tobit bnot bswap lshift rshift arshift rol ror tohex", {})) do
+  native.bit[name] = in_lua(apply)
+end
 for name, combine in pairs(with(native.bit, "band bor bxor", {})) do
   native.bit[name] = function(first, ...)
+    if select("#", ...) == 1 then
+      return combine(first, ...)
+    end
     local result, others = native.bit.tobit(first), { ... }
     for index = 1, select("#", ...) do
       result = combine(result, others[index])
@@ -382,9 +423,7 @@ globals.struct = {
   pack = function(format, ...)
     return native.struct_pack(format, { ... })
   end,
-  unpack = function(format, input, position)
-    return unpack(native.struct_unpack(format, input, position))
-  end,
+  unpack = native.struct_unpack,
   size = native.struct_size,
 }
 

@@ -23,7 +23,7 @@ fn eval(text: &str) -> Result<Reply, Stop> {
 fn a_script_cannot_catch_its_stop() {
     for (body, expected) in [
         ("while true do end", Stop::Work),
-        ("local s = ('x'):rep(4e6) return s..s..s..s..s..s..s..s..s..s", Stop::Memory),
+        (&format!("local s = ('x'):rep(1e6) return s{}", "..s".repeat(150)), Stop::Memory),
         ("('x'):rep(1e10)", Stop::Size),
         ("redis.pcall('stop')", Stop::Host),
     ] {
@@ -55,6 +55,10 @@ fn library_functions_are_stopped_too() {
         "local s = ('a'):rep(1e6) while true do s:upper() end",
         "local t = {} while true do t[#t + 1] = {('x'):rep(1e4 + #t)} end",
         "table.insert({}, -2^28, 1)",
+        "local s = ('x'):rep(4e6) local function f(n) local a, b = 0 < n and f(n - 1), 0 < n and f(n - 1) \
+         return coroutine.wrap(function() s:upper() if a then a() b() end end) end f(10)()",
+        "local function f(n) if 0 < n then coroutine.wrap(f)(n - 1) coroutine.wrap(f)(n - 1) end end f(60)",
+        "local t, s = {}, ('a'):rep(1e6) for i = 1, 1e4 do t[i] = s end table.sort(t, string.find)",
         "local t = {} t[1] = t return t",
         &format!("{tree} return t"),
         &format!("{tree} cjson.encode(t)"),
@@ -102,6 +106,14 @@ fn a_function_takes_as_many_arguments_as_lua_can_pass() {
         let script = format!("{list} return {call}(unpack(t))");
         assert_eq!(eval(&script), Ok(Reply::Integer(expected)), "{call}");
     }
+}
+
+#[test]
+fn a_struct_may_have_thousands_of_strings() {
+    let count =
+        |n| eval(&format!("return select('#', struct.unpack(('c'):rep({n}), ('x'):rep(9000)))"));
+    assert_eq!(count(7990), Ok(Reply::Integer(7991)));
+    assert!(count(9000).unwrap().is_error());
 }
 
 #[test]

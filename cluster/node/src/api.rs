@@ -27,6 +27,8 @@ pub use crate::diagnostics::status::{
     SummarySource,
 };
 pub use crate::pipeline::PipelineOrder;
+#[doc(hidden)]
+pub use evenkeel_core::placement::catalog::VERSION_BULK_WORK;
 pub use evenkeel_core::placement::domains::Colocation;
 pub use evenkeel_core::placement::slots;
 pub use evenkeel_engine::limits::VALUE_SIZE_MAX;

@@ -64,6 +64,11 @@ pub(crate) fn allows(added: usize) -> bool {
     !matches!(METER.get(), Meter::Stopped)
 }
 
+/// Like `allows`, for an evaluation that has turned out to be long by the clock.
+pub(crate) fn allows_long() -> bool {
+    allows(usize::MAX)
+}
+
 impl LongWork {
     /// Returns `None` if the evaluation was stopped. It should be repeated after `wait`.
     #[inline]
@@ -80,6 +85,16 @@ impl LongWork {
             Meter::Off | Meter::Short { .. } => (),
         }
         Some(result)
+    }
+
+    /// Like `run`, but repeats the evaluation until it is not stopped.
+    pub(crate) async fn run_in_turn<T>(self: &Rc<Self>, evaluate: impl Fn() -> T) -> T {
+        loop {
+            match self.run(&evaluate) {
+                Some(result) => return result,
+                None => _ = self.wait().await,
+            }
+        }
     }
 
     /// Completes when it is the turn of the request that was just stopped.

@@ -114,6 +114,11 @@ impl NamedClient for Client {
             "bump" => step.run(&format!("INCRBY {a} {VERSION}"), &[], &[from]).await?,
             // The reads of the first client may be stale.
             "get" if self.index != 0 => step.run(&format!("GET {a}"), &[from], &[]).await?,
+            // A predicted value in the reply would change the total.
+            "audit" if operand % 2 == 0 => {
+                let script = "local r = {} for i, k in ipairs(ARGV) do r[i] = redis.call('get', k) end return r";
+                step.run(&format!("EVAL \"{script}\" 0 {}", names().join(" ")), &all, &[]).await?
+            }
             "audit" => {
                 step.run(&format!("MULTI\nGET {}\nEXEC", names().join("\nGET ")), &all, &[]).await?
             }

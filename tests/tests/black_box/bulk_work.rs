@@ -63,8 +63,11 @@ fn a_refused_transaction_leaves_no_chunks() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();
     check(client, &format!("RPUSH a{}", members(0..500)), "Integer(500)");
-    let (before, value) = (info(client, "log_live_bytes"), "x".repeat(600_000));
-    let commands = format!("RPUSH a{}; SET {{b}}1 {value}; SET {{b}}2 {value}", members(0..2000));
+    let before = info(client, "log_live_bytes");
+    let commands = format!(
+        "RPUSH a{}; SETRANGE {{b}}1 5000000 x; SETRANGE {{b}}2 5000000 x",
+        members(0..2000)
+    );
     exec(client, &commands, "split it");
     wait_for_live_bytes(client, 2 * before);
     check(client, "LLEN a", "Integer(500)");

@@ -38,6 +38,7 @@ mod import;
 mod initial_keyspace;
 mod key_ranges;
 mod keyspaces;
+mod large_scripts;
 mod large_strings;
 mod lifecycle;
 mod logging;

@@ -25,9 +25,19 @@ fn a_stopped_script_writes_nothing() {
     for keyspace in ["default", "cache", "shared"] {
         check(client, &format!("SELECT {keyspace}"), "OK");
         for (rest, error) in [
-            ("while true do end", "instructions"),
-            ("local s = ('x'):rep(4e6) s = s..s..s..s..s..s..s..s..s", "memory"),
-            ("for i = 1, 10 do redis.call('set', '{t}' .. i, ('x'):rep(1e6)) end", "its limit"),
+            (
+                if keyspace == "default" {
+                    "while true do end"
+                } else {
+                    "table.insert({}, -2^28, 1)"
+                },
+                "instructions",
+            ),
+            (&format!("local s = ('x'):rep(1e6) s = s{}", "..s".repeat(150)), "memory"),
+            (
+                "local s = ('x'):rep(1e6) for i = 1, 40 do redis.call('set', '{t}' .. i, s) end",
+                "its limit",
+            ),
         ] {
             let script = format!("redis.call('set', KEYS[1], 1) pcall(function() {rest} end)");
             eval(client, &script, error);

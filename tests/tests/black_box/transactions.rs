@@ -77,18 +77,10 @@ fn commands_watches_and_scripts_span_shards_and_ranges() {
 fn a_transaction_past_a_limit_or_on_a_full_disk_writes_nothing() {
     let node = Standalone::start(&["cluster.shards=4", "storage.disk_bytes_max=64MiB"]);
     let client = &mut node.connect();
-    for tag in ["a", "b"] {
-        exec(
-            client,
-            &format!(
-                "MSET a 1 b 1; SET {{{tag}}}1 {}; COPY {{{tag}}}1 {{{tag}}}2",
-                "x".repeat(999_999)
-            ),
-            "to one shard",
-        );
+    for (count, refusal) in [(20, "DISKFULL"), (40, "its limit of 33554432 bytes")] {
+        let copies = String::from_iter((0..count).map(|key| format!("; COPY a {key}")));
+        exec(client, &format!("SET a {}{copies}", "x".repeat(999_999)), refusal);
     }
-    let large = Vec::from_iter((0..10).map(|key| format!("SETRANGE {key} 999999 x")));
-    exec(client, &large.join(";"), "its limit of 9437184 bytes");
     exec(
         client,
         &format!("SET a {}{}", "x".repeat(999_999), "; COPY a b REPLACE".repeat(80)),
@@ -99,15 +91,15 @@ fn a_transaction_past_a_limit_or_on_a_full_disk_writes_nothing() {
         &format!("SET a 1; SET b {}{}", "x".repeat(999_999), "; BITCOUNT b".repeat(300)),
         "would process",
     );
-    eval(client, "redis.call('mset', 'a', 1, 'b', 1) while true do end", "instructions");
+    eval(client, "redis.call('mset', 'a', 1, 'b', 1) table.insert({}, -2^28, 1)", "instructions");
     check(client, "DBSIZE", "Integer(0)");
     check(
         client,
-        &(0..300).fold("MSET".to_owned(), |all, key| format!("{all} {key} {}", key + 1)),
+        &(0..40).fold("MSET".to_owned(), |all, key| format!("{all} {key} {}", key + 1)),
         "OK",
     );
-    eval(client, "local key = 0 while key do key = redis.call('getdel', key) end", "256 rounds");
-    check(client, "DBSIZE", "Integer(300)");
+    eval(client, "local key = 0 while key do key = redis.call('getdel', key) end", "Null");
+    check(client, "DBSIZE", "Integer(0)");
 
     let mut count = 0;
     let refusal = loop {
@@ -119,7 +111,7 @@ fn a_transaction_past_a_limit_or_on_a_full_disk_writes_nothing() {
         }
     };
     assert!(refusal.contains("DISKFULL"), "{refusal}");
-    check(client, "DBSIZE", &format!("Integer({})", 300 + 2 * count));
+    check(client, "DBSIZE", &format!("Integer({})", 2 * count));
     let deleted = Some(Reply::Array(vec![Reply::Integer(2)]));
     wait_until("a transaction deletes", || try_exec(client, "DEL {a}0 {b}0") == deleted);
 }

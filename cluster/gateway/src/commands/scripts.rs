@@ -141,7 +141,11 @@ fn start<S: Service>(
     };
     match exec.start(ctx, Vec::new(), 0) {
         Outcome::Pending { reply, .. } => Outcome::pending(async move { only(reply.await) }),
-        Outcome::Reply(reply) => Outcome::pending(async move { only(reply) }),
+        Outcome::Reply(reply) => match only(reply) {
+            // An immediate error would count as a rejection of the command.
+            error @ Reply::Error(_) => Outcome::pending(async move { error }),
+            reply => Outcome::Reply(reply),
+        },
         other => other,
     }
 }

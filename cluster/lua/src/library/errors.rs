@@ -23,8 +23,9 @@ pub(crate) fn message_of(error: &Error) -> String {
     }
 }
 
-/// Converts an error that a script has caught.
+/// Converts an error that a script has caught. Fails if the script has been stopped.
 pub(super) fn caught(lua: &Lua, error: Value) -> Result<Value> {
+    meter::charge(1)?;
     match error {
         Value::Error(error) => message_of(&error).into_lua(lua),
         Value::String(text) if text.as_bytes().ends_with(b"not enough memory") => {

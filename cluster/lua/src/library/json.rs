@@ -113,12 +113,13 @@ impl Encoder<'_> {
 
     fn table(&mut self, table: &Table, depth: usize) -> Result<()> {
         let Settings { converts_sparse, sparse_ratio, sparse_safe, .. } = self.settings;
+        let is_sparse = |count: usize, length: usize| {
+            sparse_ratio != 0 && sparse_safe.max(sparse_ratio * count) < length
+        };
         if let Some((count @ 1.., length)) = array_shape(table)?
-            && let is_sparse = sparse_ratio != 0
-            && sparse_safe.max(sparse_ratio * count) < length
-            && !(is_sparse && converts_sparse)
+            && !(converts_sparse && is_sparse(count, length))
         {
-            if is_sparse {
+            if is_sparse(count, length) {
                 return Err(refusal("table", "excessively sparse array"));
             }
             for index in 1..=length {

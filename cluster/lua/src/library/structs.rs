@@ -1,11 +1,16 @@
 //! `struct`, with the sizes and the default byte order of x86-64.
 
-use mlua::{Error, Lua, LuaString, Result, Table};
+use mlua::{BString, Either, Error, Lua, LuaString, Result, Table, Variadic};
 
 use super::append;
 use crate::meter::{charge, check_size};
 
 const INTEGER_SIZE_MAX: usize = 32;
+/// Lua passes at most 8,000 values.
+const UNPACKED_COUNT_MAX: usize = 7990;
+
+/// A string becomes a Lua value only when it is returned.
+type Unpacked = Either<f64, BString>;
 
 /// The unread part of a format string, and the options that it has set so far.
 struct Format<'a> {
@@ -54,28 +59,32 @@ pub(super) fn pack(lua: &Lua, (format, values): (LuaString, Table)) -> Result<Lu
 pub(super) fn unpack(
     lua: &Lua,
     (format, input, position): (LuaString, LuaString, Option<usize>),
-) -> Result<Table> {
-    let (format, input, values) = (format.as_bytes(), input.as_bytes(), lua.create_table()?);
+) -> Result<Variadic<Unpacked>> {
+    let (format, input, mut values) = (format.as_bytes(), input.as_bytes(), Variadic::new());
     let (mut format, too_short) =
         (Format::new(&format), || Error::runtime("data string too short"));
     let offset = position.unwrap_or(1).checked_sub(1).filter(|offset| *offset <= input.len());
     let mut offset = offset.ok_or_else(|| Error::runtime("offset out of range"))?;
     while let Some(Field { letter, start, size }) = format.next_field(offset)? {
+        if UNPACKED_COUNT_MAX <= values.len() {
+            return Err(Error::runtime("too many results"));
+        }
         let rest = input.get(start..).ok_or_else(too_short)?;
         let size = match (letter, size) {
             (b's', _) => rest.iter().position(|byte| *byte == 0).ok_or_else(too_short)?,
-            (b'c', 0) => values.raw_pop()?,
+            (b'c', 0) => lua.convert(values.pop())?,
             _ => size,
         };
         let bytes = rest.get(..size).ok_or_else(too_short)?;
         offset = start + size + usize::from(letter == b's');
         match letter {
             b'x' => (),
-            b'c' | b's' => values.raw_push(LuaString::wrap(bytes))?,
-            _ => values.raw_push(format.number(letter, bytes))?,
+            b'c' | b's' => values.push(Either::Right(bytes.into())),
+            _ => values.push(Either::Left(format.number(letter, bytes))),
         }
     }
-    values.raw_push(offset + 1).map(|()| values)
+    values.push(Either::Left((offset + 1) as f64));
+    Ok(values)
 }
 
 pub(super) fn size(_: &Lua, format: LuaString) -> Result<usize> {

@@ -32,7 +32,8 @@ impl LocalCache {
         scope: Scope<'_>,
         listener: &mut TableListener<'_>,
     ) -> (Reply, Effects) {
-        let evaluated = self.evaluate_transaction(transaction, scope, &FetchedValues::default());
+        let evaluated =
+            self.evaluate_transaction(transaction, scope, &FetchedValues::default(), &|_| false);
         self.commit(transaction, scope, evaluated, listener)
     }
 
@@ -41,6 +42,7 @@ impl LocalCache {
         transaction: &Transaction,
         scope: Scope<'_>,
         fetched: &FetchedValues,
+        is_unread: &dyn Fn(&[u8]) -> bool,
     ) -> (Reply, Effects) {
         let mut watches = transaction.watches.iter();
         if watches.any(|(key, token)| self.watch_token(key) ^ scope.token_mask != *token) {
@@ -51,6 +53,7 @@ impl LocalCache {
             view: &self.view(&store, fetched),
             destination: Destination::Memory { budget: store.memory_bytes_max() },
             is_in_shard: scope.has_key,
+            is_unread,
             subscriptions: self.feed.broker(),
             wants_changes: self.feed.is_wanted(),
             now_ms,

@@ -40,6 +40,10 @@ impl View for CacheView<'_> {
         Chunking { collections: tables, strings: tables, tables, ..Chunking::default() }
     }
 
+    fn fetch_totals(&self) -> (u32, usize) {
+        (self.fetched.round_count, self.fetched.size())
+    }
+
     fn ttl_jitter_percent(&self) -> u8 {
         self.ttl_jitter_percent
     }

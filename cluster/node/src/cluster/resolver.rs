@@ -16,7 +16,7 @@ use futures_util::future::join_all;
 use crate::api::TransactionStatus;
 use crate::context::NodeContext;
 use crate::diagnostics::counters::count;
-use crate::encoding::transaction::{Decision, Ids, TransactionId};
+use crate::encoding::transaction::{Decision, Ids, TransactionId, grace_ms};
 use crate::protocol_events::ProtocolEvent;
 use crate::replication::{Groups, lock_timeout};
 use crate::router::GroupClient;
@@ -64,8 +64,10 @@ impl Resolver {
                 continue;
             }
             let now_ms = group.time_ms();
-            for (&id, intent) in
-                all.intents().iter().filter(|(_, it)| it.time_ms + timeout_ms <= now_ms)
+            for (&id, intent) in all
+                .intents()
+                .iter()
+                .filter(|(_, it)| it.time_ms + timeout_ms + grace_ms(it.total_bytes) <= now_ms)
             {
                 let (primary, query) = (intent.primary, Action::Resolve(intent.read_index));
                 self.start((number, Some(id)), async move |this| {
@@ -105,7 +107,11 @@ impl Resolver {
         if !is_committed {
             ProtocolEvent::AbortLearned { group, id }.emit();
         }
-        if !write(group, Action::Finish(is_committed)).await.is_error() {
+        let mut reply = Reply::Integer(1);
+        while let Reply::Integer(_extension_count) = reply {
+            reply = write(group, Action::Finish(is_committed)).await;
+        }
+        if !reply.is_error() {
             count(&self.resolved_count);
             tracing::debug!(group, is_committed, "resolved an intent");
         }

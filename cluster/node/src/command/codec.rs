@@ -3,10 +3,12 @@
 //!
 //! | Request | Arguments |
 //! | --- | --- |
-//! | A script | `\0script`, `Header`, the text, the number of routing keys (4 bytes), those keys, `ARGV` |
+//! | A script | `\0script`, `Header`, the text (see `encode_all`), the number of routing keys (4 bytes), those keys, `ARGV` |
 //! | A key's watch token | `WATCH`, the key |
 //! | A stream's last id | `\0xlastid`, the key |
 //! | Whether a consumer group has an entry to deliver | `\0xprobe`, the key, the group |
+
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use evenkeel_wire::arguments::List;
@@ -75,6 +77,47 @@ pub(crate) fn decode_command(arguments: Vec<Bytes>) -> Result<OwnedInvocation, R
 }
 
 impl Statement {
+    /// Encodes the statements of one request. A batch of jobs repeats a long script thousands of times.
+    pub(crate) fn encode_all(all: &[Statement]) -> impl Iterator<Item = Vec<Bytes>> {
+        let mut digests = BTreeSet::new();
+        all.iter().map(move |statement| {
+            let mut arguments = statement.encode();
+            if let Statement::Script(script) = statement
+                && script.may_omit_text
+                && !digests.insert(&script.source.digest)
+            {
+                arguments[2].clear();
+            }
+            arguments
+        })
+    }
+
+    pub(crate) fn decode_all(
+        all: impl Iterator<Item = Vec<Bytes>>,
+    ) -> Result<Vec<Statement>, RequestError> {
+        let (mut statements, mut texts) =
+            (all.map(Statement::decode).collect::<Result<Vec<_>, _>>()?, BTreeMap::new());
+        for statement in &mut statements {
+            if let Statement::Script(script) = statement {
+                let Source { digest, text, .. } = &mut script.source;
+                *text = texts.entry(digest.clone()).or_insert_with(|| text.clone()).clone();
+            }
+        }
+        Ok(statements)
+    }
+
+    /// Returns the bytes of the arguments that `encode_all` gives.
+    pub fn size_of_all(all: &[Statement], may_omit_texts: bool) -> usize {
+        let mut digests = BTreeSet::new();
+        let sizes = all.iter().flat_map(|statement| {
+            let is_repeated = may_omit_texts
+                && 1 < all.len()
+                && matches!(statement, Statement::Script(it) if !digests.insert(&it.source.digest));
+            statement.sizes().skip(is_repeated.into())
+        });
+        sizes.sum()
+    }
+
     pub fn encode(&self) -> Vec<Bytes> {
         match self {
             Statement::Command(command) => command.arguments().to_vec(),
@@ -142,5 +185,6 @@ fn decode_script(arguments: &[Bytes]) -> Option<Script> {
         collections_refusal,
         database: database.map(|it| it as u8),
         is_redirected,
+        may_omit_text: false,
     })
 }

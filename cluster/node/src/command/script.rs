@@ -40,6 +40,8 @@ pub struct Script {
     pub(super) database: Option<u8>,
     /// The client sees the nodes as a Redis Cluster.
     pub(crate) is_redirected: bool,
+    /// All nodes can take the text from an earlier script of the same request.
+    pub(crate) may_omit_text: bool,
 }
 
 /// What a script returns to its client's node.
@@ -62,7 +64,8 @@ pub fn check_syntax(source: &Source) -> Result<(), Reply> {
     evenkeel_lua::check_syntax(source, &evenkeel_lua::Budget::start())
 }
 
-/// Waits while scripts have used up their share of the thread's time.
+/// Waits while the compiler, or scripts below cluster version 4, have used up their share of the
+/// thread's time. Other scripts take turns as `long_work`.
 pub async fn wait_for_turn() {
     while let Some(pause) = evenkeel_lua::pause() {
         runtime::sleep(pause).await;
@@ -91,6 +94,7 @@ impl Script {
             collections_refusal: None,
             database: None,
             is_redirected: false,
+            may_omit_text: false,
         }
     }
 

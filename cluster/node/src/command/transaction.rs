@@ -15,9 +15,11 @@ use super::properties::PROCESSES_STRINGS;
 use super::script::{Script, Subscriptions};
 use super::{Invocation, OwnedInvocation};
 use crate::evaluation::View;
+use crate::long_work;
 
 mod buffer;
 mod limits;
+mod prediction;
 
 /// Statements that run atomically. The reply is an array, or the null array if a watched key has
 /// changed.
@@ -44,6 +46,8 @@ pub(crate) struct Environment<'a> {
     pub(crate) destination: Destination,
     /// A script stops at any other key.
     pub(crate) is_in_shard: &'a dyn Fn(&[u8]) -> bool,
+    /// The view shows such a key as absent, and the caller repeats the evaluation once it has read it.
+    pub(crate) is_unread: &'a dyn Fn(&[u8]) -> bool,
     pub(crate) subscriptions: &'a dyn Subscriptions,
     /// `Effects::changes` is needed.
     pub(crate) wants_changes: bool,
@@ -72,8 +76,13 @@ impl Transaction {
     /// error if nothing may be written.
     pub(crate) fn evaluate(&self, environment: &Environment<'_>) -> (Reply, Effects) {
         let (mut buffer, destination) = (Buffer::new(environment), environment.destination);
-        let start = || Budget::start_with(environment.view.chunking().allows_long_work());
+        let start = || {
+            Budget::start_with(
+                environment.view.chunking().allows_long_work().then_some(long_work::allows_long),
+            )
+        };
         let mut budget = self.has_scripts().then(start);
+        buffer.usage.is_timed = budget.is_some();
         let replies = self.statements.iter().map(|statement| {
             budget
                 .as_ref()
@@ -96,6 +105,7 @@ impl Transaction {
             buffer.usage.add_reply(&reply, is_apart).map(|()| reply)
         });
         let (Ok(reply) | Err(reply)) = replies.collect::<Result<_, _>>().map(Reply::Array);
+        let reply = if buffer.has_predicted { lacks_values() } else { reply };
         if reply.is_error() && !PlantedBug::StoppedScriptWrites.is_planted() {
             buffer.effects.roll_back();
         }
@@ -117,7 +127,7 @@ impl Transaction {
     }
 
     /// Returns the commands outside the scripts.
-    pub(crate) fn commands(&self) -> impl Iterator<Item = Invocation<'_>> {
+    pub(crate) fn commands(&self) -> impl Iterator<Item = Invocation<'_>> + Clone {
         self.statements.iter().filter_map(Statement::command)
     }
 
@@ -152,13 +162,18 @@ impl Transaction {
     }
 }
 
+/// No client gets this reply.
+fn lacks_values() -> Reply {
+    ErrorKind::TryAgain.reply("the script needs values that have not been read")
+}
+
 fn execute(owned: &OwnedInvocation, buffer: &mut Buffer<'_>) -> Result<Reply, Reply> {
     let (command, write_count) = (owned.borrowed(), buffer.usage.write_count);
     if command.has(PROCESSES_STRINGS) {
         let size = command.keys().map(|key| buffer.get(key).size()).sum();
         buffer.usage.strings += command.extent().max(size);
     }
-    let reply = buffer.execute(&command, &|bytes| owned.share(bytes))?;
+    let (reply, _) = buffer.execute(&command, &|bytes| owned.share(bytes))?;
     buffer.effects.has_popped |= command.is_pop() && write_count != buffer.usage.write_count;
     Ok(reply)
 }

@@ -10,7 +10,7 @@ pub type TransactionId = u64;
 pub struct Record {
     #[prost(fixed64, tag = "1")]
     pub id: TransactionId,
-    #[prost(oneof = "Event", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "Event", tags = "2, 3, 4, 5, 6, 7, 8")]
     pub event: Option<Event>,
 }
 
@@ -30,6 +30,12 @@ pub enum Event {
     /// These decisions are no longer needed.
     #[prost(message, tag = "6")]
     Forgotten(Ids),
+    /// Adds to `Intent::extensions`. Needs cluster version 4.
+    #[prost(message, tag = "7")]
+    Extended(Extension),
+    /// The entry has the writes of a committed intent, whose last extension takes their place.
+    #[prost(message, tag = "8")]
+    Continued(()),
 }
 
 /// A shard's part of a prepared transaction.
@@ -51,6 +57,20 @@ pub struct Intent {
     #[prost(message, repeated, tag = "5")]
     pub writes: Vec<KeyWrite>,
     #[prost(message, repeated, tag = "6")]
+    pub changes: Vec<Change>,
+    #[prost(message, repeated, tag = "7")]
+    pub extensions: Vec<Extension>,
+    /// The size of a large transaction in all shards, or 0.
+    #[prost(uint64, tag = "8")]
+    pub total_bytes: u64,
+}
+
+/// Further writes of an intent, for one more entry. No other entry has their keys.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub struct Extension {
+    #[prost(message, repeated, tag = "1")]
+    pub writes: Vec<KeyWrite>,
+    #[prost(message, repeated, tag = "2")]
     pub changes: Vec<Change>,
 }
 
@@ -80,4 +100,15 @@ pub struct KeyWrite {
 pub struct Ids {
     #[prost(uint64, repeated, tag = "1")]
     pub ids: Vec<u64>,
+}
+
+/// Returns the further time that a transaction with these `Intent::total_bytes` gets to commit.
+pub(crate) fn grace_ms(total_bytes: u64) -> u64 {
+    total_bytes / 4096
+}
+
+impl Intent {
+    pub fn all_writes(&self) -> impl Iterator<Item = &KeyWrite> {
+        self.writes.iter().chain(self.extensions.iter().flat_map(|extension| &extension.writes))
+    }
 }

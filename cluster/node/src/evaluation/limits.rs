@@ -17,6 +17,9 @@ pub const REPLY_SIZE_MAX: usize = 15 * 1024 * 1024;
 /// endings.
 pub(crate) const VALUE_FRAMING_SIZE: usize = 16;
 
+const WRITE_TOO_LARGE: &str = "ERR the request writes";
+pub(crate) const TOO_MANY_CONDITIONS: &str = "ERR the request depends on";
+
 const _: () = {
     assert!(limits::KEY_SIZE_MAX <= KEY_SIZE_MAX, "the engine accepts every parsed key");
     assert!(ARGUMENT_COUNT_MAX <= OPERATION_COUNT_MAX, "one command fits in a batch");
@@ -47,9 +50,14 @@ pub(crate) fn reply_too_large() -> Reply {
     ))
 }
 
+/// Returns whether a request was refused because it does not fit into one log entry.
+pub(crate) fn is_write_too_large(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with(WRITE_TOO_LARGE) || text.starts_with(TOO_MANY_CONDITIONS))
+}
+
 pub(crate) fn write_too_large(size: usize) -> Reply {
     Reply::error(format!(
-        "ERR the request writes {size} bytes or more to one shard, but the limit is \
+        "{WRITE_TOO_LARGE} {size} bytes or more to one shard, but the limit is \
          {RECORD_PAYLOAD_SIZE_MAX}: split it"
     ))
 }

@@ -27,9 +27,9 @@ impl Work {
     pub(super) fn decode(request: Request) -> Result<Work, RequestError> {
         let Request { arguments, commands, watches, .. } = request;
         if arguments.is_empty() {
-            let statements = commands.into_iter().map(|queued| Statement::decode(queued.arguments));
+            let statements = commands.into_iter().map(|queued| queued.arguments);
             return Ok(Work::Transaction(Transaction {
-                statements: statements.collect::<Result<_, _>>()?,
+                statements: Statement::decode_all(statements)?,
                 watches: watches.into_iter().map(|watch| (watch.key, watch.version)).collect(),
             }));
         } else if arguments == WAIT {
@@ -44,12 +44,12 @@ impl Work {
 
     pub(super) fn encode(&self) -> EncodedWork {
         let single = |arguments: &[Bytes]| EncodedWork::of_list(List::of(arguments));
-        let queued = |statement: &Statement| QueuedCommand { arguments: statement.encode() };
+        let queued = |arguments: Vec<Bytes>| QueuedCommand { arguments };
         let watch = |(key, version): &(Bytes, u64)| Watch { key: key.clone(), version: *version };
         match self {
             Work::Command(command) => single(command.arguments()),
             Work::Transaction(Transaction { statements, watches }) => EncodedWork::of(Request {
-                commands: statements.iter().map(queued).collect(),
+                commands: Statement::encode_all(statements).map(queued).collect(),
                 watches: watches.iter().map(watch).collect(),
                 ..Request::default()
             }),
@@ -62,7 +62,7 @@ impl Work {
     pub(super) fn size(&self) -> usize {
         match self {
             Work::Command(command) => command.arguments().iter().map(Bytes::len).sum(),
-            Work::Transaction(it) => it.statements.iter().flat_map(Statement::sizes).sum(),
+            Work::Transaction(it) => Statement::size_of_all(&it.statements, true),
             Work::Watch(_) | Work::AwaitCommit => 0,
         }
     }

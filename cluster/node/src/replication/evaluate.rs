@@ -72,6 +72,24 @@ pub(crate) struct Evaluated {
 }
 
 impl Evaluated {
+    /// Returns a result that changes nothing.
+    pub(super) fn of_reply(reply: Reply) -> Evaluated {
+        Evaluated {
+            reply,
+            writes: Vec::new(),
+            changes: Vec::new(),
+            conditions: Vec::new(),
+            speculative: false,
+            may_pop: false,
+            may_add: false,
+            leading: Vec::new(),
+            proposed: Vec::new(),
+            sees_unlogged_expiry: false,
+            new_bounds: None,
+            record: None,
+        }
+    }
+
     /// Returns the keys that were read or written.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         self.conditions.iter().map(|(key, _)| key).chain(self.writes.iter().map(Write::key))

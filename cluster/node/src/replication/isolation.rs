@@ -156,7 +156,7 @@ impl Group {
             Action::Prepare(_) | Action::Finish(_) | Action::Resolve(_) => {
                 self.locks.last_proposed(|it| it.id == *id)
             }
-            Action::Forget(_) | Action::Describe(()) | Action::Stage(_) => None,
+            Action::Forget(_) | Action::Describe(()) | Action::Stage(_) | Action::Extend(_) => None,
         };
         unapplied.map(|index| self.proposals.wait_for(index))
     }

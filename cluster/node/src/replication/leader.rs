@@ -233,7 +233,7 @@ impl Leader {
         &self,
         group: &mut Group,
         request: &Request,
-        evaluated: Evaluated,
+        mut evaluated: Evaluated,
         now_ms: u64,
     ) -> Attempt<LogIndex> {
         let Some(request_id) = request.request_id else {
@@ -243,6 +243,8 @@ impl Leader {
         if let Some(refusal) = self.check_quota(request, &evaluated) {
             return refusal;
         }
+
+        evaluated.drop_certain_conditions(group, &self.storage.store_of(group.number));
         let entries = match evaluated.is_large(group, request) {
             Ok(true) => return self.propose_large_write(group, request, evaluated),
             checked => checked.and_then(|_| evaluated.entries(group, request, now_ms)),
@@ -272,6 +274,10 @@ impl Leader {
             // The entry is too large, but the request may need none once the earlier writes of its
             // connection have finished.
             Err(_) if request.has_earlier_write => Attempt::Unserved(Unserved::Busy),
+            // An earlier attempt may still be applied, and only the log can tell.
+            Err(refusal) if request.is_retry => {
+                self.propose_write(group, request, Evaluated::of_reply(refusal), now_ms)
+            }
             Err(refusal) => Attempt::Answered(refusal),
         }
     }
@@ -529,16 +535,24 @@ impl Leader {
         if is_reply_only {
             return None;
         }
+        if let Some(Event::Prepared(intent)) = event
+            && let Some(error) = self.quota.check_intents(intent.total_bytes)
+        {
+            return Some(Attempt::Answered(error));
+        }
         let puts = match event {
             Some(Event::Prepared(intent)) => intent.writes.iter().any(|it| it.value.is_some()),
+            Some(Event::Extended(extension)) => {
+                extension.writes.iter().any(|it| it.value.is_some())
+            }
             // These puts were admitted when they were prepared, and their keys are locked.
-            Some(Event::Finished(_)) => false,
+            Some(Event::Finished(_) | Event::Continued(())) => false,
             _ => writes.iter().any(|write| matches!(write, Write::Put { .. })),
         };
         // Moved keys are frozen until they are stored, and their source then deletes them.
         let class = if puts && !matches!(request.task, Task::InRange(_)) {
             if evaluated.may_add { request.put_class } else { WriteClass::Tombstone }
-        } else if let Some(Event::Prepared(_)) = event {
+        } else if let Some(Event::Prepared(_) | Event::Extended(_)) = event {
             WriteClass::Tombstone // This leaves space to finish it.
         } else {
             WriteClass::Delete

@@ -175,7 +175,8 @@ impl Router {
         };
         let spans_shards = !shards.are_ranges()
             && (slots.iter().any(|slot| shards.group_of(*slot) != group)
-                || transaction.commands().any(|command| self.may_copy_in_steps(&command)));
+                || transaction.commands().any(|command| self.may_copy_in_steps(&command))
+                || !transaction.has_tokens() && self.may_exceed_entry(transaction.commands()));
         if spans_shards && !self.coordinates() {
             return Execution::Done(ErrorKind::CrossSlot.reply(CROSS_SLOT));
         }
@@ -265,7 +266,11 @@ impl Router {
                 shards.group_of(slot)
             }) {
                 Split::NoKeys => Err(Reply::error("ERR this is not a data command")),
-                Split::One { .. } if self.may_copy_in_steps(command) => {
+                Split::One { .. }
+                    if self.may_copy_in_steps(command)
+                        || command.merge().is_some()
+                            && self.may_exceed_entry([*command].into_iter()) =>
+                {
                     Ok(Job::Atomic(shards, Task::Command(owned())))
                 }
                 Split::One { shard } => Ok(one(shard)),

@@ -11,6 +11,7 @@ use crate::cache::Scope;
 use crate::command::script;
 use crate::command::transaction::{Effects, Transaction};
 use crate::config::ClusterMode;
+use crate::evaluation::is_write_too_large;
 use crate::multi_master::needs_consensus;
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
@@ -30,6 +31,7 @@ impl Node {
             self.context.config().mode == ClusterMode::Redirect && !order.never_redirects();
         for script in transaction.scripts_mut() {
             (script.collections_refusal, script.is_redirected) = (refusal.clone(), is_redirected);
+            script.may_omit_text = self.context.has_bulk_work();
         }
         if let Some(Route::MultiMaster(_)) = self.placement.route(keyspace) {
             return needs_consensus("a script");
@@ -42,7 +44,8 @@ impl Node {
             if key.is_none() {
                 script::wait_for_turn().await;
                 let scope = Scope { has_key: &|_| false, token_mask: 0 };
-                match self.cache.run_transaction(&transaction, scope, &mut |_, _| ()) {
+                let run = || self.cache.run_transaction(&transaction, scope, &mut |_, _| ());
+                match self.context.long_work().run_in_turn(run).await {
                     (reply, Effects { foreign_key: None, .. }) => return reply,
                     (_, effects) => key = effects.foreign_key,
                 }
@@ -54,10 +57,12 @@ impl Node {
             _ => return self.route_transaction(keyspace, transaction, &order).reply().await,
         };
         let reply = self.route_transaction(keyspace, transaction.clone(), &order).reply().await;
-        if reply.error_kind() != Some(ErrorKind::CrossSlot) {
+        let needs_entries = is_write_too_large(&reply) && self.context.has_bulk_work();
+        if reply.error_kind() != Some(ErrorKind::CrossSlot) && !needs_entries {
             return reply;
         }
-        // A script has stopped at an undeclared key of another shard, and nothing was written.
+        // A script has stopped at an undeclared key of another shard, or its writes exceed one
+        // entry. Nothing was written.
         let (task, caller) = (Task::Transaction(transaction), leader_only_caller(&order));
         self.router.run_atomically(shards, task, caller).await
     }

@@ -186,9 +186,11 @@ impl StateMachine {
             }
         }
         if self.lost_upto.0 != 0 {
-            for Operation::Put { key, .. } | Operation::Delete { key } in batch.operations() {
-                self.transactions.discard_writes_to(key);
-            }
+            self.transactions.discard_writes_to(
+                batch
+                    .operations()
+                    .map(|(Operation::Put { key, .. } | Operation::Delete { key })| key),
+            );
         }
         match write.attachment {
             Some(Attachment::Bounds(bytes)) => self.bounds = Bounds::decode(bytes).map(Box::new),

@@ -52,6 +52,13 @@ impl Transactions {
                     }
                 }
             }
+            Some(Event::Extended(extension)) => {
+                self.change_intent(id, |it| it.extensions.push(extension))
+            }
+            Some(Event::Continued(())) => self.change_intent(id, |intent| {
+                let next = intent.extensions.pop().unwrap_or_default();
+                (intent.writes, intent.changes) = (next.writes, next.changes);
+            }),
             Some(Event::Fenced(index)) => self.stored.fence = self.stored.fence.max(index),
             Some(Event::Forgotten(all)) => {
                 all.ids.iter().for_each(|id| drop(self.stored.decisions.remove(id)));
@@ -61,14 +68,16 @@ impl Transactions {
     }
 
     /// Keeps an intent from overwriting a later write, if a damaged log lacks the entry that finished it.
-    pub(super) fn discard_writes_to(&mut self, key: &[u8]) {
-        if self.is_locked(slots::slot(key)) {
-            self.stored
-                .intents
-                .values_mut()
-                .for_each(|it| it.writes.retain(|write| write.key != key));
-            self.intent_bytes = self.stored.intents.values().map(Intent::encoded_len).sum();
+    pub(super) fn discard_writes_to<'k>(&mut self, keys: impl Iterator<Item = &'k [u8]>) {
+        let keys = BTreeSet::from_iter(keys.filter(|key| self.is_locked(slots::slot(key))));
+        if keys.is_empty() {
+            return;
         }
+        for Intent { writes, extensions, .. } in self.stored.intents.values_mut() {
+            let all = extensions.iter_mut().map(|extension| &mut extension.writes).chain([writes]);
+            all.for_each(|writes| writes.retain(|write| !keys.contains(&write.key[..])));
+        }
+        self.intent_bytes = self.stored.intents.values().map(Intent::encoded_len).sum();
     }
 
     pub(crate) fn intents(&self) -> &BTreeMap<TransactionId, Intent> {
@@ -117,6 +126,13 @@ impl Transactions {
             all.add_intent(id, intent);
         }
         Some(all)
+    }
+
+    fn change_intent(&mut self, id: TransactionId, change: impl FnOnce(&mut Intent)) {
+        let Some(intent) = self.stored.intents.get_mut(&id) else { return };
+        self.intent_bytes -= intent.encoded_len();
+        change(intent);
+        self.intent_bytes += intent.encoded_len();
     }
 
     fn add_intent(&mut self, id: TransactionId, intent: Intent) {

@@ -153,6 +153,11 @@ impl<'a> GroupView<'a> {
         if maybe_spilled.is_empty() { Ok(()) } else { Err(Missing::Keys(maybe_spilled)) }
     }
 
+    /// Returns whether this is the last key that was treated as absent because it may be spilled.
+    pub(crate) fn was_just_missed(&self, key: &[u8]) -> bool {
+        self.maybe_spilled.borrow().last().is_some_and(|last| last == key)
+    }
+
     /// Returns whether the evaluation saw an unapplied write.
     pub(crate) fn was_speculative(&self) -> bool {
         self.speculative.get()

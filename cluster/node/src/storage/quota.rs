@@ -142,6 +142,11 @@ impl Quota {
             .map(WriteRefusal::Error)
     }
 
+    /// Returns the error unless there is ample space to log, checkpoint and apply intents of this size.
+    pub(crate) fn check_intents(&self, bytes: u64) -> Option<Reply> {
+        (bytes != 0 && self.headroom().to_move / 4 < bytes).then(|| self.disk_full_error(true))
+    }
+
     /// Returns whether the headroom or the write reserve allows a put.
     pub(crate) fn has_space_for_put(&self) -> bool {
         let (engine, headroom) = (self.storage.engine(), self.headroom());

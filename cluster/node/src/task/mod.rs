@@ -157,7 +157,7 @@ impl Request {
     pub(crate) fn size(&self) -> usize {
         match &self.task {
             Task::Command(command) => command.arguments().iter().map(Bytes::len).sum(),
-            Task::Transaction(all) => all.statements.iter().flat_map(Statement::sizes).sum(),
+            Task::Transaction(all) => Statement::size_of_all(&all.statements, true),
             Task::Step(step) => prost::Message::encoded_len(step),
             _ => 0,
         }

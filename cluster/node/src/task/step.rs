@@ -14,7 +14,7 @@ use crate::evaluation::{Update, Write};
 pub(crate) struct Step {
     #[prost(fixed64, tag = "1")]
     pub(crate) id: TransactionId,
-    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11")]
+    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12")]
     pub(crate) action: Option<Action>,
 }
 
@@ -29,7 +29,8 @@ pub(crate) enum Action {
     /// Validate the part, write it and commit the transaction. The reply is `OK` or `conflict`.
     #[prost(message, tag = "4")]
     Decide(Part),
-    /// Remove the intent, if there is one. With `true`, apply its writes.
+    /// Remove the intent, if there is one. With `true`, apply its writes. If it has extensions, the
+    /// reply is their number, and the step must be repeated.
     #[prost(bool, tag = "5")]
     Finish(bool),
     /// Abort the transaction with this read index unless it has committed. The reply is whether it has.
@@ -50,6 +51,9 @@ pub(crate) enum Action {
     /// Write chunks that no root refers to yet, if the reads are valid. The reply is `OK` or `conflict`.
     #[prost(message, tag = "11")]
     Stage(Part),
+    /// Add writes to a prepared intent. The reply is `OK` or `conflict`.
+    #[prost(message, tag = "12")]
+    Extend(Part),
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -127,6 +131,12 @@ pub(crate) struct Part {
     /// See `Effects::time_us`.
     #[prost(uint64, tag = "8")]
     pub(crate) time_us: u64,
+    /// Hash slots to lock for the writes that `Extend` adds.
+    #[prost(uint32, repeated, tag = "9")]
+    pub(crate) slots: Vec<u32>,
+    /// See `Intent::total_bytes`.
+    #[prost(uint64, tag = "10")]
+    pub(crate) total_bytes: u64,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
@@ -160,9 +170,12 @@ impl Step {
     pub(crate) fn for_each_key(&self, visit: impl FnMut(&[u8])) {
         match &self.action {
             Some(Action::Read(read)) => read.keys.iter().map(|key| &key[..]).for_each(visit),
-            Some(Action::Prepare(part) | Action::Decide(part) | Action::Stage(part)) => {
-                part.keys().for_each(visit)
-            }
+            Some(
+                Action::Prepare(part)
+                | Action::Decide(part)
+                | Action::Stage(part)
+                | Action::Extend(part),
+            ) => part.keys().for_each(visit),
             _ => (),
         }
     }

@@ -272,10 +272,16 @@ impl Peers {
         &self.watchdog
     }
 
+    /// Returns the sum of the times for which a peer has been excused.
+    pub(crate) fn busy_us(&self, node: ReplicaId) -> u64 {
+        self.by_replica.borrow().get(&node).map_or(0, |link| link.busy_us.get())
+    }
+
     /// Gives a peer that was busy more time to read.
     pub(crate) fn excuse(&self, node: ReplicaId, duration: Micros) {
         if let Some(link) = self.by_replica.borrow().get(&node) {
             link.busy_us.update(|total| total + duration.0);
+            self.watchdog().record_busy_peer();
         }
     }
 

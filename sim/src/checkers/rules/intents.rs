@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use evenkeel_core::placement::slots::slot;
 use evenkeel_engine::ValueType;
 use evenkeel_node::protocol_events::AppliedEntry;
-use evenkeel_node::protocol_events::transaction::{Event, Intent, KeyWrite, Record};
+use evenkeel_node::protocol_events::transaction::{Event, Extension, Intent, KeyWrite, Record};
 
 use super::Checked;
 use super::entries::{Write, keys_of, list};
@@ -40,6 +40,8 @@ impl Intents {
             self.note(world, entry, (*id, event), writes);
             match event {
                 Event::Prepared(intent) => return self.prepare(group, *id, intent),
+                Event::Extended(extension) => return self.extend(group, *id, extension),
+                Event::Continued(()) => self.continue_with(group, *id, writes)?,
                 Event::Decided(decision) => {
                     self.decide(group, *id, &decision.participants, writes)?
                 }
@@ -60,13 +62,20 @@ impl Intents {
                 }
             }
         }
+        let continued = entry
+            .record
+            .as_ref()
+            .filter(|it| it.event == Some(Event::Continued(())))
+            .map(|it| it.id);
         for write in writes.iter().filter(|it| !super::chunks::is_hidden(it.key)) {
             let old_ms = match write.expires_at_ms {
                 0 => self.expiries.remove(write.key),
                 at_ms => self.expiries.insert(write.key.to_vec(), at_ms),
             };
             let is_expiry = write.value.is_none() && old_ms.is_some_and(|it| it <= entry.time_ms);
-            for (id, intent) in self.in_group(group).filter(|_| !is_expiry) {
+            for (id, intent) in
+                self.in_group(group).filter(|(id, _)| !is_expiry && Some(*id) != continued)
+            {
                 require!(
                     "locked-key-unchanged",
                     !intent.slots.contains(&slot(write.key).into()),
@@ -108,6 +117,37 @@ impl Intents {
             );
         }
         self.open.insert((group, id), intent.clone());
+        Ok(())
+    }
+
+    fn extend(&mut self, group: u32, id: u64, extension: &Extension) -> Checked {
+        let Some(intent) = self.open.get_mut(&(group, id)) else { return Ok(()) };
+        require!(
+            "one-intent-per-key",
+            extension.writes.iter().all(|it| intent.slots.contains(&slot(&it.key).into())),
+            "extends {} without locking each key",
+            name(id, intent)
+        );
+        require!(
+            "commit-needs-all-intents",
+            !self.committed.contains(&id),
+            "extends {} after its commit",
+            name(id, intent)
+        );
+        intent.writes.extend_from_slice(&extension.writes);
+        Ok(())
+    }
+
+    /// Checks an entry that applies only some of an intent's writes.
+    fn continue_with(&mut self, group: u32, id: u64, writes: &[Write<'_>]) -> Checked {
+        let mut rest = self.open.get(&(group, id)).cloned().unwrap_or_default();
+        let own = rest
+            .writes
+            .extract_if(.., |it| writes.iter().any(|write| write.key == it.key))
+            .collect();
+        self.open.insert((group, id), Intent { writes: own, ..rest.clone() });
+        self.finish(group, id, true, writes)?;
+        self.open.insert((group, id), rest);
         Ok(())
     }
 
@@ -187,7 +227,8 @@ impl Intents {
             Event::Finished(true) => ("applies the intent of", None),
             Event::Finished(false) => ("drops the intent of", self.open.get(&(entry.group, id))),
             Event::Fenced(_) => ("has the decision to abort", None),
-            Event::Forgotten(_) => return,
+            Event::Continued(()) => ("applies a part of the intent of", None),
+            Event::Extended(_) | Event::Forgotten(_) => return,
         };
         let prepared = Vec::from_iter(intent.iter().flat_map(|it| &it.writes).map(to_write));
         let text = format!("index {} {what} transaction {:04x}", entry.index.0, id as u16);

@@ -11,6 +11,7 @@ const MAIN_SCENARIOS: &[&str] = &[
     "chained-partition",
     "commands",
     "gossip",
+    "large-transactions",
     "leader-killed",
     "long-work",
     "long-work-crash",

@@ -85,7 +85,8 @@ impl LocalCache {
             .fold(AccessIntent::default(), AccessIntent::union);
         let intents = intents_of(transaction.commands());
         self.execute_after_prepare(intents, intent, order, move |this, fetched| {
-            let evaluated = this.evaluate_transaction(&transaction, Scope::ALL, fetched);
+            let evaluated =
+                this.evaluate_transaction(&transaction, Scope::ALL, fetched, &|_| false);
             this.commit(&transaction, Scope::ALL, evaluated, &mut |_, _| ()).0
         })
     }

@@ -82,6 +82,8 @@ pub(crate) struct FetchedValues {
     keys: BTreeMap<Bytes, Lookup>,
     /// Total size of the values, in bytes.
     size: usize,
+    /// The number of evaluations that have lacked values.
+    pub(crate) round_count: u32,
 }
 
 struct Lookup {
@@ -105,7 +107,7 @@ impl FetchedValues {
     }
 
     /// Returns the total size of the values, in bytes.
-    pub(super) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.size
     }
 

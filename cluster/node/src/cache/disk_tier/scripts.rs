@@ -13,21 +13,39 @@ use super::fetched::FetchedValues;
 use crate::cache::{LocalCache, Scope};
 use crate::command::script;
 use crate::command::transaction::{Effects, Transaction};
+use crate::context::now;
 
 /// Maximum number of evaluations of one transaction.
-const ROUND_COUNT_MAX: usize = 256;
+const ROUND_COUNT_MAX: u32 = 1024;
+/// Maximum time of all of them.
+const TIME_MAX_US: u64 = 8_000_000;
 
 impl LocalCache {
     /// The connection must have no other command in flight.
     pub(crate) async fn run_scripts(&self, transaction: &Transaction) -> Result<Reply, Reply> {
         let (mut intents, mut fetched) = (BTreeMap::new(), FetchedValues::default());
-        for _ in 0..ROUND_COUNT_MAX {
+        let mut used_us = 0;
+        while fetched.round_count < ROUND_COUNT_MAX && used_us < TIME_MAX_US {
             script::wait_for_turn().await;
             fetched = self.prepare(&intents, fetched).await?;
             if transaction.must_wait() {
                 continue;
             }
-            let (reply, effects) = self.evaluate_transaction(transaction, Scope::ALL, &fetched);
+            let is_unread = |key: &[u8]| {
+                self.disk_tier.has(key)
+                    && !intents.contains_key(key)
+                    && !is_live_in_memory(&self.store(), key)
+            };
+            let start_us = now().0;
+            let evaluate =
+                || self.evaluate_transaction(transaction, Scope::ALL, &fetched, &is_unread);
+            let Some((reply, effects)) = self.context.long_work().run(evaluate) else {
+                self.promote_unchanged(&fetched);
+                let _turn = self.context.long_work().wait().await;
+                continue;
+            };
+            fetched.round_count += 1;
+            used_us += now().0 - start_us;
             // The writes of an evaluation that lacked a value mean nothing.
             if ![false, true].into_iter().any(|it| self.add_intents(&effects, it, &mut intents)) {
                 let (reply, _) =
@@ -38,7 +56,7 @@ impl LocalCache {
         }
         self.promote_unchanged(&fetched);
         Err(ErrorKind::FailedPrecondition.reply(format_args!(
-            "the script exceeded its limit of {ROUND_COUNT_MAX} consecutive reads from the disk tier"
+            "the script exceeded its limit of {ROUND_COUNT_MAX} rounds or {} s of reads from the disk tier", TIME_MAX_US / 1_000_000
         )))
     }
 

@@ -66,9 +66,9 @@ impl Host for ScriptHost<'_, '_> {
         }
         let result = match call {
             Call::Data(command) if is_resp3 => {
-                self.execute(&command).map(|reply| command.row.reply_for_resp3(reply))
+                self.execute(&command, &words).map(|reply| command.row.reply_for_resp3(reply))
             }
-            Call::Data(command) => self.execute(&command),
+            Call::Data(command) => self.execute(&command, &words),
             Call::Server(command) => Ok(self.script.answer(&command, || {
                 *self.time_us.get_or_insert_with(|| self.buffer.next_time_us())
             })),
@@ -115,7 +115,7 @@ impl ScriptHost<'_, '_> {
         Ok(Reply::Integer(count as i64))
     }
 
-    fn execute(&mut self, command: &Invocation<'_>) -> Result<Reply, Reply> {
+    fn execute(&mut self, command: &Invocation<'_>, words: &[Bytes]) -> Result<Reply, Reply> {
         let Script { source, collections_refusal, .. } = self.script;
         Ok(Reply::Error(if command.database().is_some() {
             format!("{NOT_ALLOWED} with the option DB")
@@ -127,7 +127,7 @@ impl ScriptHost<'_, '_> {
             error.clone()
         } else {
             self.check_shard(command)?;
-            return self.buffer.execute(command, &Bytes::copy_from_slice);
+            return self.buffer.call(command, words);
         }))
     }
 

@@ -5,23 +5,29 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
-use super::Environment;
 use super::limits::Usage;
+use super::prediction::Prediction;
+use super::{Environment, lacks_values};
 use crate::command::Invocation;
-use crate::evaluation::hidden_keys::{self, CopyRequest};
+use crate::evaluation::hidden_keys::{self, CopyRequest, is_hidden};
 use crate::evaluation::{Chunking, Seen, Update, View, Write};
 use crate::long_work;
 use crate::types::collection::{READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX};
 use crate::types::string::missing_chunks;
 
 /// Maximum memory of the accessed keys, new values and messages of a transaction's scripts, or of a
-/// whole transaction across shards, in bytes. They fit into a peer frame.
-const SIZE_MAX: usize = 9 * 1024 * 1024;
+/// whole transaction across shards, in bytes.
+const SIZE_MAX: usize = 32 * 1024 * 1024;
+/// The same below cluster version 4, where they must fit into a peer frame.
+const SHORT_SIZE_MAX: usize = 9 * 1024 * 1024;
+/// A declared key is read from disk before a script asks for it, unless its value is larger.
+const DECLARED_SIZE_MAX: u32 = 16 * 1024;
 
 /// What an accessed key counts against that, besides its bytes.
 const KEY_OVERHEAD: usize = 88;
@@ -67,6 +73,10 @@ pub(crate) struct Buffer<'a> {
     /// What is held counts against `SIZE_MAX`.
     pub(super) is_limited: bool,
     limited_size: usize,
+    size_max: usize,
+    prediction: Prediction,
+    /// A script got a reply that may be wrong.
+    pub(super) has_predicted: bool,
     changes_size: usize,
     seed_count: Cell<u64>,
 }
@@ -117,18 +127,44 @@ impl<'a> Buffer<'a> {
             usage: Usage::default(),
             is_limited: false,
             limited_size: 0,
+            size_max: if environment.view.chunking().allows_long_work() {
+                SIZE_MAX
+            } else {
+                SHORT_SIZE_MAX
+            },
+            prediction: Prediction::new(environment.view.fetch_totals().0),
+            has_predicted: false,
             changes_size: 0,
             seed_count: Cell::new(0),
         }
     }
 
-    /// Evaluates a command on individual keys. `keep` converts bytes of its arguments. An error ends
-    /// the transaction.
-    pub(crate) fn execute(
+    /// Evaluates a command of a script. An error ends the transaction.
+    pub(crate) fn call(
+        &mut self,
+        command: &Invocation<'_>,
+        words: &[Bytes],
+    ) -> Result<Reply, Reply> {
+        let ((reply, is_known), name) =
+            (self.execute(command, &Bytes::copy_from_slice)?, command.row.spec().name);
+        if self.prediction.is_idle(self.effects.keys.len() + self.effects.missing.len()) {
+            return Err(lacks_values());
+        } else if is_known || PlantedBug::ColdValueTreatedAsAbsent.is_planted() {
+            self.prediction.record(name, words, &reply);
+            return Ok(reply);
+        }
+        self.has_predicted = true;
+
+        self.prediction.predict(name, words, reply).ok_or_else(lacks_values)
+    }
+
+    /// Evaluates a command on individual keys, and tells whether it had all of its values. `keep`
+    /// converts bytes of its arguments. An error ends the transaction.
+    pub(super) fn execute(
         &mut self,
         command: &Invocation<'_>,
         keep: &dyn Fn(&[u8]) -> Bytes,
-    ) -> Result<Reply, Reply> {
+    ) -> Result<(Reply, bool), Reply> {
         for (key, permissions) in command.key_permissions() {
             let effects = self.add_key(key, keep)?;
             effects.is_target |= command.is_write() && permissions.may_change();
@@ -139,7 +175,7 @@ impl<'a> Buffer<'a> {
             // Evaluation continues, so that most missing values are found now and read concurrently.
             Err(keys) => {
                 self.effects.missing.extend(keys.iter().map(|key| Bytes::copy_from_slice(key)));
-                return Ok(Reply::Null);
+                return Ok((Reply::Null, false));
             }
         };
         if !long_work::allows(0) {
@@ -147,10 +183,12 @@ impl<'a> Buffer<'a> {
         }
         self.usage.add_elements(done.processed)?;
         self.effects.may_add |= !done.writes.is_empty() && command.may_add();
+        let (is_unread, mut is_known) = (self.environment.is_unread, true);
         for (key, version) in &done.reads {
             let effects = self.key_mut(key);
             if effects.put.is_none() && !effects.is_deleted {
                 effects.version_read = Some(*version);
+                is_known &= *version != 0 || !is_unread(key);
             }
         }
         if self.environment.wants_changes {
@@ -162,12 +200,25 @@ impl<'a> Buffer<'a> {
                 None => self.write(Write::of(update, keep))?,
             }
         }
-        Ok(done.reply)
+        Ok((done.reply, is_known))
     }
 
-    /// Also asks for the large strings among the declared keys, if a script finds its values one by one.
+    /// If values are missing, also asks for the small ones of the declared keys. Large strings follow if
+    /// the script finds its values one by one.
     pub(crate) fn read_ahead(&mut self, keys: &[Bytes]) {
         let view = self.environment.view;
+        if !self.effects.missing.is_empty() && view.fetch_totals().0 == 0 {
+            let is_small = |key: &&Bytes| {
+                !is_hidden(key)
+                    && matches!(
+                        view.get(key),
+                        Seen::PresentElsewhere { size: ..=DECLARED_SIZE_MAX, .. }
+                    )
+            };
+            let count = (READ_AHEAD_TOTAL_MAX / 2 / DECLARED_SIZE_MAX as usize)
+                .saturating_sub(self.effects.missing.len());
+            self.effects.missing.extend(keys.iter().filter(is_small).take(count).cloned());
+        }
         if let (READ_AHEAD_ROUND_MIN.., size @ ..READ_AHEAD_TOTAL_MAX) = view.fetch_totals()
             && !self.effects.missing.is_empty()
         {
@@ -186,11 +237,12 @@ impl<'a> Buffer<'a> {
     /// Counts memory that is held until the transaction ends.
     pub(crate) fn reserve(&mut self, size: usize) -> Result<(), Reply> {
         self.limited_size += if self.is_limited { size } else { 0 };
-        if self.limited_size <= SIZE_MAX {
+        let size_max = self.size_max;
+        if self.limited_size <= size_max {
             return Ok(());
         }
         Err(ErrorKind::FailedPrecondition.reply(format_args!(
-            "the transaction or script exceeded its limit of {SIZE_MAX} bytes of keys, written values \
+            "the transaction or script exceeded its limit of {size_max} bytes of keys, written values \
              and messages"
         )))
     }

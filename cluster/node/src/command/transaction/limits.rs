@@ -20,6 +20,8 @@ const HELD_SIZE_MIN: usize = 64 * MIB;
 /// What a transaction has used so far. Sizes are in bytes.
 #[derive(Default)]
 pub(super) struct Usage {
+    /// The transaction has a script, so its time is limited.
+    pub(super) is_timed: bool,
     pub(super) write_count: usize,
     /// The strings that commands such as `BITCOUNT` have processed whole.
     pub(super) strings: usize,
@@ -46,7 +48,7 @@ impl Usage {
     pub(super) fn add_elements(&mut self, size: usize) -> Result<(), Reply> {
         let before = self.elements;
         self.elements += size;
-        check(if size == 0 { 0 } else { before }, ELEMENTS_SIZE_MAX, |_, max| {
+        check(if size == 0 || self.is_timed { 0 } else { before }, ELEMENTS_SIZE_MAX, |_, max| {
             format!("processes more than {max} bytes of elements")
         })
     }

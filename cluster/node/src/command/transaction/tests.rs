@@ -42,6 +42,7 @@ fn evaluate(lines: &[impl AsRef<str>], destination: Destination) -> (Reply, Effe
         view: &Uniform(vec![b'v'; VALUE_SIZE_MAX]),
         destination,
         is_in_shard: &|_| true,
+        is_unread: &|_| false,
         subscriptions: &NoSubscribers,
         time_us: &|| 1000,
         wants_changes: true,

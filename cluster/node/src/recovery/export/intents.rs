@@ -32,12 +32,14 @@ impl Decisions {
                 .then_some(group),
         );
         let mut writes = BTreeMap::<&Bytes, &KeyWrite>::new();
-        for (id, intent) in state.intents().iter().filter(|(_, it)| !it.writes.is_empty()) {
+        for (id, intent) in
+            state.intents().iter().filter(|(_, it)| it.all_writes().next().is_some())
+        {
             if self.committed.contains(id) {
-                writes.extend(intent.writes.iter().map(|it| (&it.key, it)));
+                writes.extend(intent.all_writes().map(|it| (&it.key, it)));
             } else if !self.complete.contains(&intent.primary) {
                 report.undecided_count += 1;
-                report.undecided_keys.extend(intent.writes.iter().map(|it| it.key.clone()));
+                report.undecided_keys.extend(intent.all_writes().map(|it| it.key.clone()));
                 report.undecided_keys.truncate(NAMED_KEY_COUNT_MAX);
             }
         }
@@ -62,7 +64,7 @@ impl Decisions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::encoding::transaction::{Decision, Event, Intent, Record};
+    use crate::encoding::transaction::{Decision, Event, Extension, Intent, Record};
 
     #[test]
     fn a_committed_intent_is_exported_and_an_undecided_one_is_reported() {
@@ -75,7 +77,8 @@ mod tests {
                 value: Some("new".into()),
                 ..KeyWrite::default()
             }];
-            let intent = Intent { primary: 1, writes, ..Intent::default() };
+            let extensions = vec![Extension { writes, changes: Vec::new() }];
+            let intent = Intent { primary: 1, extensions, ..Intent::default() };
             other.apply(Record { id, event: Some(Event::Prepared(intent)) });
         }
         for (voter_count, undecided) in [(1, &[][..]), (3, &["undecided"])] {

@@ -16,6 +16,7 @@ use evenkeel_core::probes::Probe;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::batch::BatchBuilder;
 use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
+use evenkeel_engine::store::Store;
 use evenkeel_wire::reply::Reply;
 
 use super::{Draft, Evaluated, operation_size};
@@ -25,10 +26,10 @@ use crate::encoding::entry::{
 };
 use crate::encoding::reply;
 use crate::evaluation::hidden_keys::{decode_owner, is_hidden};
-use crate::evaluation::{STRING_SIZE_MAX, Write, write_too_large};
+use crate::evaluation::{STRING_SIZE_MAX, TOO_MANY_CONDITIONS, Write, write_too_large};
 use crate::replication::group::Group;
 use crate::replication::leader::Proposal;
-use crate::state_machine::SAVED_REPLY_SIZE_MAX;
+use crate::state_machine::{ABSENT, SAVED_REPLY_SIZE_MAX};
 use crate::task::{Request, Task};
 use crate::types::collection::put_marker;
 
@@ -39,6 +40,9 @@ const LEADING_SIZE_MAX: usize = STRING_SIZE_MAX + 768 * 1024;
 
 /// Maximum size of the leading entries of a large write.
 const LARGE_SIZE_MAX: usize = 72 * 1024 * 1024;
+
+/// An entry has all of its conditions up to this number.
+const KEPT_CONDITION_COUNT: usize = 256;
 
 pub(crate) struct Entries<'a> {
     pub(crate) leading: Vec<Proposal<'a>>,
@@ -97,6 +101,26 @@ impl Draft<'_> {
 }
 
 impl Evaluated {
+    /// Leaves out conditions that cannot fail, if there are many. A key without a pending write keeps its
+    /// version until the entry is applied, and after a change of leader the entry has no effect.
+    pub(crate) fn drop_certain_conditions(&mut self, group: &Group, store: &Store) {
+        if self.conditions.len() <= batch_limit(KEPT_CONDITION_COUNT) {
+            return;
+        }
+        // A key may expire between the entries of a large write.
+        let may_expire = |key: &[u8]| {
+            !self.leading.is_empty()
+                && store
+                    .peek_unspilled(slots::slot(key), key)
+                    .is_some_and(|it| it.expires_at_ms != 0)
+        };
+        self.conditions.retain(|(key, version)| {
+            version & ABSENT != 0
+                || may_expire(key)
+                || group.proposals.overlay().newest(key).is_some()
+        });
+    }
+
     /// Returns whether the entries are to be proposed in steps. Fails if the write is too large even so.
     pub(crate) fn is_large(&self, group: &Group, request: &Request) -> Result<bool, Reply> {
         // A record has no conditions, and a token predicts the index of the last entry.
@@ -253,7 +277,7 @@ pub(crate) fn encode(context: &WriteContext<'_>, writes: &[Write]) -> Result<Byt
     let count = context.conditions.clone().count();
     if CONDITION_COUNT_MAX < count {
         return Err(Reply::error(format!(
-            "ERR the request depends on {count} keys of one shard, but the limit is {CONDITION_COUNT_MAX}: split it"
+            "{TOO_MANY_CONDITIONS} {count} keys of one shard, but the limit is {CONDITION_COUNT_MAX}: split it"
         )));
     }
     let (context, size) = (context.encode(), writes.iter().map(operation_size).sum::<usize>());

@@ -15,7 +15,9 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::{Draft, operation_size};
-use crate::encoding::transaction::{Decision, Event, Intent, KeyWrite, Record, TransactionId};
+use crate::encoding::transaction::{
+    Decision, Event, Extension, Intent, KeyWrite, Record, TransactionId,
+};
 use crate::evaluation::{Seen, View, Write, write_too_large};
 use crate::protocol_events::ProtocolEvent;
 use crate::replication::group::Group;
@@ -26,6 +28,8 @@ use crate::task::step::{
 
 /// More than the size of the entry that commits an intent, without its writes.
 const FINISH_OVERHEAD: usize = 256;
+/// No intent is extended while a shard's intents have this size.
+const EXTENDED_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 impl Draft<'_> {
     pub(super) fn run_step(
@@ -54,12 +58,20 @@ impl Draft<'_> {
                 let participants = part.participants.clone();
                 self.log(id, Event::Decided(Decision { participants, time_ms: self.now_ms }))
             }
+            Some(Action::Extend(part)) => self.extend(group, id, part),
             Some(Action::Stage(part)) => self.stage(group, part, view),
             Some(Action::Finish(is_committed)) => {
                 let Some(intent) = applied.intents().get(&id) else { return Ok(Reply::OK) };
                 if *is_committed {
                     self.writes = intent.writes.iter().cloned().map(to_write).collect();
                     self.changes.clone_from(&intent.changes);
+                    if !intent.extensions.is_empty()
+                        && !PlantedBug::IntentFinishedEarly.is_planted()
+                    {
+                        Probe::IntentContinued.reach();
+                        self.log(id, Event::Continued(()));
+                        return Ok(Reply::Integer(intent.extensions.len() as i64));
+                    }
                 }
                 Probe::IntentFinished.reach();
                 self.log(id, Event::Finished(*is_committed))
@@ -143,7 +155,9 @@ impl Draft<'_> {
                 && (!applied.is_fenced(part.read_index)
                     || PlantedBug::AbortedTransactionCommits.is_planted())
         };
-        is_allowed && part.keys().all(|key| admits(group, step.id, key))
+        is_allowed
+            && part.keys().all(|key| admits(group, step.id, key))
+            && part.slots.iter().all(|slot| group.locks.admits(applied, step.id, *slot as u16))
     }
 
     fn stage(&mut self, group: &Group, part: &Part, view: &GroupView<'_>) -> Reply {
@@ -168,7 +182,8 @@ impl Draft<'_> {
             !PlantedBug::ReadKeyNotLocked.is_planted()
                 || part.writes.iter().any(|it| it.key == **key)
         });
-        let slots: BTreeSet<u32> = locked.map(|key| slots::slot(key).into()).collect();
+        let slots: BTreeSet<u32> =
+            locked.map(|key| slots::slot(key).into()).chain(part.slots.iter().copied()).collect();
         let intent = Intent {
             primary: part.primary,
             read_index: part.read_index,
@@ -176,9 +191,23 @@ impl Draft<'_> {
             slots: slots.into_iter().collect(),
             writes: self.writes.drain(..).map(to_key_write).collect(),
             changes: part.changes.clone(),
+            extensions: Vec::new(),
+            total_bytes: part.total_bytes,
         };
         Probe::IntentProposed.reach();
         self.log(id, Event::Prepared(intent))
+    }
+
+    /// If the intent is aborted before this is applied, the primary shard refuses the decision.
+    fn extend(&mut self, group: &Group, id: TransactionId, part: &Part) -> Reply {
+        let applied = &group.machine.transactions;
+        if !applied.intents().contains_key(&id) || EXTENDED_BYTES_MAX < applied.intent_bytes() {
+            return conflict();
+        }
+        Probe::IntentExtended.reach();
+        self.may_add = !part.only_removes;
+        let (writes, changes) = (self.in_group_time(part).collect(), part.changes.clone());
+        self.log(id, Event::Extended(Extension { writes, changes }))
     }
 
     fn in_group_time(&self, part: &Part) -> impl Iterator<Item = KeyWrite> {

@@ -43,6 +43,7 @@ impl Draft<'_> {
             view: &mapping.view(view),
             destination: Destination::Log,
             is_in_shard: &is_in_shard,
+            is_unread: &|key| view.was_just_missed(key),
             subscriptions: self.feed.broker(),
             wants_changes: self.feed.is_wanted(),
             now_ms: mapping.wall_ms(),

@@ -51,8 +51,7 @@ fn key_is_reported_expired_only_after_the_time_is_committed() {
 }
 
 /// A `DEL` of absent keys needs an entry only after a pending write of its connection to the same
-/// hash slot. If it has too many conditions for an entry, it waits for that write instead of
-/// failing.
+/// hash slot. It may have more keys than an entry has conditions.
 #[test]
 fn no_op_write_keeps_its_pipeline_order() {
     runtime::block_on(async {
@@ -72,6 +71,6 @@ fn no_op_write_keeps_its_pipeline_order() {
         };
         assert_eq!(entries_of(false, 1).await, 0);
         assert_eq!(entries_of(true, 1).await, 2);
-        assert_eq!(entries_of(true, keys.len()).await, 1);
+        assert_eq!(entries_of(true, keys.len()).await, 2);
     });
 }

@@ -13,7 +13,7 @@
 //! nobody can read a key that it writes until the key has its new value.
 
 use std::cell::Cell;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -22,6 +22,7 @@ use evenkeel_core::placement::catalog::VERSION_TRANSACTIONS;
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
+use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -49,7 +50,11 @@ mod read_set;
 const BACKOFF_US_MAX: u64 = 10_000;
 
 /// Maximum number of evaluations in one attempt. Each runs the script from its start.
-const ROUND_COUNT_MAX: usize = 256;
+const ROUND_COUNT_MAX: usize = 1024;
+
+/// What an argument adds to a log entry besides its bytes, and the size of a collection without chunks.
+const ARGUMENT_OVERHEAD: usize = 32;
+const ROOT_SIZE: usize = 2560;
 
 /// A transaction that runs if all conditions hold. They replace its watches, and a version in one
 /// is a `WATCH` token.
@@ -84,6 +89,42 @@ impl Router {
         let slot = |index: usize| command.keys().nth(index).map(slots::slot);
         command.has(COPIES)
             && slot(0) != slot(1)
+            && self.context.has_bulk_work()
+            && self.coordinates()
+    }
+
+    /// Returns whether commands of one shard need a coordinator, because their writes may not fit into one
+    /// log entry.
+    pub(super) fn may_exceed_entry<'a>(
+        &self,
+        commands: impl Iterator<Item = Invocation<'a>> + Clone,
+    ) -> bool {
+        let size_of = |command: &Invocation<'_>| {
+            command.arguments.iter().map(|it| it.len() + ARGUMENT_OVERHEAD).sum::<usize>()
+        };
+        let writes = commands.filter(Invocation::is_write);
+        let total: usize = writes.clone().map(|it| size_of(&it)).sum();
+        let has_large_string =
+            || writes.clone().any(|it| it.check_string_size(VALUE_SIZE_MAX).is_some());
+        if total <= VALUE_SIZE_MAX || has_large_string() {
+            return false;
+        }
+        let mut sizes = BTreeMap::<&[u8], usize>::new();
+        for command in writes {
+            let (share, max) = (
+                size_of(&command) / command.keys().count().max(1),
+                if command.is_on_collections() { ROOT_SIZE } else { VALUE_SIZE_MAX },
+            );
+
+            for key in command.keys() {
+                let size = sizes.entry(key).or_default();
+                *size = max.min(*size + share);
+            }
+        }
+        // The leader alone can write more chunks than a coordinator.
+        let in_entry = sizes.values().sum();
+        VALUE_SIZE_MAX < in_entry
+            && total - in_entry < 2 * VALUE_SIZE_MAX
             && self.context.has_bulk_work()
             && self.coordinates()
     }
@@ -220,8 +261,10 @@ impl Router {
                 script::wait_for_turn().await;
             }
             let (mut reply, mut effects) = loop {
-                let long_work = self.context.long_work();
-                match long_work.run(|| self.evaluate(transaction, attempt.read_set())) {
+                let (long_work, start_us) = (self.context.long_work(), now().0);
+                let evaluated = long_work.run(|| self.evaluate(transaction, attempt.read_set()));
+                attempt.exclude_time(now().0 - start_us);
+                match evaluated {
                     Some(evaluated) => break evaluated,
                     None => attempt.wait_for_turn().await,
                 }
@@ -261,6 +304,7 @@ impl Router {
             view: read_set,
             destination: Destination::Shards,
             is_in_shard: &|_| true,
+            is_unread: &|key| !read_set.contains(key),
             subscriptions: feed.broker(),
             wants_changes: feed.is_wanted(),
             now_ms: read_set.wall_ms(),

@@ -68,6 +68,7 @@ pub(crate) struct RetryLoop {
     attempt_count: u32,
     /// The last local attempt was stopped by `long_work`.
     awaits_turn: bool,
+    is_extended: bool,
     pub(crate) position: Position,
 }
 
@@ -98,6 +99,7 @@ impl RetryLoop {
             leader_hint,
             attempt_count: 0,
             awaits_turn: false,
+            is_extended: false,
             position,
         }
     }
@@ -200,6 +202,16 @@ impl RetryLoop {
         start + self.client.context.config().request_timeout.as_micros() as u64
     }
 
+    /// Gives a request one more timeout if long work, perhaps its own, has used up the first.
+    fn extend(&mut self, deadline: &mut u64, now: u64) -> bool {
+        let is_due = !self.is_extended && self.client.forwarder.was_busy_lately();
+        if is_due {
+            (*deadline, self.is_extended) =
+                (now + self.client.context.config().request_timeout.as_micros() as u64, true);
+        }
+        is_due
+    }
+
     /// Retries until the request has a reply or `request_timeout` has passed.
     pub(crate) fn run(self) -> impl Future<Output = Reply> {
         let deadline = self.deadline();
@@ -219,7 +231,7 @@ impl RetryLoop {
                     let _woken = earlier.await;
                 }
                 let now = runtime::clock::monotonic_us();
-                if deadline <= now && !has_reply {
+                if deadline <= now && !has_reply && !self.extend(&mut deadline, now) {
                     self.position.record_timeout(now);
                     break timed_out(self.may_be_applied());
                 }

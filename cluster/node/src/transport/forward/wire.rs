@@ -99,8 +99,9 @@ pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
         }
         Task::Transaction(Transaction { statements, watches }) => {
             forward.transaction = true;
-            forward.commands =
-                statements.iter().map(|it| ForwardedCommand { arguments: it.encode() }).collect();
+            forward.commands = Statement::encode_all(statements)
+                .map(|arguments| ForwardedCommand { arguments })
+                .collect();
             let watch =
                 |(key, version): &(Bytes, u64)| Watch { key: key.clone(), version: *version };
             forward.watches = watches.iter().map(watch).collect();
@@ -171,7 +172,7 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
         Task::Versions(forward.versions_of)
     } else if forward.transaction {
         let watches = forward.watches.into_iter().map(|watch| (watch.key, watch.version));
-        let statements = commands.map(Statement::decode).collect::<Result<_, _>>().ok()?;
+        let statements = Statement::decode_all(commands).ok()?;
         Task::Transaction(Transaction { statements, watches: watches.collect() })
     } else if forward.range_of == IN_RANGE {
         RangeTask::decode(&commands.next()?)?.into()

@@ -44,6 +44,8 @@ struct State {
     /// The latest periods that were reported, newest first, and the sum of all.
     periods: VecDeque<Range<u64>>,
     total_us: u64,
+    /// When a peer last reported such a period.
+    peer_busy_us: Option<u64>,
     connections: Vec<Weak<Mutex<Outbound>>>,
 }
 
@@ -90,6 +92,17 @@ impl Watchdog {
         let overdue_us = runtime::clock::monotonic_us().saturating_sub(since.plus(timeout).0);
         let overlap = |period: &Range<u64>| period.end.saturating_sub(period.start.max(since.0));
         overdue_us != 0 && lock(&self.0).periods.iter().map(overlap).sum::<u64>() < overdue_us
+    }
+
+    /// Returns whether this node or a peer has been busy within the last second.
+    pub(crate) fn was_busy_lately(&self) -> bool {
+        let state = lock(&self.0);
+        let latest_us = state.peer_busy_us.max(state.periods.front().map(|period| period.end));
+        latest_us.is_some_and(|it| runtime::clock::monotonic_us() < it + 1_000_000)
+    }
+
+    pub(super) fn record_busy_peer(&self) {
+        lock(&self.0).peer_busy_us = Some(runtime::clock::monotonic_us());
     }
 
     pub(super) fn share(&self, writer: TcpWriter) -> SharedWriter {

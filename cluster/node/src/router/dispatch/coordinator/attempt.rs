@@ -3,6 +3,7 @@
 //! **Invariant.** The coordinator aborts the prepared shards only if no decision can be in a log.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
@@ -17,21 +18,24 @@ use prost::Message as _;
 use super::read_set::ReadSet;
 use crate::command::transaction::Effects;
 use crate::context::{Shards, now};
-use crate::encoding::transaction::TransactionId;
+use crate::encoding::transaction::{TransactionId, grace_ms};
 use crate::evaluation::hidden_keys::{CopyRequest, is_hidden};
-use crate::evaluation::{REPLY_SIZE_MAX, View};
+use crate::evaluation::{REPLY_SIZE_MAX, STRING_SIZE_MAX, View};
 use crate::long_work;
 use crate::pipeline::Caller;
 use crate::protocol_events::{ProtocolEvent, has_listener, stall_at};
 use crate::router::dispatch::Router;
 use crate::router::group_client::retry::{RetryLoop, timed_out};
-use crate::task::Request;
 use crate::task::range::decode_moved_on;
 use crate::task::step::{
     Action, KeyState, KeyStates, KeyToken, Part, Read, decode_reply, is_conflict, to_key_write,
 };
 
+use crate::router::GroupClient;
+use crate::task::{Request, Task};
+
 mod copy;
+mod large_part;
 
 /// Values of about this size come with the first read of their keys, which may not need them.
 pub(super) const EARLY_VALUE_SIZE: usize = 4096;
@@ -40,6 +44,8 @@ const EARLY_BYTES_MAX: usize = 1024 * 1024;
 
 /// Maximum of `Counters::value_bytes`. Further attempts wait.
 const VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+const EXCLUDED_US_MAX: u64 = 8_000_000;
 
 /// The changes of keys that a validation must notice.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -72,6 +78,8 @@ pub(super) struct Attempt<'a> {
     /// The copies that all attempts have begun, and the deadline that those allow.
     copy_count: u32,
     extended_us: u64,
+    /// See `exclude_time`.
+    excluded_us: u64,
     /// This attempt's share of `Counters::value_bytes`.
     value_bytes: usize,
 }
@@ -110,6 +118,7 @@ impl<'a> Attempt<'a> {
             sentinels: Vec::new(),
             copy_count: 0,
             extended_us: 0,
+            excluded_us: 0,
             read_set,
         }
     }
@@ -122,7 +131,7 @@ impl<'a> Attempt<'a> {
     }
 
     pub(super) fn set_deadline(&mut self, deadline_us: u64) {
-        self.deadline_us = deadline_us.max(self.extended_us);
+        self.deadline_us = (deadline_us + self.excluded_us).max(self.extended_us);
     }
 
     pub(super) fn reserves(&self) -> bool {
@@ -226,20 +235,33 @@ impl<'a> Attempt<'a> {
         effects: &Effects,
     ) -> Result<(), Failure> {
         let mut parts = self.parts(reads, effects);
-        self.charge(parts.values().map(Part::encoded_len).sum())?;
+        let size = parts.values().map(Part::encoded_len).sum();
+        self.charge(size)?;
+        let is_large =
+            STRING_SIZE_MAX + VALUE_SIZE_MAX < size || parts.values().any(|it| self.is_large(it));
+        let total_bytes =
+            if is_large && self.router.context.has_bulk_work() { size as u64 } else { 0 };
+        self.exclude_time(1000 * grace_ms(total_bytes));
         // An export relies on reading the decision before any intent with writes.
-        let (primary, own) =
+        let (primary, mut own) =
             parts.extract_if(.., |_, it| !it.writes.is_empty()).next().expect("there is a write");
+        if self.is_large(&own) {
+            parts.insert(primary, std::mem::take(&mut own));
+        }
         let (read_index, others) =
             (self.read_set.shard(primary).applied_index, Vec::from_iter(parts.keys().copied()));
         let prepare =
-            |(group, part)| self.call(group, Action::Prepare(Part { primary, read_index, ..part }));
+            |(group, part)| self.prepare(group, Part { primary, read_index, total_bytes, ..part });
         let failure =
             join_all(parts.into_iter().map(prepare)).await.into_iter().find_map(Result::err);
         if failure.is_none() && !others.is_empty() {
             stall_at(Probe::AllPrepared).await;
         }
-        let decide = Action::Decide(Part { read_index, participants: others.clone(), ..own });
+        let decide = Action::Decide(Part {
+            read_index,
+            participants: others.clone(),
+            ..large_part::fitted(own)
+        });
         let result = match failure {
             Some(failure) if failure.may_be_applied() => Err(Failure::Error(timed_out(false))),
             Some(failure) => Err(failure),
@@ -299,17 +321,14 @@ impl<'a> Attempt<'a> {
         parts
             .values_mut()
             .for_each(|it| (it.only_removes, it.time_us) = (!effects.may_add, effects.time_us));
-        // Events that do not fit are left out. A shard then still invalidates the caches of clients.
+
         if effects.changes.iter().all(|change| change.key.is_some()) {
             for change in &effects.changes {
                 let group = self.read_set.group(change.key.as_deref().unwrap_or_default());
                 parts.entry(group).or_default().changes.push(change.clone());
             }
         }
-        parts
-            .values_mut()
-            .filter(|it| VALUE_SIZE_MAX < it.encoded_len())
-            .for_each(|it| it.changes.clear());
+
         parts
     }
 
@@ -352,6 +371,13 @@ impl<'a> Attempt<'a> {
         self.deadline_us += long_work::time_until(self.router.context.long_work().wait()).await;
     }
 
+    /// Keeps the time of large work from counting against the request timeout.
+    pub(super) fn exclude_time(&mut self, duration_us: u64) {
+        let duration_us = duration_us.min(EXCLUDED_US_MAX - self.excluded_us);
+        self.excluded_us += duration_us;
+        self.deadline_us += duration_us;
+    }
+
     fn check_deadline(&self) -> Result<(), Failure> {
         if self.deadline_us <= now().0 {
             return Err(Failure::Error(ErrorKind::TryAgain.reply(
@@ -366,7 +392,8 @@ impl<'a> Attempt<'a> {
         if REPLY_SIZE_MAX < action.encoded_len() {
             return Err(too_large());
         }
-        let call = self.request(group, action).with_caller(self.caller.clone());
+        let call = request(&self.router.client, group, action.of(self.id))
+            .with_caller(self.caller.clone());
         let reply = Box::pin(call.run_until(self.deadline_us)).await;
         if let Some(end) = decode_moved_on(&reply) {
             Probe::TransactionRedirected.reach();
@@ -378,14 +405,21 @@ impl<'a> Attempt<'a> {
 
     /// Sends a step whose loss only delays other requests.
     fn send(&self, group: u32, action: Action) {
-        drop(runtime::spawn(self.request(group, action).start_pending()));
+        let (client, id) = (Rc::clone(&self.router.client), self.id);
+        let start = move || request(&client, group, action.clone().of(id)).start_pending();
+        let mut reply = start();
+        drop(runtime::spawn(async move {
+            while let Reply::Integer(_extension_count) = reply.await {
+                reply = start();
+            }
+        }));
     }
+}
 
-    fn request(&self, group: u32, action: Action) -> RetryLoop {
-        let request = Request::new(group, action.of(self.id));
-        let is_write = request.needs_session();
-        RetryLoop::new(&self.router.client, request, is_write)
-    }
+fn request(client: &Rc<GroupClient>, group: u32, task: Task) -> RetryLoop {
+    let request = Request::new(group, task);
+    let is_write = request.needs_session();
+    RetryLoop::new(client, request, is_write)
 }
 
 fn too_large() -> Failure {

@@ -1,0 +1,94 @@
+//! Scripts and transactions with many keys, and the time that scripts see.
+
+use std::thread;
+
+use crate::binary::TempDir;
+use crate::cluster::Cluster;
+use crate::resp::{Reply, Resp, check};
+use crate::scripts::eval;
+use crate::standalone::Standalone;
+use crate::transactions::exec;
+
+/// Requests of a debug build are slow while other tests run.
+const PATIENT: &str = "cluster.request_timeout_ms=20000";
+
+fn load(client: &mut Resp, script: &str) -> String {
+    let reply = client.call(&[b"SCRIPT", b"LOAD", script.as_bytes()]).unwrap();
+    let Reply::Bulk(digest) = reply else { panic!("{reply:?}") };
+    String::from_utf8(digest).unwrap()
+}
+
+#[test]
+fn each_script_sees_a_later_time_than_the_one_before() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start(&dir.path, 3);
+    let script = "local t = redis.call('time') local now = t[1] * 1e6 + t[2] \
+        return tonumber(redis.call('getset', KEYS[1], now) or 0) < now and 1 or 0";
+    thread::scope(|scope| {
+        for (node, keys) in [(1, "1 a"), (2, "2 a b"), (3, "2 a c")] {
+            let mut client = cluster.connect(node);
+            scope.spawn(move || {
+                let call = format!("EVALSHA {} {keys}", load(&mut client, script));
+                let replies = Vec::from_iter((0..60).map(|_| client.ask(&call)));
+                assert!(
+                    replies.contains(&Reply::Integer(1)) && !replies.contains(&Reply::Integer(0))
+                );
+            });
+        }
+    });
+}
+
+#[test]
+fn scripts_of_one_transaction_share_their_text_but_not_their_time() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start(&dir.path, 3);
+    let client = &mut cluster.connect(1);
+    let script = "redis.call('sadd', KEYS[1], table.concat(redis.call('time'), ':')) --";
+    let digest = load(client, &format!("{script}{}", "x".repeat(200_000)));
+    for keyspace in ["default", "shared"] {
+        check(client, &format!("SELECT {keyspace}"), "OK");
+        for key in ["a", "b", "c", "d"] {
+            let calls = format!("EVALSHA {digest} 1 {key}; ").repeat(100);
+            exec(client, &format!("{calls}SCARD {key}"), "Integer(100)]");
+        }
+    }
+}
+
+/// One round for each key would exceed the limit of 1,024.
+#[test]
+fn a_loop_that_fails_on_nil_finds_its_keys_in_few_rounds() {
+    let node = Standalone::start(&[PATIENT]);
+    let client = &mut node.connect();
+    let each = |body: &str| format!("local n = 0 for i = 1, 1100 do {body} end return n");
+    eval(
+        client,
+        &each("redis.call('mset', i .. ':json', '[' .. i .. ']', i .. ':count', 2)"),
+        "(0)",
+    );
+    let sum = "n = n + cjson.decode(redis.call('get', i .. ':json'))[1] * redis.call('get', i .. ':count')";
+    eval(client, &each(sum), &format!("Integer({})", 1100 * 1101));
+    let count =
+        "local n = 1 while redis.call('exists', n .. ':count') == 1 do n = n + 1 end return n";
+    eval(client, count, "Integer(1101)");
+}
+
+#[test]
+fn writes_to_one_shard_may_exceed_a_log_entry() {
+    let node = Standalone::start(&[PATIENT]);
+    let client = &mut node.connect();
+    let add = "for i = 1, 1000 do redis.call('hset', '{t}' .. i, 'data', ('x'):rep(1500)) \
+        redis.call('rpush', '{t}ids', i) end return redis.call('llen', '{t}ids')";
+    eval(client, add, "Integer(1000)");
+    let value = "x".repeat(600_000);
+    exec(
+        client,
+        &format!("SET {{t}}x {value}; SET {{t}}y {value}; HSTRLEN {{t}}777 data"),
+        "(1500)",
+    );
+    check(client, &format!("MSET {{t}}v {value} {{t}}w {value}"), "OK");
+    check(client, "DBSIZE", "Integer(1005)");
+    let delete = "local n = 0 for i = 1, 1000 do local keys = {'{t}' .. i} \
+        for j = 2, 9 do keys[j] = keys[1] .. ':' .. j end n = n + redis.call('del', unpack(keys)) end return n";
+    eval(client, delete, "Integer(1000)");
+    check(client, "DBSIZE", "Integer(5)");
+}
