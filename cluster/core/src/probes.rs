@@ -127,6 +127,8 @@ probes! {
     IntentContinued => "transaction/intent-continued",
     /// A script gets the reply of a similar call in place of a value that has not been read.
     ReplyPredicted => "transaction/reply-predicted",
+    /// A coordinator runs several transactions as one.
+    TransactionsBatched => "transaction/batched",
     /// A coordinator does not learn the decision.
     OutcomeUnknown => "transaction/outcome-unknown",
     /// A key has changed between its read and its validation.

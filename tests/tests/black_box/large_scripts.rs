@@ -92,3 +92,67 @@ fn writes_to_one_shard_may_exceed_a_log_entry() {
     eval(client, delete, "Integer(1000)");
     check(client, "DBSIZE", "Integer(5)");
 }
+
+#[test]
+fn scripts_list_keys_and_see_their_own_writes() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start(&dir.path, 3);
+    let client = &mut cluster.connect(1);
+    for (keyspace, prefix, count) in
+        [("default", "k", 40), ("shared", "{t}k", 40), ("cache", "k", 2500)]
+    {
+        check(client, &format!("SELECT {keyspace}"), "OK");
+        let mut run = |script: &str, expected: &str| {
+            eval(client, &format!("local p, n = '{prefix}', {count} {script}"), expected);
+        };
+        run(
+            "for i = 0, n do redis.call('set', p .. i, 1) end return redis.call('incr', 'x' .. p)",
+            "Integer(1)",
+        );
+        run(
+            "redis.call('del', p .. 0, p .. 1) redis.call('sadd', p, 1) return #redis.call('keys', p .. '*') - n",
+            "Integer(0)",
+        );
+        run("return #redis.call('scan', 0, 'count', 9000, 'type', 'SET')[2]", "Integer(1)");
+        let delete = "local page = {0} repeat page = redis.call('scan', page[1], 'match', p .. '*') \
+            n = n - #page[2] redis.call('del', unpack(page[2])) until page[1] == '0' return n";
+        run(delete, "Integer(0)");
+        run("redis.call('set', p, 1) redis.call('keys', p:rep(2000))", "may have 1024 bytes");
+        check(client, "DBSIZE", "Integer(1)");
+    }
+    eval(client, "for i = 1, 300 do redis.call('keys', i) end", "may use 256 patterns");
+    check(client, "SELECT shared", "OK");
+    check(client, "MULTI", "OK");
+    check(client, "INCR b", "QUEUED");
+    eval(client, "redis.call('keys', 'none')", "QUEUED");
+    check(client, "EXEC", "cannot list keys");
+    check(client, "INCR b", "Integer(2)");
+}
+
+#[test]
+fn contending_transactions_get_their_own_replies_and_errors() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start(&dir.path, 3);
+    let script = b"local n = redis.call('incr', KEYS[1]) redis.call('set', KEYS[2], n) \
+        if ARGV[1] == '0' then redis.call('keys', ('x'):rep(2000)) end return n";
+    thread::scope(|scope| {
+        for number in 0..12 {
+            let mut client = cluster.connect(1 + number % 3);
+            scope.spawn(move || {
+                for round in 0..5 {
+                    let (key, own) = (format!("{number}:{round}"), number.to_string());
+                    let call: [&[u8]; 6] =
+                        [b"EVAL", script, b"2", b"total", key.as_bytes(), own.as_bytes()];
+                    let is_overload = |it: &Reply| format!("{it:?}").contains("TRYAGAIN");
+                    let reply =
+                        (0..10).map(|_| client.call(&call).unwrap()).find(|it| !is_overload(it));
+                    match number {
+                        0 => assert!(format!("{reply:?}").contains("1024 bytes"), "{reply:?}"),
+                        _ => assert_eq!(reply, Some(client.ask(&format!("INCRBY {key} 0")))),
+                    }
+                }
+            });
+        }
+    });
+    check(&mut cluster.connect(1), "INCRBY total 0", "Integer(55)");
+}

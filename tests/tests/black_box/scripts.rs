@@ -48,7 +48,7 @@ fn a_stopped_script_writes_nothing() {
             eval(client, "redis.call('set', KEYS[1], 1) redis.pcall('set', 'b', 1)", "QUEUED");
             check(client, "EXEC", "CROSSSLOT the script accessed `b`");
         }
-        eval(client, "redis.call('keys', '*')", "every shard");
+        eval(client, "redis.call('flushdb')", "every shard");
         eval(client, r"redis.call('\0script', '', '', '\0\0\0\0')", "Unknown command");
         eval(client, r"redis.call('\0xlastid', KEYS[1])", "Unknown command");
         check(client, "DBSIZE", "Integer(0)");

@@ -121,8 +121,8 @@ pub(crate) fn script_rights<S: Service>(
         }
     };
     let mut rights = Rights::default();
-    [rights.read, rights.write, rights.delete] =
-        [Read, Write, Delete].map(|it| prefixes(&|prefix| Access::Key(it, keyspace, prefix)));
+    [rights.read, rights.write, rights.delete, rights.scan] =
+        [Read, Write, Delete, Scan].map(|it| prefixes(&|prefix| Access::Key(it, keyspace, prefix)));
     rights.publish = prefixes(&|prefix| Access::Channel(Publish, prefix));
     let channels =
         [Subscribe, Publish, Monitor].map(|it| prefixes(&|prefix| Access::Channel(it, prefix)));

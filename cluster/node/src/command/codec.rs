@@ -20,7 +20,7 @@ use prost::Message as _;
 use super::handlers::collections::row;
 use super::handlers::streams;
 use super::registry::{self, DataCommand};
-use super::script::{Rights, Script, Source};
+use super::script::{Listing, Rights, Script, Source};
 use super::{OwnedInvocation, Statement};
 use crate::types::collection::Kind::Stream;
 
@@ -50,6 +50,8 @@ struct Header {
     database: Option<u32>,
     #[prost(bool, tag = "8")]
     is_redirected: bool,
+    #[prost(message, repeated, tag = "9")]
+    listings: Vec<Listing>,
 }
 
 pub(super) fn last_id_query(key: &[u8]) -> OwnedInvocation {
@@ -151,6 +153,7 @@ fn encode_script(script: &Script) -> Vec<Bytes> {
         collections_refusal: script.collections_refusal.clone(),
         database: script.database.map(u32::from),
         is_redirected: script.is_redirected,
+        listings: script.listings.clone(),
     };
     let count = Bytes::copy_from_slice(&(keys.len() as u32).to_le_bytes());
     let head = [SCRIPT.into(), header.encode_to_vec().into(), source.text.clone(), count];
@@ -168,6 +171,7 @@ fn decode_script(arguments: &[Bytes]) -> Option<Script> {
         collections_refusal,
         database,
         is_redirected,
+        listings,
     } = Header::decode(header.clone()).ok()?;
     let count = u32::from_le_bytes(count[..].try_into().ok()?);
     let (keys, values) = inputs.split_at_checked(count as usize)?;
@@ -186,5 +190,6 @@ fn decode_script(arguments: &[Bytes]) -> Option<Script> {
         database: database.map(|it| it as u8),
         is_redirected,
         may_omit_text: false,
+        listings,
     })
 }

@@ -7,11 +7,13 @@ use evenkeel_wire::peer::pubsub::Publication;
 use evenkeel_wire::reply::Reply;
 use prost::Message as _;
 
+pub(crate) use self::listing::{Listing, ListingRequest};
 pub use self::rights::Rights;
 pub(crate) use self::server_commands::Subscriptions;
 pub use super::compat::command;
 
 mod host;
+mod listing;
 mod rights;
 mod server_commands;
 
@@ -42,6 +44,7 @@ pub struct Script {
     pub(crate) is_redirected: bool,
     /// All nodes can take the text from an earlier script of the same request.
     pub(crate) may_omit_text: bool,
+    pub(super) listings: Vec<Listing>,
 }
 
 /// What a script returns to its client's node.
@@ -95,6 +98,7 @@ impl Script {
             database: None,
             is_redirected: false,
             may_omit_text: false,
+            listings: Vec::new(),
         }
     }
 

@@ -83,6 +83,7 @@ impl Transaction {
         };
         let mut budget = self.has_scripts().then(start);
         buffer.usage.is_timed = budget.is_some();
+        let mut rights = None;
         let replies = self.statements.iter().map(|statement| {
             budget
                 .as_ref()
@@ -92,6 +93,9 @@ impl Transaction {
             let reply = match statement {
                 Statement::Command(command) => execute(command, &mut buffer)?,
                 Statement::Script(script) => {
+                    if rights.replace(&script.rights) != Some(&script.rights) {
+                        buffer.prediction.forget();
+                    }
                     script.run(&mut buffer, budget.get_or_insert_with(start))?
                 }
                 Statement::Token(_) => Reply::Null,

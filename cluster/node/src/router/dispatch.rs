@@ -55,6 +55,7 @@ pub(crate) struct Router {
     client: Rc<GroupClient>,
     splits: key_ranges::SplitProgress,
     counters: coordinator::Counters,
+    queues: coordinator::Queues,
 }
 
 /// A validated command, as the work to do in one or several groups.
@@ -121,6 +122,7 @@ impl Router {
             client: Rc::clone(client),
             splits: Default::default(),
             counters: Default::default(),
+            queues: Default::default(),
         })
     }
 

@@ -8,7 +8,9 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::cache::Scope;
-use crate::command::script;
+use crate::command::OwnedInvocation;
+use crate::command::scatter::is_unapplied;
+use crate::command::script::{self, ListingRequest};
 use crate::command::transaction::{Effects, Transaction};
 use crate::config::ClusterMode;
 use crate::evaluation::is_write_too_large;
@@ -18,6 +20,20 @@ use crate::placement::Route;
 use crate::router::leader_only_caller;
 use crate::server::Node;
 use crate::task::Task;
+
+/// Limits of `KEYS` and `SCAN` in the scripts of one request: the patterns, the keys examined for all of
+/// them, and the bytes of those that match.
+const PATTERN_COUNT_MAX: usize = 256;
+const EXAMINED_COUNT_MAX: i64 = 4_000_000;
+const LISTED_SIZE_MAX: usize = 4 * 1024 * 1024;
+
+/// What the listings of a request have used.
+#[derive(Default)]
+struct Listed {
+    pattern_count: usize,
+    examined_count: i64,
+    size: usize,
+}
 
 impl Node {
     pub(super) async fn route_scripts(
@@ -33,6 +49,60 @@ impl Node {
             (script.collections_refusal, script.is_redirected) = (refusal.clone(), is_redirected);
             script.may_omit_text = self.context.has_bulk_work();
         }
+        let mut listed = Listed::default();
+        loop {
+            let reply = self.try_scripts(keyspace, &mut transaction, &order).await;
+            let Some(request) = ListingRequest::decode(&reply) else { return reply };
+            if !is_unapplied(&reply) {
+                return ErrorKind::Incomplete.reply("a script cannot list keys in a transaction on several shards of this keyspace; other shards may have changed");
+            }
+            match Box::pin(self.list_keys(keyspace, &request.pattern, &order, &mut listed)).await {
+                Ok(keys) => listed.size += request.answer(transaction.scripts_mut(), keys),
+                Err(error) => return error,
+            }
+            if LISTED_SIZE_MAX < listed.size {
+                return past_limit(&format!("match {LISTED_SIZE_MAX} bytes of keys"));
+            }
+        }
+    }
+
+    async fn list_keys(
+        self: &Rc<Node>,
+        keyspace: u8,
+        pattern: &[u8],
+        order: &PipelineOrder,
+        listed: &mut Listed,
+    ) -> Result<Vec<Bytes>, Reply> {
+        let run = |words: &[&[u8]]| {
+            self.invoke(keyspace, &OwnedInvocation::of(words).borrowed(), order).reply()
+        };
+
+        listed.pattern_count += 1;
+        listed.examined_count += match run(&[b"DBSIZE"]).await {
+            Reply::Integer(count) => count,
+            error => return Err(error),
+        };
+        if PATTERN_COUNT_MAX < listed.pattern_count {
+            return Err(past_limit(&format!("use {PATTERN_COUNT_MAX} patterns")));
+        } else if EXAMINED_COUNT_MAX < listed.examined_count {
+            return Err(past_limit(&format!("examine {EXAMINED_COUNT_MAX} keys")));
+        }
+        let reply = run(&[b"KEYS", pattern]).await;
+        let Reply::Array(keys) = reply else { return Err(reply) };
+        let keys = Vec::from_iter(
+            keys.into_iter()
+                .filter_map(|it| if let Reply::Bulk(key) = it { Some(key) } else { None }),
+        );
+
+        Ok(keys)
+    }
+
+    async fn try_scripts(
+        self: &Rc<Node>,
+        keyspace: u8,
+        transaction: &mut Transaction,
+        order: &PipelineOrder,
+    ) -> Reply {
         if let Some(Route::MultiMaster(_)) = self.placement.route(keyspace) {
             return needs_consensus("a script");
         } else if self.is_forwarded(keyspace) {
@@ -44,7 +114,7 @@ impl Node {
             if key.is_none() {
                 script::wait_for_turn().await;
                 let scope = Scope { has_key: &|_| false, token_mask: 0 };
-                let run = || self.cache.run_transaction(&transaction, scope, &mut |_, _| ());
+                let run = || self.cache.run_transaction(transaction, scope, &mut |_, _| ());
                 match self.context.long_work().run_in_turn(run).await {
                     (reply, Effects { foreign_key: None, .. }) => return reply,
                     (_, effects) => key = effects.foreign_key,
@@ -52,18 +122,23 @@ impl Node {
             }
             transaction.scripts_mut().for_each(|script| script.routing_key = key.clone());
         }
+        let reply = self.route_transaction(keyspace, transaction.clone(), order).reply().await;
         let shards = match self.placement.route(keyspace) {
             Some(Route::Consensus(shards)) if self.router.coordinates() => shards,
-            _ => return self.route_transaction(keyspace, transaction, &order).reply().await,
+            _ => return reply,
         };
-        let reply = self.route_transaction(keyspace, transaction.clone(), &order).reply().await;
         let needs_entries = is_write_too_large(&reply) && self.context.has_bulk_work();
         if reply.error_kind() != Some(ErrorKind::CrossSlot) && !needs_entries {
             return reply;
         }
         // A script has stopped at an undeclared key of another shard, or its writes exceed one
         // entry. Nothing was written.
-        let (task, caller) = (Task::Transaction(transaction), leader_only_caller(&order));
+        let (task, caller) = (Task::Transaction(transaction.clone()), leader_only_caller(order));
         self.router.run_atomically(shards, task, caller).await
     }
+}
+
+fn past_limit(limit: &str) -> Reply {
+    ErrorKind::FailedPrecondition
+        .reply(format_args!("KEYS and SCAN in a script may {limit}: scan from the client"))
 }

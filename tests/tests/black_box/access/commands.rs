@@ -251,10 +251,18 @@ fn a_script_has_the_permissions_of_its_caller() {
     SCRIPTS.split(", ").for_each(|it| assert_eq!(code(&monitor.ask(it)), "NOPERM", "{it}"));
     let grants = json!([
         { "permissions": ["read", "write"], "keyspace": "default", "prefix": "{t}a" },
+        { "permissions": ["scan"], "keyspace": "default", "prefix": "{t}a1" },
         { "permissions": ["admin"], "keyspace": "cache" },
     ]);
     let tenant = &mut log_in(&node, &create_user(&node, "tenant", &grants));
     eval(tenant, "return redis.call('incr', '{t}a1')", "Integer(1)");
+    for _ in ["written by the script", "listed"] {
+        eval(
+            tenant,
+            "redis.call('setnx', '{t}a2', 1) return #redis.call('keys', '*')",
+            "Integer(1)",
+        );
+    }
     eval(tenant, "return redis.acl_check_cmd('get', '{t}b')", "Null");
     for call in [
         "'publish', '{t}a', 1",

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use evenkeel_lua::{Budget, Host};
 use evenkeel_wire::arguments::Arguments;
+use evenkeel_wire::command::options::Scan;
 use evenkeel_wire::command::{Command, CommandError};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::pubsub::Publication;
@@ -11,7 +12,7 @@ use evenkeel_wire::reply::Reply;
 use super::server_commands::NOT_ALLOWED;
 use super::{Script, ScriptReply, rights};
 use crate::command::transaction::Buffer;
-use crate::command::{Invocation, publish};
+use crate::command::{AllKeys, Invocation, publish, scan};
 
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 
@@ -115,32 +116,46 @@ impl ScriptHost<'_, '_> {
         Ok(Reply::Integer(count as i64))
     }
 
+    fn list(&mut self, request: &AllKeys<'_>) -> Result<Reply, Reply> {
+        match request {
+            AllKeys::Scan(page) => {
+                self.script.scan(self.buffer, page).map(|(cursor, keys)| scan::reply(cursor, keys))
+            }
+            AllKeys::Keys { pattern } => {
+                let all = Scan { cursor: 0, pattern: Some(pattern), count: u64::MAX, kind: None };
+                let (_, keys) = self.script.scan(self.buffer, &all)?;
+                Ok(Reply::Array(keys.into_iter().map(Reply::Bulk).collect()))
+            }
+            _ => Ok(Reply::error(format!("{NOT_ALLOWED}: it accesses every shard"))),
+        }
+    }
+
     fn execute(&mut self, command: &Invocation<'_>, words: &[Bytes]) -> Result<Reply, Reply> {
         let Script { source, collections_refusal, .. } = self.script;
         Ok(Reply::Error(if command.database().is_some() {
             format!("{NOT_ALLOWED} with the option DB")
-        } else if command.over_all_keys().is_some() {
-            format!("{NOT_ALLOWED}: it accesses every shard")
+        } else if let Some(request) = command.over_all_keys() {
+            return self.list(&request);
         } else if command.is_write() && source.is_read_only {
             READ_ONLY.into()
         } else if let (Some(error), Some(_)) = (collections_refusal, command.row.kind) {
             error.clone()
         } else {
-            self.check_shard(command)?;
+            check_shard(self.buffer, command)?;
             return self.buffer.call(command, words);
         }))
     }
+}
 
-    fn check_shard(&mut self, command: &Invocation<'_>) -> Result<(), Reply> {
-        let is_in_shard = self.buffer.environment.is_in_shard;
-        let Some(key) = command.keys().find(|key| !is_in_shard(key)) else { return Ok(()) };
-        self.buffer.effects.foreign_key = Some(Bytes::copy_from_slice(key));
-        Err(ErrorKind::CrossSlot.reply(format_args!(
-            "the script accessed `{}`, which is in another shard; nothing was changed: give its \
-             keys the same {{tag}}, or use a keyspace with one shard",
-            rights::shown(key)
-        )))
-    }
+pub(super) fn check_shard(buffer: &mut Buffer<'_>, command: &Invocation<'_>) -> Result<(), Reply> {
+    let is_in_shard = buffer.environment.is_in_shard;
+    let Some(key) = command.keys().find(|key| !is_in_shard(key)) else { return Ok(()) };
+    buffer.effects.foreign_key = Some(Bytes::copy_from_slice(key));
+    Err(ErrorKind::CrossSlot.reply(format_args!(
+        "the script accessed `{}`, which is in another shard; nothing was changed: give its \
+         keys the same {{tag}}, or use a keyspace with one shard",
+        rights::shown(key)
+    )))
 }
 
 fn parse<'a>(arguments: &'a Arguments<'_>) -> Result<Call<'a>, String> {

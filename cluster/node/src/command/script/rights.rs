@@ -29,6 +29,9 @@ pub struct Rights {
     /// The channels that `PUBSUB` shows.
     #[prost(string, repeated, tag = "6")]
     pub channels: Vec<String>,
+    /// The keys that `KEYS` and `SCAN` show.
+    #[prost(string, repeated, tag = "7")]
+    pub scan: Vec<String>,
 }
 
 impl Rights {
@@ -45,6 +48,9 @@ impl Rights {
 
     /// Returns the reason if the caller lacks a permission on a key.
     pub(super) fn check_keys(&self, command: &Invocation<'_>) -> Result<(), String> {
+        if self.scan.is_empty() && command.over_all_keys().is_some() && !command.is_write() {
+            return Err("the user lacks the `scan` permission".into());
+        }
         command.key_permissions().try_for_each(|(key, needed)| {
             let all = [
                 needed.read.then_some(("read", &self.read)),

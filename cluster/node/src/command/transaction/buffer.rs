@@ -66,6 +66,12 @@ pub(crate) struct KeyEffects {
     pub(crate) position: usize,
 }
 
+impl KeyEffects {
+    pub(crate) fn is_put(&self) -> bool {
+        self.put.is_some() && !self.is_deleted
+    }
+}
+
 pub(crate) struct Buffer<'a> {
     pub(crate) environment: &'a Environment<'a>,
     pub(crate) effects: Effects,
@@ -74,7 +80,7 @@ pub(crate) struct Buffer<'a> {
     pub(super) is_limited: bool,
     limited_size: usize,
     size_max: usize,
-    prediction: Prediction,
+    pub(super) prediction: Prediction,
     /// A script got a reply that may be wrong.
     pub(super) has_predicted: bool,
     changes_size: usize,

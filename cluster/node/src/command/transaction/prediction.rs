@@ -48,6 +48,11 @@ impl Prediction {
         }
     }
 
+    /// A script must not get replies that only another caller of its batch may see.
+    pub(super) fn forget(&mut self) {
+        self.samples.clear();
+    }
+
     pub(super) fn record(&mut self, name: &'static str, words: &[Bytes], reply: &Reply) {
         if !self.is_enabled {
             return;

@@ -28,8 +28,9 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use self::attempt::{Attempt, Changes, Failure};
+pub(super) use self::queue::Queues;
 use self::read_set::ReadSet;
-use super::{Router, stopping_error};
+use super::Router;
 use crate::api::{ItemCondition, TransactionStatus};
 use crate::command::properties::COPIES;
 use crate::command::scatter::CROSS_SLOT;
@@ -44,6 +45,7 @@ use crate::task::Task;
 use crate::task::step::is_conflict;
 
 mod attempt;
+mod queue;
 mod read_set;
 
 /// Maximum pause after a conflict that reservations did not prevent, in microseconds.
@@ -160,21 +162,18 @@ impl Router {
         }
     }
 
-    /// Returns the reply as to `EXEC`, and the keys as they were before the transaction. Dropping the
-    /// future does not cancel it, because that would leave keys locked.
-    pub(crate) async fn coordinate(
-        self: &Rc<Self>,
+    /// Runs a request that counts as `member_count` commits.
+    async fn run_members(
+        &self,
         shards: Shards,
-        request: Conditional,
-        caller: Caller,
+        request: &Conditional,
+        caller: &Caller,
+        member_count: usize,
     ) -> Result<(Reply, ReadSet), Reply> {
-        let this = Rc::clone(self);
-        let task = runtime::spawn(async move {
-            let run =
-                async |attempt: &mut Attempt<'_>| this.try_transaction(&request, attempt).await;
-            this.retry(shards, request.keys(), &caller, run).await
-        });
-        task.await.unwrap_or_else(|| Err(stopping_error()))
+        let run = async |attempt: &mut Attempt<'_>| {
+            self.try_transaction(request, member_count, attempt).await
+        };
+        Box::pin(self.retry(shards, request.keys(), caller, run)).await
     }
 
     /// Runs a read whose parts go to several shards, so that it sees each transaction whole or not at all.
@@ -250,6 +249,7 @@ impl Router {
     async fn try_transaction(
         &self,
         request: &Conditional,
+        member_count: usize,
         attempt: &mut Attempt<'_>,
     ) -> Result<Reply, Failure> {
         let Conditional { transaction, conditions, fails_as_a_whole } = request;
@@ -288,7 +288,7 @@ impl Router {
             } else {
                 attempt.observe_reads(reads.iter().copied());
                 attempt.commit(reads.into_iter(), &effects).await?;
-                count(&self.counters.commits);
+                self.counters.commits.update(|it| it + member_count as u64);
             }
             return Ok(reply);
         }

@@ -120,7 +120,8 @@ impl Router {
     /// Divides a task by group.
     ///
     /// A task that must be atomic, or whose keys have one hash tag, stays whole if the keys will share
-    /// a range. It follows its last key, which moves first, and waits there for the others.
+    /// a range. It follows its last key, which moves first, and waits there for the others, unless a
+    /// coordinator can run it across both ranges.
     fn divide(&self, keyspace: KeyspaceId, task: &Task) -> Split {
         let locate = |key: &[u8]| self.locate(keyspace, |start| start <= key);
         let mut divided = Split::Refused(Reply::Null);
@@ -145,6 +146,10 @@ impl Router {
             }
         });
         ranges.dedup();
-        if ranges.len() == 1 { Split::One { shard: locate(&last) } } else { divided }
+        let (shard, mut has_partly_moved) = (locate(&last), false);
+        if matches!(divided, Split::Refused(_)) && self.coordinates() {
+            task.for_each_key(|key| has_partly_moved |= locate(key) != shard);
+        }
+        if ranges.len() == 1 && !has_partly_moved { Split::One { shard } } else { divided }
     }
 }

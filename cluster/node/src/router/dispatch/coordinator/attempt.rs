@@ -252,6 +252,7 @@ impl<'a> Attempt<'a> {
             (self.read_set.shard(primary).applied_index, Vec::from_iter(parts.keys().copied()));
         let prepare =
             |(group, part)| self.prepare(group, Part { primary, read_index, total_bytes, ..part });
+        let start_us = now().0;
         let failure =
             join_all(parts.into_iter().map(prepare)).await.into_iter().find_map(Result::err);
         if failure.is_none() && !others.is_empty() {
@@ -263,7 +264,10 @@ impl<'a> Attempt<'a> {
             ..large_part::fitted(own)
         });
         let result = match failure {
-            Some(failure) if failure.may_be_applied() => Err(Failure::Error(timed_out(false))),
+            Some(failure) if failure.may_be_applied() => {
+                let is_load = others.iter().all(|group| self.is_available(*group, start_us));
+                Err(Failure::Error(if is_load { out_of_time() } else { timed_out(false) }))
+            }
             Some(failure) => Err(failure),
             None => self.call(primary, decide).await.map(drop),
         };
@@ -380,9 +384,7 @@ impl<'a> Attempt<'a> {
 
     fn check_deadline(&self) -> Result<(), Failure> {
         if self.deadline_us <= now().0 {
-            return Err(Failure::Error(ErrorKind::TryAgain.reply(
-                "the transaction did not finish within the request timeout; nothing was changed",
-            )));
+            return Err(Failure::Error(out_of_time()));
         }
         Ok(())
     }
@@ -394,13 +396,26 @@ impl<'a> Attempt<'a> {
         }
         let call = request(&self.router.client, group, action.of(self.id))
             .with_caller(self.caller.clone());
+        let start_us = now().0;
         let reply = Box::pin(call.run_until(self.deadline_us)).await;
         if let Some(end) = decode_moved_on(&reply) {
             Probe::TransactionRedirected.reach();
             self.router.record_move(group, &end);
             return Err(Failure::Conflict);
         }
+        if reply.error_kind() == Some(ErrorKind::NoLeader) && self.is_available(group, start_us) {
+            return Err(Failure::Error(out_of_time()));
+        }
         if is_conflict(&reply) { Err(Failure::Conflict) } else { Ok(reply.into_result()?) }
+    }
+
+    /// Returns whether a step that began at `start_us` has timed out because of load and not of an outage.
+    fn is_available(&self, group: u32, start_us: u64) -> bool {
+        let Router { context, groups, placement, .. } = self.router;
+        let group = groups.get(group);
+        now().0 - start_us < context.config().request_timeout.as_micros() as u64 / 2
+            || group.is_leader()
+            || group.leader().is_some_and(|it| placement.is_alive(it))
     }
 
     /// Sends a step whose loss only delays other requests.
@@ -420,6 +435,11 @@ fn request(client: &Rc<GroupClient>, group: u32, task: Task) -> RetryLoop {
     let request = Request::new(group, task);
     let is_write = request.needs_session();
     RetryLoop::new(client, request, is_write)
+}
+
+pub(super) fn out_of_time() -> Reply {
+    ErrorKind::TryAgain
+        .reply("the transaction did not finish within the request timeout; nothing was changed")
 }
 
 fn too_large() -> Failure {
