@@ -173,6 +173,17 @@ globals.coroutine = with(coroutine, "create running status yield", {
 
 -- Strings
 
+-- Surplus arguments could leave a Rust function no room on the stack for converting the others.
+local function drop_surplus_arguments(library, names)
+  for name, apply in pairs(with(library, names, {})) do
+    library[name] = function(first, second, third, fourth)
+      return apply(first, second, third, fourth)
+    end
+  end
+end
+drop_surplus_arguments(native, "find rep sha1hex struct_size struct_unpack")
+drop_surplus_arguments(native.bit, "tobit bnot bswap lshift rshift arshift rol ror tohex")
+
 local strings = with(string, "byte char format len lower reverse sub upper", with(native, "find rep", {}))
 globals.string = strings
 getmetatable("").__index = strings
@@ -327,11 +338,7 @@ function globals.math.random(low, high)
   return low + math.floor(fraction * (high - low + 1))
 end
 
--- Surplus arguments could leave no room on the stack for converting a string.
 globals.bit = native.bit
-for name, apply in pairs(with(native.bit, "tobit bnot bswap lshift rshift arshift rol ror tohex", {})) do
-  native.bit[name] = in_lua(apply)
-end
 for name, combine in pairs(with(native.bit, "band bor bxor", {})) do
   native.bit[name] = function(first, ...)
     if select("#", ...) == 1 then

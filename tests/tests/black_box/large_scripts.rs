@@ -117,7 +117,6 @@ fn scripts_list_keys_and_see_their_own_writes() {
         let delete = "local page = {0} repeat page = redis.call('scan', page[1], 'match', p .. '*') \
             n = n - #page[2] redis.call('del', unpack(page[2])) until page[1] == '0' return n";
         run(delete, "Integer(0)");
-        run("redis.call('set', p, 1) redis.call('keys', p:rep(2000))", "may have 1024 bytes");
         check(client, "DBSIZE", "Integer(1)");
     }
     eval(client, "for i = 1, 300 do redis.call('keys', i) end", "may use 256 patterns");
@@ -134,7 +133,7 @@ fn contending_transactions_get_their_own_replies_and_errors() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 3);
     let script = b"local n = redis.call('incr', KEYS[1]) redis.call('set', KEYS[2], n) \
-        if ARGV[1] == '0' then redis.call('keys', ('x'):rep(2000)) end return n";
+        if ARGV[1] == '0' then table.insert({}, -2^28, 1) end return n";
     thread::scope(|scope| {
         for number in 0..12 {
             let mut client = cluster.connect(1 + number % 3);
@@ -147,7 +146,7 @@ fn contending_transactions_get_their_own_replies_and_errors() {
                     let reply =
                         (0..10).map(|_| client.call(&call).unwrap()).find(|it| !is_overload(it));
                     match number {
-                        0 => assert!(format!("{reply:?}").contains("1024 bytes"), "{reply:?}"),
+                        0 => assert!(format!("{reply:?}").contains("instructions"), "{reply:?}"),
                         _ => assert_eq!(reply, Some(client.ask(&format!("INCRBY {key} 0")))),
                     }
                 }

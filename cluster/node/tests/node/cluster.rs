@@ -41,7 +41,8 @@ fn a_write_that_only_one_shard_rejects_has_an_unknown_outcome() {
         let (value, keys) = ("v".repeat(1 << 20), ["{a}1", "{a}2", "{a}3", "{a}4", "{a}5"]);
         let mut mset = vec!["MSET"];
         mset.extend(keys.iter().flat_map(|key| [*key, &value]));
-        assert_eq!(run(&node, &mset).await.error_kind(), Some(ErrorKind::Rejected));
+        let in_both = [&mset[..], &["{b}1", &value, "{b}2", &value]].concat();
+        assert_eq!(run(&node, &in_both).await.error_kind(), Some(ErrorKind::Rejected));
         mset.extend(["b", "in the other shard"]);
         assert_eq!(run(&node, &mset).await.error_kind(), Some(ErrorKind::Incomplete));
         assert_eq!(run(&node, &["DBSIZE"]).await, Reply::Integer(1));

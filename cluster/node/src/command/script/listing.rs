@@ -18,7 +18,6 @@ use crate::command::transaction::Buffer;
 use crate::command::{OwnedInvocation, scan};
 use crate::evaluation::hidden_keys::is_hidden;
 
-const PATTERN_SIZE_MAX: usize = 1024;
 /// Each request lists the keys anew, so pages are large. `unpack` takes 8,000 values.
 const PAGE_COUNT_MIN: usize = 1000;
 const NEEDS_LISTING: &str = "the script needs a list of keys:";
@@ -83,11 +82,6 @@ impl Script {
         scan: &Scan<'_>,
     ) -> Result<(u64, Vec<Bytes>), Reply> {
         let pattern = scan.pattern.unwrap_or(b"*");
-        if PATTERN_SIZE_MAX < pattern.len() {
-            return Err(Reply::error(format!(
-                "ERR a pattern in a script may have {PATTERN_SIZE_MAX} bytes"
-            )));
-        }
         let listing = self.listings.iter().find(|it| it.pattern == pattern);
         let listed = &listing.ok_or_else(|| ListingRequest::encode(self.seed, pattern))?.keys;
         let count = PAGE_COUNT_MIN.max(scan.count as usize);
