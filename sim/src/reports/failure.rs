@@ -111,7 +111,11 @@ fn shortened(line: &str) -> String {
     characters.dedup_by(|one, other| *one == '_' && *other == '_');
     if CHARACTER_COUNT_MAX < characters.len() {
         let half = CHARACTER_COUNT_MAX / 2;
-        characters.splice(half..characters.len() - half, " ... ".chars());
+        let middle = half..characters.len() - half;
+        // The arrow separates a command from its reply.
+        let arrow = characters.windows(4).position(|it| it == [' ', '-', '>', ' ']);
+        let is_cut = arrow.is_some_and(|at| middle.start < at + 4 && at < middle.end);
+        characters.splice(middle, if is_cut { " ... -> ... " } else { " ... " }.chars());
     }
     characters.into_iter().collect()
 }
@@ -254,5 +258,6 @@ mod tests {
         let line = shortened(&format!("get x_____ -> {}last.", "c1n1.".repeat(100)));
         assert!(line.starts_with("get x_ -> c1n1.") && line.ends_with("c1n1.last."), "{line}");
         assert_eq!(line.len(), CHARACTER_COUNT_MAX + " ... ".len());
+        assert!(shortened(&format!("{0} -> {0}", "a".repeat(500))).contains("a ... -> ... a"));
     }
 }
