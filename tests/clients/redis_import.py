@@ -342,8 +342,8 @@ def check_limits(fixture, source):
     source("RPUSH", "list", *[bytes(1000)] * 1500)
     fixture.target("SELECT", "shared")
     fixture.target("SET", "list", "old")
-    fixture.expect(url(source), "--database=0=shared", "--replace", skipped=1)
-    assert fixture.target("GET", "list") == b"old"
+    fixture.expect(url(source), "--database=0=shared", "--replace", imported=1)
+    compare(fixture.target, source)
 
 
 def check_secure_cluster(fixture):
