@@ -1,6 +1,6 @@
-"""Celery with default settings works off a backlog while the leader of its queue is killed.
+"""Celery with default settings works off a backlog. With process ids, the leader of its queue is killed meanwhile.
 
-Usage: celery_jobs.py JOB_COUNT PORT:PID PORT:PID PORT:PID
+Usage: celery_jobs.py JOB_COUNT PORT[:PID] PORT[:PID] PORT[:PID]
 """
 
 import os
@@ -34,13 +34,18 @@ def wait_for_jobs(path, count):
     return done
 
 
-def main(directory):
-    count, path = int(sys.argv[1]), Path(directory) / "done"
-    nodes = dict(map(int, node.split(":")) for node in sys.argv[2:])
-    client = redis.Redis(port=min(nodes))
+def take_leader(client, nodes):
+    """Removes the leader of the queue from `nodes`, and returns its process id."""
     slot = client.execute_command("CLUSTER", "KEYSLOT", "celery")
     shards = client.execute_command("CLUSTER", "SLOTS")
-    victim = nodes.pop(next(it[2][1] for it in shards if it[0] <= slot <= it[1]))
+    return int(nodes.pop(next(it[2][1] for it in shards if it[0] <= slot <= it[1])))
+
+
+def main(directory):
+    count, path = int(sys.argv[1]), Path(directory) / "done"
+    nodes = {int(port): pid for port, _, pid in (node.partition(":") for node in sys.argv[2:])}
+    client = redis.Redis(port=min(nodes))
+    victim = take_leader(client, nodes) if all(nodes.values()) else None
     os.environ["CELERY_BROKER_URL"] = f"redis://127.0.0.1:{min(nodes)}"
     path.touch()
     for number in range(count):
@@ -51,8 +56,9 @@ def main(directory):
     worker = subprocess.Popen(command, cwd=Path(__file__).parent, stdout=sys.stderr)
     start_time = time.monotonic()
     try:
-        wait_for_jobs(path, count // 4)
-        os.kill(victim, signal.SIGKILL)
+        if victim:
+            wait_for_jobs(path, count // 4)
+            os.kill(victim, signal.SIGKILL)
         assert sorted(map(int, wait_for_jobs(path, count))) == list(range(count))
         print(f"{count} jobs in {time.monotonic() - start_time:.0f} s")
     finally:
