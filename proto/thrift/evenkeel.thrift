@@ -259,7 +259,8 @@ service Kv {
   BatchResponse batch(1: BatchRequest request) throws (1: RequestError error),
 
   /**
-   * Runs operations in order and atomically, in a Paxos or Raft keyspace. All conditions are tested
+   * Runs operations in order and atomically, in a Paxos, Raft or primary-replica keyspace.
+   * All conditions are tested
    * first. If one does not hold, the call fails with `CONDITION_FAILED` and changes nothing.
    */
   BatchResponse txn(1: TxnRequest request) throws (1: RequestError error),

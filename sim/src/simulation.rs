@@ -272,7 +272,8 @@ async fn run_phases(world: &Rc<World>) {
     keyspaces::start_all(world);
     typed::start_all(world);
     named::start::<scripts::Client>(world);
-    named::start::<bank::Client>(world);
+    named::start::<bank::Client<false>>(world);
+    named::start::<bank::Client<true>>(world);
     named::start::<queues::Client>(world);
     named::start::<pubsub::Client>(world);
     tracking::start_all(world);

@@ -1,5 +1,5 @@
-// BullMQ with default settings adds and runs jobs while the leader of its queue is killed.
-// Usage: bullmq_jobs.cjs QUEUE JOB_COUNT PORT:PID PORT:PID PORT:PID
+// BullMQ with default settings adds and runs jobs. With process ids, the leader of its queue is killed meanwhile.
+// Usage: bullmq_jobs.cjs QUEUE JOB_COUNT PORT[:PID] PORT[:PID] PORT[:PID]
 
 const assert = require('node:assert/strict')
 const { setTimeout: sleep } = require('node:timers/promises')
@@ -30,16 +30,15 @@ async function add(queue, number, attemptsLeft = 20) {
 }
 
 async function main() {
-  const victim = await takeLeader(`bull:${name}:wait`)
-  const [first, second] = [...nodes.keys()].map((port) => ({ connection: { port } }))
+  const victim = [...nodes.values()].every(Boolean) && (await takeLeader(`bull:${name}:wait`))
+  const [first, second = first] = [...nodes.keys()].map((port) => ({ connection: { port } }))
   const [ran, completed, started] = [[], new Set(), Date.now()]
   const queue = new Queue(name, first)
-  const events = new QueueEvents(name, second)
+  const events = new QueueEvents(name, { ...second, lastEventId: '0-0' })
   events.on('completed', ({ jobId }) => completed.add(jobId))
   await events.waitUntilReady()
-  await sleep(500)
   const record = async (job) => {
-    if (ran.push(job.data) === Math.floor(count / 4)) process.kill(victim, 'SIGKILL')
+    if (ran.push(job.data) === Math.floor(count / 4) && victim) process.kill(victim, 'SIGKILL')
   }
   const workers = [first, second].map((options) => new Worker(name, record, options))
   for (const it of [queue, events, ...workers]) it.on('error', (error) => console.error(error.message))

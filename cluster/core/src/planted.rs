@@ -57,6 +57,12 @@ planted_bugs! {
     RootWithoutTable => "node/root-without-table",
     /// A write in parts is committed once its first part is acknowledged.
     PartCommitsWrite => "node/part-commits-write",
+    /// A primary keeps the old values of a prepared transaction whose coordinator has failed.
+    DoubtfulKeysKept => "node/doubtful-keys-kept",
+    /// A promoted replica keeps the old values of a prepared transaction.
+    MarkedKeysKept => "node/marked-keys-kept",
+    /// A handover does not wait for prepared transactions.
+    PreparedShardHandedOver => "node/prepared-shard-handed-over",
     /// An intent is removed once the writes of its first entry are applied.
     IntentFinishedEarly => "node/intent-finished-early",
     /// After long work, a node blames its peers for the silence.

@@ -88,6 +88,10 @@ pub enum Input<'a> {
     LargeWriteBegun(ShardId),
     /// The driver has added the last entries of that write to the batches.
     LargeWriteEnded(ShardId),
+    /// A transaction across shards has prepared a write. The shard is not handed over until it has ended.
+    TransactionPrepared(ShardId),
+    /// The outcome of such a transaction is written.
+    TransactionEnded(ShardId),
     /// The driver has added entries that are not writes to the node's batch, such as keys of a refill.
     Copied(ReplicaId),
     /// The driver has added the last key of a refill to the node's batch.
@@ -142,6 +146,8 @@ pub struct Serving {
     pub has_followers: bool,
     /// False during a handover or a large write.
     pub accepts_writes: bool,
+    /// A large write is not committed yet. Only this delays the outcome of a prepared transaction.
+    pub has_large_write: bool,
 }
 
 /// The primary-replica state of one process.
@@ -230,6 +236,8 @@ impl Replicator {
             Input::Wrote(id) => self.on_wrote(id),
             Input::LargeWriteBegun(id) => self.on_large_write_begun(id),
             Input::LargeWriteEnded(id) => self.on_large_write_ended(id, effects),
+            Input::TransactionPrepared(id) => self.count_prepared(id, 1),
+            Input::TransactionEnded(id) => self.count_prepared(id, -1),
             Input::Copied(to) => self.streams.mark_pending(to),
             Input::Refilled(id, to) => {
                 if let Some(shard) = self.primaries.get_mut(&id) {
@@ -400,6 +408,10 @@ impl Replicator {
             }
         }
         shard.streaming().for_each(|node| self.streams.mark_pending(node));
+    }
+
+    fn count_prepared(&mut self, id: ShardId, change: i32) {
+        self.primaries.get_mut(&id).expect("only a primary prepares").count_prepared(change);
     }
 
     fn on_large_write_begun(&mut self, id: ShardId) {

@@ -216,6 +216,18 @@ probes! {
     TableRepaired => "primary-replica/table-repaired",
     /// A write is sent in several batches.
     WriteSentInParts => "primary-replica/write-sent-in-parts",
+    /// A request waits for a lock.
+    LockedKeyAwaited => "primary-replica/locked-key-awaited",
+    /// A coordinator has evaluated a transaction and has not prepared it.
+    KeysLocked => "primary-replica/keys-locked",
+    /// A coordinator has prepared all writes.
+    KeysMarked => "primary-replica/keys-marked",
+    /// A coordinator tells one participant to commit.
+    CommitSent => "primary-replica/commit-sent",
+    /// A participant gives up a prepared transaction.
+    CoordinatorLost => "primary-replica/coordinator-lost",
+    /// A replica deletes a key of a prepared transaction.
+    MarkedKeyDeleted => "primary-replica/marked-key-deleted",
     /// A primary proposes another in-sync set.
     InSyncSetChanged => "primary-replica/in-sync-set-changed",
     /// A node sends a change of the map to the placement group.

@@ -56,6 +56,10 @@ pub enum ProtocolEvent<'a> {
     AckCounted(u64, u64),
     /// The node deletes its copy of such a shard, under this map.
     CopyDiscarded(ShardId, &'a PlacementMap),
+    /// A primary proposes a successor while prepared transactions have this many keys in the shard.
+    SuccessorProposed(ShardId, usize),
+    /// The node deletes a key because it does not know the outcome of a transaction.
+    KeyInDoubt(&'a [u8]),
     /// An event for a key of a multi-master keyspace.
     Versions(KeyspaceId, &'a [u8], VersionEvent<'a>),
     RebalancerPlanned(&'a PlacementMap, &'a Observed, &'a Step),

@@ -52,6 +52,9 @@ pub(crate) struct Rules {
 pub(crate) fn on_event(event: &ProtocolEvent<'_>) {
     let world = &*world();
     let Some(node) = world.this_node() else { return };
+    if let ProtocolEvent::KeyInDoubt(key) = event {
+        return crate::workloads::keyspaces::losses::excuse(world, key);
+    }
     let result = world.rules.borrow_mut().check(world, node, event);
     let Err(InvariantViolation { invariant, claim }) = result else { return };
     if world.plan.knobs.ignores_rules() {
@@ -60,9 +63,9 @@ pub(crate) fn on_event(event: &ProtocolEvent<'_>) {
     let group = match event {
         ProtocolEvent::Effect { group, .. } | ProtocolEvent::AbortLearned { group, .. } => *group,
         ProtocolEvent::Applied(entry) => entry.group,
-        ProtocolEvent::Serving(shard, _) | ProtocolEvent::CopyDiscarded(shard, _) => {
-            group_of(*shard)
-        }
+        ProtocolEvent::Serving(shard, _)
+        | ProtocolEvent::SuccessorProposed(shard, _)
+        | ProtocolEvent::CopyDiscarded(shard, _) => group_of(*shard),
         ProtocolEvent::Versions(keyspace, key, _) => {
             world.rules.borrow().group_of_key(keyspace.0, key).unwrap_or(0)
         }
@@ -132,6 +135,7 @@ impl Rules {
                 .map
                 .as_ref()
                 .map_or(Ok(()), |map| self.in_sync.check(world, map, *shard, serving)),
+            ProtocolEvent::SuccessorProposed(_, count) => in_sync::check_handover(*count),
             ProtocolEvent::AckCounted(theirs, own) => in_sync::check_ack(*theirs, *own),
             ProtocolEvent::CopyDiscarded(shard, map) => in_sync::check_discard(map, *shard, node),
             ProtocolEvent::Versions(keyspace, key, event) => {

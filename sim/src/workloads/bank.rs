@@ -1,9 +1,13 @@
 //! The `bank` workload: transactions and scripts transfer amounts between accounts in several shards.
 //! An account's value is its balance plus `VERSION` times the number of its writes.
 //!
+//! In a cache, an account starts at `OPENING_VERSION`, so a lower version shows that it was deleted. The clients
+//! then open new accounts.
+//!
 //! **Invariant.** Transactions are strictly serializable, and a refused one has no effect. Every read of
 //! all accounts and every backup has the total 0. No intent or decision outlasts the faults.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use evenkeel_runtime::simulated;
@@ -23,6 +27,7 @@ use crate::simulation::{Host, World};
 
 const ACCOUNT_COUNT: u64 = 8;
 const VERSION: i64 = 100_000_000;
+const OPENING_VERSION: i64 = 1_000_000;
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(20);
 const VERBS: &str = "multi multi multi watch guard script script spread skew bump get get audit mget mget pair pair attach rare";
 
@@ -31,10 +36,14 @@ const VERBS: &str = "multi multi multi watch guard script script spread skew bum
 pub(crate) struct Ledger {
     transactions: Transactions,
     /// For each account, the number of writes that may have taken effect.
-    possible_writes: [u64; ACCOUNT_COUNT as usize],
+    possible_writes: BTreeMap<u64, u64>,
+    /// The first of the accounts that are in use in the cache, and of the latest that a client has tried to open.
+    /// Only the durable ones start at 0.
+    cached: Option<u64>,
+    opened: u64,
 }
 
-pub(crate) struct Client {
+pub(crate) struct Client<const IS_CACHED: bool> {
     index: u32,
     checked_count: u64,
 }
@@ -44,13 +53,16 @@ struct Step<'a> {
     world: &'a World,
     session: &'a mut PushSession,
     sent_ns: u64,
+    /// The first account.
+    first: u64,
 }
 
-impl NamedClient for Client {
-    const WORKLOAD: NamedWorkload = NamedWorkload::Bank;
+impl<const IS_CACHED: bool> NamedClient for Client<IS_CACHED> {
+    const WORKLOAD: NamedWorkload =
+        if IS_CACHED { NamedWorkload::CachedBank } else { NamedWorkload::Bank };
     const THINK_US: u64 = 60_000;
 
-    fn new(_: &World, index: u32) -> Client {
+    fn new(_: &World, index: u32) -> Self {
         Client { index, checked_count: 0 }
     }
 
@@ -75,74 +87,17 @@ impl NamedClient for Client {
         session: &mut PushSession,
         (verb, operand): (&str, u64),
     ) -> Option<()> {
-        keyspaces::select(world, session, keyspaces::durable(world)).await?;
-        let from = operand % ACCOUNT_COUNT;
-        let to = (from + 1 + operand / ACCOUNT_COUNT % (ACCOUNT_COUNT - 1)) % ACCOUNT_COUNT;
-        let (a, b) = (name(from), name(to));
-        let [debit, credit] = [VERSION - operand as i64, VERSION + operand as i64];
-        let all = Vec::from_iter(0..ACCOUNT_COUNT);
-        let mut step = Step { world, session, sent_ns: simulated::now_ns() };
+        let keyspace = if IS_CACHED { keyspaces::CACHE } else { keyspaces::durable(world) };
+        keyspaces::select(world, session, keyspace).await?;
+        let first = if IS_CACHED { world.ledger.borrow().cached } else { Some(0) };
+        let mut step =
+            Step { world, session, sent_ns: simulated::now_ns(), first: first.unwrap_or(0) };
         match verb {
-            "multi" => {
-                step.run(
-                    &format!("MULTI\nINCRBY {a} {debit}\nINCRBY {b} {credit}\nEXEC"),
-                    &[],
-                    &[from, to],
-                )
-                .await?
-            }
-            "script" => {
-                let calls = format!(
-                    "redis.call('incrby', '{a}', {debit}), redis.call('incrby', '{b}', {credit})"
-                );
-                step.run(&format!("EVAL \"return {{{calls}}}\" 0"), &[], &[from, to]).await?;
-            }
-            "watch" => step.transfer_watched([(from, debit), (to, credit)]).await?,
-            "guard" => step.bump_if_unchanged(from, to).await?,
-            "spread" => {
-                let third = (0..ACCOUNT_COUNT).find(|it| ![from, to].contains(it))?;
-                let writes = format!(
-                    "INCRBY {a} {debit}\nINCRBY {b} {credit}\nINCRBY {} {VERSION}",
-                    name(third)
-                );
-                step.run(&format!("MULTI\n{writes}\nEXEC"), &[], &[from, to, third]).await?;
-            }
-            "skew" => {
-                step.run(&format!("MULTI\nGET {a}\nINCRBY {b} {VERSION}\nEXEC"), &[from], &[to])
-                    .await?
-            }
-            "bump" => step.run(&format!("INCRBY {a} {VERSION}"), &[], &[from]).await?,
+            _ if first.is_none() => step.open_accounts().await?,
+            "attach" | "pair" | "rare" if IS_CACHED => step.move_elements(operand).await?,
             // The reads of the first client may be stale.
-            "get" if self.index != 0 => step.run(&format!("GET {a}"), &[from], &[]).await?,
-            // A predicted value in the reply would change the total.
-            "audit" if operand % 2 == 0 => {
-                let script = "local r = {} for i, k in ipairs(ARGV) do r[i] = redis.call('get', k) end return r";
-                step.run(&format!("EVAL \"{script}\" 0 {}", names().join(" ")), &all, &[]).await?
-            }
-            "audit" => {
-                step.run(&format!("MULTI\nGET {}\nEXEC", names().join("\nGET ")), &all, &[]).await?
-            }
-            // Its chunks are written ahead of the intent, and those of the old value are swept.
-            "attach" if world.plan.knobs.log_size_max == 0 && operand < 500 => {
-                let lines =
-                    format!("MULTI\nSET {a}:note 1\nDEL {b}:page\nSETRANGE {b}:page 33000 x\nEXEC");
-                step.ask(&lines, &[]).await?;
-            }
-            "pair" => step.use_pair(operand).await?,
-            "rare" if operand < 500 => step.back_up().await?,
-            "rare" if has_ranges(world) => {
-                // The splits last through the run, and each moves all later keys of its range again.
-                let next = ACCOUNT_COUNT * simulated::now_ns()
-                    / (1 + world.plan.duration.as_nanos() as u64);
-                let split =
-                    format!("EVENKEEL KEYSPACE SPLIT bank {}", name(next.min(ACCOUNT_COUNT - 1)));
-                step.session.ask(&split, 1).await?;
-            }
-            _ => check_total(
-                world,
-                "MGET",
-                &step.ask(&format!("MGET {}", names().join(" ")), &[]).await?,
-            ),
+            "get" if self.index == 0 => step.act("mget", operand).await?,
+            _ => step.act(verb, operand).await?,
         }
         self.checked_count += 1;
         Some(())
@@ -154,13 +109,117 @@ impl NamedClient for Client {
 }
 
 impl Step<'_> {
+    async fn act(&mut self, verb: &str, operand: u64) -> Option<()> {
+        let (world, first) = (self.world, self.first);
+        let from = first + operand % ACCOUNT_COUNT;
+        let to = first + (from + 1 + operand / ACCOUNT_COUNT % (ACCOUNT_COUNT - 1)) % ACCOUNT_COUNT;
+        let (a, b) = (name(from), name(to));
+        let [debit, credit] = [VERSION - operand as i64, VERSION + operand as i64];
+        let all = Vec::from_iter(first..first + ACCOUNT_COUNT);
+        match verb {
+            "multi" => {
+                self.run(
+                    &format!("MULTI\nINCRBY {a} {debit}\nINCRBY {b} {credit}\nEXEC"),
+                    &[],
+                    &[from, to],
+                )
+                .await?
+            }
+            "script" => {
+                let calls = format!(
+                    "redis.call('incrby', '{a}', {debit}), redis.call('incrby', '{b}', {credit})"
+                );
+                self.run(&format!("EVAL \"return {{{calls}}}\" 0"), &[], &[from, to]).await?;
+            }
+            "watch" => self.transfer_watched([(from, debit), (to, credit)]).await?,
+            "guard" => self.bump_if_unchanged(from, to).await?,
+            "spread" => {
+                let third = (first..).find(|it| ![from, to].contains(it))?;
+                let writes = format!(
+                    "INCRBY {a} {debit}\nINCRBY {b} {credit}\nINCRBY {} {VERSION}",
+                    name(third)
+                );
+                self.run(&format!("MULTI\n{writes}\nEXEC"), &[], &[from, to, third]).await?;
+            }
+            "skew" => {
+                self.run(&format!("MULTI\nGET {a}\nINCRBY {b} {VERSION}\nEXEC"), &[from], &[to])
+                    .await?
+            }
+            "bump" => self.run(&format!("INCRBY {a} {VERSION}"), &[], &[from]).await?,
+            "get" => self.run(&format!("GET {a}"), &[from], &[]).await?,
+            // A predicted value in the reply would change the total.
+            "audit" if operand % 2 == 0 => {
+                let script = "local r = {} for i, k in ipairs(ARGV) do r[i] = redis.call('get', k) end return r";
+                self.run(&format!("EVAL \"{script}\" 0 {}", names(first).join(" ")), &all, &[])
+                    .await?
+            }
+            "audit" => {
+                self.run(&format!("MULTI\nGET {}\nEXEC", names(first).join("\nGET ")), &all, &[])
+                    .await?
+            }
+            // Its chunks are written ahead of the intent, and those of the old value are swept.
+            "attach" if world.plan.knobs.log_size_max == 0 && operand < 500 => {
+                let lines =
+                    format!("MULTI\nSET {a}:note 1\nDEL {b}:page\nSETRANGE {b}:page 33000 x\nEXEC");
+                self.ask(&lines, &[]).await?;
+            }
+            "pair" => self.use_pair(operand).await?,
+            "rare" if operand < 500 => self.back_up().await?,
+            "rare" if has_ranges(world) => {
+                // The splits last through the run, and each moves all later keys of its range again.
+                let next = ACCOUNT_COUNT * simulated::now_ns()
+                    / (1 + world.plan.duration.as_nanos() as u64);
+                let split =
+                    format!("EVENKEEL KEYSPACE SPLIT bank {}", name(next.min(ACCOUNT_COUNT - 1)));
+                self.session.ask(&split, 1).await?;
+            }
+            _ => check_total(
+                (world, first),
+                "MGET",
+                &self.ask(&format!("MGET {}", names(first).join(" ")), &[]).await?,
+            ),
+        }
+        Some(())
+    }
+
+    async fn open_accounts(&mut self) -> Option<()> {
+        self.world.ledger.borrow_mut().opened += ACCOUNT_COUNT;
+        let first = self.world.ledger.borrow().opened;
+        let pairs = String::from_iter(
+            names(first).iter().map(|name| format!(" {name} {}", OPENING_VERSION * VERSION)),
+        );
+        self.ask(&format!("MSETNX{pairs}"), &[]).await?;
+        self.count_writes(&Vec::from_iter(first..first + ACCOUNT_COUNT), OPENING_VERSION);
+        self.world.ledger.borrow_mut().cached.get_or_insert(first);
+        Some(())
+    }
+
+    /// Changes and renames lists with chunk tables. The rules compare the tables of the replicas.
+    async fn move_elements(&mut self, operand: u64) -> Option<()> {
+        let [a, b] = [operand, operand + 1].map(|it| name(it % 3) + ":list");
+        let elements = format!(" {}", operand.to_string().repeat(300)).repeat(3);
+        let change = if operand.is_multiple_of(5) {
+            format!("RENAME {a} {b}")
+        } else {
+            format!("RPOPLPUSH {a} {b}")
+        };
+        let trim = format!("LTRIM {a} -9 -1\nLTRIM {b} 0 8");
+        let lines = format!("MULTI\nRPUSH {a}{elements}\n{change}\n{trim}\nLRANGE {b} 0 -1\nEXEC");
+        if let Reply::Array(replies) = self.session.ask(&lines, 7).await?
+            && let Some(error) = replies.iter().find(|it| it.is_error())
+        {
+            fail(self.world, format!("`{change}` got {error:?}"));
+        }
+        Some(())
+    }
+
     /// Runs a transaction that returns the values of `reads`, and then those of `writes`.
     async fn run(&mut self, lines: &str, reads: &[u64], writes: &[u64]) -> Option<()> {
         let values = self.ask(lines, writes).await?;
         if values.len() != reads.len() + writes.len() {
-            Client::fail(self.world, format!("a transaction returned {} values", values.len()));
+            fail(self.world, format!("a transaction returned {} values", values.len()));
         } else if reads.len() as u64 == ACCOUNT_COUNT {
-            check_total(self.world, "a transaction", &values);
+            check_total((self.world, self.first), "a transaction", &values);
         }
         self.record(reads, writes, &values);
         Some(())
@@ -212,7 +271,7 @@ impl Step<'_> {
             _ => format!("EXISTS {a} {b}"),
         };
         if self.ask(&lines, &[]).await? == [1] {
-            Client::fail(self.world, format!("only one of {a} and {b} exists"));
+            fail(self.world, format!("only one of {a} and {b} exists"));
         }
         Some(())
     }
@@ -221,7 +280,7 @@ impl Step<'_> {
         let keyspace = if has_ranges(self.world) { "bank" } else { "default" };
         let begin = format!("EVENKEEL KEYSPACE SNAPSHOT {keyspace} ALL");
         let Reply::Array(snapshots) = self.session.ask(&begin, 1).await? else { return None };
-        let (names, mut values) = (names(), Vec::new());
+        let (names, mut values) = (names(0), Vec::new());
         for snapshot in snapshots {
             let Reply::Map(fields) = snapshot else { panic!("a snapshot is a map") };
             let Some((_, Reply::Bulk(token))) = fields.first() else {
@@ -239,7 +298,7 @@ impl Step<'_> {
             }
             self.session.ask(&format!("EVENKEEL SNAPSHOT END {token}"), 1).await?;
         }
-        check_total(self.world, "a backup", &values);
+        check_total((self.world, 0), "a backup", &values);
         Some(())
     }
 
@@ -253,9 +312,7 @@ impl Step<'_> {
         };
         match requests::failure(&text) {
             Ok(Outcome::Unknown(_)) => (),
-            Err(claim) if !ErrorKind::of(&text).is_out_of_capacity() => {
-                Client::fail(self.world, claim)
-            }
+            Err(claim) if !ErrorKind::of(&text).is_out_of_capacity() => fail(self.world, claim),
             _ => self.count_writes(writes, -1),
         }
         None
@@ -263,7 +320,8 @@ impl Step<'_> {
 
     fn count_writes(&self, accounts: &[u64], change: i64) {
         for account in accounts {
-            let count = &mut self.world.ledger.borrow_mut().possible_writes[*account as usize];
+            let mut ledger = self.world.ledger.borrow_mut();
+            let count = ledger.possible_writes.entry(*account).or_default();
             *count = count.saturating_add_signed(change);
         }
     }
@@ -274,12 +332,18 @@ impl Step<'_> {
             version: version_of(*value) as u64,
             is_read: reads.contains(key),
         };
-        let accesses = Vec::from_iter(reads.iter().chain(writes).zip(values).map(access));
+        let kept = reads
+            .iter()
+            .chain(writes)
+            .zip(values)
+            .filter(|(_, value)| !is_deleted(self.world, self.first, **value));
+        let accesses = Vec::from_iter(kept.map(access));
         let mut ledger = self.world.ledger.borrow_mut();
-        if let Some(access) =
-            accesses.iter().find(|it| ledger.possible_writes[it.key as usize] < it.version)
+        if let Some(access) = accesses
+            .iter()
+            .find(|it| *ledger.possible_writes.get(&it.key).unwrap_or(&0) < it.version)
         {
-            Client::fail(
+            fail(
                 self.world,
                 format!(
                     "{} has had {} writes, which counts a refused one, or one twice",
@@ -299,7 +363,7 @@ impl Step<'_> {
 /// Checks the history, and that the healed cluster finishes all transactions.
 pub(crate) async fn check(world: &World) {
     if let Err(claim) = world.ledger.borrow().transactions.check(name) {
-        return Client::fail(world, claim);
+        return fail(world, claim);
     }
     let status = |host: &Host| Some(host.node.borrow().upgrade()?.transaction_status());
     let unfinished =
@@ -314,7 +378,7 @@ pub(crate) async fn check(world: &World) {
         let claim = format!(
             "a node still has {intents} intents and {decisions} decisions after {RESOLVE_TIMEOUT:?}"
         );
-        Client::fail(world, format!("{claim}; the accounts are {}", names().join(", ")));
+        fail(world, format!("{claim}; the accounts are {}", names(0).join(", ")));
     }
 }
 
@@ -322,14 +386,25 @@ fn has_ranges(world: &World) -> bool {
     keyspaces::durable(world) == keyspaces::RANGES
 }
 
-fn check_total(world: &World, reader: &str, values: &[i64]) {
+fn fail(world: &World, claim: String) {
+    Client::<false>::fail(world, claim);
+}
+
+/// If an account of the cache was deleted, also ends the use of the others.
+fn is_deleted(world: &World, first: u64, value: i64) -> bool {
+    let is_deleted = first != 0 && version_of(value) < OPENING_VERSION;
+    world.ledger.borrow_mut().cached.take_if(|it| is_deleted && *it == first);
+    is_deleted
+}
+
+fn check_total((world, first): (&World, u64), reader: &str, values: &[i64]) {
     let balances = Vec::from_iter(values.iter().map(|it| it - version_of(*it) * VERSION));
-    if balances.iter().sum::<i64>() != 0 {
-        Client::fail(
+    if !values.iter().any(|it| is_deleted(world, first, *it)) && balances.iter().sum::<i64>() != 0 {
+        fail(
             world,
             format!(
                 "{reader} saw the balances {balances:?}, whose total is not 0, in {}",
-                names().join(", ")
+                names(first).join(", ")
             ),
         );
     }
@@ -347,6 +422,6 @@ fn name(account: u64) -> String {
     format!("{PREFIX}account{account}")
 }
 
-fn names() -> Vec<String> {
-    (0..ACCOUNT_COUNT).map(name).collect()
+fn names(first: u64) -> Vec<String> {
+    (first..first + ACCOUNT_COUNT).map(name).collect()
 }

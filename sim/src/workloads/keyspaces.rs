@@ -26,7 +26,7 @@ use crate::simulation::{World, world};
 pub(crate) mod capacity;
 mod client;
 pub(crate) mod failover;
-mod losses;
+pub(crate) mod losses;
 pub(crate) mod multi_master;
 pub(crate) mod paxos;
 mod primary_replica;

@@ -27,7 +27,6 @@ fn work_past_a_limit_is_refused_and_changes_nothing() {
         }
         check(client, "EXISTS {t}b", "Integer(0)");
     }
-    check(client, "BITOP OR a b c d", "CROSSSLOT");
 }
 
 /// One copy of the value for each mention of its key would not fit into a replication batch.

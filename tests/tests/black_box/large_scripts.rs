@@ -124,7 +124,7 @@ fn scripts_list_keys_and_see_their_own_writes() {
     check(client, "MULTI", "OK");
     check(client, "INCR b", "QUEUED");
     eval(client, "redis.call('keys', 'none')", "QUEUED");
-    check(client, "EXEC", "cannot list keys");
+    check(client, "EXEC", "[Integer(1), Null]");
     check(client, "INCR b", "Integer(2)");
 }
 

@@ -19,7 +19,7 @@ fn bulk(text: &str) -> Reply {
     Reply::Bulk(text.as_bytes().to_vec())
 }
 
-fn select(cluster: &Cluster, node: u16, keyspace: &str) -> Resp {
+pub(crate) fn select(cluster: &Cluster, node: u16, keyspace: &str) -> Resp {
     let mut client = cluster.connect(node);
     assert_eq!(client.ask(&format!("SELECT {keyspace}")), ok());
     client
@@ -51,7 +51,7 @@ fn assert_all_keys_have(client: &mut Resp, value: &str) {
 }
 
 /// Waits until each node is a primary and each shard has a replica in sync.
-fn wait_until_settled(client: &mut Resp) {
+pub(crate) fn wait_until_settled(client: &mut Resp) {
     wait_until("the primaries are spread and their replicas are in sync", || {
         let Reply::Bulk(nodes) = client.ask("CLUSTER NODES") else { return false };
         let has_slots = |line: &str| 8 < line.split(' ').count();
@@ -60,7 +60,7 @@ fn wait_until_settled(client: &mut Resp) {
     });
 }
 
-fn restart(cluster: &Cluster, node: u16) -> Process {
+pub(crate) fn restart(cluster: &Cluster, node: u16) -> Process {
     let mut serve = command();
     serve.arg("serve").arg("--config").arg(cluster.config_of(node));
     let process = Process::spawn(serve.stdin(Stdio::null()).stderr(Stdio::null()));
@@ -280,21 +280,15 @@ fn a_transaction_spans_slots_and_in_a_cache_also_shards() {
     };
     wait_until_settled(&mut select(&cluster, 2, "shared"));
     let swap = ["WATCH a", "MULTI", "MSET a 1 b 2", "WAIT 9 0", "MGET b a"];
-    for reply in [exec("one", &swap), exec("shared", &swap[1..])] {
+    for reply in [exec("one", &swap), exec("shared", &swap)] {
         let Reply::Array(replies) = reply else { panic!("{reply:?}") };
         assert_eq!(replies[2], Reply::Array(vec![bulk("2"), bulk("1")]));
     }
-    for reply in [
-        exec("shared", &["WATCH a", "MULTI", "SET b 3"]),
-        exec("shared", &["MULTI", "SET b 3", "RENAME a b"]),
-    ] {
-        assert!(matches!(&reply, Reply::Error(it) if it.starts_with("CROSSSLOT")), "{reply:?}");
-    }
-    assert_eq!(select(&cluster, 1, "shared").ask("GET b"), bulk("2"));
     let mut large = vec!["MULTI", "SETRANGE a 999999 x", "SETRANGE b 999999 x"];
     large.extend(["MGET a b"; 8]);
     let reply = exec("shared", &large);
-    assert!(matches!(&reply, Reply::Error(it) if it.contains("other shards may have changed")));
+    assert!(matches!(&reply, Reply::Error(it) if it.contains("fewer keys")), "{reply:?}");
+    assert_eq!(select(&cluster, 1, "shared").ask("GET b"), bulk("2"));
     if let Some(python) = python_program("python") {
         for database in ["0", "2"] {
             output_of(Command::new(&python).args([

@@ -42,12 +42,6 @@ fn a_stopped_script_writes_nothing() {
             let script = format!("redis.call('set', KEYS[1], 1) pcall(function() {rest} end)");
             eval(client, &script, error);
         }
-        if keyspace == "shared" {
-            check(client, "MULTI", "OK");
-            check(client, "SET {t}b 1", "QUEUED");
-            eval(client, "redis.call('set', KEYS[1], 1) redis.pcall('set', 'b', 1)", "QUEUED");
-            check(client, "EXEC", "CROSSSLOT the script accessed `b`");
-        }
         eval(client, "redis.call('flushdb')", "every shard");
         eval(client, r"redis.call('\0script', '', '', '\0\0\0\0')", "Unknown command");
         eval(client, r"redis.call('\0xlastid', KEYS[1])", "Unknown command");

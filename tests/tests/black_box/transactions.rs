@@ -37,7 +37,8 @@ fn commands_watches_and_scripts_span_shards_and_ranges() {
     let node = Standalone::start(&["cluster.shards=4"]);
     let (client, other) = (&mut node.connect(), &mut node.connect());
     create(client, "ranges", "raft DEFAULT-TTL-MS 900000 PARTITIONER range SPLIT-AT b c");
-    for (keyspace, has_default_ttl) in [("default", 0), ("ranges", 1)] {
+    create(client, "cached", "primary-replica REPLICAS 1 DEFAULT-TTL-MS 900000");
+    for (keyspace, has_default_ttl) in [("default", 0), ("ranges", 1), ("cached", 1)] {
         check(client, &format!("SELECT {keyspace}"), "OK");
         check(other, &format!("SELECT {keyspace}"), "OK");
         check(client, "MSETNX a 1 b 2", "Integer(1)");
@@ -125,31 +126,31 @@ fn the_typed_call_checks_all_conditions_before_it_writes() {
     };
     let put = |key| json!({"op": "put", "key": key, "value": "1", "if_absent": true});
     let get = |key| json!({"op": "get", "key": key});
-    let written = txn("default", json!({"operations": [put("a"), put("b"), get("a")]}));
-    assert_eq!(
-        written["results"][2],
-        json!({"found": true, "key": "a", "value": "1"}),
-        "{written}"
-    );
-    let version =
-        &txn("default", json!({"operations": [get("a"), get("b")]}))["results"][1]["version"];
-    let delete = json!({"checks": [{"key": "b", "if_version": version}], "operations": [{"op": "delete", "key": "a"}]});
-    assert_eq!(txn("default", delete.clone()), json!({"results": [{"found": true}]}));
-    check(&mut node.connect(), "INCR b", "Integer(2)");
-    for (keyspace, body, code) in [
-        ("default", delete, "condition_failed"),
-        ("default", json!({"operations": [put("c"), put("b")]}), "condition_failed"),
-        (
-            "default",
-            json!({"checks": [{"key": "b"}], "operations": [put("c")]}),
-            "invalid_argument",
-        ),
-        ("default", json!({"operations": vec![put("c"); 1001]}), "too_large"),
-        ("shared", json!({"operations": [put("c")]}), "failed_precondition"),
-    ] {
-        assert_eq!(txn(keyspace, body)["code"], code);
+    for name in ["default", "shared"] {
+        let client = &mut node.connect();
+        check(client, &format!("SELECT {name}"), "OK");
+        let written = txn(name, json!({"operations": [put("a"), put("b"), get("a")]}));
+        assert_eq!(
+            written["results"][2],
+            json!({"found": true, "key": "a", "value": "1"}),
+            "{written}"
+        );
+        let version =
+            &txn(name, json!({"operations": [get("a"), get("b")]}))["results"][1]["version"];
+        let delete = json!({"checks": [{"key": "b", "if_version": version}], "operations": [{"op": "delete", "key": "a"}]});
+        assert_eq!(txn(name, delete.clone()), json!({"results": [{"found": true}]}));
+        check(client, "INCR b", "Integer(2)");
+        for (keyspace, body, code) in [
+            (name, delete, "condition_failed"),
+            (name, json!({"operations": [put("c"), put("b")]}), "condition_failed"),
+            (name, json!({"checks": [{"key": "b"}], "operations": [put("c")]}), "invalid_argument"),
+            (name, json!({"operations": vec![put("c"); 1001]}), "too_large"),
+            ("cache", json!({"operations": [put("c")]}), "failed_precondition"),
+        ] {
+            assert_eq!(txn(keyspace, body)["code"], code);
+        }
+        check(client, "DBSIZE", "Integer(1)");
     }
-    check(&mut node.connect(), "DBSIZE", "Integer(1)");
 }
 
 #[test]
@@ -181,7 +182,7 @@ fn transfer(port: u16, commits: &Weak<AtomicU64>) {
 }
 
 #[track_caller]
-fn check_total(client: &mut Resp) {
+pub(crate) fn check_total(client: &mut Resp) {
     let keys: String = (0..ACCOUNT_COUNT).map(|key| format!(" {key}")).collect();
     let mut reply = Reply::Null;
     wait_until("the accounts are read", || {
@@ -210,7 +211,7 @@ fn check_total_in(file: &str, target: &Cluster) {
 }
 
 /// Starts transfers on each node. The function waits for more commits, and dropping it ends them.
-fn start_transfers(cluster: &Cluster, nodes: [u16; 3]) -> impl Fn() + use<> {
+pub(crate) fn start_transfers(cluster: &Cluster, nodes: [u16; 3]) -> impl Fn() + use<> {
     let commits = Arc::new(AtomicU64::new(0));
     for node in nodes {
         let (port, commits) = (cluster.port_of(node), Arc::downgrade(&commits));

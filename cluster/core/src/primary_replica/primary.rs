@@ -21,6 +21,8 @@ pub(super) struct PrimaryShard {
     committed: Round,
     /// The rounds of the latest large write, without its last. They do not commit by themselves.
     large_write: Range<Round>,
+    /// The transactions across shards that await their outcome.
+    prepared_count: i32,
     handover: Handover,
     followers: Vec<Follower>,
 }
@@ -72,7 +74,15 @@ impl PrimaryShard {
         let inherited = |node: &ReplicaId| Follower::new(*node, Progress::Inherited);
         let followers = primary.in_sync.voters.iter().map(inherited).collect();
         let (epoch, handover) = (primary.epoch, Handover::None);
-        PrimaryShard { epoch, written: 0, committed: 0, large_write: 0..0, handover, followers }
+        PrimaryShard {
+            epoch,
+            written: 0,
+            committed: 0,
+            large_write: 0..0,
+            prepared_count: 0,
+            handover,
+            followers,
+        }
     }
 
     #[inline]
@@ -82,6 +92,7 @@ impl PrimaryShard {
             written: self.written,
             committed: self.committed,
             has_followers: !self.followers.is_empty(),
+            has_large_write: self.committed < self.large_write.end,
             accepts_writes: self.handover == Handover::None
                 && !self.has_inherited_followers()
                 && self.large_write.end <= self.committed,
@@ -102,6 +113,14 @@ impl PrimaryShard {
         if self.handover != Handover::Proposed {
             self.handover = handover;
         }
+    }
+
+    pub(super) fn count_prepared(&mut self, change: i32) {
+        self.prepared_count += change;
+    }
+
+    pub(super) fn has_prepared(&self) -> bool {
+        self.prepared_count != 0 && !PlantedBug::PreparedShardHandedOver.is_planted()
     }
 
     pub(super) fn is_committed(&self) -> bool {

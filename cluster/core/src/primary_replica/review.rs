@@ -153,7 +153,7 @@ impl Replicator {
                 voters.sort_unstable();
                 Probe::HandoverPlanned.reach();
                 state.set_handover(Handover::Planned);
-                self.review.awaits_acks |= !state.is_committed();
+                self.review.awaits_acks |= !state.is_committed() || state.has_prepared();
                 changes.push((
                     *id,
                     Primary { in_sync: Configuration { voters }, ..members.appoint(node, old) },

@@ -156,7 +156,7 @@ async fn run_batch(
 /// Run a transaction
 ///
 /// All operations take effect, or none. The checks and the conditions of all operations are tested
-/// first. The keyspace must use Paxos or Raft.
+/// first. The keyspace must use Paxos, Raft or primary-replica.
 #[utoipa::path(
     post, path = "/v1/keyspaces/{keyspace}/txn", tag = "keys",
     params(KeyspacePath), request_body = Txn,

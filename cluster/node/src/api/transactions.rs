@@ -14,4 +14,7 @@ pub struct TransactionStatus {
     pub intents: u64,
     /// Current number of decisions in those shards.
     pub decisions: u64,
+    /// Transactions in primary-replica keyspaces whose keys this node has deleted, because their
+    /// coordinators failed.
+    pub in_doubt: u64,
 }

@@ -59,6 +59,8 @@ pub(crate) struct LocalCache {
     feed: Rc<ChangeFeed>,
     ttl_jitter_percent: u8,
     default_ttl_ms: Cell<u64>,
+    /// See `limit_expiry`.
+    expiry_limit_ms: Cell<Option<u64>>,
     store: RefCell<Store>,
     /// The version of the latest write.
     last_version: Cell<u64>,
@@ -137,6 +139,7 @@ impl LocalCache {
             feed: Rc::clone(feed),
             ttl_jitter_percent,
             default_ttl_ms: Cell::default(),
+            expiry_limit_ms: Cell::default(),
             store: RefCell::new(store),
             last_version: Cell::default(),
             value_size_max: Cell::default(),
@@ -315,8 +318,17 @@ impl LocalCache {
 
     /// Removes a batch of expired keys. Returns whether more may remain.
     pub(crate) fn expire_keys(&self) -> bool {
-        let now_ms = runtime::clock::wall_ms();
+        let now_ms = runtime::clock::wall_ms().min(self.expiry_limit_ms.get().unwrap_or(u64::MAX));
         self.store_mut().expire(now_ms, EXPIRED_COUNT_MAX) == EXPIRED_COUNT_MAX
+    }
+
+    /// Keeps `expire_keys` from removing keys that expire after this time. A transaction may be renewing them.
+    pub(crate) fn limit_expiry(&self, limit_ms: Option<u64>) {
+        self.expiry_limit_ms.set(limit_ms);
+    }
+
+    pub(crate) fn default_ttl_ms(&self) -> u64 {
+        self.default_ttl_ms.get()
     }
 
     pub(crate) fn store(&self) -> Ref<'_, Store> {

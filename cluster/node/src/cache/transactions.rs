@@ -2,7 +2,9 @@
 
 use evenkeel_core::placement::slots;
 use evenkeel_engine::flash::KeyHash;
+use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
+use evenkeel_wire::peer::pubsub::Change;
 use evenkeel_wire::reply::Reply;
 
 use super::disk_tier::fetched::FetchedValues;
@@ -10,7 +12,7 @@ use super::table_writes::{TableListener, TableWrites};
 use super::writes::fit_in_place;
 use super::{LocalCache, not_in_memory};
 use crate::command::transaction::{Destination, Effects, Environment, Transaction};
-use crate::evaluation::Write;
+use crate::evaluation::{Update, Write};
 
 /// The part of a keyspace in which a transaction runs.
 #[derive(Clone, Copy)]
@@ -98,19 +100,51 @@ impl LocalCache {
         let key_count = writes.len();
         writes.extend(effects.take_table_writes());
         let tables = TableWrites::of(&writes);
-        if let Err(refusal) = self.check_space(store, &writes, &tables, || effects.may_add)
-            && !fit_in_place(store, &writes, &tables)
-        {
-            return Err(refusal);
-        }
+        self.check_all(store, (&writes, &tables), effects.may_add)?;
         // The order of the commands decides which keys are evicted.
         writes[..key_count].sort_by_cached_key(|write| effects.keys[&*write.key].position);
         self.apply_writes(store, writes, (tables, listener), || {
             effects.targets().map(KeyHash::of).collect()
         });
-        if let Some(free @ ..0) = store.bytes_free() {
-            store.reclaim(-free as u64);
-        }
+        reclaim_excess(store);
         Ok(())
+    }
+
+    /// Fails with the error reply unless the writes of a transaction across shards fit into the budget.
+    pub(crate) fn check_prepared(&self, writes: &[Update<'_>], may_add: bool) -> Result<(), Reply> {
+        self.check_all(&mut self.store_mut(), (writes, &TableWrites::of(writes)), may_add)
+    }
+
+    /// Applies such writes, even if they no longer fit.
+    pub(crate) fn apply_prepared(
+        &self,
+        mut writes: Vec<Update<'_>>,
+        changes: &[Change],
+        listener: &mut TableListener<'_>,
+    ) {
+        let (store, tables) = (&mut *self.store_mut(), TableWrites::of(&writes));
+        tables.apply(store, &mut writes, listener);
+        writes.into_iter().for_each(|write| self.apply_write(store, write));
+        tables.finish(store);
+        reclaim_excess(store);
+        self.feed.report(self.number, changes);
+    }
+
+    fn check_all(
+        &self,
+        store: &mut Store,
+        (writes, tables): (&[Update<'_>], &TableWrites),
+        may_add: bool,
+    ) -> Result<(), Reply> {
+        match self.check_space(store, writes, tables, || may_add) {
+            Err(_) if fit_in_place(store, writes, tables) => Ok(()),
+            result => result,
+        }
+    }
+}
+
+fn reclaim_excess(store: &mut Store) {
+    if let Some(free @ ..0) = store.bytes_free() {
+        store.reclaim(-free as u64);
     }
 }

@@ -68,7 +68,14 @@ impl LocalCache {
     ) {
         tables.apply(store, &mut writes, listener);
         let has_several = 1 < writes.len();
-        let write_all = || writes.into_iter().for_each(|write| self.apply_write(store, write));
+        let write_all = || {
+            for write in writes {
+                if self.feed.is_wanted() && write.value.is_some() {
+                    remove_if_expired(store, &write.key); // This reports the expiry.
+                }
+                self.apply_write(store, write);
+            }
+        };
         match has_several {
             true => self.disk_tier.while_changing(hashes, write_all),
             false => write_all(),
@@ -76,7 +83,7 @@ impl LocalCache {
         tables.finish(store);
     }
 
-    fn apply_write(
+    pub(super) fn apply_write(
         &self,
         store: &mut Store,
         Update { key, value, value_type, expires_at_ms, .. }: Update<'_>,
@@ -87,9 +94,7 @@ impl LocalCache {
             store.remove(slot, &key);
             return;
         };
-        if self.feed.is_wanted() {
-            remove_if_expired(store, &key); // This reports the expiry.
-        }
+
         store.put_beyond_budget(
             slot,
             &key,

@@ -15,7 +15,7 @@ pub trait View {
         (self.get(key), ValueType::STRING)
     }
 
-    /// Returns a chunk of a keyspace with `Chunking::tables`.
+    /// Returns a chunk of a keyspace with `Chunking::tables`. After `None`, `get` is tried with its hidden key.
     #[doc(hidden)]
     fn table_chunk(&self, _id: u64, _number: u64) -> Option<&[u8]> {
         None
@@ -64,6 +64,8 @@ pub struct Chunking {
     /// The chunks are in the tables of a store in memory. They keep their numbers when they change, and have
     /// no owner.
     pub(crate) tables: bool,
+    /// Only for a view of several shards: their number. A table cannot move to another one.
+    pub(crate) shard_count: u16,
 }
 
 impl Chunking {

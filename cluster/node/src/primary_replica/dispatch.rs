@@ -29,6 +29,7 @@ use super::parts::merge;
 use super::primary::{Executed, unanswered};
 use super::uncommitted::Recipient;
 use super::value_sizes::expect_values;
+use super::waiting::{Refusal, lock_allowance_us};
 use super::work::Work;
 use crate::api::Execution;
 use crate::command::scatter::{CROSS_SLOT, Part, Split};
@@ -42,11 +43,11 @@ use crate::types::string::string_size_max;
 
 /// Pause between two attempts. In its first `RECENT_US`, a large request pauses longer, so that it
 /// does not crowd out small and older ones.
-const RETRY_PAUSE: Duration = Duration::from_millis(5);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(5);
 const RECENT_US: u64 = 400_000;
 
 /// Stands for all primary-replica shards in `Caller::timeout_start_us`.
-const TIMEOUT_GROUP: u32 = u32::MAX;
+pub(super) const TIMEOUT_GROUP: u32 = u32::MAX;
 
 /// Work for one shard, and how to get it to the primary.
 pub(super) struct Call {
@@ -85,6 +86,14 @@ impl PrimaryReplica {
         let is_repeatable = !command.is_write();
         match split {
             Split::NoKeys => Execution::Done(Reply::error("ERR this is not a data command")),
+            Split::Refused(_) if self.coordinates() => {
+                let (this, command, order) = (Rc::clone(self), command.into_owned(), order.clone());
+                let entry = order.enter(Kind::Write, slots.take());
+                Execution::Pending(Box::pin(async move {
+                    let _permit = permit(entry).await;
+                    this.run_command_atomically(id, command, &order).await
+                }))
+            }
             Split::Refused(error) => Execution::Done(error),
             Split::One { .. } => self.execute_in_shard(&keyspace, slots.take(), command, order),
             // One part could get `MOVED` after another had taken effect.
@@ -92,15 +101,22 @@ impl PrimaryReplica {
                 Execution::Done(ErrorKind::CrossSlot.reply(CROSS_SLOT))
             }
             Split::Many { parts, plan } => {
+                let read = (is_repeatable && self.coordinates()).then(|| command.into_owned());
+                let work_of = if read.is_some() { Work::ReadWithAge } else { Work::Command };
                 let call = |Part { shard, command: part }| {
-                    let work = Work::Command(command.with_arguments(part));
+                    let work = work_of(command.with_arguments(part));
                     Call { shard: keyspace.shard(shard as u16), work, is_repeatable, slot: None }
                 };
                 let (this, calls) = (Rc::clone(self), parts.into_iter().map(call).collect());
                 let (entry, caller) = (order.enter(Kind::Write, slots.take()), caller(order));
                 Execution::Pending(Box::pin(async move {
                     let _permit = permit(entry).await;
-                    merge(&plan, this.call_in_batches(calls, &caller).await, !is_repeatable)
+                    match read {
+                        Some(read) => this.read_isolated(id, read, (calls, &plan), &caller).await,
+                        None => {
+                            merge(&plan, this.call_in_batches(calls, &caller).await, !is_repeatable)
+                        }
+                    }
                 }))
             }
         }
@@ -119,7 +135,7 @@ impl PrimaryReplica {
         let shard = keyspace.shard_of(slot);
         if keyspace.is_primary(slot)
             && slots.as_slice().iter().all(|slot| order.write_may_run(*slot))
-            && let Some(executed) = self.execute_command(keyspace, shard, command, now())
+            && let Ok(executed) = self.execute_command(keyspace, shard, command, now())
         {
             if is_write {
                 self.record_write(order, shard, self.map_epoch.get());
@@ -169,7 +185,7 @@ impl PrimaryReplica {
                     }
                     return reply;
                 }
-                Some(Ok(Forwarded::Refused)) | None => false,
+                Some(Ok(Forwarded::Refused | Forwarded::Locked)) | None => false,
                 Some(Err(_)) => is_write,
             };
             let work =
@@ -207,33 +223,45 @@ impl PrimaryReplica {
                     self.record_write(&order, call.shard, map_epoch);
                 }
             };
-            let stop_count = self.context.long_work().stop_count();
-            if let Some(executed) = self.execute_work(&keyspace, call.shard, &call.work, now()) {
-                record_write();
-                drop((keyspace, permit));
-                return match self.reply_when_committed(call.shard, executed) {
-                    Execution::Done(reply) => reply,
-                    Execution::Pending(reply) => reply.await,
-                };
-            }
+            let (stop_count, start) = (self.context.long_work().stop_count(), now());
+            let executed = self.execute_work(&keyspace, call.shard, &call.work, start);
             drop(keyspace);
-            if stop_count != self.context.long_work().stop_count() {
-                deadline_us += long_work::time_until(self.context.long_work().wait()).await;
-                continue;
-            } else if let Some(moved) = self.moved(&call, &order) {
-                return moved;
-            }
             let forward =
                 |to| self.forward(to, &call.work.encode(), call.work.is_write(), deadline_us);
-            if let Some(result) = self.route(call.shard, now()).and_then(forward) {
-                match result.await {
-                    Ok(Forwarded::Reply(reply)) => {
-                        record_write();
-                        return reply;
-                    }
-                    Ok(Forwarded::Refused) => (),
-                    Err(_) => may_be_applied = !call.is_repeatable,
+            let result = match executed {
+                Ok(executed) => {
+                    record_write();
+                    drop(permit);
+                    return self.reply_when_committed(call.shard, executed).reply().await;
                 }
+                Err(Refusal::Locked(_)) => {
+                    Ok(self.submit_locally(call.shard, call.work.clone()).await)
+                }
+                _ if stop_count != self.context.long_work().stop_count() => {
+                    deadline_us += long_work::time_until(self.context.long_work().wait()).await;
+                    continue;
+                }
+                _ if let Some(moved) = self.moved(&call, &order) => return moved,
+                _ if let Some(result) = self.route(call.shard, now()).and_then(forward) => {
+                    result.await
+                }
+                _ => Ok(Forwarded::Refused),
+            };
+            match result {
+                Ok(Forwarded::Reply(reply)) => {
+                    record_write();
+                    return reply;
+                }
+                Ok(Forwarded::Locked) => {
+                    deadline_us += lock_allowance_us(self.lock_wait_us().min(now().0 - start.0));
+                    // Another wait could pass the deadline, and leave the outcome unknown.
+                    if deadline_us < now().0 + self.lock_wait_us() * 5 / 4 {
+                        return ErrorKind::TryAgain
+                            .reply("a transaction has locked the key; nothing was changed");
+                    }
+                }
+                Ok(Forwarded::Refused) => (),
+                Err(_) => may_be_applied = !call.is_repeatable,
             }
             let is_recent = self.deadline_from(now().0) < deadline_us + RECENT_US;
             let size_mib = if is_recent { call.work.size() >> 20 } else { 0 };

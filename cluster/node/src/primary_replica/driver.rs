@@ -4,7 +4,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
-use evenkeel_core::placement::catalog::{Mode, ShardId, VERSION_KEYSPACES};
+use evenkeel_core::placement::catalog::{CatalogCommand, Change, Mode, ShardId, VERSION_KEYSPACES};
 use evenkeel_core::primary_replica::{Effect, Input, Round};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::primary_replica::Message;
@@ -86,7 +86,10 @@ impl PrimaryReplica {
             self.observe_serving(id, now);
             match committed {
                 Some(round) => self.release_replies(id, round),
-                None => self.fail_replies(id, u64::MAX),
+                None => {
+                    self.fail_replies(id, u64::MAX);
+                    self.leave_transactions(id, false);
+                }
             }
         }
         must_apply
@@ -112,7 +115,8 @@ impl PrimaryReplica {
         self.map_epoch.set(map.epoch());
         self.stores.refresh();
         let mut keyspaces = self.keyspaces.borrow_mut();
-        keyspaces.retain(|id, _| map.catalog().get(*id).is_some());
+        let dropped =
+            Vec::from_iter(keyspaces.extract_if(.., |id, _| map.catalog().get(*id).is_none()));
         for entry in map.catalog().keyspaces().iter().filter(|it| it.mode == Mode::PrimaryReplica) {
             let store = || self.stores.get(entry.id).expect("every in-memory keyspace has a store");
             keyspaces.entry(entry.id).or_insert_with(|| Keyspace::new(entry, store())).alter(
@@ -123,6 +127,10 @@ impl PrimaryReplica {
         }
         drop(keyspaces);
         self.step(Input::Map(&map));
+        for (_, keyspace) in dropped {
+            self.end_waiting(&keyspace, |_| true);
+            *keyspace.participations() = Default::default();
+        }
         for node in map.nodes() {
             let round = self.core.borrow().acknowledged(node.replica);
             self.outbox.borrow_mut().acknowledge(node.replica, round);
@@ -161,10 +169,22 @@ impl PrimaryReplica {
                 for_replies.push((id, None));
             }
             Effect::Propose(command) => {
-                ProtocolEvent::PrimariesProposed(&command).emit();
+                self.observe_proposal(&command);
                 self.proposal.set(Some(command));
                 self.wake();
             }
+        }
+    }
+
+    fn observe_proposal(&self, command: &CatalogCommand) {
+        ProtocolEvent::PrimariesProposed(command).emit();
+        let (true, Change::SetPrimaries(changes)) = (has_listener(), &command.change) else {
+            return;
+        };
+        for (id, _) in changes.iter().filter(|(_, new)| new.node != self.me.node) {
+            let count =
+                self.keyspaces.borrow()[&id.keyspace].participations().marks(id.shard).count();
+            ProtocolEvent::SuccessorProposed(*id, count).emit();
         }
     }
 
@@ -177,11 +197,12 @@ impl PrimaryReplica {
         }
     }
 
-    /// Lets the refills, copies and large writes continue.
+    /// Lets the refills, copies, large writes and commits continue.
     fn wake_for_transfers(&self) {
         if self.is_refilling()
             || !self.table_copies.borrow().is_empty()
             || !self.large_writes.borrow().is_empty()
+            || self.keyspaces.borrow().values().any(|it| it.participations().has_unfinished())
         {
             self.wake();
         }
@@ -217,6 +238,8 @@ impl PrimaryReplica {
     /// See `Input::Busy`.
     pub(crate) fn excuse(&self, node: ReplicaId, duration: Micros) {
         self.step(Input::Busy(node, duration));
+        self.coordination.excuse(duration.0);
+        self.keyspaces.borrow().values().for_each(|it| it.participations().excuse(node));
         let core = self.core.borrow();
         let is_awaited = |id: ShardId| {
             node == self.me.node || core.primary_of(id).is_some_and(|it| it.in_sync.contains(node))
@@ -238,6 +261,11 @@ impl PrimaryReplica {
             self.update_value_sizes(now);
             self.send_touches();
             self.step_at(now, Input::Tick);
+            self.renew_attempts();
+            for keyspace in self.keyspaces.borrow().values() {
+                self.expire_participations(keyspace);
+                self.end_waiting(keyspace, |it| it.until_us <= now.0);
+            }
             self.wake_for_transfers();
             if has_listener() {
                 self.core.borrow().primary_shards().for_each(|id| self.observe_serving(id, now));
@@ -248,6 +276,7 @@ impl PrimaryReplica {
             runtime::next_tick(self.tick_interval()).await;
         }
         self.abandon_forwards(Micros(u64::MAX));
+        self.keyspaces.borrow().values().for_each(|it| self.end_waiting(it, |_| true));
         let shards = self.uncommitted.borrow_mut().shards();
         shards.into_iter().for_each(|id| self.fail_replies(id, u64::MAX));
         self.wake();
@@ -260,6 +289,10 @@ impl PrimaryReplica {
             self.follow_flush_count();
             if let Some(command) = self.proposal.take() {
                 drop(runtime::spawn(Rc::clone(&self).propose(command)));
+            }
+            for keyspace in self.keyspaces.borrow().values() {
+                self.continue_participations(keyspace);
+                self.resume_waiting(keyspace);
             }
             let has_keys_to_copy = self.continue_large_writes()
                 | (self.continue_table_copies() || self.continue_refills());

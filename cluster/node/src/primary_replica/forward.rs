@@ -19,6 +19,7 @@ use tokio::sync::oneshot;
 use super::PrimaryReplica;
 use super::outbox::RequestFrame;
 use crate::encoding;
+use crate::task::step::is_conflict;
 use crate::transport::PendingRequests;
 
 /// Maximum number of requests that wait for another node. Further ones wait here.
@@ -32,6 +33,14 @@ pub(super) enum Forwarded {
     Reply(Reply),
     /// The request was not executed and never will be.
     Refused,
+    /// The same, because of a lock.
+    Locked,
+}
+
+impl Forwarded {
+    pub(super) fn of(reply: Reply) -> Forwarded {
+        if is_conflict(&reply) { Forwarded::Locked } else { Forwarded::Reply(reply) }
+    }
 }
 
 /// A shard's primary on another node.
@@ -78,9 +87,13 @@ impl PrimaryReplica {
         let core = self.core.borrow();
         let entry = core.primary_of(shard).filter(|primary| primary.node != self.me.node)?;
         let primary = Process::of(entry);
-        let is_reachable =
-            core.is_running(primary, now) || core.relay_to(primary.node, now).is_some();
-        is_reachable.then_some(Route { shard, epoch: entry.epoch, primary })
+        self.is_reachable(primary, now).then_some(Route { shard, epoch: entry.epoch, primary })
+    }
+
+    #[inline]
+    pub(super) fn is_reachable(&self, process: Process, now: Micros) -> bool {
+        let core = self.core.borrow();
+        core.is_running(process, now) || core.relay_to(process.node, now).is_some()
     }
 
     /// Sends a request at the end of the round. Returns `None` if too many are in flight.
@@ -177,7 +190,7 @@ impl PrimaryReplica {
             let result = match &reply[..] {
                 [] => Forwarded::Refused,
                 b"+OK\r\n" => Forwarded::Reply(Reply::OK),
-                _ => Forwarded::Reply(encoding::reply::decode(&reply)),
+                _ => Forwarded::of(encoding::reply::decode(&reply)),
             };
             self.forwards.in_flight.complete(id, result);
         }

@@ -1,16 +1,19 @@
-//! What a replica receives over several entries: changes and copies of chunk tables, and large writes.
+//! What a replica receives over several entries: changes and copies of chunk tables, large writes, and
+//! transactions across shards.
 //!
 //! **Invariant.** A root is stored only with a table that is equal to the primary's. Otherwise its key is
 //! deleted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::store::{ChunkTable, Store};
 use evenkeel_wire::peer::primary_replica::TableChange;
 
 use crate::cache::edit_table;
+use crate::protocol_events::ProtocolEvent;
 
 /// The state for one keyspace.
 #[derive(Default)]
@@ -21,6 +24,8 @@ pub(super) struct Incoming {
     missing: BTreeSet<u64>,
     /// The parts of each shard's large write.
     parts: BTreeMap<u16, Vec<Vec<u8>>>,
+    /// The keys of each shard that each prepared transaction writes.
+    marks: BTreeMap<(u16, u64), Vec<Vec<u8>>>,
 }
 
 impl Incoming {
@@ -88,6 +93,14 @@ impl Incoming {
         Some(if is_last { std::mem::take(parts) } else { Vec::new() })
     }
 
+    pub(super) fn mark(&mut self, shard: u16, transaction: u64, key: &[u8]) {
+        self.marks.entry((shard, transaction)).or_default().push(key.to_vec());
+    }
+
+    pub(super) fn unmark(&mut self, shard: u16, transaction: u64) {
+        self.marks.remove(&(shard, transaction));
+    }
+
     /// Frees the tables that got no root, and returns those of which a copy is needed.
     pub(super) fn end_batch(&mut self, store: &mut Store) -> Vec<u64> {
         let unused = Vec::from_iter(store.open_tables().filter(|id| !self.copies.contains_key(id)));
@@ -104,6 +117,15 @@ impl Incoming {
     /// Drops what will not be completed, because the shard is cleared or has another primary.
     pub(super) fn abandon(&mut self, store: &mut Store, shard: u16) {
         self.parts.remove(&shard);
+        for key in
+            self.marks.extract_if((shard, 0)..=(shard, u64::MAX), |_, _| true).flat_map(|it| it.1)
+        {
+            Probe::MarkedKeyDeleted.reach();
+            ProtocolEvent::KeyInDoubt(&key).emit();
+            if !PlantedBug::MarkedKeysKept.is_planted() {
+                store.remove(slots::slot(&key), &key);
+            }
+        }
         self.copies.extract_if(.., |_, of| *of == shard).for_each(|(id, _)| store.remove_table(id));
     }
 }

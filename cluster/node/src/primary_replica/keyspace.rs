@@ -18,9 +18,12 @@ use evenkeel_engine::ValueType;
 use evenkeel_engine::store::{ChunkTable, Eviction, Rank, Value};
 use evenkeel_wire::peer::primary_replica::{MissingTables, TableChange};
 
+use super::across_shards::Participations;
 use super::hot_keys::ReportedReads;
 use super::incoming::Incoming;
+use super::locks::Locks;
 use crate::cache::LocalCache;
+use crate::context::now;
 use crate::diagnostics::observe::digest;
 
 /// `delete_discarded` returns after about this many keys or bytes, a millisecond of work.
@@ -42,6 +45,8 @@ pub(super) struct Keyspace {
     discarded: RefCell<BTreeSet<u16>>,
     reported_reads: RefCell<ReportedReads>,
     incoming: RefCell<Incoming>,
+    locks: RefCell<Locks>,
+    participations: RefCell<Participations>,
     /// By shard.
     terms: Box<[Cell<Term>]>,
 }
@@ -69,6 +74,8 @@ impl Keyspace {
             async_until: Cell::new(0),
             reported_reads: RefCell::default(),
             incoming: RefCell::default(),
+            locks: RefCell::default(),
+            participations: RefCell::default(),
             cache,
             discarded,
             terms,
@@ -81,6 +88,9 @@ impl Keyspace {
         for ((shard, term), new) in (0..).zip(&self.terms).zip(primaries) {
             let Term { epoch, last_loss, .. } = term.get();
             if new.epoch != epoch {
+                if new.node == me {
+                    self.locks().record_promotion(now().0);
+                }
                 self.incoming().abandon(&mut self.cache.store_mut(), shard);
             }
             let is_kept = new.epoch == epoch || new.inherited_epoch == epoch;
@@ -141,8 +151,21 @@ impl Keyspace {
         self.incoming.borrow_mut()
     }
 
+    #[inline]
+    pub(super) fn locks(&self) -> RefMut<'_, Locks> {
+        self.locks.borrow_mut()
+    }
+
+    pub(super) fn participations(&self) -> RefMut<'_, Participations> {
+        self.participations.borrow_mut()
+    }
+
     pub(super) fn shard(&self, shard: u16) -> ShardId {
         ShardId { keyspace: self.id, shard }
+    }
+
+    pub(super) fn shard_count(&self) -> u16 {
+        self.shard_count
     }
 
     pub(super) fn shards(&self) -> impl Iterator<Item = ShardId> {

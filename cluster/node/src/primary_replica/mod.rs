@@ -7,6 +7,8 @@
 //! | `dispatch`, `all_keys` | client commands: splitting by shard, pipeline order, retries |
 //! | `parts` | running the parts of a split command |
 //! | `transaction`, `wait` | `EXEC` and `WATCH`; `WAIT` |
+//! | `across_shards` | transactions across shards |
+//! | `locks`, `waiting` | their locks; the requests that wait for those |
 //! | `forward`, `serve` | requests to other primaries; requests from other nodes |
 //! | `work` | what a request asks of a shard |
 //! | `value_sizes` | bounds on the size of replies |
@@ -39,6 +41,7 @@ use evenkeel_engine::store::Hint;
 use evenkeel_runtime as runtime;
 use tokio::sync::Notify;
 
+use self::across_shards::Coordination;
 use self::forward::Forwards;
 use self::keyspace::Keyspace;
 use self::large_writes::{LargeWrites, WriteEntries};
@@ -56,6 +59,7 @@ use crate::replication::Groups;
 use crate::router::GroupClient;
 use crate::transport::Peers;
 
+mod across_shards;
 mod all_keys;
 mod dispatch;
 mod driver;
@@ -65,6 +69,7 @@ mod hot_keys;
 mod incoming;
 mod keyspace;
 mod large_writes;
+mod locks;
 mod messages;
 mod outbox;
 mod parts;
@@ -78,6 +83,7 @@ mod transaction;
 mod uncommitted;
 mod value_sizes;
 mod wait;
+mod waiting;
 mod work;
 
 /// Serves the `primary-replica` keyspaces.
@@ -98,6 +104,7 @@ pub(crate) struct PrimaryReplica {
     uncommitted: RefCell<Uncommitted>,
     forwards: Forwards,
     served: Served,
+    coordination: Coordination,
     value_sizes: ValueSizes,
     /// See `round_time`.
     round_time: Cell<Option<Micros>>,
@@ -144,6 +151,7 @@ impl PrimaryReplica {
             uncommitted: RefCell::default(),
             forwards: Forwards::default(),
             served: Served::default(),
+            coordination: Coordination::default(),
             value_sizes: ValueSizes::default(),
             round_time: Cell::default(),
             refills: RefCell::default(),

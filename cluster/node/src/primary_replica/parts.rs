@@ -2,6 +2,8 @@
 
 use std::rc::Rc;
 
+use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -10,7 +12,9 @@ use super::PrimaryReplica;
 use super::dispatch::Call;
 use super::primary::unanswered;
 use super::work::Work;
+use crate::command::OwnedInvocation;
 use crate::command::scatter::{self, Plan};
+use crate::context::now;
 use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
 use crate::pipeline::Caller;
 use crate::router::values_size;
@@ -50,10 +54,45 @@ impl PrimaryReplica {
         replies
     }
 
+    /// Runs the `Work::ReadWithAge` parts of a command, so that it sees each transaction whole or not at all.
+    ///
+    /// It can see half of one only if that writes one of its keys after the command has begun. Only then is the
+    /// command repeated with locks.
+    pub(super) async fn read_isolated(
+        self: &Rc<Self>,
+        id: KeyspaceId,
+        command: OwnedInvocation,
+        (calls, plan): (Vec<Call>, &Plan),
+        caller: &Caller,
+    ) -> Reply {
+        let (start_us, mut age_us) = (now().0, u64::MAX);
+        let mut replies = self.call_in_batches(calls, caller).await;
+        for reply in &mut replies {
+            if let Reply::Array(pair) = reply
+                && let [Reply::Integer(age), _] = pair[..]
+            {
+                age_us = age_us.min(age as u64);
+                *reply = pair.swap_remove(1);
+            }
+        }
+        // The factor allows for the rates of the clocks.
+        let is_isolated = (now().0 - start_us) * 3 / 2 < age_us;
+        if is_isolated
+            || replies.iter().any(Reply::is_error)
+            || PlantedBug::ScatteredReadNotIsolated.is_planted()
+        {
+            return merge(plan, replies, false);
+        }
+        drop(replies);
+        Box::pin(self.run_command_atomically(id, command, &caller.order)).await
+    }
+
     fn estimate_reply_size(&self, call: &Call) -> usize {
         let size_of = |key: &[u8]| self.value_size(call.shard.keyspace, key, None);
         match &call.work {
-            Work::Command(command) if command.borrowed().returns_values() => {
+            Work::Command(command) | Work::ReadWithAge(command)
+                if command.borrowed().returns_values() =>
+            {
                 values_size(command.borrowed().keys(), size_of)
             }
             Work::Transaction(transaction) => {

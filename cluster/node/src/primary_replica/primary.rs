@@ -5,6 +5,7 @@
 //! still has, and a failover must not bring it back after `DEL` was acknowledged.
 
 use std::collections::BTreeSet;
+use std::rc::Rc;
 
 use evenkeel_core::consensus::Micros;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
@@ -19,7 +20,10 @@ use evenkeel_wire::reply::Reply;
 
 use super::PrimaryReplica;
 use super::keyspace::Keyspace;
+use super::locks::KeyId;
 use super::uncommitted::{Held, Recipient};
+use super::waiting::Refusal::{self, Unavailable};
+use super::waiting::check_unlocked;
 use super::work::Work;
 use crate::cache::{Scope, salt_token};
 use crate::command::transaction::Transaction;
@@ -29,7 +33,7 @@ use crate::pipeline::PipelineOrder;
 use crate::state_machine::{is_expired, key_scan};
 
 /// Writes wait while a replica has not acknowledged this many bytes.
-const BACKLOG_BYTES_MAX: usize = 4 * 1024 * 1024;
+pub(super) const BACKLOG_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// A request that the primary has executed.
 pub(super) struct Executed {
@@ -68,7 +72,8 @@ impl PrimaryReplica {
         let is_committed = serving.committed == serving.written
             || !keyspace.is_sync()
             || self.uncommitted.borrow().last_write(slot, &serving) <= serving.committed;
-        let taken = is_committed.then(|| keyspace.cache().get(slot, key, take))??;
+        let may_read = is_committed && !keyspace.locks().blocks(key);
+        let taken = may_read.then(|| keyspace.cache().get(slot, key, take))??;
         self.report_read(keyspace, &serving, slot, key);
         Some(taken)
     }
@@ -88,7 +93,8 @@ impl PrimaryReplica {
             return false;
         }
         let slot = slots::slot(key);
-        if !keyspace.is_primary(slot) || !order.write_may_run(slot) {
+        if !keyspace.is_primary(slot) || !order.write_may_run(slot) || keyspace.locks().blocks(key)
+        {
             return false;
         }
         let (id, now) = (keyspace.shard_of(slot), now());
@@ -104,28 +110,37 @@ impl PrimaryReplica {
         true
     }
 
-    /// Executes a request that arrived before `now`. Returns `None`, and does nothing, if this node
-    /// cannot serve it.
+    /// Executes a request that arrived before `now`.
     pub(super) fn execute_work(
         &self,
         keyspace: &Keyspace,
         id: ShardId,
         work: &Work,
         now: Micros,
-    ) -> Option<Executed> {
+    ) -> Result<Executed, Refusal> {
         match work {
             Work::Command(command) => self.execute_command(keyspace, id, &command.borrowed(), now),
             Work::Transaction(transaction) => self.execute_transaction(keyspace, id, transaction),
             Work::Watch(key) => {
-                let epoch = self.serving(keyspace, id, false, now)?.epoch;
+                let epoch = self.serving(keyspace, id, false, now).ok_or(Unavailable)?.epoch;
+                check_unlocked(keyspace, [&key[..]])?;
                 let token = salt_token(keyspace.cache().watch(key), epoch);
-                Some(Executed::at_once(Reply::Array(vec![Reply::Integer(token as i64)])))
+                Ok(Executed::at_once(Reply::Array(vec![Reply::Integer(token as i64)])))
             }
-            Work::AwaitCommit => {
-                let Serving { committed, written, .. } = self.serving(keyspace, id, false, now)?;
-                let awaits = (committed < written).then_some(written);
-                Some(Executed { reply: Reply::OK, awaits, is_write: false })
+            Work::AwaitCommit => Ok(Executed::once_committed(
+                &self.serving(keyspace, id, false, now).ok_or(Unavailable)?,
+            )),
+            Work::ReadWithAge(command) => {
+                let mut executed = self.execute_command(keyspace, id, &command.borrowed(), now)?;
+                let times =
+                    command.borrowed().keys().map(|key| keyspace.locks().last_commit_us(key));
+                let age = Reply::Integer(now.0.saturating_sub(times.max().unwrap_or(0)) as i64);
+                if !executed.reply.is_error() {
+                    executed.reply = Reply::Array(vec![age, executed.reply]);
+                }
+                Ok(executed)
             }
+            Work::Step(_) => unreachable!("a step is not for one shard"),
         }
     }
 
@@ -136,21 +151,23 @@ impl PrimaryReplica {
         id: ShardId,
         command: &Invocation<'_>,
         now: Micros,
-    ) -> Option<Executed> {
+    ) -> Result<Executed, Refusal> {
         let (is_write, cache) = (command.is_write(), keyspace.cache());
-        let serving = self.serving(keyspace, id, is_write, now)?;
+        let serving = self.serving(keyspace, id, is_write, now).ok_or(Unavailable)?;
+        check_unlocked(keyspace, command.keys())?;
         if let Some((key, value)) = command.as_plain_set()
             && serving.has_followers
         {
             let slot = slots::slot(key);
             if cache.set(slot, key, value) {
                 self.replicate_put(keyspace, slot, key, value);
-                return Some(self.finish_write(keyspace, id, Reply::OK, now));
+                return Ok(self.finish_write(keyspace, id, Reply::OK, now));
             }
         }
         let version_before = cache.last_version();
         let reply = match command.over_all_keys() {
             Some(AllKeys::FlushDb | AllKeys::FlushAll) => {
+                self.leave_transactions(id, true);
                 self.discard(id);
                 cache.record_clear();
                 self.replicate(id, &Entry::Clear { shard: id.shard });
@@ -159,15 +176,19 @@ impl PrimaryReplica {
             Some(scan) => {
                 let (slots, now_ms) = (keyspace.slots_of(id.shard), runtime::clock::wall_ms());
                 let evaluate = || key_scan::evaluate(scan, &cache.store(), slots, now_ms, None);
-                let evaluated = self.context.long_work().run(evaluate)?;
+                let evaluated = self.context.long_work().run(evaluate).ok_or(Unavailable)?;
                 evaluated.expect("keys of an in-memory keyspace are never spilled").0
             }
-            None => self.context.long_work().run(|| {
-                cache.execute_now(command, &mut self.table_listener(keyspace, id, &serving))
-            })?,
+            None => self
+                .context
+                .long_work()
+                .run(|| {
+                    cache.execute_now(command, &mut self.table_listener(keyspace, id, &serving))
+                })
+                .ok_or(Unavailable)?,
         };
         if !serving.has_followers {
-            return Some(Executed::at_once(reply));
+            return Ok(Executed::at_once(reply));
         }
         if is_write {
             match command.keys().nth(1) {
@@ -179,7 +200,7 @@ impl PrimaryReplica {
                     version_before,
                 ),
             }
-            return Some(self.finish_write(keyspace, id, reply, now));
+            return Ok(self.finish_write(keyspace, id, reply, now));
         }
         let uncommitted = self.uncommitted.borrow();
         let rounds = command.keys().map(|key| {
@@ -189,7 +210,7 @@ impl PrimaryReplica {
         });
         let round = rounds.max().unwrap_or(serving.written);
         let awaits = (keyspace.is_sync() && serving.committed < round).then_some(round);
-        Some(Executed { reply, awaits, is_write })
+        Ok(Executed { reply, awaits, is_write })
     }
 
     /// Holds a reply until its round is committed.
@@ -225,9 +246,16 @@ impl PrimaryReplica {
         start_us + self.context.config().request_timeout.as_micros() as u64
     }
 
-    fn deliver(&self, recipient: Recipient, reply: Reply) {
+    pub(super) fn deliver(&self, recipient: Recipient, reply: Reply) {
         match recipient {
             Recipient::Client(sender) => drop(sender.send(reply)),
+            Recipient::Shared(shared) => {
+                if (reply.is_error() || Rc::strong_count(&shared) == 1)
+                    && let Some(recipient) = shared.take()
+                {
+                    self.deliver(recipient, reply);
+                }
+            }
             Recipient::Peer(to, id) => self.respond(to, id, Some(&reply)),
         }
     }
@@ -237,42 +265,50 @@ impl PrimaryReplica {
         keyspace: &Keyspace,
         id: ShardId,
         transaction: &Transaction,
-    ) -> Option<Executed> {
+    ) -> Result<Executed, Refusal> {
         let (now, cache, is_write) = (now(), keyspace.cache(), !transaction.only_reads());
-        let serving =
-            self.serving(keyspace, id, is_write, now).filter(|_| !transaction.must_wait())?;
+        let serving = self
+            .serving(keyspace, id, is_write, now)
+            .filter(|_| !transaction.must_wait())
+            .ok_or(Unavailable)?;
+        check_unlocked(keyspace, transaction.keys())?;
         let version_before = cache.last_version();
-        let has_key = &|key: &[u8]| keyspace.shard_of(slots::slot(key)) == id;
+        let is_in_shard = |key: &[u8]| keyspace.shard_of(slots::slot(key)) == id;
+        let has_key = &|key: &[u8]| is_in_shard(key) && !keyspace.locks().blocks(key);
         // A token of another epoch turns into a random number, which matches no key.
         let scope = Scope { has_key, token_mask: salt_token(0, serving.epoch) };
-        let (reply, effects) = self.context.long_work().run(|| {
-            cache.run_transaction(
-                transaction,
-                scope,
-                &mut self.table_listener(keyspace, id, &serving),
-            )
-        })?;
-        if !serving.has_followers {
-            return Some(Executed::at_once(reply));
+        let (reply, effects) = self
+            .context
+            .long_work()
+            .run(|| {
+                cache.run_transaction(
+                    transaction,
+                    scope,
+                    &mut self.table_listener(keyspace, id, &serving),
+                )
+            })
+            .ok_or(Unavailable)?;
+        if let Some(key) = effects.foreign_key.as_ref().filter(|key| is_in_shard(key)) {
+            return Err(Refusal::Locked(KeyId::of(key)));
+        } else if !serving.has_followers
+            || effects.foreign_key.is_some() && self.context.has_bulk_work()
+        {
+            return Ok(Executed::at_once(reply));
         }
         for (key, _) in effects.keys.iter().filter(|(_, it)| !it.is_target) {
             self.report_read(keyspace, &serving, slots::slot(key), key);
         }
         if !is_write {
             let must_wait = keyspace.is_sync() && serving.committed < serving.written;
-            return Some(Executed {
-                reply,
-                awaits: must_wait.then_some(serving.written),
-                is_write,
-            });
+            return Ok(Executed { reply, awaits: must_wait.then_some(serving.written), is_write });
         }
         self.replicate_keys(keyspace, id, effects.targets(), version_before);
-        Some(self.finish_write(keyspace, id, reply, now))
+        Ok(self.finish_write(keyspace, id, reply, now))
     }
 
     /// Returns a shard's state if this node may execute a read or a write in it now.
     #[inline]
-    fn serving(
+    pub(super) fn serving(
         &self,
         keyspace: &Keyspace,
         id: ShardId,
@@ -293,7 +329,7 @@ impl PrimaryReplica {
     }
 
     /// Collects the changes to tables for `replicate_keys`.
-    fn table_listener(
+    pub(super) fn table_listener(
         &self,
         keyspace: &Keyspace,
         id: ShardId,
@@ -309,7 +345,7 @@ impl PrimaryReplica {
 
     /// Sends the replicas each key of a write command that is absent, or was written after
     /// `version_before`. The keys must be distinct: copies of a large value could overflow the batch.
-    fn replicate_keys<'a>(
+    pub(super) fn replicate_keys<'a>(
         &self,
         keyspace: &Keyspace,
         id: ShardId,
@@ -377,13 +413,22 @@ impl PrimaryReplica {
     /// Tells the core of a write. A round ends only here, so a replica applies all of a write or
     /// nothing.
     #[inline]
-    fn end_write(&self, id: ShardId, now: Micros) {
+    pub(super) fn end_write(&self, id: ShardId, now: Micros) {
         self.step_at(now, Input::Wrote(id));
         self.end_round_soon();
     }
 }
 
 impl Executed {
+    /// Replies `OK` when a shard's writes so far are committed.
+    pub(super) fn once_committed(&Serving { committed, written, .. }: &Serving) -> Executed {
+        Executed {
+            reply: Reply::OK,
+            awaits: (committed < written).then_some(written),
+            is_write: false,
+        }
+    }
+
     fn at_once(reply: Reply) -> Executed {
         Executed { reply, awaits: None, is_write: false }
     }

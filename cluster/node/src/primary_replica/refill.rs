@@ -31,6 +31,11 @@ impl PrimaryReplica {
     pub(super) fn start_refill(&self, id: ShardId, to: ReplicaId, epoch: u64) {
         let entry = Entry::Refill { shard: id.shard, epoch };
         self.outbox.borrow_mut().add_entry(to, id.keyspace, &entry);
+        if let Some(keyspace) = self.keyspaces.borrow().get(&id.keyspace) {
+            for mark in keyspace.participations().marks(id.shard) {
+                self.outbox.borrow_mut().add_entry(to, id.keyspace, &mark);
+            }
+        }
         self.refills.borrow_mut().insert((to, id), None);
         self.large_writes.borrow_mut().skip(id, to);
         self.table_copies.borrow_mut().abandon(|node, shard| (node, shard) == (to, id));

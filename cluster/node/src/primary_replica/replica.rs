@@ -94,6 +94,12 @@ impl PrimaryReplica {
                     }
                 }
             }
+            Entry::Mark { key, transaction } if let Some(slot) = slot_of(key) => {
+                keyspace.incoming().mark(keyspace.shard_of(slot).shard, transaction, key);
+            }
+            Entry::Unmark { shard, transaction } if follows(keyspace.shard(shard)) => {
+                keyspace.incoming().unmark(shard, transaction);
+            }
             Entry::Refill { shard, epoch } => {
                 self.step(Input::Refill(from, keyspace.shard(shard), epoch));
             }

@@ -1,7 +1,7 @@
 //! Serves the requests of other nodes.
 //!
 //! **Invariant.** A request is executed at most once, only in the epoch that it names, and never after
-//! a later request of its sender.
+//! a later request of its sender that names one of its keys.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -80,7 +80,11 @@ impl PrimaryReplica {
             *latest = (run_id, id);
             let stop_count = self.context.long_work().stop_count();
             match self.peers.queued_reply_bytes(last_hop) {
-                ..QUEUED_REPLY_BYTES_MAX if self.serve(from, request, now).is_some() => (),
+                bytes
+                    if self.serve(from, request, bytes < QUEUED_REPLY_BYTES_MAX, now).is_some() =>
+                {
+                    ()
+                }
                 _ if stop_count != self.context.long_work().stop_count() => {
                     self.refuse_in_turn(from, id)
                 }
@@ -89,6 +93,10 @@ impl PrimaryReplica {
                 _ => (),
             }
         }
+    }
+
+    pub(super) fn has_space_for_replies(&self, to: ReplicaId) -> bool {
+        self.peers.queued_reply_bytes(self.served.next_hop(to)) < QUEUED_REPLY_BYTES_MAX
     }
 
     /// A long request cannot wait here, because later ones would overtake it. So its retry is delayed.
@@ -123,18 +131,21 @@ impl PrimaryReplica {
     }
 
     /// Executes a peer's request. Returns `None` to refuse it.
-    fn serve(&self, from: Process, request: Request, now: Micros) -> Option<()> {
+    fn serve(&self, from: Process, request: Request, has_space: bool, now: Micros) -> Option<()> {
         let keyspace = self.keyspace(KeyspaceId(request.keyspace.try_into().ok()?))?;
         let shard = keyspace.shard(request.shard.try_into().ok()?);
-        self.core.borrow().primary_of(shard).filter(|primary| primary.epoch == request.epoch)?;
-        let id = request.id;
+        let (id, is_current) =
+            (request.id, self.core.borrow().primary_of(shard)?.epoch == request.epoch);
         match Work::decode(request) {
+            Ok(Work::Step(step)) if has_space || step.is_urgent() => {
+                self.submit(&keyspace, (shard, Work::Step(step)), Recipient::Peer(from, id), now)?;
+            }
+            _ if !has_space || !is_current => return None,
             Ok(Work::Command(command))
                 if let Some(key) = command.borrowed().as_get()
                     && self.serve_get((from, id), &keyspace, shard, key, now).is_some() => {}
             Ok(work) if work.is_within(|key| keyspace.shard_of(slots::slot(key)) == shard) => {
-                let executed = self.execute_work(&keyspace, shard, &work, now)?;
-                self.hold(shard, executed, Recipient::Peer(from, id));
+                self.submit(&keyspace, (shard, work), Recipient::Peer(from, id), now)?;
             }
             other => {
                 let foreign =

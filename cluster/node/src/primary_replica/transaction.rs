@@ -1,25 +1,28 @@
-//! `EXEC` and `WATCH`. A transaction over several shards runs as one transaction in each.
+//! `EXEC` and `WATCH`. A transaction over several shards gets a coordinator. Below cluster version 4, or if it
+//! is too large for one, it runs as one transaction in each shard.
 //!
-//! **Invariant.** A transaction that has watched keys runs in one shard or not at all.
+//! **Invariant.** A transaction that has watched keys is never split.
 
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use super::PrimaryReplica;
 use super::dispatch::{Call, caller, dropped, permit};
+use super::keyspace::Keyspace;
 use super::parts::merge;
 use super::value_sizes::expect_values;
 use super::work::Work;
 use crate::api::Execution;
 use crate::command::scatter::{CROSS_SLOT, Plan};
-use crate::command::transaction::Transaction;
-use crate::pipeline::{Kind, PipelineOrder, Slots};
-
+use crate::command::transaction::{Transaction, is_past_limit};
+use crate::command::{Invocation, OwnedInvocation, Statement};
+use crate::pipeline::{Caller, Kind, PipelineOrder, Slots};
+use crate::router::coordination::{self, single_reply};
 use crate::router::transaction;
 use crate::types::string::string_size_max;
 
@@ -48,9 +51,70 @@ impl PrimaryReplica {
             return Ok(self.start(call, order.enter(Kind::Write, Slots::from_iter(slots)), order));
         } else if self.redirects() {
             return refuse("");
-        } else if !transaction.watches.is_empty() {
-            return refuse(": with WATCH, all keys must be in one shard; give them the same {tag}");
+        } else if !transaction.watches.is_empty() && !self.coordinates() {
+            return refuse(": run `evenkeel cluster upgrade` to allow that with WATCH");
         }
+        let (this, entry, caller) =
+            (Rc::clone(self), order.enter(Kind::Write, Slots::from_iter(slots)), caller(order));
+        Ok(Execution::Pending(Box::pin(async move {
+            let _permit = permit(entry).await;
+            if !this.coordinates() {
+                return this
+                    .run_by_shard(&keyspace, transaction, &caller)
+                    .await
+                    .unwrap_or_else(|error| error);
+            }
+            let plain = (transaction.watches.is_empty() && !transaction.has_scripts())
+                .then(|| transaction.clone());
+            let reply = this.run_atomically(id, transaction, &caller.order).await;
+            match plain.filter(|_| is_past_limit(&reply)) {
+                Some(plain) => this.run_by_shard(&keyspace, plain, &caller).await.unwrap_or(reply),
+                None => reply,
+            }
+        })))
+    }
+
+    /// Returns whether this node coordinates the commands of RESP clients.
+    pub(crate) fn coordinates(&self) -> bool {
+        !self.redirects() && self.context.has_bulk_work()
+    }
+
+    /// Runs a transaction with a coordinator. The caller keeps the pipeline order.
+    pub(crate) async fn run_atomically(
+        self: &Rc<Self>,
+        id: KeyspaceId,
+        transaction: Transaction,
+        order: &PipelineOrder,
+    ) -> Reply {
+        let Some(keyspace) = self.keyspace(id) else { return dropped() };
+        let record = |shard: ShardId| self.record_write(order, shard, self.map_epoch.get());
+        if transaction.has_scripts() && !transaction.only_reads() {
+            keyspace.shards().for_each(record);
+        }
+        let written = transaction.commands().filter(Invocation::is_write).flat_map(|it| it.keys());
+        written.for_each(|key| record(keyspace.shard_of(slots::slot(key))));
+        coordination::execute(self, id, transaction, caller(order)).await
+    }
+
+    pub(super) async fn run_command_atomically(
+        self: &Rc<Self>,
+        id: KeyspaceId,
+        command: OwnedInvocation,
+        order: &PipelineOrder,
+    ) -> Reply {
+        single_reply(
+            self.run_atomically(id, Transaction::of(vec![Statement::Command(command)]), order)
+                .await,
+        )
+    }
+
+    /// Fails if a statement cannot be split.
+    async fn run_by_shard(
+        self: &Rc<Self>,
+        keyspace: &Keyspace,
+        transaction: Transaction,
+        caller: &Caller,
+    ) -> Result<Reply, Reply> {
         let shard_of = |key: &[u8]| keyspace.shard_of(slots::slot(key)).shard.into();
         let (parts, layout) = transaction::split(transaction.statements, shard_of)?;
         let shards: Vec<u32> = parts.keys().copied().collect();
@@ -58,16 +122,11 @@ impl PrimaryReplica {
             let work = Work::Transaction(Transaction::of(statements));
             Call { shard: keyspace.shard(shard as u16), work, is_repeatable: false, slot: None }
         };
-        let (this, calls) = (Rc::clone(self), parts.into_iter().map(call).collect());
-        let (entry, caller) = (order.enter(Kind::Write, Slots::from_iter(slots)), caller(order));
-        Ok(Execution::Pending(Box::pin(async move {
-            let _permit = permit(entry).await;
-            let replies = this.call_in_batches(calls, &caller).await;
-            if replies.iter().any(Reply::is_error) {
-                return merge(&Plan::AllOk, replies, true);
-            }
-            layout.assemble(shards.into_iter().zip(replies), |plan, parts| merge(plan, parts, true))
-        })))
+        let replies = self.call_in_batches(parts.into_iter().map(call).collect(), caller).await;
+        if replies.iter().any(Reply::is_error) {
+            return Ok(merge(&Plan::AllOk, replies, true));
+        }
+        Ok(layout.assemble(shards.into_iter().zip(replies), |plan, parts| merge(plan, parts, true)))
     }
 
     /// Returns the token of each key for `WATCH`, or the error reply.

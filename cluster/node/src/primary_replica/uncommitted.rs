@@ -1,6 +1,8 @@
 //! The replies that a primary holds until the writes that they depend on are committed.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
 
 use evenkeel_core::placement::catalog::ShardId;
 use evenkeel_core::primary_replica::{Process, Round, Serving};
@@ -20,7 +22,11 @@ pub(super) enum Recipient {
     Client(oneshot::Sender<Reply>),
     /// A node that forwarded the request with this id.
     Peer(Process, u64),
+    Shared(SharedRecipient),
 }
+
+/// Waits for several shards. It gets the first error, or else the reply of its last holder.
+pub(super) type SharedRecipient = Rc<Cell<Option<Recipient>>>;
 
 pub(super) struct Held {
     pub(super) reply: Reply,

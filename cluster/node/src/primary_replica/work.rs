@@ -1,16 +1,24 @@
 //! What a request asks of one shard, and its wire form.
 
+use std::rc::Rc;
+
 use bytes::Bytes;
 use evenkeel_wire::arguments::List;
-use evenkeel_wire::error::RequestError;
+use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::peer::messages::Watch;
 use evenkeel_wire::peer::primary_replica::{EncodedWork, QueuedCommand, Request};
+use prost::Message as _;
 
+use super::across_shards::Step;
 use crate::command::transaction::Transaction;
 use crate::command::{OwnedInvocation, Statement};
 
 /// The arguments of `Work::AwaitCommit`.
 const WAIT: [&str; 3] = ["WAIT", "0", "0"];
+
+/// The first arguments of `Work::ReadWithAge` and `Work::Step`. They need cluster version 4.
+const READ_WITH_AGE: &str = "AGE";
+const STEP: &str = "STEP";
 
 #[derive(Debug, Clone)]
 pub(super) enum Work {
@@ -21,11 +29,16 @@ pub(super) enum Work {
     Watch(Bytes),
     /// The reply is `OK`, once the shard's writes are committed.
     AwaitCommit,
+    /// The reply is an error, or an array: the microseconds since a transaction across shards may have written
+    /// one of the keys, and the command's reply.
+    ReadWithAge(OwnedInvocation),
+    /// It covers all shards of its node.
+    Step(Rc<Step>),
 }
 
 impl Work {
     pub(super) fn decode(request: Request) -> Result<Work, RequestError> {
-        let Request { arguments, commands, watches, .. } = request;
+        let Request { mut arguments, commands, watches, .. } = request;
         if arguments.is_empty() {
             let statements = commands.into_iter().map(|queued| queued.arguments);
             return Ok(Work::Transaction(Transaction {
@@ -34,6 +47,15 @@ impl Work {
             }));
         } else if arguments == WAIT {
             return Ok(Work::AwaitCommit);
+        } else if arguments[0] == READ_WITH_AGE {
+            return Ok(Work::ReadWithAge(OwnedInvocation::parse(arguments.split_off(1))?));
+        } else if let [name, step] = &arguments[..]
+            && name == STEP
+        {
+            let step = Step::decode(step.clone()).ok().filter(Step::is_valid);
+            return step
+                .map(|it| Work::Step(it.into()))
+                .ok_or_else(|| ErrorKind::Rejected.error("an invalid step of a transaction"));
         }
         Ok(match Statement::decode(arguments)? {
             Statement::Command(command) => Work::Command(command),
@@ -54,6 +76,8 @@ impl Work {
                 ..Request::default()
             }),
             Work::Watch(key) => single(&Statement::Token(key.clone()).encode()),
+            Work::ReadWithAge(it) => single(&[&[READ_WITH_AGE.into()], it.arguments()].concat()),
+            Work::Step(step) => single(&[STEP.into(), step.encode_to_vec().into()]),
             Work::AwaitCommit => single(&WAIT.map(Bytes::from)),
         }
     }
@@ -61,8 +85,11 @@ impl Work {
     /// Returns the bytes of all arguments.
     pub(super) fn size(&self) -> usize {
         match self {
-            Work::Command(command) => command.arguments().iter().map(Bytes::len).sum(),
+            Work::Command(command) | Work::ReadWithAge(command) => {
+                command.arguments().iter().map(Bytes::len).sum()
+            }
             Work::Transaction(it) => Statement::size_of_all(&it.statements, true),
+            Work::Step(step) => step.encoded_len(),
             Work::Watch(_) | Work::AwaitCommit => 0,
         }
     }
@@ -70,17 +97,24 @@ impl Work {
     pub(super) fn is_write(&self) -> bool {
         match self {
             Work::Command(command) => command.borrowed().is_write(),
-            Work::Transaction(_) => true,
-            Work::Watch(_) | Work::AwaitCommit => false,
+            Work::Transaction(_) | Work::Step(_) => true,
+            Work::ReadWithAge(_) | Work::Watch(_) | Work::AwaitCommit => false,
         }
     }
 
     pub(super) fn is_within(&self, has_key: impl Fn(&[u8]) -> bool) -> bool {
+        let mut is_within = true;
+        self.for_each_key(|key| is_within &= has_key(key));
+        is_within
+    }
+
+    pub(super) fn for_each_key(&self, mut visit: impl FnMut(&[u8])) {
         match self {
-            Work::Command(command) => command.borrowed().keys().all(has_key),
-            Work::Transaction(transaction) => transaction.keys().all(has_key),
-            Work::Watch(key) => has_key(key),
-            Work::AwaitCommit => true,
+            Work::Command(it) | Work::ReadWithAge(it) => it.borrowed().keys().for_each(visit),
+            Work::Transaction(transaction) => transaction.keys().for_each(visit),
+            Work::Watch(key) => visit(key),
+            Work::Step(step) => step.keys().iter().for_each(|key| visit(key)),
+            Work::AwaitCommit => (),
         }
     }
 }

@@ -25,6 +25,7 @@ use crate::context::{DEFAULT_ID, NodeContext, Shards};
 use crate::pipeline::{Caller, Entry, Kind, PartIntervals, Permit, PipelineOrder, Slots};
 use crate::placement::Placement;
 use crate::replication::{FollowerReads, Groups, Leader};
+use crate::router::coordination::{Counters, Queues};
 use crate::router::group_client::GroupClient;
 use crate::router::group_client::retry::{RetryLoop, timed_out};
 use crate::router::reply_size::ReplySizes;
@@ -35,7 +36,7 @@ use crate::task::{Request, Task};
 use crate::types::string::string_size_max;
 
 mod all_keys;
-pub(super) mod coordinator;
+mod coordinator;
 mod fast_path;
 mod key_ranges;
 mod large_mget;
@@ -54,8 +55,8 @@ pub(crate) struct Router {
     reply_sizes: Rc<ReplySizes>,
     client: Rc<GroupClient>,
     splits: key_ranges::SplitProgress,
-    counters: coordinator::Counters,
-    queues: coordinator::Queues,
+    counters: Counters,
+    queues: Queues,
 }
 
 /// A validated command, as the work to do in one or several groups.

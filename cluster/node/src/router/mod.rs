@@ -3,6 +3,7 @@
 //! | module | responsibility |
 //! | --- | --- |
 //! | `dispatch` | turns a client command into one request for each group, merges the replies, and coordinates transactions across shards |
+//! | `coordination` | queues and evaluates transactions across shards, in every replication mode |
 //! | `group_client` | finds a group's leader, assigns request ids, retries until the timeout |
 //! | `all_keys` | runs the reads that cover a whole keyspace, in every replication mode |
 //! | `transaction` | finds the shards of a transaction, and splits it |
@@ -10,7 +11,6 @@
 //! | `forward_server` | serves the requests that other nodes forward to this one |
 //! | `reply_size` | estimates the size of a reply before the command runs |
 
-pub(crate) use self::dispatch::coordinator::Conditional;
 pub(crate) use self::dispatch::{Router, leader_only_caller};
 pub(crate) use self::forward_server::{ForwardServer, SERVED_COUNT_MAX};
 pub(crate) use self::group_client::GroupClient;
@@ -18,6 +18,7 @@ pub(crate) use self::local::LocalExecutor;
 pub(crate) use self::reply_size::{ReplySizes, values_size};
 
 pub(crate) mod all_keys;
+pub(crate) mod coordination;
 mod dispatch;
 mod forward_server;
 mod group_client;

@@ -120,8 +120,7 @@ impl Node {
     }
 
     /// Starts a transaction, which applies all of its commands or none. The reply is an array, or
-    /// the null array if a watched key has changed. In a primary-replica keyspace, that holds
-    /// for the commands of each shard separately.
+    /// the null array if a watched key has changed.
     ///
     /// A script may access any key, so its connection must have no other command in flight.
     #[doc(hidden)]

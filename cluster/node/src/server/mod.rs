@@ -160,6 +160,7 @@ impl Node {
     /// forever.
     pub async fn stop(self: &Rc<Node>) -> bool {
         self.context.begin_stop();
+        self.primary_replica.stop_transactions().await;
         self.peers.stop();
         let closed = self.storage.close();
         let in_time = runtime::timeout(Duration::from_secs(5), closed).await.is_ok();

@@ -124,6 +124,12 @@ impl Node {
         }
         let reply = self.route_transaction(keyspace, transaction.clone(), order).reply().await;
         let shards = match self.placement.route(keyspace) {
+            Some(Route::PrimaryReplica(id))
+                if reply.error_kind() == Some(ErrorKind::CrossSlot)
+                    && self.primary_replica.coordinates() =>
+            {
+                return self.primary_replica.run_atomically(id, transaction.clone(), order).await;
+            }
             Some(Route::Consensus(shards)) if self.router.coordinates() => shards,
             _ => return reply,
         };

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::VERSION_TRANSACTIONS;
+use evenkeel_core::placement::catalog::{VERSION_BULK_WORK, VERSION_TRANSACTIONS};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
@@ -12,16 +12,16 @@ use super::items::{interpret, key_and_condition, statements_of};
 use crate::api::{ItemCommand, ItemCondition, ItemReply, TransactionStatus};
 use crate::command::transaction::Transaction;
 use crate::command::{Statement, unknown_keyspace_error};
-use crate::context::Shards;
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
-use crate::router::{Conditional, leader_only_caller, transaction};
+use crate::router::coordination::{Conditional, coordinate};
+use crate::router::{leader_only_caller, transaction};
 use crate::server::Node;
 use crate::state_machine::ABSENT;
 
 impl Node {
-    /// Runs operations in order and atomically, in a Paxos or Raft keyspace. Returns `None`, and changes
-    /// nothing, unless `conditions` and those of the operations hold before the first operation.
+    /// Runs operations in order and atomically, in a Paxos, Raft or primary-replica keyspace. Returns `None`,
+    /// and changes nothing, unless `conditions` and those of the operations hold before the first operation.
     ///
     /// A value that the transaction writes has no version in the replies.
     ///
@@ -33,8 +33,8 @@ impl Node {
         mut conditions: Vec<(Bytes, ItemCondition)>,
         mut operations: Vec<ItemCommand>,
     ) -> Result<Option<Vec<ItemReply>>, RequestError> {
-        let shards = self.transactional_shards(keyspace)?;
-        let mask = self.version_mask(Route::Consensus(shards));
+        let route = self.transactional_route(keyspace)?;
+        let mask = self.version_mask(route);
         for operation in &mut operations {
             if let ItemCommand::Put { key, condition, .. }
             | ItemCommand::Delete { key, condition } = operation
@@ -55,8 +55,12 @@ impl Node {
         transaction::slots_of(&transaction, self.string_size_max(keyspace)).map_err(to_error)?;
         let all = Conditional { transaction, conditions, fails_as_a_whole: true };
         let caller = leader_only_caller(&PipelineOrder::new());
-        let (reply, before) =
-            self.router.coordinate(shards, all, caller).await.map_err(to_error)?;
+        let result = match route {
+            Route::Consensus(shards) => coordinate(&self.router, shards, all, caller).await,
+            Route::PrimaryReplica(id) => coordinate(&self.primary_replica, id, all, caller).await,
+            _ => unreachable!("the route has transactions"),
+        };
+        let (reply, before) = result.map_err(to_error)?;
         let Reply::Array(replies) = reply.into_result()? else { return Ok(None) };
         let (mut replies, mut written) = (replies.into_iter(), BTreeSet::new());
         let results = operations.iter().zip(statements).map(|(operation, statements)| {
@@ -77,18 +81,30 @@ impl Node {
         let mut status = TransactionStatus::default();
         self.router.report(&mut status);
         self.resolver.report(&mut status);
+        self.primary_replica.report_transactions(&mut status);
         status
     }
 
-    fn transactional_shards(&self, keyspace: u8) -> Result<Shards, RequestError> {
-        match self.placement.route(keyspace).ok_or_else(|| unknown_keyspace_error(keyspace.into()))? {
-            Route::Consensus(shards) if self.router.has_transactions() => Ok(shards),
-            Route::Consensus(_) => Err(ErrorKind::FailedPrecondition.error(format_args!(
-                "a transaction needs cluster version {VERSION_TRANSACTIONS}: upgrade all nodes, and \
-                 then run `evenkeel cluster upgrade`"
-            ))),
-            _ => Err(ErrorKind::FailedPrecondition.error("a transaction needs a Paxos or Raft keyspace")),
+    fn transactional_route(&self, keyspace: u8) -> Result<Route, RequestError> {
+        let route = self
+            .placement
+            .route(keyspace)
+            .ok_or_else(|| unknown_keyspace_error(keyspace.into()))?;
+        let version = match route {
+            Route::Consensus(_) => VERSION_TRANSACTIONS,
+            Route::PrimaryReplica(_) => VERSION_BULK_WORK,
+            _ => {
+                return Err(ErrorKind::FailedPrecondition
+                    .error("a transaction needs a Paxos, Raft or primary-replica keyspace"));
+            }
+        };
+        if self.placement.map().catalog().version() < version {
+            return Err(ErrorKind::FailedPrecondition.error(format_args!(
+                "a transaction needs cluster version {version}: upgrade all nodes, and then run \
+                 `evenkeel cluster upgrade`"
+            )));
         }
+        Ok(route)
     }
 }
 

@@ -146,6 +146,16 @@ pub(super) fn check_ack(theirs: u64, own: u64) -> Checked {
     Ok(())
 }
 
+/// The successor would delete the marked keys.
+pub(super) fn check_handover(marked_count: usize) -> Checked {
+    require!(
+        "handover-keeps-keys",
+        marked_count == 0,
+        "hands it over while {marked_count} keys are marked"
+    );
+    Ok(())
+}
+
 pub(super) fn check_discard(map: &PlacementMap, id: ShardId, node: NodeIndex) -> Checked {
     let Some(primary) = map.catalog().shard(id).and_then(|it| it.primary.as_ref()) else {
         return Ok(());

@@ -75,10 +75,12 @@ pub enum NamedWorkload {
     LongWork,
     /// Large sorted sets in primary-replica keyspaces are never stale or partial.
     CachedCollections,
+    /// `Bank` in a primary-replica keyspace, where a failure may also delete accounts.
+    CachedBank,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 27] = [
+    pub(crate) const ALL: [NamedWorkload; 28] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -106,6 +108,7 @@ impl NamedWorkload {
         NamedWorkload::Stalls,
         NamedWorkload::LongWork,
         NamedWorkload::CachedCollections,
+        NamedWorkload::CachedBank,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -138,6 +141,7 @@ impl NamedWorkload {
             NamedWorkload::Stalls => "stalls",
             NamedWorkload::LongWork => "long-work",
             NamedWorkload::CachedCollections => "cached-collections",
+            NamedWorkload::CachedBank => "cached-bank",
         }
     }
 
@@ -167,6 +171,7 @@ impl NamedWorkload {
             | NamedWorkload::LongWork
             | NamedWorkload::CachedCollections
             | NamedWorkload::Bank => self.name(),
+            NamedWorkload::CachedBank => "bank",
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
             NamedWorkload::MultiMaster => "multi-master",
@@ -194,6 +199,7 @@ impl NamedWorkload {
             NamedWorkload::RedisPort => 1_140..1_141,
             NamedWorkload::Appends => 1_150..1_154,
             NamedWorkload::CachedCollections => 1_160..1_165,
+            NamedWorkload::CachedBank => 1_170..1_175,
             NamedWorkload::Capacity
             | NamedWorkload::Zones
             | NamedWorkload::Rebalancer

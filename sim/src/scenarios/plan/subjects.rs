@@ -53,6 +53,9 @@ impl Subject {
         if mode == Replication::PrimaryReplica && !plan.knobs.redirect {
             plan.knobs =
                 plan.knobs.with_workloads(&[NamedWorkload::Appends, NamedWorkload::Tracking]);
+            if Random::new(plan.seed, "cached-bank").coin() {
+                plan.knobs = plan.knobs.with_workloads(&[NamedWorkload::CachedBank]);
+            }
             let mut random = Random::new(plan.seed, "cached-collections");
             if random.coin() {
                 plan.knobs = plan.knobs.with_workloads(&[NamedWorkload::CachedCollections]);

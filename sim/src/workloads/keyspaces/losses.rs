@@ -3,6 +3,8 @@
 //!
 //! The nodes' maps are sampled. A change of primary that cannot be traced counts as a loss.
 
+use std::collections::BTreeMap;
+
 use evenkeel_core::placement::catalog::Primary;
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_core::primary_replica::Process;
@@ -16,6 +18,8 @@ pub(super) struct Losses {
     map_epochs: Vec<u64>,
     newest_map_epoch: u64,
     shards: Vec<Shard>,
+    /// When a transaction last left each key in doubt, in logical time.
+    doubts: BTreeMap<Vec<u8>, u64>,
 }
 
 #[derive(Debug, Default)]
@@ -32,9 +36,17 @@ struct Shard {
 impl Losses {
     /// Returns the logical time after which a write to a key must be kept, if there is one.
     pub(super) fn kept_since(&self, key: u32) -> Option<u64> {
-        let slot = usize::from(slots::slot(format!("key:{key}").as_bytes()));
-        self.shards.get(slot * self.shards.len() / usize::from(SLOT_COUNT))?.known_since
+        let key = format!("key:{key}").into_bytes();
+        let shard = self
+            .shards
+            .get(usize::from(slots::slot(&key)) * self.shards.len() / usize::from(SLOT_COUNT))?;
+        Some(shard.known_since?).max(self.doubts.get(&key).copied())
     }
+}
+
+pub(crate) fn excuse(world: &World, key: &[u8]) {
+    let super::Shared { losses, checker, .. } = &mut *world.keyspaces.borrow_mut();
+    losses.doubts.insert(key.to_vec(), checker.tick());
 }
 
 pub(super) fn sample(world: &World) {

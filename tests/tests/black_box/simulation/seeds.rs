@@ -7,6 +7,7 @@ const MAIN_SCENARIOS: &[&str] = &[
     "bank",
     "bulk-work",
     "cache-on-disk",
+    "cached-bank",
     "cached-collections",
     "chained-partition",
     "commands",

@@ -89,6 +89,11 @@ impl Usage {
     }
 }
 
+/// Returns whether a transaction was refused for its work or its memory.
+pub(crate) fn is_past_limit(reply: &Reply) -> bool {
+    matches!(reply, Reply::Error(text) if text.starts_with("ERR the transaction ") && text.ends_with(": split it"))
+}
+
 fn check(size: usize, max: usize, describe: fn(usize, usize) -> String) -> Result<(), Reply> {
     let error = || Reply::error(format!("ERR the transaction {}: split it", describe(size, max)));
     if size <= max { Ok(()) } else { Err(error()) }

@@ -12,13 +12,12 @@
 //! **Invariant.** A transaction takes effect at its decision. All that it has read is unchanged then, and
 //! nobody can read a key that it writes until the key has its new value.
 
-use std::cell::Cell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::VERSION_TRANSACTIONS;
+use evenkeel_core::placement::catalog::{KeyspaceId, VERSION_TRANSACTIONS};
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
@@ -27,53 +26,32 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use self::attempt::{Attempt, Changes, Failure};
-pub(super) use self::queue::Queues;
-use self::read_set::ReadSet;
+use self::attempt::{Attempt, Changes};
 use super::Router;
-use crate::api::{ItemCondition, TransactionStatus};
+use crate::api::TransactionStatus;
 use crate::command::properties::COPIES;
 use crate::command::scatter::CROSS_SLOT;
-use crate::command::transaction::{Destination, Effects, Environment, Transaction};
-use crate::command::{Invocation, Statement, script};
+use crate::command::transaction::{Destination, Transaction};
+use crate::command::{Invocation, Statement};
 use crate::config::ClusterMode;
 use crate::context::{Shards, now};
 use crate::diagnostics::counters::count;
 use crate::pipeline::Caller;
 use crate::protocol_events::stall_at;
+use crate::router::coordination::{
+    self, Conditional, Coordinator, EARLY_VALUE_SIZE, Failure, Queues, ReadSet, single_reply,
+};
 use crate::task::Task;
 use crate::task::step::is_conflict;
 
 mod attempt;
-mod queue;
-mod read_set;
 
 /// Maximum pause after a conflict that reservations did not prevent, in microseconds.
 const BACKOFF_US_MAX: u64 = 10_000;
 
-/// Maximum number of evaluations in one attempt. Each runs the script from its start.
-const ROUND_COUNT_MAX: usize = 1024;
-
 /// What an argument adds to a log entry besides its bytes, and the size of a collection without chunks.
 const ARGUMENT_OVERHEAD: usize = 32;
 const ROOT_SIZE: usize = 2560;
-
-/// A transaction that runs if all conditions hold. They replace its watches, and a version in one
-/// is a `WATCH` token.
-pub(crate) struct Conditional {
-    pub(crate) transaction: Transaction,
-    pub(crate) conditions: Vec<(Bytes, ItemCondition)>,
-    /// A command's error is the reply, and nothing is written.
-    pub(crate) fails_as_a_whole: bool,
-}
-
-#[derive(Default)]
-pub(super) struct Counters {
-    commits: Cell<u64>,
-    conflicts: Cell<u64>,
-    /// The size of the values that the running attempts have loaded or are writing.
-    value_bytes: Cell<usize>,
-}
 
 impl Router {
     /// Returns whether the cluster version allows transactions across shards.
@@ -133,8 +111,7 @@ impl Router {
 
     /// Fills in this module's fields of the status.
     pub(crate) fn report(&self, status: &mut TransactionStatus) {
-        (status.commits, status.conflicts) =
-            (self.counters.commits.get(), self.counters.conflicts.get());
+        self.counters.add_to(status);
     }
 
     /// Runs a command or a transaction atomically, wherever its keys are.
@@ -144,36 +121,14 @@ impl Router {
         task: Task,
         caller: Caller,
     ) -> Reply {
-        let is_single = matches!(task, Task::Command(_));
-        let mut transaction = match task {
-            Task::Command(command) => Transaction::of(vec![Statement::Command(command)]),
-            Task::Transaction(transaction) => transaction,
-            _ => return ErrorKind::CrossSlot.reply(CROSS_SLOT),
-        };
-        let conditions = transaction
-            .watches
-            .drain(..)
-            .map(|(key, it)| (key, ItemCondition::Version(it)))
-            .collect();
-        let request = Conditional { transaction, conditions, fails_as_a_whole: false };
-        match self.coordinate(shards, request, caller).await {
-            Ok((Reply::Array(mut replies), _)) if is_single => replies.swap_remove(0),
-            Ok((reply, _)) | Err(reply) => reply,
+        match task {
+            Task::Command(command) => {
+                let transaction = Transaction::of(vec![Statement::Command(command)]);
+                single_reply(coordination::execute(self, shards, transaction, caller).await)
+            }
+            Task::Transaction(it) => coordination::execute(self, shards, it, caller).await,
+            _ => ErrorKind::CrossSlot.reply(CROSS_SLOT),
         }
-    }
-
-    /// Runs a request that counts as `member_count` commits.
-    async fn run_members(
-        &self,
-        shards: Shards,
-        request: &Conditional,
-        caller: &Caller,
-        member_count: usize,
-    ) -> Result<(Reply, ReadSet), Reply> {
-        let run = async |attempt: &mut Attempt<'_>| {
-            self.try_transaction(request, member_count, attempt).await
-        };
-        Box::pin(self.retry(shards, request.keys(), caller, run)).await
     }
 
     /// Runs a read whose parts go to several shards, so that it sees each transaction whole or not at all.
@@ -252,71 +207,50 @@ impl Router {
         member_count: usize,
         attempt: &mut Attempt<'_>,
     ) -> Result<Reply, Failure> {
-        let Conditional { transaction, conditions, fails_as_a_whole } = request;
-        attempt.begin(attempt::EARLY_VALUE_SIZE).await?;
-        for _ in 0..ROUND_COUNT_MAX {
-            if !conditions.iter().all(|(key, it)| attempt.read_set().satisfies(key, *it)) {
-                return Ok(Reply::NullArray);
-            } else if transaction.has_scripts() {
-                script::wait_for_turn().await;
-            }
-            let (mut reply, mut effects) = loop {
-                let (long_work, start_us) = (self.context.long_work(), now().0);
-                let evaluated = long_work.run(|| self.evaluate(transaction, attempt.read_set()));
-                attempt.exclude_time(now().0 - start_us);
-                match evaluated {
-                    Some(evaluated) => break evaluated,
-                    None => attempt.wait_for_turn().await,
-                }
-            };
-            if attempt.read_missing(&effects).await? {
-                continue;
-            }
-            if let (true, Reply::Array(replies)) = (fails_as_a_whole, &reply)
-                && let Some(error) = replies.iter().find(|it| it.is_error())
-            {
-                reply = error.clone();
-                effects.roll_back();
-            }
-            let reads =
-                effects.keys.iter().filter(|(_, it)| it.version_read.is_some()).map(|it| it.0);
-            let reads = BTreeSet::from_iter(reads.chain(conditions.iter().map(|it| &it.0)));
-            stall_at(Probe::Evaluated).await;
-
-            if effects.writes().next().is_none() {
-                attempt.validate(reads.into_iter(), Changes::All).await?;
-            } else {
-                attempt.observe_reads(reads.iter().copied());
-                attempt.commit(reads.into_iter(), &effects).await?;
-                self.counters.commits.update(|it| it + member_count as u64);
-            }
-            return Ok(reply);
+        attempt.begin(EARLY_VALUE_SIZE).await?;
+        let evaluated = request
+            .evaluate(attempt, (&self.context, self.groups.feed()), Destination::Shards)
+            .await?;
+        let Some((reply, effects)) = evaluated else { return Ok(Reply::NullArray) };
+        let reads = effects.keys.iter().filter(|(_, it)| it.version_read.is_some()).map(|it| it.0);
+        let reads = BTreeSet::from_iter(reads.chain(request.conditions.iter().map(|it| &it.0)));
+        stall_at(Probe::Evaluated).await;
+        if effects.writes().next().is_none() {
+            attempt.validate(reads.into_iter(), Changes::All).await?;
+        } else {
+            attempt.observe_reads(reads.iter().copied());
+            attempt.commit(reads.into_iter(), &effects).await?;
+            self.counters.commits.update(|it| it + member_count as u64);
         }
-        Err(Failure::Error(ErrorKind::FailedPrecondition.reply(format_args!(
-            "the script needs more than {ROUND_COUNT_MAX} rounds to find its keys in several shards: \
-             declare them in KEYS, or read them with one MGET"
-        ))))
-    }
-
-    fn evaluate(&self, transaction: &Transaction, read_set: &ReadSet) -> (Reply, Effects) {
-        let feed = self.groups.feed();
-        let environment = Environment {
-            view: read_set,
-            destination: Destination::Shards,
-            is_in_shard: &|_| true,
-            is_unread: &|key| !read_set.contains(key),
-            subscriptions: feed.broker(),
-            wants_changes: feed.is_wanted(),
-            now_ms: read_set.wall_ms(),
-            time_us: &|| read_set.time_us(),
-        };
-        transaction.evaluate(&environment)
+        Ok(reply)
     }
 }
 
-impl Conditional {
-    fn keys(&self) -> BTreeSet<Bytes> {
-        let named = self.transaction.keys().map(Bytes::copy_from_slice);
-        named.chain(self.conditions.iter().map(|(key, _)| key.clone())).collect()
+impl Coordinator for Router {
+    type Keyspace = Shards;
+
+    fn id_of(shards: Shards) -> KeyspaceId {
+        shards.keyspace
+    }
+
+    fn queues(&self) -> &Queues {
+        &self.queues
+    }
+
+    fn request_timeout(&self) -> Duration {
+        self.context.config().request_timeout
+    }
+
+    async fn run_members(
+        self: &Rc<Self>,
+        shards: Shards,
+        request: &Conditional,
+        caller: &Caller,
+        member_count: usize,
+    ) -> Result<(Reply, ReadSet), Reply> {
+        let run = async |attempt: &mut Attempt<'_>| {
+            self.try_transaction(request, member_count, attempt).await
+        };
+        Box::pin(self.retry(shards, request.keys(), caller, run)).await
     }
 }

@@ -231,22 +231,19 @@ impl<'v, 'a> Chunks<'v, 'a> {
     /// Counts only the bytes that the caller uses, unless the chunk must be fetched.
     pub(super) fn read_using(&self, number: u64, used: usize) -> Result<&'v [u8]> {
         let id = self.id.ok_or_else(damaged)?;
-        if self.chunking.tables {
-            let chunk = self.view.table_chunk(id, number).ok_or_else(damaged)?;
+        if self.chunking.tables
+            && let Some(chunk) = self.view.table_chunk(id, number)
+        {
             return self.charge(chunk.len().min(used)).map(|()| chunk);
         }
-        let key = hidden_keys::chunk(self.root, id, number);
+        let key = self.key(id, number);
         match self.view.get(&key) {
             Seen::Present { value, .. } => self.charge(value.len().min(used)).map(|()| value),
             Seen::PresentElsewhere { size, .. } => {
                 Probe::ChunkReadFromDisk.reach();
                 self.charge(size as usize)?;
                 let is_wanted = |key: &Vec<u8>| matches!(self.view.get(key), Seen::PresentElsewhere { size, .. } if size as usize <= READ_AHEAD_SIZE_MAX);
-                let siblings = self
-                    .siblings
-                    .take()
-                    .into_iter()
-                    .map(|it| hidden_keys::chunk(self.root, id, it));
+                let siblings = self.siblings.take().into_iter().map(|it| self.key(id, it));
                 Err(EvalError::NeedValues(
                     siblings.filter(is_wanted).chain([key]).map(Cow::Owned).collect(),
                 ))

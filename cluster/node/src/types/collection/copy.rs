@@ -35,7 +35,12 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         is_move: bool,
     ) -> std::result::Result<(), EvalError<'a>> {
         let root = found.load(from)?;
-        if is_move && self.view.chunking().tables {
+        let chunking = self.view.chunking();
+        let shard_of = |key: &[u8]| {
+            u32::from(slots::slot(key)) * u32::from(chunking.shard_count)
+                / u32::from(slots::SLOT_COUNT)
+        };
+        if is_move && chunking.tables && shard_of(from) == shard_of(to) {
             self.put_typed(to, (root.to_vec(), found.value_type), found.expires_at_ms);
             return Ok(());
         } else if is_move && slots::slot(from) == slots::slot(to) {
@@ -54,7 +59,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         let mut source = self.open(from, kind)?;
         self.writes.extend(source.has_stale_members().then(|| put_marker(to)));
         let count = source.len() + source.members.len();
-        if self.view.chunking().copies
+        if chunking.copies
             && batch_limit(DIRECT_SIZE_MAX) < count * (source.element_size_max + ELEMENT_OVERHEAD)
             && let Some(id) = self.copied_id(CopyRequest { from, to, root })?
         {

@@ -12,6 +12,8 @@
 //! | `PutTyped` | 7 | the fields of tag 2, then the value type 1 |
 //! | `Table` | 8 | shard 2, id 8, a `TableChange` |
 //! | `Part` | 9 | shard 2, index 4, whether it is the last 1, size 4, entries |
+//! | `Mark` | 10 | key size 2, key, transaction 8 |
+//! | `Unmark` | 11 | shard 2, transaction 8 |
 //!
 //! Integers are little-endian.
 
@@ -28,6 +30,8 @@ const TOUCH: u8 = 6;
 const PUT_TYPED: u8 = 7;
 const TABLE: u8 = 8;
 const PART: u8 = 9;
+const MARK: u8 = 10;
+const UNMARK: u8 = 11;
 
 /// A change to a replica's copy of a keyspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -81,6 +85,12 @@ pub enum Entry<'a> {
     /// Some entries of a large write, which are applied with the last part. Needs cluster version 4.
     #[doc(hidden)]
     Part { shard: u16, index: u32, is_last: bool, entries: &'a [u8] },
+    /// A prepared transaction writes a key. If the primary changes before `Unmark`, the key is deleted. Needs
+    /// cluster version 4.
+    #[doc(hidden)]
+    Mark { key: &'a [u8], transaction: u64 },
+    #[doc(hidden)]
+    Unmark { shard: u16, transaction: u64 },
 }
 
 /// Iterates over encoded entries, each with its keyspace id. Ends after the first error.
@@ -134,6 +144,15 @@ impl<'a> Entry<'a> {
                 start(TOUCH, key.len());
                 target.extend_from_slice(key);
             }
+            Entry::Mark { key, transaction } => {
+                start(MARK, key.len());
+                target.extend_from_slice(key);
+                target.put_u64_le(transaction);
+            }
+            Entry::Unmark { shard, transaction } => {
+                start(UNMARK, shard.into());
+                target.put_u64_le(transaction);
+            }
             Entry::Clear { shard } => start(CLEAR, shard.into()),
             Entry::Refill { shard, epoch } => {
                 start(REFILL, shard.into());
@@ -182,6 +201,13 @@ impl<'a> Entries<'a> {
             PART => {
                 let (index, is_last) = (u32::from_le_bytes(self.array()?), self.array()? != [0]);
                 Entry::Part { shard: first, index, is_last, entries: take_sized(&mut self.0)? }
+            }
+            MARK => {
+                let key = self.0.split_off(..usize::from(first))?;
+                Entry::Mark { key, transaction: u64::from_le_bytes(self.array()?) }
+            }
+            UNMARK => {
+                Entry::Unmark { shard: first, transaction: u64::from_le_bytes(self.array()?) }
             }
             _ => return None,
         };

@@ -39,7 +39,7 @@ fn a_truncated_or_unknown_entry_is_an_error() {
 }
 
 #[test]
-fn entries_of_large_values_decode_only_when_whole() {
+fn entries_of_large_values_and_transactions_decode_only_when_whole() {
     let changes = [
         TableChange::Open { version: 3 },
         TableChange::Put { number: 4, bytes: b"new" },
@@ -49,9 +49,14 @@ fn entries_of_large_values_decode_only_when_whole() {
         TableChange::EndCopy { version: 7 },
         TableChange::CancelCopy,
     ];
+    let marks =
+        [Entry::Mark { key: b"k", transaction: 8 }, Entry::Unmark { shard: 1, transaction: 8 }];
     let part = Entry::Part { shard: 1, index: 2, is_last: true, entries: ENCODED[0] };
-    for entry in
-        changes.map(|change| Entry::Table { shard: 1, id: 2, change }).into_iter().chain([part])
+    for entry in changes
+        .map(|change| Entry::Table { shard: 1, id: 2, change })
+        .into_iter()
+        .chain([part])
+        .chain(marks)
     {
         let mut bytes = BytesMut::new();
         entry.encode(7, &mut bytes);

@@ -10,12 +10,11 @@ use evenkeel_core::placement::slots;
 use evenkeel_core::probes::Probe;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
+use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::reply::Reply;
 use futures_util::future::{join_all, try_join_all};
 use prost::Message as _;
 
-use super::read_set::ReadSet;
 use crate::command::transaction::Effects;
 use crate::context::{Shards, now};
 use crate::encoding::transaction::{TransactionId, grace_ms};
@@ -24,26 +23,21 @@ use crate::evaluation::{REPLY_SIZE_MAX, STRING_SIZE_MAX, View};
 use crate::long_work;
 use crate::pipeline::Caller;
 use crate::protocol_events::{ProtocolEvent, has_listener, stall_at};
+use crate::router::GroupClient;
+use crate::router::coordination::{
+    EARLY_BYTES_MAX, EARLY_VALUE_SIZE, Failure, ReadSet, Reader, VALUE_BYTES_MAX, out_of_time,
+    reads_too_much,
+};
 use crate::router::dispatch::Router;
 use crate::router::group_client::retry::{RetryLoop, timed_out};
 use crate::task::range::decode_moved_on;
 use crate::task::step::{
     Action, KeyState, KeyStates, KeyToken, Part, Read, decode_reply, is_conflict, to_key_write,
 };
-
-use crate::router::GroupClient;
 use crate::task::{Request, Task};
 
 mod copy;
 mod large_part;
-
-/// Values of about this size come with the first read of their keys, which may not need them.
-pub(super) const EARLY_VALUE_SIZE: usize = 4096;
-/// Maximum size of those values in one round of reads.
-const EARLY_BYTES_MAX: usize = 1024 * 1024;
-
-/// Maximum of `Counters::value_bytes`. Further attempts wait.
-const VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 const EXCLUDED_US_MAX: u64 = 8_000_000;
 
@@ -53,12 +47,6 @@ pub(super) enum Changes {
     All,
     /// Those of transactions across shards.
     OfTransactions,
-}
-
-pub(super) enum Failure {
-    /// Nothing was changed, and another attempt may succeed.
-    Conflict,
-    Error(Reply),
 }
 
 pub(super) struct Attempt<'a> {
@@ -82,12 +70,6 @@ pub(super) struct Attempt<'a> {
     excluded_us: u64,
     /// This attempt's share of `Counters::value_bytes`.
     value_bytes: usize,
-}
-
-impl From<RequestError> for Failure {
-    fn from(error: RequestError) -> Failure {
-        Failure::Error(error.into())
-    }
 }
 
 impl Failure {
@@ -138,10 +120,6 @@ impl<'a> Attempt<'a> {
         self.reserves
     }
 
-    pub(super) fn read_set(&self) -> &ReadSet {
-        &self.read_set
-    }
-
     pub(super) fn into_read_set(self) -> ReadSet {
         self.read_set
     }
@@ -159,45 +137,6 @@ impl<'a> Attempt<'a> {
             self.read_all([(group, Read { reserves: true, ..read })].into()).await?;
         }
         Ok(())
-    }
-
-    /// Reads the keys and values that an evaluation lacked. Returns whether there were any.
-    pub(super) async fn read_missing(&mut self, effects: &Effects) -> Result<bool, Failure> {
-        let unknown = Vec::from_iter(
-            effects.keys.keys().filter(|key| !self.read_set.contains(key) && !is_hidden(key)),
-        );
-        let missing =
-            Vec::from_iter(effects.missing.iter().filter(|key| CopyRequest::decode(key).is_none()));
-        // Only an evaluation that lacks nothing else knows which copies it needs.
-        if unknown.is_empty() && missing.is_empty() {
-            for (key, request) in
-                effects.missing.iter().filter_map(|key| Some((key, CopyRequest::decode(key)?)))
-            {
-                let id = Box::pin(self.copy(request)).await?;
-                self.read_set.add_copy(key.clone(), id);
-            }
-            return Ok(!effects.missing.is_empty());
-        }
-        let size_of = |key: &Bytes| self.read_set.get(key).size();
-        if REPLY_SIZE_MAX
-            < self.read_set.size() + effects.missing.iter().map(size_of).sum::<usize>()
-        {
-            return Err(too_large());
-        }
-        // The allowance also covers a value that has grown since its size was read.
-        let allowance = EARLY_BYTES_MAX / (2 * (unknown.len() + missing.len()));
-        self.keys.extend(unknown.iter().copied().cloned());
-        let keys = unknown.into_iter().chain(missing);
-        // The size of an unread chunk is an estimate, and that of a string is larger.
-        let extra =
-            |key: &Bytes| if is_hidden(key) { 2 * EARLY_VALUE_SIZE } else { EARLY_VALUE_SIZE };
-        let mut reads = self.by_group(keys, |key| size_of(key) + allowance.min(extra(key)));
-        for read in reads.values_mut() {
-            read.reads_disk = read.keys.iter().all(|key| effects.missing.contains(key));
-        }
-        self.charge(reads.values().map(|it| it.value_bytes_max as usize).sum())?;
-        self.read_set.count_round();
-        self.read_all(reads).await.map(|_| true)
     }
 
     /// Checks that keys are unchanged since they were read. If so, they all had those states at once.
@@ -371,17 +310,6 @@ impl<'a> Attempt<'a> {
         Ok(states)
     }
 
-    pub(super) async fn wait_for_turn(&mut self) {
-        self.deadline_us += long_work::time_until(self.router.context.long_work().wait()).await;
-    }
-
-    /// Keeps the time of large work from counting against the request timeout.
-    pub(super) fn exclude_time(&mut self, duration_us: u64) {
-        let duration_us = duration_us.min(EXCLUDED_US_MAX - self.excluded_us);
-        self.excluded_us += duration_us;
-        self.deadline_us += duration_us;
-    }
-
     fn check_deadline(&self) -> Result<(), Failure> {
         if self.deadline_us <= now().0 {
             return Err(Failure::Error(out_of_time()));
@@ -392,7 +320,7 @@ impl<'a> Attempt<'a> {
     async fn call(&self, group: u32, action: Action) -> Result<Reply, Failure> {
         self.check_deadline()?;
         if REPLY_SIZE_MAX < action.encoded_len() {
-            return Err(too_large());
+            return Err(reads_too_much(REPLY_SIZE_MAX));
         }
         let call = request(&self.router.client, group, action.of(self.id))
             .with_caller(self.caller.clone());
@@ -431,19 +359,62 @@ impl<'a> Attempt<'a> {
     }
 }
 
+impl Reader for Attempt<'_> {
+    fn read_set(&self) -> &ReadSet {
+        &self.read_set
+    }
+
+    async fn read_missing(&mut self, effects: &Effects) -> Result<bool, Failure> {
+        let unknown = Vec::from_iter(
+            effects.keys.keys().filter(|key| !self.read_set.contains(key) && !is_hidden(key)),
+        );
+        let missing =
+            Vec::from_iter(effects.missing.iter().filter(|key| CopyRequest::decode(key).is_none()));
+        // Only an evaluation that lacks nothing else knows which copies it needs.
+        if unknown.is_empty() && missing.is_empty() {
+            for (key, request) in
+                effects.missing.iter().filter_map(|key| Some((key, CopyRequest::decode(key)?)))
+            {
+                let id = Box::pin(self.copy(request)).await?;
+                self.read_set.add_value(key.clone(), Some(id.to_le_bytes().to_vec().into()));
+            }
+            return Ok(!effects.missing.is_empty());
+        }
+        let size_of = |key: &Bytes| self.read_set.get(key).size();
+        if REPLY_SIZE_MAX
+            < self.read_set.size() + effects.missing.iter().map(size_of).sum::<usize>()
+        {
+            return Err(reads_too_much(REPLY_SIZE_MAX));
+        }
+        // The allowance also covers a value that has grown since its size was read.
+        let allowance = EARLY_BYTES_MAX / (2 * (unknown.len() + missing.len()));
+        self.keys.extend(unknown.iter().copied().cloned());
+        let keys = unknown.into_iter().chain(missing);
+        // The size of an unread chunk is an estimate, and that of a string is larger.
+        let extra =
+            |key: &Bytes| if is_hidden(key) { 2 * EARLY_VALUE_SIZE } else { EARLY_VALUE_SIZE };
+        let mut reads = self.by_group(keys, |key| size_of(key) + allowance.min(extra(key)));
+        for read in reads.values_mut() {
+            read.reads_disk = read.keys.iter().all(|key| effects.missing.contains(key));
+        }
+        self.charge(reads.values().map(|it| it.value_bytes_max as usize).sum())?;
+        self.read_set.count_round();
+        self.read_all(reads).await.map(|_| true)
+    }
+
+    async fn wait_for_turn(&mut self) {
+        self.deadline_us += long_work::time_until(self.router.context.long_work().wait()).await;
+    }
+
+    fn exclude_time(&mut self, duration_us: u64) {
+        let duration_us = duration_us.min(EXCLUDED_US_MAX - self.excluded_us);
+        self.excluded_us += duration_us;
+        self.deadline_us += duration_us;
+    }
+}
+
 fn request(client: &Rc<GroupClient>, group: u32, task: Task) -> RetryLoop {
     let request = Request::new(group, task);
     let is_write = request.needs_session();
     RetryLoop::new(client, request, is_write)
-}
-
-pub(super) fn out_of_time() -> Reply {
-    ErrorKind::TryAgain
-        .reply("the transaction did not finish within the request timeout; nothing was changed")
-}
-
-fn too_large() -> Failure {
-    Failure::Error(Reply::error(format!(
-        "ERR the transaction reads more than {REPLY_SIZE_MAX} bytes from several shards: split it"
-    )))
 }

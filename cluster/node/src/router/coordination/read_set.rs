@@ -34,7 +34,7 @@ pub(crate) struct ReadSet {
 }
 
 impl ReadSet {
-    pub(super) fn new(context: &NodeContext, shards: Shards) -> ReadSet {
+    pub(crate) fn new(context: &NodeContext, shards: Shards) -> ReadSet {
         let keyspace = shards.keyspace;
         let jitter = context.config().default_ttl_jitter_percent;
         ReadSet {
@@ -45,13 +45,25 @@ impl ReadSet {
                 strings: context.chunks_strings(keyspace),
                 garbage: context.has_bulk_work(),
                 copies: context.has_bulk_work(),
-                tables: false,
+                ..Chunking::default()
             },
             ..ReadSet::default()
         }
     }
 
-    pub(super) fn add(&mut self, group: u32, keys: Vec<Bytes>, states: KeyStates) {
+    /// For a primary-replica keyspace.
+    pub(crate) fn in_memory(default_ttl_ms: u64, shard_count: u16) -> ReadSet {
+        let chunking = Chunking {
+            collections: true,
+            strings: true,
+            tables: true,
+            shard_count,
+            ..Chunking::default()
+        };
+        ReadSet { default_ttl_ms, chunking, ..ReadSet::default() }
+    }
+
+    pub(crate) fn add(&mut self, group: u32, keys: Vec<Bytes>, states: KeyStates) {
         self.shards.insert(group, KeyStates { keys: Vec::new(), ..states });
         self.wall_ms = Some(self.wall_ms.unwrap_or(u64::MAX).min(states.wall_ms));
         // Absent keys do not move the time, or a script that names a key after it would never finish.
@@ -67,23 +79,23 @@ impl ReadSet {
         }
     }
 
-    /// Answers a `CopyRequest`.
-    pub(super) fn add_copy(&mut self, request: Bytes, id: u64) {
-        let value = Some(Bytes::copy_from_slice(&id.to_le_bytes()));
-        let size = Some(size_of::<u64>() as u32);
-        self.keys.insert(request, (0, KeyState { size, value, ..KeyState::default() }));
+    /// Adds the value of a key whose state was read, or that of a hidden key.
+    pub(crate) fn add_value(&mut self, key: Bytes, value: Option<Bytes>) {
+        self.size += value.as_ref().map_or(0, Bytes::len);
+        let (_, state) = self.keys.entry(key).or_default();
+        (state.size, state.value) = (value.as_ref().map(|it| it.len() as u32), value);
     }
 
-    pub(super) fn count_round(&mut self) {
+    pub(crate) fn count_round(&mut self) {
         self.round_count += 1;
     }
 
-    pub(super) fn contains(&self, key: &[u8]) -> bool {
+    pub(crate) fn contains(&self, key: &[u8]) -> bool {
         self.keys.contains_key(key)
     }
 
     /// Panics if the key was not read.
-    pub(super) fn group(&self, key: &[u8]) -> u32 {
+    pub(crate) fn group(&self, key: &[u8]) -> u32 {
         self.keys[key].0
     }
 
@@ -92,7 +104,7 @@ impl ReadSet {
         self.keys[key].1.token
     }
 
-    pub(super) fn satisfies(&self, key: &[u8], condition: ItemCondition) -> bool {
+    pub(crate) fn satisfies(&self, key: &[u8], condition: ItemCondition) -> bool {
         match condition {
             ItemCondition::Always => true,
             ItemCondition::Absent => self.get(key) == Seen::Absent,
@@ -101,20 +113,20 @@ impl ReadSet {
         }
     }
 
-    pub(super) fn shard(&self, group: u32) -> &KeyStates {
+    pub(crate) fn shard(&self, group: u32) -> &KeyStates {
         &self.shards[&group]
     }
 
-    pub(super) fn wall_ms(&self) -> u64 {
+    pub(crate) fn wall_ms(&self) -> u64 {
         self.wall_ms.unwrap_or_default()
     }
 
-    pub(super) fn time_us(&self) -> u64 {
+    pub(crate) fn time_us(&self) -> u64 {
         self.time_us
     }
 
     /// Returns the memory of all that was read, in bytes.
-    pub(super) fn size(&self) -> usize {
+    pub(crate) fn size(&self) -> usize {
         self.size
     }
 }
@@ -150,7 +162,8 @@ impl View for ReadSet {
     }
 
     fn fetch_totals(&self) -> (u32, usize) {
-        (self.round_count, self.size)
+        // The size ends reading ahead, and a transaction in memory may read that much more.
+        (self.round_count, if self.chunking.tables { self.size / 16 } else { self.size })
     }
 
     fn random_seed(&self) -> u64 {

@@ -1,0 +1,332 @@
+//! The requests of one attempt at a transaction, up to its outcome.
+//!
+//! **Invariant.** An attempt waits for locks only in ascending order of participants, so it cannot deadlock.
+
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::catalog::ShardId;
+use evenkeel_core::placement::slots;
+use evenkeel_engine::store::ChunkTable;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::reply::Reply;
+use futures_util::future::try_join_all;
+use prost::Message as _;
+
+use super::coordinator::Running;
+use super::pieces::{Pieces, Place};
+use super::step::{Action, PIECE_SIZE, Read, Step, Values, Writes};
+use crate::command::transaction::Effects;
+use crate::context::now;
+use crate::evaluation::hidden_keys::{decode_table_chunk, is_hidden};
+use crate::evaluation::{Seen, View};
+use crate::long_work;
+use crate::primary_replica::PrimaryReplica;
+use crate::primary_replica::dispatch::RETRY_PAUSE;
+use crate::primary_replica::forward::{Forwarded, Route};
+use crate::primary_replica::keyspace::Keyspace;
+use crate::primary_replica::waiting::lock_allowance_us;
+use crate::router::coordination::{Failure, ReadSet, Reader, VALUE_BYTES_MAX, reads_too_much};
+use crate::task::step::decode_reply;
+
+/// Maximum size of all that is read, in bytes. One command in one shard can read half as much.
+const READ_SIZE_MAX: usize = 256 * 1024 * 1024;
+/// Maximum number of keys to lock, and of values to fetch, in one step.
+const LOCKED_COUNT_MAX: usize = 256 * 1024;
+const WANTED_COUNT_MAX: usize = 1024;
+/// Only the first step for a participant can wait for locks, so it should have all keys.
+const KEYS_SIZE_MAX: usize = 4 * PIECE_SIZE;
+/// The time of a step or a reply of this size does not count against the request timeout.
+const LARGE_SIZE: usize = PIECE_SIZE / 8;
+const EXCLUDED_US_MAX: u64 = 20_000_000;
+
+/// What the attempts at one transaction share.
+#[derive(Default)]
+pub(super) struct Progress {
+    /// The keys that are known so far.
+    pub(super) keys: BTreeSet<Bytes>,
+    pub(super) timeout_us: u64,
+    /// `Coordination::busy_us` at the start.
+    pub(super) busy_us: u64,
+    pub(super) excluded_us: Cell<u64>,
+    /// The latest failure was for lack of a primary, not for a lock.
+    pub(super) lacks_primary: Cell<bool>,
+}
+
+pub(super) struct Attempt<'a> {
+    this: &'a PrimaryReplica,
+    keyspace: &'a Keyspace,
+    running: &'a Rc<Running>,
+    progress: &'a mut Progress,
+    /// By shard.
+    routes: BTreeMap<u16, Route>,
+    /// The participant of each table whose root was read.
+    tables: BTreeMap<u64, ReplicaId>,
+    read_set: ReadSet,
+    /// This attempt's share of `Counters::value_bytes`.
+    value_bytes: Cell<usize>,
+}
+
+impl Progress {
+    pub(super) fn deadline_us(&self, this: &PrimaryReplica) -> u64 {
+        let busy_us = this.coordination.busy_us.get() - self.busy_us;
+        self.timeout_us + (self.excluded_us.get() + busy_us).min(EXCLUDED_US_MAX)
+    }
+
+    fn fail(&self, lacks_primary: bool) -> Failure {
+        self.lacks_primary.set(lacks_primary);
+        Failure::Conflict
+    }
+}
+
+impl<'a> Attempt<'a> {
+    pub(super) fn new(
+        this: &'a PrimaryReplica,
+        keyspace: &'a Keyspace,
+        running: &'a Rc<Running>,
+        progress: &'a mut Progress,
+    ) -> Self {
+        let read_set =
+            ReadSet::in_memory(keyspace.cache().default_ttl_ms(), keyspace.shard_count());
+        let (routes, tables, value_bytes) = Default::default();
+        Attempt { this, keyspace, running, progress, routes, tables, read_set, value_bytes }
+    }
+
+    pub(super) fn into_read_set(mut self) -> ReadSet {
+        std::mem::take(&mut self.read_set)
+    }
+
+    /// Locks and reads the known keys: on all participants at once, or with `waits` on one after the other.
+    pub(super) async fn begin(&mut self, waits: bool) -> Result<(), Failure> {
+        let reads = self.by_node(self.progress.keys.iter().cloned().collect()).await?;
+        if !waits && 1 < reads.len() {
+            return self.read_all(reads).await;
+        }
+        for (node, read) in reads {
+            self.read_all([(node, Read { waits: true, ..read })].into()).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether there are writes. The participants that have none are finished.
+    pub(super) async fn prepare(&self, mut effects: Effects) -> Result<bool, Failure> {
+        let mut pieces = Pieces::of(
+            &mut effects,
+            &self.read_set,
+            |key| self.place_of(key),
+            |id| self.tables.contains_key(&id),
+        );
+        self.charge(pieces.size())?;
+        let (needs_marks, may_add, time_us) =
+            (1 < pieces.written().len(), effects.may_add, effects.time_us);
+        let mut steps = Vec::from_iter(
+            self.running.routes().into_iter().map(|route| (route, pieces.take(route.primary.node))),
+        );
+        // Keys are marked only once all writes have arrived, because a failure then deletes them.
+        let stage = steps.iter_mut().map(async |(route, own)| {
+            let last = own.pop().unwrap_or_default();
+            for writes in own.drain(..) {
+                self.call(*route, Action::Stage(writes)).await?;
+            }
+            Ok::<_, Failure>((*route, Writes { needs_marks, may_add, time_us, ..last }))
+        });
+        let prepare = try_join_all(stage)
+            .await?
+            .into_iter()
+            .map(|(route, writes)| self.call(route, Action::Prepare(writes)));
+        try_join_all(prepare).await?;
+        self.running.retain(|node| pieces.written().iter().any(|place| place.1 == node));
+        Ok(!pieces.written().is_empty())
+    }
+
+    /// Panics unless the key is locked.
+    fn place_of(&self, key: &[u8]) -> Place {
+        let shard = self.keyspace.shard_of(slots::slot(key)).shard;
+        (shard, self.routes[&shard].primary.node)
+    }
+
+    async fn by_node(&mut self, keys: Vec<Bytes>) -> Result<BTreeMap<ReplicaId, Read>, Failure> {
+        let mut reads = BTreeMap::<ReplicaId, Read>::new();
+        for key in keys {
+            let shard = self.keyspace.shard_of(slots::slot(&key));
+            let route = match self.routes.get(&shard.shard) {
+                Some(route) => *route,
+                None => self.find_route(shard).await?,
+            };
+            self.routes.insert(shard.shard, route);
+            reads.entry(route.primary.node).or_default().keys.push(key);
+        }
+        Ok(reads)
+    }
+
+    /// After a long evaluation, all peers seem silent until the next tick.
+    async fn find_route(&self, shard: ShardId) -> Result<Route, Failure> {
+        if let Some(route) = self.this.participant_of(shard) {
+            return Ok(route);
+        }
+        runtime::sleep(self.this.tick_interval()).await;
+        self.this.participant_of(shard).ok_or_else(|| self.progress.fail(true))
+    }
+
+    async fn read_all(&mut self, reads: BTreeMap<ReplicaId, Read>) -> Result<(), Failure> {
+        let replies = RefCell::default();
+        try_join_all(reads.into_iter().map(|(node, read)| self.read(node, read, &replies))).await?;
+        for (node, mut keys, Values { states, wanted, early }) in replies.take() {
+            if !keys.is_empty() {
+                self.read_set.add(0, keys.clone(), states);
+            }
+            keys.extend(wanted.iter().map(|it| &it.key).filter(|key| !is_hidden(key)).cloned());
+            wanted
+                .into_iter()
+                .chain(early)
+                .for_each(|it| self.read_set.add_value(it.key, it.value));
+            for key in keys {
+                if let (Seen::Present { value, .. }, value_type) = self.read_set.get_typed(&key) {
+                    self.tables.extend(ChunkTable::id_in(value, value_type).map(|id| (id, node)));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Sends a read in as many steps as it needs.
+    async fn read(
+        &self,
+        node: ReplicaId,
+        all: Read,
+        replies: &RefCell<Vec<(ReplicaId, Vec<Bytes>, Values)>>,
+    ) -> Result<(), Failure> {
+        let route =
+            *self.routes.values().find(|it| it.primary.node == node).expect("it has a shard");
+        let (mut keys, mut wanted) = (&all.keys[..], &all.wanted[..]);
+        while !keys.is_empty() || !wanted.is_empty() {
+            let (is_first, locked) = (self.running.add(route), piece_of(keys, LOCKED_COUNT_MAX));
+            let read = Read {
+                coordinator: is_first.then_some(self.this.me.node.0),
+                run_id: self.this.me.run_id,
+                keys: locked.clone(),
+                waits: all.waits && is_first,
+                has_priority: all.has_priority || !is_first,
+                wanted: piece_of(wanted, WANTED_COUNT_MAX),
+            };
+            let values: Values = decode_reply(self.call(route, Action::Read(read)).await?)?;
+            if values.states.keys.len() != locked.len() || wanted.len() < values.wanted.len() {
+                return Err(ErrorKind::InvalidPeerReply.error("the wrong number of keys").into());
+            }
+            self.charge(values.encoded_len())?;
+            if READ_SIZE_MAX < self.value_bytes.get() {
+                return Err(reads_too_much(READ_SIZE_MAX));
+            }
+            (keys, wanted) = (&keys[locked.len()..], &wanted[values.wanted.len()..]);
+            replies.borrow_mut().push((node, locked, values));
+        }
+        Ok(())
+    }
+
+    /// Only large attempts give way to each other.
+    fn charge(&self, size: usize) -> Result<(), Failure> {
+        let (total, own) = (&self.this.coordination.counters.value_bytes, &self.value_bytes);
+        [total, own].iter().for_each(|it| it.update(|it| it + size));
+        let must_wait =
+            LARGE_SIZE < own.get() && VALUE_BYTES_MAX.max(own.get()) < total.get() - own.get();
+        if must_wait { Err(self.progress.fail(false)) } else { Ok(()) }
+    }
+
+    async fn call(&self, route: Route, action: Action) -> Result<Reply, Failure> {
+        let (step, start_us) =
+            (Rc::new(Step { id: self.running.id(), action: Some(action) }), now().0);
+        let (progress, is_large) = (&*self.progress, LARGE_SIZE < step.encoded_len());
+        while now().0 < progress.deadline_us(self.this) {
+            self.this.coordination.check_not_stopping()?;
+            let reply = match self
+                .this
+                .send_step(route, &step, is_large, progress.deadline_us(self.this))
+                .await
+            {
+                Some(Forwarded::Reply(reply)) => reply,
+                Some(Forwarded::Locked) => {
+                    progress.excluded_us.update(|it| it + lock_allowance_us(now().0 - start_us));
+                    return Err(progress.fail(false));
+                }
+                Some(Forwarded::Refused)
+                    if self.find_route(route.shard).await?.primary == route.primary =>
+                {
+                    runtime::sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+                None if progress.deadline_us(self.this) <= now().0 => break,
+                Some(Forwarded::Refused) | None => return Err(progress.fail(true)),
+            };
+            if reply.error_kind() == Some(ErrorKind::NoLeader) {
+                return Err(progress.fail(true));
+            } else if is_large || matches!(&reply, Reply::Bulk(it) if LARGE_SIZE < it.len()) {
+                progress.excluded_us.update(|it| it + now().0 - start_us);
+            }
+            return Ok(reply.into_result()?);
+        }
+        Err(Failure::Conflict)
+    }
+}
+
+impl Reader for Attempt<'_> {
+    fn read_set(&self) -> &ReadSet {
+        &self.read_set
+    }
+
+    async fn read_missing(&mut self, effects: &Effects) -> Result<bool, Failure> {
+        let unknown = Vec::from_iter(
+            effects
+                .keys
+                .keys()
+                .filter(|key| !self.read_set.contains(key) && !is_hidden(key))
+                .cloned(),
+        );
+        if unknown.is_empty() && effects.missing.is_empty() {
+            return Ok(false);
+        }
+        self.progress.keys.extend(unknown.iter().cloned());
+        let mut reads = self.by_node(unknown).await?;
+        for key in &effects.missing {
+            let node = match decode_table_chunk(key) {
+                Some((id, _)) => self.tables.get(&id).copied(),
+                None => (!is_hidden(key)).then(|| self.place_of(key).1),
+            };
+            match node {
+                Some(node) => reads.entry(node).or_default().wanted.push(key.clone()),
+                None => self.read_set.add_value(key.clone(), None),
+            }
+        }
+        reads.values_mut().for_each(|read| read.has_priority = true);
+        self.read_set.count_round();
+        self.read_all(reads).await.map(|()| true)
+    }
+
+    fn exclude_time(&mut self, duration_us: u64) {
+        self.progress.excluded_us.update(|it| it + duration_us);
+    }
+
+    async fn wait_for_turn(&mut self) {
+        self.progress.timeout_us +=
+            long_work::time_until(self.this.context.long_work().wait()).await;
+    }
+}
+
+impl Drop for Attempt<'_> {
+    fn drop(&mut self) {
+        self.this.coordination.counters.value_bytes.update(|total| total - self.value_bytes.get());
+    }
+}
+
+/// Returns as many of the first keys as one step takes.
+fn piece_of(keys: &[Bytes], count_max: usize) -> Vec<Bytes> {
+    let mut size = 0;
+    let fits = |key: &&Bytes| {
+        size += key.len();
+        size - key.len() < KEYS_SIZE_MAX
+    };
+    keys.iter().take(count_max).take_while(fits).cloned().collect()
+}

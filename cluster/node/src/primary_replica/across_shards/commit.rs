@@ -1,0 +1,183 @@
+//! Prepares a participant's writes, and applies their outcome.
+//!
+//! **Invariant.** A shard's marks end in the same write as the outcome. It is not handed over in between.
+
+use std::borrow::Cow;
+use std::collections::BTreeSet;
+
+use evenkeel_core::consensus::Micros;
+use evenkeel_core::placement::catalog::ShardId;
+use evenkeel_core::primary_replica::{Input, Serving};
+use evenkeel_engine::ValueType;
+use evenkeel_engine::store::ChunkTable;
+use evenkeel_wire::peer::primary_replica::Entry;
+use evenkeel_wire::reply::Reply;
+
+use super::participant::{Participation, State};
+use super::step::{Part, Writes};
+use crate::context::now;
+use crate::encoding::transaction::{KeyWrite, TransactionId};
+use crate::evaluation::Update;
+use crate::evaluation::events::Event;
+use crate::evaluation::hidden_keys::is_hidden;
+use crate::primary_replica::PrimaryReplica;
+use crate::primary_replica::keyspace::Keyspace;
+use crate::primary_replica::primary::{BACKLOG_BYTES_MAX, Executed, unanswered};
+use crate::primary_replica::uncommitted::{Recipient, SharedRecipient};
+use crate::primary_replica::waiting::Refusal;
+use crate::protocol_events::ProtocolEvent;
+use crate::task::step::conflict;
+
+/// Higher than for other writes, which would otherwise keep a transaction waiting with its locks.
+const COMMIT_BACKLOG_BYTES_MAX: usize = 2 * BACKLOG_BYTES_MAX;
+
+impl Participation {
+    pub(super) fn stage(&mut self, writes: &Writes) {
+        for (shard, part) in &writes.parts {
+            self.parts.entry(*shard as u16).or_default().extend(part);
+        }
+    }
+}
+
+impl PrimaryReplica {
+    pub(super) fn prepare(
+        &self,
+        keyspace: &Keyspace,
+        (id, own): (TransactionId, &mut Participation),
+        writes: &Writes,
+        recipient: &SharedRecipient,
+    ) -> Result<Reply, Refusal> {
+        let (cache, now) = (keyspace.cache(), now());
+        for &shard in &own.shards {
+            let is_written =
+                own.parts.contains_key(&shard) || writes.parts.contains_key(&shard.into());
+            match self.core.borrow().serving(keyspace.shard(shard), now) {
+                Some(it) if it.accepts_writes || !is_written => (),
+
+                // Waiting for a handover could deadlock, because handovers wait for prepared transactions.
+                Some(it) if !it.has_large_write => return Ok(unanswered(false)),
+                _ => return Err(Refusal::Unavailable),
+            }
+        }
+        own.stage(writes);
+        if !own.parts.keys().all(|shard| own.shards.contains(shard)) {
+            return Ok(conflict());
+        }
+        let updates =
+            Vec::from_iter(own.parts.values().flat_map(|part| &part.writes).map(update_of));
+        if let Err(refusal) = cache.check_prepared(&updates, writes.may_add) {
+            return Ok(refusal);
+        }
+        self.context.script_clock().observe(writes.time_us);
+        own.parts.retain(|shard, part| {
+            let shard = keyspace.shard(*shard);
+            if !part.writes.is_empty() {
+                self.step_at(now, Input::TransactionPrepared(shard));
+            }
+            if writes.needs_marks || !part.absent.is_empty() {
+                for key in part.keys().filter(|_| writes.needs_marks) {
+                    self.write_entries
+                        .borrow_mut()
+                        .add(shard, &Entry::Mark { key, transaction: id });
+                }
+                self.replicate_keys(
+                    keyspace,
+                    shard,
+                    part.absent.iter().map(|key| &key[..]),
+                    cache.last_version(),
+                );
+                self.end_write(shard, now);
+            }
+            !part.writes.is_empty()
+        });
+        own.has_marks = writes.needs_marks;
+        own.state = if own.parts.is_empty() { State::Aborted } else { State::Prepared };
+        for shard in own.shards.iter().filter(|_| keyspace.is_sync() || own.has_marks) {
+            self.await_commit(keyspace.shard(*shard), recipient, now);
+        }
+        Ok(Reply::OK)
+    }
+
+    /// Applies the outcome in each shard that can take a write now.
+    pub(super) fn finish_parts(
+        &self,
+        keyspace: &Keyspace,
+        (id, own): (TransactionId, &mut Participation),
+    ) {
+        let (cache, now) = (keyspace.cache(), now());
+        own.parts.retain(|shard, part| {
+            let shard = keyspace.shard(*shard);
+            let is_ready = |it: &Serving| {
+                !it.has_large_write && !self.has_backlog(shard, COMMIT_BACKLOG_BYTES_MAX)
+            };
+            let Some(serving) = self.core.borrow().serving(shard, now).filter(is_ready) else {
+                return true;
+            };
+            let version_before = cache.last_version();
+            match own.state {
+                State::Aborted => part.writes.clear(),
+                _ => {
+                    self.apply_part(keyspace, (shard, &serving), part, own.state == State::InDoubt)
+                }
+            }
+            part.keys().for_each(|key| keyspace.locks().record_commit(key, now.0));
+            if own.has_marks {
+                self.write_entries
+                    .borrow_mut()
+                    .add(shard, &Entry::Unmark { shard: shard.shard, transaction: id });
+            }
+            self.replicate_keys(keyspace, shard, part.keys(), version_before);
+            self.end_write(shard, now);
+            self.step_at(now, Input::TransactionEnded(shard));
+            if let Some(recipient) = own.recipient.as_ref().filter(|_| keyspace.is_sync()) {
+                self.await_commit(shard, recipient, now);
+            }
+            false
+        });
+    }
+
+    fn apply_part(
+        &self,
+        keyspace: &Keyspace,
+        (shard, serving): (ShardId, &Serving),
+        part: &mut Part,
+        is_in_doubt: bool,
+    ) {
+        let (cache, mut changes) = (keyspace.cache(), std::mem::take(&mut part.changes));
+        if is_in_doubt {
+            changes.clear();
+            part.keys().for_each(|key| ProtocolEvent::KeyInDoubt(key).emit());
+        } else if changes.is_empty() && self.groups.feed().is_wanted() {
+            // The coordinator did not know of a subscriber yet.
+            changes.extend(part.keys().map(|key| Event::Silent.of(key)));
+        }
+        let evicted = BTreeSet::from_iter(
+            part.tables.iter().filter(|id| cache.store().table(**id).is_none()),
+        );
+        let mut updates = Vec::from_iter(part.writes.iter().map(update_of));
+        for update in updates.iter_mut().filter(|it| !is_hidden(&it.key)) {
+            let table =
+                update.value.as_ref().and_then(|root| ChunkTable::id_in(root, update.value_type));
+            if is_in_doubt || table.is_some_and(|id| evicted.contains(&id)) {
+                update.value = None;
+                changes.push(Event::Evicted.of(&update.key));
+            }
+        }
+        cache.apply_prepared(updates, &changes, &mut self.table_listener(keyspace, shard, serving));
+    }
+
+    /// Holds a reply until the writes so far are committed in a shard that this node serves at `now`.
+    fn await_commit(&self, shard: ShardId, recipient: &SharedRecipient, now: Micros) {
+        let serving = self.core.borrow().serving(shard, now).expect("it was served at `now`");
+        self.hold(shard, Executed::once_committed(&serving), Recipient::Shared(recipient.clone()));
+    }
+}
+
+fn update_of(write: &KeyWrite) -> Update<'_> {
+    Update {
+        value: write.value.as_deref().map(Cow::Borrowed),
+        value_type: ValueType::from_byte(write.value_type as u8),
+        expires_at_ms: write.expires_at_ms,
+        ..Update::delete(&write.key[..])
+    }
+}

@@ -1,0 +1,100 @@
+//! Sorts the effects of a transaction into messages of bounded size for each participant.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::Bytes;
+use evenkeel_core::consensus::ReplicaId;
+use evenkeel_engine::store::ChunkTable;
+use prost::Message as _;
+
+use super::step::{PIECE_SIZE, Part, Writes};
+use crate::command::transaction::Effects;
+use crate::diagnostics::buggify::batch_limit;
+use crate::evaluation::{Seen, View, Write, hidden_keys};
+use crate::router::coordination::ReadSet;
+use crate::task::step::to_key_write;
+
+/// A shard, and the participant that has locked its keys.
+pub(super) type Place = (u16, ReplicaId);
+
+#[derive(Default)]
+pub(super) struct Pieces {
+    /// With the size of the last.
+    by_node: BTreeMap<ReplicaId, (Vec<Writes>, usize)>,
+    written: BTreeSet<Place>,
+    size: usize,
+}
+
+impl Pieces {
+    pub(super) fn of(
+        effects: &mut Effects,
+        read_set: &ReadSet,
+        place_of: impl Fn(&[u8]) -> Place,
+        is_stored: impl Fn(u64) -> bool,
+    ) -> Pieces {
+        let (mut pieces, mut tables) = (Pieces::default(), BTreeMap::new());
+        let mut writes = Vec::from_iter(effects.writes());
+        // The order of the commands decides which keys are evicted.
+        writes.sort_by_cached_key(|write| effects.keys[write.key()].position);
+        for write in writes {
+            let place = place_of(write.key());
+            if let Some(id) =
+                write.value().and_then(|(root, _, value_type)| ChunkTable::id_in(&root, value_type))
+            {
+                tables.insert(id, place);
+                pieces.part(place, size_of_val(&id)).tables.extend(is_stored(id).then_some(id));
+            }
+            pieces.add_write(place, write);
+        }
+        for update in effects.take_table_writes() {
+            if let Some(place) =
+                hidden_keys::decode_table_chunk(&update.key).and_then(|(id, _)| tables.get(&id))
+            {
+                pieces.add_write(*place, Write::of(update, Bytes::copy_from_slice));
+            }
+        }
+        for (key, it) in &effects.keys {
+            if it.is_target && !it.is_put() && read_set.get(key) == Seen::Absent {
+                pieces.part(place_of(key), key.len()).absent.push(key.clone());
+            }
+        }
+        for change in effects.changes.drain(..) {
+            if let Some(place) =
+                change.key.as_deref().map(&place_of).or(pieces.written.first().copied())
+            {
+                pieces.part(place, change.encoded_len()).changes.push(change);
+            }
+        }
+        pieces
+    }
+
+    pub(super) fn size(&self) -> usize {
+        self.size
+    }
+
+    pub(super) fn written(&self) -> &BTreeSet<Place> {
+        &self.written
+    }
+
+    pub(super) fn take(&mut self, node: ReplicaId) -> Vec<Writes> {
+        self.by_node.remove(&node).unwrap_or_default().0
+    }
+
+    fn add_write(&mut self, place: Place, write: Write) {
+        let write = to_key_write(write);
+        self.written.insert(place);
+        self.part(place, write.encoded_len()).writes.push(write);
+    }
+
+    /// Returns where to add an item of this size.
+    fn part(&mut self, (shard, node): Place, added: usize) -> &mut Part {
+        let (pieces, size) = self.by_node.entry(node).or_default();
+        if pieces.is_empty() || batch_limit(PIECE_SIZE).max(256) <= *size {
+            pieces.push(Writes::default());
+            *size = 0;
+        }
+        *size += added;
+        self.size += added;
+        pieces.last_mut().expect("there is a piece").parts.entry(shard.into()).or_default()
+    }
+}

@@ -1,0 +1,138 @@
+//! Locks keys for a coordinator, and returns their values.
+
+use bytes::Bytes;
+use evenkeel_core::placement::slots;
+use evenkeel_engine::ValueType;
+use evenkeel_engine::store::{ChunkTable, Store, Value};
+use evenkeel_runtime::clock::wall_ms;
+use evenkeel_wire::reply::Reply;
+
+use super::participant::Participation;
+use super::step::{PIECE_SIZE, Read, Values};
+use crate::cache::salt_token;
+use crate::context::now;
+use crate::diagnostics::buggify::batch_limit;
+use crate::encoding::transaction::{KeyWrite, TransactionId};
+use crate::evaluation::hidden_keys;
+use crate::primary_replica::PrimaryReplica;
+use crate::primary_replica::keyspace::Keyspace;
+use crate::primary_replica::locks::KeyId;
+use crate::primary_replica::primary::unanswered;
+use crate::primary_replica::waiting::Refusal;
+use crate::router::coordination::{EARLY_BYTES_MAX, EARLY_VALUE_SIZE};
+use crate::task::step::{KeyState, KeyStates, conflict, encode_reply};
+use crate::types::collection::links;
+
+/// What a reply has of the values that the coordinator has not asked for.
+struct Early {
+    budget: usize,
+    chunks: Vec<KeyWrite>,
+}
+
+impl PrimaryReplica {
+    pub(super) fn lock_and_read(
+        &self,
+        keyspace: &Keyspace,
+        (id, own): (TransactionId, &mut Participation),
+        read: &Read,
+    ) -> Result<Reply, Refusal> {
+        let (ids, now) = (Vec::from_iter(read.keys.iter().map(|key| KeyId::of(key))), now());
+        let is_taken = |key: &&KeyId| match read.has_priority {
+            true => keyspace.locks().holder(**key).is_some_and(|holder| holder != id),
+            false => keyspace.locks().blocks_id(**key),
+        };
+        if let Some(key) = ids.iter().find(is_taken) {
+            return if read.waits { Err(Refusal::Locked(*key)) } else { Ok(conflict()) };
+        }
+        let (cache, wall_ms) = (keyspace.cache(), wall_ms());
+        let mut early = Early { budget: batch_limit(EARLY_BYTES_MAX), chunks: Vec::new() };
+        let mut keys = Vec::with_capacity(ids.len());
+        for key in &read.keys {
+            let slot = slots::slot(key);
+            let shard = keyspace.shard_of(slot);
+            let Some(serving) = self.serving(keyspace, shard, false, now) else {
+                // A long evaluation lets the lease of its node expire, so a new attempt would not help.
+                let is_brief = read.has_priority && keyspace.is_primary(slot);
+                return if is_brief { Err(Refusal::Unavailable) } else { Ok(unanswered(false)) };
+            };
+            own.shards.insert(shard.shard);
+            cache.store_mut().touch(slot, key);
+            let token = salt_token(cache.watch(key), serving.epoch);
+            keys.push(KeyState { token, ..early.state_of(&cache.store(), slot, key) });
+            self.report_read(keyspace, &serving, slot, key);
+        }
+        keyspace.locks().lock(&ids, id);
+        own.keys.extend(ids);
+        let Some(wanted) = values_of(&cache.store(), &read.wanted) else { return Ok(conflict()) };
+        let time_us = self.context.script_clock().next_us(wall_ms);
+        let states = KeyStates { keys, wall_ms, time_us, ..KeyStates::default() };
+        Ok(encode_reply(&Values { states, wanted, early: early.chunks }))
+    }
+}
+
+impl Early {
+    fn state_of(&mut self, store: &Store, slot: u16, key: &[u8]) -> KeyState {
+        let Some((found, value_type)) = store.peek_typed(slot, key) else {
+            return KeyState::default();
+        };
+        let Value::Memory(value) = found.value else {
+            unreachable!("an in-memory keyspace has no log")
+        };
+        let state = KeyState {
+            token: 0,
+            size: Some(value.len() as u32),
+            value: self.take(value),
+            expires_at_ms: found.expires_at_ms,
+            value_type: value_type.to_byte().into(),
+        };
+        self.add_ends(store, value, value_type);
+        state
+    }
+
+    /// Adds the paths to the first and the last element of a collection, which is all that a queue needs.
+    fn add_ends(&mut self, store: &Store, root: &[u8], value_type: ValueType) -> Option<()> {
+        let id = ChunkTable::id_in(root, value_type)?;
+        let (table, tops) = (store.table(id)?, links::of_root(root, value_type)?);
+        let mut pending = Vec::from_iter(tops.into_iter().rev().map(|link| (link, [true; 2])));
+        while let Some((link, [is_first, is_last])) = pending.pop() {
+            let chunk = table.get(link.number)?;
+            let (key, value) =
+                (hidden_keys::table_chunk(id, link.number).into(), Some(self.take(chunk)?));
+            self.chunks.push(KeyWrite { key, value, ..KeyWrite::default() });
+            let children = links::of_node(chunk, link.height)?;
+            pending.extend(children.first().filter(|_| is_first).map(|it| (*it, [true, false])));
+            pending.extend(children.last().filter(|_| is_last).map(|it| (*it, [false, true])));
+        }
+        Some(())
+    }
+
+    fn take(&mut self, value: &[u8]) -> Option<Bytes> {
+        self.budget =
+            self.budget.checked_sub(value.len()).filter(|_| value.len() <= EARLY_VALUE_SIZE)?;
+        Some(Bytes::copy_from_slice(value))
+    }
+}
+
+/// Returns `None` if one of the keys or tables has been evicted.
+fn values_of(store: &Store, keys: &[Bytes]) -> Option<Vec<KeyWrite>> {
+    let (mut values, mut size) = (Vec::new(), 0);
+    for key in keys {
+        let value = match hidden_keys::decode_table_chunk(key) {
+            Some((id, number)) => store.table(id)?.get(number),
+            None if let Value::Memory(value) = store.peek(slots::slot(key), key)?.value => {
+                Some(value)
+            }
+            None => return None,
+        };
+        size += value.map_or(0, <[u8]>::len);
+        values.push(KeyWrite {
+            key: key.clone(),
+            value: value.map(Bytes::copy_from_slice),
+            ..KeyWrite::default()
+        });
+        if batch_limit(PIECE_SIZE) <= size {
+            break;
+        }
+    }
+    Some(values)
+}

@@ -1,0 +1,150 @@
+//! The requests of a coordinator to a participant, and their replies.
+//!
+//! The reply is `conflict` if the transaction cannot get its locks or has lost them.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
+use evenkeel_wire::peer::pubsub::Change;
+
+use crate::encoding::transaction::{KeyWrite, TransactionId};
+use crate::evaluation::hidden_keys::is_hidden;
+use crate::task::step::KeyStates;
+
+/// A request or a reply ends with the item that reaches this size, in bytes.
+pub(super) const PIECE_SIZE: usize = 1024 * 1024;
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct Step {
+    #[prost(fixed64, tag = "1")]
+    pub(super) id: TransactionId,
+    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6")]
+    pub(super) action: Option<Action>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub(super) enum Action {
+    /// The reply is `Values`.
+    #[prost(message, tag = "2")]
+    Read(Read),
+    /// Writes that do not fit into `Prepare`.
+    #[prost(message, tag = "3")]
+    Stage(Writes),
+    /// The reply is `OK` once the marks, and the values that were read, are on the replicas. A participant
+    /// without writes releases its locks.
+    #[prost(message, tag = "4")]
+    Prepare(Writes),
+    /// Release the locks. With `true`, apply the writes first.
+    #[prost(bool, tag = "5")]
+    Finish(bool),
+    /// The coordinator is still working.
+    #[prost(message, tag = "6")]
+    Renew(()),
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct Read {
+    /// Only in the first step for a participant: the coordinator's node.
+    #[prost(uint64, optional, tag = "1")]
+    pub(super) coordinator: Option<u64>,
+    /// The keys to lock, all or none.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub(super) keys: Vec<Bytes>,
+    /// Wait for the locks, instead of reporting a conflict.
+    #[prost(bool, tag = "3")]
+    pub(super) waits: bool,
+    /// Take the locks ahead of waiting requests, which may be waiting for this transaction.
+    #[prost(bool, tag = "4")]
+    pub(super) has_priority: bool,
+    /// Locked keys, and chunks of their tables, whose values are needed.
+    #[prost(bytes = "bytes", repeated, tag = "5")]
+    pub(super) wanted: Vec<Bytes>,
+    /// The coordinator's process.
+    #[prost(fixed64, tag = "6")]
+    pub(super) run_id: u64,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct Values {
+    #[prost(message, required, tag = "1")]
+    pub(super) states: KeyStates,
+    /// As many of `Read::wanted` as fit, in order.
+    #[prost(message, repeated, tag = "2")]
+    pub(super) wanted: Vec<KeyWrite>,
+    /// Chunks that commands are likely to need.
+    #[prost(message, repeated, tag = "3")]
+    pub(super) early: Vec<KeyWrite>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct Writes {
+    /// By shard.
+    #[prost(btree_map = "uint32, message", tag = "1")]
+    pub(super) parts: BTreeMap<u32, Part>,
+    /// The transaction writes more than one shard.
+    #[prost(bool, tag = "2")]
+    pub(super) needs_marks: bool,
+    /// See `Effects`.
+    #[prost(bool, tag = "3")]
+    pub(super) may_add: bool,
+    #[prost(uint64, tag = "4")]
+    pub(super) time_us: u64,
+}
+
+/// What a transaction changes in one shard.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct Part {
+    /// Of keys and of the chunks of their tables. Those of one key are adjacent.
+    #[prost(message, repeated, tag = "1")]
+    pub(super) writes: Vec<KeyWrite>,
+    #[prost(message, repeated, tag = "2")]
+    pub(super) changes: Vec<Change>,
+    /// The tables of the written roots that are not new.
+    #[prost(fixed64, repeated, tag = "3")]
+    pub(super) tables: Vec<u64>,
+    /// Keys that a write command has found absent and left so. A replica may still have them.
+    #[prost(bytes = "bytes", repeated, tag = "4")]
+    pub(super) absent: Vec<Bytes>,
+}
+
+impl Step {
+    /// Returns the keys that it locks.
+    pub(crate) fn keys(&self) -> &[Bytes] {
+        if let Some(Action::Read(read)) = &self.action { &read.keys } else { &[] }
+    }
+
+    /// Returns whether a refusal could lead to the loss of keys.
+    pub(crate) fn is_urgent(&self) -> bool {
+        matches!(self.action, Some(Action::Finish(_) | Action::Renew(())))
+    }
+
+    /// Returns whether a store would accept its writes.
+    pub(crate) fn is_valid(&self) -> bool {
+        let Some(Action::Stage(writes) | Action::Prepare(writes)) = &self.action else {
+            return true;
+        };
+        let fits = |it: &KeyWrite| {
+            is_hidden(&it.key) || it.value.as_ref().is_none_or(|it| it.len() <= VALUE_SIZE_MAX)
+        };
+        writes.parts.values().all(|part| {
+            let mut keys = part.writes.iter().map(|it| &it.key).chain(&part.absent);
+            part.writes.iter().all(fits) && keys.all(|key| key.len() <= KEY_SIZE_MAX)
+        })
+    }
+}
+
+impl Part {
+    /// Returns each written key once.
+    pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
+        let keys = self.writes.chunk_by(|one, other| one.key == other.key).map(|it| &it[0].key[..]);
+        keys.filter(|key| !is_hidden(key))
+    }
+
+    pub(super) fn extend(&mut self, other: &Part) {
+        self.writes.extend_from_slice(&other.writes);
+        self.changes.extend_from_slice(&other.changes);
+        self.tables.extend_from_slice(&other.tables);
+        self.absent.extend_from_slice(&other.absent);
+    }
+}

@@ -1,0 +1,120 @@
+//! The keys that transactions across shards have locked, and the requests that wait for them.
+//!
+//! **Invariant.** A request also waits for each earlier one that names one of its keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use evenkeel_core::placement::catalog::ShardId;
+
+use super::uncommitted::Recipient;
+use super::work::Work;
+use crate::diagnostics::observe::digest;
+use crate::encoding::transaction::TransactionId;
+
+/// Keys share this many records of their latest commit.
+const BUCKET_COUNT: usize = 16_384;
+
+/// The hash of a key. A collision only makes a request wait.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct KeyId(u64);
+
+/// The state for one keyspace.
+#[derive(Default)]
+pub(super) struct Locks {
+    holders: BTreeMap<KeyId, TransactionId>,
+    /// In the order of arrival.
+    queue: Vec<Waiting>,
+    awaited: BTreeSet<KeyId>,
+    /// A request in the queue may be able to run.
+    has_changed: bool,
+    /// When a transaction last wrote a key of each bucket. Empty until the first.
+    committed_us: Vec<u64>,
+    /// When this node last became a primary. It knows nothing of earlier commits.
+    promoted_us: u64,
+}
+
+pub(super) struct Waiting {
+    pub(super) shard: ShardId,
+    pub(super) work: Work,
+    pub(super) recipient: Recipient,
+    pub(super) keys: Vec<KeyId>,
+    pub(super) until_us: u64,
+}
+
+impl KeyId {
+    pub(super) fn of(key: &[u8]) -> KeyId {
+        KeyId(digest(0, key))
+    }
+}
+
+impl Locks {
+    #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.holders.is_empty() && self.awaited.is_empty()
+    }
+
+    /// Returns whether a new request for a key must wait.
+    #[inline]
+    pub(super) fn blocks(&self, key: &[u8]) -> bool {
+        !self.is_empty() && self.blocks_id(KeyId::of(key))
+    }
+
+    pub(super) fn blocks_id(&self, key: KeyId) -> bool {
+        self.holders.contains_key(&key) || self.awaited.contains(&key)
+    }
+
+    pub(super) fn holder(&self, key: KeyId) -> Option<TransactionId> {
+        self.holders.get(&key).copied()
+    }
+
+    pub(super) fn lock(&mut self, keys: &[KeyId], holder: TransactionId) {
+        self.holders.extend(keys.iter().map(|key| (*key, holder)));
+    }
+
+    /// Returns whether a request waits for one of the keys.
+    pub(super) fn unlock(&mut self, keys: &[KeyId]) -> bool {
+        for key in keys {
+            self.holders.remove(key);
+            self.has_changed |= self.awaited.contains(key);
+        }
+        self.has_changed
+    }
+
+    pub(super) fn enqueue(&mut self, waiting: Waiting) {
+        self.awaited.extend(&waiting.keys);
+        self.queue.push(waiting);
+    }
+
+    /// Removes and returns all requests if one of them may be able to run.
+    #[inline]
+    pub(super) fn take_queue(&mut self) -> Vec<Waiting> {
+        if !std::mem::take(&mut self.has_changed) {
+            return Vec::new();
+        }
+        self.awaited.clear();
+        std::mem::take(&mut self.queue)
+    }
+
+    pub(super) fn remove_if(&mut self, is_ended: impl Fn(&Waiting) -> bool) -> Vec<Waiting> {
+        let removed = Vec::from_iter(self.queue.extract_if(.., |it| is_ended(it)));
+        self.has_changed |= !removed.is_empty();
+        removed
+    }
+
+    pub(super) fn record_commit(&mut self, key: &[u8], now_us: u64) {
+        self.committed_us.resize(BUCKET_COUNT, 0);
+        self.committed_us[KeyId::of(key).0 as usize % BUCKET_COUNT] = now_us;
+    }
+
+    pub(super) fn record_promotion(&mut self, now_us: u64) {
+        self.promoted_us = now_us;
+    }
+
+    /// Returns a time after which no transaction across shards has written a key.
+    pub(super) fn last_commit_us(&self, key: &[u8]) -> u64 {
+        match &self.committed_us[..] {
+            [] => self.promoted_us,
+            times => times[KeyId::of(key).0 as usize % BUCKET_COUNT].max(self.promoted_us),
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! What the coordinators of transactions across shards have in common, whatever the replication mode: they
+//! read keys from the shards, and evaluate the commands on the client's node.
+
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_wire::error::{ErrorKind, RequestError};
+use evenkeel_wire::reply::Reply;
+
+pub(crate) use self::queue::{Coordinator, Queues, coordinate};
+pub(crate) use self::read_set::ReadSet;
+use crate::api::{ItemCondition, TransactionStatus};
+use crate::command::script;
+use crate::command::transaction::{Destination, Effects, Environment, Transaction};
+use crate::context::{NodeContext, now};
+use crate::pipeline::Caller;
+use crate::pubsub::ChangeFeed;
+
+mod queue;
+mod read_set;
+
+/// Values of about this size come with the first read of their keys, which may not need them.
+pub(crate) const EARLY_VALUE_SIZE: usize = 4096;
+/// Maximum size of those values in one round of reads.
+pub(crate) const EARLY_BYTES_MAX: usize = 1024 * 1024;
+
+/// Maximum of `Counters::value_bytes`. Further attempts wait.
+pub(crate) const VALUE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// Maximum number of evaluations in one attempt. Each runs the script from its start.
+const ROUND_COUNT_MAX: usize = 1024;
+
+/// A transaction that runs if all conditions hold. They replace its watches, and a version in one
+/// is a `WATCH` token.
+pub(crate) struct Conditional {
+    pub(crate) transaction: Transaction,
+    pub(crate) conditions: Vec<(Bytes, ItemCondition)>,
+    /// A command's error is the reply, and nothing is written.
+    pub(crate) fails_as_a_whole: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Counters {
+    pub(crate) commits: Cell<u64>,
+    pub(crate) conflicts: Cell<u64>,
+    /// The size of the values that the running attempts have loaded or are writing.
+    pub(crate) value_bytes: Cell<usize>,
+}
+
+pub(crate) enum Failure {
+    /// Nothing was changed, and another attempt may succeed.
+    Conflict,
+    Error(Reply),
+}
+
+/// An attempt that has read the keys which its request names.
+pub(crate) trait Reader {
+    fn read_set(&self) -> &ReadSet;
+    /// Reads the keys and values that an evaluation lacked. Returns whether there were any.
+    async fn read_missing(&mut self, effects: &Effects) -> Result<bool, Failure>;
+    /// Keeps the time of large work from counting against the request timeout.
+    fn exclude_time(&mut self, duration_us: u64);
+    async fn wait_for_turn(&mut self);
+}
+
+impl From<RequestError> for Failure {
+    fn from(error: RequestError) -> Failure {
+        Failure::Error(error.into())
+    }
+}
+
+impl Counters {
+    pub(crate) fn add_to(&self, status: &mut TransactionStatus) {
+        status.commits += self.commits.get();
+        status.conflicts += self.conflicts.get();
+    }
+}
+
+impl Conditional {
+    pub(crate) fn keys(&self) -> BTreeSet<Bytes> {
+        let named = self.transaction.keys().map(Bytes::copy_from_slice);
+        named.chain(self.conditions.iter().map(|(key, _)| key.clone())).collect()
+    }
+
+    /// Evaluates the transaction until it lacks nothing. Returns `None` if a condition fails.
+    pub(crate) async fn evaluate(
+        &self,
+        reader: &mut impl Reader,
+        (context, feed): (&NodeContext, &ChangeFeed),
+        destination: Destination,
+    ) -> Result<Option<(Reply, Effects)>, Failure> {
+        for _ in 0..ROUND_COUNT_MAX {
+            if !self.conditions.iter().all(|(key, it)| reader.read_set().satisfies(key, *it)) {
+                return Ok(None);
+            } else if self.transaction.has_scripts() {
+                script::wait_for_turn().await;
+            }
+            let (mut reply, mut effects) = loop {
+                let start_us = now().0;
+                let evaluated = context
+                    .long_work()
+                    .run(|| self.evaluate_once(reader.read_set(), feed, destination));
+                reader.exclude_time(now().0 - start_us);
+                match evaluated {
+                    Some(evaluated) => break evaluated,
+                    None => reader.wait_for_turn().await,
+                }
+            };
+            if reader.read_missing(&effects).await? {
+                continue;
+            }
+            if let (true, Reply::Array(replies)) = (self.fails_as_a_whole, &reply)
+                && let Some(error) = replies.iter().find(|it| it.is_error())
+            {
+                reply = error.clone();
+                effects.roll_back();
+            }
+            return Ok(Some((reply, effects)));
+        }
+        Err(Failure::Error(ErrorKind::FailedPrecondition.reply(format_args!(
+            "the script needs more than {ROUND_COUNT_MAX} rounds to find its keys in several shards: \
+             declare them in KEYS, or read them with one MGET"
+        ))))
+    }
+
+    fn evaluate_once(
+        &self,
+        read_set: &ReadSet,
+        feed: &ChangeFeed,
+        destination: Destination,
+    ) -> (Reply, Effects) {
+        self.transaction.evaluate(&Environment {
+            view: read_set,
+            destination,
+            is_in_shard: &|_| true,
+            is_unread: &|key| !read_set.contains(key),
+            subscriptions: feed.broker(),
+            wants_changes: feed.is_wanted(),
+            now_ms: read_set.wall_ms(),
+            time_us: &|| read_set.time_us(),
+        })
+    }
+}
+
+/// Runs a transaction atomically, wherever its keys are. Returns the reply to `EXEC`.
+pub(crate) async fn execute<C: Coordinator>(
+    coordinator: &Rc<C>,
+    keyspace: C::Keyspace,
+    mut transaction: Transaction,
+    caller: Caller,
+) -> Reply {
+    let conditions =
+        transaction.watches.drain(..).map(|(key, it)| (key, ItemCondition::Version(it))).collect();
+    let request = Conditional { transaction, conditions, fails_as_a_whole: false };
+    let (Ok((reply, _)) | Err(reply)) = coordinate(coordinator, keyspace, request, caller).await;
+    reply
+}
+
+/// Converts the reply to a transaction of one command into that of the command.
+pub(crate) fn single_reply(reply: Reply) -> Reply {
+    if let Reply::Array(mut replies) = reply { replies.swap_remove(0) } else { reply }
+}
+
+pub(crate) fn out_of_time() -> Reply {
+    ErrorKind::TryAgain
+        .reply("the transaction did not finish within the request timeout; nothing was changed")
+}
+
+pub(crate) fn reads_too_much(size_max: usize) -> Failure {
+    Failure::Error(Reply::error(format!(
+        "ERR the transaction reads more than {size_max} bytes from several shards: split it"
+    )))
+}

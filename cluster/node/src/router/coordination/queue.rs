@@ -1,0 +1,169 @@
+//! Queues the transactions of one coordinator that have a key in common, and commits them together.
+//!
+//! Run concurrently, all but one would have a conflict, and each would hold the key for a whole commit.
+//!
+//! **Invariant.** A batch has the results of its members run one after the other. If it fails without an
+//! effect, each member runs alone, so none gets the error of another.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::rc::Rc;
+use std::time::Duration;
+
+use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::probes::Probe;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::reply::Reply;
+use futures_util::future::join_all;
+use tokio::sync::oneshot;
+
+use super::{Conditional, ReadSet, out_of_time};
+use crate::command::Statement;
+use crate::command::transaction::Transaction;
+use crate::context::now;
+use crate::diagnostics::observe::digest;
+use crate::pipeline::Caller;
+
+const BATCH_COUNT_MAX: usize = 128;
+/// Maximum size of a batch's arguments and scripts, in bytes.
+const BATCH_SIZE_MAX: usize = 512 * 1024;
+/// Maximum time in a queue, in request timeouts.
+const QUEUED_TIMEOUTS_MAX: u64 = 2;
+/// Only this many keys of a transaction are compared.
+const KEY_COUNT_MAX: usize = 64;
+
+/// A keyspace, and the hash of a key.
+type KeyId = (KeyspaceId, u64);
+type Queue = Rc<RefCell<VecDeque<Member>>>;
+
+/// For each key of a running batch, the transactions that wait for that batch.
+#[derive(Default)]
+pub(crate) struct Queues(RefCell<BTreeMap<KeyId, Queue>>);
+
+struct Member {
+    request: Conditional,
+    caller: Caller,
+    keys: Vec<KeyId>,
+    /// It fails if it is still queued at this time.
+    deadline_us: u64,
+    result: oneshot::Sender<Result<(Reply, ReadSet), Reply>>,
+}
+
+/// The commit protocol of a replication mode.
+pub(crate) trait Coordinator: 'static {
+    type Keyspace: Copy;
+
+    fn id_of(keyspace: Self::Keyspace) -> KeyspaceId;
+    fn queues(&self) -> &Queues;
+    fn request_timeout(&self) -> Duration;
+    /// Runs a request that counts as `member_count` commits.
+    async fn run_members(
+        self: &Rc<Self>,
+        keyspace: Self::Keyspace,
+        request: &Conditional,
+        caller: &Caller,
+        member_count: usize,
+    ) -> Result<(Reply, ReadSet), Reply>;
+}
+
+/// Returns the reply as to `EXEC`, and with `fails_as_a_whole` the keys as they were before the
+/// transaction. Dropping the future does not cancel it, because that would leave keys locked.
+pub(crate) async fn coordinate<C: Coordinator>(
+    coordinator: &Rc<C>,
+    keyspace: C::Keyspace,
+    request: Conditional,
+    caller: Caller,
+) -> Result<(Reply, ReadSet), Reply> {
+    let keys = request.transaction.keys().take(KEY_COUNT_MAX);
+    let keys = Vec::from_iter(keys.map(|key| (C::id_of(keyspace), digest(0, key))));
+    let running = keys.iter().find_map(|key| coordinator.queues().0.borrow().get(key).cloned());
+    let (result, receiver) = oneshot::channel();
+    let queue = running.unwrap_or_else(|| {
+        let queue = Queue::default();
+        coordinator.queues().register(&keys, &queue);
+        drop(runtime::spawn(drain(Rc::clone(coordinator), keyspace, Rc::clone(&queue))));
+        queue
+    });
+    let deadline_us =
+        now().0 + QUEUED_TIMEOUTS_MAX * coordinator.request_timeout().as_micros() as u64;
+    queue.borrow_mut().push_back(Member { request, caller, keys, deadline_us, result });
+    receiver.await.unwrap_or_else(|_| Err(ErrorKind::Stopping.reply("")))
+}
+
+async fn drain<C: Coordinator>(coordinator: Rc<C>, keyspace: C::Keyspace, queue: Queue) {
+    let wait_max = coordinator.request_timeout() / 4;
+    let start =
+        |batch: Vec<Member>| runtime::spawn(run_batch(Rc::clone(&coordinator), keyspace, batch));
+    while let Some(batch) = take_batch(&queue) {
+        let keys = Vec::from_iter(batch.iter().flat_map(|it| &it.keys).copied());
+        coordinator.queues().register(&keys, &queue);
+        if runtime::timeout(wait_max, start(batch)).await.is_err() {
+            // It may need a shard that is down, which the others do not.
+            queue.take().into_iter().for_each(|member| drop(start(vec![member])));
+        }
+        coordinator.queues().unregister(&keys, &queue);
+    }
+}
+
+async fn run_batch<C: Coordinator>(coordinator: Rc<C>, keyspace: C::Keyspace, batch: Vec<Member>) {
+    if let [first, _, ..] = &batch[..] {
+        Probe::TransactionsBatched.reach();
+        let statements = batch.iter().flat_map(|it| &it.request.transaction.statements);
+        let transaction = Transaction::of(statements.cloned().collect());
+        let all = Conditional { transaction, conditions: Vec::new(), fails_as_a_whole: false };
+        let may_write =
+            |it: &&Transaction| it.has_scripts() || it.commands().any(|it| it.is_write());
+        let writers = batch.iter().map(|it| &it.request.transaction).filter(may_write);
+        match coordinator.run_members(keyspace, &all, &first.caller, writers.count()).await {
+            Ok((Reply::Array(replies), _)) => {
+                let mut replies = replies.into_iter();
+                for Member { request, result, .. } in batch {
+                    let own = replies.by_ref().take(request.transaction.statements.len());
+                    let _closed =
+                        result.send(Ok((Reply::Array(own.collect()), ReadSet::default())));
+                }
+                return;
+            }
+            Err(unknown) if unknown.error_kind() == Some(ErrorKind::Timeout) => {
+                return batch.into_iter().for_each(|it| drop(it.result.send(Err(unknown.clone()))));
+            }
+            _ => (),
+        }
+    }
+    let alone = batch.into_iter().map(async |Member { request, caller, result, .. }| {
+        let _closed = result.send(coordinator.run_members(keyspace, &request, &caller, 1).await);
+    });
+    join_all(alone).await;
+}
+
+impl Queues {
+    fn register(&self, keys: &[KeyId], queue: &Queue) {
+        for key in keys {
+            self.0.borrow_mut().entry(*key).or_insert_with(|| Rc::clone(queue));
+        }
+    }
+
+    fn unregister(&self, keys: &[KeyId], queue: &Queue) {
+        let mut queues = self.0.borrow_mut();
+        for key in keys {
+            if queues.get(key).is_some_and(|it| Rc::ptr_eq(it, queue)) {
+                queues.remove(key);
+            }
+        }
+    }
+}
+
+/// A transaction with conditions runs alone.
+fn take_batch(queue: &Queue) -> Option<Vec<Member>> {
+    let (mut queue, mut size) = (queue.borrow_mut(), 0);
+    while let Some(late) = queue.pop_front_if(|it| it.deadline_us <= now().0) {
+        let _closed = late.result.send(Err(out_of_time()));
+    }
+    let fitting = queue.iter().take(BATCH_COUNT_MAX).take_while(|Member { request, .. }| {
+        size += Statement::size_of_all(&request.transaction.statements, true);
+        size <= BATCH_SIZE_MAX && request.conditions.is_empty() && !request.fails_as_a_whole
+    });
+    let count = fitting.count().max(1);
+    (!queue.is_empty()).then(|| queue.drain(..count).collect())
+}
