@@ -22,7 +22,7 @@ use super::pieces::{Pieces, Place};
 use super::step::{Action, PIECE_SIZE, Read, Step, Values, Writes};
 use crate::command::transaction::Effects;
 use crate::context::now;
-use crate::evaluation::hidden_keys::{decode_table_chunk, is_hidden};
+use crate::evaluation::hidden_keys::{decode_table_chunk, is_hidden, table_chunk};
 use crate::evaluation::{Seen, View};
 use crate::long_work;
 use crate::primary_replica::PrimaryReplica;
@@ -42,6 +42,8 @@ const WANTED_COUNT_MAX: usize = 1024;
 const KEYS_SIZE_MAX: usize = 4 * PIECE_SIZE;
 /// The time of a step or a reply of this size does not count against the request timeout.
 const LARGE_SIZE: usize = PIECE_SIZE / 8;
+/// One lookup takes fewer rounds.
+const READ_AHEAD_MISS_COUNT_MIN: u32 = 4;
 const EXCLUDED_US_MAX: u64 = 20_000_000;
 
 /// What the attempts at one transaction share.
@@ -66,6 +68,8 @@ pub(super) struct Attempt<'a> {
     routes: BTreeMap<u16, Route>,
     /// The participant of each table whose root was read.
     tables: BTreeMap<u64, ReplicaId>,
+    /// For each table, the number of evaluations that have lacked its chunks.
+    miss_counts: BTreeMap<u64, u32>,
     read_set: ReadSet,
     /// This attempt's share of `Counters::value_bytes`.
     value_bytes: Cell<usize>,
@@ -92,8 +96,18 @@ impl<'a> Attempt<'a> {
     ) -> Self {
         let read_set =
             ReadSet::in_memory(keyspace.cache().default_ttl_ms(), keyspace.shard_count());
-        let (routes, tables, value_bytes) = Default::default();
-        Attempt { this, keyspace, running, progress, routes, tables, read_set, value_bytes }
+        let (routes, tables, miss_counts, value_bytes) = Default::default();
+        Attempt {
+            this,
+            keyspace,
+            running,
+            progress,
+            routes,
+            tables,
+            miss_counts,
+            read_set,
+            value_bytes,
+        }
     }
 
     pub(super) fn into_read_set(mut self) -> ReadSet {
@@ -227,6 +241,24 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
+    /// A long series of pops finds its chunks one by one. Those of a queue have consecutive numbers, so each round
+    /// reads twice as many of them ahead.
+    fn neighbours_of(&mut self, missing: &BTreeSet<Bytes>) -> BTreeSet<Bytes> {
+        let mut keys = BTreeSet::new();
+        for (id, number) in
+            BTreeMap::from_iter(missing.iter().filter_map(|key| decode_table_chunk(key)))
+        {
+            let count = *self.miss_counts.entry(id).and_modify(|it| *it += 1).or_default();
+            if READ_AHEAD_MISS_COUNT_MIN <= count && self.value_bytes.get() < READ_SIZE_MAX / 8 {
+                let distance = 1 << count.min(13);
+                let near = (number.saturating_sub(distance)..number + distance)
+                    .map(|it| table_chunk(id, it));
+                keys.extend(near.filter(|key| !self.read_set.contains(key)).map(Bytes::from));
+            }
+        }
+        keys
+    }
+
     /// Only large attempts give way to each other.
     fn charge(&self, size: usize) -> Result<(), Failure> {
         let (total, own) = (&self.this.coordination.counters.value_bytes, &self.value_bytes);
@@ -290,7 +322,7 @@ impl Reader for Attempt<'_> {
         }
         self.progress.keys.extend(unknown.iter().cloned());
         let mut reads = self.by_node(unknown).await?;
-        for key in &effects.missing {
+        for key in effects.missing.union(&self.neighbours_of(&effects.missing)) {
             let node = match decode_table_chunk(key) {
                 Some((id, _)) => self.tables.get(&id).copied(),
                 None => (!is_hidden(key)).then(|| self.place_of(key).1),
