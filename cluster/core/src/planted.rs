@@ -63,6 +63,8 @@ planted_bugs! {
     MarkedKeysKept => "node/marked-keys-kept",
     /// A handover does not wait for prepared transactions.
     PreparedShardHandedOver => "node/prepared-shard-handed-over",
+    /// Blocked clients are served in the order of their nodes, not of their arrival.
+    WaitersServedByNode => "node/waiters-served-by-node",
     /// An intent is removed once the writes of its first entry are applied.
     IntentFinishedEarly => "node/intent-finished-early",
     /// After long work, a node blames its peers for the silence.

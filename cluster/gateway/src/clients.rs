@@ -87,6 +87,11 @@ pub(crate) struct Signal {
     waker: RefCell<Option<Waker>>,
 }
 
+/// Ends the blocking pop of a client whose connection is closing.
+pub(crate) fn closing_error() -> Reply {
+    Reply::error("UNBLOCKED the connection is closing")
+}
+
 impl Client {
     pub(crate) fn new(
         id: ClientId,
@@ -137,7 +142,7 @@ impl Client {
         if self.signal.close_reason.get() != Some(CloseReason::Killed) {
             self.signal.close_reason.set(Some(close_reason));
         }
-        self.unblock(Reply::NullArray);
+        self.unblock(closing_error());
         self.wake();
     }
 

@@ -55,7 +55,7 @@ impl Engine {
         Mark { segment: cursor.segment, offset, sequence, weight }
     }
 
-    /// Makes the next `mark` start after this corrupt segment, so that replay no longer reads it. A
+    /// Makes the next `mark` start after this segment, so that replay no longer reads it. A
     /// segment that lost its headers cannot be distinguished from a part of the main stream.
     pub fn exclude_from_replay(&mut self, segment: u32) {
         self.skip_segment = self.skip_segment.max(segment);

@@ -83,6 +83,7 @@ pub(super) async fn finish(world: &Rc<World>) {
         return;
     }
     pubsub::check(world).await;
+    queues::waiters::check(world).await;
     tracking::healed::check(world).await;
     gossip::check(world).await;
     topology::check(world).await;

@@ -26,6 +26,7 @@ use crate::simulation::{World, world};
 mod large_string;
 mod sorted_set;
 mod stream;
+pub(crate) mod waiters;
 
 const PRODUCER_VERBS: &str = "push push push push push push schedule schedule append text rank rank replace change audit audit";
 const CONSUMER_VERBS: &str = "pop pop pop pop pop pop take take take move move move audit leave deliver deliver claim inspect";

@@ -188,14 +188,24 @@ fn a_full_keyspace_allows_pops_and_gets_its_space_back() {
         let refusal =
             (1..).map(|number| push(client, number)).find(|it| !it.contains("Integer")).unwrap();
         assert!(refusal.contains(error), "{refusal}");
-        for command in
-            ["BLPOP q 0", "LMPOP 3 a b q LEFT", "EVAL return{redis.call('lpop','q')} 1 q"]
-        {
+        for command in [
+            "BLMOVE q running LEFT LEFT 0",
+            "EVAL return{redis.call('rpoplpush','running','q'),redis.call('set','lock',1)} 0",
+            "BLPOP q 0",
+            "LMPOP 3 a b q LEFT",
+            "EVAL return{redis.call('lpop','q')} 1 q",
+        ] {
             // A compaction cycle can use the space for deletes until it ends.
             wait_until("the pop has space", || match client.ask(command) {
-                Reply::Array(_) => true,
+                Reply::Array(_) | Reply::Bulk(_) => true,
                 Reply::Error(error) if error.ends_with("retry shortly") => false,
                 reply => panic!("{keyspace}: {command}: {reply:?}"),
+            });
+        }
+        // These write several segments, and free nothing.
+        for _ in 0..60 {
+            wait_until("the move has space", || {
+                matches!(client.ask("RPOPLPUSH q q"), Reply::Bulk(_))
             });
         }
         check(client, "DEL q", "Integer(1)");

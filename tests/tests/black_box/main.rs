@@ -53,6 +53,7 @@ mod partition;
 mod primary_replica;
 mod programs;
 mod pubsub;
+mod queue_order;
 mod ranges;
 mod rebalancer;
 mod recovery;

@@ -19,6 +19,7 @@ use futures_util::FutureExt;
 use super::access::{check_again, check_data, error_text};
 use super::registry::Row;
 use super::{CommandContext, Outcome, Protocol, is};
+use crate::clients::{CloseReason, closing_error};
 use crate::security::rules::admin;
 use crate::service::Service;
 
@@ -56,6 +57,11 @@ pub(super) fn start<S: Service>(
                 .map(|it| Reply::Error(error_text(&it)))
         };
         let reply = node.pop_blocking(keyspace, &pop, &order, &waiter, &refusal).await;
+        if reply.is_error() && reply == closing_error() {
+            // Libraries repeat a command after a closed connection, but pass an error to the worker.
+            client.close(CloseReason::Killed);
+            return std::future::pending().await;
+        }
         // That error has the keyspace's number, which means nothing on this port.
         if client.is_on_redis_port()
             && reply.is_error()

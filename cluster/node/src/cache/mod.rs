@@ -400,7 +400,9 @@ impl LocalCache {
         let absent = done.reads.iter().filter(|(_, version)| *version == 0);
         absent.for_each(|(key, _)| self.disk_tier.record_change(key));
         let tables = TableWrites::of(&done.writes);
-        if let Err(refusal) = self.check_space(store, &done.writes, &tables, || command.may_add()) {
+        if let Err(refusal) =
+            self.check_space(store, &done.writes, &tables, || command.may_add(&done))
+        {
             return refusal;
         }
         let changes = if self.feed.is_wanted() { done.changes().collect() } else { Vec::new() };

@@ -34,7 +34,8 @@ impl LocalCache {
         }
         if let Some(size) = too_large(store, writes) {
             store.reclaim(memory_needed(writes));
-            if too_large(store, writes).is_some() && !only_shrink(store, writes) {
+            let is_exempt = store.eviction() == Eviction::None && !may_add();
+            if !is_exempt && too_large(store, writes).is_some() && !only_shrink(store, writes) {
                 return Err(self.out_of_memory(store, size));
             }
         }

@@ -4,8 +4,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
+use evenkeel_engine::ValueType;
 use evenkeel_wire::command::{CommandError, OwnedCommand};
-use evenkeel_wire::reply::Reply;
+use evenkeel_wire::limits::KEY_SIZE_MAX;
+use evenkeel_wire::number::parse_integer;
+use evenkeel_wire::peer::pubsub::waits::Query;
 use evenkeel_wire::table::{FLAG_BLOCKING, FLAG_DENYOOM, FLAG_WRITE};
 
 use super::handlers::arguments::parse_score;
@@ -29,17 +32,51 @@ pub struct BlockingPop {
     pub(crate) targets: Vec<Bytes>,
     pub(crate) timeout: Option<Duration>,
     pub(crate) wanted: Wanted,
+    /// The most elements that it takes from a key.
+    count: usize,
 }
 
 /// What a client waits for.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Wanted {
-    /// An element of a collection whose type has this name.
-    Element(&'static str),
+    /// Any new entry of a stream. Such clients do not compete. It sorts first.
+    Entry,
+    /// An element of a list or a sorted set.
+    Element(Kind),
     /// An entry for this consumer group.
     Delivery(Bytes),
-    /// Any new entry of a stream. Such clients do not compete.
-    Entry,
+}
+
+impl Wanted {
+    pub(crate) fn decode(query: &Query) -> Option<Wanted> {
+        Some(match (Kind::of(ValueType::from_byte(query.value_type as u8))?, &query.group) {
+            (_, Some(group)) => Wanted::Delivery(Bytes::copy_from_slice(group)),
+            (Kind::Stream, None) => Wanted::Entry,
+            (kind, None) => Wanted::Element(kind),
+        })
+        .filter(|_| query.keys.iter().all(|key| key.len() <= KEY_SIZE_MAX))
+    }
+
+    pub(crate) fn kind(&self) -> Kind {
+        if let Wanted::Element(kind) = self { *kind } else { Kind::Stream }
+    }
+
+    /// Returns a read whose reply is the name of `kind` if a pop from this key can succeed.
+    pub(crate) fn probe(&self, key: &[u8]) -> OwnedInvocation {
+        match self {
+            Wanted::Delivery(group) => codec::delivery_query(key, group),
+            _ => OwnedInvocation::of(&[b"TYPE", key]),
+        }
+    }
+
+    /// Returns a read of the number of elements that pops can take.
+    pub(crate) fn length_query(&self, key: &[u8]) -> OwnedInvocation {
+        match self {
+            Wanted::Delivery(group) => codec::backlog_query(key, group),
+            Wanted::Element(Kind::List) => OwnedInvocation::of(&[b"LLEN", key]),
+            _ => OwnedInvocation::of(&[b"ZCARD", key]),
+        }
+    }
 }
 
 struct NoKeys;
@@ -63,6 +100,7 @@ impl BlockingPop {
             let read = Read::parse(arguments.skip(1), spec.has(FLAG_WRITE)).ok()?;
             return Some(BlockingPop {
                 row,
+                count: read.count,
                 timeout: to_timeout(read.block_ms? as f64),
                 command: command.into_owned(),
                 keys: targets.clone(),
@@ -81,29 +119,41 @@ impl BlockingPop {
         })?;
         let (owned, is_move) = (command.into_owned(), spec.has(FLAG_DENYOOM));
         let keys = if is_move { targets[..1].to_vec() } else { targets.clone() };
+        // `BLMPOP timeout numkeys key… end COUNT count`
+        let count = arguments.get(keys.len() + 5).filter(|_| !is_move).and_then(parse_integer);
         Some(BlockingPop {
             row,
+            count: count.map_or(1, |it| it as usize),
             command: owned,
             keys,
             targets,
             timeout: parse_timeout(timeout).ok()?,
-            wanted: Wanted::Element(row.kind?.name()),
+            wanted: Wanted::Element(row.kind?),
         })
     }
 
-    /// Returns whether the first attempt has all keys. For a pop, that must not need a transaction across shards.
-    pub(crate) fn starts_with_all_keys(&self) -> bool {
-        self.row.spec().has_stream_keys
-            || self.keys.windows(2).all(|it| slots::slot(&it[0]) == slots::slot(&it[1]))
+    pub(crate) fn spans_slots(&self) -> bool {
+        self.targets.windows(2).any(|it| slots::slot(&it[0]) != slots::slot(&it[1]))
     }
 
-    /// Returns a read, and its reply if an attempt on this key can succeed.
-    pub(crate) fn probe(&self, key: &[u8]) -> (OwnedInvocation, Reply) {
-        let command = match &self.wanted {
-            Wanted::Delivery(group) => codec::delivery_query(key, group),
-            _ => OwnedInvocation::of(&[b"TYPE", key]),
-        };
-        (command, Reply::simple(self.row.kind.map_or("", Kind::name)))
+    /// Returns whether an `XREADGROUP` asks for pending entries, so that it does not block.
+    pub(crate) fn reads_history(&self) -> bool {
+        self.command.arguments().iter().rev().take(self.keys.len()).any(|id| id != ">")
+    }
+
+    /// Returns a query without keys.
+    pub(crate) fn query(&self, keyspace: u8) -> Query {
+        Query {
+            keyspace: keyspace.into(),
+            value_type: self.wanted.kind() as u32,
+            group: if let Wanted::Delivery(group) = &self.wanted {
+                Some(group.clone())
+            } else {
+                None
+            },
+            count: self.count.try_into().unwrap_or(u32::MAX),
+            ..Query::default()
+        }
     }
 
     /// Returns the index of each `$` in an `XREAD`, with a read whose reply replaces it.

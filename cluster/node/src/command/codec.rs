@@ -7,6 +7,7 @@
 //! | A key's watch token | `WATCH`, the key |
 //! | A stream's last id | `\0xlastid`, the key |
 //! | Whether a consumer group has an entry to deliver | `\0xprobe`, the key, the group |
+//! | The number of such entries, from cluster version 4 | `\0xbacklog`, the key, the group |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,6 +30,8 @@ const TOKEN: &str = "WATCH";
 static LAST_ID: DataCommand =
     row(Stream, "\0xlastid", 2, FLAG_READONLY, ("", ""), streams::last_id);
 static DELIVERY: DataCommand = row(Stream, "\0xprobe", 3, FLAG_READONLY, ("", ""), streams::probe);
+static BACKLOG: DataCommand =
+    row(Stream, "\0xbacklog", 3, FLAG_READONLY, ("", ""), streams::backlog);
 
 /// The other fields of a `Script`.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -63,6 +66,10 @@ pub(super) fn delivery_query(key: &[u8], group: &[u8]) -> OwnedInvocation {
     query(&DELIVERY, &[key, group])
 }
 
+pub(super) fn backlog_query(key: &[u8], group: &[u8]) -> OwnedInvocation {
+    query(&BACKLOG, &[key, group])
+}
+
 fn query(row: &'static DataCommand, inputs: &[&[u8]]) -> OwnedInvocation {
     let command = OwnedCommand::of(&[&[row.spec().name.as_bytes()], inputs].concat());
     OwnedInvocation::new(Some(row), command.arguments).expect("the key is that of a valid command")
@@ -73,7 +80,7 @@ pub(crate) fn decode_command(arguments: Vec<Bytes>) -> Result<OwnedInvocation, R
         |row: &&DataCommand| arguments.first().is_some_and(|name| name == row.spec().name);
     let row = registry::find_for(List::of(&arguments));
     OwnedInvocation::new(
-        row.or_else(|| [&LAST_ID, &DELIVERY].into_iter().find(is_named)),
+        row.or_else(|| [&LAST_ID, &DELIVERY, &BACKLOG].into_iter().find(is_named)),
         arguments,
     )
 }

@@ -15,13 +15,14 @@ use evenkeel_wire::table::{FLAG_DENYOOM, FLAG_WRITE};
 
 use super::AllKeys;
 use super::properties::{
-    NAMES_DATABASE, NO_TOUCH, ONLY_READS, PLAIN_GET, PLAIN_SET, PROCESSES_STRINGS, Properties,
-    RETURNS_STRINGS, TIMED_IN_BATCHES, TOUCHES,
+    CONSUMES, NAMES_DATABASE, NO_TOUCH, ONLY_READS, PLAIN_GET, PLAIN_SET, PROCESSES_STRINGS,
+    Properties, RETURNS_STRINGS, TIMED_IN_BATCHES, TOUCHES,
 };
 use super::registry::{self, Action, DataCommand};
 use super::scatter::Merge;
 use crate::evaluation::{Done, EvalResult, Evaluation, REPLY_SIZE_MAX, View, rejected, value_size};
 use crate::long_work;
+use crate::types::collection::Kind;
 use crate::types::string::string_size_max;
 
 /// A command whose arguments have passed the checks of its row.
@@ -176,8 +177,13 @@ impl<'a> Invocation<'a> {
         self.row.merge
     }
 
-    /// Returns whether the command may do more than delete keys and remove elements.
-    pub(crate) fn may_add(&self) -> bool {
+    /// Returns whether the command may have done more than delete keys, and remove or move elements.
+    pub(crate) fn may_add(&self, done: &Done<'_>) -> bool {
+        if self.has(CONSUMES) {
+            // `XGROUP CREATE` may create its stream.
+            return self.row.kind == Some(Kind::Stream)
+                && done.reads.iter().any(|(_, version)| *version == 0);
+        }
         let spec = self.row.spec();
         spec.has(FLAG_DENYOOM)
             || self.row.kind.is_none() && spec.permissions.iter().any(|needed| needed.write)

@@ -34,6 +34,9 @@ pub(crate) const NAMES_DATABASE: Properties = 1 << 13;
 /// The command copies or moves its first key to its second.
 pub(crate) const COPIES: Properties = 1 << 14;
 
+/// A consumer takes or acknowledges jobs with it, so a full keyspace admits it.
+pub(crate) const CONSUMES: Properties = 1 << 15;
+
 pub(super) fn only_if(condition: bool, properties: Properties) -> Properties {
     if condition { properties } else { 0 }
 }

@@ -97,6 +97,7 @@ impl Compactor {
                 planner.plan(&engine, store, &corrupt_segments, self.quota.reserved_bytes())
             });
             let plan = match plan {
+                _ if self.quota.is_blocked_by_open_segment() => self.close_open_segment(),
                 Some(plan) => plan,
                 None if self.storage.is_checkpoint_requested() => self.repair_plan(),
                 None if self.quota.is_pressed_by_uncommitted() => Plan::default(),
@@ -186,6 +187,7 @@ impl Compactor {
         let is_wanted = || {
             self.storage.is_checkpoint_requested()
                 || self.snapshot_receiver.needs_space()
+                || self.quota.is_blocked_by_open_segment()
                 || self.context.is_stopping()
         };
         let traffic = || (self.storage.engine().durable(), self.quota.pressure());
@@ -225,6 +227,13 @@ impl Compactor {
             }
             runtime::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    /// Returns the plan for a checkpoint that starts a new segment.
+    fn close_open_segment(&self) -> Plan {
+        let open = self.storage.engine().log_segment();
+        self.storage.engine_mut().exclude_from_replay(open);
+        self.repair_plan()
     }
 
     /// Returns the plan for a requested checkpoint: no victims, and space for repairs.

@@ -22,6 +22,7 @@ pub use self::blocked::Waiter;
 pub(crate) use self::changes::ChangeFeed;
 use self::stream::{PING_INTERVAL_US, SILENCE_US_MAX, Stream};
 use self::table::{NAME_OVERHEAD, Table};
+pub(crate) use self::wait_queues::LengthRead;
 use crate::command::script::Subscriptions;
 use crate::config::ClusterMode;
 use crate::context::{NodeContext, now};
@@ -35,6 +36,7 @@ mod blocked;
 mod changes;
 mod stream;
 mod table;
+mod wait_queues;
 
 /// Maximum size of a node's subscriptions, which travel in one frame, in bytes.
 const TABLE_SIZE_MAX: usize = 4 * 1024 * 1024;
@@ -80,7 +82,7 @@ pub struct Broker {
     wants_changes: Cell<bool>,
     /// Some node waits for elements.
     has_blocked_clients: Cell<bool>,
-    blocked: blocked::Queues,
+    blocked: blocked::Blocked,
     acked: Notify,
     next_ping_us: Cell<u64>,
     pinged_all_us: Cell<u64>,
@@ -258,7 +260,9 @@ impl Broker {
             self.acked.notify_waiters();
         } else if let Some(it) = frame.publication.as_ref().filter(|it| it.kind() == Kind::Elements)
         {
-            self.wake_first_waiters(&it.channel);
+            self.on_elements(&it.channel);
+        } else if let Some(wait) = &frame.wait {
+            self.on_wait(from, wait);
         } else if let Some(publication) = &frame.publication {
             self.tell(|listener| listener.on_publication(publication));
         } else if let Ok(keyspace) = frame.keyspace.try_into() {
@@ -274,7 +278,7 @@ impl Broker {
         }
         self.next_ping_us.set(now_us + PING_INTERVAL_US);
         ProtocolEvent::ChangesAwaited.emit();
-        self.end_unused_subscriptions();
+        self.expire_waiters();
         let mut is_any_silent = false;
         let pings_all = self.is_ping_due(now_us);
         for (to, stream) in &mut *self.streams.borrow_mut() {
@@ -339,6 +343,16 @@ impl Broker {
         }
     }
 
+    /// Returns whether a node is this one, or takes frames and answers.
+    pub(crate) fn reaches(&self, node: ReplicaId) -> bool {
+        self.context.is_self(node)
+            || self.peers.takes_pubsub(node) && self.peers.is_responsive(node)
+    }
+
+    fn send_to(&self, to: ReplicaId, frame: &mut Frame) -> bool {
+        self.streams.borrow_mut().get_mut(&to).is_some_and(|stream| self.send(to, stream, frame))
+    }
+
     fn send(&self, to: ReplicaId, stream: &mut Stream, frame: &mut Frame) -> bool {
         (frame.run_id, frame.sequence) = (self.run_id(), stream.next_sequence());
         frame.table_version = self.table_version.get();
@@ -364,7 +378,7 @@ impl Broker {
         let of_peers = self.streams.borrow().values().any(|it| it.table().wants_changes());
         self.wants_changes.set(of_peers || self.table.borrow().wants_changes());
         let of_peers = self.streams.borrow().values().any(|it| it.table().has_blocked_clients());
-        self.has_blocked_clients.set(of_peers || self.table.borrow().has_blocked_clients());
+        self.has_blocked_clients.set(of_peers || self.has_queued_clients());
     }
 
     /// Covers the keyspaces that other nodes can change.
@@ -388,9 +402,7 @@ impl Broker {
     }
 
     fn has_live_peer(&self, is_wanted: impl Fn(ReplicaId, &Stream) -> bool) -> bool {
-        self.streams.borrow().iter().any(|(to, stream)| {
-            is_wanted(*to, stream) && self.peers.takes_pubsub(*to) && self.peers.is_responsive(*to)
-        })
+        self.streams.borrow().iter().any(|(to, stream)| is_wanted(*to, stream) && self.reaches(*to))
     }
 
     /// Visits the tables that this node's replies cover. A cluster client asks every node itself.

@@ -344,7 +344,7 @@ impl Draft<'_> {
         let done = command.evaluate(&mapping.view(view), mapping.wall_ms()).map_err(|keys| {
             Missing::Values(keys.iter().map(|key| Bytes::copy_from_slice(key)).collect())
         })?;
-        self.may_add = !done.writes.is_empty() && command.may_add();
+        self.may_add = !done.writes.is_empty() && command.may_add(&done);
         if self.feed.is_wanted() {
             self.changes.extend(done.changes());
         }

@@ -31,6 +31,7 @@ impl Node {
         drop(runtime::spawn(Rc::clone(&self.groups).run_engine()));
         drop(runtime::spawn(Rc::clone(&self.groups).run_ticks()));
         self.primary_replica.start_tasks();
+        drop(runtime::spawn(Rc::clone(self).run_length_reads()));
         drop(runtime::spawn(Rc::clone(self).run_gossip()));
         drop(runtime::spawn(Rc::clone(self).run_periodic_tasks()));
         drop(runtime::spawn(Rc::clone(self).run_maintenance(to_repair)));
@@ -45,17 +46,18 @@ impl Node {
 
     /// Runs the periodic tasks until the log is closed.
     async fn run_periodic_tasks(self: Rc<Node>) {
-        let (mut cursor, mut has_more) = (ExpiryCursor::default(), false);
+        let (mut cursor, mut has_more, mut leaders) = (ExpiryCursor::default(), false, 0);
         loop {
             if !has_more {
                 runtime::next_tick(TASK_INTERVAL).await;
             }
             if self.context.is_closing() {
-                return;
+                return self.broker.end_length_reads();
             }
             self.storage.engine_mut().tick();
             self.cache.tick();
             self.broker.tick();
+            self.move_waiters(&mut leaders);
             self.feed.follow_map();
             self.resolver.tick();
             self.record_memory_usage();

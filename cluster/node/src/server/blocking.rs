@@ -1,7 +1,7 @@
 //! Runs a blocking pop or read on its client's node, as a series of attempts that do not block.
 //!
-//! The leader or primary of a key reports its new elements. A waiting client also looks at its keys
-//! periodically, so a lost report costs only time.
+//! The client pops when the wait queue of a key grants it elements. It also queries its queues periodically, so
+//! a lost message costs only time.
 //!
 //! **Invariant.** A pop that has started is awaited and its result is returned, whatever the timeout. None
 //! starts once the waiter is ended.
@@ -13,16 +13,24 @@ use evenkeel_core::planted::PlantedBug;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::error::{ErrorKind, Outcome};
+use evenkeel_wire::peer::pubsub::waits::Status;
 use evenkeel_wire::reply::Reply;
 use futures_util::FutureExt;
 
 use crate::command::{BlockingPop, OwnedInvocation, Wanted};
+use crate::config::ClusterMode;
 use crate::context::now;
 use crate::pipeline::PipelineOrder;
+use crate::placement::Route;
 use crate::pubsub::{Place, Waiter};
 use crate::server::Node;
+use crate::types::collection::Kind;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause after pops that fail in spite of their grants.
+const FAILURE_PAUSE: Duration = Duration::from_millis(20);
+/// The last of the pauses in which other clients can use their grants.
+const CONTENTION_PAUSE_MAX: Duration = Duration::from_millis(32);
 
 /// `Err` holds the reply to the command.
 type Step<T = ()> = Result<T, Reply>;
@@ -34,6 +42,7 @@ struct Blocked<'a> {
     order: &'a PipelineOrder,
     waiter: &'a Rc<Waiter>,
     refusal: &'a dyn Fn() -> Option<Reply>,
+    arrival_us: u64,
     deadline_us: u64,
 }
 
@@ -48,8 +57,10 @@ impl Node {
         waiter: &Rc<Waiter>,
         refusal: &dyn Fn() -> Option<Reply>,
     ) -> Reply {
-        let deadline_us = pop.timeout.map_or(u64::MAX, |it| now().0 + it.as_micros() as u64);
-        let blocked = Blocked { node: self, keyspace, pop, order, waiter, refusal, deadline_us };
+        let arrival_us = now().0;
+        let deadline_us = pop.timeout.map_or(u64::MAX, |it| arrival_us + it.as_micros() as u64);
+        let blocked =
+            Blocked { node: self, keyspace, pop, order, waiter, refusal, arrival_us, deadline_us };
         match self.collections_refusal() {
             Some(refusal) => refusal.into(),
             None => blocked.run().await.err().unwrap_or(Reply::NullArray),
@@ -59,35 +70,137 @@ impl Node {
 
 impl Blocked<'_> {
     async fn run(&self) -> Step {
-        let command = self.with_ids().await?;
-        if self.pop.starts_with_all_keys() {
-            self.try_pop(&command).await?;
-        } else {
-            for key in &self.pop.keys {
-                self.try_pop(&self.pop.for_key(key)).await?;
-            }
+        let (command, mut is_first) = (self.with_ids().await?, true);
+        if self.starts_without_grant() {
+            self.try_all(&command).await?;
+            is_first = false;
         }
-        self.waiter.targets.get_or_init(|| (self.keyspace, self.pop.targets.clone()));
-        let (broker, woken) = (&self.node.broker, &self.waiter.woken);
-        let place = broker
-            .enqueue(self.waiter, self.keyspace, &self.pop.keys, &self.pop.wanted)
-            .map_err(Reply::Error)?;
-        self.within(POLL_INTERVAL, runtime::either(broker.wait_for_peers(), woken.notified()))
-            .await?;
+        let queue_nodes = || {
+            Vec::from_iter(self.pop.keys.iter().map(|key| self.node.queue_node(self.keyspace, key)))
+        };
         loop {
-            match self.pop.wanted {
-                Wanted::Entry => self
-                    .read(&command)
-                    .await?
-                    .filter(|it| matches!(it, Reply::Array(_)))
-                    .map_or(Ok(()), |it| Err((self.refusal)().unwrap_or(it)))?,
-                _ => self.try_keys(&place).await?,
-            }
-            if woken.notified().now_or_never().is_none() {
-                self.waiter.is_trying.set(false);
-                self.within(POLL_INTERVAL, woken.notified()).await?;
+            let nodes = queue_nodes();
+            let place = self
+                .node
+                .broker
+                .enqueue(self.waiter, (self.keyspace, self.pop), &nodes)
+                .map_err(Reply::Error)?;
+            let (mut is_granted, mut pause) = (false, Duration::ZERO);
+            loop {
+                let is_last = self.deadline_us <= now().0;
+                if !is_granted || self.pop.wanted == Wanted::Entry {
+                    self.query(&place, None).await?;
+                }
+                let has_failed = match self.pop.wanted {
+                    Wanted::Entry => self.read(&command).await.map(|()| false)?,
+                    _ => {
+                        self.pop_in_turn(&place, &command, std::mem::take(&mut is_first), is_last)
+                            .await?
+                    }
+                };
+                if is_last {
+                    return Ok(());
+                }
+                self.waiter.targets.get_or_init(|| (self.keyspace, self.pop.targets.clone()));
+                place.set_idle();
+                if has_failed {
+                    runtime::sleep(std::mem::replace(&mut pause, FAILURE_PAUSE)).await;
+                } else {
+                    self.wait_for_grant().await?;
+                }
+                is_granted = !has_failed && self.waiter.status().granted.is_some();
+                if !is_granted && nodes != queue_nodes() {
+                    break;
+                }
             }
         }
+    }
+
+    /// Such a command does not compete, or may be refused even if its keys are empty.
+    fn starts_without_grant(&self) -> bool {
+        let (context, pop) = (&self.node.context, self.pop);
+        pop.wanted.kind() == Kind::Stream && pop.reads_history()
+            || !context.has_bulk_work()
+            || context.config().mode == ClusterMode::Redirect && pop.spans_slots()
+            || matches!(self.node.placement.route(self.keyspace), Some(Route::MultiMaster(_)))
+    }
+
+    /// Pops if the client has a grant. Returns whether it has tried that in vain.
+    async fn pop_in_turn(
+        &self,
+        place: &Place<'_>,
+        command: &OwnedInvocation,
+        is_first: bool,
+        is_last: bool,
+    ) -> Step<bool> {
+        let Status { is_complete, granted, contended, unknown } =
+            self.settle(place, is_last).await?;
+        // The first `XREADGROUP` creates its consumer, and reads from all streams.
+        let reads_all =
+            self.pop.wanted.kind() == Kind::Stream && (granted.is_some() || contended.is_none());
+        if is_first && (reads_all || !is_complete || precedes(unknown, granted)) {
+            self.try_all(command).await?;
+        } else if let Some(key) = granted.and_then(|it| self.pop.keys.get(it as usize)) {
+            let is_passing = |it: ErrorKind| {
+                !is_first && !is_last && it.is_transient() && it.outcome() == Outcome::NotApplied
+            };
+            match self.try_pop(&self.pop.for_key(key)).await {
+                Err(error) if error.error_kind().is_some_and(is_passing) => (),
+                result => result?,
+            }
+        }
+        Ok(granted.is_some())
+    }
+
+    /// Queries until the keys before the granted one were empty after that grant. Before a timeout, all must be.
+    async fn settle(&self, place: &Place<'_>, is_last: bool) -> Step<Status> {
+        let (mut confirmed, mut pause) = (None, Duration::from_millis(1));
+        loop {
+            let status @ Status { granted, contended, .. } = self.waiter.status();
+            if granted == Some(0) || granted.or(confirmed).is_none() && !is_last {
+                return Ok(status);
+            } else if granted == confirmed {
+                if !precedes(contended, granted) || CONTENTION_PAUSE_MAX < pause {
+                    return Ok(status);
+                }
+                runtime::sleep(pause).await;
+                pause *= 2;
+            }
+            confirmed = granted;
+            self.query(place, granted).await?;
+        }
+    }
+
+    /// Waits for the answers, unless a node is slow.
+    async fn query(&self, place: &Place<'_>, kept: Option<u32>) -> Step {
+        place.query(kept, now().0 - self.arrival_us);
+        self.node.start_length_reads();
+        let is_answered = || {
+            matches!(
+                self.waiter.status(),
+                Status { is_complete: true, .. } | Status { granted: Some(0), .. }
+            )
+        };
+        let answers = async {
+            while !is_answered() {
+                self.check()?;
+                self.waiter.woken.notified().await;
+            }
+            Ok(())
+        };
+        runtime::timeout(self.query_timeout(), answers).await.unwrap_or(Ok(()))
+    }
+
+    /// Also ends when the next query is due.
+    async fn wait_for_grant(&self) -> Step {
+        let _outdated = self.waiter.woken.notified().now_or_never();
+        self.check()?;
+        if self.waiter.status().granted.is_none() {
+            let _elapsed =
+                runtime::timeout(POLL_INTERVAL.min(self.time_left()), self.waiter.woken.notified())
+                    .await;
+        }
+        self.check()
     }
 
     /// Fixes the meaning of `$`, so that no entry between two attempts is missed.
@@ -108,41 +221,27 @@ impl Blocked<'_> {
         Ok(command.borrowed().with_arguments(OwnedCommand { arguments }))
     }
 
-    /// Reads before it pops, so that no write is left retrying while a shard has no leader.
-    async fn try_keys(&self, place: &Place<'_>) -> Step {
-        self.check()?;
-        let is_passing = |it: &Reply| {
-            it.error_kind()
-                .is_some_and(|it| it.is_transient() && it.outcome() == Outcome::NotApplied)
-        };
-        for key in self.pop.keys.iter().filter(|key| place.is_first(self.keyspace, key)) {
-            let (probe, is_ready) = self.pop.probe(key);
-            if self.read(&probe).await? == Some(is_ready) {
-                self.try_pop(&self.pop.for_key(key))
-                    .await
-                    .or_else(|it| if is_passing(&it) { Ok(()) } else { Err(it) })?;
-            }
+    /// Repeats an `XREAD`. As in Redis, it waits until its key is a stream again.
+    async fn read(&self, command: &OwnedInvocation) -> Step {
+        let (order, limit) = (PipelineOrder::default(), self.time_left() + self.query_timeout());
+        let limit = limit.min(self.node.context.config().request_timeout);
+        let lasts = |it: ErrorKind| !it.is_transient() && it != ErrorKind::WrongType;
+        match runtime::timeout(limit, self.execute(command, &order)).await {
+            Ok(reply @ Reply::Array(_)) => Err((self.refusal)().unwrap_or(reply)),
+            Ok(error) if error.error_kind().is_some_and(lasts) => Err(error),
+            _ => Ok(()),
         }
-        Ok(())
     }
 
-    /// Ends the command only for an error that lasts.
-    async fn read(&self, command: &OwnedInvocation) -> Step<Option<Reply>> {
-        let order = PipelineOrder::default();
-        match self
-            .within(self.node.context.config().request_timeout, self.execute(command, &order))
-            .await?
-        {
-            // As in Redis, a reader waits until its key is a stream again.
-            Some(error)
-                if self.pop.wanted == Wanted::Entry
-                    && error.error_kind() == Some(ErrorKind::WrongType) =>
-            {
-                Ok(None)
-            }
-            Some(error) if error.error_kind().is_some_and(|it| !it.is_transient()) => Err(error),
-            reply => Ok(reply),
+    /// Tries all keys without a grant. A pop must not need a transaction across shards.
+    async fn try_all(&self, command: &OwnedInvocation) -> Step {
+        if self.pop.wanted.kind() == Kind::Stream || !self.pop.spans_slots() {
+            return self.try_pop(command).await;
         }
+        for key in &self.pop.keys {
+            self.try_pop(&self.pop.for_key(key)).await?;
+        }
+        Ok(())
     }
 
     async fn try_pop(&self, command: &OwnedInvocation) -> Step {
@@ -153,15 +252,12 @@ impl Blocked<'_> {
         }
     }
 
-    /// Waits for something that can be cancelled.
-    async fn within<T>(&self, limit: Duration, future: impl Future<Output = T>) -> Step<Option<T>> {
-        self.check()?;
-        match self.deadline_us.saturating_sub(now().0) {
-            0 => Err(Reply::NullArray),
-            left_us => {
-                Ok(runtime::timeout(limit.min(Duration::from_micros(left_us)), future).await.ok())
-            }
-        }
+    fn time_left(&self) -> Duration {
+        Duration::from_micros(self.deadline_us.saturating_sub(now().0))
+    }
+
+    fn query_timeout(&self) -> Duration {
+        self.node.context.config().request_timeout / 3
     }
 
     fn check(&self) -> Step {
@@ -173,4 +269,9 @@ impl Blocked<'_> {
     async fn execute(&self, command: &OwnedInvocation, order: &PipelineOrder) -> Reply {
         self.node.invoke(self.keyspace, &command.borrowed(), order).reply().await
     }
+}
+
+/// Compares two priorities. `None` follows all.
+fn precedes(one: Option<u32>, other: Option<u32>) -> bool {
+    one.unwrap_or(u32::MAX) < other.unwrap_or(u32::MAX)
 }

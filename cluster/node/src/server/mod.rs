@@ -48,6 +48,7 @@ mod startup;
 mod status;
 mod system;
 mod transactions;
+mod wait_queues;
 mod wiring;
 
 /// A running member of a cluster.

@@ -31,8 +31,8 @@ pub(crate) struct Quota {
     storage: Rc<Storage>,
     /// Space is low and compaction cannot free more.
     is_exhausted: Cell<bool>,
-    /// Monotonic time of the first write that found no space since a put last succeeded.
-    no_space_since_us: Cell<Option<u64>>,
+    /// Monotonic time of the first write that found no space since one last succeeded: for puts, and for deletes.
+    no_space_since_us: [Cell<Option<u64>>; 2],
     /// The space that clients may use during the current compaction cycle.
     write_reserve: Cell<WriteReserve>,
     /// Number of times that work other than a client's write had to wait for space.
@@ -56,7 +56,7 @@ impl Quota {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
             is_exhausted: Cell::default(),
-            no_space_since_us: Cell::default(),
+            no_space_since_us: Default::default(),
             write_reserve: Cell::default(),
             deferred: Cell::default(),
             full_refusals: Cell::default(),
@@ -101,6 +101,17 @@ impl Quota {
         engine.is_using_reserve() && engine.segment_size() <= 2 * applied && self.is_low_on_space()
     }
 
+    /// Returns whether pops have used up their space, and left garbage that compaction cannot reclaim while its
+    /// segment is open.
+    pub(crate) fn is_blocked_by_open_segment(&self) -> bool {
+        let engine = self.storage.engine();
+        let open = engine.log_segment();
+        let live = || self.storage.all_stores().live_in(open).map_or(0, |it| it.bytes);
+        !self.has_space_for(WriteClass::Tombstone)
+            && engine.may_exceed_limit()
+            && live() + engine.segment_size() / 2 <= engine.durable_end(open)
+    }
+
     /// Returns whether puts will soon be refused.
     pub(crate) fn is_low_on_space(&self) -> bool {
         self.headroom().to_put
@@ -128,10 +139,10 @@ impl Quota {
             }
         }
         let (has_space, puts) = (self.has_space_for(class), class == WriteClass::Put);
-        if has_space && puts {
-            self.no_space_since_us.set(None);
+        if has_space && class != WriteClass::Copy {
+            self.no_space_since_us[usize::from(deletes)].set(None);
         }
-        if !has_space && self.should_wait_for_space() {
+        if !has_space && self.should_wait_for_space(deletes) {
             Probe::WriteWaitsForSpace.reach();
             count(&self.space_waits);
             return Some(WriteRefusal::Wait);
@@ -216,7 +227,7 @@ impl Quota {
         engine.grant_space(next + extra);
     }
 
-    /// Records whether compaction has nothing left to free. Writes are then refused without waiting.
+    /// Records whether compaction has nothing left to free. Puts are then refused without waiting.
     pub(crate) fn set_exhausted(&self, is_exhausted: bool) {
         self.is_exhausted.set(is_exhausted);
     }
@@ -259,13 +270,14 @@ impl Quota {
     /// Returns whether a write that found no space should wait, because compaction is only behind
     /// and the log is not full. Writes wait for at most half of the request timeout, which leaves
     /// time to deliver an error.
-    fn should_wait_for_space(&self) -> bool {
+    fn should_wait_for_space(&self, deletes: bool) -> bool {
         let now_us = runtime::clock::monotonic_us();
-        let no_space_since_us = self.no_space_since_us.get().unwrap_or(now_us);
-        self.no_space_since_us.set(Some(no_space_since_us));
+        let since = &self.no_space_since_us[usize::from(deletes)];
+        let no_space_since_us = since.get().unwrap_or(now_us);
+        since.set(Some(no_space_since_us));
         let is_early = now_us - no_space_since_us
             < self.context.config().request_timeout.as_micros() as u64 / 2;
-        is_early && !self.is_exhausted.get() && !planted(Bug::FreeSpaceNotAwaited)
+        is_early && (deletes || !self.is_exhausted.get()) && !planted(Bug::FreeSpaceNotAwaited)
     }
 
     fn disk_full_error(&self, puts: bool) -> Reply {

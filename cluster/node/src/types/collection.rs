@@ -47,7 +47,7 @@ pub(crate) const DAMAGED: &str =
 pub(crate) type Result<T> = std::result::Result<T, EvalError<'static>>;
 
 /// The type of a collection. The numbers are stored.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Kind {
     Hash = 1,
     List = 2,

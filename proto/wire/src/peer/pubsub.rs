@@ -7,6 +7,9 @@ use bytes::{Bytes, BytesMut};
 
 use super::{PeerError, encode_body};
 
+#[doc(hidden)]
+pub mod waits;
+
 pub(super) const KIND: u8 = 30;
 
 /// One frame of the stream from a node to a peer.
@@ -43,6 +46,9 @@ pub struct Frame {
     /// Changes that the sender has applied as a leader or a primary.
     #[prost(message, repeated, tag = "10")]
     pub changes: Vec<Change>,
+    #[doc(hidden)]
+    #[prost(message, optional, tag = "11")]
+    pub wait: Option<waits::Wait>,
 }
 
 /// What a node knows of the sender of a ping.

@@ -13,6 +13,7 @@ use super::collections::{
 };
 use super::{ADDS, FAST, READS, REMOVES};
 use crate::command::blocking::parse_timeout;
+use crate::command::properties::CONSUMES;
 use crate::command::registry::DataCommand;
 use crate::evaluation::events::{Event, Events};
 use crate::evaluation::{EvalResult, Evaluation, rejected};
@@ -22,26 +23,26 @@ const LIST: Kind = Kind::List;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const COMMANDS: &[DataCommand] = &[
-    row(LIST, "blmove", 6, ADDS, ("6.2.0", "LMOVE that waits for an element."), move_between).keys(1, 2).needing(&[UPDATE, WRITE]).returning(returns::one).blocking(),
+    row(LIST, "blmove", 6, ADDS, ("6.2.0", "LMOVE that waits for an element."), move_between).keys(1, 2).needing(&[UPDATE, WRITE]).returning(returns::one).blocking().with(CONSUMES),
     row(LIST, "blmpop", -5, REMOVES, ("7.0.0", "LMPOP that waits for an element."), |evaluation, arguments| pop_many(evaluation, arguments, LIST, 1)).keys(0, 0).counting_keys(2).popping(returns::counted::<1>).blocking(),
     row(LIST, "blpop", -3, REMOVES, ("2.0.0", "Waits for the first element of any of the lists."), |evaluation, arguments| pop_any(evaluation, arguments, LIST, First)).keys(1, -2).popping(returns::one).blocking(),
     row(LIST, "brpop", -3, REMOVES, ("2.0.0", "Waits for the last element of any of the lists."), |evaluation, arguments| pop_any(evaluation, arguments, LIST, Last)).keys(1, -2).popping(returns::one).blocking(),
-    row(LIST, "brpoplpush", 4, ADDS, ("2.2.0", "RPOPLPUSH that waits for an element."), |evaluation, arguments| move_one(evaluation, arguments, [Last, First], arguments.get(2))).keys(1, 2).needing(&[UPDATE, WRITE]).returning(returns::one).blocking(),
+    row(LIST, "brpoplpush", 4, ADDS, ("2.2.0", "RPOPLPUSH that waits for an element."), |evaluation, arguments| move_one(evaluation, arguments, [Last, First], arguments.get(2))).keys(1, 2).needing(&[UPDATE, WRITE]).returning(returns::one).blocking().with(CONSUMES),
     row(LIST, "lindex", 3, READS, ("1.0.0", "Returns the element at an index."), get).returning(returns::one),
     row(LIST, "linsert", 5, ADDS, ("2.2.0", "Inserts an element next to another."), insert),
     row(LIST, "llen", 2, READS | FAST, ("1.0.0", "Counts the elements."), |evaluation, arguments| len(evaluation, arguments, LIST)),
-    row(LIST, "lmove", 5, ADDS, ("6.2.0", "Moves an element between the ends of two lists."), move_between).keys(1, 2).needing(&[UPDATE, WRITE]).returning(returns::one),
-    row(LIST, "lmpop", -4, REMOVES, ("7.0.0", "Pops from the first list that exists."), |evaluation, arguments| pop_many(evaluation, arguments, LIST, 0)).keys(0, 0).counting_keys(1).popping(returns::counted::<1>),
-    row(LIST, "lpop", -2, REMOVES | FAST, ("1.0.0", "Pops the first elements."), |evaluation, arguments| pop_end(evaluation, arguments, First, "lpop")).popping(returns::counted::<1>),
+    row(LIST, "lmove", 5, ADDS, ("6.2.0", "Moves an element between the ends of two lists."), move_between).keys(1, 2).needing(&[UPDATE, WRITE]).returning(returns::one).with(CONSUMES),
+    row(LIST, "lmpop", -4, REMOVES, ("7.0.0", "Pops from the first list that exists."), |evaluation, arguments| pop_many(evaluation, arguments, LIST, 0)).keys(0, 0).counting_keys(1).popping(returns::counted::<1>).with(CONSUMES),
+    row(LIST, "lpop", -2, REMOVES | FAST, ("1.0.0", "Pops the first elements."), |evaluation, arguments| pop_end(evaluation, arguments, First, "lpop")).popping(returns::counted::<1>).with(CONSUMES),
     row(LIST, "lpos", -3, READS, ("6.0.6", "Finds the indexes of an element."), position),
     row(LIST, "lpush", -3, ADDS | FAST, ("1.0.0", "Adds elements at the start."), |evaluation, arguments| push(evaluation, arguments, First, true)),
     row(LIST, "lpushx", -3, ADDS | FAST, ("2.2.0", "LPUSH if the list exists."), |evaluation, arguments| push(evaluation, arguments, First, false)),
     row(LIST, "lrange", 4, READS, ("1.0.0", "Returns the elements between two indexes."), range).returning(returns::ranged),
-    row(LIST, "lrem", 4, REMOVES, ("1.0.0", "Removes occurrences of an element."), remove),
+    row(LIST, "lrem", 4, REMOVES, ("1.0.0", "Removes occurrences of an element."), remove).with(CONSUMES),
     row(LIST, "lset", 4, ADDS, ("1.0.0", "Replaces the element at an index."), set),
     row(LIST, "ltrim", 4, REMOVES, ("1.0.0", "Keeps only the elements between two indexes."), trim),
-    row(LIST, "rpop", -2, REMOVES | FAST, ("1.0.0", "Pops the last elements."), |evaluation, arguments| pop_end(evaluation, arguments, Last, "rpop")).popping(returns::counted::<1>),
-    row(LIST, "rpoplpush", 3, ADDS, ("1.2.0", "Moves the last element to the start of a list."), |evaluation, arguments| move_one(evaluation, arguments, [Last, First], None)).keys(1, 2).needing(&[UPDATE, WRITE]).returning(returns::one),
+    row(LIST, "rpop", -2, REMOVES | FAST, ("1.0.0", "Pops the last elements."), |evaluation, arguments| pop_end(evaluation, arguments, Last, "rpop")).popping(returns::counted::<1>).with(CONSUMES),
+    row(LIST, "rpoplpush", 3, ADDS, ("1.2.0", "Moves the last element to the start of a list."), |evaluation, arguments| move_one(evaluation, arguments, [Last, First], None)).keys(1, 2).needing(&[UPDATE, WRITE]).returning(returns::one).with(CONSUMES),
     row(LIST, "rpush", -3, ADDS | FAST, ("1.0.0", "Adds elements at the end."), |evaluation, arguments| push(evaluation, arguments, Last, true)),
     row(LIST, "rpushx", -3, ADDS | FAST, ("2.2.0", "RPUSH if the list exists."), |evaluation, arguments| push(evaluation, arguments, Last, false)),
 ];

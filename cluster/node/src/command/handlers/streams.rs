@@ -5,11 +5,12 @@ use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
 
 use self::ids::{NewId, id_reply, parse_id, parse_interval};
-pub(crate) use self::read::{Read, probe};
+pub(crate) use self::read::{Read, backlog, probe};
 use self::trim::Trim;
 use super::arguments::{argument, integer, keyword};
 use super::collections::{End, count_reply, count_true, len, returns, row};
 use super::{ADDS, FAST, READS, REMOVES};
+use crate::command::properties::CONSUMES;
 use crate::command::registry::DataCommand;
 use crate::evaluation::events::Event;
 use crate::evaluation::{EvalResult, Evaluation, rejected};
@@ -26,13 +27,13 @@ mod trim;
 
 #[rustfmt::skip] // One row per line.
 pub(super) const COMMANDS: &[DataCommand] = &[
-    row(Stream, "xack", -4, REMOVES | FAST, ("5.0.0", "Acknowledges pending entries."), groups::acknowledge),
+    row(Stream, "xack", -4, REMOVES | FAST, ("5.0.0", "Acknowledges pending entries."), groups::acknowledge).with(CONSUMES),
     row(Stream, "xadd", -5, ADDS | FAST, ("5.0.0", "Appends an entry."), add),
     row(Stream, "xautoclaim", -6, REMOVES | FAST, ("6.2.0", "Finds idle pending entries and gives them to a consumer."), claim::claim_idle).popping(returns::counted::<100>),
     row(Stream, "xclaim", -6, REMOVES | FAST, ("5.0.0", "Gives pending entries to a consumer."), claim::claim).popping(|arguments| arguments.count()),
     row(Stream, "xdel", -3, REMOVES | FAST, ("5.0.0", "Removes entries."), delete),
-    row(Stream, "xgroup|create", -5, ADDS, ("5.0.0", "Creates a consumer group."), groups::create).keys(2, 2),
-    row(Stream, "xgroup|createconsumer", 5, ADDS, ("6.2.0", "Creates a consumer."), groups::create_consumer).keys(2, 2),
+    row(Stream, "xgroup|create", -5, ADDS, ("5.0.0", "Creates a consumer group."), groups::create).keys(2, 2).with(CONSUMES),
+    row(Stream, "xgroup|createconsumer", 5, ADDS, ("6.2.0", "Creates a consumer."), groups::create_consumer).keys(2, 2).with(CONSUMES),
     row(Stream, "xgroup|delconsumer", 5, REMOVES, ("5.0.0", "Removes a consumer and its pending entries."), groups::delete_consumer).keys(2, 2),
     row(Stream, "xgroup|destroy", 4, REMOVES, ("5.0.0", "Removes a consumer group."), groups::destroy).keys(2, 2),
     row(Stream, "xgroup|setid", -5, REMOVES, ("5.0.0", "Sets the last id that a group has delivered."), groups::set_id).keys(2, 2),
@@ -43,7 +44,7 @@ pub(super) const COMMANDS: &[DataCommand] = &[
     row(Stream, "xpending", -3, READS, ("5.0.0", "Lists the pending entries of a group."), info::pending).returning(returns::counted::<100>),
     row(Stream, "xrange", -4, READS, ("5.0.0", "Returns the entries between two ids."), |evaluation, arguments| range(evaluation, arguments, End::First)).returning(|arguments| range_count(arguments).unwrap_or(0)),
     row(Stream, "xread", -4, READS, ("5.0.0", "Returns the entries after an id, or waits for them."), |evaluation, arguments| read::read(evaluation, arguments, false)).reading_streams().returning(|arguments| Read::parse(arguments, false).map_or(0, |it| it.count)),
-    row(Stream, "xreadgroup", -7, REMOVES, ("5.0.0", "Delivers entries to a consumer, or waits for them."), |evaluation, arguments| read::read(evaluation, arguments, true)).reading_streams().popping(|arguments| Read::parse(arguments, true).map_or(0, |it| it.count)),
+    row(Stream, "xreadgroup", -7, REMOVES, ("5.0.0", "Delivers entries to a consumer, or waits for them."), |evaluation, arguments| read::read(evaluation, arguments, true)).reading_streams().popping(|arguments| Read::parse(arguments, true).map_or(0, |it| it.count)).with(CONSUMES),
     row(Stream, "xrevrange", -4, READS, ("5.0.0", "XRANGE from the newest entry to the oldest."), |evaluation, arguments| range(evaluation, arguments, End::Last)).returning(|arguments| range_count(arguments).unwrap_or(0)),
     row(Stream, "xsetid", -3, ADDS | FAST, ("5.0.0", "Sets the last id of a stream."), set_id),
     row(Stream, "xtrim", -4, REMOVES, ("5.0.0", "Removes the oldest entries."), trim),

@@ -188,7 +188,9 @@ impl<'a> Buffer<'a> {
             return Err(Reply::error(long_work::STOPPED));
         }
         self.usage.add_elements(done.processed)?;
-        self.effects.may_add |= !done.writes.is_empty() && command.may_add();
+        if !done.writes.is_empty() {
+            self.effects.may_add = self.usage.add_growth(command, &done);
+        }
         let (is_unread, mut is_known) = (self.environment.is_unread, true);
         for (key, version) in &done.reads {
             let effects = self.key_mut(key);

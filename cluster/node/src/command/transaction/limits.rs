@@ -5,9 +5,11 @@ use evenkeel_engine::limits::RECORD_PAYLOAD_SIZE_MAX;
 use evenkeel_wire::reply::Reply;
 
 use super::Destination;
+use crate::command::Invocation;
+use crate::command::properties::CONSUMES;
 use crate::evaluation::hidden_keys::is_chunk;
 use crate::evaluation::{
-    REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, reply_too_large, value_size, write_too_large,
+    Done, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, reply_too_large, value_size, write_too_large,
 };
 
 const MIB: usize = 1024 * 1024;
@@ -16,6 +18,9 @@ const ELEMENTS_SIZE_MAX: usize = 96 * MIB;
 const STRINGS_SIZE_MAX: usize = 256 * MIB;
 /// In memory, the new values may have this size even if the keyspace's budget is smaller.
 const HELD_SIZE_MIN: usize = 64 * MIB;
+
+/// A worker's script records a lock or a result for its job. A full keyspace admits this much of that.
+const JOB_RECORD_SIZE: isize = 2048;
 
 /// What a transaction has used so far. Sizes are in bytes.
 #[derive(Default)]
@@ -34,6 +39,8 @@ pub(super) struct Usage {
     held_chunks: usize,
     /// In memory, replies with elements have a limit of their own.
     replies: [usize; 2],
+    /// What the commands may have added, less `JOB_RECORD_SIZE` for each consumed job.
+    growth: isize,
 }
 
 impl Usage {
@@ -42,6 +49,24 @@ impl Usage {
         self.produced += size;
         let held = if is_chunk(key) { &mut self.held_chunks } else { &mut self.held };
         *held = *held + size - freed;
+    }
+
+    /// Counts a command with writes. Returns whether the transaction so far needs free space.
+    pub(super) fn add_growth(&mut self, command: &Invocation<'_>, done: &Done<'_>) -> bool {
+        if command.may_add(done) {
+            // A change of one collection writes whole nodes, but adds only its arguments.
+            let is_in_place = command.is_on_collections() && command.keys().nth(1).is_none();
+            let values = done
+                .writes
+                .iter()
+                .take_while(|_| !is_in_place)
+                .filter_map(|it| it.value.as_deref());
+            self.growth +=
+                values.chain(command.arguments.iter()).map(<[u8]>::len).sum::<usize>() as isize;
+        } else if command.has(CONSUMES) {
+            self.growth -= JOB_RECORD_SIZE;
+        }
+        0 < self.growth
     }
 
     /// The command that crosses the limit still succeeds.

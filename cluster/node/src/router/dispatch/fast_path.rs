@@ -68,7 +68,7 @@ impl Router {
     }
 
     #[inline]
-    pub(super) fn group_of_key(&self, shards: Shards, slot: u16, key: &[u8]) -> u32 {
+    pub(crate) fn group_of_key(&self, shards: Shards, slot: u16, key: &[u8]) -> u32 {
         match shards.are_ranges() {
             true => self.locate(shards.keyspace, |start| start <= key),
             false => shards.group_of(slot),

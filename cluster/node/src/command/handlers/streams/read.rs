@@ -30,7 +30,7 @@ pub(crate) struct Read<'a> {
     /// The names of the group and of the consumer.
     pub(crate) member: Option<(&'a [u8], &'a [u8])>,
     pub(crate) block_ms: Option<u64>,
-    pub(super) count: usize,
+    pub(crate) count: usize,
     is_acknowledged: bool,
     /// The indexes of the keys. As many ids follow.
     keys: Range<usize>,
@@ -197,13 +197,18 @@ pub(crate) fn probe<'a>(
     evaluation: &mut Evaluation<'_, 'a>,
     arguments: List<'a>,
 ) -> EvalResult<'a> {
+    let is_empty = backlog(evaluation, arguments)? == Reply::Integer(0);
+    Ok(if is_empty { Reply::Null } else { Reply::simple(Stream.name()) })
+}
+
+/// Counts the entries that a group has not delivered.
+pub(crate) fn backlog<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    arguments: List<'a>,
+) -> EvalResult<'a> {
     let (mut stream, group) =
         open_group(evaluation, argument(arguments, 0)?, argument(arguments, 1)?, IN_GROUP_READ)?;
-    Ok(if stream.ranks_of(group.last_id.after())?.is_empty() {
-        Reply::Null
-    } else {
-        Reply::simple(Stream.name())
-    })
+    Ok(Reply::Integer(stream.ranks_of(group.last_id.after())?.len() as i64))
 }
 
 /// Returns the first `count` ranks.
