@@ -65,6 +65,10 @@ planted_bugs! {
     PreparedShardHandedOver => "node/prepared-shard-handed-over",
     /// Blocked clients are served in the order of their nodes, not of their arrival.
     WaitersServedByNode => "node/waiters-served-by-node",
+    /// A transaction publishes without waiting for the earlier ones of other nodes.
+    MessagesNotOrdered => "node/messages-not-ordered",
+    /// A subscriber stays connected after a lost message.
+    LossKeepsSubscribers => "node/loss-keeps-subscribers",
     /// An intent is removed once the writes of its first entry are applied.
     IntentFinishedEarly => "node/intent-finished-early",
     /// After long work, a node blames its peers for the silence.

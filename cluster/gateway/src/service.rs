@@ -142,7 +142,9 @@ pub trait Service: 'static {
         watches: &[Watched],
         order: &PipelineOrder,
     ) -> Execution {
-        if let Some(node) = self.node().filter(|_| statements.iter().any(Statement::is_script)) {
+        if let Some(node) =
+            self.node().filter(|_| statements.iter().any(|it| !matches!(it, Statement::Command(_))))
+        {
             return node.start_transaction(keyspace, statements, watches, order);
         }
         let commands = statements.iter().map(|it| OwnedCommand { arguments: it.encode() });

@@ -49,6 +49,8 @@ pub(crate) struct Session {
     pub(crate) takes_pushes: bool,
     /// `CLIENT CACHING` applies to the next command or transaction.
     pub(crate) has_caching_choice: bool,
+    /// The scripts of the current command must report the keys that they read.
+    pub(crate) tracks_scripts: bool,
     /// A `WAIT` has just started, and blocks later commands. Setting the flag makes it reply. It
     /// clears the flag if it has its result anyway.
     pub(crate) cancel_wait: Option<Rc<Cell<bool>>>,

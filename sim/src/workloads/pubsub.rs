@@ -1,7 +1,8 @@
 //! The `pub-sub` workload. Each client subscribes to one channel or pattern, and publishes messages
 //! of the form `connection:number:condition`.
 //!
-//! **Invariant.** The numbers of one connection arrive in ascending order. The message of an aborted
+//! **Invariant.** The numbers of one connection arrive in ascending order, and those of its plain
+//! messages without a gap. In a healed cluster, scripts publish in the order of their commits. The message of an aborted
 //! transaction or a stopped script never arrives, and that of a committed one only after its write.
 
 use std::collections::BTreeMap;
@@ -24,6 +25,8 @@ const DELIVERY_TIME: Duration = Duration::from_secs(1);
 pub(crate) struct Client {
     index: u32,
     sent_count: u64,
+    /// The number of the latest message, if it was outside a transaction.
+    plain_number: u64,
     /// The acknowledged increments of this client's counter.
     counter_min: u64,
     /// The latest number by receiving and by sending connection.
@@ -58,6 +61,10 @@ impl NamedClient for Client {
         let key = format!("{PREFIX}published{}", self.index);
         let written = format!("{key}={}", self.counter_min + 1);
         let mut next = |condition: &str| {
+            let follows_plain = condition.is_empty()
+                && std::mem::replace(&mut self.plain_number, self.sent_count + 1)
+                    == self.sent_count;
+            let condition = if follows_plain { "next" } else { condition };
             self.sent_count += 1;
             format!("{}.{}:{}:{condition}", self.index, session.opened_ns, self.sent_count)
         };
@@ -101,8 +108,11 @@ impl Client {
         let (number, condition) = rest.split_once(':')?;
         let number = number.parse().ok()?;
         self.received_count += 1;
-        if Some(number) <= self.latest.insert((session.opened_ns, sender.to_owned()), number) {
+        let previous = self.latest.insert((session.opened_ns, sender.to_owned()), number);
+        if Some(number) <= previous {
             fail("arrived twice, or after a later one");
+        } else if condition == "next" && previous.is_some_and(|it| it + 1 < number) {
+            fail("arrived, but the one before it did not");
         } else if condition == "never" {
             fail("arrived, although its transaction had no effect");
         } else if let Some((key, min)) = condition.split_once('=')
@@ -120,6 +130,12 @@ pub(crate) async fn check(simulation: &World) {
     let work = async || {
         while exchange_messages(&world()).await != Some(true) {
             runtime::sleep(DELIVERY_TIME).await;
+        }
+        // Leaders still move in a healed cluster, so one trial may fail.
+        if let Some(numbers) = find_disorder(&world()).await
+            && find_disorder(&world()).await.is_some()
+        {
+            Client::fail(&world(), format!("scripts on one key published {numbers:?}"));
         }
         true
     };
@@ -140,4 +156,24 @@ async fn exchange_messages(world: &World) -> Option<bool> {
         runtime::sleep(DELIVERY_TIME).await;
     }
     Some(sessions.iter().all(|session| session.pushes.len() == sessions.len()))
+}
+
+/// Publishes a counter through all nodes at once. Returns what a subscriber gets, if that is out of order.
+async fn find_disorder(world: &World) -> Option<Vec<u64>> {
+    let mut subscriber = PushSession::connect(world, 0, &["SUBSCRIBE counter".to_owned()]).await?;
+    let script = format!(
+        "EVAL \"redis.call('publish', 'counter', redis.call('incr', KEYS[1]))\" 1 {PREFIX}counter\n"
+    );
+    let mut writers = Vec::new();
+    for node in (0..6).map(|it| it % world.hosts.len()) {
+        let (mut session, lines) =
+            (PushSession::connect(world, node, &[]).await?, script.repeat(8));
+        writers.push(async move { session.ask(&lines, 8).await });
+    }
+    for writer in Vec::from_iter(writers.into_iter().map(runtime::spawn)) {
+        writer.await;
+    }
+    subscriber.ask("PING", 1).await?;
+    Some(Vec::from_iter(subscriber.pushes.iter().filter_map(|it| number_of(it.last()?))))
+        .filter(|it| !it.is_sorted())
 }

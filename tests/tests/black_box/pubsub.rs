@@ -1,10 +1,13 @@
 //! Pub/sub, notifications and client tracking across nodes, and their limits. The differential test
 //! checks the replies, and the simulator checks them under faults.
 
-use crate::binary::TempDir;
+use crate::binary::{TempDir, signal};
 use crate::cluster::{Cluster, wait_until};
+use crate::primary_replica::{restart, select, wait_until_settled};
 use crate::resp::{Reply, Resp, check};
+use crate::scripts::eval;
 use crate::standalone::Standalone;
+use crate::transactions::exec;
 
 /// Returns the words of a subscriber's next message.
 pub(crate) fn next_message(subscriber: &mut Resp) -> String {
@@ -130,4 +133,76 @@ fn a_key_stays_tracked_if_a_redirected_invalidation_overtakes_its_read() {
     next_message(subscriber);
     check(tracker, "SET key 2", "OK");
     assert_eq!(next_message(subscriber), "message __redis__:invalidate key");
+}
+
+#[test]
+fn scripts_and_transactions_of_all_nodes_publish_in_the_order_of_their_commits() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4"]);
+    let subscriber = &mut select(&cluster, 1, "shared");
+    wait_until_settled(subscriber);
+    check(subscriber, "SUBSCRIBE news", "Integer(1)");
+    for keyspace in ["default", "shared"] {
+        std::thread::scope(|scope| {
+            for index in 0..6 {
+                let mut client = select(&cluster, 1 + index % 3, keyspace);
+                scope.spawn(move || (0..20).for_each(|round| match round % 4 {
+                    0 => exec(&mut client, &format!("RPUSH {{t}}a {index}; PUBLISH news {index}; SET b 1"), "Array"),
+                    1 => exec(&mut client, &format!("RPUSH {{t}}a {index}; PUBLISH news {index}"), "Array"),
+                    _ => eval(&mut client, &format!("redis.call('publish', 'news', {index}) redis.call('rpush', KEYS[1], {index})"), "Null"),
+                }));
+            }
+        });
+        let reader = &mut select(&cluster, 1, keyspace);
+        reader.send("LRANGE {t}a 0 -1");
+        for index in next_message(reader).split(' ') {
+            assert_eq!(next_message(subscriber), format!("message news {index}"), "{keyspace}");
+        }
+    }
+}
+
+#[test]
+fn a_restarted_node_learns_more_subscriptions_than_fit_into_a_frame() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4"]);
+    let subscriber = &mut cluster.connect(1);
+    for first in (0..5000).step_by(1000) {
+        let names = (first..first + 1000).map(|it| format!(" {it:04000}"));
+        check(subscriber, &format!("SUBSCRIBE{}", String::from_iter(names)), "Integer");
+        (1..1000).for_each(|_| drop(subscriber.reply()));
+    }
+    check(&mut cluster.connect(1), "BLPOP q 0.01", "Null");
+    signal(cluster.node_process_id(2).unwrap(), "TERM");
+    wait_until("the node has stopped", || cluster.node_process_id(2).is_none());
+    let (_process, publisher) = (restart(&cluster, 2), &mut cluster.connect(2));
+    for number in [4999, 2500, 0] {
+        wait_until("the subscription is known", || {
+            publisher.ask(&format!("PUBLISH {number:04000} m")) == Reply::Integer(1)
+        });
+    }
+    assert!(next_message(subscriber).ends_with("4999 m"));
+}
+
+#[test]
+fn noloop_hides_only_own_writes_and_scripts_are_tracked_by_their_reads() {
+    let node = Standalone::start(&["cluster.shards=4"]);
+    node.connect().ask("DBSIZE");
+    for (keyspace, options) in
+        [(0, " NOLOOP"), (1, " NOLOOP"), (2, " NOLOOP"), (0, " NOLOOP BCAST")]
+    {
+        let [tracker, subscriber, other] = &mut [(); 3].map(|()| {
+            let mut client = node.connect();
+            check(&mut client, &format!("SELECT {keyspace}"), "OK");
+            client
+        });
+        redirect_tracking(tracker, subscriber, options);
+        check(tracker, "MGET a b", "Array");
+        check(tracker, "MSET a 1 b 1", "OK");
+        exec(tracker, "INCR a; GET a", "Array([Integer(2), Bulk([50])])");
+        eval(tracker, "redis.call('incr', 'c') redis.call('get', 'c')", "Null");
+        for key in ["c", "a"] {
+            check(other, &format!("INCR {key}"), "Integer");
+            assert_eq!(next_message(subscriber), format!("message __redis__:invalidate {key}"));
+        }
+    }
 }

@@ -23,6 +23,20 @@ impl Subscriptions {
         self.0.borrow()[kind as usize].contains(name)
     }
 
+    /// Returns whether the client may get the messages of a channel that starts with `prefix`.
+    pub(crate) fn may_match(&self, prefix: &'static [u8]) -> bool {
+        let [channels, patterns, _] = &*self.0.borrow();
+        let may_match = |pattern: &Bytes| {
+            pattern
+                .iter()
+                .take_while(|it| !br"*?[\".contains(it))
+                .zip(prefix)
+                .all(|(one, other)| one == other)
+        };
+        channels.range(Bytes::from_static(prefix)..).next().is_some_and(|it| it.starts_with(prefix))
+            || patterns.iter().any(may_match)
+    }
+
     pub(crate) fn count(&self, kind: Kind) -> usize {
         self.0.borrow()[kind as usize].len()
     }
@@ -51,5 +65,6 @@ pub(crate) enum Mode {
 pub(crate) struct Options {
     pub(crate) mode: Mode,
     pub(crate) redirect: Option<ClientId>,
-    pub(crate) has_no_loop: bool,
+    /// With `NOLOOP`, the `Change::origin` of the client's writes.
+    pub(crate) origin: Option<u64>,
 }

@@ -9,7 +9,8 @@ use evenkeel_wire::reply::Protocol;
 use futures_util::FutureExt;
 
 use super::access::filter_keys;
-use super::{CommandContext, Outcome, blocking, redis_port};
+use super::exec::Exec;
+use super::{CommandContext, Outcome, blocking, redis_port, tracking};
 use crate::service::Service;
 
 /// Starts a command outside a transaction.
@@ -33,6 +34,11 @@ pub(crate) fn start<S: Service>(
         }
     }
     let (call, row) = ((command, ctx.arguments), command.row);
+    if tracking::origin(ctx).is_some() && command.is_write() && command.over_all_keys().is_none() {
+        let mut exec = Exec::default();
+        exec.add_data(ctx, command.into_owned());
+        return exec.start_single(ctx, service.estimate_reply(keyspace, call));
+    }
     let execution =
         delayed.unwrap_or_else(|| service.start_command(keyspace, call, &ctx.session.order));
     let adapts = command.is_on_collections() && ctx.session.protocol == Protocol::Resp3;

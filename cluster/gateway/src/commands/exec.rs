@@ -6,6 +6,7 @@ use evenkeel_node::api::{PendingReply, VERSION_BULK_WORK, Watched};
 use evenkeel_node::command::registry::DataCommand;
 use evenkeel_node::command::script::{Script, ScriptReply};
 use evenkeel_node::command::{OwnedInvocation, REPLY_SIZE_MAX, Statement};
+use evenkeel_node::pubsub::Ticket;
 use evenkeel_runtime::{spawn, yield_now};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::pubsub::Publication;
@@ -13,7 +14,7 @@ use evenkeel_wire::reply::{Protocol, Reply};
 use futures_util::FutureExt;
 
 use super::access::record_script_denial;
-use super::{CommandContext, NEEDS_NODE, Outcome, data};
+use super::{CommandContext, NEEDS_NODE, Outcome, data, tracking};
 use crate::clients::Client;
 use crate::service::Service;
 use crate::shared::Shared;
@@ -32,12 +33,29 @@ enum Part {
     /// It has the command's row if the reply must be adapted to RESP3.
     Data(Option<&'static DataCommand>),
     Script,
+    /// A script that has run.
+    Finished(ScriptReply),
+    /// A statement that the client has not sent.
+    Internal,
     Local(Reply),
     /// A command of the gateway that involves other nodes. It runs after the commit.
     Deferred(PendingReply),
     /// A read over all keys. It runs before the transaction if a write follows it, and else after.
     Read(PendingReply),
     Publication(Publication),
+}
+
+impl Part {
+    fn result(&self) -> Option<&ScriptReply> {
+        if let Part::Finished(result) = self { Some(result) } else { None }
+    }
+
+    fn publications(&self) -> &[Publication] {
+        match self {
+            Part::Publication(it) => std::slice::from_ref(it),
+            other => other.result().map_or(&[], |it| &it.publications),
+        }
+    }
 }
 
 impl Exec {
@@ -76,12 +94,69 @@ impl Exec {
         self.parts.push(Part::Publication(publication));
     }
 
-    pub(super) fn start<S: Service>(
+    /// Starts a script or a command that the client has not put into a transaction.
+    pub(super) fn start_single<S: Service>(
         self,
+        ctx: &CommandContext<'_, S>,
+        reply_size: usize,
+    ) -> Outcome {
+        let only = |reply| match reply {
+            Reply::Array(mut replies) => replies.pop().unwrap_or(Reply::Null),
+            error => error,
+        };
+        match self.start(ctx, Vec::new(), reply_size) {
+            Outcome::Pending { reply, .. } => {
+                Outcome::Pending { reply: Box::pin(reply.map(only)), reply_size }
+            }
+            Outcome::Reply(reply) => match only(reply) {
+                // An immediate error would count as a rejection of the command.
+                error @ Reply::Error(_) => Outcome::pending(async move { error }),
+                reply => Outcome::Reply(reply),
+            },
+            other => other,
+        }
+    }
+
+    /// Adds what the order of messages and client tracking need. Returns whether scripts are tracked.
+    fn add_internal_statements<S: Service>(
+        &mut self,
+        ctx: &CommandContext<'_, S>,
+    ) -> (Option<Ticket>, bool) {
+        let publishes = self.parts.iter().any(|it| matches!(it, Part::Publication(_)));
+        let may_publish =
+            publishes || self.statements.iter().any(|it| it.is_script() && it.may_write());
+        let ticket = may_publish
+            .then(|| ctx.shared.broker()?.take_ticket(ctx.session.keyspace, &self.statements))
+            .flatten();
+        if publishes && ticket.is_some() {
+            self.statements.push(Statement::Time);
+            self.parts.push(Part::Internal);
+        }
+        if let Some(origin) =
+            tracking::origin(ctx).filter(|_| self.statements.iter().any(Statement::may_write))
+        {
+            self.statements.insert(0, Statement::Origin(origin));
+            self.statements.push(Statement::Origin(0));
+            self.parts.insert(0, Part::Internal);
+            self.parts.push(Part::Internal);
+            self.before_writes += 1;
+        }
+        let is_tracked = ctx.session.tracks_scripts && ctx.client.tracking.get().is_some();
+        for statement in &mut self.statements {
+            if let Statement::Script(script) = statement {
+                script.reports_reads = is_tracked;
+            }
+        }
+        (ticket, is_tracked)
+    }
+
+    pub(super) fn start<S: Service>(
+        mut self,
         ctx: &CommandContext<'_, S>,
         watched: Vec<Watched>,
         reply_size: usize,
     ) -> Outcome {
+        let (ticket, is_tracked) = self.add_internal_statements(ctx);
         let Exec { statements, mut parts, before_writes } = self;
         let max = ctx.shared.limits().transaction_size_max;
         if statements.iter().any(Statement::is_script) && ctx.shared.service.node().is_none() {
@@ -96,12 +171,15 @@ impl Exec {
                 "ERR with the text of each script, the request is larger than {max} bytes"
             ));
         }
-        let continues = parts
-            .iter()
-            .any(|part| !matches!(part, Part::Data(_) | Part::Local(_) | Part::Read(_)));
+        let continues = parts.iter().any(|part| {
+            !matches!(part, Part::Data(_) | Part::Local(_) | Part::Read(_) | Part::Internal)
+        });
         let (shared, client) = (Rc::clone(ctx.shared), Rc::clone(ctx.client));
         let (keyspace, order) = (ctx.session.keyspace, ctx.session.order.clone());
         let mut reply: PendingReply = Box::pin(async move {
+            if is_tracked {
+                shared.push.tracking.borrow_mut().begin_script(client.id, keyspace);
+            }
             let size = run_reads(parts.iter_mut().take(before_writes), 0).await;
             let reply = match statements.is_empty() && watched.is_empty() {
                 true => Reply::Array(Vec::new()),
@@ -113,9 +191,22 @@ impl Exec {
                         .await
                 }
             };
-            let Reply::Array(replies) = reply else { return reply };
+            let time_us = match reply {
+                Reply::Array(replies) => Ok(add_replies(&mut parts, replies)),
+                failure => Err(failure),
+            };
+            if is_tracked {
+                shared.track_script_reads(
+                    &client,
+                    parts.iter().filter_map(Part::result).flat_map(|it| &it.reads),
+                );
+            }
+            match time_us {
+                Ok(time_us) => publish(&shared, &mut parts, ticket, time_us).await,
+                Err(failure) => return failure,
+            }
             run_reads(parts.iter_mut(), size).await;
-            assemble(&shared, &client, parts, replies).await
+            assemble(&shared, &client, parts).await
         });
         // This starts the transaction before any later command of the pipeline.
         if let Some(reply) = (&mut reply).now_or_never() {
@@ -147,37 +238,66 @@ async fn run_reads(parts: impl Iterator<Item = &mut Part>, mut size: usize) -> u
     size
 }
 
-/// Publishes the messages of a committed transaction, and builds its reply.
-async fn assemble<S: Service>(
-    shared: &Shared<S>,
-    client: &Client,
-    parts: Vec<Part>,
-    replies: Vec<Reply>,
-) -> Reply {
-    let (mut replies, mut assembled) = (replies.into_iter(), Vec::with_capacity(parts.len()));
-    let publish = async |publication: Publication| {
-        Some(Reply::Integer(shared.broker()?.publish_paced(&publication).await as i64))
-    };
-    for part in parts {
-        match part {
-            Part::Deferred(reply) => assembled.push(reply.await),
-Part::Read(_) => assembled.push(Reply::error(format!(
-"ERR the reply would be more than {REPLY_SIZE_MAX} bytes: ask for fewer keys at once"))),
-            Part::Local(reply) => assembled.push(reply),
-            Part::Publication(publication) => assembled.extend(publish(publication).await),
-            Part::Data(None) => assembled.extend(replies.next()),
-            Part::Data(Some(row)) => {
-                assembled.extend(replies.next().map(|it| row.reply_for_resp3(it)))
-            }
-            Part::Script => {
-                let Some(result) = replies.next().map(ScriptReply::decode) else { continue };
-                result.denial.iter().for_each(|it| record_script_denial(shared, client, it));
-                for publication in result.publications {
-                    publish(publication).await;
-                }
-                assembled.push(result.reply);
-            }
+/// Replaces the statements by their replies. Returns the time of a transaction that has messages.
+fn add_replies(parts: &mut [Part], replies: Vec<Reply>) -> u64 {
+    let statements =
+        parts.iter_mut().filter(|it| matches!(it, Part::Data(_) | Part::Script | Part::Internal));
+    let mut time_us = 0;
+    for (part, reply) in statements.zip(replies) {
+        match (&*part, reply) {
+            (Part::Data(None), reply) => *part = Part::Local(reply),
+            (Part::Data(Some(row)), reply) => *part = Part::Local(row.reply_for_resp3(reply)),
+            (Part::Script, reply) => *part = Part::Finished(ScriptReply::decode(reply)),
+            (_, Reply::Integer(time)) => time_us = time as u64,
+            _ => (),
         }
+    }
+    parts.iter().filter_map(Part::result).map(|it| it.time_us).fold(time_us, u64::max)
+}
+
+/// Publishes the messages of a committed transaction.
+async fn publish<S: Service>(
+    shared: &Shared<S>,
+    parts: &mut [Part],
+    ticket: Option<Ticket>,
+    time_us: u64,
+) {
+    let Some(broker) = shared.broker() else { return };
+    if let Some(ticket) = &ticket
+        && parts.iter().flat_map(Part::publications).any(|it| broker.is_wanted(it))
+    {
+        Box::pin(ticket.wait_for_turn(time_us)).await;
+    }
+    for part in parts {
+        let mut count = 0;
+        for publication in part.publications() {
+            count = broker.publish_paced(publication).await;
+        }
+        if let Part::Publication(_) = part {
+            *part = Part::Local(Reply::Integer(count as i64));
+        }
+    }
+}
+
+/// Builds the reply to a committed transaction.
+async fn assemble<S: Service>(shared: &Shared<S>, client: &Client, parts: Vec<Part>) -> Reply {
+    let too_large = || {
+        format!(
+            "ERR the reply would be more than {REPLY_SIZE_MAX} bytes: ask for fewer keys at once"
+        )
+    };
+    let mut assembled = Vec::with_capacity(parts.len());
+    for part in parts {
+        assembled.push(match part {
+            Part::Deferred(reply) => reply.await,
+            Part::Read(_) => Reply::error(too_large()),
+            Part::Local(reply) => reply,
+            Part::Finished(result) => {
+                result.denial.iter().for_each(|it| record_script_denial(shared, client, it));
+                result.reply
+            }
+            Part::Data(_) | Part::Script | Part::Internal | Part::Publication(_) => continue,
+        });
     }
     Reply::Array(assembled)
 }

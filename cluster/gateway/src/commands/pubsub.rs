@@ -112,14 +112,15 @@ fn subscribe<S: Service>(ctx: &CommandContext<'_, S>, kind: Kind) -> Result<Outc
     let broker = checked_broker(ctx, verb)?;
     let new = names.iter().copied().filter(|name| !ctx.client.subscriptions.has(kind, name));
     let new = Vec::from_iter(BTreeSet::from_iter(new));
-    ctx.shared.push.channels.borrow().check_room(new.len())?;
+    ctx.shared.push.channels.borrow().check_room(ctx.client, &new)?;
+    let now_us = evenkeel_runtime::clock::monotonic_us();
     broker.subscribe(kind, &new)?;
     for name in names {
-        ctx.shared.push.channels.borrow_mut().add(ctx.client, kind, name);
+        ctx.shared.push.channels.borrow_mut().add(ctx.client, kind, name, now_us);
         confirm(ctx, kind, verb, Reply::bulk(name));
     }
     ctx.shared.update_change_subscription();
-    Ok(Outcome::hold(async move { broker.wait_for_peers().await }))
+    Ok(Outcome::hold(async move { broker.confirm_subscriptions(now_us).await }))
 }
 
 fn unsubscribe<S: Service>(ctx: &CommandContext<'_, S>, kind: Kind) -> Result<Outcome, String> {

@@ -135,19 +135,7 @@ fn start<S: Service>(
     }
     let mut exec = Exec::default();
     exec.add_script(script);
-    let only = |reply| match reply {
-        Reply::Array(mut replies) => replies.pop().unwrap_or(Reply::Null),
-        error => error,
-    };
-    match exec.start(ctx, Vec::new(), 0) {
-        Outcome::Pending { reply, .. } => Outcome::pending(async move { only(reply.await) }),
-        Outcome::Reply(reply) => match only(reply) {
-            // An immediate error would count as a rejection of the command.
-            error @ Reply::Error(_) => Outcome::pending(async move { error }),
-            reply => Outcome::Reply(reply),
-        },
-        other => other,
-    }
+    exec.start_single(ctx, 0)
 }
 
 fn to_script<S: Service>(

@@ -3,6 +3,7 @@
 use std::rc::Rc;
 
 use bytes::Bytes;
+use evenkeel_node::api::VERSION_BULK_WORK;
 use evenkeel_node::command::publish::check_size;
 use evenkeel_wire::command::CommandError;
 use evenkeel_wire::limits::PATTERN_SIZE_MAX;
@@ -51,7 +52,18 @@ pub(crate) fn check_keyspace(service: &Rc<impl Service>, keyspace: u8) -> Result
         .to_owned())
 }
 
-fn switch<S: Service>(ctx: &CommandContext<'_, S>) -> Result<Outcome, String> {
+/// Returns what marks the writes of a client with `NOLOOP`, if all nodes support that.
+#[inline]
+pub(super) fn origin<S: Service>(ctx: &CommandContext<'_, S>) -> Option<u64> {
+    let service = &ctx.shared.service;
+    ctx.client.tracking.get()?.origin.filter(|_| {
+        VERSION_BULK_WORK <= service.cluster_version()
+            && check_keyspace(service, ctx.session.keyspace).is_ok()
+    })
+}
+
+fn switch<S: Service>(ctx: &mut CommandContext<'_, S>) -> Result<Outcome, String> {
+    (ctx.session.has_caching_choice, ctx.session.tracks_scripts) = (false, false);
     let (shared, id) = (Rc::clone(ctx.shared), ctx.client.id);
     if is(ctx.arguments, 2, "off") {
         shared.push.tracking.borrow_mut().stop(ctx.client);
@@ -85,7 +97,7 @@ fn parse_options<S: Service>(ctx: &CommandContext<'_, S>) -> Result<(Options, Ve
     let syntax = || CommandError::Syntax.to_string();
     while let Some(word) = words.next() {
         match &word.to_ascii_lowercase()[..] {
-            b"noloop" => options.has_no_loop = true,
+            b"noloop" => options.origin = Some(evenkeel_runtime::random_u64().max(1)),
             b"redirect" => {
                 options.redirect = Some(redirect(ctx, words.next().ok_or_else(syntax)?)?)
             }
@@ -143,13 +155,16 @@ fn caching<S>(ctx: &mut CommandContext<'_, S>) -> Outcome {
 
 fn info<S>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     let options = ctx.client.tracking.get();
-    let Options { mode, redirect, has_no_loop } = options.unwrap_or_default();
-    let flags = [
-        Some(if options.is_some() { "on" } else { "off" }),
-        MODES.iter().find(|it| it.1 == mode).map(|it| it.0),
-        has_no_loop.then_some("noloop"),
-        redirect.filter(|id| ctx.shared.clients.get(*id).is_none()).map(|_| "broken_redirect"),
-    ];
+    let Options { mode, redirect, origin } = options.unwrap_or_default();
+    let flags =
+        [
+            Some(if options.is_some() { "on" } else { "off" }),
+            MODES.iter().find(|it| it.1 == mode).map(|it| it.0),
+            (options.is_some() && ctx.session.has_caching_choice)
+                .then_some(if mode == Mode::OptIn { "caching-yes" } else { "caching-no" }),
+            origin.map(|_| "noloop"),
+            redirect.filter(|id| ctx.shared.clients.get(*id).is_none()).map(|_| "broken_redirect"),
+        ];
     let prefixes = ctx.shared.push.tracking.borrow().prefixes_of(ctx.client.id).to_vec();
     Outcome::Reply(Reply::Map(vec![
         (Reply::text("flags"), Reply::Set(flags.into_iter().flatten().map(Reply::text).collect())),

@@ -3,6 +3,7 @@
 //! **Invariant.** Push messages enter the reply queue only between commands, so an invalidation never
 //! precedes the reply that it invalidates.
 
+use evenkeel_node::api::VERSION_BULK_WORK;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::limits::KEY_SIZE_MAX;
 use evenkeel_wire::reply::Protocol;
@@ -53,10 +54,11 @@ impl<S: Service> Connection<S> {
         }
         let Some(options) = self.client.tracking.get() else { return Ok(()) };
         let is_queued = session.transaction.is_some() && !matches!(spec.name, "exec" | "discard");
-        if is_queued || spec.name == "multi" {
+        if is_queued || spec.name == "multi" || spec.name.starts_with("client|") {
             return Ok(());
         }
         let mut has_choice = std::mem::take(&mut session.has_caching_choice);
+        session.tracks_scripts = false;
         let mut track = |spec: &Spec, arguments: &Arguments<'_>| {
             has_choice |= spec.name == "client|caching";
             let is_cached = match options.mode {
@@ -64,7 +66,12 @@ impl<S: Service> Connection<S> {
                 Mode::OptOut => !has_choice,
                 Mode::Reads | Mode::Broadcast => true,
             };
-            if is_cached && (spec.has(FLAG_READONLY) || spec.group == "scripting") {
+            if is_cached
+                && spec.group == "scripting"
+                && VERSION_BULK_WORK <= self.shared.service.cluster_version()
+            {
+                session.tracks_scripts = options.mode != Mode::Broadcast;
+            } else if is_cached && (spec.has(FLAG_READONLY) || spec.group == "scripting") {
                 for key in spec.keys_of(arguments.list(0)).filter(|key| key.len() <= KEY_SIZE_MAX) {
                     tracking::check_keyspace(&self.shared.service, session.keyspace)?;
                     // The keys of a script, or of an invalid command, have not been checked.

@@ -1,9 +1,10 @@
 //! Which clients may have which keys in their caches.
 //!
-//! **Invariant.** A key is tracked before its read starts, and is forgotten only together with an
-//! invalidation. The connection sends that after the replies to all commands that it has started.
+//! **Invariant.** A key is tracked before its read starts, or by `end_script`, and is forgotten only
+//! together with an invalidation. The connection sends that after the replies to all commands that it has started.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::rc::Rc;
 
 use bytes::Bytes;
@@ -14,6 +15,8 @@ use crate::clients::{Client, ClientId};
 /// Maximum size of the table, and what an entry takes beyond its key, in bytes.
 const SIZE_MAX: usize = 32 * 1024 * 1024;
 const ENTRY_OVERHEAD: usize = 80;
+/// Maximum number of changes that are kept for a running script.
+const CHANGE_COUNT_MAX: usize = 4096;
 
 pub(crate) struct Invalidation<'a> {
     pub(crate) client: &'a Client,
@@ -29,6 +32,9 @@ pub(crate) struct Tracking {
     /// The entries of a client that has stopped stay until they are invalidated.
     entries: BTreeSet<(u8, Bytes, ClientId)>,
     size: usize,
+    /// For each client with a running script, its keyspace and the keys that have changed since the start. `None` stands for
+    /// all keys.
+    scripts: BTreeMap<ClientId, (u8, Option<BTreeSet<u64>>)>,
 }
 
 impl Tracking {
@@ -40,6 +46,7 @@ impl Tracking {
     pub(crate) fn stop(&mut self, client: &Client) {
         client.tracking.set(None);
         self.prefixes.remove(&client.id);
+        self.scripts.remove(&client.id);
         if self.clients.remove(&client.id).is_some() && self.clients.is_empty() {
             *self = Tracking::default();
         }
@@ -82,17 +89,52 @@ impl Tracking {
         self.entries.insert(entry);
     }
 
+    /// A script's keys are known only afterwards, so all changes are recorded until then.
+    pub(crate) fn begin_script(&mut self, client: ClientId, keyspace: u8) {
+        self.scripts.insert(client, (keyspace, Some(BTreeSet::new())));
+    }
+
+    /// Tracks the keys that a script has read, and invalidates those that may have changed since.
+    pub(crate) fn end_script<'k>(
+        &mut self,
+        client: ClientId,
+        keys: impl Iterator<Item = &'k Bytes>,
+        send: impl Fn(Invalidation<'_>),
+    ) {
+        let Some((keyspace, changed)) = self.scripts.remove(&client) else { return };
+        for key in keys {
+            self.track(client, keyspace, key, &send);
+            if changed.as_ref().is_none_or(|it| it.contains(&hash_of(key))) {
+                self.tell(client, Some(key), &send);
+            }
+        }
+    }
+
     /// Handles the change of a key, or of all keys. A client that has not read the key learns of it
     /// only if `may_see` allows that.
     pub(crate) fn invalidate(
         &mut self,
         keyspace: u8,
-        key: Option<&[u8]>,
+        (key, origin): (Option<&[u8]>, u64),
         may_see: impl Fn(&Client) -> bool,
         send: impl Fn(Invalidation<'_>),
     ) {
         if self.clients.is_empty() {
             return;
+        }
+        let is_writer = |client: &ClientId| {
+            origin != 0
+                && self.clients.get(client).and_then(|it| it.tracking.get()?.origin) == Some(origin)
+        };
+        for (_, (_, changed)) in
+            self.scripts.iter_mut().filter(|(client, it)| it.0 == keyspace && !is_writer(client))
+        {
+            match changed.as_mut().zip(key) {
+                Some((changed, key)) if changed.len() < CHANGE_COUNT_MAX => {
+                    _ = changed.insert(hash_of(key))
+                }
+                _ => *changed = None,
+            }
         }
         let first = (keyspace, Bytes::copy_from_slice(key.unwrap_or_default()), 0);
         let from_first = self.entries.range(&first..);
@@ -105,7 +147,7 @@ impl Tracking {
             let may_overtake = |it: &Rc<Client>| 0 < it.redirect() && it.pending_count.get() != 0;
             let is_forgotten = |(_, _, client): &(u8, Bytes, ClientId)| {
                 concerned.insert(*client);
-                !self.clients.get(client).is_some_and(may_overtake)
+                !self.clients.get(client).is_some_and(may_overtake) && !is_writer(client)
             };
             for (_, key, _) in self.entries.extract_if(first..=last, is_forgotten) {
                 self.size -= ENTRY_OVERHEAD + key.len();
@@ -117,7 +159,10 @@ impl Tracking {
                 concerned.insert(*client);
             }
         }
-        concerned.into_iter().for_each(|client| self.tell(client, key, &send));
+        concerned
+            .into_iter()
+            .filter(|it| !is_writer(it))
+            .for_each(|client| self.tell(client, key, &send));
     }
 
     fn tell(&self, client: ClientId, key: Option<&[u8]>, send: impl Fn(Invalidation<'_>)) {
@@ -126,6 +171,10 @@ impl Tracking {
             send(Invalidation { client, redirect, key });
         }
     }
+}
+
+fn hash_of(key: &[u8]) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::new().hash_one(key)
 }
 
 #[cfg(test)]
@@ -146,7 +195,7 @@ mod tests {
         }
         let left = cached.borrow().clone();
         assert_eq!(left.len(), SIZE_MAX / (ENTRY_OVERHEAD + 4000));
-        left.iter().for_each(|key| tracking.invalidate(0, Some(key), |_| true, forget));
+        left.iter().for_each(|key| tracking.invalidate(0, (Some(key), 0), |_| true, forget));
         assert_eq!((cached.borrow().len(), tracking.size), (0, 0));
     }
 }

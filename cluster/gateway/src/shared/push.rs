@@ -4,7 +4,7 @@
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
-use evenkeel_node::pubsub::{Broker, Listener};
+use evenkeel_node::pubsub::{Broker, Listener, Loss};
 use evenkeel_wire::peer::pubsub::{Change, Kind, Publication};
 use evenkeel_wire::reply::Reply;
 
@@ -52,6 +52,35 @@ impl<S: Service> Listener for Shared<S> {
         self.deliver(publication.kind(), &publication.channel, &publication.message, |_| true);
     }
 
+    /// A closed connection is the only sign of a loss that clients understand.
+    fn on_loss(&self, loss: Loss) {
+        let (channels, mut count) = (self.push.channels.borrow(), 0);
+        let has_events = self.settings.borrow().notifications.is_enabled()
+            || self.redis_notifications().is_enabled();
+        self.clients.for_each(|client| {
+            let own = &client.subscriptions;
+            let only_invalidates = own.has(Kind::Channel, INVALIDATION_CHANNEL.as_bytes())
+                && KINDS.map(|it| own.count(it)) == [1, 0, 0];
+            let is_concerned = match loss {
+                _ if only_invalidates => false,
+                Loss::Messages { since_us, until_us } => {
+                    channels.has_subscribed_within(client, since_us, until_us)
+                }
+                Loss::Events => has_events && own.may_match(b"__key"),
+            };
+            if is_concerned && client.close_reason().is_none() {
+                count += 1;
+                client.close(CloseReason::Killed);
+            }
+        });
+        if count != 0 {
+            tracing::warn!(
+                count,
+                "disconnected subscribers that may have missed messages of another node"
+            );
+        }
+    }
+
     fn on_changes(&self, keyspace: u8, changes: &[Change], notifies: bool) {
         let audiences = self.audiences(keyspace);
         for change in changes {
@@ -64,7 +93,12 @@ impl<S: Service> Listener for Shared<S> {
                 )
             };
             let send = |it: Invalidation<'_>| self.invalidate(it);
-            self.push.tracking.borrow_mut().invalidate(keyspace, key, may_see, send);
+            self.push.tracking.borrow_mut().invalidate(
+                keyspace,
+                (key, change.origin),
+                may_see,
+                send,
+            );
             let Some(key) = key.filter(|_| notifies) else { continue };
             for &Audience { is_redis_port, database, flags } in audiences.iter().flatten() {
                 let receives = |client: &Client| {
@@ -93,6 +127,15 @@ impl<S: Service> Shared<S> {
     /// Remembers that a client is about to read a key.
     pub(crate) fn track(&self, client: &Client, keyspace: u8, key: &[u8]) {
         self.push.tracking.borrow_mut().track(client.id, keyspace, key, |it| self.invalidate(it));
+    }
+
+    /// See `Tracking::end_script`.
+    pub(crate) fn track_script_reads<'k>(
+        &self,
+        client: &Client,
+        keys: impl Iterator<Item = &'k bytes::Bytes>,
+    ) {
+        self.push.tracking.borrow_mut().end_script(client.id, keys, |it| self.invalidate(it));
     }
 
     /// Ends a client's subscriptions and its tracking.

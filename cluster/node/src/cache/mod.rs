@@ -319,7 +319,11 @@ impl LocalCache {
     /// Removes a batch of expired keys. Returns whether more may remain.
     pub(crate) fn expire_keys(&self) -> bool {
         let now_ms = runtime::clock::wall_ms().min(self.expiry_limit_ms.get().unwrap_or(u64::MAX));
-        self.store_mut().expire(now_ms, EXPIRED_COUNT_MAX) == EXPIRED_COUNT_MAX
+        let has_more = self.store_mut().expire(now_ms, EXPIRED_COUNT_MAX) == EXPIRED_COUNT_MAX;
+        if !has_more {
+            self.feed.record_sweep(self.number, now_ms);
+        }
+        has_more
     }
 
     /// Keeps `expire_keys` from removing keys that expire after this time. A transaction may be renewing them.

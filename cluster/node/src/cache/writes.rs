@@ -23,10 +23,12 @@ impl LocalCache {
         tables: &TableWrites,
         may_add: impl Fn() -> bool,
     ) -> Result<(), Reply> {
+        // Consumers may exceed the budget by a quarter, because they are what frees it.
+        let has_margin = |store: &Store| store.bytes_used() / 5 * 4 < store.memory_bytes_max();
         if !tables.is_empty() {
             let has_space = store.eviction() != Eviction::None
                 && tables.size_max(store, writes) <= store.table_bytes_max();
-            return if has_space || !may_add() {
+            return if has_space || !may_add() && has_margin(store) {
                 Ok(())
             } else {
                 self.check_tables(store, writes, tables)
@@ -34,7 +36,7 @@ impl LocalCache {
         }
         if let Some(size) = too_large(store, writes) {
             store.reclaim(memory_needed(writes));
-            let is_exempt = store.eviction() == Eviction::None && !may_add();
+            let is_exempt = store.eviction() == Eviction::None && !may_add() && has_margin(store);
             if !is_exempt && too_large(store, writes).is_some() && !only_shrink(store, writes) {
                 return Err(self.out_of_memory(store, size));
             }

@@ -5,6 +5,7 @@
 //! | --- | --- |
 //! | A script | `\0script`, `Header`, the text (see `encode_all`), the number of routing keys (4 bytes), those keys, `ARGV` |
 //! | A key's watch token | `WATCH`, the key |
+//! | A transaction's time; the origin of its changes | `\0time`; `\0origin`, 8 bytes |
 //! | A stream's last id | `\0xlastid`, the key |
 //! | Whether a consumer group has an entry to deliver | `\0xprobe`, the key, the group |
 //! | The number of such entries, from cluster version 4 | `\0xbacklog`, the key, the group |
@@ -26,6 +27,8 @@ use super::{OwnedInvocation, Statement};
 use crate::types::collection::Kind::Stream;
 
 const SCRIPT: &str = "\0script";
+const TIME: &str = "\0time";
+const ORIGIN: &str = "\0origin";
 const TOKEN: &str = "WATCH";
 static LAST_ID: DataCommand =
     row(Stream, "\0xlastid", 2, FLAG_READONLY, ("", ""), streams::last_id);
@@ -55,6 +58,8 @@ struct Header {
     is_redirected: bool,
     #[prost(message, repeated, tag = "9")]
     listings: Vec<Listing>,
+    #[prost(bool, tag = "10")]
+    reports_reads: bool,
 }
 
 pub(super) fn last_id_query(key: &[u8]) -> OwnedInvocation {
@@ -131,12 +136,21 @@ impl Statement {
         match self {
             Statement::Command(command) => command.arguments().to_vec(),
             Statement::Script(script) => encode_script(script),
+            Statement::Time => vec![TIME.into()],
+            Statement::Origin(it) => vec![ORIGIN.into(), it.to_le_bytes().to_vec().into()],
             Statement::Token(key) => vec![TOKEN.into(), key.clone()],
         }
     }
 
     pub(crate) fn decode(arguments: Vec<Bytes>) -> Result<Statement, RequestError> {
         match &arguments[..] {
+            [name] if name == TIME => Ok(Statement::Time),
+            [name, origin]
+                if name == ORIGIN
+                    && let Ok(bytes) = origin[..].try_into() =>
+            {
+                Ok(Statement::Origin(u64::from_le_bytes(bytes)))
+            }
             [name, key] if name == TOKEN => Ok(Statement::Token(key.clone())),
             [name, rest @ ..]
                 if name == SCRIPT
@@ -161,6 +175,7 @@ fn encode_script(script: &Script) -> Vec<Bytes> {
         database: script.database.map(u32::from),
         is_redirected: script.is_redirected,
         listings: script.listings.clone(),
+        reports_reads: script.reports_reads,
     };
     let count = Bytes::copy_from_slice(&(keys.len() as u32).to_le_bytes());
     let head = [SCRIPT.into(), header.encode_to_vec().into(), source.text.clone(), count];
@@ -179,6 +194,7 @@ fn decode_script(arguments: &[Bytes]) -> Option<Script> {
         database,
         is_redirected,
         listings,
+        reports_reads,
     } = Header::decode(header.clone()).ok()?;
     let count = u32::from_le_bytes(count[..].try_into().ok()?);
     let (keys, values) = inputs.split_at_checked(count as usize)?;
@@ -198,5 +214,6 @@ fn decode_script(arguments: &[Bytes]) -> Option<Script> {
         is_redirected,
         may_omit_text: false,
         listings,
+        reports_reads,
     })
 }

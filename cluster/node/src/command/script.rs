@@ -1,5 +1,7 @@
 //! Lua scripts. A script runs as a statement of a transaction.
 
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 pub use evenkeel_lua::Source;
 use evenkeel_runtime as runtime;
@@ -45,6 +47,8 @@ pub struct Script {
     /// All nodes can take the text from an earlier script of the same request.
     pub(crate) may_omit_text: bool,
     pub(super) listings: Vec<Listing>,
+    /// The client needs `ScriptReply::reads`.
+    pub reports_reads: bool,
 }
 
 /// What a script returns to its client's node.
@@ -57,6 +61,12 @@ pub struct ScriptReply {
     pub denial: Option<String>,
     /// The messages to publish, now that the writes are committed.
     pub publications: Vec<Publication>,
+    /// If there are any, the time of the script. Releases before 0.3.0 send neither this nor `reads`.
+    #[doc(hidden)]
+    pub time_us: u64,
+    /// The keys of its read commands.
+    #[doc(hidden)]
+    pub reads: BTreeSet<Bytes>,
 }
 
 /// Compiles a script without running it. Call `wait_for_turn` first.
@@ -99,6 +109,7 @@ impl Script {
             is_redirected: false,
             may_omit_text: false,
             listings: Vec::new(),
+            reports_reads: false,
         }
     }
 
@@ -121,16 +132,35 @@ impl ScriptReply {
         };
         let reply = parts.next().unwrap_or(Reply::Null);
         let denial = parts.next().and_then(|it| it.into_result().err()).map(String::from);
-        let publications = parts.filter_map(|part| match part {
-            Reply::Bulk(bytes) => Publication::decode(bytes).ok(),
-            _ => None,
-        });
-        ScriptReply { reply, denial, publications: publications.collect() }
+        let mut result = ScriptReply { reply, denial, ..ScriptReply::empty() };
+        for part in parts {
+            match part {
+                Reply::Bulk(bytes) => result.publications.extend(Publication::decode(bytes)),
+                Reply::Integer(time_us) => result.time_us = time_us as u64,
+                Reply::Array(ref read) if let [Reply::Bulk(key)] = &read[..] => {
+                    _ = result.reads.insert(key.clone())
+                }
+                _ => (),
+            }
+        }
+        result
+    }
+
+    fn empty() -> ScriptReply {
+        ScriptReply {
+            reply: Reply::Null,
+            denial: None,
+            publications: Vec::new(),
+            time_us: 0,
+            reads: BTreeSet::new(),
+        }
     }
 
     fn encode(self) -> Reply {
         let mut parts = vec![self.reply, self.denial.map_or(Reply::Null, Reply::Error)];
         parts.extend(self.publications.iter().map(|it| Reply::Bulk(it.encode_to_vec().into())));
+        parts.extend((self.time_us != 0).then_some(Reply::Integer(self.time_us as i64)));
+        parts.extend(self.reads.into_iter().map(|key| Reply::Array(vec![Reply::Bulk(key)])));
         Reply::Array(parts)
     }
 }

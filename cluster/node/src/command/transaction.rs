@@ -39,6 +39,11 @@ pub enum Statement {
     /// Its reply is the key's watch token after the transaction; see `fill_in_tokens`. A
     /// transaction that starts with this only reads.
     Token(Bytes),
+    /// Its reply is the transaction's time; see `ScriptClock`. Needs cluster version 4, like the next.
+    Time,
+    /// Sets `Change::origin` for the statements that follow. The last one must set 0, because transactions may be
+    /// joined.
+    Origin(u64),
 }
 
 /// Where a transaction is evaluated.
@@ -100,6 +105,11 @@ impl Transaction {
                     script.run(&mut buffer, budget.get_or_insert_with(start))?
                 }
                 Statement::Token(_) => Reply::Null,
+                Statement::Time => Reply::Integer(buffer.next_time_us() as i64),
+                Statement::Origin(origin) => {
+                    buffer.origin = *origin;
+                    Reply::Null
+                }
             };
             if budget.is_none() {
                 buffer.usage.check_work(destination)?;
@@ -192,9 +202,16 @@ impl Statement {
         matches!(self, Statement::Script(_))
     }
 
+    pub fn may_write(&self) -> bool {
+        match self {
+            Statement::Script(script) => !script.source.is_read_only,
+            other => other.command().is_some_and(|it| it.is_write()),
+        }
+    }
+
     pub(crate) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         let listed = match self {
-            Statement::Command(_) => &[],
+            Statement::Command(_) | Statement::Time | Statement::Origin(_) => &[],
             Statement::Script(script) => script.routing_keys(),
             Statement::Token(key) => std::slice::from_ref(key),
         };
@@ -208,6 +225,7 @@ impl Statement {
             Statement::Command(command) => [command.arguments(), &[], &[]],
             Statement::Script(it) => [std::slice::from_ref(&it.source.text), &it.keys, &it.values],
             Statement::Token(key) => [std::slice::from_ref(key), &[], &[]],
+            Statement::Time | Statement::Origin(_) => [&[]; 3],
         };
         lists.into_iter().flatten().map(Bytes::len)
     }

@@ -8,7 +8,7 @@ use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
-use evenkeel_wire::peer::pubsub::Change;
+use evenkeel_wire::peer::pubsub::{Change, Position};
 
 use super::Broker;
 use crate::api::KEYSPACE_DEFAULT;
@@ -21,12 +21,13 @@ pub(crate) struct ChangeFeed {
     map_epoch: Cell<u64>,
     /// The id of each keyspace in that map, and the sum of the epochs of its primaries.
     generations: RefCell<BTreeMap<u8, (KeyspaceId, u64)>>,
+    swept_ms: RefCell<BTreeMap<u8, u64>>,
 }
 
 impl ChangeFeed {
     pub(crate) fn new(broker: &Rc<Broker>) -> Rc<ChangeFeed> {
-        let (map_epoch, generations) = Default::default();
-        let feed = ChangeFeed { broker: Rc::clone(broker), map_epoch, generations };
+        let (map_epoch, generations, swept_ms) = Default::default();
+        let feed = ChangeFeed { broker: Rc::clone(broker), map_epoch, generations, swept_ms };
         feed.follow_map();
         Rc::new(feed)
     }
@@ -43,11 +44,32 @@ impl ChangeFeed {
 
     /// Reports changes that this node has applied. Call it before the writer gets its reply.
     pub(crate) fn report(&self, keyspace: u8, changes: &[Change]) {
+        self.report_at(keyspace, changes, None);
+    }
+
+    /// Reports the changes of a log entry that a later leader may report too.
+    pub(crate) fn report_entry(&self, group: u32, index: u64, changes: &[Change]) {
+        let position = Position { shard: group, after: index - 1, upto: index };
+        self.keyspace_of(group)
+            .into_iter()
+            .for_each(|it| self.report_at(it, changes, Some(position)));
+    }
+
+    /// Records that a keyspace in memory has no keys left that expired by this time.
+    pub(crate) fn record_sweep(&self, keyspace: u8, time_ms: u64) {
+        self.swept_ms.borrow_mut().insert(keyspace, time_ms);
+    }
+
+    fn report_at(&self, keyspace: u8, changes: &[Change], position: Option<Position>) {
         if self.is_wanted() && !changes.is_empty() {
             if self.broker.placement.route(keyspace).is_some_and(Route::has_leaders) {
-                self.broker.send_changes(keyspace, changes);
+                self.broker.send_changes(keyspace, changes, position);
             }
-            self.broker.deliver_changes(keyspace, changes, true);
+            self.broker.deliver_changes(
+                keyspace,
+                changes,
+                self.broker.is_new(self.broker.context.replica(), position),
+            );
         }
     }
 
@@ -85,16 +107,27 @@ impl ChangeFeed {
     /// Reports a key that an in-memory store has removed on its own, unless that store is a replica.
     pub(crate) fn report_removal(&self, keyspace: u8, key: &[u8], event: Event) {
         let Broker { placement, context, .. } = &*self.broker;
+        let mut position = None;
         if let Some(Route::PrimaryReplica(id)) = placement.route(keyspace)
             && let Some(entry) = placement.map().catalog().get(id)
-            && let primary = &entry.shards[usize::from(entry.shard_of(slots::slot(key)))].primary
-            && !primary.as_ref().is_some_and(|primary| context.is_self(primary.node))
         {
-            return;
+            let shard = entry.shard_of(slots::slot(key));
+            if !entry.shards[usize::from(shard)]
+                .primary
+                .as_ref()
+                .is_some_and(|it| context.is_self(it.node))
+            {
+                return;
+            }
+            position = matches!(event, Event::Expired).then(|| Position {
+                shard: u32::from(id.0) << 16 | u32::from(shard),
+                after: self.swept_ms.borrow().get(&keyspace).map_or(0, |it| *it),
+                upto: evenkeel_runtime::clock::wall_ms(),
+            });
         }
         Probe::RemovalReported.reach();
         if !PlantedBug::RemovalNotReported.is_planted() {
-            self.report(keyspace, &[event.of(key)]);
+            self.report_at(keyspace, &[event.of(key)], position);
         }
     }
 

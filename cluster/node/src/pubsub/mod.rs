@@ -1,7 +1,8 @@
 //! Passes publications and changes of keys to the nodes that have subscribers for them. The gateway
 //! knows the clients; this module knows only their number. See docs/design/pubsub.md.
 //!
-//! **Invariant.** A node gets another node's publications at most once, and in order. While it
+//! **Invariant.** A node gets another node's publications at most once, and in order, or learns of
+//! their loss. While it
 //! subscribes to changes, it learns of each one, or else that all keys may have changed.
 
 use std::cell::{Cell, RefCell};
@@ -11,15 +12,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::glob;
-use evenkeel_wire::peer::pubsub::{Change, Frame, Kind, Publication, Subscription};
+use evenkeel_wire::peer::pubsub::{Change, Frame, Kind, Position, Publication, Subscription};
 use tokio::sync::Notify;
 
 pub(crate) use self::blocked::Place;
 pub use self::blocked::Waiter;
 pub(crate) use self::changes::ChangeFeed;
+pub use self::order::Ticket;
 use self::stream::{PING_INTERVAL_US, SILENCE_US_MAX, Stream};
 use self::table::{NAME_OVERHEAD, Table};
 pub(crate) use self::wait_queues::LengthRead;
@@ -34,12 +37,18 @@ use crate::transport::Peers;
 
 mod blocked;
 mod changes;
+mod order;
+mod repeats;
 mod stream;
 mod table;
 mod wait_queues;
 
-/// Maximum size of a node's subscriptions, which travel in one frame, in bytes.
-const TABLE_SIZE_MAX: usize = 4 * 1024 * 1024;
+/// Maximum size of a node's subscriptions, in bytes. Below cluster version 4, they travel in one frame.
+const TABLE_SIZE_MAX: usize = 256 * 1024 * 1024;
+const SHORT_TABLE_SIZE_MAX: usize = 4 * 1024 * 1024;
+/// The size of a part of the table, and the most names in one change of it.
+const TABLE_PART_SIZE: usize = 512 * 1024;
+const FRAME_NAME_COUNT_MAX: usize = 1024;
 /// Maximum number of a node's patterns. Each publication is matched against all.
 const PATTERN_COUNT_MAX: usize = 4096;
 /// Maximum bytes after the first `*` of all those patterns. Each may be compared with a whole channel.
@@ -63,6 +72,19 @@ pub trait Listener {
 
     /// Handles changes in a keyspace. If `notifies` is false, another node sends their notifications.
     fn on_changes(&self, keyspace: u8, changes: &[Change], notifies: bool);
+
+    /// Handles what another node has failed to deliver.
+    #[doc(hidden)]
+    fn on_loss(&self, _loss: Loss) {}
+}
+
+#[doc(hidden)]
+#[derive(Debug, Clone, Copy)]
+pub enum Loss {
+    /// Of subscriptions that were made between these times, on the monotonic clock.
+    Messages { since_us: u64, until_us: u64 },
+    /// Keyspace notifications.
+    Events,
 }
 
 /// A node's end of pub/sub.
@@ -83,6 +105,9 @@ pub struct Broker {
     /// Some node waits for elements.
     has_blocked_clients: Cell<bool>,
     blocked: blocked::Blocked,
+    order: order::Order,
+    repeats: RefCell<repeats::Repeats>,
+
     acked: Notify,
     next_ping_us: Cell<u64>,
     pinged_all_us: Cell<u64>,
@@ -110,6 +135,9 @@ impl Broker {
             wants_changes: Cell::default(),
             has_blocked_clients: Cell::default(),
             blocked: Default::default(),
+            order: Default::default(),
+            repeats: RefCell::default(),
+
             acked: Notify::new(),
             next_ping_us: Cell::default(),
             pinged_all_us: Cell::default(),
@@ -134,10 +162,14 @@ impl Broker {
         let table = self.table.borrow();
         let new = names.iter().filter(|name| table.count(kind, name) == 0);
         let size: usize = new.clone().map(|name| NAME_OVERHEAD + name.len()).sum();
-        if size != 0 && TABLE_SIZE_MAX < table.size() + size {
-            return Err(format!(
-                "ERR this node's subscriptions would exceed {TABLE_SIZE_MAX} bytes"
-            ));
+        // Blocked clients have space of their own.
+        let size_max = if self.context.has_bulk_work() {
+            TABLE_SIZE_MAX
+        } else {
+            SHORT_TABLE_SIZE_MAX << u8::from(kind == Kind::Elements)
+        };
+        if size != 0 && size_max < table.size() + size {
+            return Err(format!("ERR this node's subscriptions would exceed {size_max} bytes"));
         } else if kind == Kind::Pattern {
             check_patterns(table.entries(kind).map(|(name, _)| &name[..]).chain(new.copied()))?;
         }
@@ -172,6 +204,24 @@ impl Broker {
         let _elapsed = runtime::timeout(WAIT_MAX, wait).await;
     }
 
+    /// Like `wait_for_peers`, for subscriptions that were made at `since_us`. If a peer learns of them only after
+    /// it has published, that counts as a loss.
+    #[doc(hidden)]
+    pub async fn confirm_subscriptions(&self, since_us: u64) {
+        let version = self.table_version.get();
+        self.wait_for_peers().await;
+        self.streams.borrow_mut().values_mut().for_each(|it| it.confirm_early(version, since_us));
+    }
+
+    /// Returns whether any node may have a subscriber for a message.
+    #[doc(hidden)]
+    pub fn is_wanted(&self, publication: &Publication) -> bool {
+        self.table.borrow().count_receivers(publication) != 0
+            || self.has_live_peer(|_, it| {
+                !it.is_table_known() || it.table().count_receivers(publication) != 0
+            })
+    }
+
     /// Sends a message to its subscribers, and returns their number.
     pub fn publish(&self, publication: &Publication) -> u64 {
         count(&self.published_count);
@@ -184,10 +234,13 @@ impl Broker {
             // A peer whose subscriptions are unknown gets everything, and is asked for them.
             frame.ping_us = (!stream.is_table_known()).then(|| now().0);
             let is_wanted = receivers != 0 || !stream.is_table_known();
-            if is_wanted && !self.send(*to, stream, &mut frame) && receivers != 0 {
+            if !is_wanted {
+                stream.record_skip(now().0);
+            } else if !self.send(*to, stream, &mut frame) && receivers != 0 {
                 count(&self.dropped_count);
             }
         }
+
         self.tell(|listener| listener.on_publication(publication));
         total
     }
@@ -244,10 +297,16 @@ impl Broker {
         let Some(received) = stream.receive(frame, self.run_id(), now().0) else { return };
         let mut reply = if received.needs_table { ping() } else { Frame::default() };
         if received.needs_table {
-            (reply.is_whole_table, reply.subscriptions) = (true, self.table.borrow().encode());
+            self.add_table_part(stream, &mut reply, true);
+        } else if frame.ack.is_some()
+            && stream.is_sending_table()
+            && !self.peers.is_filled_to(from, CONGESTED_PERCENT)
+        {
+            reply = ping();
+            self.add_table_part(stream, &mut reply, false);
         }
         reply.ack = received.ack;
-        if reply.ack.is_some() || reply.is_whole_table {
+        if reply.ack.is_some() || reply.ping_us.is_some() {
             self.send(from, stream, &mut reply);
         }
         self.wants_changes.update(|others| others || stream.table().wants_changes());
@@ -256,8 +315,20 @@ impl Broker {
         if received.follows_gap {
             self.invalidate_all();
         }
+        for loss in received.losses.into_iter().flatten() {
+            if !(matches!(loss, Loss::Events) && self.redirects()
+                || PlantedBug::LossKeepsSubscribers.is_planted())
+            {
+                self.tell(|listener| listener.on_loss(loss));
+            }
+        }
         if frame.ack.is_some() {
             self.acked.notify_waiters();
+            self.end_sent_tickets();
+        } else if let Some(query) = &frame.order_query {
+            self.on_order_query(from, query);
+        } else if let Some(id) = frame.order_reply {
+            self.on_order_reply(from, id);
         } else if let Some(it) = frame.publication.as_ref().filter(|it| it.kind() == Kind::Elements)
         {
             self.on_elements(&it.channel);
@@ -266,7 +337,11 @@ impl Broker {
         } else if let Some(publication) = &frame.publication {
             self.tell(|listener| listener.on_publication(publication));
         } else if let Ok(keyspace) = frame.keyspace.try_into() {
-            self.deliver_changes(keyspace, &frame.changes, !self.redirects());
+            self.deliver_changes(
+                keyspace,
+                &frame.changes,
+                !self.redirects() && self.is_new(from, frame.position),
+            );
         }
     }
 
@@ -279,6 +354,8 @@ impl Broker {
         self.next_ping_us.set(now_us + PING_INTERVAL_US);
         ProtocolEvent::ChangesAwaited.emit();
         self.expire_waiters();
+        self.repeat_order_queries();
+        self.repeats.borrow_mut().expire(now_us);
         let mut is_any_silent = false;
         let pings_all = self.is_ping_due(now_us);
         for (to, stream) in &mut *self.streams.borrow_mut() {
@@ -310,8 +387,19 @@ impl Broker {
         is_due
     }
 
-    fn send_changes(&self, keyspace: u8, changes: &[Change]) {
+    fn add_table_part(&self, stream: &mut Stream, frame: &mut Frame, is_first: bool) {
+        let size =
+            if self.context.has_bulk_work() { batch_limit(TABLE_PART_SIZE) } else { usize::MAX };
+        stream.add_table_part(frame, &self.table.borrow(), is_first, size);
+    }
+
+    fn is_new(&self, from: ReplicaId, position: Option<Position>) -> bool {
+        position.is_none_or(|it| self.repeats.borrow_mut().is_new(from, it, now().0))
+    }
+
+    fn send_changes(&self, keyspace: u8, changes: &[Change], position: Option<Position>) {
         let mut frame = Frame::default();
+        frame.position = position;
         for chunk in changes.chunks(batch_limit(FRAME_CHANGE_COUNT_MAX)) {
             (frame.keyspace, frame.changes) = (keyspace.into(), chunk.to_vec());
             for (to, stream) in &mut *self.streams.borrow_mut() {
@@ -324,9 +412,10 @@ impl Broker {
     }
 
     fn add_subscribers(&self, kind: Kind, names: &[&[u8]], amount: i64) {
-        if names.is_empty() {
-            return;
-        }
+        names.chunks(FRAME_NAME_COUNT_MAX).for_each(|names| self.change_table(kind, names, amount));
+    }
+
+    fn change_table(&self, kind: Kind, names: &[&[u8]], amount: i64) {
         let (mut table, mut frame) = (self.table.borrow_mut(), ping());
         for name in names {
             let new = Subscription::new(
@@ -354,8 +443,9 @@ impl Broker {
     }
 
     fn send(&self, to: ReplicaId, stream: &mut Stream, frame: &mut Frame) -> bool {
-        (frame.run_id, frame.sequence) = (self.run_id(), stream.next_sequence());
-        frame.table_version = self.table_version.get();
+        stream.number(frame, now().0);
+        (frame.run_id, frame.table_version) = (self.run_id(), self.table_version.get());
+
         self.peers.send_pubsub(to, frame)
     }
 

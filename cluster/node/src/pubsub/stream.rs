@@ -5,9 +5,10 @@
 
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
-use evenkeel_wire::peer::pubsub::{Ack, Frame};
+use evenkeel_wire::peer::pubsub::{Ack, Frame, Kind, Subscription};
 
-use super::table::Table;
+use super::Loss;
+use super::table::{Cursor, Table};
 
 /// A node that has subscribers pings each peer at this interval.
 pub(super) const PING_INTERVAL_US: u64 = 200_000;
@@ -31,6 +32,27 @@ pub(super) struct Stream {
     confirmed_us: u64,
     /// When the peer was last sent all subscriptions.
     table_sent_us: Option<u64>,
+    /// The rest of those that is still to be sent.
+    unsent_table: Option<Cursor>,
+    is_table_partial: bool,
+    sent: Counts,
+    received: Counts,
+    /// The sequence of the latest publication, and of the latest ping that the peer has answered.
+    published_sequence: u64,
+    acked_sequence: u64,
+    /// See `Frame`.
+    published_us: Option<u64>,
+    skipped_us: Option<u64>,
+    /// The latest version that was confirmed to a client before the peer had it, and when the first such was made.
+    unconfirmed: Option<(u64, u64)>,
+}
+
+/// See `Frame`.
+#[derive(Default, Clone, Copy)]
+struct Counts {
+    parts: u64,
+    publications: u64,
+    events: u64,
 }
 
 /// What a frame asks of its receiver, beyond its contents.
@@ -38,6 +60,19 @@ pub(super) struct Received {
     pub(super) follows_gap: bool,
     pub(super) needs_table: bool,
     pub(super) ack: Option<Ack>,
+    pub(super) losses: [Option<Loss>; 3],
+}
+
+impl Counts {
+    fn after(frame: &Frame) -> Counts {
+        let has_message = frame.publication.as_ref().is_some_and(|it| it.kind() != Kind::Elements);
+        let has_event = frame.changes.iter().any(|it| !it.event.is_empty());
+        Counts {
+            parts: frame.part_count,
+            publications: frame.publication_count.saturating_add(has_message.into()),
+            events: frame.event_count.saturating_add(has_event.into()),
+        }
+    }
 }
 
 impl Stream {
@@ -46,7 +81,7 @@ impl Stream {
     }
 
     pub(super) fn is_table_known(&self) -> bool {
-        self.table_version.is_some()
+        self.table_version.is_some() && !self.is_table_partial
     }
 
     pub(super) fn has_acked(&self, version: u64) -> bool {
@@ -57,14 +92,75 @@ impl Stream {
         self.confirmed_us + SILENCE_US_MAX < now_us && !PlantedBug::SilenceKeepsCaches.is_planted()
     }
 
-    pub(super) fn next_sequence(&mut self) -> u64 {
+    pub(super) fn has_received(&self, sequence: u64) -> bool {
+        sequence <= self.acked_sequence
+    }
+
+    pub(super) fn has_messages_in_flight(&self) -> bool {
+        !self.has_received(self.published_sequence)
+    }
+
+    /// Records that the subscriptions from `since_us` up to a version no longer wait for the peer.
+    pub(super) fn confirm_early(&mut self, version: u64, since_us: u64) {
+        if !self.has_acked(version) {
+            let (latest, first_us) = self.unconfirmed.unwrap_or((0, u64::MAX));
+            self.unconfirmed = Some((latest.max(version), first_us.min(since_us)));
+        }
+    }
+
+    pub(super) fn record_skip(&mut self, now_us: u64) {
+        self.skipped_us = Some(now_us);
+    }
+
+    /// Fills in the numbers of the next frame.
+    pub(super) fn number(&mut self, frame: &mut Frame, now_us: u64) {
         self.sent_sequence += 1;
-        self.sent_sequence
+        (frame.sequence, frame.is_table_partial) =
+            (self.sent_sequence, self.unsent_table.is_some());
+        Counts {
+            parts: frame.part_count,
+            publications: frame.publication_count,
+            events: frame.event_count,
+        } = self.sent;
+        self.sent = Counts::after(frame);
+        [frame.published_ago_us, frame.skipped_ago_us] =
+            [self.published_us, self.skipped_us].map(|it| Some(now_us - it?));
+        if frame.publication_count < self.sent.publications {
+            (self.published_sequence, self.published_us) = (frame.sequence, Some(now_us));
+        }
+    }
+
+    pub(super) fn is_sending_table(&self) -> bool {
+        self.unsent_table.is_some()
+    }
+
+    /// Adds the first or the next part of this node's table to a frame. Changes may be sent between the parts.
+    pub(super) fn add_table_part(
+        &mut self,
+        frame: &mut Frame,
+        own: &Table,
+        is_first: bool,
+        size: usize,
+    ) {
+        let start = self.unsent_table.take().filter(|_| !is_first).unwrap_or_default();
+        (frame.subscriptions, self.unsent_table) = own.part(&start, size);
+        (frame.is_whole_table, frame.is_table_part) = (is_first, !is_first);
+        self.sent.parts += u64::from(!is_first);
+        if is_first && self.unsent_table.is_some() {
+            // An acknowledgement promises that changes are reported.
+            frame.subscriptions.push(Subscription::new(
+                Kind::Changes,
+                b"",
+                own.count(Kind::Changes, b""),
+            ));
+        }
     }
 
     pub(super) fn expire(&mut self, now_us: u64) {
         if self.table.size() != 0 && self.received_us + EXPIRY_US < now_us {
             Probe::SubscriptionsExpired.reach();
+            self.sent.events += u64::from(self.table.wants_changes()); // No more will be sent.
+
             (self.table, self.table_version) = Default::default();
         }
     }
@@ -79,6 +175,7 @@ impl Stream {
         let is_restart = std::mem::replace(&mut self.run_id, frame.run_id) != frame.run_id;
         if is_restart {
             (self.table, self.table_version, self.acked_version) = (Table::default(), Some(0), 0);
+            self.received = Counts { events: frame.event_count, ..Counts::default() };
         } else if frame.sequence <= self.received_sequence
             && !PlantedBug::DuplicateDelivered.is_planted()
         {
@@ -91,25 +188,47 @@ impl Stream {
         self.update_table(frame);
         let own_ack = frame.ack.filter(|ack| ack.run_id == own_run_id);
         let needs_table = own_ack.is_some_and(|ack| self.record_ack(ack, now_us));
+        let losses = self.find_losses(frame, now_us);
         let ack = frame.ping_us.map(|ping_us| {
             let mut ack = Ack::default();
+            ack.sequence = frame.sequence;
             (ack.run_id, ack.ping_us, ack.table_version) =
                 (self.run_id, ping_us, self.table_version);
             ack
         });
-        Some(Received { follows_gap, needs_table, ack })
+        Some(Received { follows_gap, needs_table, ack, losses })
+    }
+
+    fn find_losses(&mut self, frame: &Frame, now_us: u64) -> [Option<Loss>; 3] {
+        let expected = std::mem::replace(&mut self.received, Counts::after(frame));
+        let unconfirmed = self.unconfirmed.take_if(|(version, _)| *version <= self.acked_version);
+        let loss = |since_us: u64, ago_us: Option<u64>| {
+            let until_us = now_us.checked_sub(ago_us?).filter(|it| since_us <= *it)?;
+            Some(Loss::Messages { since_us, until_us })
+        };
+        [
+            loss(0, frame.published_ago_us)
+                .filter(|_| expected.publications < frame.publication_count),
+            unconfirmed.and_then(|(_, since_us)| loss(since_us, frame.skipped_ago_us)),
+            (expected.events < frame.event_count).then_some(Loss::Events),
+        ]
     }
 
     fn update_table(&mut self, frame: &Frame) {
         let wanted_changes = self.table.wants_changes();
-        let base = frame.table_version.saturating_sub((!frame.subscriptions.is_empty()).into());
+        let base = frame
+            .table_version
+            .saturating_sub((!frame.subscriptions.is_empty() && !frame.is_table_part).into());
+        let has_all_parts =
+            self.received.parts.wrapping_add(frame.is_table_part.into()) == frame.part_count;
         if frame.is_whole_table {
             self.table = Table::default();
-        } else if self.table_version != Some(base) {
+        } else if self.table_version != Some(base) || !has_all_parts {
             self.table_version = None;
             return;
         }
-        self.table_version = Some(frame.table_version);
+        (self.table_version, self.is_table_partial) =
+            (Some(frame.table_version), frame.is_table_partial);
         frame.subscriptions.iter().for_each(|it| self.table.set(it));
         if !wanted_changes && self.table.wants_changes() {
             self.sent_sequence += 1; // The gap stands for the changes that were not sent.
@@ -118,7 +237,7 @@ impl Stream {
 
     /// Returns whether to send the peer all subscriptions.
     fn record_ack(&mut self, ack: Ack, now_us: u64) -> bool {
-        self.acked_version = ack.table_version.unwrap_or(0);
+        (self.acked_version, self.acked_sequence) = (ack.table_version.unwrap_or(0), ack.sequence);
         if ack.table_version.is_some() {
             self.confirmed_us = ack.ping_us.min(now_us);
             return false;

@@ -9,6 +9,9 @@ use evenkeel_wire::peer::pubsub::{Kind, Publication, Subscription};
 /// What a name counts beyond its length, in bytes. This covers its encoding in a frame.
 pub(super) const NAME_OVERHEAD: usize = 32;
 
+/// A position in a table. The default is its start.
+pub(super) type Cursor = (Kind, Bytes);
+
 #[derive(Default)]
 pub(super) struct Table {
     counts: BTreeMap<Kind, BTreeMap<Bytes, u64>>,
@@ -54,10 +57,23 @@ impl Table {
         }
     }
 
-    pub(super) fn encode(&self) -> Vec<Subscription> {
-        let all = self.counts.iter().flat_map(|(kind, names)| {
-            names.iter().map(|(name, count)| Subscription::new(*kind, name, *count))
-        });
-        all.collect()
+    /// Returns about `size` bytes of subscriptions from `start` on, and where the next ones start.
+    pub(super) fn part(
+        &self,
+        start: &Cursor,
+        mut size: usize,
+    ) -> (Vec<Subscription>, Option<Cursor>) {
+        let mut part = Vec::new();
+        for (kind, names) in self.counts.range(start.0..) {
+            let first = if *kind == start.0 { start.1.clone() } else { Bytes::new() };
+            for (name, count) in names.range(first..) {
+                if size == 0 {
+                    return (part, Some((*kind, name.clone())));
+                }
+                size = size.saturating_sub(NAME_OVERHEAD + name.len());
+                part.push(Subscription::new(*kind, name, *count));
+            }
+        }
+        (part, None)
     }
 }

@@ -551,7 +551,12 @@ impl Leader {
         };
         // Moved keys are frozen until they are stored, and their source then deletes them.
         let class = if puts && !matches!(request.task, Task::InRange(_)) {
-            if evaluated.may_add { request.put_class } else { WriteClass::Tombstone }
+            if evaluated.may_add {
+                request.put_class
+            } else {
+                self.quota.grant_space_for_pops();
+                WriteClass::Tombstone
+            }
         } else if let Some(Event::Prepared(_) | Event::Extended(_)) = event {
             WriteClass::Tombstone // This leaves space to finish it.
         } else {

@@ -86,7 +86,7 @@ impl ReplySizes {
             Statement::Script(_) => {
                 values_size(statement.keys(), |key| self.value_size(route, key))
             }
-            Statement::Token(_) => 0,
+            Statement::Token(_) | Statement::Time | Statement::Origin(_) => 0,
         };
         match &request.task {
             Task::Command(command) => self.reply_size(route, &command.borrowed()),

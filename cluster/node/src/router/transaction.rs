@@ -32,9 +32,11 @@ pub(crate) fn split(
     shard_of: impl Fn(&[u8]) -> u32,
 ) -> Result<(Parts, Layout), Reply> {
     let (mut by_shard, mut layout) = (Parts::new(), Vec::with_capacity(statements.len()));
+    let first = statements.iter().flat_map(Statement::keys).next().map(&shard_of);
     for statement in statements {
         let mut shards = Vec::from_iter(statement.keys().map(&shard_of));
         shards.dedup();
+        shards.extend(first.filter(|_| shards.is_empty()));
         if let [shard] = shards[..] {
             layout.push((shards, None));
             by_shard.entry(shard).or_default().push(statement);

@@ -27,6 +27,8 @@ use crate::server::Node;
 use crate::types::collection::Kind;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Less than a grant lasts.
+const QUERY_TIMEOUT_MAX: Duration = Duration::from_millis(600);
 /// The pause after pops that fail in spite of their grants.
 const FAILURE_PAUSE: Duration = Duration::from_millis(20);
 /// The last of the pauses in which other clients can use their grants.
@@ -171,16 +173,12 @@ impl Blocked<'_> {
         }
     }
 
-    /// Waits for the answers, unless a node is slow.
+    /// Waits for the answers or a better grant, unless a node is slow.
     async fn query(&self, place: &Place<'_>, kept: Option<u32>) -> Step {
         place.query(kept, now().0 - self.arrival_us);
         self.node.start_length_reads();
-        let is_answered = || {
-            matches!(
-                self.waiter.status(),
-                Status { is_complete: true, .. } | Status { granted: Some(0), .. }
-            )
-        };
+        let is_answered =
+            || self.waiter.status().is_complete || precedes(self.waiter.status().granted, kept);
         let answers = async {
             while !is_answered() {
                 self.check()?;
@@ -257,7 +255,7 @@ impl Blocked<'_> {
     }
 
     fn query_timeout(&self) -> Duration {
-        self.node.context.config().request_timeout / 3
+        QUERY_TIMEOUT_MAX.min(self.node.context.config().request_timeout / 3)
     }
 
     fn check(&self) -> Step {

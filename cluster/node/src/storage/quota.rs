@@ -25,14 +25,17 @@ use crate::task::WriteClass;
 /// Keys may always use this many bytes of memory, however small the keyspace's budget is.
 const KEYS_BYTES_MIN: u64 = 16 * 1024 * 1024;
 
+/// Pops get no further grant once the log may exceed its limit by this many segments.
+const POP_GRANT_SEGMENTS_MAX: u64 = 2;
+
 /// Admits or refuses writes, and reserves log space for checkpoints.
 pub(crate) struct Quota {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
     /// Space is low and compaction cannot free more.
     is_exhausted: Cell<bool>,
-    /// Monotonic time of the first write that found no space since one last succeeded: for puts, and for deletes.
-    no_space_since_us: [Cell<Option<u64>>; 2],
+    /// Monotonic time of the first write that found no space since one last succeeded, by class.
+    no_space_since_us: [Cell<Option<u64>>; 4],
     /// The space that clients may use during the current compaction cycle.
     write_reserve: Cell<WriteReserve>,
     /// Number of times that work other than a client's write had to wait for space.
@@ -112,6 +115,19 @@ impl Quota {
             && live() + engine.segment_size() / 2 <= engine.durable_end(open)
     }
 
+    /// Lets consumers go on if compaction can free nothing, because all free space is in the open segments.
+    pub(crate) fn grant_space_for_pops(&self) {
+        let engine = self.storage.engine();
+        if self.is_exhausted.get()
+            && !self.has_space_for(WriteClass::Tombstone)
+            && !engine.is_using_reserve()
+            && engine.granted_space() < POP_GRANT_SEGMENTS_MAX * engine.segment_size()
+        {
+            drop(engine);
+            self.grant_space_plus(1);
+        }
+    }
+
     /// Returns whether puts will soon be refused.
     pub(crate) fn is_low_on_space(&self) -> bool {
         self.headroom().to_put
@@ -139,10 +155,10 @@ impl Quota {
             }
         }
         let (has_space, puts) = (self.has_space_for(class), class == WriteClass::Put);
-        if has_space && class != WriteClass::Copy {
-            self.no_space_since_us[usize::from(deletes)].set(None);
+        if has_space {
+            self.no_space_since_us[class as usize].set(None);
         }
-        if !has_space && self.should_wait_for_space(deletes) {
+        if !has_space && self.should_wait_for_space(class) {
             Probe::WriteWaitsForSpace.reach();
             count(&self.space_waits);
             return Some(WriteRefusal::Wait);
@@ -270,9 +286,10 @@ impl Quota {
     /// Returns whether a write that found no space should wait, because compaction is only behind
     /// and the log is not full. Writes wait for at most half of the request timeout, which leaves
     /// time to deliver an error.
-    fn should_wait_for_space(&self, deletes: bool) -> bool {
+    fn should_wait_for_space(&self, class: WriteClass) -> bool {
+        let deletes = matches!(class, WriteClass::Tombstone | WriteClass::Delete);
         let now_us = runtime::clock::monotonic_us();
-        let since = &self.no_space_since_us[usize::from(deletes)];
+        let since = &self.no_space_since_us[class as usize];
         let no_space_since_us = since.get().unwrap_or(now_us);
         since.set(Some(no_space_since_us));
         let is_early = now_us - no_space_since_us

@@ -49,6 +49,64 @@ pub struct Frame {
     #[doc(hidden)]
     #[prost(message, optional, tag = "11")]
     pub wait: Option<waits::Wait>,
+    /// Counts the frames with `is_table_part`, including this one.
+    #[prost(uint64, tag = "12")]
+    pub part_count: u64,
+    /// `subscriptions` continues the whole table.
+    #[prost(bool, tag = "13")]
+    pub is_table_part: bool,
+    /// More parts will follow.
+    #[prost(bool, tag = "14")]
+    pub is_table_partial: bool,
+    /// Counts the earlier frames with publications, and with events, whether they could be sent or not.
+    #[prost(uint64, tag = "15")]
+    pub publication_count: u64,
+    /// See `publication_count`.
+    #[prost(uint64, tag = "16")]
+    pub event_count: u64,
+    /// The time since the last of those publications.
+    #[prost(uint64, optional, tag = "17")]
+    pub published_ago_us: Option<u64>,
+    #[doc(hidden)]
+    #[prost(message, optional, tag = "18")]
+    pub position: Option<Position>,
+    #[doc(hidden)]
+    #[prost(message, optional, tag = "19")]
+    pub order_query: Option<OrderQuery>,
+    /// The id of a query whose transactions have published.
+    #[prost(fixed64, optional, tag = "20")]
+    pub order_reply: Option<u64>,
+    /// The time since the sender has published a message for which it knew no subscriber on the receiver.
+    #[prost(uint64, optional, tag = "21")]
+    pub skipped_ago_us: Option<u64>,
+}
+
+/// Where a frame's expiries lie in the history of their shard: log indexes, or expiry times in a cache.
+#[doc(hidden)]
+#[derive(Clone, Copy, PartialEq, prost::Message)]
+pub struct Position {
+    /// The keyspace id and the shard.
+    #[prost(uint32, tag = "1")]
+    pub shard: u32,
+    #[prost(uint64, tag = "2")]
+    pub after: u64,
+    #[prost(uint64, tag = "3")]
+    pub upto: u64,
+}
+
+/// Asks for a reply once the receiver's earlier transactions on these keys have published.
+#[doc(hidden)]
+#[derive(Clone, PartialEq, prost::Message)]
+pub struct OrderQuery {
+    #[prost(fixed64, tag = "1")]
+    pub id: u64,
+    #[prost(uint32, tag = "2")]
+    pub keyspace: u32,
+    /// Sorted hashes. Scripts without keys are ordered among themselves.
+    #[prost(fixed64, repeated, tag = "3")]
+    pub keys: Vec<u64>,
+    #[prost(uint64, tag = "4")]
+    pub time_us: u64,
 }
 
 /// What a node knows of the sender of a ping.
@@ -64,6 +122,9 @@ pub struct Ack {
     /// The version of its subscriptions. `None` asks for all of them.
     #[prost(uint64, optional, tag = "3")]
     pub table_version: Option<u64>,
+    /// The ping's `sequence`.
+    #[prost(uint64, tag = "4")]
+    pub sequence: u64,
 }
 
 /// What a client can subscribe to.
@@ -123,6 +184,9 @@ pub struct Change {
     /// The event's letter in `notify-keyspace-events`, followed by its name. Empty if it is unknown.
     #[prost(bytes = "bytes", tag = "2")]
     pub event: Bytes,
+    /// Identifies the writer if it tracks keys with `NOLOOP`, and is 0 otherwise.
+    #[prost(fixed64, tag = "3")]
+    pub origin: u64,
 }
 
 impl Frame {
@@ -154,7 +218,7 @@ impl Publication {
 impl Change {
     /// Copies the key.
     pub fn new(key: &[u8], event: &'static str) -> Change {
-        Change { key: Some(Bytes::copy_from_slice(key)), event: event.into() }
+        Change { key: Some(Bytes::copy_from_slice(key)), event: event.into(), origin: 0 }
     }
 
     /// Says that any key of the keyspace may have changed.

@@ -8,6 +8,7 @@ use evenkeel_wire::command::{Command, CommandError};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::pubsub::Publication;
 use evenkeel_wire::reply::Reply;
+use evenkeel_wire::table::FLAG_READONLY;
 
 use super::server_commands::NOT_ALLOWED;
 use super::{Script, ScriptReply, rights};
@@ -41,7 +42,7 @@ impl Script {
         buffer: &mut Buffer<'_>,
         budget: &Budget,
     ) -> Result<Reply, Reply> {
-        let result = ScriptReply { reply: Reply::Null, denial: None, publications: Vec::new() };
+        let result = ScriptReply::empty();
         let mut host = ScriptHost { buffer, script: self, result, abort: None, time_us: None };
         let inputs = [&self.keys[..], &self.values];
         let outcome = evenkeel_lua::run(&self.source, inputs, self.seed, &mut host, budget);
@@ -113,6 +114,7 @@ impl ScriptHost<'_, '_> {
         self.buffer.reserve(size)?;
         let count = self.buffer.environment.subscriptions.count_receivers(&publication);
         self.result.publications.push(publication);
+        self.result.time_us = *self.time_us.get_or_insert_with(|| self.buffer.next_time_us());
         Ok(Reply::Integer(count as i64))
     }
 
@@ -142,6 +144,9 @@ impl ScriptHost<'_, '_> {
             error.clone()
         } else {
             check_shard(self.buffer, command)?;
+            if self.script.reports_reads && command.row.spec().has(FLAG_READONLY) {
+                self.result.reads.extend(command.keys().map(Bytes::copy_from_slice));
+            }
             return self.buffer.call(command, words);
         }))
     }

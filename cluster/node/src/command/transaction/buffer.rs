@@ -83,6 +83,7 @@ pub(crate) struct Buffer<'a> {
     pub(super) prediction: Prediction,
     /// A script got a reply that may be wrong.
     pub(super) has_predicted: bool,
+    pub(super) origin: u64,
     changes_size: usize,
     seed_count: Cell<u64>,
 }
@@ -140,6 +141,7 @@ impl<'a> Buffer<'a> {
             },
             prediction: Prediction::new(environment.view.fetch_totals().0),
             has_predicted: false,
+            origin: 0,
             changes_size: 0,
             seed_count: Cell::new(0),
         }
@@ -256,7 +258,8 @@ impl<'a> Buffer<'a> {
     }
 
     /// Too many changes are summed up, because other clients' subscriptions must not fail a script.
-    fn add_change(&mut self, change: Change) {
+    fn add_change(&mut self, mut change: Change) {
+        change.origin = self.origin;
         if self.changes_size <= SIZE_MAX {
             let size = size_of::<Change>() + change.key.as_ref().map_or(0, Bytes::len);
             self.changes_size += if self.is_limited { size } else { 0 };

@@ -11,6 +11,7 @@ use crate::evaluation::hidden_keys::is_chunk;
 use crate::evaluation::{
     Done, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, reply_too_large, value_size, write_too_large,
 };
+use crate::types::collection::Kind;
 
 const MIB: usize = 1024 * 1024;
 const PRODUCED_SIZE_MAX: usize = 64 * RECORD_PAYLOAD_SIZE_MAX;
@@ -63,6 +64,8 @@ impl Usage {
                 .filter_map(|it| it.value.as_deref());
             self.growth +=
                 values.chain(command.arguments.iter()).map(<[u8]>::len).sum::<usize>() as isize;
+            // A job that is put back was not consumed.
+            self.growth += JOB_RECORD_SIZE * isize::from(command.row.kind == Some(Kind::List));
         } else if command.has(CONSUMES) {
             self.growth -= JOB_RECORD_SIZE;
         }

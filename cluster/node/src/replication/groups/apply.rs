@@ -263,7 +263,7 @@ impl Groups {
                     false => own.is_empty().then(|| Event::Silent.of(key)),
                 },
             );
-            report(&Vec::from_iter(others));
+            self.feed.report_entry(group.number, group.machine.applied.0, &Vec::from_iter(others));
             report(own);
         }
     }

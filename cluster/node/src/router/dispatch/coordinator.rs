@@ -36,6 +36,7 @@ use crate::command::{Invocation, Statement};
 use crate::config::ClusterMode;
 use crate::context::{Shards, now};
 use crate::diagnostics::counters::count;
+use crate::evaluation::hidden_keys::is_hidden;
 use crate::pipeline::Caller;
 use crate::protocol_events::stall_at;
 use crate::router::coordination::{
@@ -212,7 +213,13 @@ impl Router {
             .evaluate(attempt, (&self.context, self.groups.feed()), Destination::Shards)
             .await?;
         let Some((reply, effects)) = evaluated else { return Ok(Reply::NullArray) };
-        let reads = effects.keys.iter().filter(|(_, it)| it.version_read.is_some()).map(|it| it.0);
+        // Its time must follow that of all earlier writes, also to a key that it only overwrites.
+        let is_timed = |key: &[u8]| effects.time_us != 0 && !is_hidden(key);
+        let reads = effects
+            .keys
+            .iter()
+            .filter(|(key, it)| it.version_read.is_some() || is_timed(key))
+            .map(|it| it.0);
         let reads = BTreeSet::from_iter(reads.chain(request.conditions.iter().map(|it| &it.0)));
         stall_at(Probe::Evaluated).await;
         if effects.writes().next().is_none() {
