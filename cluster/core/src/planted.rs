@@ -69,6 +69,10 @@ planted_bugs! {
     MessagesNotOrdered => "node/messages-not-ordered",
     /// A subscriber stays connected after a lost message.
     LossKeepsSubscribers => "node/loss-keeps-subscribers",
+    /// The writes of a declined batch run in reverse order.
+    DeclinedBatchReordered => "node/declined-batch-reordered",
+    /// A retried batch is declined without a log entry, so its first copy can still be applied.
+    RetriedBatchDeclined => "node/retried-batch-declined",
     /// An intent is removed once the writes of its first entry are applied.
     IntentFinishedEarly => "node/intent-finished-early",
     /// After long work, a node blames its peers for the silence.

@@ -63,6 +63,10 @@ probes! {
     StaleWriteDropped => "consensus/stale-write-dropped",
     /// A leader finds the saved reply of a repeated write.
     RetryAnsweredFromSession => "consensus/retry-answered-from-session",
+    /// Several writes become one request.
+    WritesBatched => "consensus/writes-batched",
+    /// The writes of such a request run alone after all.
+    BatchDeclined => "consensus/batch-declined",
     /// The log has a second copy of an applied write.
     RetryLoggedTwice => "consensus/retry-logged-twice",
 

@@ -1,7 +1,7 @@
 //! What a data command does, beyond the flags that `COMMAND` reports. A command has the properties
 //! of its row, and those that its options add.
 
-pub(crate) type Properties = u16;
+pub(crate) type Properties = u32;
 
 /// The reply has the strings of the keys, or parts of them.
 pub(crate) const RETURNS_STRINGS: Properties = 1 << 0;
@@ -36,6 +36,9 @@ pub(crate) const COPIES: Properties = 1 << 14;
 
 /// A consumer takes or acknowledges jobs with it, so a full keyspace admits it.
 pub(crate) const CONSUMES: Properties = 1 << 15;
+
+/// The new value is an argument or a number, or there is none.
+pub(crate) const WRITES_ARGUMENTS: Properties = 1 << 16;
 
 pub(super) fn only_if(condition: bool, properties: Properties) -> Properties {
     if condition { properties } else { 0 }

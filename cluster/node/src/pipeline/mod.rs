@@ -103,7 +103,7 @@ impl Phase {
     fn of(kind: Kind, slots: &Slots) -> Phase {
         match (kind, slots) {
             (Kind::Read, Slots::None) | (Kind::SerialRead, _) => Phase::Reads,
-            (Kind::Read | Kind::Write, _) => Phase::BySlot,
+            (Kind::Read | Kind::Write | Kind::Batched(_), _) => Phase::BySlot,
             (Kind::Exclusive, _) => Phase::Exclusive,
         }
     }
@@ -155,6 +155,8 @@ pub(crate) enum Kind {
     /// A read that cannot be retried by `read_order`, and so waits for earlier reads of its hash slots.
     SerialRead,
     Write,
+    /// A write that joins the open batch with this id, which orders it after the writes in there.
+    Batched(u64),
     /// Runs only while no other command does.
     Exclusive,
 }
@@ -430,6 +432,32 @@ fn deliver(permit: Permit, sender: oneshot::Sender<Permit>) {
 }
 
 impl Permit {
+    /// Records that the write is in an open batch, until `set_logged`. Returns whether it is the first of its
+    /// hash slot there.
+    pub(crate) fn set_batched(&self, batch: u64) -> bool {
+        let mut state = self.state.borrow_mut();
+        let previous = state.slot_queues.set(self.id, &self.slots, Stage::Batched(batch));
+        state.unblock(&self.slots, &self.state);
+        previous != Some(Stage::Batched(batch))
+    }
+
+    /// Makes a write that has not started wait again, unless it may still run.
+    pub(crate) fn enter_again(mut self, kind: Kind) -> Entry {
+        if self.state.borrow().slot_queues.allow(self.id, kind, &self.slots) {
+            return Entry::Now(self);
+        }
+        let ((sender, receiver), slots) = (oneshot::channel(), std::mem::take(&mut self.slots));
+        let mut state = self.state.borrow_mut();
+        state.unfinished += 1; // This permit's drop subtracts one.
+        state.slot_queues.set(self.id, &slots, Stage::Waiting);
+        state.blocked.insert(self.id, Waiter { kind, slots, sender });
+        Entry::Later(receiver)
+    }
+
+    pub(crate) fn shares_queue_with(&self, other: &Permit) -> bool {
+        Rc::ptr_eq(&self.state, &other.state) && self.slots == other.slots
+    }
+
     /// Records that the write has a position in this node's replication log, or has lost it.
     pub(crate) fn set_logged(&self, is_logged: bool) {
         if !self.is_read() {

@@ -22,6 +22,8 @@ pub(super) enum Stage {
     Writing,
     /// A write that has a position in this node's replication log.
     Logged,
+    /// See `Kind::Batched`.
+    Batched(u64),
 }
 
 #[derive(Debug, Default)]
@@ -39,6 +41,7 @@ impl SlotQueues {
     pub(super) fn allow(&self, id: u64, kind: Kind, slots: &Slots) -> bool {
         let allows = |(_, stage): &(u64, Stage)| match (stage, kind) {
             (Stage::Waiting, _) => false,
+            (Stage::Batched(batch), _) => kind == Kind::Batched(*batch),
             (Stage::Reading, _) => kind == Kind::Read,
             (Stage::Logged, Kind::Read) => PlantedBug::ReadOvertakesLoggedWrite.is_planted(),
             (Stage::Writing, Kind::Read) => false,
@@ -59,17 +62,20 @@ impl SlotQueues {
         })
     }
 
-    /// Changes the stage of a command, or appends a new command.
-    pub(super) fn set(&mut self, id: u64, slots: &Slots, stage: Stage) {
+    /// Changes the stage of a command, or appends a new command. Returns the stage of the one before it.
+    pub(super) fn set(&mut self, id: u64, slots: &Slots, stage: Stage) -> Option<Stage> {
+        let mut previous = None;
         for &slot in slots.as_slice() {
             let entry = self.0.entry(hash(slot), |it| it.slot == slot, |it| hash(it.slot));
             let queue = entry.or_insert(Queue { slot, commands: SmallVec::new() }).into_mut();
             let position = queue.position(id);
+            previous = queue.commands[..position].last().map(|it| it.1);
             match queue.commands.get_mut(position) {
                 Some(command) => command.1 = stage,
                 None => queue.commands.push((id, stage)),
             }
         }
+        previous
     }
 
     pub(super) fn remove(&mut self, id: u64, slots: &Slots) {

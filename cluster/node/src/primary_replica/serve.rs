@@ -81,9 +81,7 @@ impl PrimaryReplica {
             let stop_count = self.context.long_work().stop_count();
             match self.peers.queued_reply_bytes(last_hop) {
                 bytes
-                    if self.serve(from, request, bytes < QUEUED_REPLY_BYTES_MAX, now).is_some() =>
-                {
-                    ()
+                    if self.serve(from, request, bytes < QUEUED_REPLY_BYTES_MAX, now).is_some() => {
                 }
                 _ if stop_count != self.context.long_work().stop_count() => {
                     self.refuse_in_turn(from, id)

@@ -175,7 +175,10 @@ impl Evaluator {
             new_bounds: None,
             record: None,
         };
-        let reply = draft.run_task(group, &request.task, &view);
+        let reply = match &request.task {
+            Task::Transaction(batch) if request.is_batch => draft.run_batch(group, batch, &view),
+            task => draft.run_task(group, task, &view),
+        };
         view.check()?;
         draft.move_chunks_ahead(group);
         let may_pop = view.saw_collection() || draft.has_popped;
@@ -344,7 +347,7 @@ impl Draft<'_> {
         let done = command.evaluate(&mapping.view(view), mapping.wall_ms()).map_err(|keys| {
             Missing::Values(keys.iter().map(|key| Bytes::copy_from_slice(key)).collect())
         })?;
-        self.may_add = !done.writes.is_empty() && command.may_add(&done);
+        self.may_add |= !done.writes.is_empty() && command.may_add(&done);
         if self.feed.is_wanted() {
             self.changes.extend(done.changes());
         }

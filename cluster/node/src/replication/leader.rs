@@ -42,6 +42,7 @@ use crate::task::range::RangeTask;
 use crate::task::step::conflict;
 use crate::task::{Request, Task, Unserved, WriteClass};
 
+mod batch;
 mod expired_keys;
 pub(super) mod large_write;
 mod range;
@@ -166,6 +167,8 @@ impl Leader {
         }
         if !group.is_quiet_for(request) {
             return Attempt::Answered(conflict());
+        } else if request.is_batch && !self.admits_batch(group, request) {
+            return self.decline_batch(group, request);
         }
         match group.wait_for_locks(
             request,
@@ -198,7 +201,9 @@ impl Leader {
         };
         let evaluate = || self.evaluator.evaluate_task(group, request, fetched, now_ms, now);
         let evaluated = match self.context.long_work().run(evaluate) {
-            Some(Ok(evaluated)) => evaluated,
+            Some(Ok(it)) if !request.is_batch || batch::is_complete(&it.reply) => it,
+            Some(Ok(_)) => return self.decline_batch(group, request),
+            _ if request.is_batch => return self.decline_batch(group, request),
             Some(Err(missing)) => return Attempt::Fetch(missing),
             // The earlier write could lose its position during the wait.
             None if request.has_earlier_write => return Attempt::Unserved(Unserved::Busy),

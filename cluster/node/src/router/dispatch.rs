@@ -146,6 +146,16 @@ impl Router {
         let reads_replicas = is_read && order.reads_replicas();
         let slots = RefCell::default();
         match self.job(shards, command, &slots) {
+            Ok(Job::One(Request { group, task: Task::Command(owned), .. }))
+                if kind == Kind::Write
+                    && let Some(id) = self.client.batch_for(group, command) =>
+            {
+                Execution::Pending(self.client.write_in_batch(
+                    id,
+                    (owned, slots.take()),
+                    leader_only_caller(order),
+                ))
+            }
             Ok(job) => {
                 let is_by_slot = kind == Kind::Write || self.context.orders_reads_by_key();
                 let slots = if is_by_slot { slots.take() } else { Slots::None };

@@ -2,7 +2,7 @@
 //! or another.
 //!
 //! `retry` holds the retry loop of one request. `client_session` assigns the request ids that make
-//! retried writes idempotent.
+//! retried writes idempotent. `batches` joins simple writes into one request.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -23,6 +23,7 @@ use crate::storage::Storage;
 use crate::task::{Request, Task, WriteClass};
 use crate::transport::Forwarder;
 
+mod batches;
 mod client_session;
 pub(super) mod retry;
 
@@ -39,6 +40,7 @@ pub(crate) struct GroupClient {
     client_sessions: RefCell<PerGroup<ClientSession>>,
     forwarded: Cell<u64>,
     deadlines: Deadlines,
+    batches: batches::Batches,
 }
 
 impl GroupClient {
@@ -62,6 +64,7 @@ impl GroupClient {
             client_sessions: RefCell::default(),
             forwarded: Cell::default(),
             deadlines: Deadlines::default(),
+            batches: Default::default(),
         })
     }
 

@@ -31,8 +31,7 @@ pub(crate) struct SharedRead<T> {
 impl Storage {
     /// Reads the value of operation `index` in a record. Returns `None` if the record is corrupt.
     pub(crate) async fn read_value(&self, location: Location, index: u32) -> Option<Bytes> {
-        let payload = payload(self.begin_read(location)).await?;
-        value(&Batch::decode(&payload).ok()?.operation(index)?)
+        value_in(&payload(self.begin_read(location)).await?, index)
     }
 
     /// Starts to read the record at `location`.
@@ -122,6 +121,11 @@ impl<T> SharedRead<T> {
 /// Waits for a read. Returns `None` if it failed.
 pub(crate) async fn payload<T>(read: PendingRead<T>) -> Option<T> {
     read.await.ok()?.ok()
+}
+
+/// Returns the value of operation `index` in a record.
+pub(crate) fn value_in(payload: &[u8], index: u32) -> Option<Bytes> {
+    value(&Batch::decode(payload).ok()?.operation(index)?)
 }
 
 /// Returns a copy of the operation's value, so that it does not keep the whole record in memory.

@@ -35,6 +35,8 @@ pub(crate) struct Request {
     /// If not 0, this read fails with `step::conflict` if a transaction across shards has committed in
     /// the shard within so many milliseconds.
     pub(crate) quiet_ms: u32,
+    /// The transaction is a batch of independent writes. The leader may decline it with `step::conflict`.
+    pub(crate) is_batch: bool,
 }
 
 /// Decides when a write is refused. As the log fills up, the classes are refused in this order.
@@ -128,6 +130,7 @@ impl Request {
             has_earlier_write: false,
             put_class: WriteClass::Put,
             quiet_ms: 0,
+            is_batch: false,
         }
     }
 

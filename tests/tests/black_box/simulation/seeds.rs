@@ -5,6 +5,7 @@ use super::{check_all, command, run, sim, value};
 /// Scenario files with partitions and crashes for each replication mode, and for the main features.
 const MAIN_SCENARIOS: &[&str] = &[
     "bank",
+    "batches",
     "bulk-work",
     "cache-on-disk",
     "cached-bank",

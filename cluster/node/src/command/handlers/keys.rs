@@ -16,7 +16,7 @@ use super::arguments::argument;
 use super::{ADDS, Docs, FAST, READS, REMOVES, basic_row, spec};
 use crate::command::properties::{
     CHANGES_TTL, CONDITIONAL, COPIES, DELETES, MULTI_MASTER, NAMES_DATABASE, NO_TOUCH, Properties,
-    TIMED_IN_BATCHES, only_if,
+    TIMED_IN_BATCHES, WRITES_ARGUMENTS, only_if,
 };
 use crate::command::registry::{DataCommand, Handler};
 use crate::command::scatter::Merge;
@@ -38,7 +38,7 @@ const NO_IDLE_TIME: &str = "ERR idle time not tracked: access times are not reco
 #[rustfmt::skip] // One row per line.
 pub(super) const COMMANDS: &[DataCommand] = &[
     row("copy", -3, ADDS, ("6.2.0", "Copies a key."), copy).keys(1, 2).with(COPIES).checked_by(check_copy).needing(&[READ, WRITE]).notifying(&[Event::Generic("copy_to")]),
-    row("del", -2, REMOVES, ("1.0.0", "Deletes keys."), del).keys_every(1).split_and(Merge::Sum).needing(&[DELETE]).with(DELETES | MULTI_MASTER),
+    row("del", -2, REMOVES, ("1.0.0", "Deletes keys."), del).keys_every(1).split_and(Merge::Sum).needing(&[DELETE]).with(WRITES_ARGUMENTS | DELETES | MULTI_MASTER),
     row("exists", -2, READS | FAST, ("1.0.0", "Counts how many of the given keys exist."), exists).keys_every(1).split_and(Merge::Sum).with(NO_TOUCH),
     row("expire", -3, REMOVES | FAST, ("1.0.0", "Sets a key's TTL in seconds."), |evaluation, arguments| expire(evaluation, arguments, Time::InSeconds)).checked_by(|arguments| check_expire(arguments, Time::InSeconds)).with(CHANGES_TTL | MULTI_MASTER | TIMED_IN_BATCHES),
     row("expireat", -3, REMOVES | FAST, ("1.2.0", "Sets a key's expiry as a Unix time in seconds."), |evaluation, arguments| expire(evaluation, arguments, Time::AtSeconds)).checked_by(|arguments| check_expire(arguments, Time::AtSeconds)).with(CHANGES_TTL | MULTI_MASTER | TIMED_IN_BATCHES),
@@ -58,7 +58,7 @@ pub(super) const COMMANDS: &[DataCommand] = &[
     row("touch", -2, READS | FAST, ("3.2.1", "Marks keys as recently used."), exists).keys_every(1).split_and(Merge::Sum),
     row("ttl", 2, READS | FAST, ("1.0.0", "Returns a key's remaining TTL in seconds."), |evaluation, arguments| expiry(evaluation, arguments, Time::InSeconds)).with(NO_TOUCH | TIMED_IN_BATCHES),
     row("type", 2, READS | FAST, ("1.0.0", "Returns the type of a value."), type_of).with(NO_TOUCH | TIMED_IN_BATCHES),
-    row("unlink", -2, REMOVES | FAST, ("4.0.0", "Deletes keys."), del).keys_every(1).split_and(Merge::Sum).needing(&[DELETE]).with(DELETES | MULTI_MASTER),
+    row("unlink", -2, REMOVES | FAST, ("4.0.0", "Deletes keys."), del).keys_every(1).split_and(Merge::Sum).needing(&[DELETE]).with(WRITES_ARGUMENTS | DELETES | MULTI_MASTER),
 ];
 
 const fn row(

@@ -19,7 +19,7 @@ use super::keys::set_expiry;
 use super::{ADDS, Docs, FAST, READS, REMOVES, basic_row, number, spec};
 use crate::command::properties::{
     CHANGES_TTL, CONDITIONAL, MULTI_MASTER, ONLY_READS, OVERWRITES, PLAIN_GET, PLAIN_SET,
-    Properties, RETURNS_STRINGS, TIMED_IN_BATCHES, TOUCHES, only_if,
+    Properties, RETURNS_STRINGS, TIMED_IN_BATCHES, TOUCHES, WRITES_ARGUMENTS, only_if,
 };
 use crate::command::registry::{DataCommand, Handler};
 use crate::command::scatter::Merge;
@@ -30,23 +30,23 @@ use crate::types::string::StringValue;
 #[rustfmt::skip] // One row per line.
 pub(super) const COMMANDS: &[DataCommand] = &[
     row("append", 3, ADDS | FAST, ("2.0.0", "Appends bytes to a key's value."), append).with(TIMED_IN_BATCHES).notifying(&[Event::String("append")]),
-    row("decr", 2, ADDS | FAST, ("1.0.0", "Subtracts 1 from an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, -1)).needing(&[UPDATE]).with(TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
-    row("decrby", 3, ADDS | FAST, ("1.0.0", "Subtracts the given amount from an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, options::decrement(arguments)?)).checked_by(|arguments| options::decrement(arguments).map(|_| 0)).needing(&[UPDATE]).with(TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
+    row("decr", 2, ADDS | FAST, ("1.0.0", "Subtracts 1 from an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, -1)).needing(&[UPDATE]).with(WRITES_ARGUMENTS | TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
+    row("decrby", 3, ADDS | FAST, ("1.0.0", "Subtracts the given amount from an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, options::decrement(arguments)?)).checked_by(|arguments| options::decrement(arguments).map(|_| 0)).needing(&[UPDATE]).with(WRITES_ARGUMENTS | TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
     row("get", 2, READS | FAST, ("1.0.0", "Returns a key's value."), get).with(RETURNS_STRINGS | PLAIN_GET | TIMED_IN_BATCHES),
     row("getdel", 2, REMOVES | FAST, ("6.2.0", "Returns a key's value and deletes the key."), get_del).needing(&[TAKE]).with(RETURNS_STRINGS | TIMED_IN_BATCHES),
     row("getex", -2, REMOVES | FAST, ("6.2.0", "Returns a key's value and sets its expiry."), get_ex).checked_by(check_get_ex).needing(&[UPDATE]).with(RETURNS_STRINGS | TOUCHES | CHANGES_TTL | MULTI_MASTER | TIMED_IN_BATCHES),
     row("getrange", 4, READS, ("2.4.0", "Returns a byte range of a value."), get_range).checked_by(|arguments| offsets(arguments).map(|_| 0)).with(RETURNS_STRINGS),
     row("getset", 3, ADDS | FAST, ("1.0.0", "Sets a key and returns its old value."), |evaluation, arguments| set(evaluation, arguments, 1, SetOptions { get: true, ..SetOptions::default() })).needing(&[UPDATE]).with(RETURNS_STRINGS | CONDITIONAL | TIMED_IN_BATCHES),
-    row("incr", 2, ADDS | FAST, ("1.0.0", "Adds 1 to an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, 1)).needing(&[UPDATE]).with(TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
-    row("incrby", 3, ADDS | FAST, ("1.0.0", "Adds the given amount to an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, integer(arguments, 1)?)).checked_by(|arguments| integer(arguments, 1).map(|_| 0)).needing(&[UPDATE]).with(TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
+    row("incr", 2, ADDS | FAST, ("1.0.0", "Adds 1 to an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, 1)).needing(&[UPDATE]).with(WRITES_ARGUMENTS | TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
+    row("incrby", 3, ADDS | FAST, ("1.0.0", "Adds the given amount to an integer value."), |evaluation, arguments| incr_by(evaluation, arguments, integer(arguments, 1)?)).checked_by(|arguments| integer(arguments, 1).map(|_| 0)).needing(&[UPDATE]).with(WRITES_ARGUMENTS | TIMED_IN_BATCHES).notifying(&[Event::String("incrby")]),
     row("incrbyfloat", 3, ADDS | FAST, ("2.6.0", "Adds a floating-point amount to a numeric value."), incr_by_float).checked_by(|arguments| options::float_increment(arguments).map(|_| 0)).needing(&[UPDATE]).with(TIMED_IN_BATCHES).notifying(&[Event::String("incrbyfloat")]),
     row("mget", -2, READS | FAST, ("1.0.0", "Returns the values of several keys."), m_get).keys_every(1).split_and(Merge::Gather).with(RETURNS_STRINGS),
     row("mset", -3, ADDS, ("1.0.1", "Sets several keys. Atomic for keys in the same shard."), m_set).keys_every(2).split_and(Merge::AllOk).with(OVERWRITES | MULTI_MASTER),
     row("msetnx", -3, ADDS, ("1.0.1", "Sets several keys if none of them exists."), m_set_nx).keys_every(2),
-    row("psetex", 4, ADDS, ("2.6.0", "Sets a key with a TTL in milliseconds."), |evaluation, arguments| set(evaluation, arguments, 2, options::set_ex(arguments, Time::InMs)?)).checked_by(|arguments| options::set_ex(arguments, Time::InMs).map(|_| 0)).with(OVERWRITES | MULTI_MASTER | TIMED_IN_BATCHES),
-    row("set", -3, ADDS, ("1.0.0", "Sets a key."), |evaluation, arguments| set(evaluation, arguments, 1, options::set(arguments)?)).checked_by(check_set).with(MULTI_MASTER | TIMED_IN_BATCHES),
-    row("setex", 4, ADDS, ("2.0.0", "Sets a key with a TTL in seconds."), |evaluation, arguments| set(evaluation, arguments, 2, options::set_ex(arguments, Time::InSeconds)?)).checked_by(|arguments| options::set_ex(arguments, Time::InSeconds).map(|_| 0)).with(OVERWRITES | MULTI_MASTER | TIMED_IN_BATCHES),
-    row("setnx", 3, ADDS | FAST, ("1.0.0", "Sets a key if it does not exist."), set_nx).with(TIMED_IN_BATCHES),
+    row("psetex", 4, ADDS, ("2.6.0", "Sets a key with a TTL in milliseconds."), |evaluation, arguments| set(evaluation, arguments, 2, options::set_ex(arguments, Time::InMs)?)).checked_by(|arguments| options::set_ex(arguments, Time::InMs).map(|_| 0)).with(WRITES_ARGUMENTS | OVERWRITES | MULTI_MASTER | TIMED_IN_BATCHES),
+    row("set", -3, ADDS, ("1.0.0", "Sets a key."), |evaluation, arguments| set(evaluation, arguments, 1, options::set(arguments)?)).checked_by(check_set).with(WRITES_ARGUMENTS | MULTI_MASTER | TIMED_IN_BATCHES),
+    row("setex", 4, ADDS, ("2.0.0", "Sets a key with a TTL in seconds."), |evaluation, arguments| set(evaluation, arguments, 2, options::set_ex(arguments, Time::InSeconds)?)).checked_by(|arguments| options::set_ex(arguments, Time::InSeconds).map(|_| 0)).with(WRITES_ARGUMENTS | OVERWRITES | MULTI_MASTER | TIMED_IN_BATCHES),
+    row("setnx", 3, ADDS | FAST, ("1.0.0", "Sets a key if it does not exist."), set_nx).with(WRITES_ARGUMENTS | TIMED_IN_BATCHES),
     row("setrange", 4, ADDS, ("2.2.0", "Overwrites a value starting at an offset."), set_range).checked_by(|arguments| options::offset(arguments).map(|_| 0)).extending_to(set_range_extent).notifying(&[Event::String("setrange")]),
     row("strlen", 2, READS | FAST, ("2.2.0", "Returns the length of a value in bytes."), str_len).with(TIMED_IN_BATCHES),
     row("substr", 4, READS, ("1.0.0", "Returns a byte range of a value."), get_range).checked_by(|arguments| offsets(arguments).map(|_| 0)).with(RETURNS_STRINGS),

@@ -6,9 +6,12 @@ use bytes::Bytes;
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_wire::reply::Reply;
+use smallvec::SmallVec;
 
 use super::Draft;
+use crate::command::Statement;
 use crate::command::transaction::{Destination, Environment, Transaction};
+use crate::diagnostics::observe::digest;
 use crate::encoding::bounds::has_key;
 use crate::evaluation::REPLY_SIZE_MAX;
 use crate::replication::group::Group;
@@ -61,6 +64,30 @@ impl Draft<'_> {
         self.has_popped = effects.has_popped;
         (self.changes, self.may_add) = (effects.changes, effects.may_add);
         Ok(reply)
+    }
+
+    /// Commands on distinct keys need no buffer.
+    pub(super) fn run_batch(
+        &mut self,
+        group: &Group,
+        batch: &Transaction,
+        view: &GroupView<'_>,
+    ) -> Result<Reply, Missing> {
+        let mut hashes = SmallVec::<[u64; 32]>::from_iter(
+            batch.commands().flat_map(|it| it.keys()).map(|key| digest(0, key)),
+        );
+        hashes.sort_unstable();
+        if hashes.windows(2).any(|it| it[0] == it[1]) {
+            return self.run_transaction(group, batch, view);
+        }
+        self.writes.reserve(hashes.len());
+        let mut replies = Vec::with_capacity(hashes.len());
+        for statement in &batch.statements {
+            if let Statement::Command(command) = statement {
+                replies.push(self.run(command, view)?);
+            }
+        }
+        Ok(Reply::Array(replies))
     }
 
     fn fetch_or_refuse(&mut self, missing: BTreeSet<Bytes>) -> Result<Reply, Missing> {

@@ -16,8 +16,10 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
+pub(super) use self::position::Member;
 use self::position::Position;
 use crate::api::{Execution, PendingReply};
+use crate::command::Statement;
 use crate::config::ClusterMode;
 use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
@@ -35,6 +37,7 @@ use crate::task::step::conflict;
 use crate::task::{Request, Task, Unserved, is_capacity_error, value_lost};
 use crate::transport::ForwardResult;
 
+mod cold_get;
 mod position;
 
 /// Pause between two attempts.
@@ -133,9 +136,35 @@ impl RetryLoop {
             return Execution::Done(reply);
         }
         Execution::Pending(match self.is_write && self.has_proposal() {
-            true => Box::pin(self.await_proposal()),
+            true => Box::pin(async move { self.await_proposal().await }),
+            false
+                if let cold = self.begin_cold_get()
+                    && (cold.is_some() || self.has_reply() && self.key_of_get().is_some()) =>
+            {
+                Box::pin(async move { self.finish_read(cold).await })
+            }
             false => Box::pin(self.run()),
         })
+    }
+
+    /// Like `start`, for a batch. It is returned with the reply, in case it was declined.
+    pub(super) fn start_batch(
+        mut self,
+        members: Vec<Member>,
+    ) -> impl Future<Output = (Reply, Vec<Statement>, Vec<Member>)> {
+        self.position.members = members;
+        let reply = self.try_now().inspect(|_| self.position.set_logged(false));
+        async move {
+            let reply = if let Some(reply) = reply { reply } else { self.await_proposal().await };
+            let Task::Transaction(batch) = &mut self.request.task else {
+                unreachable!("a batch is a transaction")
+            };
+            (
+                reply,
+                std::mem::take(&mut batch.statements),
+                std::mem::take(&mut self.position.members),
+            )
+        }
     }
 
     /// Like `start`, for a caller that awaits the reply in any case.
@@ -149,6 +178,7 @@ impl RetryLoop {
     /// Makes the first attempt without waiting. If that gives no reply, `run` continues from it.
     fn try_now(&mut self) -> Option<Reply> {
         if self.is_write && self.request.request_id.is_none() {
+            self.position.set_logged(false);
             return None;
         }
         match self.attempt() {
@@ -168,23 +198,24 @@ impl RetryLoop {
 
     /// Waits for a write that `try_now` has proposed. Only one that is not applied at once pays for
     /// the large future of `run`.
-    #[expect(clippy::manual_async_fn, reason = "as for `run_until`")]
-    fn await_proposal(mut self) -> impl Future<Output = Reply> {
-        async move {
-            let deadline = self.deadline();
-            if let Some((Attempt::Proposed { result, .. }, _)) = &mut self.pending_attempt
-                && let Ok(received) = self.client.deadlines.timeout_at(deadline, &mut *result).await
-            {
-                if let Ok(ProposalResult::Applied(Outcome::Applied(bytes))) = &received {
-                    self.release_request_id();
-                    return reply::decode(bytes);
-                }
-                let sender;
-                (sender, *result) = oneshot::channel();
-                let _is_open = sender.send(received.unwrap_or(ProposalResult::Unknown));
+    async fn await_proposal(&mut self) -> Reply {
+        let deadline = self.deadline();
+        if let Some((Attempt::Proposed { result, .. }, _)) = &mut self.pending_attempt
+            && let Ok(received) = self.client.deadlines.timeout_at(deadline, &mut *result).await
+        {
+            if let Ok(ProposalResult::Applied(Outcome::Applied(bytes))) = &received {
+                self.release_request_id();
+                return reply::decode(bytes);
             }
-            Box::pin(self.run_until(deadline)).await
+            let sender;
+            (sender, *result) = oneshot::channel();
+            let _is_open = sender.send(received.unwrap_or(ProposalResult::Unknown));
         }
+        Box::pin(self.retry_until(deadline)).await
+    }
+
+    fn has_reply(&self) -> bool {
+        matches!(self.pending_attempt, Some((Attempt::Answered(_), _)))
     }
 
     fn has_proposal(&self) -> bool {
@@ -197,8 +228,12 @@ impl RetryLoop {
 
     fn deadline(&self) -> u64 {
         let (now, group) = (runtime::clock::monotonic_us(), self.request.group);
-        let start =
-            self.position.caller.as_ref().map_or(now, |caller| caller.timeout_start_us(group, now));
+        let start = self
+            .position
+            .callers()
+            .map(|caller| caller.timeout_start_us(group, now))
+            .max()
+            .unwrap_or(now);
         start + self.client.context.config().request_timeout.as_micros() as u64
     }
 
@@ -222,76 +257,76 @@ impl RetryLoop {
         clippy::manual_async_fn,
         reason = "an async fn would store `self` twice in its future, as argument and as local"
     )]
-    pub(crate) fn run_until(mut self, mut deadline: u64) -> impl Future<Output = Reply> {
-        async move {
-            let group = self.request.group;
-            let reply = loop {
-                let has_reply = matches!(self.pending_attempt, Some((Attempt::Answered(_), _)));
-                if has_reply && let Some(earlier) = self.position.wait_for_earlier_reads() {
-                    let _woken = earlier.await;
+    pub(crate) fn run_until(mut self, deadline: u64) -> impl Future<Output = Reply> {
+        async move { self.retry_until(deadline).await }
+    }
+
+    async fn retry_until(&mut self, mut deadline: u64) -> Reply {
+        let group = self.request.group;
+        let reply = loop {
+            let has_reply = self.has_reply();
+            if has_reply && let Some(earlier) = self.position.wait_for_earlier_reads() {
+                let _woken = earlier.await;
+            }
+            let now = runtime::clock::monotonic_us();
+            if deadline <= now && !has_reply && !self.extend(&mut deadline, now) {
+                self.position.record_timeout(now);
+                break timed_out(self.may_be_applied());
+            }
+            if !has_reply && self.client.placement.is_dropped(group) {
+                break keyspace_dropped(self.may_be_applied());
+            }
+            if 0 < self.attempt_count && self.position.has_earlier_write() {
+                runtime::sleep(RETRY_PAUSE).await;
+                continue;
+            }
+            if self.is_write
+                && self.request.request_id.is_none()
+                && !Box::pin(self.assign_request_id(deadline)).await
+            {
+                continue;
+            }
+            let may_be_logged = self.may_be_logged;
+            match self.try_once(&mut deadline).await {
+                // This attempt was rejected, but an earlier one may have taken effect.
+                ForwardResult::Reply(reply) if may_be_logged && is_capacity_error(&reply) => {
+                    break timed_out(true);
                 }
-                let now = runtime::clock::monotonic_us();
-                if deadline <= now && !has_reply && !self.extend(&mut deadline, now) {
-                    self.position.record_timeout(now);
-                    break timed_out(self.may_be_applied());
-                }
-                if !has_reply && self.client.placement.is_dropped(group) {
-                    break keyspace_dropped(self.may_be_applied());
-                }
-                if 0 < self.attempt_count && self.position.has_earlier_write() {
-                    runtime::sleep(RETRY_PAUSE).await;
+                ForwardResult::Reply(reply) if self.position.has_earlier_reads() => {
+                    self.buffer_reply(reply);
                     continue;
                 }
-                if self.is_write
-                    && self.request.request_id.is_none()
-                    && !Box::pin(self.assign_request_id(deadline)).await
+                ForwardResult::Reply(reply)
+                    if self.position.finish_read(&self.request.task, self.is_write) =>
                 {
-                    continue;
+                    break reply;
                 }
-                let may_be_logged = self.may_be_logged;
-                match self.try_once(&mut deadline).await {
-                    // This attempt was rejected, but an earlier one may have taken effect.
-                    ForwardResult::Reply(reply) if may_be_logged && is_capacity_error(&reply) => {
-                        break timed_out(true);
-                    }
-                    ForwardResult::Reply(reply) if self.position.has_earlier_reads() => {
-                        self.buffer_reply(reply);
-                        continue;
-                    }
-                    ForwardResult::Reply(reply)
-                        if self.position.finish_read(&self.request.task, self.is_write) =>
-                    {
+                ForwardResult::Reply(_) => continue,
+                ForwardResult::Unserved(Unserved::NotLeader(leader)) => self.leader_hint = leader,
+                ForwardResult::Unserved(Unserved::ValueLost) => break value_lost().into(),
+                ForwardResult::Unserved(
+                    Unserved::Busy | Unserved::Damaged | Unserved::OutcomeUnknown,
+                )
+                | ForwardResult::Lost => {
+                    self.leader_hint = None;
+                }
+                ForwardResult::Unserved(Unserved::NoSession) => {
+                    if let Some(reply) = self.handle_unknown_session() {
                         break reply;
                     }
-                    ForwardResult::Reply(_) => continue,
-                    ForwardResult::Unserved(Unserved::NotLeader(leader)) => {
-                        self.leader_hint = leader
-                    }
-                    ForwardResult::Unserved(Unserved::ValueLost) => break value_lost().into(),
-                    ForwardResult::Unserved(
-                        Unserved::Busy | Unserved::Damaged | Unserved::OutcomeUnknown,
-                    )
-                    | ForwardResult::Lost => {
-                        self.leader_hint = None;
-                    }
-                    ForwardResult::Unserved(Unserved::NoSession) => {
-                        if let Some(reply) = self.handle_unknown_session() {
-                            break reply;
-                        }
-                    }
                 }
-                if planted(Bug::RepeatedUnderNewNumber) {
-                    self.release_request_id();
-                }
-                self.position.set_logged(false);
-                match self.client.storage.loading().count() {
-                    0 => runtime::sleep(RETRY_PAUSE).await,
-                    _ => Box::pin(self.client.groups.wait_for_election(RETRY_PAUSE)).await,
-                }
-            };
-            self.release_request_id();
-            if self.has_outlasted_quiet() && !reply.is_error() { conflict() } else { reply }
-        }
+            }
+            if planted(Bug::RepeatedUnderNewNumber) {
+                self.release_request_id();
+            }
+            self.position.set_logged(false);
+            match self.client.storage.loading().count() {
+                0 => runtime::sleep(RETRY_PAUSE).await,
+                _ => Box::pin(self.client.groups.wait_for_election(RETRY_PAUSE)).await,
+            }
+        };
+        self.release_request_id();
+        if self.has_outlasted_quiet() && !reply.is_error() { conflict() } else { reply }
     }
 
     /// Makes one full attempt: as the leader, as a follower if the client allows it, or by
@@ -454,7 +489,9 @@ impl RetryLoop {
     /// Returns a `MOVED` reply, if the task has a key and the leader's client address is known.
     fn moved(&self, leader: ReplicaId) -> Option<Reply> {
         let slot = match &self.request.task {
-            _ if self.client.placement.is_range(self.request.group) => return None,
+            _ if self.request.is_batch || self.client.placement.is_range(self.request.group) => {
+                return None;
+            }
             Task::Command(command) => command.borrowed().keys().map(slots::slot).min()?,
             Task::Transaction(transaction) => transaction.keys().map(slots::slot).min()?,
             Task::Versions(keys) => slots::slot(keys.first()?),
@@ -489,7 +526,7 @@ impl RetryLoop {
             }
         };
         let served_by = matches!(answer, ForwardResult::Reply(_)).then_some(leader);
-        if let (Some(caller), Some(_)) = (&self.position.caller, served_by) {
+        for caller in self.position.callers().filter(|_| served_by.is_some()) {
             caller.order.record_remote_reply();
         }
         self.client.client_sessions.borrow_mut().get_mut(self.request.group).leader = served_by;

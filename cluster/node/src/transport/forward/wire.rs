@@ -25,6 +25,8 @@ const IN_RANGE: [u32; 1] = [0];
 const STEP: [u32; 2] = [0, 1];
 /// Likewise, precedes `Request::quiet_ms`.
 const QUIET: [u32; 2] = [0, 2];
+/// Likewise, marks `Request::is_batch`.
+const BATCH: [u32; 2] = [0, 3];
 
 /// A message for a node, and not for one of its groups. Released nodes expect it as a command for
 /// the placement group, and release 0.1.0 rejects it.
@@ -99,6 +101,7 @@ pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
         }
         Task::Transaction(Transaction { statements, watches }) => {
             forward.transaction = true;
+            forward.range_of.extend(BATCH.iter().filter(|_| request.is_batch));
             forward.commands = Statement::encode_all(statements)
                 .map(|arguments| ForwardedCommand { arguments })
                 .collect();
@@ -148,6 +151,7 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
     let mut commands = forward.commands.into_iter().map(|command| command.arguments);
     let quiet_ms =
         forward.range_of.strip_prefix(&QUIET).and_then(<[u32]>::first).map_or(0, |it| *it);
+    let is_batch = forward.range_of == BATCH;
     let task = if let Some(nonce) = forward.open_session {
         Task::OpenSession { nonce }
     } else if let Some(command) = forward.placement {
@@ -189,6 +193,7 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
         request_id,
         is_retry: forward.is_copy,
         quiet_ms,
+        is_batch,
         ..Request::new(forward.shard, task)
     })
 }

@@ -18,6 +18,16 @@ pub(crate) struct Position {
     pub(crate) permit: Option<Permit>,
     /// The client connection. `None` for a request that the node makes itself.
     pub(super) caller: Option<Caller>,
+    /// For a batch, in place of `permit` and `caller`.
+    pub(super) members: Vec<Member>,
+}
+
+/// The place of one write of a batch.
+pub(crate) struct Member {
+    pub(crate) permit: Permit,
+    pub(crate) caller: Caller,
+    /// The batch has no earlier write of its connection and hash slot.
+    pub(crate) is_first: bool,
 }
 
 impl Position {
@@ -27,6 +37,7 @@ impl Position {
             retried_early: false,
             permit: None,
             caller: None,
+            members: Vec::new(),
         }
     }
 
@@ -39,8 +50,12 @@ impl Position {
             && !std::mem::replace(&mut self.retried_early, true)
     }
 
+    pub(super) fn callers(&self) -> impl Iterator<Item = &Caller> {
+        self.caller.iter().chain(self.members.iter().map(|it| &it.caller))
+    }
+
     pub(super) fn record_timeout(&self, now_us: u64) {
-        if let Some(caller) = &self.caller {
+        for caller in self.callers() {
             caller.order.record_timeout(self.interval.group, now_us);
         }
     }
@@ -52,7 +67,7 @@ impl Position {
     /// Tells the pipeline whether the write is in this node's log. Later writes to the same hash
     /// slot wait for that.
     pub(super) fn set_logged(&self, is_logged: bool) {
-        if let Some(permit) = &self.permit {
+        for permit in self.permit.iter().chain(self.members.iter().map(|it| &it.permit)) {
             permit.set_logged(is_logged);
         }
     }
@@ -61,6 +76,7 @@ impl Position {
     /// That write may yet be retried, and this request must not overtake it.
     pub(super) fn has_earlier_write(&self) -> bool {
         self.permit.as_ref().is_some_and(Permit::has_earlier_write)
+            || self.members.iter().any(|it| it.is_first && it.permit.has_earlier_write())
     }
 
     /// Returns whether earlier reads of the connection are still running.

@@ -1,0 +1,238 @@
+//! Joins the simple writes that all connections send to a shard in one round into one request and log entry.
+//!
+//! A batch is a transaction that the leader may decline. Its writes then run alone, so that none waits for the
+//! lock, the disk read or the space of another.
+//!
+//! Only a buggify point enables batches: a batch of one is slower than a plain write, the writes of a declined
+//! batch are not pipelined, and a batch is retried after its clients have disconnected.
+//!
+//! **Invariant.** A write follows an earlier one of its connection and hash slot only in the same batch, or once
+//! that one is logged.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+use evenkeel_core::planted::PlantedBug;
+use evenkeel_core::probes::Probe;
+use evenkeel_runtime as runtime;
+use evenkeel_wire::error::{ErrorKind, Outcome};
+use evenkeel_wire::reply::Reply;
+use futures_util::FutureExt;
+use tokio::sync::oneshot;
+
+use super::GroupClient;
+use super::retry::{Member, RetryLoop};
+use crate::api::{Execution, PendingReply};
+use crate::command::properties::{CONSUMES, WRITES_ARGUMENTS};
+use crate::command::transaction::Transaction;
+use crate::command::{Invocation, OwnedInvocation, Statement};
+use crate::config::ClusterMode;
+use crate::context::now;
+use crate::diagnostics::buggify::{BuggifyPoint, buggify};
+use crate::diagnostics::observe::digest;
+use crate::pipeline::{Caller, Entry, Kind, Permit, Slots};
+use crate::task::{Request, Task};
+
+/// A read from disk fetches a whole entry, so a batch is small.
+const COUNT_MAX: usize = 32;
+const SIZE_MAX: usize = 3 * 1024;
+/// An entry with several values is not compressed, so a write that might be compressed stays alone.
+const SMALL_SIZE_MAX: usize = 192;
+/// Groups share this many records of their latest key.
+const RECENT_KEY_COUNT: usize = 32;
+
+/// A group number, and a hash of the key if the batch is for one key.
+type BatchId = u64;
+
+#[derive(Default)]
+pub(super) struct Batches {
+    open: RefCell<BTreeMap<BatchId, Batch>>,
+    has_task: Cell<bool>,
+    recent_keys: [Cell<u32>; RECENT_KEY_COUNT],
+}
+
+#[derive(Default)]
+struct Batch {
+    statements: Vec<Statement>,
+    members: Vec<Member>,
+    senders: Vec<oneshot::Sender<Reply>>,
+    size: usize,
+}
+
+type Write = (Statement, (Member, oneshot::Sender<Reply>));
+
+impl GroupClient {
+    /// Returns the batch that a write may join. Writes of small strings share one. Others are joined only with
+    /// those of their key, whose value is then logged once.
+    #[inline]
+    pub(crate) fn batch_for(&self, group: u32, command: &Invocation<'_>) -> Option<BatchId> {
+        // A consumer's allowance in a full keyspace must not admit the writes of others.
+        if !buggify(BuggifyPoint::KeyByKey) || command.has(CONSUMES) {
+            return None;
+        }
+        let (size, mut keys) = (command.arguments.iter().map(<[u8]>::len).sum(), command.keys());
+        let (Some(key), None, ..SIZE_MAX) = (keys.next(), keys.next(), size) else { return None };
+        let is_redirected = self.context.config().mode == ClusterMode::Redirect
+            && !self.groups.get(group).is_leader();
+        if command.returns_values() || is_redirected || !self.context.has_bulk_work() {
+            return None;
+        } else if size <= SMALL_SIZE_MAX && command.has(WRITES_ARGUMENTS) {
+            return Some(u64::from(group) << 32);
+        }
+        let hash = digest(0, key) as u32 | 1;
+        let is_hot =
+            self.batches.recent_keys[group as usize % RECENT_KEY_COUNT].replace(hash) == hash;
+        is_hot.then_some(u64::from(group) << 32 | u64::from(hash))
+    }
+
+    /// Starts a write once its pipeline allows that.
+    pub(crate) fn write_in_batch(
+        self: &Rc<Self>,
+        id: BatchId,
+        (command, slots): (OwnedInvocation, Slots),
+        caller: Caller,
+    ) -> PendingReply {
+        let stopping = || ErrorKind::Stopping.reply("");
+        let mut entry = match caller.order.enter(Kind::Batched(id), slots) {
+            Entry::Now(permit) => {
+                return Box::pin(
+                    self.join(id, command, permit, caller)
+                        .map(move |it| it.unwrap_or_else(|_| stopping())),
+                );
+            }
+            entry => entry,
+        };
+        let (this, caller) = (Rc::clone(self), Caller { queued_us: now().0, ..caller });
+        Box::pin(async move {
+            loop {
+                entry = match entry {
+                    Entry::Now(permit) => {
+                        return this
+                            .join(id, command, permit, caller)
+                            .await
+                            .unwrap_or_else(|_| stopping());
+                    }
+                    // The batch of the earlier write may have closed since the permit was granted.
+                    Entry::Later(receiver) => match receiver.await {
+                        Ok(permit) => permit.enter_again(Kind::Batched(id)),
+                        Err(_) => return stopping(),
+                    },
+                };
+            }
+        })
+    }
+
+    fn join(
+        self: &Rc<Self>,
+        id: BatchId,
+        command: OwnedInvocation,
+        permit: Permit,
+        caller: Caller,
+    ) -> oneshot::Receiver<Reply> {
+        let ((sender, receiver), mut open) = (oneshot::channel(), self.batches.open.borrow_mut());
+        let batch = open.entry(id).or_default();
+        batch.size += command.arguments().iter().map(|it| it.len()).sum::<usize>();
+        batch.statements.push(Statement::Command(command));
+        batch.members.push(Member { is_first: permit.set_batched(id), permit, caller });
+        batch.senders.push(sender);
+        if COUNT_MAX <= batch.senders.len() || SIZE_MAX <= batch.size {
+            self.close(id, open.remove(&id).expect("the batch is open"));
+        } else if !self.batches.has_task.replace(true) {
+            let this = Rc::clone(self);
+            // A new task runs after the connections that are ready now.
+            drop(runtime::spawn(async move {
+                this.batches.has_task.set(false);
+                this.batches.open.take().into_iter().for_each(|(id, batch)| this.close(id, batch));
+            }));
+        }
+        receiver
+    }
+
+    fn close(
+        self: &Rc<Self>,
+        id: BatchId,
+        Batch { mut statements, mut members, mut senders, .. }: Batch,
+    ) {
+        let group = (id >> 32) as u32;
+        if senders.len() == 1 {
+            let write =
+                (statements.swap_remove(0), (members.swap_remove(0), senders.swap_remove(0)));
+            return drop(runtime::spawn(self.start_alone(group, write)));
+        }
+        Probe::WritesBatched.reach();
+        let request = Request {
+            is_batch: true,
+            ..Request::new(group, Task::Transaction(Transaction::of(statements)))
+        };
+        let (this, result) =
+            (Rc::clone(self), RetryLoop::new(self, request, true).start_batch(members));
+        drop(runtime::spawn(async move {
+            let (reply, statements, members) = result.await;
+            let concerns_all =
+                |it: ErrorKind| it == ErrorKind::NoLeader || it.outcome() != Outcome::NotApplied;
+            match reply {
+                Reply::Array(replies) => {
+                    senders.into_iter().zip(replies).for_each(|(to, reply)| drop(to.send(reply)))
+                }
+                error if error.error_kind().is_some_and(concerns_all) => {
+                    senders.into_iter().for_each(|to| drop(to.send(error.clone())))
+                }
+                _ => this.run_declined(
+                    group,
+                    statements.into_iter().zip(members.into_iter().zip(senders)),
+                ),
+            }
+        }));
+    }
+
+    /// The writes of one connection and hash slot run one after the other.
+    fn run_declined(self: &Rc<Self>, group: u32, writes: impl Iterator<Item = Write>) {
+        Probe::BatchDeclined.reach();
+        let mut chains = Vec::<Vec<Write>>::new();
+        for mut write in writes {
+            let Member { permit, caller, .. } = &mut write.1.0;
+            permit.set_logged(false);
+            caller.queued_us = now().0;
+            match chains.iter_mut().find(|chain| chain[0].1.0.permit.shares_queue_with(permit)) {
+                Some(chain) if PlantedBug::DeclinedBatchReordered.is_planted() => {
+                    chain.insert(0, write)
+                }
+                Some(chain) => chain.push(write),
+                None => chains.push(vec![write]),
+            }
+        }
+        for chain in chains {
+            let this = Rc::clone(self);
+            drop(runtime::spawn(async move {
+                for write in chain {
+                    this.start_alone(group, write).await;
+                }
+            }));
+        }
+    }
+
+    /// The write is given up if its client disconnects.
+    fn start_alone(
+        self: &Rc<Self>,
+        group: u32,
+        (statement, (member, mut sender)): Write,
+    ) -> impl Future<Output = ()> + use<> {
+        let Statement::Command(command) = statement else {
+            unreachable!("a batch has only commands")
+        };
+        let execution = (!sender.is_closed()).then(|| {
+            let mut retry_loop =
+                RetryLoop::new(self, Request::new(group, Task::Command(command)), true)
+                    .with_caller(member.caller);
+            retry_loop.position.permit = Some(member.permit);
+            retry_loop.start()
+        });
+        async move {
+            let Some(reply) = execution.map(Execution::reply) else { return };
+            if let runtime::Either::Left(reply) = runtime::either(reply, sender.closed()).await {
+                let _disconnected = sender.send(reply);
+            }
+        }
+    }
+}
