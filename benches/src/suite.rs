@@ -60,6 +60,9 @@ struct Load {
     pace: PaceArguments,
 }
 
+/// It holds about a tenth of the values of `disk-get`.
+const SMALL_BUDGET_MIB: u64 = 16;
+
 /// An installed server of another system.
 struct Peer {
     program: &'static str,
@@ -182,10 +185,14 @@ fn start_subjects(
     };
     let mut own = arguments.server.clone();
     own.settings.extend(case.setting.map(str::to_owned));
+    if let Baseline::InMemory = case.baseline {
+        own.memory_mib = Some(SMALL_BUDGET_MIB);
+    }
     start(Role::Own, "Evenkeel", case.target, &own)?;
     match case.baseline {
         Baseline::Paxos => start(Role::Baseline, "Paxos", "cluster", &own)?,
         Baseline::OnlySets => start(Role::Baseline, "SET+SET", case.target, &own)?,
+        Baseline::InMemory => start(Role::Baseline, "From memory", case.target, &arguments.server)?,
         Baseline::Etcd => {
             if let Some(etcd) = peers.iter().find(|peer| peer.program == "etcd") {
                 start(Role::Baseline, &etcd.name, "etcd", &own)?;
@@ -198,7 +205,11 @@ fn start_subjects(
             }
         }
     }
-    let older = ServerArguments { binary: arguments.older.clone(), ..arguments.server.clone() };
+    let older = ServerArguments {
+        binary: arguments.older.clone(),
+        memory_mib: own.memory_mib,
+        ..arguments.server.clone()
+    };
     // It may predate the protocol or the kind of keyspace.
     if older.binary.is_some()
         && let Err(error) = start(Role::Older, "Older build", case.target, &older)

@@ -33,6 +33,8 @@ pub(super) enum Baseline {
     Paxos,
     /// The same pipeline with only `SET`s.
     OnlySets,
+    /// The same load with the usual memory budget, while the case has a small one.
+    InMemory,
 }
 
 const DURABLE: Case = Case {
@@ -103,6 +105,13 @@ pub(super) const ALL: &[Case] = &[
         name: "durable-pipeline",
         title: "One node, durable `SET`, pipeline 16",
         load: "--mix set --pipeline 16",
+        ..DURABLE
+    },
+    Case {
+        name: "disk-get",
+        title: "One node, `GET` from disk, pipeline 16",
+        load: "--mix get --connections 4 --pipeline 16 --value-size 1000",
+        baseline: Baseline::InMemory,
         ..DURABLE
     },
     PUTS,
