@@ -148,7 +148,7 @@ impl Step<'_> {
             "bump" => self.run(&format!("INCRBY {a} {VERSION}"), &[], &[from]).await?,
             "get" => self.run(&format!("GET {a}"), &[from], &[]).await?,
             // A predicted value in the reply would change the total.
-            "audit" if operand % 2 == 0 => {
+            "audit" if operand.is_multiple_of(2) => {
                 let script = "local r = {} for i, k in ipairs(ARGV) do r[i] = redis.call('get', k) end return r";
                 self.run(&format!("EVAL \"{script}\" 0 {}", names(first).join(" ")), &all, &[])
                     .await?
