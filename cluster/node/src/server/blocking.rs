@@ -127,7 +127,7 @@ impl Blocked<'_> {
             || matches!(self.node.placement.route(self.keyspace), Some(Route::MultiMaster(_)))
     }
 
-    /// Pops if the client has a grant. Returns whether it has tried that in vain.
+    /// Pops if the client has a grant. Returns whether it has tried that without effect.
     async fn pop_in_turn(
         &self,
         place: &Place<'_>,
