@@ -68,13 +68,20 @@ fn has_joined(nodes: &[Node], name: &str) -> Result<bool, Failure> {
     }
 }
 
+/// A running node becomes a member as soon as it is allowed to, and connects a moment later.
+fn is_connecting(before: &[Node], nodes: &[Node], name: &str) -> bool {
+    let is_new = |node: &Node| before.iter().all(|earlier| earlier.id != node.id);
+    nodes.iter().any(|node| node.name == name && !node.connected && is_new(node))
+}
+
 pub(super) fn join(target: &ClusterTarget, name: &str) -> Result<(), Failure> {
     let nodes = block_on(async {
         let mut connection = open(target).await?;
+        let before = list_nodes(&mut connection).await?;
         // For a member this changes nothing, but it brings the node's member list up to date.
         call(&mut connection, "JOIN", name).await?;
         let nodes = list_nodes(&mut connection).await?;
-        if has_joined(&nodes, name)? {
+        if !is_connecting(&before, &nodes, name) && has_joined(&nodes, name)? {
             print_notice(&format!("`{name}` is already a member"));
             return Ok(nodes);
         }
@@ -315,5 +322,20 @@ mod tests {
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[1].starts_with("a     connected  64"), "{text}");
         assert!(lines[2].starts_with("b     expected   0"), "{text}");
+    }
+
+    #[test]
+    fn only_a_new_member_gets_time_to_connect() {
+        let list = |id: Option<&str>| {
+            [Node {
+                name: "a".to_owned(),
+                id: id.map(str::to_owned),
+                ..node(&Reply::Array(Vec::new()))
+            }]
+        };
+        let (pending, member) = (list(None), list(Some("7")));
+        assert!(is_connecting(&[], &member, "a"));
+        assert!(is_connecting(&pending, &member, "a"));
+        assert!(!is_connecting(&member, &member, "a"));
     }
 }
