@@ -1,6 +1,7 @@
 //! Process statistics from `/proc`. CPU time is the metric least distorted by other load on the
 //! machine.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use crate::error::BenchError;
@@ -35,15 +36,33 @@ pub(crate) fn thread_ns() -> Result<u64, BenchError> {
     run_ns("/proc/thread-self/schedstat")
 }
 
-/// Returns the CPU time of a process's live threads in nanoseconds. `used_us` is too coarse for a
-/// nearly idle process.
-///
-/// # Errors
-/// Fails like `thread_ns`, or if the process has exited.
-pub(crate) fn threads_ns(process: u32) -> Result<u64, BenchError> {
-    let path = format!("/proc/{process}/task");
-    let threads = fs::read_dir(&path).map_err(BenchError::file(&path))?;
-    threads.flatten().map(|thread| run_ns(&format!("{}/schedstat", thread.path().display()))).sum()
+/// The CPU time of each thread of some processes, in nanoseconds. `used_us` is too coarse for a short
+/// measurement or a nearly idle process.
+pub(crate) struct Threads(BTreeMap<String, u64>);
+
+impl Threads {
+    /// Fails like `thread_ns`, or if a process has exited.
+    pub(crate) fn of(processes: &[u32]) -> Result<Threads, BenchError> {
+        let mut all = BTreeMap::new();
+        for path in processes.iter().map(|process| format!("/proc/{process}/task")) {
+            for thread in fs::read_dir(&path).map_err(BenchError::file(&path))?.flatten() {
+                let path = format!("{}/schedstat", thread.path().display());
+                match run_ns(&path) {
+                    Err(_) if !thread.path().exists() => (),
+                    used_ns => _ = all.insert(path, used_ns?),
+                }
+            }
+        }
+        Ok(Threads(all))
+    }
+
+    /// Leaves out the threads that have ended, such as idle workers of io_uring.
+    pub(crate) fn ns_since(&self, before: &Threads) -> u64 {
+        self.0
+            .iter()
+            .map(|(thread, ns)| ns.saturating_sub(before.0.get(thread).map_or(0, |it| *it)))
+            .sum()
+    }
 }
 
 fn run_ns(path: &str) -> Result<u64, BenchError> {

@@ -78,7 +78,7 @@ struct Requests<'a> {
     place: &'a Place,
     duration_ns: u64,
     /// The server's CPU time and the clock at the first request, when all connections are open.
-    start: Option<(Result<u64, BenchError>, u64)>,
+    start: Option<(Result<cpu::Threads, BenchError>, u64)>,
 }
 
 /// Runs a case beside Valkey, or else Redis, and returns its columns.
@@ -184,14 +184,9 @@ fn measure(
     if 0 < tally.errors || tally.operations == 0 {
         return Err(failed(tally.refusal.as_deref().unwrap_or("no reply")));
     }
-    let (before_ns, _) = requests.start.expect("a request was sent");
-    let used_ns = cpu_ns(place)?.checked_sub(before_ns?);
-    let used_ns = used_ns.ok_or_else(|| failed("a thread exited during the measurement"))?;
+    let (before, _) = requests.start.expect("a request was sent");
+    let used_ns = cpu::Threads::of(&place.processes)?.ns_since(&before?);
     Ok(used_ns as f64 / 1e3 / tally.operations as f64)
-}
-
-fn cpu_ns(place: &Place) -> Result<u64, BenchError> {
-    place.processes.iter().copied().map(cpu::threads_ns).sum()
 }
 
 fn numbered(prefix: &str, number: u64) -> String {
@@ -202,7 +197,9 @@ impl Source for Requests<'_> {
     /// The operation's key is the seed of the command's numbers. Its verb is unused.
     fn next(&mut self, _connection: usize) -> Option<Operation> {
         let now_ns = clock::now_ns();
-        let (_, start_ns) = self.start.get_or_insert_with(|| (cpu_ns(self.place), clock::now_ns()));
+        let (_, start_ns) = self
+            .start
+            .get_or_insert_with(|| (cpu::Threads::of(&self.place.processes), clock::now_ns()));
         (now_ns <= *start_ns + self.duration_ns)
             .then(|| Operation { verb: Verb::Set, key: self.random.draw() })
     }
