@@ -29,7 +29,8 @@ pub enum BuggifyPoint {
     /// covers taking and installing snapshots, `FLUSHDB`, scans within a hash slot and base pages.
     /// A checkpoint also writes all of a group's pages ahead of the group's state. Refills,
     /// sweeps, hints and listings also take small steps, and the sweeper never rests. Small
-    /// collections are trimmed, written and copied like large ones. `router`: writes share entries.
+    /// collections are trimmed, written and copied like large ones. `router`: batches are always
+    /// tried, and sometimes declined.
     KeyByKey = 1 << 7,
     /// `maintenance`: a checkpoint waits 200 ms for pending work instead of 10 s. Not waiting
     /// at all would be a bug, because large snapshots would restart forever.

@@ -441,9 +441,13 @@ impl Permit {
         previous != Some(Stage::Batched(batch))
     }
 
+    pub(crate) fn may_run(&self, kind: Kind) -> bool {
+        self.state.borrow().slot_queues.allow(self.id, kind, &self.slots)
+    }
+
     /// Makes a write that has not started wait again, unless it may still run.
     pub(crate) fn enter_again(mut self, kind: Kind) -> Entry {
-        if self.state.borrow().slot_queues.allow(self.id, kind, &self.slots) {
+        if self.may_run(kind) {
             return Entry::Now(self);
         }
         let ((sender, receiver), slots) = (oneshot::channel(), std::mem::take(&mut self.slots));

@@ -245,8 +245,12 @@ impl Leader {
             // Reads never get here: they see only applied state and need no entry.
             return Attempt::Answered(Reply::error("ERR write request has no client session"));
         };
-        if let Some(refusal) = self.check_quota(request, &evaluated) {
-            return refusal;
+        match self.check_quota(request, &evaluated) {
+            Some(Attempt::Answered(_)) if request.is_batch => {
+                return self.decline_batch(group, request);
+            }
+            Some(refusal) => return refusal,
+            None => self.proposals.update(|count| count + request.command_count() - 1),
         }
 
         evaluated.drop_certain_conditions(group, &self.storage.store_of(group.number));

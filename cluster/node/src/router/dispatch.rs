@@ -310,6 +310,9 @@ impl Router {
 
     /// Requests a pipeline permit and runs the job once it is granted.
     fn begin(self: &Rc<Self>, job: Job, kind: Kind, slots: Slots, caller: Caller) -> Execution {
+        if kind == Kind::Write && !caller.order.is_idle() {
+            self.client.close_batches();
+        }
         match (caller.order.enter(kind, slots), job) {
             (Entry::Now(permit), Job::One(request)) => {
                 self.start_one(request, kind, caller, permit)

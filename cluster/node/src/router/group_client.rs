@@ -116,7 +116,8 @@ impl GroupClient {
     pub(crate) fn report(&self, status: &mut NodeStatus) {
         status.forwarded = self.forwarded.get();
         status.writes_awaited =
-            self.client_sessions.borrow().values().map(ClientSession::in_flight).sum();
+            self.client_sessions.borrow().values().map(ClientSession::in_flight).sum::<usize>()
+                + self.batches.shared_count.get();
     }
 
     /// Returns whether the local replica learns of a new leader through the consensus protocol: the

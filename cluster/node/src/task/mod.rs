@@ -134,6 +134,14 @@ impl Request {
         }
     }
 
+    /// Returns the size of a batch, or else 1.
+    pub(crate) fn command_count(&self) -> u64 {
+        match &self.task {
+            Task::Transaction(batch) if self.is_batch => batch.statements.len().max(1) as u64,
+            _ => 1,
+        }
+    }
+
     /// Returns whether the task is a write, which needs a request id.
     pub(crate) fn needs_session(&self) -> bool {
         match &self.task {

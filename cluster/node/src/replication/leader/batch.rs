@@ -39,6 +39,7 @@ pub(super) fn is_complete(reply: &Reply) -> bool {
         Reply::Bulk(bytes) => FRAMING_SIZE + bytes.len(),
         Reply::Error(text) => FRAMING_SIZE + text.len(),
         Reply::Array(numbers) => FRAMING_SIZE + NUMBER_SIZE * numbers.len(),
+        _ if *reply == Reply::OK => FRAMING_SIZE,
         _ => NUMBER_SIZE,
     };
     matches!(reply, Reply::Array(all) if FRAMING_SIZE + all.iter().map(size_of).sum::<usize>() <= SAVED_REPLY_SIZE_MAX)

@@ -3,8 +3,8 @@
 //! A batch is a transaction that the leader may decline. Its writes then run alone, so that none waits for the
 //! lock, the disk read or the space of another.
 //!
-//! Only a buggify point enables batches: a batch of one is slower than a plain write, the writes of a declined
-//! batch are not pipelined, and a batch is retried after its clients have disconnected.
+//! Waiting for the end of the round costs a task, so writes start at once while recent batches were too small to
+//! pay for that.
 //!
 //! **Invariant.** A write follows an earlier one of its connection and hash slot only in the same batch, or once
 //! that one is logged.
@@ -19,11 +19,12 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, Outcome};
 use evenkeel_wire::reply::Reply;
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use super::GroupClient;
 use super::retry::{Member, RetryLoop};
-use crate::api::{Execution, PendingReply};
+use crate::api::PendingReply;
 use crate::command::properties::{CONSUMES, WRITES_ARGUMENTS};
 use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation, Statement};
@@ -41,6 +42,10 @@ const SIZE_MAX: usize = 3 * 1024;
 const SMALL_SIZE_MAX: usize = 192;
 /// Groups share this many records of their latest key.
 const RECENT_KEY_COUNT: usize = 32;
+/// Changes of `Batches::credit`. A write that starts at once adds 1, so batches are tried again.
+const BATCH_COST: i32 = 32;
+const SHARED_WRITE_GAIN: i32 = 64;
+const CREDIT_MAX: i32 = 8192;
 
 /// A group number, and a hash of the key if the batch is for one key.
 type BatchId = u64;
@@ -49,6 +54,10 @@ type BatchId = u64;
 pub(super) struct Batches {
     open: RefCell<BTreeMap<BatchId, Batch>>,
     has_task: Cell<bool>,
+    /// Writes are batched unless this is negative.
+    credit: Cell<i32>,
+    /// The writes in flight that share the request id of another.
+    pub(super) shared_count: Cell<usize>,
     recent_keys: [Cell<u32>; RECENT_KEY_COUNT],
 }
 
@@ -67,8 +76,12 @@ impl GroupClient {
     /// those of their key, whose value is then logged once.
     #[inline]
     pub(crate) fn batch_for(&self, group: u32, command: &Invocation<'_>) -> Option<BatchId> {
+        if self.batches.credit.get() < 0 && !buggify(BuggifyPoint::KeyByKey) {
+            self.batches.credit.update(|credit| credit + 1);
+            return None;
+        }
         // A consumer's allowance in a full keyspace must not admit the writes of others.
-        if !buggify(BuggifyPoint::KeyByKey) || command.has(CONSUMES) {
+        if command.has(CONSUMES) {
             return None;
         }
         let (size, mut keys) = (command.arguments.iter().map(<[u8]>::len).sum(), command.keys());
@@ -137,16 +150,25 @@ impl GroupClient {
         batch.members.push(Member { is_first: permit.set_batched(id), permit, caller });
         batch.senders.push(sender);
         if COUNT_MAX <= batch.senders.len() || SIZE_MAX <= batch.size {
-            self.close(id, open.remove(&id).expect("the batch is open"));
+            drop(open);
+            self.close_batches();
         } else if !self.batches.has_task.replace(true) {
             let this = Rc::clone(self);
             // A new task runs after the connections that are ready now.
             drop(runtime::spawn(async move {
                 this.batches.has_task.set(false);
-                this.batches.open.take().into_iter().for_each(|(id, batch)| this.close(id, batch));
+                this.close_batches();
             }));
         }
         receiver
+    }
+
+    /// Starts all open batches, so that no later write of their connections starts first.
+    #[inline]
+    pub(crate) fn close_batches(self: &Rc<Self>) {
+        if !self.batches.open.borrow().is_empty() {
+            self.batches.open.take().into_iter().for_each(|(id, batch)| self.close(id, batch));
+        }
     }
 
     fn close(
@@ -154,13 +176,21 @@ impl GroupClient {
         id: BatchId,
         Batch { mut statements, mut members, mut senders, .. }: Batch,
     ) {
-        let group = (id >> 32) as u32;
-        if senders.len() == 1 {
+        let (group, shared_count, now_us) = ((id >> 32) as u32, senders.len() - 1, now().0);
+        let gain = SHARED_WRITE_GAIN * shared_count as i32 - BATCH_COST;
+        self.batches.credit.update(|credit| (credit + gain).clamp(-CREDIT_MAX, CREDIT_MAX));
+        if shared_count == 0 {
             let write =
                 (statements.swap_remove(0), (members.swap_remove(0), senders.swap_remove(0)));
             return drop(runtime::spawn(self.start_alone(group, write)));
         }
+        // The writes of a batch share one deadline.
+        if members.iter().any(|it| it.caller.timeout_start_us(group, now_us) != now_us) {
+            return self
+                .run_each(group, statements.into_iter().zip(members.into_iter().zip(senders)));
+        }
         Probe::WritesBatched.reach();
+        self.batches.shared_count.update(|count| count + shared_count);
         let request = Request {
             is_batch: true,
             ..Request::new(group, Task::Transaction(Transaction::of(statements)))
@@ -168,7 +198,14 @@ impl GroupClient {
         let (this, result) =
             (Rc::clone(self), RetryLoop::new(self, request, true).start_batch(members));
         drop(runtime::spawn(async move {
-            let (reply, statements, members) = result.await;
+            let all_disconnected = async {
+                for sender in &mut senders {
+                    sender.closed().await;
+                }
+            };
+            let result = runtime::either(result, all_disconnected).await;
+            this.batches.shared_count.update(|count| count - shared_count);
+            let runtime::Either::Left((reply, statements, members)) = result else { return };
             let concerns_all =
                 |it: ErrorKind| it == ErrorKind::NoLeader || it.outcome() != Outcome::NotApplied;
             match reply {
@@ -178,22 +215,26 @@ impl GroupClient {
                 error if error.error_kind().is_some_and(concerns_all) => {
                     senders.into_iter().for_each(|to| drop(to.send(error.clone())))
                 }
-                _ => this.run_declined(
-                    group,
-                    statements.into_iter().zip(members.into_iter().zip(senders)),
-                ),
+                _ => {
+                    Probe::BatchDeclined.reach();
+                    this.run_each(
+                        group,
+                        statements.into_iter().zip(members.into_iter().zip(senders)),
+                    );
+                }
             }
         }));
     }
 
-    /// The writes of one connection and hash slot run one after the other.
-    fn run_declined(self: &Rc<Self>, group: u32, writes: impl Iterator<Item = Write>) {
-        Probe::BatchDeclined.reach();
+    /// Gives each write a request of its own, in the order of its connection and hash slot.
+    fn run_each(self: &Rc<Self>, group: u32, writes: impl Iterator<Item = Write>) {
         let mut chains = Vec::<Vec<Write>>::new();
         for mut write in writes {
             let Member { permit, caller, .. } = &mut write.1.0;
             permit.set_logged(false);
-            caller.queued_us = now().0;
+            if caller.queued_us == 0 {
+                caller.queued_us = now().0;
+            }
             match chains.iter_mut().find(|chain| chain[0].1.0.permit.shares_queue_with(permit)) {
                 Some(chain) if PlantedBug::DeclinedBatchReordered.is_planted() => {
                     chain.insert(0, write)
@@ -205,8 +246,16 @@ impl GroupClient {
         for chain in chains {
             let this = Rc::clone(self);
             drop(runtime::spawn(async move {
+                let mut started = Vec::new();
                 for write in chain {
-                    this.start_alone(group, write).await;
+                    let (member, sender) = &write.1;
+                    if !member.permit.may_run(Kind::Write) {
+                        join_all(started.drain(..)).await;
+                    }
+                    if sender.is_closed() {
+                        return;
+                    }
+                    started.push(runtime::spawn(this.start_alone(group, write)));
                 }
             }));
         }
@@ -221,15 +270,14 @@ impl GroupClient {
         let Statement::Command(command) = statement else {
             unreachable!("a batch has only commands")
         };
-        let execution = (!sender.is_closed()).then(|| {
-            let mut retry_loop =
-                RetryLoop::new(self, Request::new(group, Task::Command(command)), true)
-                    .with_caller(member.caller);
-            retry_loop.position.permit = Some(member.permit);
-            retry_loop.start()
-        });
+
+        let mut retry_loop =
+            RetryLoop::new(self, Request::new(group, Task::Command(command)), true)
+                .with_caller(member.caller);
+        retry_loop.position.permit = Some(member.permit);
+        let execution = retry_loop.start();
         async move {
-            let Some(reply) = execution.map(Execution::reply) else { return };
+            let reply = execution.reply();
             if let runtime::Either::Left(reply) = runtime::either(reply, sender.closed()).await {
                 let _disconnected = sender.send(reply);
             }

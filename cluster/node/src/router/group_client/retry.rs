@@ -24,7 +24,7 @@ use crate::config::ClusterMode;
 use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
 use crate::diagnostics::bugs::{Bug, planted};
-use crate::diagnostics::counters::count;
+
 use crate::encoding::reply;
 use crate::long_work;
 use crate::pipeline::Caller;
@@ -228,12 +228,7 @@ impl RetryLoop {
 
     fn deadline(&self) -> u64 {
         let (now, group) = (runtime::clock::monotonic_us(), self.request.group);
-        let start = self
-            .position
-            .callers()
-            .map(|caller| caller.timeout_start_us(group, now))
-            .max()
-            .unwrap_or(now);
+        let start = self.position.caller.as_ref().map_or(now, |it| it.timeout_start_us(group, now));
         start + self.client.context.config().request_timeout.as_micros() as u64
     }
 
@@ -505,7 +500,7 @@ impl RetryLoop {
     async fn forward(&mut self, leader: ReplicaId, deadline: u64) -> ForwardResult {
         // The node itself changes the placement map after a failover, which is no client's command.
         if self.request.group != PLACEMENT_GROUP {
-            count(&self.client.forwarded);
+            self.client.forwarded.update(|count| count + self.request.command_count());
         }
         self.position.restart_interval(); // The local attempt may have taken a while to fail.
         let forwarded = self.client.forwarder.forward_in_order(leader, &self.request, deadline);
