@@ -61,6 +61,7 @@ mod segment_usage;
 mod set;
 mod spill;
 mod spill_table;
+mod timers;
 mod walk;
 
 /// Redis Cluster's number of hash slots.
@@ -214,6 +215,7 @@ pub struct Store {
     /// See `Store::ordered_data_bytes`.
     ordered_data_bytes: u64,
     hidden: HiddenKeys,
+    timers: timers::Timers,
     tables: ChunkTables,
     listener: Option<TableEvictionListener>,
     removal_listener: Option<RemovalListener>,
@@ -250,6 +252,7 @@ impl Store {
             ordered_index: None,
             ordered_data_bytes: 0,
             hidden: HiddenKeys::default(),
+            timers: timers::Timers::default(),
             tables: ChunkTables::default(),
             listener: None,
             removal_listener: None,

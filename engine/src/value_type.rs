@@ -18,6 +18,16 @@ impl ValueType {
     /// The type of a chunk.
     pub const CHUNK: ValueType = ValueType(HIDDEN | 1);
 
+    /// The type of a value that ends with a time in 8 little-endian bytes; see `Store::due_timers`.
+    #[doc(hidden)]
+    pub const WITH_TIMER: ValueType = ValueType(6);
+
+    /// Returns whether this is `WITH_TIMER`, with or without chunks.
+    #[doc(hidden)]
+    pub const fn has_timer(self) -> bool {
+        self.0 & !ROOT == ValueType::WITH_TIMER.0
+    }
+
     /// Returns the type that is stored as this byte.
     pub const fn from_byte(byte: u8) -> ValueType {
         ValueType(byte)

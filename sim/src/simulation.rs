@@ -279,6 +279,7 @@ async fn run_phases(world: &Rc<World>) {
     tracking::start_all(world);
     named::start::<redis_port::Client>(world);
     named::start::<appends::Client>(world);
+    named::start::<crate::workloads::field_ttls::Client>(world);
     named::start::<cached_collections::Client>(world);
     injector::start(world);
     simulated::sleep_true(world.plan.duration).await;

@@ -25,6 +25,8 @@ pub(crate) mod counters;
 #[cfg(madsim)]
 pub(crate) mod expiry;
 #[cfg(madsim)]
+pub(crate) mod field_ttls;
+#[cfg(madsim)]
 pub(crate) mod flushdb;
 #[cfg(madsim)]
 pub(crate) mod keyspaces;

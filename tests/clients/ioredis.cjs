@@ -17,7 +17,7 @@ async function strings(client) {
   assert.ok(await client.pttl('brief') > 0)
   assert.equal(await client.del('brief'), 1)
   assert.equal(await client.get('brief'), null)
-  await assert.rejects(client.pfadd('sketch', 'a'), /unknown command/)
+  await assert.rejects(client.fcall('name', 0), /unknown command/)
 }
 
 async function pipelines(client) {

@@ -76,6 +76,9 @@ class Client:
         assert kind in (b":", b"+"), (self.port, line)
         return int(rest) if kind == b":" else rest
 
+    def has_field_ttls(self):
+        return bool(self("COMMAND", "INFO", "HPEXPIREAT")[0])
+
     def keys(self):
         cursor, keys = 0, set()
         while cursor != b"0":
@@ -247,15 +250,23 @@ def compare(target, *sources):
     different = target.keys() ^ set().union(*key_sets)
     assert not different, sorted(different)[:10]
     for source, key_set in zip(sources, key_sets, strict=True):
+        reads, has_field_ttls = [], source.has_field_ttls()
         for keys in batches(key_set):
             rows = zip(keys, contents(source, keys), contents(target, keys), strict=True)
             for key, expected, actual in rows:
                 assert expected == actual, f"{key}\n{expected!r:.999}\n{actual!r:.999}"
+                if key.startswith(b"hash") and has_field_ttls:
+                    reads.append(("HPEXPIRETIME", key, "FIELDS", len(actual[1]), *dict(actual[1])))
+                elif key.startswith(b"string:sketch"):
+                    reads.append(("PFCOUNT", key, "string:absent"))
+        assert source.pipeline(reads) == target.pipeline(reads)
 
 
 def check_all_types(fixture, source, count):
     target = fixture.target
     source.pipeline(chain(small_keys(count), large_keys()))
+    if source.has_field_ttls():
+        source("HPEXPIREAT", "hash:large", TOMORROW_MS - 1, "FIELDS", 2, "field 1", "field 7")
     total = source("DBSIZE")
     for origin in (url(source), fixture.save(source)):
         fixture.clear()
@@ -284,6 +295,12 @@ def check_damaged_files(fixture, source):
     source.pipeline(("SET", n, value) for n in range(100))
     path = fixture.save(source)
     data = path.read_bytes()
+    path.write_bytes(data + b"0f" * 20)  # The end of a diskless transfer.
+    fixture.expect(path, imported=100)
+    fixture.clear()
+    source("BGREWRITEAOF")
+    wait_until(lambda: any(fixture.directory.glob("*/*.base.rdb")))
+    assert "(AOF)" in fixture.run_import(*fixture.directory.glob("*/*.base.rdb"), code=1).stderr
     for damaged in (data[:-99], data[:-99] + bytes([data[-99] ^ 1]) + data[-98:]):
         path.write_bytes(damaged)
         error = fixture.run_import(path, code=1).stderr
@@ -320,10 +337,6 @@ def check_skips(fixture, source):
         "the string is larger than 8 MiB": ["string"],
         "an element is larger than 1 MiB": ["list"],
     }
-    if source("COMMAND", "INFO", "HPEXPIREAT")[0]:
-        source("HSET", "hash", "a", 1, "b", 2)
-        source("HPEXPIREAT", "hash", TOMORROW_MS, "FIELDS", 1, "b")
-        expected["a field of the hash has a TTL, which is not supported"] = ["hash"]
     for origin in (url(source), fixture.save(source)):
         skips = fixture.expect(origin, imported=1, skipped=len(expected))["skips"]
         assert {it["reason"]: it["keys"] for it in skips} == expected, skips
@@ -382,6 +395,13 @@ def check_secure_cluster(fixture):
     password.write_text(PASSWORD + "\n")
     fixture.expect(*arguments, imported=90)
     compare(fixture.target, *nodes)
+    fixture.expect(*arguments, "--follow=1", "--replace", imported=90)
+    compare(fixture.target, *nodes)
+
+    # The certificate does not list this form of the address.
+    arguments[0] = f"rediss://[::ffff:{HOST}]:{node.port}"
+    assert "--source-any-name" in fixture.run_import(*arguments, code=2).stderr
+    fixture.expect(*arguments, "--source-any-name", kept=90)
 
 
 def main():

@@ -134,7 +134,7 @@ def single(port):
         check(cache.get("only"), b"here")
         check(client.get("only"), None)
         refused(lambda: redis.Redis(port=port, db=9).ping(), "DB index")
-        refused(lambda: client.pfadd("sketch", 1), "unknown command")
+        refused(lambda: client.fcall("name", 0), "unknown command")
 
 
 def replicas(port, protocol):

@@ -73,6 +73,8 @@ planted_bugs! {
     DeclinedBatchReordered => "node/declined-batch-reordered",
     /// A retried batch is declined without a log entry, so its first copy can still be applied.
     RetriedBatchDeclined => "node/retried-batch-declined",
+        /// `HGETALL` and `HSCAN` return an expired field until it is purged.
+    ExpiredFieldListed => "node/expired-field-listed",
     /// An intent is removed once the writes of its first entry are applied.
     IntentFinishedEarly => "node/intent-finished-early",
     /// After long work, a node blames its peers for the silence.

@@ -179,6 +179,8 @@ probes! {
     LeadingEntries => "chunks/leading-entries",
     /// A leader deletes the chunks of a removed collection.
     OrphansSwept => "chunks/orphans-swept",
+    /// Expired fields of a hash are deleted.
+    FieldsPurged => "chunks/fields-purged",
     /// The sweeper deletes unused chunks of a value that still exists.
     GarbageSwept => "chunks/garbage-swept",
     /// The sweeper removes stale members from a sorted set.

@@ -1,10 +1,66 @@
-//! Entry point for fuzzing the decoders of log records and snapshot state.
+//! Entry points for fuzzing the decoders of log records, snapshot state and restored values.
 
 use bytes::Bytes;
+use evenkeel_engine::ValueType;
+use evenkeel_wire::reply::Reply;
 
+use crate::command::OwnedInvocation;
 use crate::encoding::Reader;
 use crate::encoding::entry::{self, Context};
+use crate::evaluation::{Chunking, Seen, View};
 use crate::state_machine::{CheckpointState, MetaRecord, StateMachine};
+
+/// What is run on a restored value of any type.
+const COMMANDS: &str = "PFCOUNT k|PFADD k a|PFMERGE k k|HGETALL k|HTTL k FIELDS 1 a|HPURGE k|XINFO STREAM k FULL|\
+                        XINFO GROUPS k|XADD k * a b|GEOSEARCH k FROMLONLAT 0 0 BYRADIUS 9999 km WITHCOORD|SORT k";
+
+/// A keyspace in which every key has this value.
+struct OneValue(Option<(Vec<u8>, ValueType)>);
+
+impl View for OneValue {
+    fn get(&self, _: &[u8]) -> Seen<'_> {
+        self.0.as_ref().map_or(Seen::Absent, |(value, _)| Seen::Present {
+            version: 1,
+            expires_at_ms: 0,
+            value,
+        })
+    }
+
+    fn get_typed(&self, key: &[u8]) -> (Seen<'_>, ValueType) {
+        (self.get(key), self.0.as_ref().map_or(ValueType::STRING, |it| it.1))
+    }
+
+    fn chunking(&self) -> Chunking {
+        Chunking { garbage: true, ..Chunking::default() }
+    }
+}
+
+impl OneValue {
+    /// Returns the reply, and what the command has written.
+    fn run(&self, words: &[&[u8]]) -> (Reply, OneValue) {
+        let command = OwnedInvocation::of(words);
+        let mut done = command.borrowed().evaluate(self, 1000).expect("no value is on disk");
+        (
+            done.reply,
+            OneValue(
+                done.writes.pop().and_then(|it| Some((it.value?.into_owned(), it.value_type))),
+            ),
+        )
+    }
+}
+
+/// Restores a payload. Panics if it is accepted, but the value does not survive `DUMP` and `RESTORE`.
+#[doc(hidden)]
+pub fn restore(payload: &[u8]) {
+    let restore = |payload: &[u8]| OneValue(None).run(&[b"RESTORE", b"k", b"0", payload]).1;
+    let value = restore(payload);
+    if let (Reply::Bulk(dumped), _) = value.run(&[b"DUMP", b"k"]) {
+        assert_eq!(restore(&dumped).run(&[b"DUMP", b"k"]).0, Reply::Bulk(dumped));
+        COMMANDS
+            .split('|')
+            .for_each(|it| drop(value.run(&Vec::from_iter(it.split(' ').map(str::as_bytes)))));
+    }
+}
 
 /// Decodes `bytes` as a `MetaRecord`, a `CheckpointState`, a `StateMachine`, an entry and an entry
 /// context. Panics if a decoded value does not survive an encode and decode round trip.

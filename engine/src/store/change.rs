@@ -119,6 +119,9 @@ impl Store {
         self.group_lens[usize::from(slot) / SLOTS_PER_GROUP] += 1;
         self.add_deadline(slot, tag, header.expires_at_ms);
         self.hidden.add(slot, key, header.value_type);
+        if header.value_type.has_timer() {
+            self.timers.add(slot, key, value);
+        }
         if let Some(ordered_index) = &mut self.ordered_index {
             if !header.value_type.is_hidden() {
                 ordered_index.insert(key);
@@ -155,6 +158,13 @@ impl Store {
         } else if old.value_type != header.value_type {
             self.hidden.remove(slot, key, old.value_type);
             self.hidden.add(slot, key, header.value_type);
+        }
+        if header.value_type.has_timer() {
+            if value.is_some() || old.version != header.version {
+                self.timers.add(slot, key, value);
+            }
+        } else if old.value_type.has_timer() {
+            self.timers.set(slot, key, None);
         }
         if self.tier == Tier::MemoryOnly {
             header.is_changed = old.is_changed; // Keep the "was read" bit across overwrites.
@@ -254,6 +264,9 @@ impl Store {
         self.remove_deadline(slot, tag, header.expires_at_ms, address);
         let key = header.key(self.arena.item(address));
         self.hidden.remove(slot, key, header.value_type);
+        if header.value_type.has_timer() {
+            self.timers.set(slot, key, None);
+        }
         if let Some(ordered_index) = &mut self.ordered_index {
             if !header.value_type.is_hidden() {
                 ordered_index.remove(key);

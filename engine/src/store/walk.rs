@@ -129,7 +129,7 @@ impl Store {
 
     /// Returns the bytes used by the index and the spill table, which is all that spilled keys use.
     pub fn index_bytes(&self) -> u64 {
-        self.index.bytes() + self.spill_table.bytes() + self.hidden.bytes()
+        self.index.bytes() + self.spill_table.bytes() + self.hidden.bytes() + self.timers.bytes()
     }
 
     /// Returns whether memory holds only keys. They cannot be evicted, so the budget may be too
@@ -273,7 +273,7 @@ impl Store {
         self.index = Index::new(usize::from(SLOT_COUNT));
         self.arena = Arena::new(self.tier);
         self.deadlines = Deadlines::default();
-        (self.hidden, self.tables) = Default::default();
+        (self.hidden, self.tables, self.timers) = Default::default();
         (self.volatile, self.ordered_data_bytes) = (0, 0);
         self.group_lens.fill(0);
         self.clear_count = self.clear_count.wrapping_add(1);

@@ -47,7 +47,7 @@ fn read(reader: &mut Reader<'_>, key: Key) -> Result<()> {
         return decoded;
     }
     let rest = reader.input.skip_to_end()?;
-    let is_intact = reader.input.has_valid_checksum();
+    let is_intact = reader.input.has_valid_checksum(&[]);
     if is_intact && Encoding::of(code, dialect(&reader.input)) != encoding {
         reader.skip_value(Skip::UnknownType(code));
         return reader.end();

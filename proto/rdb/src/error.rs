@@ -31,7 +31,10 @@ impl Error {
 impl fmt::Display for Error {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}", self.cause)?;
-        if matches!(self.cause, Cause::Empty | Cause::NotRdb(_) | Cause::TooNew { .. }) {
+        if matches!(
+            self.cause,
+            Cause::Empty | Cause::AofBase | Cause::NotRdb(_) | Cause::TooNew { .. }
+        ) {
             return Ok(());
         }
         write!(formatter, " (at byte {}", self.offset)?;
@@ -73,6 +76,10 @@ pub(crate) enum Cause {
          preamble; load it into Redis and run SAVE"
     )]
     Preamble,
+    #[error(
+        "this is the base of an append-only file (AOF), which lacks all later writes; import the running server, or run SAVE there"
+    )]
+    AofBase,
 }
 
 impl From<io::Error> for Cause {

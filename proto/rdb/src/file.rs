@@ -11,6 +11,8 @@ use crate::reader::Reader;
 use crate::{Error, Event, Key, Visitor, header, module, value};
 
 const BUFFER_BYTES: usize = 64 << 10;
+/// A diskless transfer ends with this many hexadecimal digits, which `redis-cli` cannot cut from a pipe.
+const END_MARK_BYTES: usize = 40;
 const FIRST_VERSION_WITH_CHECKSUM: u16 = 5;
 
 pub(crate) const REDIS_KEY_METADATA: u8 = 243;
@@ -43,12 +45,13 @@ fn read(reader: &mut Reader<'_>) -> Result<()> {
     read_records(reader, dialect)?;
     let input = &mut reader.input;
     let has_checksum = version >= FIRST_VERSION_WITH_CHECKSUM && input.array()? != [0; 8];
-    let trailing = input.bytes_up_to(4)?;
+    let trailing = input.bytes_up_to(END_MARK_BYTES as u64 + 1)?;
     if header::is_aof(&trailing) {
         return Err(Cause::Preamble);
     }
-    check(trailing.is_empty(), "trailing bytes follow the end of the RDB data")?;
-    if has_checksum && !input.has_valid_checksum() { Err(Cause::Checksum) } else { Ok(()) }
+    let is_mark = trailing.len() == END_MARK_BYTES && trailing.iter().all(u8::is_ascii_hexdigit);
+    check(trailing.is_empty() || is_mark, "trailing bytes follow the end of the RDB data")?;
+    if has_checksum && !input.has_valid_checksum(&trailing) { Err(Cause::Checksum) } else { Ok(()) }
 }
 
 fn read_records(reader: &mut Reader<'_>, dialect: Dialect) -> Result<()> {
@@ -62,10 +65,7 @@ fn read_records(reader: &mut Reader<'_>, dialect: Dialect) -> Result<()> {
             }
             EXPIRY_MS => expires_at_ms = reader.time()?,
             RESIZE => reader.skip_lengths(2)?,
-            AUX => {
-                reader.skip_string()?;
-                reader.skip_string()?;
-            }
+            AUX => read_auxiliary(reader)?,
             FREQUENCY => reader.input.skip(1)?,
             IDLE => reader.skip_lengths(1)?,
             MODULE_AUX => {
@@ -90,6 +90,15 @@ fn read_records(reader: &mut Reader<'_>, dialect: Dialect) -> Result<()> {
             }
         }
     }
+}
+
+fn read_auxiliary(reader: &mut Reader<'_>) -> Result<()> {
+    let is_aof_base = match &reader.string()?[..] {
+        b"aof-base" => reader.string()? == b"1",
+        _ => reader.skip_string().map(|()| false)?,
+    };
+    check(!reader.is_skipping(), "an auxiliary field is too large")?;
+    if is_aof_base { Err(Cause::AofBase) } else { Ok(()) }
 }
 
 fn skip_function(reader: &mut Reader<'_>, opcode: u8) -> Result<()> {

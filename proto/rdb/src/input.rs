@@ -12,7 +12,7 @@ pub(crate) const FOOTER_BYTES: usize = 10;
 /// The most memory that is reserved for data that has not been read yet.
 pub(crate) const RESERVED_BYTES_MAX: usize = 16 << 10;
 
-static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+pub(crate) static CRC: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
 pub(crate) struct Input<'a> {
     /// The buffer lets the checksum process blocks instead of single fields.
@@ -30,11 +30,11 @@ impl<'a> Input<'a> {
         self.offset
     }
 
-    /// Returns whether the input ends with the checksum of the preceding bytes. The whole input
-    /// must have been consumed.
-    pub(crate) fn has_valid_checksum(&self) -> bool {
-        // This CRC has no final XOR, so the CRC of a message followed by its CRC is zero.
-        self.source.get_ref().digest.clone().finalize() == 0
+    /// Returns whether the input ends with the checksum of the preceding bytes, and then `trailing`.
+    /// The whole input must have been consumed.
+    pub(crate) fn has_valid_checksum(&self, trailing: &[u8]) -> bool {
+        // This CRC has no final XOR, so the CRC of a message followed by its CRC is zero, as at the start.
+        self.source.get_ref().digest.clone().finalize() == CRC.checksum(trailing)
     }
 
     /// Returns the last bytes. The whole input must have been consumed.

@@ -37,11 +37,15 @@ mod packed;
 mod reader;
 mod stream;
 mod value;
+#[doc(hidden)]
+mod writer;
 
 pub use dump::read_dump;
 pub use error::Error;
 pub use event::{Element, Event, Key, Kind, Skip, StreamId, Visitor};
 pub use file::read_file;
+#[doc(hidden)]
+pub use writer::{DumpWriter, has_valid_footer};
 
 /// The size of the largest string that is read, before and after decompression. A packed node, such
 /// as a listpack, counts as one string.

@@ -8,19 +8,26 @@ use evenkeel_wire::table::{
 
 use self::Failure::{Code, Rejected, WrongType};
 use crate::Difference;
+use crate::generator::Topic;
 use crate::reply::Expected;
 use crate::state::{Choices, Entry, Evaluation, State};
 use crate::value::{Contents, Type};
 
 mod bits;
 mod collections;
+mod dumps;
 mod expiry;
+mod field_ttls;
+mod geo;
 mod glob;
 mod hashes;
+mod hyperloglogs;
 mod keys;
 mod keyspace;
+mod lcs;
 mod lists;
 mod sets;
+mod sort;
 mod sorted_sets;
 mod streams;
 mod strings;
@@ -39,6 +46,16 @@ const FAMILIES: &[(Option<Type>, &[Model])] = &[
     (Some(Type::Set), sets::MODELS),
     (Some(Type::SortedSet), sorted_sets::MODELS),
     (Some(Type::Stream), streams::MODELS),
+];
+
+/// The families of `Generator::enable_all_extras`, each with the topic that draws it and its type.
+const EXTRA_FAMILIES: &[(Option<Topic>, Option<Type>, &[Model])] = &[
+    (Some(Topic::FieldTtls), Some(Type::Hash), field_ttls::MODELS),
+    (Some(Topic::Geo), Some(Type::SortedSet), geo::MODELS),
+    (Some(Topic::HyperLogLogs), Some(Type::String), hyperloglogs::MODELS),
+    (Some(Topic::Lcs), Some(Type::String), lcs::MODELS),
+    (Some(Topic::Sort), Some(Type::List), sort::MODELS),
+    (None, None, dumps::MODELS),
 ];
 
 /// The model of one command.
@@ -93,8 +110,12 @@ const fn declare(name: &'static str, arity: i8, flags: u16) -> CommandInfo {
     CommandInfo { name, id, arity, flags, keys, group, since: "", summary: "", subcommands: &[] }
 }
 
+fn families() -> impl Iterator<Item = (Option<Type>, &'static [Model])> {
+    FAMILIES.iter().copied().chain(EXTRA_FAMILIES.iter().map(|&(_, kind, models)| (kind, models)))
+}
+
 fn models() -> impl Iterator<Item = &'static Model> {
-    FAMILIES.iter().flat_map(|(_, models)| *models)
+    families().flat_map(|(_, models)| models)
 }
 
 fn declared(command: &[Vec<u8>]) -> Option<&'static CommandInfo> {
@@ -124,11 +145,6 @@ impl Model {
         self
     }
 
-    const fn every_second_key(mut self) -> Model {
-        self.declared.as_mut().expect("a declared command").keys.step = 2;
-        self
-    }
-
     const fn with(mut self, options: &'static [&'static str]) -> Model {
         self.options = options;
         self
@@ -149,13 +165,22 @@ pub(crate) fn model_of(info: &CommandInfo) -> Option<&'static Model> {
 
 /// Returns the type of a command's family, or `None` if it takes keys of any type.
 pub(crate) fn type_of(info: &CommandInfo) -> Option<Type> {
-    FAMILIES.iter().find(|(_, models)| models.iter().any(|model| model.name == info.name))?.0
+    families().find(|(_, models)| models.iter().any(|model| model.name == info.name))?.0
 }
 
 /// Returns the commands of a collection type.
 pub(crate) fn commands_of(kind: Type) -> Vec<&'static CommandInfo> {
     let families = FAMILIES.iter().filter(|(found, _)| *found == Some(kind));
     families.flat_map(|(_, models)| *models).filter_map(|model| model.declared.as_ref()).collect()
+}
+
+pub(crate) fn extra_commands_of(topic: Topic) -> Vec<&'static CommandInfo> {
+    let families = EXTRA_FAMILIES.iter().filter(|(found, ..)| *found == Some(topic));
+    families.flat_map(|(.., models)| *models).filter_map(|model| model.declared.as_ref()).collect()
+}
+
+pub(crate) fn is_extra(info: &CommandInfo) -> bool {
+    EXTRA_FAMILIES.iter().flat_map(|(.., models)| *models).any(|model| model.name == info.name)
 }
 
 /// Returns the table entry of a command, or of its subcommand if it has one.
@@ -186,8 +211,14 @@ pub(crate) fn keys_of(command: &[Vec<u8>]) -> Vec<&[u8]> {
     };
     let last = if keys.last < 0 { command.len() as i64 } else { 0 } + i64::from(keys.last);
     let positions = (usize::from(keys.first)..=last.max(0) as usize).step_by(keys.step.into());
-    let fixed = positions.filter_map(|position| command.get(position));
+    let fixed = positions.filter_map(|position| command.get(position)).chain(target_of(command));
     fixed.chain(counted_keys_of(command).unwrap_or_default()).map(Vec::as_slice).collect()
+}
+
+/// Returns the key after the option `STORE` or `STOREDIST`.
+fn target_of(command: &[Vec<u8>]) -> Option<&Vec<u8>> {
+    info_of(command).filter(|it| matches!(it.name, "sort" | "georadius" | "georadiusbymember"))?;
+    command.iter().skip_while(|word| !word.to_ascii_uppercase().starts_with(b"STORE")).nth(1)
 }
 
 fn counted_keys_of(command: &[Vec<u8>]) -> Option<&[Vec<u8>]> {
@@ -267,7 +298,8 @@ fn integer(word: &[u8]) -> Result<i64, Failure> {
     if number.to_string().as_bytes() == word { Ok(number) } else { Err(Rejected) }
 }
 
-/// The options of a command, in the order given, each with its value or an empty one.
+/// The options of a command, in the order given, each with its value or an empty one. An option
+/// with several values has an entry for each.
 struct Options<'a>(Vec<(&'static str, &'a [u8])>);
 
 impl<'a> Options<'a> {
@@ -278,9 +310,10 @@ impl<'a> Options<'a> {
             let mut known = syntax.iter().map(|all| all.split_once(' ').unwrap_or((all, "")));
             let found = known.find(|(keyword, _)| word.eq_ignore_ascii_case(keyword.as_bytes()));
             let (keyword, placeholder) = found.ok_or(Rejected)?;
-            let value =
-                if placeholder.is_empty() { &[][..] } else { words.next().ok_or(Rejected)? };
-            options.push((keyword, value));
+            for name in placeholder.split(' ') {
+                let value = if name.is_empty() { &[][..] } else { words.next().ok_or(Rejected)? };
+                options.push((keyword, value));
+            }
         }
         Ok(Options(options))
     }
@@ -294,10 +327,17 @@ impl<'a> Options<'a> {
         self.0.iter().rfind(|(found, _)| *found == keyword).map(|(_, value)| *value)
     }
 
+    fn values(&self, keyword: &str) -> Vec<&'a [u8]> {
+        self.0.iter().filter(|(found, _)| *found == keyword).map(|(_, value)| *value).collect()
+    }
+
+    fn last_of(&self, keywords: &[&str]) -> Option<&'static str> {
+        self.0.iter().map(|(found, _)| *found).rfind(|found| keywords.contains(found))
+    }
+
     /// Parses every value of an option as an integer.
     fn integers(&self, keyword: &str) -> Result<Vec<i64>, Failure> {
-        let values = self.0.iter().filter(|(found, _)| *found == keyword);
-        values.map(|(_, value)| integer(value)).collect()
+        self.values(keyword).into_iter().map(integer).collect()
     }
 
     /// Returns which of these mutually exclusive options is present.

@@ -6,12 +6,14 @@
 use evenkeel_wire::table::{CommandInfo, FLAG_WRITE, Group};
 
 use self::collections::Scope;
-use crate::commands::{data_commands, is_keyspace_command, model_of, type_of};
+pub(crate) use self::extras::Topic;
+use crate::commands::{data_commands, is_extra, is_keyspace_command, model_of, type_of};
 use crate::value::Type;
 use crate::{Checker, Command};
 
 mod arguments;
 mod collections;
+mod extras;
 mod streams;
 #[cfg(test)]
 mod tests;
@@ -53,6 +55,9 @@ pub struct Generator {
     /// Selects the collection type of each hash tag. Empty unless collections are enabled.
     type_indexes: Vec<usize>,
     has_streams: bool,
+    /// The current keys of each `Topic`. Empty unless extras are enabled.
+    extra_keys: Vec<Vec<Vec<u8>>>,
+    has_all_extras: bool,
     /// The number of keys in the last `counted-keys`.
     counted_key_count: usize,
     /// Makes the names of replacement keys unique.
@@ -66,7 +71,8 @@ pub struct Generator {
 impl Generator {
     /// Creates a generator whose keys hold only strings. See `enable_collections`.
     pub fn new(seed: u64, options: GeneratorOptions) -> Generator {
-        let commands = data_commands().filter(|info| info.group != Group::Transactions);
+        let commands =
+            data_commands().filter(|info| info.group != Group::Transactions && !is_extra(info));
         let commands = commands.filter(|info| matches!(type_of(info), None | Some(Type::String)));
         let (keyspace_commands, key_commands) = commands.partition(|it| is_keyspace_command(it));
         let mut generator = Generator {
@@ -78,6 +84,8 @@ impl Generator {
             scope: Scope::Strings,
             type_indexes: Vec::new(),
             has_streams: false,
+            extra_keys: Vec::new(),
+            has_all_extras: false,
             counted_key_count: 0,
             replaced_count: 0,
             retired: Vec::new(),
@@ -101,6 +109,9 @@ impl Generator {
     pub fn draw(&mut self) -> Vec<Command> {
         (self.tag, self.is_one_tag) = (self.below(self.keys.len()), false);
         self.scope = Scope::Strings;
+        if !self.extra_keys.is_empty() && self.one_in(3) {
+            return self.extra_sequence();
+        }
         if self.has_collections() && self.below(5) < 2 {
             return self.collection_sequence();
         }
@@ -136,7 +147,8 @@ impl Generator {
     /// Replaces the keys that `checker` no longer checks. Returns a command that deletes some
     /// replaced keys, so that they do not fill the server's memory.
     pub fn retire_unknown_keys(&mut self, checker: &Checker) -> Option<Command> {
-        for key in self.keys.iter_mut().flatten().filter(|key| checker.is_unknown(key)) {
+        let keys = self.keys.iter_mut().chain(&mut self.extra_keys).flatten();
+        for key in keys.filter(|key| checker.is_unknown(key)) {
             self.replaced_count += 1;
             let stem = key.split(|byte| *byte == b'#').next().unwrap_or_default();
             let new = [stem, format!("#{}", self.replaced_count).as_bytes()].concat();
@@ -160,8 +172,7 @@ impl Generator {
     fn key_commands(&mut self, count_min: usize) -> Vec<Command> {
         let mut commands = Vec::new();
         for _ in 0..count_min + self.below(LENGTH_MAX + 1 - count_min) {
-            let info = self.pick_command();
-            let command = self.command(info);
+            let command = self.scoped_command();
             commands.extend(self.equalize_scores(&command));
             commands.push(command);
         }
@@ -200,8 +211,11 @@ impl Generator {
     fn watch_and_change(&mut self, key: &[u8]) -> Vec<Command> {
         let on_key = |name: &str| vec![name.into(), key.to_vec()];
         let (watch, delete) = (on_key("WATCH"), on_key("DEL"));
-        let kind = if let Scope::Collections(kind) = self.scope { kind } else { Type::String };
-        let set = self.fill(key, kind);
+        let set = match self.scope {
+            Scope::Collections(kind) => self.fill(key, kind),
+            Scope::Extras(topic) => self.fill_extra(key, topic),
+            Scope::Strings | Scope::Mixed => self.fill(key, Type::String),
+        };
         match self.below(6) {
             0 => vec![delete.clone(), watch, set, delete],
             1 => vec![set.clone(), watch, set],
@@ -236,6 +250,8 @@ impl Generator {
                 0 if name_count < command.len() => drop(command.pop()),
                 // The timeout would become a key with another hash tag.
                 1 if info.keys.last < -1 => (),
+                // The key might share a register with another element.
+                1 if info.name == "pfadd" => (),
                 // The extra word is a key, because some commands take it as one.
                 1 => command.push(self.key()),
                 _ => (),
@@ -264,6 +280,10 @@ impl Generator {
             Scope::Strings => self.below(string_count),
             Scope::Collections(_) => string_count + self.below(count - string_count),
             Scope::Mixed => self.below(count),
+            Scope::Extras(topic) => {
+                let index = self.below(extras::KEY_COUNT);
+                return self.extra_keys[topic as usize][index].clone();
+            }
         };
         self.keys[tag][index].clone()
     }

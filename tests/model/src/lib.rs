@@ -32,5 +32,10 @@ pub use self::generator::{Generator, GeneratorOptions};
 pub use self::reply::Reply;
 pub use self::state::{Interval, Time};
 
+/// In a generated `RESTORE`, the client replaces this word with the reply to its last `DUMP`, unless
+/// that was null. The checker takes the command as it was generated.
+#[doc(hidden)]
+pub const LAST_DUMP: &[u8] = b"last-dump";
+
 /// A command's name and arguments.
 pub type Command = Vec<Vec<u8>>;

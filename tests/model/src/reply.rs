@@ -42,6 +42,8 @@ pub(crate) enum Expected {
     },
     /// A bulk string with exactly this value, in any notation.
     Float(f64),
+    /// A bulk string with a number within 10^-12 of this one.
+    Near(f64),
     AnyBulk,
 }
 
@@ -106,6 +108,10 @@ impl Expected {
             (Expected::Float(number), Reply::Bulk(text)) => {
                 str::from_utf8(text).is_ok_and(|text| text.parse() == Ok(*number))
             }
+            (Expected::Near(number), Reply::Bulk(text)) => {
+                let found = String::from_utf8_lossy(text).parse::<f64>();
+                found.is_ok_and(|found| (found - number).abs() <= 1e-12)
+            }
             (Expected::AnyBulk, Reply::Bulk(_)) => true,
             _ => false,
         }
@@ -153,7 +159,7 @@ impl fmt::Display for Expected {
                 let repeats = if *may_repeat { "with" } else { "without" };
                 write!(formatter, "{count} of [{}] {repeats} repetition", groups.join(", "))
             }
-            Expected::Float(number) => write!(formatter, "'{number}'"),
+            Expected::Float(number) | Expected::Near(number) => write!(formatter, "'{number}'"),
             Expected::AnyBulk => write!(formatter, "any bulk string"),
             Expected::Unordered(all) => {
                 let all: Vec<Reply> = all.iter().cloned().map(Reply::Bulk).collect();

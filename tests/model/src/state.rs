@@ -30,7 +30,7 @@ pub struct Time {
     pub skew_ms: i64,
 }
 
-/// A key's value and expiry time.
+/// The value and the expiry time of a key or a hash field.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Entry<T = Value> {
     pub(crate) value: T,
@@ -44,6 +44,8 @@ pub(crate) struct State {
     /// Keys that have expired. The server may still store and count them.
     pub(crate) expired: BTreeSet<Rc<[u8]>>,
     pub(crate) connection: Connection,
+    /// The value that the last `DUMP` found.
+    pub(crate) last_dump: Option<Rc<Value>>,
     /// The results of `has_old`.
     old_behaviours: BTreeMap<OldBehaviour, bool>,
 }

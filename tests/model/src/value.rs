@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use self::stream::Stream;
+use crate::state::Entry;
 
 pub(crate) mod stream;
 
-pub(crate) type Hash = BTreeMap<Vec<u8>, Vec<u8>>;
+pub(crate) type Hash = BTreeMap<Vec<u8>, Entry<Vec<u8>>>;
 pub(crate) type List = Vec<Vec<u8>>;
 pub(crate) type Set = BTreeSet<Vec<u8>>;
 pub(crate) type SortedSet = BTreeMap<Vec<u8>, Score>;
@@ -20,7 +21,12 @@ pub(crate) enum Value {
     Set(Set),
     SortedSet(SortedSet),
     Stream(Stream),
+    HyperLogLog(HyperLogLog),
 }
+
+/// The elements that were added to a HyperLogLog. The bytes of its string are not modelled.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct HyperLogLog(pub(crate) Set);
 
 /// The type of a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -59,11 +65,12 @@ macro_rules! contents {
 }
 
 contents!(String(Vec<u8>), Hash(Hash), List(List), Set(Set), SortedSet(SortedSet), Stream(Stream));
+contents!(HyperLogLog(HyperLogLog));
 
 impl Value {
     pub(crate) fn kind(&self) -> Type {
         match self {
-            Value::String(_) => Type::String,
+            Value::String(_) | Value::HyperLogLog(_) => Type::String,
             Value::Hash(_) => Type::Hash,
             Value::List(_) => Type::List,
             Value::Set(_) => Type::Set,

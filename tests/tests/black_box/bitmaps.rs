@@ -74,12 +74,18 @@ fn every_listed_data_command_has_a_model() {
             let Reply::Bulk(name) = name else { panic!("{name:?}") };
             let name = str::from_utf8(&name).unwrap();
             // The causality checker covers the commands on siblings. A script calls other commands.
-            // The tests of backups cover `RESTOREPART`.
+            // The tests of backups cover `RESTOREPART`, and those of field TTLs `HPURGE`.
             assert!(
                 evenkeel_model::has_model(name)
                     || matches!(
                         name,
-                        "restorepart" | "vget" | "vset" | "vdel" | "eval_ro" | "evalsha_ro"
+                        "restorepart"
+                            | "hpurge"
+                            | "vget"
+                            | "vset"
+                            | "vdel"
+                            | "eval_ro"
+                            | "evalsha_ro"
                     ),
                 "{name}"
             );

@@ -69,13 +69,17 @@ fn each_mode_has_its_size_limit() {
     }
     check(client, "SADD s 10 9 -1.5", "Integer(3)");
     assert_eq!(client.ask("SORT s DESC LIMIT 1 1"), Reply::Array(vec![Reply::Bulk("9".into())]));
-    check(client, "SORT s BY w*", "not supported");
+    assert_eq!(
+        client.ask("SORT s BY w* GET # LIMIT 0 1"),
+        Reply::Array(vec![Reply::Bulk("-1.5".into())])
+    );
     check(client, "EVENKEEL KEYSPACE SPLIT ranges g", "OK");
     check(client, "KEYRANGE - + WITHVALUES", "Null");
     check(client, "HLEN h", "900");
     check(client, "SELECT any", "OK");
     check(client, "BLPOP a 0", "BLPOP needs consensus");
-    check(client, "PFADD a b", "HyperLogLog is not supported");
+    check(client, "PFADD a b", "PFADD needs consensus");
+    check(client, "FCALL a 0", "functions are not supported");
 }
 
 #[test]
@@ -217,6 +221,12 @@ fn a_full_keyspace_allows_pops_and_gets_its_space_back() {
 }
 
 fn contents(client: &mut Resp) -> Vec<Reply> {
+    let expiries = ["HSET3", "HSET1500"]
+        .map(|key| client.ask(&format!("HPEXPIRETIME {key} FIELDS 2 1.5 2.5")));
+    [values(client), expiries.into()].concat()
+}
+
+fn values(client: &mut Resp) -> Vec<Reply> {
     let keys =
         READS.iter().flat_map(|(add, read)| [3, 1500].map(|count| (format!("{add}{count}"), read)));
     keys.chain(["empty", "full"].map(|it| (it.to_owned(), &"XINFO STREAM KEY FULL COUNT 0")))
@@ -237,6 +247,9 @@ fn collections_survive_a_restart_a_backup_and_an_export() {
     check(client, "XGROUP CREATE empty g 0 MKSTREAM", "OK");
     check(client, "XGROUP DESTROY empty g", "Integer(1)");
     check(client, "SETRANGE large 2000000 x", "Integer");
+    ["HSET3", "HSET1500"]
+        .iter()
+        .for_each(|key| check(client, &format!("HEXPIRE {key} 9000 FIELDS 1 1.5"), "Integer(1)"));
     crate::streams::fill(client, "full", 1500);
     ["SADD3", "ZADD1500"]
         .iter()

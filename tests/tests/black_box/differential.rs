@@ -59,6 +59,9 @@ struct Target {
     resp: Resp,
     checker: Checker,
     history: Vec<String>,
+    has_field_ttls: bool,
+    /// The reply to the last `DUMP`, unless it was null.
+    last_dump: Option<Vec<u8>>,
 }
 
 impl Target {
@@ -68,13 +71,21 @@ impl Target {
             assert_eq!(resp.ask(command), Reply::Simple("OK".to_owned()));
         }
         let name = format!("{name}, database {database}");
-        Target { name, resp, checker: Checker::new(server, b""), history: Vec::new() }
+        let has_field_ttls =
+            server == Server::Evenkeel || matches!(resp.ask("HTTL k FIELDS 1 f"), Reply::Array(_));
+        let checker = Checker::new(server, b"");
+        Target { name, resp, checker, history: Vec::new(), has_field_ttls, last_dump: None }
     }
 
     /// Sends a pipeline, checks its replies and returns the last one.
     fn send(&mut self, commands: &[Command]) -> Option<model::Reply> {
+        let mut sent = commands.to_vec();
+        if let Some(payload) = &self.last_dump {
+            let words = sent.iter_mut().flatten().filter(|word| *word == model::LAST_DUMP);
+            words.for_each(|word| word.clone_from(payload));
+        }
         let earliest_ms = now_ms() - ROUNDING_MS;
-        let replies = self.resp.pipeline(commands).unwrap();
+        let replies = self.resp.pipeline(&sent).unwrap();
         let mut replies: Vec<model::Reply> = replies.into_iter().map(convert).collect();
         if let ([command], [reply]) = (commands, &mut replies[..]) {
             while let Some(next) = scan::next_call(command, reply) {
@@ -87,10 +98,23 @@ impl Target {
                 let earlier = &self.history[self.history.len().saturating_sub(CONTEXT_COUNT)..];
                 panic!("{}: {mismatch}, after:\n{}", self.name, earlier.join("\n"));
             }
+            if is_dump(command) {
+                self.last_dump =
+                    if let model::Reply::Bulk(bytes) = reply { Some(bytes.clone()) } else { None };
+            }
             self.history.push(format!("{} -> {reply}", text::print_command(command)));
         }
         replies.pop()
     }
+}
+
+fn is_dump(command: &Command) -> bool {
+    command[0].eq_ignore_ascii_case(b"DUMP")
+}
+
+/// Every server that has field TTLs also has `NOVALUES`.
+fn needs_field_ttls(word: &[u8]) -> bool {
+    word.eq_ignore_ascii_case(b"FIELDS") || word.eq_ignore_ascii_case(b"NOVALUES")
 }
 
 fn convert(reply: Reply) -> model::Reply {
@@ -149,14 +173,17 @@ fn compare_with_model(seed: u64, count: u64) {
         let mut generator = Generator::new(seed ^ u64::from(database) << 32, options);
         generator.enable_collections();
         generator.enable_streams();
+        generator.enable_all_extras();
         for number in 0..count {
             let mut commands = generator.draw();
             // `shared` has no ordered index.
             commands.retain(|it| database != 2 || !it[0].eq_ignore_ascii_case(b"KEYRANGE"));
-            // Every other sequence is one pipeline.
+            let is_for_all = !commands.iter().flatten().any(|word| needs_field_ttls(word));
+            // Every other sequence is one pipeline, except that `RESTORE` waits for its payload.
             let length = if number % 2 == 0 { commands.len().max(1) } else { 1 };
-            for pipeline in commands.chunks(length) {
-                targets.iter_mut().for_each(|target| drop(target.send(pipeline)));
+            for pipeline in commands.chunks(length).flat_map(|it| it.split_inclusive(is_dump)) {
+                let capable = targets.iter_mut().filter(|it| is_for_all || it.has_field_ttls);
+                capable.for_each(|target| drop(target.send(pipeline)));
             }
         }
         for Target { name, checker, history, .. } in targets {

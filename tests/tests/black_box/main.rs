@@ -32,6 +32,7 @@ mod disk_full;
 mod disk_tier;
 mod encryption;
 mod export;
+mod field_ttls;
 mod grpc;
 mod health;
 mod http;

@@ -87,7 +87,7 @@ fn redis_cli_works_against_any_node() {
     assert_eq!(redis_cli(&cluster, &["--scan"], "--pattern fr*"), "fruit");
     assert_eq!(redis_cli(&cluster, &["-n", "1"], "GET fruit"), "");
     assert!(redis_cli(&cluster, &[], "SELECT 7").starts_with("ERR"));
-    assert!(redis_cli(&cluster, &[], "PFADD visitors a").starts_with("ERR"));
+    assert!(redis_cli(&cluster, &[], "FCALL name 0").starts_with("ERR"));
     assert!(redis_cli(&cluster, &[], "INFO server").contains("evenkeel"));
     assert!(redis_cli(&cluster, &[], "CLUSTER INFO").contains("cluster_state:ok"));
     assert_eq!(cluster.stop().code(), Some(0));

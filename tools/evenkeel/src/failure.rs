@@ -28,7 +28,7 @@ pub(crate) enum Exit {
 pub(crate) struct Failure {
     /// Exit code of the process.
     pub exit: Exit,
-    message: String,
+    pub message: String,
     reason: Option<String>,
     hint: Option<String>,
     /// Set if the failure is an error reply of a node.

@@ -1,7 +1,7 @@
 //! `evenkeel import`: copies the keys of a Redis or Valkey server, or of an RDB file, into a cluster.
 //!
 //! ```text
-//! `file` or `live` ── events ──▶ `batcher` ── a short queue ──▶ `writer` ──▶ cluster
+//! `file`, `live` or `follow` ── events ──▶ `batcher` ── a short queue ──▶ `writer` ──▶ cluster
 //! ```
 //!
 //! The source is read on its own thread, because the RDB reader blocks.
@@ -12,12 +12,13 @@ use std::path::PathBuf;
 use std::sync::mpsc;
 
 use clap::Args;
-use evenkeel_rdb::Visitor;
+
 use evenkeel_runtime::block_on;
 
 use self::batcher::Batcher;
 use self::databases::Targets;
 use self::file::RdbFile;
+use self::follow::Follower;
 use self::live::Servers;
 use self::report::Report;
 use self::url::Url;
@@ -29,8 +30,10 @@ use crate::output::{Output, show};
 use crate::snapshot::writer::RestoreClient;
 
 mod batcher;
+mod changes;
 mod databases;
 mod file;
+mod follow;
 mod link;
 mod live;
 mod report;
@@ -55,12 +58,19 @@ pub(crate) struct ImportArguments {
     /// Overwrite existing keys. Without it, they keep their values.
     #[arg(long)]
     replace: bool,
+    /// Keep copying what changes, until the source has had no write for SECONDS, by default 5. The keyspaces must
+    /// be empty; with --replace, all their keys are deleted first.
+    #[arg(long, value_name = "SECONDS", require_equals = true, num_args = 0..=1, default_missing_value = "5", value_parser = clap::value_parser!(u32).range(1..))]
+    follow: Option<u32>,
     /// File with the source's password. Without a file, the variable EVENKEEL_SOURCE_PASSWORD can hold it.
     #[arg(long, value_name = "FILE", value_parser = path())]
     source_password_file: Option<PathBuf>,
     /// Use TLS with the source, and trust the CAs in this PEM file.
     #[arg(long, value_name = "FILE", value_parser = path())]
     source_ca_file: Option<PathBuf>,
+    /// Accept every certificate from those CAs, as redis-cli does, even if it does not name the source's host.
+    #[arg(long, requires = "source_ca_file")]
+    source_any_name: bool,
     /// Use TLS with the source, and present the client certificate in this PEM file.
     #[arg(long, value_name = "FILE", value_parser = path())]
     source_cert_file: Option<PathBuf>,
@@ -80,6 +90,7 @@ type Sizes = BTreeMap<u64, u64>;
 enum Source {
     File(RdbFile),
     Live(Servers),
+    Followed(Follower),
 }
 
 pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
@@ -96,27 +107,40 @@ pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
 /// Once writing has begun, a failure comes with a report.
 async fn import(arguments: &ImportArguments) -> Result<(Report, Result<(), Failure>), Failure> {
     let url = Url::parse(&arguments.source)?;
+    if url.is_none() && arguments.follow.is_some() {
+        return Err(Failure::new(Exit::Usage, "--follow needs the URL of a running server"));
+    }
     let mut client =
         RestoreClient::connect(&arguments.target.client, arguments.target.timeout()).await?;
     let mut targets =
         Targets::choose(arguments, url.as_ref().and_then(|it| it.database), &mut client).await?;
     let (source, sizes) = match url {
         Some(url) => {
-            Servers::discover(url, arguments).map(|(it, sizes)| (Source::Live(it), sizes))?
+            let (servers, sizes) = Servers::discover(url, arguments)?;
+            match arguments.follow {
+                Some(seconds) => {
+                    (Source::Followed(Follower::new(servers, &targets, seconds)), sizes)
+                }
+                None => (Source::Live(servers), sizes),
+            }
         }
         None => RdbFile::verify(&arguments.source).map(|(it, sizes)| (Source::File(it), sizes))?,
     };
+    if arguments.follow.is_some() && !arguments.replace {
+        writer::check_empty(&mut client, &targets).await?;
+    }
+    let ((sender, receiver), if_absent) =
+        (mpsc::sync_channel(QUEUE_LEN), !arguments.replace && arguments.follow.is_none());
+    let mut batcher = Batcher::new(targets.clone(), if_absent, sender);
     if arguments.all_databases.is_some() {
         targets.by_database.retain(|database, _| sizes.contains_key(database));
     }
-    let (sender, receiver) = mpsc::sync_channel(QUEUE_LEN);
-    let (mut batcher, numbers) =
-        (Batcher::new(targets.clone(), !arguments.replace, sender), targets.numbers());
+    let numbers = targets.numbers();
     let reader = std::thread::spawn(move || {
         let result = source.read(&numbers, &mut batcher);
         (batcher.finish(), result)
     });
-    let mut writer = Writer::new(client, !arguments.replace, Report::new(&sizes, &targets));
+    let mut writer = Writer::new(client, if_absent, Report::new(&sizes, &targets));
     let mut result = writer.write_all(receiver).await;
     let mut report = writer.into_report();
     if result.is_ok() {
@@ -131,10 +155,11 @@ async fn import(arguments: &ImportArguments) -> Result<(Report, Result<(), Failu
 
 impl Source {
     /// Returns warnings. A file also reports the keys of other databases.
-    fn read(self, databases: &[u64], visitor: &mut impl Visitor) -> Result<Vec<String>, Failure> {
+    fn read(self, databases: &[u64], visitor: &mut Batcher) -> Result<Vec<String>, Failure> {
         match self {
             Source::File(file) => file.read(visitor).map(|()| Vec::new()),
             Source::Live(servers) => servers.read(databases, visitor),
+            Source::Followed(follower) => follower.run(visitor),
         }
     }
 }

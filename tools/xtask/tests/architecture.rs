@@ -13,7 +13,7 @@ const CRATES: &[(&str, &[&str])] = &[
     ("proto/wire", &[]),
     ("proto/rdb", &[]),
     ("cluster/lua", &["runtime", "wire"]),
-    ("cluster/node", &["core", "engine", "lua", "runtime", "wire"]),
+    ("cluster/node", &["core", "engine", "lua", "rdb", "runtime", "wire"]),
     ("proto/grpc", &["runtime"]),
     ("cluster/gateway", &["grpc", "node", "runtime", "wire"]),
     ("proto/client", &["runtime", "wire"]),

@@ -1,9 +1,11 @@
 //! The `CLIENT` subcommands.
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use evenkeel_runtime::clock;
 use evenkeel_wire::command::{ClientAttribute, ClientCommand, KillFilter, ReplyMode};
+use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
 
 use super::{CommandContext, Outcome};
@@ -26,9 +28,9 @@ pub(super) fn execute<S: Service>(
         }
         ClientCommand::List => {
             let now_us = clock::monotonic_us();
-            let (mut lines, has_type) = (String::new(), type_filter(ctx));
+            let (mut lines, is_selected) = (String::new(), extra_filter(ctx));
             ctx.shared.clients.for_each(|client| {
-                if has_type(client) {
+                if is_selected(client) {
                     lines.push_str(&client.line(now_us, database(client)));
                     lines.push('\n');
                 }
@@ -105,13 +107,13 @@ fn checked_name(name: &[u8], label: &str) -> Result<String, String> {
 }
 
 fn kill<S: Service>(ctx: &mut CommandContext<'_, S>, filter: &KillFilter<'_>) -> Outcome {
-    let (own_id, has_type) = (ctx.client.id, type_filter(ctx));
+    let (own_id, is_selected) = (ctx.client.id, extra_filter(ctx));
     let targets: Vec<Rc<Client>> = ctx
         .shared
         .clients
         .all()
         .into_iter()
-        .filter(|client| matches(filter, client, own_id) && has_type(client))
+        .filter(|client| matches(filter, client, own_id) && is_selected(client))
         .collect();
     for client in &targets {
         if client.id == own_id {
@@ -127,12 +129,24 @@ fn kill<S: Service>(ctx: &mut CommandContext<'_, S>, filter: &KillFilter<'_>) ->
     }
 }
 
-/// Returns the `TYPE` filter of `CLIENT LIST` and `CLIENT KILL`.
-fn type_filter<S>(ctx: &CommandContext<'_, S>) -> impl Fn(&Client) -> bool + use<S> {
-    let last =
-        (2..ctx.arguments.count()).step_by(2).rfind(|at| super::is(ctx.arguments, *at, "type"));
-    let wants_subscribers = last.map(|at| super::is(ctx.arguments, at + 1, "pubsub"));
-    move |client| wants_subscribers.is_none_or(|it| it == client.subscriptions.has_any())
+/// Returns the filters `TYPE` and `MAXAGE`, and the ids of `CLIENT LIST`, which the parsed command lacks.
+fn extra_filter<S>(ctx: &CommandContext<'_, S>) -> impl Fn(&Client) -> bool + use<S> {
+    let (arguments, now_us) = (ctx.arguments, clock::monotonic_us());
+    let option = |name: &str| {
+        let at = (2..arguments.count()).step_by(2).rfind(|at| super::is(arguments, *at, name))?;
+        arguments.get(at + 1)
+    };
+    let kind = option("type").map(<[u8]>::to_ascii_lowercase);
+    let age_min = option("maxage").and_then(parse_integer).unwrap_or(0) as u64;
+    let ids = option("id")
+        .filter(|_| super::is(arguments, 1, "list"))
+        .map(|_| BTreeSet::from_iter(arguments.list(3).iter().filter_map(parse_integer)));
+    move |client| {
+        kind.as_ref().is_none_or(|it| {
+            it == if client.subscriptions.has_any() { b"pubsub" } else { b"normal" }
+        }) && age_min <= now_us.saturating_sub(client.connected_us) / 1_000_000
+            && ids.as_ref().is_none_or(|ids| ids.contains(&(client.id as i64)))
+    }
 }
 
 fn matches(filter: &KillFilter<'_>, client: &Client, own_id: u64) -> bool {

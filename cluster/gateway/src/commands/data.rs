@@ -21,6 +21,7 @@ pub(crate) fn start<S: Service>(
     let (service, keyspace) = (&ctx.shared.service, ctx.session.keyspace);
     let mut delayed = None;
     if command.is_on_collections()
+        && !command.has_key_patterns()
         && let Some(node) = service.node()
     {
         if let Some(pop) = BlockingPop::new(command) {
@@ -34,7 +35,11 @@ pub(crate) fn start<S: Service>(
         }
     }
     let (call, row) = ((command, ctx.arguments), command.row);
-    if tracking::origin(ctx).is_some() && command.is_write() && command.over_all_keys().is_none() {
+    if command.has_key_patterns()
+        || tracking::origin(ctx).is_some()
+            && command.is_write()
+            && command.over_all_keys().is_none()
+    {
         let mut exec = Exec::default();
         exec.add_data(ctx, command.into_owned());
         return exec.start_single(ctx, service.estimate_reply(keyspace, call));

@@ -14,7 +14,7 @@ use evenkeel_wire::reply::{Protocol, Reply};
 use futures_util::FutureExt;
 
 use super::access::record_script_denial;
-use super::{CommandContext, NEEDS_NODE, Outcome, data, tracking};
+use super::{CommandContext, NEEDS_NODE, Outcome, data, scripts, tracking};
 use crate::clients::Client;
 use crate::service::Service;
 use crate::shared::Shared;
@@ -71,6 +71,8 @@ impl Exec {
         let command = owned.borrowed();
         if command.over_all_keys().is_some() {
             return self.parts.push(Part::Read(data::read_later(ctx, owned)));
+        } else if command.has_key_patterns() {
+            return self.add_script(scripts::wrap(ctx, &owned));
         }
         let row = (ctx.session.protocol == Protocol::Resp3).then_some(command.row);
         self.parts.push(Part::Data(row));

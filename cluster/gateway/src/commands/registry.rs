@@ -172,8 +172,12 @@ impl<S> Row<S> {
     }
 
     fn with_handler(spec: Spec, access: AccessRule<S>, handler: Handler<S>) -> Row<S> {
-        // `WAIT` counts the replicas that have the earlier writes, so those must have completed.
-        let order = if spec.has(FLAG_BLOCKING) { Order::AfterEarlier } else { Order::Free };
+        let order = match spec.name {
+            "sort" | "sort_ro" => Order::Alone, // Their patterns may name any key.
+            // `WAIT` counts the replicas that have the earlier writes, so those must have completed.
+            _ if spec.has(FLAG_BLOCKING) => Order::AfterEarlier,
+            _ => Order::Free,
+        };
         let in_multi = if spec.has(FLAG_NO_MULTI) { InMulti::Refused } else { InMulti::Queued };
         Row {
             spec,

@@ -6,6 +6,7 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_node::api::redis_port::VERSION_REDIS_PORT;
+use evenkeel_node::command::OwnedInvocation;
 use evenkeel_node::command::script::{self, Script, Source};
 use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
@@ -136,6 +137,19 @@ fn start<S: Service>(
     let mut exec = Exec::default();
     exec.add_script(script);
     exec.start_single(ctx, 0)
+}
+
+/// Returns a script that runs one command.
+pub(super) fn wrap<S: Service>(ctx: &CommandContext<'_, S>, owned: &OwnedInvocation) -> Script {
+    let mut source = Source::new(b"return redis.pcall(unpack(ARGV))").expect("the script is valid");
+    source.is_read_only = !owned.borrowed().is_write();
+    let keys = Vec::from_iter(owned.borrowed().keys().map(Bytes::copy_from_slice));
+    Script::new(
+        &source,
+        &keys,
+        owned.arguments(),
+        script_rights(ctx.shared, ctx.client, ctx.session.keyspace),
+    )
 }
 
 fn to_script<S: Service>(

@@ -132,7 +132,9 @@ pub(crate) fn queue<S: Service>(
         }
         _ => (None, false),
     };
-    if let Parsed::Raw(_) = parsed {
+    if matches!(parsed, Parsed::Raw(_))
+        || matches!(parsed, Parsed::Data(it) if it.has_key_patterns())
+    {
         transaction.order = transaction.order.max(row.order);
     }
     // Some cluster clients look for a redirect only here.

@@ -15,8 +15,8 @@ use evenkeel_wire::table::{FLAG_DENYOOM, FLAG_WRITE};
 
 use super::AllKeys;
 use super::properties::{
-    CONSUMES, NAMES_DATABASE, NO_TOUCH, ONLY_READS, PLAIN_GET, PLAIN_SET, PROCESSES_STRINGS,
-    Properties, RETURNS_STRINGS, TIMED_IN_BATCHES, TOUCHES,
+    CONSUMES, HAS_PATTERNS, NAMES_DATABASE, NO_TOUCH, ONLY_READS, PLAIN_GET, PLAIN_SET,
+    PROCESSES_STRINGS, Properties, RETURNS_STRINGS, TIMED_IN_BATCHES, TOUCHES,
 };
 use super::registry::{self, Action, DataCommand};
 use super::scatter::Merge;
@@ -111,6 +111,12 @@ impl<'a> Invocation<'a> {
     #[inline]
     pub fn database(&self) -> Option<i64> {
         self.has(NAMES_DATABASE).then(|| options::copy(self.arguments.skip(1)).ok()?.1)?
+    }
+
+    /// Such a command must run in a script.
+    #[inline]
+    pub fn has_key_patterns(&self) -> bool {
+        self.has(HAS_PATTERNS)
     }
 
     #[inline]

@@ -40,6 +40,9 @@ pub(crate) const CONSUMES: Properties = 1 << 15;
 /// The new value is an argument or a number, or there is none.
 pub(crate) const WRITES_ARGUMENTS: Properties = 1 << 16;
 
+/// `SORT` with `BY` or `GET`, which read keys that the command does not name.
+pub(crate) const HAS_PATTERNS: Properties = 1 << 17;
+
 pub(super) fn only_if(condition: bool, properties: Properties) -> Properties {
     if condition { properties } else { 0 }
 }

@@ -117,6 +117,10 @@ impl DataCommand {
         DataCommand { properties: self.properties | properties, ..self }
     }
 
+    pub(super) const fn since(self, version_min: u32) -> DataCommand {
+        DataCommand { version_min, ..self }
+    }
+
     pub(super) const fn checked_by(self, check: Check) -> DataCommand {
         DataCommand { check: Some(check), ..self }
     }

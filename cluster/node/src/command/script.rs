@@ -18,6 +18,7 @@ mod host;
 mod listing;
 mod rights;
 mod server_commands;
+mod sort;
 
 /// The version of Redis whose command set and reply shapes this server follows.
 /// redis-py refuses client-side caching below 7.4.

@@ -160,7 +160,7 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         expected: ValueType,
     ) -> Result<Option<LiveKey<'v>>, EvalError<'a>> {
         match self.lookup(key) {
-            Some(found) if found.value_type.with_chunks(false) != expected => {
+            Some(found) if basic_type(found.value_type) != expected => {
                 Err(rejected("WRONGTYPE Operation against a key holding the wrong kind of value"))
             }
             found => Ok(found),
@@ -229,6 +229,11 @@ impl<'v> LiveKey<'v> {
 pub(crate) enum ValueLocation<'v> {
     Memory(&'v [u8]),
     Disk { size: usize },
+}
+
+/// Returns a type without the marks for chunks and for the TTLs of a hash's fields.
+pub(crate) fn basic_type(value_type: ValueType) -> ValueType {
+    if value_type.has_timer() { ValueType::from_byte(1) } else { value_type.with_chunks(false) }
 }
 
 pub(crate) fn rejected<'a>(text: impl Into<Cow<'static, str>>) -> EvalError<'a> {

@@ -40,6 +40,10 @@ pub trait View {
         evenkeel_runtime::random_u64()
     }
 
+    /// Tells that the result depends on a part of a value that has expired at this time.
+    #[doc(hidden)]
+    fn observe_expiry(&self, _at_ms: u64) {}
+
     /// Returns the maximum percentage by which a requested TTL is shortened.
     fn ttl_jitter_percent(&self) -> u8 {
         0

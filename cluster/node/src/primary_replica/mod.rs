@@ -208,6 +208,10 @@ impl PrimaryReplica {
         shard.primary.as_ref().filter(is_running).map(|primary| primary.node)
     }
 
+    pub(crate) fn is_primary(&self, id: KeyspaceId, slot: u16) -> bool {
+        self.keyspaces.borrow().get(&id).is_some_and(|it| it.is_primary(slot))
+    }
+
     /// Returns the prefetch hint for a key, or `None` if its commands are forwarded.
     #[inline]
     pub(crate) fn hint(&self, id: KeyspaceId, key: &[u8]) -> Option<Hint> {

@@ -33,6 +33,7 @@ impl Node {
         self.primary_replica.start_tasks();
         drop(runtime::spawn(Rc::clone(self).run_length_reads()));
         drop(runtime::spawn(Rc::clone(self).run_gossip()));
+        drop(runtime::spawn(Rc::clone(self).run_field_expiry()));
         drop(runtime::spawn(Rc::clone(self).run_periodic_tasks()));
         drop(runtime::spawn(Rc::clone(self).run_maintenance(to_repair)));
     }

@@ -73,8 +73,10 @@ impl Node {
 
     /// Refuses a command that could reach a leader which does not know it.
     fn version_refusal(&self, keyspace: u8, row: &DataCommand) -> Option<Reply> {
-        if row.kind.is_some() {
-            return self.collections_refusal().map(Reply::from);
+        if row.kind.is_some()
+            && let Some(refusal) = self.collections_refusal()
+        {
+            return Some(refusal.into());
         }
         let is_checked = 1 < row.version_min && self.is_forwarded(keyspace);
         is_checked.then(|| self.require_version(row.spec().name, row.version_min).err())?

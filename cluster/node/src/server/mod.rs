@@ -35,6 +35,7 @@ mod background;
 mod blocking;
 mod commands;
 mod compat;
+mod field_expiry;
 mod frames;
 mod inspect;
 mod items;

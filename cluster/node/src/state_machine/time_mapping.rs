@@ -80,6 +80,10 @@ impl View for WallTimeView<'_> {
         self.view.chunking()
     }
 
+    fn observe_expiry(&self, at_ms: u64) {
+        self.view.observe_expiry(at_ms);
+    }
+
     fn fetch_totals(&self) -> (u32, usize) {
         self.view.fetch_totals()
     }

@@ -256,6 +256,10 @@ impl View for GroupView<'_> {
         self.chunking
     }
 
+    fn observe_expiry(&self, at_ms: u64) {
+        self.unlogged_expiry.update(|it| it || self.logged_ms < at_ms);
+    }
+
     fn fetch_totals(&self) -> (u32, usize) {
         self.fetched.totals
     }

@@ -8,6 +8,7 @@
 //!        the elements in order, and a sorted set's members or a stream's groups: each a height (1)
 //!        and a subtree
 //!        only in a stream: its state
+//!        only in a hash with TTLs: a second tree, and the earliest expiry time (8)
 //! ```
 
 use std::rc::Rc;
@@ -25,13 +26,14 @@ pub(crate) use self::pack::pack;
 use self::tree::Tree;
 use self::tree_node::{put_number, take_number};
 use crate::evaluation::events::Events;
-use crate::evaluation::{EvalError, Evaluation, Update, VALUE_FRAMING_SIZE, rejected};
+use crate::evaluation::{EvalError, Evaluation, Update, VALUE_FRAMING_SIZE, basic_type, rejected};
 
 mod branch;
 mod chunks;
 pub(crate) mod consumer_groups;
 mod copy;
 mod elements;
+mod field_ttls;
 pub(crate) mod large_string;
 mod leaf;
 pub(crate) mod links;
@@ -63,9 +65,13 @@ pub(crate) struct Collection<'v, 'a> {
     chunks: Chunks<'v, 'a>,
     /// By position, by score, by id, or by the hash of the name.
     ordered: Tree<'v>,
-    /// The scores of a sorted set, by the hash of the member, or the consumer groups of a stream.
+    /// The scores of a sorted set, by the hash of the member, the consumer groups of a stream, or
+    /// the fields with TTLs.
     members: Tree<'v>,
     state: stream::State,
+    /// When the first field expires, or 0.
+    earliest_ms: u64,
+    now_ms: u64,
     added_count: u64,
     element_size_max: usize,
     pub(crate) key_exists: bool,
@@ -79,7 +85,7 @@ impl Kind {
         [Kind::Hash, Kind::List, Kind::Set, Kind::SortedSet, Kind::Stream];
 
     pub(crate) fn of(value_type: ValueType) -> Option<Kind> {
-        Kind::ALL.into_iter().find(|it| it.value_type() == value_type.with_chunks(false))
+        Kind::ALL.into_iter().find(|it| it.value_type() == basic_type(value_type))
     }
 
     pub(crate) fn named(name: &str) -> Option<Kind> {
@@ -111,9 +117,10 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         let mut collection = self.empty(key, kind);
         if let Some(found) = self.lookup_as(key, kind.value_type())? {
             (collection.expires_at_ms, collection.key_exists) = (found.expires_at_ms, true);
-            collection
-                .decode(found.load(key)?, found.value_type.has_chunks())
-                .ok_or_else(damaged)?;
+            collection.decode(found.load(key)?, found.value_type).ok_or_else(damaged)?;
+            if collection.has_expired_fields() {
+                self.view.observe_expiry(collection.latest_expiry()?);
+            }
         }
         Ok(collection)
     }
@@ -171,6 +178,8 @@ impl<'v, 'a> Evaluation<'v, 'a> {
             ordered: Tree::default(),
             members: Tree::default(),
             state: stream::State::default(),
+            earliest_ms: 0,
+            now_ms: self.now_ms,
             added_count: 0,
             element_size_max: 0,
             key_exists: false,
@@ -185,7 +194,8 @@ impl<'v> Collection<'v, '_> {
         self.len() != 0 || self.kind == Kind::Stream
     }
 
-    fn decode(&mut self, mut root: &'v [u8], has_chunks: bool) -> Option<()> {
+    fn decode(&mut self, mut root: &'v [u8], value_type: ValueType) -> Option<()> {
+        let has_chunks = value_type.has_chunks();
         if has_chunks {
             self.chunks.decode_head(&mut root)?;
         }
@@ -197,6 +207,10 @@ impl<'v> Collection<'v, '_> {
         } else if self.kind == Kind::Stream {
             (self.members, self.state) =
                 (Tree::decode(&mut root)?, stream::State::take(&mut root)?);
+        } else if value_type.has_timer() {
+            self.members =
+                Tree::decode(&mut root).filter(|it| (1..=self.len()).contains(&it.len()))?;
+            self.earliest_ms = u64::from_le_bytes(std::mem::take(&mut root).try_into().ok()?);
         }
         self.is_packed =
             !has_chunks && (self.ordered.has_branches() || self.members.has_branches());
@@ -213,11 +227,15 @@ impl<'v> Collection<'v, '_> {
         put_number(self.added_count, &mut root);
         put_number(self.element_size_max as u64, &mut root);
         let mut is_large = self.ordered.store(&mut self.chunks, &mut root)?;
-        if matches!(self.kind, Kind::SortedSet | Kind::Stream) {
+        let value_type =
+            if self.earliest_ms == 0 { self.kind.value_type() } else { ValueType::WITH_TIMER };
+        if tree_count(value_type) == 2 {
             is_large |= self.members.store(&mut self.chunks, &mut root)?;
         }
         if self.kind == Kind::Stream {
             root.extend(self.state.encode());
+        } else if value_type.has_timer() {
+            root.extend(self.earliest_ms.to_le_bytes());
         }
         let id = self.chunks.id.filter(|_| is_large && stores_chunks);
         if id.is_some() {
@@ -228,8 +246,15 @@ impl<'v> Collection<'v, '_> {
         } else if VALUE_SIZE_MAX < root.len() {
             return Err(too_large(self.kind, root.len()));
         }
-        Ok((root, self.kind.value_type().with_chunks(id.is_some())))
+        Ok((root, value_type.with_chunks(id.is_some())))
     }
+}
+
+fn tree_count(value_type: ValueType) -> u8 {
+    1 + u8::from(
+        value_type.has_timer()
+            || matches!(Kind::of(value_type), Some(Kind::SortedSet | Kind::Stream)),
+    )
 }
 
 /// Returns the id in the root of a collection with chunks.

@@ -2,4 +2,5 @@
 //! through their `Evaluation`, change it and save it.
 
 pub(crate) mod collection;
+pub(crate) mod geohash;
 pub(crate) mod string;

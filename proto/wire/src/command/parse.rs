@@ -101,8 +101,8 @@ fn unknown(name: &[u8], arguments: &Arguments<'_>) -> CommandError {
     }
     let name = table::printable(name, ECHO_SIZE_MAX);
     beginning += match name.to_ascii_lowercase().as_str() {
-        "pfadd" | "pfcount" | "pfmerge" => "(HyperLogLog is not supported)",
-        name if name.starts_with("geo") => "(geospatial indexes are not supported)",
+        "fcall" | "fcall_ro" | "function" => "(functions are not supported: use EVAL)",
+        "monitor" => "(MONITOR is not supported: use SLOWLOG or the audit log)",
         name if name.contains('.') => "(modules are not supported)",
         _ => "",
     };

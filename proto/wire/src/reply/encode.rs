@@ -145,7 +145,13 @@ pub fn double_text(number: f64) -> String {
         text.write_str("nan")
     } else if number.is_infinite() {
         text.write_str(if 0.0 < number { "inf" } else { "-inf" })
-    } else if size == 0.0 || (1e-5..1e17).contains(&size) {
+    } else if ((1_u64 << 53) as f64..=(1_u64 << 62) as f64).contains(&size) {
+        write!(text, "{}", number as i64)
+    // Redis writes up to seven zeros after the significant digits.
+    } else if size == 0.0
+        || (1e-5..1e17).contains(&size)
+        || 1.0 < size && !alloc::format!("{number}").ends_with("00000000")
+    {
         write!(text, "{number}")
     } else {
         text.write_str(

@@ -77,10 +77,12 @@ pub enum NamedWorkload {
     CachedCollections,
     /// `Bank` in a primary-replica keyspace, where a failure may also delete accounts.
     CachedBank,
+    /// The fields of hashes expire on time, for all commands at once, and for good.
+    FieldTtls,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 28] = [
+    pub(crate) const ALL: [NamedWorkload; 29] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -109,6 +111,7 @@ impl NamedWorkload {
         NamedWorkload::LongWork,
         NamedWorkload::CachedCollections,
         NamedWorkload::CachedBank,
+        NamedWorkload::FieldTtls,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -142,6 +145,7 @@ impl NamedWorkload {
             NamedWorkload::LongWork => "long-work",
             NamedWorkload::CachedCollections => "cached-collections",
             NamedWorkload::CachedBank => "cached-bank",
+            NamedWorkload::FieldTtls => "field-ttls",
         }
     }
 
@@ -170,6 +174,7 @@ impl NamedWorkload {
             | NamedWorkload::Appends
             | NamedWorkload::LongWork
             | NamedWorkload::CachedCollections
+            | NamedWorkload::FieldTtls
             | NamedWorkload::Bank => self.name(),
             NamedWorkload::CachedBank => "bank",
             NamedWorkload::PrimaryReplica => "stale-reads",
@@ -200,6 +205,7 @@ impl NamedWorkload {
             NamedWorkload::Appends => 1_150..1_154,
             NamedWorkload::CachedCollections => 1_160..1_165,
             NamedWorkload::CachedBank => 1_170..1_175,
+            NamedWorkload::FieldTtls => 1_180..1_183,
             NamedWorkload::Capacity
             | NamedWorkload::Zones
             | NamedWorkload::Rebalancer
@@ -286,6 +292,9 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     if fits_jobs && !knobs.redirect && 2 < plan.node_count && is_drawn(NamedWorkload::RedisPort, 4)
     {
         knobs.enable(NamedWorkload::RedisPort.entry());
+    }
+    if fits_jobs && !knobs.redirect && is_drawn(NamedWorkload::FieldTtls, 6) {
+        knobs.enable(NamedWorkload::FieldTtls.entry());
     }
     if is_drawn(NamedWorkload::PrimaryReplica, 6) {
         knobs.enable(NamedWorkload::PrimaryReplica.entry());

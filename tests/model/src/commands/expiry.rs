@@ -79,10 +79,16 @@ fn persist(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 }
 
 fn read(it: &mut Evaluation<'_>, key: &[u8], unit: Unit) -> Outcome {
-    let Some(entry) = it.get(key) else { return Ok(Expected::integer(-2)) };
-    let Some(deadline) = entry.deadline else { return Ok(Expected::integer(-1)) };
+    let entry = it.get(key);
+    Ok(time_reply(it, entry.as_ref(), unit))
+}
+
+/// Returns the TTL or the expiry time of a key or a hash field.
+pub(super) fn time_reply<T>(it: &Evaluation<'_>, entry: Option<&Entry<T>>, unit: Unit) -> Expected {
+    let Some(entry) = entry else { return Expected::integer(-2) };
+    let Some(deadline) = entry.deadline else { return Expected::integer(-1) };
     let origin = unit.origin(it);
     let rounded = |ms: i64| (ms.max(0) + unit.ms() / 2) / unit.ms();
     let least = rounded(deadline.earliest_ms - origin.latest_ms);
-    Ok(Expected::Between(least..=rounded(deadline.latest_ms - origin.earliest_ms)))
+    Expected::Between(least..=rounded(deadline.latest_ms - origin.earliest_ms))
 }

@@ -4,7 +4,7 @@ use super::collections::{Item, SCAN_OPTIONS, load, random, rewrite, scan, unorde
 use super::strings::{float_sum, pairs};
 use super::{Failure, Model, Outcome, Rejected, integer, read, write};
 use crate::reply::Expected;
-use crate::state::Evaluation;
+use crate::state::{Entry, Evaluation};
 use crate::value::Hash;
 
 pub(super) const MODELS: &[Model] = &[
@@ -20,7 +20,7 @@ pub(super) const MODELS: &[Model] = &[
     read("hlen", 2, "key", |it, words| Ok(Expected::count(load::<Hash>(it, &words[0])?.len()))),
     read("hmget", -3, "key members", |it, words| {
         let hash: Hash = load(it, &words[0])?;
-        let values = words[1..].iter().map(|field| hash.get(field).cloned());
+        let values = words[1..].iter().map(|field| hash.get(field).map(|it| it.value.clone()));
         Ok(Expected::Array(values.map(Expected::bulk_or_null).collect()))
     }),
     write("hmset", -4, "key field-values", |it, words| set(it, words).map(|_| Expected::ok())),
@@ -28,7 +28,12 @@ pub(super) const MODELS: &[Model] = &[
         random(items(it, &words[0])?, &words[1..], "WITHVALUES")
     }),
     read("hscan", -3, "key cursor", |it, words| {
-        items(it, &words[0]).and_then(|items| scan(it, items, &words[1..]))
+        let (mut items, mut rest) = (items(it, &words[0])?, words[1..].to_vec());
+        if let Some(at) = (1..rest.len()).find(|at| rest[*at].eq_ignore_ascii_case(b"NOVALUES")) {
+            rest.remove(at);
+            items.iter_mut().for_each(|(_, value)| *value = None);
+        }
+        scan(it, items, &rest)
     })
     .with(SCAN_OPTIONS),
     write("hset", -4, "key field-values", set),
@@ -39,23 +44,24 @@ pub(super) const MODELS: &[Model] = &[
         Ok(Expected::count(get(it, words)?.unwrap_or_default().len()))
     }),
     read("hvals", 2, "key", |it, words| {
-        Ok(Expected::unordered(load::<Hash>(it, &words[0])?.into_values()))
+        Ok(Expected::unordered(load::<Hash>(it, &words[0])?.into_values().map(|it| it.value)))
     }),
 ];
 
 fn get(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Result<Option<Vec<u8>>, Failure> {
-    Ok(load::<Hash>(it, &words[0])?.remove(&words[1]))
+    Ok(load::<Hash>(it, &words[0])?.remove(&words[1]).map(|it| it.value))
 }
 
 fn items(it: &mut Evaluation<'_>, key: &[u8]) -> Result<Vec<Item>, Failure> {
     let hash: Hash = load(it, key)?;
-    Ok(hash.into_iter().map(|(field, value)| (field, Some(Expected::bulk(value)))).collect())
+    Ok(hash.into_iter().map(|(field, it)| (field, Some(Expected::bulk(it.value)))).collect())
 }
 
 fn set(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     let (mut hash, mut count) = (load::<Hash>(it, &words[0])?, 0);
     for [field, value] in pairs(&words[1..])? {
-        count += usize::from(hash.insert(field.clone(), value.clone()).is_none());
+        let entry = Entry { value: value.clone(), deadline: None };
+        count += usize::from(hash.insert(field.clone(), entry).is_none());
     }
     rewrite(it, &words[0], hash);
     Ok(Expected::count(count))
@@ -70,17 +76,17 @@ fn delete(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 
 fn add(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     let mut hash: Hash = load(it, &words[0])?;
-    let old = hash.get(&words[1]).map_or(Ok(0), |value| integer(value))?;
+    let old = hash.get(&words[1]).map_or(Ok(0), |old| integer(&old.value))?;
     let sum = old.checked_add(integer(&words[2])?).ok_or(Rejected)?;
-    hash.insert(words[1].clone(), sum.to_string().into_bytes());
+    hash.entry(words[1].clone()).or_default().value = sum.to_string().into_bytes();
     rewrite(it, &words[0], hash);
     Ok(Expected::integer(sum))
 }
 
 fn add_float(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     let mut hash: Hash = load(it, &words[0])?;
-    let sum = float_sum(it, hash.get(&words[1]).map_or(b"0", |value| value), &words[2])?;
-    hash.insert(words[1].clone(), sum.clone());
+    let sum = float_sum(it, hash.get(&words[1]).map_or(b"0", |old| &old.value), &words[2])?;
+    hash.entry(words[1].clone()).or_default().value = sum.clone();
     rewrite(it, &words[0], hash);
     Ok(Expected::bulk(sum))
 }

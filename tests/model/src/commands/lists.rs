@@ -1,13 +1,14 @@
 //! Commands on lists.
 
 use super::collections::{
-    before_timeout, keyword, limit, load, multi_pop_arguments, optional_count, positions, replace,
-    rewrite, timeout, update,
+    before_timeout, keyword, limit, load, multi_pop_arguments, optional_count, positions, rewrite,
+    timeout, update,
 };
+use super::sort::sort;
 use super::{Failure, Model, Options, Outcome, Rejected, integer, read, write};
 use crate::reply::Expected;
 use crate::state::Evaluation;
-use crate::value::{List, Set, SortedSet};
+use crate::value::List;
 
 pub(super) const MODELS: &[Model] = &[
     write("blmove", 6, "key key list-end list-end timeout", |it, words| {
@@ -49,13 +50,8 @@ pub(super) const MODELS: &[Model] = &[
     write("rpush", -3, "key members", |it, words| push(it, words, End::Right, true)),
     write("rpushx", -3, "key members", |it, words| push(it, words, End::Right, false)),
     // Without `STORE`, the order of `ALPHA` depends on the locale of Redis.
-    write("sort", -2, "key STORE key ALPHA ASC", sort)
-        .keys(1, 3)
-        .every_second_key()
-        .with(SORT_OPTIONS),
+    write("sort", -2, "key STORE key ALPHA ASC", sort).with(&["ASC", "DESC"]),
 ];
-
-const SORT_OPTIONS: &[&str] = &["ASC", "DESC"];
 
 const LPOS_OPTIONS: &[&str] = &["RANK signed-count", "COUNT pop-count", "MAXLEN pop-count"];
 const ENDS: &[(&str, End)] = &[("LEFT", End::Left), ("RIGHT", End::Right)];
@@ -210,17 +206,4 @@ fn find(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
 /// Returns all positions, from the end if `direction` is negative.
 fn search_order(list: &List, direction: i64) -> impl Iterator<Item = usize> {
     (0..list.len()).map(move |at| if direction < 0 { list.len() - 1 - at } else { at })
-}
-
-fn sort(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
-    let [source, _, target, _, options @ ..] = words else { return Err(Rejected) };
-    let is_descending =
-        Options::parse(options, SORT_OPTIONS)?.0.last().is_some_and(|(name, _)| *name == "DESC");
-    let mut all = load::<List>(it, source)
-        .or_else(|_| load::<Set>(it, source).map(List::from_iter))
-        .or_else(|_| load::<SortedSet>(it, source).map(|set| set.into_keys().collect()))?;
-    all.sort_by(|one, other| if is_descending { other.cmp(one) } else { one.cmp(other) });
-    let count = all.len();
-    replace(it, target, all);
-    Ok(Expected::count(count))
 }

@@ -147,7 +147,7 @@ pub(super) fn exceeds_old_arity(name: &str, word_count: usize) -> bool {
     matches!(name, "zrank" | "zrevrank") && 3 < word_count
 }
 
-fn add(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
+pub(super) fn add(it: &mut Evaluation<'_>, words: &[Vec<u8>]) -> Outcome {
     let flags = words[1..].chunks(1).take_while(|word| Options::parse(word, ZADD_FLAGS).is_ok());
     let (flags, rest) = words[1..].split_at(flags.count());
     let (flags, pairs) = (Options::parse(flags, ZADD_FLAGS)?, pairs(rest)?);

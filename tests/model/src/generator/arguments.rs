@@ -81,7 +81,11 @@ impl Generator {
             "zadd-flags" => "zadd-flag ".repeat(self.below(3)),
             "pop-option" => "| COUNT pop-count".to_owned(),
             "any-range" => RANGES.to_owned(),
-            _ => return self.stream_expansion(placeholder),
+            _ => {
+                return self
+                    .stream_expansion(placeholder)
+                    .or_else(|| self.extra_expansion(placeholder));
+            }
         })
     }
 
@@ -108,11 +112,11 @@ impl Generator {
             "pattern" => (self.options.prefix.clone() + self.pick(PATTERNS)).into_bytes(),
             "database" => self.options.database.to_string().into_bytes(),
             "seconds" | "ms" | "unix-seconds" | "unix-ms" => self.time(placeholder).into_bytes(),
-            _ => {
+            _ => self.extra_argument(placeholder).unwrap_or_else(|| {
                 let (usual, rare) = constants(placeholder);
                 let all = if self.one_in(8) { rare } else { usual };
                 self.pick(all).into()
-            }
+            }),
         }
     }
 

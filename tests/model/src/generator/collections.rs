@@ -5,9 +5,7 @@
 
 use std::collections::BTreeSet;
 
-use evenkeel_wire::table::CommandInfo;
-
-use super::Generator;
+use super::{Generator, Topic};
 use crate::Command;
 use crate::commands::{commands_of, is_write, keys_of, type_of};
 use crate::value::Type;
@@ -36,6 +34,7 @@ pub(super) enum Scope {
     Strings,
     Collections(Type),
     Mixed,
+    Extras(Topic),
 }
 
 impl Generator {
@@ -79,6 +78,7 @@ impl Generator {
             _ => Vec::new(),
         };
         commands.extend(if self.one_in(4) { self.transaction() } else { self.key_commands(3) });
+        commands.extend(self.dump_and_restore());
         for key in written_keys(&commands) {
             if self.one_in(2) {
                 commands.extend([self.read_all(&key, kind), self.on_key("PEXPIRETIME", &key, "")]);
@@ -110,7 +110,7 @@ impl Generator {
     }
 
     /// Draws a command for the scope of the sequence.
-    pub(super) fn pick_command(&mut self) -> &'static CommandInfo {
+    pub(super) fn scoped_command(&mut self) -> Command {
         let (scope, mut candidates) = (self.scope, self.key_commands.clone());
         match scope {
             Scope::Collections(_) if self.one_in(8) => {
@@ -119,8 +119,10 @@ impl Generator {
             Scope::Collections(kind) => candidates = commands_of(kind),
             Scope::Mixed if self.one_in(2) => candidates = commands_of(self.pick(self.types())),
             Scope::Mixed | Scope::Strings => (),
+            Scope::Extras(topic) => return self.extra_command(topic),
         }
-        self.pick(&candidates)
+        let info = self.pick(&candidates);
+        self.command(info)
     }
 
     /// Returns the command that must precede a lexicographic range, which needs equal scores.

@@ -17,6 +17,7 @@ fn generator(seed: u64) -> Generator {
     };
     let mut generator = Generator::new(seed, options);
     generator.enable_streams();
+    generator.enable_all_extras();
     generator
 }
 
@@ -112,6 +113,15 @@ fn streams_are_drawn_only_if_enabled() {
     generator.enable_collections();
     for command in (0..1_000).flat_map(|_| generator.draw()) {
         assert_ne!(info_of(&command).and_then(type_of), Some(Type::Stream));
+    }
+}
+
+#[test]
+fn extras_are_drawn_only_if_enabled() {
+    let mut generator = Generator::new(SEED, generator(SEED).options);
+    generator.enable_streams();
+    for command in (0..1_000).flat_map(|_| generator.draw()) {
+        assert!(!info_of(&command).is_some_and(is_extra));
     }
 }
 

@@ -16,7 +16,7 @@ const SCRIPTS: &str = "EVAL return 0, EVAL_RO return 0, EVALSHA x 0, EVALSHA_RO 
                        SCRIPT LOAD return, SCRIPT EXISTS x";
 
 /// The permissions that a command needs, and valid examples of the commands that need them.
-const COMMANDS: [(&[&str], &str); 15] = [
+const COMMANDS: [(&[&str], &str); 18] = [
     (
         &[],
         "PING, ECHO x, SELECT 0, SELECT cache, TIME, ROLE, WAIT 0 0, MULTI, EXEC, DISCARD, UNWATCH, \
@@ -80,6 +80,23 @@ const COMMANDS: [(&[&str], &str); 15] = [
          c 1 e, ZDIFFSTORE d 1 c, ZINTERSTORE d 1 c, ZUNIONSTORE d 1 c, ZRANGESTORE d c 0 1, \
          ZMPOP 1 c MIN, ZPOPMAX c, ZPOPMIN c, SORT c STORE d, \
          XREADGROUP GROUP g u STREAMS c >, XCLAIM c g u 0 1, XAUTOCLAIM c g u 0 -",
+    ),
+    (
+        &["read"],
+        "HTTL c FIELDS 1 f, HPTTL c FIELDS 1 f, HEXPIRETIME c FIELDS 1 f, HPEXPIRETIME c FIELDS 1 f, \
+         SORT_RO c, LCS k l, DUMP k, PFCOUNT p, GEOPOS g e, GEOHASH g e, GEODIST g e e, \
+         GEOSEARCH g FROMLONLAT 0 0 BYRADIUS 1 m, GEORADIUS_RO g 0 0 1 m, GEORADIUSBYMEMBER_RO g e 1 m",
+    ),
+    (
+        &["write"],
+        "HEXPIRE c 9 FIELDS 1 f, HPEXPIRE c 9 FIELDS 1 f, HEXPIREAT c 9 FIELDS 1 f, \
+         HPEXPIREAT c 9 FIELDS 1 f, HPERSIST c FIELDS 1 f, HPURGE c, \
+         RESTORE k 0 x, PFADD p e, GEOADD g 0 0 e",
+    ),
+    (
+        &["read", "write"],
+        "PFMERGE p q, GEORADIUS g 0 0 1 m STORE d, \
+         GEORADIUSBYMEMBER g e 1 m STORE d, GEOSEARCHSTORE d g FROMLONLAT 0 0 BYRADIUS 1 m",
     ),
     (&["publish"], "PUBLISH c m, SPUBLISH c m"),
     (&["subscribe"], "SUBSCRIBE c, PSUBSCRIBE *, SSUBSCRIBE c"),

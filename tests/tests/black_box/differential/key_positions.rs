@@ -11,7 +11,8 @@ const COMMANDS: &str = "GET r; GETDEL w; SET w 1 GET; MSET w1 1 w2 2; RENAME w1 
     SORT r STORE x ALPHA STORE w; SINTERSTORE w r1 r2; SINTERCARD 2 r1 r2 LIMIT 1; SMOVE w1 w2 x; \
     ZUNIONSTORE w 2 r1 r2 WEIGHTS 1 2; ZDIFF 2 r1 r2; ZRANGESTORE w r 0 1; BLPOP w1 w2 0; \
     BLMPOP 0 2 w1 w2 LEFT; LMOVE w1 w2 LEFT LEFT; XREAD COUNT 1 STREAMS r1 r2 0 0; \
-    XGROUP CREATE w x 0; EVAL x 2 w1 w2 x; EVAL_RO x 1 r x; WATCH r1 r2";
+    XGROUP CREATE w x 0; EVAL x 2 w1 w2 x; EVAL_RO x 1 r x; WATCH r1 r2; SORT_RO r; LCS r1 r2; \
+    PFMERGE w r1 r2; GEORADIUS r 1 1 1 m STOREDIST w; GEOSEARCHSTORE w r FROMMEMBER x BYRADIUS 1 m";
 
 fn items(reply: &Reply) -> &[Reply] {
     let Reply::Array(items) = reply else { panic!("{reply:?}") };

@@ -75,3 +75,8 @@ fn scripts_reply_as_in_redis() {
 fn messages_notifications_and_invalidations_are_those_of_redis() {
     compare(include_str!("pushes.txt"), 1);
 }
+
+#[test]
+fn patterns_filters_and_encodings_are_those_of_redis() {
+    compare(include_str!("encodings.txt"), 3);
+}

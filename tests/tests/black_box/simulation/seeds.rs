@@ -9,6 +9,7 @@ const MAIN_SCENARIOS: &[&str] = &[
     "bulk-work",
     "cache-on-disk",
     "cached-bank",
+    "field-ttls",
     "cached-collections",
     "chained-partition",
     "commands",

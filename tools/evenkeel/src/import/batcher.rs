@@ -5,9 +5,10 @@ use std::sync::mpsc::SyncSender;
 
 use evenkeel_node::command::STRING_SIZE_MAX;
 use evenkeel_node::command::restore::PartBuilder;
-use evenkeel_rdb::{Element, Event, Key, Kind, Skip, StreamId, Visitor};
+use evenkeel_rdb::{Element, Event, Key, Kind, Skip, Visitor};
 use evenkeel_runtime::clock;
 use evenkeel_wire::backup::Entry;
+use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::limits::KEY_SIZE_MAX;
 
 use super::databases::Targets;
@@ -19,6 +20,8 @@ const BATCH_BYTES: usize = 512 * 1024;
 /// What a key and each argument of a collection add to that.
 const KEY_OVERHEAD: usize = 64;
 const ARGUMENT_OVERHEAD: usize = 16;
+/// A key that expires this soon might not be written.
+const EXPIRY_MARGIN_MS: u64 = 600_000;
 const STRING_TOO_LARGE: &str = "the string is larger than 8 MiB";
 const ELEMENT_TOO_LARGE: &str = "an element is larger than 1 MiB";
 
@@ -33,7 +36,8 @@ pub(super) struct Batcher {
     /// `None` while the events of a key are ignored.
     open: Option<OpenKey>,
     function_count: u64,
-    hyperloglog_count: u64,
+    /// A key that is not written must be deleted.
+    deletes: bool,
 }
 
 struct OpenKey {
@@ -81,7 +85,7 @@ impl Batcher {
             batch_size: 0,
             open: None,
             function_count: 0,
-            hyperloglog_count: 0,
+            deletes: false,
         }
     }
 
@@ -89,17 +93,36 @@ impl Batcher {
     pub(super) fn finish(mut self) -> Vec<String> {
         self.skip("the source failed while the key was read");
         self.flush();
-        let all = [
-            (
-                self.function_count,
-                "function libraries that were left out, because FCALL is not supported",
-            ),
-            (
-                self.hyperloglog_count,
-                "HyperLogLogs that are now plain strings, because PFCOUNT is not supported",
-            ),
-        ];
-        all.iter().filter(|it| it.0 != 0).map(|(count, what)| format!("{what}: {count}")).collect()
+        let what = "function libraries that were left out, because FCALL is not supported";
+        Vec::from_iter(
+            (self.function_count != 0).then(|| format!("{what}: {}", self.function_count)),
+        )
+    }
+
+    /// Empties the keyspaces. From now on, they follow the deletes of the source.
+    pub(super) fn start_over(&mut self) {
+        (self.open, self.database, self.batch, self.deletes) = (None, None, Batch::default(), true);
+        self.send(Work::Clear(self.targets.clone()));
+    }
+
+    /// Sends a message for the user after all earlier keys. Returns `false` if the writer has stopped.
+    pub(super) fn tell(&mut self, message: Work) -> bool {
+        self.flush();
+        self.send(message);
+        self.sender.is_some()
+    }
+
+    fn delete(&mut self, key: &[u8]) {
+        if self.deletes && key.len() <= KEY_SIZE_MAX {
+            self.batch.deletes.push(Part(OwnedCommand::of(&[b"DEL", key])));
+        }
+    }
+
+    fn send_parts(&mut self, parts: Vec<OwnedCommand>) {
+        if !parts.is_empty() && !self.batch.deletes.is_empty() {
+            self.flush();
+        }
+        parts.into_iter().for_each(|it| self.send(Work::Part(Part(it))));
     }
 
     fn begin(&mut self, Key { database, name, expires_at_ms, .. }: Key, kind: Kind) {
@@ -113,6 +136,9 @@ impl Batcher {
             self.flush();
         }
         self.batch_size += KEY_OVERHEAD + name.len();
+        if expires_at_ms.is_some_and(|it| it <= clock::wall_ms() + EXPIRY_MARGIN_MS) {
+            self.delete(&name);
+        }
         if expires_at_ms.is_some_and(|it| it <= clock::wall_ms()) {
             return self.batch.outcomes.push(Outcome::Expired);
         } else if KEY_SIZE_MAX < name.len() {
@@ -147,7 +173,7 @@ impl Batcher {
         };
         let parts = builder.take(false);
         *has_sent_parts |= !parts.is_empty();
-        parts.into_iter().for_each(|it| self.send(Work::Part(Part(it))));
+        self.send_parts(parts);
     }
 
     fn end(&mut self) {
@@ -159,7 +185,7 @@ impl Batcher {
         let Some(mut builder) = builder else {
             let keyspace = self.database.and_then(|it| self.targets.by_database[&it].as_ref());
             let entry = Entry { key: &name, value: &string, expires_at_ms };
-            self.hyperloglog_count += u64::from(string.starts_with(b"HYLL"));
+
             self.batch_size += string.len();
             return self
                 .batch
@@ -168,13 +194,14 @@ impl Batcher {
         };
         let mut parts = builder.take(true);
         if has_sent_parts || 1 < parts.len() {
-            parts.into_iter().for_each(|it| self.send(Work::Part(Part(it))));
+            self.send_parts(parts);
             self.send(Work::EndOfParts { cancellation: Part(builder.cancellation()), skip: None });
         } else if let Some(only) = parts.pop() {
             self.batch_size +=
                 only.arguments.iter().map(|it| ARGUMENT_OVERHEAD + it.len()).sum::<usize>();
             self.batch.collections.push(Part(only));
         } else {
+            self.delete(&name);
             self.batch.outcomes.push(Outcome::Expired); // No element is left.
         }
     }
@@ -215,29 +242,8 @@ impl OpenKey {
                 Err(STRING_TOO_LARGE)
             };
         };
-        let pair = |id: StreamId| (id.ms, id.sequence);
-        match element {
-            Element::Bytes(element) => builder.add(element, Vec::new(), 0.0),
-            Element::Field { name, value, expires_at_ms: None } => builder.add(name, value, 0.0),
-            Element::Field { expires_at_ms: Some(at_ms), .. } if at_ms <= clock::wall_ms() => (),
-            Element::Field { .. } => {
-                return Err("a field of the hash has a TTL, which is not supported");
-            }
-            Element::Scored { member, score } => builder.add(member, Vec::new(), score),
-            Element::Entry { id, fields } => builder.add_entry(pair(id), &fields),
-            Element::StreamState { last_id, added_count, max_deleted_id } => {
-                builder.set_ids(pair(last_id), added_count, pair(max_deleted_id))
-            }
-            Element::Group { name, last_id, read_count } => {
-                builder.add_group(name, pair(last_id), read_count)
-            }
-            Element::Consumer { name, seen_ms, active_ms } => {
-                builder.add_consumer(name, seen_ms, active_ms)
-            }
-            Element::Pending { id, delivered_ms, delivery_count } => {
-                builder.add_pending(pair(id), delivered_ms, delivery_count)
-            }
-            _ => return Err("the type of an element is not supported"),
+        if !builder.add_decoded(element, clock::wall_ms()) {
+            return Err("the type of an element is not supported");
         }
         match self.limit {
             Some((size, reason)) if size <= builder.size() => Err(reason),

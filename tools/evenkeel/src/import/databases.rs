@@ -65,7 +65,7 @@ impl Targets {
         let existing = client.cluster().keyspaces().await.map_err(failure)?.unwrap_or_default();
         let mut by_database = BTreeMap::new();
         for (number, name) in wanted {
-            let keyspace = find(&existing, &name, arguments.replace)?;
+            let keyspace = find(&existing, &name, arguments.replace || arguments.follow.is_some())?;
             if by_database.values().any(|it| *it == keyspace) {
                 return Err(usage(format!(
                     "two databases go into `{name}`, where their keys could collide"

@@ -7,12 +7,14 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::sync::Arc;
 use std::time::Duration;
 
+use evenkeel_runtime::tls::Roots;
 use evenkeel_wire::reply::{self, Limits, Reply, Scanner};
 use rustls::{ClientConfig, ClientConnection, StreamOwned};
 use zeroize::Zeroizing;
 
 use super::ImportArguments;
 use super::url::{Address, Url};
+use crate::certs::read_pem;
 use crate::connection::{SOURCE_PASSWORD_VARIABLE, connector, read_token};
 use crate::failure::{Exit, Failure};
 
@@ -21,11 +23,11 @@ const BUFFER_SIZE: usize = 64 * 1024;
 const REPLY_SIZE_MAX: usize = 64 * 1024 * 1024;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const TLS_HINT: &str = "Check that the port uses TLS, that --source-ca-file has its CA, that its certificate \
-                        lists this host, and whether it needs --source-cert-file.";
+                        lists this host (or pass --source-any-name), and whether it needs --source-cert-file.";
 
-trait Socket: Read + Write {}
+trait Socket: Read + Write + Send {}
 
-impl<T: Read + Write> Socket for T {}
+impl<T: Read + Write + Send> Socket for T {}
 
 /// How to connect to each server.
 pub(super) struct Dialer {
@@ -49,10 +51,14 @@ impl Dialer {
         } = arguments;
         let identity = chain.as_deref().map(|chain| (chain, key.as_deref().unwrap_or(chain)));
         let has_tls = url.has_tls || ca.is_some() || chain.is_some();
-        let tls = has_tls
-            .then(|| connector(ca.as_deref(), identity))
-            .transpose()?
-            .map(|it| it.client_config());
+        let mut tls = has_tls.then(|| connector(ca.as_deref(), identity)).transpose()?;
+        // `connector` has reported any problem with the file.
+        if let Some(Ok(pem)) = ca.as_deref().filter(|_| arguments.source_any_name).map(read_pem)
+            && let Ok(roots) = Roots::from_pem(pem.as_bytes())
+        {
+            tls = tls.map(|it| it.for_any_name(&roots));
+        }
+        let tls = tls.map(|it| it.client_config());
         let in_file = arguments.source_password_file.as_deref().map(read_token).transpose()?;
         let variable = std::env::var_os(SOURCE_PASSWORD_VARIABLE).filter(|it| !it.is_empty());
         url.password = in_file

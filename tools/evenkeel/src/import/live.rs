@@ -27,13 +27,13 @@ const IDLE_US_MAX: u64 = 500_000;
 type Layout = BTreeMap<(i64, i64), Address>;
 
 pub(super) struct Servers {
-    dialer: Dialer,
+    pub(super) dialer: Dialer,
     /// `None` for a standalone server.
     layout: Option<Layout>,
 }
 
 /// A connection to one database of a server.
-struct Database<'a> {
+pub(super) struct Database<'a> {
     dialer: &'a Dialer,
     address: &'a Address,
     info: &'a Info,
@@ -43,7 +43,8 @@ struct Database<'a> {
 }
 
 /// The fields of `INFO`.
-struct Info(BTreeMap<String, String>);
+#[derive(Clone)]
+pub(super) struct Info(BTreeMap<String, String>);
 
 impl Servers {
     /// Connects to each primary once, so that most problems show before anything is written.
@@ -89,14 +90,29 @@ impl Servers {
         Ok(warnings)
     }
 
-    fn primaries(&self) -> BTreeSet<&Address> {
+    /// Reads the layout of a cluster again, and returns whether it has changed.
+    pub(super) fn refresh(&mut self) -> Result<bool, Failure> {
+        let layout = read_layout(&self.dialer)?;
+        Ok(std::mem::replace(&mut self.layout, layout) != self.layout)
+    }
+
+    pub(super) fn primaries(&self) -> BTreeSet<&Address> {
         self.layout.as_ref().map_or([&self.dialer.url.address].into(), |it| it.values().collect())
     }
 }
 
 impl Info {
     fn read(link: &mut Link) -> Result<Info, Failure> {
-        let Reply::Bulk(text) = link.ask(&[b"INFO"])? else { return Err(link.unexpected("INFO")) };
+        Info::ask(link, &[b"INFO"])
+    }
+
+    /// Includes the statistics of commands.
+    pub(super) fn read_all(link: &mut Link) -> Result<Info, Failure> {
+        Info::ask(link, &[b"INFO", b"all"])
+    }
+
+    fn ask(link: &mut Link, command: &[&[u8]]) -> Result<Info, Failure> {
+        let Reply::Bulk(text) = link.ask(command)? else { return Err(link.unexpected("INFO")) };
         let text = String::from_utf8_lossy(&text);
         let fields = text.lines().filter_map(|it| it.split_once(':'));
         let info = Info(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect());
@@ -109,11 +125,11 @@ impl Info {
             .hint("Pass the URL of the primary."))
     }
 
-    fn get(&self, name: &str) -> &str {
+    pub(super) fn get(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
     }
 
-    fn sizes(&self) -> Sizes {
+    pub(super) fn sizes(&self) -> Sizes {
         Sizes::from_iter(self.0.iter().filter_map(|(name, value)| {
             let count = value.strip_prefix("keys=")?.split(',').next()?.parse().ok()?;
             Some((name.strip_prefix("db")?.parse().ok()?, count))
@@ -156,7 +172,7 @@ fn read_layout(dialer: &Dialer) -> Result<Option<Layout>, Failure> {
 }
 
 impl<'a> Database<'a> {
-    fn open(
+    pub(super) fn open(
         dialer: &'a Dialer,
         address: &'a Address,
         info: &'a Info,
@@ -170,7 +186,7 @@ impl<'a> Database<'a> {
     }
 
     /// Connects again if the source has closed an idle connection. A cursor is valid only in one process.
-    fn link(&mut self) -> Result<&mut Link, Failure> {
+    pub(super) fn link(&mut self) -> Result<&mut Link, Failure> {
         if IDLE_US_MAX < clock::monotonic_us() - self.used_us
             && let Err(failure) = self.link.ask(&[b"PING"])
         {
@@ -183,7 +199,7 @@ impl<'a> Database<'a> {
         Ok(&mut self.link)
     }
 
-    fn read(&mut self, visitor: &mut impl Visitor) -> Result<(), Failure> {
+    pub(super) fn read(&mut self, visitor: &mut impl Visitor) -> Result<(), Failure> {
         let mut cursor = 0;
         loop {
             let link = self.link()?;
@@ -198,26 +214,41 @@ impl<'a> Database<'a> {
                 .into_iter()
                 .filter_map(|it| if let Reply::Bulk(key) = it { Some(key) } else { None })
                 .collect();
-            link.send(keys.iter().map(|key| [&b"MEMORY"[..], b"USAGE", key]))?;
-            let sizes: Vec<Reply> =
-                keys.iter().map(|_| link.receive()).collect::<Result<_, _>>()?;
-            let (mut start, mut total) = (0, 0);
-            for (end, size) in (1..).zip(sizes) {
-                total += if let Reply::Integer(it) = size {
-                    it.clamp(0, REQUESTED_SIZE_MAX)
-                } else {
-                    ASSUMED_SIZE
-                };
-                if REQUESTED_SIZE_MAX <= total || end == keys.len() {
-                    self.read_keys(&keys[start..end], visitor)?;
-                    (start, total) = (end, 0);
-                }
-            }
+            self.read_sized(&keys, |_, _| true, visitor)?;
             cursor = next;
             if cursor == 0 {
                 return Ok(());
             }
         }
+    }
+
+    /// Reads those of the keys that `is_wanted` accepts, given their size in bytes.
+    pub(super) fn read_sized(
+        &mut self,
+        keys: &[Bytes],
+        mut is_wanted: impl FnMut(&Bytes, i64) -> bool,
+        visitor: &mut impl Visitor,
+    ) -> Result<(), Failure> {
+        let link = self.link()?;
+        link.send(keys.iter().map(|key| [&b"MEMORY"[..], b"USAGE", key]))?;
+        let sizes: Vec<Reply> = keys.iter().map(|_| link.receive()).collect::<Result<_, _>>()?;
+        let (mut requested, mut total) = (Vec::new(), 0);
+        for (key, size) in keys.iter().zip(sizes) {
+            let size = match size {
+                Reply::Integer(size) => size,
+                Reply::Null => 0,
+                _ => ASSUMED_SIZE,
+            };
+            if is_wanted(key, size) {
+                requested.push(key.clone());
+                total += size.clamp(0, REQUESTED_SIZE_MAX);
+            }
+            if REQUESTED_SIZE_MAX <= total {
+                self.read_keys(&std::mem::take(&mut requested), visitor)?;
+                total = 0;
+            }
+        }
+        self.read_keys(&requested, visitor)
     }
 
     /// A key that is gone counts as expired.

@@ -26,11 +26,16 @@ pub(super) struct Report {
     kept: u64,
     expired: u64,
     pub(super) skipped: u64,
+    /// With `--follow`, how often a changed key was copied or deleted after that.
+    followed: u64,
     skips: Vec<Skips>,
     pub(super) warnings: Vec<String>,
     pub(super) seconds: f64,
     #[serde(skip)]
     expected: u64,
+    /// Set while changes are followed.
+    #[serde(skip)]
+    pub(super) backlog: Option<String>,
 }
 
 /// The keys of one database that were skipped for one reason.
@@ -69,8 +74,20 @@ impl Report {
         Report { keys: report.skipped, expected: report.expected + report.skipped, ..report }
     }
 
+    pub(super) fn start_over(&mut self) {
+        *self = Report {
+            warnings: std::mem::take(&mut self.warnings),
+            expected: self.expected,
+            ..Report::default()
+        };
+    }
+
     pub(super) fn record(&mut self, database: u64, outcomes: impl IntoIterator<Item = Outcome>) {
         for outcome in outcomes {
+            if self.backlog.is_some() && !matches!(outcome, Outcome::Refused { .. }) {
+                self.followed += 1;
+                continue;
+            }
             self.keys += 1;
             match outcome {
                 Outcome::Restored => self.imported += 1,
@@ -82,7 +99,10 @@ impl Report {
     }
 
     pub(super) fn format_progress(&self, seconds: f64) -> String {
-        let Report { keys, expected, .. } = *self;
+        let Report { keys, expected, followed, .. } = *self;
+        if let Some(backlog) = &self.backlog {
+            return format!("{followed} changes followed; {backlog}");
+        }
         format!(
             "{} {keys} of {expected} keys, {} keys/s",
             bar(keys, expected),
@@ -96,6 +116,9 @@ impl Report {
         let mut text = format!(
             "{imported} of {keys} keys imported, {kept} kept their existing value, {expired} expired, \
              {skipped} skipped, in {seconds:.1} s\n"
+        );
+        text.extend(
+            self.backlog.as_ref().map(|_| format!("{} later changes followed\n", self.followed)),
         );
         for Skips { database, reason, count, keys } in &self.skips {
             text += &format!("{count} skipped in database {database}: {reason}\n");

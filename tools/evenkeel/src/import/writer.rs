@@ -8,15 +8,22 @@ use evenkeel_wire::backup::Keyspace;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
+use super::databases::Targets;
 use super::report::Report;
-use crate::failure::Failure;
+use crate::failure::{Exit, Failure};
 use crate::progress::Progress;
+use crate::snapshot::keyspaces::DEFAULT_NAME;
 use crate::snapshot::writer::{Item, Outcome, Restorable, RestoreClient};
 
 pub(super) enum Work {
     /// Later keys are from this database, and go to this keyspace.
     Select(u64, Option<Box<Keyspace>>),
     Batch(Batch),
+    /// Deletes all keys, before all are copied.
+    Clear(Targets),
+    /// All keys have been copied once, and this describes what has changed since.
+    Backlog(String),
+    Notice(String),
     /// One of several parts of a collection.
     Part(Part),
     EndOfParts {
@@ -28,12 +35,17 @@ pub(super) enum Work {
 /// Keys that take one write each, or none.
 #[derive(Default)]
 pub(super) struct Batch {
+    /// They precede the other writes.
+    pub(super) deletes: Vec<Part>,
     pub(super) strings: Vec<Item>,
     pub(super) collections: Vec<Part>,
     pub(super) outcomes: Vec<Outcome>,
 }
 
-/// A `RESTOREPART` command.
+/// `DBSIZE` or `FLUSHDB` for the node with this number. In redirect mode, each covers only its own shards.
+struct OnNode(&'static [u8], usize);
+
+/// A `RESTOREPART` or `DEL` command.
 pub(super) struct Part(pub(super) OwnedCommand);
 
 pub(super) struct Writer {
@@ -90,11 +102,36 @@ impl Writer {
                 *database = number;
                 client.select(keyspace.as_deref());
             }
-            Work::Batch(Batch { strings, collections, outcomes }) => {
+            Work::Batch(Batch { deletes, strings, collections, outcomes }) => {
+                let deleted = client.write(deletes, false).await?.into_iter();
+                report
+                    .record(*database, deleted.filter(|it| matches!(it, Outcome::Refused { .. })));
                 report.record(*database, outcomes);
                 report.record(*database, client.write(strings, *if_absent).await?);
                 report.record(*database, client.write(collections, *if_absent).await?);
             }
+            Work::Clear(targets) => {
+                (*early_outcome, *incomplete) = (None, None);
+                report.start_over();
+                for keyspace in targets.by_database.values() {
+                    if OnNode::ask_all(client, keyspace.as_ref(), b"DBSIZE").await? {
+                        OnNode::ask_all(client, keyspace.as_ref(), b"FLUSHDB").await?;
+                    }
+                }
+            }
+            Work::Backlog(_) if report.skipped != 0 => {
+                return Err(Failure::new(
+                    Exit::Failed,
+                    "keys were skipped, so the source is not followed",
+                ));
+            }
+            Work::Backlog(text) if report.backlog.is_none() => {
+                self.progress
+                    .note(&format!("all keys are copied; {text}; stop the writers to finish"));
+                report.backlog = Some(text);
+            }
+            Work::Backlog(text) => report.backlog = Some(text),
+            Work::Notice(text) => self.progress.note(&text),
             Work::Part(_) if early_outcome.is_some() => (),
             Work::Part(part) => {
                 let key = part.key().to_vec();
@@ -121,6 +158,74 @@ impl Writer {
             }
         }
         Ok(())
+    }
+}
+
+pub(super) async fn check_empty(
+    client: &mut RestoreClient,
+    targets: &Targets,
+) -> Result<(), Failure> {
+    for keyspace in targets.by_database.values() {
+        if OnNode::ask_all(client, keyspace.as_ref(), b"DBSIZE").await? {
+            let name = keyspace.as_ref().map_or(DEFAULT_NAME, |it| &it.name);
+            return Err(Failure::new(
+                Exit::Usage,
+                format!("--follow needs empty keyspaces, but `{name}` has keys"),
+            )
+            .hint("Pass --replace to delete all of them first."));
+        }
+    }
+    Ok(())
+}
+
+impl OnNode {
+    /// Returns whether any node has counted a key.
+    async fn ask_all(
+        client: &mut RestoreClient,
+        keyspace: Option<&Keyspace>,
+        command: &'static [u8],
+    ) -> Result<bool, Failure> {
+        client.select(keyspace);
+        let mut has_keys = false;
+        for node in 0..client.cluster().nodes().len() {
+            client.cluster(); // The firewall may allow only one connection.
+            match client.write(vec![OnNode(command, node)], false).await?.pop() {
+                Some(Outcome::Refused { reason, .. }) => {
+                    return Err(Failure::new(
+                        Exit::Failed,
+                        format!("{} failed: {reason}", command.escape_ascii()),
+                    ));
+                }
+                outcome => has_keys |= matches!(outcome, Some(Outcome::Kept)),
+            }
+        }
+        Ok(has_keys)
+    }
+}
+
+impl Restorable for OnNode {
+    fn key(&self) -> &[u8] {
+        &[]
+    }
+
+    fn is_expired(&self, _now_ms: u64) -> bool {
+        false
+    }
+
+    fn work(&self) -> usize {
+        1
+    }
+
+    fn command(&self, _if_absent: bool) -> Vec<&[u8]> {
+        vec![self.0]
+    }
+
+    fn advance(&mut self, reply: &Reply, _if_absent: bool) -> Option<Outcome> {
+        Some(if let Reply::Integer(1..) = reply { Outcome::Kept } else { Outcome::Restored })
+    }
+
+    fn node_offset(&self) -> usize {
+        self.1
     }
 }
 

@@ -126,7 +126,7 @@ pub(super) fn len<'a>(
     arguments: List<'a>,
     kind: Kind,
 ) -> EvalResult<'a> {
-    Ok(count_reply(evaluation.open(argument(arguments, 0)?, kind)?.len()))
+    Ok(count_reply(evaluation.open(argument(arguments, 0)?, kind)?.unexpired_len()?))
 }
 
 pub(super) fn contains<'a>(

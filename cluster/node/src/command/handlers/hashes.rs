@@ -98,7 +98,7 @@ fn increment<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> Ev
     let new = old
         .checked_add(delta)
         .ok_or_else(|| rejected("ERR increment or decrement would overflow"))?;
-    hash.put(field, new.to_string().as_bytes())?;
+    hash.put_keeping_ttl(field, new.to_string().as_bytes())?;
     evaluation.save(hash, &[Event::Hash("hincrby")]).map(|()| Reply::Integer(new))
 }
 
@@ -111,6 +111,6 @@ fn increment_float<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>)
     let old = hash.get(field)?.map_or(&b"0"[..], |(value, _)| value);
     parse_float(old).ok_or_else(|| rejected("ERR hash value is not a float"))?;
     let new = number::add_float(old, delta).map_err(rejected)?;
-    hash.put(field, new.as_bytes())?;
+    hash.put_keeping_ttl(field, new.as_bytes())?;
     evaluation.save(hash, &[Event::Hash("hincrbyfloat")]).map(|()| Reply::bulk(new))
 }

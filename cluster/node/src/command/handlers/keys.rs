@@ -122,24 +122,24 @@ fn expire<'a>(
     Ok(Reply::Integer(1))
 }
 
-/// Returns a key's expiry time, -1 if it has none, or -2 if the key is absent. Seconds are rounded.
 fn expiry<'a>(
     evaluation: &mut Evaluation<'_, 'a>,
     arguments: List<'a>,
     time: Time,
 ) -> EvalResult<'a> {
     let found = evaluation.lookup(argument(arguments, 0)?);
-    let at_ms = match found.map(|present| present.expires_at_ms) {
-        None => return Ok(Reply::Integer(-2)),
-        Some(0) => return Ok(Reply::Integer(-1)),
-        Some(at_ms) => at_ms,
-    };
-    Ok(Reply::Integer(match time {
-        Time::InSeconds => (at_ms - evaluation.now_ms + 500) / 1000,
-        Time::InMs => at_ms - evaluation.now_ms,
+    Ok(expiry_reply(found.map(|it| it.expires_at_ms), evaluation.now_ms, time))
+}
+
+/// Replies -1 for no expiry, and -2 for something absent. Seconds are rounded.
+pub(super) fn expiry_reply(at_ms: Option<u64>, now_ms: u64, time: Time) -> Reply {
+    let Some(at_ms @ 1..) = at_ms else { return Reply::Integer(at_ms.map_or(-2, |_| -1)) };
+    Reply::Integer(match time {
+        Time::InSeconds => (at_ms - now_ms + 500) / 1000,
+        Time::InMs => at_ms - now_ms,
         Time::AtSeconds => (at_ms + 500) / 1000,
         Time::AtMs => at_ms,
-    } as i64))
+    } as i64)
 }
 
 fn persist<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {

@@ -9,15 +9,20 @@ pub(super) mod all_keys;
 pub(super) mod arguments;
 mod bits;
 pub(super) mod collections;
+mod dump;
+mod field_ttls;
+mod geo;
 mod hashes;
+mod hyperloglog;
 mod keys;
+mod lcs;
 mod lists;
 mod number;
 pub mod restore;
 mod sampling;
 mod set_algebra;
 mod sets;
-mod sort;
+pub(super) mod sort;
 mod sorted_sets;
 pub(super) mod streams;
 mod strings;
@@ -28,10 +33,15 @@ pub(super) const FAMILIES: &[&[DataCommand]] = &[
     all_keys::COMMANDS,
     bits::COMMANDS,
     hashes::COMMANDS,
+    field_ttls::COMMANDS,
+    lcs::COMMANDS,
     lists::COMMANDS,
     sets::COMMANDS,
     sorted_sets::COMMANDS,
     streams::COMMANDS,
+    geo::COMMANDS,
+    hyperloglog::COMMANDS,
+    dump::COMMANDS,
     sort::COMMANDS,
     restore::COMMANDS,
 ];

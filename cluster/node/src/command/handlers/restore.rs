@@ -2,7 +2,8 @@
 //!
 //! `RESTOREPART key type offset length expires-at-ms NX|REPLACE element…` adds the elements from `offset`
 //! on. A field is followed by its value, and a member of a sorted set by its score. A stream has pairs in its
-//! stored encoding; the last pair of each part is its state, and is not counted.
+//! stored encoding; the last pair of each part is its state, and is not counted. With the type `hashex`, each value of
+//! a hash is followed by its expiry time or 0.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -22,7 +23,7 @@ use super::arguments::{argument, at_least, keyword, parse_score};
 use crate::command::registry::{Action, DataCommand};
 use crate::evaluation::events::Event;
 use crate::evaluation::{EvalError, EvalResult, Evaluation, Seen, View, rejected};
-use crate::types::collection::{Element, Kind, each, large_string};
+use crate::types::collection::{Edit, Element, Kind, each, large_string};
 use crate::types::string::read_string;
 
 mod builder;
@@ -36,7 +37,8 @@ pub(super) const COMMANDS: &[DataCommand] =
     &[DataCommand::new(SPEC, VERSION_COLLECTIONS, Action::OnKeys(restore_part)).on(Kind::List)];
 
 /// The expiry time, in the year 2255, of a collection that lacks parts. `NX` replaces such a one.
-const INCOMPLETE_EXPIRY_MS: u64 = 9_000_000_000_002;
+pub(super) const INCOMPLETE_EXPIRY_MS: u64 = 9_000_000_000_002;
+const HASH_WITH_TTLS: &str = "hashex";
 /// Each member of a sorted set may change another chunk.
 const PART_LEN_MAX: usize = 1024;
 /// Only a part with one element is larger.
@@ -50,6 +52,9 @@ pub struct Parts {
     /// The ranks of the elements that are in no part yet.
     rest: Range<usize>,
 }
+
+/// An element with its expiry time, or 0.
+pub(super) type Expiring = (Element, u64);
 
 /// What all parts of a collection have in common.
 #[derive(Debug, Clone)]
@@ -72,20 +77,18 @@ pub type ReadChunk<'f> = dyn Fn(&[u8]) -> Option<Vec<u8>> + 'f;
 
 impl Head {
     /// `rest` are the ranks of the elements in this part and after it.
-    fn part(
-        &self,
-        rest: Range<usize>,
-        if_absent: bool,
-        elements: impl IntoIterator<Item = Element>,
-    ) -> OwnedCommand {
+    fn part(&self, rest: Range<usize>, if_absent: bool, elements: Vec<Expiring>) -> OwnedCommand {
         let numbers = [rest.start as u64, rest.end as u64, self.expires_at_ms];
-        let mut arguments = vec!["RESTOREPART".into(), self.key.clone(), self.kind.name().into()];
+        let has_ttls = elements.iter().any(|it| it.1 != 0);
+        let type_name = if has_ttls { HASH_WITH_TTLS } else { self.kind.name() };
+        let mut arguments = vec!["RESTOREPART".into(), self.key.clone(), type_name.into()];
         arguments.extend(numbers.map(|it| Bytes::from(it.to_string())));
         arguments.push(if if_absent { "NX" } else { "REPLACE" }.into());
-        for Element { name, value, score } in elements {
+        for (Element { name, value, score }, at_ms) in elements {
             arguments.push(name);
             arguments.extend(matches!(self.kind, Kind::Hash | Kind::Stream).then_some(value));
             arguments.extend((self.kind == Kind::SortedSet).then(|| format!("{score:e}").into()));
+            arguments.extend(has_ttls.then(|| at_ms.to_string().into()));
         }
         OwnedCommand { arguments }
     }
@@ -113,13 +116,13 @@ impl Parts {
         Some(self.head.part(rest, if_absent, elements))
     }
 
-    fn read(&mut self, read_chunk: &ReadChunk<'_>) -> Option<Vec<Element>> {
+    fn read(&mut self, read_chunk: &ReadChunk<'_>) -> Option<Vec<Expiring>> {
         let (key, mut count) = (self.value.key.clone(), self.rest.len().min(PART_LEN_MAX));
         loop {
             let mut collection = Evaluation::new(&self.value, 0).open(&key, self.head.kind).ok()?;
             let ranks = self.rest.start..self.rest.start + count;
             let missing = match collection.export(ranks) {
-                Ok(elements) => return Some(elements),
+                Ok(elements) => return collection.with_expiries(elements).ok(),
                 Err(EvalError::NeedValues(keys)) => keys,
                 Err(EvalError::Rejected(_)) => return None,
             };
@@ -171,14 +174,17 @@ impl View for Loaded {
 }
 
 fn restore_part<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (key, name) = (argument(arguments, 0)?, keyword(arguments, 1, &Kind::ALL.map(Kind::name))?);
+    let (key, has_ttls) =
+        (argument(arguments, 0)?, keyword(arguments, 1, &[HASH_WITH_TTLS]).is_ok());
+    let name = if has_ttls { "hash" } else { keyword(arguments, 1, &Kind::ALL.map(Kind::name))? };
     let kind = Kind::named(name).ok_or(CommandError::Syntax)?;
     let number =
         |index| at_least(arguments, index, 0, "ERR value is out of range, must be positive");
     let (offset, len, expires_at_ms) = (number(2)?, number(3)?, number(4)? as u64);
     let if_absent = keyword(arguments, 5, &["nx", "replace"])? == "nx";
     let has_pairs = matches!(kind, Kind::Hash | Kind::SortedSet | Kind::Stream);
-    let indexes = (6..arguments.count()).step_by(1 + usize::from(has_pairs));
+    let indexes =
+        (6..arguments.count()).step_by(1 + usize::from(has_pairs) + usize::from(has_ttls));
     let end = offset + indexes.len() - usize::from(kind == Kind::Stream);
     if offset == 0
         && if_absent
@@ -201,7 +207,7 @@ fn restore_part<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) ->
     } else if collection.item_count() != offset {
         return Err(rejected("ERR the collection was changed while it was being restored"));
     }
-    let elements = each(indexes, |at| {
+    let elements = each(indexes.clone(), |at| {
         let second = if has_pairs { argument(arguments, at + 1)? } else { &[] };
         Ok(match kind {
             Kind::SortedSet => (
@@ -213,6 +219,10 @@ fn restore_part<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) ->
         })
     })?;
     collection.put_all(elements.len(), |index| elements[index])?;
+    if has_ttls {
+        let times = each(indexes, |at| Ok(number(at + 2)? as u64))?;
+        collection.edit_ttls(elements.iter().map(|it| it.0), |index, _| Edit::Put(times[index]))?;
+    }
     collection.expires_at_ms = if end < len { INCOMPLETE_EXPIRY_MS } else { expires_at_ms };
     evaluation.save(collection, &[Event::Generic("restore")]).map(|()| Reply::OK)
 }

@@ -30,9 +30,11 @@ pub(super) fn scan<'a>(
     let cursor = std::str::from_utf8(argument(arguments, 1)?).ok().and_then(|it| it.parse().ok());
     let cursor: u64 = cursor.ok_or_else(|| rejected("ERR invalid cursor"))?;
     let mut collection = evaluation.open(argument(arguments, 0)?, kind)?;
-    let (mut pattern, mut count) = (None, 10);
-    for at in (2..arguments.count()).step_by(2).filter(|_| collection.len() != 0) {
-        match keyword(arguments, at, &["match", "count"])? {
+    let (mut pattern, mut count, mut has_values, mut at) = (None, 10, true, 2);
+    while at < arguments.count() && collection.len() != 0 {
+        match keyword(arguments, at, &["match", "count", "novalues"])? {
+            "novalues" if kind == Kind::Hash => (has_values, at) = (false, at - 1),
+            "novalues" => return Err(rejected("ERR NOVALUES option can only be used in HSCAN")),
             "match" => pattern = Some(argument(arguments, at + 1)?),
             _ => {
                 count = Some(integer(arguments, at + 1)?)
@@ -40,6 +42,7 @@ pub(super) fn scan<'a>(
                     .ok_or(CommandError::Syntax)? as usize
             }
         }
+        at += 2;
     }
     let size = pattern.map_or(0, <[u8]>::len);
     if PATTERN_SIZE_MAX < size {
@@ -53,7 +56,7 @@ pub(super) fn scan<'a>(
     };
     let filter = Filter::new(pattern, None);
     let shown = page.into_iter().filter(|it| filter.shows(&it.name)).flat_map(|it| match kind {
-        Kind::Hash => [Some(it.name), Some(it.value)],
+        Kind::Hash => [Some(it.name), has_values.then_some(it.value)],
         Kind::SortedSet => [Some(it.name), Some(double_text(it.score).into())],
         Kind::Set | Kind::List | Kind::Stream => [Some(it.name), None],
     });
@@ -88,6 +91,7 @@ pub(super) fn draw(
     count: i64,
     seed: u64,
 ) -> Result<Vec<Element>> {
+    collection.purge_fields(usize::MAX)?; // Ranks count expired fields.
     let len = collection.len();
     if len == 0 || len as i64 <= count {
         return collection.all();

@@ -1,85 +1,142 @@
-//! `SORT`, without the patterns that name other keys, as in Redis Cluster.
+//! `SORT` and `SORT_RO`. With patterns that name other keys, they run in a script; see `script::sort`.
 
-use evenkeel_core::placement::catalog::VERSION_COLLECTIONS;
+use std::borrow::Cow;
+
+use evenkeel_core::placement::catalog::{VERSION_BULK_WORK, VERSION_COLLECTIONS};
 use evenkeel_wire::arguments::List;
+use evenkeel_wire::command::CommandError;
 use evenkeel_wire::reply::Reply;
-use evenkeel_wire::table::Spec;
 use evenkeel_wire::table::permissions::{READ, WRITE};
 
-use super::ADDS;
 use super::arguments::{argument, integer, keyword, parse_score};
 use super::collections::{End, count_reply, names, returns};
+use super::{ADDS, READS, spec};
+use crate::command::properties::{HAS_PATTERNS, Properties, only_if};
 use crate::command::registry::{Action, DataCommand};
 use crate::evaluation::events::Event;
 use crate::evaluation::{EvalResult, Evaluation, rejected};
-use crate::types::collection::{Kind, Result};
+use crate::types::collection::Kind;
 
-const SPEC: Spec = Spec::new("sort", -2, ADDS, "Sorts the elements of a list, set or sorted set.")
-    .in_group("generic", "1.0.0")
-    .with_keys(1, 1);
-
-pub(super) const COMMANDS: &[DataCommand] =
-    &[DataCommand::new(SPEC, VERSION_COLLECTIONS, Action::OnKeys(sort))
-        .needing(&[READ, WRITE])
-        .on(Kind::List)
-        .returning(returns::all)
-        .with_key_option("STORE", |arguments| Options::parse(arguments).ok()?.target)];
+#[rustfmt::skip] // One row per line.
+pub(super) const COMMANDS: &[DataCommand] = &[
+    DataCommand::new(spec("generic", "sort", -2, ADDS, ("1.0.0", "Sorts the elements of a list, set or sorted set.")), VERSION_COLLECTIONS, Action::OnKeys(|evaluation, arguments| sort(evaluation, arguments, true))).checked_by(|arguments| Ok(properties(arguments, true))).needing(&[READ, WRITE]).on(Kind::List).returning(returns::all).with_key_option("STORE", |arguments| Options::parse(arguments, true).ok()?.target),
+    DataCommand::new(spec("generic", "sort_ro", -2, READS, ("7.0.0", "SORT without STORE.")), VERSION_BULK_WORK, Action::OnKeys(|evaluation, arguments| sort(evaluation, arguments, false))).checked_by(|arguments| Ok(properties(arguments, false))).on(Kind::List).returning(returns::all).with_key_option("STORE", |_| None),
+];
 
 /// What sorting one element counts against the limit of a command, in bytes.
 const ELEMENT_COST: usize = 64;
 
-struct Options<'a> {
-    end: End,
-    is_numeric: bool,
+#[derive(Default)]
+pub(in crate::command) struct Options<'a> {
+    pub(in crate::command) is_descending: bool,
+    is_alphabetic: bool,
+    /// A pattern of `BY` has no `*`.
+    pub(in crate::command) is_unsorted: bool,
     /// The offset and the count.
-    limit: (i64, i64),
-    target: Option<&'a [u8]>,
+    pub(in crate::command) limit: (i64, i64),
+    pub(in crate::command) by: Option<&'a [u8]>,
+    pub(in crate::command) gets: Vec<&'a [u8]>,
+    pub(in crate::command) target: Option<&'a [u8]>,
 }
 
 impl Options<'_> {
-    fn parse(arguments: List<'_>) -> Result<Options<'_>> {
-        let (mut it, mut at) =
-            (Options { end: End::First, is_numeric: true, limit: (0, -1), target: None }, 1);
+    pub(in crate::command) fn parse(
+        arguments: List<'_>,
+        may_store: bool,
+    ) -> Result<Options<'_>, CommandError> {
+        let (mut it, mut at) = (Options { limit: (0, -1), ..Options::default() }, 1);
         while at < arguments.count() {
             match keyword(arguments, at, &["asc", "desc", "alpha", "limit", "store", "by", "get"])?
             {
-                "asc" => it.end = End::First,
-                "desc" => it.end = End::Last,
-                "alpha" => it.is_numeric = false,
+                order @ ("asc" | "desc") => it.is_descending = order == "desc",
+                "alpha" => it.is_alphabetic = true,
                 "limit" => {
+                    argument(arguments, at + 2)?;
                     (it.limit, at) =
                         ((integer(arguments, at + 1)?, integer(arguments, at + 2)?), at + 2)
                 }
-                "store" => (it.target, at) = (Some(argument(arguments, at + 1)?), at + 1),
-                _ => return Err(rejected("ERR the options BY and GET of SORT are not supported")),
+                option => {
+                    at += 1;
+                    match (option, argument(arguments, at)?) {
+                        ("store", key) if may_store => it.target = Some(key),
+                        ("by", pattern) if pattern.contains(&b'*') => it.by = Some(pattern),
+                        ("by", _) => it.is_unsorted = true,
+                        ("get", pattern) => it.gets.push(pattern),
+                        _ => return Err(CommandError::Syntax),
+                    }
+                }
             }
             at += 1;
         }
         Ok(it)
     }
+
+    /// Sorts items and applies the limit. `view` returns the weight of an item, and its name, which breaks ties.
+    pub(in crate::command) fn order<T>(
+        &self,
+        all: Vec<T>,
+        view: impl Fn(&T) -> (Option<&[u8]>, &[u8]),
+    ) -> Result<Vec<T>, Cow<'static, str>> {
+        let scored = all.into_iter().map(|item| match view(&item).0 {
+            Some(weight @ [_, ..]) if !self.is_alphabetic => {
+                Some((parse_score(weight.trim_ascii_start())? + 0.0, item))
+            }
+            _ => Some((0.0, item)),
+        });
+        let mut all: Vec<(f64, T)> = scored
+            .collect::<Option<_>>()
+            .ok_or("ERR One or more scores can't be converted into double")?;
+        all.sort_by(|(one, first), (other, second)| match self.is_alphabetic {
+            true => view(first).cmp(&view(second)),
+            false => one.total_cmp(other).then_with(|| view(first).1.cmp(view(second).1)),
+        });
+        let ranks = self.ranks(all.len());
+        Ok(self.end().order(all.drain(ranks).map(|it| it.1).collect()))
+    }
+
+    fn ranks(&self, len: usize) -> std::ops::Range<usize> {
+        let (start, count) = (self.limit.0.max(0) as usize, self.limit.1.try_into().unwrap_or(len));
+        self.end().ranks(start..start.saturating_add(count), len)
+    }
+
+    fn end(&self) -> End {
+        if self.is_descending { End::Last } else { End::First }
+    }
+
+    fn has_patterns(&self) -> bool {
+        self.by.is_some() && !self.is_unsorted || !self.gets.is_empty()
+    }
 }
 
-fn sort<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
-    let (key, Options { end, is_numeric, limit: (offset, count), target }) =
-        (argument(arguments, 0)?, Options::parse(arguments)?);
+fn properties(arguments: List<'_>, may_store: bool) -> Properties {
+    only_if(Options::parse(arguments, may_store).is_ok_and(|it| it.has_patterns()), HAS_PATTERNS)
+}
+
+fn sort<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    arguments: List<'a>,
+    may_store: bool,
+) -> EvalResult<'a> {
+    let (key, mut options) = (argument(arguments, 0)?, Options::parse(arguments, may_store)?);
+    if options.has_patterns() {
+        return Err(rejected(
+            "ERR the patterns of SORT need a RESP connection to an upgraded node",
+        ));
+    }
     let kind = evaluation
         .lookup(key)
         .and_then(|found| Kind::of(found.value_type))
         .filter(|it| !matches!(it, Kind::Hash | Kind::Stream));
     let mut source = evaluation.open(key, kind.unwrap_or(Kind::List))?;
-    source.charge(source.len() * ELEMENT_COST)?;
-    let mut all = source.all()?;
-    for element in &mut all {
-        let score = if is_numeric { parse_score(&element.name) } else { Some(0.0) };
-        element.score = score
-            .ok_or_else(|| rejected("ERR One or more scores can't be converted into double"))?;
-    }
-    all.sort_by(|one, other| {
-        one.score.total_cmp(&other.score).then_with(|| one.name.cmp(&other.name))
-    });
-    let rest = end.order(all).into_iter().skip(offset.max(0) as usize);
-    let taken = Vec::from_iter(rest.take(count.try_into().unwrap_or(usize::MAX)));
-    match target {
+    let taken = if options.is_unsorted && kind != Some(Kind::Set) {
+        options.end().order(source.read(options.ranks(source.len()))?)
+    } else {
+        // A set has no order of its own.
+        options.is_alphabetic |= options.is_unsorted;
+        source.charge(source.len() * ELEMENT_COST)?;
+        options.order(source.all()?, |it| (Some(&it.name), &it.name)).map_err(rejected)?
+    };
+    match options.target {
         Some(target) => evaluation
             .store(target, Kind::List, &taken, &[Event::List("sortstore")])
             .map(count_reply),

@@ -11,9 +11,10 @@ use evenkeel_wire::reply::Reply;
 use evenkeel_wire::table::FLAG_READONLY;
 
 use super::server_commands::NOT_ALLOWED;
-use super::{Script, ScriptReply, rights};
+use super::{Script, ScriptReply, rights, sort};
 use crate::command::transaction::Buffer;
-use crate::command::{AllKeys, Invocation, publish, scan};
+use crate::command::{AllKeys, Invocation, OwnedInvocation, publish, scan};
+use crate::evaluation::events::Event;
 
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 
@@ -142,13 +143,45 @@ impl ScriptHost<'_, '_> {
             READ_ONLY.into()
         } else if let (Some(error), Some(_)) = (collections_refusal, command.row.kind) {
             error.clone()
+        } else if command.has_key_patterns() {
+            return self.sort(command);
         } else {
-            check_shard(self.buffer, command)?;
-            if self.script.reports_reads && command.row.spec().has(FLAG_READONLY) {
-                self.result.reads.extend(command.keys().map(Bytes::copy_from_slice));
-            }
+            self.add_keys(command)?;
             return self.buffer.call(command, words);
         }))
+    }
+
+    fn add_keys(&mut self, command: &Invocation<'_>) -> Result<(), Reply> {
+        if self.script.reports_reads && command.row.spec().has(FLAG_READONLY) {
+            self.result.reads.extend(command.keys().map(Bytes::copy_from_slice));
+        }
+        check_shard(self.buffer, command)
+    }
+
+    /// Goes on past values that are not read yet, so that all of them are fetched together.
+    fn sort(&mut self, command: &Invocation<'_>) -> Result<Reply, Reply> {
+        let change_count = self.buffer.effects.changes.len();
+        let (Ok(reply) | Err(reply)) = sort::run(command, &mut |words| {
+            let owned = OwnedInvocation::of(words);
+            let part = owned.borrowed();
+            // The permission on the target was checked with the command.
+            if !part.is_write() {
+                self.script.rights.check_keys(&part).map_err(|reason| self.deny(reason))?;
+            }
+            let result =
+                self.add_keys(&part).and_then(|()| self.buffer.call_without_prediction(&part));
+            let result = result
+                .and_then(|it| if it.is_error() && part.is_write() { Err(it) } else { Ok(it) });
+            result.inspect_err(|error| self.abort = Some(error.clone()))
+        });
+        let changes = &mut self.buffer.effects.changes;
+        if let Reply::Integer(1..) = reply
+            && let Some(mut last) = changes.split_off(change_count).pop()
+        {
+            last.event = Event::List("sortstore").of(&[]).event;
+            changes.push(last);
+        }
+        self.abort.take().map_or(Ok(reply), Err)
     }
 }
 

@@ -16,7 +16,7 @@ use super::prediction::Prediction;
 use super::{Environment, lacks_values};
 use crate::command::Invocation;
 use crate::evaluation::hidden_keys::{self, CopyRequest, is_hidden};
-use crate::evaluation::{Chunking, Seen, Update, View, Write};
+use crate::evaluation::{Chunking, Seen, Update, View, Write, value_size};
 use crate::long_work;
 use crate::types::collection::{READ_AHEAD_ROUND_MIN, READ_AHEAD_TOTAL_MAX};
 use crate::types::string::missing_chunks;
@@ -164,6 +164,16 @@ impl<'a> Buffer<'a> {
         self.has_predicted = true;
 
         self.prediction.predict(name, words, reply).ok_or_else(lacks_values)
+    }
+
+    /// Like `call`, for a caller that keeps the reply, and can go on as if an unread key were absent.
+    pub(crate) fn call_without_prediction(
+        &mut self,
+        command: &Invocation<'_>,
+    ) -> Result<Reply, Reply> {
+        let (reply, is_known) = self.execute(command, &Bytes::copy_from_slice)?;
+        self.has_predicted |= !is_known;
+        self.reserve(value_size(&reply)).map(|()| reply)
     }
 
     /// Evaluates a command on individual keys, and tells whether it had all of its values. `keep`
@@ -345,6 +355,10 @@ impl View for Buffer<'_> {
 
     fn chunking(&self) -> Chunking {
         self.environment.view.chunking()
+    }
+
+    fn observe_expiry(&self, at_ms: u64) {
+        self.environment.view.observe_expiry(at_ms);
     }
 
     fn fetch_totals(&self) -> (u32, usize) {

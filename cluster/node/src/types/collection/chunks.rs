@@ -131,6 +131,11 @@ impl<'v, 'a> Chunks<'v, 'a> {
         self.chunking.collections
     }
 
+    /// See `Chunking::allows_long_work`.
+    pub(super) fn is_at_version_4(&self) -> bool {
+        self.chunking.allows_long_work()
+    }
+
     pub(super) fn are_in_table(&self) -> bool {
         self.chunking.tables
     }

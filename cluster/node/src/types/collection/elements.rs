@@ -3,7 +3,7 @@
 //! | tree | key | value |
 //! | --- | --- | --- |
 //! | list | empty | the element |
-//! | hash | hash of the field (4), field | serial number (varint), value |
+//! | hash | hash of the field (4), field | an optional TTL (see `field_ttls`), serial number (varint), value |
 //! | set | hash of the member (4), member | empty |
 //! | sorted set | score (8), member | empty |
 //! | its members | hash of the member (4), member | score (8) |
@@ -20,6 +20,7 @@ use evenkeel_wire::number::parse_integer;
 use smallvec::SmallVec;
 
 use super::chunks::{Chunks, ELEMENT_SIZE_MAX};
+use super::field_ttls::split_expiry;
 use super::leaf::{Edit, Key, take_item};
 use super::tree::Tree;
 use super::tree_node::{put_number, put_sized, take_number};
@@ -39,10 +40,10 @@ pub(super) const REBUILD_LEN_MIN: usize = 1024;
 const CHECKED_COUNT_MIN: usize = 16 * 1024;
 
 /// As `Key::index`, these tell a member's two places in the order of scores apart.
-const OLD: u32 = 0;
-const NEW: u32 = 1;
+pub(super) const OLD: u32 = 0;
+pub(super) const NEW: u32 = 1;
 
-type Keys<'k, const N: usize> = SmallVec<[Key<'k, N>; 4]>;
+pub(super) type Keys<'k, const N: usize> = SmallVec<[Key<'k, N>; 4]>;
 
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Element {
@@ -111,7 +112,8 @@ impl<'v, 'a> Collection<'v, 'a> {
     }
 
     pub(crate) fn all(&mut self) -> Result<Vec<Element>> {
-        let mut all = self.read(0..self.len())?;
+        let stored = self.read(0..self.len())?;
+        let mut all = self.without_expired(stored)?;
         match self.kind {
             _ if ORDERED_LEN_MAX < all.len() => (),
             Kind::Hash => all.sort_by(|one, other| one.score.total_cmp(&other.score)),
@@ -143,6 +145,7 @@ impl<'v, 'a> Collection<'v, 'a> {
     /// Returns about `count` elements from a cursor on, and the next cursor or 0.
     pub(crate) fn scan(&mut self, cursor: u64, count: usize) -> Result<(Vec<Element>, u64)> {
         let (page, next) = self.scan_stored(cursor, count)?;
+        let page = self.without_expired(page)?;
         Ok((self.without_stale(page)?, next))
     }
 
@@ -184,7 +187,9 @@ impl<'v, 'a> Collection<'v, 'a> {
 
     /// Returns the value and the score of a field or member.
     pub(crate) fn get(&mut self, name: &[u8]) -> Result<Option<(&[u8], f64)>> {
-        if self.has_stale_members() && self.is_stale(name)? {
+        if self.has_stale_members() && self.is_stale(name)?
+            || self.has_expired_fields() && self.field_expiry(name)?.is_none()
+        {
             Ok(None)
         } else {
             self.get_stored(name)
@@ -312,7 +317,11 @@ impl<'v, 'a> Collection<'v, 'a> {
         count: usize,
         get: impl Fn(usize) -> Fields<'e>,
     ) -> Result<usize> {
-        let (len, names) = (self.len(), (0..count).map(|index| get(index).0));
+        let names = (0..count).map(|index| get(index).0);
+        if self.earliest_ms != 0 {
+            self.edit_ttls(names.clone(), |_, _| Edit::Put(0))?;
+        }
+        let len = self.len();
         if CHECKED_COUNT_MIN <= count && !self.chunks.are_allowed() {
             check_packed_size(self.kind, names.clone())?;
         }
@@ -343,6 +352,14 @@ impl<'v, 'a> Collection<'v, 'a> {
         &mut self,
         names: impl IntoIterator<Item = &'e [u8]>,
     ) -> Result<usize> {
+        if self.earliest_ms != 0 {
+            let mut count = 0;
+            self.edit_ttls(names, |_, _| {
+                count += 1;
+                Edit::Remove
+            })?;
+            return Ok(count);
+        }
         let len = self.len();
         self.edit(names, |_, _| Ok(Edit::Remove)).map(|()| len - self.len())
     }
@@ -377,7 +394,7 @@ impl<'v, 'a> Collection<'v, 'a> {
 
     /// The chunks are deleted in the background, so later elements need another id.
     pub(super) fn clear(&mut self) {
-        (self.ordered, self.members, self.chunks.id) = Default::default();
+        (self.ordered, self.members, self.chunks.id, self.earliest_ms) = Default::default();
     }
 
     pub(super) fn admit(&mut self, size: usize) -> Result<()> {
@@ -468,7 +485,10 @@ fn decode_named<'i>(kind: Kind, key: &'i [u8], value: &'i [u8]) -> Option<Fields
 
 fn decode_value(kind: Kind, mut value: &[u8]) -> Option<(&[u8], f64)> {
     match kind {
-        Kind::Hash => take_number(&mut value).map(|serial| (value, serial as f64)),
+        Kind::Hash => {
+            value = split_expiry(value)?.1;
+            take_number(&mut value).map(|serial| (value, serial as f64))
+        }
         Kind::SortedSet => Some((&[], decode_score(*value.first_chunk()?))),
         Kind::Set | Kind::List | Kind::Stream => Some((&[], 1.0)),
     }

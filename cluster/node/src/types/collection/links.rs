@@ -16,11 +16,11 @@ pub(crate) struct Link {
 pub(crate) fn of_root(root: &[u8], value_type: ValueType) -> Option<Vec<Link>> {
     let (rest, mut links) = (&mut root.get(size_of::<u64>()..)?, Vec::new());
     let numbers = &mut std::iter::from_fn(|| take_number(rest));
-    let Some(kind) = Kind::of(value_type) else {
+    if Kind::of(value_type).is_none() {
         return Some(numbers.skip(2).map(|number| Link { number, height: 0 }).collect());
-    };
+    }
     numbers.nth(2)?;
-    for _ in 0..=u8::from(matches!(kind, Kind::SortedSet | Kind::Stream)) {
+    for _ in 0..super::tree_count(value_type) {
         let height = *rest.split_off_first()?;
         take_subtree(rest, height, &mut links)?;
     }

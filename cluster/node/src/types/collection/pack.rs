@@ -8,15 +8,15 @@ use super::{Kind, links};
 
 /// Returns the value in its form without chunks, or `None` if it is damaged.
 pub(crate) fn pack(root: &[u8], value_type: ValueType, table: &ChunkTable) -> Option<Vec<u8>> {
-    let Some(kind) = Kind::of(value_type) else {
+    if Kind::of(value_type).is_none() {
         let chunks = links::of_root(root, value_type)?.into_iter().map(|it| table.get(it.number));
         return Some(chunks.collect::<Option<Vec<&[u8]>>>()?.concat());
-    };
+    }
     let (rest, mut packed) = (&mut root.get(size_of::<u64>()..)?, Vec::new());
     let [_next_number, added_count, element_size_max] = [(); 3].map(|()| take_number(rest));
     put_number(added_count?, &mut packed);
     put_number(element_size_max?, &mut packed);
-    for _ in 0..=u8::from(matches!(kind, Kind::SortedSet | Kind::Stream)) {
+    for _ in 0..super::tree_count(value_type) {
         let height = *rest.split_off_first()?;
         packed.push(height);
         pack_subtree(rest, height, table, &mut packed)?;

@@ -24,6 +24,7 @@ struct Keys {
     /// The evaluations and the written bytes of the last command.
     cost: (usize, usize),
     seed: u64,
+    elapsed_ms: u64,
 }
 
 impl View for Keys {
@@ -70,7 +71,11 @@ impl Keys {
         (self.loaded, self.cost) = Default::default();
         let done = loop {
             self.cost.0 += 1;
-            match Invocation::parse(arguments.list(0)).unwrap().unwrap().evaluate(self, 1) {
+            match Invocation::parse(arguments.list(0))
+                .unwrap()
+                .unwrap()
+                .evaluate(self, 1 + self.elapsed_ms)
+            {
                 Ok(done) => break done,
                 Err(keys) => self.loaded.extend(keys.into_iter().map(Into::into)),
             }
@@ -426,4 +431,53 @@ fn a_large_string_agrees_with_a_vector_and_writes_only_what_changes() {
     keys.check_no_leak(|keys| assert!(keys.ask("GET k") == Reply::bulk(&string)));
     ["COPY k a", "RENAME a {k}b", "RENAME {k}b {k}c"].iter().for_each(|it| drop(keys.ask(it)));
     assert!(keys.ask("MGET k {k}c") == bulks([&string; 2]));
+}
+
+#[test]
+fn fields_with_ttls_agree_with_a_map() {
+    let (mut keys, mut model) =
+        (Keys { leaves_garbage: true, ..Keys::default() }, BTreeMap::<String, u64>::new());
+    for round in 0..1500 {
+        keys.elapsed_ms += 1;
+        model.retain(|_, at_ms| 1 + keys.elapsed_ms < *at_ms);
+        let (field, at_ms) = (name(keys.below(120)), keys.elapsed_ms + 2 + keys.below(300) as u64);
+        match keys.below(8) {
+            0..3 => assert_eq!(
+                keys.ask(&format!("HSET k {field} 1")),
+                Reply::Integer(model.insert(field, u64::MAX).is_none().into())
+            ),
+            3 => assert_eq!(
+                keys.ask(&format!("HDEL k {field}")),
+                Reply::Integer(model.remove(&field).is_some().into())
+            ),
+            4 => {
+                assert_eq!(
+                    keys.ask(&format!("HINCRBY k {field} 1")) == Reply::Integer(1),
+                    !model.contains_key(&field)
+                );
+                model.entry(field).or_insert(u64::MAX);
+            }
+            _ => {
+                let code = model.get_mut(&field).map(|it| *it = at_ms).map_or(-2, |()| 1);
+                assert_eq!(
+                    keys.ask(&format!("HPEXPIREAT k {at_ms} FIELDS 1 {field}")),
+                    Reply::Array(vec![Reply::Integer(code)])
+                );
+            }
+        }
+        assert_eq!(keys.ask("HLEN k"), Reply::Integer(model.len() as i64));
+        if round % 100 == 99 {
+            for read in ["HKEYS k", "HRANDFIELD k 999"] {
+                let Reply::Array(names) = keys.ask(read) else { panic!("{read}") };
+                assert!(
+                    names.len() == model.len()
+                        && model.keys().all(|it| names.contains(&Reply::bulk(it)))
+                );
+            }
+            assert_eq!(keys.scan("HSCAN", |_, _| ()).len(), 2 * model.len());
+            let next_ms = model.values().filter(|it| **it != u64::MAX).min().unwrap_or(&0);
+            assert_eq!(keys.ask("HPURGE k"), Reply::Integer(*next_ms as i64));
+            keys.check_no_leak(|keys| drop(keys.ask("COPY k other REPLACE")));
+        }
+    }
 }

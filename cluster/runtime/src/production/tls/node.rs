@@ -100,6 +100,20 @@ impl NodeTls {
     }
 }
 
+impl Connector {
+    /// Accepts every certificate from these CAs, whichever names it has.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn for_any_name(mut self, roots: &Roots) -> Connector {
+        let verifier = ChainVerifier {
+            roots: roots.store(),
+            algorithms: provider().signature_verification_algorithms,
+        };
+        Arc::make_mut(&mut self.config).dangerous().set_certificate_verifier(Arc::new(verifier));
+        self
+    }
+}
+
 impl ChainVerifier {
     fn verify_chain(
         &self,

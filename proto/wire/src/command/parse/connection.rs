@@ -57,16 +57,25 @@ fn client<'a>(args: Args<'a>) -> Result<ClientCommand<'a>, CommandError> {
 }
 
 /// The parsed command has no place for this filter, so the gateway reads it from the arguments.
-fn is_client_type(word: &[u8]) -> bool {
-    is_keyword(word, "normal") || is_keyword(word, "pubsub")
+fn check_client_type(word: &[u8]) -> Result<(), CommandError> {
+    let is_known = ["normal", "pubsub", "master", "primary", "replica", "slave"]
+        .iter()
+        .any(|it| is_keyword(word, it));
+    is_known.then_some(()).ok_or(CommandError::Other("ERR Unknown client type"))
 }
 
 fn client_list<'a>(args: Args<'a>) -> Result<ClientCommand<'a>, CommandError> {
     match (args.count(), args.list(2).get(0), args.list(3).get(0)) {
         (2, _, _) => Ok(ClientCommand::List),
-        (4, Some(option), Some(kind)) if is_keyword(option, "type") && is_client_type(kind) => {
-            Ok(ClientCommand::List)
+        (4, Some(option), Some(kind)) if is_keyword(option, "type") => {
+            check_client_type(kind).map(|()| ClientCommand::List)
         }
+        (4.., Some(option), _) if is_keyword(option, "id") => args
+            .list(3)
+            .iter()
+            .try_for_each(|id| parse_integer(id).map(drop))
+            .map(|()| ClientCommand::List)
+            .ok_or(CommandError::Other("ERR Invalid client ID")),
         _ => Err(CommandError::Syntax),
     }
 }
@@ -107,7 +116,16 @@ fn kill_filter<'a>(args: Args<'a>) -> Result<KillFilter<'a>, CommandError> {
             arg if is_keyword(arg, "user") => user = Some(value),
             arg if is_keyword(arg, "skipme") && is_keyword(value, "yes") => skip_me = true,
             arg if is_keyword(arg, "skipme") && is_keyword(value, "no") => skip_me = false,
-            arg if is_keyword(arg, "type") && is_client_type(value) => (),
+            arg if is_keyword(arg, "type") => check_client_type(value)?,
+            arg if is_keyword(arg, "maxage") => match parse_integer(value) {
+                Some(1..) => (),
+                Some(_) => return Err(CommandError::Other("ERR maxage should be greater than 0")),
+                None => {
+                    return Err(CommandError::Other(
+                        "ERR maxage is not an integer or out of range",
+                    ));
+                }
+            },
             _ => return Err(CommandError::Syntax),
         }
         index += 2;

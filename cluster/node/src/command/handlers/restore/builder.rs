@@ -3,9 +3,10 @@
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use evenkeel_rdb::{self as rdb, StreamId};
 use evenkeel_wire::command::OwnedCommand;
 
-use super::{Head, PART_LEN_MAX, PART_SIZE_MAX};
+use super::{Expiring, Head, PART_LEN_MAX, PART_SIZE_MAX};
 use crate::types::collection::consumer_groups::{Consumer, Group};
 use crate::types::collection::stream::{Entry, Id, State};
 use crate::types::collection::{ELEMENT_SIZE_MAX, Element, Kind};
@@ -23,7 +24,7 @@ pub struct PartBuilder {
     if_absent: bool,
     /// The number of elements in earlier parts.
     offset: usize,
-    waiting: VecDeque<Element>,
+    waiting: VecDeque<Expiring>,
     waiting_size: usize,
     size: usize,
     is_too_large: bool,
@@ -60,6 +61,34 @@ impl PartBuilder {
     /// Adds an element. Only a hash uses `value`, and only a sorted set `score`.
     pub fn add(&mut self, name: Vec<u8>, value: Vec<u8>, score: f64) {
         self.push(Element { name: name.into(), value: value.into(), score });
+    }
+
+    /// Adds an element of an RDB value. Returns `false` if its type is unknown.
+    #[doc(hidden)]
+    pub fn add_decoded(&mut self, element: rdb::Element, now_ms: u64) -> bool {
+        use rdb::Element::{Bytes, Consumer, Entry, Field, Group, Pending, Scored, StreamState};
+        let pair = |id: StreamId| (id.ms, id.sequence);
+        match element {
+            Bytes(element) => self.add(element, Vec::new(), 0.0),
+            Field { expires_at_ms: Some(at_ms), .. } if at_ms <= now_ms => (),
+            Field { name, value, expires_at_ms } => {
+                self.add(name, value, 0.0);
+                self.waiting.back_mut().expect("it was added").1 =
+                    expires_at_ms.unwrap_or(0).min(i64::MAX as u64);
+            }
+            Scored { member, score } => self.add(member, Vec::new(), score),
+            Entry { id, fields } => self.add_entry(pair(id), &fields),
+            StreamState { last_id, added_count, max_deleted_id } => {
+                self.set_ids(pair(last_id), added_count, pair(max_deleted_id))
+            }
+            Group { name, last_id, read_count } => self.add_group(name, pair(last_id), read_count),
+            Consumer { name, seen_ms, active_ms } => self.add_consumer(name, seen_ms, active_ms),
+            Pending { id, delivered_ms, delivery_count } => {
+                self.add_pending(pair(id), delivered_ms, delivery_count)
+            }
+            _ => return false,
+        }
+        true
     }
 
     /// Adds an entry to a stream. Each field is followed by its value.
@@ -111,7 +140,7 @@ impl PartBuilder {
         if !is_complete && self.waiting_size < SORTED_SIZE_MAX {
             return parts;
         } else if PART_LEN_MAX < self.waiting.len() && matches!(kind, Kind::Hash | Kind::Set) {
-            self.waiting.make_contiguous().sort_by_cached_key(Element::order);
+            self.waiting.make_contiguous().sort_by_cached_key(|it| it.0.order());
         }
         // The last part must have an element, unless it is the only part of a stream.
         let (len, kept) = (self.offset + self.waiting.len(), usize::from(!is_complete));
@@ -119,7 +148,7 @@ impl PartBuilder {
             let mut size = 0;
             let fitting =
                 self.waiting.iter().take(PART_LEN_MAX.min(self.waiting.len() - kept)).take_while(
-                    |it| {
+                    |(it, _)| {
                         size += size_of_element(it);
                         size <= PART_SIZE_MAX.max(size_of_element(it))
                     },
@@ -128,24 +157,30 @@ impl PartBuilder {
             let elements = self
                 .waiting
                 .drain(..count)
-                .chain((kind == Kind::Stream).then(|| self.state.export()));
-            parts.push(self.head.part(self.offset..len, self.if_absent, elements));
+                .chain((kind == Kind::Stream).then(|| (self.state.export(), 0)));
+            parts.push(self.head.part(self.offset..len, self.if_absent, elements.collect()));
             self.offset += count;
         }
         self.waiting_size = 0;
         parts
     }
 
+    /// Returns all elements, instead of any part.
+    pub(in crate::command) fn into_elements(mut self) -> Vec<Expiring> {
+        self.waiting.extend((self.head.kind == Kind::Stream).then(|| (self.state.export(), 0)));
+        self.waiting.into()
+    }
+
     /// Returns a command that deletes the key if it lacks parts.
     pub fn cancellation(&self) -> OwnedCommand {
-        Head { expires_at_ms: 1, ..self.head.clone() }.part(1..2, false, [Element::default()])
+        Head { expires_at_ms: 1, ..self.head.clone() }.part(1..2, false, vec![Default::default()])
     }
 
     fn push(&mut self, element: Element) {
         self.is_too_large |= ELEMENT_SIZE_MAX < element.name.len() + element.value.len();
         self.waiting_size += size_of_element(&element);
         self.size += element.name.len() + element.value.len();
-        self.waiting.push_back(element);
+        self.waiting.push_back((element, 0));
     }
 }
 
