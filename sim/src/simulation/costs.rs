@@ -78,7 +78,8 @@ const CASES: &[Case] = &[
     ("MULTI, SET, GET, EXEC, sent to the leader", At::Leader, 1, |_| transaction(), 1, 3),
     ("100 SETs in one pipeline, sent to the leader", At::Leader, 1, |_| pipeline(100), 1, 3),
     ("30 concurrent SETs, sent to the leader", At::Leader, 30, one_each, 1, 6),
-    ("50 pairs of SET and EXPIRE, sent to another node", At::Other, 1, |_| with_ttls(50), 4, 6),
+    // Each write has a task. The simulator runs tasks in random order, which can split either half in two.
+    ("50 pairs of SET and EXPIRE, sent to another node", At::Other, 1, |_| with_ttls(50), 4, 12),
 ];
 
 pub(super) fn words(words: &[&str]) -> Command {
