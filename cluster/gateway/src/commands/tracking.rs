@@ -80,6 +80,9 @@ fn switch<S: Service>(ctx: &mut CommandContext<'_, S>) -> Result<Outcome, String
     }
     check_keyspace(&shared.service, ctx.session.keyspace)?;
     let broker = checked_broker(ctx, "client tracking")?;
+    if let Some(node) = shared.service.node() {
+        node.send_due_invalidations();
+    }
     shared.push.tracking.borrow_mut().start(ctx.client, options);
     shared.update_change_subscription();
     Ok(Outcome::pending(async move {

@@ -23,6 +23,12 @@ impl Node {
         self.require_version(name, VERSION_PUBSUB)
     }
 
+    /// Sends the invalidations that a new placement map calls for. A client that starts tracking afterwards is spared them.
+    #[doc(hidden)]
+    pub fn send_due_invalidations(&self) {
+        self.feed.follow_map();
+    }
+
     /// Returns whether the broker learns of the changes in a keyspace.
     pub fn reports_changes(&self, keyspace: u8) -> bool {
         !matches!(self.placement.route(keyspace), Some(Route::MultiMaster(_)))
