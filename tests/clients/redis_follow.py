@@ -53,12 +53,9 @@ def write_until(source, is_done):
     wait_until(write)
 
 
-def check_follow(fixture, source, victim):
-    arguments = [url(source), "--follow=4", *(f"--database={number}={name}" for number, name in DATABASES)]
-    fixture.target("SET", "string:extra", 1)
-    assert "`default` has keys" in fixture.run_import(*arguments, code=2).stderr
+def start_import(fixture, port, arguments):
     log = fixture.directory / "import.log"
-    command = [fixture.binary, "import", f"--address={HOST}:{victim.port}", *arguments, "--replace", "--output=json"]
+    command = [fixture.binary, "import", f"--address={HOST}:{port}", *arguments, "--replace", "--output=json"]
     with log.open("w") as errors:
         process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=errors, env={})
     fixture.stack.callback(process.kill)
@@ -67,10 +64,48 @@ def check_follow(fixture, source, victim):
         assert process.poll() is None, log.read_text()
         return log.read_text().count("all keys are copied; backlog") == times
 
+    return process, log, has_copied
+
+
+def kill(server):
+    os.kill(int(re.search(rb"process_id:(\d+)", server("INFO", "server"))[1]), signal.SIGKILL)
+
+
+def check_failover_of_the_source(fixture):
+    settings = {"cluster-enabled": "yes", "cluster-node-timeout": 600_000, "repl-diskless-sync-delay": 0}
+    (primary, bus_port), (replica, _) = (fixture.start_server(settings) for _ in range(2))
+    primary("CLUSTER", "ADDSLOTSRANGE", 0, 16383)
+    replica("CLUSTER", "MEET", HOST, primary.port, bus_port)
+    wait_until(lambda: all(b"cluster_state:ok" in it("CLUSTER", "INFO") for it in (primary, replica)))
+    replica("CLUSTER", "REPLICATE", primary("CLUSTER", "MYID"))
+    wait_until(lambda: primary("INCR", "before") and len(primary("CLUSTER", "SLOTS")[0]) == 4)
+    process, log, has_copied = start_import(fixture, fixture.target.port, [url(primary), "--follow=3"])
+    wait_until(lambda: primary("INCR", "before") and has_copied(1))
+    kill(primary)
+    replica("CLUSTER", "FAILOVER", "TAKEOVER")
+    replica("SET", "after", 1)
+    assert process.wait(120) == 0, log.read_text()
+    assert fixture.target("MGET", "before", "after") == [replica("GET", "before"), b"1"]
+
+
+def check_eviction_warning(fixture, source):
+    address = f"--address={HOST}:{fixture.target.port}"
+    fixture.evenkeel("keyspace", "create", "small", "--replication=primary-replica", "--memory-max=8MiB", address)
+    for count, is_evicted in ((10, False), (400, True)):
+        source.pipeline(("SET", key, bytes(50_000)) for key in range(count))
+        report = fixture.run_import(url(source), "--database=0=small").stdout
+        assert ("warning: `small` evicted keys" in report) == is_evicted, report
+
+
+def check_follow(fixture, source, victim):
+    arguments = [url(source), "--follow=4", *(f"--database={number}={name}" for number, name in DATABASES)]
+    fixture.target("SET", "string:extra", 1)
+    assert "`default` has keys" in fixture.run_import(*arguments, code=2).stderr
+    process, log, has_copied = start_import(fixture, victim.port, arguments)
     write_until(source, lambda: has_copied(1))
     source.pipeline([("CLIENT", "KILL", "TYPE", "normal"), ("DEL", "set:large")])
     write_until(source, lambda: has_copied(2))
-    os.kill(int(re.search(rb"process_id:(\d+)", victim("INFO", "server"))[1]), signal.SIGKILL)
+    kill(victim)
     end = time.monotonic() + 3
     write_until(source, lambda: end < time.monotonic())
     source("XACK", "stream:large", "workers", "4-1")
@@ -98,6 +133,8 @@ def main():
     with ExitStack() as stack:
         fixture = Fixture(stack, binary, int(port), program)
         source, other = (fixture.start_server({"sanitize-dump-payload": "yes"})[0] for _ in range(2))
+        check_eviction_warning(fixture, other)
+        check_failover_of_the_source(fixture)
         fill(source, int(count))
         check_follow(fixture, source, Client(int(victim_port)))
         for _, keyspace in DATABASES:

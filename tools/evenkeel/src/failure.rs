@@ -35,9 +35,15 @@ pub(crate) struct Failure {
     pub kind: Option<ErrorKind>,
     /// Set if that reply denies access.
     pub denial: Option<Denial>,
+    /// The cause may pass on its own.
+    pub is_transient: bool,
 }
 
 impl Failure {
+    pub(crate) fn transient(self) -> Failure {
+        Failure { is_transient: true, ..self }
+    }
+
     /// Creates a failure without a cause or a hint.
     pub(crate) fn new(exit: Exit, message: impl Into<String>) -> Failure {
         Failure {
@@ -47,6 +53,7 @@ impl Failure {
             hint: None,
             kind: None,
             denial: None,
+            is_transient: exit == Exit::Unavailable,
         }
     }
 

@@ -32,6 +32,7 @@ use crate::snapshot::writer::RestoreClient;
 mod batcher;
 mod changes;
 mod databases;
+mod evictions;
 mod file;
 mod follow;
 mod link;
@@ -95,7 +96,7 @@ enum Source {
 
 pub(crate) fn run(arguments: &ImportArguments) -> Result<(), Failure> {
     let (report, result) = block_on(import(arguments))?;
-    show(arguments.output, &report, &report.format_text())?;
+    show(arguments.output, &report, &report.format_text(arguments.follow.is_some()))?;
     match (result, report.skipped) {
         (Ok(()), count @ 1..) => {
             Err(Failure::new(Exit::Failed, format!("{count} of {} keys were skipped", report.keys)))
@@ -141,7 +142,7 @@ async fn import(arguments: &ImportArguments) -> Result<(Report, Result<(), Failu
         (batcher.finish(), result)
     });
     let mut writer = Writer::new(client, if_absent, Report::new(&sizes, &targets));
-    let mut result = writer.write_all(receiver).await;
+    let mut result = writer.write_all(receiver, &targets).await;
     let mut report = writer.into_report();
     if result.is_ok() {
         let (warnings, read) =

@@ -23,7 +23,8 @@ use crate::progress::mib;
 
 const ROUND_PAUSE: Duration = Duration::from_millis(100);
 const RESTART_PAUSE: Duration = Duration::from_secs(2);
-const RESTART_COUNT_MAX: usize = 15;
+/// With the pauses, these attempts outlast the failover of a cluster with default settings.
+const RESTART_COUNT_MAX: usize = 30;
 const PAGE_LEN: usize = 1000;
 /// `DUMP` blocks the source, so a key of this size is copied only once it has not changed for `SETTLED_US`.
 const LARGE_SIZE: i64 = 1 << 20;
@@ -42,6 +43,8 @@ pub(super) struct Follower {
     quiet_us: u64,
     /// The first `INFO` of each server.
     first: BTreeMap<Address, Info>,
+    /// Since all keys were last copied.
+    restart_count: usize,
 }
 
 /// One primary of the source.
@@ -67,28 +70,33 @@ impl Follower {
             targets: targets.clone(),
             quiet_us: u64::from(quiet_seconds) * 1_000_000,
             first: BTreeMap::new(),
+            restart_count: 0,
         }
     }
 
     /// Returns warnings.
     pub(super) fn run(mut self, batcher: &mut Batcher) -> Result<Vec<String>, Failure> {
-        for _ in 0..RESTART_COUNT_MAX {
+        loop {
             let reason = match (self.follow(batcher), self.servers.refresh()) {
                 (_, Ok(true)) => "hash slots of the source have moved".to_owned(),
-                (Err(failure), _) if failure.exit == Exit::Unavailable => failure.message,
+                (Err(failure), _) | (Ok(_), Err(failure)) if failure.is_transient => {
+                    failure.message
+                }
                 (result, refreshed) => {
                     return result.and_then(|warnings| refreshed.map(|_| warnings));
                 }
             };
-            if !batcher.tell(Work::Notice(format!("starting over: {reason}"))) {
-                break;
+            self.restart_count += 1;
+            if RESTART_COUNT_MAX <= self.restart_count
+                || !batcher.tell(Work::Notice(format!("starting over: {reason}")))
+            {
+                return Err(Failure::new(
+                    Exit::Unavailable,
+                    format!("no copy was complete in {RESTART_COUNT_MAX} attempts: {reason}"),
+                ));
             }
             pause(RESTART_PAUSE);
         }
-        Err(Failure::new(
-            Exit::Unavailable,
-            format!("the source was interrupted {RESTART_COUNT_MAX} times"),
-        ))
     }
 
     fn follow(&mut self, batcher: &mut Batcher) -> Result<Vec<String>, Failure> {
@@ -103,6 +111,7 @@ impl Follower {
         let mut all: Vec<Primary<'_>> = open.collect::<Result<_, _>>()?;
         batcher.start_over();
         all.iter_mut().try_for_each(|it| it.copy_all(targets, batcher))?;
+        self.restart_count = 0;
         let (mut written_us, mut is_last) = (monotonic_us(), false);
         while batcher.tell(backlog(&all)) {
             let (start_us, was_last) = (monotonic_us(), is_last);

@@ -172,19 +172,21 @@ impl Link {
         // The rest of this error would repeat the arguments of `AUTH`.
         let text =
             text.split(", with args").next().unwrap_or_default().replace(char::is_control, " ");
+        let message = format!("{} answered: {}", self.name, text.trim_end_matches(['.', '?']));
         let (exit, hint) = match text.split(' ').next().unwrap_or_default() {
             "NOAUTH" | "WRONGPASS" => (
                 Exit::Usage,
                 "Pass its password with --source-password-file, and a user in the URL.",
             ),
             "MOVED" | "ASK" | "TRYAGAIN" | "CLUSTERDOWN" | "LOADING" | "BUSY" | "MASTERDOWN" => {
-                (Exit::Failed, "Run the import again once the source is stable.")
+                return Failure::new(Exit::Failed, message)
+                    .hint("Run the import again once the source is stable.")
+                    .transient();
             }
             _ if text.contains("without any password") => (Exit::Usage, "Pass no password."),
             _ => (Exit::Failed, "If the server does not allow the command, import its RDB file."),
         };
-        Failure::new(exit, format!("{} answered: {}", self.name, text.trim_end_matches(['.', '?'])))
-            .hint(hint)
+        Failure::new(exit, message).hint(hint)
     }
 
     pub(super) fn unexpected(&self, command: &str) -> Failure {

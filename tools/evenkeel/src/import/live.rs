@@ -30,6 +30,8 @@ pub(super) struct Servers {
     pub(super) dialer: Dialer,
     /// `None` for a standalone server.
     layout: Option<Layout>,
+    /// The nodes of a cluster, with its replicas.
+    known: BTreeSet<Address>,
 }
 
 /// A connection to one database of a server.
@@ -53,8 +55,9 @@ impl Servers {
         arguments: &ImportArguments,
     ) -> Result<(Servers, Sizes), Failure> {
         let dialer = Dialer::new(url, arguments)?;
-        let (servers, mut sizes) =
-            (Servers { layout: read_layout(&dialer)?, dialer }, Sizes::new());
+        let (mut known, mut sizes) = (BTreeSet::new(), Sizes::new());
+        let layout = read_layout(&dialer, &dialer.url.address, &mut known)?;
+        let servers = Servers { dialer, layout, known };
         for address in servers.primaries() {
             for (database, count) in Info::read(&mut servers.dialer.open(address)?)?.sizes() {
                 *sizes.entry(database).or_default() += count;
@@ -65,7 +68,7 @@ impl Servers {
 
     /// Returns warnings.
     pub(super) fn read(
-        &self,
+        mut self,
         databases: &[u64],
         visitor: &mut impl Visitor,
     ) -> Result<Vec<String>, Failure> {
@@ -81,7 +84,7 @@ impl Servers {
                 warnings.push(format!("{} evicted keys during the import", link.name));
             }
         }
-        if self.layout.is_some() && self.layout != read_layout(&self.dialer)? {
+        if self.layout.is_some() && self.refresh()? {
             return Err(Failure::new(
                 Exit::Failed,
                 "hash slots of the source moved, so keys may be missing",
@@ -90,10 +93,15 @@ impl Servers {
         Ok(warnings)
     }
 
-    /// Reads the layout of a cluster again, and returns whether it has changed.
+    /// Reads the layout of a cluster again, from any of its nodes, and returns whether it has changed.
     pub(super) fn refresh(&mut self) -> Result<bool, Failure> {
-        let layout = read_layout(&self.dialer)?;
-        Ok(std::mem::replace(&mut self.layout, layout) != self.layout)
+        let mut layout = read_layout(&self.dialer, &self.dialer.url.address, &mut self.known);
+        for other in &self.known.clone() {
+            layout = layout.or_else(|first| {
+                read_layout(&self.dialer, other, &mut self.known).map_err(|_| first)
+            });
+        }
+        Ok(std::mem::replace(&mut self.layout, layout?) != self.layout)
     }
 
     pub(super) fn primaries(&self) -> BTreeSet<&Address> {
@@ -122,7 +130,8 @@ impl Info {
             _ => return Ok(info),
         };
         Err(Failure::new(Exit::Usage, format!("{} is {problem}", link.name))
-            .hint("Pass the URL of the primary."))
+            .hint("Pass the URL of the primary.")
+            .transient())
     }
 
     pub(super) fn get(&self, name: &str) -> &str {
@@ -137,23 +146,32 @@ impl Info {
     }
 }
 
-fn read_layout(dialer: &Dialer) -> Result<Option<Layout>, Failure> {
-    let link = &mut dialer.open(&dialer.url.address)?;
+/// Adds the nodes that the server names to `known`.
+fn read_layout(
+    dialer: &Dialer,
+    address: &Address,
+    known: &mut BTreeSet<Address>,
+) -> Result<Option<Layout>, Failure> {
+    let link = &mut dialer.open(address)?;
     if Info::read(link)?.get("cluster_enabled") != "1" {
         return Ok(None);
     }
-    let parse = |range: &Reply| {
-        let Reply::Array(range) = range else { return None };
-        let [Reply::Integer(first), Reply::Integer(last), Reply::Array(primary), ..] = &range[..]
-        else {
-            return None;
-        };
-        let [host, Reply::Integer(port), ..] = &primary[..] else { return None };
+    let parse_node = |node: &Reply| {
+        let Reply::Array(node) = node else { return None };
+        let [host, Reply::Integer(port), ..] = &node[..] else { return None };
         let host = match host {
             Reply::Bulk(host) if !host.is_empty() => String::from_utf8_lossy(host).into_owned(),
-            _ => dialer.url.address.0.clone(),
+            _ => address.0.clone(),
         };
-        Some(((*first, *last), (host, (*port).try_into().ok()?)))
+        Some((host, (*port).try_into().ok()?))
+    };
+    let parse = |range: &Reply| {
+        let Reply::Array(range) = range else { return None };
+        let [Reply::Integer(first), Reply::Integer(last), nodes @ ..] = &range[..] else {
+            return None;
+        };
+        known.extend(nodes.iter().filter_map(parse_node));
+        Some(((*first, *last), parse_node(nodes.first()?)?))
     };
     let Reply::Array(ranges) = link.ask(&[b"CLUSTER", b"SLOTS"])? else {
         return Err(link.unexpected("CLUSTER SLOTS"));
@@ -166,7 +184,8 @@ fn read_layout(dialer: &Dialer) -> Result<Option<Layout>, Failure> {
         return Err(Failure::new(
             Exit::Failed,
             format!("{} knows no primary for hash slot {next}", link.name),
-        ));
+        )
+        .transient());
     }
     Ok(Some(layout))
 }

@@ -110,7 +110,7 @@ impl Report {
         )
     }
 
-    pub(super) fn format_text(&self) -> String {
+    pub(super) fn format_text(&self, is_followed: bool) -> String {
         let Report { keys, imported, kept, expired, skipped, seconds, .. } = self;
         let keys = if self.complete { keys } else { keys.max(&self.expected) };
         let mut text = format!(
@@ -128,8 +128,9 @@ impl Report {
             );
         }
         text.extend(self.warnings.iter().map(|warning| format!("warning: {warning}\n")));
+        let advice = if is_followed { "with --replace" } else { "to continue" };
         text.extend(
-            (!self.complete).then_some("the import is incomplete: run it again to continue\n"),
+            (!self.complete).then(|| format!("the import is incomplete: run it again {advice}\n")),
         );
         text
     }

@@ -9,6 +9,7 @@ use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::Reply;
 
 use super::databases::Targets;
+use super::evictions::Evictions;
 use super::report::Report;
 use crate::failure::{Exit, Failure};
 use crate::progress::Progress;
@@ -74,7 +75,12 @@ impl Writer {
     }
 
     /// It blocks the thread while it waits for work, so it must be the only task.
-    pub(super) async fn write_all(&mut self, queue: Receiver<Work>) -> Result<(), Failure> {
+    pub(super) async fn write_all(
+        &mut self,
+        queue: Receiver<Work>,
+        targets: &Targets,
+    ) -> Result<(), Failure> {
+        let before = Evictions::read(&mut self.client, targets).await?;
         for work in queue {
             self.write(work).await?;
             self.progress.at(|seconds| {
@@ -83,6 +89,8 @@ impl Writer {
                 self.report.format_progress(seconds) + &part.unwrap_or_default()
             });
         }
+        let after = Evictions::read(&mut self.client, targets).await?;
+        self.report.warnings.extend(after.warnings_since(&before));
         Ok(())
     }
 
