@@ -124,6 +124,10 @@ async fn run_random(world: &World, client: &mut Client, workload: NamedWorkload,
     {
         generator.enable_collections();
         generator.enable_streams();
+        // The extra keys are too many for a model in which each may be forgotten.
+        if world.plan.seed.is_multiple_of(3) && workload != NamedWorkload::PrimaryReplicaCommands {
+            generator.enable_extras();
+        }
     }
     let (mut node, mut session) = (0, None);
     loop {

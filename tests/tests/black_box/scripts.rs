@@ -119,3 +119,19 @@ fn the_undeclared_writes_of_a_script_survive_a_failover() {
     wait_until("the keys are served again", || client.ask(&new) == Reply::Integer(30));
     wait_until("the old keys are absent", || client.ask(&old) == Reply::Integer(0));
 }
+
+#[test]
+fn a_sort_beyond_the_limits_changes_nothing() {
+    let node = Standalone::start(&[]);
+    let client = &mut node.connect();
+    for command in ["RPUSH l 1", "RPUSH out kept", "SETRANGE w1 2000000 x"] {
+        check(client, command, "Integer");
+    }
+    check(client, &format!("SORT l{}", " GET #".repeat(2000)), "Array");
+    check(client, &format!("SORT l{}", " GET #".repeat(5000)), "at most 4096 arguments");
+    crate::transactions::exec(
+        client,
+        "SORT l GET w* STORE out; LLEN out",
+        "are allowed\"), Integer(1)",
+    );
+}

@@ -44,6 +44,12 @@ pub trait View {
     #[doc(hidden)]
     fn observe_expiry(&self, _at_ms: u64) {}
 
+    /// Returns the time by which a key's fields expire, if it differs from that of the evaluation.
+    #[doc(hidden)]
+    fn field_time_ms(&self, _key: &[u8]) -> Option<u64> {
+        None
+    }
+
     /// Returns the maximum percentage by which a requested TTL is shortened.
     fn ttl_jitter_percent(&self) -> u8 {
         0

@@ -118,11 +118,18 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         if let Some(found) = self.lookup_as(key, kind.value_type())? {
             (collection.expires_at_ms, collection.key_exists) = (found.expires_at_ms, true);
             collection.decode(found.load(key)?, found.value_type).ok_or_else(damaged)?;
+            if found.value_type.has_timer() {
+                collection.now_ms = self.field_time_ms(key);
+            }
             if collection.has_expired_fields() {
                 self.view.observe_expiry(collection.latest_expiry()?);
             }
         }
         Ok(collection)
+    }
+
+    pub(crate) fn field_time_ms(&self, key: &[u8]) -> u64 {
+        self.view.field_time_ms(key).unwrap_or(self.now_ms)
     }
 
     /// Starts a collection that replaces the key's value.

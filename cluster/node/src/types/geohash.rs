@@ -95,14 +95,18 @@ impl Shape {
         };
         let [west, east] = bounds(centre.longitude, across, LONGITUDE_MAX);
         let [south, north] =
-            bounds(centre.latitude, along, LATITUDE_MAX).map(|it| it.clamp(0, (1 << BITS) - 1));
+            bounds(centre.latitude, along, LATITUDE_MAX).map(|it| it.clamp(0, 1 << BITS));
         let count = |shift: u32| {
             ((east >> shift) - (west >> shift) + 1) * ((north >> shift) - (south >> shift) + 1)
         };
         let shift = (0..BITS).find(|shift| count(*shift) <= CELL_COUNT_MAX).unwrap_or(BITS);
-        let mut cells = Vec::from_iter((west >> shift..=east >> shift).flat_map(|column| {
-            (south >> shift..=north >> shift)
-                .map(move |row| interleave(column.rem_euclid(1 << (BITS - shift)), row))
+        // The longitude 180 has a column of its own, after the last.
+        let column_count = 1 << (BITS - shift);
+        let columns = (west >> shift..=east >> shift).map(|it| it.rem_euclid(column_count));
+        let columns =
+            columns.flat_map(|it| [Some(it), (it == 0).then_some(column_count)]).flatten();
+        let mut cells = Vec::from_iter(columns.flat_map(|column| {
+            (south >> shift..=north >> shift).map(move |row| interleave(column, row))
         }));
         cells.sort_unstable();
         cells.dedup();

@@ -70,8 +70,8 @@ fn expire<'a>(
     name: &str,
 ) -> EvalResult<'a> {
     let condition = keyword(arguments, 2, &["nx", "xx", "gt", "lt"]).ok();
-    let (fields, now_ms) =
-        (fields_at(arguments, 2 + usize::from(condition.is_some()))?, evaluation.now_ms);
+    let fields = fields_at(arguments, 2 + usize::from(condition.is_some()))?;
+    let now_ms = evaluation.field_time_ms(argument(arguments, 0)?);
     let unit_ms = if matches!(time, InSeconds | AtSeconds) { 1000 } else { 1 };
     let start_ms = if matches!(time, InSeconds | InMs) { now_ms as i64 } else { 0 };
     let new = integer(arguments, 1)?
@@ -127,21 +127,23 @@ fn expiry<'a>(
     time: Time,
 ) -> EvalResult<'a> {
     let fields = fields_at(arguments, 1)?;
-    let mut hash = evaluation.open(argument(arguments, 0)?, Hash)?;
-    each(fields, |field| Ok(expiry_reply(hash.field_expiry(field)?, evaluation.now_ms, time)))
+    let key = argument(arguments, 0)?;
+    let (mut hash, now_ms) = (evaluation.open(key, Hash)?, evaluation.field_time_ms(key));
+    each(fields, |field| Ok(expiry_reply(hash.field_expiry(field)?, now_ms, time)))
         .map(Reply::Array)
 }
 
-/// Replies 0 if no field has a TTL.
+/// Replies 0 if there is nothing to wait for.
 fn purge<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalResult<'a> {
     let mut hash = evaluation.open(argument(arguments, 0)?, Hash)?;
     // A restore counts the fields that it has sent.
-    if hash.expires_at_ms != INCOMPLETE_EXPIRY_MS {
-        Probe::FieldsPurged.reach_if(|| hash.has_expired_fields());
-        hash.purge_fields(
-            (PURGE_SIZE_MAX / (hash.element_size_max() + 1)).clamp(1, batch_limit(PURGE_COUNT_MAX)),
-        )?;
+    if hash.expires_at_ms == INCOMPLETE_EXPIRY_MS {
+        return Ok(Reply::Integer(0));
     }
+    Probe::FieldsPurged.reach_if(|| hash.has_expired_fields());
+    hash.purge_fields(
+        (PURGE_SIZE_MAX / (hash.element_size_max() + 1)).clamp(1, batch_limit(PURGE_COUNT_MAX)),
+    )?;
     let next = Reply::Integer(hash.earliest_expiry() as i64);
     evaluation.save(hash, &[Event::Hash("hexpired")]).map(|()| next)
 }

@@ -91,7 +91,23 @@ pub(super) fn draw(
     count: i64,
     seed: u64,
 ) -> Result<Vec<Element>> {
-    collection.purge_fields(usize::MAX)?; // Ranks count expired fields.
+    let (len, live, wanted) =
+        (collection.len(), collection.unexpired_len()?, count.unsigned_abs() as usize);
+    // Ranks count expired fields. Drawing more than are wanted is cheaper than purging many.
+    let attempts = wanted.saturating_add(8).saturating_mul(2 * len) / live.max(1);
+    if attempts < len - live {
+        let drawn = draw_stored(collection, count.signum() * attempts as i64, seed)?;
+        let mut drawn = collection.without_expired(drawn)?;
+        if wanted <= drawn.len() {
+            drawn.truncate(wanted);
+            return Ok(drawn);
+        }
+    }
+    collection.purge_fields(usize::MAX)?;
+    draw_stored(collection, count, seed)
+}
+
+fn draw_stored(collection: &mut Collection<'_, '_>, count: i64, seed: u64) -> Result<Vec<Element>> {
     let len = collection.len();
     if len == 0 || len as i64 <= count {
         return collection.all();

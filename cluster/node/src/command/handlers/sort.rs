@@ -25,6 +25,8 @@ pub(super) const COMMANDS: &[DataCommand] = &[
 
 /// What sorting one element counts against the limit of a command, in bytes.
 const ELEMENT_COST: usize = 64;
+/// The arguments of a sort with patterns must fit on Lua's stack.
+const ARGUMENT_COUNT_MAX: usize = 4096;
 
 #[derive(Default)]
 pub(in crate::command) struct Options<'a> {
@@ -109,7 +111,8 @@ impl Options<'_> {
 }
 
 fn properties(arguments: List<'_>, may_store: bool) -> Properties {
-    only_if(Options::parse(arguments, may_store).is_ok_and(|it| it.has_patterns()), HAS_PATTERNS)
+    let has_patterns = Options::parse(arguments, may_store).is_ok_and(|it| it.has_patterns());
+    only_if(has_patterns && arguments.count() <= ARGUMENT_COUNT_MAX, HAS_PATTERNS)
 }
 
 fn sort<'a>(
@@ -118,7 +121,11 @@ fn sort<'a>(
     may_store: bool,
 ) -> EvalResult<'a> {
     let (key, mut options) = (argument(arguments, 0)?, Options::parse(arguments, may_store)?);
-    if options.has_patterns() {
+    if options.has_patterns() && ARGUMENT_COUNT_MAX < arguments.count() {
+        return Err(rejected(format!(
+            "ERR SORT with patterns takes at most {ARGUMENT_COUNT_MAX} arguments"
+        )));
+    } else if options.has_patterns() {
         return Err(rejected(
             "ERR the patterns of SORT need a RESP connection to an upgraded node",
         ));

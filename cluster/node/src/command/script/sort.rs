@@ -8,6 +8,7 @@ use evenkeel_wire::reply::Reply;
 use crate::command::Invocation;
 use crate::command::handlers::sort::Options;
 use crate::evaluation::{REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, reply_too_large};
+use crate::types::collection::Collection;
 
 /// Runs a command. An error ends the sort, and is its reply.
 type Call<'f> = dyn FnMut(&[&[u8]]) -> Result<Reply, Reply> + 'f;
@@ -49,6 +50,11 @@ pub(super) fn run(command: &Invocation<'_>, call: &mut Call<'_>) -> Result<Reply
             values.into_iter().map(|it| it.map_or(Reply::Null, Reply::Bulk)).collect(),
         ));
     };
+    values
+        .iter()
+        .flatten()
+        .try_for_each(|it| Collection::check_element_size(it.len()))
+        .map_err(Reply::error)?;
     call(&[b"DEL", target])?;
     let elements = values.iter().map(|it| it.as_deref().unwrap_or_default());
     if values.is_empty() {

@@ -357,6 +357,10 @@ impl View for Buffer<'_> {
         self.environment.view.chunking()
     }
 
+    fn field_time_ms(&self, key: &[u8]) -> Option<u64> {
+        self.environment.view.field_time_ms(key)
+    }
+
     fn observe_expiry(&self, at_ms: u64) {
         self.environment.view.observe_expiry(at_ms);
     }

@@ -120,6 +120,15 @@ impl Draft<'_> {
                 budget = rest;
                 match seen {
                     Seen::Present { value, .. } => {
+                        // The coordinator hides the fields that have expired by now.
+                        let wall_ms = self.time_mapping.wall_ms();
+                        if value_type.has_timer()
+                            && value
+                                .last_chunk()
+                                .is_some_and(|it| u64::from_le_bytes(*it) <= wall_ms)
+                        {
+                            view.observe_expiry(wall_ms);
+                        }
                         state.value = Some(Bytes::copy_from_slice(value))
                     }
                     _ => missing.extend(read.reads_disk.then(|| key.clone())),

@@ -23,6 +23,8 @@ pub(crate) struct ReadSet {
     shards: BTreeMap<u32, KeyStates>,
     /// The earliest time of any reply, so that only a key's own shard decides that it has expired.
     wall_ms: Option<u64>,
+    /// For each hash whose fields have TTLs, the time of its shard at the read.
+    field_times_ms: BTreeMap<Bytes, u64>,
     /// The time for scripts. It is later than that of any script whose value was read.
     time_us: u64,
     size: usize,
@@ -75,6 +77,9 @@ impl ReadSet {
             self.size += size_of::<(Bytes, KeyState)>()
                 + key.len()
                 + state.value.as_ref().map_or(0, Bytes::len);
+            if ValueType::from_byte(state.value_type as u8).has_timer() {
+                self.field_times_ms.insert(key.clone(), states.wall_ms);
+            }
             self.keys.insert(key, (group, state));
         }
     }
@@ -155,6 +160,10 @@ impl View for ReadSet {
             self.get(key),
             ValueType::from_byte(self.keys.get(key).map_or(0, |(_, it)| it.value_type as u8)),
         )
+    }
+
+    fn field_time_ms(&self, key: &[u8]) -> Option<u64> {
+        self.field_times_ms.get(key).copied()
     }
 
     fn chunking(&self) -> Chunking {

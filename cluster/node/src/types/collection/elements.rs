@@ -397,12 +397,17 @@ impl<'v, 'a> Collection<'v, 'a> {
         (self.ordered, self.members, self.chunks.id, self.earliest_ms) = Default::default();
     }
 
-    pub(super) fn admit(&mut self, size: usize) -> Result<()> {
+    pub(crate) fn check_element_size(size: usize) -> std::result::Result<(), String> {
         if ELEMENT_SIZE_MAX < size {
-            return Err(rejected(format!(
+            return Err(format!(
                 "ERR an element is {size} bytes, at most {ELEMENT_SIZE_MAX} are allowed"
-            )));
+            ));
         }
+        Ok(())
+    }
+
+    pub(super) fn admit(&mut self, size: usize) -> Result<()> {
+        Collection::check_element_size(size).map_err(rejected)?;
         (self.is_changed, self.element_size_max) = (true, self.element_size_max.max(size));
         Ok(())
     }

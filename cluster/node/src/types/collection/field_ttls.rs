@@ -128,7 +128,7 @@ impl Collection<'_, '_> {
         self.expiry_at(rank)
     }
 
-    pub(super) fn without_expired(&mut self, fields: Vec<Element>) -> Result<Vec<Element>> {
+    pub(crate) fn without_expired(&mut self, fields: Vec<Element>) -> Result<Vec<Element>> {
         if !self.has_expired_fields() || PlantedBug::ExpiredFieldListed.is_planted() {
             return Ok(fields);
         }

@@ -25,9 +25,14 @@ struct Keys {
     cost: (usize, usize),
     seed: u64,
     elapsed_ms: u64,
+    field_time_ms: Option<u64>,
 }
 
 impl View for Keys {
+    fn field_time_ms(&self, _key: &[u8]) -> Option<u64> {
+        self.field_time_ms
+    }
+
     fn get(&self, key: &[u8]) -> Seen<'_> {
         self.accessed.borrow_mut().insert(key.to_vec());
         self.values.get(key).map_or(Seen::Absent, |&(ref value, _, expires_at_ms)| {
@@ -479,5 +484,43 @@ fn fields_with_ttls_agree_with_a_map() {
             assert_eq!(keys.ask("HPURGE k"), Reply::Integer(*next_ms as i64));
             keys.check_no_leak(|keys| drop(keys.ask("COPY k other REPLACE")));
         }
+    }
+}
+
+#[test]
+fn random_fields_are_unexpired_among_many_expired_ones() {
+    let mut keys = Keys { leaves_garbage: true, ..Keys::default() };
+    for field in 0..600 {
+        keys.ask(&format!("HSET k {field} 1"));
+        keys.ask(&format!("HPEXPIRE k {} FIELDS 1 {field}", if field < 200 { 99 } else { 9 }));
+    }
+    keys.elapsed_ms += 10;
+    for count in [1i64, 20, -20, 150, -300] {
+        let Reply::Array(mut names) = keys.ask(&format!("HRANDFIELD k {count}")) else { panic!() };
+        assert_eq!(names.len() as i64, count.abs());
+        while let Some(name) = names.pop() {
+            assert!((0..200).any(|it| name == Reply::bulk(it.to_string())), "{name:?}");
+            assert!(count < 0 || !names.contains(&name));
+        }
+    }
+}
+
+#[test]
+fn fields_expire_by_the_time_of_their_own_shard() {
+    let mut keys = Keys { leaves_garbage: true, ..Keys::default() };
+    keys.ask("HSET k a 1 b 2");
+    keys.ask("HPEXPIREAT k 50 FIELDS 1 a");
+    keys.field_time_ms = Some(50);
+    keys.ask("HPEXPIRE k 9 FIELDS 1 b");
+    assert_eq!(keys.ask("HPTTL k FIELDS 2 a b"), Reply::Array([-2, 9].map(Reply::Integer).into()));
+}
+
+#[test]
+fn a_search_finds_points_on_the_edges_of_the_map() {
+    let mut keys = Keys { leaves_garbage: true, ..Keys::default() };
+    keys.ask("GEOADD k 180 0 east -180 0 west 0 85.05112878 north");
+    for (centre, count) in [("180 0", 2), ("179.999 0", 2), ("-179.999 0", 2), ("0 85.05", 1)] {
+        let found = keys.ask(&format!("GEOSEARCH k FROMLONLAT {centre} BYRADIUS 1 km"));
+        assert!(matches!(&found, Reply::Array(it) if it.len() == count), "{centre}: {found:?}");
     }
 }
