@@ -21,6 +21,7 @@ pub use crate::failover::FailoverArguments;
 pub use crate::hit_ratio::HitRatioArguments;
 pub use crate::idle::IdleArguments;
 pub use crate::keys::KeysArguments;
+pub use crate::leases::LeasesArguments;
 pub use crate::load::LoadArguments;
 pub use crate::overflow::OverflowArguments;
 pub use crate::pauses::PausesArguments;
@@ -47,6 +48,7 @@ mod history;
 mod hit_ratio;
 mod idle;
 mod keys;
+mod leases;
 mod load;
 mod overflow;
 mod pauses;
@@ -67,6 +69,8 @@ mod workload;
 pub enum Benchmark {
     /// Compare Evenkeel with whichever of Valkey, Redis and etcd are installed, in about ten minutes.
     Suite(SuiteArguments),
+    /// Compare leases with GET and SET: recomputations, stale values, and the cost of a hit.
+    Leases(LeasesArguments),
     /// A single benchmark.
     #[command(flatten)]
     Single(Experiment),
@@ -80,6 +84,7 @@ impl Benchmark {
     pub fn run(&self) -> Result<(), BenchError> {
         match self {
             Benchmark::Suite(arguments) => suite::run(arguments),
+            Benchmark::Leases(arguments) => leases::run(arguments),
             Benchmark::Single(experiment) => run(experiment),
         }
     }

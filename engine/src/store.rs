@@ -215,6 +215,7 @@ pub struct Store {
     /// See `Store::ordered_data_bytes`.
     ordered_data_bytes: u64,
     hidden: HiddenKeys,
+    reserved_bytes: u64,
     timers: timers::Timers,
     tables: ChunkTables,
     listener: Option<TableEvictionListener>,
@@ -252,6 +253,7 @@ impl Store {
             ordered_index: None,
             ordered_data_bytes: 0,
             hidden: HiddenKeys::default(),
+            reserved_bytes: 0,
             timers: timers::Timers::default(),
             tables: ChunkTables::default(),
             listener: None,

@@ -53,9 +53,9 @@ use crate::scenarios::plan::{NamedWorkload, Plan};
 use crate::workloads::bursts::Bursts;
 use crate::workloads::clients::Decision;
 use crate::workloads::{
-    appends, bank, cache, cached_collections, client_hosts, commands, counters, expiry, flushdb,
-    keyspaces, named, pipelines, pubsub, queues, ranges, redis_port, renewals, scripts, tracking,
-    typed,
+    appends, bank, cache, cached_collections, client_hosts, commands, counters, expiry, field_ttls,
+    flushdb, keyspaces, leases, named, pipelines, pubsub, queues, ranges, redis_port, renewals,
+    scripts, tracking, typed,
 };
 
 pub(crate) mod check_phase;
@@ -170,6 +170,7 @@ pub(crate) struct World {
     pub(crate) command_log: RefCell<CommandLog>,
     pub(crate) tracked_values: RefCell<Observations>,
     pub(crate) appends: RefCell<Appends>,
+    pub(crate) source: RefCell<leases::Source>,
     pub(crate) ledger: RefCell<bank::Ledger>,
     pub(crate) deliveries: RefCell<Deliveries>,
     pub(crate) versions: RefCell<VersionChecker>,
@@ -279,7 +280,8 @@ async fn run_phases(world: &Rc<World>) {
     tracking::start_all(world);
     named::start::<redis_port::Client>(world);
     named::start::<appends::Client>(world);
-    named::start::<crate::workloads::field_ttls::Client>(world);
+    named::start::<field_ttls::Client>(world);
+    named::start::<leases::Client>(world);
     named::start::<cached_collections::Client>(world);
     injector::start(world);
     simulated::sleep_true(world.plan.duration).await;
@@ -352,6 +354,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         keyspaces: RefCell::default(),
         command_log: RefCell::default(),
         appends: RefCell::default(),
+        source: RefCell::default(),
         tracked_values: RefCell::default(),
         ledger: RefCell::default(),
         deliveries: RefCell::default(),

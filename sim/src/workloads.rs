@@ -31,6 +31,8 @@ pub(crate) mod flushdb;
 #[cfg(madsim)]
 pub(crate) mod keyspaces;
 #[cfg(madsim)]
+pub(crate) mod leases;
+#[cfg(madsim)]
 pub(crate) mod named;
 pub mod operation;
 #[cfg(madsim)]

@@ -134,6 +134,7 @@ def keys(node, resp_port):
     other_protocols(node, redis.Redis("127.0.0.1", int(resp_port)))
     batches(node)
     transactions(node)
+    leases(node)
     scans(node)
     siblings(node)
 
@@ -172,6 +173,18 @@ def other_protocols(node, resp):
     aborted(lambda: node.cas(b"shared", b"late", expected_version=int(version)))
     node.put(b"large", b"x" * MIB)
     check(resp.strlen("large"), MIB)
+
+
+def leases(node):
+    stub, at = kv_grpc.LeasesStub(node.channel), {"keyspace": "replicated", "key": b"leased"}
+    request = kv.GetLeaseRequest(lease_ms=600_000, **at)
+    released = stub.GetLease(request).token
+    check(stub.GetLease(request).state, "wait")
+    assert stub.Release(kv.ReleaseRequest(token=released, **at)).released
+    for token, is_stored in [(released, False), (stub.GetLease(request).token, True)]:
+        check(stub.Fill(kv.FillRequest(token=token, value=b"v", **at)).stored, is_stored)
+    check(stub.GetLease(request), kv.GetLeaseResponse(state="hit", value=b"v"))
+    node.delete(**at)
 
 
 def transactions(node):

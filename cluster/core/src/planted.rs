@@ -73,8 +73,12 @@ planted_bugs! {
     DeclinedBatchReordered => "node/declined-batch-reordered",
     /// A retried batch is declined without a log entry, so its first copy can still be applied.
     RetriedBatchDeclined => "node/retried-batch-declined",
-        /// `HGETALL` and `HSCAN` return an expired field until it is purged.
+    /// `HGETALL` and `HSCAN` return an expired field until it is purged.
     ExpiredFieldListed => "node/expired-field-listed",
+    /// A write that changes nothing, such as `DEL` of an absent key, does not end the key's lease.
+    NoOpKeepsLease => "node/no-op-keeps-lease",
+    /// A node that gets a shard back accepts the fills for its earlier leases.
+    LeaseOutlivesPrimary => "node/lease-outlives-primary",
     /// An intent is removed once the writes of its first entry are applied.
     IntentFinishedEarly => "node/intent-finished-early",
     /// After long work, a node blames its peers for the silence.

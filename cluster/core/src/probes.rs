@@ -200,6 +200,10 @@ probes! {
 
     /// A reply waits for the replicas.
     ReplyHeld => "primary-replica/reply-held",
+    /// A client gets the lease to fill a key.
+    LeaseGranted => "leases/granted",
+    /// A fill comes after the end of its lease.
+    FillRefused => "leases/fill-refused",
     /// A read has seen an uncommitted write.
     ReadAwaitsWrite => "primary-replica/read-awaits-write",
     /// A write was executed, and its client is told that the outcome is unknown.

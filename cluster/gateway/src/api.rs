@@ -33,6 +33,7 @@ pub(crate) mod backup;
 pub(crate) mod elements;
 pub(crate) mod keyspaces;
 pub(crate) mod kv;
+pub(crate) mod leases;
 pub(crate) mod logs;
 pub(crate) mod memory;
 pub(crate) mod metadata;

@@ -47,6 +47,8 @@ pub(crate) struct Client {
     pub(crate) stalled_us: Cell<u64>,
     /// Time since which the rest of a large command has been awaited, or 0.
     pub(crate) input_stalled_us: Cell<u64>,
+    /// No further commands are read.
+    pub(crate) has_input_ended: Cell<bool>,
     pub(crate) name: RefCell<String>,
     pub(crate) library_name: RefCell<String>,
     pub(crate) library_version: RefCell<String>,
@@ -109,6 +111,7 @@ impl Client {
             active_us: Cell::new(now_us),
             stalled_us: Cell::new(0),
             input_stalled_us: Cell::new(0),
+            has_input_ended: Cell::new(false),
             name: RefCell::default(),
             library_name: RefCell::default(),
             library_version: RefCell::default(),

@@ -177,6 +177,7 @@ impl<S: Service> Connection<S> {
             }
             if *reading && read_half.as_mut().poll(context).is_ready() {
                 *reading = false;
+                self.client.has_input_ended.set(true);
             }
             // A reply that becomes ready after the first pass wakes the task again.
             if std::mem::take(&mut is_first_pass) || self.replies.borrow().has_unpolled() {

@@ -10,6 +10,7 @@ use axum::body::Body;
 use bytes::Bytes;
 use evenkeel_grpc::v1::admin_server::AdminServer;
 use evenkeel_grpc::v1::kv_server::KvServer;
+use evenkeel_grpc::v1::leases_server::{self, LeasesServer};
 use evenkeel_grpc::v1::transactions_server::{self, TransactionsServer};
 use http::request::Parts;
 use http::{Extensions, HeaderMap, Request, Response};
@@ -23,10 +24,11 @@ use crate::security::audit::quote;
 mod admin;
 mod health;
 mod kv;
+mod leases;
 mod reflection;
 mod status;
 
-/// Maximum size of a request to any service but `Kv` and `Transactions`, in bytes.
+/// Maximum size of a request to any service but `Kv`, `Leases` and `Transactions`, in bytes.
 const SMALL_MESSAGE_SIZE_MAX: usize = 16 * 1024;
 /// The size of the compression flag and the length that precede a message, in bytes.
 const PREFIX_SIZE: usize = 5;
@@ -55,9 +57,9 @@ async fn dispatch(request: Request<Body>) -> Response<Body> {
     let path = request.uri().path();
     let service = path.strip_prefix('/').and_then(|it| it.split_once('/')).map(|(name, _)| name);
     let result = match service.unwrap_or_default() {
-        evenkeel_grpc::v1::kv_server::SERVICE_NAME | transactions_server::SERVICE_NAME => {
-            call_kv(request).await
-        }
+        evenkeel_grpc::v1::kv_server::SERVICE_NAME
+        | leases_server::SERVICE_NAME
+        | transactions_server::SERVICE_NAME => call_kv(request).await,
         evenkeel_grpc::v1::admin_server::SERVICE_NAME => call_admin(request).await,
         tonic_health::pb::health_server::SERVICE_NAME => call_health(request).await,
         name if name.starts_with("grpc.reflection.") => return reflection::call(request).await,
@@ -74,6 +76,9 @@ async fn call_kv(request: Request<Body>) -> Result<Response<Body>> {
         return Ok(tonic::Status::from(error).into_http());
     } else if head.uri.path()[1..].starts_with(transactions_server::SERVICE_NAME) {
         let server = TransactionsServer::new(kv::KvService).max_decoding_message_size(usize::MAX);
+        return Ok(call(server, head, body).await);
+    } else if head.uri.path()[1..].starts_with(leases_server::SERVICE_NAME) {
+        let server = LeasesServer::new(leases::LeasesService).max_decoding_message_size(usize::MAX);
         return Ok(call(server, head, body).await);
     }
     Ok(call(KvServer::new(kv::KvService).max_decoding_message_size(usize::MAX), head, body).await)

@@ -69,6 +69,12 @@ impl Service for Node {
                 None => write_null(writer.protocol, writer.output),
             };
             return self.fast_get(keyspace, key, order, write).is_some();
+        } else if let Some(key) = command.as_plain_lease() {
+            return self.fast_hit(keyspace, key, order, |value| {
+                writer.output.extend_from_slice(b"*3\r\n+hit\r\n");
+                write_bulk(value, writer.output);
+                write_null(writer.protocol, writer.output);
+            });
         }
         let set = |(key, value)| self.fast_set(keyspace, key, value, SetOptions::default(), order);
         let is_set = command.as_plain_set().is_some_and(set);

@@ -33,6 +33,7 @@ mod extract;
 mod json;
 mod keys;
 mod keyspaces;
+mod leases;
 mod list;
 mod logs;
 mod openapi;
@@ -48,6 +49,7 @@ const TIMEOUT_MS_MAX: u64 = 3_600_000;
 pub(crate) fn router() -> Router {
     let (router, description) = OpenApiRouter::default()
         .merge(keys::routes())
+        .merge(leases::routes())
         .merge(list::routes())
         .merge(elements::routes())
         .merge(batch::routes())

@@ -21,6 +21,8 @@ pub use self::rebalancer::{RebalancerChange, RebalancerState, RebalancerStatus, 
 pub use self::transactions::TransactionStatus;
 pub use crate::compat::api::*;
 pub use crate::diagnostics::conditions::{Condition, ConditionKind, ReportedCondition};
+#[doc(hidden)]
+pub use crate::diagnostics::counters::LeaseCounters;
 pub use crate::diagnostics::latency::LatencyHistogram;
 pub use crate::diagnostics::status::{
     KeySpillStatus, KeyspaceStatus, MemoryUsage, NodeMetrics, NodeStatus, PeerSummary, ScrubStatus,

@@ -20,6 +20,7 @@ pub(crate) use self::shards::{
 };
 pub(crate) use self::tables::{CellMap, PerGroup};
 use crate::config::{NodeConfig, PipelineOrdering};
+use crate::diagnostics::counters::LeaseCounters;
 use crate::diagnostics::observe;
 use crate::long_work::LongWork;
 
@@ -44,6 +45,7 @@ pub(crate) struct NodeContext {
     cluster_version: Cell<u32>,
     long_work: Rc<LongWork>,
     script_clock: ScriptClock,
+    lease_counters: LeaseCounters,
 }
 
 struct OpenKeyspace {
@@ -68,11 +70,16 @@ impl NodeContext {
             cluster_version: Cell::default(),
             long_work: Rc::default(),
             script_clock: ScriptClock::default(),
+            lease_counters: LeaseCounters::default(),
         })
     }
 
     pub(crate) fn long_work(&self) -> &Rc<LongWork> {
         &self.long_work
+    }
+
+    pub(crate) fn lease_counters(&self) -> &LeaseCounters {
+        &self.lease_counters
     }
 
     pub(crate) fn script_clock(&self) -> &ScriptClock {

@@ -33,6 +33,12 @@ impl Store {
         self.evict();
     }
 
+    /// Counts memory of the caller against the budget, if the next write can evict for it.
+    #[doc(hidden)]
+    pub fn set_reserved(&mut self, bytes: u64) {
+        self.reserved_bytes = if self.eviction() == super::Eviction::None { 0 } else { bytes };
+    }
+
     /// Sets the memory budget in bytes and evicts nothing. The caller then calls `shrink_step`
     /// until it returns `false`.
     pub fn resize(&mut self, memory_bytes_max: u64) {

@@ -124,7 +124,12 @@ impl Store {
     pub fn bytes_used(&self) -> u64 {
         let items: u64 = QUEUES.map(|queue| self.arena.bytes(queue)).into_iter().sum();
         let index = self.index_bytes() + self.ordered_index_bytes();
-        items + self.tables.bytes() + index + self.deadlines.bytes() + self.policy.bytes()
+        items
+            + self.tables.bytes()
+            + index
+            + self.deadlines.bytes()
+            + self.policy.bytes()
+            + self.reserved_bytes
     }
 
     /// Returns the bytes used by the index and the spill table, which is all that spilled keys use.

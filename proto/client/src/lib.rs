@@ -12,6 +12,7 @@
 
 pub use client::{Client, Options};
 pub use error::ClientError;
+pub use fill::FillOptions;
 pub use security::{Denial, Security};
 
 pub mod blocking;
@@ -20,6 +21,7 @@ pub mod cluster;
 mod codec;
 mod compat;
 mod error;
+mod fill;
 mod security;
 pub mod snapshot;
 

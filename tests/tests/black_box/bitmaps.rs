@@ -74,9 +74,10 @@ fn every_listed_data_command_has_a_model() {
             let Reply::Bulk(name) = name else { panic!("{name:?}") };
             let name = str::from_utf8(&name).unwrap();
             // The causality checker covers the commands on siblings. A script calls other commands.
-            // The tests of backups cover `RESTOREPART`, and those of field TTLs `HPURGE`.
+            // The tests of backups cover `RESTOREPART`, and those of field TTLs `HPURGE`. Leases have a workload.
             assert!(
                 evenkeel_model::has_model(name)
+                    || name.ends_with("lease")
                     || matches!(
                         name,
                         "restorepart"

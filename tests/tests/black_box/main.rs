@@ -42,6 +42,7 @@ mod key_ranges;
 mod keyspaces;
 mod large_scripts;
 mod large_strings;
+mod leases;
 mod lifecycle;
 mod logging;
 mod membership;

@@ -229,7 +229,7 @@ impl Call {
         }
     }
 
-    fn validate(&self, keyspace: u8, operation: &BatchOperation) -> Result<()> {
+    pub(super) fn validate(&self, keyspace: u8, operation: &BatchOperation) -> Result<()> {
         let shared = self.shared();
         operation
             .validate(shared.limits().bulk_size_max.min(shared.service.string_size_max(keyspace)))

@@ -80,6 +80,25 @@ pub(super) fn start<S: Service>(
     )
 }
 
+/// Starts a `GETLEASE` with `BLOCK`. A client that has disconnected must not get the lease.
+pub(super) fn await_fill<S: Service>(
+    ctx: &CommandContext<'_, S>,
+    node: Rc<Node>,
+    command: &Invocation<'_>,
+) -> PendingReply {
+    let (shared, client) = (Rc::clone(ctx.shared), Rc::clone(ctx.client));
+    let (keyspace, order) = (ctx.session.keyspace, ctx.session.order.clone());
+    let (first, owned) = (node.invoke(keyspace, command, &order), command.into_owned());
+    Box::pin(async move {
+        let command = &owned.borrowed();
+        let is_wanted = || {
+            !client.has_input_ended.get()
+                && check_again(&shared, &client, |need| check_data(command, keyspace, need)).is_ok()
+        };
+        node.await_fill((keyspace, command), &order, first, is_wanted).await
+    })
+}
+
 /// Delays a read while blocked clients of this node are taking what was pushed to its keys. In Redis, no
 /// command runs between a push and those pops.
 pub(super) fn read_after_pops<S>(

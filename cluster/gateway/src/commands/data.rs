@@ -28,6 +28,10 @@ pub(crate) fn start<S: Service>(
             return blocking::start(ctx, node, pop, command);
         }
         delayed = blocking::read_after_pops(ctx, &node, command).map(Execution::Pending);
+    } else if command.may_await_fill()
+        && let Some(node) = service.node()
+    {
+        delayed = Some(Execution::Pending(blocking::await_fill(ctx, node, command)));
     } else if let Some(AllKeys::FlushAll) = command.over_all_keys() {
         ctx.session.is_barrier_pending = true;
         if let Some(outcome) = redis_port::flush_all(ctx) {
@@ -39,6 +43,7 @@ pub(crate) fn start<S: Service>(
         || tracking::origin(ctx).is_some()
             && command.is_write()
             && command.over_all_keys().is_none()
+            && !command.is_on_leases()
     {
         let mut exec = Exec::default();
         exec.add_data(ctx, command.into_owned());

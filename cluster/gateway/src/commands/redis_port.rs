@@ -142,7 +142,10 @@ async fn info<S: Service>(
         keyspace
     }));
     let text = |data: &InfoData<'_>| {
-        info::info(&InfoData { listen, policy_name, keyspaces, ..*data }, sections)
+        info::info(
+            &InfoData { listen, policy_name, keyspaces, leases: data.leases.clone(), ..*data },
+            sections,
+        )
     };
     topology::text(shared.with_info_data(text))
 }

@@ -74,10 +74,10 @@ struct ContextQuery {
 
 #[derive(Deserialize, IntoParams)]
 #[into_params(parameter_in = Query)]
-struct TtlQuery {
+pub(super) struct TtlQuery {
     /// The time to live. Without it, the keyspace's default applies.
     #[param(minimum = 1)]
-    ttl_ms: Option<u64>,
+    pub(super) ttl_ms: Option<u64>,
 }
 
 /// A value and its options.

@@ -30,6 +30,7 @@ impl<S: Service> Shared<S> {
             voter_change_count: self.service.node().map_or(0, |node| node.voter_change_count()),
             colocations: &self.service.node().map(|node| node.colocations()).unwrap_or_default(),
             rebalancer: &self.service.node().map(|it| it.rebalancer_status()).unwrap_or_default(),
+            leases: self.service.node().map(|it| it.lease_counters()).unwrap_or_default(),
             transactions: self.service.node().map(|it| it.transaction_status()).unwrap_or_default(),
             time_ahead_ms: self.service.time_ahead_ms(),
             keyspaces: &self.service.keyspaces(),

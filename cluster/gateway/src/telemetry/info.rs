@@ -36,6 +36,7 @@ pub(crate) struct InfoData<'a> {
     pub(crate) voter_change_count: usize,
     pub(crate) colocations: &'a [Colocation],
     pub(crate) rebalancer: &'a RebalancerStatus,
+    pub(crate) leases: evenkeel_node::api::LeaseCounters,
     pub(crate) transactions: TransactionStatus,
     pub(crate) time_ahead_ms: u64,
     pub(crate) run: &'a RunInfo,

@@ -10,6 +10,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::KeyspaceEntry;
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::flash::KeyHash;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
@@ -30,6 +31,7 @@ use crate::context::{NodeContext, eviction_of};
 use crate::diagnostics::observe::digest;
 use crate::evaluation::events::Event;
 use crate::evaluation::{REPLY_SIZE_MAX, hidden_keys};
+use crate::long_work;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
 use crate::pubsub::ChangeFeed;
 
@@ -43,6 +45,7 @@ use crate::types::collection::{large_string, reply_size_max};
 mod all_keys;
 mod disk_tier;
 mod keyspaces;
+mod leases;
 mod table_writes;
 mod transactions;
 mod view;
@@ -62,6 +65,7 @@ pub(crate) struct LocalCache {
     /// See `limit_expiry`.
     expiry_limit_ms: Cell<Option<u64>>,
     store: RefCell<Store>,
+    leases: RefCell<leases::Leases>,
     /// The version of the latest write.
     last_version: Cell<u64>,
     /// The size of the largest value that was ever stored or forwarded.
@@ -141,6 +145,7 @@ impl LocalCache {
             default_ttl_ms: Cell::default(),
             expiry_limit_ms: Cell::default(),
             store: RefCell::new(store),
+            leases: RefCell::default(),
             last_version: Cell::default(),
             value_size_max: Cell::default(),
             disk_tier,
@@ -185,6 +190,7 @@ impl LocalCache {
         let is_accepted = self.accepts(key, value) && !self.disk_tier.blocks_write(key, order);
         if is_accepted {
             self.disk_tier.record_change(key);
+            self.end_leases([key]);
             self.put(slots::slot(key), key, value, 0);
         }
         is_accepted
@@ -206,6 +212,7 @@ impl LocalCache {
     pub(crate) fn set(&self, slot: u16, key: &[u8], value: &[u8]) -> bool {
         let is_accepted = self.accepts(key, value);
         if is_accepted {
+            self.end_leases([key]);
             self.put(slot, key, value, 0);
         }
         is_accepted
@@ -323,7 +330,7 @@ impl LocalCache {
         if !has_more {
             self.feed.record_sweep(self.number, now_ms);
         }
-        has_more
+        self.expire_leases(EXPIRED_COUNT_MAX) || has_more
     }
 
     /// Keeps `expire_keys` from removing keys that expire after this time. A transaction may be renewing them.
@@ -384,6 +391,9 @@ impl LocalCache {
         fetched: &FetchedValues,
         listener: &mut TableListener<'_>,
     ) -> Reply {
+        if command.is_on_leases() {
+            return self.execute_on_lease(command, fetched, listener);
+        }
         let now_ms = runtime::clock::wall_ms();
         let store = &mut *self.store_mut();
         if let Some(key) = command.as_get()
@@ -399,6 +409,12 @@ impl LocalCache {
         let Ok(done) = command.evaluate(&self.view(store, fetched), now_ms) else {
             return not_in_memory();
         };
+        let is_skipped = done.writes.is_empty() && PlantedBug::NoOpKeepsLease.is_planted();
+        if command.is_write() && long_work::allows(0) && !is_skipped {
+            self.end_leases(
+                command.key_permissions().filter(|it| it.1.may_change()).map(|it| it.0),
+            );
+        }
         // The client sees these keys as absent, so values that waiting commands have fetched for
         // them must not be promoted later.
         let absent = done.reads.iter().filter(|(_, version)| *version == 0);
@@ -441,6 +457,7 @@ impl LocalCache {
 
     /// Records that all keys, or those of a shard, were deleted.
     pub(crate) fn record_clear(&self) {
+        self.end_leases_in(0..SLOT_COUNT);
         self.disk_tier.record_clear();
         self.feed.report(self.number, &[Change::of_all_keys()]);
     }

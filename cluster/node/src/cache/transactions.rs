@@ -81,6 +81,7 @@ impl LocalCache {
             effects.roll_back();
             return (refusal, effects);
         }
+        self.end_leases(effects.targets());
         self.feed.report(self.number, &effects.changes);
         transaction.fill_in_tokens(&mut reply, |key| self.watch_token(key) ^ scope.token_mask);
         let store = &mut *self.store_mut();

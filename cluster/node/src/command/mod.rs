@@ -17,6 +17,7 @@ pub use self::compat::{
     Access, Outcome, Write, access, check_limits, evaluate, is_use, key_permissions, keys,
 };
 pub use self::handlers::all_keys::AllKeys;
+pub(crate) use self::handlers::leases;
 pub use self::handlers::restore;
 pub use self::invocation::{Invocation, OwnedInvocation};
 pub use self::transaction::Statement;

@@ -43,6 +43,13 @@ pub(crate) const WRITES_ARGUMENTS: Properties = 1 << 16;
 /// `SORT` with `BY` or `GET`, which read keys that the command does not name.
 pub(crate) const HAS_PATTERNS: Properties = 1 << 17;
 
+/// A command on leases, which only a keyspace in memory executes.
+pub(crate) const LEASE: Properties = 1 << 18;
+/// `GETLEASE` without `REFRESH`, for which any value is a hit.
+pub(crate) const PLAIN_LEASE: Properties = 1 << 19;
+/// `GETLEASE` with `BLOCK`.
+pub(crate) const AWAITS_FILL: Properties = 1 << 20;
+
 pub(super) fn only_if(condition: bool, properties: Properties) -> Properties {
     if condition { properties } else { 0 }
 }

@@ -35,3 +35,13 @@ impl Throttle {
 pub(crate) fn quantiles(histogram: &Histogram) -> [u64; 3] {
     [histogram.quantile(500), histogram.quantile(990), histogram.max()]
 }
+
+/// What has become of the leases on keys since the process started.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default)]
+pub struct LeaseCounters {
+    pub granted: Cell<u64>,
+    pub filled: Cell<u64>,
+    pub refused: Cell<u64>,
+    pub dropped: Cell<u64>,
+}

@@ -14,6 +14,7 @@ use std::rc::Rc;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{Acks, KeyspaceEntry, KeyspaceId, ShardId};
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
+use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::store::{ChunkTable, Eviction, Rank, Value};
 use evenkeel_wire::peer::primary_replica::{MissingTables, TableChange};
@@ -88,6 +89,9 @@ impl Keyspace {
         for ((shard, term), new) in (0..).zip(&self.terms).zip(primaries) {
             let Term { epoch, last_loss, .. } = term.get();
             if new.epoch != epoch {
+                if !PlantedBug::LeaseOutlivesPrimary.is_planted() {
+                    self.cache.end_leases_in(self.slots_of(shard));
+                }
                 if new.node == me {
                     self.locks().record_promotion(now().0);
                 }

@@ -25,6 +25,9 @@ use crate::router::values_size;
 use crate::server::Node;
 use crate::types::string::string_size_max;
 
+/// The assumed size of a value for which a `GETLEASE` may wait.
+const AWAITED_VALUE_SIZE: usize = 16 * 1024;
+
 impl Node {
     /// Starts a data command. `order` is the connection's pipeline order.
     #[doc(hidden)]
@@ -41,6 +44,7 @@ impl Node {
         }
         let route = self.placement.route(keyspace);
         match route {
+            _ if command.is_on_leases() => self.invoke_on_lease(keyspace, command, order),
             // `FLUSHALL` covers all keyspaces, whichever one is selected.
             Some(_) if matches!(command.over_all_keys(), Some(AllKeys::FlushAll)) => {
                 self.flush_all(command, order)
@@ -238,6 +242,8 @@ impl Node {
     pub fn reply_size_of(&self, keyspace: u8, command: &Invocation<'_>) -> usize {
         let Some(route) = self.placement.route(keyspace) else { return 0 };
         match route {
+            // The clients that wait must leave memory for the one that fills.
+            Route::PrimaryReplica(_) if command.may_await_fill() => AWAITED_VALUE_SIZE,
             Route::Local(id) if command.returns_values() => values_size(command.keys(), |key| {
                 self.memory_keyspace(id).value_size(key, command.returned_count())
             }),

@@ -40,6 +40,7 @@ mod frames;
 mod inspect;
 mod items;
 mod keyspaces;
+mod leases;
 mod multi_master;
 mod pubsub;
 mod readiness;

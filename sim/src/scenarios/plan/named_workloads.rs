@@ -79,10 +79,12 @@ pub enum NamedWorkload {
     CachedBank,
     /// The fields of hashes expire on time, for all commands at once, and for good.
     FieldTtls,
+    /// A fill under a lease never overwrites an invalidation.
+    Leases,
 }
 
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 29] = [
+    pub(crate) const ALL: [NamedWorkload; 30] = [
         NamedWorkload::Commands,
         NamedWorkload::ManyKeys,
         NamedWorkload::PrimaryReplica,
@@ -112,6 +114,7 @@ impl NamedWorkload {
         NamedWorkload::CachedCollections,
         NamedWorkload::CachedBank,
         NamedWorkload::FieldTtls,
+        NamedWorkload::Leases,
     ];
 
     /// Returns the workload's name in scenario files.
@@ -145,6 +148,7 @@ impl NamedWorkload {
             NamedWorkload::LongWork => "long-work",
             NamedWorkload::CachedCollections => "cached-collections",
             NamedWorkload::CachedBank => "cached-bank",
+            NamedWorkload::Leases => "leases",
             NamedWorkload::FieldTtls => "field-ttls",
         }
     }
@@ -175,6 +179,7 @@ impl NamedWorkload {
             | NamedWorkload::LongWork
             | NamedWorkload::CachedCollections
             | NamedWorkload::FieldTtls
+            | NamedWorkload::Leases
             | NamedWorkload::Bank => self.name(),
             NamedWorkload::CachedBank => "bank",
             NamedWorkload::PrimaryReplica => "stale-reads",
@@ -206,6 +211,7 @@ impl NamedWorkload {
             NamedWorkload::CachedCollections => 1_160..1_165,
             NamedWorkload::CachedBank => 1_170..1_175,
             NamedWorkload::FieldTtls => 1_180..1_183,
+            NamedWorkload::Leases => 1_190..1_195,
             NamedWorkload::Capacity
             | NamedWorkload::Zones
             | NamedWorkload::Rebalancer

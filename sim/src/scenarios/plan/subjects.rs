@@ -53,6 +53,9 @@ impl Subject {
         if mode == Replication::PrimaryReplica && !plan.knobs.redirect {
             plan.knobs =
                 plan.knobs.with_workloads(&[NamedWorkload::Appends, NamedWorkload::Tracking]);
+            if Random::new(plan.seed, "leases").coin() {
+                plan.knobs = plan.knobs.with_workloads(&[NamedWorkload::Leases]);
+            }
             if Random::new(plan.seed, "cached-bank").coin() {
                 plan.knobs = plan.knobs.with_workloads(&[NamedWorkload::CachedBank]);
             }

@@ -16,7 +16,9 @@ const SCRIPTS: &str = "EVAL return 0, EVAL_RO return 0, EVALSHA x 0, EVALSHA_RO 
                        SCRIPT LOAD return, SCRIPT EXISTS x";
 
 /// The permissions that a command needs, and valid examples of the commands that need them.
-const COMMANDS: [(&[&str], &str); 18] = [
+const COMMANDS: [(&[&str], &str); 20] = [
+    (&["read", "write"], "GETLEASE k 9"),
+    (&["write"], "SETLEASE k 1 v, DELLEASE k 1"),
     (
         &[],
         "PING, ECHO x, SELECT 0, SELECT cache, TIME, ROLE, WAIT 0 0, MULTI, EXEC, DISCARD, UNWATCH, \
@@ -292,4 +294,16 @@ fn a_script_has_the_permissions_of_its_caller() {
     }
     assert_eq!(code(&tenant.call(&[b"\0script", b"", b"return", &[0; 4]]).unwrap()), "ERR");
     crate::cluster::wait_until("the denial is logged", || node.log().contains("on `{t}b`"));
+}
+
+#[test]
+fn a_wait_for_a_fill_ends_with_the_permission() {
+    let node = start(&["listen.resp_keyspace=cache"]);
+    let (key, client) = (user_with(&node, &["read", "write"]), &mut node.connect());
+    crate::resp::check(client, &format!("AUTH {key}"), "OK");
+    crate::resp::check(client, "GETLEASE k 900000", "fill");
+    client.send("GETLEASE k 1 BLOCK 900000");
+    create_user(&node, "has-read-write", &serde_json::json!([]));
+    let reply = format!("{:?}", client.reply());
+    assert!(reply.contains("wait") || reply.contains("NOPERM"), "{reply}");
 }

@@ -19,6 +19,9 @@ const ROUTES: &str = r#"
     PUT /v1/keyspaces/{keyspace}/keys/{key} write 1
     DELETE /v1/keyspaces/{keyspace}/keys/{key} delete null
     GET /v1/keyspaces/{keyspace}/elements/{key} read null
+    POST /v1/keyspaces/{keyspace}/leases/{key} read null
+    PUT /v1/keyspaces/{keyspace}/leases/{key} write 1
+    DELETE /v1/keyspaces/{keyspace}/leases/{key} write null
     GET /v1/keyspaces/{keyspace}/keys scan null
     POST /v1/keyspaces/{keyspace}/batch any {"operations":[]}
     POST /v1/keyspaces/{keyspace}/txn any {"operations":[]}
@@ -59,8 +62,8 @@ const ROUTES: &str = r#"
 
 /// The permission of each gRPC and Thrift method, by its name in lower case and without `_`.
 const METHODS: [(&str, &str); 7] = [
-    ("read", "get"),
-    ("write", "put compareandset"),
+    ("read", "get getlease"),
+    ("write", "put compareandset fill release"),
     ("delete", "delete remove"),
     ("scan", "scan"),
     ("any", "batch txn getkeyspace"),
@@ -108,6 +111,7 @@ fn every_rest_route_needs_a_login_and_its_permission() {
         let path = template
             .replace("{keyspace}", "default")
             .replace("{shard}", "0")
+            .replace("leases/{key}", if method == "POST" { "leases/k" } else { "leases/k?token=1" })
             .replace(['{', '}'], "");
         let status =
             |key| rest(&node, key, method, &path, &serde_json::from_str(body).unwrap()).status;

@@ -10,6 +10,7 @@ const MAIN_SCENARIOS: &[&str] = &[
     "cache-on-disk",
     "cached-bank",
     "field-ttls",
+    "fill-leases",
     "cached-collections",
     "chained-partition",
     "commands",

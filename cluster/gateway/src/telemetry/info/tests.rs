@@ -46,6 +46,7 @@ fn show_with(sections: &[&str], conditions: &[Condition]) -> String {
         cluster_version: 2,
         colocations: &[],
         rebalancer: &RebalancerStatus::default(),
+        leases: Default::default(),
         transactions: Default::default(),
         multi_master: &MultiMasterStatus::default(),
         topology: &topology,

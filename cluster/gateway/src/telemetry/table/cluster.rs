@@ -47,6 +47,14 @@ pub(super) const CLUSTER: &[Figure] = &[
         .gauge("evenkeel_rebalancer_shards_pending", "Shards that the rebalancer will move or give another leader."),
     field("rebalancer_shards_blocked", Number(|it| it.rebalancer.blocked))
         .gauge("evenkeel_rebalancer_shards_blocked", "Shards that the rebalancer should move and cannot."),
+    field("fill_leases", Number(|it| it.leases.granted.get()))
+        .counter("evenkeel_fill_leases_total", "Leases to fill a key that this node has granted."),
+    field("fill_leases_dropped", Number(|it| it.leases.dropped.get()))
+        .counter("evenkeel_fill_leases_dropped_total", "Such leases that ended early because their table was full."),
+    field("fills", Number(|it| it.leases.filled.get()))
+        .counter("evenkeel_fills_total", "Values that were stored under a lease."),
+    field("fills_refused", Number(|it| it.leases.refused.get()))
+        .counter("evenkeel_fills_refused_total", "Values that were not stored because their lease had ended."),
     field("transaction_commits", Number(|it| it.transactions.commits))
         .counter("evenkeel_transaction_commits_total", "Transactions with writes that this node has coordinated and committed."),
     field("transaction_conflicts", Number(|it| it.transactions.conflicts))

@@ -16,6 +16,7 @@ mod hashes;
 mod hyperloglog;
 mod keys;
 mod lcs;
+pub(crate) mod leases;
 mod lists;
 mod number;
 pub mod restore;
@@ -35,6 +36,7 @@ pub(super) const FAMILIES: &[&[DataCommand]] = &[
     hashes::COMMANDS,
     field_ttls::COMMANDS,
     lcs::COMMANDS,
+    leases::COMMANDS,
     lists::COMMANDS,
     sets::COMMANDS,
     sorted_sets::COMMANDS,

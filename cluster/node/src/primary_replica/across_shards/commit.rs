@@ -71,6 +71,7 @@ impl PrimaryReplica {
         self.context.script_clock().observe(writes.time_us);
         own.parts.retain(|shard, part| {
             let shard = keyspace.shard(*shard);
+            cache.end_leases(part.keys().chain(part.absent.iter().map(|key| &key[..])));
             if !part.writes.is_empty() {
                 self.step_at(now, Input::TransactionPrepared(shard));
             }

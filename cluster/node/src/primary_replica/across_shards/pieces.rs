@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_engine::ValueType;
 use evenkeel_engine::store::ChunkTable;
 use prost::Message as _;
 
 use super::step::{PIECE_SIZE, Part, Writes};
 use crate::command::transaction::Effects;
 use crate::diagnostics::buggify::batch_limit;
-use crate::evaluation::{Seen, View, Write, hidden_keys};
+use crate::evaluation::{View, Write, hidden_keys};
 use crate::router::coordination::ReadSet;
 use crate::task::step::to_key_write;
 
@@ -54,7 +55,11 @@ impl Pieces {
             }
         }
         for (key, it) in &effects.keys {
-            if it.is_target && !it.is_put() && read_set.get(key) == Seen::Absent {
+            // An absent key has this type too. A string may have a lease, which ends.
+            if it.is_target
+                && !it.is_put()
+                && read_set.get_typed(key).1.with_chunks(false) == ValueType::STRING
+            {
                 pieces.part(place_of(key), key.len()).absent.push(key.clone());
             }
         }

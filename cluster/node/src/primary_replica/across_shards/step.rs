@@ -103,7 +103,7 @@ pub(super) struct Part {
     /// The tables of the written roots that are not new.
     #[prost(fixed64, repeated, tag = "3")]
     pub(super) tables: Vec<u64>,
-    /// Keys that a write command has found absent and left so. A replica may still have them.
+    /// Keys that a write command has left as they were. Their leases end, and a replica may still have an absent one.
     #[prost(bytes = "bytes", repeated, tag = "4")]
     pub(super) absent: Vec<Bytes>,
 }
