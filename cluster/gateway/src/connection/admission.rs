@@ -75,11 +75,11 @@ impl<S: Service> Connection<S> {
         read_size: usize,
         entry: &mut Option<QueueEntry<'a>>,
     ) -> bool {
-        // Double the read size while a large command arrives, to keep the number of reads low.
-        let spare = read_size.max(query.len().min(LARGE_READ_SIZE_MAX));
-        if spare <= query.capacity() - query.len() {
+        if read_size <= query.capacity() - query.len() {
             return true;
         }
+        // Double the read size while a large command arrives, to keep the number of reads low.
+        let spare = read_size.max(query.len().min(LARGE_READ_SIZE_MAX));
         let total_max = self.shared.limits().query_size_total_max;
         let total = || self.shared.metrics.query_bytes.get() as usize;
         if query.len() + spare <= RETAINED_BUFFER_SIZE || total() + spare <= total_max / 4 * 3 {
