@@ -69,6 +69,11 @@ pub(crate) fn run(arguments: &CompareArguments) -> Result<(), BenchError> {
     let totals: Vec<(String, Report)> =
         rows.iter().map(|row| (row.name.clone(), report::total(&row.reports))).collect();
     totals.iter().for_each(|(name, total)| say(&total.line(name)));
+    say("\nCPU µs/op by thread");
+    for (name, total) in &totals {
+        let (all, main) = (total.cpu_us_per_operation(), total.main_cpu_us_per_operation());
+        say(&format!("  main {main:>7.2}, others {:>7.2}: {name}", (all - main).max(0.0)));
+    }
     for row in &rows[1..] {
         compare(&rows[0], row);
     }
@@ -87,9 +92,10 @@ fn compare(base: &Row, other: &Row) {
         base.name,
         base.reports.len()
     ));
-    let metrics: [(&str, Metric); 4] = [
+    let metrics: [(&str, Metric); 5] = [
         ("ops/s", Report::rate),
         ("CPU µs/op", Report::cpu_us_per_operation),
+        ("main thread", Report::main_cpu_us_per_operation),
         ("p50", |report| report.latency_ms(0.5)),
         ("p99", |report| report.latency_ms(0.99)),
     ];

@@ -15,6 +15,12 @@ pub(crate) fn used_us(processes: &[u32]) -> u64 {
     processes.iter().filter_map(|&process| ticks(process)).sum::<u64>() * TICK_US
 }
 
+/// Like `used_us`, for the main thread of each process.
+pub(crate) fn used_by_main_threads_us(processes: &[u32]) -> u64 {
+    processes.iter().filter_map(|it| run_ns(&format!("/proc/{it}/schedstat")).ok()).sum::<u64>()
+        / 1000
+}
+
 fn ticks(process: u32) -> Option<u64> {
     let fields = fields(process)?;
     Some(fields.get(11)?.parse::<u64>().ok()? + fields.get(12)?.parse::<u64>().ok()?)

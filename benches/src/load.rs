@@ -250,7 +250,7 @@ pub(crate) fn measure(
     let work = |(thread, share): (usize, Share)| {
         run_share(place, &share, workload, Workload::new(workload, thread as u64))
     };
-    let (tallies, cpu_us) = std::thread::scope(|scope| {
+    let (tallies, [cpu_us, main_cpu_us]) = std::thread::scope(|scope| {
         let workers: Vec<_> =
             shares.enumerate().map(|share| scope.spawn(move || work(share))).collect();
         let cpu_us = watch(&place.processes, window);
@@ -263,7 +263,7 @@ pub(crate) fn measure(
     let mut total = Tally::new();
     tallies?.iter().for_each(|tally| total.add(tally));
     let seconds = (window.end_ns - window.begin_ns) as f64 / 1e9;
-    Ok(Report { tally: total, seconds, cpu_us, open_loop: pace.rate.is_some() })
+    Ok(Report { tally: total, seconds, cpu_us, main_cpu_us, open_loop: pace.rate.is_some() })
 }
 
 /// Returns the measurement interval for a load that starts now.
@@ -272,12 +272,15 @@ pub(crate) fn window(pace: &PaceArguments) -> Window {
     Window { begin_ns, end_ns: begin_ns + Duration::from_secs_f64(pace.seconds).as_nanos() as u64 }
 }
 
-/// Waits until the window ends, and returns the CPU time that `processes` used during it.
-pub(crate) fn watch(processes: &[u32], window: Window) -> u64 {
+/// Waits until the window ends, and returns the CPU time that `processes` used during it, in all
+/// threads and in the main ones.
+pub(crate) fn watch(processes: &[u32], window: Window) -> [u64; 2] {
+    let read = || [cpu::used_us(processes), cpu::used_by_main_threads_us(processes)];
     clock::pause_until(window.begin_ns);
-    let before = cpu::used_us(processes);
+    let before = read();
     clock::pause_until(window.end_ns);
-    cpu::used_us(processes) - before
+    let after = read();
+    [0, 1].map(|at| after[at].saturating_sub(before[at]))
 }
 
 /// Returns the part of a load that one of `threads` threads sends.

@@ -51,6 +51,8 @@ pub(crate) struct Report {
     pub tally: Tally,
     pub seconds: f64,
     pub cpu_us: u64,
+    /// The share of the main threads, or 0 if it was not measured.
+    pub main_cpu_us: u64,
     /// Whether latencies are measured from the requests' due times.
     pub open_loop: bool,
 }
@@ -139,6 +141,10 @@ impl Report {
         self.cpu_us as f64 / self.tally.operations.max(1) as f64
     }
 
+    pub(crate) fn main_cpu_us_per_operation(&self) -> f64 {
+        self.main_cpu_us as f64 / self.tally.operations.max(1) as f64
+    }
+
     /// Returns the latency at `quantile`, in milliseconds.
     pub(crate) fn latency_ms(&self, quantile: f64) -> f64 {
         self.tally.latency.value_at_quantile(quantile) as f64 / 1000.0
@@ -179,6 +185,7 @@ pub(crate) fn total(reports: &[Report]) -> Report {
         tally,
         seconds: reports.iter().map(|report| report.seconds).sum(),
         cpu_us: reports.iter().map(|report| report.cpu_us).sum(),
+        main_cpu_us: reports.iter().map(|report| report.main_cpu_us).sum(),
         open_loop: reports.iter().all(|report| report.open_loop),
     }
 }

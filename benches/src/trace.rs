@@ -246,7 +246,7 @@ fn replay(target: &Target, keys: &[u64], arguments: &TraceArguments) -> Result<R
     drive(&target.place, &share, &mut source, &mut tally)?;
     let seconds = (clock::now_ns() - start_ns) as f64 / 1e9;
     let cpu_us = cpu::used_us(&target.place.processes) - cpu_before_us;
-    Ok(Report { tally, seconds, cpu_us, open_loop: pace.rate.is_some() })
+    Ok(Report { tally, seconds, cpu_us, main_cpu_us: 0, open_loop: pace.rate.is_some() })
 }
 
 #[cfg(test)]

@@ -15,6 +15,8 @@ listen:
   http: 0.0.0.0:8001
   peer: 0.0.0.0:17001
   exposed: true
+  # Threads for the sockets and the TLS of clients, if the machine has cores to spare.
+  io_threads: 0
 
 cluster:
   # EDIT: a number that no other of your clusters has. It is the same on all nodes.

@@ -75,5 +75,5 @@ fn measure(
     }
     let cpu_us = cpu::used_us(&[engine.process()]) - before_us;
     let seconds = (now_ns - start_ns) as f64 / 1e9;
-    Ok(Report { tally, seconds, cpu_us, open_loop: false })
+    Ok(Report { tally, seconds, cpu_us, main_cpu_us: 0, open_loop: false })
 }

@@ -23,11 +23,12 @@ pub(crate) struct Variant {
     pub grpc: bool,
     pub tls: bool,
     pub auth: bool,
+    pub threads: bool,
 }
 
 impl From<Kind> for Variant {
     fn from(kind: Kind) -> Variant {
-        Variant { kind, grpc: false, tls: false, auth: false }
+        Variant { kind, grpc: false, tls: false, auth: false, threads: false }
     }
 }
 
@@ -48,6 +49,7 @@ impl FromStr for Variant {
                 "grpc" if is_evenkeel => variant.grpc = true,
                 "tls" if is_evenkeel || is_redis => variant.tls = true,
                 "auth" if is_evenkeel => variant.auth = true,
+                "threads" if is_evenkeel => variant.threads = true,
                 _ => return Err(format!("`{}` has no option `+{option}`", kind.name())),
             }
         }
@@ -57,7 +59,12 @@ impl FromStr for Variant {
 
 impl fmt::Display for Variant {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let options = [("+grpc", self.grpc), ("+tls", self.tls), ("+auth", self.auth)];
+        let options = [
+            ("+grpc", self.grpc),
+            ("+tls", self.tls),
+            ("+auth", self.auth),
+            ("+threads", self.threads),
+        ];
         let options = options.iter().filter(|(_, is_on)| *is_on).map(|(name, _)| *name);
         formatter.pad(&(self.kind.name() + &options.collect::<String>()))
     }
@@ -73,6 +80,7 @@ pub(crate) fn help(introduction: &str) -> String {
     text + "\nAppend options, as in cluster+grpc+tls:\n\
         - +grpc: Use gRPC instead of RESP (Evenkeel)\n\
         - +tls: Use TLS between the load generator and the servers (Evenkeel and Redis)\n\
+        - +threads: Use one I/O thread (Evenkeel)\n\
         - +auth: Authenticate as a user with the role read-write (Evenkeel)"
 }
 
@@ -88,6 +96,9 @@ impl Target {
         let (mut arguments, dir) = (arguments.clone(), self.dir.display().to_string());
         if variant.grpc {
             arguments.settings.push(format!("listen.http={}", loopback(port + HTTP_PORT_OFFSET)));
+        }
+        if variant.threads {
+            arguments.settings.insert(0, "listen.io_threads=1".to_owned());
         }
         if variant.tls {
             self.evenkeel(&["certs", "ca", "--dir", "."])?;

@@ -8,6 +8,7 @@ use std::rc::Rc;
 use evenkeel_node::api::{KEYSPACE_DEFAULT, printable};
 use evenkeel_node::node::Node;
 use evenkeel_runtime::Task;
+use evenkeel_runtime::io_threads::IoThreads;
 use evenkeel_runtime::net::TcpListener;
 
 use crate::clients::Client;
@@ -106,6 +107,12 @@ impl<S: Service> Gateway<S> {
         let is_default = self.shared.service.keyspace_number(name) == Some(KEYSPACE_DEFAULT);
         let initial = InitialKeyspace { name: printable(name), user: None, database: 0 };
         self.shared.initial_keyspace.replace((!is_default).then(|| Rc::new(initial)));
+    }
+
+    /// Moves the sockets of later connections to these threads.
+    #[doc(hidden)]
+    pub fn use_io_threads(&self, threads: IoThreads) {
+        self.shared.io_threads.replace(Rc::new(threads));
     }
 
     /// Selects the keyspace notifications, as `CONFIG SET notify-keyspace-events` does.

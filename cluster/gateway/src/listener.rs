@@ -80,6 +80,10 @@ pub(crate) async fn drain<S: Service>(shared: &Shared<S>) {
         tracing::warn!(left, "shutdown timed out; closing connections with commands in flight");
         shared.clients.for_each(|client| client.close(CloseReason::Killed));
     }
+    let threads = Rc::clone(&shared.io_threads.borrow());
+    threads
+        .wait_until_closed(Duration::from_micros(deadline_us.saturating_sub(clock::monotonic_us())))
+        .await;
 }
 
 async fn admit<S: Service>(
@@ -131,14 +135,17 @@ struct ConnectionGuard<S: Service> {
 }
 
 impl<S: Service> ConnectionGuard<S> {
-    /// Performs the TLS handshake, if the listener has TLS.
+    /// Moves the socket to an I/O thread if there are any, and performs the handshake if the listener has TLS.
     async fn handshake(&self, stream: TcpStream) -> Option<TcpStream> {
         let (tls, client) = (&self.shared.security.tls, &self.client);
+        let threads = Rc::clone(&self.shared.io_threads.borrow());
         if !tls.is_enabled(client.listener) {
-            return Some(stream);
+            return threads.adopt(stream).ok();
         }
-        let handshake =
-            timeout(Duration::from_micros(LOGIN_TIME_MAX_US), tls.accept(client.listener, stream));
+        let handshake = timeout(
+            Duration::from_micros(LOGIN_TIME_MAX_US),
+            tls.accept(client.listener, stream, &threads),
+        );
         // Boxed, because the state of a handshake is larger than that of a connection.
         match Box::pin(either(handshake, client.closed())).await {
             Either::Left(Ok(Ok(stream))) => Some(stream),

@@ -33,6 +33,19 @@ pub fn usage() -> Usage {
     }
 }
 
+/// Returns the name and the CPU time, in microseconds, of the main thread and the I/O threads.
+pub(crate) fn thread_times(process_id: u32) -> impl Iterator<Item = (String, u64)> {
+    let all = std::fs::read_dir(format!("/proc/{process_id}/task")).into_iter().flatten().flatten();
+    all.filter_map(move |thread| {
+        let stat = std::fs::read_to_string(thread.path().join("stat")).ok()?;
+        let ((id, name), (user_us, system_us)) =
+            (stat.rsplit_once(')')?.0.split_once(" (")?, cpu_us(&stat));
+        let is_main = id.parse() == Ok(process_id);
+        (is_main || name.starts_with(evenkeel_runtime::IO_THREAD_PREFIX))
+            .then(|| (if is_main { "node" } else { name }.to_owned(), user_us + system_us))
+    })
+}
+
 /// Parses `utime` and `stime`, fields 14 and 15. Counts from the last `)`, because field 2 is the
 /// program name and can contain any character.
 fn cpu_us(stat: &str) -> (u64, u64) {

@@ -48,6 +48,7 @@ pub(crate) struct Environment {
     pub(crate) redirect: bool,
     /// Number of keyspaces that `SELECT` accepts.
     pub(crate) keyspace_count: usize,
+    pub(crate) io_thread_count: usize,
 }
 
 /// Returns the Redis name of the eviction policy of `cache`, the only keyspace that evicts keys.
@@ -162,7 +163,7 @@ static ROWS: &[Row] = &[
     ignored("hash-max-listpack-value", |_, _| "64".to_owned()),
     ignored("hash-max-ziplist-entries", |_, _| "128".to_owned()),
     ignored("hash-max-ziplist-value", |_, _| "64".to_owned()),
-    read_only("io-threads", |_, _| "1".to_owned()),
+    read_only("io-threads", |_, env| (1 + env.io_thread_count).to_string()),
     read_only("latency-monitor-threshold", |_, _| "0".to_owned()),
     ignored("list-compress-depth", |_, _| "0".to_owned()),
     ignored("list-max-listpack-size", |_, _| "-2".to_owned()),

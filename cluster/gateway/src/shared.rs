@@ -7,6 +7,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use evenkeel_node::api::{KeyspaceInfo, Topology};
 use evenkeel_runtime::clock;
+use evenkeel_runtime::io_threads::IoThreads;
 use evenkeel_wire::reply::Protocol;
 use evenkeel_wire::table::{FLAG_BLOCKING, Spec};
 
@@ -59,6 +60,7 @@ pub(crate) struct Shared<S> {
     pub(crate) started_us: u64,
     pub(crate) started_ms: u64,
     pub(crate) usage: Cell<fn() -> Usage>,
+    pub(crate) io_threads: RefCell<Rc<IoThreads>>,
     pub(crate) run: RunInfo,
     pub(crate) prefetch_batch: PrefetchBatch,
     topology: RefCell<Cache>,
@@ -96,6 +98,7 @@ impl<S: Service> Shared<S> {
             started_us: clock::monotonic_us(),
             started_ms: clock::wall_ms(),
             usage: Cell::new(Usage::default),
+            io_threads: RefCell::default(),
             run: RunInfo::new(),
             prefetch_batch: PrefetchBatch::default(),
             topology: RefCell::default(),
@@ -123,6 +126,7 @@ impl<S: Service> Shared<S> {
             memory_max: KeyspaceInfo::total_budget(&keyspaces),
             policy_name: settings::policy_name(&status),
             redirect: self.service.topology().redirect,
+            io_thread_count: self.io_threads.borrow().count(),
             keyspace_count: keyspaces
                 .iter()
                 .rfind(|it| !it.is_unused_database())

@@ -13,9 +13,9 @@ use crate::production as backend;
 #[cfg(madsim)]
 use crate::simulated::backend;
 
-#[doc(hidden)]
-pub use crate::backend::watchdog;
 pub use crate::backend::{Task, clock, net, process, random_u64, sleep, spawn, yield_now};
+#[doc(hidden)]
+pub use crate::backend::{io_threads, watchdog};
 pub use crate::combinators::{Either, Elapsed, either, next_tick, timeout};
 pub use crate::compat::*;
 pub use crate::deadlines::Deadlines;
@@ -26,6 +26,10 @@ pub use crate::production::block_on;
 
 /// The idle time after which TCP keepalive probes start on an accepted connection.
 pub const KEEPALIVE: std::time::Duration = std::time::Duration::from_secs(60);
+
+/// The name of an I/O thread, without its number.
+#[doc(hidden)]
+pub const IO_THREAD_PREFIX: &str = "client-io-";
 
 mod combinators;
 mod compat;

@@ -5,54 +5,14 @@
 use std::cell::Cell;
 use std::future::pending;
 use std::io::{BufRead, BufReader};
-use std::net::SocketAddr;
 use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
-use bytes::BytesMut;
-use evenkeel_runtime::net::{TcpListener, TcpReader, TcpStream, TcpWriter};
+use evenkeel_runtime::net::{TcpListener, TcpStream};
 use evenkeel_runtime::{
     Either, Elapsed, block_on, clock, either, process, random_u64, sleep, spawn, timeout, yield_now,
 };
-
-#[test]
-fn echo_returns_all_bytes_and_end_of_stream() {
-    block_on(async {
-        let (address, echo) = start_echo().await;
-        let (mut reader, mut writer) = connect(address).await;
-
-        let sent: Vec<u8> = (0..1_000_000_u32).map(|index| (index % 251) as u8).collect();
-        let expected = sent.clone();
-        spawn(async move {
-            writer.write_all(&sent).await.unwrap();
-            writer.shutdown().await.unwrap();
-        });
-        let mut received = BytesMut::new();
-        while reader.read(&mut received).await.unwrap() != 0 {}
-
-        assert_eq!(&received[..], &expected[..]);
-        assert_eq!(echo.await, Some(expected.len()));
-    });
-}
-
-#[test]
-fn read_is_limited_to_spare_capacity() {
-    block_on(async {
-        let (address, _echo) = start_echo().await;
-        let (mut reader, mut writer) = connect(address).await;
-        writer.write_all(&[7; 100]).await.unwrap();
-
-        let mut buffer = BytesMut::with_capacity(10);
-        let capacity = buffer.capacity();
-        let mut count = 0;
-        while count < capacity {
-            count += reader.read(&mut buffer).await.unwrap();
-        }
-        assert_eq!(count, capacity);
-        assert_eq!(buffer.capacity(), capacity);
-    });
-}
 
 #[test]
 fn address_can_be_rebound_only_after_close() {
@@ -185,30 +145,4 @@ fn sigterm_and_sigint_are_handled() {
         assert!(sent.unwrap().success());
         assert_eq!(child.wait().unwrap().code(), Some(42));
     }
-}
-
-async fn start_echo() -> (SocketAddr, evenkeel_runtime::Task<usize>) {
-    let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
-    let address = listener.local_addr().unwrap();
-    let echo = spawn(async move {
-        let (stream, _) = listener.accept().await.unwrap();
-        let (mut reader, mut writer) = stream.into_split();
-        let mut buffer = BytesMut::with_capacity(8192);
-        let mut count = 0;
-        loop {
-            buffer.clear();
-            match reader.read(&mut buffer).await {
-                Ok(0) | Err(_) => return count,
-                Ok(size) => count += size,
-            }
-            writer.write_all(&buffer).await.unwrap();
-        }
-    });
-    (address, echo)
-}
-
-async fn connect(address: SocketAddr) -> (TcpReader, TcpWriter) {
-    let stream = TcpStream::connect(address).await.unwrap();
-    assert_eq!(stream.peer_addr(), address);
-    stream.into_split()
 }

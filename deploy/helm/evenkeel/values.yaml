@@ -18,7 +18,10 @@ image:
   pullPolicy: IfNotPresent
   pullSecrets: []
 
-# A node uses at most about one and a half cores. A CPU limit would delay its heartbeats.
+# Threads for the sockets and the TLS of clients. Request another core for each.
+ioThreads: 0
+
+# Without them, a node uses at most about one and a half cores. A CPU limit would delay its heartbeats.
 resources:
   requests:
     cpu: "1"

@@ -114,6 +114,11 @@ pub(crate) fn command_of(binary: &Path) -> Command {
             command.env_remove(name);
         }
     }
+    if let Some(count) =
+        std::env::var_os("EVENKEEL_TEST_IO_THREADS").filter(|_| binary == evenkeel())
+    {
+        command.env("EVENKEEL_LISTEN_IO_THREADS", count);
+    }
     command
 }
 

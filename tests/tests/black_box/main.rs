@@ -38,6 +38,7 @@ mod health;
 mod http;
 mod import;
 mod initial_keyspace;
+mod io_threads;
 mod key_ranges;
 mod keyspaces;
 mod large_scripts;

@@ -119,6 +119,7 @@ fn environment<S>(shared: &Shared<S>, databases: &[(u8, KeyspaceInfo)]) -> Envir
         policy_name: settings::redis_policy(cache.map(|cache| cache.status.eviction)),
         redirect: false,
         keyspace_count: DATABASE_COUNT.into(),
+        io_thread_count: shared.io_threads.borrow().count(),
     }
 }
 

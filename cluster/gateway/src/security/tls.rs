@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use evenkeel_runtime::io_threads::IoThreads;
 use evenkeel_runtime::net::TcpStream;
 use evenkeel_runtime::timeout;
 use evenkeel_runtime::tls::{Accepted, Acceptor};
@@ -73,9 +74,10 @@ impl Acceptors {
         &self,
         listener: Listener,
         stream: TcpStream,
+        threads: &IoThreads,
     ) -> io::Result<TcpStream> {
         let Some(acceptor) = self.acceptor(listener) else { return Ok(stream) };
-        match acceptor.accept(stream).await? {
+        match threads.accept(acceptor, stream).await? {
             Accepted::Tls(stream) => Ok(stream),
             Accepted::Plain(stream, buffer) => {
                 let _ignored = timeout(LINGER_MAX, refuse(listener, stream, buffer)).await;

@@ -7,6 +7,7 @@ fn test_environment() -> Environment {
         policy_name: "allkeys-s3-fifo".to_owned(),
         redirect: false,
         keyspace_count: 2,
+        io_thread_count: 0,
     }
 }
 

@@ -36,6 +36,12 @@ pub(super) fn node(family: &mut Family<'_>, Scrape { info, .. }: &Scrape<'_>) {
     family.sample(&[("node", name), ("cluster_mode", mode), ("disk_backend", backend)], 1);
 }
 
+pub(super) fn thread_times(family: &mut Family<'_>, scrape: &Scrape<'_>) {
+    for (name, used_us) in crate::process::thread_times(scrape.info.usage.process_id) {
+        family.sample(&[("thread", &name)], used_us);
+    }
+}
+
 pub(super) fn keyspaces(family: &mut Family<'_>, scrape: &Scrape<'_>) {
     for keyspace in scrape.info.keyspaces {
         let (name, mode) = (&*keyspace.name, &*keyspace.mode.to_string());

@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
 use evenkeel_gateway::limits::Limits;
+use evenkeel_runtime::io_threads::IoThreads;
 use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
 use evenkeel_runtime::{block_on, timeout};
 
@@ -29,6 +30,9 @@ pub(crate) fn with_gateway(limits: Limits, test: impl AsyncFnOnce(TestServer)) {
         let listen = ([127, 0, 0, 1], 0).into();
         let config = GatewayConfig { listen, limits };
         let gateway = Gateway::start(Rc::clone(&fake), config).await.expect("a free port");
+        let count =
+            std::env::var("EVENKEEL_TEST_IO_THREADS").map_or(0, |it| it.parse().expect("a number"));
+        gateway.use_io_threads(IoThreads::start(count).expect("the threads start"));
         test(TestServer { fake, gateway: Rc::new(gateway) }).await;
     });
 }

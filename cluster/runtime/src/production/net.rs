@@ -1,16 +1,18 @@
 //! TCP sockets. Every stream has `TCP_NODELAY` set. A stream that a handshake of `tls` returns has
 //! the same API and semantics as a plain one.
 
+use std::future::poll_fn;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
-use bytes::BytesMut;
+use bytes::{BufMut, BytesMut};
 use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 
+use super::io_threads::{PipeReader, PipeWriter};
 use super::tls::stream::{TlsReader, TlsStream, TlsWriter};
 use crate::KEEPALIVE;
 
@@ -77,15 +79,20 @@ impl TcpListener {
 
 /// A connection, or a half of one, without or with TLS.
 #[derive(Debug)]
-enum Transport<P, T> {
+enum Transport<P, T, H> {
     Plain(P),
     Tls(T),
+    /// An I/O thread has the socket.
+    Piped(H),
 }
+
+/// The address is the local one.
+type PipedStream = (PipeReader, PipeWriter, SocketAddr);
 
 /// A TCP connection. With TLS, a write through `AsyncWrite` may be buffered until it is flushed.
 #[derive(Debug)]
 pub struct TcpStream {
-    stream: Transport<tokio::net::TcpStream, Box<TlsStream>>,
+    stream: Transport<tokio::net::TcpStream, Box<TlsStream>, Box<PipedStream>>,
     peer: SocketAddr,
 }
 
@@ -114,6 +121,7 @@ impl TcpStream {
         match &self.stream {
             Transport::Plain(stream) => stream.local_addr(),
             Transport::Tls(stream) => stream.socket().local_addr(),
+            Transport::Piped(stream) => Ok(stream.2),
         }
     }
 
@@ -128,6 +136,7 @@ impl TcpStream {
                 let (reader, writer) = stream.into_split();
                 (Transport::Tls(reader), Transport::Tls(writer))
             }
+            Transport::Piped(stream) => (Transport::Piped(stream.0), Transport::Piped(stream.1)),
         };
         (TcpReader { reader }, TcpWriter { writer })
     }
@@ -145,16 +154,21 @@ impl TcpStream {
         TcpStream { stream: Transport::Tls(Box::new(stream)), peer }
     }
 
+    pub(super) fn from_pipe(stream: PipedStream, peer: SocketAddr) -> TcpStream {
+        TcpStream { stream: Transport::Piped(Box::new(stream)), peer }
+    }
+
     pub(super) fn into_plain(self) -> io::Result<(tokio::net::TcpStream, SocketAddr)> {
         match self.stream {
             Transport::Plain(stream) => Ok((stream, self.peer)),
             Transport::Tls(_) => Err(io::Error::other("the connection already uses TLS")),
+            Transport::Piped(_) => Err(io::Error::other("the connection is on an I/O thread")),
         }
     }
 
     pub(super) fn tls(&self) -> Option<&TlsStream> {
         match &self.stream {
-            Transport::Plain(_) => None,
+            Transport::Plain(_) | Transport::Piped(_) => None,
             Transport::Tls(stream) => Some(stream),
         }
     }
@@ -169,6 +183,7 @@ impl AsyncRead for TcpStream {
         match &mut self.stream {
             Transport::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
             Transport::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
+            Transport::Piped(stream) => stream.0.poll_read(context, buffer).map_ok(drop),
         }
     }
 }
@@ -182,6 +197,7 @@ impl AsyncWrite for TcpStream {
         match &mut self.stream {
             Transport::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
             Transport::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
+            Transport::Piped(stream) => stream.1.poll_write(context, &[io::IoSlice::new(bytes)]),
         }
     }
 
@@ -193,6 +209,7 @@ impl AsyncWrite for TcpStream {
         match &mut self.stream {
             Transport::Plain(stream) => Pin::new(stream).poll_write_vectored(context, slices),
             Transport::Tls(stream) => Pin::new(stream).poll_write_vectored(context, slices),
+            Transport::Piped(stream) => stream.1.poll_write(context, slices),
         }
     }
 
@@ -204,6 +221,7 @@ impl AsyncWrite for TcpStream {
         match &mut self.stream {
             Transport::Plain(stream) => Pin::new(stream).poll_flush(context),
             Transport::Tls(stream) => Pin::new(stream).poll_flush(context),
+            Transport::Piped(stream) => stream.1.poll_flush(context),
         }
     }
 
@@ -211,6 +229,9 @@ impl AsyncWrite for TcpStream {
         match &mut self.stream {
             Transport::Plain(stream) => Pin::new(stream).poll_shutdown(context),
             Transport::Tls(stream) => Pin::new(stream).poll_shutdown(context),
+            Transport::Piped(stream) => {
+                stream.1.poll_flush(context).map_ok(|()| stream.1.shutdown())
+            }
         }
     }
 }
@@ -218,7 +239,7 @@ impl AsyncWrite for TcpStream {
 /// The read half of a connection.
 #[derive(Debug)]
 pub struct TcpReader {
-    reader: Transport<OwnedReadHalf, TlsReader>,
+    reader: Transport<OwnedReadHalf, TlsReader, PipeReader>,
 }
 
 impl TcpReader {
@@ -239,6 +260,10 @@ impl TcpReader {
         match &mut self.reader {
             Transport::Plain(reader) => reader.read_buf(buffer).await,
             Transport::Tls(reader) => reader.read(buffer).await,
+            Transport::Piped(reader) => {
+                let spare = buffer.capacity() - buffer.len();
+                poll_fn(|context| reader.poll_read(context, (&mut *buffer).limit(spare))).await
+            }
         }
     }
 }
@@ -246,7 +271,7 @@ impl TcpReader {
 /// The write half of a connection. Dropping it shuts down the stream in this direction.
 #[derive(Debug)]
 pub struct TcpWriter {
-    writer: Transport<OwnedWriteHalf, TlsWriter>,
+    writer: Transport<OwnedWriteHalf, TlsWriter, PipeWriter>,
 }
 
 impl TcpWriter {
@@ -261,6 +286,14 @@ impl TcpWriter {
         match &mut self.writer {
             Transport::Plain(writer) => poll_write_rest(writer, context, bytes, written),
             Transport::Tls(writer) => writer.poll_write_rest(context, bytes, written),
+            Transport::Piped(writer) => {
+                while *written < bytes.len() {
+                    *written += ready!(
+                        writer.poll_write(context, &[io::IoSlice::new(&bytes[*written..])])
+                    )?;
+                }
+                writer.poll_flush(context)
+            }
         }
     }
 
@@ -275,20 +308,19 @@ impl TcpWriter {
                 Ok(())
             }
             Transport::Tls(writer) => writer.write_now(bytes, written),
+            Transport::Piped(_) => Err(io::ErrorKind::Unsupported.into()),
         }
     }
 
     /// Writes all of `bytes` to the kernel's send buffer, waiting while it is full. Success does
     /// not mean that the peer received them. It is not cancel safe: an unknown prefix may have been
-    /// written.
+    /// written. With an I/O thread, the last 16 KiB may still be on their way there.
     ///
     /// # Errors
     /// Any error from the kernel. The stream is then unusable.
     pub async fn write_all(&mut self, bytes: &[u8]) -> io::Result<()> {
-        match &mut self.writer {
-            Transport::Plain(writer) => writer.write_all(bytes).await,
-            Transport::Tls(writer) => writer.write_all(bytes).await,
-        }
+        let mut written = 0;
+        poll_fn(|context| self.poll_write_rest(context, bytes, &mut written)).await
     }
 
     /// Shuts down the write half. The peer reads the remaining data and then the end of the stream.
@@ -299,6 +331,10 @@ impl TcpWriter {
         match &mut self.writer {
             Transport::Plain(writer) => writer.shutdown().await,
             Transport::Tls(writer) => writer.shutdown(),
+            Transport::Piped(writer) => {
+                writer.shutdown();
+                Ok(())
+            }
         }
     }
 }

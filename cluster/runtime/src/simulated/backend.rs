@@ -6,6 +6,8 @@ pub use self::task::{Task, spawn, yield_now};
 pub use self::time::sleep;
 
 pub mod clock;
+#[doc(hidden)]
+pub mod io_threads;
 pub mod net;
 pub mod process;
 mod random;

@@ -186,6 +186,9 @@ listen:
   redis: "{{ $any }}:6379"
   {{- end }}
   http: "{{ $any }}:8001"
+  {{- with .Values.ioThreads }}
+  io_threads: {{ . }}
+  {{- end }}
   {{- if .Values.thrift.enabled }}
   thrift: "{{ $any }}:9001"
   {{- end }}

@@ -49,6 +49,9 @@ listen:
   # Start without `redis`, `http` or `thrift`, with a warning, if its port is in use. `evenkeel up`
   # sets this.
   skip_busy: false
+  # Threads that read and write the sockets of clients and run their TLS, up to 32. With 0, the
+  # node's thread does. Each needs a core of its own: see docs/scaling.md.
+  io_threads: 0
   # Address to listen on for other nodes.
   peer: 127.0.0.1:17001
   # Allow non-loopback listen addresses. Enable `auth` and `tls` first, or protect the ports in

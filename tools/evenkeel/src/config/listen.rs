@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{Config, ConfigError, Mode, ensure, value};
 
+const IO_THREAD_COUNT_MAX: usize = 32;
+
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Listen {
@@ -24,6 +26,7 @@ pub(crate) struct Listen {
     #[serde(deserialize_with = "value::optional_address")]
     pub thrift: Option<SocketAddr>,
     pub skip_busy: bool,
+    pub io_threads: usize,
     #[serde(deserialize_with = "value::address")]
     pub peer: SocketAddr,
     pub exposed: bool,
@@ -49,6 +52,12 @@ impl Listen {
     }
 
     pub(super) fn check(&self) -> Result<(), ConfigError> {
+        ensure(self.io_threads <= IO_THREAD_COUNT_MAX, || {
+            format!(
+                "`listen.io_threads` must be at most {IO_THREAD_COUNT_MAX}, not {}",
+                self.io_threads
+            )
+        })?;
         let addresses = self.addresses();
         for (index, (name, address)) in addresses.iter().enumerate() {
             ensure(self.exposed || address.ip().is_loopback(), || {

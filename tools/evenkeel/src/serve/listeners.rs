@@ -8,6 +8,7 @@ use evenkeel_gateway::gateway::{Gateway, GatewayConfig};
 use evenkeel_gateway::http::HttpOptions;
 use evenkeel_gateway::security::{FirewallOptions, SecurityOptions};
 use evenkeel_node::node::Node;
+use evenkeel_runtime::io_threads::IoThreads;
 
 use super::auth;
 use crate::config::Config;
@@ -40,6 +41,10 @@ pub(super) async fn start(
     let listen = &config.listen;
     let gateway = Gateway::start_with(Rc::clone(node), gateway_config, security).await;
     let gateway = gateway.map_err(|error| failure("clients", listen.resp, &error))?;
+    gateway.use_io_threads(IoThreads::start(listen.io_threads).map_err(|error| {
+        Failure::new(Exit::Internal, "cannot start the threads of `listen.io_threads`")
+            .because(&error)
+    })?);
     gateway.set_initial_keyspace(&listen.resp_keyspace);
     gateway.set_notifications(listen.notifications().expect("a loaded configuration is valid"));
     let check_bound = |clients: &str, address, bound: io::Result<SocketAddr>| match bound {

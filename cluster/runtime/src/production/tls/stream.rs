@@ -212,11 +212,6 @@ pub(crate) struct TlsWriter(Arc<Mutex<TlsStream>>);
 
 impl TlsWriter {
     /// Completes when all records are in the kernel's send buffer.
-    pub(crate) fn write_all(&self, bytes: &[u8]) -> impl Future<Output = io::Result<()>> {
-        let mut written = 0;
-        poll_fn(move |context| self.poll_write_rest(context, bytes, &mut written))
-    }
-
     pub(crate) fn poll_write_rest(
         &self,
         context: &mut Context<'_>,
