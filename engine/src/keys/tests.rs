@@ -25,7 +25,7 @@ fn keys_are_derived_as_in_rfc_5869() {
 }
 
 /// Key derivation is frozen: later releases must decrypt existing data. The expected values come
-/// from an independent implementation of the format documentation (docs/design/formats.md).
+/// from an independent implementation of the format documentation (docs/internals/formats.md).
 #[test]
 fn key_derivation_matches_the_reference_values() {
     let root = RootKey::new([1; KEY_SIZE]);

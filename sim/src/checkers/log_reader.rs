@@ -1,5 +1,5 @@
 //! An independent log reader, implemented only from the format documentation
-//! (docs/design/formats.md). It checks that the engine writes what is documented, and not merely
+//! (docs/internals/formats.md). It checks that the engine writes what is documented, and not merely
 //! what it can read back.
 //!
 //! ```text

@@ -34,7 +34,7 @@ mod lost_flush;
 #[cfg(not(madsim))]
 mod tests;
 
-/// Offset of the writer's incarnation in a chunk header (docs/design/formats.md).
+/// Offset of the writer's incarnation in a chunk header (docs/internals/formats.md).
 const INCARNATION_AT: usize = 32;
 
 /// Counts of operations and outcomes so far, by name: "read", "error", "torn" and so on.

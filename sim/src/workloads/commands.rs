@@ -1,5 +1,5 @@
 //! The `commands` workloads and `many-keys`. Each client sends generated commands on its own keys,
-//! and checks every reply against the reference model. See docs/design/command-checking.md.
+//! and checks every reply against the reference model. See docs/internals/command-checking.md.
 //!
 //! **Invariant.** The checker depends only on the commands and their replies, not on the generator,
 //! so any subset of a decision log is a valid run.

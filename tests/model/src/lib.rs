@@ -1,5 +1,5 @@
 //! A reference model of the data commands, and a seeded generator of such commands. The simulator
-//! and the differential test use both. See docs/design/command-checking.md.
+//! and the differential test use both. See docs/internals/command-checking.md.
 //!
 //! | module | responsibility |
 //! | --- | --- |

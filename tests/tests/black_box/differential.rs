@@ -1,5 +1,5 @@
 //! Sends the same generated commands to Evenkeel and to Redis or Valkey, and checks the replies of
-//! each against the reference model. See docs/design/command-checking.md.
+//! each against the reference model. See docs/internals/command-checking.md.
 //!
 //! `EVENKEEL_MODEL_SEED` and `EVENKEEL_MODEL_SEQUENCES` select another or a longer run.
 

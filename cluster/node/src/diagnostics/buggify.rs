@@ -1,5 +1,5 @@
 //! Buggify points: behavior that is always legal but rare. The simulator forces some of them, so
-//! that many runs reach the code that handles these cases. See docs/design/simulation.md.
+//! that many runs reach the code that handles these cases. See docs/internals/simulator.md.
 //!
 //! **Invariant.** A buggify point is not a bug: every guarantee holds with any combination enabled.
 //!

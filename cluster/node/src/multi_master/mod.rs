@@ -1,4 +1,4 @@
-//! Multi-master keyspaces. See docs/design/multi-master.md.
+//! Multi-master keyspaces. See docs/internals/multi-master.md.
 //!
 //! | module | responsibility |
 //! | --- | --- |

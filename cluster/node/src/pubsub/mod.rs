@@ -1,5 +1,5 @@
 //! Passes publications and changes of keys to the nodes that have subscribers for them. The gateway
-//! knows the clients; this module knows only their number. See docs/design/pubsub.md.
+//! knows the clients; this module knows only their number. See docs/internals/pubsub.md.
 //!
 //! **Invariant.** A node gets another node's publications at most once, and in order, or learns of
 //! their loss. While it

@@ -1,4 +1,4 @@
-//! How hashes, lists, sets, sorted sets and streams are stored. See docs/design/collections.md.
+//! How hashes, lists, sets, sorted sets and streams are stored. See docs/internals/collections.md.
 //!
 //! The key's own value is the *root*. If the keyspace has no chunks, it contains all nodes.
 //!

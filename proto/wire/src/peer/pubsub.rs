@@ -1,5 +1,5 @@
 //! The frame that carries subscriptions, publications and changes of keys. It is never repeated.
-//! See docs/design/pubsub.md.
+//! See docs/internals/pubsub.md.
 
 use alloc::vec::Vec;
 

@@ -1,5 +1,5 @@
 //! The rules for the roots, owners and chunks of one shard's large values. The formats are those of
-//! docs/design/collections.md.
+//! docs/internals/collections.md.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -172,10 +172,10 @@ fn a_shrunk_run_passes_without_its_bug() {
     }
 }
 
-/// The first example in docs/simulation.md fails with the checker that the page names.
+/// The first example in docs/internals/simulation.md fails with the checker that the page names.
 #[test]
 fn the_documented_example_fails() {
-    let manual = std::fs::read_to_string("../docs/simulation.md").unwrap();
+    let manual = std::fs::read_to_string("../docs/internals/simulation.md").unwrap();
     let after = |mark: &str| manual.split_once(mark).expect(mark).1.split_whitespace();
     let seed = after("$ cargo sim ").next().unwrap();
     let mode = after("--mode ").next().unwrap();

@@ -1,6 +1,6 @@
 //! The users, roles and API keys of a cluster, and the rules for changing them. It does no I/O.
 //!
-//! They are stored as one JSON document, which `docs/design/keyspaces.md` describes.
+//! They are stored as one JSON document, which `docs/internals/keyspaces.md` describes.
 //!
 //! **Invariant.** Every key's user exists, and so does every role of a user.
 
