@@ -183,7 +183,7 @@ fn separating_by_age_or_rate_does_not_reach_one_and_a_half() {
 }
 
 /// Measures the write amplification of logs that are 80% full, under Zipf 0.99. See
-/// docs/benchmarks.md.
+/// docs/internals/benchmarks/storage.md.
 #[test]
 #[ignore = "takes a minute or more; run it to measure"]
 fn manual_write_amplification_at_80_percent_full_is_within_known_values() {
