@@ -77,6 +77,9 @@ impl MemoryQueues {
         all.sort_by_key(|client| client.stalled_us.get()); // The longest stall comes first.
         for client in all.iter().filter(|client| client.close_reason().is_none()) {
             let (input, output) = (client.query_bytes.get(), client.output_allocated_bytes.get());
+            if needs_input && RETAINED_BUFFER_SIZE <= input {
+                client.wake(); // Memory may have been freed since it joined the queue.
+            }
             let checks_max = match excess {
                 0 if !needs_input && !needs_replies => break,
                 0 => PRESSURE_STALL_CHECKS_MAX,

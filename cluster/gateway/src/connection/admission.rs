@@ -82,7 +82,8 @@ impl<S: Service> Connection<S> {
         let spare = read_size.max(query.len().min(LARGE_READ_SIZE_MAX));
         let total_max = self.shared.limits().query_size_total_max;
         let total = || self.shared.metrics.query_bytes.get() as usize;
-        if query.len() + spare <= RETAINED_BUFFER_SIZE || total() + spare <= total_max / 4 * 3 {
+        let fits = || total() + spare <= total_max / 4 * 3;
+        if query.len() + spare <= RETAINED_BUFFER_SIZE || fits() {
             *entry = None;
         } else if query.len() < RETAINED_BUFFER_SIZE {
             // Small commands do not wait. They use a buffer of the size that every client may have.
@@ -94,9 +95,11 @@ impl<S: Service> Connection<S> {
             }
             return true;
         } else {
-            let entry = entry.get_or_insert_with(|| self.shared.memory.input.join(&self.client));
-            self.wait_until(|| entry.is_first()).await;
-            if total_max < total() + spare {
+            let queued = entry.get_or_insert_with(|| self.shared.memory.input.join(&self.client));
+            self.wait_until(|| queued.is_first() || fits()).await;
+            if fits() {
+                *entry = None;
+            } else if total_max < total() + spare {
                 self.close_with_error(&format!(
                     "OOM all clients' unfinished commands together exceed {total_max} bytes \
                      (a quarter of `limits.client_memory_max`), try again later"
