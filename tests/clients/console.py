@@ -220,14 +220,104 @@ def pages_through_collections_and_deletes_them(page):
     expect(value_of(page)).to_have_text("x" * 2048)
     click(page, "Close")
     click(detail, "Previous")
-    expect(detail.get_by_role("status")).to_have_text("1\N{EN DASH}50 of 51")
+    expect(detail.get_by_role("status")).to_have_text("Page 1: 50 of 51 elements")
     rows = {"c:hash": [MARKUP, r"\xff"], "c:set": [MARKUP], "c:zset": ["0", MARKUP, "-inf", "1", "a", "1.5"]}
     for key, cells in rows.items():
-        expect(open_key(page, "default", key).get_by_role("cell")).to_have_text(cells)
-        expect(detail.locator("header button")).to_have_text(["Reload", "Delete"])
+        expect(open_key(page, "default", key).locator("td:not(.buttons)")).to_have_text(cells)
+        expect(detail.locator("header button")).to_have_text(["Reload", "Add element", "Set TTL", "Delete"])
         click(detail, "Delete")
         submit(page, "Delete")
         assert not client.exists(key)
+
+
+def creates_and_edits_every_type(page):
+    client = redis.Redis("127.0.0.1", int(RESP_PORT), password=ADMIN_KEY, decode_responses=True, protocol=2)
+    dialog, detail = page.get_by_role("dialog"), page.get_by_role("region", name="Selected key")
+    for kind, other, read, expected in [
+        ("hash", "Field", client.hgetall, {"2": "3"}),
+        ("list", None, lambda key: client.lrange(key, 0, -1), ["3"]),
+        ("set", None, client.smembers, {"3"}),
+        ("zset", "Score", lambda key: client.zrange(key, 0, -1, withscores=True), [("2", 3)]),
+        ("stream", "Field", lambda key: [it[1] for it in client.xrange(key)], [{"2": "2"}]),
+    ]:
+        click(page, "Create key")
+        fill(dialog, "Key", kind)
+        dialog.get_by_label("Type").select_option(kind)
+        dialog.get_by_label("Expires").select_option("after")
+        fill(dialog, "TTL", "60")
+        for text, action in [("1", "Create"), ("2", "Add")]:
+            if action == "Add":
+                click(detail, "Add element")
+            for label in filter(None, ["Value", other]):
+                fill(dialog, label, text)
+            submit(page, action)
+            expect(detail.get_by_role("heading", level=2)).to_have_text(kind)
+            expect(detail.locator("tbody tr")).to_have_count(int(text))
+        click(detail.locator("tbody tr").first, "Remove")
+        submit(page, "Remove")
+        expect(detail.locator("tbody tr")).to_have_count(1)
+        if kind != "stream":
+            click(detail, "Edit")
+            fill(dialog, "Score" if kind == "zset" else "Value", "3")
+            submit(page, "Save")
+        assert read(kind) == expected and client.ttl(kind) > 3000, kind
+        click(detail, "Set TTL")
+        dialog.get_by_label("Expires").select_option("default")
+        submit(page, "Save")
+        assert client.ttl(kind) == -1
+
+    client.hexpire("hash", 900, "2")
+    click(open_key(page, "default", "hash"), "Edit")
+    client.hincrby("hash", "2", 1)
+    click(dialog, "Save")
+    expect(dialog).to_contain_text("changed or moved")
+    client.hincrby("hash", "2", -1)
+    submit(page, "Save")
+    assert client.httl("hash", "2")[0] > 0
+
+
+def searches_a_key_and_shows_consumer_groups_and_memory(page):
+    client = redis.Redis("127.0.0.1", int(RESP_PORT), password=ADMIN_KEY)
+    client.rpush("app:long:list", *(f"v{it}" for it in range(1200)))
+    client.eval("for i = 0, 1199 do redis.call('xadd', KEYS[1], i .. '-1', 'field', 'v' .. i) end", 1, "app:jobs")
+    client.xgroup_create("app:jobs", MARKUP, 0)
+    client.xreadgroup(MARKUP, "worker", {"app:jobs": ">"}, count=2)
+    for key, start in [("app:long:list", "From index"), ("app:jobs", "From ID")]:
+        detail = open_key(page, "default", key)
+        first = detail.locator("td[data-label='Value']").first
+        detail.get_by_label("Order").select_option("Reverse")
+        expect(first).to_have_text("v1199")
+        click(detail, "Next")
+        expect(first).to_have_text("v1149")
+        for label, text, value in [(start, "1100", "v1100"), ("Contains", "v0", "v0")]:
+            fill(detail, label, text)
+            click(detail, "Find")
+            expect(first).to_have_text(value)
+    groups = page.get_by_role("region", name="Consumer groups")
+    expect(groups.get_by_role("cell")).to_have_text([MARKUP, "1", "2", "1,198", "Show"])
+    groups.get_by_role("button").click()
+    expect(page.get_by_role("dialog").locator("td[data-label='ID']")).to_have_text(["0-1", "1-1"])
+    click(page, "Close")
+    visit(page, "Memory")
+    page.get_by_role("link", name="app:", exact=True).click()
+    expect(page.get_by_role("main").get_by_role("link")).to_have_text(["app:long:", "app:jobs", "app:long:list"])
+
+
+def runs_commands(page):
+    visit(page, "Commands")
+    for line, reply in [
+        (r"""RPUSH typed "a \"b\"\xff" '<b>\n'""", "(integer) 2"),
+        ("lrange typed 0 -1", r'1) "a "b"\xff" 2) "<b>\\n"'),
+        ("GET typed", "(error) WRONGTYPE"),
+        ('GET "typed', "not closed"),
+        ("INFO server", "redis_version:"),
+    ]:
+        fill(page, "Command", line)
+        page.keyboard.press("Enter")
+        expect(page.locator("samp").first).to_contain_text(reply)
+    page.keyboard.press("ArrowUp")
+    expect(page.get_by_label("Command", exact=True)).to_have_value(line)
+    visit(page, "Keys")
 
 
 def sorts_keys_across_pages_and_continues_a_paused_search(page):
@@ -472,7 +562,7 @@ def shows_128_nodes_with_a_blocked_or_failing_rebalancer(page):
 
 def fits_every_page_into_400_pixels(page):
     page.set_viewport_size({"width": 400, "height": 800})
-    for title in ["Overview", "Nodes", "Keyspaces", "Keys", "Activity", "Access"]:
+    for title in ["Overview", "Nodes", "Keyspaces", "Keys", "Memory", "Commands", "Activity", "Access"]:
         visit(page, title)
         expect(page.locator(".spinner, main .notice.bad")).to_have_count(0)
         assert page.evaluate("document.documentElement.scrollWidth") <= 400, title
@@ -610,6 +700,9 @@ STEPS = [
     shows_markup_and_invisible_characters_as_text,
     creates_a_binary_key,
     pages_through_collections_and_deletes_them,
+    creates_and_edits_every_type,
+    searches_a_key_and_shows_consumer_groups_and_memory,
+    runs_commands,
     sorts_keys_across_pages_and_continues_a_paused_search,
     finds_keys_by_pattern_and_shows_their_ttl_and_size,
     works_behind_a_proxy_with_a_path_prefix_and_weak_entity_tags,

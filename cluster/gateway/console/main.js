@@ -8,15 +8,17 @@ import { applyTheme } from "./components/theme.js";
 import { empty, loading, message, notice, pageHeader } from "./components/widgets.js";
 import { apiEvents, explain, hasStatus, request, storeToken, storedToken } from "./lib/api.js";
 import { synchronizeClock } from "./lib/clock.js";
-import { watchCluster } from "./lib/cluster.js";
+import { cluster, onClusterChange, reportFailure, watchCluster } from "./lib/cluster.js";
 import { h, patch, replace } from "./lib/dom.js";
 import { poll } from "./lib/poll.js";
 import { currentRoute } from "./lib/route.js";
 import { allows, allowsBrowsing, session } from "./lib/session.js";
 import { accessPage } from "./pages/access.js";
 import { activityPage } from "./pages/activity.js";
+import { commandsPage } from "./pages/commands.js";
 import { keysPage } from "./pages/keys.js";
 import { keyspacesPage } from "./pages/keyspaces.js";
+import { memoryPage } from "./pages/memory.js";
 import { nodesPage } from "./pages/nodes.js";
 import { overviewPage } from "./pages/overview.js";
 import { signInPage } from "./pages/sign-in.js";
@@ -36,6 +38,8 @@ const PAGES = [
   { id: "nodes", title: "Nodes", isAllowed: isMonitor, build: nodesPage },
   { id: "keyspaces", title: "Keyspaces", isAllowed: () => true, build: keyspacesPage },
   { id: "keys", title: "Keys", isAllowed: hasKeys, build: keysPage },
+  { id: "memory", title: "Memory", isAllowed: hasKeys, build: memoryPage },
+  { id: "commands", title: "Commands", isAllowed: hasKeys, build: commandsPage },
   { id: "activity", title: "Activity", isAllowed: isMonitor, build: activityPage },
   { id: "access", title: "Access", isAllowed: () => allows("admin"), build: accessPage },
 ];
@@ -67,8 +71,9 @@ function start(known) {
     try {
       identity = await request("GET", "/auth/whoami", { signal, timeoutMs: IDENTITY_TIMEOUT_MS });
     } catch (error) {
-      if (!signal.aborted) patch(connection, connectionNotice(error));
-      return;
+      if (signal.aborted) return;
+      reportFailure(error);
+      return patch(connection, connectionNotice(error));
     }
     patch(connection);
     if (!known) await synchronizeClock();
@@ -111,6 +116,7 @@ function showSignIn(reason) {
 function showConsole(signal, identity) {
   session.identity = identity;
   if (isMonitor()) watchCluster(signal);
+  onClusterChange(signal, () => cluster.error || patch(connection));
   const pages = PAGES.filter((page) => page.isAllowed());
   const { element, main, markCurrent } = shell(pages, () => showSignIn());
   replace(app, element);

@@ -30,6 +30,7 @@ use crate::slowlog;
 pub(crate) mod admin;
 pub(crate) mod auth;
 pub(crate) mod backup;
+mod commands;
 pub(crate) mod elements;
 pub(crate) mod keyspaces;
 pub(crate) mod kv;

@@ -27,6 +27,7 @@ mod admin;
 mod auth;
 mod backup;
 mod batch;
+mod commands;
 mod conditions;
 mod elements;
 mod extract;
@@ -53,6 +54,7 @@ pub(crate) fn router() -> Router {
         .merge(list::routes())
         .merge(elements::routes())
         .merge(batch::routes())
+        .merge(commands::routes())
         .merge(keyspaces::routes())
         .merge(admin::routes())
         .merge(backup::routes())

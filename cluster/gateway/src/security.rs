@@ -371,6 +371,15 @@ impl Identity {
         Identity { listener, address, source, login, deadline_us }
     }
 
+    /// Returns a copy with the login of one request. A proxy may send those of several users on one connection.
+    pub(crate) fn with_login(&self, login: Option<Rc<Login>>) -> Identity {
+        Identity {
+            source: self.source.clone(),
+            login: login.into(),
+            ..Identity::new(self.listener, self.address)
+        }
+    }
+
     /// Returns whether the connection has not logged in in time.
     pub(crate) fn is_overdue(&self, now_us: u64) -> bool {
         self.deadline_us.get().is_some_and(|deadline_us| deadline_us < now_us)

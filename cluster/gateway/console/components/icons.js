@@ -8,6 +8,8 @@ const PATHS = {
   nodes: "M3 3.5h14v5H3zM3 11.5h14v5H3zM6 6h.5M6 14h.5",
   keyspaces: "M10 3l7.5 3.5L10 10L2.5 6.5zM2.5 10.2l7.5 3.5l7.5-3.5M2.5 13.8l7.5 3.5l7.5-3.5",
   keys: "M8.5 3a5.5 5.5 0 1 0 0 11a5.5 5.5 0 1 0 0-11M12.5 12.5l4.5 4.5",
+  memory: "M4 16.5v-6M10 16.5v-13M16 16.5v-9",
+  commands: "M3.5 5l5 5l-5 5M10.5 15h6",
   activity: `${CIRCLE}M10 6v4.3l2.8 1.7`,
   access: "M4.5 9h11v8h-11zM7 9V6a3 3 0 0 1 6 0v3M10 12.3v1.4",
   good: `${CIRCLE}M6.7 10.2l2.3 2.3l4.3-4.7`,

@@ -3,13 +3,16 @@
 /** @import { Keyspace } from "../types.js" */
 /** @import { Bytes } from "../lib/bytes.js" */
 /** @import { Item, Sibling } from "../lib/keys.js" */
+/** @import { Position } from "./collection-view.js" */
 import { escapeKey } from "../lib/bytes.js";
 import { now } from "../lib/clock.js";
 import { h, replace } from "../lib/dom.js";
 import { count, dateTime, duration, size, typeName } from "../lib/format.js";
 import { readItem } from "../lib/keys.js";
 import { allowsKey } from "../lib/session.js";
-import { collectionView } from "./collection-view.js";
+import { collectionView, firstPosition } from "./collection-view.js";
+import { consumerGroups } from "./consumer-groups.js";
+import { addElement } from "./element-forms.js";
 import { deleteKey, editKey, editTtl, keepSibling } from "./key-forms.js";
 import { valueView } from "./value-view.js";
 import { button, empty, errorNotice, loading, notice } from "./widgets.js";
@@ -24,8 +27,8 @@ import { button, empty, errorNotice, loading, notice } from "./widgets.js";
 export function keyDetail(signal, keyspace, onRead) {
   const element = h("section", { class: "card key-detail", "aria-label": "Selected key" });
   let stop = new AbortController();
-  /** @type {(key: Bytes | null, takesFocus: boolean) => Promise<void>} */
-  const show = async (key, takesFocus) => {
+  /** @type {(key: Bytes | null, takesFocus: boolean, position?: Position) => Promise<void>} */
+  const show = async (key, takesFocus, position = firstPosition()) => {
     stop.abort();
     stop = new AbortController();
     const current = AbortSignal.any([signal, stop.signal]);
@@ -44,15 +47,15 @@ export function keyDetail(signal, keyspace, onRead) {
     if (takesFocus) title.focus();
     if (!allowsKey("read", keyspace.name, key))
       return replace(body, empty("Your roles do not allow reading this key"));
-    const reload = button("Reload", () => show(key, true), { kind: "small" });
+    const reload = button("Reload", () => show(key, true, position), { kind: "small" });
     /** @type {After} */
     const after = async (change) => {
-      if ((await change) && !current.aborted) await show(key, true);
+      if ((await change) && !current.aborted) await show(key, true, position);
     };
     try {
       const item = await readItem(keyspace.name, key, current);
       replace(actions, reload, itemActions(keyspace, item, after));
-      replace(body, content(current, keyspace, item, after));
+      replace(body, content(current, keyspace, item, after, position));
       onRead(item);
     } catch (error) {
       replace(actions, reload);
@@ -69,10 +72,15 @@ export function keyDetail(signal, keyspace, onRead) {
  */
 function itemActions(keyspace, item, after) {
   const hasConflict = isInConflict(item);
-  const canWrite = !item.collection && allowsKey("write", keyspace.name, item.key);
+  const canWrite = allowsKey("write", keyspace.name, item.key);
   if (!item.value && !item.collection && !hasConflict) return [];
+  const type = item.collection?.type;
   return [
     canWrite &&
+      type &&
+      button("Add element", () => after(addElement({ ...item, type })), { kind: "small" }),
+    canWrite &&
+      !type &&
       button(hasConflict ? "Merge" : "Edit", () => after(editKey(keyspace, item)), {
         kind: "small",
       }),
@@ -94,8 +102,9 @@ function isInConflict({ siblings }) {
  * @param {Keyspace} keyspace
  * @param {Item} item
  * @param {After} after
+ * @param {Position} position
  */
-function content(signal, keyspace, item, after) {
+function content(signal, keyspace, item, after, position) {
   const { value, version, expiresAtMs, siblings, collection } = item;
   if (collection) {
     const summary = factList({
@@ -103,7 +112,11 @@ function content(signal, keyspace, item, after) {
       Size: count(collection.length, "element"),
       Expires: expiry(collection.expiresAtMs),
     });
-    return [summary, collectionView(signal, item, collection)];
+    return [
+      summary,
+      collection.type === "stream" && consumerGroups(signal, item),
+      collectionView(signal, { ...item, ...collection }, position, after),
+    ];
   }
   if (isInConflict(item)) {
     const title = h("strong", {}, `This key has ${count(siblings.length, "sibling")}. `);

@@ -5,17 +5,19 @@
 /** @import { Item } from "../lib/keys.js" */
 /** @import { Form } from "./dialog.js" */
 import { hasStatus } from "../lib/api.js";
-import { editableText, encode, escapeKey, fromHex, parseKey, toHex } from "../lib/bytes.js";
-import { now, synchronizeClock } from "../lib/clock.js";
+import { escapeKey, parseKey } from "../lib/bytes.js";
+import { createCollection } from "../lib/collections.js";
+import { run } from "../lib/commands.js";
 import { h, replace } from "../lib/dom.js";
-import { dateTime, duration, size } from "../lib/format.js";
+import { typeName } from "../lib/format.js";
 import { absentItem, deleteItem, readItem, writeItem } from "../lib/keys.js";
 import { allowsKey } from "../lib/session.js";
 import { formDialog } from "./dialog.js";
-import { TIME_UNITS, field, input, quantity, segmented, select } from "./fields.js";
-import { errorNotice, toast } from "./widgets.js";
+import { elementEditor, remainingTtl, ttlEditor, valueEditor } from "./editors.js";
+import { field, input, select } from "./fields.js";
+import { toast } from "./widgets.js";
 
-const VALUE_SIZE_MAX = 8 * 2 ** 20;
+const TYPES = ["string", "hash", "list", "set", "zset", "stream"];
 const CONFLICT =
   "the key was changed or deleted after you opened it, so nothing was saved. " +
   "Close this dialog to see its current value";
@@ -28,10 +30,25 @@ const CONFLICT =
 export async function createKey(keyspace, initial, onCreated) {
   const name = input({ required: true, class: "mono", value: initial });
   const [editor, ttl] = [valueEditor(new Uint8Array()), ttlEditor(keyspace, null)];
+  const [type, body] = [
+    select(TYPES.map((it) => [it, typeName(it)])),
+    h("div", {}, editor.element),
+  ];
+  /** @type {ReturnType<typeof elementEditor> | null} */
+  let first = null;
+  type.onchange = () => {
+    first = type.value === "string" ? null : elementEditor(type.value);
+    replace(body, (first ?? editor).element);
+  };
   const submit = async () => {
     const key = parseKey(name.value);
     const exists = new Error("a key of this name already exists, so nothing was saved");
     let item = absentItem(keyspace.name, key);
+    if (first) {
+      if (await createCollection({ ...item, type: type.value }, first.read(), await ttl.read()))
+        return;
+      throw exists;
+    }
     // A multi-master keyspace has no conditional writes.
     if (keyspace.replication === "multi-master") {
       item = allowsKey("read", keyspace.name, key)
@@ -45,7 +62,8 @@ export async function createKey(keyspace, initial, onCreated) {
   };
   const content = [
     field("Key", name, "Write \\xff for a byte and \\\\ for a backslash."),
-    editor.element,
+    keyspace.replication !== "multi-master" && field("Type", type),
+    body,
     ttl.element,
   ];
   if (
@@ -90,7 +108,15 @@ export function editKey(keyspace, item) {
  */
 export function editTtl(keyspace, item) {
   const ttl = ttlEditor(keyspace, item.expiresAtMs, "after");
-  const submit = async () => writeItem(item, item.value ?? new Uint8Array(), await ttl.read());
+  const submit = async () => {
+    if (item.value) return writeItem(item, item.value, await ttl.read());
+    const ttlMs = (await ttl.read()) ?? keyspace.default_ttl_ms;
+    const reply = await run(
+      item.keyspace,
+      ttlMs ? ["PEXPIRE", item.key, ttlMs] : ["PERSIST", item.key],
+    );
+    if (ttlMs && !reply) throw new Error(CONFLICT);
+  };
   return change(item, "The TTL was saved.", {
     title: "Set the TTL",
     content: [ttl.element],
@@ -127,11 +153,11 @@ export function deleteKey(item) {
 }
 
 /**
- * @param {Item} item
+ * @param {Pick<Item, "key">} item
  * @param {string} result
  * @param {Form} form
  */
-async function change(item, result, form) {
+export async function change(item, result, form) {
   let wasAttempted = false;
   const submit = () => {
     wasAttempted = true;
@@ -146,74 +172,4 @@ async function change(item, result, form) {
   );
   if (await formDialog({ ...form, content: [subject, ...form.content], submit })) toast(result);
   return wasAttempted;
-}
-
-/** @param {Bytes} initial */
-function valueEditor(initial) {
-  const area = h("textarea", {
-    class: "mono",
-    rows: 10,
-    spellcheck: "false",
-    autofocus: initial.length > 0,
-  });
-  const problem = h("div", { role: "alert" });
-  let format = editableText(initial) === null ? "Hex" : "Text";
-  area.value = editableText(initial) ?? toHex(initial);
-  area.setSelectionRange(0, 0);
-  const parse = () => (format === "Hex" ? fromHex(area.value) : encode(area.value));
-  const formats = segmented("Format of the editor", ["Text", "Hex"], format, (next) => {
-    try {
-      const text = next === "Hex" ? toHex(parse()) : editableText(parse());
-      if (text === null)
-        throw new Error("the value has control characters or is not UTF-8, so edit it as hex");
-      [area.value, format] = [text, next];
-      replace(problem);
-    } catch (error) {
-      formats
-        .querySelectorAll("input")
-        .forEach((radio) => (radio.checked = radio.value === format));
-      replace(problem, errorNotice(error));
-    }
-  });
-  const read = () => {
-    const bytes = parse();
-    if (bytes.length <= VALUE_SIZE_MAX) return bytes;
-    throw new Error(`the value is ${bytes.length} bytes, but the limit is ${size(VALUE_SIZE_MAX)}`);
-  };
-  return { element: h("div", { class: "editor" }, field("Value", area), formats, problem), read };
-}
-
-/**
- * `read` gives the TTL to send, or null for the keyspace's default.
- * @param {Keyspace} keyspace
- * @param {number | null} expiresAtMs
- */
-function ttlEditor({ default_ttl_ms: defaultMs }, expiresAtMs, initial = "keep") {
-  /** @type {[string, string][]} */
-  const options = [
-    ["default", defaultMs ? `After the default TTL, ${duration(defaultMs)}` : "Never"],
-    ["after", "After a TTL"],
-  ];
-  if (expiresAtMs !== null) options.unshift(["keep", `As before, ${dateTime(expiresAtMs)}`]);
-  const mode = select(options, initial);
-  const ttl = quantity("the TTL", TIME_UNITS, null, "minutes");
-  const ttlField = field("TTL", ttl.element);
-  mode.onchange = () => {
-    ttl.amount.required = mode.value === "after";
-    ttlField.hidden = ttl.amount.disabled = !ttl.amount.required;
-  };
-  mode.dispatchEvent(new Event("change"));
-  const read = async () => {
-    if (mode.value === "keep" && expiresAtMs !== null) return remainingTtl(expiresAtMs);
-    return mode.value === "after" ? ttl.read() : null;
-  };
-  return { element: h("div", { class: "field-grid" }, field("Expires", mode), ttlField), read };
-}
-
-/** @param {number} expiresAtMs */
-async function remainingTtl(expiresAtMs) {
-  await synchronizeClock();
-  const ttlMs = Math.round(expiresAtMs - now());
-  if (ttlMs < 1) throw new Error("the key has expired, so nothing was saved");
-  return ttlMs;
 }

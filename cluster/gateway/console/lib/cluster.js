@@ -50,6 +50,15 @@ export function watchCluster(signal) {
 }
 
 /**
+ * Marks the data as outdated until the next poll succeeds.
+ * @param {unknown} error
+ */
+export function reportFailure(error) {
+  cluster.error = error;
+  changes.dispatchEvent(new Event("change"));
+}
+
+/**
  * Calls `draw` now and after each poll.
  * @param {AbortSignal} signal
  * @param {() => void} draw

@@ -4,10 +4,10 @@
 /** @import { Search } from "./search.js" */
 import { ApiError, hasStatus, path, request, send } from "./api.js";
 import { bytesField, hexByte, toBase64, toBase64Url } from "./bytes.js";
+import { run } from "./commands.js";
 import { allowsKey } from "./session.js";
 
 const LIST_LIMIT = 500;
-const ELEMENT_LIMIT = 50;
 /** The node ends a page of metadata early if the values are large. This bounds what it reads. */
 const METADATA_REQUEST_COUNT_MAX = 8;
 
@@ -26,7 +26,6 @@ const METADATA_REQUEST_COUNT_MAX = 8;
 /**
  * @typedef {{field: Bytes | null, value: Bytes, score?: string}} Part
  * @typedef {Part & {id?: string, fields?: Part[]}} CollectionElement
- * @typedef {Metadata & {elements: CollectionElement[], next: string | null}} ElementPage
  */
 
 /**
@@ -42,7 +41,7 @@ const METADATA_REQUEST_COUNT_MAX = 8;
  * @property {string} keyspace
  * @property {Bytes} key
  * @property {Bytes | null} value Null if the key does not exist or holds a collection.
- * @property {ElementPage} [collection] The first page of a collection.
+ * @property {Metadata} [collection]
  * @property {string | null} version
  * @property {string | null} etag Opaque, and sent back as it was received.
  * @property {string | null} context The causal context, in a multi-master keyspace.
@@ -76,36 +75,22 @@ export function absentItem(keyspace, key) {
  * @returns {Promise<Item>}
  */
 export async function readItem(keyspace, key, signal) {
-  try {
-    return await readString(keyspace, key, signal);
-  } catch (error) {
-    if (!hasStatus(error, 409)) throw error;
-    const collection = await readElements(keyspace, key, "", signal);
-    return { ...absentItem(keyspace, key), collection };
-  }
+  // A node of an earlier release runs no commands, but can still show a string.
+  const type = await run(keyspace, ["TYPE", key], signal).catch(() => "string");
+  if (["string", "none"].includes(type)) return readString(keyspace, key, signal);
+  const collection = await readMetadata(keyspace, key, signal);
+  return { ...absentItem(keyspace, key), expiresAtMs: collection.expiresAtMs, collection };
 }
 
 /**
  * @param {string} keyspace
  * @param {Bytes} key
- * @param {string} token Empty for the first page.
  * @param {AbortSignal} [signal]
- * @returns {Promise<ElementPage>}
  */
-export async function readElements(keyspace, key, token, signal) {
-  const query = { limit: ELEMENT_LIMIT, page_token: token || null };
-  const body = await request("GET", resource(keyspace, key, "elements"), { query, signal });
-  const partOf = (/** @type {any} */ it) => ({
-    field: bytesField(it, "field"),
-    value: bytesField(it, "value"),
-    score: it.score,
-  });
-  const elements = body.elements.map((/** @type {any} */ it) => ({
-    ...partOf(it),
-    id: it.id,
-    fields: it.fields?.map(partOf),
-  }));
-  return { ...metadataOf(body), elements, next: body.next_page_token };
+async function readMetadata(keyspace, key, signal) {
+  return metadataOf(
+    await request("GET", resource(keyspace, key, "elements"), { query: { limit: 1 }, signal }),
+  );
 }
 
 /**
@@ -196,7 +181,7 @@ export async function listKeys(keyspace, { prefix, matches }, token, signal) {
  * @param {AbortSignal} signal
  * @returns {Promise<{entries: Entry[], next: string | null}>}
  */
-async function listPage(keyspace, { prefix, token, hasMetadata }, signal) {
+export async function listPage(keyspace, { prefix, token, hasMetadata }, signal) {
   const encoded = Array.from(prefix, (byte) => `%${hexByte(byte)}`).join("");
   const metadata = hasMetadata ? "true" : null;
   const options = { query: { limit: LIST_LIMIT, page_token: token || null, metadata }, signal };

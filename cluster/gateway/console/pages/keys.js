@@ -2,19 +2,17 @@
 
 /** @import { Keyspace, Route, View } from "../types.js" */
 /** @import { Bytes } from "../lib/bytes.js" */
-import { field, input, select } from "../components/fields.js";
+import { field, input } from "../components/fields.js";
 import { keyDetail } from "../components/key-detail.js";
 import { createKey } from "../components/key-forms.js";
 import { KeyList } from "../components/key-list.js";
-import { keyspaceOptions } from "../components/keyspace-options.js";
-import { live } from "../components/live.js";
-import { button, createButton, empty, pageHeader } from "../components/widgets.js";
-import { request } from "../lib/api.js";
+import { keyspacePage } from "../components/keyspace-page.js";
+import { button, createButton } from "../components/widgets.js";
 import { escapeKey, parseKey } from "../lib/bytes.js";
-import { h, patch, replace } from "../lib/dom.js";
+import { h } from "../lib/dom.js";
 import { link } from "../lib/route.js";
 import { parseSearch } from "../lib/search.js";
-import { allowsBrowsing, allowsSomeKeys } from "../lib/session.js";
+import { allowsSomeKeys } from "../lib/session.js";
 
 /**
  * @param {AbortSignal} signal
@@ -22,61 +20,12 @@ import { allowsBrowsing, allowsSomeKeys } from "../lib/session.js";
  * @returns {View}
  */
 export function keysPage(signal, initial) {
-  const [chooser, content] = [select([]), h("div")];
-  /** @type {Keyspace[]} */
-  let keyspaces = [];
-  /** @type {{keyspace: Keyspace, stop: AbortController, update: (route: Route) => void} | null} */
-  let shown = null;
-  let route = initial;
-  const show = () => {
-    const name = route.query.get("keyspace") ?? keyspaces.at(0)?.name;
-    const keyspace = keyspaces.find((it) => it.name === name);
-    if (chooser.value !== name) chooser.value = name ?? "";
-    if (shown && keyspace?.name === shown.keyspace.name) {
-      // The open browser sees altered settings, such as the default TTL.
-      Object.assign(shown.keyspace, keyspace);
-      return;
-    }
-    shown?.stop.abort();
-    shown = null;
-    if (!keyspace) {
-      return replace(
-        content,
-        h(
-          "div",
-          { class: "card" },
-          empty("No such keyspace", "It does not exist, or your roles do not allow it."),
-        ),
-      );
-    }
-    const stop = new AbortController();
-    const { element, update } = browser(AbortSignal.any([signal, stop.signal]), keyspace);
-    shown = { keyspace, stop, update };
-    replace(content, element);
-    update(route);
-  };
-  const load = () => request("GET", "/keyspaces", { signal });
-  const region = live(signal, load, (/** @type {{keyspaces: Keyspace[]}} */ body) => {
-    keyspaces = body.keyspaces.filter((keyspace) => allowsBrowsing(keyspace.name));
-    patch(chooser, keyspaceOptions(keyspaces));
-    show();
-    return null;
-  });
-  chooser.onchange = () => (location.hash = link("keys", { keyspace: chooser.value }));
-  const header = pageHeader(
-    "Keys",
-    "Find, view and edit the keys of a keyspace.",
-    field("Keyspace", chooser),
+  return keyspacePage(
+    signal,
+    initial,
+    ["Keys", "Find, view and edit the keys of a keyspace."],
+    browser,
   );
-  const update = (/** @type {Route} */ next) => {
-    route = next;
-    region.redraw();
-    shown?.update(route);
-  };
-  return {
-    element: h("div", { class: "page" }, header, h("div", {}, region.element, content)),
-    update,
-  };
 }
 
 /**

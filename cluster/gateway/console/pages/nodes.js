@@ -61,7 +61,7 @@ export function nodesPage(signal, route) {
   onClusterChange(signal, draw);
   const header = pageHeader(
     "Nodes and shards",
-    "The members of the cluster, and the shards that each one leads and holds.",
+    "The members of the cluster, and the shards that each one leads and holds in all keyspaces, including caches.",
     allows("admin") && [
       createButton("Add node", addNode, ""),
       button("Rebalance", rebalance, { kind: "primary" }),

@@ -64,9 +64,9 @@ struct TxnCheck {
 }
 
 /// The elements up to the limit, and the number of all. The others are not kept in memory.
-struct Bounded<T> {
-    kept: Vec<T>,
-    count: usize,
+pub(super) struct Bounded<T> {
+    pub(super) kept: Vec<T>,
+    pub(super) count: usize,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Deserialize, ToSchema)]

@@ -25,6 +25,7 @@ const ROUTES: &str = r#"
     GET /v1/keyspaces/{keyspace}/keys scan null
     POST /v1/keyspaces/{keyspace}/batch any {"operations":[]}
     POST /v1/keyspaces/{keyspace}/txn any {"operations":[]}
+    POST /v1/keyspaces/{keyspace}/commands any {"commands":[]}
     GET /v1/keyspaces login null
     POST /v1/keyspaces admin {"name":"x","replication":"local"}
     GET /v1/keyspaces/{keyspace} any null
@@ -66,8 +67,8 @@ const METHODS: [(&str, &str); 7] = [
     ("write", "put compareandset fill release"),
     ("delete", "delete remove"),
     ("scan", "scan"),
-    ("any", "batch txn getkeyspace"),
-    ("monitor", "status getstatus listnodes listshards"),
+    ("any", "batch txn getkeyspace getpartitioning"),
+    ("monitor", "status getstatus listnodes listshards gettopology"),
     ("login", "listkeyspaces"),
 ];
 
@@ -223,4 +224,44 @@ fn every_thrift_method_needs_a_login_and_its_permission() {
         let reply = call_thrift(&mut stream, method, &fields);
         assert!(reply.contains("lacks"), "{method}: {reply:?}");
     }
+}
+
+#[test]
+fn commands_over_rest_have_the_permissions_of_their_user() {
+    let node = start(&["firewall.disabled_commands=[APPEND]"]);
+    let grants = serde_json::json!([{ "permissions": ["read", "write", "scan"], "keyspace": "default", "prefix": "own" }]);
+    let user = &super::create_user(&node, "limited", &grants);
+    let run = |key: &str, commands: Vec<Vec<&str>>| {
+        rest(
+            &node,
+            Some(key),
+            "POST",
+            "/v1/keyspaces/default/commands",
+            &serde_json::json!({ "commands": commands }),
+        )
+        .text()
+    };
+    assert!(run(super::ADMIN_KEY, vec![vec!["SET", "other", "1"]]).contains("OK"));
+    for (lines, expected) in [
+        ("ZADD own 1.5 a", r#"[{"integer":"1"}]"#),
+        ("ZRANGE own 0 1 WITHSCORES", r#"[[{"value":"a"},{"value":"1.5"}]]"#),
+        ("KEYS *", r#"[[{"value":"own"}]]"#),
+        (
+            "GET other|DEL own|EVAL return(redis.call('get','other')) 0|FLUSHALL|CONFIG SET timeout 1|APPEND own2 x",
+            "NOPERM",
+        ),
+        (
+            "MULTI|WATCH own|SELECT 1|AUTH x|HELLO 3|RESET|QUIT|SUBSCRIBE c|BLPOP own2 0|WAIT 9 0|CLIENT TRACKING ON",
+            "needs a Redis client",
+        ),
+        ("COPY own own2 DB 1|XREAD BLOCK 0 STREAMS own2 0", "needs a Redis client"),
+        ("NOTHING", "unknown command"),
+        ("", "1 to 1000 words"),
+    ] {
+        for line in lines.split('|') {
+            let reply = run(user, vec![line.split_whitespace().collect()]);
+            assert!(reply.contains(expected), "{line}: {reply}");
+        }
+    }
+    assert!(run(user, vec![vec!["PING"]; 1001]).contains("at most 1000 commands"));
 }

@@ -1,0 +1,62 @@
+// The dialogs that change an element. Each resolves to true if the page should read the key again.
+
+/** @import { Collection, Found } from "../lib/collections.js" */
+import { escapeKey } from "../lib/bytes.js";
+import { removeElement, replaceElement } from "../lib/collections.js";
+import { run } from "../lib/commands.js";
+import { h } from "../lib/dom.js";
+import { elementEditor, valueEditor } from "./editors.js";
+import { field, input } from "./fields.js";
+import { change } from "./key-forms.js";
+
+/** @param {Collection} collection */
+export function addElement(collection) {
+  const editor = elementEditor(collection.type);
+  const submit = async () => {
+    const [name, ...words] = editor.read();
+    if ((await run(collection.keyspace, [name, collection.key, ...words])) === 0n)
+      throw new Error("this element already exists, so nothing was saved");
+  };
+  return change(collection, "The element was added.", {
+    title: "Add an element",
+    content: [editor.element],
+    action: "Add",
+    submit,
+    isWide: true,
+  });
+}
+
+/**
+ * @param {Collection} collection
+ * @param {Found} old
+ */
+export function editElement(collection, old) {
+  const [editor, score] = [valueEditor(old.value), input({ required: true, value: old.score })];
+  return change(collection, "The element was saved.", {
+    title: "Edit the element",
+    content: [nameOf(old), old.score ? field("Score", score) : editor.element],
+    action: "Save",
+    submit: async () =>
+      replaceElement(collection, old, old.score ? score.value.trim() : editor.read()),
+    isWide: true,
+  });
+}
+
+/**
+ * @param {Collection} collection
+ * @param {Found} old
+ */
+export function deleteElement(collection, old) {
+  return change(collection, "The element was removed.", {
+    title: "Remove the element?",
+    content: [nameOf(old)],
+    action: "Remove",
+    submit: () => removeElement(collection, old),
+    isDangerous: true,
+  });
+}
+
+/** @param {Found} element */
+function nameOf({ field, value }) {
+  return h("p", { class: "mono subject" }, escapeKey((field ?? value).subarray(0, 200)));
+}

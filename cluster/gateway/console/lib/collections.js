@@ -1,0 +1,170 @@
+// Reads and changes the elements of collections and streams.
+
+/** @import { Bytes } from "./bytes.js" */
+/** @import { Word } from "./commands.js" */
+/** @import { CollectionElement, Item } from "./keys.js" */
+import { escapeKey } from "./bytes.js";
+import { pairs, run } from "./commands.js";
+
+const PAGE_SIZE = 50;
+/** A search reads this many elements at once, and pauses after this long. */
+const SEARCH_COUNT = 1000;
+const SEARCH_MS_MAX = 5000;
+
+/** Adds the first element and the TTL together. */
+const CREATE = `
+if redis.call('EXISTS', KEYS[1]) == 1 then return 0 end
+redis.call(ARGV[2], KEYS[1], unpack(ARGV, 3))
+if ARGV[1] ~= '' then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end
+return 1`;
+
+/** Each takes the element's name or index, what the user has seen, and what replaces it. */
+const REPLACE = {
+  hash: `if redis.call('HGET', KEYS[1], ARGV[1]) ~= ARGV[2] then return 0 end
+    local at = redis.pcall('HPEXPIRETIME', KEYS[1], 'FIELDS', 1, ARGV[1])[1] or 0
+    redis.call('HSET', KEYS[1], ARGV[1], ARGV[3])
+    if at > 0 then redis.call('HPEXPIREAT', KEYS[1], at, 'FIELDS', 1, ARGV[1]) end`,
+  list: `if redis.call('LINDEX', KEYS[1], ARGV[1]) ~= ARGV[2] then return 0 end
+    if ARGV[4] then redis.call('LREM', KEYS[1], 1, ARGV[3]) end -- Fails without the permission.
+    redis.call('LSET', KEYS[1], ARGV[1], ARGV[3])
+    if ARGV[4] then redis.call('LREM', KEYS[1], 1, ARGV[3]) end`,
+  set: `if redis.call('SISMEMBER', KEYS[1], ARGV[2]) == 0 then return 0 end
+    redis.call('SREM', KEYS[1], ARGV[1]) -- Fails without the permission.
+    redis.call('SADD', KEYS[1], ARGV[3])
+    if ARGV[2] ~= ARGV[3] then redis.call('SREM', KEYS[1], ARGV[2]) end`,
+  zset: `if redis.call('ZSCORE', KEYS[1], ARGV[1]) ~= ARGV[2] then return 0 end
+    redis.call('ZADD', KEYS[1], ARGV[3], ARGV[1])`,
+};
+
+/**
+ * @typedef {Pick<Item, "keyspace" | "key"> & {type: string}} Collection
+ * @typedef {CollectionElement & {rank?: number}} Found
+ * @typedef {{text: string, isReversed: boolean}} Query
+ * @typedef {{elements: Found[], next: string | null}} Page
+ */
+
+/**
+ * Returns the next matching elements, which may be none although more follow.
+ * @param {Collection} collection
+ * @param {Query} query
+ * @param {string} start A cursor, an index or an id. Empty for the first page.
+ * @param {AbortSignal} signal
+ */
+export async function findElements(collection, { text, isReversed }, start, signal) {
+  /** @type {(it: CollectionElement) => boolean} */
+  const matches = (it) =>
+    it.fields?.some(matches) ??
+    [it.field, it.value].some((part) => part && escapeKey(part).includes(text));
+  /** @type {Page} */
+  const all = { elements: [], next: start };
+  const endMs = performance.now() + SEARCH_MS_MAX;
+  let count = text ? SEARCH_COUNT : PAGE_SIZE;
+  while (
+    all.next !== null &&
+    all.elements.length < (text ? PAGE_SIZE : 1) &&
+    performance.now() < endMs
+  ) {
+    try {
+      const page = await read(collection, isReversed, all.next, count, signal);
+      all.elements.push(...(text ? page.elements.filter(matches) : page.elements));
+      all.next = page.next;
+    } catch (error) {
+      // Fewer elements may fit into a reply.
+      if (count === 1 || signal.aborted || endMs < performance.now()) throw error;
+      count = Math.ceil(count / 8);
+    }
+  }
+  return all;
+}
+
+/** @type {(it: Collection, isReversed: boolean, start: string, count: number, signal: AbortSignal) => Promise<Page>} */
+async function read({ keyspace, key, type }, isReversed, start, count, signal) {
+  /** @type {(name: string, ...words: Word[]) => Promise<any>} */
+  const ask = (name, ...words) => run(keyspace, [name, key, ...words], signal);
+  const fieldsOf = (/** @type {Bytes[]} */ flat) =>
+    pairs(flat).map(([field, value]) => ({ field, value }));
+  const valuesOf = (/** @type {Bytes[]} */ flat) => flat.map((value) => ({ field: null, value }));
+  if (type === "hash" || type === "set") {
+    const [cursor, flat] = await ask(
+      type === "hash" ? "HSCAN" : "SSCAN",
+      start || 0,
+      "COUNT",
+      count,
+    );
+    const next = escapeKey(cursor);
+    return {
+      elements: (type === "hash" ? fieldsOf : valuesOf)(flat),
+      next: next === "0" ? null : next,
+    };
+  }
+  if (type === "stream") {
+    const [name, first, last] = isReversed ? ["XREVRANGE", "+", "-"] : ["XRANGE", "-", "+"];
+    /** @type {[Bytes, Bytes[]][]} */
+    const entries = await ask(name, start || first, last, "COUNT", count + 1);
+    const all = entries.map(([id, flat]) => ({
+      field: null,
+      value: id,
+      id: escapeKey(id),
+      fields: fieldsOf(flat),
+    }));
+    return { elements: all.slice(0, count), next: all.at(count)?.id ?? null };
+  }
+  const length = Number(await ask(type === "list" ? "LLEN" : "ZCARD"));
+  const wanted = Number(start || (isReversed ? -1 : 0));
+  const at = Math.max(0, Math.min(wanted < 0 ? length + wanted : wanted, length - 1));
+  const [low, high] = isReversed ? [Math.max(0, at - count + 1), at] : [at, at + count - 1];
+  const found =
+    type === "list"
+      ? valuesOf(await ask("LRANGE", low, high))
+      : pairs(await ask("ZRANGE", low, high, "WITHSCORES")).map(([value, score]) => ({
+          field: null,
+          value,
+          score: escapeKey(score),
+        }));
+  const elements = found.map((it, index) => ({ ...it, rank: low + index }));
+  const next = isReversed ? low - 1 : high + 1;
+  return {
+    elements: isReversed ? elements.reverse() : elements,
+    next: 0 <= next && next < length ? String(next) : null,
+  };
+}
+
+/**
+ * Returns false if the key exists.
+ * @param {Collection} collection
+ * @param {Word[]} command The command that adds an element, without the key.
+ * @param {number | null} ttlMs
+ */
+export async function createCollection({ keyspace, key }, command, ttlMs) {
+  return (await run(keyspace, ["EVAL", CREATE, 1, key, ttlMs ?? "", ...command])) === 1n;
+}
+
+/**
+ * Replaces a value, a member or a score, unless it has changed since it was read.
+ * @param {Collection} collection
+ * @param {Found} old
+ * @param {Word[]} replacement
+ */
+export async function replaceElement({ keyspace, key, type }, old, ...replacement) {
+  const seen = old.score
+    ? [old.value, old.score]
+    : [old.field ?? old.rank ?? unusedValue(), old.value];
+  const script = `${REPLACE[/** @type {keyof typeof REPLACE} */ (type)]} return 1`;
+  if ((await run(keyspace, ["EVAL", script, 1, key, ...seen, ...replacement])) !== 1n)
+    throw new Error("the element was changed or moved after you opened it, so nothing was saved");
+}
+
+/**
+ * @param {Collection} collection
+ * @param {Found} old
+ */
+export function removeElement(collection, old) {
+  const name = { hash: "HDEL", set: "SREM", zset: "ZREM", stream: "XDEL" }[collection.type];
+  // A list removes only by value, so the element first gets one that no other has.
+  if (!name) return replaceElement(collection, old, unusedValue(), "remove");
+  return run(collection.keyspace, [name, collection.key, old.field ?? old.value]);
+}
+
+function unusedValue() {
+  return crypto.getRandomValues(new Uint8Array(16));
+}
