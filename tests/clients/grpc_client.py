@@ -137,6 +137,7 @@ def keys(node, resp_port):
     leases(node)
     scans(node)
     siblings(node)
+    topology(node)
 
 
 def single_keys(node, at):
@@ -173,6 +174,16 @@ def other_protocols(node, resp):
     aborted(lambda: node.cas(b"shared", b"late", expected_version=int(version)))
     node.put(b"large", b"x" * MIB)
     check(resp.strlen("large"), MIB)
+
+
+def topology(node):
+    stub = admin_grpc.TopologyStub(node.channel)
+    check([it.liveness for it in stub.GetTopology(admin.GetStatusRequest()).members], ["alive"])
+    settings = {"settings": {"replication": "raft"}, "partitioner": "range", "split_at": ["m"]}
+    stub.CreatePartitionedKeyspace(admin.CreatePartitionedKeyspaceRequest(name="ranged", **settings))
+    stub.SplitRange(admin.SplitRangeRequest(keyspace="ranged", key=b"\xff"))
+    ranges = stub.GetPartitioning(admin.GetKeyspaceRequest(name="ranged")).ranges
+    check([it.start for it in ranges], [b"", b"m", b"\xff"])
 
 
 def leases(node):

@@ -10,7 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import redis
 
 client, recipe, calls = redis.Redis("127.0.0.1", int(sys.argv[1]), 2), {}, []
-exec(sys.argv[2], recipe)
+exec(sys.argv[2], recipe)  # noqa: S102 (the recipe is from the manual)
 
 
 def compute():

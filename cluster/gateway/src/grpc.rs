@@ -11,6 +11,7 @@ use bytes::Bytes;
 use evenkeel_grpc::v1::admin_server::AdminServer;
 use evenkeel_grpc::v1::kv_server::KvServer;
 use evenkeel_grpc::v1::leases_server::{self, LeasesServer};
+use evenkeel_grpc::v1::topology_server::{self, TopologyServer};
 use evenkeel_grpc::v1::transactions_server::{self, TransactionsServer};
 use http::request::Parts;
 use http::{Extensions, HeaderMap, Request, Response};
@@ -27,6 +28,7 @@ mod kv;
 mod leases;
 mod reflection;
 mod status;
+mod topology;
 
 /// Maximum size of a request to any service but `Kv`, `Leases` and `Transactions`, in bytes.
 const SMALL_MESSAGE_SIZE_MAX: usize = 16 * 1024;
@@ -60,7 +62,9 @@ async fn dispatch(request: Request<Body>) -> Response<Body> {
         evenkeel_grpc::v1::kv_server::SERVICE_NAME
         | leases_server::SERVICE_NAME
         | transactions_server::SERVICE_NAME => call_kv(request).await,
-        evenkeel_grpc::v1::admin_server::SERVICE_NAME => call_admin(request).await,
+        evenkeel_grpc::v1::admin_server::SERVICE_NAME | topology_server::SERVICE_NAME => {
+            call_admin(request).await
+        }
         tonic_health::pb::health_server::SERVICE_NAME => call_health(request).await,
         name if name.starts_with("grpc.reflection.") => return reflection::call(request).await,
         _ => return status::unknown_method(path).into_http(),
@@ -87,6 +91,9 @@ async fn call_kv(request: Request<Body>) -> Result<Response<Body>> {
 async fn call_admin(request: Request<Body>) -> Result<Response<Body>> {
     caller_of(request.extensions()).check_login()?;
     let (head, body) = read(request, SMALL_MESSAGE_SIZE_MAX).await?;
+    if head.uri.path()[1..].starts_with(topology_server::SERVICE_NAME) {
+        return Ok(call(TopologyServer::new(topology::TopologyService), head, body).await);
+    }
     Ok(call(AdminServer::new(admin::AdminService), head, body).await)
 }
 

@@ -48,6 +48,7 @@ mod lifecycle;
 mod logging;
 mod membership;
 mod memory;
+mod messages;
 mod metrics;
 mod multi;
 mod multi_master;

@@ -29,6 +29,9 @@ fn the_cli_page_matches_the_help_texts() {
     append_help(&[], options, &mut generated);
     assert!(generated.contains("### `evenkeel cluster join`"), "subcommands were not found");
     check_generated("cli.md", &generated);
+    let mut benchmarks = String::new();
+    append_subcommands(&["bench"], &stdout(&["bench", "--help"]), options, &mut benchmarks);
+    check_generated("../internals/benchmarks/cli.md", &benchmarks.replace("\n### ", "\n## "));
 }
 
 #[test]
@@ -127,6 +130,17 @@ fn append_help(subcommand: &[&str], connection_options: &str, page: &mut String)
     };
     page.push_str(&format!("\n{level} `{title}`\n\n```text\n{body}```\n{link}"));
 
+    if subcommand != ["bench"] {
+        append_subcommands(subcommand, &help, connection_options, page);
+    }
+}
+
+fn append_subcommands(
+    subcommand: &[&str],
+    help: &str,
+    connection_options: &str,
+    page: &mut String,
+) {
     let list = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     let entries = list.take_while(|line| !line.is_empty()).filter(|line| !line.starts_with("   "));
     for name in entries.filter_map(|line| line.split_whitespace().next()) {

@@ -220,9 +220,7 @@ fn run_key(command: &KeyCommand) -> Result<(), Failure> {
 
 fn import(file: &Path, force: bool, target: &AuthTarget) -> Result<(), Failure> {
     let read = |input: &mut dyn Read| -> io::Result<Value> {
-        let mut bytes = Vec::new();
-        input.take(IMPORT_SIZE_MAX).read_to_end(&mut bytes)?;
-        Ok(serde_json::from_str(&input::decode(&bytes))?)
+        Ok(serde_json::from_str(&input::read_text(input, IMPORT_SIZE_MAX)?)?)
     };
     let document = match input::is_standard_stream(file) {
         true => read(&mut io::stdin()),

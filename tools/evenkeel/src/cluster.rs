@@ -58,6 +58,8 @@ struct KeyspaceShards {
     /// The text has one table for all databases of `listen.redis`.
     #[serde(skip)]
     is_database: bool,
+    /// With `range`, the slots of the shards mean nothing.
+    partitioner: Option<String>,
 }
 
 /// The shards that a command waits for.
@@ -222,9 +224,11 @@ async fn other_keyspaces(connection: &mut Connection) -> Result<Vec<KeyspaceShar
             continue;
         };
         let is_database = keyspace.is_database() && keyspace.uses_consensus();
-        let Keyspace { name, replication, .. } = keyspace;
+        let Keyspace { name, replication, partitioner, .. } = keyspace;
         match shards {
-            Ok(shards) => all.push(KeyspaceShards { name, replication, shards, is_database }),
+            Ok(shards) => {
+                all.push(KeyspaceShards { name, replication, shards, is_database, partitioner })
+            }
             Err(failure) if failure.kind == Some(ErrorKind::Rejected) => (), // It was just dropped.
             Err(failure) => return Err(failure),
         }
@@ -361,15 +365,18 @@ fn format_text(report: &Report) -> String {
         text =
             format!("{} replicas moved (minimum: {})\n\n", report.votes_moved, report.lower_bound);
     }
-    write_shards(&mut text, report.shards.iter().map(numbered));
+    write_shards(&mut text, report.shards.iter().map(numbered), slot_range);
     let (databases, others): (Vec<_>, Vec<_>) =
         report.keyspaces.iter().partition(|keyspace| keyspace.is_database);
-    for KeyspaceShards { name, replication, shards, .. } in others {
+    for KeyspaceShards { name, replication, shards, partitioner, .. } in others {
         text.push_str(&format!("\nkeyspace {name}\n"));
         if replication == Mode::MultiMaster.name() {
             write_multi_master_shards(&mut text, shards);
+        } else if partitioner.as_deref() == Some("range") {
+            write_shards(&mut text, shards.iter().map(numbered), |_| "none".to_owned());
+            text.push_str(&format!("`evenkeel keyspace show {name}` lists its key ranges.\n"));
         } else {
-            write_shards(&mut text, shards.iter().map(numbered));
+            write_shards(&mut text, shards.iter().map(numbered), slot_range);
         }
     }
     if !databases.is_empty() {
@@ -377,9 +384,18 @@ fn format_text(report: &Report) -> String {
         let rows = databases.iter().flat_map(|KeyspaceShards { name, shards, .. }| {
             shards.iter().map(move |shard| (format!("{name}/{}", shard.shard), shard))
         });
-        write_shards(&mut text, rows);
+        write_shards(&mut text, rows, |it| {
+            match it.slot_last - it.slot_first + 1 == i64::from(slots::SLOT_COUNT) {
+                true => "all".to_owned(),
+                false => slot_range(it),
+            }
+        });
     }
     text
+}
+
+fn slot_range(shard: &Shard) -> String {
+    format!("{}-{}", shard.slot_first, shard.slot_last)
 }
 
 fn numbered(shard: &Shard) -> (String, &Shard) {
@@ -389,19 +405,22 @@ fn numbered(shard: &Shard) -> (String, &Shard) {
 fn write_multi_master_shards(text: &mut String, shards: &[Shard]) {
     let mut table = vec![["shard", "slots", "replicas", "pending"].map(str::to_owned)];
     table.extend(shards.iter().map(|shard| {
-        let slots = format!("{}-{}", shard.slot_first, shard.slot_last);
-        [shard.shard.to_string(), slots, shard.voters.join(", "), pending_change(shard)]
+        [shard.shard.to_string(), slot_range(shard), shard.voters.join(", "), pending_change(shard)]
     }));
     write_table(text, &table);
 }
 
-fn write_shards<'a>(text: &mut String, shards: impl Iterator<Item = (String, &'a Shard)>) {
+fn write_shards<'a>(
+    text: &mut String,
+    shards: impl Iterator<Item = (String, &'a Shard)>,
+    slots: fn(&Shard) -> String,
+) {
     let mut table =
         vec![["shard", "slots", "leader", "voters", "lag", "pending"].map(str::to_owned)];
     for (label, shard) in shards {
         table.push([
             label,
-            format!("{}-{}", shard.slot_first, shard.slot_last),
+            slots(shard),
             shard.leader.clone().unwrap_or_else(|| "none".to_owned()),
             shard.voters.join(", "),
             shard.lag_max.to_string(),
@@ -461,6 +480,7 @@ mod tests {
         assert_eq!(stuck.check_settled().unwrap_err().exit, Exit::Failed);
         let moving = KeyspaceShards {
             is_database: false,
+            partitioner: None,
             name: "orders".to_owned(),
             replication: "paxos".to_owned(),
             shards: report(false).shards,

@@ -56,7 +56,7 @@ pub(crate) enum Command {
     /// Manage users, roles and API keys.
     #[command(subcommand)]
     Auth(crate::auth::AuthCommand),
-    /// Create, verify or restore a backup of the Paxos and multi-master keyspaces.
+    /// Create, verify or restore a backup of the Paxos, Raft and multi-master keyspaces.
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
     /// Write the keys in a stopped node's data directory into a backup, even if its log is corrupt

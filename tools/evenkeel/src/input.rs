@@ -3,11 +3,14 @@
 //! **Invariant.** A parser returns the value that the user meant, or a message that names the
 //! cause. It does not guess between two meanings.
 
+use std::fs::File;
+use std::io::{self, Read};
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use evenkeel_node::config::Endpoint;
+use zeroize::Zeroizing;
 
 pub(crate) use self::size::ByteSize;
 
@@ -81,6 +84,30 @@ pub(crate) fn path(path: PathBuf) -> Result<PathBuf, String> {
 /// Returns whether a file argument is `-`, which stands for stdin or stdout.
 pub(crate) fn is_standard_stream(path: &Path) -> bool {
     path.as_os_str() == "-"
+}
+
+/// Reads and decodes a text file or a pipe of at most `size_max` bytes.
+pub(crate) fn read_text(input: impl Read, size_max: u64) -> io::Result<String> {
+    read_bytes(input, size_max).map(|bytes| decode(&bytes))
+}
+
+/// Like `read_text`, for a caller that also needs the bytes before `decode`.
+pub(crate) fn read_bytes(input: impl Read, size_max: u64) -> io::Result<Zeroizing<Vec<u8>>> {
+    // A secret fits without reallocation, which would leave copies in memory.
+    let mut bytes = Zeroizing::new(Vec::with_capacity(64 * 1024));
+    if size_max < input.take(size_max + 1).read_to_end(&mut bytes)? as u64 {
+        return Err(io::Error::other(format!("it is larger than {} MiB", size_max >> 20)));
+    }
+    Ok(bytes)
+}
+
+/// Opens a file that is read again later. Opening a named pipe would block.
+pub(crate) fn open_regular(path: &Path) -> io::Result<File> {
+    if path.metadata()?.is_file() {
+        File::open(path)
+    } else {
+        Err(io::Error::other("it is not a regular file"))
+    }
 }
 
 /// Decodes a text file in UTF-8 or UTF-16, with or without a byte order mark. Invalid sequences

@@ -300,6 +300,13 @@ fn format_details(Details { keyspace, placement, ranges }: &Details<'_>) -> Stri
     if placement.is_empty() {
         return text;
     }
+    let placed = placement.iter().map(|it| it.replicas.len()).max().unwrap_or(0);
+    if placed < keyspace.replicas as usize {
+        text.push_str(&format!(
+            "only {placed} of {} replicas are placed: each needs a node of its own\n",
+            keyspace.replicas
+        ));
+    }
     text.extend(keyspace.split_size_bytes.map(|size| match size {
         0 => "ranges split only on request\n".to_owned(),
         _ => format!("ranges split above {}\n", ByteSize(size)),

@@ -72,6 +72,7 @@ pub(crate) fn run(arguments: &ServeArguments) -> Result<(), Failure> {
         let hangups = process::Hangups::listen();
         let config = sources.load()?;
         let logger = Logger::start(&config)?;
+        sources.warning().inspect(|warning| warn!("{warning}"));
         descriptors::raise();
         let reloader = Reloader::new(sources, logger, hangups, &config);
         let result = serve(&config, reloader, arguments.until_stdin_ends).await;

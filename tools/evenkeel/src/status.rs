@@ -381,7 +381,8 @@ fn format_text(status: &ClusterStatus) -> String {
         ]);
     }
     let mut text = format!(
-        "{} nodes, {shard_count} shards, {shards_with_leader} with a leader, map epoch {map_epoch}\n\n",
+        "{} nodes, {shard_count} shards, {shards_with_leader} with a leader, map epoch {map_epoch}\n\
+         These shards, and the leads below, are those of `default`.\n\n",
         nodes.len()
     );
     write_table(&mut text, &table);

@@ -295,6 +295,11 @@ async fn assemble<S: Service>(shared: &Shared<S>, client: &Client, parts: Vec<Pa
             Part::Read(_) => Reply::error(too_large()),
             Part::Local(reply) => reply,
             Part::Finished(result) => {
+                for (name, count) in result.calls() {
+                    if let Some(number) = shared.command_names.iter().position(|it| *it == name) {
+                        shared.metrics.commands[number].calls.add(count);
+                    }
+                }
                 result.denial.iter().for_each(|it| record_script_denial(shared, client, it));
                 result.reply
             }

@@ -175,7 +175,7 @@ async fn act(caller: &Caller, action: Action) -> Answer<v1::Placement> {
     }))
 }
 
-fn keyspace(keyspace: Keyspace) -> v1::Keyspace {
+pub(super) fn keyspace(keyspace: Keyspace) -> v1::Keyspace {
     v1::Keyspace {
         name: keyspace.name,
         number: keyspace.number.into(),
@@ -194,7 +194,7 @@ fn keyspace(keyspace: Keyspace) -> v1::Keyspace {
     }
 }
 
-fn settings(settings: Option<v1::KeyspaceSettings>) -> Result<KeyspaceSettings> {
+pub(super) fn settings(settings: Option<v1::KeyspaceSettings>) -> Result<KeyspaceSettings> {
     let settings = settings.unwrap_or_default();
     Ok(KeyspaceSettings {
         replication: settings.replication,

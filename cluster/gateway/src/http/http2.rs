@@ -41,6 +41,8 @@ pub(super) async fn serve(
     let mut connection = Builder::new()
         .max_header_list_size(HEAD_SIZE_MAX as u32)
         .max_concurrent_streams(STREAM_COUNT_MAX)
+        // While the node is busy, the deadlines of all calls and of their retries can pass.
+        .max_pending_accept_reset_streams(4 * STREAM_COUNT_MAX as usize)
         .initial_connection_window_size(WINDOW_SIZE)
         .initial_window_size(WINDOW_SIZE)
         .handshake(socket)

@@ -68,6 +68,8 @@ pub struct ScriptReply {
     /// The keys of its read commands.
     #[doc(hidden)]
     pub reads: BTreeSet<Bytes>,
+    /// The name of each data command that it has called and the number of calls, separated by spaces.
+    calls: String,
 }
 
 /// Compiles a script without running it. Call `wait_for_turn` first.
@@ -84,6 +86,12 @@ pub async fn wait_for_turn() {
     while let Some(pause) = evenkeel_lua::pause() {
         runtime::sleep(pause).await;
     }
+}
+
+/// Returns how often a script on this thread was stopped at a limit of the interpreter.
+#[doc(hidden)]
+pub fn stop_count() -> u64 {
+    host::STOP_COUNT.get()
 }
 
 /// Returns the reply to `TIME`.
@@ -137,6 +145,7 @@ impl ScriptReply {
         for part in parts {
             match part {
                 Reply::Bulk(bytes) => result.publications.extend(Publication::decode(bytes)),
+                Reply::Simple(calls) => result.calls = calls.to_string(),
                 Reply::Integer(time_us) => result.time_us = time_us as u64,
                 Reply::Array(ref read) if let [Reply::Bulk(key)] = &read[..] => {
                     _ = result.reads.insert(key.clone())
@@ -147,6 +156,12 @@ impl ScriptReply {
         result
     }
 
+    #[doc(hidden)]
+    pub fn calls(&self) -> impl Iterator<Item = (&str, u64)> {
+        let mut words = self.calls.split(' ');
+        std::iter::from_fn(move || Some((words.next()?, words.next()?.parse().ok()?)))
+    }
+
     fn empty() -> ScriptReply {
         ScriptReply {
             reply: Reply::Null,
@@ -154,6 +169,7 @@ impl ScriptReply {
             publications: Vec::new(),
             time_us: 0,
             reads: BTreeSet::new(),
+            calls: String::new(),
         }
     }
 
@@ -162,6 +178,7 @@ impl ScriptReply {
         parts.extend(self.publications.iter().map(|it| Reply::Bulk(it.encode_to_vec().into())));
         parts.extend((self.time_us != 0).then_some(Reply::Integer(self.time_us as i64)));
         parts.extend(self.reads.into_iter().map(|key| Reply::Array(vec![Reply::Bulk(key)])));
+        parts.extend((!self.calls.is_empty()).then(|| Reply::Simple(self.calls.into())));
         Reply::Array(parts)
     }
 }

@@ -130,10 +130,19 @@ impl ClusterChecks {
             Ok(node) if self.placement.is_alive(node) => {
                 "other members reach it, so check the network between the two nodes"
             }
+            Ok(node) if self.has_no_replicas(node) => {
+                "it holds no durable replicas, so start it again or run `evenkeel cluster remove`"
+            }
             _ => "check its process, its log messages and the network",
         };
         let message = format!("`{name}` is unreachable: {cause}; {remedy}");
         Finding::new(ConditionKind::PeerDown, message).about(name)
+    }
+
+    fn has_no_replicas(&self, node: ReplicaId) -> bool {
+        let map = self.placement.map();
+        map.catalog().vote_count(node) == 0
+            && map.shards().iter().all(|it| !it.voters.contains(node))
     }
 
     fn is_leaderless(&self, number: u32) -> bool {

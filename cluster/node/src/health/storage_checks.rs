@@ -128,9 +128,11 @@ impl StorageChecks {
     fn check_damage(&self) -> Option<Finding> {
         let (groups, values) = (self.log_repair.repair_count(), self.scrubber.status().left);
         (groups != 0 || values != 0).then(|| {
+// A crash during the installation of a snapshot also discards entries.
+let when = if values == 0 { " if its log reports corruption" } else { "" };
             let message = format!(
                 "`{}` waits for intact copies of its data (replicas that cannot vote: {groups}; \
-                 corrupt values: {values}): keep the other nodes running, and check the device",
+                 corrupt values: {values}): keep the other nodes running, and check the device{when}",
                 self.context.config().name
             );
             Finding::new(ConditionKind::DataDamaged, message)

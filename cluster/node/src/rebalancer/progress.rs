@@ -21,8 +21,15 @@ pub(super) fn describe(
     progress.state = state.name().to_owned();
     progress.message = message;
     progress.moving = step.moving as u64;
-    progress.pending = step.pending as u64;
-    progress.blocked = (step.unreadable + step.unplaced) as u64;
+    // Shards that only wait for an election or for a new member's first report are not blocked.
+    let blocked = match state {
+        Blocked => step.unreadable + step.unplaced,
+        _ if !observed.is_stable => 0,
+        _ if step.down.is_empty() => step.unplaced,
+        _ => step.unreadable + step.unplaced,
+    };
+    progress.blocked = blocked as u64;
+    progress.pending = (step.pending + step.unreadable + step.unplaced - blocked) as u64;
     if !map.catalog().rebalancing().is_paused {
         progress.moving += step.moves.len() as u64;
         progress.pending -= step.moves.len() as u64;

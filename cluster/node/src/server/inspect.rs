@@ -68,7 +68,13 @@ impl Node {
 
     /// Returns whether a shard that this node leads has chunks of a deleted collection, and space to delete them.
     pub fn has_chunks_to_sweep(&self) -> bool {
-        self.context.groups().any(|number| self.sweeper.has_work(number))
+        self.sweep_backlog() != 0
+    }
+
+    /// Returns the number of shards in which this node has chunks to free.
+    #[doc(hidden)]
+    pub fn sweep_backlog(&self) -> usize {
+        self.context.groups().filter(|number| self.sweeper.has_work(*number)).count()
     }
 
     /// Returns the epoch of this node's placement map.

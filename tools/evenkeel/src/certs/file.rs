@@ -1,7 +1,7 @@
 //! Reads and writes the files of certificates and private keys.
 
 use std::fs::{self, File, OpenOptions};
-use std::io::{self, Read, Write};
+use std::io::{self, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;
 
@@ -15,17 +15,7 @@ const FILE_SIZE_MAX: u64 = 4 << 20;
 
 /// Reads a PEM file, which may be in UTF-8 or UTF-16.
 pub(crate) fn read(path: &Path) -> io::Result<Zeroizing<String>> {
-    // Opening a named pipe would block.
-    let metadata = fs::metadata(path)?;
-    if !metadata.is_file() {
-        return Err(io::Error::other("it is not a regular file"));
-    }
-    if FILE_SIZE_MAX < metadata.len() {
-        return Err(io::Error::other(format!("it is larger than {} MiB", FILE_SIZE_MAX >> 20)));
-    }
-    let mut bytes = Zeroizing::new(Vec::with_capacity(metadata.len() as usize + 1));
-    File::open(path)?.take(FILE_SIZE_MAX).read_to_end(&mut bytes)?;
-    Ok(Zeroizing::new(input::decode(&bytes)))
+    input::read_text(input::open_regular(path)?, FILE_SIZE_MAX).map(Zeroizing::new)
 }
 
 /// Creates or replaces a file atomically, so that a running node never reads a part of it.

@@ -13,7 +13,7 @@ pub(crate) enum ClusterCommand {
         target: ClusterTarget,
     },
     /// List the members and the nodes that are expected to join. Exits 69 if a member is not
-    /// connected.
+    /// connected. Only the replicas of durable keyspaces are counted.
     Nodes {
         #[command(flatten)]
         target: ClusterTarget,

@@ -1,7 +1,7 @@
 //! Reads the configuration from its sources: a file, the environment and `--set` flags.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use super::{Config, ConfigError, Environment, Override};
@@ -39,6 +39,12 @@ impl Sources {
         !self.file.as_deref().is_some_and(is_stream)
     }
 
+    /// An empty file is usually the result of a failed copy or template.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let (name, text) = read_file(self.file.as_deref().filter(|_| self.can_reload())?).ok()?;
+        text.trim().is_empty().then(|| format!("`{name}` is empty, so the defaults apply"))
+    }
+
     fn read<T>(
         &self,
         build: impl FnOnce(Option<(&str, &str)>, &[Override]) -> Result<T, ConfigError>,
@@ -61,22 +67,17 @@ impl Sources {
 
 /// Returns the name of a file for messages, and its text.
 fn read_file(path: &Path) -> Result<(String, String), Failure> {
-    let (name, bytes) = match input::is_standard_stream(path) {
-        true => ("stdin".to_owned(), read_bounded(io::stdin())),
-        false => (path.display().to_string(), File::open(path).and_then(read_bounded)),
+    let (name, text) = match input::is_standard_stream(path) {
+        true => ("stdin".to_owned(), input::read_text(io::stdin(), FILE_SIZE_MAX)),
+        false => (
+            path.display().to_string(),
+            File::open(path).and_then(|it| input::read_text(it, FILE_SIZE_MAX)),
+        ),
     };
-    let bytes = bytes.map_err(|error| {
+    let text = text.map_err(|error| {
         Failure::new(Exit::Usage, format!("cannot read `{name}`"))
             .because(&error)
             .hint("`evenkeel config default` prints a template.")
     })?;
-    Ok((name, input::decode(&bytes)))
-}
-
-fn read_bounded(input: impl Read) -> io::Result<Vec<u8>> {
-    let mut bytes = Vec::new();
-    if FILE_SIZE_MAX < input.take(FILE_SIZE_MAX + 1).read_to_end(&mut bytes)? as u64 {
-        return Err(io::Error::other(format!("it is larger than {} MiB", FILE_SIZE_MAX >> 20)));
-    }
-    Ok(bytes)
+    Ok((name, text))
 }

@@ -1,8 +1,7 @@
 //! Supplies the gateway with the credentials and the keys that verify tokens.
 
 use std::convert::Infallible;
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
@@ -18,6 +17,7 @@ use super::blocking::on_thread;
 use crate::auth::local_copy::LocalCopy;
 use crate::config::Config;
 use crate::failure::{Exit, Failure};
+use crate::input;
 
 mod admin_key;
 mod jwks;
@@ -140,15 +140,8 @@ fn needs_api_keys(config: &Config) -> bool {
 
 /// Reads a small regular text file as UTF-8. A pipe could not be read a second time.
 fn read_file(path: &Path) -> io::Result<Vec<u8>> {
-    let invalid = |problem: &str| Err(io::Error::new(io::ErrorKind::InvalidData, problem));
-    if !path.metadata()?.is_file() {
-        return invalid("it is not a regular file");
-    }
-    let mut bytes = Vec::new();
-    if FILE_SIZE_MAX < File::open(path)?.take(FILE_SIZE_MAX + 1).read_to_end(&mut bytes)? as u64 {
-        return invalid("it is larger than 1 MiB");
-    }
+    let bytes = input::read_bytes(input::open_regular(path)?, FILE_SIZE_MAX)?;
     // Replacing invalid bytes would weaken a secret, so they are left for the caller to refuse.
-    let text = crate::input::decode(&bytes);
-    Ok(if text.contains(char::REPLACEMENT_CHARACTER) { bytes } else { text.into_bytes() })
+    let text = input::decode(&bytes);
+    Ok(if text.contains(char::REPLACEMENT_CHARACTER) { bytes.to_vec() } else { text.into_bytes() })
 }

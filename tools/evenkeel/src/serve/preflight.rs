@@ -21,7 +21,9 @@ use crate::{descriptors, inspect, key_file, memory};
 
 /// Implements `evenkeel config check`.
 pub(crate) fn check(file: &Path, settings: &[String]) -> Result<(), Failure> {
-    let config = Sources { file: Some(file.to_owned()), settings: settings.to_vec() }.load()?;
+    let sources = Sources { file: Some(file.to_owned()), settings: settings.to_vec() };
+    let config = sources.load()?;
+    sources.warning().inspect(|warning| print_notice(warning));
     logging::check(&config)?;
     let encryption = prepare(&config)?;
     super::listeners::security_options(&config)?;

@@ -11,7 +11,7 @@ use crate::output::Output;
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Take an online backup of all Paxos and multi-master keyspaces and of all keyspace
+    /// Take an online backup of all Paxos, Raft and multi-master keyspaces and of all keyspace
     /// definitions.
     Create(CreateArguments),
     /// Verify a backup and summarize its contents. Exits 1 and reports the byte offset if it is

@@ -155,9 +155,20 @@ impl Contents {
             encryption_note(self.encryption_key.as_deref()),
         );
         if !self.keyspaces.is_empty() {
-            let mut table = vec![["keyspace", "number", "replication"].map(str::to_owned)];
+            let mut table = vec![["keyspace", "number", "replication", "keys"].map(str::to_owned)];
+            let count = |name: &str| {
+                let counts = self.shards.iter().filter(|it| it.keyspace == name).map(|it| it.keys);
+                counts
+                    .reduce(|sum, keys| sum + keys)
+                    .map_or("only the settings".to_owned(), |it| it.to_string())
+            };
+            if self.shards.iter().any(|it| it.keyspace == DEFAULT_NAME) {
+                table.push([DEFAULT_NAME, "0", "paxos", &count(DEFAULT_NAME)].map(str::to_owned));
+            }
             let keyspaces = self.keyspaces.iter().cloned();
-            table.extend(keyspaces.map(|it| [it.name, it.number.to_string(), it.replication]));
+            table.extend(keyspaces.map(|it| {
+                [it.name.clone(), it.number.to_string(), it.replication, count(&it.name)]
+            }));
             write_table(&mut text, &table);
             text.push('\n');
         }

@@ -76,6 +76,7 @@ fn cluster(nodes: Vec<NodeStatus>) -> ClusterStatus {
 fn text_output_is_aligned_in_columns() {
     let expected = "\
 2 nodes, 64 shards, 64 with a leader, map epoch 1
+These shards, and the leads below, are those of `default`.
 
 node  address         leads          lag  keys  memory                log       disk      liveness
 a     127.0.0.1:7001  32             0    7     1.5 MiB of 512.0 MiB  64.0 MiB  io_uring  -

@@ -40,7 +40,12 @@ pub(super) const CLIENTS: &[Figure] = &[
         .gauge("evenkeel_connections_limit", "The limit on client connections."),
     field("client_recent_max_input_buffer", Number(|it| it.client_query_max as u64)),
     field("client_recent_max_output_buffer", Number(|it| it.client_output_max as u64)),
-    field("blocked_clients", Number(|it| it.metrics.connections_blocked.get())),
+    field("blocked_clients", Number(|it| it.metrics.connections_blocked.get()))
+        .gauge("evenkeel_connections_blocked", "Clients that wait in a blocking command."),
+    unnamed(Number(|_| evenkeel_node::command::script::stop_count()))
+        .counter("evenkeel_scripts_stopped_total", "Runs of scripts that this node has stopped at a limit of time, memory or result size."),
+    unnamed(Samples(|family, scrape| family.sample(&[], scrape.shared.service.sweep_backlog() as u64)))
+        .gauge("evenkeel_shards_sweeping", "Shards that this node leads and in which deleted elements are not freed yet."),
     field("tracking_clients", Number(|it| it.push.tracking_clients))
         .gauge("evenkeel_tracking_clients", "Connections with `CLIENT TRACKING` on."),
     field("pending_commands", Number(|it| it.metrics.commands_pending.get()))

@@ -1,5 +1,9 @@
 //! Runs a script, and the commands that it calls.
 
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
 use bytes::Bytes;
 use evenkeel_lua::{Budget, Host};
 use evenkeel_wire::arguments::Arguments;
@@ -18,6 +22,10 @@ use crate::evaluation::events::Event;
 
 const READ_ONLY: &str = "ERR Write commands are not allowed from read-only scripts.";
 
+thread_local! {
+    pub(super) static STOP_COUNT: Cell<u64> = const { Cell::new(0) };
+}
+
 /// A command that a script calls.
 enum Call<'a> {
     Data(Invocation<'a>),
@@ -34,6 +42,7 @@ struct ScriptHost<'a, 'b> {
     abort: Option<Reply>,
     /// The reply to `TIME`, once the script has asked.
     time_us: Option<u64>,
+    calls: BTreeMap<&'static str, u32>,
 }
 
 impl Script {
@@ -44,13 +53,24 @@ impl Script {
         budget: &Budget,
     ) -> Result<Reply, Reply> {
         let result = ScriptReply::empty();
-        let mut host = ScriptHost { buffer, script: self, result, abort: None, time_us: None };
+        let mut host = ScriptHost {
+            buffer,
+            script: self,
+            result,
+            abort: None,
+            time_us: None,
+            calls: BTreeMap::new(),
+        };
         let inputs = [&self.keys[..], &self.values];
         let outcome = evenkeel_lua::run(&self.source, inputs, self.seed, &mut host, budget);
         host.buffer.read_ahead(self.routing_keys());
+        for (name, count) in host.calls {
+            write!(host.result.calls, "{name} {count} ").ok();
+        }
         match outcome {
             Ok(reply) => Ok(ScriptReply { reply, ..host.result }.encode()),
             Err(stop) => {
+                STOP_COUNT.set(STOP_COUNT.get() + u64::from(stop != evenkeel_lua::Stop::Host));
                 Err(host.abort.unwrap_or_else(|| ErrorKind::FailedPrecondition.reply(stop)))
             }
         }
@@ -146,6 +166,7 @@ impl ScriptHost<'_, '_> {
         } else if command.has_key_patterns() {
             return self.sort(command);
         } else {
+            *self.calls.entry(command.row.spec().name).or_default() += 1;
             self.add_keys(command)?;
             return self.buffer.call(command, words);
         }))

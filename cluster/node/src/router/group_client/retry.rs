@@ -266,7 +266,7 @@ impl RetryLoop {
             let now = runtime::clock::monotonic_us();
             if deadline <= now && !has_reply && !self.extend(&mut deadline, now) {
                 self.position.record_timeout(now);
-                break timed_out(self.may_be_applied());
+                break self.timeout_error();
             }
             if !has_reply && self.client.placement.is_dropped(group) {
                 break keyspace_dropped(self.may_be_applied());
@@ -579,6 +579,15 @@ impl RetryLoop {
         self.release_request_id();
         self.client.client_sessions.borrow_mut().get_mut(self.request.group).forget(session);
         self.may_be_logged.then(|| timed_out(true))
+    }
+
+    fn timeout_error(&self) -> Reply {
+        let (placement, context) = (&self.client.placement, &self.client.context);
+        let is_up = |node: ReplicaId| context.is_self(node) || placement.is_alive(node);
+        if !self.may_be_applied() && placement.map().nodes().iter().all(|it| is_up(it.replica)) {
+            return ErrorKind::NoLeader.reply("no leader answered in time; nothing was changed: try again. No node is known to be down, so the cluster may be overloaded");
+        }
+        timed_out(self.may_be_applied())
     }
 
     /// Buffers a reply until the earlier reads have finished, unless the read is retried at once.

@@ -145,7 +145,9 @@ impl Client {
 }
 
 fn read_headers(path: &Path) -> Result<Vec<(HeaderName, HeaderValue)>, Failure> {
-    let text = fs::read_to_string(path).map_err(|it| failure("headers_file", path).because(&it))?;
+    let text = fs::File::open(path)
+        .and_then(|it| crate::input::read_text(it, 1 << 20))
+        .map_err(|it| failure("headers_file", path).because(&it))?;
     let parse = |line: &str| {
         let (name, value) = line.split_once(':')?;
         let mut value: HeaderValue = value.trim().parse().ok()?;
