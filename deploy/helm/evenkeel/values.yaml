@@ -21,7 +21,8 @@ image:
 # Threads for the sockets and the TLS of clients. Request another core for each.
 ioThreads: 0
 
-# Without them, a node uses at most about one and a half cores. A CPU limit would delay its heartbeats.
+# Without I/O threads, a node uses at most about one and a half cores. A CPU limit would delay its
+# heartbeats.
 resources:
   requests:
     cpu: "1"
@@ -30,7 +31,8 @@ resources:
     memory: 2Gi
 
 # Memory budgets, as sizes or as shares of the pod's memory limit. The keyspace `shared` takes a
-# further 256 MiB, and every keyspace that you create has its own budget.
+# further 256 MiB, and every keyspace that you create has its own budget. Each of the Redis port's
+# databases 1 to 15 starts with a budget as large as `default`.
 memory:
   default: 35%
   cache: 5%
@@ -120,7 +122,7 @@ scaleDown:
   timeoutSeconds: 3600
 
 # Refuse `helm upgrade` unless `evenkeel cluster ready` passes, because restarting a node could
-# otherwise lose a quorum. Turn it off for an upgrade that repairs a node.
+# otherwise lose a quorum. Turn it off for an upgrade that repairs a node, and on again afterwards.
 checkBeforeUpgrade: true
 # DoNotSchedule keeps a pod pending rather than leave the zones uneven.
 zoneSpread: ScheduleAnyway
