@@ -110,6 +110,8 @@ pub struct Broker {
 
     acked: Notify,
     next_ping_us: Cell<u64>,
+    /// The highest number of a frame that was sent before the latest change of the map.
+    sequence_max: Cell<u64>,
     pinged_all_us: Cell<u64>,
     next_silence_check_us: Cell<u64>,
     published_count: Cell<u64>,
@@ -140,6 +142,7 @@ impl Broker {
 
             acked: Notify::new(),
             next_ping_us: Cell::default(),
+            sequence_max: Cell::default(),
             pinged_all_us: Cell::default(),
             next_silence_check_us: Cell::default(),
             published_count: Cell::default(),
@@ -455,10 +458,13 @@ impl Broker {
             return;
         }
         let mut former = self.streams.take();
+        self.sequence_max
+            .update(|max| former.values().map(Stream::sent_sequence).fold(max, u64::max));
+        let new = || Stream::after(self.sequence_max.get());
         let others =
             map.nodes().iter().map(|it| it.replica).filter(|it| !self.context.is_self(*it));
         self.streams
-            .replace(others.map(|it| (it, former.remove(&it).unwrap_or_default())).collect());
+            .replace(others.map(|it| (it, former.remove(&it).unwrap_or_else(new))).collect());
         if !former.is_empty() {
             self.invalidate_all();
         }

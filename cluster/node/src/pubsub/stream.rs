@@ -76,6 +76,16 @@ impl Counts {
 }
 
 impl Stream {
+    /// Starts after the frames of other streams. A process that replaces a member can get frames that were meant
+    /// for that member, and would take lower numbers for duplicates.
+    pub(super) fn after(sent_sequence: u64) -> Stream {
+        Stream { sent_sequence, ..Stream::default() }
+    }
+
+    pub(super) fn sent_sequence(&self) -> u64 {
+        self.sent_sequence
+    }
+
     pub(super) fn table(&self) -> &Table {
         &self.table
     }
