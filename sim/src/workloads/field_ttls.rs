@@ -145,12 +145,13 @@ impl Client {
 }
 
 fn has_clock_faults(world: &World) -> bool {
-    world.plan.faults.iter().any(|it| {
-        matches!(
-            it.fault,
-            Fault::ClockJump { .. } | Fault::ClockFreeze { .. } | Fault::ClockDrift { .. }
-        )
-    })
+    world.plan.clocks.iter().any(|(offset_ms, _)| SKEW_MS / 4 < offset_ms.unsigned_abs())
+        || world.plan.faults.iter().any(|it| {
+            matches!(
+                it.fault,
+                Fault::ClockJump { .. } | Fault::ClockFreeze { .. } | Fault::ClockDrift { .. }
+            )
+        })
 }
 
 fn name(field: u64) -> String {
