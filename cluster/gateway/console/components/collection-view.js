@@ -124,13 +124,8 @@ function queryForm(type, position, load) {
  */
 function elementTable(collection, elements, after) {
   const { keyspace, key, type } = collection;
-  const [canWrite, canDelete] = [
-    allowsKey("write", keyspace, key),
-    allowsKey("delete", keyspace, key),
-  ];
   const actions = (/** @type {Found} */ it) => [
-    canWrite &&
-      type !== "stream" &&
+    type !== "stream" &&
       button("Edit", () => after(editElement(collection, it)), { kind: "small" }),
     button("Remove", () => after(deleteElement(collection, it)), { kind: "small" }),
   ];
@@ -154,7 +149,7 @@ function elementTable(collection, elements, after) {
       hasFields && { title: "Field", cell: (it) => it.field && preview("Field", it.field) },
       { title, kind: "wide", cell: (it) => preview(title, it.value) },
       type === "zset" && { title: "Score", kind: "number", cell: (it) => it.score },
-      (canWrite || canDelete) && {
+      allowsKey("write", keyspace, key) && {
         title: "Actions",
         kind: "buttons",
         cell: (it) => it.element && actions(it.element),

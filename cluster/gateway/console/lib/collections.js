@@ -18,21 +18,22 @@ redis.call(ARGV[2], KEYS[1], unpack(ARGV, 3))
 if ARGV[1] ~= '' then redis.call('PEXPIRE', KEYS[1], ARGV[1]) end
 return 1`;
 
-/** Each takes the element's name or index, what the user has seen, and what replaces it. */
+/** Each takes the element's name or index, what the user has seen, what replaces it, and whether to remove it. */
 const REPLACE = {
   hash: `if redis.call('HGET', KEYS[1], ARGV[1]) ~= ARGV[2] then return 0 end
+    if ARGV[4] then return redis.call('HDEL', KEYS[1], ARGV[1]) end
     local at = redis.pcall('HPEXPIRETIME', KEYS[1], 'FIELDS', 1, ARGV[1])[1] or 0
     redis.call('HSET', KEYS[1], ARGV[1], ARGV[3])
     if at > 0 then redis.call('HPEXPIREAT', KEYS[1], at, 'FIELDS', 1, ARGV[1]) end`,
   list: `if redis.call('LINDEX', KEYS[1], ARGV[1]) ~= ARGV[2] then return 0 end
-    if ARGV[4] then redis.call('LREM', KEYS[1], 1, ARGV[3]) end -- Fails without the permission.
     redis.call('LSET', KEYS[1], ARGV[1], ARGV[3])
     if ARGV[4] then redis.call('LREM', KEYS[1], 1, ARGV[3]) end`,
   set: `if redis.call('SISMEMBER', KEYS[1], ARGV[2]) == 0 then return 0 end
-    redis.call('SREM', KEYS[1], ARGV[1]) -- Fails without the permission.
-    redis.call('SADD', KEYS[1], ARGV[3])
-    if ARGV[2] ~= ARGV[3] then redis.call('SREM', KEYS[1], ARGV[2]) end`,
+    if ARGV[2] == ARGV[3] then return 1 end
+    if redis.call('SADD', KEYS[1], ARGV[3]) == 0 then return {err = 'ERR this member exists'} end
+    redis.call('SREM', KEYS[1], ARGV[2])`,
   zset: `if redis.call('ZSCORE', KEYS[1], ARGV[1]) ~= ARGV[2] then return 0 end
+    if ARGV[4] then return redis.call('ZREM', KEYS[1], ARGV[1]) end
     redis.call('ZADD', KEYS[1], ARGV[3], ARGV[1])`,
 };
 
@@ -146,9 +147,7 @@ export async function createCollection({ keyspace, key }, command, ttlMs) {
  * @param {Word[]} replacement
  */
 export async function replaceElement({ keyspace, key, type }, old, ...replacement) {
-  const seen = old.score
-    ? [old.value, old.score]
-    : [old.field ?? old.rank ?? unusedValue(), old.value];
+  const seen = old.score ? [old.value, old.score] : [old.field ?? old.rank ?? "", old.value];
   const script = `${REPLACE[/** @type {keyof typeof REPLACE} */ (type)]} return 1`;
   if ((await run(keyspace, ["EVAL", script, 1, key, ...seen, ...replacement])) !== 1n)
     throw new Error("the element was changed or moved after you opened it, so nothing was saved");
@@ -159,10 +158,10 @@ export async function replaceElement({ keyspace, key, type }, old, ...replacemen
  * @param {Found} old
  */
 export function removeElement(collection, old) {
-  const name = { hash: "HDEL", set: "SREM", zset: "ZREM", stream: "XDEL" }[collection.type];
+  const name = { set: "SREM", stream: "XDEL" }[collection.type];
   // A list removes only by value, so the element first gets one that no other has.
   if (!name) return replaceElement(collection, old, unusedValue(), "remove");
-  return run(collection.keyspace, [name, collection.key, old.field ?? old.value]);
+  return run(collection.keyspace, [name, collection.key, old.value]);
 }
 
 function unusedValue() {

@@ -51,7 +51,7 @@ export function pairs(flat) {
 }
 
 /**
- * Splits a line into words. Escape sequences apply only within double quotes, as in redis-cli.
+ * Splits a line into words. Escape sequences apply only within double quotes.
  * @param {string} line
  */
 export function parseLine(line) {

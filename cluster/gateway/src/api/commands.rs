@@ -8,7 +8,7 @@ use evenkeel_node::node::Node;
 use evenkeel_runtime::{clock, yield_now};
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::reply::{Protocol, Reply};
-use evenkeel_wire::table::{FLAG_BLOCKING, Spec};
+use evenkeel_wire::table::{FLAG_BLOCKING, FLAG_READONLY, Spec};
 
 use super::{Call, Caller, Operation, Origin, Result};
 use crate::clients::Client;
@@ -30,7 +30,13 @@ impl Caller {
         keyspace: &str,
         commands: Vec<Vec<Bytes>>,
     ) -> impl Future<Output = Result<Vec<Bytes>>> + Send {
-        self.call(Operation { name: "commands", class: Class::Write }, async move |call| {
+        let only_reads = REGISTRY.with(|registry| {
+            commands
+                .iter()
+                .all(|it| registry.find(&Arguments::from_bytes(it)).spec.has(FLAG_READONLY))
+        });
+        let class = if only_reads { Class::Read } else { Class::Write };
+        self.call(Operation { name: "commands", class }, async move |call| {
             call.authorize(Access::Visible(call.keyspace(keyspace)?))?;
             let (mut replies, mut size, mut reservation) = (Vec::new(), 0, call.reservation());
             for words in &commands {
@@ -106,6 +112,13 @@ impl Call {
             Outcome::Pending { reply, .. } | Outcome::Hold(reply) => write(reply.await),
             Outcome::Encoded(bytes) => output.extend_from_slice(&bytes),
             Outcome::Nothing => write(Reply::Null),
+        }
+        let (counters, duration_us) =
+            (&shared.metrics.commands[row.number], clock::monotonic_us() - started_us);
+        counters.calls.add(1);
+        counters.duration_us.add(duration_us);
+        if shared.is_slow(duration_us) {
+            self.argument.set(row.spec.name.into());
         }
         Ok(())
     }

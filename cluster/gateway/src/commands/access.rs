@@ -15,7 +15,7 @@ use evenkeel_wire::table::FLAG_NO_AUTH;
 use super::registry::{Parsed, Row};
 use crate::clients::Client;
 use crate::commands::CommandContext;
-use crate::protocol::FrontEnd;
+use crate::protocol::{FrontEnd, Listener};
 use crate::security::Permission::{Admin, Delete, Monitor, Publish, Read, Scan, Subscribe, Write};
 use crate::security::{Access, Denial, Login, Subject, audit};
 use crate::service::Service;
@@ -36,7 +36,7 @@ pub(crate) fn check<S: Service>(
     let (security, service) = (&shared.security, &*shared.service);
     let login = client.identity.login();
     let subject =
-        Subject { client: &client.identity, front_end: FrontEnd::Resp, login: login.as_deref() };
+        Subject { client: &client.identity, front_end: front_end(client), login: login.as_deref() };
     let (name, command) = (
         if row.is_stub() { shared.command_names[row.number] } else { row.spec.name },
         parsed.as_typed(),
@@ -84,7 +84,7 @@ pub(crate) fn check_again<S: Service>(
 ) -> Result<(), Denial> {
     let Some(login) = client.identity.login() else { return Ok(()) };
     let subject =
-        Subject { client: &client.identity, front_end: FrontEnd::Resp, login: Some(&login) };
+        Subject { client: &client.identity, front_end: front_end(client), login: Some(&login) };
     check(&mut |access| shared.security.authorize(&*shared.service, subject, "exec", access))
 }
 
@@ -97,7 +97,7 @@ pub(crate) fn authorize<S: Service>(
 ) -> Result<(), String> {
     let login = client.identity.login();
     let subject =
-        Subject { client: &client.identity, front_end: FrontEnd::Resp, login: login.as_deref() };
+        Subject { client: &client.identity, front_end: front_end(client), login: login.as_deref() };
     shared.security.authorize(&*shared.service, subject, name, access).map_err(|it| error_text(&it))
 }
 
@@ -135,7 +135,7 @@ pub(crate) fn script_rights<S: Service>(
 pub(crate) fn record_script_denial<S>(shared: &Shared<S>, client: &Client, reason: &str) {
     let login = client.identity.login();
     let subject =
-        Subject { client: &client.identity, front_end: FrontEnd::Resp, login: login.as_deref() };
+        Subject { client: &client.identity, front_end: front_end(client), login: login.as_deref() };
     shared.security.deny(subject, "eval", Denial::Forbidden(audit::quote(reason.as_bytes())));
 }
 
@@ -178,6 +178,10 @@ pub(crate) fn filter_keys<S: Service>(
             }))
         }
     }
+}
+
+fn front_end(client: &Client) -> FrontEnd {
+    if client.listener == Listener::Http { FrontEnd::Rest } else { FrontEnd::Resp }
 }
 
 fn retain<S: Service>(

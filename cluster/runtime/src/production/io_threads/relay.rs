@@ -54,6 +54,9 @@ impl Relay {
             let _elapsed = timeout(LINGER_TIME_MAX, sent).await;
             self.lingering_count.update(|count| count - 1);
         }
+        if last.is_flushed && !connection.is_shut_down {
+            tracing::debug!(peer = %connection.stream.peer_addr(), "a closed connection did not take its last bytes");
+        }
     }
 }
 
