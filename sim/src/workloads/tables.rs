@@ -123,6 +123,8 @@ mod tests {
     #[test]
     fn every_typed_call_is_drawn() {
         let service = include_str!("../../../proto/grpc/evenkeel/v1/kv.proto");
+        // The calls on leases only wrap the commands, which have a workload of their own.
+        let service = service.split("service Leases").next().unwrap();
         let calls =
             service.lines().filter_map(|it| it.trim().strip_prefix("rpc ")?.split('(').next());
         assert_eq!(Vec::from_iter(calls), Vec::from_iter(TYPED_CALLS.iter().map(|it| it.0)));

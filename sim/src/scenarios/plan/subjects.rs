@@ -205,9 +205,12 @@ fn degrade_link(plan: &mut Plan, (from, to): (NodeIndex, NodeIndex), random: &mu
 fn areas_of(mode: Replication) -> &'static [(&'static str, usize)] {
     match mode {
         Replication::Paxos => &[("consensus/", 2), ("storage/", 1)],
-        Replication::PrimaryReplica => {
-            &[("primary-replica/", 3), ("primary-replica/in-sync", 2), ("tracking/", 1)]
-        }
+        Replication::PrimaryReplica => &[
+            ("primary-replica/", 3),
+            ("primary-replica/in-sync", 2),
+            ("tracking/", 1),
+            ("leases/", 1),
+        ],
         Replication::MultiMaster => &[("multi-master/", 4)],
     }
 }
