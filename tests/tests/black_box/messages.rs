@@ -31,7 +31,8 @@ fn listings_say_what_exists() {
     run(&["snapshot", "create", "--to", file, address]);
     let contents = text(&["snapshot", "verify", file]);
     assert!(
-        contents.contains("default 0 paxos 0") && contents.contains("orders 3 raft+range 0"),
+        contents.contains("default 0 paxos 0")
+            && contents.contains("shared 2 primary-replica only the settings"),
         "{contents}"
     );
 }
