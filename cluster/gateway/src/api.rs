@@ -30,7 +30,6 @@ use crate::slowlog;
 pub(crate) mod admin;
 pub(crate) mod auth;
 pub(crate) mod backup;
-mod commands;
 pub(crate) mod elements;
 pub(crate) mod keyspaces;
 pub(crate) mod kv;
@@ -248,11 +247,25 @@ impl Call {
     }
 
     /// Returns a new pipeline order. Commands that share it execute in the order of their start.
-    fn order(&self) -> PipelineOrder {
+    pub(crate) fn order(&self) -> PipelineOrder {
         let order = PipelineOrder::default();
         order.set_consistency(self.consistency);
         order.set_never_redirects();
         order
+    }
+
+    /// Returns a client that is not registered, and has the caller's current login.
+    pub(crate) fn as_client(&self) -> std::result::Result<Client, Denial> {
+        let Origin { shared, client, login, .. } = &*self.origin.renewed();
+        Ok(Client {
+            listener: client.listener,
+            identity: client.identity.with_login(login.clone()?),
+            ..Client::new(client.id, client.address, shared.listen, clock::monotonic_us())
+        })
+    }
+
+    pub(crate) fn set_argument(&self, argument: Bytes) {
+        self.argument.set(argument);
     }
 
     fn admit(&self) -> Result<()> {

@@ -37,6 +37,7 @@ mod blocking;
 mod client;
 mod config;
 mod connect;
+mod connectionless;
 pub(crate) mod data;
 mod exec;
 mod extras;

@@ -39,7 +39,7 @@ const NODE_MODULES: &str = "fuzzing server rebalancer health cluster recovery mu
     transport state_machine storage task command types evaluation api compat pipeline \
     protocol_events encoding context long_work config error diagnostics";
 
-const GATEWAY_MODULES: &str = "gateway connection commands thrift http grpc rest console listener \
+const GATEWAY_MODULES: &str = "gateway connection thrift http grpc rest commands console listener \
     telemetry api backup node shared memory prefetch settings push topology script_cache clients \
     security session replies slowlog stopwatch service metrics logs error process protocol limits";
 

@@ -216,7 +216,7 @@ impl Call {
         results
     }
 
-    pub(super) fn reservation(&self) -> Reservation {
+    pub(crate) fn reservation(&self) -> Reservation {
         Reservation::new(&self.origin.shared, &self.origin.client, Use::Pending)
     }
 

@@ -10,10 +10,9 @@ use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::reply::{Protocol, Reply};
 use evenkeel_wire::table::{FLAG_BLOCKING, FLAG_READONLY, Spec};
 
-use super::{Call, Caller, Operation, Origin, Result};
-use crate::clients::Client;
-use crate::commands::registry::{Parsed, Registry};
-use crate::commands::{CommandContext, Outcome, access, scripts};
+use super::registry::{Parsed, Registry};
+use super::{CommandContext, Outcome, access, scripts};
+use crate::api::{Call, Caller, Operation, Result};
 use crate::metrics::requests::Class;
 use crate::replies::encode;
 use crate::security::Access;
@@ -68,15 +67,9 @@ impl Call {
         words: &[Bytes],
         output: &mut BytesMut,
     ) -> std::result::Result<(), String> {
-        let (origin, registry) = (self.origin.renewed(), &*REGISTRY.with(Rc::clone));
-        let (Origin { shared, client, login, .. }, started_us) = (&*origin, clock::monotonic_us());
-        let client = &Rc::new(Client {
-            listener: client.listener,
-            identity: client
-                .identity
-                .with_login(login.clone().map_err(|it| access::error_text(&it))?),
-            ..Client::new(client.id, client.address, shared.listen, started_us)
-        });
+        let (shared, registry, started_us) =
+            (self.shared(), &*REGISTRY.with(Rc::clone), clock::monotonic_us());
+        let client = &Rc::new(self.as_client().map_err(|it| access::error_text(&it))?);
         let keyspace = self.keyspace(keyspace).map_err(|it| format!("ERR {}", it.message))?;
         let (arguments, size_max) = (&Arguments::from_bytes(words), shared.limits().bulk_size_max);
         let row = registry.find(arguments);
@@ -118,7 +111,7 @@ impl Call {
         counters.calls.add(1);
         counters.duration_us.add(duration_us);
         if shared.is_slow(duration_us) {
-            self.argument.set(row.spec.name.into());
+            self.set_argument(row.spec.name.into());
         }
         Ok(())
     }
