@@ -1,4 +1,5 @@
-//! Tests of the production backend, over real loopback sockets.
+//! Tests of the production backend. Those with sockets are in `streams`, because a child process that
+//! is starting would keep a closed socket open.
 #![cfg(not(madsim))]
 #![expect(clippy::unwrap_used, reason = "tests and their helper functions fail by panicking")]
 
@@ -9,35 +10,9 @@ use std::process::{Child, Command, Stdio};
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_runtime::net::{TcpListener, TcpStream};
 use evenkeel_runtime::{
     Either, Elapsed, block_on, clock, either, process, random_u64, sleep, spawn, timeout, yield_now,
 };
-
-#[test]
-fn address_can_be_rebound_only_after_close() {
-    block_on(async {
-        let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
-        let address = listener.local_addr().unwrap();
-        let _client = TcpStream::connect(address).await.unwrap();
-        let (server, _) = listener.accept().await.unwrap();
-        let taken = TcpListener::bind(address).await.unwrap_err();
-        assert_eq!(taken.kind(), std::io::ErrorKind::AddrInUse);
-        drop((listener, server));
-        TcpListener::bind(address).await.unwrap();
-    });
-}
-
-#[test]
-fn connect_to_closed_port_is_refused() {
-    block_on(async {
-        let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
-        let address = listener.local_addr().unwrap();
-        drop(listener);
-        let error = TcpStream::connect(address).await.unwrap_err();
-        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused);
-    });
-}
 
 #[test]
 fn timeout_expires_only_for_pending_future() {

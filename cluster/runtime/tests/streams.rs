@@ -172,3 +172,28 @@ fn a_handshake_returns_plain_input_and_can_be_cancelled() {
         assert_eq!(client.read(&mut [0]).await.unwrap(), 0);
     });
 }
+
+#[test]
+fn address_can_be_rebound_only_after_close() {
+    block_on(async {
+        let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let _client = TcpStream::connect(address).await.unwrap();
+        let (server, _) = listener.accept().await.unwrap();
+        let taken = TcpListener::bind(address).await.unwrap_err();
+        assert_eq!(taken.kind(), std::io::ErrorKind::AddrInUse);
+        drop((listener, server));
+        TcpListener::bind(address).await.unwrap();
+    });
+}
+
+#[test]
+fn connect_to_closed_port_is_refused() {
+    block_on(async {
+        let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).await.unwrap();
+        let address = listener.local_addr().unwrap();
+        drop(listener);
+        let error = TcpStream::connect(address).await.unwrap_err();
+        assert_eq!(error.kind(), std::io::ErrorKind::ConnectionRefused);
+    });
+}
