@@ -122,7 +122,7 @@ fn status_shows_nodes_shards_and_leaders_as_text_and_json() {
 
     let result = run_line(&cluster, "status");
     let text = String::from_utf8(result.out).unwrap();
-    for word in ["node-1", "node-2", "node-3", "64 shards"] {
+    for word in ["node-1", "node-2", "node-3", " of 64"] {
         assert!(text.contains(word), "{text}");
     }
 

@@ -29,9 +29,9 @@ fn nodes_join_and_are_replaced_while_clients_write() {
     wait_until("the node logs that it is not expected", || log_contains(&log, "expects none"));
     succeeds(&ask(&["join", "node-4"]));
     succeeds(&ask(&["balance"]));
-    let nodes = succeeds(&ask(&["nodes"]));
+    let nodes = succeeds(&ask(&["nodes", "--output=json"]));
     // Three replicas each of 64 shards and 15 databases.
-    let counts = ["connected  59", "connected  60"].map(|it| nodes.matches(it).count());
+    let counts = [r#""votes": 59"#, r#""votes": 60"#].map(|it| nodes.matches(it).count());
     assert_eq!(counts, [3, 1], "{nodes}");
 
     let refused = ask(&["remove", "node-2"]);
@@ -44,9 +44,9 @@ fn nodes_join_and_are_replaced_while_clients_write() {
     cluster.kill_node(2);
     succeeds(&ask(&["drain", "node-2"]));
     succeeds(&ask(&["remove", "node-2"]));
-    let nodes = succeeds(&ask(&["nodes"]));
+    let nodes = succeeds(&ask(&["nodes", "--output=json"]));
     assert!(!nodes.contains("node-2"), "{nodes}");
-    assert_eq!(nodes.matches("connected  79").count(), 3, "{nodes}");
+    assert_eq!(nodes.matches(r#""votes": 79"#).count(), 3, "{nodes}");
 
     // Its data directory belongs to a removed member.
     let mut second = serve(&cluster.config_of(2), &temp.path);

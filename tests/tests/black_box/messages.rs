@@ -3,6 +3,7 @@
 use std::io::{Read, Write};
 
 use crate::binary::{TempDir, run};
+use crate::cluster::{Cluster, wait_until};
 use crate::http::get;
 use crate::resp::words;
 use crate::scripts::{create, eval};
@@ -35,6 +36,30 @@ fn listings_say_what_exists() {
             && contents.contains("shared 2 primary-replica only the settings"),
         "{contents}"
     );
+}
+
+#[test]
+fn status_cluster_nodes_and_the_console_show_the_same_counts() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 3);
+    create(&mut cluster.connect(1), "orders", "raft SHARDS 4");
+    create(&mut cluster.connect(1), "carts", "multi-master SHARDS 4");
+    let address = &*format!("--address=127.0.0.1:{}", cluster.port);
+    // A leader may change between two requests.
+    wait_until("the counts agree", || {
+        let [status, nodes] = [&["status", address][..], &["cluster", "nodes", address]]
+            .map(|words| String::from_utf8(run(words).out).unwrap());
+        let [totals, members] =
+            ["/v1/status", "/v1/nodes"].map(|it| get(cluster.http_port_of(1), it).json());
+        let shows = |text: &str, member: &serde_json::Value| {
+            let row = text.lines().find(|it| it.starts_with(member["name"].as_str().unwrap()));
+            let counts = ["replicas", "leaders"].map(|it| member[it].to_string());
+            row.is_some_and(|row| row.split_whitespace().skip(2).take(2).eq(counts))
+        };
+        let (total, members) = (&totals["shards"], members["nodes"].as_array().unwrap());
+        status.starts_with(&format!("3 nodes, {total} shards, {total} with a reachable leader"))
+            && members.iter().all(|it| shows(&status, it) && shows(&nodes, it))
+    });
 }
 
 #[test]

@@ -41,6 +41,7 @@ mod progress;
 mod repair;
 mod scrub;
 mod serve;
+mod shard_counts;
 mod snapshot;
 mod status;
 mod up;

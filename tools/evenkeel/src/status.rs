@@ -22,6 +22,7 @@ use crate::failure::{Exit, Failure};
 use crate::keyspace::{Keyspace, if_sharded};
 use crate::listing;
 use crate::output::{Output, write_out, write_table};
+use crate::shard_counts::ShardCounts;
 
 mod colocation;
 mod conditions;
@@ -48,6 +49,9 @@ struct ClusterStatus {
     colocations: Vec<colocation::Colocation>,
     /// `None` if the node's release has none, or its firewall denies the command.
     rebalancer: Option<Rebalancer>,
+    /// Without them, the text counts only the shards of `default`.
+    #[serde(skip)]
+    counts: Option<ShardCounts>,
 }
 
 #[derive(Debug, Serialize)]
@@ -140,7 +144,7 @@ fn check_health(status: &ClusterStatus) -> Result<(), Failure> {
     }
     if shards_with_leader < shard_count {
         let count = shard_count - shards_with_leader;
-        problems.push(format!("{count} of {shard_count} shards have no leader"));
+        problems.push(format!("{count} of {shard_count} shards of `default` have no leader"));
     }
     let (databases, others): (Vec<_>, Vec<_>) =
         status.keyspaces.iter().partition(|keyspace| keyspace.is_database());
@@ -191,6 +195,7 @@ async fn fetch_status(target: &Target) -> Result<ClusterStatus, Failure> {
     let shard_count = info.number("shards");
     let rebalancer = rebalancer::fetch(&mut first).await.unwrap_or_default();
     let keyspaces = listing::fetch(&mut first).await?;
+    let counts = ShardCounts::fetch(&mut first, &keyspaces).await;
     // A node of release 0.1.0 knows the leader only for shards of which it is a voter. Its cluster
     // has no other keyspace with shards.
     let led = nodes.iter().filter(|_| info.number("cluster_version") < 2);
@@ -214,6 +219,7 @@ async fn fetch_status(target: &Target) -> Result<ClusterStatus, Failure> {
         keyspaces,
         colocations: colocation::read(&info),
         rebalancer,
+        counts,
     })
 }
 
@@ -307,6 +313,17 @@ impl Info {
     }
 }
 
+impl ClusterStatus {
+    /// Counts the shards of a keyspace whose leader has answered. The first node still names a
+    /// leader for a moment after it has failed.
+    fn shards_with_reachable_leader(&self, keyspace: &Keyspace) -> u64 {
+        let Some(counts) = &self.counts else { return keyspace.shards_with_leader.into() };
+        let has_answered =
+            |name: &&str| self.nodes.iter().any(|it| it.reachable && it.name == *name);
+        counts.leaders(&keyspace.name).filter(has_answered).count() as u64
+    }
+}
+
 impl NodeStatus {
     fn conditions(&self) -> &[Condition] {
         self.details.as_ref().map_or(&[], |details| &details.conditions)
@@ -345,48 +362,9 @@ fn ranges(shards: Vec<Shard>) -> Option<Vec<RangeStatus>> {
 }
 
 fn format_text(status: &ClusterStatus) -> String {
-    let ClusterStatus { map_epoch, shard_count, shards_with_leader, nodes, ranges, .. } = status;
-    let mut table = vec![
-        ["node", "address", "leads", "lag", "keys", "memory", "log", "disk", "liveness"]
-            .map(str::to_owned),
-    ];
-    for node in nodes {
-        let liveness = node.liveness.as_deref().unwrap_or("-").to_owned();
-        let Some(details) = &node.details else {
-            let dash = || "-".to_owned();
-            let unreachable = "not reachable".to_owned();
-            table.push([
-                node.name.clone(),
-                node.address.clone(),
-                unreachable,
-                dash(),
-                dash(),
-                dash(),
-                dash(),
-                dash(),
-                liveness,
-            ]);
-            continue;
-        };
-        table.push([
-            node.name.clone(),
-            node.address.clone(),
-            details.shards_led.to_string(),
-            details.lag_max.to_string(),
-            details.keys.to_string(),
-            format!("{} of {}", mib(details.memory_bytes), mib(details.memory_bytes_max)),
-            mib(details.log_bytes),
-            details.disk_backend.clone(),
-            liveness,
-        ]);
-    }
-    let mut text = format!(
-        "{} nodes, {shard_count} shards, {shards_with_leader} with a leader, map epoch {map_epoch}\n\
-         These shards, and the leads below, are those of `default`.\n\n",
-        nodes.len()
-    );
-    write_table(&mut text, &table);
-    text.push('\n');
+    let ClusterStatus { nodes, ranges, .. } = status;
+    let mut text = summary(status);
+    write_nodes(&mut text, status);
     write_upgrade(&mut text, status);
     conditions::write(&mut text, nodes);
     write_keyspaces(&mut text, status);
@@ -402,6 +380,56 @@ fn format_text(status: &ClusterStatus) -> String {
     }));
     write_table(&mut text, &table);
     text
+}
+
+/// Returns the first line. Like `GET /v1/status`, it omits multi-master shards, which need no leader.
+fn summary(status: &ClusterStatus) -> String {
+    let ClusterStatus { map_epoch, shard_count, nodes, keyspaces, .. } = status;
+    let (total, scope, led): (u64, _, u64) = if status.counts.is_some() {
+        let keyspaces = keyspaces.iter().filter(|it| !it.is(Mode::MultiMaster));
+        let led = keyspaces.clone().map(|it| status.shards_with_reachable_leader(it));
+        (keyspaces.map(|it| u64::from(it.shards)).sum(), "", led.sum())
+    } else {
+        let led = nodes.iter().filter_map(|node| Some(node.details.as_ref()?.shards_led));
+        (*shard_count, " in `default`", led.sum())
+    };
+    format!(
+        "{} nodes, {total} shards{scope}, {} with a reachable leader, map epoch {map_epoch}\n\n",
+        nodes.len(),
+        led.min(total)
+    )
+}
+
+fn write_nodes(text: &mut String, status: &ClusterStatus) {
+    let titles = [
+        "node", "address", "replicas", "leads", "lag", "keys", "memory", "log", "disk", "liveness",
+    ];
+    let (mut table, counts) = (vec![titles.map(str::to_owned)], status.counts.as_ref());
+    for NodeStatus { name, address, liveness, details, .. } in &status.nodes {
+        let replicas = counts.map_or("-".to_owned(), |it| it.replicas(name).to_string());
+        let Some(details) = details else {
+            // Gossip takes a moment to suspect a node that has failed.
+            let liveness = liveness.as_deref().filter(|it| *it != "alive").unwrap_or("unknown");
+            let row =
+                [name, address, &replicas, "not reachable", "-", "-", "-", "-", "-", liveness];
+            table.push(row.map(str::to_owned));
+            continue;
+        };
+        table.push([
+            name.clone(),
+            address.clone(),
+            replicas,
+            counts.map_or(details.shards_led, |it| it.leads(name) as u64).to_string(),
+            details.lag_max.to_string(),
+            details.keys.to_string(),
+            format!("{} of {}", mib(details.memory_bytes), mib(details.memory_bytes_max)),
+            mib(details.log_bytes),
+            details.disk_backend.clone(),
+            liveness.as_deref().unwrap_or("-").to_owned(),
+        ]);
+    }
+    write_table(text, &table);
+    text.push('\n');
 }
 
 /// Appends the state of an unfinished upgrade, if there is one.
@@ -434,7 +462,7 @@ fn write_keyspaces(text: &mut String, status: &ClusterStatus) {
         "keyspace",
         "number",
         "replication",
-        "shards with a leader",
+        if status.counts.is_some() { "reachable leaders" } else { "shards with a leader" },
         "keys (all copies)",
         "memory",
     ];
@@ -447,7 +475,9 @@ fn write_keyspaces(text: &mut String, status: &ClusterStatus) {
         }
         let with_leader = match keyspace.is(Mode::MultiMaster) {
             true => "-".to_owned(),
-            false => format!("{} of {}", keyspace.shards_with_leader, keyspace.shards),
+            false => {
+                format!("{} of {}", status.shards_with_reachable_leader(keyspace), keyspace.shards)
+            }
         };
         table.push([
             keyspace.name.clone(),

@@ -15,7 +15,9 @@ use crate::arguments::ClusterTarget;
 use crate::connection::Connection;
 use crate::connection::replies::{Info, field, integer, list, string};
 use crate::failure::{Exit, Failure};
+use crate::listing;
 use crate::output::{Output, print_notice, write_out, write_table};
+use crate::shard_counts::ShardCounts;
 
 /// One element of the list that `--output json` prints. Fields may be added but never renamed or
 /// removed.
@@ -43,9 +45,12 @@ impl Node {
 }
 
 pub(super) fn nodes(target: &ClusterTarget) -> Result<(), Failure> {
-    let nodes = block_on(async { list_nodes(&mut open(target).await?).await })?;
-    write_nodes(target, &nodes)?;
-    check_connected(&nodes)
+    block_on(async {
+        let mut connection = open(target).await?;
+        let nodes = list_nodes(&mut connection).await?;
+        write_nodes(target, &mut connection, &nodes).await?;
+        check_connected(&nodes)
+    })
 }
 
 pub(super) fn check_connected(nodes: &[Node]) -> Result<(), Failure> {
@@ -80,14 +85,14 @@ pub(super) fn join(target: &ClusterTarget, name: &str) -> Result<(), Failure> {
         let before = list_nodes(&mut connection).await?;
         // For a member this changes nothing, but it brings the node's member list up to date.
         call(&mut connection, "JOIN", name).await?;
-        let nodes = list_nodes(&mut connection).await?;
+        let mut nodes = list_nodes(&mut connection).await?;
         if !is_connecting(&before, &nodes, name) && has_joined(&nodes, name)? {
             print_notice(&format!("`{name}` is already a member"));
-            return Ok(nodes);
+        } else {
+            nodes = wait_for_join(target, &mut connection, name).await?;
         }
-        wait_for_join(target, &mut connection, name).await
+        write_nodes(target, &mut connection, &nodes).await.map(|()| nodes)
     })?;
-    write_nodes(target, &nodes)?;
     if nodes.iter().any(|node| node.name == name && node.votes == 0) {
         let rebalancer = block_on(async { rebalancer::fetch(&mut open(target).await?).await });
         let remedy = match rebalancer {
@@ -102,12 +107,12 @@ pub(super) fn join(target: &ClusterTarget, name: &str) -> Result<(), Failure> {
 }
 
 pub(super) fn remove(target: &ClusterTarget, name: &str) -> Result<(), Failure> {
-    let nodes = block_on(async {
+    block_on(async {
         let mut connection = connect_to_other_node(open(target).await?, name).await?;
         call(&mut connection, "REMOVE", name).await?;
-        list_nodes(&mut connection).await
+        let nodes = list_nodes(&mut connection).await?;
+        write_nodes(target, &mut connection, &nodes).await
     })?;
-    write_nodes(target, &nodes)?;
     print_notice(&format!(
         "`{name}` was removed; if it is still running, it will exit within seconds"
     ));
@@ -242,9 +247,18 @@ fn node(reply: &Reply) -> Node {
     }
 }
 
-fn write_nodes(target: &ClusterTarget, nodes: &[Node]) -> Result<(), Failure> {
+async fn write_nodes(
+    target: &ClusterTarget,
+    connection: &mut Connection,
+    nodes: &[Node],
+) -> Result<(), Failure> {
     let text = match target.output {
-        Output::Text => format_text(nodes),
+        Output::Text => match listing::fetch(connection).await {
+            Ok(keyspaces) => {
+                format_text(nodes, ShardCounts::fetch(connection, &keyspaces).await.as_ref())
+            }
+            Err(_) => format_text(nodes, None),
+        },
         Output::Json => {
             let text = serde_json::to_string_pretty(nodes).expect("the report serializes to JSON");
             format!("{text}\n")
@@ -253,12 +267,14 @@ fn write_nodes(target: &ClusterTarget, nodes: &[Node]) -> Result<(), Failure> {
     write_out(text.as_bytes())
 }
 
-fn format_text(nodes: &[Node]) -> String {
+/// Without `counts`, the table has only the durable replicas, and calls them votes.
+fn format_text(nodes: &[Node], counts: Option<&ShardCounts>) -> String {
     let mut table = vec![
         [
             "node",
             "state",
-            "replicas",
+            if counts.is_some() { "replicas" } else { "votes" },
+            "leads",
             "clients",
             "peers",
             "id",
@@ -280,7 +296,8 @@ fn format_text(nodes: &[Node]) -> String {
         table.push([
             node.name.clone(),
             state.to_owned(),
-            node.votes.to_string(),
+            counts.map_or(node.votes.to_string(), |it| it.replicas(&node.name).to_string()),
+            counts.map_or("-".to_owned(), |it| it.leads(&node.name).to_string()),
             optional(&node.client),
             optional(&node.peer),
             optional(&node.id),
@@ -318,7 +335,7 @@ mod tests {
         let nodes = list(&Reply::Array(vec![member, expected]), node);
         assert_eq!(nodes[0].id.as_deref(), Some("000000000000000a"));
         assert_eq!((nodes[1].name.as_str(), &nodes[1].id), ("b", &None));
-        let text = format_text(&nodes);
+        let text = format_text(&nodes, None);
         let lines: Vec<&str> = text.lines().collect();
         assert!(lines[1].starts_with("a     connected  64"), "{text}");
         assert!(lines[2].starts_with("b     expected   0"), "{text}");

@@ -6,6 +6,8 @@ use super::{
 use crate::cluster::Shard;
 use crate::connection::replies::Info;
 use crate::keyspace::Keyspace;
+use crate::listing::Placement;
+use crate::shard_counts::ShardCounts;
 
 fn node(name: &str) -> NodeStatus {
     let details = NodeDetails {
@@ -64,6 +66,7 @@ fn cluster(nodes: Vec<NodeStatus>) -> ClusterStatus {
         upgrade_to: None,
         colocations: Vec::new(),
         rebalancer: None,
+        counts: None,
         keyspaces: Vec::new(),
         shard_count: 64,
         shards_with_leader: 64,
@@ -75,12 +78,11 @@ fn cluster(nodes: Vec<NodeStatus>) -> ClusterStatus {
 #[test]
 fn text_output_is_aligned_in_columns() {
     let expected = "\
-2 nodes, 64 shards, 64 with a leader, map epoch 1
-These shards, and the leads below, are those of `default`.
+2 nodes, 64 shards in `default`, 32 with a reachable leader, map epoch 1
 
-node  address         leads          lag  keys  memory                log       disk      liveness
-a     127.0.0.1:7001  32             0    7     1.5 MiB of 512.0 MiB  64.0 MiB  io_uring  -
-b     127.0.0.1:7002  not reachable  -    -     -                     -         -         -
+node  address         replicas  leads          lag  keys  memory                log       disk      liveness
+a     127.0.0.1:7001  -         32             0    7     1.5 MiB of 512.0 MiB  64.0 MiB  io_uring  -
+b     127.0.0.1:7002  -         not reachable  -    -     -                     -         -         unknown
 
 node  condition    for  cause
 b     unreachable  -    no response
@@ -101,7 +103,7 @@ fn unreachable_nodes_and_leaderless_shards_are_failures() {
         check_health(&leaderless)
             .unwrap_err()
             .to_string()
-            .contains("4 of 64 shards have no leader")
+            .contains("4 of 64 shards of `default` have no leader")
     );
 }
 
@@ -193,4 +195,30 @@ fn the_loss_of_many_nodes_is_summarized() {
     assert!(text.lines().count() < 120 && text.contains("n50   disk_full"), "{text}");
     assert!(text.contains("peer_down row is one of 2244, for 66 of 100 nodes"), "{text}");
     assert!(check_health(&status).unwrap_err().to_string().contains("b and 27 more)"));
+}
+
+#[test]
+fn a_node_that_does_not_answer_is_not_alive_and_its_leads_are_not_counted() {
+    let mut status = cluster(vec![node("a"), unreachable_node()]);
+    let shards = ["a", "b", "b"].map(|leader| Placement {
+        leader: Some(leader.to_owned()),
+        replicas: vec!["a".to_owned(), "b".to_owned()],
+        in_sync: Vec::new(),
+    });
+    let name = "orders".to_owned();
+    status.counts = Some(ShardCounts([(name.clone(), shards.into())].into()));
+    status.keyspaces.push(Keyspace {
+        name,
+        shards: 3,
+        shards_with_leader: 3,
+        ..Keyspace::default()
+    });
+    for (gossip, shown) in [("alive", "unknown"), ("dead", "dead")] {
+        status.nodes[1].liveness = Some(gossip.to_owned());
+        let text = Vec::from_iter(format_text(&status).split_whitespace()).join(" ");
+        assert!(text.starts_with("2 nodes, 3 shards, 1 with a reachable leader"), "{text}");
+        assert!(text.contains(&format!("7002 3 not reachable - - - - - {shown}")), "{text}");
+        assert!(text.contains("orders 0 1 of 3"), "{text}");
+        assert_eq!(serde_json::to_value(&status).unwrap()["nodes"][1]["liveness"], gossip);
+    }
 }
