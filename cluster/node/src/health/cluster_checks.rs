@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::placement::PlacementMap;
 
 use crate::cluster::Membership;
 use crate::context::{DEFAULT_ID, NodeContext, PLACEMENT_GROUP, keyspace_of, shard_of};
@@ -130,19 +131,10 @@ impl ClusterChecks {
             Ok(node) if self.placement.is_alive(node) => {
                 "other members reach it, so check the network between the two nodes"
             }
-            Ok(node) if self.has_no_replicas(node) => {
-                "it holds no durable replicas, so start it again or run `evenkeel cluster remove`"
-            }
-            _ => "check its process, its log messages and the network",
+            node => remedy_for_dead(&self.placement.map(), node.ok()),
         };
         let message = format!("`{name}` is unreachable: {cause}; {remedy}");
         Finding::new(ConditionKind::PeerDown, message).about(name)
-    }
-
-    fn has_no_replicas(&self, node: ReplicaId) -> bool {
-        let map = self.placement.map();
-        map.catalog().vote_count(node) == 0
-            && map.shards().iter().all(|it| !it.voters.contains(node))
     }
 
     fn is_leaderless(&self, number: u32) -> bool {
@@ -191,6 +183,18 @@ impl ClusterChecks {
     }
 }
 
+/// Says what to do about a member that no node reaches.
+fn remedy_for_dead(map: &PlacementMap, node: Option<ReplicaId>) -> &'static str {
+    let has_no_replicas = |node| {
+        map.catalog().vote_count(node) == 0
+            && map.shards().iter().all(|it| !it.voters.contains(node))
+    };
+    match node.is_some_and(has_no_replicas) {
+        true => "it holds no durable replicas, so start it again or run `evenkeel cluster remove`",
+        false => "check its process, its log messages and the network",
+    }
+}
+
 /// Names the groups with these numbers, which are sorted and of one keyspace.
 fn describe_groups(numbers: &[u32]) -> String {
     let shards: Vec<u16> = numbers.iter().filter_map(|it| Some(shard_of(*it)?.shard)).collect();
@@ -212,6 +216,19 @@ fn describe_groups(numbers: &[u32]) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::common;
+    use crate::placement::initial_map;
+
+    #[test]
+    fn removal_is_suggested_only_for_a_dead_node_without_replicas() {
+        let map = initial_map(&common::cluster(4, 1)).unwrap();
+        let nodes = map.nodes().iter().map(|node| node.replica);
+        let removable = Vec::from_iter(
+            nodes.filter(|it| remedy_for_dead(&map, Some(*it)).contains("cluster remove")),
+        );
+        assert_eq!(removable.len(), 1);
+        assert!(!map.shards()[0].voters.contains(removable[0]));
+    }
 
     #[test]
     fn groups_are_named_by_shard_number_and_long_lists_are_cut() {

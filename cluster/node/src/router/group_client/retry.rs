@@ -584,10 +584,8 @@ impl RetryLoop {
     fn timeout_error(&self) -> Reply {
         let (placement, context) = (&self.client.placement, &self.client.context);
         let is_up = |node: ReplicaId| context.is_self(node) || placement.is_alive(node);
-        if !self.may_be_applied() && placement.map().nodes().iter().all(|it| is_up(it.replica)) {
-            return ErrorKind::NoLeader.reply("no leader answered in time; nothing was changed: try again. No node is known to be down, so the cluster may be overloaded");
-        }
-        timed_out(self.may_be_applied())
+        let are_all_up = placement.map().nodes().iter().all(|it| is_up(it.replica));
+        explain_timeout(self.may_be_applied(), are_all_up)
     }
 
     /// Buffers a reply until the earlier reads have finished, unless the read is retried at once.
@@ -596,6 +594,17 @@ impl RetryLoop {
             self.pending_attempt = Some((Attempt::Answered(reply), ReadSet::NotNeeded));
         }
     }
+}
+
+/// Like `timed_out`, but suggests overload if nothing was changed and no node is down.
+fn explain_timeout(may_be_applied: bool, are_all_up: bool) -> Reply {
+    if may_be_applied || !are_all_up {
+        return timed_out(may_be_applied);
+    }
+    ErrorKind::NoLeader.reply(
+        "no leader answered in time; nothing was changed: try again. No node is known to be down, \
+         so the cluster may be overloaded",
+    )
 }
 
 /// Returns the timeout error: "outcome unknown" if a write may have been applied, otherwise

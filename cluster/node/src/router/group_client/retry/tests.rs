@@ -80,3 +80,15 @@ fn a_pending_request_is_small() {
     let size = future_size(RetryLoop::run);
     assert!(size <= 1024, "{size} bytes");
 }
+
+#[test]
+fn a_timeout_suggests_overload_only_if_all_nodes_are_up_and_nothing_was_changed() {
+    let (Reply::Error(text), Reply::Error(plain)) =
+        (explain_timeout(false, true), timed_out(false))
+    else {
+        panic!("a timeout is an error")
+    };
+    assert!(text.starts_with(&plain) && text.ends_with("may be overloaded"), "{text}");
+    assert_eq!(explain_timeout(false, false), timed_out(false));
+    assert_eq!(explain_timeout(true, true), timed_out(true));
+}
