@@ -89,7 +89,7 @@ struct ReadState {
     parser: Parser,
     session: Session,
     stopwatch: Stopwatch,
-    /// Number of commands started in the current call of `start_all`.
+    /// Number of commands started in the current batch.
     started: usize,
     /// The next command has waited for its memory.
     is_admitted: bool,
@@ -337,7 +337,7 @@ impl<S: Service> Connection<S> {
         let now_us = clock::monotonic_us();
         self.client.active_us.set(now_us);
         input.stopwatch.start(now_us);
-        input.started = 0;
+
         let busy_since_us = self.busy_since_us.get().unwrap_or(now_us);
         self.busy_since_us.set(Some(busy_since_us));
         let mut limits = self.shared.limits_of(&self.client);
@@ -398,7 +398,14 @@ impl<S: Service> Connection<S> {
             }
         };
         self.end_batch(&mut input.stopwatch, input.session.keyspace, clock::monotonic_us());
-        self.replies.borrow_mut().end_batch();
+        if stop == Stop::NeedsDrain {
+            input.started -= 1;
+            self.replies.borrow_mut().pause_batch();
+        } else {
+            input.started = 0;
+            self.replies.borrow_mut().end_batch();
+        }
+
         self.consume(&mut input.query, taken);
         stop
     }

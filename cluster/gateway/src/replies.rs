@@ -77,6 +77,9 @@ pub(crate) struct Replies {
     ready_size: usize,
     /// `output` has all replies to some batch.
     has_whole_batch: bool,
+    /// Commands of the latest batch have not started.
+    is_batch_paused: bool,
+
     /// A reply was queued after the last `poll`.
     has_unpolled: bool,
 }
@@ -213,9 +216,15 @@ impl Replies {
         self.has_unpolled
     }
 
+    /// Records that the rest of the commands that were read together wait for the pending ones.
+    pub(crate) fn pause_batch(&mut self) {
+        self.is_batch_paused = true;
+    }
+
     /// Marks the end of the commands that were read together.
     #[inline]
     pub(crate) fn end_batch(&mut self) {
+        self.is_batch_paused = false;
         match self.queue.iter().rfind(|entry| !matches!(entry, Entry::Ready(_))) {
             None => self.has_whole_batch = self.has_output(),
             Some(Entry::Pending(_)) => self.queue.push_back(Entry::BatchEnd),
@@ -226,7 +235,9 @@ impl Replies {
     /// Returns whether the sendable bytes are few, and further replies to their batch are pending.
     #[inline]
     pub(crate) fn expects_more(&self) -> bool {
-        !self.queue.is_empty() && !self.has_whole_batch && self.size() < MOVED_SIZE_MIN
+        (self.is_batch_paused || !self.queue.is_empty())
+            && !self.has_whole_batch
+            && self.size() < MOVED_SIZE_MIN
     }
 
     /// Moves the next sendable bytes into `empty`. Returns false if there are none.

@@ -113,3 +113,20 @@ fn replies_wait_only_for_the_rest_of_their_own_batch() {
     assert!(!replies.expects_more());
     assert_eq!(sent(&mut replies), "+a\r\n+b\r\n+c\r\n");
 }
+
+#[test]
+fn replies_wait_for_commands_of_their_batch_that_run_one_at_a_time() {
+    let mut replies = Replies::default();
+    let first = push_pending(&mut replies, false);
+    replies.pause_batch();
+    first.send(Reply::simple("a")).unwrap();
+    poll(&mut replies);
+    assert!(replies.expects_more());
+    let second = push_pending(&mut replies, false);
+    replies.end_batch();
+    assert!(replies.expects_more());
+    second.send(Reply::simple("b")).unwrap();
+    poll(&mut replies);
+    assert!(!replies.expects_more());
+    assert_eq!(sent(&mut replies), "+a\r\n+b\r\n");
+}
