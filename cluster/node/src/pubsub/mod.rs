@@ -457,15 +457,9 @@ impl Broker {
         if self.map_epoch.replace(Some(map.epoch())) == Some(map.epoch()) {
             return;
         }
-        let mut former = self.streams.take();
-        self.sequence_max
-            .update(|max| former.values().map(Stream::sent_sequence).fold(max, u64::max));
-        let new = || Stream::after(self.sequence_max.get());
         let others =
             map.nodes().iter().map(|it| it.replica).filter(|it| !self.context.is_self(*it));
-        self.streams
-            .replace(others.map(|it| (it, former.remove(&it).unwrap_or_else(new))).collect());
-        if !former.is_empty() {
+        if stream::set_peers(&mut self.streams.borrow_mut(), &self.sequence_max, others) {
             self.invalidate_all();
         }
     }

@@ -3,6 +3,10 @@
 //! **Invariant.** If the peer has applied a change that this node will not receive, then either
 //! `receive` reports a gap, or `is_silent` becomes true within `SILENCE_US_MAX`.
 
+use std::cell::Cell;
+use std::collections::BTreeMap;
+
+use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_wire::peer::pubsub::{Ack, Frame, Kind, Subscription};
@@ -75,17 +79,23 @@ impl Counts {
     }
 }
 
+/// Keeps one stream for each peer, and returns whether any was removed.
+///
+/// A new stream starts after all frames that were sent. A process that replaces a member can get frames that were
+/// meant for that member, and would take lower numbers for duplicates.
+pub(super) fn set_peers(
+    streams: &mut BTreeMap<ReplicaId, Stream>,
+    sequence_max: &Cell<u64>,
+    peers: impl Iterator<Item = ReplicaId>,
+) -> bool {
+    let mut former = std::mem::take(streams);
+    sequence_max.update(|max| former.values().map(|it| it.sent_sequence).fold(max, u64::max));
+    let new = || Stream { sent_sequence: sequence_max.get(), ..Stream::default() };
+    streams.extend(peers.map(|it| (it, former.remove(&it).unwrap_or_else(new))));
+    !former.is_empty()
+}
+
 impl Stream {
-    /// Starts after the frames of other streams. A process that replaces a member can get frames that were meant
-    /// for that member, and would take lower numbers for duplicates.
-    pub(super) fn after(sent_sequence: u64) -> Stream {
-        Stream { sent_sequence, ..Stream::default() }
-    }
-
-    pub(super) fn sent_sequence(&self) -> u64 {
-        self.sent_sequence
-    }
-
     pub(super) fn table(&self) -> &Table {
         &self.table
     }
@@ -258,5 +268,28 @@ impl Stream {
             self.table_sent_us = Some(now_us);
         }
         is_needed
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_replacement_accepts_frames_after_those_for_the_old_member() {
+        let (mut streams, sequence_max) = Default::default();
+        let mut receiver = Stream::default();
+        for (peer, is_removed) in
+            [(Some(1), false), (Some(2), true), (None, true), (Some(3), false)]
+        {
+            let peers = peer.map(ReplicaId).into_iter();
+            assert_eq!(set_peers(&mut streams, &sequence_max, peers), is_removed);
+            for stream in streams.values_mut() {
+                let mut frame = Frame::default();
+                stream.number(&mut frame, 0);
+                assert!(receiver.receive(&frame, 1, 0).is_some(), "{peer:?}");
+                assert!(receiver.receive(&frame, 1, 0).is_none(), "{peer:?}");
+            }
+        }
     }
 }
