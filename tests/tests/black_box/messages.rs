@@ -51,14 +51,16 @@ fn status_cluster_nodes_and_the_console_show_the_same_counts() {
             .map(|words| String::from_utf8(run(words).out).unwrap());
         let [totals, members] =
             ["/v1/status", "/v1/nodes"].map(|it| get(cluster.http_port_of(1), it).json());
-        let shows = |text: &str, member: &serde_json::Value| {
+        let shows = |text: &str, member: &serde_json::Value, field: &str| {
             let row = text.lines().find(|it| it.starts_with(member["name"].as_str().unwrap()));
-            let counts = ["replicas", "leaders"].map(|it| member[it].to_string());
-            row.is_some_and(|row| row.split_whitespace().skip(2).take(2).eq(counts))
+
+            row.and_then(|row| row.split_whitespace().nth(2)) == Some(&member[field].to_string())
         };
         let (total, members) = (&totals["shards"], members["nodes"].as_array().unwrap());
-        status.starts_with(&format!("3 nodes, {total} shards, {total} with a reachable leader"))
-            && members.iter().all(|it| shows(&status, it) && shows(&nodes, it))
+        status.starts_with(&format!("3 nodes, {total} shards, {total} with a leader"))
+            && members
+                .iter()
+                .all(|it| shows(&status, it, "leaders") && shows(&nodes, it, "replicas"))
     });
 }
 

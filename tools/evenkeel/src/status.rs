@@ -20,9 +20,9 @@ use crate::connection::Connection;
 use crate::connection::replies::{Info, fetch_info, text};
 use crate::failure::{Exit, Failure};
 use crate::keyspace::{Keyspace, if_sharded};
-use crate::listing;
 use crate::output::{Output, write_out, write_table};
 use crate::shard_counts::ShardCounts;
+use crate::{listing, memory};
 
 mod colocation;
 mod conditions;
@@ -82,6 +82,8 @@ struct NodeDetails {
     keys: u64,
     memory_bytes: u64,
     memory_bytes_max: u64,
+    #[serde(skip)]
+    system_memory_bytes: u64,
     resident_bytes: u64,
     log_bytes: u64,
     log_segments: u64,
@@ -274,6 +276,7 @@ fn details(info: &Info) -> NodeDetails {
         keys: info.keys(),
         memory_bytes: info.number("used_memory"),
         memory_bytes_max: info.number("maxmemory"),
+        system_memory_bytes: info.number("total_system_memory"),
         resident_bytes: info.number("used_memory_rss"),
         log_bytes: info.number("log_bytes"),
         log_segments: info.number("log_segments"),
@@ -365,7 +368,9 @@ fn format_text(status: &ClusterStatus) -> String {
     let ClusterStatus { nodes, ranges, .. } = status;
     let mut text = summary(status);
     write_nodes(&mut text, status);
+    write_memory_shortage(&mut text, nodes);
     write_upgrade(&mut text, status);
+
     conditions::write(&mut text, nodes);
     write_keyspaces(&mut text, status);
     text.extend(status.rebalancer.as_ref().map(Rebalancer::describe));
@@ -394,31 +399,26 @@ fn summary(status: &ClusterStatus) -> String {
         (*shard_count, " in `default`", led.sum())
     };
     format!(
-        "{} nodes, {total} shards{scope}, {} with a reachable leader, map epoch {map_epoch}\n\n",
+        "{} nodes, {total} shards{scope}, {} with a leader, map epoch {map_epoch}\n\n",
         nodes.len(),
         led.min(total)
     )
 }
 
 fn write_nodes(text: &mut String, status: &ClusterStatus) {
-    let titles = [
-        "node", "address", "replicas", "leads", "lag", "keys", "memory", "log", "disk", "liveness",
-    ];
+    let titles = ["node", "address", "leads", "lag", "keys", "memory", "log", "disk", "liveness"];
     let (mut table, counts) = (vec![titles.map(str::to_owned)], status.counts.as_ref());
     for NodeStatus { name, address, liveness, details, .. } in &status.nodes {
-        let replicas = counts.map_or("-".to_owned(), |it| it.replicas(name).to_string());
         let Some(details) = details else {
             // Gossip takes a moment to suspect a node that has failed.
             let liveness = liveness.as_deref().filter(|it| *it != "alive").unwrap_or("unknown");
-            let row =
-                [name, address, &replicas, "not reachable", "-", "-", "-", "-", "-", liveness];
+            let row = [name, address, "not reachable", "-", "-", "-", "-", "-", liveness];
             table.push(row.map(str::to_owned));
             continue;
         };
         table.push([
             name.clone(),
             address.clone(),
-            replicas,
             counts.map_or(details.shards_led, |it| it.leads(name) as u64).to_string(),
             details.lag_max.to_string(),
             details.keys.to_string(),
@@ -430,6 +430,15 @@ fn write_nodes(text: &mut String, status: &ClusterStatus) {
     }
     write_table(text, &table);
     text.push('\n');
+}
+
+/// The first key in a database of the Redis port adds its budget, without an operator's command.
+fn write_memory_shortage(text: &mut String, nodes: &[NodeStatus]) {
+    text.extend(nodes.iter().find_map(|NodeStatus { name, details, .. }| {
+        let details = details.as_ref()?;
+        let warning = memory::node_shortage(details.memory_bytes_max, details.system_memory_bytes)?;
+        Some(format!("{name}: {warning}\n\n"))
+    }));
 }
 
 /// Appends the state of an unfinished upgrade, if there is one.
@@ -462,7 +471,7 @@ fn write_keyspaces(text: &mut String, status: &ClusterStatus) {
         "keyspace",
         "number",
         "replication",
-        if status.counts.is_some() { "reachable leaders" } else { "shards with a leader" },
+        "shards with a leader",
         "keys (all copies)",
         "memory",
     ];

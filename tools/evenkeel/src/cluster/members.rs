@@ -267,14 +267,13 @@ async fn write_nodes(
     write_out(text.as_bytes())
 }
 
-/// Without `counts`, the table has only the durable replicas, and calls them votes.
+/// Without `counts`, the table has only the durable replicas.
 fn format_text(nodes: &[Node], counts: Option<&ShardCounts>) -> String {
     let mut table = vec![
         [
             "node",
             "state",
-            if counts.is_some() { "replicas" } else { "votes" },
-            "leads",
+            "replicas",
             "clients",
             "peers",
             "id",
@@ -297,7 +296,6 @@ fn format_text(nodes: &[Node], counts: Option<&ShardCounts>) -> String {
             node.name.clone(),
             state.to_owned(),
             counts.map_or(node.votes.to_string(), |it| it.replicas(&node.name).to_string()),
-            counts.map_or("-".to_owned(), |it| it.leads(&node.name).to_string()),
             optional(&node.client),
             optional(&node.peer),
             optional(&node.id),

@@ -20,6 +20,7 @@ fn node(name: &str) -> NodeStatus {
         keys: 7,
         memory_bytes: 3 << 19,
         memory_bytes_max: 512 << 20,
+        system_memory_bytes: 1 << 32,
         resident_bytes: 9 << 20,
         log_bytes: 64 << 20,
         log_segments: 1,
@@ -78,11 +79,11 @@ fn cluster(nodes: Vec<NodeStatus>) -> ClusterStatus {
 #[test]
 fn text_output_is_aligned_in_columns() {
     let expected = "\
-2 nodes, 64 shards in `default`, 32 with a reachable leader, map epoch 1
+2 nodes, 64 shards in `default`, 32 with a leader, map epoch 1
 
-node  address         replicas  leads          lag  keys  memory                log       disk      liveness
-a     127.0.0.1:7001  -         32             0    7     1.5 MiB of 512.0 MiB  64.0 MiB  io_uring  -
-b     127.0.0.1:7002  -         not reachable  -    -     -                     -         -         unknown
+node  address         leads          lag  keys  memory                log       disk      liveness
+a     127.0.0.1:7001  32             0    7     1.5 MiB of 512.0 MiB  64.0 MiB  io_uring  -
+b     127.0.0.1:7002  not reachable  -    -     -                     -         -         unknown
 
 node  condition    for  cause
 b     unreachable  -    no response
@@ -216,9 +217,18 @@ fn a_node_that_does_not_answer_is_not_alive_and_its_leads_are_not_counted() {
     for (gossip, shown) in [("alive", "unknown"), ("dead", "dead")] {
         status.nodes[1].liveness = Some(gossip.to_owned());
         let text = Vec::from_iter(format_text(&status).split_whitespace()).join(" ");
-        assert!(text.starts_with("2 nodes, 3 shards, 1 with a reachable leader"), "{text}");
-        assert!(text.contains(&format!("7002 3 not reachable - - - - - {shown}")), "{text}");
+        assert!(text.starts_with("2 nodes, 3 shards, 1 with a leader"), "{text}");
+        assert!(text.contains(&format!("7002 not reachable - - - - - {shown}")), "{text}");
         assert!(text.contains("orders 0 1 of 3"), "{text}");
         assert_eq!(serde_json::to_value(&status).unwrap()["nodes"][1]["liveness"], gossip);
     }
+}
+
+#[test]
+fn budgets_above_the_memory_of_a_node_are_reported() {
+    let mut status = cluster(vec![node("a"), node("b")]);
+    assert!(!format_text(&status).contains("warning"));
+    status.nodes[1].details.as_mut().unwrap().memory_bytes_max = 1 << 33;
+    let text = format_text(&status);
+    assert!(text.contains("\nb: warning: the memory budgets of all keyspaces"), "{text}");
 }
