@@ -111,12 +111,28 @@ pub const SYSTEM_NAME: &str = "_system";
 pub struct KeyspaceId(pub u16);
 
 /// Identifies a shard of a keyspace.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub struct ShardId {
     /// The keyspace.
     pub keyspace: KeyspaceId,
     /// The shard's number within the keyspace.
     pub shard: u16,
+}
+
+/// Orders by keyspace and then shard. It compares once, because each request searches such maps.
+impl Ord for ShardId {
+    #[inline]
+    fn cmp(&self, other: &ShardId) -> core::cmp::Ordering {
+        let number = |id: &ShardId| u32::from(id.keyspace.0) << 16 | u32::from(id.shard);
+        number(self).cmp(&number(other))
+    }
+}
+
+impl PartialOrd for ShardId {
+    #[inline]
+    fn partial_cmp(&self, other: &ShardId) -> Option<core::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
 }
 
 /// The cluster version and the keyspaces that were created at run time.

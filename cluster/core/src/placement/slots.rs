@@ -28,31 +28,33 @@ fn tag(key: &[u8]) -> &[u8] {
     }
 }
 
-/// CRC-16/XMODEM: polynomial 0x1021, initial value 0, not reflected. Processes four bytes per step
-/// with independent table lookups (slicing-by-4).
+/// CRC-16/XMODEM: polynomial 0x1021, initial value 0, not reflected.
 fn crc16(bytes: &[u8]) -> u16 {
-    let (chunks, rest) = bytes.as_chunks::<4>();
-    let crc = chunks.iter().fold(0_u16, |crc, &[first, second, third, fourth]| {
-        let [high, low] = [(crc >> 8) as u8, crc as u8];
-        CRC16[3][usize::from(high ^ first)]
-            ^ CRC16[2][usize::from(low ^ second)]
-            ^ CRC16[1][usize::from(third)]
-            ^ CRC16[0][usize::from(fourth)]
-    });
+    let (long, rest) = bytes.as_chunks::<8>();
+    let (short, rest) = rest.as_chunks::<4>();
+    let crc = short.iter().fold(long.iter().fold(0, add_chunk), add_chunk);
     rest.iter().fold(crc, |crc, &byte| {
         let index = usize::from((crc >> 8) as u8 ^ byte);
         (crc << 8) ^ CRC16[0][index]
     })
 }
 
+/// Processes several bytes with independent table lookups (slicing-by-N).
+#[inline]
+fn add_chunk<const N: usize>(crc: u16, chunk: &[u8; N]) -> u16 {
+    let look_up = |at: usize, mask: u8| CRC16[N - 1 - at][usize::from(chunk[at] ^ mask)];
+    let [high, low] = crc.to_be_bytes();
+    (2..N).fold(0, |sum, at| sum ^ look_up(at, 0)) ^ look_up(0, high) ^ look_up(1, low)
+}
+
 /// `CRC16[n][byte]` is the CRC of `byte` followed by `n` zero bytes.
-static CRC16: [[u16; 256]; 4] = {
-    let mut tables = [[0; 256]; 4];
+static CRC16: [[u16; 256]; 8] = {
+    let mut tables = [[0; 256]; 8];
     let mut index = 0;
     while index < 256 {
         let mut crc = (index as u16) << 8;
         let mut zeros = 0;
-        while zeros < 4 {
+        while zeros < 8 {
             let mut bit = 0;
             while bit < 8 {
                 crc = if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 };

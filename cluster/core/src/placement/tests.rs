@@ -28,10 +28,10 @@ fn keys_hash_as_in_redis_cluster() {
     }
 }
 
-/// Compares with a bitwise CRC for all key lengths up to three four-byte chunks.
+/// Compares with a bitwise CRC for all key lengths up to three eight-byte chunks.
 #[test]
 fn slot_matches_bitwise_crc_for_all_key_lengths() {
-    let key: Vec<u8> = (0..13_u8).map(|index| index.wrapping_mul(97) | 0x80).collect();
+    let key: Vec<u8> = (0..25_u8).map(|index| index.wrapping_mul(97) | 0x80).collect();
     for size in 0..key.len() {
         let crc = key[..size].iter().fold(0_u16, |crc, &byte| {
             (0..8).fold(crc ^ u16::from(byte) << 8, |crc, _| {

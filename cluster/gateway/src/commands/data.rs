@@ -49,10 +49,13 @@ pub(crate) fn start<S: Service>(
         exec.add_data(ctx, command.into_owned());
         return exec.start_single(ctx, service.estimate_reply(keyspace, call));
     }
-    let execution =
+    let mut execution =
         delayed.unwrap_or_else(|| service.start_command(keyspace, call, &ctx.session.order));
+    if command.over_all_keys().is_some() {
+        execution = filter_keys(ctx.shared, ctx.client, keyspace, command, execution);
+    }
     let adapts = command.is_on_collections() && ctx.session.protocol == Protocol::Resp3;
-    match filter_keys(ctx.shared, ctx.client, keyspace, command, execution) {
+    match execution {
         Execution::Done(reply) if adapts => row.reply_for_resp3(reply).into(),
         Execution::Done(reply) => reply.into(),
         Execution::Pending(mut reply) => {

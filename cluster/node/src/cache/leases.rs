@@ -76,6 +76,11 @@ impl LocalCache {
         }
     }
 
+    #[inline]
+    pub(super) fn has_leases(&self) -> bool {
+        !self.leases.borrow().all.is_empty()
+    }
+
     pub(crate) fn end_leases_in(&self, slots: Range<u16>) {
         let mut leases = self.leases.borrow_mut();
         let range = (slots.start, Rc::default())..(slots.end, Rc::default());

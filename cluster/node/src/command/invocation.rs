@@ -130,8 +130,17 @@ impl<'a> Invocation<'a> {
     }
 
     /// Returns the keys, including duplicates.
-    #[inline]
+    #[inline(always)]
     pub fn keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let spec = self.row.spec();
+        let has_one = spec.keys.first == 1 && spec.keys.last == 1 && !spec.has_movable_keys();
+        let (mut only, mut all) =
+            if has_one { (self.arguments.get(1), None) } else { (None, Some(self.find_keys())) };
+        std::iter::from_fn(move || only.take().or_else(|| all.as_mut()?.next()))
+    }
+
+    #[inline(never)]
+    fn find_keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let (spec, arguments) = (self.row.spec(), self.arguments);
         let mut keys = spec.keys_of(arguments);
         // If the keys cannot be found, another argument routes the command, which then fails.

@@ -318,7 +318,8 @@ impl PrimaryReplica {
         let serving = self.core.borrow().serving(id, now)?;
         let must_wait = keyspace.has_discarded_keys(id.shard)
             || self.uncommitted.borrow().is_full()
-            || is_write && (!serving.accepts_writes || self.has_backlog(id, BACKLOG_BYTES_MAX));
+            || is_write && !serving.accepts_writes
+            || is_write && serving.has_followers && self.has_backlog(id, BACKLOG_BYTES_MAX);
         (!must_wait).then_some(serving)
     }
 
