@@ -17,8 +17,9 @@ use evenkeel_engine::version::{Timestamp, VersionSet};
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
 use evenkeel_wire::peer::multi_master::{Merge, Operation, Response, Write};
+use smallvec::{SmallVec, smallvec};
 
-use super::layout::Layout;
+use super::layout::{Layout, Nodes};
 use super::{
     MultiMaster, RENEWAL_DELAY_MS_MAX, Result, WRITTEN_BYTES_MAX, decode_set, digest, dropped,
     encode_set, is_deleted,
@@ -99,17 +100,19 @@ impl MultiMaster {
         let call = Call { deadline_us: self.deadline_us(), ..call };
         let slot = slots::slot(&key);
         let (layout, answers) = self.query(call, slot, Operation::Read(key.clone())).await?;
-        let (mut merged, mut digests) = (VersionSet::default(), Vec::new());
-        for (node, response) in answers {
-            let versions = decode_set(&response.versions)?;
-            digests.push((node, digest(&key, &versions)));
+        let (mut merged, mut digests) = (VersionSet::default(), SmallVec::<[_; 3]>::new());
+        for equal in answers.chunk_by(|one, next| one.1.versions == next.1.versions) {
+            let versions = decode_set(&equal[0].1.versions)?;
+            let digest = digest(&key, &versions);
+            digests.extend(equal.iter().map(|(node, _)| (*node, digest)));
             merged.merge(&versions);
         }
+        drop(answers);
         if 1 < merged.siblings().len() {
             self.count(|counters| counters.sibling_reads += 1);
         }
         let (wanted, count) = (digest(&key, &merged), digests.len());
-        let current: Vec<_> =
+        let current: Nodes =
             digests.into_iter().filter(|it| it.1 == wanted).map(|it| it.0).collect();
         let answer = (has_listener()
             && (!is_replaced || merged.siblings().iter().all(|it| it.is_delete())))
@@ -152,7 +155,7 @@ impl MultiMaster {
         };
         let answer = has_listener().then(|| (layout.clone(), key.clone(), versions.clone()));
         let merge = Merge { key, versions, returns_newer: false };
-        self.replicate(call, layout, merge, vec![writer]).await.map_err(|it| unknown(&it))?;
+        self.replicate(call, layout, merge, smallvec![writer]).await.map_err(|it| unknown(&it))?;
         self.observe_answer(call, answer);
         Ok(())
     }
@@ -180,9 +183,9 @@ impl MultiMaster {
                 Consistency::One => {
                     self.call_any(&layout, &operation, call.deadline_us).await.into_iter().collect()
                 }
-                _ => self.call_all(call, &layout, &operation, &mut Vec::new()).await.0,
+                _ => self.call_all(call, &layout, &operation, &mut Nodes::new()).await.0,
             };
-            let nodes: Vec<ReplicaId> = answers.iter().map(|(node, _)| *node).collect();
+            let nodes: Nodes = answers.iter().map(|(node, _)| *node).collect();
             if layout.is_satisfied(call.level, &nodes) {
                 return Ok((layout, answers));
             } else if !self.may_retry(call, &layout) {
@@ -222,7 +225,7 @@ impl MultiMaster {
         call: Call,
         mut layout: Layout,
         merge: Merge,
-        mut done: Vec<ReplicaId>,
+        mut done: Nodes,
     ) -> std::result::Result<(), String> {
         let (slot, operation) = (slots::slot(&merge.key), Operation::Merge(merge));
         loop {
@@ -236,19 +239,19 @@ impl MultiMaster {
                 return Err(shortage);
             }
             Probe::LayoutChangedInWrite.reach();
-            (layout, done) = (self.layout_of(call, slot).map_err(|_| shortage)?, Vec::new());
+            (layout, done) = (self.layout_of(call, slot).map_err(|_| shortage)?, Nodes::new());
         }
     }
 
     /// Sends an operation to all replicas that are not in `done`, and adds those that answer until the
-    /// level is met. The other merges continue, and one that fails becomes a hint. Also returns the
-    /// error of a replica that has refused the operation, such as one with a full disk.
+    /// level is met. The other merges continue, and one that fails becomes a hint. Returns the answers
+    /// to a read, and the error of a replica that has refused the operation, such as one with a full disk.
     async fn call_all(
         self: &Rc<Self>,
         call: Call,
         layout: &Layout,
         operation: &Operation,
-        done: &mut Vec<ReplicaId>,
+        done: &mut Nodes,
     ) -> (Answers, Option<RequestError>) {
         let shared = Rc::new((layout.clone(), operation.clone()));
         let start = |node| {
@@ -258,7 +261,7 @@ impl MultiMaster {
                 Box::pin(async move { this.call_or_hint(call, node, &shared.0, &shared.1).await }),
             )
         };
-        let mut calls: Vec<_> =
+        let mut calls: SmallVec<[_; 3]> =
             layout.members().into_iter().filter(|node| !done.contains(node)).map(start).collect();
         let is_merge = matches!(operation, Operation::Merge(_));
         let (mut answers, mut refusal) = (Vec::new(), None);
@@ -269,7 +272,9 @@ impl MultiMaster {
                     Poll::Ready(Ok(response)) if response.is_incomplete && !is_merge => (),
                     Poll::Ready(Ok(response)) => {
                         done.push(*node);
-                        answers.push((*node, response));
+                        if !is_merge {
+                            answers.push((*node, response));
+                        }
                     }
                     Poll::Ready(Err(error)) if error.kind().is_transient() => (),
                     Poll::Ready(Err(error)) => refusal = Some(error),
@@ -304,7 +309,7 @@ impl MultiMaster {
     }
 
     /// Returns the reachable replicas. This node is the first, unless a move has yet to fill it.
-    fn by_preference(&self, layout: &Layout) -> Vec<ReplicaId> {
+    fn by_preference(&self, layout: &Layout) -> Nodes {
         let mut nodes = layout.members();
         nodes.retain(|node| self.is_reachable(*node));
         let turn = usize::from(layout.shard.shard) % nodes.len().max(1);

@@ -9,6 +9,10 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_core::placement::catalog::{Consistency, Mode, ShardId};
 use evenkeel_core::planted::PlantedBug;
+use smallvec::SmallVec;
+
+/// Every step of a request copies such lists, so the usual ones need no allocation.
+pub(super) type Nodes = SmallVec<[ReplicaId; 3]>;
 
 /// A shard's placement in one version of the map.
 #[derive(Debug, Clone)]
@@ -19,7 +23,7 @@ pub(super) struct Layout {
     /// Requests with this layout need no quorum, so an earlier generation does no harm.
     pub(super) is_unfenced: bool,
     pub(super) is_moving: bool,
-    pub(super) replicas: Vec<ReplicaId>,
+    pub(super) replicas: Nodes,
     /// The previous replicas that are still members of the cluster.
     previous: Vec<ReplicaId>,
     /// The number of previous replicas, including removed ones.
@@ -40,7 +44,7 @@ impl Layout {
             generation: shard.generation,
             is_unfenced: false,
             is_moving: shard.is_moving(),
-            replicas: shard.replicas.voters.clone(),
+            replicas: Nodes::from_slice(&shard.replicas.voters),
             previous: previous.iter().copied().filter(|it| map.node(*it).is_some()).collect(),
             previous_count: previous.len(),
         })
@@ -51,7 +55,7 @@ impl Layout {
     }
 
     /// Returns all replicas. Those that had the data before a move come first.
-    pub(super) fn members(&self) -> Vec<ReplicaId> {
+    pub(super) fn members(&self) -> Nodes {
         let new = self.replicas.iter().filter(|node| !self.previous.contains(node));
         self.previous.iter().chain(new).copied().collect()
     }
@@ -62,7 +66,7 @@ impl Layout {
 
     /// Returns whether a node is a replica that a move does not have to fill first.
     pub(super) fn has_data(&self, node: ReplicaId) -> bool {
-        if self.previous.is_empty() { &self.replicas } else { &self.previous }.contains(&node)
+        if self.previous.is_empty() { &self.replicas[..] } else { &self.previous }.contains(&node)
     }
 
     pub(super) fn is_satisfied(&self, level: Consistency, nodes: &[ReplicaId]) -> bool {
@@ -118,7 +122,7 @@ mod tests {
             generation: 1,
             is_unfenced: false,
             is_moving: true,
-            replicas: vec![one, two, four],
+            replicas: [one, two, four].into(),
             previous: vec![one, two, three],
             previous_count: 3,
         };

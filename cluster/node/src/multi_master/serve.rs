@@ -55,10 +55,10 @@ impl MultiMaster {
                 Ok(versions(encode_set(&locked.versions)))
             }
             Operation::Write(write) => {
-                self.write(&replica, shard, &layout, write).await.map(versions)
+                Box::pin(self.write(&replica, shard, &layout, write)).await.map(versions)
             }
             Operation::Merge(merge) => {
-                self.merge(&replica, shard, &layout, merge).await.map(versions)
+                Box::pin(self.merge(&replica, shard, &layout, merge)).await.map(versions)
             }
             Operation::List(range) => Box::pin(list(&replica, shard, &layout, range)).await,
             Operation::Hashes(range) => Box::pin(hashes(&replica, shard, &layout, range)).await,
@@ -137,7 +137,7 @@ impl MultiMaster {
         merge: Merge,
     ) -> Result<Bytes> {
         let mut versions = decode_set(&merge.versions)?;
-        let received = digest(&merge.key, &versions);
+        let received = merge.returns_newer.then(|| digest(&merge.key, &versions));
         if let Some(latest) = versions.latest() {
             self.clock.borrow_mut().observe(self.now_ms(), latest.timestamp);
         }
@@ -156,7 +156,7 @@ impl MultiMaster {
         if let (Some(ms), []) = (was_dead_from_ms, locked.versions.siblings()) {
             self.count_purged(replica, ms);
         }
-        let is_newer = merge.returns_newer && digest(&merge.key, &locked.versions) != received;
+        let is_newer = received.is_some_and(|it| it != digest(&merge.key, &locked.versions));
         Ok(if is_newer { encode_set(&locked.versions) } else { Bytes::new() })
     }
 }
