@@ -43,7 +43,7 @@ fn crc16(bytes: &[u8]) -> u16 {
 #[inline]
 fn add_chunk<const N: usize>(crc: u16, chunk: &[u8; N]) -> u16 {
     let look_up = |at: usize, mask: u8| CRC16[N - 1 - at][usize::from(chunk[at] ^ mask)];
-    let [high, low] = crc.to_be_bytes();
+    let [low, high] = crc.to_le_bytes();
     (2..N).fold(0, |sum, at| sum ^ look_up(at, 0)) ^ look_up(0, high) ^ look_up(1, low)
 }
 

@@ -16,7 +16,7 @@ pub fn random_u64() -> u64 {
             unused.resize(BATCH_COUNT, [0; 8]);
             getrandom::fill(unused.as_flattened_mut()).expect("Linux has getrandom(2) since 3.17");
         }
-        u64::from_ne_bytes(unused.pop().expect("it was just filled"))
+        u64::from_le_bytes(unused.pop().expect("it was just filled"))
     })
 }
 
