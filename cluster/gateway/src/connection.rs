@@ -398,6 +398,14 @@ impl<S: Service> Connection<S> {
             }
         };
         self.end_batch(&mut input.stopwatch, input.session.keyspace, clock::monotonic_us());
+        self.pause_or_end_batch(input, stop);
+        self.consume(&mut input.query, taken);
+        stop
+    }
+
+    /// Commands that run one at a time still share their prefetch and their write to the socket.
+    #[inline]
+    fn pause_or_end_batch(&self, input: &mut ReadState, stop: Stop) {
         if stop == Stop::NeedsDrain {
             input.started -= 1;
             self.replies.borrow_mut().pause_batch();
@@ -405,9 +413,6 @@ impl<S: Service> Connection<S> {
             input.started = 0;
             self.replies.borrow_mut().end_batch();
         }
-
-        self.consume(&mut input.query, taken);
-        stop
     }
 
     /// Removes the first `taken` bytes from the query buffer. Frees a large buffer once it is

@@ -44,8 +44,8 @@ const GATEWAY_MODULES: &str = "gateway connection thrift http grpc rest commands
     security session replies slowlog stopwatch service metrics logs error process protocol limits";
 
 const CLI_MODULES: &str = "command_line up key export repair import data scrub status cluster \
-    serve keyspace snapshot auth inspect health descriptors memory listing arguments config \
-    memory_limit connection certs key_file progress flag_values output failure input";
+    serve keyspace snapshot auth inspect health descriptors memory shard_counts listing arguments \
+    config memory_limit connection certs key_file progress flag_values output failure input";
 
 /// The only directories that may know whether the build is simulated.
 const SIMULATION_DIRECTORIES: &[&str] = &["cluster/runtime", "sim", "tools/xtask"];
