@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::fs;
 use std::io::{BufRead, BufReader};
-use std::net::{Ipv4Addr, TcpListener, UdpSocket};
+use std::net::{Ipv4Addr, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
@@ -242,7 +242,13 @@ pub(crate) fn free_ports(count: u16) -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     thread_local!(static RESERVED: RefCell<VecDeque<UdpSocket>> = RefCell::default());
     assert!(count < BLOCK_SIZE);
-    let is_free = |port| TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok();
+    // The probe must not listen: a child process that is starting has a copy of it, which would
+    // accept connections in place of the node.
+    let is_free = |port| {
+        let probe = tokio::net::TcpSocket::new_v4().unwrap();
+        probe.set_reuseaddr(true).unwrap();
+        probe.bind((Ipv4Addr::LOCALHOST, port).into()).is_ok()
+    };
     let block_count = (PORTS.end - PORTS.start) / STEP;
     let start = (std::process::id() % u32::from(block_count)) as u16;
     for _ in 0..block_count {

@@ -57,7 +57,7 @@ impl Standalone {
     }
 
     pub(crate) fn connect(&self) -> Resp {
-        Resp::connect(self.resp_port).unwrap()
+        Resp::connect(self.resp_port).unwrap_or_else(|error| panic!("{error}: {}", self.log()))
     }
 
     pub(crate) fn path(&self, name: &str) -> PathBuf {
