@@ -245,9 +245,10 @@ pub(crate) fn free_ports(count: u16) -> u16 {
     // The probe must not listen: a child process that is starting has a copy of it, which would
     // accept connections in place of the node.
     let is_free = |port| {
-        let probe = tokio::net::TcpSocket::new_v4().unwrap();
-        probe.set_reuseaddr(true).unwrap();
-        probe.bind((Ipv4Addr::LOCALHOST, port).into()).is_ok()
+        let probe =
+            socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
+        probe.set_reuse_address(true).unwrap();
+        probe.bind(&std::net::SocketAddrV4::new(Ipv4Addr::LOCALHOST, port).into()).is_ok()
     };
     let block_count = (PORTS.end - PORTS.start) / STEP;
     let start = (std::process::id() % u32::from(block_count)) as u16;
