@@ -9,6 +9,7 @@ use evenkeel_node::protocol_events::transaction::{Event, Extension, Intent, KeyW
 
 use super::Checked;
 use super::entries::{Write, keys_of, list};
+use super::ranges::is_writable;
 use crate::checkers::invariants::names::ShardName;
 use crate::reports::events::KeyEvent;
 use crate::simulation::World;
@@ -73,9 +74,11 @@ impl Intents {
                 at_ms => self.expiries.insert(write.key.to_vec(), at_ms),
             };
             let is_expiry = write.value.is_none() && old_ms.is_some_and(|it| it <= entry.time_ms);
-            for (id, intent) in
-                self.in_group(group).filter(|(id, _)| !is_expiry && Some(*id) != continued)
-            {
+            // A split moves a key even if its hash slot is locked: no intent has the key itself.
+            if is_expiry || !is_writable(entry, write.key) {
+                continue;
+            }
+            for (id, intent) in self.in_group(group).filter(|(id, _)| Some(*id) != continued) {
                 require!(
                     "locked-key-unchanged",
                     !intent.slots.contains(&slot(write.key).into()),

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use evenkeel_core::placement::catalog::Boundary;
 use evenkeel_engine::ValueType;
+use evenkeel_node::protocol_events::transaction::Event;
 use evenkeel_node::protocol_events::{AppliedEntry, Bounds};
 
 use super::Checked;
@@ -43,6 +44,7 @@ impl Ranges {
         has_no_intents: bool,
     ) -> Checked {
         let Some(new) = &entry.bounds else { return Ok(()) };
+        check_intent(entry, new)?;
         let first =
             || Range { bounds: new.clone(), items: BTreeMap::new(), time_ms: 0, released: None };
         let mut range = self.0.remove(&entry.group).unwrap_or_else(first);
@@ -163,6 +165,29 @@ impl Item {
     fn is_expired(&self, time_ms: u64) -> bool {
         (1..=time_ms).contains(&self.expires_at_ms)
     }
+}
+
+/// Returns whether the entry's shard takes writes for a key, which a split then does not move.
+pub(super) fn is_writable(entry: &AppliedEntry<'_>, key: &[u8]) -> bool {
+    entry.bounds.as_ref().is_none_or(|it| has(&it.writable, key))
+}
+
+fn check_intent(entry: &AppliedEntry<'_>, bounds: &Bounds) -> Checked {
+    let writes = match entry.record.as_ref().and_then(|it| it.event.as_ref()) {
+        Some(Event::Prepared(intent)) => &intent.writes,
+        Some(Event::Extended(extension)) => &extension.writes,
+        _ => return Ok(()),
+    };
+    for write in writes {
+        require!(
+            "write-within-bounds",
+            has(&bounds.writable, &write.key),
+            "prepares a write to {}, but {}",
+            write.key.escape_ascii(),
+            describe(bounds)
+        );
+    }
+    Ok(())
 }
 
 fn has(interval: &Interval, key: &[u8]) -> bool {
