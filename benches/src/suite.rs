@@ -138,7 +138,7 @@ fn run_case(
     (pace.seconds, pace.warm_up) = (arguments.seconds, arguments.seconds * WARM_UP_SHARE);
     let mut subjects = start_subjects(case, &workload, peers, arguments)?;
     for round in 0..arguments.rounds {
-        for subject in &mut subjects {
+        for subject in in_turn(&mut subjects, round) {
             subject.workload.seed = round.into();
             subject.measure(&pace)?;
         }
@@ -155,6 +155,16 @@ fn run_case(
     });
     table.add(case, &own[0].1, &baselines, older.first().map(|(_, figures)| &figures[..]));
     Ok(())
+}
+
+/// Reverses the cycle in every other round. A server still flushes and compacts after its turn, which
+/// would otherwise always slow the same one.
+fn in_turn<T>(subjects: &mut [T], round: u16) -> Vec<&mut T> {
+    let mut order = Vec::from_iter(subjects);
+    if round % 2 == 1 {
+        order[1..].reverse();
+    }
+    order
 }
 
 fn start_subjects(
@@ -258,6 +268,14 @@ fn version_text(mut command: Command) -> Option<String> {
 mod tests {
     use super::*;
     use crate::target::variant::Variant;
+
+    #[test]
+    fn each_of_three_subjects_follows_each_other_one() {
+        let order = |round| {
+            String::from_iter(in_turn(&mut ['a', 'b', 'c'], round).into_iter().map(|it| *it))
+        };
+        assert_eq!([0, 1, 2].map(order), ["abc", "acb", "abc"]);
+    }
 
     #[test]
     fn every_case_has_a_valid_target_and_load() {

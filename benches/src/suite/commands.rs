@@ -12,7 +12,7 @@ use clap::Parser;
 
 use super::cases::{Baseline, Case, Measure};
 use super::table::{ratio, rounded};
-use super::{Load, Peer, Role, Subject, SuiteArguments, WARM_UP_SHARE, start_subjects};
+use super::{Load, Peer, Role, Subject, SuiteArguments, WARM_UP_SHARE, in_turn, start_subjects};
 use crate::console::say;
 use crate::error::BenchError;
 use crate::load::{self, Operation, PaceArguments, Place, Source, Verb, Window};
@@ -104,10 +104,11 @@ pub(super) fn run(
     }
     let seconds = arguments.seconds / KINDS.len() as f64;
     for (kind, (_, template)) in KINDS.iter().enumerate() {
-        for round in 0..u64::from(arguments.rounds) {
-            for (subject, costs) in &mut servers {
-                measure(subject, template, &pace, seconds * WARM_UP_SHARE, 2 * round)?;
-                costs[kind].push(measure(subject, template, &pace, seconds, 2 * round + 1)?);
+        for round in 0..arguments.rounds {
+            let seed = 2 * u64::from(round);
+            for (subject, costs) in in_turn(&mut servers, round) {
+                measure(subject, template, &pace, seconds * WARM_UP_SHARE, seed)?;
+                costs[kind].push(measure(subject, template, &pace, seconds, seed + 1)?);
             }
         }
     }
