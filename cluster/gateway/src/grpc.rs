@@ -5,7 +5,6 @@
 
 use std::time::Duration;
 
-use axum::Router;
 use axum::body::Body;
 use bytes::Bytes;
 use evenkeel_grpc::v1::admin_server::AdminServer;
@@ -26,7 +25,7 @@ mod admin;
 mod health;
 mod kv;
 mod leases;
-mod reflection;
+pub(crate) mod reflection;
 mod status;
 mod topology;
 
@@ -40,12 +39,6 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The result of a method.
 type Answer<T> = std::result::Result<tonic::Response<T>, tonic::Status>;
 
-/// Returns the routes of all services.
-pub(crate) fn router() -> Router {
-    // Without `with_state`, axum would build the route again for each request.
-    Router::new().fallback(dispatch).with_state(())
-}
-
 /// Returns the response for a request that is refused before it is decoded.
 pub(crate) fn error_response(error: &ApiError) -> Response<Body> {
     match error.code {
@@ -55,27 +48,28 @@ pub(crate) fn error_response(error: &ApiError) -> Response<Body> {
     }
 }
 
-async fn dispatch(request: Request<Body>) -> Response<Body> {
-    let path = request.uri().path();
+/// Serves a call to any service but reflection.
+pub(crate) async fn dispatch(head: Parts, body: Bytes) -> Response<Body> {
+    let path = head.uri.path();
     let service = path.strip_prefix('/').and_then(|it| it.split_once('/')).map(|(name, _)| name);
     let result = match service.unwrap_or_default() {
         evenkeel_grpc::v1::kv_server::SERVICE_NAME
         | leases_server::SERVICE_NAME
-        | transactions_server::SERVICE_NAME => call_kv(request).await,
+        | transactions_server::SERVICE_NAME => call_kv(head, body).await,
         evenkeel_grpc::v1::admin_server::SERVICE_NAME | topology_server::SERVICE_NAME => {
-            call_admin(request).await
+            call_admin(head, body).await
         }
-        tonic_health::pb::health_server::SERVICE_NAME => call_health(request).await,
-        name if name.starts_with("grpc.reflection.") => return reflection::call(request).await,
+        tonic_health::pb::health_server::SERVICE_NAME => call_health(head, body).await,
+
         _ => return status::unknown_method(path).into_http(),
     };
     result.unwrap_or_else(|error| error_response(&error))
 }
 
-async fn call_kv(request: Request<Body>) -> Result<Response<Body>> {
-    caller_of(request.extensions()).check_login()?;
+async fn call_kv(mut head: Parts, body: Bytes) -> Result<Response<Body>> {
+    caller_of(&head.extensions).check_login()?;
     // The HTTP listener has applied the size limit.
-    let (head, body) = read(request, usize::MAX).await?;
+    admit(&mut head, &body, usize::MAX)?;
     if let Err(error) = kv::check_count(head.uri.path(), body.slice(PREFIX_SIZE..)) {
         return Ok(tonic::Status::from(error).into_http());
     } else if head.uri.path()[1..].starts_with(transactions_server::SERVICE_NAME) {
@@ -88,28 +82,26 @@ async fn call_kv(request: Request<Body>) -> Result<Response<Body>> {
     Ok(call(KvServer::new(kv::KvService).max_decoding_message_size(usize::MAX), head, body).await)
 }
 
-async fn call_admin(request: Request<Body>) -> Result<Response<Body>> {
-    caller_of(request.extensions()).check_login()?;
-    let (head, body) = read(request, SMALL_MESSAGE_SIZE_MAX).await?;
+async fn call_admin(mut head: Parts, body: Bytes) -> Result<Response<Body>> {
+    caller_of(&head.extensions).check_login()?;
+    admit(&mut head, &body, SMALL_MESSAGE_SIZE_MAX)?;
     if head.uri.path()[1..].starts_with(topology_server::SERVICE_NAME) {
         return Ok(call(TopologyServer::new(topology::TopologyService), head, body).await);
     }
     Ok(call(AdminServer::new(admin::AdminService), head, body).await)
 }
 
-async fn call_health(request: Request<Body>) -> Result<Response<Body>> {
-    let (head, body) = read(request, SMALL_MESSAGE_SIZE_MAX).await?;
+async fn call_health(mut head: Parts, body: Bytes) -> Result<Response<Body>> {
+    admit(&mut head, &body, SMALL_MESSAGE_SIZE_MAX)?;
     Ok(call(HealthServer::new(health::HealthService), head, body).await)
 }
 
-/// Gives the caller its deadline, and returns the body if it is exactly one message.
-async fn read(request: Request<Body>, size_max: usize) -> Result<(Parts, Bytes)> {
-    let (mut head, body) = request.into_parts();
+/// Gives the caller its deadline, and checks that the body is exactly one message.
+fn admit(head: &mut Parts, body: &[u8], size_max: usize) -> Result<()> {
     if let Some(timeout) = timeout_of(&head.headers)? {
         let caller = caller_of(&head.extensions).clone().with_timeout(timeout);
         head.extensions.insert(caller);
     }
-    let body = axum::body::to_bytes(body, usize::MAX).await.unwrap_or_default();
     let Some((&[_, ref length @ ..], message)) = body.split_first_chunk::<PREFIX_SIZE>() else {
         return Err(Code::InvalidArgument.error("the request has no gRPC message"));
     };
@@ -126,7 +118,7 @@ async fn read(request: Request<Body>, size_max: usize) -> Result<(Parts, Bytes)>
         let message = format!("the message is {size} bytes, but the limit is {size_max}");
         return Err(Code::TooLarge.error(message));
     }
-    Ok((head, body))
+    Ok(())
 }
 
 /// Calls a generated server, and adds the trailers to the errors that tonic itself returns.

@@ -59,7 +59,6 @@ pub struct HttpOptions {
 pub(crate) struct Server {
     shared: Rc<Shared<Node>>,
     options: HttpOptions,
-    grpc: Router,
     web: Router,
     /// The latest `Date` header, with its time in Unix seconds.
     date: RefCell<Option<(u64, HeaderValue)>>,
@@ -78,13 +77,7 @@ impl Server {
     pub(crate) fn new(shared: &Rc<Shared<Node>>, options: HttpOptions) -> Rc<Server> {
         let web = rest::router().merge(monitoring::router()).merge(console::router());
         let web = rest::with_fallbacks(web);
-        Rc::new(Server {
-            shared: Rc::clone(shared),
-            options,
-            grpc: grpc::router(),
-            web,
-            date: RefCell::default(),
-        })
+        Rc::new(Server { shared: Rc::clone(shared), options, web, date: RefCell::default() })
     }
 
     /// Serves a client until either side closes the connection.
@@ -169,19 +162,22 @@ impl Server {
             false => client.identity.restart_deadline(),
         }
         let mut input = Reservation::new(&self.shared, client, Use::Input);
-        let body =
-            if front_end == FrontEnd::Grpc && head.uri.path().starts_with("/grpc.reflection.") {
-                incoming
-            } else {
-                match body::read(incoming, &caller, client, &mut input).await {
-                    Ok(bytes) => Body::from(bytes),
-                    Err(error) => return refuse(&error),
-                }
-            };
+        let counted = |body| body::count_output(body, &self.shared, client);
+        if front_end == FrontEnd::Grpc && head.uri.path().starts_with("/grpc.reflection.") {
+            head.extensions.insert(caller.renewed());
+            let response = Box::pin(grpc::reflection::call(Request::from_parts(head, incoming)));
+            return response.await.map(counted);
+        }
+        let body = match body::read(incoming, &caller, client, &mut input).await {
+            Ok(bytes) => bytes,
+            Err(error) => return refuse(&error),
+        };
         head.extensions.insert(caller.renewed());
-        let router = if front_end == FrontEnd::Grpc { &self.grpc } else { &self.web };
-        let Ok(response) = router.clone().call(Request::from_parts(head, body)).await;
-        response.map(|body| body::count_output(body, &self.shared, client))
+        if front_end == FrontEnd::Grpc {
+            return Box::pin(grpc::dispatch(head, body)).await.map(counted);
+        }
+        let Ok(response) = self.web.clone().call(Request::from_parts(head, Body::from(body))).await;
+        response.map(counted)
     }
 }
 

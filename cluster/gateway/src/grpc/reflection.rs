@@ -36,7 +36,7 @@ static ROUTER: LazyLock<Router> = LazyLock::new(|| {
 });
 
 /// Serves a stream of requests until the client ends it or the node shuts down.
-pub(super) async fn call(request: Request<Body>) -> Response<Body> {
+pub(crate) async fn call(request: Request<Body>) -> Response<Body> {
     let caller = caller_of(request.extensions()).clone();
     let closing = async move {
         while !caller.is_closing() {
