@@ -73,7 +73,7 @@ impl LocalStore {
         let mut attempt_count = 0;
         loop {
             attempt_count += 1;
-            let task = task_of(&[b"GET", key])?;
+            let task = Task::Command(command_of(&[b"GET", key])?);
             match self.client.try_call(self.group, task).await {
                 Ok(Reply::Bulk(value)) => return Ok(Some(value)),
                 Ok(_) => return Ok(None),
@@ -97,15 +97,14 @@ impl LocalStore {
         class: WriteClass,
     ) -> Result<()> {
         let command = || match value {
-            Some(value) => task_of(&[b"SET", key, value]),
-            None => task_of(&[b"DEL", key]),
+            Some(value) => command_of(&[b"SET", key, value]),
+            None => command_of(&[b"DEL", key]),
         };
         let mut is_in_doubt = false;
         loop {
-            let task = command()?;
             // The caller holds a lock that a delete may need, so a retry must not wait for space.
             let class = if is_in_doubt { WriteClass::Delete } else { class };
-            let Err(error) = self.client.write(self.group, task, class).await.into_result() else {
+            let Err(error) = self.client.write_private(self.group, command, class).await else {
                 return Ok(());
             };
             is_in_doubt |= error.kind().outcome() != Outcome::NotApplied;
@@ -133,6 +132,6 @@ impl LocalStore {
 }
 
 /// The key may come from a peer, and so be too long.
-fn task_of(arguments: &[&[u8]]) -> Result<Task> {
-    Ok(Task::Command(OwnedInvocation::parse(OwnedCommand::of(arguments).arguments)?))
+fn command_of(arguments: &[&[u8]]) -> Result<OwnedInvocation> {
+    OwnedInvocation::parse(OwnedCommand::of(arguments).arguments)
 }

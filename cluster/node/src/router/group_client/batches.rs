@@ -16,7 +16,7 @@ use std::rc::Rc;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::error::{ErrorKind, Outcome};
+use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
 use evenkeel_wire::reply::Reply;
 use futures_util::FutureExt;
 use futures_util::future::join_all;
@@ -33,7 +33,7 @@ use crate::context::now;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::observe::digest;
 use crate::pipeline::{Caller, Entry, Kind, Permit, Slots};
-use crate::task::{Request, Task};
+use crate::task::{Request, Task, WriteClass};
 
 /// A read from disk fetches a whole entry, so a batch is small.
 const COUNT_MAX: usize = 32;
@@ -64,6 +64,7 @@ pub(super) struct Batches {
 #[derive(Default)]
 struct Batch {
     statements: Vec<Statement>,
+    /// Empty if the writes are the node's own.
     members: Vec<Member>,
     senders: Vec<oneshot::Sender<Reply>>,
     size: usize,
@@ -110,7 +111,7 @@ impl GroupClient {
         let mut entry = match caller.order.enter(Kind::Batched(id), slots) {
             Entry::Now(permit) => {
                 return Box::pin(
-                    self.join(id, command, permit, caller)
+                    self.join(id, command, Some((permit, caller)))
                         .map(move |it| it.unwrap_or_else(|_| stopping())),
                 );
             }
@@ -122,7 +123,7 @@ impl GroupClient {
                 entry = match entry {
                     Entry::Now(permit) => {
                         return this
-                            .join(id, command, permit, caller)
+                            .join(id, command, Some((permit, caller)))
                             .await
                             .unwrap_or_else(|_| stopping());
                     }
@@ -136,18 +137,40 @@ impl GroupClient {
         })
     }
 
+    /// Like `write`, in a group that no client writes to. Concurrent writes are not ordered.
+    pub(crate) async fn write_private(
+        self: &Rc<Self>,
+        group: u32,
+        command: impl Fn() -> Result<OwnedInvocation, RequestError>,
+        class: WriteClass,
+    ) -> Result<Reply, RequestError> {
+        let mut owned = command()?;
+        // A batch is admitted as a put, and a write that frees space must not wait as one.
+        if matches!(class, WriteClass::Put | WriteClass::Copy)
+            && let Some(id) = self.batch_for(group, &owned.borrowed())
+        {
+            let reply = self.join(id, owned, None).await;
+            match reply.map_err(|_| ErrorKind::Stopping.error(""))? {
+                reply if reply.is_error() && is_declined(&reply) => owned = command()?,
+                reply => return reply.into_result(),
+            }
+        }
+        self.write(group, Task::Command(owned), class).await.into_result()
+    }
+
     fn join(
         self: &Rc<Self>,
         id: BatchId,
         command: OwnedInvocation,
-        permit: Permit,
-        caller: Caller,
+        client: Option<(Permit, Caller)>,
     ) -> oneshot::Receiver<Reply> {
         let ((sender, receiver), mut open) = (oneshot::channel(), self.batches.open.borrow_mut());
         let batch = open.entry(id).or_default();
         batch.size += command.arguments().iter().map(|it| it.len()).sum::<usize>();
         batch.statements.push(Statement::Command(command));
-        batch.members.push(Member { is_first: permit.set_batched(id), permit, caller });
+        if let Some((permit, caller)) = client {
+            batch.members.push(Member { is_first: permit.set_batched(id), permit, caller });
+        }
         batch.senders.push(sender);
         if COUNT_MAX <= batch.senders.len() || SIZE_MAX <= batch.size {
             drop(open);
@@ -179,7 +202,7 @@ impl GroupClient {
         let (group, shared_count, now_us) = ((id >> 32) as u32, senders.len() - 1, now().0);
         let gain = SHARED_WRITE_GAIN * shared_count as i32 - BATCH_COST;
         self.batches.credit.update(|credit| (credit + gain).clamp(-CREDIT_MAX, CREDIT_MAX));
-        if shared_count == 0 {
+        if shared_count == 0 && !members.is_empty() {
             let write =
                 (statements.swap_remove(0), (members.swap_remove(0), senders.swap_remove(0)));
             return drop(runtime::spawn(self.start_alone(group, write)));
@@ -206,13 +229,12 @@ impl GroupClient {
             let result = runtime::either(result, all_disconnected).await;
             this.batches.shared_count.update(|count| count - shared_count);
             let runtime::Either::Left((reply, statements, members)) = result else { return };
-            let concerns_all =
-                |it: ErrorKind| it == ErrorKind::NoLeader || it.outcome() != Outcome::NotApplied;
+
             match reply {
                 Reply::Array(replies) => {
                     senders.into_iter().zip(replies).for_each(|(to, reply)| drop(to.send(reply)))
                 }
-                error if error.error_kind().is_some_and(concerns_all) => {
+                error if members.is_empty() || !is_declined(&error) => {
                     senders.into_iter().for_each(|to| drop(to.send(error.clone())))
                 }
                 _ => {
@@ -283,4 +305,11 @@ impl GroupClient {
             }
         }
     }
+}
+
+/// Returns whether the error of a batch shows that it had no effect, and its writes may succeed alone.
+fn is_declined(error: &Reply) -> bool {
+    error
+        .error_kind()
+        .is_none_or(|it| it != ErrorKind::NoLeader && it.outcome() == Outcome::NotApplied)
 }
