@@ -8,9 +8,9 @@ use crate::scripts::{create, eval};
 use crate::standalone::Standalone;
 use crate::transactions::{check_total, exec, start_transfers};
 
-const FILL: &str = "for i = 1, 3000 do local e = ('x'):rep(40) .. i \
+const FILL: &str = "local e = ('x'):rep(40) .. i \
     redis.call('rpush', 'list', e) redis.call('sadd', 'set', e) redis.call('hset', 'hash', e, i) \
-    redis.call('zadd', 'zset', i, e) redis.call('xadd', 'stream', i, 'f', e) end";
+    redis.call('zadd', 'zset', i, e) redis.call('xadd', 'stream', i, 'f', e)";
 
 fn contents(client: &mut Resp) -> Vec<Reply> {
     let reads = "LRANGE moved 0 -1;LRANGE other 0 -1;LRANGE sorted 0 -1;ZRANGE union 0 -1 WITHSCORES;\
@@ -26,7 +26,10 @@ fn large_collections_change_and_move_between_shards_and_survive_a_failover() {
     wait_until_settled(&mut select(&cluster, 1, "shared"));
     let [expected, actual] = ["cache", "shared"].map(|keyspace| {
         let client = &mut select(&cluster, 1, keyspace);
-        eval(client, FILL, "Null");
+        // In a debug build on a slow machine, one script would exceed its CPU time.
+        for start in [0, 1000, 2000] {
+            eval(client, &format!("for i = {start} + 1, {start} + 1000 do {FILL} end"), "Null");
+        }
         eval(client, "for i = 1, 1200 do redis.call('rpoplpush', 'list', 'other') end", "Null");
         for commands in [
             "ZUNIONSTORE union 2 zset set; SUNIONSTORE more set; SORT list ALPHA STORE sorted",
