@@ -68,18 +68,18 @@ impl Store {
             let address = self.items(hint.slot, Tag::of(hint.hash)).next();
             *item = address.map_or(&[], |address| self.arena.item(address));
         }
-        let items = &items[..hints.len()];
+        let items = &mut items[..hints.len()];
         seen ^= items
             .iter()
             .flat_map(|item| item.first())
             .fold(0, |seen, byte| seen ^ u64::from(*byte));
 
-        for item in items.iter().filter(|item| !item.is_empty()) {
-            let end = Header::read(self.tier, item).end().min(item.len());
-            for line in 1..end.div_ceil(LINE_SIZE).min(LINE_COUNT_MAX) {
-                seen ^= u64::from(item[line * LINE_SIZE]);
-            }
-            seen ^= u64::from(item[end - 1]);
+        for item in items.iter_mut().filter(|item| !item.is_empty()) {
+            *item = &item[..Header::read(self.tier, item).end().min(item.len())];
+        }
+        for item in items {
+            let lines = (1..LINE_COUNT_MAX).filter_map(|line| item.get(line * LINE_SIZE));
+            seen ^= u64::from(lines.chain(item.last()).fold(0, |seen, byte| seen ^ byte));
         }
         black_box(seen);
     }
