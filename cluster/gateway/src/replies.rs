@@ -13,9 +13,10 @@
 use std::collections::VecDeque;
 use std::task::{Context, Poll};
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use evenkeel_node::api::PendingReply;
 use evenkeel_wire::reply::{Protocol, Reply, write_error};
+use smallvec::SmallVec;
 
 /// Buffers of at least this size are moved instead of copied. For them, the copy costs more than
 /// reusing the destination's allocation saves.
@@ -46,7 +47,7 @@ pub(crate) struct CommandRecord {
     /// Number of arguments, including the command name.
     pub(crate) argument_count: usize,
     /// The first argument after the name, truncated, for the slow log.
-    pub(crate) argument: Bytes,
+    pub(crate) argument: SmallVec<[u8; 32]>,
 }
 
 struct Pending {

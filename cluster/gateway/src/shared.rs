@@ -246,7 +246,7 @@ impl<S: Service> Shared<S> {
         self.metrics.pending_bytes.subtract(record.size as u64);
         if self.is_slow(duration_us) && self.command_names[record.command] != "wait" {
             let name = Bytes::from(self.command_names[record.command]);
-            let mut arguments = vec![name, record.argument.clone()];
+            let mut arguments = vec![name, Bytes::copy_from_slice(&record.argument)];
             arguments.truncate(record.argument_count);
             self.record_slow(
                 duration_us,

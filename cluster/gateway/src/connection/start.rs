@@ -1,7 +1,7 @@
 //! Dispatches one command: parses it, then queues it in a transaction, passes it to the service or
 //! handles it in the gateway.
 
-use bytes::{Bytes, BytesMut};
+use bytes::BytesMut;
 use evenkeel_node::api::PendingReply;
 use evenkeel_node::command::{Invocation, REPLY_SIZE_MAX};
 use evenkeel_runtime::clock;
@@ -9,6 +9,7 @@ use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{self, ClientCommand, Command, CommandError, ReplyMode};
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::{Reply, write_error};
+use smallvec::SmallVec;
 
 use super::Connection;
 use crate::commands::registry::{InMulti, Parsed, Row};
@@ -264,7 +265,7 @@ impl<S: Service> Connection<S> {
             started_us: request.started_us,
             size,
             argument_count: request.arguments.count(),
-            argument: Bytes::copy_from_slice(
+            argument: SmallVec::from_slice(
                 &argument[..argument.len().min(SLOWLOG_ARGUMENT_SIZE_MAX)],
             ),
         };

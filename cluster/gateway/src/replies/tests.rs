@@ -15,7 +15,7 @@ fn push_pending(replies: &mut Replies, suppressed: bool) -> oneshot::Sender<Repl
         started_us: 0,
         size: 10,
         argument_count: 1,
-        argument: Bytes::new(),
+        argument: SmallVec::new(),
     };
     replies.push_pending(future, Protocol::Resp2, suppressed, record);
     sender

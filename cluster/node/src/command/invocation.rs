@@ -132,11 +132,17 @@ impl<'a> Invocation<'a> {
     /// Returns the keys, including duplicates.
     #[inline(always)]
     pub fn keys(&self) -> impl Iterator<Item = &'a [u8]> + use<'a> {
+        let mut only = self.only_key();
+        let mut all = if only.is_some() { None } else { Some(self.find_keys()) };
+        std::iter::from_fn(move || only.take().or_else(|| all.as_mut()?.next()))
+    }
+
+    /// Returns the key of a command that always has exactly one.
+    #[inline(always)]
+    pub(super) fn only_key(&self) -> Option<&'a [u8]> {
         let spec = self.row.spec();
         let has_one = spec.keys.first == 1 && spec.keys.last == 1 && !spec.has_movable_keys();
-        let (mut only, mut all) =
-            if has_one { (self.arguments.get(1), None) } else { (None, Some(self.find_keys())) };
-        std::iter::from_fn(move || only.take().or_else(|| all.as_mut()?.next()))
+        if has_one { self.arguments.get(1) } else { None }
     }
 
     #[inline(never)]

@@ -69,7 +69,16 @@ pub(crate) enum Merge {
 
 impl Invocation<'_> {
     /// Splits the command by shard. `shard_of` must return the same shard for a key throughout the call.
+    #[inline]
     pub(crate) fn split(&self, shard_of: impl Fn(&[u8]) -> u32) -> Split {
+        match self.only_key() {
+            Some(key) => Split::One { shard: shard_of(key) },
+            None => self.split_keys(shard_of),
+        }
+    }
+
+    #[inline(never)]
+    fn split_keys(&self, shard_of: impl Fn(&[u8]) -> u32) -> Split {
         let mut shards = self.keys().map(shard_of);
         let Some(first) = shards.next() else { return Split::NoKeys };
         let others = Vec::from_iter(shards);

@@ -15,6 +15,7 @@ use evenkeel_core::primary_replica::Process;
 use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::limits::KEY_SIZE_MAX;
 use evenkeel_wire::peer::primary_replica::{Request, Requests};
 use evenkeel_wire::reply::{Protocol, Reply, write_bulk, write_null};
 
@@ -134,14 +135,20 @@ impl PrimaryReplica {
         let shard = keyspace.shard(request.shard.try_into().ok()?);
         let (id, is_current) =
             (request.id, self.core.borrow().primary_of(shard)?.epoch == request.epoch);
+        if let [name, key] = &request.arguments[..]
+            && has_space
+            && is_current
+            && name.eq_ignore_ascii_case(b"get")
+            && key.len() <= KEY_SIZE_MAX
+            && self.serve_get((from, id), &keyspace, shard, key, now).is_some()
+        {
+            return Some(());
+        }
         match Work::decode(request) {
             Ok(Work::Step(step)) if has_space || step.is_urgent() => {
                 self.submit(&keyspace, (shard, Work::Step(step)), Recipient::Peer(from, id), now)?;
             }
             _ if !has_space || !is_current => return None,
-            Ok(Work::Command(command))
-                if let Some(key) = command.borrowed().as_get()
-                    && self.serve_get((from, id), &keyspace, shard, key, now).is_some() => {}
             Ok(work) if work.is_within(|key| keyspace.shard_of(slots::slot(key)) == shard) => {
                 self.submit(&keyspace, (shard, work), Recipient::Peer(from, id), now)?;
             }
@@ -154,7 +161,7 @@ impl PrimaryReplica {
         Some(())
     }
 
-    /// Fast path for `GET`, which builds no `Reply`. Returns `None` if nothing was done.
+    /// Fast path for `GET`, which builds no `Work` or `Reply`. Returns `None` if nothing was done.
     #[inline]
     fn serve_get(
         &self,

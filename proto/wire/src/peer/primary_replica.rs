@@ -14,6 +14,7 @@ use super::{PeerError, encode_body};
 
 mod builder;
 mod entry;
+mod reader;
 mod table_change;
 #[cfg(test)]
 mod tests;
@@ -309,8 +310,12 @@ impl Message {
             HEARTBEAT => Heartbeat::decode(body).map(Message::Heartbeat),
             BATCH => BatchBody::decode(body).map(BatchBody::into_message),
             ACK => Ack::decode(body).map(Message::Ack),
-            REQUESTS => Requests::decode(body).map(Message::Requests),
-            RESPONSES => Responses::decode(body).map(Message::Responses),
+            REQUESTS => reader::requests(&body)
+                .map_or_else(|| Requests::decode(body), Ok)
+                .map(Message::Requests),
+            RESPONSES => reader::responses(&body)
+                .map_or_else(|| Responses::decode(body), Ok)
+                .map(Message::Responses),
             PROPOSAL => Bytes::decode(body).map(Message::Proposal),
             VALUE_SIZE => u32::decode(body).map(Message::ValueSize),
             RELAYED => Relayed::decode(body).map(Message::Relayed),

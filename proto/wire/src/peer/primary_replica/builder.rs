@@ -11,8 +11,8 @@ use crate::arguments::{Arguments, List};
 use crate::peer::{PeerError, encode_frame};
 
 /// The protobuf wire types.
-const VARINT: u8 = 0;
-const LENGTH_DELIMITED: u8 = 2;
+pub(super) const VARINT: u8 = 0;
+pub(super) const LENGTH_DELIMITED: u8 = 2;
 
 const INITIAL_CAPACITY: usize = 1024;
 
