@@ -215,12 +215,12 @@ fn load_dump(text: &str) -> MemoryDisk {
 
 /// Opens a data directory of an earlier release, including its pages, sessions and map.
 ///
-/// `REWRITE=1` regenerates the dump with this release. For a new format, add a file and keep the
-/// old ones.
+/// `REWRITE=1` creates the dump with this release if it is missing. For a new format, add a file
+/// and keep the old ones.
 #[test]
 fn data_directory_of_an_earlier_release_opens() {
     let cluster = common::cluster(1, 2);
-    if std::env::var_os("REWRITE").is_some() {
+    if std::env::var_os("REWRITE").is_some() && !std::fs::exists(dump_path()).unwrap() {
         let disk = MemoryDisk::new();
         runtime::block_on(async {
             let node = start(&cluster, &disk).await;
