@@ -184,6 +184,7 @@ pub(crate) struct World {
     pub(crate) canary: bool,
     pub(crate) briefly: bool,
     prints_notes: bool,
+    transaction_step_count: Cell<u64>,
 }
 
 thread_local! {
@@ -366,6 +367,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         canary: run_options.canary,
         briefly: run_options.briefly,
         prints_notes: run_options.story,
+        transaction_step_count: Cell::new(0),
     });
     WORLD.with(|slot| *slot.borrow_mut() = Some(Rc::clone(&world)));
     evenkeel_node::observe::set_default_on_raft(world.plan.knobs.has_workload(NamedWorkload::Raft));
@@ -400,10 +402,25 @@ impl World {
     pub(crate) fn note_step(&self, event: KeyEvent) {
         record("protocol", simulated::this_node(), || &event);
         if self.prints_notes {
-            let text = self.invariants.borrow().names.substitute(&event.to_string());
-            print_line(&format!("{:>9.3}s  {text}", now_s()));
+            self.print_step(&event);
         }
         self.note_write(|| event);
+    }
+
+    fn print_step(&self, event: &KeyEvent) {
+        /// Enough for a shrunk run. A whole run has thousands, which would hide its faults.
+        const TRANSACTION_STEPS_MAX: u64 = 30;
+        let count = &self.transaction_step_count;
+        let text = match event.is_of_transaction().then(|| count.replace(count.get() + 1)) {
+            None | Some(..TRANSACTION_STEPS_MAX) => {
+                self.invariants.borrow().names.substitute(&event.to_string())
+            }
+            Some(TRANSACTION_STEPS_MAX) => {
+                "further steps of transactions are omitted; see `cargo sim timeline`".to_owned()
+            }
+            Some(_) => return,
+        };
+        print_line(&format!("{:>9.3}s  {text}", now_s()));
     }
 
     /// Like `note_step`, for an event that is too frequent for anything but the failure report.

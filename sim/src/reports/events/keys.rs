@@ -44,6 +44,10 @@ impl KeyEvent {
     pub(crate) fn of_transaction(self, id: u64) -> KeyEvent {
         KeyEvent { transaction: Some(id), ..self }
     }
+
+    pub(crate) fn is_of_transaction(&self) -> bool {
+        self.transaction.is_some()
+    }
 }
 
 impl fmt::Display for KeyEvent {

@@ -95,6 +95,14 @@ fn a_failure_of_the_bank_is_shown_as_commands_with_their_intents_and_decisions()
 }
 
 #[test]
+fn a_replay_prints_only_the_first_steps_of_transactions() {
+    let (is_ok, text) = run(&["1", "--scenario", "bank", "--story", "--until", "2000"]);
+    let (before, after) = text.split_once("steps of transactions are omitted").expect(&text);
+    assert!(is_ok && before.contains("has the intent of"), "{text}");
+    assert!(!after.contains("the intent of") && !after.contains("are omitted"), "{text}");
+}
+
+#[test]
 fn a_fault_hits_the_node_that_has_reached_its_probe() {
     let (is_ok, story) = run(&["1", "--scenario", "appends", "--story", "--until", "4000"]);
     let mut lines =
