@@ -49,20 +49,26 @@ impl Deliveries {
         self.job_count == 0
     }
 
-    /// `remaining` are the jobs that the queues had after this state.
-    pub(crate) fn check(mut self, remaining: &[u64]) -> Result<(), String> {
-        if let Some(job) = remaining.iter().find(|job| !self.popped.insert(**job)) {
+    /// Checks the jobs that a read has found in the queues. Clients may push and pop during the read:
+    /// `before` is the state at its start, and `self` the state at its end.
+    pub(crate) fn check(&self, before: &Deliveries, remaining: &[u64]) -> Result<(), String> {
+        let mut seen = before.popped.clone();
+        if let Some(job) = remaining.iter().find(|job| !seen.insert(**job)) {
             return Err(format!("job {job} is in a queue twice, or although it was popped"));
-        } else if let Some(job) = self.popped.iter().find(|job| !self.pushed.contains_key(job)) {
+        }
+        seen.extend(&self.popped);
+        if let Some(job) = seen.iter().find(|job| !self.pushed.contains_key(job)) {
             return Err(format!("job {job} exists, although its push was refused"));
         }
-        self.pushed.retain(|job, is_acknowledged| *is_acknowledged && !self.popped.contains(job));
-        if self.pushed.len() <= self.unknown_pop_count {
+        let acknowledged = before.pushed.iter().filter(|(_, is_acknowledged)| **is_acknowledged);
+        let missing = acknowledged.filter(|(job, _)| !seen.contains(job));
+        let missing = Vec::from_iter(missing.map(|(job, _)| format!("job {job}")));
+        if missing.len() <= self.unknown_pop_count {
             return Ok(());
         }
         Err(format!(
             "{} cannot be found, and only {} pops have no reply",
-            Vec::from_iter(self.pushed.keys().map(|job| format!("job {job}"))).join(", "),
+            missing.join(", "),
             self.unknown_pop_count
         ))
     }
@@ -84,10 +90,25 @@ mod tests {
         let cases: [&[u64]; 6] =
             [&[kept], &[kept, unknown], &[], &[kept, kept], &[kept, popped], &[kept, refused]];
         assert_eq!(
-            cases.map(|it| jobs.clone().check(it).is_ok()),
+            cases.map(|it| jobs.check(&jobs, it).is_ok()),
             [true, true, false, false, false, false]
         );
         jobs.begin_pop();
-        assert!(jobs.clone().check(&[]).is_ok() && jobs.end_pop(Some(popped)).is_err());
+        assert!(jobs.check(&jobs, &[]).is_ok() && jobs.end_pop(Some(popped)).is_err());
+    }
+
+    #[test]
+    fn a_push_or_pop_during_the_read_may_precede_or_follow_it() {
+        let mut jobs = Deliveries::default();
+        let [popped, kept] = [(); 2].map(|()| jobs.begin_push());
+        [popped, kept].into_iter().for_each(|job| jobs.end_push(job, true));
+        let before = jobs.clone();
+        let pushed = jobs.begin_push();
+        jobs.end_push(pushed, true);
+        jobs.begin_pop();
+        assert!(jobs.check(&before, &[kept]).is_ok() && jobs.check(&before, &[]).is_err());
+        jobs.end_pop(Some(popped)).unwrap();
+        let cases: [&[u64]; 4] = [&[kept], &[kept, popped], &[kept, pushed], &[popped, pushed]];
+        assert_eq!(cases.map(|it| jobs.check(&before, it).is_ok()), [true, true, true, false]);
     }
 }

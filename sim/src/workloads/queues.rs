@@ -213,14 +213,13 @@ async fn check_remaining() {
         stream::key()
     );
     for node in (0..world.hosts.len()).cycle() {
-        let deliveries = world.deliveries.borrow().clone();
+        let before = world.deliveries.borrow().clone();
         if let Some(mut session) = PushSession::connect(world, node, &[]).await
             && let Some(Some(reply)) =
                 ask(world, session.with_timeout(SERVE_TIMEOUT / 4), &lines).await
         {
-            return deliveries
-                .check(&numbers_in(&reply))
-                .unwrap_or_else(|claim| Client::fail(world, claim));
+            let result = world.deliveries.borrow().check(&before, &numbers_in(&reply));
+            return result.unwrap_or_else(|claim| Client::fail(world, claim));
         }
         runtime::sleep(Duration::from_millis(100)).await;
     }
