@@ -1,10 +1,11 @@
 //! Compares the replies to fixed commands, for which there is no model, with those of Redis and
-//! Valkey. Where those two differ, either reply is right. Of an error, only its code counts.
+//! Valkey. Each peer is compared by itself, so the result does not depend on which are installed. Of
+//! an error, only its code counts.
 //!
 //! A line of a transcript is an inline command if it starts with an upper-case letter, or else a
 //! script. Its output is all that arrives before the reply to a following `PING`. A line that starts
-//! with `7.2: ` is not compared with Redis 7.0, which sends a client its own messages before or
-//! inside the reply.
+//! with a version, as in `7.2: `, is not compared with an older peer. Redis 7.0, for example, sends a
+//! client its own messages before or inside the reply. `$DATABASE` stands for the selected database.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
@@ -31,6 +32,16 @@ fn exchange(stream: &mut BufReader<TcpStream>, line: &str) -> Vec<String> {
     lines.take_while(|text| text != END).map(shorten).collect()
 }
 
+/// Returns the oldest version with which a line is compared, and the rest of the line.
+fn split_version(line: &str) -> ([u32; 2], &str) {
+    let parse = || {
+        let (version, rest) = line.split_once(": ")?;
+        let (major, minor) = version.split_once('.')?;
+        Some(([major.parse().ok()?, minor.parse().ok()?], rest))
+    };
+    parse().unwrap_or(([7, 0], line))
+}
+
 fn compare(transcript: &str, node_count: u16) {
     let (data, temp) = (TempDir::new(), TempDir::new());
     let references = start_references(&temp);
@@ -48,19 +59,20 @@ fn compare(transcript: &str, node_count: u16) {
         };
         let mut own = connect(cluster.port_of(node_count.min(node)));
         let mut others: Vec<_> = references.iter().map(|it| connect(it.port)).collect();
-        let differences = transcript.lines().filter(|line| !line.is_empty()).filter_map(|line| {
+        let mut differences = String::new();
+        for line in transcript.lines().filter(|line| !line.is_empty()) {
             // `;;` separates commands that are sent together.
-            let line = &line.replace(" ;; ", "\r\n");
-            let (since, line) =
-                line.strip_prefix("7.2: ").map_or(([7, 0], &**line), |rest| ([7, 2], rest));
-            let outputs = others.iter_mut().map(|it| exchange(it, line)).zip(&references);
-            let comparable = outputs.filter(|(_, reference)| since <= reference.version);
-            let expected = Vec::from_iter(comparable.map(|(output, _)| output));
+            let line = line.replace(" ;; ", "\r\n").replace("$DATABASE", &database.to_string());
+            let (since, line) = split_version(&line);
             let output = exchange(&mut own, line);
-            let differs = !expected.is_empty() && !expected.contains(&output);
-            differs.then(|| format!("{line}\n  {output:?}\n {expected:?}\n"))
-        });
-        let differences: String = differences.collect();
+            for (stream, reference) in others.iter_mut().zip(&references) {
+                let expected = exchange(stream, line);
+                if since <= reference.version && output != expected {
+                    let peer = reference.program;
+                    differences += &format!("{line}\n  {output:?}\n  {expected:?} ({peer})\n");
+                }
+            }
+        }
         assert!(differences.is_empty(), "database {database}, RESP{version}:\n{differences}");
     }
 }
