@@ -46,6 +46,20 @@ fn clients_of_all_nodes_are_served_by_arrival_and_from_their_first_key() {
                     .for_each(|mut it| assert!(next_message(&mut it).contains("job"), "{pop}"));
             }
         }
+        // A consumer that arrives together with an entry does not overtake one that waits.
+        let read = |name| format!("XREADGROUP GROUP g c{name} COUNT 1 BLOCK 0 STREAMS q >");
+        let mut waiting = select(&cluster, 1, keyspace);
+        waiting.send(&read(0));
+        for round in 1..=30 {
+            let [mut other, mut late] = [(); 2].map(|()| select(&cluster, 1, keyspace));
+            wait_for_blocked(&mut other, 1);
+            other.ask("EXISTS q");
+            late.send(&read(round));
+            check(producer, &format!("XADD q * f job{round}"), "Bulk");
+            assert!(next_message(&mut waiting).ends_with(&format!("job{round}")));
+            waiting = late;
+        }
+        drop(waiting);
         for round in 0..30 {
             let mut worker = select(&cluster, 1 + round % 3, keyspace);
             worker.send("BRPOP a none b 0");

@@ -164,6 +164,16 @@ impl BlockingPop {
         open.map(|(at, key)| (at, codec::last_id_query(key)))
     }
 
+    /// Returns an `XREADGROUP` that creates the consumer or marks it as seen, but gets no entry. It
+    /// asks for the pending entries after an id that no stream reaches.
+    pub(crate) fn without_delivery(&self) -> OwnedInvocation {
+        assert!(matches!(self.wanted, Wanted::Delivery(_)), "only `XREADGROUP` has a consumer");
+        let mut arguments = self.command.arguments().to_vec();
+        let first_id = arguments.len() - self.keys.len();
+        arguments[first_id..].fill(format!("{}-{}", u64::MAX, u64::MAX - 1).into());
+        self.command.borrowed().with_arguments(OwnedCommand { arguments })
+    }
+
     /// Returns a pop or an `XREADGROUP` for one of its keys alone.
     pub(crate) fn for_key(&self, key: &Bytes) -> OwnedInvocation {
         let (all, key) = (self.command.arguments(), key.clone());

@@ -135,13 +135,19 @@ impl Blocked<'_> {
         is_first: bool,
         is_last: bool,
     ) -> Step<bool> {
-        let Status { is_complete, granted, contended, unknown } =
-            self.settle(place, is_last).await?;
+        let Status { is_complete, granted, unknown, .. } = self.settle(place, is_last).await?;
         // The first `XREADGROUP` creates its consumer, and reads from all streams.
-        let reads_all =
-            self.pop.wanted.kind() == Kind::Stream && (granted.is_some() || contended.is_none());
+        let is_stream = self.pop.wanted.kind() == Kind::Stream;
+        let reads_all = is_stream && granted.is_some();
         if is_first && (reads_all || !is_complete || precedes(unknown, granted)) {
             self.try_all(command).await?;
+        } else if is_first && is_stream {
+            // An entry that is added meanwhile belongs to the clients that have waited longer.
+            self.check()?;
+            let reply = self.execute(&self.pop.without_delivery(), self.order).await;
+            if reply.is_error() {
+                return Err(reply);
+            }
         } else if let Some(key) = granted.and_then(|it| self.pop.keys.get(it as usize)) {
             let is_passing = |it: ErrorKind| {
                 !is_first && !is_last && it.is_transient() && it.outcome() == Outcome::NotApplied
