@@ -3,7 +3,7 @@ evenkeel:
   vars:
     evenkeel_cluster_id: 4711
     # From `cargo xtask dist`.
-    evenkeel_tarball: /path/to/evenkeel-0.3.0-linux-x86_64.tar.gz
+    evenkeel_tarball: /path/to/evenkeel-0.4.0-linux-x86_64.tar.gz
     # Holds ca.pem, admin.key, and NAME.pem and NAME.key for each host.
     evenkeel_secrets_dir: /path/to/certs
     evenkeel_disk_max: 50 GiB

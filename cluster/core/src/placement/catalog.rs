@@ -88,7 +88,7 @@ pub const VERSION_LEARNERS: u32 = 3;
 /// tables in memory, and reports long work to the peers.
 pub const VERSION_BULK_WORK: u32 = 4;
 /// The highest cluster version that this release supports.
-pub const VERSION_SUPPORTED: u32 = 4;
+pub const VERSION_SUPPORTED: u32 = 5;
 
 /// The lowest keyspace number in the catalog. The built-in keyspaces have the lower ones.
 pub const NUMBER_MIN: u8 = 2;

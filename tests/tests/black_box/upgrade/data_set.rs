@@ -58,6 +58,7 @@ fn for_each_case(client: &mut Resp, version: usize, prefix: &str, run: impl Fn(&
             cases.extend(collections());
             let large = case("SETRANGE @large 2000000 end", "GETRANGE @large 2000000 -1", "end");
             cases.extend((keyspace != "ranges").then_some(large));
+            cases.extend(if 4 <= version { field_ttls_and_encodings() } else { Vec::new() });
         }
         let named = |command: &String| command.replace('@', &format!("{prefix}:"));
         for Case(writes, read, expected) in cases {
@@ -108,5 +109,17 @@ fn collections() -> Vec<Case> {
         case(&entries, "XRANGE @stream - +", &repeat("#-0 field %", 100)),
         case(&format!("{group}; XACK @stream g 2"), "XPENDING @stream g", "2 1-0 3-0 c 2"),
         case("MULTI; INCR @a; INCR @b; INCR @c; INCR @z; EXEC", "MGET @a @b @c @z", "1 1 1 1"),
+    ]
+}
+
+fn field_ttls_and_encodings() -> Vec<Case> {
+    let pairs = repeat("# %", ELEMENT_COUNT);
+    let expire = format!("HSET @fields {pairs}; HPEXPIREAT @fields {EXPIRY_MS} FIELDS 1 7");
+    let trim = format!("ZADD @trimmed {pairs}; ZREMRANGEBYSCORE @trimmed 2 299");
+    vec![
+        case(&expire, "HPEXPIRETIME @fields FIELDS 2 7 8", &format!("{EXPIRY_MS} -1")),
+        case(&trim, "ZCARD @trimmed", "2"),
+        case("PFADD @distinct a b c a", "PFCOUNT @distinct", "3"),
+        case("GEOADD @places 13 52 a", "GEOSEARCH @places FROMLONLAT 13 52 BYRADIUS 1 km", "a"),
     ]
 }

@@ -11,8 +11,8 @@ use crate::resp::{Reply, check};
 
 const VERSION: usize = RELEASES.len();
 
-fn start(temp: &TempDir, nodes: u16, shards: &str) -> Option<Cluster> {
-    let mut command = command_of(&old_binary(VERSION)?);
+fn start(temp: &TempDir, version: usize, nodes: u16, shards: &str) -> Option<Cluster> {
+    let mut command = command_of(&old_binary(version)?);
     command.envs([LONG_REQUEST_TIMEOUT]);
     let settings = ["--set", &format!("cluster.shards={shards}")];
     Some(Cluster::start_by(command, free_ports(nodes), &temp.path, nodes, &settings))
@@ -32,11 +32,21 @@ fn append(cluster: &Cluster, node: u16, count: usize) {
 #[test]
 #[ignore = "ci"]
 fn collections_streams_raft_and_ranges_work_throughout_a_rolling_upgrade() {
+    upgrade_under_load(VERSION);
+}
+
+#[test]
+#[ignore = "run by .ci/upgrades"]
+fn manual_a_rolling_upgrade_can_skip_the_latest_release() {
+    upgrade_under_load(VERSION - 1);
+}
+
+fn upgrade_under_load(version: usize) {
     let temp = TempDir::new();
-    let Some(cluster) = start(&temp, 3, "6") else { return };
-    let (old, new) = (&old_binary(VERSION).unwrap(), evenkeel());
-    data_set::create_keyspaces(&mut cluster.connect(1), VERSION);
-    data_set::write(&mut cluster.connect(1), VERSION, "0");
+    let Some(cluster) = start(&temp, version, 3, "6") else { return };
+    let (old, new) = (&old_binary(version).unwrap(), evenkeel());
+    data_set::create_keyspaces(&mut cluster.connect(1), version);
+    data_set::write(&mut cluster.connect(1), version, "0");
     let load = Load::start(&[1, 2, 3].map(|node| cluster.port_of(node)));
 
     // Node 2 is rolled back once.
@@ -48,20 +58,20 @@ fn collections_streams_raft_and_ranges_work_throughout_a_rolling_upgrade() {
             assert!(refusal.contains("runs an older release"), "{refusal}");
         }
         nodes.push(restart(&cluster, node, binary));
-        assert_eq!(status(&cluster)["cluster_version"], VERSION);
+        assert_eq!(status(&cluster)["cluster_version"], version);
         cluster.balance(); // Both releases lead shards.
-        data_set::write(&mut cluster.connect(node), VERSION, &step.to_string());
-        data_set::check(&mut cluster.connect(node % 3 + 1), VERSION, &step.to_string());
+        data_set::write(&mut cluster.connect(node), version, &step.to_string());
+        data_set::check(&mut cluster.connect(node % 3 + 1), version, &step.to_string());
         append(&cluster, node, step);
     }
     assert!(
-        exits_with(0, cli(&cluster, "cluster upgrade")).contains(&format!("from {VERSION} to"))
+        exits_with(0, cli(&cluster, "cluster upgrade")).contains(&format!("from {version} to"))
     );
     nodes.push(restart(&cluster, 1, new));
     assert!(has_newest_version(&cluster));
     check_history(&load.stop(), &mut cluster.connect(1));
     for (step, node) in (0..=steps.len()).zip([1, 2, 3].into_iter().cycle()) {
-        data_set::check(&mut cluster.connect(node), VERSION, &step.to_string());
+        data_set::check(&mut cluster.connect(node), version, &step.to_string());
     }
     append(&cluster, 1, steps.len() + 1);
 }
@@ -71,7 +81,7 @@ fn collections_streams_raft_and_ranges_work_throughout_a_rolling_upgrade() {
 #[ignore = "ci"]
 fn a_node_asks_the_members_on_its_idle_links_before_it_raises_the_version() {
     let temp = TempDir::new();
-    let Some(cluster) = start(&temp, 9, "1") else { return };
+    let Some(cluster) = start(&temp, VERSION, 9, "1") else { return };
     exits_with(0, cli(&cluster, "keyspace drop shared --yes"));
     let address = format!("127.0.0.1:{}", cluster.port_of(9));
     let upgrade = || run(&["cluster", "upgrade", "--address", &address]);

@@ -15,6 +15,9 @@ use crate::serve::wait_until_serving;
 use crate::standalone::Standalone;
 
 const PREFIXES: [&str; 2] = ["checkpointed", "logged"];
+/// The first cluster version with the databases and the shared scripts of the Redis port.
+const REDIS_PORT_VERSION: usize = 4;
+const SCRIPT_DIGEST: &str = "bc70ae583496ef68242126e5f723b4224435af02";
 
 fn archive(version: usize) -> String {
     format!("testdata/releases/{}.tar.gz", RELEASES[version - 1])
@@ -60,8 +63,13 @@ fn the_data_directory_and_the_backups_of_each_release_open_whole() {
         }
         let client = &mut Resp::connect(redis_port).unwrap();
         ["SET new 1", "SELECT 1"].iter().for_each(|command| check(client, command, "OK"));
-        for command in ["FLUSHDB", "CONFIG SET notify-keyspace-events KEA"] {
-            check(client, command, "run `evenkeel cluster upgrade`");
+        if version < REDIS_PORT_VERSION {
+            for command in ["FLUSHDB", "CONFIG SET notify-keyspace-events KEA"] {
+                check(client, command, "run `evenkeel cluster upgrade`");
+            }
+        } else {
+            assert_eq!(words(client.ask("GET database")), "one");
+            assert_eq!(words(client.ask(&format!("EVALSHA {SCRIPT_DIGEST} 0"))), "7");
         }
         let upgrade = format!("cluster upgrade --address 127.0.0.1:{}", node.resp_port);
         cli(evenkeel(), &node.temp.path, &upgrade);
@@ -75,12 +83,15 @@ fn the_data_directory_and_the_backups_of_each_release_open_whole() {
 fn manual_a_release_without_an_archive_gets_one() {
     for version in (1..=RELEASES.len()).filter(|version| !Path::new(&archive(*version)).exists()) {
         let binary = old_binary(version).unwrap();
-        let (temp, port) = (TempDir::new(), free_ports(1));
+        let (temp, port) = (TempDir::new(), free_ports(2));
         let start = || {
-            let settings = format!(
+            let mut settings = format!(
                 "node.dir=data cluster.shards=4 listen.resp=127.0.0.1:{port} listen.peer=127.0.0.1:{}",
                 port + 10_000
             );
+            if REDIS_PORT_VERSION <= version {
+                settings += &format!(" listen.redis=127.0.0.1:{}", port + 1);
+            }
             let mut serve = command_of(&binary);
             serve.arg("serve").args(settings.split(' ').flat_map(|setting| ["--set", setting]));
             let process =
@@ -93,6 +104,14 @@ fn manual_a_release_without_an_archive_gets_one() {
         let reply = client.ask("EVENKEEL AUTH USER SET shop read-only");
         assert_eq!(matches!(reply, Reply::Error(_)), version < 2, "{reply:?}");
         data_set::write(&mut client, version, PREFIXES[0]);
+        if REDIS_PORT_VERSION <= version {
+            let client = &mut Resp::connect(port + 1).unwrap();
+            check(client, "SELECT 1", "OK");
+            wait_until("the database exists", || {
+                matches!(client.ask("SET database one"), Reply::Simple(_))
+            });
+            assert_eq!(words(client.ask("SCRIPT LOAD return(7)")), SCRIPT_DIGEST);
+        }
         signal(process.id(), "TERM");
         process.wait().unwrap();
 
