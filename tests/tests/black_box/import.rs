@@ -2,10 +2,12 @@
 
 use std::process::Command;
 
-use crate::binary::{TempDir, evenkeel};
+use crate::backup_keyspaces::exits_with;
+use crate::binary::{TempDir, evenkeel, run};
 use crate::cluster::Cluster;
 use crate::primary_replica::{select, wait_until_settled};
 use crate::programs::{output_of, python_program, redis_server};
+use crate::resp::{check, words};
 use crate::standalone::Standalone;
 
 fn import_from(name: &str) {
@@ -50,4 +52,32 @@ fn valkey_is_followed_while_a_node_is_killed_and_takes_the_keys_back() {
     assert!(
         output_of(command.arg(cluster.port_of(1).to_string()).arg("300")).ends_with("all passed\n")
     );
+}
+
+#[test]
+fn an_import_from_the_cluster_itself_is_refused_unless_it_copies_to_another_keyspace() {
+    let dir = TempDir::new();
+    let cluster = Cluster::start_with(&dir.path, 2, &["--set", "cluster.shards=4"]);
+    let import = |source: u16, target: u16, options: &str| {
+        let line =
+            format!("import redis://127.0.0.1:{source} --address 127.0.0.1:{target} {options}");
+        run(&Vec::from_iter(line.split_whitespace()))
+    };
+    check(&mut cluster.connect(1), "SET order 7", "OK");
+    for source in [cluster.redis_port_of(1), cluster.redis_port_of(2), cluster.port_of(2)] {
+        for options in ["--follow --replace", "--replace", "", "--follow --database 0=shared"] {
+            let refusal = exits_with(2, import(source, cluster.port, options));
+            assert!(refusal.contains("a node of the target cluster"), "{refusal}");
+        }
+    }
+    exits_with(0, import(cluster.redis_port_of(2), cluster.port, "--database 0=shared"));
+    for keyspace in ["default", "shared"] {
+        assert_eq!(words(select(&cluster, 1, keyspace).ask("GET order")), "7");
+    }
+
+    // These two have the same settings, apart from their ports.
+    let [source, target] = [(); 2].map(|()| Standalone::start(&[]));
+    check(&mut source.connect(), "SET order 8", "OK");
+    exits_with(0, import(source.resp_port, target.resp_port, "--replace"));
+    assert_eq!(words(target.connect().ask("GET order")), "8");
 }

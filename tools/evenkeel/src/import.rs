@@ -37,6 +37,7 @@ mod file;
 mod follow;
 mod link;
 mod live;
+mod own_cluster;
 mod report;
 mod url;
 mod writer;
@@ -118,6 +119,7 @@ async fn import(arguments: &ImportArguments) -> Result<(Report, Result<(), Failu
     let (source, sizes) = match url {
         Some(url) => {
             let (servers, sizes) = Servers::discover(url, arguments)?;
+            own_cluster::refuse(&servers, &sizes, &targets, arguments).await?;
             match arguments.follow {
                 Some(seconds) => {
                     (Source::Followed(Follower::new(servers, &targets, seconds)), sizes)

@@ -103,7 +103,13 @@ impl Follower {
         let (dialer, targets, addresses) =
             (&self.servers.dialer, &self.targets, self.servers.primaries());
         for &address in &addresses {
-            let info = Info::read_all(&mut dialer.open(address)?)?;
+            let link = &mut dialer.open(address)?;
+            let info = Info::read_all(link)?;
+            // It may be the target, whose keys are about to be deleted.
+            if info.is_of_evenkeel() && !self.servers.info.is_of_evenkeel() {
+                let message = format!("{} has been replaced by a node of Evenkeel", link.name);
+                return Err(Failure::new(Exit::Failed, message));
+            }
             self.first.entry(address.clone()).or_insert(info);
         }
         let open =

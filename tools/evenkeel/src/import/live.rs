@@ -28,6 +28,8 @@ type Layout = BTreeMap<(i64, i64), Address>;
 
 pub(super) struct Servers {
     pub(super) dialer: Dialer,
+    /// The first `INFO` of the server that the URL names.
+    pub(super) info: Info,
     /// `None` for a standalone server.
     layout: Option<Layout>,
     /// The nodes of a cluster, with its replicas.
@@ -57,7 +59,8 @@ impl Servers {
         let dialer = Dialer::new(url, arguments)?;
         let (mut known, mut sizes) = (BTreeSet::new(), Sizes::new());
         let layout = read_layout(&dialer, &dialer.url.address, &mut known)?;
-        let servers = Servers { dialer, layout, known };
+        let info = Info::read(&mut dialer.open(&dialer.url.address)?)?;
+        let servers = Servers { dialer, info, layout, known };
         for address in servers.primaries() {
             for (database, count) in Info::read(&mut servers.dialer.open(address)?)?.sizes() {
                 *sizes.entry(database).or_default() += count;
@@ -75,8 +78,11 @@ impl Servers {
         let (dialer, mut warnings) = (&self.dialer, Vec::new());
         for address in self.primaries() {
             let info = &Info::read(&mut dialer.open(address)?)?;
-            for &number in databases.iter().filter(|it| **it == 0 || info.sizes().contains_key(it))
-            {
+            // In redirect mode, Evenkeel lists its initial keyspace as database 0.
+            let may_have_keys = |number: &&u64| {
+                **number == 0 || info.is_of_evenkeel() || info.sizes().contains_key(number)
+            };
+            for &number in databases.iter().filter(may_have_keys) {
                 Database::open(dialer, address, info, number)?.read(visitor)?;
             }
             let link = &mut dialer.open(address)?;
@@ -124,6 +130,10 @@ impl Info {
         let text = String::from_utf8_lossy(&text);
         let fields = text.lines().filter_map(|it| it.split_once(':'));
         let info = Info(fields.map(|(name, value)| (name.to_owned(), value.to_owned())).collect());
+        if info.is_of_evenkeel() && !text.contains("# Keyspace") {
+            return Err(Failure::new(Exit::Usage, format!("{} lists no databases", link.name))
+                .hint("Its user needs the `monitor` permission."));
+        }
         let problem = match info.get("master_link_status") {
             "down" => "a replica without a link to its primary",
             _ if info.0.contains_key("sentinel_masters") => "a Sentinel",
@@ -136,6 +146,10 @@ impl Info {
 
     pub(super) fn get(&self, name: &str) -> &str {
         self.0.get(name).map_or("", String::as_str)
+    }
+
+    pub(super) fn is_of_evenkeel(&self) -> bool {
+        self.get("server_name") == "evenkeel"
     }
 
     pub(super) fn sizes(&self) -> Sizes {
