@@ -4,12 +4,13 @@
 //! A protocol gets a [`Caller`] for each request and calls one of its methods. Every method goes
 //! through [`Caller::call`], which applies the firewall and the deadline and records the request.
 //!
-//! **Invariant.** An operation gets the node only from [`Call::authorize`].
+//! **Invariant.** An operation gets the node only from [`Call::authorize`]. Each check applies the
+//! caller's current grants, however long its request has waited.
 //!
 //! tonic and axum need handlers that are `Send`, and the node is not. Everything runs on one
 //! thread, which `SendWrapper` checks at run time.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -54,7 +55,7 @@ struct Origin {
     client: Rc<Client>,
     front_end: FrontEnd,
     /// The login, or the reason why the request's credential was refused.
-    login: std::result::Result<Option<Rc<Login>>, Denial>,
+    login: RefCell<std::result::Result<Option<Rc<Login>>, Denial>>,
 }
 
 /// The description of an operation for the firewall, the audit log and the metrics.
@@ -111,22 +112,17 @@ impl Caller {
         Caller { consistency, ..self }
     }
 
-    /// Applies revocations and role changes since the caller was created. Call it after waiting for
-    /// the client, which could otherwise delay a request until it has lost its permissions.
-    pub(crate) fn renewed(self) -> Caller {
-        Caller { origin: SendWrapper::new(self.origin.renewed()), ..self }
-    }
-
     /// Succeeds if the caller has logged in or authentication is off. Use it to refuse a request
     /// before its input is read or validated.
     pub(crate) fn check_login(&self) -> Result<()> {
-        let Origin { shared, login, .. } = &**self.origin;
-        let subject = self.origin.subject();
+        let shared = &self.origin.shared;
+        let login = self.origin.login();
+        let subject = self.origin.subject(login.as_ref().ok().and_then(Option::as_deref));
         if !self.is_authenticated() {
             // `Call::admit` counts the requests that get further.
             shared.security.admit(subject, "request")?;
         }
-        login.clone()?;
+        login.as_ref().map_err(Denial::clone)?;
         Ok(shared.security.authorize(
             &*shared.service,
             subject,
@@ -186,6 +182,7 @@ impl Caller {
         login: std::result::Result<Option<Rc<Login>>, Denial>,
     ) -> Caller {
         let (shared, client) = (Rc::clone(shared), Rc::clone(client));
+        let login = RefCell::new(login);
         let origin = SendWrapper::new(Rc::new(Origin { shared, client, front_end, login }));
         Caller { origin, deadline_us: None, consistency: None }
     }
@@ -195,7 +192,9 @@ impl Call {
     /// Checks an access, and returns the node if the caller has it.
     pub(crate) fn authorize(&self, access: Access<'_>) -> Result<&Rc<Node>> {
         let Shared { security, service, .. } = &*self.origin.shared;
-        security.authorize(&**service, self.origin.subject(), self.operation.name, access)?;
+        let login = self.login();
+        let subject = self.origin.subject(login.as_deref());
+        security.authorize(&**service, subject, self.operation.name, access)?;
         Ok(service)
     }
 
@@ -211,7 +210,8 @@ impl Call {
             None => Access::Cluster(Permission::Admin),
         })?;
         let arguments = arguments.iter().map(|argument| argument.as_bytes());
-        audit::admin_action(self.origin.subject(), self.operation.name, arguments);
+        let login = self.login();
+        audit::admin_action(self.origin.subject(login.as_deref()), self.operation.name, arguments);
         Ok(node)
     }
 
@@ -220,9 +220,15 @@ impl Call {
         self.origin.allows(access)
     }
 
-    /// Returns the caller's login, or `None` if authentication is off.
-    pub(crate) fn login(&self) -> Option<&Login> {
-        self.origin.subject().login
+    /// Returns the caller's login, or `None` if it has ended or authentication is off.
+    pub(crate) fn login(&self) -> Option<Rc<Login>> {
+        self.origin.login().ok().flatten()
+    }
+
+    /// Applies the firewall to the operation, or to a command that is a part of it.
+    fn admit_command(&self, name: &str) -> Result<()> {
+        let login = self.origin.login()?;
+        Ok(self.origin.shared.security.admit(self.origin.subject(login.as_deref()), name)?)
     }
 
     /// Returns the gateway's state. Call `authorize` first.
@@ -256,10 +262,10 @@ impl Call {
 
     /// Returns a client that is not registered, and has the caller's current login.
     pub(crate) fn as_client(&self) -> std::result::Result<Client, Denial> {
-        let Origin { shared, client, login, .. } = &*self.origin.renewed();
+        let Origin { shared, client, .. } = &*self.origin;
         Ok(Client {
             listener: client.listener,
-            identity: client.identity.with_login(login.clone()?),
+            identity: client.identity.with_login(self.origin.login()?),
             ..Client::new(client.id, client.address, shared.listen, clock::monotonic_us())
         })
     }
@@ -269,12 +275,11 @@ impl Call {
     }
 
     fn admit(&self) -> Result<()> {
-        let Origin { shared, client, login, .. } = &*self.origin;
+        let Origin { shared, client, .. } = &*self.origin;
         shared.metrics.commands_processed.add(1);
         client.command_count.set(client.command_count.get() + 1);
         client.last_command.set(self.operation.name);
-        login.clone()?;
-        shared.security.admit(self.origin.subject(), self.operation.name)?;
+        self.admit_command(self.operation.name)?;
         self.authorize(Access::Authenticated).map(drop)
     }
 
@@ -322,25 +327,21 @@ impl Call {
 }
 
 impl Origin {
-    fn renewed(self: &Rc<Self>) -> Rc<Origin> {
-        let Ok(Some(login)) = &self.login else { return Rc::clone(self) };
-        match self.shared.security.renew(login, clock::wall_ms()) {
-            Ok(renewed) if Rc::ptr_eq(&renewed, login) => Rc::clone(self),
-            renewed => Rc::new(Origin {
-                shared: Rc::clone(&self.shared),
-                client: Rc::clone(&self.client),
-                front_end: self.front_end,
-                login: renewed.map(Some),
-            }),
+    /// Returns the login, after applying revocations, its expiry and changes of its roles.
+    fn login(&self) -> std::result::Result<Option<Rc<Login>>, Denial> {
+        let mut login = self.login.borrow_mut();
+        if let Ok(Some(current)) = &*login {
+            *login = self.shared.security.renew(current, clock::wall_ms()).map(Some);
         }
+        login.clone()
     }
 
-    fn subject(&self) -> Subject<'_> {
-        let login = self.login.as_ref().ok().and_then(Option::as_deref);
+    fn subject<'a>(&'a self, login: Option<&'a Login>) -> Subject<'a> {
         Subject { client: &self.client.identity, front_end: self.front_end, login }
     }
 
     fn allows(&self, access: Access<'_>) -> bool {
-        self.shared.security.allows(&*self.shared.service, self.subject().login, access)
+        let login = self.login().ok().flatten();
+        self.shared.security.allows(&*self.shared.service, login.as_deref(), access)
     }
 }

@@ -164,7 +164,7 @@ impl Server {
         let mut input = Reservation::new(&self.shared, client, Use::Input);
         let counted = |body| body::count_output(body, &self.shared, client);
         if front_end == FrontEnd::Grpc && head.uri.path().starts_with("/grpc.reflection.") {
-            head.extensions.insert(caller.renewed());
+            head.extensions.insert(caller);
             let response = Box::pin(grpc::reflection::call(Request::from_parts(head, incoming)));
             return response.await.map(counted);
         }
@@ -172,7 +172,7 @@ impl Server {
             Ok(bytes) => bytes,
             Err(error) => return refuse(&error),
         };
-        head.extensions.insert(caller.renewed());
+        head.extensions.insert(caller);
         if front_end == FrontEnd::Grpc {
             return Box::pin(grpc::dispatch(head, body)).await.map(counted);
         }

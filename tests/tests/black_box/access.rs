@@ -14,6 +14,7 @@ mod channels;
 mod commands;
 mod firewall;
 mod mistakes;
+mod revocation;
 mod routes;
 
 const ADMIN_KEY: &str = "an-admin-key-that-only-this-test-uses";

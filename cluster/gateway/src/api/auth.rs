@@ -262,7 +262,7 @@ impl Manager {
 impl Caller {
     pub(crate) fn whoami(&self) -> impl Future<Output = Result<WhoAmI>> + Send {
         let operation = Operation { name: "acl|whoami", class: Class::Monitor };
-        self.call(operation, async |call| Ok(WhoAmI::of(call.login())))
+        self.call(operation, async |call| Ok(WhoAmI::of(call.login().as_deref())))
     }
 
     pub(crate) fn users(&self) -> impl Future<Output = Result<UserList>> + Send {

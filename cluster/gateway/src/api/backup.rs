@@ -271,7 +271,6 @@ impl Response {
 
     async fn send(&mut self) -> Result<()> {
         // A backup can outlast the credential that started it.
-        self.call.origin = self.call.origin.renewed();
         self.call.authorize(Access::Cluster(Permission::Admin))?;
         let chunk = Bytes::from(std::mem::take(&mut self.frames));
         self.sender.send(Ok(Some(chunk))).await.map_err(|_| disconnected())

@@ -95,7 +95,7 @@ impl Reader<'_> {
                 ));
             }
         };
-        call.shared().security.admit(call.origin.subject(), command)?;
+        call.admit_command(command)?;
         let name = metadata.kind.name();
         let start = match token.split_once('.') {
             None if token.is_empty() => "0",

@@ -166,7 +166,7 @@ impl Caller {
                 return Err(Code::InvalidArgument.error(message));
             }
             let options = settings.options()?;
-            check_budget(call.shared(), call.login(), &name, &options)
+            check_budget(call.shared(), call.login().as_deref(), &name, &options)
                 .map_err(|reason| Code::PermissionDenied.error(reason))?;
             let change = KeyspaceChange::Alter { name: name.clone(), options };
             node.clone().change_keyspace(change).await?;

@@ -150,9 +150,8 @@ impl Caller {
             check_batch_count(operations.len())?;
             let keyspace = call.keyspace(keyspace)?;
             call.authorize(Access::Visible(keyspace))?;
-            let Call { origin, .. } = call;
             let admit = |operation: BatchOperation| {
-                origin.shared.security.admit(origin.subject(), operation.describe().name)?;
+                call.admit_command(operation.describe().name)?;
                 Ok(operation)
             };
             Ok(call.run_all(keyspace, operations.into_iter().map(admit).collect()).await)

@@ -1,5 +1,7 @@
 //! Leases to fill the keys of a cache.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 use evenkeel_node::api::Execution;
 use evenkeel_node::command::OwnedInvocation;
@@ -91,19 +93,18 @@ impl Caller {
             }
             reservation.grow(node.reply_size_of(keyspace, command)).await?;
             let order = &call.order();
+            let denial = Cell::new(None);
             let is_allowed = || {
-                [Permission::Read, Permission::Write]
+                let checked = [Permission::Read, Permission::Write]
                     .into_iter()
-                    .all(|it| call.authorize(Access::Key(it, keyspace, key)).is_ok())
+                    .try_for_each(|it| call.authorize(Access::Key(it, keyspace, key)).map(drop));
+                checked.map_err(|error| denial.set(Some(error))).is_ok()
             };
-            let reply = node
-                .await_fill(
-                    (keyspace, command),
-                    order,
-                    node.invoke(keyspace, command, order),
-                    is_allowed,
-                )
-                .await;
+            let first = node.invoke(keyspace, command, order);
+            let reply = node.await_fill((keyspace, command), order, first, is_allowed).await;
+            if let Some(error) = denial.take() {
+                return Err(error);
+            }
             finish(Execution::Done(reply)).await
         })
     }

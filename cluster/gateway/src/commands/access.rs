@@ -7,6 +7,7 @@ use evenkeel_node::api::Execution;
 use evenkeel_node::command::registry::KeyPermissions;
 use evenkeel_node::command::script::Rights;
 use evenkeel_node::command::{AllKeys, Invocation};
+use evenkeel_runtime::clock;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::{Command, EvenkeelCommand, KeyRange, SlowLogCommand, SnapshotCommand};
 use evenkeel_wire::reply::Reply;
@@ -17,7 +18,7 @@ use crate::clients::Client;
 use crate::commands::CommandContext;
 use crate::protocol::{FrontEnd, Listener};
 use crate::security::Permission::{Admin, Delete, Monitor, Publish, Read, Scan, Subscribe, Write};
-use crate::security::{Access, Denial, Login, Subject, audit};
+use crate::security::{Access, Denial, Subject, audit};
 use crate::service::Service;
 use crate::session::Queued;
 use crate::shared::Shared;
@@ -76,15 +77,18 @@ pub(crate) fn check_queued<S: Service>(
     })
 }
 
-/// Repeats a check, because the client's roles may have changed since its command arrived.
+/// Repeats a check, because the client may have lost a role or its login since its command arrived.
 pub(crate) fn check_again<S: Service>(
     shared: &Shared<S>,
     client: &Client,
     check: impl FnOnce(Need<'_>) -> Result<(), Denial>,
 ) -> Result<(), Denial> {
-    let Some(login) = client.identity.login() else { return Ok(()) };
+    if !shared.security.authenticator.is_enabled() {
+        return Ok(());
+    }
+    let login = client.identity.login();
     let subject =
-        Subject { client: &client.identity, front_end: front_end(client), login: Some(&login) };
+        Subject { client: &client.identity, front_end: front_end(client), login: login.as_deref() };
     check(&mut |access| shared.security.authorize(&*shared.service, subject, "exec", access))
 }
 
@@ -150,31 +154,33 @@ pub(crate) fn error_text(denial: &Denial) -> String {
     }
 }
 
-/// Removes the keys that the client may not list from the reply to `SCAN` or `KEYS`.
+/// Removes the keys that the client may not list from the reply to `SCAN` or `KEYS`. The grants at the
+/// end of the command count, because `KEYS` can take long.
 #[inline]
 pub(crate) fn filter_keys<S: Service>(
     shared: &Rc<Shared<S>>,
-    client: &Client,
+    client: &Rc<Client>,
     keyspace: u8,
     command: &Invocation<'_>,
     execution: Execution,
 ) -> Execution {
-    if !matches!(command.over_all_keys(), Some(AllKeys::Scan(_) | AllKeys::Keys { .. })) {
-        return execution;
-    }
-    let login = client.identity.login();
-    if shared.security.allows(&*shared.service, login.as_deref(), Access::Keyspace(Scan, keyspace))
-    {
+    let lists_keys =
+        matches!(command.over_all_keys(), Some(AllKeys::Scan(_) | AllKeys::Keys { .. }));
+    if !lists_keys || !shared.security.authenticator.is_enabled() {
         return execution;
     }
     match execution {
-        Execution::Done(reply) => {
-            Execution::Done(retain(shared, login.as_deref(), keyspace, reply))
-        }
+        Execution::Done(reply) => Execution::Done(retain(shared, client, keyspace, reply)),
         Execution::Pending(reply) => {
-            let shared = Rc::clone(shared);
+            let (shared, client) = (Rc::clone(shared), Rc::clone(client));
             Execution::Pending(Box::pin(async move {
-                retain(&shared, login.as_deref(), keyspace, reply.await)
+                let reply = reply.await;
+                // No periodic review covers the client of a command over REST.
+                shared.security.review(&client.identity, clock::wall_ms());
+                match check_again(&shared, &client, |need| need(Access::SomeKeys(Scan, keyspace))) {
+                    Ok(()) => retain(&shared, &client, keyspace, reply),
+                    Err(denial) => Reply::Error(error_text(&denial)),
+                }
             }))
         }
     }
@@ -186,10 +192,13 @@ fn front_end(client: &Client) -> FrontEnd {
 
 fn retain<S: Service>(
     shared: &Shared<S>,
-    login: Option<&Login>,
+    client: &Client,
     keyspace: u8,
     mut reply: Reply,
 ) -> Reply {
+    if shared.allows(client, Access::Keyspace(Scan, keyspace)) {
+        return reply;
+    }
     let keys = match &mut reply {
         Reply::Array(parts) => match parts.as_mut_slice() {
             [_cursor, Reply::Array(keys)] => keys,
@@ -199,7 +208,7 @@ fn retain<S: Service>(
     };
     keys.retain(|key| {
         let Reply::Bulk(key) = key else { return false };
-        shared.security.allows(&*shared.service, login, Access::Key(Scan, keyspace, key))
+        shared.allows(client, Access::Key(Scan, keyspace, key))
     });
     reply
 }

@@ -55,7 +55,7 @@ impl Caller {
 
 impl Call {
     fn admit_to_txn(&self, keyspace: u8, operation: &BatchOperation) -> Result<()> {
-        self.shared().security.admit(self.origin.subject(), operation.describe().name)?;
+        self.admit_command(operation.describe().name)?;
         self.authorize(Access::Key(operation.permission(), keyspace, operation.key()))?;
         self.validate(keyspace, operation)
     }
