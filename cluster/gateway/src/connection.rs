@@ -245,7 +245,7 @@ impl<S: Service> Connection<S> {
                 Stop::NeedsDrain => {
                     self.wait_until(|| self.replies.borrow().pending_count() == 0).await;
                     if let Some(digests) = &input.session.missing_scripts {
-                        Box::pin(scripts::fetch(&self.shared, digests)).await;
+                        Box::pin(scripts::fetch(&self.shared, &self.client, digests)).await;
                     }
                     continue;
                 }

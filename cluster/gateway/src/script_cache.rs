@@ -1,16 +1,21 @@
 //! The scripts that this node's clients have sent, by digest.
+//!
+//! **Invariant.** A script of a user that may only read never evicts one of a user that may write.
 
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_node::command::script::Source;
 
-/// Maximum size of the cache, and what each script takes beyond its text, in bytes.
-const SIZE_MAX: usize = 16 * 1024 * 1024;
+/// Maximum size of the scripts of users that may write, and of the others, in bytes.
+const WRITERS_SIZE_MAX: usize = 16 * 1024 * 1024;
+const READERS_SIZE_MAX: usize = 4 * 1024 * 1024;
+/// What each script takes beyond its text, in bytes.
 const OVERHEAD: usize = 320;
 
-/// A script's origin and its last use. The lowest is evicted first, so a client that generates the
-/// text of each `EVAL` does not evict the loaded scripts.
+/// A script's origin and its last use. Of a user's scripts, the lowest is evicted first, so a client
+/// that generates the text of each `EVAL` does not evict the loaded scripts.
 type Rank = (Origin, u64);
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -22,18 +27,45 @@ pub(crate) enum Origin {
     Cluster,
 }
 
+/// The user that sends a script. The default stands for all clients without authentication.
+#[derive(Clone, Default)]
+pub(crate) struct Owner {
+    pub(crate) name: String,
+    /// The user may write no key.
+    pub(crate) is_reader: bool,
+}
+
 #[derive(Default)]
 pub(crate) struct ScriptCache {
-    ranks: BTreeMap<Bytes, Rank>,
-    sources: BTreeMap<Rank, Source>,
+    writers: Pool,
+    readers: Pool,
+    generation: u64,
+}
+
+/// The scripts of several users, within one limit. A script belongs to the first user that sent it.
+#[derive(Default)]
+struct Pool {
+    places: BTreeMap<Bytes, Place>,
+    shares: BTreeMap<Rc<str>, Share>,
     use_count: u64,
     size: usize,
-    generation: u64,
+}
+
+struct Place {
+    user: Rc<str>,
+    rank: Rank,
+}
+
+/// The scripts of one user. It has at least one.
+#[derive(Default)]
+struct Share {
+    sources: BTreeMap<Rank, Source>,
+    size: usize,
 }
 
 impl ScriptCache {
     pub(crate) fn size(&self) -> usize {
-        self.size
+        self.writers.size + self.readers.size
     }
 
     /// Empties the cache if it holds the scripts of another generation.
@@ -45,48 +77,105 @@ impl ScriptCache {
 
     /// `digest` is in lower case.
     pub(crate) fn origin(&self, digest: &[u8]) -> Option<Origin> {
-        Some(self.ranks.get(digest)?.0)
+        let place = self.writers.places.get(digest).or_else(|| self.readers.places.get(digest))?;
+        Some(place.rank.0)
     }
 
     pub(crate) fn get(&mut self, digest: &[u8]) -> Option<Source> {
-        let source = self.sources[self.ranks.get(&digest.to_ascii_lowercase()[..])?].clone();
-        self.insert(&source, Origin::Eval);
-        Some(source)
+        let digest = digest.to_ascii_lowercase();
+        let found = self.writers.touch(&digest, Origin::Eval);
+        found.or_else(|| self.readers.touch(&digest, Origin::Eval)).cloned()
     }
 
-    pub(crate) fn insert(&mut self, source: &Source, origin: Origin) {
-        let earlier = self.ranks.get(&source.digest).copied();
-        if earlier.and_then(|rank| self.sources.remove(&rank)).is_none() {
-            self.size += OVERHEAD + source.text.len();
+    pub(crate) fn insert(&mut self, source: &Source, origin: Origin, owner: &Owner) {
+        let (pool, size_max) = match owner.is_reader {
+            true => (&mut self.readers, READERS_SIZE_MAX),
+            false => (&mut self.writers, WRITERS_SIZE_MAX),
+        };
+        if pool.touch(&source.digest, origin).is_none() {
+            while size_max < pool.size + size_of_script(source) {
+                pool.evict();
+            }
+            pool.add(source, origin, &owner.name);
         }
-        while SIZE_MAX < self.size
-            && let Some((_, evicted)) = self.sources.pop_first()
-        {
-            self.ranks.remove(&evicted.digest);
-            self.size -= OVERHEAD + evicted.text.len();
-        }
-        self.use_count += 1;
-        let rank = (earlier.map_or(origin, |rank| origin.max(rank.0)), self.use_count);
-        self.ranks.insert(source.digest.clone(), rank);
-        self.sources.insert(rank, source.clone());
     }
+}
+
+impl Pool {
+    /// Marks a script as used, and raises its origin.
+    fn touch(&mut self, digest: &[u8], origin: Origin) -> Option<&Source> {
+        let place = self.places.get_mut(digest)?;
+        let share = self.shares.get_mut(&place.user).expect("a script's user has a share");
+        let source = share.sources.remove(&place.rank).expect("a script is in its user's share");
+        self.use_count += 1;
+        place.rank = (origin.max(place.rank.0), self.use_count);
+        Some(share.sources.entry(place.rank).or_insert(source))
+    }
+
+    fn add(&mut self, source: &Source, origin: Origin, user: &str) {
+        self.use_count += 1;
+        let place = Place { user: user.into(), rank: (origin, self.use_count) };
+        let share = self.shares.entry(Rc::clone(&place.user)).or_default();
+        share.sources.insert(place.rank, source.clone());
+        share.size += size_of_script(source);
+        self.size += size_of_script(source);
+        self.places.insert(source.digest.clone(), place);
+    }
+
+    /// Evicts a script that was only sent with `EVAL`, or else a loaded one. It is one of the user
+    /// that has the most.
+    fn evict(&mut self) {
+        let priority = |share: &&mut Share| {
+            let first_origin = share.sources.keys().next().map(|rank| rank.0);
+            (first_origin == Some(Origin::Eval), share.size)
+        };
+        let share = self.shares.values_mut().max_by_key(priority).expect("a script fits the pool");
+        let (_, source) = share.sources.pop_first().expect("a share has a script");
+        share.size -= size_of_script(&source);
+        self.size -= size_of_script(&source);
+        let place = self.places.remove(&source.digest).expect("a script has a place");
+        if share.sources.is_empty() {
+            self.shares.remove(&place.user);
+        }
+    }
+}
+
+fn size_of_script(source: &Source) -> usize {
+    OVERHEAD + source.text.len()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn source(digest: String) -> Source {
+        Source::from_parts(Bytes::from_static(&[b' '; 100_000]), digest.into(), false)
+    }
+
     #[test]
     fn generated_scripts_evict_neither_a_loaded_one_nor_one_in_use() {
-        let (mut cache, text) = (ScriptCache::default(), Bytes::from(vec![b' '; 100_000]));
+        let mut cache = ScriptCache::default();
         for number in 0..500 {
-            cache.insert(
-                &Source::from_parts(text.clone(), number.to_string().into(), false),
-                if number == 0 { Origin::Load } else { Origin::Eval },
-            );
+            let origin = if number == 0 { Origin::Load } else { Origin::Eval };
+            cache.insert(&source(number.to_string()), origin, &Owner::default());
             cache.get(b"1");
         }
         assert_eq!([b"0", b"1", b"2"].map(|it| cache.get(it).is_some()), [true, true, false]);
-        assert!(cache.size() <= SIZE_MAX);
+        assert!(cache.size() <= WRITERS_SIZE_MAX);
+    }
+
+    #[test]
+    fn a_user_that_loads_too_much_evicts_only_its_own_scripts() {
+        let mut cache = ScriptCache::default();
+        let users = [("a", false, 50), ("b", true, 10), ("c", false, 500), ("d", true, 500)];
+        for (name, is_reader, count) in users {
+            let owner = Owner { name: name.to_owned(), is_reader };
+            for number in 0..count {
+                cache.insert(&source(format!("{name}{number}")), Origin::Load, &owner);
+            }
+        }
+        let found = ["a0", "b0", "c0", "d0", "c499", "d499"].map(|it| cache.get(it.as_bytes()));
+        assert_eq!(found.map(|it| it.is_some()), [true, true, false, false, true, true]);
+        assert!(cache.size() <= WRITERS_SIZE_MAX + READERS_SIZE_MAX);
     }
 }

@@ -16,6 +16,7 @@ mod firewall;
 mod mistakes;
 mod revocation;
 mod routes;
+mod scripts;
 
 const ADMIN_KEY: &str = "an-admin-key-that-only-this-test-uses";
 /// Every permission but `admin`, which includes them.

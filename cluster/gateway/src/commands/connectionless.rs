@@ -88,7 +88,7 @@ impl Call {
             .await
             .map_err(|it| format!("TRYAGAIN {}", it.message))?;
         if let Some(digests) = scripts::missing(shared, client, &row.spec, arguments) {
-            scripts::fetch(shared, &digests).await;
+            scripts::fetch(shared, client, &digests).await;
         }
         let session = &mut Session { keyspace, order: self.order(), ..Session::default() };
         let mut write =

@@ -11,7 +11,7 @@ use evenkeel_node::command::script::{self, Script, Source};
 use evenkeel_node::node::Node;
 use evenkeel_wire::arguments::Arguments;
 use evenkeel_wire::command::CommandError;
-use evenkeel_wire::error::RequestError;
+use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::limits::KEY_SIZE_MAX;
 use evenkeel_wire::number::parse_integer;
 use evenkeel_wire::reply::Reply;
@@ -22,7 +22,7 @@ use super::exec::Exec;
 use super::registry::{Row, Run};
 use super::{CommandContext, Outcome, container, extras};
 use crate::clients::Client;
-use crate::script_cache::{Origin, ScriptCache};
+use crate::script_cache::{Origin, Owner, ScriptCache};
 use crate::security::Access;
 use crate::security::rules::admin;
 use crate::service::Service;
@@ -83,11 +83,15 @@ pub(crate) fn missing<S: Service>(
 
 /// Caches those of the scripts that the cluster has. If it does not answer, the client gets
 /// `NOSCRIPT` and sends the text.
-pub(crate) async fn fetch<S: Service>(shared: &Shared<S>, digests: &BTreeSet<Bytes>) {
+pub(crate) async fn fetch<S: Service>(
+    shared: &Shared<S>,
+    client: &Client,
+    digests: &BTreeSet<Bytes>,
+) {
     let Some(node) = shared.service.node() else { return };
-    if let Err(error) =
-        store::find(&node, digests, |source| cache(shared).insert(source, Origin::Cluster)).await
-    {
+    let owner = &owner_of(client);
+    let insert = |source: &Source| cache(shared).insert(source, Origin::Cluster, owner);
+    if let Err(error) = store::find(&node, digests, insert).await {
         tracing::debug!(%error, "cannot fetch a script");
     }
 }
@@ -96,6 +100,11 @@ pub(crate) async fn fetch<S: Service>(shared: &Shared<S>, digests: &BTreeSet<Byt
 fn sharing_node<S: Service>(shared: &Shared<S>, client: &Client) -> Option<Rc<Node>> {
     let node = shared.service.node()?;
     (client.is_on_redis_port() && VERSION_REDIS_PORT <= node.cluster_version()).then_some(node)
+}
+
+fn owner_of(client: &Client) -> Owner {
+    let Some(login) = client.identity.login() else { return Owner::default() };
+    Owner { name: login.principal.name.clone(), is_reader: !login.principal.may_write() }
 }
 
 /// Returns the cache, after applying a `SCRIPT FLUSH` that was sent to any node's `listen.redis`.
@@ -112,7 +121,7 @@ fn some_data<'a, S>(_: &S, keyspace: u8, _: &'a Arguments<'_>) -> Access<'a> {
 
 fn by_text<S: Service>(ctx: &CommandContext<'_, S>) -> Result<Source, String> {
     let source = Source::new(ctx.arguments.get(1).unwrap_or_default())?;
-    cache(ctx.shared).insert(&source, Origin::Eval);
+    cache(ctx.shared).insert(&source, Origin::Eval, &owner_of(ctx.client));
     Ok(source)
 }
 
@@ -177,9 +186,10 @@ fn load<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
         Err(text) => return Outcome::error(text),
     };
     let (shared, node) = (Rc::clone(ctx.shared), sharing_node(ctx.shared, ctx.client));
+    let owner = owner_of(ctx.client);
     // `EXEC` cannot wait between its commands, so a syntax error shows when the script runs.
     if ctx.exec.is_some() {
-        cache(&shared).insert(&source, Origin::Load);
+        cache(&shared).insert(&source, Origin::Load, &owner);
         if node.is_none() {
             return Outcome::Reply(Reply::Bulk(source.digest));
         }
@@ -189,22 +199,24 @@ fn load<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
         if let Err(error) = script::check_syntax(&source) {
             return error;
         }
-        cache(&shared).insert(&source, Origin::Load);
+        cache(&shared).insert(&source, Origin::Load, &owner);
         let Some(node) = node else { return Reply::Bulk(source.digest) };
-        share(&shared, &node, &source)
+        share(&shared, &node, &source, &owner)
             .await
             .map_or_else(Reply::from, |()| Reply::Bulk(source.digest))
     })
 }
 
-/// Stores a cached script for all nodes.
+/// Stores a cached script for all nodes, if there is space for it.
 async fn share<S: Service>(
     shared: &Shared<S>,
     node: &Rc<Node>,
     source: &Source,
+    owner: &Owner,
 ) -> Result<(), RequestError> {
-    match store::add(node, source).await {
-        Ok(()) => cache(shared).insert(source, Origin::Cluster),
+    match store::add(node, source, owner).await {
+        Ok(true) => cache(shared).insert(source, Origin::Cluster, owner),
+        Ok(false) => (),
         // With a full disk, the script must still run on this node: it may be one that deletes keys.
         Err(error) if error.kind().is_out_of_capacity() => (),
         Err(error) => return Err(error),
@@ -224,9 +236,10 @@ fn exists<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     })));
     let node = sharing_node(ctx.shared, ctx.client).filter(|_| !unshared.is_empty());
     let (shared, Some(node)) = (Rc::clone(ctx.shared), node) else { return Outcome::Reply(found) };
+    let owner = owner_of(ctx.client);
     ctx.defer(async move {
         for source in unshared.values() {
-            if let Err(error) = share(&shared, &node, source).await {
+            if let Err(error) = share(&shared, &node, source, &owner).await {
                 return error.into();
             }
         }
@@ -241,7 +254,15 @@ fn flush<S: Service>(ctx: &mut CommandContext<'_, S>) -> Outcome {
     }
     ctx.shared.scripts.take();
     let Some(node) = sharing_node(ctx.shared, ctx.client) else { return outcome };
-    ctx.defer(
-        async move { node.flush_redis_scripts().await.map_or_else(Reply::from, |()| Reply::OK) },
-    )
+    ctx.defer(async move {
+        if let Err(error) = node.flush_redis_scripts().await {
+            return error.into();
+        }
+        match store::delete_flushed(&node).await {
+            Ok(()) => Reply::OK,
+            Err(error) => ErrorKind::Incomplete.reply(format_args!(
+                "the scripts are flushed, but repeat the command to free their disk space: {error}"
+            )),
+        }
+    })
 }

@@ -146,6 +146,11 @@ impl Grant {
 }
 
 impl Principal {
+    /// Returns whether the user may write any key.
+    pub(crate) fn may_write(&self) -> bool {
+        self.grants.iter().any(|grant| grant.has(Permission::Write))
+    }
+
     /// Returns whether a grant covers the access. `number_of` looks up a keyspace by its name.
     #[inline]
     pub(crate) fn allows(

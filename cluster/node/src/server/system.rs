@@ -52,9 +52,19 @@ impl Node {
     /// # Errors
     /// No leader answers.
     pub async fn system_item_version(&self, key: Bytes) -> Result<Option<u64>, RequestError> {
-        let Some(shards) = self.system_shards()? else { return Ok(None) };
-        match self.router.watch(shards, &[key], &order()).await {
-            Ok(tokens) => Ok(tokens.first().copied().filter(|token| token & ABSENT == 0)),
+        Ok(self.system_item_versions(&[key]).await?.pop().flatten())
+    }
+
+    /// Like `system_item_version`, for several keys.
+    #[doc(hidden)]
+    pub async fn system_item_versions(
+        &self,
+        keys: &[Bytes],
+    ) -> Result<Vec<Option<u64>>, RequestError> {
+        let Some(shards) = self.system_shards()? else { return Ok(vec![None; keys.len()]) };
+        let version = |token: u64| (token & ABSENT == 0).then_some(token);
+        match self.router.watch(shards, keys, &order()).await {
+            Ok(tokens) => Ok(tokens.into_iter().map(version).collect()),
             Err(reply) => reply
                 .into_result()
                 .and_then(|_| Err(ErrorKind::InvalidPeerReply.error("an invalid key version"))),
