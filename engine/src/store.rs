@@ -314,6 +314,19 @@ impl Store {
         true
     }
 
+    /// Counts a miss for the eviction policy if a key is absent. A replica calls it before it stores
+    /// a key, because it does not see the misses of its primary.
+    #[doc(hidden)]
+    #[inline]
+    pub fn assume_miss(&mut self, slot: u16, key: &[u8]) {
+        if self.policy.is_full() {
+            let hash = self.hash(key);
+            if self.find(slot, Tag::of(hash), key).is_none() {
+                self.policy.record_miss(hash, self.arena.resident_len());
+            }
+        }
+    }
+
     /// Returns whether `get` or `touch` has found a key since its insertion, under any policy. An
     /// overwrite does not change the result.
     ///
@@ -498,6 +511,7 @@ impl Store {
         let is_evicted = !self.arena.queue(address).has_values();
         if header.version == version && is_evicted && self.fits(key.len(), value.len()) {
             assert!(value.len() == header.value_size as usize, "one version has one value");
+            self.policy.record_miss(hash, self.arena.resident_len());
             self.replace(slot, hash, address, header, key, Some(value));
             self.evict();
             self.compact_step();
@@ -556,6 +570,9 @@ impl Store {
         let hash = self.hash(key);
         self.policy.record_access(hash);
         let mut address = self.find_checked(slot, Tag::of(hash), key);
+        if address.is_none() {
+            self.policy.record_miss(hash, self.arena.resident_len());
+        }
         if self.policy.samples(hash) {
             self.record_sampled_lookup(hash, address);
             if self.is_over_budget() {

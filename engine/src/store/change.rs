@@ -223,8 +223,7 @@ impl Store {
         if !is_resident {
             return Queue::without_value(header);
         }
-        let (len, sizes) = (self.arena.resident_len(), self.sizes());
-        self.policy.admit(hash, len, sizes, self.memory_bytes_max)
+        self.policy.admit(hash, self.arena.resident_len())
     }
 
     fn sizes(&self) -> QueueSizes {

@@ -11,18 +11,24 @@
 //! lfu       ─► Young ─► Main if used more often than Main's oldest,   (W-TinyLFU; Main is `lru`)
 //!                       else evict
 //! s3-fifo   ─► Young ─► Main if used twice, else evict and add to the ghost queue, whose keys
-//!                       go straight to Main when they return          (Yang et al., SOSP 2023)
+//!                       go straight to Main after a miss              (Yang et al., SOSP 2023)
 //! ```
+//!
+//! Young has all the memory that Main does not use, so keys that are never read leave in the order
+//! of their arrival. The published S3-FIFO examines Main only when an item enters it. A key that is
+//! written once, such as a session, does not come back after a miss, so Main would keep its old
+//! items for ever. Here a miss of a key in the ghost queue has an item of Main examined either way.
 //!
 //! Invariant: a hit writes at most the usage byte, and nothing once that has reached its maximum.
 
 use self::auto::Auto;
-use self::ghost::Ghost;
+use self::history::History;
 use self::sketch::Sketch;
 use super::arena::Queue;
 
 mod auto;
 pub(crate) mod ghost;
+mod history;
 mod lines;
 mod shadow;
 mod sketch;
@@ -95,13 +101,16 @@ pub(super) struct QueueSizes {
     pub(super) main: u64,
 }
 
-/// The maximum usage count of `s3-fifo`.
+/// The maximum usage count of `s3-fifo`. An item has two bits for it.
 const S3_USAGE_MAX: u8 = 3;
 /// An item used this often in Young is promoted to Main.
 const S3_USAGE_MIN: u8 = 2;
 /// The size of Young for `s3-fifo` and `lfu`, in percent of the memory.
 const S3_YOUNG_PERCENT: u8 = 10;
 const LFU_YOUNG_PERCENT: u8 = 20;
+/// Misses have at most this many items of Main reinserted between two evictions. A burst of misses
+/// would otherwise use up the second chances, and evict an item that is in use.
+const MISS_STREAK_MAX: u8 = 8;
 
 impl Rule {
     /// Returns the rule of a policy. `auto` starts with the default.
@@ -137,7 +146,11 @@ impl Rule {
 /// A rule with its access history.
 pub(super) struct Policy {
     rule: Rule,
-    ghost: Ghost,
+    history: History,
+    /// The misses of evicted keys for which no item has entered Main or been examined there.
+    open_miss_count: usize,
+    /// The items of Main that were examined for misses since the last eviction.
+    miss_streak: u8,
     sketch: Sketch,
     /// Eviction has started. Until then, every item fits.
     is_full: bool,
@@ -147,7 +160,15 @@ pub(super) struct Policy {
 
 impl Policy {
     pub(super) fn new(rule: Rule) -> Policy {
-        Policy { rule, ghost: Ghost::new(), sketch: Sketch::new(), is_full: false, auto: None }
+        Policy {
+            rule,
+            history: History::new(),
+            open_miss_count: 0,
+            miss_streak: 0,
+            sketch: Sketch::new(),
+            is_full: false,
+            auto: None,
+        }
     }
 
     /// Creates the policy for a keyspace's configuration.
@@ -163,14 +184,14 @@ impl Policy {
     /// Returns the memory used by the access history, in bytes.
     pub(super) fn bytes(&self) -> u64 {
         let auto = self.auto.as_ref().map_or(0, |auto| auto.bytes());
-        self.ghost.bytes() + self.sketch.bytes() + auto
+        self.history.bytes() + self.sketch.bytes() + auto
     }
 
     /// Frees a small part of the access history if it is too large for `len` items. Returns whether
     /// it did. The history of a large cache could otherwise fill a lowered budget.
     pub(super) fn shrink(&mut self, len: usize) -> bool {
         self.auto.as_mut().is_some_and(|auto| auto.drop_shadows())
-            || self.ghost.shrink(len)
+            || self.history.shrink(len)
             || self.sketch.shrink(len)
     }
 
@@ -189,7 +210,8 @@ impl Policy {
                 self.sketch = Sketch::new();
             }
             if !matches!(rule, Rule::S3Fifo(_)) {
-                self.ghost = Ghost::new();
+                self.history = History::new();
+                self.open_miss_count = 0;
             }
             self.rule = rule;
         }
@@ -209,22 +231,31 @@ impl Policy {
         }
     }
 
-    /// Returns the queue for a new item. The cache holds `len` items of total size `sizes`.
-    pub(super) fn admit(&mut self, hash: u64, len: usize, sizes: QueueSizes, budget: u64) -> Queue {
+    /// Records that a reader did not find a key's value in memory. The cache holds `len` items.
+    pub(super) fn record_miss(&mut self, hash: u64, len: usize) {
+        if self.history.record_miss(hash) {
+            self.open_miss_count = len.min(self.open_miss_count + 1);
+        }
+    }
+
+    /// Returns whether eviction has started.
+    pub(super) fn is_full(&self) -> bool {
+        self.is_full
+    }
+
+    /// Returns the queue for a new item. The cache holds `len` items.
+    pub(super) fn admit(&mut self, hash: u64, len: usize) -> Queue {
         match self.rule {
             Rule::Fifo | Rule::Lru => Queue::Main,
             Rule::Lfu(_) => {
                 self.sketch.fit(len);
                 Queue::Young
             }
-            Rule::S3Fifo(percent) => {
-                let is_young_full = share(budget, percent) <= sizes.young;
-                if self.ghost.remembers(hash) || (!self.is_full && is_young_full) {
-                    Queue::Main
-                } else {
-                    Queue::Young
-                }
+            Rule::S3Fifo(_) if self.history.was_missed(hash) => {
+                self.open_miss_count = self.open_miss_count.saturating_sub(1);
+                Queue::Main
             }
+            Rule::S3Fifo(_) => Queue::Young,
         }
     }
 
@@ -234,7 +265,12 @@ impl Policy {
             Rule::Fifo | Rule::Lru => 0,
             Rule::Lfu(percent) | Rule::S3Fifo(percent) => share(budget, percent),
         };
-        if sizes.main == 0 || young_max < sizes.young { Queue::Young } else { Queue::Main }
+        let is_main_due = 0 < self.open_miss_count && self.miss_streak < MISS_STREAK_MAX;
+        if sizes.main == 0 || young_max < sizes.young && !is_main_due {
+            Queue::Young
+        } else {
+            Queue::Main
+        }
     }
 
     /// Decides about the oldest item of a queue. `rival` is the hash of Main's oldest item, if
@@ -248,9 +284,14 @@ impl Policy {
         len: usize,
     ) -> Decision {
         self.is_full = true;
-        match (self.rule, queue) {
-            (Rule::Lfu(_), Queue::Young) => match rival {
-                Some(rival) if self.sketch.estimate(hash) <= self.sketch.estimate(rival) => {
+        if queue == Queue::Main && 0 < self.open_miss_count {
+            self.open_miss_count -= 1;
+            self.miss_streak = self.miss_streak.saturating_add(1);
+        }
+        let decision = match (self.rule, queue) {
+            (Rule::Lfu(_), Queue::Young) => match rival.map(|rival| self.sketch.estimate(rival)) {
+                // Of two keys that were never used, the newer one stays.
+                Some(rival_count @ 1..) if self.sketch.estimate(hash) <= rival_count => {
                     Decision::Evict
                 }
                 _ => Decision::Reinsert(Queue::Main, 0),
@@ -259,14 +300,18 @@ impl Policy {
                 Decision::Reinsert(Queue::Main, 0)
             }
             (Rule::S3Fifo(_), Queue::Young) => {
-                self.ghost.remember(hash, len);
+                self.history.record_eviction(hash, len);
                 Decision::Evict
             }
             (Rule::Lru | Rule::Lfu(_) | Rule::S3Fifo(_), _) if 0 < usage => {
                 Decision::Reinsert(Queue::Main, usage.min(S3_USAGE_MAX) - 1)
             }
             _ => Decision::Evict,
+        };
+        if decision == Decision::Evict {
+            self.miss_streak = 0;
         }
+        decision
     }
 }
 

@@ -241,7 +241,9 @@ impl LocalCache {
         value: (&[u8], ValueType),
         expires_at_ms: u64,
     ) -> bool {
-        self.store_mut().put_beyond_budget(slot, key, value, self.record_put(value), expires_at_ms)
+        let mut store = self.store_mut();
+        store.assume_miss(slot, key);
+        store.put_beyond_budget(slot, key, value, self.record_put(value), expires_at_ms)
     }
 
     /// Executes a command that needs nothing of the disk tier.

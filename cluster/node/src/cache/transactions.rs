@@ -76,7 +76,13 @@ impl LocalCache {
         listener: &mut TableListener<'_>,
     ) -> (Reply, Effects) {
         let absent = effects.keys.iter().filter(|(_, it)| it.version_read == Some(0));
-        absent.for_each(|(key, _)| self.disk_tier.record_change(key));
+        for (key, state) in absent {
+            self.disk_tier.record_change(key);
+            if state.is_used {
+                // The lookup below follows the writes, which may have created the key.
+                self.store_mut().assume_miss(slots::slot(key), key);
+            }
+        }
         if let Err(refusal) = self.apply_effects(&mut effects, listener) {
             effects.roll_back();
             return (refusal, effects);

@@ -40,10 +40,20 @@ impl Ghost {
 
     /// Records an eviction from a cache of `len` items.
     pub(crate) fn remember(&mut self, hash: u64, len: usize) {
+        self.fit(len);
+        self.insert(hash);
+    }
+
+    /// Grows by at most one line towards `len` keys.
+    pub(super) fn fit(&mut self, len: usize) {
         if self.lines.len() * LINE_LEN < len.max(1) {
             self.lines.grow([0; LINE_LEN]);
         }
         self.depth = len.div_ceil(self.lines.len()).clamp(1, LINE_LEN);
+    }
+
+    /// Adds a key without growing. `fit` must have been called.
+    pub(super) fn insert(&mut self, hash: u64) {
         let line = self.lines.get_mut(hash).expect("there is at least one line");
         line.copy_within(..LINE_LEN - 1, 1);
         line[0] = fingerprint(hash);

@@ -62,6 +62,7 @@ impl Shadow {
             item.usage = rule.used(item.usage);
             return true;
         }
+        self.policy.record_miss(hash, self.items.len());
         if let Some(size) = size {
             self.store(hash, size);
         }
@@ -76,7 +77,7 @@ impl Shadow {
             *self.bytes_in(queue) -= u64::from(old);
             *self.bytes_in(queue) += u64::from(size);
         } else if u64::from(size) <= self.budget {
-            let queue = self.policy.admit(hash, self.items.len(), self.sizes, self.budget);
+            let queue = self.policy.admit(hash, self.items.len());
             let item = Item { hash, size, usage: 0, queue };
             self.items.insert_unique(hash, item, |item| item.hash);
             self.queues[queue as usize].push_back(hash);

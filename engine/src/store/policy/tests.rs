@@ -16,13 +16,24 @@ struct Reference {
     /// Evicted keys, newest first.
     ghost: Vec<u64>,
     remembered: usize,
-    was_full: bool,
+    eviction_count: usize,
+    /// The key of every 256th eviction. A cache this small has space for one.
+    distant: Option<u64>,
 }
 
 impl Reference {
     fn new(rule: Rule, capacity: usize) -> Reference {
         let (young, main, ghost) = Default::default();
-        Reference { rule, capacity, young, main, ghost, remembered: 0, was_full: false }
+        Reference {
+            rule,
+            capacity,
+            young,
+            main,
+            ghost,
+            remembered: 0,
+            eviction_count: 0,
+            distant: None,
+        }
     }
 
     /// Returns whether the key was cached, and inserts it if not.
@@ -39,12 +50,11 @@ impl Reference {
         let young_max = self.capacity / 10;
         let to_young = match self.rule {
             Rule::S3Fifo(_) if self.ghost[..self.remembered].contains(&key) => false,
-            Rule::S3Fifo(_) => self.was_full || self.young.len() < young_max,
+            Rule::S3Fifo(_) => self.distant != Some(key),
             _ => false,
         };
         if to_young { &mut self.young } else { &mut self.main }.push_back((key, 0));
         while self.capacity < self.young.len() + self.main.len() {
-            self.was_full = true;
             if self.main.is_empty() || young_max < self.young.len() {
                 self.leave_young();
             } else {
@@ -66,6 +76,10 @@ impl Reference {
             self.ghost.insert(0, key);
             self.ghost.resize(32, u64::MAX);
             self.remembered = len;
+            self.eviction_count += 1;
+            if self.eviction_count.is_multiple_of(256) {
+                self.distant = Some(key);
+            }
         }
     }
 }
@@ -195,10 +209,85 @@ fn lfu_keeps_the_more_frequent_of_candidate_and_rival() {
     let (candidate, rival) = (spread(1), spread(2));
     let decision = |count| {
         let mut policy = Policy::of(Eviction::Lfu);
-        policy.admit(candidate, 100, QueueSizes::default(), 1_000);
+        policy.admit(candidate, 100);
         (0..count).for_each(|_| policy.record_access(candidate));
         (0..3).for_each(|_| policy.record_access(rival));
         policy.examine(Queue::Young, 0, candidate, Some(rival), 100)
     };
     assert_eq!([3, 4].map(decision), [Decision::Evict, Decision::Reinsert(Queue::Main, 0)]);
+}
+
+/// A cache for about 1,000 keys.
+struct Cache(Store);
+
+impl Cache {
+    fn new(eviction: Eviction) -> Cache {
+        Cache(run_workload(eviction, 1000, std::iter::empty()))
+    }
+
+    fn write(&mut self, keys: std::ops::Range<u64>) {
+        keys.for_each(|key| self.0.put(0, &key.to_le_bytes(), &[0; 1000], 1, 0, None));
+    }
+
+    fn read(&mut self, keys: std::ops::Range<u64>) -> usize {
+        keys.filter(|key| self.0.get(0, &key.to_le_bytes()).is_some()).count()
+    }
+
+    /// Writes each key once, and reads it `delay` writes later. Returns the number of hits.
+    fn run_sessions(&mut self, keys: std::ops::Range<u64>, delay: u64) -> usize {
+        let run = |key: u64| {
+            self.write(key + delay..key + delay + 1);
+            self.read(key..key + 1)
+        };
+        keys.map(run).sum()
+    }
+}
+
+#[test]
+fn keys_that_were_never_read_do_not_outlive_newer_ones() {
+    for eviction in [Eviction::S3Fifo, Eviction::Auto, Eviction::Lfu] {
+        let mut cache = Cache::new(eviction);
+        cache.write(0..1300);
+        if eviction != Eviction::Lfu {
+            cache.write(0..1300); // A key that returns without a miss has not been read either.
+        }
+        cache.write(10_000..10_900);
+        assert_eq!(cache.read(10_000..10_900), 900, "{eviction:?}");
+    }
+}
+
+#[test]
+fn sessions_displace_keys_that_are_no_longer_read_but_not_those_that_are() {
+    for eviction in [Eviction::S3Fifo, Eviction::Auto] {
+        let mut cache = Cache::new(eviction);
+        for key in 0..1300 {
+            cache.write(key..key + 1);
+            (0..3).for_each(|_| _ = cache.read(key..key + 1));
+        }
+        for round in 0..30 {
+            assert_eq!(cache.read(1200..1300), 100, "{eviction:?}, round {round}");
+            let first = 10_000 + 100 * round;
+            let hits = cache.run_sessions(first..first + 100, 400);
+            assert!(round < 20 || 95 <= hits, "{eviction:?}, round {round}: {hits}");
+        }
+    }
+}
+
+#[test]
+fn repeated_misses_of_one_key_evict_nothing_from_main() {
+    let mut cache = Cache::new(Eviction::S3Fifo);
+    cache.write(0..200);
+    (0..2).for_each(|_| _ = cache.read(0..200));
+    cache.write(1000..2000);
+    for key in 2000..2400 {
+        assert_eq!(cache.read(1100..1101), 0);
+        cache.write(key..key + 1);
+    }
+    assert!(199 <= cache.read(0..200));
+}
+
+#[test]
+fn s3_fifo_keeps_a_part_of_a_loop_over_four_times_its_size() {
+    let keys = (0..100).flat_map(|_| 0..801);
+    assert!(5_000 < hits(Eviction::S3Fifo, 200, keys));
 }

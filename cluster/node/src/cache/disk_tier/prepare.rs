@@ -185,6 +185,7 @@ impl LocalCache {
             && store.fits(key.len(), value.len())
         {
             let version = self.next_version();
+            store.assume_miss(slots::slot(key), key);
             store.put_typed(
                 slots::slot(key),
                 key,
