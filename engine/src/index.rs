@@ -122,6 +122,11 @@ impl Index {
         Index { slots: Vec::new(), slot_count, len: 0, bytes: 0 }
     }
 
+    /// Empties the index. The result frees one slot at a time.
+    pub(crate) fn take_all(&mut self) -> impl Iterator<Item = ()> + use<> {
+        std::mem::replace(self, Index::new(self.slot_count)).slots.into_iter().map(drop)
+    }
+
     fn slot(&self, slot: u16) -> &Words {
         static NONE: Words = Words::One(Run { words: Vec::new(), parts: [0; PART_COUNT] });
         self.slots.get(usize::from(slot)).unwrap_or_else(|| {
@@ -215,6 +220,7 @@ impl Index {
     }
 
     /// Returns all addresses in a slot, in tag order.
+    #[cfg(test)]
     pub(crate) fn addresses(&self, slot: u16) -> impl Iterator<Item = ItemAddress> {
         self.words(slot).map(|(_, address)| address)
     }

@@ -16,14 +16,16 @@
 //!
 //! Invariant: after every call, `bytes_used` is within `enforced_bytes_max` unless nothing can be
 //! evicted. That is the budget, except while the store shrinks to a lower one (see `budget`).
-//! Beyond that, the store holds at most `BASE_BYTES` and a few MiB of change tracking for the next
-//! checkpoint (`segment_usage`). The store has no clock; the caller compares expiry times.
+//! Beyond that, the store holds at most `BASE_BYTES`, a few MiB of change tracking for the next
+//! checkpoint (`segment_usage`), and for a moment what a flush has replaced (`flush`). The store has
+//! no clock; the caller compares expiry times.
 
 use self::arena::{Arena, Effort, QUEUES, SLACK_BYTES};
 use self::chunk_tables::ChunkTables;
 pub use self::chunk_tables::{ChunkTable, OpenTable, TableEvictionListener};
 use self::deadlines::Deadlines;
 pub use self::deadlines::Due;
+use self::flush::Flushed;
 use self::hidden::HiddenKeys;
 use self::item::{Header, ValuePointer};
 pub use self::ordered_index::KeyRange;
@@ -51,6 +53,7 @@ mod capacity;
 mod change;
 mod chunk_tables;
 mod deadlines;
+mod flush;
 mod hidden;
 mod item;
 mod ordered_index;
@@ -205,6 +208,7 @@ pub struct Store {
     removals: Vec<u32>,
     /// Number of times that the whole store was cleared.
     clear_count: u32,
+    flushed: Flushed,
     /// Holds a key while its item is moved.
     scratch: Vec<u8>,
     stats: Stats,
@@ -246,6 +250,7 @@ impl Store {
             group_lens: [0; SLOT_COUNT as usize / SLOTS_PER_GROUP],
             removals: vec![0; if tier == Tier::MemoryOnly { SLOT_COUNT.into() } else { 0 }],
             clear_count: 0,
+            flushed: Flushed::default(),
             scratch: Vec::new(),
             stats: Stats::default(),
             lag: Histogram::default(),
@@ -314,8 +319,8 @@ impl Store {
         true
     }
 
-    /// Counts a miss for the eviction policy if a key is absent. A replica calls it before it stores
-    /// a key, because it does not see the misses of its primary.
+    /// Counts a miss for the eviction policy if a key is absent. Call it before storing a key that a
+    /// reader may have missed without `get`, such as on the primary of this replica.
     #[doc(hidden)]
     #[inline]
     pub fn assume_miss(&mut self, slot: u16, key: &[u8]) {

@@ -132,6 +132,34 @@ impl Arena {
         Arena { tier, segments, vacant, segment_count_max, chains: [EMPTY; _] }
     }
 
+    /// Empties the arena. The result frees one segment at a time.
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = ()> + use<> {
+        std::mem::replace(self, Arena::new(self.tier)).segments.into_iter().map(drop)
+    }
+
+    /// Returns the number after the highest segment number.
+    pub(super) fn segment_count(&self) -> usize {
+        self.segments.len()
+    }
+
+    /// Returns the live items of a segment, which may be vacant.
+    pub(super) fn items_in(&self, number: usize) -> Vec<ItemAddress> {
+        let segment = &self.segments[number];
+        let mut addresses = Vec::new();
+        let mut offset = segment.consumed as usize;
+        if segment.items.len() <= offset + segment.dead as usize {
+            return addresses;
+        }
+        while offset < segment.items.len() {
+            let header = Header::read(self.tier, &segment.items[offset..]);
+            if !header.is_dead {
+                addresses.push(join(number as u32, offset));
+            }
+            offset += header.item_size(self.tier, segment.queue.has_values());
+        }
+        addresses
+    }
+
     /// Reduces the number of available segment numbers.
     #[cfg(test)]
     pub(super) fn limit_segments(&mut self, segment_count_max: usize) {

@@ -47,10 +47,12 @@ impl Store {
             self.enforced_bytes_max.min(self.bytes_used()).max(memory_bytes_max);
     }
 
-    /// Evicts at most a few thousand items if `resize` left the store above its budget. Returns
-    /// whether another step is needed.
+    /// Frees some flushed keys, or evicts at most a few thousand items if `resize` left the store
+    /// above its budget. Returns whether another step is needed.
     pub fn shrink_step(&mut self) -> bool {
-        if !self.is_shrinking() {
+        if self.free_flushed_step() {
+            return true;
+        } else if !self.is_shrinking() {
             return false;
         }
         let (mut work, mut chances) = (0, CHANCES_MAX);

@@ -21,6 +21,11 @@ impl Store {
     }
 
     pub(super) fn find(&self, slot: u16, tag: Tag, key: &[u8]) -> Option<ItemAddress> {
+        self.find_item(slot, tag, key).filter(|address| !self.is_flushed(slot, *address))
+    }
+
+    /// Like `find`, but also returns a flushed item.
+    pub(super) fn find_item(&self, slot: u16, tag: Tag, key: &[u8]) -> Option<ItemAddress> {
         self.items(slot, tag)
             .find(|address| self.key(*address) == key || planted(Bug::TagTakenForKey))
     }
@@ -84,12 +89,16 @@ impl Store {
         slot: u16,
         hash: u64,
         old: Option<ItemAddress>,
-        header: Header,
+        mut header: Header,
         key: &[u8],
         value: Option<&[u8]>,
     ) {
+        header.generation = self.flushed.generation(slot);
         match old {
-            None => self.insert(slot, hash, header, key, value),
+            None => {
+                self.drop_if_flushed(slot, Tag::of(hash), key);
+                self.insert(slot, hash, header, key, value);
+            }
             Some(address) => self.replace(slot, hash, address, header, key, value),
         }
         if header.value_type.has_chunks()
@@ -276,10 +285,17 @@ impl Store {
             self.segment_usage.remove_value(&header);
             self.segment_usage.remove_key(slot, header.key_size as usize);
         }
-        if let Some(count) = self.removals.get_mut(usize::from(slot)) {
-            *count = count.wrapping_add(1);
+        if self.is_flushed(slot, address) {
+            // The flush has counted its removal.
+            self.flushed.remove(slot);
+            let found = self.index.remove(slot, tag, address);
+            assert!(found, "every item is in the index");
+        } else {
+            if let Some(count) = self.removals.get_mut(usize::from(slot)) {
+                *count = count.wrapping_add(1);
+            }
+            self.drop_word(slot, tag, address);
         }
-        self.drop_word(slot, tag, address);
         self.arena.kill(address);
     }
 
@@ -292,7 +308,7 @@ impl Store {
     /// Like `drop_key`, but counts an expiry if the key has expired.
     pub(super) fn drop_expired(&mut self, slot: u16, tag: Tag, address: ItemAddress, now_ms: u64) {
         let expires_at_ms = self.header(address).expires_at_ms;
-        if expires_at_ms != 0 && expires_at_ms <= now_ms {
+        if expires_at_ms != 0 && expires_at_ms <= now_ms && !self.is_flushed(slot, address) {
             self.stats.expired += 1;
             self.notify_removed(address, Removal::Expired);
             self.lag.record(now_ms - expires_at_ms);
@@ -325,7 +341,9 @@ impl Store {
     /// Evicts one item or gives it a second chance. Returns the size of its key and value, or
     /// `None` if no item may be evicted. The ghost queue grows towards `ghost_len` keys.
     pub(super) fn evict_one(&mut self, chances: &mut usize, ghost_len: usize) -> Option<usize> {
-        if self.eviction == Eviction::None && self.tier == Tier::MemoryOnly {
+        if self.drop_oldest_flushed() {
+            return Some(0);
+        } else if self.eviction == Eviction::None && self.tier == Tier::MemoryOnly {
             return None; // `fits` refuses writes instead.
         }
         let next = self.policy.next(self.sizes(), self.memory_bytes_max);
@@ -439,10 +457,11 @@ impl Store {
         self.is_fragmented(parts) && self.compact(USUAL)
     }
 
-    /// Compacts the arena if that may free `bytes` bytes.
+    /// Removes flushed keys and compacts the arena, if that may free `bytes` bytes.
     pub fn reclaim(&mut self, bytes: u64) {
-        let dead: u64 = QUEUES.map(|queue| self.arena.dead(queue)).into_iter().sum();
         let wanted = self.bytes_used().saturating_sub(bytes);
+        self.reclaim_flushed(bytes);
+        let dead: u64 = QUEUES.map(|queue| self.arena.dead(queue)).into_iter().sum();
         let mut compacted = 0;
         while bytes <= dead && wanted < self.bytes_used() && compacted < RECLAIMED_COUNT_MAX {
             if !self.compact(URGENT) {

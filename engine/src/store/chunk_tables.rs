@@ -156,7 +156,7 @@ impl OpenTable<'_> {
 impl Store {
     #[inline]
     pub fn table(&self, id: u64) -> Option<&ChunkTable> {
-        self.tables.all.get(&id)
+        self.tables.get(id).filter(|table| !self.has_flushed_root(table))
     }
 
     /// Returns the table of a key, if its value is a root.
@@ -167,6 +167,9 @@ impl Store {
     /// Opens a table, and creates it if necessary.
     pub fn open_table(&mut self, id: u64) -> OpenTable<'_> {
         assert!(self.tier == Tier::MemoryOnly, "with a log, chunks are keys");
+        if self.flushed.len() != 0 && self.table(id).is_none() {
+            self.remove_table(id);
+        }
         let ChunkTables { all, open, bytes, queue_bytes, .. } = &mut self.tables;
         let mut opened = OpenTable { table: all.entry(id).or_default(), total_bytes: bytes };
         match opened.table.queue.take() {
@@ -194,7 +197,7 @@ impl Store {
         let Some(ChunkTable { key: Some(key), .. }) = self.tables.remove(id) else { return };
         let (slot, tag) = ((self.slot_of)(&key), Tag::of(self.hash(&key)));
         if let Some(root) =
-            self.find(slot, tag, &key).filter(|it| self.table_id_at(*it) == Some(id))
+            self.find_item(slot, tag, &key).filter(|it| self.table_id_at(*it) == Some(id))
         {
             self.drop_key(slot, tag, root);
         }
@@ -265,7 +268,13 @@ impl Store {
     /// Like `table_id_at`, unless the table is open or has got another root.
     pub(super) fn owned_table_id(&self, root: ItemAddress) -> Option<u64> {
         let id = self.table_id_at(root)?;
-        (self.table(id)?.key()? == self.key(root)).then_some(id)
+        (self.tables.get(id)?.key()? == self.key(root)).then_some(id)
+    }
+
+    #[inline]
+    fn has_flushed_root(&self, table: &ChunkTable) -> bool {
+        self.flushed.len() != 0
+            && table.key().is_some_and(|key| self.peek((self.slot_of)(key), key).is_none())
     }
 
     #[inline]
@@ -287,6 +296,12 @@ impl ChunkTables {
 
     pub(super) fn get(&self, id: u64) -> Option<&ChunkTable> {
         self.all.get(&id)
+    }
+
+    /// Removes all tables. The result frees one chunk at a time.
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = ()> + use<> {
+        let tables = std::mem::take(self).all.into_values();
+        tables.flat_map(|table| table.chunks.into_values().map(drop).chain([()]))
     }
 
     fn remove(&mut self, id: u64) -> Option<ChunkTable> {

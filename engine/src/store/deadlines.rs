@@ -57,6 +57,11 @@ impl Deadlines {
         self.entries.len() as u64 * ENTRY_BYTES
     }
 
+    /// Empties the index. The result frees one entry at a time.
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = ()> + use<> {
+        std::mem::take(&mut self.entries).into_iter().map(drop)
+    }
+
     /// Adds an entry for a deadline in Unix milliseconds.
     pub(super) fn insert(&mut self, expires_at_ms: u64, slot: u16, tag: Tag) {
         self.entries.insert(entry(expires_at_ms, slot, tag));

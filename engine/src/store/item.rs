@@ -2,7 +2,8 @@
 //!
 //! ```text
 //! size     field
-//!    1     usage       bits 0–6: the eviction policy's state for this key; bit 7:
+//!    1     usage       bits 0–1: the eviction policy's state for this key; bits 2–6: its slot's
+//!                      generation when it was written (`super::flush`); bit 7:
 //!                      BackedByLog: changed since last written to a page (`super::pages`),
 //!                      MemoryOnly: was read
 //!    1     flags       bit 7: dead, bit 6: has a deadline, bits 0–5: key_size, 63 if it follows
@@ -23,6 +24,9 @@ use crate::{Location, ValueType};
 
 /// In a `MemoryOnly` store this bit means "was read".
 const CHANGED: u8 = 0x80;
+const USAGE: u8 = 0x03;
+const GENERATION_SHIFT: u32 = 2;
+pub(super) const GENERATION_COUNT: u8 = CHANGED >> GENERATION_SHIFT;
 const DEAD: u8 = 0x80;
 const VOLATILE: u8 = 0x40;
 const KEY_SIZE_FOLLOWS: u8 = 0x3f;
@@ -41,6 +45,7 @@ pub(super) struct ValuePointer {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Header {
     pub(super) usage: u8,
+    pub(super) generation: u8,
     /// No index page holds the key's current state.
     pub(super) is_changed: bool,
     pub(super) is_dead: bool,
@@ -67,6 +72,7 @@ impl Header {
     ) -> Header {
         Header {
             usage: 0,
+            generation: 0,
             is_changed: false,
             is_dead: false,
             version,
@@ -143,7 +149,7 @@ impl Header {
             flags |= VOLATILE;
         }
         let changed = if self.is_changed { CHANGED } else { 0 };
-        target.push(&[self.usage | changed, flags]);
+        target.push(&[self.usage | self.generation << GENERATION_SHIFT | changed, flags]);
         if !is_short {
             target.push_varint(self.key_size.into());
         }
@@ -189,6 +195,7 @@ impl Header {
         }
         Header {
             usage: usage(item),
+            generation: generation(item),
             is_changed: item[0] & CHANGED != 0,
             is_dead: flags & DEAD != 0,
             version,
@@ -233,12 +240,17 @@ pub(super) fn key(tier: Tier, item: &[u8]) -> &[u8] {
 
 /// Returns the eviction policy's state for an item.
 pub(super) fn usage(item: &[u8]) -> u8 {
-    item[0] & !CHANGED
+    item[0] & USAGE
+}
+
+/// Returns the generation that an item's slot had when the item was written.
+pub(super) fn generation(item: &[u8]) -> u8 {
+    (item[0] & !CHANGED) >> GENERATION_SHIFT
 }
 
 /// Sets the eviction policy's state for an item.
 pub(super) fn set_usage(item: &mut [u8], usage: u8) {
-    item[0] = item[0] & CHANGED | usage;
+    item[0] = item[0] & !USAGE | usage;
 }
 
 /// Returns whether an item of a `MemoryOnly` store was read.
@@ -248,9 +260,10 @@ pub(super) fn was_read(item: &[u8]) -> bool {
 
 /// Records a use and sets the policy's state to `usage`. Writes one byte, and only if it changes.
 pub(super) fn note_use(tier: Tier, item: &mut [u8], usage: u8) {
-    let mark = if tier == Tier::MemoryOnly { CHANGED } else { item[0] & CHANGED };
-    if item[0] != mark | usage {
-        item[0] = mark | usage;
+    let mark = if tier == Tier::MemoryOnly { CHANGED } else { 0 };
+    let new = item[0] & !USAGE | mark | usage;
+    if item[0] != new {
+        item[0] = new;
     }
 }
 

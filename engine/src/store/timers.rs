@@ -24,6 +24,12 @@ impl Timers {
         self.bytes
     }
 
+    /// Removes all timers. The result frees one entry at a time.
+    pub(super) fn take_all(&mut self) -> impl Iterator<Item = ()> + use<> {
+        let Timers { by_key, by_slot, .. } = std::mem::take(self);
+        by_key.into_iter().map(drop).chain(by_slot.into_iter().map(drop))
+    }
+
     pub(super) fn add(&mut self, slot: u16, key: &[u8], value: Option<&[u8]>) {
         let at_ms = value.and_then(<[u8]>::last_chunk).map_or(0, |it| u64::from_le_bytes(*it));
         self.set(slot, key, Some(at_ms));
@@ -67,8 +73,14 @@ impl Store {
     ) -> impl Iterator<Item = &[u8]> {
         let all = self.timers.earliest_ms.iter().map(|(slot, at_ms)| (*at_ms, *slot));
         let mut due = Vec::from_iter(all.filter(|&(at_ms, slot)| at_ms <= now_ms && accepts(slot)));
+        due.retain(|(_, slot)| self.len_in(*slot) != 0);
         due.sort_unstable();
-        due.into_iter().flat_map(move |(_, slot)| self.timers.until(slot, now_ms)).map(|it| it.1)
+        due.into_iter().flat_map(move |(_, slot)| {
+            let keys = self.timers.until(slot, now_ms).map(|(_, key)| key);
+            keys.filter(move |key| {
+                self.flushed.len() == 0 || self.peek_unspilled(slot, key).is_some()
+            })
+        })
     }
 
     /// Changes a key's timer, if it has one, until its value is stored again.

@@ -65,7 +65,7 @@ impl Store {
         first: Rank,
     ) -> impl Iterator<Item = (Rank, &[u8], Found<'_>)> {
         assert!(self.spilled_in_bucket(slot) == 0, "a bucket is reloaded before iteration");
-        let words = self.index.words_from(slot, first.tag());
+        let words = self.current_words(slot, first.tag());
         words.map(|(tag, address)| (Rank(tag.number()), self.key(address), self.found(address)))
     }
 
@@ -80,7 +80,7 @@ impl Store {
         slot: u16,
         first: Rank,
     ) -> impl Iterator<Item = (Rank, Result<UnspilledKey<'_>, Spilled>)> {
-        self.index.words_from(slot, first.tag()).map(move |(tag, address)| {
+        self.current_words(slot, first.tag()).map(move |(tag, address)| {
             let rank = Rank(tag.number());
             if !self.arena.has(address) {
                 return (rank, Err(self.spilled(slot, rank, address)));
@@ -93,12 +93,12 @@ impl Store {
 
     /// Returns the number of keys in a slot.
     pub fn len_in(&self, slot: u16) -> usize {
-        self.index.len_in(slot)
+        self.index.len_in(slot) - self.flushed.len_in(slot)
     }
 
     /// Returns the number of keys, including expired keys that are not yet removed.
     pub fn len(&self) -> usize {
-        self.index.len()
+        self.index.len() - self.flushed.len()
     }
 
     /// Returns a value that changes whenever a key of this slot is removed, for any reason. Only
@@ -114,9 +114,9 @@ impl Store {
         self.len() == 0
     }
 
-    /// Returns the number of keys with an expiry time.
+    /// Returns the number of keys with an expiry time. It may be too high until flushed keys are freed.
     pub fn volatile_len(&self) -> usize {
-        self.volatile
+        self.volatile.min(self.len())
     }
 
     /// Returns the bytes counted against the budget: keys, values in memory, dead bytes and all
@@ -186,11 +186,12 @@ impl Store {
             group += 1;
         }
         let mut slot = (group * SLOTS_PER_GROUP) as u16;
-        while self.index.len_in(slot) <= left {
-            left -= self.index.len_in(slot);
+        while self.len_in(slot) <= left {
+            left -= self.len_in(slot);
             slot += 1;
         }
-        self.index.addresses(slot).nth(left).map(|address| (slot, self.key(address)))
+        let mut words = self.current_words(slot, Rank::default().tag());
+        words.nth(left).map(|(_, address)| (slot, self.key(address)))
     }
 
     /// Returns the uncompressed size of all keys and values in bytes, or 0 without the ordered index.
@@ -274,14 +275,27 @@ impl Store {
         }
     }
 
-    fn reset(&mut self) {
+    /// Returns the words of a slot from a tag on, without those of flushed items.
+    fn current_words(&self, slot: u16, first: Tag) -> impl Iterator<Item = (Tag, ItemAddress)> {
+        let has_only_flushed = self.flushed.len() != 0 && self.len_in(slot) == 0;
+        let words = self.index.words_from(slot, first).take_while(move |_| !has_only_flushed);
+        words.filter(move |(_, address)| !self.is_flushed(slot, *address))
+    }
+
+    /// Removes all keys, and counts that as a removal in every slot.
+    pub(super) fn reset(&mut self) {
+        self.clear_structures();
+        self.clear_count = self.clear_count.wrapping_add(1);
+    }
+
+    pub(super) fn clear_structures(&mut self) {
         self.index = Index::new(usize::from(SLOT_COUNT));
         self.arena = Arena::new(self.tier);
         self.deadlines = Deadlines::default();
         (self.hidden, self.tables, self.timers) = Default::default();
         (self.volatile, self.ordered_data_bytes) = (0, 0);
         self.group_lens.fill(0);
-        self.clear_count = self.clear_count.wrapping_add(1);
+        self.flushed.clear();
         self.ordered_index = self.ordered_index.take().map(|_| OrderedIndex::default());
     }
 
@@ -298,7 +312,9 @@ impl Store {
 
     /// Returns the keys of an expiry entry. There is almost always exactly one.
     pub fn keys_due(&self, due: Due) -> impl Iterator<Item = &[u8]> {
-        self.addresses_due(due).map(|address| self.key(address))
+        let addresses = self.addresses_due(due);
+        let current = addresses.filter(move |address| !self.is_flushed(due.slot(), *address));
+        current.map(|address| self.key(address))
     }
 
     pub(super) fn overdue(&self, now_ms: u64) -> impl Iterator<Item = (u16, Tag, ItemAddress)> {

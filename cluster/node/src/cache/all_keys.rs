@@ -34,7 +34,7 @@ impl LocalCache {
                 keys.next().map_or(Reply::Null, |(_, key)| Reply::bulk(key))
             }
             AllKeys::FlushDb | AllKeys::FlushAll => {
-                store.clear_slots(0..SLOT_COUNT);
+                store.flush_slots(0..SLOT_COUNT);
                 self.record_clear();
                 Reply::OK
             }

@@ -10,6 +10,7 @@ use std::rc::Rc;
 
 use evenkeel_core::placement::PlacementMap;
 use evenkeel_core::placement::catalog::{KeyspaceId, Mode};
+use evenkeel_core::placement::slots::SLOT_COUNT;
 
 use crate::cache::LocalCache;
 use crate::context::NodeContext;
@@ -25,6 +26,8 @@ pub(crate) struct MemoryKeyspaces {
     map_epoch: Cell<u64>,
     flush_count: Cell<u64>,
     stores: RefCell<BTreeMap<KeyspaceId, Rc<LocalCache>>>,
+    /// The stores of dropped keyspaces, until their memory is freed.
+    dropped: RefCell<Vec<Rc<LocalCache>>>,
 }
 
 impl MemoryKeyspaces {
@@ -40,6 +43,7 @@ impl MemoryKeyspaces {
             map_epoch: Cell::default(),
             flush_count: Cell::default(),
             stores: RefCell::default(),
+            dropped: RefCell::default(),
         })
     }
 
@@ -62,11 +66,13 @@ impl MemoryKeyspaces {
         self.stores.borrow().values().any(|cache| cache.expire_keys())
     }
 
-    /// Evicts a batch from the first store that is still above a lowered budget. Returns whether
+    /// Frees some memory of dropped keyspaces, flushed keys or a lowered budget. Returns whether
     /// more remains.
     pub(crate) fn shrink_step(&self) -> bool {
         self.refresh();
-        self.stores.borrow().values().any(|cache| cache.store_mut().shrink_step())
+        self.dropped.borrow_mut().retain(|cache| cache.store_mut().shrink_step());
+        !self.dropped.borrow().is_empty()
+            || self.stores.borrow().values().any(|cache| cache.store_mut().shrink_step())
     }
 
     /// Applies the placement map if it has changed.
@@ -81,7 +87,10 @@ impl MemoryKeyspaces {
     fn apply(&self, map: &PlacementMap) {
         let (catalog, mut stores) = (map.catalog(), self.stores.borrow_mut());
         let is_flushed = self.flush_count.replace(catalog.flush_count()) < catalog.flush_count();
-        stores.retain(|id, _| catalog.get(*id).is_some());
+        for (_, cache) in stores.extract_if(.., |id, _| catalog.get(*id).is_none()) {
+            cache.store_mut().flush_slots(0..SLOT_COUNT);
+            self.dropped.borrow_mut().push(cache);
+        }
         for entry in catalog.keyspaces().iter().filter(|entry| !entry.mode.is_durable()) {
             let cache = stores
                 .entry(entry.id)

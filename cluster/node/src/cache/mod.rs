@@ -453,7 +453,7 @@ impl LocalCache {
 
     /// Removes all keys from memory. The caller clears the disk tier.
     fn clear_memory(&self) {
-        self.store_mut().clear_slots(0..SLOT_COUNT);
+        self.store_mut().flush_slots(0..SLOT_COUNT);
         self.record_clear();
     }
 

@@ -298,9 +298,7 @@ impl PrimaryReplica {
                 | (self.continue_table_copies() || self.continue_refills());
             self.is_woken.set(false);
             self.end_round();
-            let has_keys_to_delete =
-                self.keyspaces.borrow().values().any(|keyspace| keyspace.delete_discarded());
-            if has_keys_to_copy || has_keys_to_delete {
+            if has_keys_to_copy {
                 runtime::yield_now().await;
             } else {
                 runtime::either(self.wakeup.notified(), self.placement.changed()).await;

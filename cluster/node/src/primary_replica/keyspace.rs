@@ -1,19 +1,13 @@
 //! This node's part of one primary-replica keyspace: a store for all shards that it holds.
-//!
-//! Deleting a whole shard at once could outlast the node's lease. Its hash slots are therefore only
-//! marked as discarded, and emptied in small steps.
-//!
-//! **Invariant.** A key in a discarded hash slot is never served or copied, and no key is added to
-//! such a slot.
 
 use std::cell::{Cell, RefCell, RefMut};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{Acks, KeyspaceEntry, KeyspaceId, ShardId};
-use evenkeel_core::placement::slots::{self, SLOT_COUNT};
+use evenkeel_core::placement::slots::SLOT_COUNT;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::store::{ChunkTable, Eviction, Rank, Value};
@@ -27,10 +21,6 @@ use crate::cache::LocalCache;
 use crate::context::now;
 use crate::diagnostics::observe::digest;
 
-/// `delete_discarded` returns after about this many keys or bytes, a millisecond of work.
-const DELETED_COUNT_MAX: usize = 4096;
-const DELETED_BYTES_MAX: u64 = 32 * 1024 * 1024;
-
 /// A repair evicts at most one part in this many of the budget, which holds this node's own shards too.
 const REPAIR_PARTS: u64 = 4;
 
@@ -42,8 +32,6 @@ pub(super) struct Keyspace {
     /// The map epoch at which `acks async` last ended, or 0.
     async_until: Cell<u64>,
     cache: Rc<LocalCache>,
-    /// The hash slots whose keys are yet to be deleted.
-    discarded: RefCell<BTreeSet<u16>>,
     reported_reads: RefCell<ReportedReads>,
     incoming: RefCell<Incoming>,
     locks: RefCell<Locks>,
@@ -65,12 +53,11 @@ struct Term {
 impl Keyspace {
     pub(super) fn new(entry: &KeyspaceEntry, cache: Rc<LocalCache>) -> Rc<Keyspace> {
         let (id, shard_count) = (entry.id, entry.shards.len() as u16);
-        let (is_sync, discarded) = (Cell::new(entry.acks == Acks::Sync), RefCell::default());
         let terms = vec![Cell::default(); entry.shards.len()].into();
         Rc::new(Keyspace {
             id,
             shard_count,
-            is_sync,
+            is_sync: Cell::new(entry.acks == Acks::Sync),
             is_replicated: Cell::default(),
             async_until: Cell::new(0),
             reported_reads: RefCell::default(),
@@ -78,7 +65,6 @@ impl Keyspace {
             locks: RefCell::default(),
             participations: RefCell::default(),
             cache,
-            discarded,
             terms,
         })
     }
@@ -193,7 +179,7 @@ impl Keyspace {
     pub(super) fn items(&self, shard: u16) -> BTreeMap<Vec<u8>, (u64, u64)> {
         let (store, mut items) = (self.cache.store(), BTreeMap::new());
         let slots = if store.is_empty() { 0..0 } else { self.slots_of(shard) };
-        for slot in slots.filter(|it| store.len_in(*it) != 0 && !self.is_discarded(*it)) {
+        for slot in slots.filter(|it| store.len_in(*it) != 0) {
             for (_, key, found) in store.keys_from(slot, Rank::default()) {
                 let Value::Memory(value) = found.value else { continue };
                 let of_root = digest(store.value_type(slot, key).to_byte().into(), value);
@@ -207,41 +193,13 @@ impl Keyspace {
         items
     }
 
-    /// Marks the keys of a shard for deletion. Returns whether it has any.
-    pub(super) fn discard(&self, shard: u16) -> bool {
-        self.incoming().abandon(&mut self.cache.store_mut(), shard);
-        let store = self.cache.store();
+    /// Deletes the keys of a shard. The store frees their memory in the background.
+    pub(super) fn discard(&self, shard: u16) {
+        let mut store = self.cache.store_mut();
+        self.incoming().abandon(&mut store, shard);
         if !store.is_empty() {
-            let used = self.slots_of(shard).filter(|slot| store.len_in(*slot) != 0);
-            self.discarded.borrow_mut().extend(used);
+            store.flush_slots(self.slots_of(shard));
         }
-        self.has_discarded_keys(shard)
-    }
-
-    #[inline]
-    pub(super) fn has_discarded_keys(&self, shard: u16) -> bool {
-        let discarded = self.discarded.borrow();
-        !discarded.is_empty() && discarded.range(self.slots_of(shard)).next().is_some()
-    }
-
-    pub(super) fn is_discarded(&self, slot: u16) -> bool {
-        self.discarded.borrow().contains(&slot)
-    }
-
-    /// Deletes some of the discarded keys. Returns whether any remain.
-    pub(super) fn delete_discarded(&self) -> bool {
-        let (mut store, mut discarded) = (self.cache.store_mut(), self.discarded.borrow_mut());
-        let len_min = store.len().saturating_sub(DELETED_COUNT_MAX);
-        let bytes_min = store.bytes_used().saturating_sub(DELETED_BYTES_MAX);
-        while let Some(&slot) =
-            discarded.first().filter(|_| len_min <= store.len() && bytes_min <= store.bytes_used())
-        {
-            store.clear_some(&mut (slot..slot + 1));
-            if store.len_in(slot) == 0 {
-                discarded.remove(&slot);
-            }
-        }
-        !discarded.is_empty()
     }
 
     /// Stores a key that the primary sent. Without eviction it is kept even beyond the budget,
@@ -253,7 +211,6 @@ impl Keyspace {
         value: (&[u8], ValueType),
         expires_at_ms: u64,
     ) -> bool {
-        self.clear_if_discarded(slot);
         if let Some(id) = ChunkTable::id_in(value.0, value.1)
             && !self.incoming().accepts_root(&mut self.cache.store_mut(), id)
         {
@@ -266,11 +223,6 @@ impl Keyspace {
 
     /// Applies a change that the primary sent.
     pub(super) fn change_table(&self, shard: u16, id: u64, change: TableChange<'_>) {
-        // A discarded table can have the same id and version, but the writes of another primary.
-        if self.has_discarded_keys(shard) {
-            let slot = self.cache.store().table(id).and_then(ChunkTable::key).map(slots::slot);
-            slot.into_iter().for_each(|slot| self.clear_if_discarded(slot));
-        }
         self.reported_reads().record_change(change);
         self.incoming().change_table(&mut self.cache.store_mut(), shard, id, change);
     }
@@ -284,11 +236,5 @@ impl Keyspace {
             _ => budget.saturating_sub(store.bytes_used()).saturating_add(budget / REPAIR_PARTS),
         };
         MissingTables { keyspace: self.id.0.into(), ids, bytes_max }
-    }
-
-    fn clear_if_discarded(&self, slot: u16) {
-        if self.discarded.borrow_mut().remove(&slot) {
-            self.cache.store_mut().clear_slots(slot..slot + 1);
-        }
     }
 }

@@ -236,10 +236,10 @@ impl PrimaryReplica {
         VERSION_CACHE <= self.placement.map().catalog().version()
     }
 
-    /// Marks this node's keys of a shard for deletion.
+    /// Deletes this node's keys of a shard.
     fn discard(&self, id: ShardId) {
-        if self.keyspaces.borrow().get(&id.keyspace).is_some_and(|it| it.discard(id.shard)) {
-            self.wake();
+        if let Some(keyspace) = self.keyspaces.borrow().get(&id.keyspace) {
+            keyspace.discard(id.shard);
         }
     }
 

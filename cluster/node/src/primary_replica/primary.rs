@@ -68,7 +68,7 @@ impl PrimaryReplica {
         now: Micros,
         take: impl FnOnce(Option<&[u8]>) -> T,
     ) -> Option<T> {
-        let serving = self.serving(keyspace, keyspace.shard_of(slot), false, now)?;
+        let serving = self.serving(keyspace.shard_of(slot), false, now)?;
         let is_committed = serving.committed == serving.written
             || !keyspace.is_sync()
             || self.uncommitted.borrow().last_write(slot, &serving) <= serving.committed;
@@ -98,7 +98,7 @@ impl PrimaryReplica {
             return false;
         }
         let (id, now) = (keyspace.shard_of(slot), now());
-        let Some(serving) = self.serving(&keyspace, id, true, now) else { return false };
+        let Some(serving) = self.serving(id, true, now) else { return false };
         if serving.has_followers && keyspace.is_sync() || !keyspace.cache().set(slot, key, value) {
             return false;
         }
@@ -122,14 +122,14 @@ impl PrimaryReplica {
             Work::Command(command) => self.execute_command(keyspace, id, &command.borrowed(), now),
             Work::Transaction(transaction) => self.execute_transaction(keyspace, id, transaction),
             Work::Watch(key) => {
-                let epoch = self.serving(keyspace, id, false, now).ok_or(Unavailable)?.epoch;
+                let epoch = self.serving(id, false, now).ok_or(Unavailable)?.epoch;
                 check_unlocked(keyspace, [&key[..]])?;
                 let token = salt_token(keyspace.cache().watch(key), epoch);
                 Ok(Executed::at_once(Reply::Array(vec![Reply::Integer(token as i64)])))
             }
-            Work::AwaitCommit => Ok(Executed::once_committed(
-                &self.serving(keyspace, id, false, now).ok_or(Unavailable)?,
-            )),
+            Work::AwaitCommit => {
+                Ok(Executed::once_committed(&self.serving(id, false, now).ok_or(Unavailable)?))
+            }
             Work::ReadWithAge(command) => {
                 let mut executed = self.execute_command(keyspace, id, &command.borrowed(), now)?;
                 let times =
@@ -153,7 +153,7 @@ impl PrimaryReplica {
         now: Micros,
     ) -> Result<Executed, Refusal> {
         let (is_write, cache) = (command.is_write(), keyspace.cache());
-        let serving = self.serving(keyspace, id, is_write, now).ok_or(Unavailable)?;
+        let serving = self.serving(id, is_write, now).ok_or(Unavailable)?;
         check_unlocked(keyspace, command.keys())?;
         if let Some((key, value)) = command.as_plain_set()
             && serving.has_followers
@@ -268,7 +268,7 @@ impl PrimaryReplica {
     ) -> Result<Executed, Refusal> {
         let (now, cache, is_write) = (now(), keyspace.cache(), !transaction.only_reads());
         let serving = self
-            .serving(keyspace, id, is_write, now)
+            .serving(id, is_write, now)
             .filter(|_| !transaction.must_wait())
             .ok_or(Unavailable)?;
         check_unlocked(keyspace, transaction.keys())?;
@@ -308,16 +308,9 @@ impl PrimaryReplica {
 
     /// Returns a shard's state if this node may execute a read or a write in it now.
     #[inline]
-    pub(super) fn serving(
-        &self,
-        keyspace: &Keyspace,
-        id: ShardId,
-        is_write: bool,
-        now: Micros,
-    ) -> Option<Serving> {
+    pub(super) fn serving(&self, id: ShardId, is_write: bool, now: Micros) -> Option<Serving> {
         let serving = self.core.borrow().serving(id, now)?;
-        let must_wait = keyspace.has_discarded_keys(id.shard)
-            || self.uncommitted.borrow().is_full()
+        let must_wait = self.uncommitted.borrow().is_full()
             || is_write && !serving.accepts_writes
             || is_write && serving.has_followers && self.has_backlog(id, BACKLOG_BYTES_MAX);
         (!must_wait).then_some(serving)

@@ -119,7 +119,7 @@ impl PrimaryReplica {
         let (mut is_step_over, mut table_count) = (false, 0);
         for slot in first_slot..slots.end {
             let first_rank = std::mem::take(&mut first_rank);
-            if store.len_in(slot) == 0 || keyspace.is_discarded(slot) {
+            if store.len_in(slot) == 0 {
                 continue;
             }
             let mut last_rank = None;

@@ -67,7 +67,7 @@ impl PrimaryReplica {
         let Some(keyspace) = self.keyspace(KeyspaceId(missing.keyspace as u16)) else { return };
         let (store, mut copies) = (keyspace.cache().store(), self.table_copies.borrow_mut());
         for &id in &missing.ids {
-            let Some((table, key)) = find(&keyspace, &store, id) else { continue };
+            let Some((table, key)) = find(&store, id) else { continue };
             let shard = keyspace.shard_of(slots::slot(key));
             if table.bytes() <= missing.bytes_max
                 && self.core.borrow().followers(shard).any(|node| node == from)
@@ -138,7 +138,7 @@ impl PrimaryReplica {
             let entry = Entry::Table { shard: shard.shard, id: *id, change };
             self.outbox.borrow_mut().add_entry(to, shard.keyspace, &entry);
         };
-        let Some((table, key)) = find(keyspace, &store, *id) else {
+        let Some((table, key)) = find(&store, *id) else {
             send(TableChange::CancelCopy);
             return true;
         };
@@ -159,8 +159,8 @@ impl PrimaryReplica {
     }
 }
 
-/// Returns a table with its key, if that may be copied.
-fn find<'s>(keyspace: &Keyspace, store: &'s Store, id: u64) -> Option<(&'s ChunkTable, &'s [u8])> {
+/// Returns a table with its key, unless it is open.
+fn find(store: &Store, id: u64) -> Option<(&ChunkTable, &[u8])> {
     let table = store.table(id)?;
-    Some((table, table.key().filter(|key| !keyspace.is_discarded(slots::slot(key)))?))
+    Some((table, table.key()?))
 }

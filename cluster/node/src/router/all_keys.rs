@@ -3,14 +3,12 @@
 
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::options::Scan;
-use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
 
 use crate::command::scatter::{self, Plan};
 use crate::command::{AllKeys, OwnedInvocation, scan};
-use crate::evaluation::{REPLY_SIZE_MAX, value_size};
-use crate::state_machine::{SCANNED_COUNT_MAX, invalid_cursor, too_many_keys};
+use crate::state_machine::{invalid_cursor, list_keys};
 
 /// The shards of one keyspace, as one client reads them.
 pub(crate) trait ShardReader {
@@ -32,7 +30,9 @@ pub(crate) async fn read(shards: &impl ShardReader, command: &OwnedInvocation) -
         Some(AllKeys::DbSize) => count(shards, command).await,
         Some(AllKeys::RandomKey) => random_key(shards, command).await,
         Some(AllKeys::Scan(Scan { cursor, .. })) => scan_page(shards, command, cursor).await,
-        Some(AllKeys::Keys { pattern }) => scan_all(shards, pattern).await,
+        Some(AllKeys::Keys { pattern }) => {
+            list_keys(pattern, async |scan, cursor| scan_page(shards, scan, cursor).await).await
+        }
         _ => Reply::error("ERR this command does not read a whole keyspace"),
     }
 }
@@ -69,30 +69,4 @@ async fn scan_page(shards: &impl ShardReader, command: &OwnedInvocation, cursor:
         }
     }
     scan::reply(0, Vec::new())
-}
-
-/// Runs `KEYS` as a series of `SCAN` calls, so that it does not block a node for a whole keyspace.
-async fn scan_all(shards: &impl ShardReader, pattern: &[u8]) -> Reply {
-    let (mut keys, mut size, mut cursor) = (Vec::new(), 0, 0);
-    loop {
-        let (from, count) = (cursor.to_string(), SCANNED_COUNT_MAX.to_string());
-        let arguments = [b"SCAN", from.as_bytes(), b"MATCH", pattern, b"COUNT", count.as_bytes()];
-        let reply = scan_page(shards, &OwnedInvocation::of(&arguments), cursor).await;
-        if reply.is_error() {
-            return reply;
-        }
-        let Some((next, page)) = scan::parts(reply) else {
-            return ErrorKind::InvalidPeerReply.reply("an invalid reply to SCAN");
-        };
-        size += page.iter().map(value_size).sum::<usize>();
-        if REPLY_SIZE_MAX < size {
-            return too_many_keys();
-        }
-        keys.extend(page);
-        if next == 0 {
-            return Reply::Array(keys);
-        }
-        cursor = next;
-        runtime::yield_now().await; // Nothing else here yields if every shard is local.
-    }
 }

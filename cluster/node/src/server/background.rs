@@ -86,8 +86,8 @@ impl Node {
         }
     }
 
-    /// Evicts down to lowered memory budgets in small batches, so that requests can run in between.
-    /// Returns whether more remains.
+    /// Frees flushed keys and evicts down to lowered memory budgets, in small batches, so that
+    /// requests can run in between. Returns whether more remains.
     async fn shrink_stores(&self) -> bool {
         for _ in 0..BATCH_COUNT_MAX {
             if self.context.is_closing() {

@@ -7,6 +7,7 @@
 //! **Invariant.** A key that exists for the whole of a scan is returned, whatever happens to other
 //! keys in the meantime.
 
+use std::cell::Cell;
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -46,6 +47,10 @@ const RETURNED_BYTES_MAX: usize = 1024 * 1024;
 /// milliseconds.
 const MATCHING_STEPS_MAX: usize = 8 << 20;
 
+/// `DBSIZE` and `RANDOMKEY` pass over at most this many expired keys. If more are waiting to be
+/// removed, the others count as present, as all of them do for `DBSIZE` in Redis.
+const EXPIRED_COUNT_MAX: usize = 4_096;
+
 /// Evaluates a command over the keys in `slots` and returns its reply and writes. `random` is the
 /// number that an earlier attempt of `RANDOMKEY` drew, if any.
 pub(crate) fn evaluate(
@@ -84,7 +89,8 @@ pub(crate) fn evaluate(
             }
         }
         AllKeys::DbSize => {
-            let due = store.due(Due::default(), now_ms).filter(|due| slots.contains(&due.slot()));
+            let due = store.due(Due::default(), now_ms).take(EXPIRED_COUNT_MAX);
+            let due = due.filter(|due| slots.contains(&due.slot()));
             let expired: usize = due.map(|due| store.keys_due(due).count()).sum();
             let hidden = store.hidden_len(slots.clone());
             let count = slots.map(|slot| store.len_in(slot)).sum::<usize>() - expired - hidden;
@@ -156,6 +162,9 @@ fn scan_page(
                 keys.push(Bytes::copy_from_slice(key));
             }
         }
+        if store.len_in(slot) != 0 {
+            examined += store.flushed_len_in(slot);
+        }
         if count <= examined {
             return Ok(scan::reply(Place::start(slot + 1).cursor(), keys));
         }
@@ -197,8 +206,12 @@ fn random_key(
     now_ms: u64,
     random: u64,
 ) -> Option<Result<UnspilledKey<'_>, Spilled>> {
-    let is_skipped =
-        |key: UnspilledKey<'_>| is_expired(key.found.expires_at_ms, now_ms) || is_hidden(key.key);
+    let expired_count = Cell::new(0);
+    let is_skipped = |key: UnspilledKey<'_>| {
+        let has_expired = is_expired(key.found.expires_at_ms, now_ms);
+        expired_count.update(|count| count + usize::from(has_expired));
+        has_expired && expired_count.get() <= EXPIRED_COUNT_MAX || is_hidden(key.key)
+    };
     let live = |slot| {
         let all = store.all_from(slot, Rank::default()).map(|(_, candidate)| candidate);
         all.filter(|candidate| !candidate.is_ok_and(is_skipped))

@@ -18,11 +18,12 @@
 
 pub(crate) use self::clock::{Clock, Moment};
 pub(crate) use self::ingest::SnapshotItems;
-pub(crate) use self::key_scan::{SCANNED_COUNT_MAX, invalid_cursor, too_many_keys};
+pub(crate) use self::key_scan::{SCANNED_COUNT_MAX, invalid_cursor};
 pub(crate) use self::keyspaces_record::{KeyspacesRecord, OpenedKeyspace, Start};
 pub(crate) use self::machine::{ABSENT, Outcome, StateMachine, VERSION_IMPOSSIBLE, watch_token};
 pub(crate) use self::meta_record::{CheckpointState, MetaRecord, Parts};
 pub(crate) use self::overlay::{Overlay, PendingWrite};
+pub(crate) use self::paged_keys::list_keys;
 pub(crate) use self::range::{
     PAGE_SIZE_MAX, Part, no_ordered_index_error, range_from, read_range, string_size, value_of,
 };
@@ -40,6 +41,7 @@ mod keyspaces_record;
 mod machine;
 pub(crate) mod meta_record;
 mod overlay;
+mod paged_keys;
 mod range;
 mod sessions;
 mod snapshot_view;

@@ -6,14 +6,14 @@ fn any_header() -> impl Strategy<Value = (Header, Vec<u8>, Vec<u8>)> {
     let key = prop_oneof![0_usize..70, 60_usize..66, Just(4096)];
     let value = prop_oneof![0_usize..300, Just(20_000)];
     let location = any::<[u32; 4]>();
-    let policy = (0_u8..0x80, any::<bool>());
+    let policy = (0..=USAGE, 0..GENERATION_COUNT, any::<bool>());
     (key, value, any::<u64>(), prop_oneof![Just(0), any::<u64>()], location, policy).prop_map(
         |(key, value, version, expires_at_ms, [segment, offset, size, operation], policy)| {
             let (key, value) = (vec![b'k'; key], vec![b'v'; value]);
             let pointer = ValuePointer { location: Location { segment, offset, size }, operation };
             let header = Header::new(&key, value.len(), version, expires_at_ms, pointer);
-            let (usage, is_changed) = policy;
-            (Header { usage, is_changed, ..header }, key, value)
+            let (usage, generation, is_changed) = policy;
+            (Header { usage, generation, is_changed, ..header }, key, value)
         },
     )
 }
@@ -42,10 +42,11 @@ proptest! {
                 prop_assert_eq!(read.value(item), value);
             }
             kill(item);
-            set_usage(item, 5);
+            set_usage(item, 2);
             let read = Header::read(tier, item);
             prop_assert!(read.is_dead);
-            prop_assert_eq!((read.usage, read.is_changed), (5, header.is_changed));
+            prop_assert_eq!((read.usage, read.is_changed), (2, header.is_changed));
+            prop_assert_eq!(read.generation, header.generation);
             clear_changed(item);
             prop_assert_eq!(Header::read(tier, item), Header { is_changed: false, ..read });
         }

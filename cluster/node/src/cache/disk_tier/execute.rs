@@ -23,10 +23,11 @@ use crate::cache::disk_tier::dirty::DirtyKeys;
 use crate::cache::disk_tier::fetched::FetchedValues;
 use crate::cache::disk_tier::{DiskTier, Stage, has_expired, reads_overtake};
 use crate::cache::{LocalCache, Scope};
-use crate::command::Invocation;
 use crate::command::transaction::Transaction;
+use crate::command::{AllKeys, Invocation, OwnedInvocation};
 use crate::config::CacheDisk;
 use crate::pipeline::{Entry, Kind, PipelineOrder, Slots};
+use crate::state_machine::{SCANNED_COUNT_MAX, list_keys};
 
 /// Counts a command in `DiskTier::waiting` until it is dropped.
 struct WaitGuard(Rc<DiskTier>);
@@ -43,6 +44,11 @@ impl LocalCache {
         command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
+        if let Some(AllKeys::Keys { pattern }) = command.over_all_keys()
+            && SCANNED_COUNT_MAX < self.store().len()
+        {
+            return self.execute_keys_in_pages(pattern.to_vec(), order);
+        }
         if (self.disk_tier.is_unused()
             || !self.must_wait(command, AccessIntent::of(command), order))
             && let Some(reply) =
@@ -163,6 +169,27 @@ impl LocalCache {
         // sees it as expired.
         let needs_disk = |key: &[u8]| disk_tier.has(key) && !is_live_in_memory(&store, key);
         disk_tier.blocks_read(order) || command.keys().any(needs_disk)
+    }
+
+    fn execute_keys_in_pages(
+        self: &Rc<Self>,
+        pattern: Vec<u8>,
+        order: &PipelineOrder,
+    ) -> Execution {
+        let waiting = WaitGuard::new(&self.disk_tier);
+        let entry = order.enter(Kind::Exclusive, Slots::None);
+        let this = Rc::clone(self);
+        Execution::Pending(Box::pin(async move {
+            let _waiting = waiting;
+            let _permit = match entry {
+                Entry::Now(permit) => Some(permit),
+                Entry::Later(receiver) => receiver.await.ok(),
+            };
+            let read_page = async |scan: &OwnedInvocation, _| {
+                this.execute_now(&scan.borrowed(), &mut |_, _| ())
+            };
+            list_keys(&pattern, read_page).await
+        }))
     }
 
     /// Returns a future that waits for a pipeline permit, prepares the keys, and calls `run`.

@@ -50,7 +50,7 @@ impl PrimaryReplica {
         for key in &read.keys {
             let slot = slots::slot(key);
             let shard = keyspace.shard_of(slot);
-            let Some(serving) = self.serving(keyspace, shard, false, now) else {
+            let Some(serving) = self.serving(shard, false, now) else {
                 // A long evaluation lets the lease of its node expire, so a new attempt would not help.
                 let is_brief = read.has_priority && keyspace.is_primary(slot);
                 return if is_brief { Err(Refusal::Unavailable) } else { Ok(unanswered(false)) };

@@ -1,0 +1,38 @@
+//! Runs `KEYS` as a series of `SCAN` calls, so that it does not block a node for a whole keyspace.
+
+use evenkeel_runtime as runtime;
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::reply::Reply;
+
+use super::key_scan::{SCANNED_COUNT_MAX, too_many_keys};
+use crate::command::{OwnedInvocation, scan};
+use crate::evaluation::{REPLY_SIZE_MAX, value_size};
+
+/// Returns the reply to `KEYS`. `read_page` gets each `SCAN` command and its cursor.
+pub(crate) async fn list_keys(
+    pattern: &[u8],
+    read_page: impl AsyncFn(&OwnedInvocation, u64) -> Reply,
+) -> Reply {
+    let (mut keys, mut size, mut cursor) = (Vec::new(), 0, 0);
+    loop {
+        let (from, count) = (cursor.to_string(), SCANNED_COUNT_MAX.to_string());
+        let arguments = [b"SCAN", from.as_bytes(), b"MATCH", pattern, b"COUNT", count.as_bytes()];
+        let reply = read_page(&OwnedInvocation::of(&arguments), cursor).await;
+        if reply.is_error() {
+            return reply;
+        }
+        let Some((next, page)) = scan::parts(reply) else {
+            return ErrorKind::InvalidPeerReply.reply("an invalid reply to SCAN");
+        };
+        size += page.iter().map(value_size).sum::<usize>();
+        if REPLY_SIZE_MAX < size {
+            return too_many_keys();
+        }
+        keys.extend(page);
+        if next == 0 {
+            return Reply::Array(keys);
+        }
+        cursor = next;
+        runtime::yield_now().await; // Nothing else here yields if every shard is local.
+    }
+}
