@@ -41,6 +41,7 @@ mod connectionless;
 pub(crate) mod data;
 mod exec;
 mod extras;
+mod info;
 mod keyspaces;
 mod multi_master;
 pub(crate) mod pubsub;

@@ -12,7 +12,7 @@ use evenkeel_wire::reply::Protocol;
 use evenkeel_wire::table::{FLAG_BLOCKING, Spec};
 
 use self::push::PushState;
-use crate::clients::{Clients, CloseReason};
+use crate::clients::{Client, Clients, CloseReason};
 use crate::limits::Limits;
 use crate::logs::Logs;
 use crate::memory::MemoryQueues;
@@ -111,11 +111,25 @@ impl<S: Service> Shared<S> {
     }
 
     /// Returns the limits of a connection that logs in once, which are lower until it has.
-    pub(crate) fn limits_of(&self, client: &crate::clients::Client) -> Limits {
+    pub(crate) fn limits_of(&self, client: &Client) -> Limits {
         match self.security.must_log_in(&client.identity) {
             true => self.limits().before_login(),
             false => self.limits(),
         }
+    }
+
+    /// Returns the client's current keyspace if it takes that for database 0. A Redis Cluster client
+    /// does so with its initial keyspace in redirect mode, because it knows no other database.
+    pub(crate) fn cluster_database(&self, client: &Client, current: u8) -> Option<u8> {
+        self.service.node().filter(|node| node.redirects())?;
+        let login = client.identity.login();
+        let of_listener = self.initial_keyspace.borrow();
+        let of_user = login.as_ref().and_then(|login| login.principal.keyspace.as_ref());
+        let initial = match of_user.or(of_listener.as_ref().map(|keyspace| &keyspace.name)) {
+            Some(name) => self.service.keyspace_number(name)?,
+            None => evenkeel_node::api::KEYSPACE_DEFAULT,
+        };
+        (initial == current).then_some(initial)
     }
 
     /// Collects the read-only values that `CONFIG GET` reports.
@@ -214,7 +228,7 @@ impl<S: Service> Shared<S> {
         duration_us: u64,
         arguments: Vec<Bytes>,
         omitted_count: usize,
-        client: &crate::clients::Client,
+        client: &Client,
     ) {
         self.slowlog.borrow_mut().push(SlowCommand {
             id: 0, // Assigned by `SlowLog::push`.
@@ -233,7 +247,7 @@ impl<S: Service> Shared<S> {
         record: &CommandRecord,
         encoded: &[u8],
         now_us: u64,
-        client: &crate::clients::Client,
+        client: &Client,
     ) {
         // The time for which a queue is empty is no latency.
         let spec = &self.command_specs[record.command];

@@ -7,6 +7,7 @@
 
 use crate::arguments::List;
 
+mod hints;
 mod names;
 #[doc(hidden)]
 pub mod permissions;

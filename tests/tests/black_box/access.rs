@@ -120,3 +120,22 @@ fn the_audit_log_has_logins_denials_and_admin_actions_but_no_secret_or_forged_li
         assert!(!log.contains(secret) && !slow_log.contains(secret), "{secret} was recorded");
     }
 }
+
+#[test]
+fn info_has_the_sections_that_its_user_may_see() {
+    let port = crate::cluster::free_ports(1);
+    let node = start(&[&format!("listen.redis=127.0.0.1:{port}")]);
+    let [writer, monitor] = [["write"], ["monitor"]].map(|it| user_with(&node, &it));
+    for port in [port, node.resp_port] {
+        let headings = |key: &str, command: &str| {
+            let mut client = Resp::connect(port).unwrap();
+            client.ask(&format!("AUTH {key}"));
+            let text = crate::resp::words(client.ask(command));
+            Vec::from_iter(text.lines().filter_map(|line| line.strip_prefix("# "))).join(" ")
+        };
+        for command in ["INFO", "INFO default", "INFO server everything"] {
+            assert_eq!(headings(&writer, command), "Server Replication Cluster", "{command}");
+            assert!(headings(&monitor, command).starts_with("Server Clients Memory"), "{command}");
+        }
+    }
+}

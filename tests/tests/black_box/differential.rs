@@ -16,6 +16,7 @@ use crate::cluster::{Cluster, free_ports, wait_until};
 use crate::programs::redis_server;
 use crate::resp::{Reply, Resp};
 
+mod command_table;
 mod key_positions;
 mod transcripts;
 

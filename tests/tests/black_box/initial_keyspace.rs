@@ -8,7 +8,8 @@ use crate::binary::{TempDir, command, run, to_result};
 use crate::cluster::{Cluster, free_ports, wait_until};
 use crate::http;
 use crate::programs::{output_of, python_program};
-use crate::resp::{Reply, Resp};
+use crate::pubsub::next_message;
+use crate::resp::{Reply, Resp, words};
 use crate::standalone::Standalone;
 
 const ADMIN_KEY: &str = "an-admin-key-for-the-initial-keyspace-tests";
@@ -18,6 +19,7 @@ client = redis.RedisCluster('127.0.0.1', int(sys.argv[1]))
 pairs = {f'key:{n}': b'%d' % n for n in range(50)}
 client.mset_nonatomic(pairs)
 assert {key: client.get(key) for key in pairs} == pairs
+client.publish('news', 'hello')
 ";
 
 fn text(resp: &mut Resp, command: &str) -> String {
@@ -41,6 +43,39 @@ fn leads_to(resp: &mut Resp, command: &str, number: i16) {
     expect(resp, "CLIENT INFO", &format!(" db={number} "));
 }
 
+/// A cluster client knows only database 0, so that is the number of its initial keyspace `shared`.
+fn check_database_0_of_cluster_clients(cluster: &Cluster) {
+    let node = &mut cluster.connect(1);
+    expect(node, "CONFIG SET notify-keyspace-events E$", "OK");
+    let mut subscribers = ["__key*", "__keyevent@0__:set", "__key*@2__:*"].map(|pattern| {
+        let mut subscriber = cluster.connect(1);
+        expect(&mut subscriber, &format!("PSUBSCRIBE {pattern}"), "Array");
+        subscriber
+    });
+    // Returns a key that this node leads.
+    let write = |client: &mut Resp, prefix: &str| {
+        let mut keys = (0..1000).map(|number| format!("{{{prefix}{number}}}"));
+        keys.find(|key| matches!(client.ask(&format!("SET {key} 1")), Reply::Simple(_))).unwrap()
+    };
+    let durable = &mut cluster.connect(1);
+    ok(durable, "SELECT 0");
+    cluster.balance();
+    let durable_key = write(durable, "durable");
+    let key = write(node, "cached");
+    for (subscriber, number) in subscribers.iter_mut().zip([0, 0, 2]) {
+        let message = next_message(subscriber);
+        assert!(message.ends_with(&format!(" __keyevent@{number}__:set {key}")), "{message}");
+    }
+    expect(node, &format!("COPY {key} {key}copy DB 0"), "Integer(1)");
+    let count = words(node.ask("DBSIZE")).parse::<u64>().unwrap();
+    let info = text(node, "INFO keyspace");
+    let listed = info.split("db0:keys=").nth(1).and_then(|rest| rest.split(',').next());
+    assert!(count <= listed.unwrap().parse().unwrap(), "{info}");
+    expect(durable, "INFO keyspace", "db0:keys=1,");
+    expect(node, "INFO memory", "maxmemory_policy:allkeys-s3-fifo");
+    expect(durable, &format!("DEL {durable_key}"), "Integer(1)");
+}
+
 #[test]
 fn redis_clients_start_in_the_keyspace_of_up_and_the_cli_stays_in_default() {
     let temp = TempDir::new();
@@ -59,6 +94,8 @@ fn redis_clients_start_in_the_keyspace_of_up_and_the_cli_stays_in_default() {
     if let Some(python) = python_program("python") {
         output_of(Command::new(python).args(["-c", CLUSTER_CLIENT, &cluster.port.to_string()]));
     }
+
+    check_database_0_of_cluster_clients(&cluster);
 
     let cli = |words: &str| {
         let words = format!("{words} --address 127.0.0.1:{}", cluster.port);

@@ -9,6 +9,7 @@
 #![expect(clippy::disallowed_methods, reason = "these tests wait for real processes in real time")]
 
 mod access;
+mod all_keys;
 mod backup;
 mod backup_encryption;
 mod backup_keyspaces;

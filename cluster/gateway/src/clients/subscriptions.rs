@@ -23,6 +23,19 @@ impl Subscriptions {
         self.0.borrow()[kind as usize].contains(name)
     }
 
+    /// Returns whether a subscription has the number of a database, as `__key*@2__:*` has.
+    pub(crate) fn names_database(&self, number: u8) -> bool {
+        let [channels, patterns, _] = &*self.0.borrow();
+        let part = format!("@{number}__");
+        let has_channel = |kind: &str| {
+            let prefix = Bytes::from(format!("{kind}{part}"));
+            channels.range(prefix.clone()..).next().is_some_and(|name| name.starts_with(&prefix))
+        };
+        let has_part =
+            |pattern: &Bytes| pattern.windows(part.len()).any(|it| it == part.as_bytes());
+        has_channel("__keyspace") || has_channel("__keyevent") || patterns.iter().any(has_part)
+    }
+
     /// Returns whether the client may get the messages of a channel that starts with `prefix`.
     pub(crate) fn may_match(&self, prefix: &'static [u8]) -> bool {
         let [channels, patterns, _] = &*self.0.borrow();

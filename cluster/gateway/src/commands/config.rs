@@ -3,15 +3,25 @@
 use evenkeel_wire::command::ConfigCommand;
 use evenkeel_wire::reply::Reply;
 
-use super::Outcome;
+use super::{CommandContext, Outcome, redis_port};
 use crate::service::Service;
 use crate::settings::{self, Environment, Settings};
 use crate::shared::Shared;
 
-pub(super) fn execute<S: Service>(shared: &Shared<S>, command: &ConfigCommand<'_>) -> Outcome {
+pub(super) fn execute<S: Service>(
+    ctx: &CommandContext<'_, S>,
+    command: &ConfigCommand<'_>,
+) -> Outcome {
+    let shared = ctx.shared;
     Outcome::Reply(match command {
         ConfigCommand::Get { patterns } => {
-            get(&shared.settings.borrow(), &shared.environment(), &Vec::from_iter(patterns.iter()))
+            let mut environment = shared.environment();
+            if let Some(number) = shared.cluster_database(ctx.client, ctx.session.keyspace) {
+                let keyspaces = shared.service.keyspaces();
+                environment.policy_name =
+                    redis_port::policy_name(keyspaces.iter().find(|it| it.number == number));
+            }
+            get(&shared.settings.borrow(), &environment, &Vec::from_iter(patterns.iter()))
         }
         ConfigCommand::Set { pairs } => set(shared, &Vec::from_iter(pairs.iter())),
         ConfigCommand::ResetStat => {

@@ -59,8 +59,7 @@ pub(crate) fn execute<S: Service>(
     let (shared, node) = (ctx.shared, ctx.shared.service.node()?);
     Some(match command {
         Command::Info { .. } => {
-            let (databases, sections) =
-                (databases(&node, &first.name), ctx.arguments.to_bytes().split_off(1));
+            let (databases, sections) = (databases(&node, &first.name), super::info::sections(ctx));
             ctx.defer(info(Rc::clone(shared), node, databases, sections))
         }
         Command::Config(ConfigCommand::Get { patterns }) => {
@@ -109,14 +108,19 @@ fn databases(node: &Node, first: &str) -> Vec<(u8, KeyspaceInfo)> {
     databases
 }
 
-/// Job queues check that the policy is `noeviction`, which is true of a durable database 0.
+/// Returns the eviction policy of a client's database 0. Job queues check that it is `noeviction`, which
+/// is true of a durable keyspace.
+pub(super) fn policy_name(keyspace: Option<&KeyspaceInfo>) -> String {
+    let cache = keyspace.filter(|keyspace| !keyspace.mode.is_durable());
+    settings::redis_policy(cache.map(|cache| cache.status.eviction))
+}
+
 fn environment<S>(shared: &Shared<S>, databases: &[(u8, KeyspaceInfo)]) -> Environment {
     let keyspaces = Vec::from_iter(databases.iter().map(|(_, keyspace)| keyspace.clone()));
-    let cache = keyspaces.first().filter(|first| !first.mode.is_durable());
     Environment {
         listen: shared.redis_listen.get().unwrap_or(shared.listen),
         memory_max: KeyspaceInfo::total_budget(&keyspaces),
-        policy_name: settings::redis_policy(cache.map(|cache| cache.status.eviction)),
+        policy_name: policy_name(keyspaces.first()),
         redirect: false,
         keyspace_count: DATABASE_COUNT.into(),
         io_thread_count: shared.io_threads.borrow().count(),

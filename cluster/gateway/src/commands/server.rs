@@ -15,7 +15,7 @@ use evenkeel_wire::table::permissions::{READ, UPDATE};
 use evenkeel_wire::table::{FLAG_LOADING, FLAG_READONLY, Spec};
 
 use super::registry::{InMulti, Parsed, Row, RunTyped};
-use super::{CommandContext, Outcome, auth, config, subcommands, typed, wait};
+use super::{CommandContext, Outcome, auth, config, info, subcommands, typed, wait};
 use crate::security::rules::{admin, any_user, monitor};
 use crate::security::{Access, Permission};
 use crate::service::Service;
@@ -30,7 +30,7 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
         typed("command", any_user, describe),
         Row::new(key_flags.in_group("server", "7.0.0"), any_user, |ctx| keys_and_flags(ctx).into()),
         typed("debug|sleep", admin, on!(_, &Command::DebugSleep { ms } => pause(ms))).in_multi(InMulti::Refused),
-        typed("info", |_, _, it| monitor_unless(it.list(1), &["server", "replication"]), on!(ctx, Command::Info { sections } => topology::text(ctx.shared.info(sections.iter())))),
+        typed("info", info::access, |ctx, _| info::execute(ctx).into()),
         typed("lastsave", monitor, |ctx, _| Reply::Integer((ctx.shared.started_ms / 1000) as i64).into()),
         typed("module|list", monitor, |_, _| Reply::Array(Vec::new()).into()),
         typed("role", any_user, |ctx, _| role(ctx).into()),
@@ -52,7 +52,7 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
             ("links", monitor),
         ]),
         subcommands("command", describe, &[("count docs getkeys info list", any_user)]),
-        subcommands("config", on!(ctx, Command::Config(it) => config::execute(ctx.shared, it)), &[
+        subcommands("config", on!(ctx, Command::Config(it) => config::execute(ctx, it)), &[
             ("get", |_, _, it| monitor_unless(it.list(2), &["databases"])),
             ("resetstat set", admin),
         ]),
@@ -92,13 +92,8 @@ fn keys_and_flags<S: Service>(ctx: &CommandContext<'_, S>) -> Reply {
     };
     let rest = needed.last().unwrap_or(if row.spec.has(FLAG_READONLY) { &READ } else { &UPDATE });
     let describe = |(at, key): (usize, Reply)| {
-        // As in Redis, only the first flag is in upper case.
         let flags = needed.get(at).unwrap_or(rest).flags();
-        let others = flags[1..].iter().map(|flag| Reply::Simple(flag.to_lowercase().into()));
-        Reply::Array(vec![
-            key,
-            Reply::Set([Reply::simple(flags[0])].into_iter().chain(others).collect()),
-        ])
+        Reply::Array(vec![key, Reply::Set(flags.iter().copied().map(Reply::simple).collect())])
     };
     Reply::Array(keys.into_iter().enumerate().map(describe).collect())
 }

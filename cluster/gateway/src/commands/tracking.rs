@@ -75,8 +75,11 @@ fn switch<S: Service>(ctx: &mut CommandContext<'_, S>) -> Result<Outcome, String
         return Err(NOT_ALLOWED_IN_MULTI.to_owned());
     }
     let (options, prefixes) = parse_options(ctx)?;
-    if ctx.client.tracking.get().is_some_and(|old| old.mode != options.mode) {
-        return Err("ERR turn tracking off before you change BCAST, OPTIN or OPTOUT".to_owned());
+    if ctx.client.tracking.get().is_some_and(|old| !may_switch(old.mode, options.mode)) {
+        return Err(
+            "ERR turn tracking off before you change BCAST, or switch between OPTIN and OPTOUT"
+                .to_owned(),
+        );
     }
     check_keyspace(&shared.service, ctx.session.keyspace)?;
     let broker = checked_broker(ctx, "client tracking")?;
@@ -91,6 +94,12 @@ fn switch<S: Service>(ctx: &mut CommandContext<'_, S>) -> Result<Outcome, String
         shared.push.tracking.borrow_mut().set_prefixes(id, prefixes);
         Reply::OK
     }))
+}
+
+/// Returns whether the mode may change while tracking is on.
+fn may_switch(old: Mode, new: Mode) -> bool {
+    let modes = [old, new];
+    old == new || modes.contains(&Mode::Reads) && !modes.contains(&Mode::Broadcast)
 }
 
 /// Returns the options, and the client's earlier and new prefixes.

@@ -79,7 +79,9 @@ impl<S: Service> Connection<S> {
             Parsed::Data(command)
                 if let Some(other) = command.database()
                     && Some(other)
-                        != self.shared.database_number(&self.client, keyspace).map(i64::from) =>
+                        != self.shared.database_number(&self.client, keyspace).map(i64::from)
+                    && (other != 0
+                        || self.shared.cluster_database(&self.client, keyspace).is_none()) =>
             {
                 let error = CommandError::Other("ERR COPY to another database is not supported");
                 self.run_timed(stopwatch, request, |request| {

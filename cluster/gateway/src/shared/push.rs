@@ -103,7 +103,7 @@ impl<S: Service> Listener for Shared<S> {
             for &Audience { is_redis_port, database, flags } in audiences.iter().flatten() {
                 let receives = |client: &Client| {
                     client.is_on_redis_port() == is_redis_port
-                        && self.database_number(client, keyspace) == Some(database)
+                        && self.event_database(client, keyspace) == Some(database)
                         && may_see(client)
                 };
                 for (channel, message) in flags.messages(database, key, &change.event) {
@@ -180,11 +180,25 @@ impl<S: Service> Shared<S> {
                     && self.redis_notifications().is_enabled())
     }
 
+    /// Returns the number under which a subscriber gets the events of a keyspace. A cluster client gets
+    /// those of its keyspace under 0 and none of `default`, unless it has asked for the keyspace's number.
+    fn event_database(&self, client: &Client, keyspace: u8) -> Option<u8> {
+        let own = client.keyspace.get().and_then(|current| self.cluster_database(client, current));
+        match own.filter(|own| *own != 0 && !client.subscriptions.names_database(*own)) {
+            Some(own) if own == keyspace => Some(0),
+            Some(_) if keyspace == 0 => None,
+            _ => self.database_number(client, keyspace),
+        }
+    }
+
     /// On `listen.redis`, `a-3` is database 3 for clients that start in `a`, and database 0 for those
     /// that start in it.
     fn audiences(&self, keyspace: u8) -> [Option<Audience>; 3] {
         let flags = self.settings.borrow().notifications;
         let first = Audience { is_redis_port: false, database: keyspace, flags };
+        if keyspace != 0 && self.service.node().is_some_and(|node| node.redirects()) {
+            return [Some(Audience { database: 0, ..first }), Some(first), None];
+        }
         let flags = self.redis_notifications();
         let Some(node) =
             self.service.node().filter(|_| flags.is_enabled() && self.redis_listen.get().is_some())

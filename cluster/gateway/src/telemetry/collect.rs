@@ -24,6 +24,7 @@ impl<S: Service> Shared<S> {
         self.run.record_memory(self.service.memory_usage(), &self.metrics);
         let status = &self.service.status();
         let data = InfoData {
+            first_database: 0,
             policy_name: &settings::policy_name(status),
             conditions: &self.service.conditions(),
             is_node_ready: self.service.node().is_none_or(|node| node.own_readiness().is_ok()),

@@ -26,6 +26,8 @@ pub(crate) const EVENKEEL_VERSION: &str = env!("CARGO_PKG_VERSION");
 pub(crate) struct InfoData<'a> {
     pub(crate) status: &'a NodeStatus,
     pub(crate) keyspaces: &'a [KeyspaceInfo],
+    /// The keyspace that the section `Keyspace` lists as database 0. `default` takes its number.
+    pub(crate) first_database: u8,
     /// The eviction policy under its Redis name.
     pub(crate) policy_name: &'a str,
     pub(crate) cluster_version: u32,
@@ -143,6 +145,12 @@ pub(crate) fn sum(keyspaces: &[KeyspaceInfo], field: fn(&KeyspaceStatus) -> u64)
     keyspaces.iter().map(|it| field(&it.status)).fold(0, u64::saturating_add)
 }
 
+/// A durable keyspace loses no key: it evicts only values, which stay on disk.
+pub(crate) fn evicted_keys(data: &InfoData<'_>) -> u64 {
+    let caches = data.keyspaces.iter().filter(|keyspace| !keyspace.mode.is_durable());
+    caches.map(|keyspace| keyspace.status.evicted).fold(0, u64::saturating_add)
+}
+
 pub(crate) fn memory_used(data: &InfoData<'_>) -> u64 {
     data.sum(|keyspace| keyspace.bytes_used) + buffer_bytes(data.metrics)
 }
@@ -198,7 +206,14 @@ pub(crate) fn error_stats(text: &mut Text, data: &InfoData<'_>) {
 }
 
 pub(crate) fn databases(text: &mut Text, data: &InfoData<'_>) {
-    for KeyspaceInfo { number, status: keyspace, .. } in data.keyspaces {
+    let number_of = |keyspace: &KeyspaceInfo| match keyspace.number {
+        0 => data.first_database,
+        number if number == data.first_database => 0,
+        number => number,
+    };
+    let mut databases = Vec::from_iter(data.keyspaces.iter().map(|it| (number_of(it), &it.status)));
+    databases.sort_by_key(|(number, _)| *number);
+    for (number, keyspace) in databases {
         if keyspace.keys > 0 {
             text.line(
                 &format!("db{number}"),

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::limits::FRAME_BODY_SIZE_MAX;
 use evenkeel_wire::reply::{Limits, Protocol, Reply, write_array_header};
 
 /// Initial buffer capacity. Most replies fit without reallocation.
@@ -42,7 +43,9 @@ pub(crate) fn decode(bytes: &[u8]) -> Reply {
     } else if bytes.is_empty() {
         return ErrorKind::ReplyLost.reply("");
     }
-    match evenkeel_wire::reply::decode(bytes, &Limits::default()) {
+    // A script can return an error or a status of any size that its own node accepts.
+    let limits = Limits { line_size_max: FRAME_BODY_SIZE_MAX, ..Limits::default() };
+    match evenkeel_wire::reply::decode(bytes, &limits) {
         Ok(Some((reply, _))) => reply,
         Ok(None) | Err(_) => ErrorKind::InvalidPeerReply.reply("a reply that cannot be decoded"),
     }
@@ -51,6 +54,14 @@ pub(crate) fn decode(bytes: &[u8]) -> Reply {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_largest_reply_of_each_kind_can_be_forwarded() {
+        let text = "x".repeat(15 * 1024 * 1024);
+        for reply in [Reply::bulk(&text), Reply::Simple(text.clone().into()), Reply::Error(text)] {
+            assert!(decode(&encode(&reply)) == reply);
+        }
+    }
 
     /// A RESP2 client must get the null array if its transaction was aborted on another node.
     #[test]

@@ -4,6 +4,7 @@ use evenkeel_core::placement::catalog::redis_port::{RedisState, database_number,
 use evenkeel_wire::error::RequestError;
 
 use crate::api::{KEYSPACE_NAMES, KeyspaceInfo};
+use crate::config::ClusterMode;
 use crate::server::Node;
 
 #[doc(hidden)]
@@ -23,6 +24,11 @@ impl Node {
     /// Returns the number from 1 to 15 with which a keyspace's name ends.
     pub fn database_suffix(&self, keyspace: u8) -> Option<u8> {
         Some(split_name(&self.placement.map().catalog().numbered(keyspace)?.name)?.1)
+    }
+
+    /// Returns whether the cluster is in redirect mode, which has no Redis port.
+    pub fn redirects(&self) -> bool {
+        self.context.config().mode == ClusterMode::Redirect
     }
 
     pub fn with_redis_state<T>(&self, read: impl FnOnce(&RedisState) -> T) -> T {

@@ -31,7 +31,8 @@ impl Default for Limits {
         Limits {
             depth_max: limits::REPLY_DEPTH_MAX,
             value_count_max: limits::REPLY_VALUE_COUNT_MAX,
-            bulk_size_max: limits::BULK_SIZE_MAX,
+            // The reply to `DUMP` can be larger than any argument.
+            bulk_size_max: limits::FRAME_BODY_SIZE_MAX,
             line_size_max: limits::INLINE_SIZE_MAX,
         }
     }

@@ -29,11 +29,11 @@ impl KeyPermissions {
     #[doc(hidden)]
     pub fn flags(self) -> &'static [&'static str] {
         match self {
-            READ => &["RO", "ACCESS"],
-            WRITE => &["RW", "UPDATE"],
-            DELETE => &["RM", "DELETE"],
-            TAKE => &["RW", "ACCESS", "DELETE"],
-            _ => &["RW", "ACCESS", "UPDATE"],
+            READ => &["RO", "access"],
+            WRITE => &["RW", "update"],
+            DELETE => &["RM", "delete"],
+            TAKE => &["RW", "access", "delete"],
+            _ => &["RW", "access", "update"],
         }
     }
 }

@@ -6,6 +6,7 @@ use alloc::string::{String, ToString};
 use alloc::vec::Vec;
 use alloc::{format, vec};
 
+use super::hints;
 use super::permissions::{READ, WRITE};
 use super::rows::MULTI_MASTER_COMMANDS;
 use super::{
@@ -165,6 +166,7 @@ impl Specs {
         let flags = FLAG_NAMES.iter().filter(|(flag, _)| info.has(*flag));
         let is_movable = info.has_movable_keys();
         let flags = flags.map(|(_, name)| *name).chain(is_movable.then_some("movablekeys"));
+        let flags = hints::adjust(flags, info.name, hints::ADDED_FLAGS, hints::OMITTED_FLAGS);
         let categories = categories_of(info).into_iter();
         Reply::Array(vec![
             Reply::text(info.name),
@@ -174,7 +176,7 @@ impl Specs {
             Reply::Integer(i64::from(info.keys.last)),
             Reply::Integer(i64::from(info.keys.step)),
             Reply::Set(categories.map(|name| Reply::Simple(format!("@{name}").into())).collect()),
-            Reply::Array(vec![]),
+            Reply::Array(hints::words(hints::TIPS, info.name).map(Reply::text).collect()),
             Reply::Array(key_specifications(info)),
             Reply::Array(self.subcommands(info).map(|it| self.entry(it)).collect()),
         ])
@@ -262,11 +264,26 @@ fn key_specifications(info: &Spec) -> Vec<Reply> {
     searches.extend(info.key_count_index.map(|at| (index(at.into()), counted())));
     let streams = || (keyword("STREAMS", if is_write { 4 } else { 1 }), range(-1, 2));
     searches.extend(info.has_stream_keys.then(streams));
-    searches.extend(info.key_option.map(|(name, _)| (keyword(name, -2), range(0, 0))));
+    let unknown = || (search("unknown", map([])), search("unknown", map([])));
+    match info.name {
+        // The keys of `BY` and `GET`, and that of `STORE`, which only `COMMAND GETKEYS` can find.
+        "sort" => searches.extend([unknown(), unknown()]),
+        "sort_ro" => searches.push(unknown()),
+        // The options of `GEORADIUS` follow its required arguments.
+        _ if let Some((option, _)) = info.key_option => {
+            let from = i64::from(info.arity.unsigned_abs());
+            searches.extend([option, "STOREDIST"].map(|name| (keyword(name, from), range(0, 0))));
+        }
+        _ => (),
+    }
+    let listed_flags = hints::words(hints::KEY_FLAGS, info.name).next();
     let rest = info.permissions.last().unwrap_or(if is_write { &WRITE } else { &READ });
     let describe = |(at, (begin, find)): (usize, _)| {
-        let flags = info.permissions.get(at).unwrap_or(rest).flags();
-        let flags = Reply::Set(flags.iter().copied().map(Reply::simple).collect());
+        let flags = match listed_flags.and_then(|all| all.split(',').nth(at)) {
+            Some(flags) => flags.split(' ').collect(),
+            None => info.permissions.get(at).unwrap_or(rest).flags().to_vec(),
+        };
+        let flags = Reply::Set(flags.into_iter().map(Reply::simple).collect());
         map([("flags", flags), ("begin_search", begin), ("find_keys", find)])
     };
     searches.into_iter().enumerate().map(describe).collect()
@@ -300,7 +317,8 @@ fn categories_of(info: &Spec) -> Vec<&'static str> {
     ];
     let flags = flags.into_iter().filter(|(flag, _)| info.has(*flag)).map(|(_, name)| name);
     let slow = if info.has(FLAG_FAST) { None } else { Some("slow") };
-    group.into_iter().chain(flags).chain(slow).collect()
+    let derived = group.into_iter().chain(flags).chain(slow);
+    hints::adjust(derived, info.name, hints::ADDED_CATEGORIES, hints::OMITTED_CATEGORIES).collect()
 }
 
 /// Truncates client input to `size_max` bytes and replaces control characters, for use in an error

@@ -88,12 +88,12 @@ fn entries_have_the_redis_7_format() {
     check(
         "COMMAND INFO get nothing",
         "*2 *10 $3 get :2 ~2 +readonly +fast :1 :1 :1 ~3 +@string +@read +@fast *0 \
-         *1 %3 $5 flags ~2 +RO +ACCESS $12 begin_search %2 $4 type $5 index $4 spec %1 $5 index :1 \
+         *1 %3 $5 flags ~2 +RO +access $12 begin_search %2 $4 type $5 index $4 spec %1 $5 index :1 \
          $9 find_keys %2 $4 type $5 range $4 spec %3 $7 lastkey :0 $7 keystep :1 $5 limit :0 *0 _",
     );
     check(
         "COMMAND INFO client|id",
-        "*1 *10 $9 client|id :2 ~2 +loading +stale :0 :0 :0 ~2 +@connection +@slow *0 *0 *0",
+        "*1 *10 $9 client|id :2 ~4 +loading +stale +noscript +allow_busy :0 :0 :0 ~2 +@connection +@slow *0 *0 *0",
     );
     check(
         "COMMAND DOCS echo nothing",

@@ -1,4 +1,4 @@
-//! Compares what `COMMAND` says about keys with Redis and Valkey.
+//! Compares the keys that `COMMAND GETKEYS` finds with those of Redis and Valkey.
 
 use super::start_references;
 use crate::binary::TempDir;
@@ -19,18 +19,11 @@ fn items(reply: &Reply) -> &[Reply] {
     items
 }
 
-/// Returns the key positions and whether keys are movable.
-fn positions(info: &Reply) -> (&[Reply], bool) {
-    let info = items(info);
-    (&info[3..6], items(&info[2]).contains(&Reply::Simple("movablekeys".into())))
-}
-
 #[test]
 fn command_reports_the_keys_of_every_option() {
     let (node, temp) = (Standalone::start(&[]), TempDir::new());
     let references = start_references(&temp);
     let others = references.iter().map(|it| Resp::connect(it.port).unwrap());
-    let own = node.connect().ask("COMMAND");
     for mut client in others.chain([node.connect()]) {
         for command in COMMANDS.split("; ") {
             let keys = command.split(' ').filter(|word| word.starts_with(['r', 'w']));
@@ -47,11 +40,6 @@ fn command_reports_the_keys_of_every_option() {
                 items(&flagged).iter().map(is_read_only).eq(read_only),
                 "{command}: {flagged:?}"
             );
-        }
-        for theirs in items(&client.ask("COMMAND")) {
-            if let Some(ours) = items(&own).iter().find(|it| items(it)[0] == items(theirs)[0]) {
-                assert_eq!(positions(ours), positions(theirs), "{ours:?}");
-            }
         }
     }
 }

@@ -11,7 +11,7 @@ use crate::output::{Output, write_out};
 pub(super) fn run(target: &ClusterTarget) -> Result<(), Failure> {
     let (before, after) = block_on(async {
         let mut connection = open(target).await?;
-        let info = Info::of(connection.call(&[b"INFO"]).await?)?;
+        let info = Info::of(connection.call(&[b"INFO", b"evenkeel"]).await?)?;
         if info.number("cluster_version_supported") == 0 {
             let message = format!("`{}` runs an older release", info.word("node_name"));
             return Err(Failure::new(Exit::Failed, message).hint("Upgrade every node first."));

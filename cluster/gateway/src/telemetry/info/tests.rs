@@ -42,6 +42,7 @@ fn show_with(sections: &[&str], conditions: &[Condition]) -> String {
             KeyspaceInfo::new(0, Mode::Paxos, keyspace("default", 7)),
             KeyspaceInfo::new(1, Mode::Local, keyspace("cache", 0)),
         ],
+        first_database: 0,
         policy_name: &crate::settings::policy_name(&status),
         cluster_version: 2,
         colocations: &[],

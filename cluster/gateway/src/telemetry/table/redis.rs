@@ -115,7 +115,7 @@ pub(super) const STATS: &[Figure] = &[
     field("rejected_connections", Number(|it| it.metrics.connections_rejected.get()))
         .counter("evenkeel_connections_rejected_total", "Client connections rejected at the limit."),
     field("expired_keys", Number(|it| it.sum(|keyspace| keyspace.expired))),
-    field("evicted_keys", Number(|it| it.sum(|keyspace| keyspace.evicted))),
+    field("evicted_keys", Number(info::evicted_keys)),
     field("keyspace_hits", Number(|it| it.sum(|keyspace| keyspace.hits))),
     field("keyspace_misses", Number(|it| it.sum(|keyspace| keyspace.misses))),
     field("pubsub_channels", Number(|it| it.push.channels))
