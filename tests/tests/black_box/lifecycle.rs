@@ -183,7 +183,12 @@ fn the_ready_line_shows_the_port_directory_and_process_id() {
     let cluster = Cluster::start(&temp.path, 1);
     let ready = cluster.ready.clone();
     assert!(ready.starts_with("ready: 1 node;"), "{ready}");
-    assert!(ready.contains(&format!("`redis-cli -p {}`", cluster.port)), "{ready}");
+    assert!(ready.contains(&format!("`redis-cli -p {}`", cluster.redis_port_of(1))), "{ready}");
+    assert!(
+        cluster.instructions.contains(&format!(":{} ", cluster.port)),
+        "{}",
+        cluster.instructions
+    );
     assert!(ready.contains(temp.path.to_str().unwrap()), "{ready}");
     assert!(ready.contains(&format!("`kill {}`", cluster.process_id())), "{ready}");
     assert_eq!(cluster.connect(1).ask("PING"), Reply::Simple("PONG".to_owned()));

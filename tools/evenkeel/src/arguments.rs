@@ -192,6 +192,10 @@ pub(crate) struct ScanArguments {
 pub(crate) struct StatusArguments {
     #[command(flatten)]
     pub target: Target,
+    /// Also show the leader and the replicas of each range of hash slots. Without it, they are shown
+    /// unless the output is a terminal.
+    #[arg(long)]
+    pub slots: bool,
     /// Output format.
     #[arg(long, value_enum, ignore_case = true, default_value_t = Output::Text)]
     pub output: Output,

@@ -6,6 +6,7 @@
 
 use std::borrow::Borrow;
 use std::collections::{BTreeMap, BTreeSet};
+use std::io::IsTerminal;
 
 use evenkeel_node::api::Mode;
 use evenkeel_runtime::block_on;
@@ -122,7 +123,10 @@ pub(crate) fn run(arguments: &StatusArguments) -> Result<(), Failure> {
     let target = &arguments.target;
     let status = block_on(fetch_status(target))?;
     let text = match arguments.output {
-        Output::Text => format_text(&status),
+        Output::Text if arguments.slots || !std::io::stdout().is_terminal() => format_text(&status),
+        Output::Text => {
+            format_overview(&status) + "Add --slots to see the leader of each hash slot.\n"
+        }
         Output::Json => {
             let text =
                 serde_json::to_string_pretty(&status).expect("the report serializes to JSON");
@@ -364,8 +368,9 @@ fn ranges(shards: Vec<Shard>) -> Option<Vec<RangeStatus>> {
     Some(ranges)
 }
 
-fn format_text(status: &ClusterStatus) -> String {
-    let ClusterStatus { nodes, ranges, .. } = status;
+/// Returns the text without the table of hash slots.
+fn format_overview(status: &ClusterStatus) -> String {
+    let nodes = &status.nodes;
     let mut text = summary(status);
     write_nodes(&mut text, status);
     write_memory_shortage(&mut text, nodes);
@@ -375,6 +380,12 @@ fn format_text(status: &ClusterStatus) -> String {
     write_keyspaces(&mut text, status);
     text.extend(status.rebalancer.as_ref().map(Rebalancer::describe));
     colocation::write(&mut text, &status.colocations);
+    text
+}
+
+fn format_text(status: &ClusterStatus) -> String {
+    let ranges = &status.ranges;
+    let mut text = format_overview(status);
     if ranges.is_empty() {
         return text + "Run `evenkeel cluster status` to see the leader of each shard.\n";
     }

@@ -88,7 +88,8 @@ cluster:
   auto_join: false
   # Request timeout. When it expires, the client gets an error and the outcome is unknown. Keep it
   # below the clients' own timeout: common clients resend a command after 2 s, which can apply a
-  # write twice, so the node's error must arrive first.
+  # write twice, so the node's error must arrive first. A request that waits for a lock or its turn
+  # can take longer; see docs/reference/errors.md#timeouts.
   request_timeout_ms: 1800
   # Maximum staleness of reads that a follower serves to clients that sent READONLY. With 0, these
   # reads are linearizable and each one waits for a round trip to the leader.

@@ -20,6 +20,8 @@ pub(super) fn text(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Ke
     let mut rows = Vec::new();
     if !redis.is_empty() {
         rows.push(("Redis", format!("{} (for applications: databases 0 to 15)", list(&redis))));
+        let clients = Vec::from_iter(plans.iter().map(|plan| plan.client));
+        rows.push(("client", format!("{} (for the `evenkeel` command)", list(&clients))));
     }
     if let Some(&first) = http.first() {
         let scheme = if plans[0].config.tls.covers("http") { "https" } else { "http" };
@@ -45,7 +47,7 @@ pub(super) fn text(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Ke
 fn secure_text(node: &NodePlan, cluster_dir: &ClusterDir) -> String {
     let ca = quote(&security::ca_file(cluster_dir));
     let key = quote(&security::admin_key_file(cluster_dir));
-    let (address, port) = (node.client, node.client.port());
+    let (address, port) = (node.client, application_port(node));
     let mut text = format!(
         "Connect with the admin key:\n  \
          REDISCLI_AUTH=\"$(cat {key})\" redis-cli -p {port} --tls --cacert {ca}\n  \
@@ -78,8 +80,8 @@ fn quote(path: &Path) -> String {
 }
 
 fn ready_line(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Keyspace]) -> String {
-    let first = plans[0].client.port();
-    let ports = match plans.last().map(|plan| plan.client.port()) {
+    let first = application_port(&plans[0]);
+    let ports = match plans.last().map(application_port) {
         Some(last) if last != first => format!(" (any port from {first} to {last})"),
         _ => String::new(),
     };
@@ -96,6 +98,11 @@ fn ready_line(plans: &[NodePlan], cluster_dir: &ClusterDir, keyspaces: &[Keyspac
         cluster_dir.dir().display(),
         std::process::id()
     )
+}
+
+/// Returns the Redis port, or the client port of a node that has none.
+fn application_port(node: &NodePlan) -> u16 {
+    node.config.listen.redis.unwrap_or(node.client).port()
 }
 
 fn list(addresses: &[SocketAddr]) -> String {
