@@ -155,6 +155,23 @@ fn every_relative_link_has_an_existing_file_and_anchor() {
 }
 
 #[test]
+fn every_table_has_a_header_row() {
+    let mut broken = Vec::new();
+    for page in files().into_iter().filter(|path| has_extension(path, &["md"])) {
+        let text = fs::read_to_string(&page).unwrap();
+        let lines = Vec::from_iter(prose_lines(&text).map(str::trim));
+        let blocks = lines.chunk_by(|one, other| one.starts_with('|') == other.starts_with('|'));
+        for table in blocks.filter(|lines| lines[0].starts_with('|')) {
+            let is_separator = |line: &&str| line.chars().all(|letter| "|-: ".contains(letter));
+            if !table.get(1).is_some_and(is_separator) {
+                broken.push(format!("{}: {}", page.display(), table[0]));
+            }
+        }
+    }
+    assert!(broken.is_empty(), "tables without a header row: {broken:#?}");
+}
+
+#[test]
 fn every_page_named_in_a_source_file_exists() {
     let (mut count, mut missing) = (0, Vec::new());
     for file in files() {
