@@ -19,17 +19,21 @@ use evenkeel_wire::reply::Reply;
 use super::anti_entropy::listed;
 use super::commands::partial;
 use super::coordinator::Call;
-use super::replica::{HASH_BITS, position, positions, yield_at};
+use super::replica::{HASH_BITS, into_rounds, position, positions, yield_at};
 use super::serve::LISTED_COUNT_MAX;
 use super::{MultiMaster, Result, decode_vector, dropped, encode_vector, is_deleted, malformed};
 use crate::cache::no_key_range_error;
 use crate::command::scan::{self, Filter};
 use crate::command::{AllKeys, OwnedInvocation};
+use crate::diagnostics::buggify::batch_limit;
 use crate::pipeline::PipelineOrder;
 use crate::router::all_keys::{self, ShardReader};
 
 /// The position after the last key.
 const END: u64 = (SLOT_COUNT as u64) << HASH_BITS;
+
+/// A flush lists this many bytes of deletes before it writes them, so that they cover many hash slots.
+const LISTED_SIZE_MAX: usize = 16 * 1024 * 1024;
 
 /// Some keys with their versions, and the position at which they end. It omits a key if every listing
 /// has seen its delete.
@@ -145,23 +149,42 @@ impl MultiMaster {
 
     async fn flush(self: &Rc<Self>, call: Call) -> Result<()> {
         let (mut start, mut has_written) = (0, false);
+        let failed = |error, has_written: bool| if has_written { partial(error) } else { error };
         while start < END {
-            let failed = |error| if has_written { partial(error) } else { error };
-            let page;
-            (page, start) = self.page(call, start..END, u64::MAX).await.map_err(failed)?;
-            let delete = |(key, versions): (Bytes, VersionSet)| Write {
-                key,
-                context: encode_vector(versions.context()),
-                replaces_all: true,
-                after: versions.latest().map_or(0, |sibling| sibling.timestamp.0),
-                ..Write::default()
-            };
-            let writes: Vec<Write> = page.into_iter().map(delete).collect();
-            let is_empty = writes.is_empty();
-            self.write_all(call, writes).await.map_err(failed)?;
-            has_written |= !is_empty;
+            let deletes;
+            (deletes, start) =
+                self.list_deletes(call, start).await.map_err(|it| failed(it, has_written))?;
+            for round in into_rounds(deletes, |delete| &delete.key) {
+                self.write_all(call, round).await.map_err(|it| failed(it, has_written))?;
+                has_written = true;
+            }
         }
         Ok(())
+    }
+
+    /// Returns the deletes for the next keys from a position on, and the position after them.
+    async fn list_deletes(
+        self: &Rc<Self>,
+        call: Call,
+        mut start: u64,
+    ) -> Result<(Vec<Write>, u64)> {
+        let (mut deletes, mut size) = (Vec::new(), 0);
+        while start < END && size < batch_limit(LISTED_SIZE_MAX) {
+            let page;
+            (page, start) = self.page(call, start..END, u64::MAX).await?;
+            for (key, versions) in page {
+                size += size_of::<Write>() + key.len();
+                deletes.push(Write {
+                    key,
+                    context: encode_vector(versions.context()),
+                    replaces_all: true,
+                    after: versions.latest().map_or(0, |sibling| sibling.timestamp.0),
+                    ..Write::default()
+                });
+            }
+            runtime::yield_now().await;
+        }
+        Ok((deletes, start))
     }
 
     /// Returns the keys of a page that have a sibling which `VGET` would show.

@@ -22,7 +22,7 @@ use evenkeel_wire::peer::multi_master::{Merge, Operation};
 
 use super::anti_entropy::{Pass, hashes};
 use super::layout::Layout;
-use super::replica::Replica;
+use super::replica::{Replica, into_rounds};
 use super::{MultiMaster, RENEWAL_DELAY_MS_MAX, Result, encode_set, join_all};
 use crate::context::now;
 use crate::protocol_events::VersionEvent;
@@ -81,8 +81,12 @@ pub(super) async fn discard_expired(node: Rc<MultiMaster>, replica: Rc<Replica>)
                 locked.store(versions, WriteClass::Delete).await
             }
         };
-        let results = join_all(replica.due_discards(now_ms, WINDOW).into_iter().map(discard)).await;
-        if results.iter().flatten().count() < WINDOW {
+        let mut discarded_count = 0;
+        for keys in into_rounds(replica.due_discards(now_ms, WINDOW), |key| key) {
+            discarded_count +=
+                join_all(keys.into_iter().map(&discard)).await.iter().flatten().count();
+        }
+        if discarded_count < WINDOW {
             runtime::next_tick(node.heartbeats(2)).await;
         }
     }
@@ -133,7 +137,8 @@ impl Purger {
                 .filter(|it| !self.node.context.is_self(*it))
                 .collect(),
         });
-        for window in purged.chunks(WINDOW) {
+        let purged = into_rounds(purged, |((_, key), _)| key);
+        for window in purged.iter().flat_map(|some| some.chunks(WINDOW)) {
             let purges =
                 window.iter().cloned().map(|(entry, it)| Rc::clone(&round).purge(entry, it));
             join_all(purges).await.into_iter().collect::<Result<()>>()?;

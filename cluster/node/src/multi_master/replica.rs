@@ -7,7 +7,7 @@
 //! a key must not be dropped before it completes.
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use bytes::Bytes;
@@ -28,6 +28,9 @@ use crate::task::WriteClass;
 
 /// Hash slots share this many locks.
 const LOCK_COUNT: usize = 1024;
+/// Work on many keys has this many of one hash slot in progress. Each holds the slot's lock until the
+/// disk has flushed, so more would only make the clients' writes to that slot wait, and time out.
+const KEYS_PER_SLOT_MAX: usize = 4;
 /// Number of bits of a key's position that order the keys of a hash slot.
 pub(super) const HASH_BITS: u32 = 39;
 /// Number of keys that a scan reads before it lets other tasks run.
@@ -68,6 +71,22 @@ pub(super) fn position(key: &[u8]) -> u64 {
 
 pub(super) fn positions(slots: &Range<u16>) -> Range<u64> {
     u64::from(slots.start) << HASH_BITS..u64::from(slots.end) << HASH_BITS
+}
+
+/// Divides work on keys into rounds that each have only a few keys of any hash slot.
+pub(super) fn into_rounds<T>(items: Vec<T>, key_of: fn(&T) -> &Bytes) -> Vec<Vec<T>> {
+    let mut rounds: Vec<Vec<T>> = Vec::new();
+    let mut counts: BTreeMap<u16, usize> = BTreeMap::new();
+    for item in items {
+        let count = counts.entry(slots::slot(key_of(&item))).or_default();
+        let number = *count / KEYS_PER_SLOT_MAX;
+        *count += 1;
+        if number == rounds.len() {
+            rounds.push(Vec::new());
+        }
+        rounds[number].push(item);
+    }
+    rounds
 }
 
 impl Replica {
@@ -288,5 +307,19 @@ impl Locked<'_> {
 pub(super) async fn yield_at(index: usize) {
     if index.is_multiple_of(KEYS_PER_STEP) {
         runtime::yield_now().await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_has_keys_of_all_slots_but_few_of_each() {
+        let keys = [("a", 10), ("b", 5)].into_iter().flat_map(|(tag, count)| {
+            (0..count).map(move |number| Bytes::from(format!("{{{tag}}}{number}")))
+        });
+        let rounds = into_rounds(keys.collect(), |key| key);
+        assert_eq!(Vec::from_iter(rounds.iter().map(Vec::len)), [8, 5, 2]);
     }
 }
