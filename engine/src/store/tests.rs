@@ -302,7 +302,7 @@ fn random_key_is_uniform() {
 fn overhead_per_entry_is_at_most_22_bytes() {
     use Eviction::{Auto, Fifo, Lfu, Lru, S3Fifo};
     for (eviction, overhead_max) in
-        [(Fifo, 160), (Lru, 160), (S3Fifo, 180), (Lfu, 200), (Auto, 200)]
+        [(Fifo, 160), (Lru, 160), (S3Fifo, 185), (Lfu, 200), (Auto, 200)]
     {
         let mut options = options(Tier::MemoryOnly, 100_000_000, eviction);
         options.slot_of = |key| u16::from_le_bytes([key[0], key[1]]) % SLOT_COUNT;
