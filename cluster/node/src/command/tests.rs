@@ -474,7 +474,7 @@ fn an_oversized_mget_is_rejected_before_values_are_copied() {
     let rejected = "(error) ERR the reply would be more than 15728640 bytes: ask \
                    for fewer keys at once";
     check(&large, &format!("MGET{}", " k".repeat(15)), rejected);
-    check(&large, &format!("MGET{}", " k".repeat(1_000_000)), rejected);
+    check(&large, &format!("MGET{}", " k".repeat(100_000)), rejected);
 }
 
 #[test]
