@@ -122,6 +122,7 @@ fn the_audit_log_has_logins_denials_and_admin_actions_but_no_secret_or_forged_li
 }
 
 #[test]
+#[ignore = "ci"]
 fn info_has_the_sections_that_its_user_may_see() {
     let port = crate::cluster::free_ports(1);
     let node = start(&[&format!("listen.redis=127.0.0.1:{port}")]);

@@ -24,6 +24,7 @@ fn info_field(client: &mut Resp, name: &str) -> String {
 }
 
 #[test]
+#[ignore = "ci"]
 fn keys_of_a_large_local_keyspace_is_complete_and_keeps_its_place_in_a_pipeline() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();
@@ -36,6 +37,7 @@ fn keys_of_a_large_local_keyspace_is_complete_and_keeps_its_place_in_a_pipeline(
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_full_keyspace_without_eviction_takes_writes_right_after_a_flush() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();

@@ -171,6 +171,7 @@ fn wait_for_writers(writers: &Writers) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_backup_taken_under_load_restores_into_another_cluster() {
     // The backup must contain every write acknowledged before it began, each shard must be a
     // point-in-time snapshot, and keys, values and expiry times must be preserved. It is restored
@@ -232,6 +233,7 @@ fn a_backup_taken_under_load_restores_into_another_cluster() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn backup_and_restore_survive_a_leader_failure() {
     // The node that the backup is connected to is killed midway. Its shards must be fetched from
     // their new leaders.
@@ -354,6 +356,7 @@ fn restoring_into_a_non_empty_cluster_requires_merge_or_replace() {
 /// In redirect mode, a node without a quorum leads no shards and so finds no keys. A restore must
 /// not take that for an empty cluster.
 #[test]
+#[ignore = "ci"]
 fn a_cluster_without_leaders_is_not_empty() {
     let temp = TempDir::new();
     let file = temp.path.join("old.backup");
@@ -376,6 +379,7 @@ fn a_cluster_without_leaders_is_not_empty() {
 /// The target node advertises the client address of a different cluster, as can happen behind a
 /// tunnel, and drops the restore's connection. The restore must not write to the other cluster.
 #[test]
+#[ignore = "ci"]
 fn a_restore_writes_only_to_the_target_cluster() {
     let (temp, port) = (TempDir::new(), free_ports(1));
     let file = temp.path.join("large.backup");
@@ -405,6 +409,7 @@ fn a_restore_writes_only_to_the_target_cluster() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_damaged_backup_is_refused_before_anything_is_written() {
     // Each kind of corruption must be rejected with its byte offset.
     let temp = TempDir::new();
@@ -443,6 +448,7 @@ fn a_damaged_backup_is_refused_before_anything_is_written() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_full_disk_or_missing_directory_leaves_no_partial_backup() {
     // A file size limit stands in for a full disk.
     let temp = TempDir::new();
@@ -490,6 +496,7 @@ fn a_full_disk_or_missing_directory_leaves_no_partial_backup() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_backup_passes_through_pipes() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 1);

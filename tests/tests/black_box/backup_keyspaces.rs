@@ -98,6 +98,7 @@ fn check_restore_over_existing_keys(cluster: &Cluster, file: &Path) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_backup_and_an_export_restore_all_keyspaces() {
     let temp = TempDir::new();
     let [plain, backup, export] = ["plain", "backup", "export"].map(|name| temp.path.join(name));

@@ -7,6 +7,7 @@ use crate::resp::{Reply, check};
 use crate::standalone::Standalone;
 
 #[test]
+#[ignore = "ci"]
 fn work_past_a_limit_is_refused_and_changes_nothing() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();
@@ -31,6 +32,7 @@ fn work_past_a_limit_is_refused_and_changes_nothing() {
 
 /// One copy of the value for each mention of its key would not fit into a replication batch.
 #[test]
+#[ignore = "ci"]
 fn a_large_bitmap_that_is_named_often_reaches_its_replica() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4"]);

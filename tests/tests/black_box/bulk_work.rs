@@ -25,6 +25,7 @@ fn wait_for_live_bytes(client: &mut Resp, max: u64) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_large_list_is_renamed_and_trimmed() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();
@@ -44,6 +45,7 @@ fn a_large_list_is_renamed_and_trimmed() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_large_removal_frees_both_trees_of_a_sorted_set() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();

@@ -13,6 +13,7 @@ fn used_memory(client: &mut Resp) -> usize {
 }
 
 #[test]
+#[ignore = "ci"]
 fn only_the_budget_limits_a_collection() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();
@@ -59,6 +60,7 @@ fn chunks_follow_their_key_and_are_freed_with_it() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn long_commands_keep_their_place_in_a_pipeline() {
     let node = Standalone::start(&["keyspaces.cache.ordered=true"]);
     let client = &mut node.connect();

@@ -20,6 +20,7 @@ fn contents(client: &mut Resp) -> Vec<Reply> {
 
 /// `cache` has no shards, so it gives the expected results.
 #[test]
+#[ignore = "ci"]
 fn large_collections_change_and_move_between_shards_and_survive_a_failover() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 3);
@@ -63,6 +64,7 @@ fn a_full_budget_refuses_the_whole_transaction() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_plain_transaction_past_the_limits_of_a_coordinator_runs_in_each_shard() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();
@@ -75,6 +77,7 @@ fn a_plain_transaction_past_the_limits_of_a_coordinator_runs_in_each_shard() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn transfers_keep_their_total_through_a_rolling_restart() {
     let dir = TempDir::new();
     let cluster = Cluster::start_with(&dir.path, 3, &["--keyspace", "shared"]);

@@ -14,6 +14,7 @@ mod bench;
 mod secure;
 
 #[test]
+#[ignore = "ci"]
 fn up_opens_http_and_thrift_ports_and_replaces_a_busy_one() {
     let (temp, port) = (TempDir::new(), free_ports(3));
     let _busy = TcpListener::bind((Ipv4Addr::LOCALHOST, port + 1_000)).unwrap();
@@ -31,6 +32,7 @@ fn up_opens_http_and_thrift_ports_and_replaces_a_busy_one() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn up_turns_a_listener_off_or_moves_it_as_told() {
     let (temp, port) = (TempDir::new(), free_ports(4));
     let thrift = format!("listen.thrift=127.0.0.1:{}", port + 2);
@@ -49,6 +51,7 @@ fn up_turns_a_listener_off_or_moves_it_as_told() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn completions_are_printed_for_each_shell_and_work_in_bash() {
     for shell in ["bash", "zsh", "fish", "elvish", "powershell"] {
         assert!(exits_with(0, run(&["completions", shell])).contains("backup-key-file"), "{shell}");

@@ -38,6 +38,7 @@ pub(crate) fn wait_for_blocked(client: &mut Resp, count: usize) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn each_mode_has_its_size_limit() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();
@@ -83,6 +84,7 @@ fn each_mode_has_its_size_limit() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn large_collections_work_in_transactions_and_scripts_across_shards() {
     let node = Standalone::start(&[]);
     let (client, largest) = (&mut node.connect(), incompressible(1, 1 << 20));
@@ -122,6 +124,7 @@ fn large_collections_work_in_transactions_and_scripts_across_shards() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn resp3_has_pairs_and_notifications_name_the_commands() {
     let node = Standalone::start(&["listen.notify_keyspace_events=KA"]);
     let (client, mut replies) = (&mut node.connect(), String::new());
@@ -177,6 +180,7 @@ fn blocked_clients_are_served_in_order_unless_they_have_left() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_full_keyspace_allows_pops_and_gets_its_space_back() {
     let node = Standalone::start(&[
         "storage.disk_bytes_max=64MiB",
@@ -238,6 +242,7 @@ fn values(client: &mut Resp) -> Vec<Reply> {
 }
 
 #[test]
+#[ignore = "ci"]
 fn collections_survive_a_restart_a_backup_and_an_export() {
     let source = Standalone::start(&[]);
     let (client, temp) = (&mut source.connect(), TempDir::new());

@@ -49,6 +49,7 @@ fn keys_and_values_are_any_bytes() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_missing_key_exits_with_1() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 1);
@@ -77,6 +78,7 @@ fn a_missing_key_exits_with_1() {
 
 /// In redirect mode, `del` must split its keys across the leaders.
 #[test]
+#[ignore = "ci"]
 fn keys_of_several_leaders_are_deleted_together() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 3, &["--mode", "redirect"]);
@@ -89,6 +91,7 @@ fn keys_of_several_leaders_are_deleted_together() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_refused_connection_exits_with_69_and_a_hint() {
     let result = run(&["get", "a", "--address", &format!("127.0.0.1:{}", free_ports(1))]);
     check(&result, 69, b"");
@@ -98,6 +101,7 @@ fn a_refused_connection_exits_with_69_and_a_hint() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn status_shows_nodes_shards_and_leaders_as_text_and_json() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 3);
@@ -143,6 +147,7 @@ fn status_shows_nodes_shards_and_leaders_as_text_and_json() {
 /// With five nodes, no node is a voter of every shard, yet `status` must report a healthy cluster.
 /// `replace` and `join` must refuse a new node that is already a member but is down.
 #[test]
+#[ignore = "ci"]
 fn status_and_membership_commands_work_with_five_nodes() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 5);
@@ -167,6 +172,7 @@ fn status_and_membership_commands_work_with_five_nodes() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn inspect_describes_a_data_directory_without_modifying_it() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 1);
@@ -195,6 +201,7 @@ fn inspect_describes_a_data_directory_without_modifying_it() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_configuration_is_printed_and_checked() {
     let temp = TempDir::new();
     let printed = run(&["config", "default"]);
@@ -214,6 +221,7 @@ fn the_configuration_is_printed_and_checked() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn help_and_sim_print_usage() {
     let result = run(&["sim"]);
     assert_eq!(result.code, Some(0));

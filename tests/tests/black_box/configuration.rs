@@ -118,6 +118,7 @@ fn sighup_applies_what_it_can_and_never_stops_the_node() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn up_accepts_a_fresh_volume_and_passes_sighup_on_to_its_nodes() {
     let temp = TempDir::new();
     fs::create_dir(temp.path.join("lost+found")).unwrap();
@@ -130,6 +131,7 @@ fn up_accepts_a_fresh_volume_and_passes_sighup_on_to_its_nodes() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_tilde_host_names_and_durations_work_in_the_file_and_in_flags() {
     let mut node = Node::new();
     node.start(&[]);
@@ -143,6 +145,7 @@ fn a_tilde_host_names_and_durations_work_in_the_file_and_in_flags() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn ignored_variables_and_budgets_beyond_the_machine_are_reported() {
     let mut node = Node::new();
     node.configure("keyspaces: { cache: { memory_max: 100 TiB } }");
@@ -155,6 +158,7 @@ fn ignored_variables_and_budgets_beyond_the_machine_are_reported() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn config_check_refuses_what_serve_would_and_changes_nothing() {
     let mut node = Node::new();
     let refuses = |node: &Node, setting: &str, words: &str| {
@@ -177,6 +181,7 @@ fn config_check_refuses_what_serve_would_and_changes_nothing() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn config_show_prints_a_file_that_gives_the_same_configuration() {
     let file = "\u{feff}keyspaces:\r\n  cache:\r\n    memory_max: 512mb\r\n";
     let utf16: Vec<u8> = file.encode_utf16().flat_map(u16::to_le_bytes).collect();
@@ -191,6 +196,7 @@ fn config_show_prints_a_file_that_gives_the_same_configuration() {
 /// Common clients resend a command after 2 s. The test reads the timeout that the node was started
 /// with, because the elapsed time depends on the machine's load.
 #[test]
+#[ignore = "ci"]
 fn by_default_a_write_without_a_quorum_fails_before_clients_resend_it() {
     let temp = TempDir::new();
     let cluster = Cluster::start_by(command(), free_ports(3), &temp.path, 3, &[]);

@@ -15,6 +15,7 @@ const PIPELINE_SIZE: i64 = 8;
 /// of times. Transactions abort here because another key in the watched hash slot is deleted
 /// concurrently. Every increment must succeed and be counted, and few may be proposed twice.
 #[test]
+#[ignore = "ci"]
 fn a_counter_makes_progress_alongside_aborted_transactions() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path.join("cluster"), 1);

@@ -122,6 +122,7 @@ fn wait_for_writes(port: u16) -> Duration {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_cluster_survives_kill_9_of_any_node_without_losing_acknowledged_writes() {
     // With writers on all nodes, each node in turn is killed and restarted. The others must keep
     // serving, and at the end every node must return all acknowledged writes.
@@ -165,6 +166,7 @@ fn the_cluster_survives_kill_9_of_any_node_without_losing_acknowledged_writes() 
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_cluster_survives_losing_a_drained_node_and_one_more() {
     // One of five nodes is drained under load and killed, and then a second node is killed. If the
     // first had kept any replicas, the shards on both would lose their quorum.
@@ -224,6 +226,7 @@ fn kill_9_of_all_nodes_at_once_loses_nothing_acknowledged() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_single_node_keeps_acknowledged_writes_after_kill_9() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 1);

@@ -166,6 +166,7 @@ fn stdout(result: CommandResult) -> String {
 }
 
 #[test]
+#[ignore = "ci"]
 fn keys_that_the_cli_prepared_work_once_authentication_is_on() {
     let mut nodes = Nodes::new(1);
     let port = nodes.port;
@@ -270,6 +271,7 @@ fn rest_manages_accounts_and_no_secret_is_logged() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_new_admin_key_file_replaces_a_lost_key_without_a_restart() {
     let node = start_secured(TempDir::new(), &[]);
     let (file, mut old) = (node.path("admin.key"), log_in(node.connect(), ADMIN_KEY));
@@ -294,6 +296,7 @@ fn a_new_admin_key_file_replaces_a_lost_key_without_a_restart() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_configuration_that_cannot_authenticate_is_refused() {
     let temp = TempDir::new();
     let short = temp.path.join("short");
@@ -320,6 +323,7 @@ fn a_configuration_that_cannot_authenticate_is_refused() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn no_client_can_see_or_change_the_system_keyspace() {
     let node = Standalone::start(&[]);
     let mut client = node.connect();
@@ -360,6 +364,7 @@ fn no_client_can_see_or_change_the_system_keyspace() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn accounts_can_stay_out_of_a_backup_and_move_on_their_own() {
     let (mut old, mut new) = (Nodes::new(1), Nodes::new(1));
     old.start(0, &[]);

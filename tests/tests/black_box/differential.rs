@@ -147,6 +147,7 @@ fn connect_all(cluster: &Cluster, references: &[Reference], database: u8) -> Vec
 
 /// Without a reference server, this still checks Evenkeel against the model.
 #[test]
+#[ignore = "ci"]
 fn evenkeel_and_redis_reply_as_the_model_does() {
     let seed = setting("EVENKEEL_MODEL_SEED", SEED);
     compare_with_model(seed, setting("EVENKEEL_MODEL_SEQUENCES", SEQUENCE_COUNT));

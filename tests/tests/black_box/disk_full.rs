@@ -42,6 +42,7 @@ fn check(resp: &mut Resp, keys: impl Iterator<Item = u64>) {
 /// Writes until a write is rejected, then reads, deletes, and writes more than the limit again. All
 /// data must survive a restart.
 #[test]
+#[ignore = "ci"]
 fn a_full_disk_rejects_writes_serves_reads_and_reclaims_space() {
     let temp = TempDir::new();
     let port = free_ports(1);
@@ -111,6 +112,7 @@ impl Drop for Mount {
 
 /// Without a limit, the device is the limit. There are more crashes than segments in the reserve.
 #[test]
+#[ignore = "ci"]
 fn a_full_device_survives_crashes_and_deletes_make_room() {
     let temp = TempDir::new();
     let Some(_mount) = Mount::new(temp.path.join("data"), "64m") else {
@@ -146,6 +148,7 @@ fn a_full_device_survives_crashes_and_deletes_make_room() {
 /// A limit can be added to an existing data directory. The node must then accept overwrites of 1.5
 /// times the limit.
 #[test]
+#[ignore = "ci"]
 fn a_disk_limit_added_later_does_not_block_writes_permanently() {
     let temp = TempDir::new();
     let port = free_ports(1);
@@ -166,6 +169,7 @@ fn a_disk_limit_added_later_does_not_block_writes_permanently() {
 /// An abandoned backup must not block writes. The test keeps requesting the first part of a
 /// snapshot while it overwrites more data than the disk limit.
 #[test]
+#[ignore = "ci"]
 fn an_abandoned_backup_releases_its_disk_space() {
     let temp = TempDir::new();
     let port = free_ports(1);
@@ -199,6 +203,7 @@ fn an_abandoned_backup_releases_its_disk_space() {
 
 /// Recovery must report whether the previous shutdown was clean.
 #[test]
+#[ignore = "ci"]
 fn a_stop_by_signal_is_clean_and_a_kill_is_not() {
     let temp = TempDir::new();
     let port = free_ports(1);

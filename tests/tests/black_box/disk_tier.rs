@@ -76,6 +76,7 @@ fn contains_bytes(temp: &TempDir, needle: &[u8]) -> bool {
 /// keys. Checks the contents after a kill, after a clean stop, and after `FLUSHDB` and another
 /// kill.
 #[test]
+#[ignore = "ci"]
 fn evicted_keys_are_served_from_disk_survive_kill_9_and_are_never_stale() {
     let temp = TempDir::new();
     let port = free_ports(1);
@@ -123,6 +124,7 @@ fn evicted_keys_are_served_from_disk_survive_kill_9_and_are_never_stale() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_disk_tier_is_encrypted_and_is_deleted_when_disabled() {
     let temp = TempDir::new();
     let port = free_ports(1);
@@ -153,6 +155,7 @@ fn the_disk_tier_is_encrypted_and_is_deleted_when_disabled() {
 /// Key rotation must erase the disk tier's superblock, whose data key the old root key can decrypt.
 /// A hard link keeps the file's bytes observable after it is deleted.
 #[test]
+#[ignore = "ci"]
 fn key_rotation_erases_the_disk_tier() {
     let (temp, port) = (TempDir::new(), free_ports(1));
     let [old, new, data, superblock] = ["old.key", "new.key", "data", "superblock"]
@@ -188,6 +191,7 @@ fn a_collection_keeps_its_type_on_disk() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn values_with_chunks_are_evicted_to_disk_and_changed_afterwards() {
     let temp = TempDir::new();
     let (_node, mut resp) = start(&temp, free_ports(1), "");

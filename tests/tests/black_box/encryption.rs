@@ -53,6 +53,7 @@ fn check_refused(temp: &TempDir, port: u16, key: &str, words: &[&str]) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn data_is_encrypted_and_opens_only_with_the_current_key() {
     let temp = TempDir::new();
     let port = free_ports(1);

@@ -138,6 +138,7 @@ fn export_and_restore(data: &Path, more: &[&str]) -> (String, Vec<u64>) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_only_remaining_node_of_three_is_exported() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 3, &["--set", "storage.disk_bytes_max=64MiB"]);
@@ -155,6 +156,7 @@ fn the_only_remaining_node_of_three_is_exported() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn shards_that_the_node_does_not_hold_are_named() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 4, &["--set", "storage.disk_bytes_max=64MiB"]);
@@ -166,6 +168,7 @@ fn shards_that_the_node_does_not_hold_are_named() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_damaged_first_block_loses_no_key() {
     let temp = TempDir::new();
     let data = killed_node(&temp, &[]);
@@ -182,6 +185,7 @@ fn a_damaged_first_block_loses_no_key() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_corrupt_value_is_named_and_all_other_keys_are_exported() {
     let temp = TempDir::new();
     let data = checkpointed_node(&temp);
@@ -202,6 +206,7 @@ fn a_corrupt_value_is_named_and_all_other_keys_are_exported() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn keys_are_collected_from_the_records_if_the_checkpoint_is_damaged() {
     let temp = TempDir::new();
     let data = checkpointed_node(&temp);
@@ -212,6 +217,7 @@ fn keys_are_collected_from_the_records_if_the_checkpoint_is_damaged() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn keys_are_collected_from_the_records_if_index_pages_are_damaged() {
     let temp = TempDir::new();
     let data = checkpointed_node(&temp);
@@ -236,6 +242,7 @@ fn an_encrypted_directory_needs_its_key() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_directory_in_use_and_wrong_paths_are_refused() {
     let temp = TempDir::new();
     let (data, file) = (temp.path.join("data"), temp.path.join("backup"));

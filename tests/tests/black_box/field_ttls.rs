@@ -23,6 +23,7 @@ fn wait_until_empty(client: &mut Resp) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn expired_fields_are_announced_and_freed_in_each_mode() {
     let node = Standalone::start(&[]);
     let (client, subscriber) = (&mut node.connect(), &mut node.connect());

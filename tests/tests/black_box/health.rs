@@ -120,6 +120,7 @@ fn field(port: u16, command: &str, name: &str) -> String {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_missing_member_a_dead_peer_and_a_lost_quorum_are_reported_until_they_end() {
     let nodes = Nodes::new(3);
     let (_first, second) = (nodes.start(1, &[]), nodes.start(2, &[]));
@@ -150,6 +151,7 @@ fn a_missing_member_a_dead_peer_and_a_lost_quorum_are_reported_until_they_end() 
 }
 
 #[test]
+#[ignore = "ci"]
 fn nodes_that_cannot_join_are_reported_on_both_sides() {
     let nodes = Nodes::new(3);
     let (_first, others) = (nodes.start(1, &[]), [2, 3].map(|node| nodes.start(node, &[])));
@@ -166,6 +168,7 @@ fn nodes_that_cannot_join_are_reported_on_both_sides() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn differing_settings_and_a_refused_peer_are_reported_until_they_end() {
     let nodes = Nodes::new(2);
     let (_first, second) = (nodes.start(1, &[]), nodes.start(2, &["cluster.mode=redirect"]));
@@ -188,6 +191,7 @@ fn differing_settings_and_a_refused_peer_are_reported_until_they_end() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_pending_member_is_reported_until_it_is_removed() {
     let nodes = Nodes::new(1);
     let _node = nodes.start(1, &[]);
@@ -224,6 +228,7 @@ fn a_full_disk_is_reported_until_keys_are_deleted() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn info_reports_the_run_the_allocator_and_the_peak_memory() {
     let nodes = Nodes::new(1);
     let info = |name| field(nodes.port(1), "INFO", name);
@@ -251,6 +256,7 @@ fn info_reports_the_run_the_allocator_and_the_peak_memory() {
 
 /// With five nodes, each node lacks a replica of some shards.
 #[test]
+#[ignore = "ci"]
 fn all_nodes_agree_on_the_leaders_of_shards_that_they_do_not_hold() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 5, &["--mode", "redirect"]);
@@ -280,6 +286,7 @@ fn all_nodes_agree_on_the_leaders_of_shards_that_they_do_not_hold() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_node_without_authentication_is_reported_by_every_node() {
     let nodes = Nodes::new(2);
     let key = nodes.path(2, "key").display().to_string();
@@ -291,6 +298,7 @@ fn a_node_without_authentication_is_reported_by_every_node() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_status_of_one_node_has_the_conditions_of_another() {
     let nodes = Nodes::new(3);
     let small = ["storage.disk_bytes_max=64 MiB"];

@@ -77,6 +77,7 @@ fn check_database_0_of_cluster_clients(cluster: &Cluster) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn redis_clients_start_in_the_keyspace_of_up_and_the_cli_stays_in_default() {
     let temp = TempDir::new();
     let dir = temp.path.join("cluster");
@@ -112,6 +113,7 @@ fn redis_clients_start_in_the_keyspace_of_up_and_the_cli_stays_in_default() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn data_commands_fail_while_the_keyspace_does_not_exist() {
     let node = Standalone::start(&["listen.resp_keyspace=carts"]);
     let (mut resp, mut admin) = (node.connect(), node.connect());

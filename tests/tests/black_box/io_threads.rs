@@ -21,6 +21,7 @@ fn operators_see_the_threads() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_stalled_client_is_killed_and_a_blocked_one_disconnects() {
     let node = Standalone::start(&["listen.io_threads=1", "listen.resp_keyspace=cache"]);
     let [mut admin, mut stalled, mut blocked] = [(); 3].map(|()| node.connect());

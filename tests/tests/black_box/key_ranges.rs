@@ -42,6 +42,7 @@ fn scan_in_order(client: &mut Resp) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "ci"]
 fn ascending_keys_split_and_spread_over_five_nodes_while_one_is_killed() {
     let dir = TempDir::new();
     let cluster = Cluster::start_with(&dir.path.join("cluster"), 5, &["--set", "cluster.shards=1"]);

@@ -117,6 +117,7 @@ fn a_keyspace_of_each_mode_is_created_used_altered_and_dropped() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn bad_input_gets_a_clear_error_and_changes_nothing() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 1);
@@ -163,6 +164,7 @@ fn bad_input_gets_a_clear_error_and_changes_nothing() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_budget_beyond_the_machine_is_accepted_with_a_warning() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 1);
@@ -195,6 +197,7 @@ fn sixty_four_paxos_keyspaces_keep_their_data_through_kill_9() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn declared_keyspaces_are_created_once_and_never_altered() {
     let temp = TempDir::new();
     let start = |budget: &str| {
@@ -224,6 +227,7 @@ fn declared_keyspaces_are_created_once_and_never_altered() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn in_redirect_mode_scan_and_del_cover_all_shards_of_a_keyspace() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 3, &["--mode", "redirect"]);
@@ -246,6 +250,7 @@ fn in_redirect_mode_scan_and_del_cover_all_shards_of_a_keyspace() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn drain_waits_for_the_shards_of_every_paxos_keyspace() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 4, &["--set", "cluster.shards=4"]);

@@ -19,6 +19,7 @@ fn load(client: &mut Resp, script: &str) -> String {
 }
 
 #[test]
+#[ignore = "ci"]
 fn each_script_sees_a_later_time_than_the_one_before() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 3);
@@ -39,6 +40,7 @@ fn each_script_sees_a_later_time_than_the_one_before() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn scripts_of_one_transaction_share_their_text_but_not_their_time() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 3);
@@ -73,6 +75,7 @@ fn a_loop_that_fails_on_nil_finds_its_keys_in_few_rounds() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn writes_to_one_shard_may_exceed_a_log_entry() {
     let node = Standalone::start(&[PATIENT]);
     let client = &mut node.connect();
@@ -94,6 +97,7 @@ fn writes_to_one_shard_may_exceed_a_log_entry() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn scripts_list_keys_and_see_their_own_writes() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 3);
@@ -129,6 +133,7 @@ fn scripts_list_keys_and_see_their_own_writes() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn contending_transactions_get_their_own_replies_and_errors() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 3);

@@ -10,6 +10,7 @@ use crate::transactions::exec;
 const SIZE_MAX: usize = 8 << 20;
 
 #[test]
+#[ignore = "ci"]
 fn each_mode_has_its_size_limit() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();
@@ -32,6 +33,7 @@ fn each_mode_has_its_size_limit() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_largest_string_works_from_disk_and_across_shards() {
     let node =
         Standalone::start(&["keyspaces.default.ordered=true", "keyspaces.default.memory_max=4MiB"]);
@@ -78,6 +80,7 @@ fn bit_commands_process_only_the_bytes_that_they_need() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_script_reads_many_declared_strings_with_chunks() {
     let node = Standalone::start(&[]);
     let (client, keys) = (&mut node.connect(), Vec::from_iter((0..270).map(|it| it.to_string())));

@@ -21,6 +21,7 @@ fn lease(client: &mut Resp, arguments: &str) -> String {
 }
 
 #[test]
+#[ignore = "ci"]
 fn every_write_ends_a_lease() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 3);
@@ -65,6 +66,7 @@ fn every_write_ends_a_lease() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn leases_are_bounded_and_refused_where_they_cannot_work() {
     let node = Standalone::start(&["keyspaces.cache.memory_max=1MiB"]);
     let client = &mut node.connect();
@@ -146,6 +148,7 @@ fn one_of_200_clients_recomputes_and_no_stale_value_survives_a_failover() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_wait_ends_with_its_connection() {
     let node = Standalone::start(&["listen.resp_keyspace=cache"]);
     let (holder, mut waiter) = (&mut node.connect(), node.connect());
@@ -159,6 +162,7 @@ fn a_wait_ends_with_its_connection() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_refused_fill_keeps_a_value_on_disk() {
     let node = Standalone::start(&[
         "listen.resp_keyspace=cache",

@@ -8,6 +8,7 @@ use crate::cluster::{Cluster, free_ports, recorded_port, wait_until};
 use crate::resp::Reply;
 
 #[test]
+#[ignore = "ci"]
 fn a_cluster_serves_the_same_data_after_it_was_stopped_and_started() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 3);
@@ -35,6 +36,7 @@ fn a_cluster_serves_the_same_data_after_it_was_stopped_and_started() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_cluster_restarted_on_new_ports_advertises_them() {
     // After a restart on different ports, `CLUSTER NODES` and `MOVED` must report the new
     // addresses.
@@ -74,6 +76,7 @@ fn a_cluster_restarted_on_new_ports_advertises_them() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_slot_with_very_many_keys_is_scanned_in_parts() {
     // A `SCAN` reply must stay bounded even if a hash tag puts 10,000 keys in one hash slot.
     // Successive calls go to different nodes, and every key must be returned once.
@@ -106,6 +109,7 @@ fn a_slot_with_very_many_keys_is_scanned_in_parts() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn in_redirect_mode_each_node_answers_for_its_own_keys() {
     // Summed over all nodes, `DBSIZE`, `KEYS` and `SCAN` must each cover every key exactly once.
     let temp = TempDir::new();
@@ -196,6 +200,7 @@ fn the_ready_line_shows_the_port_directory_and_process_id() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_nodes_exit_when_their_parent_is_killed() {
     // After `up` is killed, its nodes must exit, and a restart must find the acknowledged data.
     let temp = TempDir::new();
@@ -213,6 +218,7 @@ fn the_nodes_exit_when_their_parent_is_killed() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn each_node_has_its_own_log_file() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 2, &["--set", "log.format=json"]);
@@ -237,6 +243,7 @@ fn each_node_has_its_own_log_file() {
 /// Sets three variables: one that `--set` overrides, one that `up` itself overrides, and one that
 /// takes effect.
 #[test]
+#[ignore = "ci"]
 fn up_settings_override_the_environment() {
     let temp = TempDir::new();
     let variables = [

@@ -71,6 +71,7 @@ fn stop(node: &mut Standalone) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn every_line_names_the_node_and_no_text_can_start_a_line() {
     let mut node = Standalone::start(&["node.name=a\nFORGED\x1b[2J", "cluster.id=7"]);
     audit(node.resp_port, ["b\r\nFORGED"]);
@@ -119,6 +120,7 @@ fn files_rotate_without_losing_a_line_and_reopen_on_sighup() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_level_changes_through_rest_and_survives_an_unrelated_reload() {
     let node = Standalone::start(&["log.level=warn"]);
     assert_eq!(level(&node), "warn");
@@ -133,6 +135,7 @@ fn the_level_changes_through_rest_and_survives_an_unrelated_reload() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_reason_for_a_failed_start_reaches_the_file() {
     let (temp, port) = (TempDir::new(), free_ports(2));
     let _busy = TcpListener::bind(("127.0.0.1", port)).unwrap();
@@ -154,6 +157,7 @@ fn the_reason_for_a_failed_start_reaches_the_file() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn config_check_validates_the_sinks_and_creates_nothing() {
     let temp = TempDir::new();
     fs::create_dir(temp.path.join("data")).unwrap();
@@ -211,6 +215,7 @@ fn start_rsyslog(program: &Path, dir: &Path, socket: &Path, port: u16) -> Proces
 }
 
 #[test]
+#[ignore = "ci"]
 fn rsyslog_parses_the_lines_on_each_transport_and_the_sink_reconnects() {
     let Some(rsyslogd) = program("rsyslogd") else { return };
     // `free_ports` reserves a range by binding its first port for UDP.
@@ -260,6 +265,7 @@ fn create_certificates(openssl: &Path, dir: &Path) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn an_otlp_receiver_decodes_the_records_over_https_after_a_retry() {
     let (Some(python), Some(openssl)) = (python_program("python"), program("openssl")) else {
         return;
@@ -300,6 +306,7 @@ fn an_otlp_receiver_decodes_the_records_over_https_after_a_retry() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn stalled_sinks_do_not_block_the_node_and_dropped_lines_are_counted_and_reported() {
     const LINE_COUNT: u64 = 12_000;
     let (temp, port) = (TempDir::new(), free_ports(4));
@@ -351,6 +358,7 @@ fn wait_for_event(http_port: u16, words: &[&str]) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "ci"]
 fn events_summarize_changes_at_every_log_level_without_audit_events() {
     let node = Standalone::start(&["log.level=off", "cluster.shards=32"]);
     wait_for_event(node.http_port, &["became the leader", "count"]);

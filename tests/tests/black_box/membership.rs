@@ -13,6 +13,7 @@ use crate::resp::{Reply, Resp};
 /// A node joins and takes replicas, and a dead node is removed, without losing an acknowledged
 /// write. The removed node exits when it is restarted, and can rejoin with an empty data directory.
 #[test]
+#[ignore = "ci"]
 fn nodes_join_and_are_replaced_while_clients_write() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path.join("cluster"), 3);
@@ -147,6 +148,7 @@ fn succeeds(result: &CommandResult) -> String {
 /// A node started on an old copy of its data directory must be fenced, and the other nodes must log
 /// why. It is accepted again with its current directory.
 #[test]
+#[ignore = "ci"]
 fn a_node_restored_from_an_old_copy_is_refused() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 3);

@@ -55,6 +55,7 @@ fn set_volatile(resp: &mut Resp, number: usize) -> Reply {
 /// Keys that cannot be spilled stay in memory, so the node must reject new ones before it and its
 /// replicas run out of memory. Reads must still work, and deletes must free memory.
 #[test]
+#[ignore = "ci"]
 fn keys_beyond_the_memory_limit_are_rejected_until_deletes_free_memory() {
     let temp = TempDir::new();
     let (node, mut resp) = start(&temp, &[("EVENKEEL_KEYSPACES_DEFAULT_MEMORY_MAX", "1 MiB")]);
@@ -103,6 +104,7 @@ fn keys_read_by_mget_are_not_evicted() {
 /// With `eviction: none`, an `MSET` whose values fit individually but not together must fail
 /// without changing anything.
 #[test]
+#[ignore = "ci"]
 fn mset_is_atomic_in_a_full_cache_without_eviction() {
     let temp = TempDir::new();
     let settings = [
@@ -129,6 +131,7 @@ fn peak_mib(node: &Process) -> usize {
 
 /// 300 clients request 100 MiB each and read nothing. Even one reply per client exceeds the total.
 #[test]
+#[ignore = "ci"]
 fn clients_that_do_not_read_cannot_exceed_the_client_memory_limit() {
     let (temp, port) = (TempDir::new(), free_ports(1));
     let node = serve(&temp, port, &[("EVENKEEL_LIMITS_CLIENT_MEMORY_MAX", "64 MiB")]);

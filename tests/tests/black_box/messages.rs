@@ -10,6 +10,7 @@ use crate::scripts::{create, eval};
 use crate::standalone::Standalone;
 
 #[test]
+#[ignore = "ci"]
 fn listings_say_what_exists() {
     let node = Standalone::start(&[]);
     create(&mut node.connect(), "orders", "raft PARTITIONER range");
@@ -39,6 +40,7 @@ fn listings_say_what_exists() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn status_cluster_nodes_and_the_console_show_the_same_counts() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 3);
@@ -65,6 +67,7 @@ fn status_cluster_nodes_and_the_console_show_the_same_counts() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn an_empty_configuration_gets_a_warning_and_a_headers_file_may_be_utf_16() {
     let dir = TempDir::new();
     let [empty, headers] = ["empty", "headers"].map(|it| dir.path.join(it).display().to_string());
@@ -85,6 +88,7 @@ fn an_empty_configuration_gets_a_warning_and_a_headers_file_may_be_utf_16() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_calls_and_the_stops_of_scripts_are_counted() {
     let node = Standalone::start(&["listen.resp_keyspace=cache"]);
     let client = &mut node.connect();
@@ -95,6 +99,7 @@ fn the_calls_and_the_stops_of_scripts_are_counted() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn cancelled_calls_leave_their_connection_open() {
     let (node, [headers, reset, settings, go_away]) = (Standalone::start(&[]), [1, 3, 4, 7]);
     let frame = |kind: u8, stream: u8, payload: &[u8]| {

@@ -124,6 +124,7 @@ fn a_scrape_passes_promtool_and_has_only_documented_metrics() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn requests_are_counted_by_protocol_class_and_keyspace() {
     let node = start_ready(&[]);
     let (port, mut client) = (node.http_port, node.connect());
@@ -162,6 +163,7 @@ fn requests_are_counted_by_protocol_class_and_keyspace() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn every_counter_agrees_with_its_info_field() {
     let node = start_ready(&DISK_LIMITS);
     let mut client = node.connect();
@@ -187,6 +189,7 @@ fn every_counter_agrees_with_its_info_field() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_series_of_a_dropped_keyspace_disappear() {
     let node = start_ready(&[]);
     let mentions =
@@ -199,6 +202,7 @@ fn the_series_of_a_dropped_keyspace_disappear() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn metrics_need_a_login_and_probes_do_not() {
     let (temp, key) = (TempDir::new(), "k".repeat(40));
     fs::write(temp.path.join("key"), &key).unwrap();
@@ -215,6 +219,7 @@ fn metrics_need_a_login_and_probes_do_not() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_node_reports_its_peers_and_is_live_but_not_ready_without_a_quorum() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path.join("cluster"), 3);

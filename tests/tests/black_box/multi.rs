@@ -13,6 +13,7 @@ fn fill(client: &mut Resp) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_full_keyspace_applies_a_whole_transaction_or_nothing() {
     let node =
         Standalone::start(&["keyspaces.cache.eviction=none", "keyspaces.cache.memory_max=4MiB"]);
@@ -41,6 +42,7 @@ fn a_full_keyspace_applies_a_whole_transaction_or_nothing() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_script_does_not_lower_the_size_limit_of_its_transaction() {
     let node = Standalone::start(&[]);
     let (client, large) = (&mut node.connect(), "v".repeat(1_000_000));

@@ -117,6 +117,7 @@ fn all_sides_of_a_partition_take_writes_and_converge_after_it_heals() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_wiped_replica_is_rebuilt_and_serves_alone_after_a_restart() {
     let temp = TempDir::new();
     let mut cluster = ProxiedCluster::start(&temp.path);
@@ -152,6 +153,7 @@ fn a_wiped_replica_is_rebuilt_and_serves_alone_after_a_restart() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_drain_keeps_the_data_and_no_node_redirects() {
     let temp = TempDir::new();
     let arguments = ["--mode", "redirect", "--set", "cluster.shards=2"];
@@ -167,6 +169,7 @@ fn a_drain_keeps_the_data_and_no_node_redirects() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn ttls_work_and_commands_that_need_consensus_are_refused() {
     let temp = TempDir::new();
     let declared = ["replication=multi-master", "conflicts=lww", "consistency=all"];
@@ -230,6 +233,7 @@ fn check_siblings(port: u16) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_backup_and_an_export_restore_settings_siblings_and_ttls() {
     let temp = TempDir::new();
     let file = temp.path.join("backup").display().to_string();

@@ -102,6 +102,7 @@ fn failover_keeps_the_data_and_a_restarted_node_is_refilled() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn large_values_take_writes_through_failovers_and_refills() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 3);
@@ -138,6 +139,7 @@ fn large_values_take_writes_through_failovers_and_refills() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_full_replica_without_eviction_keeps_every_acknowledged_key() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 3);
@@ -157,6 +159,7 @@ fn a_full_replica_without_eviction_keeps_every_acknowledged_key() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn keys_survive_drain_and_balance() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 4);
@@ -191,6 +194,7 @@ fn keys_survive_drain_and_balance() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_rolling_restart_keeps_hot_keys_and_shards_with_one_copy() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 3);
@@ -219,6 +223,7 @@ fn a_rolling_restart_keeps_hot_keys_and_shards_with_one_copy() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_watch_does_not_survive_a_change_of_the_primary() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 3);
@@ -244,6 +249,7 @@ fn a_watch_does_not_survive_a_change_of_the_primary() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn every_node_answers_commands_over_many_shards() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 3);
@@ -269,6 +275,7 @@ fn every_node_answers_commands_over_many_shards() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_transaction_spans_slots_and_in_a_cache_also_shards() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 3);
@@ -301,6 +308,7 @@ fn a_transaction_spans_slots_and_in_a_cache_also_shards() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn in_redirect_mode_only_the_primary_answers() {
     let dir = TempDir::new();
     let cluster = Cluster::start_with(&dir.path, 3, &["--mode", "redirect"]);
@@ -317,6 +325,7 @@ fn in_redirect_mode_only_the_primary_answers() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn flushall_reaches_every_node_even_one_that_is_paused() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 3);

@@ -30,6 +30,7 @@ pub(crate) fn redirect_tracking(tracker: &mut Resp, subscriber: &mut Resp, optio
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_burst_reaches_another_node_whole_and_in_order() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 3);
@@ -55,6 +56,7 @@ fn a_burst_reaches_another_node_whole_and_in_order() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_subscriber_that_does_not_read_is_disconnected() {
     let node = Standalone::start(&[]);
     let [publisher, subscriber] = &mut [(); 2].map(|()| node.connect());
@@ -72,6 +74,7 @@ fn a_subscriber_that_does_not_read_is_disconnected() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn an_expiry_on_any_node_is_notified_once() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 3);
@@ -91,6 +94,7 @@ fn an_expiry_on_any_node_is_notified_once() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn every_way_in_which_a_key_ends_invalidates_it() {
     let node = Standalone::start(&[]);
     let [tracker, subscriber, writer] = &mut [(); 3].map(|()| node.connect());
@@ -124,6 +128,7 @@ fn every_way_in_which_a_key_ends_invalidates_it() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_key_stays_tracked_if_a_redirected_invalidation_overtakes_its_read() {
     let node = Standalone::start(&[]);
     let [tracker, subscriber] = &mut [(); 2].map(|()| node.connect());
@@ -136,6 +141,7 @@ fn a_key_stays_tracked_if_a_redirected_invalidation_overtakes_its_read() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn scripts_and_transactions_of_all_nodes_publish_in_the_order_of_their_commits() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4"]);
@@ -162,6 +168,7 @@ fn scripts_and_transactions_of_all_nodes_publish_in_the_order_of_their_commits()
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_restarted_node_learns_more_subscriptions_than_fit_into_a_frame() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4"]);

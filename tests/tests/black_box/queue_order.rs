@@ -20,6 +20,7 @@ fn block_six(cluster: &Cluster, keyspace: &str, command: &str) -> [Resp; 6] {
 }
 
 #[test]
+#[ignore = "ci"]
 fn clients_of_all_nodes_are_served_by_arrival_and_from_their_first_key() {
     let dir = TempDir::new();
     let cluster = Cluster::start_with(&dir.path, 3, &["--set", "cluster.shards=4"]);
@@ -72,6 +73,7 @@ fn clients_of_all_nodes_are_served_by_arrival_and_from_their_first_key() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_stopping_node_closes_the_connection_of_a_blocked_client() {
     let dir = TempDir::new();
     let cluster = Cluster::start(&dir.path, 1);

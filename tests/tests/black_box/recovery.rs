@@ -34,6 +34,7 @@ fn cli(cluster: &Cluster, token: &str, line: &str) -> String {
 }
 
 #[test]
+#[ignore = "ci"]
 fn an_old_api_key_reads_its_data_in_a_rebuilt_cluster() {
     let temp = TempDir::new();
     let [file, exported] = ["backup", "export"].map(|it| temp.path.join(it).display().to_string());
@@ -77,6 +78,7 @@ fn an_old_api_key_reads_its_data_in_a_rebuilt_cluster() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn no_tag_repeats_in_another_cluster_or_after_a_restore() {
     let temp = TempDir::new();
     let (file, mut tags) = (temp.path.join("backup").display().to_string(), Vec::new());

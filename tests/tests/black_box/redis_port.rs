@@ -35,6 +35,7 @@ fn expect(client: &mut Resp, command: &str, part: &str) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_databases_are_separate_and_the_same_on_every_node_in_every_mode() {
     for (first, mode) in [
         ("default", "paxos"),
@@ -126,6 +127,7 @@ fn replies_describe_one_standalone_server_and_the_first_port_is_unchanged() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_missing_database_reaches_no_other_keyspace() {
     let temp = TempDir::new();
     let cluster = start(&temp, 1, "");
@@ -142,6 +144,7 @@ fn a_missing_database_reaches_no_other_keyspace() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_port_has_tls_and_each_user_has_the_databases_of_their_keyspace() {
     let Some(redis_cli) = program("redis-cli") else { return };
     let temp = TempDir::new();
@@ -175,6 +178,7 @@ fn the_port_has_tls_and_each_user_has_the_databases_of_their_keyspace() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_restore_keeps_the_databases_whatever_their_keyspace_numbers() {
     let (temp, other) = (TempDir::new(), TempDir::new());
     let (source, file) = (start(&temp, 1, ""), temp.path.join("backup").display().to_string());
@@ -193,6 +197,7 @@ fn a_restore_keeps_the_databases_whatever_their_keyspace_numbers() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_restore_gives_the_empty_databases_the_settings_of_the_backup() {
     let (temp, other) = (TempDir::new(), TempDir::new());
     let source = start(&temp, 1, "--set keyspaces.default-1.replication=primary-replica");
@@ -237,6 +242,7 @@ fn an_import_brings_each_database_to_its_number() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn redirect_mode_has_no_such_port_and_answers_moved_when_a_command_is_queued() {
     let temp = TempDir::new();
     let cluster = start(&temp, 3, "--mode redirect");

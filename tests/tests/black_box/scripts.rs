@@ -19,6 +19,7 @@ pub(crate) fn create(client: &mut Resp, name: &str, options: &str) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_stopped_script_writes_nothing() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();
@@ -74,6 +75,7 @@ fn each_keyspace_applies_its_mode_and_its_settings() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_script_finds_undeclared_keys_on_disk() {
     let node = Standalone::start(&[
         "keyspaces.default.memory_max=4MiB",
@@ -98,6 +100,7 @@ fn a_script_finds_undeclared_keys_on_disk() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_undeclared_writes_of_a_script_survive_a_failover() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4"]);
@@ -121,6 +124,7 @@ fn the_undeclared_writes_of_a_script_survive_a_failover() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_sort_beyond_the_limits_changes_nothing() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();

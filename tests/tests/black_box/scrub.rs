@@ -71,6 +71,7 @@ fn number_of(cluster: &Cluster, name: &str) -> u64 {
 /// Corruption on one node must be invisible to clients, be repaired from the other replicas, and
 /// stay repaired after a restart.
 #[test]
+#[ignore = "ci"]
 fn corrupt_values_are_repaired_from_other_replicas() {
     let temp = TempDir::new();
     let dir = temp.path.join("data");

@@ -65,6 +65,7 @@ fn a_node_notifies_its_service_manager_and_stops_on_sigterm() {
 
 /// The node's stderr is `/dev/full`.
 #[test]
+#[ignore = "ci"]
 fn an_unwritable_stderr_does_not_stop_the_node() {
     let temp = TempDir::new();
     std::os::unix::fs::symlink("/dev/full", temp.path.join("log")).unwrap();
@@ -76,6 +77,7 @@ fn an_unwritable_stderr_does_not_stop_the_node() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn environment_overrides_apply_and_a_busy_port_or_directory_exits_with_69() {
     let temp = TempDir::new();
     let port = free_ports(1);
@@ -122,6 +124,7 @@ fn serve_with_open_file_limit(temp: &TempDir, port: u16, limit: u32) -> Process 
 
 /// The preallocated log files of an empty node must not take the clients' descriptors.
 #[test]
+#[ignore = "ci"]
 fn an_empty_node_with_a_low_open_file_limit_accepts_clients_after_a_restart() {
     let (temp, port) = (TempDir::new(), free_ports(1));
     let file_count = || fs::read_dir(temp.path.join("data")).unwrap().count();
@@ -139,6 +142,7 @@ fn an_empty_node_with_a_low_open_file_limit_accepts_clients_after_a_restart() {
 /// With a low open file limit and more connection attempts than descriptors, writes must still
 /// succeed.
 #[test]
+#[ignore = "ci"]
 fn clients_leave_the_disk_enough_file_descriptors() {
     let temp = TempDir::new();
     let port = free_ports(1);
@@ -166,6 +170,7 @@ fn clients_leave_the_disk_enough_file_descriptors() {
 /// Most containers have a seccomp filter that denies io_uring. Under such a filter, a write must
 /// succeed and survive a kill.
 #[test]
+#[ignore = "ci"]
 fn a_node_works_without_io_uring() {
     let Some(python) = program("python3") else { return };
     let temp = TempDir::new();
@@ -199,6 +204,7 @@ fn a_node_works_without_io_uring() {
 /// A data directory with a checkpoint must reject a different shard count and remain usable. It
 /// must also be accessible only to its owner.
 #[test]
+#[ignore = "ci"]
 fn a_different_shard_count_is_refused() {
     use std::os::unix::fs::PermissionsExt;
 

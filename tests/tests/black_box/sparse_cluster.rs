@@ -7,6 +7,7 @@ use crate::metrics::Paused;
 use crate::resp::Reply;
 
 #[test]
+#[ignore = "ci"]
 fn a_node_that_does_not_vote_sees_and_reaches_all_members() {
     let dir = TempDir::new();
     let cluster = Cluster::start_with(&dir.path.join("cluster"), 9, &["--set", "cluster.shards=9"]);

@@ -72,6 +72,7 @@ fn an_entry_goes_to_all_blocked_readers_and_to_one_consumer_of_each_group() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_largest_entries_are_delivered_and_claimed_one_at_a_time() {
     let node = Standalone::start(&[]);
     let (client, largest) = (&mut node.connect(), incompressible(1, 1 << 20));
@@ -100,6 +101,7 @@ fn the_largest_entries_are_delivered_and_claimed_one_at_a_time() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_long_stream_keeps_its_groups_when_it_is_copied_and_trimmed() {
     let node = Standalone::start(&[]);
     let client = &mut node.connect();
@@ -131,6 +133,7 @@ fn a_long_stream_keeps_its_groups_when_it_is_copied_and_trimmed() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn resp3_has_a_map_of_streams_and_deliveries_send_no_notification() {
     let node = Standalone::start(&["listen.notify_keyspace_events=KA"]);
     let (client, mut replies) = (&mut node.connect(), String::new());

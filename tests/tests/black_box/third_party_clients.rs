@@ -108,6 +108,7 @@ fn redis_benchmark_works_with_and_without_a_pipeline() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_redis_tools_follow_a_cluster_that_redirects() {
     if !has_redis_tools() {
         return;

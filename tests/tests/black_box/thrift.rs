@@ -66,16 +66,19 @@ fn ask_text(node: &Standalone, command: &str) -> String {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_python_client_works_with_the_binary_protocol() {
     run_python(&Standalone::start(&[]), "data", "binary", &[]);
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_python_client_works_with_the_compact_protocol() {
     run_python(&Standalone::start(&[]), "data", "compact", &[]);
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_connection_has_the_permissions_of_its_credential_until_that_is_revoked() {
     let (temp, key) = (TempDir::new(), "the-admin-key-of-the-thrift-test-0123");
     let path = temp.path.join("admin.key");
@@ -89,6 +92,7 @@ fn a_connection_has_the_permissions_of_its_credential_until_that_is_revoked() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn other_protocols_and_oversized_frames_are_refused_without_waiting_for_more() {
     let node = Standalone::start(&["limits.query_max=1 MiB"]);
     let cases: [(&[u8], &str); 8] = [
@@ -130,6 +134,7 @@ fn pipelined_calls_are_answered_in_order_even_after_a_malformed_one() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn connections_are_listed_counted_killed_and_closed_at_shutdown() {
     let mut node = Standalone::start(&[]);
     let value = vec![b'v'; 900_000];

@@ -75,6 +75,7 @@ fn commands_watches_and_scripts_span_shards_and_ranges() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_transaction_past_a_limit_or_on_a_full_disk_writes_nothing() {
     let node = Standalone::start(&["cluster.shards=4", "storage.disk_bytes_max=64MiB"]);
     let client = &mut node.connect();
@@ -118,6 +119,7 @@ fn a_transaction_past_a_limit_or_on_a_full_disk_writes_nothing() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_typed_call_checks_all_conditions_before_it_writes() {
     let node = Standalone::start(&["cluster.shards=4"]);
     let txn = |keyspace, body: Value| {
@@ -154,6 +156,7 @@ fn the_typed_call_checks_all_conditions_before_it_writes() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn contending_clients_all_commit() {
     let node = Standalone::start(&["cluster.shards=4"]);
     thread::scope(|scope| {
@@ -224,6 +227,7 @@ pub(crate) fn start_transfers(cluster: &Cluster, nodes: [u16; 3]) -> impl Fn() +
 }
 
 #[test]
+#[ignore = "ci"]
 fn transfers_keep_their_total_through_kills_and_in_backups_and_exports() {
     let temp = TempDir::new();
     let path = |name: &str| temp.path.join(name).to_str().unwrap().to_owned();

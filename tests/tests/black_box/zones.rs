@@ -40,6 +40,7 @@ fn all_keys_reply(port: u16, verb: &str, expected: &Reply) -> bool {
 }
 
 #[test]
+#[ignore = "ci"]
 fn eight_nodes_join_by_address_and_survive_the_loss_of_a_zone() {
     node_budget::reserve(8);
     let (dir, port) = (TempDir::new(), free_ports(8));

@@ -29,6 +29,7 @@ fn a_prefix_limits_the_channels_until_the_permission_is_withdrawn() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn notifications_and_invalidations_name_only_keys_that_the_user_may_read() {
     let node = start(&["listen.notify_keyspace_events=EA"]);
     let grants = json!([

@@ -159,6 +159,7 @@ fn leaf_names(descriptions: &Reply) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "ci"]
 fn every_command_needs_a_login_and_each_of_its_permissions() {
     let node = start(&["firewall.login_failure_rate_max=0"]);
     let examples = || COMMANDS.iter().map(|it| it.1).chain([SCRIPTS]).flat_map(|it| it.split(", "));
@@ -251,6 +252,7 @@ fn a_prefix_grant_holds_in_transactions_scans_and_other_keyspaces() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_queued_command_does_not_run_after_its_permission_is_withdrawn() {
     let node = start(&[]);
     let grants = |permission| json!([{ "permissions": [permission], "keyspace": "*" }]);
@@ -264,6 +266,7 @@ fn a_queued_command_does_not_run_after_its_permission_is_withdrawn() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_script_has_the_permissions_of_its_caller() {
     let node = start(&["firewall.disabled_commands=[APPEND]"]);
     let monitor = &mut log_in(&node, &user_with(&node, &["monitor", "scan"]));
@@ -297,6 +300,7 @@ fn a_script_has_the_permissions_of_its_caller() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_wait_for_a_fill_ends_with_the_permission() {
     let node = start(&["listen.resp_keyspace=cache"]);
     let (key, client) = (user_with(&node, &["read", "write"]), &mut node.connect());

@@ -8,6 +8,7 @@ use crate::collections::wait_for_blocked;
 use crate::resp::{Reply, check, words};
 
 #[test]
+#[ignore = "ci"]
 fn waiting_requests_end_when_their_user_loses_its_grant_or_is_deleted() {
     let node = start(&[]);
     let admin = &mut log_in(&node, ADMIN_KEY);

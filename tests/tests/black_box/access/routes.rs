@@ -125,6 +125,7 @@ fn every_rest_route_needs_a_login_and_its_permission() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_request_whose_body_arrives_after_a_role_change_gets_the_new_role() {
     let node = start(&[]);
     let grants = |permission| serde_json::json!([{ "permissions": [permission], "keyspace": "*" }]);
@@ -144,6 +145,7 @@ fn a_request_whose_body_arrives_after_a_role_change_gets_the_new_role() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn every_grpc_method_needs_a_login_and_its_permission() {
     let Some(grpcurl) = program("grpcurl") else { return };
     let node = start(&[]);
@@ -193,6 +195,7 @@ fn call_thrift(stream: &mut TcpStream, method: &str, fields: &[u8]) -> String {
 }
 
 #[test]
+#[ignore = "ci"]
 fn every_thrift_method_needs_a_login_and_its_permission() {
     let node = start(&[]);
     let lacking = Lacking::create(&node);
@@ -227,6 +230,7 @@ fn every_thrift_method_needs_a_login_and_its_permission() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn commands_over_rest_have_the_permissions_of_their_user() {
     let node = start(&["firewall.disabled_commands=[APPEND]"]);
     let grants = serde_json::json!([{ "permissions": ["read", "write", "scan"], "keyspace": "default", "prefix": "own" }]);

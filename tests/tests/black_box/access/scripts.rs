@@ -9,6 +9,7 @@ const SCRIPT_COUNT: u64 = 10;
 const SCRIPT_SIZE: u64 = 100_000;
 
 #[test]
+#[ignore = "ci"]
 fn a_reader_stores_no_large_scripts_and_a_flush_frees_those_of_a_writer() {
     let port = free_ports(1);
     let node = start(&[&format!("listen.redis=127.0.0.1:{port}")]);

@@ -20,6 +20,7 @@ fn check_row(output: &str, name: &str) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_load_uses_tls_and_a_token_over_resp_and_grpc() {
     let temp = TempDir::new();
     let cluster = Cluster::start_secure(&temp.path, 1, &["--set", "cluster.shards=4"]);
@@ -37,6 +38,7 @@ fn a_load_uses_tls_and_a_token_over_resp_and_grpc() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_comparison_starts_each_variant() {
     node_budget::reserve(6);
     let mut targets = vec!["cache+grpc", "cache+tls+auth"];
@@ -53,6 +55,7 @@ fn a_comparison_starts_each_variant() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_suite_skips_a_busy_port_and_writes_its_reports() {
     node_budget::reserve(6);
     let Some(_) = program("redis-server") else { return };

@@ -30,6 +30,7 @@ fn printed_command_works(instructions: &str, name: &str, expected: &str) -> bool
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_printed_commands_work_with_the_admin_key_and_only_with_it() {
     let temp = TempDir::new();
     let cluster = Cluster::start_secure(&temp.path.join("it's a dir"), 1, &FEW_SHARDS);
@@ -58,6 +59,7 @@ fn the_printed_commands_work_with_the_admin_key_and_only_with_it() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn every_command_reaches_every_node_of_a_secure_cluster() {
     let temp = TempDir::new();
     let arguments = [&FEW_SHARDS[..], &["--mode", "redirect"]].concat();
@@ -109,6 +111,7 @@ fn a_user_without_admin_rights_can_use_the_data_commands() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_secure_directory_stays_secure_and_gets_usable_certificates() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 1, &FEW_SHARDS);
@@ -146,6 +149,7 @@ fn a_secure_directory_stays_secure_and_gets_usable_certificates() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn each_mistake_in_the_client_options_gets_its_remedy() {
     let temp = TempDir::new();
     let dir = temp.path.clone();

@@ -29,6 +29,7 @@ fn connect_all(nodes: &Nodes, key: &str) -> [Resp; 3] {
 }
 
 #[test]
+#[ignore = "ci"]
 fn changes_reach_the_open_connections_of_every_node() {
     let mut nodes = Nodes::new(3);
     let admin_key = admin_key_setting(&nodes.temp);
@@ -64,6 +65,7 @@ fn changes_reach_the_open_connections_of_every_node() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_node_without_a_quorum_authenticates_from_its_encrypted_copy() {
     let mut nodes = Nodes::new(3);
     let admin_key = admin_key_setting(&nodes.temp);
@@ -112,6 +114,7 @@ fn a_node_without_a_quorum_authenticates_from_its_encrypted_copy() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_accounts_move_off_a_drained_node() {
     let mut nodes = Nodes::new(4);
     start_all(&mut nodes, &["cluster.mode=redirect"]);

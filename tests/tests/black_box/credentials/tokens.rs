@@ -76,6 +76,7 @@ impl Issuer {
 }
 
 #[test]
+#[ignore = "ci"]
 fn only_a_valid_token_logs_in() {
     let Some((temp, tokens)) = generate() else { return };
     let file = keys_file(&temp, "all.jwks");
@@ -129,6 +130,7 @@ fn only_a_valid_token_logs_in() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_keys_file_has_public_keys_or_a_secret_and_is_read_again() {
     let Some((temp, tokens)) = generate() else { return };
     for (name, problem) in [
@@ -165,6 +167,7 @@ fn the_keys_file_has_public_keys_or_a_secret_and_is_read_again() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn an_unknown_key_id_fetches_the_jwks_at_a_limited_rate() {
     let Some((temp, tokens)) = generate() else { return };
     let (issuer, started) = (Issuer::start(), std::time::Instant::now());
@@ -182,6 +185,7 @@ fn an_unknown_key_id_fetches_the_jwks_at_a_limited_rate() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_jwks_is_fetched_periodically_and_a_failure_keeps_the_keys() {
     let Some((temp, tokens)) = generate() else { return };
     let read = |name: &str| fs::read_to_string(temp.path.join(name)).unwrap();

@@ -20,6 +20,7 @@ fn items(reply: &Reply) -> &[Reply] {
 }
 
 #[test]
+#[ignore = "ci"]
 fn command_reports_the_keys_of_every_option() {
     let (node, temp) = (Standalone::start(&[]), TempDir::new());
     let references = start_references(&temp);

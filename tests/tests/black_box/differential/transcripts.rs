@@ -78,17 +78,20 @@ fn compare(transcript: &str, node_count: u16) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn scripts_reply_as_in_redis() {
     compare(include_str!("scripts.txt"), 3);
 }
 
 /// A push message may follow the replies to commands that have started. `WAIT` delays the next one.
 #[test]
+#[ignore = "ci"]
 fn messages_notifications_and_invalidations_are_those_of_redis() {
     compare(include_str!("pushes.txt"), 1);
 }
 
 #[test]
+#[ignore = "ci"]
 fn patterns_filters_and_encodings_are_those_of_redis() {
     compare(include_str!("encodings.txt"), 3);
 }

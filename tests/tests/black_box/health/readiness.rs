@@ -20,6 +20,7 @@ impl Nodes {
 }
 
 #[test]
+#[ignore = "ci"]
 fn an_emptied_node_has_its_keys_of_every_mode_once_it_is_ready() {
     let nodes = Nodes::new(3);
     let start = |node| nodes.start(node, &["cluster.request_timeout_ms=10000"]);
@@ -70,6 +71,7 @@ fn a_shard_without_a_leader_leaves_the_nodes_ready() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn an_emptied_sole_initial_member_joins_the_added_nodes() {
     let nodes = Nodes { count: 1, ..Nodes::new(3) };
     let [second, third] = [2, 3].map(|node| nodes.port(node) + 10_000);

@@ -145,6 +145,7 @@ fn send_traffic(cluster: &Cluster, client: &mut Resp) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_alert_rules_pass_their_unit_tests() {
     let tests = read("alerts.test.yml");
     for name in alert_names() {

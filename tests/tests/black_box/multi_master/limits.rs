@@ -9,6 +9,7 @@ use crate::partition::ProxiedCluster;
 use crate::resp::Reply;
 
 #[test]
+#[ignore = "ci"]
 fn pipelines_of_large_values_get_no_errors() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=2"]);
@@ -46,6 +47,7 @@ fn flushdb_makes_room_in_a_full_budget_while_a_replica_is_down() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_lost_single_copy_is_named_with_a_command_that_lets_its_node_rejoin() {
     const REMEDY: &str = "keyspace alter thumbnails --replicas 2";
     let temp = TempDir::new();

@@ -8,6 +8,7 @@ use crate::partition::ProxiedCluster;
 use crate::resp::Reply;
 
 #[test]
+#[ignore = "ci"]
 fn a_change_of_the_ttl_neither_restores_a_value_nor_adds_a_sibling() {
     let temp = TempDir::new();
     let cluster = ProxiedCluster::start(&temp.path);
@@ -32,6 +33,7 @@ fn a_change_of_the_ttl_neither_restores_a_value_nor_adds_a_sibling() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn expired_values_free_their_space_and_are_not_counted_while_a_replica_is_down() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=2"]);

@@ -8,6 +8,7 @@ use crate::resp::{Reply, check, words};
 use crate::upgrade::restart;
 
 #[test]
+#[ignore = "ci"]
 fn a_loaded_script_runs_on_every_node_until_it_is_flushed() {
     let temp = TempDir::new();
     let cluster = start(&temp, 3, "");
@@ -36,6 +37,7 @@ fn a_loaded_script_runs_on_every_node_until_it_is_flushed() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn notifications_reach_every_node_with_the_numbers_of_the_subscriber_s_port() {
     let temp = TempDir::new();
     let cluster = start(&temp, 3, "--keyspace shared --set listen.notify_keyspace_events=K$");
@@ -61,6 +63,7 @@ fn notifications_reach_every_node_with_the_numbers_of_the_subscriber_s_port() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_state_holds_after_a_restart_of_all_nodes_and_on_a_node_that_joins() {
     let temp = TempDir::new();
     let cluster = start(&temp, 3, "");

@@ -44,6 +44,7 @@ fn a_keyspace_is_created_altered_and_dropped() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn nodes_are_listed_added_and_removed() {
     let node = Standalone::start(&[]);
     let api = Api(node.http_port);

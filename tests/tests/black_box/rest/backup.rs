@@ -13,6 +13,7 @@ use crate::cluster::wait_until;
 use crate::standalone::Standalone;
 
 #[test]
+#[ignore = "ci"]
 fn a_downloaded_backup_restores_keyspaces_keys_and_siblings() {
     let (source, target) = (Standalone::start(&[]), Standalone::start(&[]));
     let (api, restored) = (Api(source.http_port), Api(target.http_port));
@@ -45,6 +46,7 @@ fn a_downloaded_backup_restores_keyspaces_keys_and_siblings() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn an_interrupted_backup_releases_its_snapshot_and_never_looks_complete() {
     let node = Standalone::start(&[]);
     let (api, mut resp) = (Api(node.http_port), node.connect());

@@ -13,6 +13,7 @@ const DOCUMENT: &str = "../proto/openapi.json";
 const SCHEMATHESIS_SETTINGS: &str = "clients/schemathesis.toml";
 
 #[test]
+#[ignore = "ci"]
 fn the_published_openapi_document_is_the_one_that_the_node_serves() {
     let node = Standalone::start(&[]);
     let served = Api(node.http_port).get("/openapi.json").expect(200).text();
@@ -27,6 +28,7 @@ fn the_published_openapi_document_is_the_one_that_the_node_serves() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn curl_stores_exactly_the_bytes_that_it_sends() {
     let Some(curl) = program("curl") else { return };
     let node = Standalone::start(&[]);

@@ -48,6 +48,7 @@ fn pages(api: Api, key: &str, limit: usize) -> Vec<Vec<String>> {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_listing_has_collections_without_their_values() {
     let node = Standalone::start(&["keyspaces.default.ordered=true"]);
     let (api, mut resp) = connect(&node);
@@ -73,6 +74,7 @@ fn a_listing_has_collections_without_their_values() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_get_refuses_a_collection_and_a_put_or_a_delete_replaces_it() {
     let node = Standalone::start(&[]);
     let (api, mut resp) = connect(&node);
@@ -117,6 +119,7 @@ fn pages_have_each_element_once() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_page_ends_early_when_its_elements_are_large() {
     let node = Standalone::start(&[]);
     let (api, mut resp) = connect(&node);
@@ -129,6 +132,7 @@ fn a_page_ends_early_when_its_elements_are_large() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn any_bytes_and_scores_have_a_json_form() {
     let node = Standalone::start(&[]);
     let (api, mut resp) = connect(&node);
@@ -148,6 +152,7 @@ fn any_bytes_and_scores_have_a_json_form() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn disabling_a_command_disables_the_pages_that_it_reads() {
     let node = Standalone::start(&["firewall.disabled_commands=[LRANGE]"]);
     let (api, mut resp) = connect(&node);

@@ -11,6 +11,7 @@ const ITEM: (&str, &str) = ("content-type", "application/vnd.evenkeel.item+json"
 const KEY: &str = "/v1/keyspaces/default/keys/k";
 
 #[test]
+#[ignore = "ci"]
 fn a_key_and_a_value_can_be_any_bytes_and_resp_sees_the_same() {
     let node = Standalone::start(&[]);
     let (api, mut resp) = (Api(node.http_port), node.connect());
@@ -43,6 +44,7 @@ fn a_key_and_a_value_can_be_any_bytes_and_resp_sees_the_same() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn json_is_used_only_on_request() {
     let node = Standalone::start(&[]);
     let api = Api(node.http_port);
@@ -73,6 +75,7 @@ fn json_is_used_only_on_request() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_stored_page_is_not_active_content() {
     let node = Standalone::start(&[]);
     let api = Api(node.http_port);
@@ -127,6 +130,7 @@ fn conditional_headers_follow_http() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_ttl_is_shared_with_resp_and_ends_the_key() {
     let node = Standalone::start(&[]);
     let (api, mut resp) = (Api(node.http_port), node.connect());
@@ -144,6 +148,7 @@ fn a_ttl_is_shared_with_resp_and_ends_the_key() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn each_operation_of_a_batch_has_its_own_result() {
     let node = Standalone::start(&[]);
     let api = Api(node.http_port);

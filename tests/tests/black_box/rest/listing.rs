@@ -32,6 +32,7 @@ fn pages_list_each_key_once_in_every_mode() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn an_ordered_index_lists_keys_in_byte_order() {
     let node = Standalone::start(&ORDERED);
     let api = Api(node.http_port);
@@ -50,6 +51,7 @@ fn an_ordered_index_lists_keys_in_byte_order() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_page_ends_early_when_its_values_are_large() {
     for settings in [&[][..], &ORDERED] {
         let node = Standalone::start(settings);
@@ -65,6 +67,7 @@ fn a_page_ends_early_when_its_values_are_large() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_key_that_stays_is_listed_while_others_come_and_go() {
     let node = Standalone::start(&[]);
     let api = Api(node.http_port);

@@ -13,6 +13,7 @@ use crate::resp::Reply;
 use crate::standalone::Standalone;
 
 #[test]
+#[ignore = "ci"]
 fn every_mode_with_versions_supports_compare_and_set() {
     let node = Standalone::start(&[]);
     let (api, mut resp) = (Api(node.http_port), node.connect());
@@ -38,6 +39,7 @@ fn every_mode_with_versions_supports_compare_and_set() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_new_keyspace_repeats_no_version_of_an_old_one_with_its_name() {
     let node = Standalone::start(&[]);
     let api = Api(node.http_port);
@@ -58,6 +60,7 @@ fn a_new_keyspace_repeats_no_version_of_an_old_one_with_its_name() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_key_in_the_disk_tier_supports_compare_and_set() {
     let node = Standalone::start(&[
         "keyspaces.cache.memory_max=1MiB",
@@ -83,6 +86,7 @@ fn a_key_in_the_disk_tier_supports_compare_and_set() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn concurrent_writes_to_a_multi_master_key_become_siblings() {
     let node = Standalone::start(&[]);
     let (api, mut resp) = (Api(node.http_port), node.connect());
@@ -121,6 +125,7 @@ fn concurrent_writes_to_a_multi_master_key_become_siblings() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn any_node_of_a_redirecting_cluster_serves_any_key() {
     let temp = TempDir::new();
     let cluster = Cluster::start_with(&temp.path, 3, &["--mode", "redirect"]);

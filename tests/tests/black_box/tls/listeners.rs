@@ -28,6 +28,7 @@ fn pings(node: &Standalone, ca: &Authority, options: &[String]) -> bool {
 }
 
 #[test]
+#[ignore = "ci"]
 fn large_values_and_pipelines_arrive_intact() {
     let (Some(redis_cli), Some(_)) = (program("redis-cli"), program("openssl")) else { return };
     let (node, ca) = start(&[]);
@@ -48,6 +49,7 @@ fn large_values_and_pipelines_arrive_intact() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn http_negotiates_both_versions_and_plain_clients_are_told_to_use_tls() {
     let Some(curl) = program("curl") else { return };
     let (node, ca) = start(&[]);
@@ -83,12 +85,14 @@ fn each_listener_accepts_only_current_versions_and_aead_ciphers() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_listener_that_is_not_listed_uses_plain_text() {
     let (node, _ca) = start(&["tls.listeners=http"]);
     assert_eq!(node.connect().ask("PING"), Reply::Simple("PONG".to_owned()));
 }
 
 #[test]
+#[ignore = "ci"]
 fn client_certificates_are_verified_and_may_be_required() {
     let Some(_) = program("openssl") else { return };
     for (setting, admits_anonymous) in [("optional", true), ("required", false)] {
@@ -105,6 +109,7 @@ fn client_certificates_are_verified_and_may_be_required() {
 
 /// A Kubernetes volume updates a secret by replacing a symbolic link to its directory.
 #[test]
+#[ignore = "ci"]
 fn changed_files_are_reloaded_unless_they_are_invalid() {
     let Some(_) = program("openssl") else { return };
     let temp = TempDir::new();

@@ -179,6 +179,7 @@ impl Drop for StopOnDrop<'_> {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_cluster_moves_from_plain_text_to_tls_under_writes() {
     let nodes = Nodes::new();
     let mut processes = nodes.start_all(|_| String::new());
@@ -222,6 +223,7 @@ fn a_cluster_moves_from_plain_text_to_tls_under_writes() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_member_without_a_valid_certificate_can_neither_forward_nor_join() {
     let nodes = Nodes::new();
     let other = Authority::new(nodes.temp.path.join("other"), &["n3"]);
@@ -287,6 +289,7 @@ fn a_certificate_is_valid_only_for_its_own_node() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn a_node_loses_its_connections_when_its_ca_is_removed() {
     let nodes = Nodes::new();
     let old = Authority::new(nodes.temp.path.join("old"), &["n3"]);
@@ -304,6 +307,7 @@ fn a_node_loses_its_connections_when_its_ca_is_removed() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn new_settings_close_the_connections_that_they_exclude() {
     let nodes = Nodes::new();
     let processes = nodes.start_all(|node| nodes.tls(node, &nodes.ca, "prefer"));

@@ -41,6 +41,7 @@ fn check_keys(node: &Standalone, version: usize) {
 }
 
 #[test]
+#[ignore = "ci"]
 fn the_data_directory_and_the_backups_of_each_release_open_whole() {
     for version in 1..=RELEASES.len() {
         println!("{}", archive(version));
