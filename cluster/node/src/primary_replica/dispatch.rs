@@ -202,6 +202,13 @@ impl PrimaryReplica {
         caller: Caller,
         permit: Option<Permit>,
     ) -> impl Future<Output = Reply> {
+        if let Work::Command(command) = &call.work {
+            let command = command.borrowed();
+            assert!(
+                !call.is_repeatable || !command.is_write() || command.over_all_keys().is_some(),
+                "no write but a flush is repeated after an unknown outcome"
+            );
+        }
         let deadline_us = self.deadline_from(caller.timeout_start_us(TIMEOUT_GROUP, now().0));
         self.call_until(deadline_us, false, call, caller.order, permit)
     }

@@ -170,10 +170,25 @@ impl PrimaryReplica {
             }
             Effect::Propose(command) => {
                 self.observe_proposal(&command);
-                self.proposal.set(Some(command));
+                assert!(
+                    !self.hands_over_marks(&command),
+                    "a shard with marked keys is not handed over"
+                );
+                let earlier = self.proposal.replace(Some(command));
+                assert!(earlier.is_none(), "a node has one proposal in flight");
                 self.wake();
             }
         }
+    }
+
+    /// Returns whether a proposal moves a shard in which this node has marked keys to another node.
+    fn hands_over_marks(&self, command: &CatalogCommand) -> bool {
+        let Change::SetPrimaries(changes) = &command.change else { return false };
+        let keyspaces = self.keyspaces.borrow();
+        changes.iter().filter(|(_, new)| new.node != self.me.node).any(|(id, _)| {
+            let keyspace = keyspaces.get(&id.keyspace);
+            keyspace.is_some_and(|it| it.participations().marks(id.shard).next().is_some())
+        })
     }
 
     fn observe_proposal(&self, command: &CatalogCommand) {

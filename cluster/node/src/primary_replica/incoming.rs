@@ -44,6 +44,10 @@ impl Incoming {
             TableChange::BeginCopy { .. } | TableChange::Open { version: 0 } => {
                 store.remove_table(id);
                 store.open_table(id);
+                assert!(
+                    store.table(id).is_none_or(|table| table.key().is_none()),
+                    "a table that starts empty has no root"
+                );
                 self.copies
                     .extend(matches!(change, TableChange::BeginCopy { .. }).then_some((id, shard)));
             }

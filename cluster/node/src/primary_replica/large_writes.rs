@@ -40,6 +40,11 @@ struct LargeWrite {
 
 impl WriteEntries {
     #[inline]
+    pub(super) fn is_empty(&self) -> bool {
+        self.full.is_empty() && self.last.is_empty()
+    }
+
+    #[inline]
     pub(super) fn add(&mut self, id: ShardId, entry: &Entry<'_>) {
         entry.encode(id.keyspace.0, &mut self.last);
         if PART_BYTES <= self.last.len()
@@ -76,6 +81,7 @@ impl LargeWrites {
 impl PrimaryReplica {
     /// Passes the collected entries to a shard's replicas.
     pub(super) fn send_write(&self, id: ShardId) {
+        assert!(!self.large_writes.borrow().has(id), "a write waits for all parts of a large one");
         let WriteEntries { full, last } = &mut *self.write_entries.borrow_mut();
         if full.len() < PART_COUNT_MIN || !self.context.has_bulk_work() {
             let mut outbox = self.outbox.borrow_mut();

@@ -68,7 +68,10 @@ impl Locks {
     }
 
     pub(super) fn lock(&mut self, keys: &[KeyId], holder: TransactionId) {
-        self.holders.extend(keys.iter().map(|key| (*key, holder)));
+        for key in keys {
+            let earlier = self.holders.insert(*key, holder);
+            assert!(earlier.is_none_or(|it| it == holder), "a key has one holder at a time");
+        }
     }
 
     /// Returns whether a request waits for one of the keys.
@@ -81,6 +84,10 @@ impl Locks {
     }
 
     pub(super) fn enqueue(&mut self, waiting: Waiting) {
+        assert!(
+            waiting.keys.iter().any(|key| self.blocks_id(*key)),
+            "a request waits only behind a lock or an earlier request"
+        );
         self.awaited.extend(&waiting.keys);
         self.queue.push(waiting);
     }
@@ -91,6 +98,10 @@ impl Locks {
         if !std::mem::take(&mut self.has_changed) {
             return Vec::new();
         }
+        assert!(
+            self.queue.iter().flat_map(|it| &it.keys).all(|key| self.awaited.contains(key)),
+            "each key of a waiting request blocks later requests"
+        );
         self.awaited.clear();
         std::mem::take(&mut self.queue)
     }

@@ -84,6 +84,10 @@ impl Outbox {
             size if size < 2 * FRAME_BYTES => stream.entries.split(),
             _ => std::mem::take(&mut stream.entries), // Do not keep a large buffer.
         };
+        assert!(
+            stream.in_flight.back().is_none_or(|(sent, _)| *sent < round),
+            "a stream sends its rounds in order, once each"
+        );
         stream.in_flight.push_back((round, entries.len()));
         stream.in_flight_bytes += entries.len();
         (entries.len() <= BATCH_BYTES_MAX).then(|| entries.freeze())
@@ -95,6 +99,10 @@ impl Outbox {
             stream.in_flight.pop_front();
             stream.in_flight_bytes -= size;
         }
+        assert!(
+            !stream.in_flight.is_empty() || stream.in_flight_bytes == 0,
+            "exactly the batches in flight are counted"
+        );
     }
 
     pub(super) fn close_stream(&mut self, to: ReplicaId) {
@@ -108,6 +116,7 @@ impl Outbox {
         let new = || RequestFrame { to, ids: Vec::new(), frame: FrameBuilder::requests(run_id) };
         let RequestFrame { ids, frame, .. } =
             find_or_push(&mut self.requests, |it| it.to == to, new);
+        assert!(ids.last().is_none_or(|last| *last < id), "requests are sent in order, once each");
         ids.push(id);
         frame.add_request(id, route.shard.keyspace.0, route.shard.shard, route.epoch, work);
         self.is_full |= FRAME_BYTES <= frame.size();

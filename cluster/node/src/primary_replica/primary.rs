@@ -154,6 +154,7 @@ impl PrimaryReplica {
     ) -> Result<Executed, Refusal> {
         let (is_write, cache) = (command.is_write(), keyspace.cache());
         let serving = self.serving(id, is_write, now).ok_or(Unavailable)?;
+        assert!(serving.epoch == keyspace.epoch_of(id.shard), "only the current epoch is served");
         check_unlocked(keyspace, command.keys())?;
         if let Some((key, value)) = command.as_plain_set()
             && serving.has_followers
@@ -387,6 +388,7 @@ impl PrimaryReplica {
 
     #[inline]
     pub(super) fn replicate(&self, id: ShardId, entry: &Entry<'_>) {
+        assert!(!self.large_writes.borrow().has(id), "no entry is sent between a write's parts");
         let mut outbox = self.outbox.borrow_mut();
         self.core.borrow().followers(id).for_each(|to| outbox.add_entry(to, id.keyspace, entry));
     }
@@ -398,8 +400,14 @@ impl PrimaryReplica {
         reply: Reply,
         now: Micros,
     ) -> Executed {
+        let round = self.core.borrow().round();
         self.end_write(id, now);
         let serving = self.core.borrow().serving(id, now).expect("it served this write at `now`");
+        assert!(round <= serving.written, "a reply waits for the round that has its write");
+        assert!(
+            serving.committed < serving.written || !self.large_writes.borrow().has(id),
+            "a write is not committed before its last part is sent"
+        );
         let must_wait = keyspace.is_sync() && serving.committed < serving.written;
         Executed { reply, awaits: must_wait.then_some(serving.written), is_write: true }
     }

@@ -89,6 +89,7 @@ impl PrimaryReplica {
         slot: u16,
         key: &[u8],
     ) {
+        assert!(!self.large_writes.borrow().has(id), "no key is copied between a write's parts");
         let Some((found, value_type)) = store.peek_typed(slot, key) else { return };
         let Value::Memory(value) = found.value else { return };
         let mut outbox = self.outbox.borrow_mut();

@@ -116,6 +116,7 @@ impl PrimaryReplica {
         if RESPONSE_BYTES_MAX < buffer.len() {
             buffer = encoding::reply::encode(&ErrorKind::ReplyTooLarge.reply(""));
         }
+        assert!(buffer.is_empty() == reply.is_none(), "only a refusal is an empty response");
         self.respond_encoded(to, id, buffer);
     }
 

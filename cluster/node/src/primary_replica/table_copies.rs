@@ -110,6 +110,7 @@ impl PrimaryReplica {
         let Some(keyspace) = self.keyspaces.borrow().get(&shard.keyspace).cloned() else {
             return false;
         };
+        assert!(!queue.is_empty(), "a queue is removed with its last copy");
         let backlog = self.outbox.borrow().backlog(to);
         while queue.front_mut().is_some_and(|copy| self.copy_chunks(&keyspace, (to, shard), copy)) {
             queue.pop_front();
@@ -133,6 +134,10 @@ impl PrimaryReplica {
         (to, shard): (ReplicaId, ShardId),
         TableCopy { id, numbers }: &mut TableCopy,
     ) -> bool {
+        assert!(
+            !self.large_writes.borrow().has(shard),
+            "no chunk is copied between a write's parts"
+        );
         let store = keyspace.cache().store();
         let send = |change: TableChange<'_>| {
             let entry = Entry::Table { shard: shard.shard, id: *id, change };

@@ -115,6 +115,7 @@ impl PrimaryReplica {
         transaction: Transaction,
         caller: &Caller,
     ) -> Result<Reply, Reply> {
+        assert!(transaction.watches.is_empty(), "a transaction with watched keys is never split");
         let shard_of = |key: &[u8]| keyspace.shard_of(slots::slot(key)).shard.into();
         let (parts, layout) = transaction::split(transaction.statements, shard_of)?;
         let shards: Vec<u32> = parts.keys().copied().collect();

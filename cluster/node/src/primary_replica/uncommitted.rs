@@ -54,7 +54,9 @@ impl Uncommitted {
 
     pub(super) fn record_write(&mut self, slot: u16, round: Round) {
         self.written.resize(BUCKET_COUNT, 0);
-        self.written[usize::from(slot) % BUCKET_COUNT] = round;
+        let latest = &mut self.written[usize::from(slot) % BUCKET_COUNT];
+        assert!(*latest <= round, "writes are recorded in the order of their rounds");
+        *latest = round;
     }
 
     /// Returns a round whose commit includes every write to a hash slot of this shard. A read thus
@@ -67,7 +69,13 @@ impl Uncommitted {
 
     pub(super) fn hold(&mut self, id: ShardId, held: Held) {
         self.held_bytes += size(&held.reply);
-        self.held.entry(id).or_default().push_back(held);
+        let queue = self.held.entry(id).or_default();
+        // A read may wait for an earlier round than the reply before it.
+        assert!(
+            !held.is_write || queue.back().is_none_or(|last| last.round <= held.round),
+            "the replies to writes are held in commit order"
+        );
+        queue.push_back(held);
     }
 
     /// Gives the replies of matching shards more time.
@@ -80,13 +88,16 @@ impl Uncommitted {
     pub(super) fn pop_if(&mut self, id: ShardId, is_due: impl Fn(&Held) -> bool) -> Option<Held> {
         let queue = self.held.get_mut(&id)?;
         let held = queue.front().is_some_and(is_due).then(|| queue.pop_front())??;
-        self.held_bytes -= size(&held.reply);
+        let bytes = size(&held.reply);
+        assert!(bytes <= self.held_bytes, "each held reply is counted");
+        self.held_bytes -= bytes;
         Some(held)
     }
 
     /// Returns the shards that hold replies, and frees the queues of the others.
     pub(super) fn shards(&mut self) -> Vec<ShardId> {
         self.held.retain(|_, queue| !queue.is_empty());
+        assert!(!self.held.is_empty() || self.held_bytes == 0, "only held replies are counted");
         self.held.keys().copied().collect()
     }
 }

@@ -51,6 +51,8 @@ impl PrimaryReplica {
     /// Records a connection's write, which went to the primary in the map with this epoch.
     #[inline]
     pub(super) fn record_write(&self, order: &PipelineOrder, shard: ShardId, map_epoch: u64) {
+        // A later epoch would hide a failover from `may_have_lost`.
+        assert!(map_epoch <= self.map_epoch.get(), "a write is routed by a map that was applied");
         order.written_shards().add(shard, map_epoch);
     }
 

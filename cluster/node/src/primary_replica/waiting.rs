@@ -99,6 +99,7 @@ impl PrimaryReplica {
         mut request: Waiting,
         now: Micros,
     ) -> Result<(), Recipient> {
+        let version_before = keyspace.cache().last_version();
         let refusal = if let Work::Step(step) = &request.work {
             let shared = Rc::new(Cell::new(Some(request.recipient)));
             match self.execute_step(keyspace, step, &shared) {
@@ -120,6 +121,10 @@ impl PrimaryReplica {
                 Err(refusal) => refusal,
             }
         };
+        assert!(
+            keyspace.cache().last_version() == version_before,
+            "a request that is refused or queued has written nothing"
+        );
         let Refusal::Locked(key) = refusal else { return Err(request.recipient) };
         Probe::LockedKeyAwaited.reach();
         if request.keys.is_empty() {

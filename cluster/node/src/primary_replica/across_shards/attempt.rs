@@ -140,6 +140,7 @@ impl<'a> Attempt<'a> {
         let mut steps = Vec::from_iter(
             self.running.routes().into_iter().map(|route| (route, pieces.take(route.primary.node))),
         );
+        assert!(pieces.is_empty(), "each write goes to a participant that holds locks");
         // Keys are marked only once all writes have arrived, because a failure then deletes them.
         let stage = steps.iter_mut().map(async |(route, own)| {
             let last = own.pop().unwrap_or_default();
@@ -227,6 +228,10 @@ impl<'a> Attempt<'a> {
                 has_priority: all.has_priority || !is_first,
                 wanted: piece_of(wanted, WANTED_COUNT_MAX),
             };
+            assert!(
+                !read.waits || self.running.routes().iter().all(|it| it.primary.node <= node),
+                "an attempt waits for locks only in ascending order of participants"
+            );
             let values: Values = decode_reply(self.call(route, Action::Read(read)).await?)?;
             if values.states.keys.len() != locked.len() || wanted.len() < values.wanted.len() {
                 return Err(ErrorKind::InvalidPeerReply.error("the wrong number of keys").into());
@@ -349,7 +354,9 @@ impl Reader for Attempt<'_> {
 
 impl Drop for Attempt<'_> {
     fn drop(&mut self) {
-        self.this.coordination.counters.value_bytes.update(|total| total - self.value_bytes.get());
+        let (total, own) = (&self.this.coordination.counters.value_bytes, self.value_bytes.get());
+        assert!(own <= total.get(), "the total includes the bytes of each attempt");
+        total.update(|total| total - own);
     }
 }
 

@@ -92,6 +92,10 @@ impl PrimaryReplica {
             !part.writes.is_empty()
         });
         own.has_marks = writes.needs_marks;
+        assert!(
+            !own.has_marks || own.parts.is_empty() || self.write_entries.borrow().is_empty(),
+            "the marks are sent before the reply to a prepare"
+        );
         own.state = if own.parts.is_empty() { State::Aborted } else { State::Prepared };
         for shard in own.shards.iter().filter(|_| keyspace.is_sync() || own.has_marks) {
             self.await_commit(keyspace.shard(*shard), recipient, now);
@@ -115,6 +119,12 @@ impl PrimaryReplica {
                 return true;
             };
             let version_before = cache.last_version();
+            // `prepare` counts only the parts with writes for `Input::TransactionEnded`.
+            assert!(!part.writes.is_empty(), "only a prepared part gets an outcome");
+            assert!(
+                own.shards.contains(&shard.shard),
+                "a transaction writes only where it has locks"
+            );
             match own.state {
                 State::Aborted => part.writes.clear(),
                 _ => {
@@ -129,6 +139,10 @@ impl PrimaryReplica {
             }
             self.replicate_keys(keyspace, shard, part.keys(), version_before);
             self.end_write(shard, now);
+            assert!(
+                self.write_entries.borrow().is_empty(),
+                "the marks end in the same write as the outcome"
+            );
             self.step_at(now, Input::TransactionEnded(shard));
             if let Some(recipient) = own.recipient.as_ref().filter(|_| keyspace.is_sync()) {
                 self.await_commit(shard, recipient, now);

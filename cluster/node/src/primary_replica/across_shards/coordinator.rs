@@ -79,6 +79,7 @@ impl Running {
 
     /// Returns whether the participant is new.
     pub(super) fn add(&self, route: Route) -> bool {
+        assert!(self.is_committed.get().is_none(), "no participant joins after the outcome");
         self.routes.borrow_mut().insert(route.primary.node, route).is_none()
     }
 
@@ -253,7 +254,12 @@ impl PrimaryReplica {
 
     /// Returns whether every participant has confirmed the outcome.
     async fn finish(self: Rc<Self>, running: Rc<Running>, is_committed: bool) -> bool {
-        running.is_committed.set(Some(is_committed));
+        let earlier = running.is_committed.replace(Some(is_committed));
+        assert!(earlier.is_none(), "an attempt has one outcome");
+        assert!(
+            self.coordination.running.borrow().contains_key(&running.id),
+            "an attempt is renewed until it has an outcome"
+        );
         let step = running.latest_step();
         let calls = running.routes().into_iter().map(async |route| {
             if is_committed {

@@ -238,6 +238,11 @@ impl PrimaryReplica {
 
     /// Applies as much of an outcome as possible. Then releases the locks, or stores the transaction.
     fn advance(&self, keyspace: &Keyspace, id: TransactionId, mut own: Participation) {
+        assert!(!own.has_marks || own.state != State::Locked, "keys are marked only by a prepare");
+        assert!(
+            own.recipient.is_none() || own.state == State::Committed,
+            "a committed transaction keeps its outcome"
+        );
         if !own.is_open() {
             self.finish_parts(keyspace, (id, &mut own));
         }
@@ -247,9 +252,14 @@ impl PrimaryReplica {
             if participations.all.is_empty() {
                 keyspace.cache().limit_expiry(Some(own.locked_ms));
             }
-            participations.all.insert(id, own);
+            let other = participations.all.insert(id, own);
+            assert!(other.is_none(), "a transaction has one state on a participant");
             return;
         }
+        assert!(
+            own.keys.iter().all(|key| keyspace.locks().holder(*key) == Some(id)),
+            "a transaction holds its locks until it ends"
+        );
         if keyspace.locks().unlock(&own.keys) {
             self.wake();
         }

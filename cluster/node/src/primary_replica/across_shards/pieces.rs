@@ -85,6 +85,11 @@ impl Pieces {
         self.by_node.remove(&node).unwrap_or_default().0
     }
 
+    /// Returns whether the pieces of all participants have been taken.
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_node.is_empty()
+    }
+
     fn add_write(&mut self, place: Place, write: Write) {
         let write = to_key_write(write);
         self.written.insert(place);
