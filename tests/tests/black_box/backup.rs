@@ -8,7 +8,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::{self, JoinHandle};
 
-use crate::binary::{CommandResult, TempDir, command, evenkeel, run, run_with_input};
+use crate::binary::{
+    CommandResult, TempDir, command, evenkeel, incompressible, run, run_with_input,
+};
 use crate::cluster::{Cluster, free_ports, wait_until};
 use crate::crash::StopOnDrop;
 use crate::resp::{Reply, Resp};
@@ -93,8 +95,9 @@ fn write_until(writer: usize, ports: &[u16], stop: &AtomicBool, settled: &Atomic
 /// acknowledged before the backup began.
 fn check_prefix(resp: &mut Resp, writer: usize, settled: u64, written: &Written) {
     let mut found = BTreeMap::new();
-    for key_index in 0..KEYS_PER_WRITER {
-        match resp.ask(&format!("GET {}", key_of(writer, key_index))) {
+    let reads = (0..KEYS_PER_WRITER).map(|key_index| format!("GET {}", key_of(writer, key_index)));
+    for (key_index, reply) in (0..).zip(resp.ask_all(reads)) {
+        match reply {
             Reply::Bulk(bytes) => {
                 let number: u64 = String::from_utf8(bytes).unwrap().parse().unwrap();
                 assert_eq!(number % KEYS_PER_WRITER, key_index, "the value belongs to another key");
@@ -141,25 +144,23 @@ fn json(result: &CommandResult) -> serde_json::Value {
 
 /// Returns a 16 kB value. Together these values exceed the memory budget.
 fn large(number: u64) -> Vec<u8> {
-    let words = (0..2_000).map(|word: u64| ((word * 31) ^ number).wrapping_mul(number | 1));
-    words.flat_map(u64::to_le_bytes).collect()
+    incompressible(number, 16_000)
 }
 
 const LARGE_COUNT: u64 = 600;
 /// Holds less than a third of the large values.
 const SMALL_MEMORY: &str = "keyspaces.default.memory_max=3 MiB";
 
-fn fill(resp: &mut Resp) {
-    for number in 0..LARGE_COUNT {
-        let key = format!("large:{number}");
-        let set = resp.call(&[b"SET", key.as_bytes(), &large(number)]).unwrap();
-        assert_eq!(set, Reply::Simple("OK".to_owned()));
+fn fill(resp: &mut Resp, count: u64) {
+    let set = |number| vec![b"SET".to_vec(), format!("large:{number}").into(), large(number)];
+    for reply in resp.call_all((0..count).map(set)) {
+        assert_eq!(reply, Reply::Simple("OK".to_owned()));
     }
 }
 
 fn check_large(resp: &mut Resp) {
-    for number in 0..LARGE_COUNT {
-        let found = resp.call(&[b"GET", format!("large:{number}").as_bytes()]).unwrap();
+    let replies = resp.ask_all((0..LARGE_COUNT).map(|number| format!("GET large:{number}")));
+    for (number, found) in (0..).zip(replies) {
         assert!(found == Reply::Bulk(large(number)), "large:{number} has the wrong value");
     }
 }
@@ -180,7 +181,7 @@ fn a_backup_taken_under_load_restores_into_another_cluster() {
     let file = temp.path.join("night.backup");
     let cluster = Cluster::start_with(&temp.path.join("old"), 3, &["--set", SMALL_MEMORY]);
     let mut resp = cluster.connect(1);
-    fill(&mut resp);
+    fill(&mut resp, LARGE_COUNT);
     let binary_pairs: [(&[u8], &[u8]); 3] =
         [(b"line\nfeed\0", b"\r\n\0\xff"), (b"empty", b""), (&[0xff; 300], b"$-1\r\n")];
     for (key, value) in binary_pairs {
@@ -240,7 +241,7 @@ fn backup_and_restore_survive_a_leader_failure() {
     let temp = TempDir::new();
     let file = temp.path.join("night.backup");
     let cluster = Cluster::start_with(&temp.path.join("old"), 3, &["--set", SMALL_MEMORY]);
-    fill(&mut cluster.connect(1));
+    fill(&mut cluster.connect(1), LARGE_COUNT);
     let ports: Vec<u16> = (1..=2).map(|node| cluster.port_of(node)).collect();
     let writers = Writers::start(&ports);
     wait_for_writers(&writers);
@@ -376,18 +377,32 @@ fn a_cluster_without_leaders_is_not_empty() {
     assert_eq!(result.code, Some(69), "`scan` must fail too: {}", result.err);
 }
 
-/// The target node advertises the client address of a different cluster, as can happen behind a
-/// tunnel, and drops the restore's connection. The restore must not write to the other cluster.
 #[test]
 #[ignore = "ci"]
-fn a_restore_writes_only_to_the_target_cluster() {
+fn backups_of_a_single_node_handle_pipes_and_failures() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start(&temp.path, 1);
+    for check in [
+        a_restore_writes_only_to_the_target_cluster,
+        a_damaged_backup_is_refused_before_anything_is_written,
+        a_full_disk_or_missing_directory_leaves_no_partial_backup,
+        a_backup_passes_through_pipes,
+    ] {
+        check(&cluster);
+        assert_eq!(cluster.connect(1).ask("FLUSHALL"), Reply::Simple("OK".to_owned()));
+    }
+    assert_eq!(cluster.stop().code(), Some(0));
+}
+
+/// The target node advertises the client address of a different cluster, as can happen behind a
+/// tunnel, and drops the restore's connection. The restore must not write to the other cluster.
+fn a_restore_writes_only_to_the_target_cluster(other: &Cluster) {
     let (temp, port) = (TempDir::new(), free_ports(1));
     let file = temp.path.join("large.backup");
-    let other = Cluster::start(&temp.path.join("other"), 1);
-    fill(&mut other.connect(1));
-    json(&create(&other, 1, &file));
+    fill(&mut other.connect(1), 100);
+    json(&create(other, 1, &file));
     other.connect(1).ask("FLUSHALL");
-    let (peer, client) = (port + 10_000, address(&other, 1));
+    let (peer, client) = (port + 10_000, address(other, 1));
     let nodes = format!("[{{name: node-1, peer: '127.0.0.1:{peer}', client: '{client}'}}]");
     // A value above `limits.bulk_max` makes the node close the connection.
     let settings = [("EVENKEEL_CLUSTER_NODES", &nodes[..]), ("EVENKEEL_LIMITS_BULK_MAX", "4 KiB")];
@@ -408,16 +423,13 @@ fn a_restore_writes_only_to_the_target_cluster() {
     assert_eq!(result.code, Some(69), "{}", result.err);
 }
 
-#[test]
-#[ignore = "ci"]
-fn a_damaged_backup_is_refused_before_anything_is_written() {
+fn a_damaged_backup_is_refused_before_anything_is_written(cluster: &Cluster) {
     // Each kind of corruption must be rejected with its byte offset.
     let temp = TempDir::new();
     let good = temp.path.join("good.backup");
-    let cluster = Cluster::start(&temp.path.join("cluster"), 1);
     let mut resp = cluster.connect(1);
     (0..50).for_each(|number| drop(resp.ask(&format!("SET key:{number} value"))));
-    json(&create(&cluster, 1, &good));
+    json(&create(cluster, 1, &good));
     resp.ask("FLUSHALL");
     let intact = fs::read(&good).unwrap();
     let offset = intact.windows(5).position(|bytes| bytes == b"value").unwrap();
@@ -433,7 +445,7 @@ fn a_damaged_backup_is_refused_before_anything_is_written() {
         let file = temp.path.join(name);
         fs::write(&file, bytes).unwrap();
         for result in
-            [run(&["snapshot", "verify", file.to_str().unwrap()]), restore(&cluster, &file, &[])]
+            [run(&["snapshot", "verify", file.to_str().unwrap()]), restore(cluster, &file, &[])]
         {
             assert_eq!(result.code, Some(1), "{name}: {}", result.err);
             assert!(result.err.contains(expected), "{name}: {}", result.err);
@@ -444,21 +456,14 @@ fn a_damaged_backup_is_refused_before_anything_is_written() {
     for path in [temp.path.join("none"), temp.path.clone()] {
         assert_eq!(run(&["snapshot", "verify", path.to_str().unwrap()]).code, Some(2));
     }
-    assert_eq!(cluster.stop().code(), Some(0));
 }
 
-#[test]
-#[ignore = "ci"]
-fn a_full_disk_or_missing_directory_leaves_no_partial_backup() {
+fn a_full_disk_or_missing_directory_leaves_no_partial_backup(cluster: &Cluster) {
     // A file size limit stands in for a full disk.
     let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path.join("cluster"), 1);
-    let mut resp = cluster.connect(1);
-    for number in 0..100 {
-        resp.call(&[b"SET", format!("large:{number}").as_bytes(), &large(number)]).unwrap();
-    }
+    fill(&mut cluster.connect(1), 100);
     let nowhere = temp.path.join("nowhere").join("night.backup");
-    let result = create(&cluster, 1, &nowhere);
+    let result = create(cluster, 1, &nowhere);
     assert_eq!(result.code, Some(70), "{}", result.err);
     assert!(result.err.contains("must exist and be writable"), "{}", result.err);
 
@@ -470,7 +475,7 @@ fn a_full_disk_or_missing_directory_leaves_no_partial_backup() {
         let output = std::process::Command::new("sh")
             .args(["-c", words])
             .arg(evenkeel())
-            .args(["snapshot", "create", "--force", "--address", &address(&cluster, 1), "--to"])
+            .args(["snapshot", "create", "--force", "--address", &address(cluster, 1), "--to"])
             .arg(file)
             .output()
             .unwrap();
@@ -485,21 +490,16 @@ fn a_full_disk_or_missing_directory_leaves_no_partial_backup() {
     assert!(names().is_empty(), "{:?}", names());
 
     // A failed backup must leave the existing file unchanged.
-    json(&create(&cluster, 1, &file));
+    json(&create(cluster, 1, &file));
     let before = fs::read(&file).unwrap();
     assert_eq!(limited(&file).0, Some(70));
     assert!(names().iter().eq([&file]), "{:?}", names());
     assert!(fs::read(&file).unwrap() == before, "the previous backup was modified");
-    assert_eq!(cluster.stop().code(), Some(0));
     let result = run(&["snapshot", "create", "--address", "127.0.0.1:1", "--timeout-s", "1"]);
     assert_eq!(result.code, Some(69), "{}", result.err);
 }
 
-#[test]
-#[ignore = "ci"]
-fn a_backup_passes_through_pipes() {
-    let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path, 1);
+fn a_backup_passes_through_pipes(cluster: &Cluster) {
     let mut resp = cluster.connect(1);
     for number in 0..100 {
         resp.ask(&format!("SET key-{number} value-{number}"));

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::Path;
 
 use crate::binary::{CommandResult, TempDir, run};
-use crate::cluster::{Cluster, NO_REDIS_PORT};
+use crate::cluster::Cluster;
 use crate::resp::{Reply, Resp};
 
 const KEY_COUNT: i64 = 100;
@@ -55,8 +55,10 @@ fn fill(resp: &mut Resp) {
     }
     for name in PAXOS_KEYSPACES {
         ok(resp, &format!("SELECT {name}"));
-        for number in 0..KEY_COUNT {
-            ok(resp, &format!("SET k{number} {name}-{number} PXAT {}", 4_000_000_000_000 + number));
+        let set =
+            |number| format!("SET k{number} {name}-{number} PXAT {}", 4_000_000_000_000 + number);
+        for reply in resp.ask_all((0..KEY_COUNT).map(set)) {
+            assert_eq!(reply, Reply::Simple("OK".to_owned()));
         }
         ok(resp, "SET lasting 1");
         resp.ask("PERSIST lasting");
@@ -66,11 +68,11 @@ fn fill(resp: &mut Resp) {
 fn check_keys(resp: &mut Resp) {
     for name in PAXOS_KEYSPACES {
         ok(resp, &format!("SELECT {name}"));
-        for number in 0..KEY_COUNT {
-            let value = Reply::Bulk(format!("{name}-{number}").into_bytes());
-            assert_eq!(resp.ask(&format!("GET k{number}")), value);
-            let expiry = Reply::Integer(4_000_000_000_000 + number);
-            assert_eq!(resp.ask(&format!("PEXPIRETIME k{number}")), expiry);
+        let [values, expiries] = ["GET", "PEXPIRETIME"]
+            .map(|read| resp.ask_all((0..KEY_COUNT).map(|number| format!("{read} k{number}"))));
+        for (number, (value, expiry)) in (0..).zip(values.into_iter().zip(expiries)) {
+            assert_eq!(value, Reply::Bulk(format!("{name}-{number}").into_bytes()));
+            assert_eq!(expiry, Reply::Integer(4_000_000_000_000 + number));
         }
         assert_eq!(resp.ask("TTL lasting"), Reply::Integer(-1), "{name}");
         assert_eq!(resp.ask("DBSIZE"), Reply::Integer(KEY_COUNT + 1), "{name}");
@@ -102,7 +104,7 @@ fn check_restore_over_existing_keys(cluster: &Cluster, file: &Path) {
 fn a_backup_and_an_export_restore_all_keyspaces() {
     let temp = TempDir::new();
     let [plain, backup, export] = ["plain", "backup", "export"].map(|name| temp.path.join(name));
-    let start = |name, nodes| Cluster::start_with(&temp.path.join(name), nodes, &NO_REDIS_PORT);
+    let start = |name, nodes| Cluster::start_small(&temp.path.join(name), nodes);
     let source = start("source", 3);
     exits_with(0, snapshot(&source, &["create", "--to"], &plain));
     fill(&mut source.connect(1));

@@ -1,7 +1,7 @@
 //! Helpers that build and run the binary under test.
 
 use std::ffi::OsStr;
-use std::io::Write;
+use std::io::{BufRead, Write};
 use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Output, Stdio};
@@ -162,11 +162,29 @@ impl Drop for TempDir {
 /// Returns `size` pseudo-random bytes seeded by `number` (SplitMix64). `size` must be a multiple of
 /// eight.
 pub(crate) fn incompressible(number: u64, size: usize) -> Vec<u8> {
-    let mixed = |word: u64| {
+    // Without optimization, this loop is much faster than an iterator over the bytes.
+    let mut bytes = Vec::with_capacity(size);
+    for word in 0..size as u64 / 8 {
         let mut mixed = (number << 32 | word).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         mixed = (mixed ^ mixed >> 30).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ mixed >> 31).to_le_bytes()
-    };
-    (0..size as u64 / 8).flat_map(mixed).collect()
+        bytes.extend_from_slice(&(mixed ^ mixed >> 31).to_le_bytes());
+    }
+    bytes
+}
+
+/// Returns whether a file in `dir` contains `text`, which has at least two bytes.
+pub(crate) fn any_file_contains(dir: &Path, text: &str) -> bool {
+    let (first, others) = text.as_bytes().split_first().unwrap();
+    std::fs::read_dir(dir).unwrap().any(|entry| {
+        let bytes = std::fs::read(entry.unwrap().path()).unwrap();
+        let mut rest = &bytes[..];
+        // Without optimization, `skip_until` is much faster than a comparison at each offset.
+        while rest.skip_until(*first).unwrap() != 0 {
+            if rest.starts_with(others) {
+                return true;
+            }
+        }
+        false
+    })
 }

@@ -26,6 +26,10 @@ pub(crate) const LONG_REQUEST_TIMEOUT: (&str, &str) =
 /// Arguments of `up` for a cluster without the keyspaces of the Redis databases.
 pub(crate) const NO_REDIS_PORT: [&str; 2] = ["--set", "listen.redis=null"];
 
+/// Arguments of `up` for four shards in `default` and no Redis databases. Commands that visit every
+/// shard, such as `FLUSHALL` and `DBSIZE`, are several times faster than with the defaults.
+pub(crate) const SMALL_CLUSTER: [&str; 2] = ["--set=cluster.shards=4", "--set=listen.redis=null"];
+
 /// A running cluster. `stop` shuts it down cleanly; dropping it kills it.
 pub(crate) struct Cluster {
     pub dir: PathBuf,
@@ -41,6 +45,11 @@ pub(crate) struct Cluster {
 impl Cluster {
     pub(crate) fn start(dir: &Path, nodes: u16) -> Cluster {
         Cluster::start_with(dir, nodes, &[])
+    }
+
+    /// Starts `up` with `SMALL_CLUSTER`.
+    pub(crate) fn start_small(dir: &Path, nodes: u16) -> Cluster {
+        Cluster::start_with(dir, nodes, &SMALL_CLUSTER)
     }
 
     /// Starts `up` with extra arguments and waits for its `ready:` line. Reuses the ports recorded

@@ -50,9 +50,14 @@ fn keys_and_values_are_any_bytes() {
 
 #[test]
 #[ignore = "ci"]
-fn a_missing_key_exits_with_1() {
+fn exit_codes_and_inspect_work_with_a_single_node() {
     let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path, 1);
+    let cluster = Cluster::start_small(&temp.path, 1);
+    a_missing_key_exits_with_1(&cluster);
+    inspect_describes_a_data_directory_without_modifying_it(cluster);
+}
+
+fn a_missing_key_exits_with_1(cluster: &Cluster) {
     let at_first = |line: &str| {
         let line = format!("{line} --address 127.0.0.1:{}", cluster.port);
         run(&line.split(' ').collect::<Vec<_>>())
@@ -73,7 +78,6 @@ fn a_missing_key_exits_with_1() {
     check(&at_first("get a"), 1, b"");
     check(&at_first("get a --keyspace cache"), 0, b"1");
     assert_eq!(at_first("get a --keyspace other").code, Some(2));
-    assert_eq!(cluster.stop().code(), Some(0));
 }
 
 /// In redirect mode, `del` must split its keys across the leaders.
@@ -171,16 +175,13 @@ fn status_and_membership_commands_work_with_five_nodes() {
     }
 }
 
-#[test]
-#[ignore = "ci"]
-fn inspect_describes_a_data_directory_without_modifying_it() {
-    let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path, 1);
+fn inspect_describes_a_data_directory_without_modifying_it(cluster: Cluster) {
+    let dir = cluster.dir.clone();
     for index in 0..50 {
         cluster.connect(1).ask(&format!("SET key:{index} value"));
     }
     assert_eq!(cluster.stop().code(), Some(0));
-    let data = temp.path.join("node-1/data");
+    let data = dir.join("node-1/data");
     let sizes = || -> Vec<_> {
         let entries = std::fs::read_dir(&data).unwrap().flatten();
         let mut files: Vec<_> = entries
@@ -196,7 +197,7 @@ fn inspect_describes_a_data_directory_without_modifying_it() {
     assert!(text.contains("node-1"), "{text}");
     assert!(sizes() == before, "inspect changed {}", data.display());
 
-    let result = run(&["inspect".as_ref(), temp.path.join("nothing").as_os_str()]);
+    let result = run(&["inspect".as_ref(), dir.join("nothing").as_os_str()]);
     assert_eq!(result.code, Some(2), "{}", result.err);
 }
 

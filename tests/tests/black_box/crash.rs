@@ -13,6 +13,8 @@ use crate::cluster::{Cluster, wait_until};
 use crate::resp::{Reply, Resp};
 
 const WRITER_COUNT: u64 = 4;
+/// The time between two writes of one writer in a light load.
+const LIGHT_LOAD_PAUSE: Duration = Duration::from_millis(40);
 
 /// The last acknowledged and the last sent number of one key. The writes in between have an unknown
 /// outcome.
@@ -34,11 +36,20 @@ impl Load {
     /// Starts the writers. Each connects to one of `ports` and moves to the next when its
     /// connection fails.
     pub(crate) fn start(ports: &[u16]) -> Load {
+        Load::start_with_pause(ports, Duration::ZERO)
+    }
+
+    /// Like `start`, but leaves most of the CPU to the rest of a long test.
+    pub(crate) fn start_light(ports: &[u16]) -> Load {
+        Load::start_with_pause(ports, LIGHT_LOAD_PAUSE)
+    }
+
+    fn start_with_pause(ports: &[u16], pause: Duration) -> Load {
         let stop = Arc::new(AtomicBool::new(false));
         let writers = (0..WRITER_COUNT)
             .map(|writer| {
                 let (ports, stop) = (ports.to_vec(), Arc::clone(&stop));
-                thread::spawn(move || write_until(writer, &ports, &stop))
+                thread::spawn(move || write_until(writer, &ports, pause, &stop))
             })
             .collect();
         Load { stop: StopOnDrop(stop), writers }
@@ -60,7 +71,7 @@ impl Drop for StopOnDrop {
     }
 }
 
-fn write_until(writer: u64, ports: &[u16], stop: &AtomicBool) -> WriteHistory {
+fn write_until(writer: u64, ports: &[u16], pause: Duration, stop: &AtomicBool) -> WriteHistory {
     let mut history = WriteHistory::new();
     let mut ports = ports.iter().copied().cycle().skip(writer as usize);
     let mut connection: Option<Resp> = None;
@@ -84,6 +95,7 @@ fn write_until(writer: u64, ports: &[u16], stop: &AtomicBool) -> WriteHistory {
             Ok(_) => {}
             Err(_) => connection = None,
         }
+        thread::sleep(pause);
     }
     history
 }
@@ -229,7 +241,7 @@ fn kill_9_of_all_nodes_at_once_loses_nothing_acknowledged() {
 #[ignore = "ci"]
 fn a_single_node_keeps_acknowledged_writes_after_kill_9() {
     let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path, 1);
+    let cluster = Cluster::start_small(&temp.path, 1);
     let load = Load::start(&[cluster.port]);
     let mut resp = cluster.connect(1);
     wait_until("the load is under way", || match resp.ask("DBSIZE") {
@@ -240,7 +252,7 @@ fn a_single_node_keeps_acknowledged_writes_after_kill_9() {
     let history = load.stop();
     drop(cluster);
 
-    let cluster = Cluster::start(&temp.path, 1);
+    let cluster = Cluster::start_small(&temp.path, 1);
     check_history(&history, &mut cluster.connect(1));
     assert_eq!(cluster.stop().code(), Some(0));
 }

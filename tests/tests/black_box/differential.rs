@@ -22,14 +22,19 @@ mod transcripts;
 
 const SEED: u64 = 1;
 /// Number of command sequences for each keyspace.
-const SEQUENCE_COUNT: u64 = 150;
+const SEQUENCE_COUNT: u64 = 1_500;
 /// Number of earlier commands in a failure message.
 const CONTEXT_COUNT: usize = 40;
 /// Servers and the test truncate their clocks to milliseconds at different moments.
 const ROUNDING_MS: i64 = 2;
 
-const ORDERED: &[&str] =
-    &["--set", "keyspaces.default.ordered=true", "--set", "keyspaces.cache.ordered=true"];
+/// Commands that visit every shard are slow with the default number of shards.
+const ARGUMENTS: &[&str] = &[
+    "--set=keyspaces.default.ordered=true",
+    "--set=keyspaces.cache.ordered=true",
+    "--set=cluster.shards=16",
+    "--set=listen.redis=null",
+];
 
 /// A running Redis or Valkey.
 struct Reference {
@@ -150,22 +155,13 @@ fn connect_all(cluster: &Cluster, references: &[Reference], database: u8) -> Vec
 #[ignore = "ci"]
 fn evenkeel_and_redis_reply_as_the_model_does() {
     let seed = setting("EVENKEEL_MODEL_SEED", SEED);
-    compare_with_model(seed, setting("EVENKEEL_MODEL_SEQUENCES", SEQUENCE_COUNT));
-}
-
-#[test]
-#[ignore = "ci"]
-fn evenkeel_and_redis_reply_as_the_model_does_in_ten_times_as_many_sequences() {
-    compare_with_model(SEED, 10 * SEQUENCE_COUNT);
-}
-
-fn compare_with_model(seed: u64, count: u64) {
+    let count = setting("EVENKEEL_MODEL_SEQUENCES", SEQUENCE_COUNT);
     println!(
         "replay: EVENKEEL_MODEL_SEED={seed} EVENKEEL_MODEL_SEQUENCES={count} \
-         cargo test -p evenkeel-tests --test black_box differential::"
+         cargo test -p evenkeel-tests --test black_box -- --include-ignored differential::"
     );
     let (data, temp) = (TempDir::new(), TempDir::new());
-    let cluster = Cluster::start_with(&data.path, 3, ORDERED);
+    let cluster = Cluster::start_with(&data.path, 3, ARGUMENTS);
     let references = start_references(&temp);
     for database in [0, 1, 2] {
         let mut targets = connect_all(&cluster, &references, database);
@@ -199,7 +195,7 @@ fn compare_with_model(seed: u64, count: u64) {
 #[test]
 fn every_intended_difference_exists() {
     let (data, temp) = (TempDir::new(), TempDir::new());
-    let cluster = Cluster::start_with(&data.path, 1, ORDERED);
+    let cluster = Cluster::start_with(&data.path, 1, ARGUMENTS);
     let references = start_references(&temp);
     for difference in Difference::ALL {
         let commands = text::parse(difference.example()).unwrap();

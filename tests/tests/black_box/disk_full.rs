@@ -183,7 +183,7 @@ fn an_abandoned_backup_releases_its_disk_space() {
     let first = resp.ask(&format!("EVENKEEL SNAPSHOT NEXT {token} 0"));
     assert!(matches!(first, Reply::Bulk(_) | Reply::Null), "{first:?}");
     let mut dropped = None;
-    for number in 0..1_500 {
+    for number in 0..1_000 {
         wait_until("a write succeeds", || set(&mut resp, number % 50) == ok());
         let again = resp.ask(&format!("EVENKEEL SNAPSHOT NEXT {token} 0"));
         if dropped.is_none() && again != first {

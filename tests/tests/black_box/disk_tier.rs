@@ -3,14 +3,14 @@
 
 use std::fs;
 
-use crate::binary::{Process, TempDir, run, signal};
+use crate::binary::{Process, TempDir, any_file_contains, run, signal};
 use crate::bulk_work::member;
 use crate::cluster::{free_ports, wait_until};
 use crate::resp::{Reply, Resp, check};
 use crate::serve::{serve, wait_until_serving};
 
-const KEY_COUNT: usize = 8_000;
-const VALUE_SIZE: usize = 1_000;
+const KEY_COUNT: usize = 2_000;
+const VALUE_SIZE: usize = 4_000;
 /// Upper bound on the number of values that fit in memory.
 const IN_MEMORY_MAX: usize = (1 << 20) / VALUE_SIZE;
 
@@ -42,9 +42,9 @@ fn disk_info(resp: &mut Resp, name: &str) -> u64 {
 
 /// Returns a value that starts with its key and version.
 fn value(key: usize, version: usize) -> Vec<u8> {
-    let mut value = format!("secret-{key}-{version}-").into_bytes();
-    value.resize(VALUE_SIZE, b'.');
-    value
+    let start = format!("secret-{key}-{version}-");
+    let padding = ".".repeat(VALUE_SIZE - start.len());
+    (start + &padding).into_bytes()
 }
 
 fn set(resp: &mut Resp, key: usize, version: usize) {
@@ -66,10 +66,8 @@ fn count(resp: &mut Resp, latest: impl Fn(usize) -> Option<usize>) -> usize {
     found
 }
 
-fn contains_bytes(temp: &TempDir, needle: &[u8]) -> bool {
-    let files = fs::read_dir(temp.path.join("data/cache")).unwrap();
-    let mut texts = files.map(|file| fs::read(file.unwrap().path()).unwrap());
-    texts.any(|text| text.windows(needle.len()).any(|window| window == needle))
+fn has_plaintext(temp: &TempDir) -> bool {
+    any_file_contains(&temp.path.join("data/cache"), "secret-")
 }
 
 /// Writes eight times the memory budget and reads each key once, then updates and deletes some
@@ -87,7 +85,7 @@ fn evicted_keys_are_served_from_disk_survive_kill_9_and_are_never_stale() {
     }
     let found = count(&mut resp, |_| Some(1));
     assert!(4 * IN_MEMORY_MAX < found, "{found} keys");
-    assert!(contains_bytes(&temp, b"secret-"), "no value reached the disk");
+    assert!(has_plaintext(&temp), "no value reached the disk");
 
     let latest = |key: usize| match key % 10 {
         0 => Some(2),
@@ -140,7 +138,7 @@ fn the_disk_tier_is_encrypted_and_is_deleted_when_disabled() {
     (node, resp) = start(&temp, port, key.to_str().unwrap());
     let warm = count(&mut resp, |_| Some(1));
     assert!(2 * IN_MEMORY_MAX < warm, "{warm} keys are left");
-    assert!(!contains_bytes(&temp, b"secret-"), "a value is on disk in plaintext");
+    assert!(!has_plaintext(&temp), "a value is on disk in plaintext");
     signal(node.id(), "TERM");
     node.wait().unwrap();
 

@@ -2,9 +2,8 @@
 //! the key.
 
 use std::fs;
-use std::path::Path;
 
-use crate::binary::{CommandResult, Process, TempDir, run, signal};
+use crate::binary::{CommandResult, Process, TempDir, any_file_contains, run, signal};
 use crate::cluster::free_ports;
 use crate::resp::{Reply, Resp};
 use crate::serve::{serve, wait_until_serving};
@@ -20,14 +19,6 @@ fn stop(mut node: Process) {
 fn ok(result: &CommandResult) -> &str {
     assert_eq!(result.code, Some(0), "{}", result.err);
     str::from_utf8(&result.out).unwrap()
-}
-
-/// Returns whether any file in `dir` contains `needle`.
-fn contains_bytes(dir: &Path, needle: &[u8]) -> bool {
-    let files = fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
-    files
-        .into_iter()
-        .any(|file| fs::read(file).unwrap().windows(needle.len()).any(|window| window == needle))
 }
 
 /// Checks that starting with this key file exits with code 2 and an error line that contains
@@ -78,8 +69,8 @@ fn data_is_encrypted_and_opens_only_with_the_current_key() {
     let info = String::from_utf8(info).unwrap();
     assert!(info.contains(&format!("log_encryption_key:{old_id}")), "{info}");
     stop(node);
-    assert!(!contains_bytes(&data, b"attack at dawn"), "the value is on disk in plaintext");
-    assert!(!contains_bytes(&data, b"orders"), "the key is on disk in plaintext");
+    assert!(!any_file_contains(&data, "attack at dawn"), "the value is on disk in plaintext");
+    assert!(!any_file_contains(&data, "orders"), "the key is on disk in plaintext");
     assert_eq!(id(&path("data")), old_id);
     let inspected = run(&["inspect", &path("data"), "--records"]);
     let inspected = ok(&inspected);

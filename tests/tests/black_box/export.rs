@@ -6,9 +6,11 @@ use std::hash::{DefaultHasher, Hasher};
 use std::io::{BufRead, Cursor};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use crate::binary::{CommandResult, Process, TempDir, incompressible, run, signal};
 use crate::cluster::{Cluster, free_ports, wait_until};
+use crate::programs::output_of;
 use crate::resp::{Reply, Resp};
 use crate::serve::{serve, wait_until_serving};
 
@@ -124,7 +126,7 @@ fn export_and_restore(data: &Path, more: &[&str]) -> (String, Vec<u64>) {
     let (file, address) = (file.to_str().unwrap(), format!("127.0.0.1:{port}"));
     let verified = run(&["snapshot", "verify", file]);
     let restored = run(&["snapshot", "restore", file, "--address", &address, "--replace"]);
-    let values: Vec<Reply> = (0..KEY_COUNT).map(|key| resp.ask(&format!("GET k{key}"))).collect();
+    let values = resp.ask_all((0..KEY_COUNT).map(|key| format!("GET k{key}")));
     let (ttl, deleted) = (resp.ask("TTL volatile"), resp.ask("GET deleted"));
     stop(node, "KILL");
     assert_eq!((verified.code, restored.code), (Some(0), Some(0)), "{verified:?} {restored:?}");
@@ -186,12 +188,24 @@ fn a_damaged_first_block_loses_no_key() {
 
 #[test]
 #[ignore = "ci"]
-fn a_corrupt_value_is_named_and_all_other_keys_are_exported() {
+fn a_damaged_directory_with_a_checkpoint_is_exported() {
     let temp = TempDir::new();
-    let data = checkpointed_node(&temp);
-    let (said, missing) = export_and_restore(&data, &[]);
+    let (data, copy) = (checkpointed_node(&temp), temp.path.join("copy"));
+    for check in [
+        a_corrupt_value_is_named_and_all_other_keys_are_exported,
+        keys_are_collected_from_the_records_if_the_checkpoint_is_damaged,
+        keys_are_collected_from_the_records_if_index_pages_are_damaged,
+    ] {
+        output_of(Command::new("cp").arg("-a").args([&data, &copy]));
+        check(&copy);
+        fs::remove_dir_all(&copy).unwrap();
+    }
+}
+
+fn a_corrupt_value_is_named_and_all_other_keys_are_exported(data: &Path) {
+    let (said, missing) = export_and_restore(data, &[]);
     assert!(missing.is_empty() && !said.contains("warning"), "{missing:?} {said}");
-    for file in hashes(&data).into_keys() {
+    for file in hashes(data).into_keys() {
         let bytes = fs::read(&file).unwrap();
         let (wanted, mut cursor) = (value(7), Cursor::new(&bytes));
         while cursor.skip_until(wanted[0]).unwrap() != 0 {
@@ -200,29 +214,21 @@ fn a_corrupt_value_is_named_and_all_other_keys_are_exported() {
             }
         }
     }
-    let (said, missing) = export_and_restore(&data, &[]);
+    let (said, missing) = export_and_restore(data, &[]);
     assert!(missing.contains(&7), "{missing:?}");
     assert!(missing.iter().all(|key| said.contains(&format!("`k{key}`"))), "{missing:?} {said}");
 }
 
-#[test]
-#[ignore = "ci"]
-fn keys_are_collected_from_the_records_if_the_checkpoint_is_damaged() {
-    let temp = TempDir::new();
-    let data = checkpointed_node(&temp);
-    damage_chunks(&data, "State of", replay_start(&data).unwrap());
-    let (said, missing) = export_and_restore(&data, &[]);
+fn keys_are_collected_from_the_records_if_the_checkpoint_is_damaged(data: &Path) {
+    damage_chunks(data, "State of", replay_start(data).unwrap());
+    let (said, missing) = export_and_restore(data, &[]);
     assert_eq!(missing, [0; 0], "{said}");
     assert!(said.contains("the index is corrupt"), "{said}");
 }
 
-#[test]
-#[ignore = "ci"]
-fn keys_are_collected_from_the_records_if_index_pages_are_damaged() {
-    let temp = TempDir::new();
-    let data = checkpointed_node(&temp);
-    damage_chunks(&data, "Page of", (0, 0));
-    let (said, missing) = export_and_restore(&data, &[]);
+fn keys_are_collected_from_the_records_if_index_pages_are_damaged(data: &Path) {
+    damage_chunks(data, "Page of", (0, 0));
+    let (said, missing) = export_and_restore(data, &[]);
     assert_eq!(missing, [0; 0], "{said}");
     assert!(said.contains("the index is corrupt"), "{said}");
 }

@@ -1,7 +1,7 @@
 //! Tests of keyspaces that are created at run time: through the CLI, RESP and the configuration.
 
 use std::collections::BTreeSet;
-use std::fs;
+use std::{fs, thread};
 
 use serde_json::Value;
 
@@ -118,9 +118,14 @@ fn a_keyspace_of_each_mode_is_created_used_altered_and_dropped() {
 
 #[test]
 #[ignore = "ci"]
-fn bad_input_gets_a_clear_error_and_changes_nothing() {
+fn mistakes_get_an_error_or_a_warning() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 1);
+    bad_input_gets_a_clear_error_and_changes_nothing(&cluster);
+    a_budget_beyond_the_machine_is_accepted_with_a_warning(&cluster);
+}
+
+fn bad_input_gets_a_clear_error_and_changes_nothing(cluster: &Cluster) {
     let (port, before) = (cluster.port, definitions(cluster.port));
     for (arguments, code, words) in [
         (
@@ -163,14 +168,10 @@ fn bad_input_gets_a_clear_error_and_changes_nothing() {
     assert_eq!(definitions(port), before);
 }
 
-#[test]
-#[ignore = "ci"]
-fn a_budget_beyond_the_machine_is_accepted_with_a_warning() {
-    let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path, 1);
+fn a_budget_beyond_the_machine_is_accepted_with_a_warning(cluster: &Cluster) {
     let result = cli(cluster.port, "keyspace create huge --replication local --memory-max 100TiB");
     assert!(result.code == Some(0) && result.err.contains("memory budgets"), "{result:?}");
-    wait_until("the node warns too", || log(&cluster, 1).contains("memory budgets total 1048"));
+    wait_until("the node warns too", || log(cluster, 1).contains("memory budgets total 1048"));
     assert_eq!(cli(cluster.port, "keyspace alter huge --memory-max 1MiB").err, "");
 }
 
@@ -178,17 +179,23 @@ fn a_budget_beyond_the_machine_is_accepted_with_a_warning() {
 #[ignore = "ci"]
 fn sixty_four_paxos_keyspaces_keep_their_data_through_kill_9() {
     let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path, 3);
-    let mut resp = cluster.connect(1);
-    for number in 0..64 {
+    let cluster = Cluster::start_small(&temp.path, 3);
+    let create = |resp: &mut Resp, number: usize| {
         let options = "REPLICATION paxos SHARDS 1 MEMORY-MAX 4194304";
         assert_eq!(resp.ask(&format!("EVENKEEL KEYSPACE CREATE k{number} {options}")), ok());
         assert_eq!(resp.ask(&format!("SELECT k{number}")), ok());
         assert_eq!(resp.ask(&format!("MSET key {number} only-{number} x")), ok());
-    }
+    };
+    // Each creation waits for an election, so several clients share the work.
+    thread::scope(|scope| {
+        for first in 0..4 {
+            let mut resp = cluster.connect(1);
+            scope.spawn(move || (first..64).step_by(4).for_each(|it| create(&mut resp, it)));
+        }
+    });
     (1..=3).for_each(|node| cluster.kill_node(node));
     drop(cluster);
-    let cluster = Cluster::start(&temp.path, 3);
+    let cluster = Cluster::start_small(&temp.path, 3);
     for number in 0..64 {
         let mut resp = select(cluster.port_of(2), &format!("k{number}"));
         assert_eq!(resp.ask("GET key"), bulk(&number.to_string()));

@@ -20,9 +20,22 @@ fn load(client: &mut Resp, script: &str) -> String {
 
 #[test]
 #[ignore = "ci"]
-fn each_script_sees_a_later_time_than_the_one_before() {
-    let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
+fn scripts_work_across_three_nodes() {
+    let temp = TempDir::new();
+    let cluster =
+        Cluster::start_with(&temp.path, 3, &["--set=cluster.shards=16", "--set=listen.redis=null"]);
+    for claim in [
+        each_script_sees_a_later_time_than_the_one_before,
+        scripts_of_one_transaction_share_their_text_but_not_their_time,
+        scripts_list_keys_and_see_their_own_writes,
+        contending_transactions_get_their_own_replies_and_errors,
+    ] {
+        claim(&cluster);
+        check(&mut cluster.connect(1), "FLUSHALL", "OK");
+    }
+}
+
+fn each_script_sees_a_later_time_than_the_one_before(cluster: &Cluster) {
     let script = "local t = redis.call('time') local now = t[1] * 1e6 + t[2] \
         return tonumber(redis.call('getset', KEYS[1], now) or 0) < now and 1 or 0";
     thread::scope(|scope| {
@@ -39,11 +52,7 @@ fn each_script_sees_a_later_time_than_the_one_before() {
     });
 }
 
-#[test]
-#[ignore = "ci"]
-fn scripts_of_one_transaction_share_their_text_but_not_their_time() {
-    let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
+fn scripts_of_one_transaction_share_their_text_but_not_their_time(cluster: &Cluster) {
     let client = &mut cluster.connect(1);
     let script = "redis.call('sadd', KEYS[1], table.concat(redis.call('time'), ':')) --";
     let digest = load(client, &format!("{script}{}", "x".repeat(200_000)));
@@ -96,11 +105,7 @@ fn writes_to_one_shard_may_exceed_a_log_entry() {
     check(client, "DBSIZE", "Integer(5)");
 }
 
-#[test]
-#[ignore = "ci"]
-fn scripts_list_keys_and_see_their_own_writes() {
-    let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
+fn scripts_list_keys_and_see_their_own_writes(cluster: &Cluster) {
     let client = &mut cluster.connect(1);
     for (keyspace, prefix, count) in
         [("default", "k", 40), ("shared", "{t}k", 40), ("cache", "k", 2500)]
@@ -132,11 +137,7 @@ fn scripts_list_keys_and_see_their_own_writes() {
     check(client, "INCR b", "Integer(2)");
 }
 
-#[test]
-#[ignore = "ci"]
-fn contending_transactions_get_their_own_replies_and_errors() {
-    let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
+fn contending_transactions_get_their_own_replies_and_errors(cluster: &Cluster) {
     let script = b"local n = redis.call('incr', KEYS[1]) redis.call('set', KEYS[2], n) \
         if ARGV[1] == '0' then table.insert({}, -2^28, 1) end return n";
     thread::scope(|scope| {

@@ -24,7 +24,7 @@ fn lease(client: &mut Resp, arguments: &str) -> String {
 #[ignore = "ci"]
 fn every_write_ends_a_lease() {
     let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
+    let cluster = Cluster::start_small(&dir.path, 3);
     create(&mut cluster.connect(1), "own", "local");
     for (node, keyspace) in [(1, "cache"), (1, "own"), (1, "shared"), (2, "shared")] {
         let client = &mut crate::primary_replica::select(&cluster, node, keyspace);

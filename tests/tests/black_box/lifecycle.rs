@@ -13,10 +13,9 @@ fn a_cluster_serves_the_same_data_after_it_was_stopped_and_started() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 3);
     for node in 1..=3 {
-        let mut resp = cluster.connect(node);
-        for index in 0..100 {
-            let set = format!("SET key:{node}:{index} value:{node}:{index}");
-            assert_eq!(resp.ask(&set), Reply::Simple("OK".to_owned()));
+        let set = |index| format!("SET key:{node}:{index} value:{node}:{index}");
+        for reply in cluster.connect(node).ask_all((0..100).map(set)) {
+            assert_eq!(reply, Reply::Simple("OK".to_owned()));
         }
     }
     assert_eq!(cluster.connect(2).ask("INCR counter"), Reply::Integer(1));
@@ -25,9 +24,10 @@ fn a_cluster_serves_the_same_data_after_it_was_stopped_and_started() {
     let cluster = Cluster::start(&temp.path, 3);
     for reader in 1..=3 {
         let mut resp = cluster.connect(reader);
-        for (node, index) in (1..=3).flat_map(|node| (0..100).map(move |index| (node, index))) {
-            let expected = Reply::Bulk(format!("value:{node}:{index}").into_bytes());
-            assert_eq!(resp.ask(&format!("GET key:{node}:{index}")), expected);
+        for node in 1..=3 {
+            let value = |index| Reply::Bulk(format!("value:{node}:{index}").into_bytes());
+            let found = resp.ask_all((0..100).map(|index| format!("GET key:{node}:{index}")));
+            assert_eq!(found, Vec::from_iter((0..100).map(value)));
         }
         assert_eq!(resp.ask("DBSIZE"), Reply::Integer(301));
     }
@@ -113,9 +113,10 @@ fn a_slot_with_very_many_keys_is_scanned_in_parts() {
 fn in_redirect_mode_each_node_answers_for_its_own_keys() {
     // Summed over all nodes, `DBSIZE`, `KEYS` and `SCAN` must each cover every key exactly once.
     let temp = TempDir::new();
-    let cluster = Cluster::start_with(&temp.path, 3, &["--mode", "redirect"]);
+    let cluster =
+        Cluster::start_with(&temp.path, 3, &["--mode=redirect", "--set=cluster.shards=9"]);
     // Leader placement after a start is unspecified, so give each node a third of the shards.
-    for shard in 0..64 {
+    for shard in 0..9 {
         let transfer = format!("EVENKEEL TRANSFER {shard} node-{}", shard % 3 + 1);
         wait_until("the leadership transfer succeeds", || {
             cluster.connect(1).ask(&transfer) == Reply::Simple("OK".to_owned())
@@ -204,7 +205,7 @@ fn the_ready_line_shows_the_port_directory_and_process_id() {
 fn the_nodes_exit_when_their_parent_is_killed() {
     // After `up` is killed, its nodes must exit, and a restart must find the acknowledged data.
     let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path, 3);
+    let cluster = Cluster::start_small(&temp.path, 3);
     assert_eq!(cluster.connect(1).ask("SET kept yes"), Reply::Simple("OK".to_owned()));
     signal(cluster.process_id(), "KILL");
     wait_until("the nodes have exited", || {
@@ -212,7 +213,7 @@ fn the_nodes_exit_when_their_parent_is_killed() {
     });
     drop(cluster);
 
-    let cluster = Cluster::start(&temp.path, 3);
+    let cluster = Cluster::start_small(&temp.path, 3);
     assert_eq!(cluster.connect(3).ask("GET kept"), Reply::Bulk(b"yes".to_vec()));
     assert_eq!(cluster.stop().code(), Some(0));
 }

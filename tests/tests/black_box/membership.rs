@@ -22,7 +22,7 @@ fn nodes_join_and_are_replaced_while_clients_write() {
         let target = ["--address", address.as_str()];
         run(&[&["cluster"], words, &target].concat())
     };
-    let load = Load::start(&[cluster.port_of(1), cluster.port_of(3)]);
+    let load = Load::start_light(&[cluster.port_of(1), cluster.port_of(3)]);
 
     let (config, port) = configure_fourth(&cluster, &temp.path);
     let mut fourth = serve(&config, &temp.path);
@@ -151,7 +151,7 @@ fn succeeds(result: &CommandResult) -> String {
 #[ignore = "ci"]
 fn a_node_restored_from_an_old_copy_is_refused() {
     let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path, 3);
+    let cluster = Cluster::start_small(&temp.path, 3);
     let own = temp.path.join("node-3");
     let [data, copy, current] = ["data", "copy", "aside"].map(|name| own.join(name));
     let is_connected = || {

@@ -79,7 +79,7 @@ fn create(cluster: &Cluster, definition: &str) {
 #[test]
 fn failover_keeps_the_data_and_a_restarted_node_is_refilled() {
     let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
+    let cluster = Cluster::start_small(&dir.path, 3);
     let mut client = select(&cluster, 3, "shared");
     wait_until_settled(&mut client);
     write_all(&mut client, "first");
@@ -105,7 +105,7 @@ fn failover_keeps_the_data_and_a_restarted_node_is_refilled() {
 #[ignore = "ci"]
 fn large_values_take_writes_through_failovers_and_refills() {
     let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
+    let cluster = Cluster::start_small(&dir.path, 3);
     let (client, string) = (&mut select(&cluster, 3, "shared"), incompressible(1, 8 << 20));
     wait_until_settled(client);
     let keys = ["a", "b", "c", "d"];
@@ -140,11 +140,19 @@ fn large_values_take_writes_through_failovers_and_refills() {
 
 #[test]
 #[ignore = "ci"]
-fn a_full_replica_without_eviction_keeps_every_acknowledged_key() {
-    let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
-    create(&cluster, "kept REPLICATION primary-replica EVICTION none MEMORY-MAX 65536");
-    let mut client = select(&cluster, 1, "kept");
+fn commands_and_budgets_work_across_three_nodes() {
+    let temp = TempDir::new();
+    let cluster = Cluster::start_small(&temp.path, 3);
+    // This must be first, because it expects its keyspace to get the number 3.
+    a_full_replica_without_eviction_keeps_every_acknowledged_key(&cluster);
+    every_node_answers_commands_over_many_shards(&cluster);
+    a_transaction_spans_slots_and_in_a_cache_also_shards(&cluster);
+    flushall_reaches_every_node_even_one_that_is_paused(&cluster);
+}
+
+fn a_full_replica_without_eviction_keeps_every_acknowledged_key(cluster: &Cluster) {
+    create(cluster, "kept REPLICATION primary-replica EVICTION none MEMORY-MAX 65536");
+    let mut client = select(cluster, 1, "kept");
     wait_until_settled(&mut client);
     let written = for_all_keys(&mut client, &format!("SET {{}} {}", "v".repeat(1_000)));
     let count = written.iter().filter(|reply| **reply == ok()).count();
@@ -162,7 +170,7 @@ fn a_full_replica_without_eviction_keeps_every_acknowledged_key() {
 #[ignore = "ci"]
 fn keys_survive_drain_and_balance() {
     let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 4);
+    let cluster = Cluster::start_small(&dir.path, 4);
     let address = format!("127.0.0.1:{}", cluster.port);
     let administer = |arguments: &[&str]| {
         let result = run(&[&["cluster"], arguments, &["--address", &address]].concat());
@@ -197,7 +205,7 @@ fn keys_survive_drain_and_balance() {
 #[ignore = "ci"]
 fn a_rolling_restart_keeps_hot_keys_and_shards_with_one_copy() {
     let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
+    let cluster = Cluster::start_small(&dir.path, 3);
     create(&cluster, "single REPLICATION primary-replica REPLICAS 1");
     create(&cluster, "full REPLICATION primary-replica MEMORY-MAX 4194304");
     let (mut client, value) = (select(&cluster, 1, "full"), "v".repeat(500));
@@ -226,7 +234,7 @@ fn a_rolling_restart_keeps_hot_keys_and_shards_with_one_copy() {
 #[ignore = "ci"]
 fn a_watch_does_not_survive_a_change_of_the_primary() {
     let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
+    let cluster = Cluster::start_small(&dir.path, 3);
     let mut client = select(&cluster, 3, "shared");
     wait_until_settled(&mut client);
     write_all(&mut client, "value");
@@ -248,13 +256,9 @@ fn a_watch_does_not_survive_a_change_of_the_primary() {
     assert!((1..24).contains(&aborted), "only the shards of node 1 have moved: {aborted}");
 }
 
-#[test]
-#[ignore = "ci"]
-fn every_node_answers_commands_over_many_shards() {
-    let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
-    create(&cluster, "fast REPLICATION primary-replica ACKS async DEFAULT-TTL-MS 500000");
-    let [mut first, mut second] = [1, 2].map(|node| select(&cluster, node, "fast"));
+fn every_node_answers_commands_over_many_shards(cluster: &Cluster) {
+    create(cluster, "fast REPLICATION primary-replica ACKS async DEFAULT-TTL-MS 500000");
+    let [mut first, mut second] = [1, 2].map(|node| select(cluster, node, "fast"));
     write_all(&mut first, "1");
     assert_eq!(for_all_keys(&mut second, "INCR {}"), vec![Reply::Integer(2); KEY_COUNT]);
     assert!(matches!(second.ask("TTL key:1"), Reply::Integer(400..=500)));
@@ -274,18 +278,14 @@ fn every_node_answers_commands_over_many_shards() {
     assert_eq!(second.ask("DBSIZE"), Reply::Integer(0));
 }
 
-#[test]
-#[ignore = "ci"]
-fn a_transaction_spans_slots_and_in_a_cache_also_shards() {
-    let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
-    create(&cluster, "one REPLICATION paxos SHARDS 1");
+fn a_transaction_spans_slots_and_in_a_cache_also_shards(cluster: &Cluster) {
+    create(cluster, "one REPLICATION paxos SHARDS 1");
     let exec = |keyspace: &str, commands: &[&str]| {
-        let mut client = select(&cluster, 2, keyspace);
+        let mut client = select(cluster, 2, keyspace);
         commands.iter().for_each(|command| _ = client.ask(command));
         client.ask("EXEC")
     };
-    wait_until_settled(&mut select(&cluster, 2, "shared"));
+    wait_until_settled(&mut select(cluster, 2, "shared"));
     let swap = ["WATCH a", "MULTI", "MSET a 1 b 2", "WAIT 9 0", "MGET b a"];
     for reply in [exec("one", &swap), exec("shared", &swap)] {
         let Reply::Array(replies) = reply else { panic!("{reply:?}") };
@@ -295,7 +295,7 @@ fn a_transaction_spans_slots_and_in_a_cache_also_shards() {
     large.extend(["MGET a b"; 8]);
     let reply = exec("shared", &large);
     assert!(matches!(&reply, Reply::Error(it) if it.contains("fewer keys")), "{reply:?}");
-    assert_eq!(select(&cluster, 1, "shared").ask("GET b"), bulk("2"));
+    assert_eq!(select(cluster, 1, "shared").ask("GET b"), bulk("2"));
     if let Some(python) = python_program("python") {
         for database in ["0", "2"] {
             output_of(Command::new(&python).args([
@@ -324,20 +324,16 @@ fn in_redirect_mode_only_the_primary_answers() {
     }
 }
 
-#[test]
-#[ignore = "ci"]
-fn flushall_reaches_every_node_even_one_that_is_paused() {
-    let dir = TempDir::new();
-    let cluster = Cluster::start(&dir.path, 3);
-    create(&cluster, "own REPLICATION local");
+fn flushall_reaches_every_node_even_one_that_is_paused(cluster: &Cluster) {
+    create(cluster, "own REPLICATION local");
     let keyspaces = ["cache", "own", "shared"];
     for (node, keyspace) in (1..=3).flat_map(|node| keyspaces.map(|keyspace| (node, keyspace))) {
-        let mut client = select(&cluster, node, keyspace);
+        let mut client = select(cluster, node, keyspace);
         assert!(keyspace == "shared" || client.ask("GET key:0") == Reply::Null);
         write_all(&mut client, "value");
     }
     let is_empty = |node| {
-        keyspaces.iter().all(|it| select(&cluster, node, it).ask("DBSIZE") == Reply::Integer(0))
+        keyspaces.iter().all(|it| select(cluster, node, it).ask("DBSIZE") == Reply::Integer(0))
     };
     let paused = cluster.node_process_id(3).unwrap();
     signal(paused, "STOP");

@@ -31,9 +31,18 @@ pub(crate) fn redirect_tracking(tracker: &mut Resp, subscriber: &mut Resp, optio
 
 #[test]
 #[ignore = "ci"]
-fn a_burst_reaches_another_node_whole_and_in_order() {
+fn notifications_and_messages_reach_another_node() {
     let temp = TempDir::new();
     let cluster = Cluster::start(&temp.path, 3);
+    an_expiry_on_any_node_is_notified_once(&cluster);
+    wait_until("the pattern subscriber is forgotten", || {
+        cluster.connect(1).ask("PUBLISH news m") == Reply::Integer(0)
+    });
+    // This kills a node.
+    a_burst_reaches_another_node_whole_and_in_order(&cluster);
+}
+
+fn a_burst_reaches_another_node_whole_and_in_order(cluster: &Cluster) {
     let [publisher, subscriber] = &mut [1, 2].map(|node| cluster.connect(node));
     check(subscriber, "SUBSCRIBE news", "Integer(1)");
     check(publisher, "PUBSUB NUMSUB news", "Integer(1)");
@@ -73,11 +82,7 @@ fn a_subscriber_that_does_not_read_is_disconnected() {
     assert!((31..100).contains(&count), "{count}");
 }
 
-#[test]
-#[ignore = "ci"]
-fn an_expiry_on_any_node_is_notified_once() {
-    let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path, 3);
+fn an_expiry_on_any_node_is_notified_once(cluster: &Cluster) {
     let [writer, subscriber] = &mut [1, 2].map(|node| cluster.connect(node));
     check(subscriber, "CONFIG SET notify-keyspace-events Ex", "OK");
     check(subscriber, "PSUBSCRIBE *", "Integer(1)");
@@ -142,16 +147,21 @@ fn a_key_stays_tracked_if_a_redirected_invalidation_overtakes_its_read() {
 
 #[test]
 #[ignore = "ci"]
-fn scripts_and_transactions_of_all_nodes_publish_in_the_order_of_their_commits() {
+fn messages_keep_their_order_and_subscriptions_survive_a_restart() {
     let temp = TempDir::new();
-    let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4"]);
-    let subscriber = &mut select(&cluster, 1, "shared");
+    let cluster = Cluster::start_small(&temp.path, 3);
+    scripts_and_transactions_of_all_nodes_publish_in_the_order_of_their_commits(&cluster);
+    a_restarted_node_learns_more_subscriptions_than_fit_into_a_frame(&cluster);
+}
+
+fn scripts_and_transactions_of_all_nodes_publish_in_the_order_of_their_commits(cluster: &Cluster) {
+    let subscriber = &mut select(cluster, 1, "shared");
     wait_until_settled(subscriber);
     check(subscriber, "SUBSCRIBE news", "Integer(1)");
     for keyspace in ["default", "shared"] {
         std::thread::scope(|scope| {
             for index in 0..6 {
-                let mut client = select(&cluster, 1 + index % 3, keyspace);
+                let mut client = select(cluster, 1 + index % 3, keyspace);
                 scope.spawn(move || (0..20).for_each(|round| match round % 4 {
                     0 => exec(&mut client, &format!("RPUSH {{t}}a {index}; PUBLISH news {index}; SET b 1"), "Array"),
                     1 => exec(&mut client, &format!("RPUSH {{t}}a {index}; PUBLISH news {index}"), "Array"),
@@ -159,7 +169,7 @@ fn scripts_and_transactions_of_all_nodes_publish_in_the_order_of_their_commits()
                 }));
             }
         });
-        let reader = &mut select(&cluster, 1, keyspace);
+        let reader = &mut select(cluster, 1, keyspace);
         reader.send("LRANGE {t}a 0 -1");
         for index in next_message(reader).split(' ') {
             assert_eq!(next_message(subscriber), format!("message news {index}"), "{keyspace}");
@@ -167,11 +177,7 @@ fn scripts_and_transactions_of_all_nodes_publish_in_the_order_of_their_commits()
     }
 }
 
-#[test]
-#[ignore = "ci"]
-fn a_restarted_node_learns_more_subscriptions_than_fit_into_a_frame() {
-    let temp = TempDir::new();
-    let cluster = Cluster::start_with(&temp.path, 3, &["--set", "cluster.shards=4"]);
+fn a_restarted_node_learns_more_subscriptions_than_fit_into_a_frame(cluster: &Cluster) {
     let subscriber = &mut cluster.connect(1);
     for first in (0..5000).step_by(1000) {
         let names = (first..first + 1000).map(|it| format!(" {it:04000}"));
@@ -181,7 +187,7 @@ fn a_restarted_node_learns_more_subscriptions_than_fit_into_a_frame() {
     check(&mut cluster.connect(1), "BLPOP q 0.01", "Null");
     signal(cluster.node_process_id(2).unwrap(), "TERM");
     wait_until("the node has stopped", || cluster.node_process_id(2).is_none());
-    let (_process, publisher) = (restart(&cluster, 2), &mut cluster.connect(2));
+    let (_process, publisher) = (restart(cluster, 2), &mut cluster.connect(2));
     for number in [4999, 2500, 0] {
         wait_until("the subscription is known", || {
             publisher.ask(&format!("PUBLISH {number:04000} m")) == Reply::Integer(1)

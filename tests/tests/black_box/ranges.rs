@@ -44,8 +44,8 @@ fn a_range_scan_misses_no_key_during_concurrent_writes() {
     let cluster = Cluster::start_with(&temp.path, 3, &["--set", "keyspaces.default.ordered=true"]);
     let mut resp = cluster.connect(1);
     let stable_keys: Vec<String> = (0..KEY_COUNT).map(key).collect();
-    for key in &stable_keys {
-        assert_eq!(resp.ask(&format!("SET {key} value")), Reply::Simple("OK".to_owned()));
+    for reply in resp.ask_all(stable_keys.iter().map(|key| format!("SET {key} value"))) {
+        assert_eq!(reply, Reply::Simple("OK".to_owned()));
     }
     let is_running = AtomicBool::new(true);
     thread::scope(|scope| {

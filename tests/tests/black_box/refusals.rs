@@ -105,24 +105,31 @@ fn a_directory_of_another_format_is_refused() {
 
 #[test]
 #[ignore = "ci"]
-fn another_number_of_nodes_is_refused() {
+fn the_directory_of_a_single_node_is_protected() {
     let temp = TempDir::new();
-    assert_eq!(Cluster::start(&temp.path, 1).stop().code(), Some(0));
-    let port = recorded_port(&temp.path).unwrap();
-    check_refused(&temp.path, port, &["--nodes", "3"], USAGE, &["a cluster of 1 node"]);
+    let cluster = Cluster::start(&temp.path, 1);
+    a_second_up_in_the_same_directory_is_refused(&cluster);
+    assert_eq!(cluster.stop().code(), Some(0));
+    another_number_of_nodes_is_refused(&temp.path);
+    the_parent_of_a_data_directory_is_refused(&temp.path);
+    // This damages the data, which the last check replaces.
+    data_in_a_newer_format_is_refused(&temp.path);
+    data_of_another_cluster_is_refused(&temp.path);
 }
 
-#[test]
-#[ignore = "ci"]
-fn data_of_another_cluster_is_refused() {
-    let (ours, theirs) = (TempDir::new(), TempDir::new());
-    assert_eq!(Cluster::start(&ours.path, 1).stop().code(), Some(0));
-    assert_eq!(Cluster::start(&theirs.path, 1).stop().code(), Some(0));
-    let data = ours.path.join("node-1/data");
+fn another_number_of_nodes_is_refused(dir: &Path) {
+    let port = recorded_port(dir).unwrap();
+    check_refused(dir, port, &["--nodes", "3"], USAGE, &["a cluster of 1 node"]);
+}
+
+fn data_of_another_cluster_is_refused(ours: &Path) {
+    let theirs = TempDir::new();
+    assert_eq!(Cluster::start_small(&theirs.path, 1).stop().code(), Some(0));
+    let data = ours.join("node-1/data");
     fs::remove_dir_all(&data).unwrap();
     fs::rename(theirs.path.join("node-1/data"), &data).unwrap();
-    let port = recorded_port(&ours.path).unwrap();
-    check_refused(&ours.path, port, &["--nodes", "1"], USAGE, &["another cluster"]);
+    let port = recorded_port(ours).unwrap();
+    check_refused(ours, port, &["--nodes", "1"], USAGE, &["another cluster"]);
 }
 
 #[test]
@@ -131,7 +138,7 @@ fn data_of_another_node_is_refused() {
     // Two nodes' data directories are swapped. `up` and `serve` must refuse them without changes,
     // and the data must be intact once they are swapped back.
     let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path, 3);
+    let cluster = Cluster::start_small(&temp.path, 3);
     assert_eq!(cluster.connect(1).ask("SET kept yes"), Reply::Simple("OK".to_owned()));
     assert_eq!(cluster.stop().code(), Some(0));
     let [first, second] = ["node-1/data", "node-2/data"].map(|data| temp.path.join(data));
@@ -152,19 +159,15 @@ fn data_of_another_node_is_refused() {
     assert!(snapshot(&first) == before, "the other node's directory was modified");
 
     swap();
-    let cluster = Cluster::start(&temp.path, 3);
+    let cluster = Cluster::start_small(&temp.path, 3);
     assert_eq!(cluster.connect(2).ask("GET kept"), Reply::Bulk(b"yes".to_vec()));
     assert_eq!(cluster.stop().code(), Some(0));
 }
 
-#[test]
-#[ignore = "ci"]
-fn data_in_a_newer_format_is_refused() {
+fn data_in_a_newer_format_is_refused(dir: &Path) {
     // Both superblock copies are overwritten with bytes that this release cannot read. The
     // directory must not be modified.
-    let temp = TempDir::new();
-    assert_eq!(Cluster::start(&temp.path, 1).stop().code(), Some(0));
-    let data = temp.path.join("node-1/data");
+    let data = dir.join("node-1/data");
     let superblock = fs::read_dir(&data)
         .unwrap()
         .flatten()
@@ -173,19 +176,14 @@ fn data_in_a_newer_format_is_refused() {
         .path();
     let size = fs::metadata(&superblock).unwrap().len() as usize;
     fs::write(&superblock, vec![0xa5; size]).unwrap();
-    let port = recorded_port(&temp.path).unwrap();
-    check_refused(&temp.path, port, &["--nodes", "1"], INTERNAL, &["superblock"]);
+    let port = recorded_port(dir).unwrap();
+    check_refused(dir, port, &["--nodes", "1"], INTERNAL, &["superblock"]);
 }
 
-#[test]
-#[ignore = "ci"]
-fn a_second_up_in_the_same_directory_is_refused() {
-    let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path, 1);
-    let result = up(&temp.path, free_ports(1), &["--nodes", "1"]);
+fn a_second_up_in_the_same_directory_is_refused(cluster: &Cluster) {
+    let result = up(&cluster.dir, free_ports(1), &["--nodes", "1"]);
     assert_eq!(result.code, Some(UNAVAILABLE), "{}", result.err);
     assert!(result.err.contains("in use by another `evenkeel up`"), "{}", result.err);
-    assert_eq!(cluster.stop().code(), Some(0));
 }
 
 #[test]
@@ -202,31 +200,29 @@ fn wrong_settings_are_refused_before_anything_happens() {
     assert!(!dir.exists());
 }
 
-#[test]
-#[ignore = "ci"]
-fn the_parent_of_a_data_directory_is_refused() {
+fn the_parent_of_a_data_directory_is_refused(dir: &Path) {
     // With `node.dir` set to the parent of a data directory, the node must neither start empty nor
     // delete that data, even if the subdirectory is named `cache`.
-    let temp = TempDir::new();
-    assert_eq!(Cluster::start(&temp.path, 1).stop().code(), Some(0));
-    let (parent, config) = (temp.path.join("above"), temp.path.join("node-1/evenkeel.yaml"));
+    let (parent, config) = (dir.join("above"), dir.join("node-1/evenkeel.yaml"));
     let check = |words: &str| {
-        let (before, dir) = (snapshot(&parent), format!("node.dir={}", parent.display()));
+        let (before, setting) = (snapshot(&parent), format!("node.dir={}", parent.display()));
         let result = run(&[
             "serve",
             "--until-stdin-ends",
             "--config",
             config.to_str().unwrap(),
             "--set",
-            &dir,
+            &setting,
         ]);
         assert_eq!(result.code, Some(USAGE), "{}", result.err);
         assert!(result.err.contains(words), "{}", result.err);
         assert!(snapshot(&parent) == before, "the directory was modified");
     };
     fs::create_dir(&parent).unwrap();
-    fs::rename(temp.path.join("node-1/data"), parent.join("data")).unwrap();
+    fs::rename(dir.join("node-1/data"), parent.join("data")).unwrap();
     check("is not a data directory");
     fs::rename(parent.join("data"), parent.join("cache")).unwrap();
     check("contains a node's data in `cache`");
+    fs::rename(parent.join("cache"), dir.join("node-1/data")).unwrap();
+    fs::remove_dir(&parent).unwrap();
 }

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 /// Longer than any test request takes on a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// Short enough that no request of `call_all` times out behind the others.
+const PIPELINE_LENGTH: usize = 25;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Reply {
@@ -52,6 +54,17 @@ impl Resp {
         let bytes: Vec<u8> = commands.iter().flat_map(|command| encoded(command)).collect();
         self.reader.get_mut().write_all(&bytes)?;
         commands.iter().map(|_| self.reply()).collect()
+    }
+
+    /// Sends the commands in short pipelines and returns all replies. Panics on an I/O error.
+    pub(crate) fn call_all(&mut self, commands: impl Iterator<Item = Vec<Vec<u8>>>) -> Vec<Reply> {
+        let commands = Vec::from_iter(commands);
+        commands.chunks(PIPELINE_LENGTH).flat_map(|some| self.pipeline(some).unwrap()).collect()
+    }
+
+    /// Like `call_all`, for commands given as space-separated words.
+    pub(crate) fn ask_all(&mut self, lines: impl Iterator<Item = String>) -> Vec<Reply> {
+        self.call_all(lines.map(|line| line.split(' ').map(Vec::from).collect()))
     }
 
     /// Sends a command given as space-separated words. Panics on an I/O error.

@@ -78,8 +78,8 @@ fn each_keyspace_applies_its_mode_and_its_settings() {
 #[ignore = "ci"]
 fn a_script_finds_undeclared_keys_on_disk() {
     let node = Standalone::start(&[
-        "keyspaces.default.memory_max=4MiB",
-        "keyspaces.cache.memory_max=4MiB",
+        "keyspaces.default.memory_max=2MiB",
+        "keyspaces.cache.memory_max=2MiB",
         "keyspaces.cache.disk_max=256MiB",
         "keyspaces.cache.disk_write_rate_max=0",
     ]);
@@ -90,7 +90,7 @@ fn a_script_finds_undeclared_keys_on_disk() {
     for keyspace in ["default", "cache"] {
         check(client, &format!("SELECT {keyspace}"), "OK");
         for round in 1..=2 {
-            for number in if round == 1 { 1..=600 } else { 601..=1200 } {
+            for number in if round == 1 { 1..=300 } else { 301..=600 } {
                 check(client, &format!("SETRANGE {{t}}{number} 19999 x"), "20000");
                 check(client, &format!("STRLEN {{t}}{number}"), "20000");
             }

@@ -9,6 +9,8 @@ use crate::programs::{node_js, program, python_program};
 
 /// Relative to the package directory, where Cargo runs the tests.
 const SCRIPTS: &str = "clients";
+/// Scans and flushes visit every shard, which is slow with the default number.
+const FEWER_SHARDS: &str = "--set=cluster.shards=12";
 
 #[track_caller]
 fn succeeded(output: &Output) -> String {
@@ -34,11 +36,12 @@ fn redis_cli(cluster: &Cluster, flags: &[&str], command: &str) -> String {
     succeeded(&output).trim_end().to_owned()
 }
 
-/// Checks that `redis-benchmark` runs without errors. Its measurements are ignored.
+/// Checks that `redis-benchmark` runs without errors. Its measurements are ignored. There are enough
+/// requests for two pipelines of 16 on each connection.
 fn redis_benchmark(cluster: &Cluster, flags: &[&str]) {
     let port = cluster.port_of(1).to_string();
     let output = Command::new("redis-benchmark")
-        .args(["-p", &port, "-q", "-n", "2000", "-c", "20", "-r", "1000"])
+        .args(["-p", &port, "-q", "-n", "640", "-c", "20", "-r", "1000"])
         .args(["-t", "ping,set,get,incr,mset"])
         .args(flags)
         .output()
@@ -127,7 +130,7 @@ fn the_redis_tools_follow_a_cluster_that_redirects() {
 #[ignore = "ci"]
 fn redis_py_and_ioredis_work_as_with_a_single_server() {
     let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path, 3);
+    let cluster = Cluster::start_with(&temp.path, 3, &[FEWER_SHARDS]);
     redis_py(&cluster, "single");
     run_ioredis(&cluster, "single");
     assert_eq!(cluster.stop().code(), Some(0));
@@ -137,7 +140,7 @@ fn redis_py_and_ioredis_work_as_with_a_single_server() {
 #[ignore = "ci"]
 fn redis_py_pages_through_a_range_that_it_writes_to() {
     let temp = TempDir::new();
-    let ordered = ["--set", "keyspaces.default.ordered=true"];
+    let ordered = ["--set=keyspaces.default.ordered=true", FEWER_SHARDS];
     let cluster = Cluster::start_with(&temp.path, 3, &ordered);
     redis_py(&cluster, "ranges");
     assert_eq!(cluster.stop().code(), Some(0));
@@ -154,7 +157,7 @@ fn redis_py_and_ioredis_work_as_with_a_cluster() {
 }
 
 fn start_redirecting(temp: &TempDir) -> Cluster {
-    let cluster = Cluster::start_with(&temp.path, 3, &["--mode", "redirect"]);
+    let cluster = Cluster::start_with(&temp.path, 3, &["--mode=redirect", FEWER_SHARDS]);
     cluster.balance(); // Clients only learn of nodes that lead a shard.
     cluster
 }

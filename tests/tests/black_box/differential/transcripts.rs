@@ -48,7 +48,7 @@ fn compare(transcript: &str, node_count: u16) {
     if references.is_empty() {
         return;
     }
-    let cluster = Cluster::start(&data.path, node_count);
+    let cluster = Cluster::start_small(&data.path, node_count);
     for (node, database, version) in [(1, 0, 2), (2, 0, 3), (1, 1, 3), (2, 2, 2), (3, 2, 3)] {
         let connect = |port| {
             let stream = TcpStream::connect(("127.0.0.1", port)).unwrap();

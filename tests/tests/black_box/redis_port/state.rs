@@ -3,16 +3,21 @@
 use super::{connect, expect, start};
 use crate::backup_keyspaces::ok;
 use crate::binary::{TempDir, evenkeel};
-use crate::cluster::wait_until;
+use crate::cluster::{Cluster, wait_until};
 use crate::resp::{Reply, check, words};
 use crate::upgrade::restart;
 
 #[test]
 #[ignore = "ci"]
-fn a_loaded_script_runs_on_every_node_until_it_is_flushed() {
+fn scripts_and_settings_are_shared_and_durable() {
     let temp = TempDir::new();
     let cluster = start(&temp, 3, "");
-    let [one, two, three] = &mut [1, 2, 3].map(|node| connect(&cluster, node, 4));
+    a_loaded_script_runs_on_every_node_until_it_is_flushed(&cluster);
+    the_state_holds_after_a_restart_of_all_nodes_and_on_a_node_that_joins(&temp, cluster);
+}
+
+fn a_loaded_script_runs_on_every_node_until_it_is_flushed(cluster: &Cluster) {
+    let [one, two, three] = &mut [1, 2, 3].map(|node| connect(cluster, node, 4));
     let [a, b, c] =
         [1, 2, 3].map(|number| words(one.ask(&format!("SCRIPT LOAD return({number})"))));
     check(&mut cluster.connect(2), &format!("EVALSHA {a} 0"), "NOSCRIPT");
@@ -62,15 +67,14 @@ fn notifications_reach_every_node_with_the_numbers_of_the_subscriber_s_port() {
     }
 }
 
-#[test]
-#[ignore = "ci"]
-fn the_state_holds_after_a_restart_of_all_nodes_and_on_a_node_that_joins() {
-    let temp = TempDir::new();
-    let cluster = start(&temp, 3, "");
+fn the_state_holds_after_a_restart_of_all_nodes_and_on_a_node_that_joins(
+    temp: &TempDir,
+    cluster: Cluster,
+) {
     let digest = words(connect(&cluster, 1, 0).ask("SCRIPT LOAD return(7)"));
     ok(&mut connect(&cluster, 1, 0), "CONFIG SET notify-keyspace-events Ex");
     cluster.stop();
-    let cluster = start(&temp, 3, "");
+    let cluster = start(temp, 3, "");
     cluster.kill_node(3);
     std::fs::remove_dir_all(cluster.dir.join("node-3/data")).unwrap();
     let _joined = restart(&cluster, 3, evenkeel());

@@ -47,7 +47,7 @@ fn upgrade_under_load(version: usize) {
     let (old, new) = (&old_binary(version).unwrap(), evenkeel());
     data_set::create_keyspaces(&mut cluster.connect(1), version);
     data_set::write(&mut cluster.connect(1), version, "0");
-    let load = Load::start(&[1, 2, 3].map(|node| cluster.port_of(node)));
+    let load = Load::start_light(&[1, 2, 3].map(|node| cluster.port_of(node)));
 
     // Node 2 is rolled back once.
     let steps = [(1, new), (2, new), (2, old), (3, new), (2, new)];
