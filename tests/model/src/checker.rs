@@ -95,12 +95,7 @@ impl Checker {
     /// Records that the server refused a command without applying it.
     pub fn record_refusal(&mut self, command: &Command) {
         let name = info_of(command).map_or("", |info| info.name);
-        self.update(|State { connection, .. }| match name {
-            "exec" => *connection = Connection::default(),
-            _ if connection.queue.is_some() => connection.has_rejected_command = true,
-            "watch" => connection.watch.has_failed = true,
-            _ => (),
-        });
+        self.update(|state| state.connection.refuse(name));
     }
 
     /// Records a command that may have been applied, or may be applied later. It must not be a write

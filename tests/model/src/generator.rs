@@ -7,6 +7,7 @@ use evenkeel_wire::table::{CommandInfo, FLAG_WRITE, Group};
 
 use self::collections::Scope;
 pub(crate) use self::extras::Topic;
+pub use self::themes::Theme;
 use crate::commands::{data_commands, is_extra, is_keyspace_command, model_of, type_of};
 use crate::value::Type;
 use crate::{Checker, Command};
@@ -17,6 +18,7 @@ mod extras;
 mod streams;
 #[cfg(test)]
 mod tests;
+mod themes;
 
 /// Maximum number of data commands in a pipeline or a transaction.
 const LENGTH_MAX: usize = 4;
@@ -64,6 +66,10 @@ pub struct Generator {
     replaced_count: u64,
     /// Replaced keys that may still exist.
     retired: Vec<Vec<u8>>,
+    /// The number of unique values so far. `None` unless they are enabled.
+    unique_count: Option<u64>,
+    /// The largest padding of such a value, in bytes.
+    padding_max: usize,
     key_commands: Vec<&'static CommandInfo>,
     keyspace_commands: Vec<&'static CommandInfo>,
 }
@@ -89,6 +95,8 @@ impl Generator {
             counted_key_count: 0,
             replaced_count: 0,
             retired: Vec::new(),
+            unique_count: None,
+            padding_max: 0,
             key_commands,
             keyspace_commands,
         };

@@ -4,6 +4,7 @@
 //! | module | responsibility |
 //! | --- | --- |
 //! | `checker` | compares replies with the model, and tracks unknown outcomes |
+//! | `history` | the same for several connections that share keys |
 //! | `generator` | draws commands from the command table |
 //! | `commands` | the syntax and the semantics of each command, one file per family |
 //! | `state` | the modelled keys, and one evaluation of a command |
@@ -11,6 +12,7 @@
 //! | `reply` | replies, and sets of allowed replies |
 //! | `difference` | the intended differences between Evenkeel and Redis |
 //! | `scan` | joins the pages of a `SCAN` |
+//! | `script` | runs commands in a script |
 //! | `text` | commands as text, for reports and repro files |
 //!
 //! **Invariant.** The crate takes only names, arities, flags and key positions from the product.
@@ -19,8 +21,12 @@ mod checker;
 mod commands;
 mod difference;
 mod generator;
+#[doc(hidden)]
+pub mod history;
 mod reply;
 pub mod scan;
+#[doc(hidden)]
+pub mod script;
 mod state;
 pub mod text;
 mod value;
@@ -28,6 +34,8 @@ mod value;
 pub use self::checker::{Checker, Mismatch};
 pub use self::commands::{covers_keyspace, has_model};
 pub use self::difference::{Difference, Server};
+#[doc(hidden)]
+pub use self::generator::Theme;
 pub use self::generator::{Generator, GeneratorOptions};
 pub use self::reply::Reply;
 pub use self::state::{Interval, Time};

@@ -44,6 +44,8 @@ pub(crate) struct State {
     /// Keys that have expired. The server may still store and count them.
     pub(crate) expired: BTreeSet<Rc<[u8]>>,
     pub(crate) connection: Connection,
+    /// The keys that other connections watch, by the numbers of their pipelines.
+    pub(crate) other_watches: BTreeMap<usize, Watch>,
     /// The value that the last `DUMP` found.
     pub(crate) last_dump: Option<Rc<Value>>,
     /// The results of `has_old`.
@@ -118,6 +120,25 @@ pub(crate) struct Evaluation<'a> {
     pub(crate) is_unspecified: bool,
 }
 
+impl State {
+    fn watches_of(&mut self, key: &[u8]) -> impl Iterator<Item = &mut Watch> {
+        let all = self.other_watches.values_mut().chain([&mut self.connection.watch]);
+        all.filter(move |watch| watch.keys.contains(key))
+    }
+}
+
+impl Connection {
+    /// Records that the server refused a command with this name.
+    pub(crate) fn refuse(&mut self, name: &str) {
+        match name {
+            "exec" => *self = Connection::default(),
+            _ if self.queue.is_some() => self.has_rejected_command = true,
+            "watch" => self.watch.has_failed = true,
+            _ => (),
+        }
+    }
+}
+
 impl Context {
     pub(crate) fn is_modelled(&self, key: &[u8]) -> bool {
         key.starts_with(&self.prefix) && !self.unknown.contains(key)
@@ -172,10 +193,12 @@ impl Evaluation<'_> {
         one.latest_ms < other.earliest_ms || one.earliest_ms < other.latest_ms && self.choose()
     }
 
-    /// Returns a key's entry, after removing the key if it has expired.
+    /// Returns a key's entry, after removing the key or its fields if they have expired.
     pub(crate) fn get(&mut self, key: &[u8]) -> Option<Entry> {
-        let entry = Entry::clone(self.state.keys.get(key)?);
-        if self.is_expired(&entry) || self.context.is_cache && self.choose() {
+        let mut entry = Entry::clone(self.state.keys.get(key)?);
+        let is_gone = self.is_expired(&entry) || self.context.is_cache && self.choose();
+        // A hash without fields exists until its leader has freed them.
+        if is_gone || self.remove_expired_fields(key, &mut entry) && self.choose() {
             self.remove(key);
             self.state.expired.insert(key.into());
             return None;
@@ -211,16 +234,27 @@ impl Evaluation<'_> {
 
     /// Records a command that the server may or may not count as a change of the key.
     pub(crate) fn allow_abort(&mut self, key: &[u8]) {
-        let watch = &mut self.state.connection.watch;
-        watch.may_abort |= watch.keys.contains(key);
+        self.state.watches_of(key).for_each(|watch| watch.may_abort = true);
     }
 
     fn record_change(&mut self, key: &[u8]) {
-        let watch = &mut self.state.connection.watch;
-        watch.must_abort |= watch.keys.contains(key);
+        self.state.watches_of(key).for_each(|watch| watch.must_abort = true);
     }
 
-    fn is_expired(&mut self, entry: &Entry) -> bool {
+    /// Returns true if the entry is a hash and no field remains.
+    fn remove_expired_fields(&mut self, key: &[u8], entry: &mut Entry) -> bool {
+        let Value::Hash(hash) = &mut entry.value else { return false };
+        let count = hash.len();
+        hash.retain(|_, field| !self.is_expired(field));
+        let (has_changed, is_empty) = (hash.len() < count, hash.is_empty());
+        if has_changed {
+            self.allow_abort(key);
+            self.state.keys.insert(key.into(), Rc::new(entry.clone()));
+        }
+        is_empty
+    }
+
+    fn is_expired<T>(&mut self, entry: &Entry<T>) -> bool {
         entry.deadline.is_some_and(|deadline| !self.is_before(self.time.now, deadline))
     }
 }

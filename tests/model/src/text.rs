@@ -16,6 +16,8 @@ use crate::Command;
 
 /// A run of one byte is abbreviated from this length on.
 const RUN_LENGTH_MIN: usize = 24;
+/// No generated value is this long.
+const RUN_LENGTH_MAX: usize = 8 << 20;
 
 /// Formats a sequence of commands.
 pub fn print(commands: &[Command]) -> String {
@@ -66,7 +68,8 @@ fn parse_word(text: &str) -> Option<Vec<u8>> {
     for part in parts {
         let rest = if let Some(run) = part.strip_prefix('(') {
             let (count, rest) = run.split_once(')')?;
-            word.resize(word.len() + usize::from(count.parse::<u16>().ok()?), *word.last()?);
+            let count = count.parse().ok().filter(|count: &usize| *count < RUN_LENGTH_MAX)?;
+            word.resize(word.len() + count, *word.last()?);
             rest
         } else {
             let (digits, rest) = part.split_at_checked(2)?;
@@ -93,7 +96,7 @@ mod tests {
 
     #[test]
     fn invalid_text_is_rejected() {
-        for text in ["", "GET a;", "GET %4", "GET %zz", "GET %(3)", "GET a%(3"] {
+        for text in ["", "GET a;", "GET %4", "GET %zz", "GET %(3)", "GET a%(3", "a%(99999999)"] {
             assert_eq!(parse(text), None, "{text}");
         }
     }

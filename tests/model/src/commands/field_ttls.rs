@@ -1,6 +1,6 @@
 //! Commands on the TTLs of hash fields.
 //!
-//! **Invariant.** An expiry time has either passed when it is set, or is after the end of the run.
+//! **Invariant.** An absolute expiry time is long before or long after the run.
 
 use super::collections::{at_least, keyword, load, update};
 use super::expiry::Unit::{self, Ms, Seconds, UnixMs, UnixSeconds};
@@ -36,7 +36,8 @@ fn fields(words: &[Vec<u8>]) -> Result<&[Vec<u8>], Failure> {
 fn expire(it: &mut Evaluation<'_>, words: &[Vec<u8>], unit: Unit) -> Outcome {
     let condition = keyword(&words[2], &["NX", "XX", "GT", "LT"].map(|name| (name, name))).ok();
     let fields = fields(&words[2 + usize::from(condition.is_some())..])?;
-    let new = deadline(it, at_least(0, &words[1])? as i64, unit)?;
+    let number = at_least(0, &words[1])? as i64;
+    let new = deadline(it, number, unit)?;
     let (mut hash, mut replies) = (load::<Hash>(it, &words[0])?, Vec::new());
     for (position, field) in fields.iter().enumerate() {
         // If two intervals overlap, the reply decides their order.
@@ -49,7 +50,7 @@ fn expire(it: &mut Evaluation<'_>, words: &[Vec<u8>], unit: Unit) -> Outcome {
             (Some(None), Some("XX" | "GT")) | (Some(Some(_)), Some("NX")) => 0,
             (Some(Some(old)), Some("GT")) if !is_before(old, new) => 0,
             (Some(Some(old)), Some("LT")) if !is_before(new, old) => 0,
-            _ if new.earliest_ms <= it.time.now.latest_ms => {
+            _ if number == 0 || new.latest_ms < it.time.now.earliest_ms => {
                 hash.remove(field);
                 2
             }

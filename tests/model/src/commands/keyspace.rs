@@ -28,7 +28,7 @@ const SCAN_OPTIONS: &[&str] = &["MATCH pattern", "COUNT count", "TYPE type"];
 
 /// A Paxos keyspace may list a key for this long after its expiry time, unless a command has already
 /// found it absent.
-const LISTING_DELAY_MS: i64 = 50;
+pub(crate) const LISTING_DELAY_MS: i64 = 50;
 
 const KEYRANGE_COUNT_DEFAULT: i64 = 1_000;
 const KEYRANGE_COUNT_MAX: i64 = 10_000;

@@ -95,6 +95,7 @@ impl Generator {
             "any-key" => self.any_key(),
             // One key takes all lexicographic ranges, so that the others keep distinct scores.
             "lex-key" => self.keys[self.tag][self.options.keys_per_tag].clone(),
+            "value" if self.unique_count.is_some() && self.one_in(2) => self.unique().into_bytes(),
             "member" => self.member(),
             "field-value" if self.one_in(12) => vec![self.pick(b"vw"); self.pick(&LARGE_SIZES)],
             "field-value" => self.argument("value"),

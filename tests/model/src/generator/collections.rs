@@ -54,7 +54,7 @@ impl Generator {
         !self.type_indexes.is_empty()
     }
 
-    fn types(&self) -> &'static [Type] {
+    pub(super) fn types(&self) -> &'static [Type] {
         if self.has_streams { &TYPES_WITH_STREAMS } else { &TYPES }
     }
 
@@ -154,7 +154,7 @@ impl Generator {
         self.on_key(name, key, &element.repeat(count))
     }
 
-    fn read_all(&mut self, key: &[u8], kind: Type) -> Command {
+    pub(super) fn read_all(&mut self, key: &[u8], kind: Type) -> Command {
         match kind {
             Type::String => self.on_key("GET", key, ""),
             Type::Hash => self.on_key("HGETALL", key, ""),

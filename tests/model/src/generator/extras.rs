@@ -53,6 +53,15 @@ impl Generator {
         self.enable_extras();
     }
 
+    /// Returns false for the keys of HyperLogLogs and geospatial indexes, whose whole values the model
+    /// does not know.
+    pub(crate) fn is_readable(key: &[u8]) -> bool {
+        let is_opaque = |topic: u8| {
+            [Topic::Geo, Topic::HyperLogLogs].iter().any(|it| b'0' + *it as u8 == topic)
+        };
+        !matches!(key, [.., b'x', topic, _] if is_opaque(*topic))
+    }
+
     pub(super) fn extra_sequence(&mut self) -> Vec<Command> {
         let topic = if self.one_in(3) { self.pick(&TOPICS[..2]) } else { self.pick(&TOPICS) };
         (self.scope, self.is_one_tag) = (Scope::Extras(topic), true);
