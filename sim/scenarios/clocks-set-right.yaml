@@ -13,7 +13,7 @@ faults:
   - at: 2010ms
     times: 4
     every: 2s
-    fault: { clock-jump: { node: node-1, by_ms: 3000 } }
+    fault: { clock-jump: { node: node-1, by_ms: 30000 } }
   - at: 10s..11s
     fault: { clock-jump: { node: node-3, by_ms: 3600000 } }
   - at: 12s..13s

@@ -5,7 +5,7 @@ clients: 1
 think: 100ms
 objects: [register]
 workloads: [many-keys]
-knobs: { buggify: [engine/short-replay] }
+knobs: { ranges: true, buggify: [engine/short-replay] }
 faults:
   - at: 3s..5s
     times: 3

@@ -5,7 +5,6 @@ clients: 2
 think: 40ms
 objects: [register, counter]
 knobs: { shard_count: 6, timed_keys: 32 }
-# The checker allows 600 ms for each jump, so more jumps would hide the expiry of the longest TTL.
 faults:
   - at: 3s..4s
     fault: { clock-jump: { node: node-1, by_ms: 86400000 } }

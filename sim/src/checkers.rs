@@ -1,16 +1,12 @@
 //! Checkers (oracles): the properties that every run must satisfy, and the models and histories
 //! they are checked against.
 
-#[cfg(any(madsim, test))]
-pub(crate) mod appends;
+#[cfg(madsim)]
+pub(crate) mod audit;
 #[cfg(any(madsim, test))]
 pub(crate) mod causality;
 #[cfg(any(madsim, test))]
 pub(crate) mod client_cache;
-#[cfg(any(madsim, test))]
-pub(crate) mod connection_order;
-#[cfg(any(madsim, test))]
-pub(crate) mod counters;
 #[cfg(any(madsim, test))]
 pub(crate) mod deliveries;
 pub mod flushdb;

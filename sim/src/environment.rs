@@ -22,6 +22,8 @@ pub(crate) mod operator;
 #[cfg(madsim)]
 pub(crate) mod planted_bugs;
 #[cfg(madsim)]
+pub(crate) mod preparation;
+#[cfg(madsim)]
 #[doc(hidden)]
 pub mod probes;
 #[cfg(madsim)]

@@ -18,22 +18,22 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 use evenkeel_core::consensus::{Ballot, LogIndex};
+use evenkeel_gateway::gateway::Gateway;
 use evenkeel_node::node::Node;
 use evenkeel_runtime as runtime;
-use evenkeel_runtime::simulated::record::record;
+use evenkeel_runtime::simulated::record::{CompactDetail, record};
 use evenkeel_runtime::simulated::{self, NodeId};
 
 use self::signal::Signal;
-use crate::checkers::appends::Appends;
+use crate::checkers::audit::disk_copies::DiskCopies;
+use crate::checkers::audit::tables::Sizes;
 use crate::checkers::client_cache::Observations;
-use crate::checkers::connection_order::ConnectionOrderChecker;
 use crate::checkers::deliveries::Deliveries;
 use crate::checkers::flushdb::FlushChecker;
 use crate::checkers::history::{History, OPERATION_COUNT_USUAL};
 use crate::checkers::invariants::Invariants;
 use crate::checkers::monitor::{self, Monitor};
 use crate::checkers::nonces;
-use crate::checkers::range_scan::RangeChecker;
 use crate::checkers::rules::Rules;
 use crate::checkers::versions::VersionChecker;
 use crate::environment::active_faults::LinkFaultWindows;
@@ -41,7 +41,7 @@ use crate::environment::disk::image::{PowerLossStats, Tearing};
 use crate::environment::disk::{DiskFaults, Drive};
 use crate::environment::fault::{NodeIndex, node_name};
 use crate::environment::fault_windows::FaultWindows;
-use crate::environment::{hosts, injector, probes, stalls};
+use crate::environment::{hosts, injector, preparation, probes, stalls};
 use crate::random::Random;
 use crate::reports::commands::CommandLog;
 use crate::reports::coverage::{Coverage, Kind};
@@ -49,13 +49,12 @@ use crate::reports::events::{EventLog, KeyEvent};
 use crate::reports::failure::{Failure, Summary};
 use crate::reports::fault_effects;
 use crate::reports::repro::DecisionRecord;
-use crate::scenarios::plan::{NamedWorkload, Plan};
+use crate::scenarios::plan::{NamedWorkload, Plan, Setting};
 use crate::workloads::bursts::Bursts;
 use crate::workloads::clients::Decision;
 use crate::workloads::{
-    appends, bank, cache, cached_collections, client_hosts, commands, counters, expiry, field_ttls,
-    flushdb, keyspaces, leases, named, pipelines, pubsub, queues, ranges, redis_port, renewals,
-    scripts, tracking, typed,
+    bank, cache, client_hosts, commands, flushdb, keyspaces, leases, named, pubsub, queues,
+    redis_port, tracking, typed,
 };
 
 pub(crate) mod check_phase;
@@ -103,6 +102,9 @@ pub(crate) struct Host {
     pub(crate) is_starting: Cell<bool>,
     /// The node, while it runs.
     pub(crate) node: RefCell<Weak<Node>>,
+    pub(crate) gateway: RefCell<Weak<Gateway>>,
+    /// Number of log drives that it has had. With each it is another member.
+    pub(crate) disk_count: Cell<usize>,
     /// Number of successful starts.
     pub(crate) starts: Cell<u32>,
     /// Number of successful starts since the disk was last empty.
@@ -123,10 +125,6 @@ pub(crate) struct World {
     pub(crate) history: RefCell<History>,
     pub(crate) invariants: RefCell<Invariants>,
     pub(crate) rules: RefCell<Rules>,
-    /// The checker of the range workload. `scanned_nodes` are the nodes that have served the whole
-    /// range since healing.
-    pub(crate) range_checker: RefCell<RangeChecker>,
-    pub(crate) scanned_nodes: RefCell<BTreeSet<NodeIndex>>,
     /// Timestamped notes for the failure report.
     notes: RefCell<Vec<String>>,
     /// The events that a failure report can show.
@@ -160,16 +158,11 @@ pub(crate) struct World {
     pub(crate) has_unknown_admin_outcome: Cell<bool>,
     /// The decision log to replay; `None` if clients draw their requests.
     pub(crate) script: Option<Vec<DecisionRecord>>,
-    /// The expected state of each key of the expiry workload.
-    pub(crate) expiring_keys: RefCell<Vec<expiry::Key>>,
-    pub(crate) increments: RefCell<Vec<counters::AttemptCount>>,
-    pub(crate) connection_order: RefCell<ConnectionOrderChecker>,
     pub(crate) flush_checker: RefCell<FlushChecker>,
     pub(crate) commands: RefCell<commands::Shared>,
     pub(crate) keyspaces: RefCell<keyspaces::Shared>,
     pub(crate) command_log: RefCell<CommandLog>,
     pub(crate) tracked_values: RefCell<Observations>,
-    pub(crate) appends: RefCell<Appends>,
     pub(crate) source: RefCell<leases::Source>,
     pub(crate) ledger: RefCell<bank::Ledger>,
     pub(crate) deliveries: RefCell<Deliveries>,
@@ -181,6 +174,9 @@ pub(crate) struct World {
     /// See `Summary::silence`.
     pub(crate) silence: Cell<Option<Duration>>,
     pub(crate) monitor: RefCell<Monitor>,
+    pub(crate) disk_copies: RefCell<DiskCopies>,
+    /// The largest size of each table at the first start of any node.
+    pub(crate) initial_sizes: RefCell<Sizes>,
     pub(crate) canary: bool,
     pub(crate) briefly: bool,
     prints_notes: bool,
@@ -239,6 +235,7 @@ pub async fn run(plan: Plan, run_options: RunOptions) -> Report {
     let world = begin(plan, run_options);
     fault_effects::begin(&world);
     nonces::install();
+    preparation::set_initial_version(&world);
     hosts::start_all(&world);
     drop(runtime::spawn(monitor::run(Rc::clone(&world))));
     let run_phases = async {
@@ -264,26 +261,18 @@ pub async fn run(plan: Plan, run_options: RunOptions) -> Report {
 async fn run_phases(world: &Rc<World>) {
     client_hosts::start_all(world);
     cache::start_all(world);
-    expiry::start_all(world);
-    ranges::start_all(world);
-    pipelines::start_all(world);
-    counters::start_all(world);
-    renewals::start_all(world);
     flushdb::start_all(world);
     commands::start_all(world);
     keyspaces::start_all(world);
     typed::start_all(world);
-    named::start::<scripts::Client>(world);
     named::start::<bank::Client<false>>(world);
     named::start::<bank::Client<true>>(world);
     named::start::<queues::Client>(world);
     named::start::<pubsub::Client>(world);
     tracking::start_all(world);
     named::start::<redis_port::Client>(world);
-    named::start::<appends::Client>(world);
-    named::start::<field_ttls::Client>(world);
     named::start::<leases::Client>(world);
-    named::start::<cached_collections::Client>(world);
+    preparation::start(world);
     injector::start(world);
     simulated::sleep_true(world.plan.duration).await;
     check_phase::finish(world).await;
@@ -312,6 +301,8 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
             read_errors_at_start: Cell::new(0),
             is_starting: Cell::new(false),
             node: RefCell::default(),
+            gateway: RefCell::default(),
+            disk_count: Cell::new(1),
             starts: Cell::new(0),
             starts_on_this_disk: Cell::new(0),
             was_removed: Cell::new(false),
@@ -321,13 +312,13 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         .collect();
     let world = Rc::new(World {
         bursts: Bursts::of(&plan),
+        disk_copies: RefCell::new(DiskCopies::of(&plan)),
+        initial_sizes: RefCell::default(),
         plan,
         hosts,
         history: RefCell::new(History::with_usual_capacity()),
         invariants: RefCell::default(),
         rules: RefCell::default(),
-        range_checker: RefCell::default(),
-        scanned_nodes: RefCell::default(),
         notes: RefCell::default(),
         events: RefCell::default(),
         fault_count: Cell::new(0),
@@ -347,14 +338,10 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         is_healed: Signal::default(),
         has_unknown_admin_outcome: Cell::new(false),
         script: run_options.script,
-        expiring_keys: RefCell::default(),
-        increments: RefCell::default(),
-        connection_order: RefCell::default(),
         flush_checker: RefCell::default(),
         commands: RefCell::default(),
         keyspaces: RefCell::default(),
         command_log: RefCell::default(),
-        appends: RefCell::default(),
         source: RefCell::default(),
         tracked_values: RefCell::default(),
         ledger: RefCell::default(),
@@ -430,10 +417,22 @@ impl World {
         }
     }
 
+    /// Keeps a write or a flush of a node's log for the failure report.
+    pub(crate) fn note_disk(&self, node: NodeIndex, completion: CompactDetail) {
+        if !self.briefly {
+            self.events.borrow_mut().add_disk_event(simulated::now_ns(), node, completion);
+        }
+    }
+
     /// Notes that a fault is being injected.
     pub(crate) fn note_fault(&self, what: &str) {
         self.fault_count.set(self.fault_count.get() + 1);
         self.note_as("fault", what);
+    }
+
+    /// Returns the number of faults that have been injected.
+    pub(crate) fn fault_count(&self) -> usize {
+        self.fault_count.get()
     }
 
     /// Records the injection of these fault kinds.
@@ -456,7 +455,7 @@ impl World {
             scenario: self.plan.scenario_name().to_owned(),
             nodes: self.plan.node_count,
             simulated_s: now_s(),
-            operations: history.answered(),
+            operations: history.answered() + self.command_log.borrow().answered_count(),
             unknown: history.unknown(),
             faults: self.fault_count.get(),
             elections: invariants.elections(),
@@ -486,7 +485,9 @@ impl World {
             return script.iter().map(|it| it.with_commands(commands(it).as_deref())).collect();
         }
         let asked = self.decision_log.borrow();
-        self.commands.borrow().merge_into(asked.iter().map(DecisionRecord::new).collect())
+        let log = asked.iter().map(DecisionRecord::new).collect();
+        // A panic may have left it borrowed.
+        self.commands.try_borrow().map(|commands| commands.merge_into(log)).unwrap_or_default()
     }
 
     /// Returns the objects in use: all of them, or only those in the replayed decision log.
@@ -502,6 +503,12 @@ impl World {
                 objects
             }
         }
+    }
+
+    /// Returns how long a client of a named workload that connects now waits for a reply.
+    pub(crate) fn patience(&self) -> Duration {
+        let short = self.plan.knobs.setting(Setting::PatienceMs).filter(|_| !self.is_healed.get());
+        short.map_or(self.plan.knobs.client_timeout, Duration::from_millis)
     }
 
     /// Returns the address on which a node accepts peers.

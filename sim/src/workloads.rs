@@ -2,8 +2,6 @@
 //! workloads, each of which has its own keys and its own checker.
 
 #[cfg(madsim)]
-pub(crate) mod appends;
-#[cfg(madsim)]
 pub(crate) mod auxiliary;
 #[cfg(madsim)]
 pub(crate) mod backup;
@@ -14,18 +12,10 @@ pub(crate) mod bursts;
 #[cfg(madsim)]
 pub(crate) mod cache;
 #[cfg(madsim)]
-pub(crate) mod cached_collections;
-#[cfg(madsim)]
 pub(crate) mod client_hosts;
 pub mod clients;
 #[cfg(madsim)]
 pub(crate) mod commands;
-#[cfg(madsim)]
-pub(crate) mod counters;
-#[cfg(madsim)]
-pub(crate) mod expiry;
-#[cfg(madsim)]
-pub(crate) mod field_ttls;
 #[cfg(madsim)]
 pub(crate) mod flushdb;
 #[cfg(madsim)]
@@ -36,24 +26,16 @@ pub(crate) mod leases;
 pub(crate) mod named;
 pub mod operation;
 #[cfg(madsim)]
-pub(crate) mod pipelines;
-#[cfg(madsim)]
 pub(crate) mod pubsub;
 #[cfg(madsim)]
 pub(crate) mod push_session;
 #[cfg(madsim)]
 pub(crate) mod queues;
 #[cfg(madsim)]
-pub(crate) mod ranges;
-#[cfg(madsim)]
 pub(crate) mod redis_port;
-#[cfg(madsim)]
-pub(crate) mod renewals;
 #[cfg(madsim)]
 pub(crate) mod replay;
 pub mod requests;
-#[cfg(madsim)]
-pub(crate) mod scripts;
 #[cfg(any(madsim, test))]
 pub(crate) mod tables;
 #[cfg(madsim)]

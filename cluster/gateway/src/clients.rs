@@ -264,7 +264,7 @@ impl Client {
 }
 
 /// All connected clients, sorted by id.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct Clients {
     by_id: RefCell<BTreeMap<ClientId, Rc<Client>>>,
     id_last: Cell<ClientId>,

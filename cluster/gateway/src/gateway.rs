@@ -1,12 +1,14 @@
 //! The public handle of a running gateway.
 
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
 use evenkeel_node::api::{KEYSPACE_DEFAULT, printable};
 use evenkeel_node::node::Node;
+use evenkeel_node::tables::{TableList, Tables as _};
 use evenkeel_runtime::Task;
 use evenkeel_runtime::io_threads::IoThreads;
 use evenkeel_runtime::net::TcpListener;
@@ -49,6 +51,17 @@ pub struct Gateway<S: Service = Node> {
     pub(crate) shared: Rc<Shared<S>>,
     registry: Rc<Registry<S>>,
     pub(crate) tasks: RefCell<Vec<Task<()>>>,
+}
+
+impl Gateway {
+    /// Returns the size of each table of the node and the gateway; see `evenkeel_node::tables`.
+    #[doc(hidden)]
+    pub fn table_sizes(&self) -> BTreeMap<&'static str, usize> {
+        let mut list = TableList::default();
+        self.shared.service.add_to("", &mut list);
+        self.shared.add_to("", &mut list);
+        list.into_sizes()
+    }
 }
 
 impl<S: Service> Gateway<S> {

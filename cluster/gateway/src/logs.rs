@@ -46,7 +46,7 @@ pub struct Event {
 }
 
 /// The gateway's handle to the logger, if the process has given it one.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct Logs(RefCell<Option<Rc<dyn LogControl>>>);
 
 impl Logs {

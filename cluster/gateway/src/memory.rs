@@ -23,7 +23,7 @@ use crate::limits::{
 use crate::metrics::Metrics;
 
 /// The connections that wait for memory.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct MemoryQueues {
     pub(crate) input: WaitQueue,
     pub(crate) replies: WaitQueue,
@@ -38,7 +38,7 @@ pub(crate) struct MemoryQueues {
 }
 
 /// Connections in arrival order. Each appears at most once.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct WaitQueue(RefCell<VecDeque<Rc<Client>>>);
 
 /// A connection's position in a queue. Dropping it leaves the queue.

@@ -51,7 +51,7 @@ pub(crate) struct CommandCounters {
 }
 
 /// All metrics of a gateway.
-#[derive(Debug)]
+#[derive(Debug, evenkeel_derive::Tables)]
 pub(crate) struct Metrics {
     /// Per-command statistics, indexed by command number (see `table`).
     pub(crate) commands: Vec<CommandCounters>,

@@ -17,7 +17,7 @@ use crate::limits::{PREFETCH_ALONE_COUNT_MIN, PREFETCH_BATCH_COUNT_MAX, PREFETCH
 use crate::service::Service;
 
 /// The keys that connections have queued for prefetching.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct PrefetchBatch {
     hints: RefCell<Vec<Hint>>,
 }

@@ -35,7 +35,7 @@ pub(crate) struct Owner {
     pub(crate) is_reader: bool,
 }
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct ScriptCache {
     writers: Pool,
     readers: Pool,
@@ -43,7 +43,7 @@ pub(crate) struct ScriptCache {
 }
 
 /// The scripts of several users, within one limit. A script belongs to the first user that sent it.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 struct Pool {
     places: BTreeMap<Bytes, Place>,
     shares: BTreeMap<Rc<str>, Share>,
@@ -51,13 +51,14 @@ struct Pool {
     size: usize,
 }
 
+#[derive(evenkeel_derive::Tables)]
 struct Place {
     user: Rc<str>,
     rank: Rank,
 }
 
 /// The scripts of one user. It has at least one.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 struct Share {
     sources: BTreeMap<Rank, Source>,
     size: usize,

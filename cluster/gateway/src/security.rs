@@ -100,6 +100,7 @@ pub(crate) struct Subject<'a> {
 }
 
 /// The TLS settings, the firewall and the credentials of a gateway.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Security {
     pub(crate) tls: Acceptors,
     pub(crate) firewall: Firewall,

@@ -34,6 +34,7 @@ use crate::topology::{Cache, View};
 pub(crate) mod push;
 
 /// The service, settings, metrics and client registry of a gateway.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Shared<S> {
     pub(crate) service: Rc<S>,
     pub(crate) settings: RefCell<Settings>,

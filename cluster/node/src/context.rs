@@ -29,6 +29,7 @@ mod shards;
 mod tables;
 
 /// The configuration, identity and shutdown state of this node.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct NodeContext {
     config: NodeConfig,
     replica: ReplicaId,
@@ -48,6 +49,7 @@ pub(crate) struct NodeContext {
     lease_counters: LeaseCounters,
 }
 
+#[derive(evenkeel_derive::Tables)]
 struct OpenKeyspace {
     shards: Shards,
     name: String,

@@ -71,7 +71,11 @@ mod transport;
 mod types;
 
 pub use self::compat::root::*;
+#[doc(hidden)]
+pub use self::diagnostics::tables;
 pub use self::diagnostics::{buggify, bugs, observe};
+#[doc(hidden)]
+pub use self::server::{GroupState, NodeState};
 #[doc(hidden)]
 pub use evenkeel_core::planted::PlantedBug;
 
@@ -90,9 +94,9 @@ pub mod requests {
     pub use crate::command::unknown_keyspace;
 }
 
-// Unit tests and integration tests start nodes with the same helpers.
-#[cfg(test)]
+// Derived code and the helpers of the tests name this crate.
 extern crate self as evenkeel_node;
+// Unit tests and integration tests start nodes with the same helpers.
 #[cfg(test)]
 #[path = "../tests/common/mod.rs"]
 mod common;

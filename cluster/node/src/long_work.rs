@@ -28,7 +28,7 @@ const PAUSE_US_MAX: u64 = 250_000;
 /// The error of a stopped evaluation. No client gets it.
 pub(crate) const STOPPED: &str = "TRYAGAIN the request must wait for its turn";
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct LongWork {
     /// When the current turn began. It includes the encoding of replies, and the pause.
     turn_us: Cell<Option<u64>>,

@@ -24,8 +24,8 @@
 
 pub use self::nodes::{
     Failure, Kill, NodeId, create_node, delays, failures, incarnation, is_running, kill, name,
-    next_failure, pause, restart, resume, set_address, slow_down, supervisor, suspend, terminate,
-    this_node,
+    next_failure, pause, restart, resume, set_address, slow_down, supervisor, suspend, task_counts,
+    terminate, this_node,
 };
 pub use self::run::{Run, run, run_keeping, seed};
 pub use self::timers::{now_ns, schedule, sleep_true};

@@ -13,9 +13,11 @@ use evenkeel_node::api::{KEYSPACE_NAMES, NodeStatus};
 use evenkeel_node::observe::{Memory, Queue};
 use evenkeel_runtime::simulated::{self, clocks};
 
+use super::audit::disk_copies;
 use crate::environment::fault::NodeIndex;
 use crate::scenarios::file::FreeSpaceGuarantee;
 use crate::simulation::{Host, World, host_name};
+use crate::workloads::keyspaces::losses;
 
 /// Interval between checks.
 const INTERVAL: Duration = Duration::from_millis(10);
@@ -68,6 +70,8 @@ impl World {
         self.check_memory();
         self.check_epochs();
         self.count_clock_alarms();
+        disk_copies::take_due(self);
+        losses::sample(self);
         if !self.is_healed.get() {
             self.check_service();
             self.track_lag();

@@ -2,15 +2,18 @@
 //! checks what a replica would serve as leader, which the digest of its applied entries does not
 //! cover.
 
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-use evenkeel_node::observe::KeysAtRank;
+use evenkeel_node::GroupState;
+use evenkeel_node::observe::{KeyState, KeysAtRank};
 use evenkeel_runtime::simulated;
 
 use crate::checkers::invariants::names::ShardName;
 use crate::environment::fault::NodeIndex;
 use crate::environment::operator;
+use crate::reports::text::word;
 use crate::simulation::check_phase::{SERVE_TIMEOUT, is_done_within};
 use crate::simulation::{World, host_name, world};
 use crate::workloads::clients;
@@ -20,8 +23,8 @@ const FIRST_CLIENT: u32 = 200;
 
 /// Call right after the cluster has converged, with no writes in progress.
 pub(crate) async fn check(world: &Rc<World>) {
-    if let Err(claim) = compare(world) {
-        return world.fail("replicas", claim, Vec::new());
+    if let Err((group, claim)) = compare(world) {
+        return world.fail_rule("replicas", claim, group);
     }
     // After this wait, even the stalest allowed reply includes the last write.
     simulated::sleep_true(2 * world.plan.knobs.replica_staleness).await;
@@ -31,29 +34,67 @@ pub(crate) async fn check(world: &Rc<World>) {
     }
 }
 
-/// Checks that voters at the same applied index have the same keys, versions and expiry times.
-fn compare(world: &World) -> Result<(), String> {
-    let first_node = world.hosts[0].node.borrow().upgrade();
-    let catalog = first_node.map_or(Vec::new(), |node| node.catalog_groups());
-    for group in (1..=world.plan.knobs.shard_count).chain(catalog.into_iter().map(|(it, _)| it)) {
-        let mut first = None;
-        for node in world.invariants.borrow().voters(group) {
-            let Some(running) = world.hosts[node].node.borrow().upgrade() else { continue };
-            let (applied, keys) = running.keys_of(group);
-            let (other, wanted, known) = first.get_or_insert_with(|| (node, applied, keys.clone()));
-            let (mut places, none) = (keys.keys().chain(known.keys()), KeysAtRank::default());
-            let both = |place| [&keys, &*known].map(|all| all.get(place).unwrap_or(&none));
-            let differs = places.find(|place| !may_be_same(both(place)));
-            if let Some([here, there]) = differs.filter(|_| applied == *wanted).map(both) {
-                let (shard, index) = (ShardName(group), applied.0);
-                let (node, other) = (host_name(node), host_name(*other));
-                return Err(format!(
-                    "shard {shard}, index {index}: {node} has {here:?}, but {other} has {there:?}"
-                ));
+/// Checks that voters at the same applied index have the same state.
+fn compare(world: &World) -> Result<(), (u32, String)> {
+    let mut firsts = BTreeMap::new();
+    for (node, host) in world.hosts.iter().enumerate() {
+        let Some(running) = host.node.borrow().upgrade() else { continue };
+        for (group, state) in running.durable_state() {
+            if !world.invariants.borrow().voters(group).contains(&node) {
+                continue;
+            }
+            let place = (group, state.applied);
+            let Some((other, known)) = firsts.get(&place) else {
+                firsts.insert(place, (host_name(node), state));
+                continue;
+            };
+            if let Some(difference) = difference([(&host_name(node), &state), (other, known)]) {
+                return Err((group, format!("shard {}: {difference}", ShardName(group))));
             }
         }
     }
     Ok(())
+}
+
+/// Describes the first key, or else the first other part, in which two named states differ.
+pub(crate) fn difference(states: [(&str, &GroupState); 2]) -> Option<String> {
+    let ([one, other], none) = (states.map(|(_, state)| state), KeysAtRank::default());
+    let both = |place| [one, other].map(|state| state.keys.get(place).unwrap_or(&none));
+    let mut places = one.keys.keys().chain(other.keys.keys());
+    let [here, there] = match places.find(|place| !may_be_same(both(place))) {
+        Some(place) => both(place).map(describe_keys),
+        None if one.machine != other.machine => differing_lines([&one.machine, &other.machine]),
+        None => return None,
+    };
+    let ([name, other_name], index) = (states.map(|(name, _)| name), one.applied.0);
+    Some(format!("at index {index}, {name} has {here}, but {other_name} has {there}"))
+}
+
+fn describe_keys(keys: &KeysAtRank) -> String {
+    let named = keys.named.iter().map(|(key, KeyState { version, expires_at_ms, size })| {
+        format!("{} of version {version} with {size} bytes and expiry {expires_at_ms}", word(key))
+    });
+    let spilled = (keys.named.len()..keys.count).map(|_| "a spilled key".to_owned());
+    let all = Vec::from_iter(named.chain(spilled));
+    if all.is_empty() { "no such key".to_owned() } else { all.join(" and ") }
+}
+
+/// Returns where two indented texts first differ, after the lines that enclose that place.
+fn differing_lines(texts: [&str; 2]) -> [String; 2] {
+    let same_count = texts[0].lines().zip(texts[1].lines()).take_while(|(a, b)| a == b).count();
+    texts.map(|text| {
+        let lines = Vec::from_iter(text.lines().take(same_count + 1));
+        let (mut path, mut depth) = (Vec::new(), usize::MAX);
+        for line in lines.iter().skip(1).rev() {
+            let indentation = line.len() - line.trim_start().len();
+            path.extend(
+                (indentation < depth).then(|| line.trim().trim_end_matches([',', '{', ' '])),
+            );
+            depth = depth.min(indentation);
+        }
+        path.reverse();
+        format!("`{}`", path.join(" > "))
+    })
 }
 
 /// For a spilled key, only its position is known and that it has no expiry. Its value is read

@@ -10,10 +10,10 @@ use evenkeel_node::config::NODE_COUNT_MAX;
 use evenkeel_runtime::simulated;
 use evenkeel_sim::environment::buggify;
 use evenkeel_sim::reports::coverage::Kind;
-use evenkeel_sim::reports::repro::Repro;
+use evenkeel_sim::reports::repro::{DecisionRecord, Repro};
 use evenkeel_sim::scenarios::file::{self, ScenarioFile};
 use evenkeel_sim::scenarios::filter::{self, PlanFilter};
-use evenkeel_sim::scenarios::plan::{Plan, Replication, Scenario, plan};
+use evenkeel_sim::scenarios::plan::{Plan, Replication, Scenario, plan, small};
 use evenkeel_sim::simulation::{self, RunOptions};
 
 mod check;
@@ -38,7 +38,8 @@ evenkeel-sim bugs
 evenkeel-sim scenarios
 evenkeel-sim written
 evenkeel-sim kinds
-evenkeel-sim probes";
+evenkeel-sim probes
+evenkeel-sim paired-faults";
 
 /// Simulated duration of the `idle` command.
 const IDLE: Duration = Duration::from_secs(600);
@@ -48,6 +49,9 @@ const CANARY: &str = "canary";
 
 /// The source of a run's plan.
 enum ScenarioSource {
+    /// Mostly small seeds, and some of the swarm.
+    Default,
+    Small,
     /// A built-in scenario, drawn entirely from the seed.
     Kind(Scenario),
     /// A scenario file, with its open values drawn from the seed.
@@ -59,22 +63,28 @@ impl ScenarioSource {
     fn named(name: &str) -> Result<ScenarioSource, String> {
         match Scenario::ALL.iter().find(|scenario| scenario.name() == name) {
             Some(scenario) => Ok(ScenarioSource::Kind(*scenario)),
+            None if name == small::NAME => Ok(ScenarioSource::Small),
             None => Ok(ScenarioSource::File(ScenarioFile::load(&file::default_directory(), name)?)),
         }
     }
 
-    fn name(&self) -> &str {
+    fn name(&self) -> Option<&str> {
         match self {
-            ScenarioSource::Kind(scenario) => scenario.name(),
-            ScenarioSource::File(file) => file.name(),
+            ScenarioSource::Default => None,
+            ScenarioSource::Small => Some(small::NAME),
+            ScenarioSource::Kind(scenario) => Some(scenario.name()),
+            ScenarioSource::File(file) => Some(file.name()),
         }
     }
 
-    fn plan(&self, seed: u64) -> Result<Plan, String> {
-        match self {
-            ScenarioSource::Kind(scenario) => Ok(plan(seed, *scenario)),
-            ScenarioSource::File(file) => file.plan(seed),
-        }
+    fn plan(&self, seed: u64, mode: Option<Replication>) -> Result<Plan, String> {
+        let plan = match self {
+            ScenarioSource::Default if !small::is_default(seed) => plan(seed, Scenario::Swarm),
+            ScenarioSource::Default | ScenarioSource::Small => return Ok(small::plan(seed, mode)),
+            ScenarioSource::Kind(scenario) => plan(seed, *scenario),
+            ScenarioSource::File(file) => file.plan(seed)?,
+        };
+        Ok(mode.into_iter().fold(plan, |plan, mode| mode.apply(plan)))
     }
 }
 
@@ -108,10 +118,7 @@ struct Options {
 impl Options {
     /// Returns the filtered plan of the seed.
     fn plan(&self) -> Result<Plan, String> {
-        let mut plan = self.scenario.plan(number(&self.subject)?)?;
-        if let Some(replication) = self.replication {
-            plan = replication.apply(plan);
-        }
+        let mut plan = self.scenario.plan(number(&self.subject)?, self.replication)?;
         self.plan_filter.narrow(&mut plan);
         if self.filter_arguments.iter().any(|it| it == "--without-rules") {
             plan.knobs.ignore_rules();
@@ -149,6 +156,7 @@ pub(crate) fn main() -> ExitCode {
             ExitCode::SUCCESS
         }
         "scenarios" => {
+            println!("{}", small::NAME);
             Scenario::ALL.iter().for_each(|scenario| println!("{}", scenario.name()));
             ExitCode::SUCCESS
         }
@@ -171,6 +179,10 @@ pub(crate) fn main() -> ExitCode {
         }
         "probes" => {
             Probe::ALL.iter().for_each(|it| println!("{} {}", it.name(), it.description()));
+            ExitCode::SUCCESS
+        }
+        "paired-faults" => {
+            println!("{}", small::paired_faults().join("\n"));
             ExitCode::SUCCESS
         }
         "check" => check::check_files(&arguments[1..]),
@@ -254,7 +266,7 @@ fn parse(arguments: &[String]) -> Result<Options, String> {
     let mut arguments = arguments.iter();
     let mut options = Options {
         subject: arguments.next().ok_or("missing seed or file")?.clone(),
-        scenario: ScenarioSource::Kind(Scenario::Swarm),
+        scenario: ScenarioSource::Default,
         replication: None,
         is_raft: false,
         plan_filter: PlanFilter::default(),
@@ -331,8 +343,8 @@ fn job(options: &Options) -> Result<Job, String> {
         !options.without.contains(&(index - 1))
     });
     let mut command = format!("cargo sim {seed}");
-    if plan.scenario != Scenario::Swarm {
-        command += &format!(" --scenario {}", options.scenario.name());
+    if let Some(name) = options.scenario.name() {
+        command += &format!(" --scenario {name}");
     }
     options.filter_arguments.iter().for_each(|word| command += &format!(" {word}"));
     if let Some(bug) = &options.planted {
@@ -363,6 +375,9 @@ fn replayed(options: &Options) -> Result<Job, String> {
     let text = fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
     let mut repro = Repro::parse(&text).map_err(|error| format!("{path}: {error}"))?;
     repro.planted.take_if(|_| options.is_healthy);
+    if repro.requests.take_if(|all| all.iter().any(DecisionRecord::is_outdated)).is_some() {
+        println!("{path} has requests of a workload that was replaced, so the clients draw theirs");
+    }
     Ok(Job {
         repro,
         run_options: options.run_options(),

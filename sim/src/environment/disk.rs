@@ -107,6 +107,15 @@ impl Drive {
         drive
     }
 
+    /// Returns another drive with what this one would keep in the worst power loss.
+    #[cfg(madsim)]
+    pub(crate) fn flushed_copy(&self, random: &Random) -> Drive {
+        let copy = Drive::without_overwrite_check(random);
+        copy.0.borrow_mut().image = self.image();
+        copy.power_cut(Tearing::LoseAll);
+        copy
+    }
+
     /// Opens the drive for one node start and disconnects any earlier `SimDisk`.
     pub fn open(&self) -> SimDisk {
         let mut state = self.0.borrow_mut();

@@ -26,6 +26,7 @@ use super::disk::image::Tearing;
 use super::fault::script::FaultScript;
 use super::fault::{Fault, KillMode, LinkFaults, NodeIndex, node_name};
 use super::{active_faults, injector};
+use crate::checkers::audit::tables;
 use crate::random::Random;
 use crate::reports::coverage::Kind;
 use crate::scenarios::plan::{Knobs, NamedWorkload, Planned};
@@ -60,7 +61,11 @@ pub(crate) fn start_all(world: &Rc<World>) {
         active_faults::set_disks(world, index);
         for (drive, kind) in [(&host.drive, "disk"), (&host.cache_drive, "cache disk")] {
             drive.listen(Box::new(move |what, area, succeeded, took| {
-                record_compact(kind, id, completion(what, area, succeeded, took));
+                let completion = completion(what, area, succeeded, took);
+                record_compact(kind, id, completion);
+                if kind == "disk" && what != "read" {
+                    self::world().note_disk(index, completion);
+                }
             }));
         }
     }
@@ -140,12 +145,16 @@ async fn process(index: NodeIndex) {
     *host.node.borrow_mut() = Rc::downgrade(&node);
     report_initial_voters(&world, &node);
     let gateway = match start_gateway(&world, &node, index).await {
-        Ok(gateway) => gateway,
+        Ok(gateway) => Rc::new(gateway),
         Err(error) => {
             world.fail("service", format!("{} cannot listen: {error}", node_name(index)), vec![]);
             return;
         }
     };
+    *host.gateway.borrow_mut() = Rc::downgrade(&gateway);
+    if host.starts.get() == 1 {
+        tables::record_initial(&world, index);
+    }
     runtime::process::terminated().await;
     node.drain(DRAIN_MAX).await;
     gateway.stop().await;
@@ -197,7 +206,7 @@ fn reconfigured(world: &World, index: NodeIndex) -> NodeConfig {
     config
 }
 
-fn config(world: &World, index: NodeIndex) -> NodeConfig {
+pub(crate) fn config(world: &World, index: NodeIndex) -> NodeConfig {
     let knobs = &world.plan.knobs;
     let configured = world.hosts[index].configured.borrow();
     let members = (0..).zip(configured.iter()).map(|(member, address)| {
@@ -306,7 +315,7 @@ pub(crate) fn verify_damage_report(world: &World, index: NodeIndex, text: &str) 
             "{} reports corruption on a disk that only lost power: {text}",
             node_name(index)
         );
-        world.fail("recovery", claim, Vec::new());
+        world.fail_node("recovery", claim, index);
     }
 }
 
@@ -317,6 +326,7 @@ pub(crate) fn replace_disk(world: &World, index: NodeIndex) {
     host.cache_drive.wipe();
     host.is_damaged.set(false);
     host.starts_on_this_disk.set(0);
+    host.disk_count.update(|count| count + 1);
     host.was_removed.set(false);
     host.has_lost_flush.set(false);
     host.wipe_at_ns.set(None);
@@ -379,7 +389,7 @@ async fn handle_exits(world: Rc<World>) {
         if has_free_space && is_full {
             // With a log size limit, client writes and replicated data are refused long before.
             let claim = format!("{} exited: {}", node_name(index), failure.reason);
-            world.fail("room", claim, Vec::new());
+            world.fail_node("room", claim, index);
         }
         let host = &world.hosts[index];
         let breaks_reads = |planned: &Planned| {
@@ -396,7 +406,7 @@ async fn handle_exits(world: Rc<World>) {
                 node_name(index),
                 failure.reason
             );
-            world.fail("names", claim, Vec::new());
+            world.fail_node("names", claim, index);
         }
         host.was_removed.set(matches!(fatal, Some(FatalError::Removed { .. })));
         world.cut_power(index, Tearing::Shuffled);

@@ -11,7 +11,7 @@ use super::disk::DiskFaults;
 use super::disk::image::{self, Tearing};
 use super::fault::{Fault, KillMode, LinkFaults, NodeIndex, PartitionKind};
 use super::hosts::{keep_down, link, replace_disk};
-use super::{lost_flush, machine_faults, operator, readmission, scripts};
+use super::{lost_flush, machine_faults, operator, probes, readmission, scripts};
 use crate::reports::coverage::Kind;
 use crate::reports::fault_effects;
 use crate::scenarios::plan::NamedWorkload;
@@ -49,28 +49,20 @@ pub(crate) fn start(world: &Rc<World>) {
 }
 
 /// Returns the fault as it applies to the node that has reached the probe.
-async fn wait_for_trigger(world: &World, Trigger { probe, delay }: Trigger, fault: Fault) -> Fault {
-    let node = world.probe_waiters.next(probe).await;
+async fn wait_for_trigger(world: &World, trigger: Trigger, fault: Fault) -> Fault {
+    let (probe, node) = world.probe_waiters.next(world, trigger).await;
     if !world.is_healed.get() {
         world.note(&format!("{} reaches {}", host_name(node), probe.name()));
     }
-    if !delay.is_zero() {
-        simulated::sleep_true(delay).await;
+    if !trigger.delay.is_zero() {
+        simulated::sleep_true(trigger.delay).await;
     }
-    match fault {
-        Fault::KillLeader { death, down } => Fault::Kill { node, death, down, again: None },
-        Fault::TerminateLeader { down } => Fault::Terminate { node, down },
-        Fault::PauseLeader { lasts } => Fault::Pause { node, lasts },
-        Fault::SuspendLeader { lasts } => Fault::Suspend { node, lasts },
-        Fault::IsolateLeader { lasts } => {
-            Fault::Partition { cut: PartitionKind::Halves(vec![node]), lasts }
-        }
-        other => other,
-    }
+    fault.on_node(node)
 }
 
 async fn inject(world: &Rc<World>, fault: Fault) {
     world.note_fault(&fault.to_string());
+    probes::record_pairs(world, &fault);
     world.record_injected(&fault.kinds(&world.plan.knobs.link));
     match fault {
         Fault::Kill { node, death, down, again } => {

@@ -118,6 +118,18 @@ impl CommandLog {
         self.steps.extend(step.map(|step| (simulated::this_node(), step)));
     }
 
+    /// Returns the number of pipelines that were answered.
+    pub(crate) fn answered_count(&self) -> u64 {
+        self.exchanges.iter().filter(|exchange| exchange.replies.is_some()).count() as u64
+    }
+
+    /// Returns the keys that were used in a keyspace, apart from those that are logged abbreviated.
+    pub(crate) fn keys_in(&self, keyspace: u8) -> BTreeSet<Vec<u8>> {
+        let own = self.exchanges.iter().filter(|exchange| exchange.origin.keyspace == keyspace);
+        let keys = BTreeSet::from_iter(own.flat_map(|exchange| keys_in(&exchange.commands)));
+        keys.into_iter().map(Vec::from).collect()
+    }
+
     /// Returns the commands of each entry of the decision log.
     pub(crate) fn by_step(&self) -> BTreeMap<(u32, u64), Vec<&str>> {
         let mut all = BTreeMap::<_, Vec<_>>::new();

@@ -22,6 +22,8 @@ pub(crate) use self::keys::{KeyEvent, KeyFocus};
 
 #[cfg(madsim)]
 mod keys;
+#[cfg(madsim)]
+mod node;
 #[cfg(test)]
 mod tests;
 
@@ -39,6 +41,9 @@ pub(crate) enum Focus {
     /// It concerns some keys or shards.
     #[cfg(madsim)]
     Keys(KeyFocus),
+    /// It concerns the disk or the tables of one node at this time.
+    #[cfg(madsim)]
+    Node { node: NodeIndex, at_ns: u64 },
     /// The last observation violates an invariant.
     LastObservation,
     /// These operations on a shard contradict each other. Each has the node that it was sent to, if
@@ -53,6 +58,9 @@ pub(crate) struct EventLog {
     changes: VecDeque<Event>,
     /// Accepts, commits and the other events that every operation causes.
     steps: VecDeque<Event>,
+    /// The writes and flushes of the logs.
+    #[cfg(madsim)]
+    disks: VecDeque<Event>,
     count: u64,
 }
 
@@ -68,6 +76,8 @@ enum Content {
     Note(String),
     #[cfg(madsim)]
     OfKeys(KeyEvent),
+    #[cfg(madsim)]
+    OfDisk(NodeIndex, evenkeel_runtime::simulated::record::CompactDetail),
 }
 
 impl Event {
@@ -78,9 +88,14 @@ impl Event {
         }
     }
 
-    /// Notes and the corruption of a node's log concern every shard.
+    /// Faults and the corruption of a node's log concern every shard.
     fn concerns(&self, shard: u32) -> bool {
-        self.observation().is_none_or(|seen| seen.shard == shard || seen.fact == Fact::LogDamaged)
+        match &self.content {
+            Content::Observed(seen) => seen.shard == shard || seen.fact == Fact::LogDamaged,
+            Content::Note(note) => !is_stall(note) || note.contains(" at consensus/"),
+            #[cfg(madsim)]
+            _ => false,
+        }
     }
 
     fn text(&self, names: &NodeNames) -> String {
@@ -88,6 +103,8 @@ impl Event {
             Content::Note(note) => note.clone(),
             #[cfg(madsim)]
             Content::OfKeys(event) => format!("{:<8}  {event}", ""),
+            #[cfg(madsim)]
+            Content::OfDisk(node, completion) => node::describe_disk(*node, completion),
             Content::Observed(Observation { replica, shard, fact }) => {
                 format!(
                     "{:<8}  shard {}  {}",
@@ -131,6 +148,8 @@ impl EventLog {
             Focus::Now => (self.latest(), None),
             #[cfg(madsim)]
             Focus::Keys(focus) => (self.around_keys(focus), None),
+            #[cfg(madsim)]
+            Focus::Node { node, at_ns } => (self.around_node(*node, *at_ns, names), None),
             Focus::LastObservation => self.around_last_observation(),
             Focus::Operations { shard, conflicts } => {
                 let end_ns = conflicts.iter().map(|(one, _)| one.ended_ns).max().unwrap_or(0);
@@ -199,6 +218,11 @@ impl EventLog {
         let steps = self.steps.iter().rev().filter(is_during).take(STEP_COUNT);
         before.take(CHANGE_COUNT).chain(after.take(CHANGE_COUNT)).chain(steps).collect()
     }
+}
+
+/// Returns whether a note is one of the `stalls` workload.
+pub(crate) fn is_stall(note: &str) -> bool {
+    note.contains(" stalls for ")
 }
 
 /// Describes the request and the reply of an operation.

@@ -57,6 +57,9 @@ fn info(node: &Node, keyspace: u8) -> Option<KeyspaceInfo> {
 fn stored(node: &Node, keyspace: &KeyspaceInfo, key: &[u8]) -> Vec<String> {
     let versions = match node.stored_value(keyspace.number, key) {
         None => return vec!["is absent".to_owned()],
+        Some(None) if keyspace.mode == Mode::PrimaryReplica => {
+            return vec!["has a root that does not match its chunks".to_owned()];
+        }
         Some(None) => return vec!["is only on disk".to_owned()],
         Some(Some(value)) if keyspace.mode != Mode::MultiMaster => {
             return vec![format!("= {}", word(&value))];

@@ -130,6 +130,19 @@ impl DecisionRecord {
         !self.steps.is_empty() && NamedWorkload::of(self).is_some_and(|it| !is_literal(it))
     }
 
+    /// Returns true if the entry is of a workload that the command model has replaced.
+    #[doc(hidden)]
+    pub fn is_outdated(&self) -> bool {
+        use NamedWorkload::{Appends, CachedCollections, FieldTtls, Scripts};
+        let is_step = self.steps.starts_with(char::is_lowercase) && !self.steps.contains("model:");
+        !matches!(self.role(), None | Some(Role::CacheClient | Role::FlushClient))
+            || is_step
+                && matches!(
+                    NamedWorkload::of(self),
+                    Some(Appends | CachedCollections | FieldTtls | Scripts)
+                )
+    }
+
     /// Returns true if the entry only connects and sends no request.
     pub fn is_connect(&self) -> bool {
         self.request_count() == 0

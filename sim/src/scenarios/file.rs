@@ -10,6 +10,7 @@
 //! objects: [register, register, counter, text]
 //! objects_times: 10        # repeats the list of objects
 //! knobs: { heartbeat_us: 50000 }        # see `plan::Knobs`
+//! settings: { voters: 3 }               # see `plan::Setting`
 //! promises: { silence_max: 3s }         # see `Guarantees`
 //! faults:
 //!   - at: 2s..3s           # drawn from the seed
@@ -24,16 +25,15 @@
 //! **Invariant.** A file and a seed determine one plan. Each value that the file leaves open is
 //! drawn from its own random stream, so editing one value does not change the others.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use evenkeel_core::probes::Probe;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::plan::{Knobs, NamedWorkload, ObjectKind, Plan, Planned, Scenario, Trigger};
+use super::plan::{Knobs, NamedWorkload, ObjectKind, Plan, Planned, Scenario, Setting, Trigger};
 use crate::environment::buggify;
 use crate::environment::fault::{Fault, NodeIndex, node_name};
 use crate::random::Random;
@@ -152,6 +152,8 @@ struct Content {
     #[serde(default)]
     knobs: Knobs,
     #[serde(default)]
+    settings: BTreeMap<Setting, u64>,
+    #[serde(default)]
     promises: Guarantees,
 }
 
@@ -161,7 +163,7 @@ struct Entry {
     at: Duration,
     #[serde(default)]
     every: Duration,
-    /// The probe that the fault waits for, and how long after it the fault begins.
+    /// The probe or the area that the fault waits for, and how long after it the fault begins.
     on: Option<String>,
     #[serde(default)]
     delay: Duration,
@@ -221,6 +223,7 @@ impl ScenarioFile {
                 format!("unknown knob `{name}`: see `Knobs` in sim/src/scenarios/plan/knobs.rs")
             })?;
         check(&content)?;
+        content.settings.iter().for_each(|(setting, value)| content.knobs.set(*setting, *value));
         let faults = faults(&entries, &mut content, &random)?;
         let victim = victim(&faults, &content, &random)?;
         Ok(Plan {
@@ -273,9 +276,15 @@ fn check(content: &Content) -> Result<(), String> {
     within("clients", content.clients, CLIENT_COUNT_MAX)?;
     let times = content.objects_times.unwrap_or(1);
     within("objects", content.objects.len().saturating_mul(times), 1_000)?;
-    if let Some(name) =
-        content.knobs.buggify_points().iter().find(|name| !buggify::names().contains(name))
-    {
+    for (setting, value) in &content.settings {
+        let (name, allowed) = (setting.name(), setting.allowed(content.nodes));
+        if !allowed.contains(value) {
+            let (least, most) = allowed.into_inner();
+            return Err(format!("`{name}` is {value}, must be from {least} to {most}"));
+        }
+    }
+    let mut points = content.knobs.buggify_points().iter().map(|entry| buggify::split(entry).0);
+    if let Some(name) = points.find(|name| buggify::names().iter().all(|known| known != name)) {
         return Err(format!(
             "unknown buggify point `{name}`; available: {}",
             buggify::names().join(", ")
@@ -344,8 +353,8 @@ fn set_trigger(
     earlier: &[Planned],
     knobs: &mut Knobs,
 ) -> Result<(), String> {
-    let trigger = match entry.on.as_deref().map(|name| (name, Probe::named(name))) {
-        Some((_, Some(probe))) => Some(Trigger { probe, delay: entry.delay }),
+    let trigger = match entry.on.as_deref().map(|name| (name, Trigger::new(name, entry.delay))) {
+        Some((_, Some(trigger))) => Some(trigger),
         Some((name, None)) => {
             return Err(format!("unknown probe `{name}`: see `cargo sim probes`"));
         }

@@ -13,11 +13,10 @@ use crate::environment::fault::script::FaultScript;
 use crate::environment::fault::{Fault, LinkFaults, NodeIndex};
 use crate::random::Random;
 
-use self::subjects::Subject;
-
 pub use self::knobs::Knobs;
 pub use self::named_workloads::NamedWorkload;
 pub use self::replication::Replication;
+pub(crate) use self::settings::Setting;
 pub(crate) use self::triggers::Trigger;
 
 mod dns;
@@ -25,7 +24,9 @@ mod families;
 mod knobs;
 mod named_workloads;
 mod replication;
-mod subjects;
+mod settings;
+#[doc(hidden)]
+pub mod small;
 #[cfg(test)]
 mod tests;
 mod triggers;
@@ -240,8 +241,20 @@ pub struct Plan {
 impl Plan {
     /// Returns the name of the built-in scenario or of the scenario file.
     pub fn scenario_name(&self) -> &str {
-        self.written.as_ref().map_or(self.scenario.name(), |written| &written.name)
+        match &self.written {
+            Some(written) => &written.name,
+            None if small::is_small(self) => small::NAME,
+            None => self.scenario.name(),
+        }
     }
+}
+
+/// Returns whether an entry of `Knobs::buggify_points` is no buggify point, but another part of a plan.
+pub(crate) fn is_plan_entry(entry: &str) -> bool {
+    entry == small::NAME
+        || NamedWorkload::is_entry(entry)
+        || Trigger::is_entry(entry)
+        || Setting::is_entry(entry)
 }
 
 /// Generates the plan for a seed. Consecutive seeds of the swarm take turns in their replication mode.
@@ -292,9 +305,7 @@ fn draw(seed: u64, scenario: Scenario, replication: Replication) -> Plan {
     let mut scripts = scripts(scenario, &mut random.child("theme"));
     scripts.retain(|_| replication == Replication::Paxos); // They aim at a shard of `default`.
     let main_script = scripts.first().copied();
-    let subject = (scenario == Scenario::Swarm && main_script.is_none()).then(|| Subject::of(seed));
     let node_count = draw_node_count(scenario, main_script, &mut shape, &random);
-    let node_count = subject.map_or(node_count, |it| it.node_count(node_count, &random));
     let duration = Duration::from_millis(shape.between(6_000, 20_000));
     let object_count = shape.between(3, 8) as usize;
     let kinds = [ObjectKind::Register, ObjectKind::Counter, ObjectKind::Text, ObjectKind::Register];

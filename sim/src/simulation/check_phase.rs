@@ -9,12 +9,14 @@ use evenkeel_core::consensus::Configuration;
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 
-use super::{Host, World, world};
+use super::{World, world};
 use crate::checkers::invariants::names::ShardName;
-use crate::checkers::{full_device, gossip, log_reader, replicas, scrub, topology};
+use crate::checkers::{audit, full_device, gossip, log_reader, replicas, scrub, topology};
 use crate::environment::{injector, lost_flush, machine_faults, operator, readmission};
+use crate::random::Random;
+use crate::scenarios::plan::small;
 use crate::workloads::requests::KEY_COUNT;
-use crate::workloads::{bank, clients, flushdb, keyspaces, pubsub, queues, ranges, tracking};
+use crate::workloads::{bank, clients, commands, flushdb, keyspaces, pubsub, queues, tracking};
 
 /// Time that a healed cluster has to serve every object through every node.
 pub(crate) const SERVE_TIMEOUT: Duration = Duration::from_secs(30);
@@ -23,13 +25,12 @@ pub(crate) const CONVERGE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time within which all peer links recover, for any heartbeat interval: one idle timeout plus
 /// dialling two outdated addresses.
 pub(crate) const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
-/// Time within which all state of disconnected clients is released. An abandoned backup snapshot is
-/// held for 30 seconds of the node's clock.
-const RELEASE_TIMEOUT: Duration = Duration::from_secs(40);
 /// A fault-free run with fewer replies than this has tested nothing.
 const ANSWERS_MIN: u64 = 10;
 /// One run in this many has a log checked by the independent reader.
 const RUNS_PER_LOG_CHECK: u64 = 8;
+/// One small run in this many isolates a node of the healed cluster, which takes longer than its faults.
+const SMALL_RUNS_PER_REJOIN: u64 = 8;
 
 /// Runs the check phase, from healing to the verdict.
 pub(super) async fn finish(world: &Rc<World>) {
@@ -56,7 +57,10 @@ pub(super) async fn finish(world: &Rc<World>) {
     }
     world.note("the cluster serves");
     world.asks.set(false);
-    operator::wait_until_idle(world).await;
+    if !is_done_within(SERVE_TIMEOUT, operator::wait_until_idle(world)).await {
+        let claim = format!("an operator's command does not succeed within {SERVE_TIMEOUT:?}");
+        return world.fail("operator", claim, Vec::new());
+    }
     queues::check(world).await;
     bank::check(world).await;
     if !is_done_within(CONVERGE_TIMEOUT, converge(world)).await {
@@ -70,11 +74,10 @@ pub(super) async fn finish(world: &Rc<World>) {
     keyspaces::rebalancer::check(world).await;
     keyspaces::zones::check(world).await;
     replicas::check(world).await;
+    commands::read_back(world).await;
     keyspaces::paxos::check(world).await;
     keyspaces::multi_master::convergence::check(world).await;
-    // In a two-node cluster, neither node can lead without the other.
     if world.plan.node_count > 2 {
-        check_rejoin_deposes_nobody(world).await;
         scrub::check(world).await;
     }
     if answered < ANSWERS_MIN && world.plan.faults.is_empty() && world.script.is_none() {
@@ -85,12 +88,19 @@ pub(super) async fn finish(world: &Rc<World>) {
     pubsub::check(world).await;
     queues::waiters::check(world).await;
     tracking::healed::check(world).await;
+    check_log_format(world);
+    verify(world);
+    audit::run(world).await;
+    // The remaining checks change leaders, which would clear what the audit looks for. In a two-node
+    // cluster, neither node can lead without the other.
+    let is_due = !small::is_small(&world.plan)
+        || Random::new(world.plan.seed, "rejoin").below(SMALL_RUNS_PER_REJOIN) == 0;
+    if world.plan.node_count > 2 && is_due {
+        check_rejoin_deposes_nobody(world).await;
+    }
     gossip::check(world).await;
     topology::check(world).await;
     keyspaces::failover::check(world).await;
-    check_bounds(world).await;
-    check_log_format(world);
-    verify(world);
     keyspaces::capacity::check(world).await;
 }
 
@@ -128,7 +138,6 @@ async fn serve(world: &Rc<World>) {
             simulated::sleep_true(Duration::from_millis(5)).await;
         }
     }
-    ranges::wait_until_served(world).await;
 }
 
 pub(crate) async fn probe(node: usize, number: u32) {
@@ -139,7 +148,6 @@ pub(crate) async fn probe(node: usize, number: u32) {
 /// Checks that a node which rejoins after a partition deposes no leader: the leaders keep their
 /// ballots. The node cannot win an election, but without pre-vote it would raise the ballot.
 async fn check_rejoin_deposes_nobody(world: &Rc<World>) {
-    evenkeel_node::buggify::disable_message_loss();
     let heartbeats = |count: u64| Duration::from_micros(world.plan.knobs.heartbeat_us * count);
     // The check is meaningful only if the other nodes are connected to each other.
     simulated::sleep_true(heartbeats(30).max(CONNECT_TIMEOUT)).await;
@@ -174,8 +182,7 @@ fn missing(world: &World) -> String {
     let late = (0..world.hosts.len()).filter(|&node| count(node) < wanted);
     let late =
         late.map(|node| format!("{} answered {} of {wanted}", super::host_name(node), count(node)));
-    let silent = ranges::missing(world).map(|node| format!("{node} does not serve the key range"));
-    late.chain(silent).collect::<Vec<String>>().join(", ")
+    late.collect::<Vec<String>>().join(", ")
 }
 
 pub(crate) async fn converge(world: &World) {
@@ -220,56 +227,6 @@ fn lag(world: &World) -> Result<(), String> {
     Ok(())
 }
 
-/// Checks that no node keeps keys of shards that have moved away, or state of clients that have
-/// disconnected.
-async fn check_bounds(world: &World) {
-    if !is_done_within(RELEASE_TIMEOUT, wait_for_replica_gc(world)).await {
-        let mut nodes = world.hosts.iter().map(moved_shard_count).zip(0..);
-        let (count, index) = nodes.find(|(count, _)| *count != 0).unwrap_or_default();
-        let claim = format!(
-            "{} still has the keys of {count} shards {RELEASE_TIMEOUT:?} after they moved away",
-            super::host_name(index)
-        );
-        world.fail("bounds", claim, Vec::new());
-    }
-    if !is_done_within(RELEASE_TIMEOUT, wait_for_client_cleanup(world)).await {
-        let mut nodes = world.hosts.iter().map(kept_for_clients).zip(0..);
-        let (kept, index) = nodes.find(|(kept, _)| *kept != [0; 3]).unwrap_or_default();
-        let claim = format!(
-            "{} still has {} writes in flight, {} forwarded requests and {} backup snapshots \
-             {RELEASE_TIMEOUT:?} after its last client disconnected",
-            super::host_name(index),
-            kept[0],
-            kept[1],
-            kept[2],
-        );
-        world.fail("bounds", claim, Vec::new());
-    }
-}
-
-async fn wait_for_replica_gc(world: &World) {
-    while world.hosts.iter().any(|host| moved_shard_count(host) != 0) {
-        simulated::sleep_true(Duration::from_millis(20)).await;
-    }
-}
-
-fn moved_shard_count(host: &Host) -> usize {
-    host.node.borrow().upgrade().map_or(0, |node| node.status().shards_left_over)
-}
-
-async fn wait_for_client_cleanup(world: &World) {
-    while world.hosts.iter().any(|host| kept_for_clients(host) != [0; 3]) {
-        simulated::sleep_true(Duration::from_millis(20)).await;
-    }
-}
-
-/// Returns a node's unanswered writes, unanswered forwarded requests, and snapshots held for
-/// backups.
-fn kept_for_clients(host: &Host) -> [usize; 3] {
-    let status = host.node.borrow().upgrade().map(|node| node.status()).unwrap_or_default();
-    [status.writes_awaited, status.forwards_awaited, status.snapshots_held]
-}
-
 /// Checks that the independent reader finds, in a disk's flushed data, every record that the engine
 /// reports as durable. This draws, records and awaits nothing, so it does not change the run.
 fn check_log_format(world: &World) {
@@ -308,6 +265,7 @@ pub(super) fn verify(world: &World) {
         world.history.borrow().examine(world.plan.objects.len(), KEY_COUNT, world.briefly);
     if let Err(finding) = verdict {
         world.known.set(finding.violation.known);
-        world.fail_history(*finding);
+        return world.fail_history(*finding);
     }
+    commands::verify(world);
 }

@@ -3,14 +3,14 @@
 //! **Invariant.** The panic hook calls this too, so state that is borrowed is left out of the report
 //! instead of causing a second panic.
 
-use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::placement::catalog::{KeyspaceId, Mode};
 use evenkeel_runtime::simulated;
 
 use super::{World, now_s};
 use crate::checkers::history::{Conflict, Finding, Violation};
 use crate::environment::fault::NodeIndex;
 use crate::reports::commands::Subject;
-use crate::reports::events::{Focus, KeyFocus};
+use crate::reports::events::{Focus, KeyFocus, is_stall};
 use crate::reports::failure::Failure;
 use crate::reports::keyspace;
 use crate::reports::text::word;
@@ -19,6 +19,12 @@ use crate::workloads::clients::{Choice, Decision};
 
 /// The number of recent client operations that are shown if the checker names none.
 const OPERATION_COUNT: usize = 6;
+
+/// The section of faults leaves out stalls, which are many, and the clients' statistics. The events around
+/// the violation have the stalls that matter.
+fn is_shown(note: &str) -> bool {
+    !is_stall(note) && !note.contains("s  client ")
+}
 
 impl World {
     /// Records a failure with its report. Only the first failure is kept. Without `operations`, the report
@@ -69,6 +75,17 @@ impl World {
         self.record_key_failure(failure, subject, Some(group));
     }
 
+    /// Like `fail`, for a fault in one node's storage or tables.
+    pub(crate) fn fail_node(&self, oracle: &str, claim: String, node: NodeIndex) {
+        self.fail_node_at(oracle, claim, node, simulated::now_ns());
+    }
+
+    /// Like `fail_node`, for a state at an earlier time.
+    pub(crate) fn fail_node_at(&self, oracle: &str, claim: String, node: NodeIndex, at_ns: u64) {
+        let failure = Failure { oracle: oracle.to_owned(), claim, ..Failure::default() };
+        self.record_failure(failure, &Focus::Node { node, at_ns });
+    }
+
     fn subject(&self, claim: &str, keyspace: Option<u8>) -> Option<Subject> {
         let log =
             self.command_log.try_borrow().ok().filter(|_| !self.briefly && !self.has_failed.get());
@@ -102,10 +119,13 @@ impl World {
         if failure.ledger.is_empty() {
             failure.ledger = ledger;
         }
-        self.record_failure(
-            failure,
-            &Focus::Keys(KeyFocus { keyspace_id, keys, groups, times_ns }),
-        );
+        let areas: &[&str] = match rules.map().and_then(|map| map.catalog().numbered(keyspace)) {
+            Some(entry) if entry.mode == Mode::MultiMaster => &["multi-master/"],
+            Some(entry) if entry.mode == Mode::PrimaryReplica => &["primary-replica/"],
+            _ => &["consensus/", "transaction/", "split/", "chunks/"],
+        };
+        let focus = KeyFocus { keyspace_id, keys, groups, areas, times_ns };
+        self.record_failure(failure, &Focus::Keys(focus));
     }
 
     /// Like `fail`, for a violation by the last observation of a replica.
@@ -146,7 +166,8 @@ impl World {
         let (names, replicas) =
             invariants.map(|checker| (checker.names.clone(), checker.table())).unwrap_or_default();
         let notes = self.notes.try_borrow();
-        let faults = notes.iter().flat_map(|notes| notes.iter()).map(|note| names.substitute(note));
+        let faults = notes.iter().flat_map(|notes| notes.iter()).filter(|note| is_shown(note));
+        let faults = faults.map(|note| names.substitute(note));
         let events = self.events.try_borrow().map(|events| events.around(focus, &names));
         *first_failure = Some(Failure {
             claim: names.substitute(&failure.claim),

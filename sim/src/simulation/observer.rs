@@ -14,7 +14,6 @@ use crate::checkers::rules;
 use crate::environment::{hosts, lost_flush, probes, stalls};
 use crate::reports::coverage::Kind;
 use crate::reports::events::FactText;
-use crate::workloads::expiry;
 
 /// Installs or removes all hooks through which this thread's nodes call the simulator.
 pub(super) fn set_enabled(is_on: bool) {
@@ -60,7 +59,6 @@ fn observe(observation: Observation) {
         world.rules.borrow_mut().forget(observation.shard, node);
     }
     if observation.fact == Fact::ExpiryNotLogged {
-        expiry::allow_reappearance(&world);
         world.commands.borrow_mut().has_unlogged_expiry = true;
     }
     let result = world.invariants.borrow_mut().note(node, &observation);

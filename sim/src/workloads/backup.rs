@@ -18,7 +18,7 @@ use evenkeel_wire::backup;
 use evenkeel_wire::reply::Protocol;
 
 use super::requests::{KEY_COUNT, KeyNames};
-use super::{commands, counters, expiry, flushdb, named, pipelines, ranges, renewals};
+use super::{commands, flushdb, named};
 use crate::checkers::history::{EntryId, LogicalTime, Outcome};
 use crate::checkers::model::{Action, Answer};
 use crate::environment::fault::NodeIndex;
@@ -157,17 +157,8 @@ fn check_part(world: &World, shard: u16, part: &[u8], contents: &mut Contents) {
     // Only auxiliary workloads have collections.
     for (entry, _) in entries.typed().filter(|(_, value_type)| *value_type == 0) {
         let key_text = entry.key.escape_ascii();
-        let others = [
-            ranges::PREFIX,
-            pipelines::PREFIX,
-            counters::PREFIX,
-            renewals::PREFIX,
-            flushdb::PREFIX,
-            commands::PREFIX,
-            named::PREFIX,
-        ];
-        let others = others.map(str::as_bytes);
-        if others.iter().chain([&expiry::KEY_PREFIX]).any(|name| entry.key.starts_with(name)) {
+        let others = [flushdb::PREFIX, commands::PREFIX, named::PREFIX];
+        if others.iter().any(|prefix| entry.key.starts_with(prefix.as_bytes())) {
             continue; // An auxiliary workload's key, which has its own checker.
         }
         let is_known = (0..world.plan.objects.len())

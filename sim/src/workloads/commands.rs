@@ -1,49 +1,65 @@
-//! The `commands` workloads and `many-keys`. Each client sends generated commands on its own keys,
-//! and checks every reply against the reference model. See docs/internals/command-checking.md.
+//! The workloads of the command model. Clients send generated commands on small groups of keys, most of
+//! which they share, and each group's history is checked against the model. A workload's name only
+//! selects a `Mix`. See docs/internals/command-checking.md.
 //!
-//! **Invariant.** The checker depends only on the commands and their replies, not on the generator,
-//! so any subset of a decision log is a valid run.
+//! | module | responsibility |
+//! | --- | --- |
+//! | `mix` | what each workload sends |
+//! | `groups` | which groups are in use, and the next pipeline on one of them |
+//! | `client` | sends a pipeline and records it |
+//! | `keyspace` | the keyspace of each mode, and what it may lose |
+//!
+//! **Invariant.** The check depends only on the commands and their replies, not on the generator, so any
+//! subset of a decision log is a valid run.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
-use evenkeel_model::{Command, Generator, GeneratorOptions, text};
+use evenkeel_model::history::{self, History, Verdict};
+use evenkeel_model::{Command, Reply, text};
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
-use evenkeel_wire::reply::Protocol;
 
 use self::client::Client;
 pub(crate) use self::client::clock_error_ms;
+use self::groups::Groups;
 use self::keyspace::Keyspace;
-use super::clients::Session;
+use self::mix::Mix;
+use super::keyspaces::probe::{self, RETRY_PAUSE};
 use super::{named, replay};
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
 use crate::reports::repro::DecisionRecord;
-use crate::scenarios::plan::{NamedWorkload, Replication};
+use crate::reports::text::seconds;
+use crate::scenarios::plan::NamedWorkload;
+use crate::simulation::check_phase::SERVE_TIMEOUT;
 use crate::simulation::{World, world};
 
 mod client;
+mod groups;
 mod keyspace;
+mod mix;
 
-/// The prefix of all keys of these workloads.
+/// The prefix of all keys of these workloads. A group adds a client's number and its own.
 pub(crate) const PREFIX: &str = "model:";
-/// Maximum pause between two command sequences.
-const THINK_US: u64 = 40_000;
-/// One sequence in this many is followed by a change of node.
-const SEQUENCES_PER_CONNECTION: u64 = 50;
-/// The keys of `many-keys`. Together they take about twice the 256 KiB of index pages above which a
-/// checkpoint writes a bucket in slices.
-const MANY_KEYS_COUNT: usize = 1_000;
-const MANY_KEYS_PADDING: usize = 500;
-/// Memory budget in bytes that holds the collections of all clients, including replaced ones.
-const COLLECTIONS_BYTES_MIN: u64 = 16 << 20;
+const ORACLE: &str = "commands";
+/// One pipeline in this many is followed by a change of node.
+const PIPELINES_PER_CONNECTION: u64 = 50;
+/// The effort after which a history counts as undecided, in evaluations of the model.
+const STEP_COUNT_MAX: usize = 5_000;
+/// The last reads of the healed cluster take this many keys at a time.
+const READ_COUNT: usize = 16;
 
 /// The state that the clients share with the simulation.
 #[derive(Debug, Default)]
 pub(crate) struct Shared {
     /// The part of the decision log of all named workloads.
     decisions: Vec<DecisionRecord>,
-    /// A log was too full to record an expiry, so an expired key may reappear from now on.
+    /// The history of each group, by its prefix, with the number of its workload's first client.
+    histories: BTreeMap<Vec<u8>, (u32, History)>,
+    /// The groups of each workload, by that number.
+    groups: BTreeMap<u32, Groups>,
+    /// A log was too full to record an expiry, so an expired key may reappear.
     pub(crate) has_unlogged_expiry: bool,
 }
 
@@ -64,74 +80,38 @@ impl Shared {
 
 /// Starts the workloads that the plan enables or the replayed decision log has entries for.
 pub(crate) fn start_all(world: &World) {
-    let of_modes = Replication::ALL.iter().map(|(_, mode)| mode.commands());
-    for workload in [NamedWorkload::Commands, NamedWorkload::ManyKeys].into_iter().chain(of_modes) {
+    for workload in NamedWorkload::all().filter(|it| it.oracle() == ORACLE) {
         named::start_hosts(world, workload, move |number| run(workload, number));
     }
 }
 
 async fn run(workload: NamedWorkload, number: u32) {
     let world = &*world();
-    let prefix = format!("{PREFIX}{number}:");
-    // One client of `commands` sends its commands one by one, and the others send pipelines.
-    let mut client = Client::new(world, number, &prefix, number % 10 != 1);
-    match world.script {
-        None => run_random(world, &mut client, workload, prefix).await,
-        Some(_) => run_recorded(world, &mut client).await,
+    let mut client = Client::new(world, workload, number);
+    if world.script.is_none() {
+        return run_random(world, &mut client).await;
     }
-    let count = client.checker.checked_count();
-    world.note(&format!("client {number} checked {count} replies against the model"));
-}
-
-/// One client of `commands` reads from replicas, if those reads are linearizable.
-async fn connect(world: &World, number: u32, node: NodeIndex) -> Option<Session> {
-    // The model has the replies of RESP2.
-    let session = Session::connect_with(
-        World::client_address(node),
-        world.plan.knobs.client_timeout,
-        Protocol::Resp2,
-    )
-    .await?;
-    if let Some(keyspace) = Keyspace::of(number) {
-        return keyspace.select(world, session).await;
-    }
-    if number % 10 == 2 && world.plan.knobs.replica_staleness.is_zero() {
-        return session.reading_replicas(Duration::ZERO).await;
-    }
-    Some(session)
-}
-
-fn generator_options(world: &World, workload: NamedWorkload, prefix: String) -> GeneratorOptions {
-    let (tag_count, keys_per_tag, key_padding) = match workload {
-        NamedWorkload::ManyKeys => (1, MANY_KEYS_COUNT, MANY_KEYS_PADDING),
-        // In redirect mode, all keys of a command must be in one shard.
-        _ if world.plan.knobs.redirect => (1, 6, 0),
-        // Each key that may be forgotten doubles the states of the model.
-        NamedWorkload::PrimaryReplicaCommands => (2, 2, 0),
-        _ => (4, 3, 0),
+    let (is_own, connector) = (|it: &DecisionRecord| it.client == number, client.clone());
+    let connect = async |node| connector.connect(world, node).await;
+    let send = async |session, record: &DecisionRecord| {
+        let Some(commands) = text::parse(&record.steps) else {
+            world.fail("capsule", format!("`{}` is not a command", record.steps), Vec::new());
+            return None;
+        };
+        client.send(world, session, &commands).await.map(|(session, _)| session)
     };
-    let database = Keyspace::of(workload.clients().start).map_or(0, |keyspace| keyspace.number);
-    GeneratorOptions { prefix, tag_count, keys_per_tag, key_padding, database }
+    replay::replay(world, is_own, connect, send).await;
 }
 
-async fn run_random(world: &World, client: &mut Client, workload: NamedWorkload, prefix: String) {
-    let number = client.number;
+async fn run_random(world: &World, client: &mut Client) {
+    let (workload, number) = (client.workload, client.number);
     let mut random = Random::new(world.plan.seed, &format!("{} {number}", workload.name()));
-    let mut generator =
-        Generator::new(random.next_u64(), generator_options(world, workload, prefix));
-    if !matches!(workload, NamedWorkload::ManyKeys | NamedWorkload::MultiMasterCommands)
-        && COLLECTIONS_BYTES_MIN <= world.plan.knobs.memory_bytes
-    {
-        generator.enable_collections();
-        generator.enable_streams();
-        // The extra keys are too many for a model in which each may be forgotten.
-        if world.plan.seed.is_multiple_of(3) && workload != NamedWorkload::PrimaryReplicaCommands {
-            generator.enable_extras();
-        }
-    }
+    let mix = Mix::of(world, workload);
+    let think_us = if client.only_reads() { mix.think_us.min(30_000) } else { mix.think_us };
+    let think_us = think_us * u64::from(workload.clients_times(&world.plan.knobs));
     let (mut node, mut session) = (0, None);
     loop {
-        let rest = Duration::from_micros(1 + random.below(THINK_US));
+        let rest = Duration::from_micros(1 + random.below(world.bursts.think_us(think_us)));
         let due_ns = simulated::now_ns() + rest.as_nanos() as u64;
         let decide = |node, commands: &[Command]| {
             let connect = DecisionRecord::connect(due_ns, number, node);
@@ -142,73 +122,102 @@ async fn run_random(world: &World, client: &mut Client, workload: NamedWorkload,
         if !world.asks.get() {
             return decide(node, &[]); // Records only when the client stopped.
         }
-        if random.below(SEQUENCES_PER_CONNECTION) == 0 {
-            session = None;
-        }
-        let Some(open) = session.take() else {
+        let Some(open) = session.take().filter(|_| random.below(PIPELINES_PER_CONNECTION) != 0)
+        else {
             let any = random.below(world.hosts.len() as u64) as NodeIndex;
             node = client.moved.take().unwrap_or(any);
             decide(node, &[]);
-            session = connect(world, number, node).await;
+            session = client.connect(world, node).await;
             continue;
         };
-        // While one shard is down, the deletion fails, and the other shards must still get commands.
-        let deletion = generator.retire_unknown_keys(&client.checker).filter(|_| random.coin());
-        let commands = match &deletion {
-            Some(deletion) => vec![deletion.clone()],
-            None if workload == NamedWorkload::ManyKeys && random.coin() => {
-                vec![generator.draw_bulk()]
-            }
-            None => draw(world, number, &mut generator),
-        };
+        let commands = groups::draw(world, client, &mix, &mut random);
         decide(node, &commands);
-        let failure_count = client.failure_count;
-        session = client.send(world, open, &commands).await;
-        if let Some(deletion) = deletion.filter(|_| failure_count == client.failure_count) {
-            generator.confirm_deletion(&deletion);
-        }
+        session = client.send(world, open, &commands).await.map(|(session, _)| session);
     }
 }
 
-fn draw(world: &World, client: u32, generator: &mut Generator) -> Vec<Command> {
-    loop {
-        let commands = generator.draw();
-        if can_check(world, client, &commands) {
-            return commands;
-        }
-    }
-}
-
-/// Returns whether the model describes these commands in this run.
-fn can_check(world: &World, client: u32, commands: &[Command]) -> bool {
-    let Some(first) = commands.first() else { return false };
-    match &first[0].to_ascii_uppercase()[..] {
-        _ if Keyspace::of(client)
-            .is_some_and(|it| !commands.iter().all(|command| it.can_check(command))) =>
-        {
-            false
-        }
-        // They would delete the keys of the other clients.
-        b"FLUSHDB" | b"FLUSHALL" => false,
-        b"KEYRANGE" => world.plan.knobs.ranges,
-        // In redirect mode, such a command covers only the shards that the node leads.
-        _ => !(world.plan.knobs.redirect && evenkeel_model::covers_keyspace(first)),
-    }
-}
-
-async fn run_recorded(world: &World, client: &mut Client) {
-    let number = client.number;
-    let is_own = |record: &DecisionRecord| record.client == number;
-    let connect = async |node| connect(world, number, node).await;
-    let send = async |session, record: &DecisionRecord| match text::parse(&record.steps) {
-        Some(commands) if can_check(world, number, &commands) => {
-            client.send(world, session, &commands).await
-        }
-        Some(_) => Some(session),
-        None => {
-            world.fail("capsule", format!("`{}` is not a command", record.steps), Vec::new());
-            None
+/// Reads every key of every group, including those that no client has touched since before a fault. Call
+/// after the cluster has converged.
+pub(crate) async fn read_back(simulation: &World) {
+    let prefixes = Vec::from_iter(simulation.commands.borrow().histories.keys().cloned());
+    let work = move || {
+        let prefixes = prefixes.clone();
+        async move {
+            for prefix in prefixes {
+                read_group(&world(), &prefix).await;
+            }
+            true
         }
     };
-    replay::replay(world, is_own, connect, send).await;
+    if !probe::run_within(simulation, 4 * SERVE_TIMEOUT, work).await {
+        let claim = format!("the healed cluster does not serve the keys of {PREFIX}");
+        simulation.fail("service", claim, Vec::new());
+    }
+}
+
+async fn read_group(world: &World, prefix: &[u8]) {
+    let (first, keys) = {
+        let (first, history) = &world.commands.borrow().histories[prefix];
+        (*first, Vec::from_iter(history.keys().map(Vec::from)))
+    };
+    // The number of a group's only client, so that its earlier commands still count as alone.
+    let owner = str::from_utf8(prefix).ok().and_then(|it| it.split(':').nth(1)?.parse().ok());
+    let workload = NamedWorkload::of_client(first).expect("a workload has started the group");
+    let mut client = Client::new(world, workload, owner.unwrap_or(first));
+    for keys in keys.chunks(if world.plan.knobs.redirect { 1 } else { READ_COUNT }) {
+        let on_each =
+            |name: &str| Vec::from_iter(keys.iter().map(|key| vec![name.into(), key.clone()]));
+        let types = until_answered(world, &mut client, &on_each("TYPE")).await;
+        let mut reads = Vec::new();
+        for (key, kind) in keys.iter().zip(&types) {
+            let expiry = || vec![b"PEXPIRETIME".to_vec(), key.clone()];
+            reads.extend(history::read_all(key, kind).into_iter().flat_map(|it| [it, expiry()]));
+        }
+        until_answered(world, &mut client, &reads).await;
+    }
+}
+
+async fn until_answered(world: &World, client: &mut Client, commands: &[Command]) -> Vec<Reply> {
+    let mut node = (simulated::now_ns() % world.hosts.len() as u64) as NodeIndex;
+    while !commands.is_empty() {
+        if let Some(session) = client.connect(world, node).await
+            && let Some((_, Some(replies))) = client.send(world, session, commands).await
+        {
+            return replies;
+        }
+        match client.moved.take() {
+            Some(leader) => node = leader,
+            None => runtime::sleep(RETRY_PAUSE).await,
+        }
+    }
+    Vec::new()
+}
+
+/// Checks the history of each group so far.
+pub(crate) fn verify(world: &World) {
+    let (mut checked_count, mut undecided_count, mut violations) = (0, 0, Vec::new());
+    let histories = &world.commands.borrow().histories;
+    for (first, history) in histories.values() {
+        let workload = NamedWorkload::of_client(*first).expect("a workload has started the group");
+        let keyspace = Keyspace::of(world, workload);
+        match history.check(keyspace.tolerance(world, history), STEP_COUNT_MAX) {
+            Verdict::Explained(count) => checked_count += count,
+            Verdict::Undecided => undecided_count += 1,
+            Verdict::Violated(violation) => violations.push((keyspace.number, violation)),
+        }
+    }
+    if let Some((keyspace, violation)) = violations.into_iter().min_by_key(|(_, it)| it.ended_ns) {
+        let claim =
+            format!("in the pipeline of {}, {}", seconds(violation.sent_ns), violation.claim);
+        world.known.set(Some(Duration::from_nanos(violation.ended_ns)));
+        world.fail_keyspace(ORACLE, claim, (keyspace, Some(&violation.key)), Vec::new());
+    } else if !histories.is_empty() {
+        let count = histories.len();
+        world.note(&format!(
+            "the model explains {checked_count} operations; {undecided_count} of {count} groups are undecided"
+        ));
+        if 10 < count && count < 2 * undecided_count {
+            world.fail("work", "most groups of keys are undecided".to_owned(), Vec::new());
+        }
+    }
 }

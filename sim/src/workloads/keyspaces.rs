@@ -105,6 +105,7 @@ async fn run_random(world: &World, client: &mut Client, number: u32) {
     let is_admin = number == workload.clients().start;
     let mut random = Random::new(world.plan.seed, &format!("{} {number}", workload.name()));
     let (mut node, mut connection) = (0, None);
+    let usual_us = THINK_US * u64::from(workload.clients_times(&world.plan.knobs));
     loop {
         let is_creating = || {
             workload == NamedWorkload::MultiMaster
@@ -116,8 +117,8 @@ async fn run_random(world: &World, client: &mut Client, number: u32) {
                 ADMIN_THINK_US / 6
             }
             true => ADMIN_THINK_US,
-            false if is_stalled(world, workload) => THINK_US / bursts::SPEEDUP,
-            false => world.bursts.think_us(THINK_US),
+            false if is_stalled(world, workload) => usual_us / bursts::SPEEDUP,
+            false => world.bursts.think_us(usual_us),
         };
         let rest = Duration::from_micros(1 + random.below(think_us));
         let due_ns = simulated::now_ns() + rest.as_nanos() as u64;
@@ -159,7 +160,8 @@ fn draw_step(world: &World, workload: NamedWorkload, number: u32, random: &mut R
     match (workload, number == workload.clients().start) {
         (NamedWorkload::MultiMaster, true) => admin(multi_master::draw_change(world, random)),
         (NamedWorkload::MultiMaster, false) => {
-            multi_master::draw_step(number, is_typed(world, workload, number), random)
+            let role = NamedWorkload::usual_client(number);
+            multi_master::draw_step(role, is_typed(world, workload, number), random)
         }
         (NamedWorkload::PaxosKeyspaces, true) => admin(shared.paxos.draw_change(world, random)),
         (NamedWorkload::PaxosKeyspaces, false) => {

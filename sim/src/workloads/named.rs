@@ -61,7 +61,7 @@ pub(super) fn start_hosts<F: Future<Output = ()> + 'static>(
     run: impl Fn(u32) -> F + Copy + Send + Sync + 'static,
 ) {
     if is_enabled(world, workload) {
-        for number in workload.clients() {
+        for number in workload.clients_in(&world.plan.knobs) {
             let address = IpAddr::from([10, 2, (number >> 8) as u8, number as u8]);
             simulated::create_node(&format!("client-{number}"), address, move || run(number));
         }
@@ -70,7 +70,8 @@ pub(super) fn start_hosts<F: Future<Output = ()> + 'static>(
 
 async fn run<C: NamedClient>(number: u32) {
     let world = &*world();
-    let mut client = C::new(world, number - C::WORKLOAD.clients().start);
+    let mut client =
+        C::new(world, NamedWorkload::usual_client(number) - C::WORKLOAD.clients().start);
     if world.script.is_some() {
         let greeting = client.greeting();
         let connect = async |node| PushSession::connect(world, node, &greeting).await;
@@ -89,8 +90,9 @@ async fn run<C: NamedClient>(number: u32) {
 async fn run_random<C: NamedClient>(world: &World, client: &mut C, number: u32) {
     let mut random = Random::new(world.plan.seed, &format!("{} {number}", C::WORKLOAD.name()));
     let (mut node, mut session) = (0, None);
+    let think_us = C::THINK_US * u64::from(C::WORKLOAD.clients_times(&world.plan.knobs));
     loop {
-        let rest = Duration::from_micros(1 + random.below(world.bursts.think_us(C::THINK_US)));
+        let rest = Duration::from_micros(1 + random.below(world.bursts.think_us(think_us)));
         let due_ns = simulated::now_ns() + rest.as_nanos() as u64;
         let decide = |node, steps| {
             let record = DecisionRecord { steps, ..DecisionRecord::connect(due_ns, number, node) };

@@ -40,7 +40,7 @@ impl PushSession {
         (node, address): (NodeIndex, SocketAddr),
         greeting: &[String],
     ) -> Option<PushSession> {
-        let (limit, opened_ns) = (world.plan.knobs.client_timeout, simulated::now_ns());
+        let (limit, opened_ns) = (world.patience(), simulated::now_ns());
         let stream = runtime::timeout(limit, TcpStream::connect(address)).await;
         let ((reader, writer), (pushes, input)) =
             (stream.ok()?.ok()?.into_split(), Default::default());

@@ -40,12 +40,13 @@ cargo sim scenarios              list the built-in scenarios and the files in si
 cargo sim probes                 list the probes, at which a fault can be injected
 
 options:
-  --seeds N        number of seeds; with 768 or more, every fault kind must take effect
+  --seeds N        number of seeds; after 768 of the swarm, every fault kind must have taken effect
                    (defaults: audit 200, bench 20, bugs at most 200 per bug, coverage 768)
   --from SEED      first seed (default: from the clock; 1 for audit, bench, bugs and coverage)
   --minutes M      time limit (default: 10)
   --scenario NAME  run only this built-in scenario or file in sim/scenarios
-                   (default: swarm; all files with --real)
+                   (default: small, with one seed in 29 from swarm; swarm for coverage; all files
+                   with --real)
   --mode MODE      run one mode: multi-master, primary-replica, raft, paxos (all requests go to the leader),
                    replica (Paxos, and every node serves reads) or cache (the disk tier of `cache`)
   --faults A,B     inject only these fault classes: crash, network, clock, disk, operator, series
@@ -224,6 +225,7 @@ fn coverage_options(options: &Options) -> Options {
     Options {
         seeds: options.seeds.or(Some(coverage::SEEDS_ENOUGH)),
         from: options.from.or(Some(1)),
+        scenario: options.scenario.clone().or(Some(coverage::SWARM.to_owned())),
         time_max: Duration::from_secs(86_400),
         keep_going: true,
         ..options.clone()
@@ -249,6 +251,7 @@ fn campaign(simulator: &Simulator, options: &Options) -> Result<bool, Error> {
     }
     let probes = probes::Probes::count(
         &simulator.list("probes")?,
+        simulator.list("paired-faults")?.len(),
         result.passed.iter().chain(&result.failed),
     );
     let checks_coverage = options.has_all_faults() && coverage.is_due();
@@ -295,7 +298,8 @@ impl Options {
     /// Returns whether all fault kinds can occur. A restricted run is not required to cover them
     /// all.
     fn has_all_faults(&self) -> bool {
-        self.scenario.is_none() && self.mode.is_none() && self.faults.is_none()
+        let has_swarm = self.scenario.as_deref().is_none_or(|name| name == coverage::SWARM);
+        has_swarm && self.mode.is_none() && self.faults.is_none()
     }
 
     fn run(&self, seed: u64) -> Run {

@@ -18,7 +18,7 @@ const LIMITS: [(usize, &str); 2] =
 type Subscribers = BTreeMap<ClientId, Rc<Client>>;
 type Usage = [usize; LIMITS.len()];
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct Channels {
     by_kind: [BTreeMap<Bytes, Subscribers>; KINDS.len()],
     subscribers: BTreeMap<ClientId, Subscriber>,

@@ -25,7 +25,7 @@ pub(crate) struct Invalidation<'a> {
     pub(crate) key: Option<&'a [u8]>,
 }
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct Tracking {
     clients: BTreeMap<ClientId, Rc<Client>>,
     prefixes: BTreeMap<ClientId, Vec<Bytes>>,

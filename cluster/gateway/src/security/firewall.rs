@@ -77,7 +77,7 @@ pub(crate) struct Bucket {
 
 /// What the firewall knows about an IPv4 address or an IPv6 /64 network. Each open connection holds
 /// a reference.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct Address {
     connected_us: Cell<u64>,
     connections: Bucket,
@@ -96,7 +96,7 @@ pub(crate) struct Address {
 }
 
 /// The firewall's settings and counters.
-#[derive(Debug)]
+#[derive(Debug, evenkeel_derive::Tables)]
 pub(crate) struct Firewall {
     options: RefCell<FirewallOptions>,
     checks_requests: Cell<bool>,

@@ -15,7 +15,7 @@ use super::Session;
 use crate::service::Service;
 
 /// The keyspace that the listener or a user names.
-#[derive(Debug)]
+#[derive(Debug, evenkeel_derive::Tables)]
 pub(crate) struct InitialKeyspace {
     pub(crate) name: String,
     /// The user whose setting this is, or `None` for the listener's.

@@ -22,7 +22,7 @@ use crate::shared::Shared;
 pub(crate) const INVALIDATION_CHANNEL: &str = "__redis__:invalidate";
 
 /// The subscribers and the tracking clients of a gateway.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct PushState {
     pub(crate) channels: RefCell<Channels>,
     pub(crate) tracking: RefCell<Tracking>,

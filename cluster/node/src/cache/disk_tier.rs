@@ -45,7 +45,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 type ReadResult = Option<(Found, ValueType)>;
 
 /// The lifecycle state of the disk tier.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 enum Stage {
     #[default]
     Absent,
@@ -55,7 +55,7 @@ enum Stage {
 }
 
 /// The engine's `Flash` tier, and the commands that wait for it.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct DiskTier {
     stage: RefCell<Stage>,
     /// Whether `stage` is other than `Absent`. Kept separately because every command checks it.

@@ -18,6 +18,7 @@ use crate::placement::Placement;
 use crate::pubsub::ChangeFeed;
 
 /// The in-memory keyspaces of the catalog.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct MemoryKeyspaces {
     context: Rc<NodeContext>,
     placement: Rc<Placement>,

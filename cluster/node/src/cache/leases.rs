@@ -26,7 +26,7 @@ const BYTES_MAX: u64 = 32 * 1024 * 1024;
 /// The memory of a lease besides its key.
 const LEASE_BYTES: u64 = 128;
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Leases {
     /// By hash slot and key.
     all: BTreeMap<(u16, Rc<[u8]>), Lease>,

@@ -55,6 +55,7 @@ mod writes;
 const EXPIRED_COUNT_MAX: usize = 2000;
 
 /// The keys of one in-memory keyspace on this node.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct LocalCache {
     context: Rc<NodeContext>,
     origin: Origin,
@@ -74,6 +75,7 @@ pub(crate) struct LocalCache {
 }
 
 /// Where a keyspace's settings come from.
+#[derive(evenkeel_derive::Tables)]
 enum Origin {
     /// The configuration of the node with this name. This is the keyspace `cache`.
     Configuration {

@@ -52,6 +52,7 @@ const CONCURRENCY_MAX: usize = 64;
 const LAG_MAX: u64 = 64;
 
 /// Carries out an operator's changes to leaders, voters and nodes.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Admin {
     context: Rc<NodeContext>,
     peers: Rc<Peers>,

@@ -30,6 +30,7 @@ const HOLDER_TIMEOUT: Duration = Duration::from_secs(3);
 const RETRY_PAUSE: Duration = Duration::from_millis(10);
 
 /// Relays a client's backup commands to the node that holds the snapshot.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct BackupClient {
     context: Rc<NodeContext>,
     forwarder: Rc<Forwarder>,

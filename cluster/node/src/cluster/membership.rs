@@ -50,6 +50,7 @@ pub(super) const ADMISSION_NEEDS_QUORUM: &str = "a node with an empty data direc
     its data, keep the remaining data directories and restore a backup into a new cluster";
 
 /// Keeps the placement map and the groups' voters in line with the nodes that exist.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Membership {
     context: Rc<NodeContext>,
     peers: Rc<Peers>,

@@ -30,6 +30,7 @@ use crate::snapshot::SnapshotReceiver;
 const ROUND_PAUSE: Duration = Duration::from_secs(1);
 
 /// Drops the data of shards that have moved to other nodes.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct ReplicaGc {
     context: Rc<NodeContext>,
     placement: Rc<Placement>,

@@ -31,6 +31,7 @@ const FORGOTTEN_COUNT_MAX: usize = 32 * 1024;
 /// A group, and one of its intents or `None` for its decisions.
 type Subject = (u32, Option<TransactionId>);
 
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Resolver {
     context: Rc<NodeContext>,
     groups: Rc<Groups>,

@@ -43,6 +43,7 @@ const KEYS_PER_YIELD: usize = 16 * 1024;
 
 type Result<T> = std::result::Result<T, RequestError>;
 
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Splitter {
     storage: Rc<Storage>,
     quota: Rc<Quota>,

@@ -5,6 +5,7 @@
 //!
 //! Without the feature `planted-bugs`, `buggify` and `buggify_sometimes` are always `false`.
 
+use std::panic::Location;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 /// A legal but rare behavior. Each description starts with the modules that implement it.
@@ -71,6 +72,11 @@ impl BuggifyPoint {
 
 static ENABLED: AtomicU64 = AtomicU64::new(0);
 
+/// The enabled points that apply only at the places which `PLACES_SEED` selects.
+static PARTLY_ENABLED: AtomicU64 = AtomicU64::new(0);
+
+static PLACES_SEED: AtomicU64 = AtomicU64::new(0);
+
 static TRIGGERED: AtomicU64 = AtomicU64::new(0);
 
 static CALLS: AtomicU64 = AtomicU64::new(0);
@@ -78,6 +84,15 @@ static CALLS: AtomicU64 = AtomicU64::new(0);
 /// Enables a buggify point for this process. Has no effect without the feature `planted-bugs`.
 pub fn enable(point: BuggifyPoint) {
     ENABLED.fetch_or(point as u64, Ordering::Relaxed);
+}
+
+/// Like `enable`, for about a third of the places in the code that ask for the point. Each place is
+/// drawn by itself from the seed.
+#[doc(hidden)]
+pub fn enable_some_places(point: BuggifyPoint, seed: u64) {
+    enable(point);
+    PARTLY_ENABLED.fetch_or(point as u64, Ordering::Relaxed);
+    PLACES_SEED.store(seed, Ordering::Relaxed);
 }
 
 /// Disables the points that drop messages. Four lost heartbeats in a row would cause another
@@ -92,13 +107,15 @@ pub fn was_triggered(point: BuggifyPoint) -> bool {
     TRIGGERED.load(Ordering::Relaxed) & point as u64 != 0
 }
 
-/// Returns whether to take the rare path, which is always the case if the point is enabled.
+/// Returns whether to take the rare path, which is always the case if the caller's place is enabled.
+#[track_caller]
 pub(crate) fn buggify(point: BuggifyPoint) -> bool {
     trigger(point, || true)
 }
 
 /// Returns the most items that one step of some background work takes. With `KeyByKey` that is a few,
 /// so that small data also needs several steps.
+#[track_caller]
 pub(crate) fn batch_limit(usual: usize) -> usize {
     if buggify(BuggifyPoint::KeyByKey) { 3 } else { usual }
 }
@@ -108,21 +125,31 @@ pub(crate) fn batch_limit(usual: usize) -> usize {
 /// The choice is a hash of a call counter, so it consumes no randomness and runs stay reproducible.
 /// A fixed period would not work: an idle cluster is periodic, so the same message would be lost
 /// every time.
+#[track_caller]
 pub(crate) fn buggify_sometimes(point: BuggifyPoint) -> bool {
-    let is_selected = || {
-        let call = CALLS.fetch_add(1, Ordering::Relaxed);
-        let mixed = call.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
-        (mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 60 == 0
-    };
-    trigger(point, is_selected)
+    trigger(point, || mix(CALLS.fetch_add(1, Ordering::Relaxed).wrapping_add(1)) >> 60 == 0)
 }
 
+#[track_caller]
 fn trigger(point: BuggifyPoint, is_selected: impl FnOnce() -> bool) -> bool {
     let is_enabled =
         cfg!(feature = "planted-bugs") && ENABLED.load(Ordering::Relaxed) & point as u64 != 0;
-    let is_triggered = is_enabled && is_selected();
+    let is_triggered = is_enabled && applies_at(point, Location::caller()) && is_selected();
     if is_triggered {
         TRIGGERED.fetch_or(point as u64, Ordering::Relaxed);
     }
     is_triggered
+}
+
+fn applies_at(point: BuggifyPoint, place: &Location<'_>) -> bool {
+    if PARTLY_ENABLED.load(Ordering::Relaxed) & point as u64 == 0 {
+        return true;
+    }
+    let number = (place.file().len() as u64) << 32 | u64::from(place.line());
+    (mix(mix(PLACES_SEED.load(Ordering::Relaxed)) ^ number) >> 32).is_multiple_of(3)
+}
+
+fn mix(number: u64) -> u64 {
+    let mixed = number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    (mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9)
 }

@@ -23,7 +23,7 @@ pub struct Condition {
 }
 
 /// A condition of any member, which may run a release with other kinds.
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message, evenkeel_derive::Tables)]
 #[non_exhaustive]
 pub struct ReportedCondition {
     /// The name of the kind.
@@ -73,7 +73,7 @@ pub enum ConditionKind {
 }
 
 /// A state that one check has found. It becomes a condition if it persists.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, evenkeel_derive::Tables)]
 pub(crate) struct Finding {
     kind: ConditionKind,
     peer: Option<String>,
@@ -82,12 +82,12 @@ pub(crate) struct Finding {
 }
 
 /// Turns the findings of successive checks into conditions, and logs their beginning and end.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct ConditionTracker {
     tracked: BTreeMap<(ConditionKind, Option<String>), Tracked>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, evenkeel_derive::Tables)]
 struct Tracked {
     message: String,
     since_us: u64,

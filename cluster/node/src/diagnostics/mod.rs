@@ -8,3 +8,5 @@ pub(crate) mod latency;
 pub mod observe;
 pub(crate) mod recent;
 pub(crate) mod status;
+#[doc(hidden)]
+pub mod tables;

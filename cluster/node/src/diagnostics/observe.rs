@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{Ballot, Configuration, LogIndex, ReplicaId, Role};
+use evenkeel_core::placement::catalog::VERSION_SUPPORTED;
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `KeysAtRank`")]
@@ -190,6 +191,18 @@ pub(crate) fn observe(replica: ReplicaId, shard: u32, fact: impl FnOnce() -> Fac
 thread_local! {
     static IGNORED: RefCell<std::collections::BTreeSet<u32>> = RefCell::default();
     static IS_DEFAULT_ON_RAFT: Cell<bool> = const { Cell::new(false) };
+    static INITIAL_VERSION: Cell<u32> = const { Cell::new(VERSION_SUPPORTED) };
+}
+
+/// Makes this thread's nodes bootstrap at an older cluster version, as an earlier release would have.
+/// Has no effect without the feature `planted-bugs`.
+#[doc(hidden)]
+pub fn set_initial_version(version: u32) {
+    INITIAL_VERSION.set(version);
+}
+
+pub(crate) fn initial_version() -> u32 {
+    if cfg!(feature = "planted-bugs") { INITIAL_VERSION.get() } else { VERSION_SUPPORTED }
 }
 
 /// Makes this thread's nodes run the shards of `default` on Raft, so that every scenario can test it.

@@ -12,7 +12,7 @@ const NAME_COUNT_MAX: usize = 256;
 const NAME_LENGTH_MAX: usize = 255;
 
 /// The latest event of each node, until it expires.
-#[derive(Debug)]
+#[derive(Debug, evenkeel_derive::Tables)]
 pub(crate) struct RecentEvents<T> {
     lifetime_us: u64,
     /// Each event with the monotonic time at which it expires.

@@ -35,6 +35,7 @@ const FAN_OUT: NonZeroUsize = NonZeroUsize::new(3).expect("it is not zero");
 /// Packets to send, each with its recipient.
 pub(super) type Outbox = Vec<(ReplicaId, Packet)>;
 
+#[derive(evenkeel_derive::Tables)]
 pub(super) struct Detector {
     swim: Foca<Identity, Codec, SmallRng, NoCustomBroadcast>,
     effects: AccumulatingRuntime<Identity>,

@@ -28,6 +28,7 @@ mod detector;
 #[cfg(test)]
 mod tests;
 
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Gossip {
     peers: Rc<Peers>,
     /// `None` while the cluster version is too low.

@@ -15,6 +15,7 @@ const SKEW_MS_MAX: u64 = 1_000;
 const LEAD_MS_MAX: u64 = 5_000;
 
 /// The checks of the clocks.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct ClockChecks {
     context: Rc<NodeContext>,
     peers: Rc<Peers>,

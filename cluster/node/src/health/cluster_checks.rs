@@ -17,6 +17,7 @@ use crate::transport::{Peers, Refusals};
 const LISTED_SHARD_COUNT_MAX: usize = 8;
 
 /// The checks of the cluster.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct ClusterChecks {
     context: Rc<NodeContext>,
     peers: Rc<Peers>,

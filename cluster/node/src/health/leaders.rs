@@ -25,6 +25,7 @@ use crate::replication::Groups;
 use crate::transport::Peers;
 
 /// Sends this node's leaderships to its peers, and keeps theirs.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct LeaderReports {
     context: Rc<NodeContext>,
     peers: Rc<Peers>,
@@ -42,10 +43,10 @@ pub(crate) struct LeaderReports {
 }
 
 /// The latest report of each peer.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 struct Claims(BTreeMap<ReplicaId, Report>);
 
-#[derive(Debug)]
+#[derive(Debug, evenkeel_derive::Tables)]
 struct Report {
     /// The groups that the peer leads, each with its ballot.
     led: BTreeMap<u32, Ballot>,

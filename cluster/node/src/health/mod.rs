@@ -49,6 +49,7 @@ const REPORT_INTERVAL_US: u64 = 1_000_000;
 pub(crate) const REPORT_AGE_US_MAX: u64 = 3 * REPORT_INTERVAL_US;
 
 /// Runs all checks and keeps the active conditions.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Health {
     cluster: ClusterChecks,
     clocks: ClockChecks,

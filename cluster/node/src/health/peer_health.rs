@@ -18,7 +18,7 @@ use crate::replication::Groups;
 /// Maximum number of conditions of one kind in a report. There can be one for each member.
 const SAME_KIND_COUNT_MAX: usize = 4;
 
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message, evenkeel_derive::Tables)]
 pub(super) struct Report {
     #[prost(message, repeated, tag = "1")]
     conditions: Vec<ReportedCondition>,
@@ -38,6 +38,7 @@ impl Report {
     }
 }
 
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct PeerHealth {
     groups: Rc<Groups>,
     /// The commit index of each group that this node led at its previous report.

@@ -29,6 +29,7 @@ struct Report {
     settings: Option<Forward>,
 }
 
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct ReportGossip {
     peers: Rc<Peers>,
     placement: Rc<Placement>,

@@ -28,7 +28,7 @@ pub(super) struct Packet {
     reports: BTreeMap<u64, Entry>,
 }
 
-#[derive(Clone, PartialEq, Message)]
+#[derive(Clone, PartialEq, Message, evenkeel_derive::Tables)]
 struct Entry {
     #[prost(uint64, tag = "1")]
     version: u64,
@@ -39,6 +39,7 @@ struct Entry {
     report: Bytes,
 }
 
+#[derive(evenkeel_derive::Tables)]
 pub(super) struct ReportTable {
     own: u64,
     /// One for each member.

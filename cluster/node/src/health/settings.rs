@@ -41,6 +41,7 @@ const DETAILS_INTERVAL_US: u64 = 60_000_000;
 type Setting = (&'static str, String);
 
 /// Sends this node's settings to its peers, and compares theirs.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct SettingsReports {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

@@ -20,6 +20,7 @@ const REFUSAL_HOLD_US: u64 = 2_000_000;
 const FLUSH_US_MAX: u64 = 2_000_000;
 
 /// The checks of this node's disk and memory.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct StorageChecks {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

@@ -27,6 +27,7 @@ const REQUEST_INTERVAL_US: u64 = 500_000;
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// The source of this node's summary, and the summaries of its peers.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Summaries {
     peers: Rc<Peers>,
     placement: Rc<Placement>,

@@ -52,6 +52,7 @@ const AHEAD_PAGE_COUNT: usize = 8;
 const AHEAD_SIZE_MIN: u64 = 32 * 1024;
 
 /// Takes checkpoints.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Checkpointer {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

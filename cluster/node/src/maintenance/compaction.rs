@@ -43,6 +43,7 @@ const PIN_POLLS_MAX: u32 = 200;
 const RESTART_MOVE_SEGMENTS: u64 = 2;
 
 /// Frees space in the log.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Compactor {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

@@ -42,6 +42,7 @@ const KEYS_PER_YIELD: usize = 4_096;
 const CONSECUTIVE_FAILURES_MAX: u64 = 64;
 
 /// Verifies the log in the background and repairs what is corrupt.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Scrubber {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

@@ -20,6 +20,7 @@ const COUNT_PER_SLOT_MAX: usize = 16;
 /// Hash slots share this many limits.
 const STRIPE_COUNT: usize = 256;
 
+#[derive(evenkeel_derive::Tables)]
 pub(super) struct Admission {
     bytes: Semaphore,
     stripes: Vec<Semaphore>,

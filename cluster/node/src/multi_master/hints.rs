@@ -25,7 +25,7 @@ const WINDOW: usize = 64;
 
 type Hint = (ShardId, Merge);
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Hints {
     /// A task delivers each queue, and removes it once it is empty.
     queues: BTreeMap<ReplicaId, VecDeque<Hint>>,

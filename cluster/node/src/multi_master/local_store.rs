@@ -24,6 +24,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// A read error may be transient, so a value counts as lost only after this many attempts.
 const READ_ATTEMPT_COUNT: u32 = 8;
 
+#[derive(evenkeel_derive::Tables)]
 pub(super) struct LocalStore {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

@@ -70,6 +70,7 @@ const RENEWAL_DELAY_MS_MAX: u64 = 1_000;
 type Result<T> = std::result::Result<T, RequestError>;
 
 /// Serves all multi-master keyspaces of a node.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct MultiMaster {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

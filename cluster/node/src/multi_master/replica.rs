@@ -36,6 +36,7 @@ pub(super) const HASH_BITS: u32 = 39;
 /// Number of keys that a scan reads before it lets other tasks run.
 const KEYS_PER_STEP: usize = 64;
 
+#[derive(evenkeel_derive::Tables)]
 pub(super) struct Replica {
     pub(super) id: KeyspaceId,
     pub(super) store: LocalStore,

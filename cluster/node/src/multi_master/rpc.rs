@@ -25,7 +25,7 @@ const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 const RECENT_WRITE_COUNT: usize = 256;
 
 /// The requests in flight.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Calls {
     waiting: PendingRequests<(), Response>,
     deadlines: runtime::Deadlines,

@@ -28,7 +28,7 @@ const RESERVED_COUNT: u64 = 1 << 16;
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The durable state: 8 actor, 8 reserved, 8 generation, 1 is_incomplete, floor.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, evenkeel_derive::Tables)]
 pub(super) struct Stored {
     pub(super) actor: u64,
     /// No dot of the actor has a higher counter.
@@ -41,6 +41,7 @@ pub(super) struct Stored {
     pub(super) floor: VersionVector,
 }
 
+#[derive(evenkeel_derive::Tables)]
 pub(super) struct Shard {
     key: Vec<u8>,
     stored: RefCell<Stored>,

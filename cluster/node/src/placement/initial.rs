@@ -4,11 +4,11 @@
 //! values.
 
 use evenkeel_core::consensus::{Configuration, ReplicaId};
-use evenkeel_core::placement::catalog::VERSION_SUPPORTED;
 use evenkeel_core::placement::{NodeInfo, PlacementMap};
 
 use crate::config::ClusterConfig;
 use crate::context::PLACEMENT_GROUP;
+use crate::diagnostics::observe;
 use crate::error::NodeError;
 
 /// Returns the replica id of an initial member, which is never zero.
@@ -23,7 +23,7 @@ pub(crate) fn initial_replica_id(cluster: u64, name: &str) -> ReplicaId {
 
 /// Builds the placement map with which every initial member starts.
 pub(crate) fn initial_map(cluster: &ClusterConfig) -> Result<PlacementMap, NodeError> {
-    initial_map_at(cluster, VERSION_SUPPORTED)
+    initial_map_at(cluster, observe::initial_version())
 }
 
 /// Like `initial_map`, for a cluster that was bootstrapped at this cluster version. For an initial

@@ -18,6 +18,7 @@ use crate::storage::Storage;
 use crate::transport::Peers;
 
 /// The identities of other members that this node has seen, kept durably.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct KnownMembers {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

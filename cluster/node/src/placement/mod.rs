@@ -44,6 +44,7 @@ mod route;
 const MAP_REQUEST_PAUSE_US: u64 = 100_000;
 
 /// This node's copy of the placement map.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Placement {
     context: Rc<NodeContext>,
     peers: Rc<Peers>,

@@ -51,7 +51,7 @@ pub(super) struct Route {
     pub(super) primary: Process,
 }
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Forwards {
     /// The route of each request, and the deadline of this attempt.
     in_flight: PendingRequests<(Route, Micros), Forwarded>,

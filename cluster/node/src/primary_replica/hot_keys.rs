@@ -26,7 +26,7 @@ const COUNTER_COUNT_MAX: u64 = 1 << 24;
 
 /// Counts the reads that were reported in this period. Keys share counters by a hash that changes
 /// with the period.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct ReportedReads {
     counters: Vec<u8>,
     period: u64,

@@ -16,7 +16,7 @@ use crate::cache::edit_table;
 use crate::protocol_events::ProtocolEvent;
 
 /// The state for one keyspace.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Incoming {
     /// The tables that are being copied here, with their shards. They are open.
     copies: BTreeMap<u64, u16>,
@@ -91,10 +91,11 @@ impl Incoming {
         is_last: bool,
         entries: &[u8],
     ) -> Option<Vec<Vec<u8>>> {
-        let parts =
-            Some(self.parts.entry(shard).or_default()).filter(|it| it.len() == index as usize)?;
-        parts.push(entries.to_vec());
-        Some(if is_last { std::mem::take(parts) } else { Vec::new() })
+        if self.parts.get(&shard).map_or(0, Vec::len) != index as usize {
+            return None;
+        }
+        self.parts.entry(shard).or_default().push(entries.to_vec());
+        if is_last { self.parts.remove(&shard) } else { Some(Vec::new()) }
     }
 
     pub(super) fn mark(&mut self, shard: u16, transaction: u64, key: &[u8]) {

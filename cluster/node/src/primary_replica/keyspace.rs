@@ -24,6 +24,7 @@ use crate::diagnostics::observe::digest;
 /// A repair evicts at most one part in this many of the budget, which holds this node's own shards too.
 const REPAIR_PARTS: u64 = 4;
 
+#[derive(evenkeel_derive::Tables)]
 pub(super) struct Keyspace {
     id: KeyspaceId,
     shard_count: u16,

@@ -23,13 +23,13 @@ const PART_COUNT_MIN: usize = 6;
 const WINDOW_BYTES: usize = 2 * 1024 * 1024;
 
 /// The encoded entries of the write that is being executed.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct WriteEntries {
     full: Vec<Bytes>,
     last: BytesMut,
 }
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct LargeWrites(BTreeMap<ShardId, LargeWrite>);
 
 struct LargeWrite {

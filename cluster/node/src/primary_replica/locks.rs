@@ -19,7 +19,7 @@ const BUCKET_COUNT: usize = 16_384;
 pub(super) struct KeyId(u64);
 
 /// The state for one keyspace.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Locks {
     holders: BTreeMap<KeyId, TransactionId>,
     /// In the order of arrival.

@@ -87,6 +87,7 @@ mod waiting;
 mod work;
 
 /// Serves the `primary-replica` keyspaces.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct PrimaryReplica {
     context: Rc<NodeContext>,
     peers: Rc<Peers>,

@@ -19,7 +19,7 @@ const FRAME_BYTES: usize = 128 * 1024;
 /// cluster version 4 gets there. The batch is then dropped, and the replica sees a gap.
 const BATCH_BYTES_MAX: usize = FRAME_BODY_SIZE_MAX - 1024;
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Outbox {
     streams: BTreeMap<ReplicaId, Stream>,
     requests: Vec<RequestFrame>,
@@ -27,7 +27,7 @@ pub(super) struct Outbox {
     is_full: bool,
 }
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 struct Stream {
     entries: BytesMut,
     /// The round and the size of each unacknowledged batch that has entries.

@@ -36,7 +36,7 @@ const RESPONSE_BYTES_MAX: usize = REPLY_SIZE_MAX + 512 * 1024;
 /// A larger `Served::buffer` is freed after use.
 const RETAINED_BYTES_MAX: usize = 16 * 1024;
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Served {
     /// The run id and the latest request id of each node that has sent requests.
     latest: RefCell<BTreeMap<ReplicaId, (u64, u64)>>,

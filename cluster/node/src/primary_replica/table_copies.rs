@@ -26,7 +26,7 @@ const REPAIR_BURST: Micros = Micros(1_000_000);
 /// Further requests for a shard are ignored. The replica repeats them after the next write.
 const REPAIR_COUNT_MAX: usize = 1024;
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct TableCopies {
     /// No queue is empty.
     queues: BTreeMap<(ReplicaId, ShardId), VecDeque<TableCopy>>,

@@ -38,7 +38,7 @@ pub(super) struct Held {
     pub(super) deadline_us: u64,
 }
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Uncommitted {
     /// In the order of execution.
     held: BTreeMap<ShardId, VecDeque<Held>>,

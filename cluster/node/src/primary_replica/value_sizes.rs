@@ -25,7 +25,7 @@ const REPORTED_SIZE_MIN: usize = 256;
 /// An unchanged report is repeated at this interval, because it may be lost.
 const REPORT_INTERVAL: Micros = Micros(1_000_000);
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct ValueSizes {
     by_node: RefCell<BTreeMap<ReplicaId, usize>>,
     /// The maximum over the contacts, if all of them are heard and have reported.

@@ -38,7 +38,7 @@ pub struct Waiter {
     statuses: RefCell<BTreeMap<ReplicaId, Status>>,
 }
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Blocked {
     queues: RefCell<WaitQueues>,
     reads_due: Notify,

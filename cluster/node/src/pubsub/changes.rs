@@ -16,6 +16,7 @@ use crate::context::{DEFAULT_ID, shard_of};
 use crate::evaluation::events::Event;
 use crate::placement::Route;
 
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct ChangeFeed {
     broker: Rc<Broker>,
     map_epoch: Cell<u64>,

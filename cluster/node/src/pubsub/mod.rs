@@ -88,6 +88,7 @@ pub enum Loss {
 }
 
 /// A node's end of pub/sub.
+#[derive(evenkeel_derive::Tables)]
 pub struct Broker {
     context: Rc<NodeContext>,
     peers: Rc<Peers>,

@@ -25,10 +25,10 @@ use crate::placement::Route;
 /// Further keys of a transaction are not compared.
 const KEY_COUNT_MAX: usize = 16_384;
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Order(RefCell<State>);
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 struct State {
     tickets: BTreeMap<u64, Entry>,
     ticket_count: u64,

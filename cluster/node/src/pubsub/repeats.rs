@@ -9,7 +9,7 @@ use evenkeel_wire::peer::pubsub::Position;
 const LIFETIME_US: u64 = 300_000_000;
 
 /// For each shard and sender, the end of what was accepted, and when.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Repeats(BTreeMap<(u32, ReplicaId), (u64, u64)>);
 
 impl Repeats {

@@ -20,7 +20,7 @@ pub(super) const SILENCE_US_MAX: u64 = 1_000_000;
 /// A peer's subscriptions are forgotten if it sends nothing for this long.
 const EXPIRY_US: u64 = 3_000_000;
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Stream {
     /// The peer's subscriptions.
     table: Table,

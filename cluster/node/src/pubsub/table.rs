@@ -12,7 +12,7 @@ pub(super) const NAME_OVERHEAD: usize = 32;
 /// A position in a table. The default is its start.
 pub(super) type Cursor = (Kind, Bytes);
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Table {
     counts: BTreeMap<Kind, BTreeMap<Bytes, u64>>,
     size: usize,

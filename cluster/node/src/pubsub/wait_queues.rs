@@ -23,7 +23,7 @@ pub(super) type ClientId = (ReplicaId, u64);
 /// The keyspace, the key, and what its clients compete for.
 pub(crate) type QueueName = (u8, Bytes, Wanted);
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct WaitQueues {
     ids: BTreeMap<QueueName, usize>,
     /// By id.
@@ -35,7 +35,7 @@ pub(super) struct WaitQueues {
     outbox: Vec<(ReplicaId, Wait)>,
 }
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 struct Queue {
     name: Option<QueueName>,
     /// The clients without a grant for this key, by arrival, with their priorities for it.

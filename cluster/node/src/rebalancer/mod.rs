@@ -38,6 +38,7 @@ const TRANSFER_COUNT_MAX: usize = 8;
 /// A shard takes no writes during a transfer, so a transfer is not repeated for this long.
 const TRANSFER_PAUSE_US: u64 = 20_000_000;
 
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Rebalancer {
     context: Rc<NodeContext>,
     placement: Rc<Placement>,

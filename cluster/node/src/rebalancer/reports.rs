@@ -25,6 +25,7 @@ const AGE_US_MAX: u64 = 5_000_000;
 /// A node gets no replicas while live data takes this share of its disk limit. Writes fail at about 80.
 const LIVE_PERCENT_MAX: u64 = 70;
 
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct RebalancerReports {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

@@ -31,6 +31,7 @@ use crate::storage::{KeySpill, Quota, RETRY_COUNT_MAX, RETRY_PAUSE, Storage, pay
 const READ_COUNT_MAX: usize = 32;
 
 /// Loads the shards' keys into the store after a restart.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Loader {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
@@ -42,6 +43,7 @@ pub(crate) struct Loader {
 }
 
 /// The recovered state of the shards that are not loaded yet.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct PendingShards {
     groups: RefCell<BTreeMap<u32, RecoveredGroup>>,
 

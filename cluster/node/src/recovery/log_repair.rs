@@ -43,6 +43,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const REPORT_INTERVAL_US: u64 = 10_000_000;
 
 /// Restores from other replicas what a corrupt log has lost.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct LogRepair {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

@@ -15,7 +15,7 @@ use evenkeel_engine::Location;
 pub(crate) const RETAINED_LOCATIONS_MAX: usize = 16 << 20;
 
 /// The locations of consecutive entries, starting at index `first`.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct EntryLocations {
     first: LogIndex,
     locations: VecDeque<Location>,

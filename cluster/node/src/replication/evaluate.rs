@@ -38,6 +38,7 @@ mod transactions;
 const RANGE_TOKEN_SHIFT: u32 = 41;
 
 /// Evaluates requests against the state of a group.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Evaluator {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

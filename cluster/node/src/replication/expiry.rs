@@ -45,6 +45,7 @@ const KEYS_SIZE_MAX: usize = RECORD_PAYLOAD_SIZE_MAX / 4;
 const _: () = assert!(SCAN_COUNT_MAX <= CONDITION_COUNT_MAX);
 
 /// Deletes expired keys in the shards that this node leads.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Expiry {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

@@ -38,6 +38,7 @@ const REQUEST_READ_COUNT_MAX: usize = 32;
 const RELOADED_VALUE_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// Reads values from the log, and repairs corrupt ones from other replicas.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct ValueFetcher {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

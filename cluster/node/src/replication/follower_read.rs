@@ -47,6 +47,7 @@ const FOLLOWER_READ_TIMEOUT: Duration = Duration::from_millis(250);
 const QUERY_COUNT_MAX: usize = 4;
 
 /// Serves reads on a replica that does not lead the shard.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct FollowerReads {
     context: Rc<NodeContext>,
     forwarder: Rc<Forwarder>,
@@ -59,7 +60,7 @@ pub(crate) struct FollowerReads {
 }
 
 /// How fresh a follower's state is, and the reads that wait for it to be fresher.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct FollowerState {
     /// From the most recently sent query that has completed.
     freshness: Option<Freshness>,

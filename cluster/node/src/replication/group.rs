@@ -37,6 +37,7 @@ use crate::storage::UnappliedBytes;
 use crate::transport::MajorityClock;
 
 /// This node's replica of one consensus group.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Group {
     pub(super) number: u32,
     pub(super) core: Replica,

@@ -40,6 +40,7 @@ mod log_repair;
 type CatchUpHandler = dyn Fn(u32, ReplicaId, Rc<LaggingFollower>);
 
 /// This node's replicas of all consensus groups, and the driver that executes their effects.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Groups {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

@@ -25,6 +25,7 @@ use crate::state_machine::{KeyspacesRecord, MetaRecord, OpenedKeyspace, Start, S
 use crate::storage::{Quota, Storage};
 
 /// Keeps this node's Paxos and multi-master keyspaces in line with the catalog.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct PaxosKeyspaces {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

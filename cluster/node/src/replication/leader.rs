@@ -48,6 +48,7 @@ pub(super) mod large_write;
 mod range;
 
 /// Serves requests in the groups that this node leads.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Leader {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

@@ -20,7 +20,7 @@ const INTENT_BYTES_MAX: usize = 1024 * 1024;
 /// Number of released transactions that are remembered, so that a late request reserves nothing.
 const RELEASED_COUNT_MAX: usize = 256;
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Locks {
     proposed: VecDeque<(LogIndex, Record)>,
     /// The hash slots of the intents in `proposed`.

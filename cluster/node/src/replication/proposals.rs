@@ -11,7 +11,7 @@ use crate::diagnostics::bugs::{Bug, planted};
 use crate::evaluation::Write;
 use crate::state_machine::{Outcome, Overlay, PendingWrite};
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Proposals {
     overlay: Overlay,
     waiters: Ascending<Waiter>,

@@ -13,14 +13,14 @@ use evenkeel_core::consensus::{LogIndex, ProposalId, Refusal};
 use evenkeel_core::replica::Replica;
 
 /// The staged proposals of one group.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Staged {
     proposals: Vec<(ProposalId, Bytes)>,
     size: u64,
 }
 
 /// The groups that may have staged proposals.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct StagedGroups {
     numbers: RefCell<Vec<u32>>,
     /// Bytes that may still be staged before the next `take`.

@@ -16,7 +16,7 @@ use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::{Group, ReadOutcome};
 
 /// The commit index of a group, and the work that waits for the applied index to reach it.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct Stall {
     /// The commit index that the core last reported.
     pub(super) commit: LogIndex,

@@ -46,6 +46,7 @@ const OWNER_COUNT_MAX: usize = 1024;
 /// An entry takes no further key once its keys have this size, in bytes.
 const KEYS_SIZE_MAX: usize = 24 * 1024;
 
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Sweeper {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

@@ -15,7 +15,7 @@ use evenkeel_engine::Location;
 use crate::storage::UnappliedBytes;
 
 /// The locations of a group's unapplied entries, by log index.
-#[derive(Debug)]
+#[derive(Debug, evenkeel_derive::Tables)]
 pub(crate) struct Unapplied {
     locations: Ascending<Location>,
     total: UnappliedBytes,

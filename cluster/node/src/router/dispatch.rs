@@ -44,6 +44,7 @@ mod range;
 mod range_walk;
 
 /// Dispatches the commands of clients by shard.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Router {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

@@ -35,6 +35,7 @@ mod admission;
 pub(crate) const SERVED_COUNT_MAX: usize = 16_384;
 
 /// Serves the requests that other nodes forward to this one.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct ForwardServer {
     context: Rc<NodeContext>,
     peers: Rc<Peers>,

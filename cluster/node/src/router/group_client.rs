@@ -28,6 +28,7 @@ mod client_session;
 pub(super) mod retry;
 
 /// Sends requests to the leader of a group, wherever it is, and retries them.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct GroupClient {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

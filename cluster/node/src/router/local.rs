@@ -22,6 +22,7 @@ use crate::task::{Request, Task, Unserved};
 pub(super) mod read_validation;
 
 /// Runs a request on this node, including any waiting for a quorum or the disk.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct LocalExecutor {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

@@ -18,6 +18,7 @@ use crate::task::{Request, Task};
 use crate::types::collection;
 
 /// Estimates the size of a reply before the command runs.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct ReplySizes {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

@@ -30,11 +30,14 @@ use crate::snapshot::{Backups, CatchUp, SnapshotReceiver, SnapshotSender};
 use crate::storage::{KeySpill, Quota, Storage};
 use crate::transport::{Forwarder, Peers};
 
+pub use self::durable_state::{GroupState, NodeState};
+
 mod admin;
 mod background;
 mod blocking;
 mod commands;
 mod compat;
+mod durable_state;
 mod field_expiry;
 mod frames;
 mod inspect;
@@ -57,6 +60,7 @@ mod wiring;
 ///
 /// It holds one handle to each module and no state of its own, apart from its start time, its
 /// peak memory usage and whether it has caught up.
+#[derive(evenkeel_derive::Tables)]
 pub struct Node {
     pub(crate) context: Rc<NodeContext>,
     pub(crate) storage: Rc<Storage>,
@@ -80,10 +84,6 @@ pub struct Node {
     sweeper: Rc<Sweeper>,
     pub(crate) snapshot_sender: Rc<SnapshotSender>,
     pub(crate) snapshot_receiver: Rc<SnapshotReceiver>,
-    #[cfg_attr(
-        not(test),
-        expect(dead_code, reason = "`groups` calls it through a weak reference")
-    )]
     pub(crate) catch_up: Rc<CatchUp>,
     pub(crate) backups: Rc<Backups>,
     pub(crate) checkpointer: Rc<Checkpointer>,

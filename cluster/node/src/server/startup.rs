@@ -180,7 +180,7 @@ async fn initialize(
 }
 
 /// Opens an existing data directory and replays its log.
-async fn recover(
+pub(super) async fn recover(
     config: &NodeConfig,
     disk: Box<dyn Disk>,
     store: &mut Store,

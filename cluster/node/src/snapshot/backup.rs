@@ -71,6 +71,7 @@ pub(crate) fn set_of(id: u64) -> RangeInclusive<u64> {
 }
 
 /// Serves shard snapshots to clients that take a backup.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Backups {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

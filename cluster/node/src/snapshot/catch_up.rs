@@ -59,6 +59,7 @@ const BACKOFF_MAX: Duration = Duration::from_millis(3_200);
 const SNAPSHOT_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// Brings lagging followers up to date, from the log or by a snapshot.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct CatchUp {
     storage: Rc<Storage>,
     quota: Rc<Quota>,

@@ -50,6 +50,7 @@ mod space;
 const STATE_SIZE_MAX: usize = 1 << 30;
 
 /// Receives snapshots and installs them in place of a shard's keys.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct SnapshotReceiver {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

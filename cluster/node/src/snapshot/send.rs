@@ -53,6 +53,7 @@ const SEND_RETRY_DELAY: Duration = Duration::from_millis(20);
 const IDLE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sends snapshots to followers.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct SnapshotSender {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

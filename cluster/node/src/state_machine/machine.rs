@@ -40,7 +40,7 @@ pub(crate) const ABSENT: u64 = 1 << 62;
 pub(crate) const VERSION_IMPOSSIBLE: u64 = ABSENT - 1;
 
 /// The state of one group at the log index `applied`.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, evenkeel_derive::Tables)]
 pub(crate) struct StateMachine {
     pub(crate) applied: LogIndex,
     /// The Raft term of that entry, or 0 in Paxos. The caller of `apply` sets it.
@@ -71,7 +71,7 @@ pub(crate) struct StateMachine {
 }
 
 /// The result of applying an entry.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, evenkeel_derive::Tables)]
 pub(crate) enum Outcome {
     /// The write took effect. Holds the reply for the client.
     Applied(Bytes),

@@ -17,7 +17,7 @@ use crate::evaluation::hidden_keys::is_hidden;
 const RETAINED_KEY_COUNT: usize = 64;
 
 /// The newest unapplied write to each key.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct Overlay {
     keys: HashMap<Bytes, PendingWrite, FixedState>,
     /// For each hash slot, the newest unapplied entry that deletes one of its keys; see

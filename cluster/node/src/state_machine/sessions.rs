@@ -34,12 +34,12 @@ pub(crate) const SAVED_REPLY_SIZE_MAX: usize = 1024;
 const SAVED_BYTES_MAX: usize = 8 * 1024 * 1024;
 
 /// The session table of one group.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, evenkeel_derive::Tables)]
 pub(crate) struct Sessions {
     sessions: BTreeMap<u64, Session>,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, evenkeel_derive::Tables)]
 struct Session {
     /// The log index of the last entry that used the session.
     last_used: u64,

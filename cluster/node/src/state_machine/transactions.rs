@@ -13,7 +13,7 @@ use prost::Message as _;
 
 use crate::encoding::transaction::{Decision, Event, Intent, Record, TransactionId};
 
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq, Default, evenkeel_derive::Tables)]
 pub(crate) struct Transactions {
     stored: Stored,
     /// The hash slots of all intents.
@@ -22,7 +22,7 @@ pub(crate) struct Transactions {
     intent_bytes: usize,
 }
 
-#[derive(Clone, PartialEq, Eq, prost::Message)]
+#[derive(Clone, PartialEq, Eq, prost::Message, evenkeel_derive::Tables)]
 struct Stored {
     #[prost(btree_map = "fixed64, message", tag = "1")]
     intents: BTreeMap<TransactionId, Intent>,

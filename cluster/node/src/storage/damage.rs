@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tokio::sync::Notify;
 
 /// The segments that the scrubber must check or could not repair.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct Damage {
     /// Segments to check ahead of the regular pass.
     suspects: RefCell<BTreeSet<u32>>,

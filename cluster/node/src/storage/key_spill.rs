@@ -59,6 +59,7 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(250);
 pub(crate) const RETRY_COUNT_MAX: u32 = 40;
 
 /// Spills keys from memory and reloads them.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct KeySpill {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::BTreeSet;
 
 /// The groups whose keys are not in the store yet.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct Loading {
     unloaded: RefCell<BTreeSet<u32>>,
     /// The unloaded groups that a request waits for.

@@ -61,6 +61,7 @@ const TICK_INTERVAL: Duration = Duration::from_millis(50);
 pub(crate) type UnappliedBytes = Rc<Cell<u64>>;
 
 /// The log, the in-memory stores, and the tasks that wait for the disk.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Storage {
     context: Rc<NodeContext>,
     engine: RefCell<Engine>,

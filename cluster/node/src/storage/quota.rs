@@ -29,6 +29,7 @@ const KEYS_BYTES_MIN: u64 = 16 * 1024 * 1024;
 const POP_GRANT_SEGMENTS_MAX: u64 = 2;
 
 /// Admits or refuses writes, and reserves log space for checkpoints.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Quota {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,

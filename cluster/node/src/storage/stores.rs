@@ -13,6 +13,7 @@ use crate::context::{CellMap, DEFAULT_ID, Shards, StoreId};
 const STORE_COUNT_MAX: usize = 2 * (256 + RANGE_TOTAL_MAX);
 
 /// The store of `default` and those of the Paxos keyspaces in the catalog.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Stores {
     default: RefCell<Store>,
     others: CellMap<StoreId, Store>,

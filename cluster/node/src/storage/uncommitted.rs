@@ -11,7 +11,7 @@ use evenkeel_engine::{Record, RecordKind};
 use crate::context::PerGroup;
 
 /// The entries that a restart would treat as uncommitted.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(super) struct Uncommitted {
     /// For each group, the log index and record size of its entries, in index order.
     groups: PerGroup<VecDeque<(u64, u32)>>,

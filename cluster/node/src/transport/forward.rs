@@ -27,6 +27,7 @@ pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_millis(1000);
 const EXTENSION_US_MAX: u64 = 4_000_000;
 
 /// Sends requests to other nodes and matches replies to them.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Forwarder {
     peers: Rc<Peers>,
     in_flight: PendingRequests<PendingForward, (ForwardOutcome, IsLate)>,

@@ -67,7 +67,7 @@ const REPLY_BYTES_MAX: usize = 8 * 1024 * 1024;
 const CLOCK_DRIFT_DIVISOR: u64 = 100;
 
 /// The identity that this node sends in the handshake of every connection.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, evenkeel_derive::Tables)]
 pub(crate) struct NodeIdentity {
     pub(crate) cluster: u64,
     pub(crate) replica: ReplicaId,
@@ -75,6 +75,7 @@ pub(crate) struct NodeIdentity {
 }
 
 /// The outbound connection to one member, with its queue and liveness state.
+#[derive(evenkeel_derive::Tables)]
 pub(super) struct Link {
     pub(crate) name: String,
     addresses: RefCell<Addresses>,
@@ -124,6 +125,7 @@ impl Drop for ReplyReservation {
 }
 
 /// The links to all other members.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Peers {
     me: NodeIdentity,
     /// This node's addresses according to its own configuration.

@@ -8,6 +8,7 @@ use hashbrown::HashTable;
 use tokio::sync::oneshot;
 
 /// Matches replies of type `R` to requests, which the owner describes by an `M`.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct PendingRequests<M, R> {
     /// Starts at a random number, so that a reply to an earlier process matches no request.
     last_id: Cell<u64>,

@@ -36,7 +36,7 @@ const NOT_A_NODE: &str = "its certificate is not a node certificate; `evenkeel c
     one";
 
 /// The security state that the listener, the links and the bootstrap share.
-#[derive(Clone)]
+#[derive(Clone, evenkeel_derive::Tables)]
 pub(crate) struct Security {
     settings: PeerSecurity,
     refusals: Rc<Refusals>,

@@ -54,7 +54,7 @@ pub(crate) struct Outgoing {
 }
 
 /// The messages and frames that are queued for one peer.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct SendQueue {
     messages: Vec<Outgoing>,
     /// For each group, the position of its last message in `messages`. It is stale if the message
@@ -69,7 +69,7 @@ pub(crate) struct SendQueue {
 }
 
 /// Encoded frames that are sent together.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 struct FrameBatch {
     frames: BytesMut,
     /// The bytes of `frames` that are replies.

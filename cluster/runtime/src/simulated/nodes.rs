@@ -6,7 +6,7 @@
 //! that created it and checks that before acting. An incarnation is one process run of a node.
 
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::error::Error;
 use std::fmt;
 use std::future::{Future, poll_fn};
@@ -276,6 +276,8 @@ pub(crate) struct Node {
     pub(crate) incarnation: Cell<u64>,
     pub(crate) clock: RefCell<Clock>,
     pub(crate) cpu: Cpu,
+    /// The number of tasks for each address of a source file's name.
+    pub(crate) task_counts: RefCell<Vec<(&'static str, usize)>>,
     pub(crate) watchdog: RefCell<Option<super::backend::watchdog::Check>>,
     /// The number of reads of the monotonic clock, over all incarnations. `wall_reads` counts those
     /// of the wall clock.
@@ -313,6 +315,7 @@ impl Node {
             incarnation: Cell::new(1),
             clock: RefCell::new(clock),
             cpu: Cpu::default(),
+            task_counts: RefCell::default(),
             watchdog: RefCell::default(),
             is_computing: Cell::new(false),
             clock_reads: Cell::new(0),
@@ -340,6 +343,17 @@ impl Node {
         self.terminate_wakers.borrow_mut().push(waker.clone());
         Poll::Pending
     }
+}
+
+/// Returns the number of a node's tasks by the source file that spawned them. A pending timer is a task
+/// that sleeps.
+#[doc(hidden)]
+pub fn task_counts(node: NodeId) -> BTreeMap<&'static str, usize> {
+    let mut counts = BTreeMap::new();
+    for (file, count) in world().node(node).task_counts.borrow().iter() {
+        *counts.entry(*file).or_default() += count;
+    }
+    counts
 }
 
 #[derive(Default)]

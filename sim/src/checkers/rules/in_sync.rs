@@ -13,6 +13,7 @@ use super::{Checked, group_of, host_of};
 use crate::checkers::invariants::names::ShardName;
 use crate::environment::fault::NodeIndex;
 use crate::reports::events::KeyEvent;
+use crate::reports::text::word;
 use crate::simulation::World;
 
 /// No workload fills a budget of this size before the check phase.
@@ -86,12 +87,28 @@ impl InSync {
                 require!(
                     "in-sync-copies-are-equal",
                     one == other || may_be_absent && one.and(other).is_none(),
-                    "has committed all writes, but {} differs on {replica:?}, which the map or an open proposal lists as in sync",
-                    key.escape_ascii()
+                    "has committed all writes, and {} {}, but on {replica:?}, which the map or an open \
+                     proposal lists as in sync, it {}",
+                    word(key),
+                    describe_item(one, other),
+                    describe_item(other, one)
                 );
             }
         }
         Ok(())
+    }
+}
+
+/// Says in what a copy of a key, given as a digest and an expiry time, differs from another.
+fn describe_item(item: Option<&(u64, u64)>, other: Option<&(u64, u64)>) -> String {
+    match (item, other) {
+        (None, _) => "is absent".to_owned(),
+        (_, None) => "is present".to_owned(),
+        (Some((digest, _)), Some((other, _))) if digest != other => {
+            format!("has a value with the digest {digest:016x}")
+        }
+        (Some((_, 0)), _) => "has no TTL".to_owned(),
+        (Some((_, expires_at_ms)), _) => format!("expires at {expires_at_ms}"),
     }
 }
 

@@ -193,7 +193,7 @@ fn write_outputs(job: &Job, ended: Ended) {
         println!("{failure}\n");
     }
     println!("{coverage}{}", buggify::coverage(job.repro.plan.knobs.buggify_points()));
-    println!("{}", probes::line());
+    println!("{}\n{}", probes::line(), probes::pairs_line());
     if job.outputs.with_sites {
         println!("sites: {}", simulation::passed_names().join(" "));
     }

@@ -108,7 +108,8 @@ fn size(repro: &Repro) -> (usize, usize) {
 fn find(options: &Options) -> Result<Option<(Repro, String)>, String> {
     let mut arguments = vec![];
     if options.subject.parse::<u64>().is_ok() {
-        arguments.extend(["run", &options.subject, "--scenario", options.scenario.name()]);
+        arguments.extend(["run", &options.subject]);
+        arguments.extend(options.scenario.name().into_iter().flat_map(|it| ["--scenario", it]));
         arguments.extend(options.filter_arguments.iter().map(String::as_str));
         arguments.extend(options.planted.iter().flat_map(|bug| ["--planted", bug]));
     } else {

@@ -5,7 +5,7 @@ use std::fmt;
 
 use evenkeel_node::observe::Fact;
 
-use super::{CHANGE_COUNT, Content, Event, EventLog};
+use super::{CHANGE_COUNT, Content, Event, EventLog, is_stall};
 use crate::checkers::invariants::names::ShardName;
 use crate::reports::text::word;
 
@@ -27,6 +27,8 @@ pub(crate) struct KeyFocus {
     pub(crate) keyspace_id: Option<u16>,
     pub(crate) keys: BTreeSet<String>,
     pub(crate) groups: BTreeSet<u32>,
+    /// The areas of the probes in the protocols of the keyspace.
+    pub(crate) areas: &'static [&'static str],
     /// The times of interest, the most important first.
     pub(crate) times_ns: Vec<u64>,
 }
@@ -83,10 +85,10 @@ impl EventLog {
             Some(id) => transactions.contains(&id),
             None => has_key(it) || it.keys.is_empty() && groups.contains(&it.group),
         };
-        let is_change = |event: &&Event| {
-            event
-                .observation()
-                .is_none_or(|it| groups.contains(&it.shard) || it.fact == Fact::LogDamaged)
+        let is_change = |event: &&Event| match &event.content {
+            Content::Observed(it) => groups.contains(&it.shard) || it.fact == Fact::LogDamaged,
+            Content::Note(note) if is_stall(note) => focus.areas.iter().any(|it| note.contains(it)),
+            _ => true,
         };
         let mut events = Vec::new();
         for &at_ns in focus.times_ns.iter().take(TIME_COUNT_MAX) {

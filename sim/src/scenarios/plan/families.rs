@@ -265,38 +265,26 @@ pub(super) fn schedule(plan: &Plan, family: Family, random: &Random, faults: &mu
     };
     for _ in 0..count {
         let at = Duration::from_millis(random.below(plan.duration.as_millis() as u64));
-        faults.push(Planned { at, fault: draw(plan, family, &mut random) });
+        faults.push(Planned { at, fault: draw(plan, family, None, &mut random) });
     }
 }
 
-/// Draws a fault for a trigger. Most hit the node that has reached the probe, for about as long as one
-/// of the timeouts: those of an election, a lock, a silent peer or a lost member.
-pub(super) fn draw_triggered(plan: &Plan, random: &mut Random) -> Fault {
-    let heartbeat_ms = plan.knobs.heartbeat_us / 1_000;
-    let ms = *random.pick(&[heartbeat_ms, 6 * heartbeat_ms, 12 * heartbeat_ms, 1_000, 2_500]);
-    let lasts = millis(random, ms, 3 * ms / 2);
-    let tearing = *random.pick(Tearing::ALL);
-    let family = match random.below(16) {
-        0..2 => return Fault::KillLeader { death: KillMode::Process, down: lasts },
-        2..4 => return Fault::KillLeader { death: KillMode::Power(tearing), down: lasts },
-        4..7 => return Fault::PauseLeader { lasts },
-        7..10 if 1 < plan.node_count => return Fault::IsolateLeader { lasts },
-        10 => return Fault::KillAll { tearing, down: millis(random, 10, 200) },
-        11..14 => *random.pick(&[
-            Family::OneWay,
-            Family::Pairs,
-            Family::SlowLinks,
-            Family::Resets,
-            Family::Drains,
-        ]),
-        _ => *random.pick(SWARM),
-    };
-    draw_survivable(plan, family, random)
+/// Returns any family, including those that the swarm adds on their own.
+pub(super) fn any(random: &mut Random) -> Family {
+    let extras = [Family::CutClients, Family::FullDisks, Family::Readmissions, Family::Backups];
+    let machines = MACHINE_FAMILIES.iter().map(|(_, family)| *family);
+    *random.pick(&Vec::from_iter(SWARM.iter().copied().chain(extras).chain(machines)))
 }
 
-/// Draws a fault of a family, or a crash if the cluster is too small for that.
-pub(super) fn draw_survivable(plan: &Plan, family: Family, random: &mut Random) -> Fault {
-    draw(plan, if is_survivable(plan, family) { family } else { Family::Kills }, random)
+/// Draws a fault of a family that has about this length, or a crash if the cluster is too small for it.
+pub(super) fn draw_lasting(
+    plan: &Plan,
+    family: Family,
+    length: Duration,
+    random: &mut Random,
+) -> Fault {
+    let family = if is_survivable(plan, family) { family } else { Family::Kills };
+    draw(plan, family, Some(length), random)
 }
 
 /// Corrupts many sectors just before the workload ends, when they will no longer be rewritten.
@@ -333,10 +321,11 @@ pub(super) fn schedule_scripts(
     }
 }
 
-fn draw(plan: &Plan, family: Family, random: &mut Random) -> Fault {
-    let node = random.below(plan.node_count as u64) as usize;
-    let down = millis(random, 10, 3_000);
-    let lasts = millis(random, 50, 4_000);
+fn draw(plan: &Plan, family: Family, length: Option<Duration>, random: &mut Random) -> Fault {
+    let any_node = |random: &mut Random| random.below(plan.node_count as u64) as usize;
+    let node = any_node(random);
+    let down = length.unwrap_or(millis(random, 10, 3_000));
+    let lasts = length.unwrap_or(millis(random, 50, 4_000));
     let tearing = *random.pick(Tearing::ALL);
     let power = KillMode::Power(tearing);
     match family {
@@ -352,7 +341,9 @@ fn draw(plan: &Plan, family: Family, random: &mut Random) -> Fault {
         }
         Family::KillAll => Fault::KillAll { tearing, down },
         Family::Pauses => Fault::Pause { node, lasts },
-        Family::LeaderPauses => Fault::PauseLeader { lasts: millis(random, 50, 1_500) },
+        Family::LeaderPauses => {
+            Fault::PauseLeader { lasts: length.unwrap_or(millis(random, 50, 1_500)) }
+        }
         Family::Terminations => Fault::Terminate { node, down },
         Family::LeaderTerminations => Fault::TerminateLeader { down },
         Family::Wipes => Fault::Wipe { node: plan.victim, down },
@@ -387,10 +378,7 @@ fn draw(plan: &Plan, family: Family, random: &mut Random) -> Fault {
         }
         Family::LeaderIsolation => Fault::IsolateLeader { lasts },
         Family::BadNetwork => Fault::Network { weather: bad_network(random), lasts },
-        Family::Resets => {
-            let right = random.below(plan.node_count as u64) as usize;
-            Fault::Reset { left: node, right }
-        }
+        Family::Resets => Fault::Reset { left: node, right: any_node(random) },
         Family::Series(script) => draw_script(plan, script, random),
         Family::Transfers => {
             Fault::TransferLeader { to: if random.coin() { Some(node) } else { None } }

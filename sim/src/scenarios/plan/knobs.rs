@@ -30,18 +30,18 @@ pub struct Knobs {
     pub encrypt: bool,
     /// Gives each node a disk tier for the `cache` keyspace and runs the cache workload.
     pub cache_disk: bool,
-    /// Number of keys in the expiry workload; 0 disables it.
+    /// Any number but 0 enables `NamedWorkload::Expiries`.
     pub timed_keys: usize,
-    /// Enables the ordered index and the range scan workload.
+    /// Enables the ordered index and `NamedWorkload::Listings`.
     pub ranges: bool,
-    /// Enables the pipeline workload.
+    /// Enables `NamedWorkload::Pipelines`.
     pub pipelines: bool,
-    /// Lets the pipeline workload write keys that have an earlier write with unknown outcome.
+    /// Has no effect: that workload always writes keys that have an earlier write with unknown outcome.
     pub rewrites: bool,
-    /// Enables the counter workload, which reads counters repeatedly in one pipeline.
+    /// Enables `NamedWorkload::Counters`.
     #[serde(alias = "counters")]
     pub tallies: bool,
-    /// Enables the renewal workload, which sets keys again just after they expire.
+    /// Enables `NamedWorkload::Renewals`.
     pub renewals: bool,
     /// Enables the `FLUSHDB` workload. The main clients then only read.
     pub flushes: bool,
@@ -192,9 +192,30 @@ pub(super) fn draw(random: &mut Random) -> Knobs {
             fragment_ppm: *random.pick(&[0, 10_000, 200_000]),
             ..LinkFaults::default()
         },
-        whims: buggify::names()
-            .into_iter()
-            .filter(|name| random.child(name).below(4) == 0)
-            .collect(),
+        whims: buggify::names().into_iter().filter_map(|name| draw_point(name, random)).collect(),
+    }
+}
+
+/// Returns the entry that enables a buggify point, if the run has it.
+fn draw_point(name: String, random: &Random) -> Option<String> {
+    let mut random = random.child(&name);
+    let has_many_places = buggify::WITH_MANY_PLACES.contains(&name.as_str());
+    match (random.below(8), has_many_places) {
+        (0, _) | (1, false) => Some(name),
+        (1..4, true) => Some(format!("{name}{}{}", buggify::SOME_PLACES, random.below(1 << 20))),
+        _ => None,
+    }
+}
+
+impl Knobs {
+    /// Returns about how long a message, a flush and the answer take together.
+    pub(crate) fn round_trip(&self) -> Duration {
+        Duration::from_micros(2 * self.link.latency_us + 500 * u64::from(self.disk_slowness))
+    }
+
+    /// Enables a point at all of its places.
+    pub(super) fn enable_everywhere(&mut self, name: &str) {
+        self.buggify_points_mut().retain(|entry| buggify::split(entry).0 != name);
+        self.enable(name.to_owned());
     }
 }

@@ -3,6 +3,8 @@
 //! `Knobs` cannot get new fields without breaking its users, so these workloads are stored in its
 //! list of buggify points, under the prefix `workload/`.
 
+use std::ops::Range;
+
 use super::{Knobs, Plan};
 use crate::environment::fault::Fault;
 use crate::random::Random;
@@ -11,6 +13,8 @@ use crate::reports::repro::DecisionRecord;
 const PREFIX: &str = "workload/";
 /// The entry that turns off the checks of `checkers::rules`.
 const WITHOUT_RULES: &str = "without-rules";
+/// The numbers of the further clients of `Setting::ClientsTimes` are this far from the usual ones.
+const CLIENT_NUMBER_STEP: u32 = 1_000;
 /// Memory budget in bytes that holds the keys of `Commands`, including replaced ones.
 const COMMANDS_BYTES_MIN: u64 = 64 << 10;
 /// Memory budget in bytes that holds the keys of `ManyKeys`, including replaced ones.
@@ -21,7 +25,7 @@ const MANY_KEYS_BYTES_MIN: u64 = 16 << 20;
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum NamedWorkload {
-    /// Every data command and option, on a few keys in several shards.
+    /// Every data command and option, from several clients on a few keys, checked against the model.
     Commands,
     /// So many long keys in one hash slot that a checkpoint writes their index pages in slices.
     ManyKeys,
@@ -53,7 +57,7 @@ pub enum NamedWorkload {
     Splits,
     /// The nodes keep the order of pipelined commands only for each key.
     KeyOrder,
-    /// Scripts transfer amounts between keys, and some are stopped halfway.
+    /// `Commands` with scripts, some of which are stopped before they return.
     Scripts,
     /// Messages arrive at most once, in order, and after the commit of their transaction.
     PubSub,
@@ -67,90 +71,83 @@ pub enum NamedWorkload {
     RedisPort,
     /// At times, the clients of the other workloads all use two or three keys, with short pauses.
     Bursts,
-    /// Appends to a few keys in each mode with leaders take effect once, and in one order.
+    /// `Commands` with appends to strings and a list.
     Appends,
     /// Single tasks of the nodes stall between two steps of a protocol.
     Stalls,
     /// A paused node is computing, so its watchdog still runs.
     LongWork,
-    /// Large sorted sets in primary-replica keyspaces are never stale or partial.
+    /// `Commands` with large sorted sets in a primary-replica keyspace.
     CachedCollections,
     /// `Bank` in a primary-replica keyspace, where a failure may also delete accounts.
     CachedBank,
-    /// The fields of hashes expire on time, for all commands at once, and for good.
+    /// `Commands` with hashes whose fields expire during the run.
     FieldTtls,
     /// A fill under a lease never overwrites an invalidation.
     Leases,
+    /// `Commands` with pipelines of small and large strings. The knob `pipelines` enables it too.
+    Pipelines,
+    /// `Commands` with counters that are read repeatedly. The knob `tallies` enables it too.
+    Counters,
+    /// `Commands` with keys that are set again just after they expire. The knob `renewals` enables it too.
+    Renewals,
+    /// `Commands` with keys of every type that are written once, and read only in the check phase.
+    UntouchedKeys,
+    /// `Commands` with keys whose TTLs are set, extended and removed. The knob `timed_keys` enables it too.
+    Expiries,
+    /// `Commands` with keys that are listed while others write them. The knob `ranges` enables it too.
+    Listings,
 }
 
+/// Each workload in the order of the variants, with its name and the numbers of its clients in a decision
+/// log. No main client has such a number.
+const TABLE: [(NamedWorkload, &str, Range<u32>); 36] = [
+    (NamedWorkload::Commands, "commands", 1_000..1_004),
+    (NamedWorkload::ManyKeys, "many-keys", 1_010..1_011),
+    (NamedWorkload::PrimaryReplica, "primary-replica", 1_020..1_025),
+    (NamedWorkload::PaxosKeyspaces, "paxos-keyspaces", 1_030..1_033),
+    (NamedWorkload::MultiMaster, "multi-master", 1_040..1_047),
+    (NamedWorkload::TypedClients, "typed-clients", 1_050..1_054),
+    (NamedWorkload::PaxosCommands, "paxos-commands", 1_060..1_064),
+    (NamedWorkload::PrimaryReplicaCommands, "primary-replica-commands", 1_070..1_074),
+    (NamedWorkload::MultiMasterCommands, "multi-master-commands", 1_080..1_082),
+    (NamedWorkload::Capacity, "capacity", 0..0),
+    (NamedWorkload::Zones, "zones", 0..0),
+    (NamedWorkload::Rebalancer, "rebalancer", 0..0),
+    (NamedWorkload::Gossip, "gossip", 0..0),
+    (NamedWorkload::Raft, "raft", 0..0),
+    (NamedWorkload::Splits, "splits", 0..0),
+    (NamedWorkload::KeyOrder, "key-order", 0..0),
+    (NamedWorkload::Scripts, "scripts", 1_090..1_093),
+    (NamedWorkload::PubSub, "pub-sub", 1_100..1_104),
+    (NamedWorkload::Tracking, "tracking", 1_110..1_116),
+    (NamedWorkload::Bank, "bank", 1_120..1_125),
+    (NamedWorkload::Queues, "queues", 1_130..1_135),
+    (NamedWorkload::RedisPort, "redis-port", 1_140..1_141),
+    (NamedWorkload::Bursts, "bursts", 0..0),
+    (NamedWorkload::Appends, "appends", 1_150..1_154),
+    (NamedWorkload::Stalls, "stalls", 0..0),
+    (NamedWorkload::LongWork, "long-work", 0..0),
+    (NamedWorkload::CachedCollections, "cached-collections", 1_160..1_165),
+    (NamedWorkload::CachedBank, "cached-bank", 1_170..1_175),
+    (NamedWorkload::FieldTtls, "field-ttls", 1_180..1_183),
+    (NamedWorkload::Leases, "leases", 1_190..1_195),
+    (NamedWorkload::Pipelines, "pipelines", 1_200..1_205),
+    (NamedWorkload::Counters, "counters", 1_210..1_218),
+    (NamedWorkload::Renewals, "renewals", 1_220..1_224),
+    (NamedWorkload::UntouchedKeys, "untouched-keys", 1_230..1_231),
+    (NamedWorkload::Expiries, "expiries", 1_240..1_246),
+    (NamedWorkload::Listings, "listings", 1_250..1_256),
+];
+
 impl NamedWorkload {
-    pub(crate) const ALL: [NamedWorkload; 30] = [
-        NamedWorkload::Commands,
-        NamedWorkload::ManyKeys,
-        NamedWorkload::PrimaryReplica,
-        NamedWorkload::PaxosKeyspaces,
-        NamedWorkload::MultiMaster,
-        NamedWorkload::TypedClients,
-        NamedWorkload::PaxosCommands,
-        NamedWorkload::PrimaryReplicaCommands,
-        NamedWorkload::MultiMasterCommands,
-        NamedWorkload::Capacity,
-        NamedWorkload::Zones,
-        NamedWorkload::Rebalancer,
-        NamedWorkload::Gossip,
-        NamedWorkload::Raft,
-        NamedWorkload::Splits,
-        NamedWorkload::KeyOrder,
-        NamedWorkload::Scripts,
-        NamedWorkload::PubSub,
-        NamedWorkload::Tracking,
-        NamedWorkload::Bank,
-        NamedWorkload::Queues,
-        NamedWorkload::RedisPort,
-        NamedWorkload::Bursts,
-        NamedWorkload::Appends,
-        NamedWorkload::Stalls,
-        NamedWorkload::LongWork,
-        NamedWorkload::CachedCollections,
-        NamedWorkload::CachedBank,
-        NamedWorkload::FieldTtls,
-        NamedWorkload::Leases,
-    ];
+    pub(crate) fn all() -> impl Iterator<Item = NamedWorkload> {
+        TABLE.into_iter().map(|(workload, ..)| workload)
+    }
 
     /// Returns the workload's name in scenario files.
     pub fn name(self) -> &'static str {
-        match self {
-            NamedWorkload::Commands => "commands",
-            NamedWorkload::ManyKeys => "many-keys",
-            NamedWorkload::PrimaryReplica => "primary-replica",
-            NamedWorkload::PaxosKeyspaces => "paxos-keyspaces",
-            NamedWorkload::MultiMaster => "multi-master",
-            NamedWorkload::TypedClients => "typed-clients",
-            NamedWorkload::PaxosCommands => "paxos-commands",
-            NamedWorkload::PrimaryReplicaCommands => "primary-replica-commands",
-            NamedWorkload::MultiMasterCommands => "multi-master-commands",
-            NamedWorkload::Capacity => "capacity",
-            NamedWorkload::Zones => "zones",
-            NamedWorkload::Rebalancer => "rebalancer",
-            NamedWorkload::Gossip => "gossip",
-            NamedWorkload::Raft => "raft",
-            NamedWorkload::Splits => "splits",
-            NamedWorkload::KeyOrder => "key-order",
-            NamedWorkload::Scripts => "scripts",
-            NamedWorkload::PubSub => "pub-sub",
-            NamedWorkload::Tracking => "tracking",
-            NamedWorkload::Bank => "bank",
-            NamedWorkload::Queues => "queues",
-            NamedWorkload::RedisPort => "redis-port",
-            NamedWorkload::Bursts => "bursts",
-            NamedWorkload::Appends => "appends",
-            NamedWorkload::Stalls => "stalls",
-            NamedWorkload::LongWork => "long-work",
-            NamedWorkload::CachedCollections => "cached-collections",
-            NamedWorkload::CachedBank => "cached-bank",
-            NamedWorkload::Leases => "leases",
-            NamedWorkload::FieldTtls => "field-ttls",
-        }
+        TABLE[self as usize].1
     }
 
     /// Returns the name of its checker.
@@ -160,81 +157,65 @@ impl NamedWorkload {
             | NamedWorkload::ManyKeys
             | NamedWorkload::PaxosCommands
             | NamedWorkload::PrimaryReplicaCommands
-            | NamedWorkload::MultiMasterCommands => "commands",
-            NamedWorkload::Capacity => "capacity",
-            NamedWorkload::Zones => "zones",
-            NamedWorkload::Rebalancer => "rebalancer",
-            NamedWorkload::Gossip => "gossip",
-            NamedWorkload::Raft => "raft",
-            NamedWorkload::Splits => "splits",
-            NamedWorkload::KeyOrder => "pipelines",
-            NamedWorkload::Scripts
-            | NamedWorkload::PubSub
-            | NamedWorkload::Tracking
-            | NamedWorkload::Queues
-            | NamedWorkload::RedisPort
-            | NamedWorkload::Bursts
-            | NamedWorkload::Stalls
+            | NamedWorkload::MultiMasterCommands
+            | NamedWorkload::Scripts
             | NamedWorkload::Appends
-            | NamedWorkload::LongWork
             | NamedWorkload::CachedCollections
             | NamedWorkload::FieldTtls
-            | NamedWorkload::Leases
-            | NamedWorkload::Bank => self.name(),
+            | NamedWorkload::Pipelines
+            | NamedWorkload::Counters
+            | NamedWorkload::Renewals
+            | NamedWorkload::Expiries
+            | NamedWorkload::Listings
+            | NamedWorkload::UntouchedKeys => "commands",
             NamedWorkload::CachedBank => "bank",
             NamedWorkload::PrimaryReplica => "stale-reads",
             NamedWorkload::PaxosKeyspaces => "keyspaces",
             NamedWorkload::MultiMaster => "multi-master",
             NamedWorkload::TypedClients => "versions",
+            _ => self.name(),
         }
     }
 
-    /// Returns the numbers of its clients in a decision log. No main client has such a number.
-    pub(crate) fn clients(self) -> std::ops::Range<u32> {
-        match self {
-            NamedWorkload::Commands => 1_000..1_003,
-            NamedWorkload::ManyKeys => 1_010..1_011,
-            NamedWorkload::PrimaryReplica => 1_020..1_025,
-            NamedWorkload::PaxosKeyspaces => 1_030..1_033,
-            NamedWorkload::MultiMaster => 1_040..1_047,
-            NamedWorkload::TypedClients => 1_050..1_054,
-            NamedWorkload::PaxosCommands => 1_060..1_061,
-            NamedWorkload::PrimaryReplicaCommands => 1_070..1_072,
-            NamedWorkload::MultiMasterCommands => 1_080..1_082,
-            NamedWorkload::Scripts => 1_090..1_093,
-            NamedWorkload::PubSub => 1_100..1_104,
-            NamedWorkload::Tracking => 1_110..1_116,
-            NamedWorkload::Bank => 1_120..1_125,
-            NamedWorkload::Queues => 1_130..1_135,
-            NamedWorkload::RedisPort => 1_140..1_141,
-            NamedWorkload::Appends => 1_150..1_154,
-            NamedWorkload::CachedCollections => 1_160..1_165,
-            NamedWorkload::CachedBank => 1_170..1_175,
-            NamedWorkload::FieldTtls => 1_180..1_183,
-            NamedWorkload::Leases => 1_190..1_195,
-            NamedWorkload::Capacity
-            | NamedWorkload::Zones
-            | NamedWorkload::Rebalancer
-            | NamedWorkload::Gossip
-            | NamedWorkload::Raft
-            | NamedWorkload::Splits
-            | NamedWorkload::Bursts
-            | NamedWorkload::Stalls
-            | NamedWorkload::LongWork
-            | NamedWorkload::KeyOrder => 0..0,
-        }
+    pub(crate) fn clients(self) -> Range<u32> {
+        TABLE[self as usize].2.clone()
+    }
+
+    /// Returns the numbers of all its clients in a run.
+    #[cfg(madsim)]
+    pub(crate) fn clients_in(self, knobs: &Knobs) -> impl Iterator<Item = u32> + use<> {
+        let shifted = move |time| self.clients().map(move |it| it + time * CLIENT_NUMBER_STEP);
+        (0..self.clients_times(knobs)).flat_map(shifted)
+    }
+
+    /// Returns `Setting::ClientsTimes`, or 1 if the workload needs its usual number of clients.
+    #[cfg(madsim)]
+    pub(crate) fn clients_times(self, knobs: &Knobs) -> u32 {
+        use NamedWorkload::{ManyKeys, PubSub, RedisPort, Tracking, TypedClients, UntouchedKeys};
+        let is_fixed =
+            [ManyKeys, PubSub, RedisPort, Tracking, TypedClients, UntouchedKeys].contains(&self);
+        knobs.setting(super::Setting::ClientsTimes).filter(|_| !is_fixed).unwrap_or(1) as u32
+    }
+
+    /// Returns the number of the usual client whose role this one has.
+    pub(crate) fn usual_client(number: u32) -> u32 {
+        number.min(CLIENT_NUMBER_STEP + number % CLIENT_NUMBER_STEP)
     }
 
     /// Returns the workload of an entry in a decision log. The entry's steps are then in that
     /// workload's format.
     pub(crate) fn of(record: &DecisionRecord) -> Option<NamedWorkload> {
-        NamedWorkload::ALL.into_iter().find(|workload| workload.clients().contains(&record.client))
+        NamedWorkload::of_client(record.client)
+    }
+
+    pub(crate) fn of_client(number: u32) -> Option<NamedWorkload> {
+        let client = NamedWorkload::usual_client(number);
+        NamedWorkload::all().find(|workload| workload.clients().contains(&client))
     }
 
     /// Returns whether this entry of `Knobs::buggify_points` stands for a workload or a check.
-    pub(crate) fn is_entry(entry: &str) -> bool {
-        entry == WITHOUT_RULES
-            || NamedWorkload::ALL.iter().any(|workload| workload.entry() == entry)
+    pub(super) fn is_entry(entry: &str) -> bool {
+        entry == WITHOUT_RULES || NamedWorkload::all().any(|workload| workload.entry() == entry)
     }
 
     fn entry(self) -> String {
@@ -245,7 +226,15 @@ impl NamedWorkload {
 impl Knobs {
     /// Returns whether the workload is enabled.
     pub fn has_workload(&self, workload: NamedWorkload) -> bool {
-        self.buggify_points().contains(&workload.entry())
+        let is_named = |entry: &String| entry.strip_prefix(PREFIX) == Some(workload.name());
+        match workload {
+            NamedWorkload::Pipelines if self.pipelines => true,
+            NamedWorkload::Counters if self.tallies => true,
+            NamedWorkload::Renewals if self.renewals => true,
+            NamedWorkload::Expiries if self.timed_keys != 0 => true,
+            NamedWorkload::Listings if self.ranges => true,
+            _ => self.buggify_points().iter().any(is_named),
+        }
     }
 
     /// Returns these knobs with the workloads enabled.
@@ -277,10 +266,13 @@ impl Knobs {
 pub(super) fn select(plan: &mut Plan, random: &Random) {
     let knobs = &mut plan.knobs;
     let is_drawn = |workload: NamedWorkload, count| random.child(workload.name()).below(count) == 0;
+    if COMMANDS_BYTES_MIN <= knobs.memory_bytes {
+        knobs.enable(NamedWorkload::UntouchedKeys.entry());
+    }
     if COMMANDS_BYTES_MIN <= knobs.memory_bytes && is_drawn(NamedWorkload::Commands, 2) {
         knobs.enable(NamedWorkload::Commands.entry());
     }
-    for workload in [NamedWorkload::Scripts, NamedWorkload::PubSub, NamedWorkload::Tracking] {
+    for workload in [NamedWorkload::PubSub, NamedWorkload::Tracking] {
         if COMMANDS_BYTES_MIN <= knobs.memory_bytes && is_drawn(workload, 3) {
             knobs.enable(workload.entry());
         }
@@ -298,9 +290,6 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
     if fits_jobs && !knobs.redirect && 2 < plan.node_count && is_drawn(NamedWorkload::RedisPort, 4)
     {
         knobs.enable(NamedWorkload::RedisPort.entry());
-    }
-    if fits_jobs && !knobs.redirect && is_drawn(NamedWorkload::FieldTtls, 6) {
-        knobs.enable(NamedWorkload::FieldTtls.entry());
     }
     if is_drawn(NamedWorkload::PrimaryReplica, 6) {
         knobs.enable(NamedWorkload::PrimaryReplica.entry());
@@ -342,23 +331,25 @@ pub(super) fn select(plan: &mut Plan, random: &Random) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Scenario, Trigger, plan};
+    use super::super::{Scenario, is_plan_entry, plan, small};
     use super::*;
     use crate::environment::buggify;
     use crate::scenarios::file::ScenarioFile;
 
     #[test]
     fn some_seeds_have_each_workload_but_none_with_flushdb() {
-        let all: Vec<Knobs> = (0..1_000).map(|seed| plan(seed, Scenario::Swarm).knobs).collect();
-        for workload in NamedWorkload::ALL {
+        let plans =
+            (0..300).flat_map(|seed| [plan(seed, Scenario::Swarm), small::plan(seed, None)]);
+        let all = Vec::from_iter(plans.map(|plan| plan.knobs));
+        for (index, workload) in NamedWorkload::all().enumerate() {
+            assert_eq!(workload as usize, index, "the table is in the order of the variants");
             let with: Vec<_> = all.iter().filter(|knobs| knobs.has_workload(workload)).collect();
-            assert!((30..900).contains(&with.len()), "{workload:?}: {}", with.len());
-            assert!(with.iter().all(|knobs| !knobs.flushes || workload == NamedWorkload::Raft));
+            assert!((3..500).contains(&with.len()), "{workload:?}: {}", with.len());
+            assert!(with.iter().all(|knobs| !knobs.flushes || workload.clients().is_empty()));
             let mut entries = with.iter().flat_map(|knobs| knobs.buggify_points());
             let points = buggify::names();
-            assert!(entries.all(|it| points.contains(it)
-                || NamedWorkload::is_entry(it)
-                || Trigger::is_entry(it)));
+            assert!(entries.all(|it| points.iter().any(|point| it.starts_with(point))
+                || is_plan_entry(it)));
         }
     }
 
@@ -368,7 +359,7 @@ mod tests {
         let parse = |rest| ScenarioFile::parse("test", &format!("{head}, {rest} }}"));
         let knobs = parse("workloads: [many-keys]").unwrap().plan(1).unwrap().knobs;
         assert_eq!(
-            Vec::from_iter(NamedWorkload::ALL.into_iter().filter(|it| knobs.has_workload(*it))),
+            Vec::from_iter(NamedWorkload::all().filter(|it| knobs.has_workload(*it))),
             [NamedWorkload::ManyKeys]
         );
         assert!(parse("workloads: [other]").unwrap_err().contains("many-keys"));

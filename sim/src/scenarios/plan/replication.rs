@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Knobs, NamedWorkload, Plan, Scenario, Subject};
+use super::{Knobs, NamedWorkload, Plan, Scenario};
 use crate::environment::fault::Fault;
 use crate::random::Random;
 use crate::scenarios::file::ScenarioFile;
@@ -82,7 +82,7 @@ impl Replication {
         if !files.is_empty() {
             // `default` keeps a light load, which shares the log and the links.
             (plan.client_count, plan.think) = (2, plan.think.max(Duration::from_millis(40)));
-            if random.coin() && Subject::of(seed).allows_scenario_files() {
+            if random.coin() {
                 let file = ScenarioFile::parse("swarm", random.pick::<&str>(files));
                 plan = with_faults_of(
                     plan,
@@ -97,7 +97,7 @@ impl Replication {
         {
             plan.knobs = plan.knobs.with_workloads(&[NamedWorkload::Capacity]);
         }
-        Subject::of(seed).apply(self, self.with_workloads(plan))
+        self.with_workloads(plan)
     }
 
     fn with_workloads(self, mut plan: Plan) -> Plan {

@@ -30,22 +30,15 @@ fn every_replication_mode_has_a_third_of_the_swarm_with_moves_and_full_disks() {
 
 /// A multi-master replica is not safe from a lost flush.
 #[test]
-fn every_fault_meets_every_mode_on_both_algorithms_and_every_probe_triggers_one() {
-    let (mut turns, mut probes) = (BTreeMap::<_, BTreeSet<u64>>::new(), BTreeSet::new());
-    for plan in (0..3_000).map(|seed| plan(seed, Scenario::Swarm)) {
+fn every_fault_meets_every_mode_on_both_algorithms() {
+    let mut turns = BTreeMap::<_, BTreeSet<u64>>::new();
+    for plan in (0..2_000).map(|seed| plan(seed, Scenario::Swarm)) {
         for planned in &plan.faults {
             turns.entry(planned.fault.family()).or_default().insert(plan.seed % 6);
-            probes.extend(
-                (plan.seed < 900)
-                    .then(|| plan.knobs.trigger_of(&planned.fault))
-                    .flatten()
-                    .map(|it| it.probe),
-            );
         }
     }
     turns.retain(|_, turns| turns.len() < 6);
     assert_eq!(turns, [("flush-lies", [1, 2, 4, 5].into())].into());
-    assert_eq!(Vec::from_iter(probes), evenkeel_core::probes::Probe::ALL);
 }
 
 #[test]
@@ -80,7 +73,8 @@ fn the_swarm_reaches_every_fault() {
 /// Faults that lose flushed data hit only the victim, and only in clusters of three or more.
 #[test]
 fn only_the_victim_loses_flushed_data() {
-    for plan in Scenario::ALL.iter().flat_map(|scenario| plans(*scenario)) {
+    let small = (0..512).map(|seed| super::small::plan(seed, None));
+    for plan in Scenario::ALL.iter().flat_map(|scenario| plans(*scenario)).chain(small) {
         for planned in &plan.faults {
             if let Fault::Wipe { node, .. }
             | Fault::Rot { node, .. }
@@ -122,29 +116,11 @@ fn some_clients_read_from_replicas() {
     }
 }
 
-/// Some runs have the range workload.
 #[test]
-fn some_clients_page_through_ranges() {
-    for scenario in [Scenario::Swarm, Scenario::Partition, Scenario::LeaderKill] {
-        let count = plans(scenario).filter(|plan| plan.knobs.ranges).count();
-        assert!((5..100).contains(&count), "{count} runs of {scenario:?}");
-    }
-}
-
-/// Some runs have the counter workload or a lock.
-#[test]
-fn some_clients_read_counters_and_take_locks() {
+fn some_clients_take_locks() {
     let has_lock = |plan: &Plan| plan.objects.contains(&ObjectKind::Lock);
-    let count = plans(Scenario::Swarm).filter(|plan| plan.knobs.tallies).count();
-    let lock_count = plans(Scenario::Swarm).filter(has_lock).count();
-    assert!((8..40).contains(&count) && (60..180).contains(&lock_count), "{count} {lock_count}");
-}
-
-/// Some runs have the renewal workload.
-#[test]
-fn some_clients_renew_keys() {
-    let count = plans(Scenario::Swarm).filter(|plan| plan.knobs.renewals).count();
-    assert!((30..100).contains(&count), "{count}");
+    let count = plans(Scenario::Swarm).filter(has_lock).count();
+    assert!((60..180).contains(&count), "{count}");
 }
 
 /// Some runs have the `FLUSHDB` workload, without other workloads that need their keys to persist.

@@ -1,4 +1,4 @@
-//! Faults that wait for a probe, from their planned time on.
+//! Faults that wait for a probe, or for any probe of an area, from their planned time on.
 //!
 //! Such a fault is in `Plan::faults` like any other, so filters and shrinking apply to it. `Planned`
 //! cannot get new fields, so its trigger is stored with the named workloads, as
@@ -16,29 +16,45 @@ const PREFIX: &str = "trigger ";
 /// When a fault is injected. One that names the leader hits the node that has reached the probe.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Trigger {
-    pub(crate) probe: Probe,
+    /// The name of a probe, or an area such as `split/`.
+    pub(crate) on: &'static str,
     pub(crate) delay: Duration,
 }
 
 impl Trigger {
+    /// Returns `None` unless `on` names a probe or an area.
+    pub(crate) fn new(on: &str, delay: Duration) -> Option<Trigger> {
+        let name = Probe::ALL.iter().map(|probe| probe.name()).find(|name| covers(on, name))?;
+        Some(Trigger { on: &name[..on.len()], delay })
+    }
+
+    #[cfg(madsim)]
+    pub(crate) fn is_on(self, probe: Probe) -> bool {
+        covers(self.on, probe.name())
+    }
+
     /// Returns whether this entry of `Knobs::buggify_points` stands for a trigger.
-    pub(crate) fn is_entry(entry: &str) -> bool {
+    pub(super) fn is_entry(entry: &str) -> bool {
         Trigger::parse(entry).is_some()
     }
 
     fn parse(entry: &str) -> Option<(Trigger, Fault)> {
         let mut parts = entry.strip_prefix(PREFIX)?.splitn(3, ' ');
-        let probe = Probe::named(parts.next()?)?;
+        let on = parts.next()?;
         let delay = Duration::from_micros(parts.next()?.parse().ok()?);
-        Some((Trigger { probe, delay }, serde_json::from_str(parts.next()?).ok()?))
+        Some((Trigger::new(on, delay)?, serde_json::from_str(parts.next()?).ok()?))
     }
+}
+
+fn covers(on: &str, name: &str) -> bool {
+    name == on || on.ends_with('/') && name.starts_with(on)
 }
 
 impl Knobs {
     /// Makes every fault that equals this one wait for the trigger.
-    pub(crate) fn add_trigger(&mut self, fault: &Fault, Trigger { probe, delay }: Trigger) {
+    pub(crate) fn add_trigger(&mut self, fault: &Fault, Trigger { on, delay }: Trigger) {
         let fault = serde_json::to_string(fault).expect("a fault is plain data");
-        self.enable(format!("{PREFIX}{} {} {fault}", probe.name(), delay.as_micros()));
+        self.enable(format!("{PREFIX}{on} {} {fault}", delay.as_micros()));
     }
 
     pub(crate) fn trigger_of(&self, fault: &Fault) -> Option<Trigger> {
@@ -51,10 +67,27 @@ impl Plan {
     /// Describes a fault, with its trigger if it has one.
     #[doc(hidden)]
     pub fn describe(&self, fault: &Fault) -> String {
-        let Some(Trigger { probe, delay }) = self.knobs.trigger_of(fault) else {
+        let Some(Trigger { on, delay }) = self.knobs.trigger_of(fault) else {
             return fault.to_string();
         };
         let fault = fault.to_string().replace("the leader", "that node");
-        format!("{delay:?} after a node reaches {}: {fault}", probe.name())
+        let any = if on.ends_with('/') { "a probe of " } else { "" };
+        format!("{delay:?} after a node reaches {any}{on}: {fault}")
+    }
+}
+
+impl Fault {
+    /// Returns the fault as it applies to the node that has reached its probe.
+    #[cfg(any(madsim, test))]
+    pub(crate) fn on_node(&self, node: usize) -> Fault {
+        use crate::environment::fault::PartitionKind::Halves;
+        match *self {
+            Fault::KillLeader { death, down } => Fault::Kill { node, death, down, again: None },
+            Fault::TerminateLeader { down } => Fault::Terminate { node, down },
+            Fault::PauseLeader { lasts } => Fault::Pause { node, lasts },
+            Fault::SuspendLeader { lasts } => Fault::Suspend { node, lasts },
+            Fault::IsolateLeader { lasts } => Fault::Partition { cut: Halves(vec![node]), lasts },
+            _ => self.clone(),
+        }
     }
 }

@@ -103,6 +103,43 @@ impl Session {
         read(runtime::timeout(self.limit, body).await)
     }
 
+    /// Like `exchange_slowly`, but also returns the replies before a failure, each with the true times at
+    /// which its command was sent and it was read.
+    #[cfg(madsim)]
+    pub(crate) async fn exchange_timed(
+        &mut self,
+        commands: &[Command],
+        pause: Duration,
+    ) -> Vec<(Reply, (u64, u64))> {
+        use evenkeel_runtime::simulated::now_ns;
+        let logged = self.recorder.as_ref().map(|recorder| recorder.begin(commands));
+        let (mut sent_ns, mut replies, mut spans) = (Vec::new(), Vec::new(), Vec::new());
+        let body = async {
+            for command in commands {
+                if !sent_ns.is_empty() && !pause.is_zero() {
+                    self.client.flush().await?;
+                    runtime::sleep(pause).await;
+                }
+                self.client.send(&command.iter().map(Vec::as_slice).collect::<Vec<_>>());
+                sent_ns.push(now_ns());
+            }
+            self.client.flush().await?;
+            for sent_ns in sent_ns {
+                replies.push(self.client.receive().await?);
+                spans.push((sent_ns, now_ns()));
+            }
+            Ok::<(), ClientError>(())
+        };
+        let _shown_by_the_count =
+            runtime::timeout(self.limit + pause * commands.len() as u32, body).await;
+        if let Some((recorder, sent)) =
+            self.recorder.as_mut().zip(logged).filter(|_| !replies.is_empty())
+        {
+            recorder.end(sent, &replies);
+        }
+        replies.into_iter().zip(spans).collect()
+    }
+
     /// Like `exchange`, with a pause between commands. No reply is read until all commands are
     /// sent.
     ///

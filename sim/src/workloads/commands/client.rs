@@ -1,23 +1,28 @@
-//! Sends command sequences, and passes each reply or failure to the reference model.
+//! Sends a pipeline, and adds it to the history of its group with what became of each command.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
-use evenkeel_model::{self as model, Checker, Command, Interval, Server, Time, scan, text};
+use evenkeel_model::history::{Exchange, History, Outcome};
+use evenkeel_model::{self as model, Command, Interval, Time, scan, script};
 use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 use evenkeel_wire::error::ErrorKind;
-use evenkeel_wire::reply::Reply;
+use evenkeel_wire::reply::{Protocol, Reply};
 
 use super::keyspace::Keyspace;
-use crate::checkers::history::Outcome;
+use super::{ORACLE, PREFIX};
+use crate::checkers::history::Outcome as Failure;
+use crate::checkers::rules::in_sync::replica_without;
 use crate::environment::fault::{Fault, NodeIndex};
-use crate::scenarios::plan::{NamedWorkload, Plan, Replication};
+use crate::reports::commands::Recorder;
+use crate::reports::text::word;
+use crate::scenarios::plan::{NamedWorkload, Plan};
 use crate::simulation::World;
 use crate::workloads::clients::{Session, moved_to};
-use crate::workloads::keyspaces::splits;
-use crate::workloads::requests;
+use crate::workloads::keyspaces::losses;
 
+/// A pipeline that begins with this word and a number has as many microseconds between its commands.
+pub(super) const PAUSE: &str = "PAUSE";
 /// Tolerance for clocks that count whole milliseconds.
 const ROUNDING_MS: i64 = 2;
 /// How far a node's estimate of the majority's time may be off, including a round trip.
@@ -26,193 +31,172 @@ const ESTIMATE_ERROR_MS: u64 = 600;
 const CHECK_PHASE_MAX: Duration = Duration::from_secs(120);
 /// A `SCAN` that needs more calls than this is abandoned unchecked.
 const SCAN_CALL_COUNT_MAX: usize = 100;
-/// Number of commands that are kept for a failure report, and the most that it shows.
-const HISTORY_COUNT: usize = 400;
-const REPORTED_COUNT: usize = 24;
-/// Maximum length of a command or a reply in a failure report.
-const CHARACTER_COUNT_MAX: usize = 200;
 
-/// One client and the model of its keys.
+#[derive(Clone)]
 pub(super) struct Client {
+    pub(super) workload: NamedWorkload,
     pub(super) number: u32,
-    pub(super) checker: Checker,
+    pub(super) keyspace: Keyspace,
     /// The target of the last redirect, which the client connects to next.
     pub(super) moved: Option<NodeIndex>,
-    /// Number of commands that were refused or have an unknown outcome.
-    pub(super) failure_count: u64,
-    keyspace: Option<Keyspace>,
-    uses_pipelines: bool,
     clock_error_ms: i64,
-    sequence_count: u64,
-    history: VecDeque<Exchange>,
-}
-
-/// A command and its result, for a failure report.
-struct Exchange {
-    /// The number of the sequence that the command was part of.
-    sequence: u64,
-    span_ns: (u64, u64),
-    command: Command,
-    reply: model::Reply,
 }
 
 impl Client {
-    pub(super) fn new(world: &World, number: u32, prefix: &str, uses_pipelines: bool) -> Client {
-        let keyspace = Keyspace::of(number);
-        let mut checker = Checker::new(Server::Evenkeel, prefix.as_bytes());
-        if keyspace.is_some_and(|it| it.mode == Replication::PrimaryReplica) {
-            checker.allow_forgetting();
-        }
-        Client {
-            number,
-            checker,
-            keyspace,
-            moved: None,
-            failure_count: 0,
-            uses_pipelines,
-            clock_error_ms: clock_error_ms(&world.plan) as i64,
-            sequence_count: 0,
-            history: VecDeque::new(),
-        }
+    pub(super) fn new(world: &World, workload: NamedWorkload, number: u32) -> Client {
+        let (keyspace, clock_error_ms) =
+            (Keyspace::of(world, workload), clock_error_ms(&world.plan) as i64);
+        Client { workload, number, keyspace, moved: None, clock_error_ms }
     }
 
-    /// Sends a sequence and checks the replies. Returns the session unless it has ended.
+    /// Such a client does not write to shared keys, so it keeps reading while the others wait for a commit.
+    pub(super) fn only_reads(&self) -> bool {
+        self.number % 10 % 3 == 2
+    }
+
+    /// Some clients read from replicas, if those reads are linearizable.
+    pub(super) async fn connect(&self, world: &World, node: NodeIndex) -> Option<Session> {
+        // The model has the replies of RESP2.
+        let address = World::client_address(node);
+        let mut session = Session::connect_with(address, world.patience(), Protocol::Resp2).await?;
+        session.recorder = Some(Recorder::new(node));
+        let (session, knobs) = (self.keyspace.select(world, session).await?, &world.plan.knobs);
+        let reads_replicas = self.number % 10 < knobs.replica_readers.max(1) as u32;
+        if reads_replicas && self.keyspace.has_log() && knobs.replica_staleness.is_zero() {
+            return session.reading_replicas(Duration::ZERO).await;
+        }
+        Some(session)
+    }
+
+    /// Returns the session unless it has ended, and the replies if no command has failed.
     pub(super) async fn send(
         &mut self,
         world: &World,
         mut session: Session,
         commands: &[Command],
-    ) -> Option<Session> {
-        self.moved = None;
-        self.sequence_count += 1;
-        for pipeline in commands.chunks(if self.uses_pipelines { commands.len() } else { 1 }) {
-            let (start_ns, start_ms) = (simulated::now_ns(), runtime::clock::wall_ms() as i64);
-            let replies = exchange(&mut session, pipeline).await;
-            let span_ns = (start_ns, simulated::now_ns());
-            let Some(replies) = replies else {
-                self.checker.record_disconnect(pipeline);
-                self.failure_count += 1;
-                for command in pipeline {
-                    self.remember(span_ns, command, model::Reply::Error("no reply".to_owned()));
-                }
-                return None;
-            };
-            let error_ms = self.clock_error_ms + ROUNDING_MS;
-            let latest_ms = runtime::clock::wall_ms() as i64 + error_ms;
-            let now = Interval { earliest_ms: start_ms - error_ms, latest_ms };
-            let time = Time { now, skew_ms: 2 * self.clock_error_ms };
-            for (command, reply) in pipeline.iter().zip(replies) {
-                let verdict = self.check(world, command, &reply, time);
-                self.remember(span_ns, command, reply);
-                if let Err(mismatch) = verdict {
-                    let claim = format!("client {}: {mismatch}", self.number);
-                    let (oracle, ledger) =
-                        (NamedWorkload::Commands.oracle(), self.related_commands());
-                    let key = command.iter().find(|it| it.starts_with(super::PREFIX.as_bytes()));
-                    let number = self.keyspace.map_or(0, |it| it.number);
-                    world.fail_keyspace(oracle, claim, (number, key.map(Vec::as_slice)), ledger);
-                    return None;
-                }
-            }
+    ) -> Option<(Session, Option<Vec<model::Reply>>)> {
+        let (pause, commands) = split_pause(commands);
+        if commands[0][0] == b"EVENKEEL" {
+            return session.exchange(commands).await.ok().map(|_| (session, None));
         }
-        self.moved.is_none().then_some(session)
-    }
-
-    fn check(
-        &mut self,
-        world: &World,
-        command: &Command,
-        reply: &model::Reply,
-        time: Time,
-    ) -> Result<(), model::Mismatch> {
-        // Without a log, each node decides by its own clock whether a key has expired.
-        let has_log = self.keyspace.is_none_or(|it| it.mode == Replication::Paxos);
-        if world.commands.borrow().has_unlogged_expiry || !has_log && self.clock_error_ms != 0 {
-            self.checker.forget_expiring_keys();
-        }
-        if has_log && self.keyspace.is_some() && splits::is_enabled(world) {
-            self.checker.allow_abort();
-        }
-        // The model predicts `EXECABORT`, and rejects the errors that no client expects.
-        let failure = match reply {
-            model::Reply::Error(text) if text.contains("needs cluster version") => {
-                Some(Outcome::Refused(text.clone()))
-            }
-            model::Reply::Error(text) if ErrorKind::of(text) != ErrorKind::TransactionAborted => {
-                requests::failure(text).ok().or_else(|| self.keyspace?.failure(text))
-            }
-            _ => None,
+        losses::sample(world);
+        let start = (simulated::now_ns(), runtime::clock::wall_ms() as i64);
+        let exchange = |command: &Command, outcome, (sent_ns, ended_ns)| Exchange {
+            command: command.clone(),
+            outcome,
+            sent_ns,
+            ended_ns,
+            time: self.time(start, (sent_ns, ended_ns)),
         };
-        let Some(outcome) = failure else { return self.checker.check(command, reply, time) };
-        self.failure_count += 1;
-        self.moved = moved_to(world, &outcome).or(self.moved);
-        match outcome {
-            Outcome::Refused(_) => self.checker.record_refusal(command),
-            _ => self.checker.record_unknown(command),
+        let unanswered = |command| exchange(command, Outcome::Unknown, (start.0, start.0));
+        let mut exchanges = Vec::from_iter(commands.iter().map(unanswered));
+        let number =
+            self.with_history(world, commands, |it| it.begin(self.number, exchanges.clone()));
+        let mut answers = session.exchange_timed(commands, pause).await;
+        let mut replies = Vec::from_iter(answers.iter().map(|(reply, _)| convert(reply)));
+        if let ([command], [reply], [(_, span)]) = (commands, &mut replies[..], &mut answers[..]) {
+            finish_scan(&mut session, command, reply).await?;
+            span.1 = simulated::now_ns();
         }
-        Ok(())
+        losses::sample(world);
+        let mut moved = None;
+        for ((recorded, reply), (_, span)) in exchanges.iter_mut().zip(&replies).zip(&answers) {
+            let failure = self.failure(&recorded.command, reply);
+            moved = moved.or(failure.as_ref().and_then(|failure| moved_to(world, failure)));
+            let outcome = match failure {
+                None => Outcome::Replied(reply.clone()),
+                Some(Failure::Refused(_)) => Outcome::Refused,
+                Some(_) => Outcome::Unknown,
+            };
+            *recorded = exchange(&recorded.command, outcome, *span);
+            self.check_replicas(world, recorded);
+        }
+        let has_succeeded = exchanges.iter().all(|it| matches!(it.outcome, Outcome::Replied(_)));
+        if let Some(number) = number {
+            self.with_history(world, commands, |history| history.end(number, exchanges));
+        }
+        self.moved = moved;
+        let is_open = replies.len() == commands.len() && moved.is_none();
+        is_open.then_some((session, has_succeeded.then_some(replies)))
     }
 
-    fn remember(&mut self, span_ns: (u64, u64), command: &Command, reply: model::Reply) {
-        if self.history.len() == HISTORY_COUNT {
-            self.history.pop_front();
-        }
-        let (sequence, command) = (self.sequence_count, command.clone());
-        self.history.push_back(Exchange { sequence, span_ns, command, reply });
+    /// Calls `change` with the history of the group that the commands name, if they name one.
+    fn with_history<T>(
+        &self,
+        world: &World,
+        commands: &[Command],
+        change: impl FnOnce(&mut History) -> T,
+    ) -> Option<T> {
+        // A bound of `KEYRANGE` begins with a bracket.
+        let is_bound = |word: &[u8]| matches!(word.first(), Some(b'[' | b'('));
+        let mut words = commands.iter().flatten().map(|it| &it[usize::from(is_bound(it))..]);
+        let key = words.find_map(|word| word.strip_prefix(PREFIX.as_bytes()))?;
+        let (end, _) = key.iter().enumerate().filter(|(_, byte)| **byte == b':').nth(1)?;
+        let prefix = [PREFIX.as_bytes(), &key[..=end]].concat();
+        let histories = &mut world.commands.borrow_mut().histories;
+        let new = || (self.workload.clients().start, History::new(&prefix));
+        Some(change(&mut histories.entry(prefix.clone()).or_insert_with(new).1))
     }
 
-    /// Formats the last command and the earlier ones on its keys. For `EXEC`, those are the keys of
-    /// its whole sequence.
-    fn related_commands(&self) -> Vec<String> {
-        let last = self.history.back().expect("the wrong reply is in the history");
-        let (mut keys, mut related) = (Vec::new(), Vec::new());
-        // The `EXEC` or `DISCARD` after the current command, until it is listed.
-        let mut end = None;
-        for exchange in self.history.iter().rev() {
-            let words = exchange.command.iter();
-            let own: Vec<_> = words.filter(|it| it.starts_with(super::PREFIX.as_bytes())).collect();
-            let is_part =
-                related.is_empty() || last.is(&["EXEC"]) && exchange.sequence == last.sequence;
-            if !is_part && !own.iter().any(|key| keys.contains(key)) {
-                end = Some(exchange).filter(|it| it.is(&["EXEC", "DISCARD"])).or(end);
-                continue;
+    /// Converts a span of true time to what a node's clock may show in it. `start` is one moment in both.
+    fn time(&self, (start_ns, start_ms): (u64, i64), (sent_ns, ended_ns): (u64, u64)) -> Time {
+        let error_ms = self.clock_error_ms + ROUNDING_MS;
+        let wall_ms = |ns: u64| start_ms + ((ns - start_ns) / 1_000_000) as i64;
+        let now = Interval {
+            earliest_ms: wall_ms(sent_ns) - error_ms,
+            latest_ms: wall_ms(ended_ns) + 1 + error_ms,
+        };
+        Time { now, skew_ms: 2 * self.clock_error_ms }
+    }
+
+    /// The model predicts `EXECABORT`, and rejects the errors that no client expects.
+    fn failure(&self, command: &Command, reply: &model::Reply) -> Option<Failure> {
+        let model::Reply::Error(text) = reply else { return None };
+        match ErrorKind::of(text) {
+            ErrorKind::TransactionAborted => None,
+            ErrorKind::FailedPrecondition if script::is_stopped(command) => {
+                Some(Failure::Refused(text.clone()))
             }
-            // These commands bring in the history of their other key.
-            let name = exchange.command[0].to_ascii_uppercase();
-            let moves_elements =
-                ["STORE", "MOVE", "POPLPUSH"].iter().any(|end| name.ends_with(end.as_bytes()));
-            if is_part || moves_elements || exchange.is(&["RENAME", "RENAMENX", "COPY", "BITOP"]) {
-                keys.extend(own);
-            }
-            related.extend(end.take_if(|_| exchange.reply.to_string() == "QUEUED"));
-            related.push(exchange);
+            _ => self.keyspace.failure(text),
         }
-        let shown = related.iter().take(REPORTED_COUNT).enumerate().rev();
-        shown.map(|(age, exchange)| exchange.line(age == 0)).collect()
+    }
+
+    /// Fails if a failover at this moment could lose a unique mark whose write has been acknowledged.
+    fn check_replicas(&self, world: &World, Exchange { command, outcome, .. }: &Exchange) {
+        if let ([_, key, mark], Outcome::Replied(model::Reply::Integer(_))) =
+            (&command[..], outcome)
+            && mark.starts_with(b"<")
+            && let Some(replica) = replica_without(world, self.keyspace.number, key, mark)
+        {
+            let claim = format!(
+                "{} has the acknowledged {}, but not on the in-sync {replica:?}",
+                word(key),
+                word(mark)
+            );
+            world.fail_keyspace(ORACLE, claim, (self.keyspace.number, Some(key)), Vec::new());
+        }
     }
 }
 
-impl Exchange {
-    fn is(&self, names: &[&str]) -> bool {
-        names.iter().any(|name| self.command[0].eq_ignore_ascii_case(name.as_bytes()))
+fn split_pause(commands: &[Command]) -> (Duration, &[Command]) {
+    if let [first, rest @ ..] = commands
+        && let [name, micros] = &first[..]
+        && name == PAUSE.as_bytes()
+        && let Ok(micros) = String::from_utf8_lossy(micros).parse()
+    {
+        return (Duration::from_micros(micros), rest);
     }
-
-    fn line(&self, is_wrong: bool) -> String {
-        let short = |text: String| text.chars().take(CHARACTER_COUNT_MAX).collect::<String>();
-        let (start_s, end_s) = (self.span_ns.0 as f64 / 1e9, self.span_ns.1 as f64 / 1e9);
-        let command = short(text::print_command(&self.command));
-        let (mark, reply) = (if is_wrong { '*' } else { ' ' }, short(self.reply.to_string()));
-        format!("{mark} {start_s:>9.3}..{end_s:>9.3}s  {command}  ->  {reply}")
-    }
+    (Duration::ZERO, commands)
 }
 
-/// Returns the replies to a pipeline, or `None` if the session has ended. A `SCAN` is continued to
-/// its end.
-async fn exchange(session: &mut Session, pipeline: &[Command]) -> Option<Vec<model::Reply>> {
-    let mut replies: Vec<_> = session.exchange(pipeline).await.ok()?.iter().map(convert).collect();
-    let ([command], [reply]) = (pipeline, &mut replies[..]) else { return Some(replies) };
+/// Continues a `SCAN` to its end, and joins its pages. Returns `None` if the session has ended.
+async fn finish_scan(
+    session: &mut Session,
+    command: &Command,
+    reply: &mut model::Reply,
+) -> Option<()> {
     for _ in 0..SCAN_CALL_COUNT_MAX {
-        let Some(next) = scan::next_call(command, reply) else { return Some(replies) };
+        let Some(next) = scan::next_call(command, reply) else { return Some(()) };
         *reply = scan::join(reply, convert(session.exchange(&[next]).await.ok()?.first()?));
     }
     None
@@ -237,6 +221,7 @@ pub(crate) fn clock_error_ms(plan: &Plan) -> u64 {
     let mut drift_ppm = plan.clocks.iter().map(|(_, ppm)| ppm.unsigned_abs()).max().unwrap_or(0);
     for planned in &plan.faults {
         match planned.fault {
+            Fault::ClockJump { .. } if has_one_wrong_clock(plan) => error_ms = error_ms.max(1),
             Fault::ClockJump { by_ms, .. } => error_ms += by_ms.unsigned_abs(),
             Fault::ClockFreeze { lasts, .. } => error_ms += lasts.as_millis() as u64 + 1,
             Fault::ClockDrift { ppm, .. } => drift_ppm = drift_ppm.max(ppm.unsigned_abs()),
@@ -246,4 +231,14 @@ pub(crate) fn clock_error_ms(plan: &Plan) -> u64 {
     let run_ms = (plan.duration + CHECK_PHASE_MAX).as_millis() as u64;
     error_ms += (run_ms * u64::from(drift_ppm)).div_ceil(1_000_000);
     if error_ms == 0 { 0 } else { error_ms + ESTIMATE_ERROR_MS }
+}
+
+/// Returns whether the only faults are jumps of one node's clock, which the other nodes outvote.
+fn has_one_wrong_clock(plan: &Plan) -> bool {
+    let mut nodes = plan.faults.iter().map(|planned| match planned.fault {
+        Fault::ClockJump { node, .. } => Some(node),
+        _ => None,
+    });
+    let first = nodes.next().flatten();
+    3 <= plan.node_count && nodes.all(|node| node == first)
 }

@@ -1,18 +1,20 @@
-//! The keyspace of a `commands` workload for one replication mode.
+//! The keyspace of a workload of the command model, and what its replication mode may lose.
 
-use evenkeel_model::Command;
+use evenkeel_model::history::{History, Tolerance};
 use evenkeel_wire::error::ErrorKind;
-use evenkeel_wire::table::{self, Group};
 
+use super::client::clock_error_ms;
 use crate::checkers::history::Outcome;
 use crate::random::Random;
-use crate::scenarios::plan::Replication;
+use crate::scenarios::plan::{NamedWorkload, Replication};
 use crate::simulation::World;
 use crate::workloads::clients::Session;
-use crate::workloads::keyspaces::{draw_settings, splits, words};
+use crate::workloads::keyspaces::{draw_settings, losses, splits, words};
+use crate::workloads::requests;
 
-/// The keyspaces are numbered from here on.
-const FIRST_NUMBER: u8 = 5;
+/// The budgets of a primary-replica keyspace that keeps all keys, and of one that evicts them.
+const AMPLE_BYTES: u64 = 64 << 20;
+const CROWDED_BYTES: u64 = 80 << 10;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Keyspace {
@@ -21,26 +23,63 @@ pub(super) struct Keyspace {
 }
 
 impl Keyspace {
-    /// Returns the keyspace of a client, or `None` if it uses `default`.
-    pub(super) fn of(client: u32) -> Option<Keyspace> {
-        let mut all = (FIRST_NUMBER..).zip(Replication::ALL);
-        let (number, &(_, mode)) =
-            all.find(|(_, it)| it.1.commands().clients().contains(&client))?;
-        Some(Keyspace { mode, number })
+    pub(super) fn of(world: &World, workload: NamedWorkload) -> Keyspace {
+        use NamedWorkload::{
+            Appends, CachedBank, CachedCollections, FieldTtls, Leases, MultiMaster,
+            MultiMasterCommands, PaxosCommands, PrimaryReplica, PrimaryReplicaCommands,
+            UntouchedKeys,
+        };
+        let has = |all: &[NamedWorkload]| all.iter().any(|it| world.plan.knobs.has_workload(*it));
+        let (mode, number) = match workload {
+            MultiMasterCommands => (Replication::MultiMaster, 5),
+            UntouchedKeys if has(&[MultiMaster, MultiMasterCommands]) => {
+                (Replication::MultiMaster, 5)
+            }
+            PaxosCommands => (Replication::Paxos, 6),
+            PrimaryReplicaCommands | CachedCollections => {
+                (Replication::PrimaryReplica, losses::MODEL)
+            }
+            Appends | FieldTtls | UntouchedKeys if has(&[PrimaryReplica, CachedBank, Leases]) => {
+                (Replication::PrimaryReplica, losses::MODEL)
+            }
+            _ => (Replication::Paxos, 0),
+        };
+        Keyspace { mode, number }
+    }
+
+    pub(super) fn name(self) -> String {
+        format!("model-{}", self.number)
+    }
+
+    pub(super) fn has_log(self) -> bool {
+        self.mode == Replication::Paxos
+    }
+
+    pub(super) fn has_ranges(self, world: &World) -> bool {
+        self.has_log() && self.number != 0 && splits::is_enabled(world)
+    }
+
+    fn evicts(self, world: &World) -> bool {
+        self.mode == Replication::PrimaryReplica
+            && Random::new(world.plan.seed, "evicts").below(4) == 0
     }
 
     /// Selects the keyspace. If the node does not know it, requests its creation and ends the session.
     pub(super) async fn select(self, world: &World, mut session: Session) -> Option<Session> {
-        let number = self.number;
+        let (name, number) = (self.name(), self.number);
         let select = [words(&format!("SELECT {number}")), words("CONSISTENCY quorum")];
-        if !session.exchange(&select).await.ok()?[0].is_error() {
+        let count = 1 + usize::from(self.mode == Replication::MultiMaster);
+        if number == 0 || !session.exchange(&select[..count]).await.ok()?[0].is_error() {
             return Some(session);
         }
-        let name = format!("model-{number}");
         let mut settings =
             draw_settings(world, self.mode, &mut Random::new(world.plan.seed, &name));
-        if self.mode == Replication::Paxos && splits::is_enabled(world) {
-            settings = settings.with_ranges(0, &splits::model_key(2));
+        if self.has_ranges(world) {
+            settings = settings.with_ranges(0, super::PREFIX);
+        }
+        if self.mode == Replication::PrimaryReplica {
+            settings = settings
+                .with("MEMORY-MAX", if self.evicts(world) { CROWDED_BYTES } else { AMPLE_BYTES });
         }
         // The model has neither default TTLs nor stale reads.
         let create = settings.with("DEFAULT-TTL-MS", 0).with("ACKS", "sync").create(&name, number);
@@ -48,29 +87,44 @@ impl Keyspace {
         None
     }
 
-    /// Returns false for the commands whose refusal the model cannot follow.
-    pub(super) fn can_check(self, command: &Command) -> bool {
-        table::lookup(&command[0]).is_none_or(|info| {
-            info.name != "keyrange"
-                && (info.group, self.mode) != (Group::Transactions, Replication::MultiMaster)
-        })
+    /// Returns what the keyspace may have done to a group of keys in this run.
+    pub(super) fn tolerance(self, world: &World, history: &History) -> Tolerance {
+        let is_cache = self.mode == Replication::PrimaryReplica;
+        let lost_ns =
+            history.keys().filter_map(|key| losses::first_loss_ns(world, key, history.begun_ns()));
+        // Without a log, each node decides by its own clock whether a key has expired.
+        let expiry_is_final = match self.has_log() {
+            true => !world.commands.borrow().has_unlogged_expiry,
+            false => clock_error_ms(&world.plan) == 0,
+        };
+        Tolerance {
+            loses_keys_since: if self.evicts(world) {
+                Some(0)
+            } else {
+                lost_ns.filter(|_| is_cache).min()
+            },
+            missed_keys_return: self.evicts(world) || !expiry_is_final,
+            loses_updates: self.mode == Replication::MultiMaster,
+            loses_watches: is_cache || self.has_ranges(world),
+            orders_by_key: is_cache || world.plan.knobs.has_workload(NamedWorkload::KeyOrder),
+            separates_tags: self.has_ranges(world) || self.mode == Replication::MultiMaster,
+        }
     }
 
-    /// Returns the outcome of an error that this mode has in addition to those of `default`.
+    /// Returns the outcome of an error that the model does not predict, if clients must expect it.
     pub(super) fn failure(self, error: &str) -> Option<Outcome> {
-        match (self.mode, ErrorKind::of(error)) {
-            (Replication::Paxos, _) => None,
-            (_, ErrorKind::Incomplete) => Some(Outcome::Unknown(error.to_owned())),
-            (Replication::MultiMaster, ErrorKind::Rejected)
-                if !error.contains("needs consensus") =>
-            {
-                None
+        let is_refusal = match (self.mode, ErrorKind::of(error)) {
+            (Replication::MultiMaster | Replication::PrimaryReplica, ErrorKind::Incomplete) => {
+                return Some(Outcome::Unknown(error.to_owned()));
             }
-            (Replication::MultiMaster, ErrorKind::Rejected | ErrorKind::NoReplicas)
-            | (Replication::PrimaryReplica, ErrorKind::OutOfMemory) => {
-                Some(Outcome::Refused(error.to_owned()))
-            }
-            _ => None,
+            (Replication::MultiMaster, ErrorKind::Rejected) => error.contains("needs consensus"),
+            (Replication::MultiMaster, ErrorKind::NoReplicas) | (_, ErrorKind::OutOfMemory) => true,
+            _ => false,
+        };
+        if is_refusal {
+            Some(Outcome::Refused(error.to_owned()))
+        } else {
+            requests::failure(error).ok()
         }
     }
 }

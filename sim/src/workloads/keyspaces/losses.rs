@@ -1,23 +1,30 @@
-//! Tracks when a shard of `shared` has lost all of its in-sync copies. The workload never fills that
-//! keyspace, so nothing else may make a key disappear.
+//! Tracks when a shard of `shared` or of the command model's cache has lost all of its in-sync copies.
+//! Unless the keyspace is full, nothing else may make a key disappear.
 //!
 //! The nodes' maps are sampled. A change of primary that cannot be traced counts as a loss.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use evenkeel_core::placement::catalog::Primary;
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_core::primary_replica::Process;
+use evenkeel_runtime::simulated;
 
 use super::primary_replica::SHARED;
 use crate::simulation::World;
+
+/// The number of the primary-replica keyspace of the command model.
+pub(crate) const MODEL: u8 = 7;
 
 #[derive(Debug, Default)]
 pub(super) struct Losses {
     /// The map epoch of each running node at the last sample.
     map_epochs: Vec<u64>,
     newest_map_epoch: u64,
-    shards: Vec<Shard>,
+    sampled_ns: u64,
+    /// The shards of each keyspace, by its number.
+    shards: BTreeMap<u8, Vec<Shard>>,
     /// When a transaction last left each key in doubt, in logical time.
     doubts: BTreeMap<Vec<u8>, u64>,
 }
@@ -31,17 +38,30 @@ struct Shard {
     lost_epoch: u64,
     /// The logical time since which all nodes know that epoch.
     known_since: Option<u64>,
+    /// For each loss, the time from the last sample before it until all nodes knew of it.
+    losses_ns: Vec<Range<u64>>,
 }
 
 impl Losses {
     /// Returns the logical time after which a write to a key must be kept, if there is one.
     pub(super) fn kept_since(&self, key: u32) -> Option<u64> {
         let key = format!("key:{key}").into_bytes();
-        let shard = self
-            .shards
-            .get(usize::from(slots::slot(&key)) * self.shards.len() / usize::from(SLOT_COUNT))?;
+        let shards = self.shards.get(&SHARED)?;
+        let shard =
+            shards.get(usize::from(slots::slot(&key)) * shards.len() / usize::from(SLOT_COUNT))?;
         Some(shard.known_since?).max(self.doubts.get(&key).copied())
     }
+}
+
+/// Returns the time from which a key of `MODEL` that was written after `since_ns` may be missing.
+pub(crate) fn first_loss_ns(world: &World, key: &[u8], since_ns: u64) -> Option<u64> {
+    let (losses, rules) = (&world.keyspaces.borrow().losses, world.rules.borrow());
+    if losses.doubts.contains_key(key) {
+        return Some(since_ns);
+    }
+    let index = rules.map()?.catalog().numbered(MODEL)?.shard_of(slots::slot(key));
+    let shard = losses.shards.get(&MODEL)?.get(usize::from(index))?;
+    shard.losses_ns.iter().find(|loss| since_ns <= loss.end).map(|loss| loss.start)
 }
 
 pub(crate) fn excuse(world: &World, key: &[u8]) {
@@ -49,23 +69,35 @@ pub(crate) fn excuse(world: &World, key: &[u8]) {
     losses.doubts.insert(key.to_vec(), checker.tick());
 }
 
-pub(super) fn sample(world: &World) {
+pub(crate) fn sample(world: &World) {
     let nodes = Vec::from_iter(world.hosts.iter().filter_map(|it| it.node.borrow().upgrade()));
     let map_epochs = Vec::from_iter(nodes.iter().map(|node| node.map_epoch()));
     let super::Shared { losses, checker, .. } = &mut *world.keyspaces.borrow_mut();
+    let now_ns = simulated::now_ns();
+    let before_ns = std::mem::replace(&mut losses.sampled_ns, now_ns);
     if map_epochs == losses.map_epochs {
         return;
     }
-    let views = Vec::from_iter(nodes.iter().map(|node| node.cache_shards(SHARED)));
-    let newest = map_epochs.iter().zip(&views).max_by_key(|(epoch, _)| **epoch);
-    if let Some((epoch, view)) = newest.filter(|(epoch, _)| losses.newest_map_epoch <= **epoch) {
+    for keyspace in [SHARED, MODEL] {
+        let views = Vec::from_iter(nodes.iter().map(|node| node.cache_shards(keyspace)));
+        let newest = map_epochs.iter().zip(&views).max_by_key(|(epoch, _)| **epoch);
+        let Some((epoch, view)) = newest.filter(|(epoch, _)| losses.newest_map_epoch <= **epoch)
+        else {
+            continue;
+        };
         losses.newest_map_epoch = *epoch;
-        losses.shards.resize_with(view.len(), Shard::default);
-        for (index, shard) in losses.shards.iter_mut().enumerate() {
-            shard.update(&view[index].0, views.iter().filter_map(|view| view.get(index)?.1));
+        let shards = losses.shards.entry(keyspace).or_default();
+        shards.resize_with(view.len(), Shard::default);
+        for (index, shard) in shards.iter_mut().enumerate() {
+            shard.update(
+                &view[index].0,
+                views.iter().filter_map(|view| view.get(index)?.1),
+                before_ns,
+            );
             // Until then, the former primary may acknowledge writes.
             if map_epochs.iter().all(|epoch| shard.lost_epoch <= *epoch) {
                 shard.known_since.get_or_insert_with(|| checker.tick());
+                shard.losses_ns.iter_mut().for_each(|loss| loss.end = loss.end.min(now_ns));
             }
         }
     }
@@ -73,11 +105,17 @@ pub(super) fn sample(world: &World) {
 }
 
 impl Shard {
-    fn update(&mut self, primary: &Primary, holders: impl Iterator<Item = Process>) {
+    fn update(
+        &mut self,
+        primary: &Primary,
+        holders: impl Iterator<Item = Process>,
+        before_ns: u64,
+    ) {
         let is_inherited =
             primary.inherited_epoch == self.epoch && self.holders.contains(&Process::of(primary));
         if primary.epoch != self.epoch && !is_inherited {
             (self.lost_epoch, self.known_since) = (primary.epoch, None);
+            self.losses_ns.push(before_ns..u64::MAX);
         }
         self.epoch = primary.epoch;
         for holder in holders {

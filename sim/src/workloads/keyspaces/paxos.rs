@@ -52,7 +52,7 @@ impl Keyspaces {
         }
         let index = random.below(self.live.len() as u64) as usize;
         if splits::is_enabled(world) && random.below(6) != 0 {
-            return splits::draw_split(&format!("durable-{}", self.live[index]), random);
+            return format!("SPLIT durable-{} {}", self.live[index], splits::draw_key(random));
         }
         match random.below(3) != 0 && is_paxos(next) {
             true => format!("DROP durable-{}", self.live.remove(index)),

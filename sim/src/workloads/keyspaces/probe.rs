@@ -1,6 +1,7 @@
 //! A client for the checks after healing. It follows redirections and retries until it gets a reply
 //! that is not an error.
 
+use std::slice;
 use std::time::Duration;
 
 use evenkeel_runtime as runtime;
@@ -16,8 +17,9 @@ use crate::simulation::check_phase::SERVE_TIMEOUT;
 use crate::simulation::{World, world};
 use crate::workloads::auxiliary;
 use crate::workloads::clients::{Session, moved_to};
+use crate::workloads::requests::Command;
 
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(50);
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(50);
 
 /// Runs `work` on a new client host, and returns whether it returned true within `SERVE_TIMEOUT`.
 pub(crate) async fn run<F>(simulation: &World, work: impl Fn() -> F + Send + Sync + 'static) -> bool
@@ -27,7 +29,7 @@ where
     run_within(simulation, SERVE_TIMEOUT, work).await
 }
 
-pub(super) async fn run_within<F>(
+pub(crate) async fn run_within<F>(
     simulation: &World,
     limit: Duration,
     work: impl Fn() -> F + Send + Sync + 'static,
@@ -51,26 +53,26 @@ where
     simulation.keyspaces.borrow().has_passed
 }
 
-pub(super) struct Probe<'a> {
+pub(crate) struct Probe<'a> {
     world: &'a World,
     pub(super) keyspace: u8,
     node: NodeIndex,
     /// If set, every retry goes to this node unless it is redirected.
     pinned: Option<NodeIndex>,
     session: Option<Session>,
-    pub(super) last_error: String,
+    pub(crate) last_error: String,
 }
 
 impl<'a> Probe<'a> {
-    pub(super) fn new(world: &'a World, keyspace: u8) -> Probe<'a> {
+    pub(crate) fn new(world: &'a World, keyspace: u8) -> Probe<'a> {
         Probe { world, keyspace, node: 0, pinned: None, session: None, last_error: String::new() }
     }
 
-    pub(super) fn pinned_to(self, node: NodeIndex) -> Probe<'a> {
+    pub(crate) fn pinned_to(self, node: NodeIndex) -> Probe<'a> {
         Probe { node, pinned: Some(node), ..self }
     }
 
-    pub(super) async fn ask(&mut self, command: &str) -> Reply {
+    pub(crate) async fn ask(&mut self, command: &str) -> Reply {
         self.ask_unless(command, |_| false).await
     }
 
@@ -80,8 +82,30 @@ impl<'a> Probe<'a> {
         command: &str,
         is_expected: fn(ErrorKind) -> bool,
     ) -> Reply {
+        self.retry(&words(command), is_expected).await
+    }
+
+    /// Sends a pipeline, and repeats each command that fails for another reason than capacity. Adds the
+    /// replies as they become final.
+    pub(crate) async fn ask_all(&mut self, commands: &[Command], replies: &mut Vec<Reply>) {
+        let mut first = self.try_once(commands).await.unwrap_or_default().into_iter();
+        for command in commands {
+            let adds_data = [&b"SET"[..], b"RPUSH", b"MSETNX"].contains(&&command[0][..]);
+            let is_expected = if adds_data { ErrorKind::is_out_of_capacity } else { |_| false };
+            replies.push(match first.next().filter(|reply| !reply.is_error()) {
+                Some(reply) => reply,
+                None => self.retry(command, is_expected).await,
+            });
+        }
+    }
+
+    pub(crate) fn first_node(&self) -> NodeIndex {
+        self.pinned.unwrap_or(self.node)
+    }
+
+    async fn retry(&mut self, command: &Command, is_expected: fn(ErrorKind) -> bool) -> Reply {
         loop {
-            let reply = self.try_once(command).await;
+            let reply = self.try_once(slice::from_ref(command)).await.and_then(|mut it| it.pop());
             if let Some(Reply::Error(text)) = &reply {
                 self.last_error.clone_from(text);
             }
@@ -93,17 +117,23 @@ impl<'a> Probe<'a> {
             };
             self.session = None;
             self.node = moved.or(self.pinned).unwrap_or((self.node + 1) % self.world.hosts.len());
-            runtime::sleep(RETRY_PAUSE).await;
+            if moved.is_none() || !self.world.is_healed.get() {
+                runtime::sleep(RETRY_PAUSE).await;
+            }
         }
     }
 
-    async fn try_once(&mut self, command: &str) -> Option<Reply> {
-        if self.session.is_none() {
-            self.session = auxiliary::connect(self.world, self.node).await;
-        }
-        let commands = [words(&format!("SELECT {}", self.keyspace)), words(command)];
-        let mut replies = self.session.as_mut()?.exchange(&commands).await.ok()?;
-        // After a failed `SELECT`, the command has run in another keyspace.
-        replies.pop().filter(|_| replies.first().is_some_and(|select| !select.is_error()))
+    async fn try_once(&mut self, commands: &[Command]) -> Option<Vec<Reply>> {
+        let mut session = match self.session.take() {
+            Some(session) => session,
+            None => {
+                let mut session = auxiliary::connect(self.world, self.node).await?;
+                let select = [words(&format!("SELECT {}", self.keyspace))];
+                (session.exchange(&select).await.ok()? == [Reply::OK]).then_some(session)?
+            }
+        };
+        let replies = session.exchange(commands).await.ok()?;
+        self.session = Some(session);
+        Some(replies)
     }
 }

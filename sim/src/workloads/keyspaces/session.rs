@@ -23,7 +23,7 @@ enum Connection {
 /// Returns whether a client uses gRPC or REST. With `typed-clients`, the later half of them does.
 pub(super) fn is_typed(world: &World, workload: NamedWorkload, client: u32) -> bool {
     let clients = workload.clients();
-    (clients.end - client) as usize <= clients.len() / 2
+    (clients.end - NamedWorkload::usual_client(client)) as usize <= clients.len() / 2
         && world.plan.knobs.has_workload(NamedWorkload::TypedClients)
 }
 
@@ -36,11 +36,7 @@ impl Session {
         let connection = match is_typed(world, workload, client) {
             true => Connection::Typed(TypedConnection::connect(world, client, node).await?),
             false => Connection::Resp(
-                clients::Session::connect(
-                    World::client_address(node),
-                    world.plan.knobs.client_timeout,
-                )
-                .await?,
+                clients::Session::connect(World::client_address(node), world.patience()).await?,
             ),
         };
         Some(Session { connection, recorder: Recorder::new(node) })

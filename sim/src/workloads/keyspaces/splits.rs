@@ -11,10 +11,11 @@ use crate::random::Random;
 use crate::reports::text::{describe, describe_all};
 use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::World;
-use crate::workloads::commands::PREFIX;
 
 /// The padding of a value, with which a few keys reach the smallest split size.
 pub(super) const PADDING_BYTES: usize = 100;
+/// A client of the command model requests a split once in this many pipelines.
+pub(crate) const PIPELINES_PER_SPLIT: u64 = 60;
 /// The steps that scan, with their commands.
 pub(super) const SCANS: [(&str, &str); 2] =
     [("UP", "KEYRANGE - + COUNT 99 WITHVALUES"), ("DOWN", "KEYRANGE - + COUNT 99 WITHVALUES REV")];
@@ -25,21 +26,8 @@ pub(crate) fn is_enabled(world: &World) -> bool {
     knobs.has_workload(NamedWorkload::Splits) && !knobs.redirect
 }
 
-/// Returns a key that separates the hash tags of the `paxos-commands` client.
-pub(crate) fn model_key(tag: u64) -> String {
-    format!("{PREFIX}{}:{{{tag}", NamedWorkload::PaxosCommands.clients().start)
-}
-
 pub(super) fn draw_key(random: &mut Random) -> String {
     format!("key:{}", random.below(KEY_COUNT))
-}
-
-/// Returns the arguments that split this keyspace, or sometimes that of `paxos-commands`.
-pub(super) fn draw_split(name: &str, random: &mut Random) -> String {
-    match random.below(5) {
-        0 => format!("SPLIT model-6 {}", model_key(random.below(4))),
-        _ => format!("SPLIT {name} {}", draw_key(random)),
-    }
 }
 
 pub(super) fn scan_of(step: &str) -> Option<&'static str> {

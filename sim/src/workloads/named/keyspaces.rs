@@ -9,9 +9,6 @@ use crate::workloads::push_session::PushSession;
 pub(crate) const RANGES: u8 = 8;
 /// A primary-replica keyspace with `acks sync`.
 pub(crate) const CACHE: u8 = 200;
-/// The same with few shards, and with or without space for the keys of `cached_collections`.
-pub(crate) const AMPLE: u8 = 201;
-pub(crate) const CROWDED: u8 = 202;
 
 /// Returns `RANGES` if the run has it, and otherwise `default`.
 pub(crate) fn durable(world: &World) -> u8 {
@@ -35,13 +32,9 @@ pub(crate) async fn select(world: &World, session: &mut PushSession, number: u8)
         )
     } else {
         let replicas = world.hosts.len().min(2 + world.plan.seed as usize % 2);
-        let (name, shards, budget) = match number {
-            AMPLE => ("ample", 2, 8 << 20),
-            CROWDED => ("crowded", 4, 80 << 10),
-            _ => ("named", 16, 1 << 20),
-        };
+        let budget = 1 << 20;
         format!(
-            "{name} NUMBER {number} REPLICATION primary-replica REPLICAS {replicas} SHARDS {shards} MEMORY-MAX {budget} EVICTION lru"
+            "named NUMBER {number} REPLICATION primary-replica REPLICAS {replicas} SHARDS 16 MEMORY-MAX {budget} EVICTION lru"
         )
     };
     session.ask(&format!("EVENKEEL KEYSPACE CREATE {definition}"), 1).await;

@@ -23,7 +23,7 @@ fn the_published_openapi_document_is_the_one_that_the_node_serves() {
     assert!(
         fs::read_to_string(DOCUMENT).unwrap() == served,
         "proto/openapi.json is out of date: run `REWRITE=1 cargo test -p evenkeel-tests --test \
-         black_box openapi_document`"
+         black_box -- --include-ignored openapi_document`"
     );
 }
 

@@ -112,7 +112,9 @@ fn the_swarm_finds_the_bugs_with_ttls_and_full_logs() {
         ("node/renewal-rewrites-value", "multi-master"),
         ("node/tombstone-refused-when-full", "capacity"),
     ] {
-        let output = |seed: u64| run(&[&(3 * seed).to_string(), "--planted", bug, "--brief"]).1;
+        let output = |seed: u64| {
+            run(&[&(3 * seed).to_string(), "--scenario", "swarm", "--planted", bug, "--brief"]).1
+        };
         assert!((1..=SEED_MAX).any(|seed| checker(&output(seed)) == Some(wanted)), "{bug}");
     }
 }

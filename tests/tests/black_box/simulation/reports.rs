@@ -114,3 +114,23 @@ fn a_fault_hits_the_node_that_has_reached_its_probe() {
         "{story}"
     );
 }
+
+#[test]
+#[ignore = "ci"]
+fn a_leak_is_shown_with_the_name_of_its_table() {
+    let report = report("leases", "node/lost-answer-awaited", "bounds");
+    assert!(report.contains(" elements in `node::") || report.contains(" tasks from "), "{report}");
+}
+
+#[test]
+fn a_wrong_recovery_is_shown_with_what_differs_and_only_the_steps_of_its_node() {
+    let report = report("quiet", "node/small-changes-left-out --without-rules", "disk-copy");
+    let node = report.split(' ').find(|word| word.starts_with("node-")).expect(&report);
+    assert!(report.contains("the copy") && report.contains("the node"), "{report}");
+    let events = section(&report, "events around the violation");
+    let mut actors = events.iter().filter_map(|line| line.split_whitespace().nth(1));
+    assert!(
+        !events.is_empty() && actors.all(|it| it == node || !it.starts_with("node-")),
+        "{report}"
+    );
+}

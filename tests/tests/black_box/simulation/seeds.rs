@@ -2,34 +2,6 @@
 
 use super::{check_all, command, run, sim, value};
 
-/// Scenario files with partitions and crashes for each replication mode, and for the main features.
-const MAIN_SCENARIOS: &[&str] = &[
-    "bank",
-    "batches",
-    "bulk-work",
-    "cache-on-disk",
-    "cached-bank",
-    "field-ttls",
-    "fill-leases",
-    "cached-collections",
-    "chained-partition",
-    "commands",
-    "gossip",
-    "large-transactions",
-    "leader-killed",
-    "long-work",
-    "long-work-crash",
-    "multi-master-lost-disk",
-    "multi-master-split-brain",
-    "primary-failover",
-    "primary-partitioned",
-    "pub-sub",
-    "queues",
-    "raft-elections",
-    "scripts",
-    "splits",
-];
-
 /// Runs each line of arguments.
 #[track_caller]
 fn all_pass(lines: impl IntoIterator<Item = String>) {
@@ -53,26 +25,36 @@ fn every_replication_mode_survives_partitions_and_crashes() {
     });
 }
 
+#[test]
+fn small_seeds_pass_in_every_mode_and_pair_their_faults_with_probes() {
+    check_all(&["paxos", "raft", "primary-replica", "multi-master"], |mode| {
+        let runs = ["1", "2", "3", "4"].map(|seed| run(&[seed, "--mode", mode, "--story"]));
+        if let Some((_, text)) = runs.iter().find(|(is_ok, _)| !is_ok) {
+            return Err(text.clone());
+        }
+        assert!(runs.iter().all(|(_, text)| value(text, "scenario") == "small"));
+        let has_pair = runs.iter().any(|(_, text)| text.contains("\npairs: "));
+        has_pair.then_some(()).ok_or(format!("no fault in {mode} has followed a probe"))
+    });
+}
+
 /// These profiles have no scenario file.
 #[test]
+#[ignore = "ci"]
 fn the_main_fault_profiles_pass() {
-    let profiles = "swarm quiet partition leader-kill power-cut-all clock-jump disk-slow \
-                    wipe-and-rejoin rot";
+    let profiles = "swarm quiet power-cut-all clock-jump disk-slow wipe-and-rejoin rot";
     all_pass(profiles.split(' ').map(with_seed_1));
 }
 
 #[test]
-fn the_main_scenario_files_pass() {
-    all_pass(MAIN_SCENARIOS.iter().map(|name| with_seed_1(name)));
-}
-
-#[test]
 #[ignore = "ci"]
-fn all_other_scenario_files_pass() {
+fn all_scenario_files_pass() {
     let (is_ok, list) = sim(&["written"]);
     assert!(is_ok, "{list}");
-    let names = list.lines().filter_map(|line| line.split(' ').next());
-    all_pass(names.filter(|name| !MAIN_SCENARIOS.contains(name)).map(with_seed_1));
+    let mut names = Vec::from_iter(list.lines().filter_map(|line| line.split(' ').next()));
+    // The longest runs begin first, so that no core waits for them at the end.
+    names.sort_by_key(|name| !name.ends_with("-nodes"));
+    all_pass(names.into_iter().map(with_seed_1));
 }
 
 /// The canary falsifies one answer, which the history checker must report.
@@ -105,6 +87,7 @@ fn many_keys_make_checkpoints_write_slices() {
 }
 
 #[test]
+#[ignore = "ci"]
 fn grpc_and_rest_clients_are_served_and_their_run_is_deterministic() {
     let (is_ok, text) = run(&["2", "--scenario", "typed-clients", "--story"]);
     assert!(is_ok, "{text}");

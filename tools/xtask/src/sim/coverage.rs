@@ -1,7 +1,7 @@
 //! Fault coverage: how often each fault kind was injected and how often it took effect.
 //!
-//! **Invariant.** After `SEEDS_ENOUGH` unrestricted seeds, every fault kind must have taken effect.
-//! Otherwise the command fails.
+//! **Invariant.** After `SEEDS_ENOUGH` unrestricted seeds of the swarm, every fault kind must have
+//! taken effect. Otherwise the command fails.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,6 +10,9 @@ use super::simulator::{Error, Outcome, Simulator};
 
 /// Number of seeds after which every fault kind must have taken effect.
 pub(super) const SEEDS_ENOUGH: u64 = 768;
+
+/// The scenario that has every fault kind.
+pub(super) const SWARM: &str = "swarm";
 
 /// Counts for one fault kind over all seeds.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -29,6 +32,8 @@ pub(super) struct Coverage {
     kinds: Vec<(String, String)>,
     counts: BTreeMap<String, Count>,
     seeds: u64,
+    /// Those of them that are small, and lack some kinds.
+    small_seeds: u64,
 }
 
 impl Coverage {
@@ -42,13 +47,15 @@ impl Coverage {
             let (name, description) = line.split_once(' ').unwrap_or((line, ""));
             (name.to_owned(), description.to_owned())
         };
-        Coverage { kinds: lines.iter().map(split).collect(), counts: BTreeMap::new(), seeds: 0 }
+        let kinds = lines.iter().map(split).collect();
+        Coverage { kinds, counts: BTreeMap::new(), seeds: 0, small_seeds: 0 }
     }
 
     /// Adds the `coverage:` line of one run.
     pub(super) fn add(&mut self, outcome: &Outcome) {
         let lines = outcome.text.lines().rev();
         self.seeds += 1;
+        self.small_seeds += u64::from(outcome.value("scenario") == Some("small"));
         if let Some(line) = lines.filter_map(|line| line.strip_prefix("coverage:")).next() {
             line.split_whitespace().for_each(|word| self.add_word(word));
         }
@@ -81,7 +88,7 @@ impl Coverage {
 
     /// Returns whether enough seeds have run to require every kind.
     pub(super) fn is_due(&self) -> bool {
-        self.seeds >= SEEDS_ENOUGH
+        self.seeds - self.small_seeds >= SEEDS_ENOUGH
     }
 
     /// Returns whether every kind took effect, or too few seeds have run to require it.

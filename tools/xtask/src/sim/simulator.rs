@@ -186,7 +186,7 @@ impl Simulator {
 
     /// Returns the path of the repro file for `run`.
     pub(crate) fn repro_path(&self, run: &Run) -> PathBuf {
-        let scenario = run.scenario.as_deref().unwrap_or("swarm");
+        let scenario = run.scenario.as_deref().unwrap_or("seed");
         self.dir("capsules").join(format!("{scenario}-{}.json", run.seed))
     }
 

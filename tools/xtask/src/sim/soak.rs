@@ -122,10 +122,10 @@ fn record(totals: &mut Totals, simulator: &Simulator, run: &Run, outcome: Result
 /// Returns the command that reproduces a failure: from its repro file, or from its seed if the
 /// process died without writing one.
 fn replay_command(run: &Run, repro_path: &Path) -> String {
-    let scenario = run.scenario.as_deref().unwrap_or("swarm");
+    let scenario = run.scenario.iter().map(|name| format!(" --scenario {name}"));
     match repro_path.exists() {
         true => format!("cargo sim replay {}", repro_path.display()),
-        false => format!("cargo sim {} --scenario {scenario}", run.seed),
+        false => format!("cargo sim {}{}", run.seed, String::from_iter(scenario)),
     }
 }
 

@@ -9,7 +9,7 @@ use evenkeel_engine::flash::{KeyFilter, KeyHash};
 const EXACT_COUNT_MAX: usize = 20_000;
 
 /// The keys that have changed: the recent ones exactly, and older ones in a filter.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct DirtyKeys {
     pub(super) recent: BTreeSet<KeyHash>,
     pub(super) filter: Option<KeyFilter>,

@@ -18,7 +18,7 @@ use crate::evaluation::Seen;
 const VERSION: u64 = 1;
 
 /// Change counters of the keys that have a `ChangeWatch`.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Changes(RefCell<BTreeMap<KeyHash, Count>>);
 
 #[derive(Default)]

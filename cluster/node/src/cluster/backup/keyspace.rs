@@ -25,7 +25,7 @@ use crate::task::{Request, Task};
 const KEEPALIVE_US: u64 = 5_000_000;
 
 /// When each recently used set was last kept open, by its last id.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Keepalives(RefCell<BTreeMap<u64, u64>>);
 
 impl BackupClient {

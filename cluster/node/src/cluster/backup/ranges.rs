@@ -26,7 +26,7 @@ pub(super) const TOKEN_PREFIX: &str = "ranges.";
 const IDLE_US_MAX: u64 = 60_000_000;
 
 /// The backups in progress, by token.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Chains(RefCell<BTreeMap<String, Chain>>);
 
 /// Open snapshots in key order, each with the keys to take from it.

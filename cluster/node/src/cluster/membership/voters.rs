@@ -13,6 +13,7 @@ const PLAN_INTERVAL_US: u64 = 1_000_000;
 /// A voter is replaced after this time. No data moves, so it is far below the rebalancer's delay.
 const LOST_AFTER_US: u64 = 10_000_000;
 
+#[derive(evenkeel_derive::Tables)]
 pub(super) struct Timers {
     planned_us: u64,
     /// The commit index at that time. A ready member has reached it.

@@ -40,7 +40,7 @@ const RENEWAL_TICKS: u32 = 4;
 /// A shutdown waits this long for the running attempts.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct Coordination {
     queues: Queues,
     running: RefCell<BTreeMap<TransactionId, Rc<Running>>>,

@@ -33,7 +33,7 @@ const IDLE_TICKS_MAX: u32 = 30;
 pub(super) const MARKED_TICKS_MAX: u32 = 300;
 
 /// The state for one keyspace.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct Participations {
     all: BTreeMap<TransactionId, Participation>,
     /// One of them has an outcome that a shard could not take yet.

@@ -115,6 +115,11 @@ impl RecoveredGroup {
         self.skips_gaps = true;
     }
 
+    /// Makes the group treat exactly the entries up to this index as committed.
+    pub(crate) fn commit_only(&mut self, index: LogIndex) {
+        self.commit = index;
+    }
+
     /// Returns the consensus core's recovered state, the state machine and the disk locations of
     /// the unapplied entries.
     ///

@@ -38,7 +38,7 @@ type KeyId = (KeyspaceId, u64);
 type Queue = Rc<RefCell<VecDeque<Member>>>;
 
 /// For each key of a running batch, the transactions that wait for that batch.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct Queues(RefCell<BTreeMap<KeyId, Queue>>);
 
 struct Member {

@@ -27,7 +27,7 @@ use crate::task::range::decode_moved_on;
 const MAP_PAUSE: Duration = Duration::from_millis(10);
 
 /// What this node has learned of the splits in progress.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct SplitProgress {
     /// For each keyspace, the latest range that was being filled, and the first key known to go there.
     moved: RefCell<BTreeMap<KeyspaceId, (u16, Bytes)>>,

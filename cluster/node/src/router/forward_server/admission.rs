@@ -36,7 +36,7 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 const REPLY_OVERHEAD: usize = 64;
 
 /// The queued requests of one peer, in arrival order.
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct Queue {
     requests: VecDeque<QueuedRequest>,
     bytes: usize,

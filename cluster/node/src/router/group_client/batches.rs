@@ -50,7 +50,7 @@ const CREDIT_MAX: i32 = 8192;
 /// A group number, and a hash of the key if the batch is for one key.
 type BatchId = u64;
 
-#[derive(Default)]
+#[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Batches {
     open: RefCell<BTreeMap<BatchId, Batch>>,
     has_task: Cell<bool>,

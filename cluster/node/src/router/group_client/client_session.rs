@@ -12,7 +12,7 @@ use crate::router::group_client::GroupClient;
 use crate::state_machine::SESSION_WINDOW_MAX;
 
 /// This node's session with one group.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(crate) struct ClientSession {
     /// The id of the open session, if any.
     pub(crate) session: Option<u64>,

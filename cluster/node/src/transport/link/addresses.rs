@@ -17,7 +17,7 @@ pub(super) enum Dial {
 }
 
 /// The candidate addresses of one member.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, evenkeel_derive::Tables)]
 pub(super) struct Addresses {
     /// The address that the member advertised after moving.
     advertised: Option<SocketAddr>,

@@ -6,6 +6,7 @@ use std::future::poll_fn;
 use std::task::{Poll, Waker};
 
 /// Wakes one task. Notifications that arrive while it is not waiting are merged into one.
+#[derive(evenkeel_derive::Tables)]
 pub(super) struct Wakeup {
     is_notified: Cell<bool>,
     waker: RefCell<Waker>,

@@ -7,6 +7,7 @@ use crate::diagnostics::recent::RecentEvents;
 const LIFETIME_US: u64 = 5_000_000;
 
 /// The recent refusals that need an operator.
+#[derive(evenkeel_derive::Tables)]
 pub(crate) struct Refusals(RecentEvents<String>);
 
 impl Refusals {

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::future::{Future, pending};
 use std::mem;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, Location, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -62,14 +62,25 @@ impl<T> Future for Task<T> {
 /// madsim drops it. Any other panic indicates a bug and ends the run.
 pub(crate) struct NodeFuture<T: 'static> {
     node: &'static Node,
+    /// The index of the file that spawned the task in `Node::task_counts`.
+    origin: usize,
     /// Boxed, because madsim's `async` wrappers would each store a copy of a large future.
     future: Pin<Box<dyn Future<Output = T>>>,
 }
 
 impl<T> NodeFuture<T> {
     /// Wraps a future that will run on the current node.
+    #[track_caller]
     pub(crate) fn new(future: impl Future<Output = T> + 'static) -> NodeFuture<T> {
-        NodeFuture { node: world().this_node(), future: Box::pin(future) }
+        let (node, file) = (world().this_node(), Location::caller().file());
+        let counts = &mut *node.task_counts.borrow_mut();
+        let known = counts.iter().position(|(known, _)| std::ptr::eq(*known, file));
+        let origin = known.unwrap_or_else(|| {
+            counts.push((file, 0));
+            counts.len() - 1
+        });
+        counts[origin].1 += 1;
+        NodeFuture { node, origin, future: Box::pin(future) }
     }
 }
 
@@ -92,6 +103,7 @@ impl<T> Drop for NodeFuture<T> {
     /// After the end of the run the future is leaked, because its destructors may need the
     /// supervisor's state.
     fn drop(&mut self) {
+        self.node.task_counts.borrow_mut()[self.origin].1 -= 1;
         if try_world().is_none_or(|world| world.has_ended.get()) {
             mem::forget(mem::replace(&mut self.future, Box::pin(pending())));
         }

@@ -27,16 +27,8 @@ pub(super) fn failed_workload(repro: &Repro) -> Option<&'static str> {
 /// workload each.
 pub(super) fn workload_subsets(repro: &Repro) -> Vec<Repro> {
     let failed_workload = failed_workload(repro);
-    let kinds = [
-        Role::CacheClient,
-        Role::TtlWriter,
-        Role::RangeWriter,
-        Role::Pipeliner,
-        Role::CounterWriter,
-        Role::Renewer,
-    ];
     let mut workload_subsets = Vec::new();
-    for other in [failed_workload, None].into_iter().chain(kinds.map(|role| Some(role.oracle()))) {
+    for other in [failed_workload, None, Some(Role::CacheClient.oracle()), Some("commands")] {
         let mut few = repro.clone();
         let is_kept = |oracle| [failed_workload, other].contains(&oracle);
         few.requests.iter_mut().for_each(|all| all.retain(|record| is_kept(record.key_group().0)));
@@ -58,11 +50,6 @@ pub(super) fn disable_idle_workloads(repro: &mut Repro) {
 /// Disables the workloads for which `is_kept` is false, and the node features that they use.
 fn retain_workloads(knobs: &mut Knobs, is_kept: impl Fn(Role) -> bool) {
     knobs.cache_disk &= is_kept(Role::CacheClient);
-    knobs.timed_keys *= usize::from(is_kept(Role::TtlWriter));
-    knobs.ranges &= is_kept(Role::RangeWriter);
-    knobs.pipelines &= is_kept(Role::Pipeliner);
-    knobs.tallies &= is_kept(Role::CounterWriter);
-    knobs.renewals &= is_kept(Role::Renewer);
     knobs.flushes &= is_kept(Role::FlushClient);
 }
 

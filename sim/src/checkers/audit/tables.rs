@@ -1,0 +1,128 @@
+//! Checks that a node without keys and clients keeps nothing. The list of its tables is derived from its
+//! types (see `evenkeel_node::tables`), and its tasks are counted by the file that spawns them.
+//!
+//! **Invariant.** A table may not exceed its size at a node's first start, unless `ALLOWANCES` has it.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use evenkeel_runtime::simulated;
+
+use self::Allowance::{Limited, PerMember, PerShard};
+use crate::environment::fault::NodeIndex;
+use crate::simulation::{World, host_name};
+
+/// An abandoned backup snapshot is held for 30 seconds of the node's clock.
+const RELEASE_TIMEOUT: Duration = Duration::from_secs(70);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+
+/// How far a table may grow for good.
+#[derive(Clone, Copy)]
+enum Allowance {
+    /// By this many elements for each member, and for each one that it has replaced.
+    PerMember(usize),
+    /// By this many elements for each shard of any keyspace.
+    PerShard(usize),
+    /// It is a cache or a history, with a limit of its own.
+    Limited,
+}
+
+/// The tables that an idle node keeps, by the ends of their names.
+const ALLOWANCES: &[(Allowance, &str)] = &[
+    // Links, and what a node knows about each peer.
+    (PerMember(1), "Peers.bootstrap_tokens SendQueue.batches Calls.turns"),
+    (PerMember(1), "Detector.members Detector.timers Claims.0 Summaries.received Outbox.streams"),
+    (PerMember(1), "Served.last_hops Served.latest ValueSizes.by_node Reports.readiness"),
+    (PerMember(2), "KnownMembers.recorded Addresses.configured ReportTable.entries"),
+    // What a node has for each keyspace and shard.
+    (PerShard(1), "multi_master/mod.rs MultiMaster.replicas Replica.shards MemoryKeyspaces.stores"),
+    (PerShard(1), "NodeContext.keyspaces OpenKeyspace.intervals Stores.others Groups.others"),
+    (PerShard(1), "PrimaryReplica.keyspaces Keyspace.terms Expiry.cursors server/background.rs"),
+    (PerShard(1), "ChangeFeed.generations ChangeFeed.swept_ms LeaderReports.reported"),
+    (PerShard(1), "PeerHealth.commits GroupClient.client_sessions SplitProgress.moved"),
+    (PerShard(8), "Report.led SendQueue.last"),
+    // Arrays of a fixed length.
+    (Limited, "Replica.leaves Replica.locks Locks.committed_us Uncommitted.written"),
+    (Limited, "MemoryQueues.checked_us Table.counts StateMachine.delete_watermarks"),
+    // Settings, statistics and reports.
+    (Limited, "::NodeConfig ::PeerSecurity ::Authenticator ::FirewallOptions ::Acceptors ::Bounds"),
+    (Limited, "::RunInfo ::RequestMetrics Metrics.errors ::SlowLog RecentEvents.events ::Watchdog"),
+    (Limited, "peer_health::Report report_gossip::Report ConditionTracker.tracked topology::Cache"),
+    // Caches that only a new entry shortens.
+    (Limited, "Pool.places Pool.shares Share.sources Firewall.addresses Scrubber.harmless"),
+    (Limited, "Calls.recent_writes Locks.released Session.applied Sessions.sessions Group.views"),
+    (Limited, "Keepalives.0 Repeats.0 Chains.0 ranges::Chain Placement.colocations"),
+    // Half-open connections stay, because the simulated network has no TCP keepalive.
+    (Limited, "transport/listener.rs"),
+    // The retained log, and one task that serves all deadlines.
+    (Limited, "EntryLocations.locations EntryLocations.terms Uncommitted.groups src/deadlines.rs"),
+];
+
+pub(crate) type Sizes = BTreeMap<&'static str, usize>;
+
+/// Call when a node has started with an empty disk.
+pub(crate) fn record_initial(world: &World, node: NodeIndex) {
+    let initial = &mut *world.initial_sizes.borrow_mut();
+    for (name, size) in sizes(world, node) {
+        let known = initial.entry(name).or_default();
+        *known = size.max(*known);
+    }
+}
+
+pub(super) async fn check(world: &World) {
+    let deadline_ns = simulated::now_ns() + RELEASE_TIMEOUT.as_nanos() as u64;
+    // Periodic work briefly uses tables too, so each node and table need be empty only once.
+    let mut left = Vec::from_iter((0..world.hosts.len()).map(|node| excess(world, node)));
+    while let Some(node) = left.iter().position(|tables| !tables.is_empty()) {
+        if deadline_ns < simulated::now_ns() {
+            let list = Vec::from_iter(left[node].values().map(String::as_str)).join("; ");
+            let claim = format!(
+                "{} still has, {RELEASE_TIMEOUT:?} after its last key and client: {list}",
+                host_name(node)
+            );
+            return world.fail_node("bounds", claim, node);
+        }
+        simulated::sleep_true(POLL_INTERVAL).await;
+        for (node, tables) in left.iter_mut().enumerate().filter(|(_, it)| !it.is_empty()) {
+            let mut now = excess(world, node);
+            now.retain(|name, _| tables.contains_key(name));
+            *tables = now;
+        }
+    }
+}
+
+fn sizes(world: &World, node: NodeIndex) -> Sizes {
+    let gateway = world.hosts[node].gateway.borrow().upgrade();
+    let mut sizes = gateway.map(|gateway| gateway.table_sizes()).unwrap_or_default();
+    sizes.extend(simulated::task_counts(world.id(node)));
+    sizes
+}
+
+/// Describes each of a node's tables that is too large.
+fn excess(world: &World, node: NodeIndex) -> BTreeMap<&'static str, String> {
+    let Some(running) = world.hosts[node].node.borrow().upgrade() else { return BTreeMap::new() };
+    let shard_count: usize = running.keyspaces().iter().map(|it| it.shards.len().max(1)).sum();
+    let member_count: usize = world.hosts.iter().map(|host| host.disk_count.get()).sum();
+    let initial = world.initial_sizes.borrow();
+    let describe = |(name, size): (&'static str, usize)| {
+        let is_listed = |names: &str| names.split(' ').any(|end| name.ends_with(end));
+        let growth = match ALLOWANCES.iter().find(|(_, names)| is_listed(names)) {
+            Some((PerMember(count), _)) => count * member_count,
+            Some((PerShard(count), _)) => count * shard_count,
+            Some((Limited, _)) => return None,
+            None => 0,
+        };
+        let limit = initial.get(name).unwrap_or(&0) + growth;
+        let short = name.trim_start_matches("evenkeel_");
+        let text = if name.ends_with(".rs") {
+            format!("{size} tasks from {name}, at most {limit} expected")
+        } else if name.contains('.') {
+            format!("{size} elements in `{short}`, at most {limit} expected")
+        } else {
+            format!("{size} values of `{short}`, which needs `#[derive(evenkeel_derive::Tables)]`")
+        };
+        let is_type = !name.contains('.');
+        (limit < size || is_type).then_some((name, text))
+    };
+    sizes(world, node).into_iter().filter_map(describe).collect()
+}

@@ -1,0 +1,64 @@
+//! Numeric settings of a run that `Knobs` has no field for. Like the named workloads, they are stored in
+//! its list of buggify points, as `NAME = VALUE`.
+
+use std::ops::RangeInclusive;
+
+use evenkeel_core::placement::catalog::{VERSION_FIRST, VERSION_SUPPORTED};
+
+use super::Knobs;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, serde::Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Setting {
+    /// The number of voters that an operator gives each shard of `default` at the start.
+    Voters,
+    /// The cluster version at the start. An operator raises it during the run.
+    ClusterVersion,
+    /// The named workloads have this many times their clients, each as many times slower. Requests then
+    /// keep arriving while earlier ones wait.
+    ClientsTimes,
+    /// Until healing, their clients close a connection after this many milliseconds without a reply.
+    PatienceMs,
+}
+
+impl Setting {
+    const ALL: [Setting; 4] =
+        [Setting::Voters, Setting::ClusterVersion, Setting::ClientsTimes, Setting::PatienceMs];
+
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Setting::Voters => "voters",
+            Setting::ClusterVersion => "cluster_version",
+            Setting::ClientsTimes => "clients_times",
+            Setting::PatienceMs => "patience_ms",
+        }
+    }
+
+    pub(crate) fn allowed(self, node_count: usize) -> RangeInclusive<u64> {
+        match self {
+            Setting::Voters => 3..=node_count.min(7) as u64,
+            Setting::ClusterVersion => VERSION_FIRST.into()..=VERSION_SUPPORTED.into(),
+            Setting::ClientsTimes => 1..=16,
+            Setting::PatienceMs => 1..=60_000,
+        }
+    }
+
+    pub(super) fn is_entry(entry: &str) -> bool {
+        Setting::ALL.iter().any(|setting| setting.value_in(entry).is_some())
+    }
+
+    fn value_in(self, entry: &str) -> Option<u64> {
+        entry.strip_prefix(self.name())?.strip_prefix(" = ")?.parse().ok()
+    }
+}
+
+impl Knobs {
+    pub(crate) fn setting(&self, setting: Setting) -> Option<u64> {
+        self.buggify_points().iter().find_map(|entry| setting.value_in(entry))
+    }
+
+    pub(crate) fn set(&mut self, setting: Setting, value: u64) {
+        assert_eq!(self.setting(setting), None, "a setting is set once");
+        self.enable(format!("{} = {value}", setting.name()));
+    }
+}

@@ -1,0 +1,231 @@
+//! The workloads of small seeds, the probes that each reaches, and what the rare probes need.
+//!
+//! A new probe joins through its area. It needs a row of `NEEDS` only if `cargo sim` reports that it is
+//! never reached.
+
+use std::time::Duration;
+
+use evenkeel_core::probes::Probe;
+
+use self::Need::{
+    Cause, ColdValues, Knob, MainClients, Paxos, Shards, ShortLog, SmallLog, SmallSteps, Sometimes,
+    SpareNode, Workload,
+};
+use super::super::NamedWorkload::{
+    Bank, CachedBank, Capacity, Commands, Gossip, Leases, MultiMaster, MultiMasterCommands,
+    PaxosCommands, PaxosKeyspaces, PrimaryReplica, PrimaryReplicaCommands, PubSub, Queues, Raft,
+    Rebalancer, RedisPort, Splits, Tracking, TypedClients, Zones,
+};
+use super::super::families::Family;
+use super::super::{NamedWorkload, ObjectKind, Plan, Replication};
+use crate::random::Random;
+
+pub(super) struct Subject {
+    mode: Replication,
+    /// The oldest cluster version at which its clients may start.
+    pub(super) version_min: u64,
+    /// Prefixes of the names of its probes. Of the subjects for a probe, those with the longest are used.
+    probes: &'static str,
+    needs: &'static [Need],
+}
+
+/// A part of a plan.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub(super) enum Need {
+    Workload(NamedWorkload),
+    /// The main clients are busy.
+    MainClients,
+    /// The knob with this name enables a workload.
+    Knob(&'static str),
+    /// `default` has several shards.
+    Shards,
+    /// A node has no replica of some shards.
+    SpareNode,
+    /// The second kind of fault.
+    Cause(Family),
+    Paxos,
+    /// Followers soon need snapshots, and checkpoints are frequent.
+    ShortLog,
+    /// Large values fill a log of limited size.
+    SmallLog,
+    /// Values and keys of `default` are read from disk.
+    ColdValues,
+    /// Small data is handled like large data.
+    SmallSteps,
+    /// One run in this many has the part.
+    Sometimes(u64, &'static Need),
+}
+
+const TYPED: Need = Sometimes(3, &Workload(TypedClients));
+const REDIRECT: Need = Sometimes(8, &Knob("redirect"));
+const CONSENSUS: &str = "consensus/ paxos/ raft/ storage/";
+
+const fn durable(version_min: u64, probes: &'static str, needs: &'static [Need]) -> Subject {
+    Subject { mode: Replication::Paxos, version_min, probes, needs }
+}
+
+const fn cached(version_min: u64, probes: &'static str, needs: &'static [Need]) -> Subject {
+    Subject { mode: Replication::PrimaryReplica, version_min, probes, needs }
+}
+
+const fn multi_master(probes: &'static str, needs: &'static [Need]) -> Subject {
+    Subject { mode: Replication::MultiMaster, version_min: 3, probes, needs }
+}
+
+const SUBJECTS: &[Subject] = &[
+    durable(1, "consensus/ paxos/ raft/ storage/ storage/write-", &[MainClients, TYPED, REDIRECT]),
+    durable(
+        2,
+        "consensus/ paxos/ raft/ storage/ consensus/batch- consensus/writes-",
+        &[Workload(Commands), Sometimes(3, &Knob("ranges")), REDIRECT],
+    ),
+    durable(1, CONSENSUS, &[Knob("timed_keys")]),
+    durable(1, CONSENSUS, &[Knob("flushes")]),
+    durable(1, "storage/", &[Knob("cache_disk")]),
+    durable(3, CONSENSUS, &[Workload(PubSub)]),
+    durable(4, "consensus/", &[Workload(RedisPort)]),
+    durable(3, CONSENSUS, &[Workload(PaxosKeyspaces), TYPED, REDIRECT]),
+    durable(3, "transaction/ chunks/ storage/", &[Workload(Commands), Shards]),
+    durable(3, "transaction/ transaction/intent- transaction/reply-", &[Workload(Bank), Shards]),
+    durable(3, "transaction/ split/ split/transaction-", &[Workload(Bank), Workload(Splits)]),
+    durable(3, "split/", &[Workload(PaxosKeyspaces), Workload(Splits), TYPED]),
+    durable(3, "split/", &[Workload(PaxosCommands), Workload(Splits)]),
+    durable(3, "chunks/ chunks/sta chunks/large- storage/", &[Workload(Queues), Shards]),
+    durable(3, "tracking/ consensus/", &[Workload(Tracking), Shards]),
+    durable(3, "rebalancer/", &[Workload(PaxosKeyspaces), Shards]),
+    cached(3, "primary-replica/ rebalancer/", &[Workload(PrimaryReplica), TYPED, REDIRECT]),
+    cached(
+        3,
+        "primary-replica/ primary-replica/table- primary-replica/write-",
+        &[Workload(PrimaryReplicaCommands), Sometimes(4, &Workload(Capacity))],
+    ),
+    cached(
+        4,
+        "primary-replica/ primary-replica/table- primary-replica/keys- primary-replica/co \
+         primary-replica/marked- primary-replica/locked-",
+        &[Workload(CachedBank)],
+    ),
+    cached(4, "leases/", &[Workload(Leases)]),
+    cached(3, "tracking/", &[Workload(Tracking), Workload(PrimaryReplica)]),
+    multi_master("multi-master/ rebalancer/", &[Workload(MultiMaster), TYPED]),
+    multi_master("multi-master/", &[Workload(MultiMaster)]),
+    multi_master("multi-master/", &[Workload(MultiMasterCommands)]),
+];
+
+const MOVES: &[Need] = &[SpareNode, Cause(Family::Moves)];
+const DRAINS: &[Need] = &[SpareNode, Cause(Family::Drains)];
+
+/// What the probes with these prefixes need besides their workload.
+const NEEDS: &[(&str, &[Need])] = &[
+    ("paxos/", &[Paxos]),
+    ("raft/", &[Workload(Raft)]),
+    ("paxos/ raft/divergent- raft/previous- raft/log-", &[Cause(Family::LeaderIsolation)]),
+    ("consensus/transfer-", &[Cause(Family::Transfers)]),
+    ("consensus/voter-change- consensus/elected-in- consensus/removed- storage/replica-", MOVES),
+    (
+        "storage/snapshot- raft/snapshot- storage/checkpoint- transaction/intent-restored",
+        &[ShortLog],
+    ),
+    ("storage/write- storage/segments-", &[SmallLog]),
+    ("storage/write-", &[Cause(Family::FullDisks)]),
+    ("storage/apply- storage/damaged- chunks/chunk-read-", &[ColdValues]),
+    ("storage/damaged-", &[Cause(Family::DiskLies)]),
+    (
+        "consensus/batch- consensus/writes- transaction/intent-ext transaction/intent-cont \
+         transaction/reply- chunks/sta chunks/large- chunks/long- chunks/garbage- \
+         primary-replica/refill-paused primary-replica/table- primary-replica/write-",
+        &[SmallSteps],
+    ),
+    ("primary-replica/handover-", &[Cause(Family::Terminations)]),
+    ("primary-replica/request-relayed tracking/peer- tracking/subs", &[Cause(Family::Pairs)]),
+    ("multi-master/move- multi-master/keys-handed- multi-master/layout-", DRAINS),
+    ("multi-master/actor-", &[Cause(Family::Wipes)]),
+    (
+        "rebalancer/",
+        &[
+            Workload(Rebalancer),
+            SpareNode,
+            Cause(Family::Kills),
+            Sometimes(3, &Workload(Zones)),
+            Sometimes(4, &Workload(Gossip)),
+        ],
+    ),
+];
+
+impl Subject {
+    /// Returns the subjects that reach a probe most readily.
+    pub(super) fn reaching(probe: Probe, mode: Option<Replication>) -> Vec<&'static Subject> {
+        let fit = |subject: &Subject| longest_prefix(subject.probes, probe);
+        let all = SUBJECTS.iter().filter(|subject| mode.is_none_or(|mode| mode == subject.mode));
+        let best = all.clone().filter_map(fit).max();
+        all.filter(|subject| best.is_some() && fit(subject) == best).collect()
+    }
+
+    /// Returns the whole areas among its probes.
+    pub(super) fn areas(&self) -> Vec<&'static str> {
+        let is_own = |area: &&str| !["paxos/", "raft/", "rebalancer/"].contains(area);
+        let areas = self.probes.split(' ').filter(|it| it.ends_with('/')).filter(is_own);
+        // Every run has consensus.
+        areas.chain((self.probes == "rebalancer/").then_some("consensus/")).collect()
+    }
+
+    /// Draws the parts of a plan in which this subject reaches a probe.
+    pub(super) fn needs(&self, probe: Probe, random: &mut Random) -> Vec<Need> {
+        let rows = NEEDS.iter().filter(|(prefixes, _)| longest_prefix(prefixes, probe).is_some());
+        let draw = |need: &Need| match *need {
+            Sometimes(one_in, need) => (random.below(one_in) == 0).then_some(*need),
+            need => Some(need),
+        };
+        self.needs.iter().chain(rows.flat_map(|(_, needs)| *needs)).filter_map(draw).collect()
+    }
+}
+
+fn longest_prefix(prefixes: &str, probe: Probe) -> Option<usize> {
+    prefixes.split(' ').filter(|prefix| probe.name().starts_with(prefix)).map(str::len).max()
+}
+
+impl Need {
+    pub(super) fn family(&self) -> Option<Family> {
+        if let Cause(family) = self { Some(*family) } else { None }
+    }
+
+    pub(super) fn apply(self, plan: &mut Plan, random: &mut Random) {
+        let knobs = &mut plan.knobs;
+        match self {
+            Workload(workload) => {
+                *knobs = knobs.clone().with_workloads(&[workload]);
+                if workload == Rebalancer {
+                    plan.duration = Duration::from_secs(9); // An outage must outlast the delay.
+                }
+            }
+            MainClients => {
+                use ObjectKind::{Counter, Lock, Register, Text};
+                plan.objects = vec![Register, Counter, Text, Lock];
+                plan.client_count = *random.pick(&[3, 6, 16, 40]);
+                plan.think = Duration::from_millis(6) * plan.client_count as u32;
+                knobs.padding = *random.pick(&[0, 0, 6_000]);
+            }
+            Knob("redirect") => knobs.redirect = true,
+            Knob("ranges") => knobs.ranges = true,
+            Knob("timed_keys") => knobs.timed_keys = 3,
+            Knob("flushes") => knobs.flushes = true,
+            Knob("cache_disk") => knobs.cache_disk = true,
+            Knob(name) => unreachable!("no subject has the knob {name}"),
+            Shards => knobs.shard_count = *random.pick(&[2, 3, 4]),
+            ShortLog => {
+                (knobs.history, knobs.retained, knobs.segment_size) = (0, 16, 256 << 10);
+                knobs.enable_everywhere("engine/short-replay");
+            }
+            SmallLog => {
+                (knobs.segment_size, knobs.padding) = (256 << 10, 6_000);
+                knobs.log_size_max = if plan.client_count == 1 { 0 } else { 5 << 20 };
+            }
+            ColdValues => {
+                knobs.memory_bytes = 64 << 10;
+                knobs.enable_everywhere("node/shelve-all");
+            }
+            SmallSteps => knobs.enable_everywhere("node/key-by-key"),
+            SpareNode | Cause(_) | Paxos | Sometimes(..) => (),
+        }
+    }
+}
