@@ -12,6 +12,7 @@ use evenkeel_core::probes::{Probe, set_listener};
 use evenkeel_runtime::simulated;
 
 use super::fault::{Fault, NodeIndex};
+use crate::checkers::audit::disk_copies;
 use crate::random::Random;
 use crate::scenarios::plan::{Trigger, small};
 use crate::simulation::signal::Signal;
@@ -59,7 +60,8 @@ impl Waiters {
 pub(crate) fn on_reached(probe: Probe) {
     let (world, now_ns) = (world(), simulated::now_ns());
     let Some(node) = world.this_node() else { return };
-    COUNTS[probe as usize].fetch_add(1, Ordering::Relaxed);
+    let count = 1 + COUNTS[probe as usize].fetch_add(1, Ordering::Relaxed);
+    disk_copies::on_probe(&world, probe, count, node);
     LAST_NS[probe as usize].store(now_ns, Ordering::Relaxed);
     let takes = |waiter: &mut Rc<Waiter>| match waiter.preferred {
         Some((preferred, until_ns)) if now_ns < until_ns => preferred == probe,

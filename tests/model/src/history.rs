@@ -149,6 +149,10 @@ impl History {
 
     /// Searches for an order. It evaluates at most this many operations beyond one for each.
     pub fn check(&self, tolerance: Tolerance, step_count_max: usize) -> Verdict {
+        // A server frees an expired field a little later, which counts as a change of its hash.
+        let mut commands = self.pipelines.iter().flatten().flat_map(|it| executed(&it.command));
+        let loses_watches = tolerance.loses_watches || commands.any(|it| it[0] == b"HPEXPIRE");
+        let tolerance = Tolerance { loses_watches, ..tolerance };
         let operations = operations::of(self, tolerance);
         search::run(&self.prefix, &operations, tolerance, step_count_max)
     }

@@ -1,5 +1,5 @@
 //! Compares a node's running state with what it would recover after a power loss. The state is taken at
-//! random moments, and the disk as soon as it has flushed what was appended until then. So every run
+//! random moments and after rare steps of storage, and the disk as soon as it has flushed what was appended until then. So every run
 //! tests recovery, and without clients that could repair its mistakes.
 //!
 //! **Invariant.** Taking a copy has no effect on the run. The copies are recovered in the check phase.
@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::Micros;
+use evenkeel_core::probes::Probe;
 use evenkeel_node::NodeState;
 use evenkeel_node::node::Node;
 use evenkeel_runtime::simulated::{self, clocks};
@@ -24,8 +25,10 @@ use crate::simulation::{World, host_name, world};
 use crate::workloads::keyspaces::probe;
 
 const ORACLE: &str = "disk-copy";
-/// The number of copies during the faults. One more is taken in the healed cluster.
+/// The number of copies at random moments of the faults. One more is taken in the healed cluster.
 const COPY_COUNT: usize = 2;
+/// A step of storage is rare until a run has had it this often.
+const RARE_COUNT: u64 = 3;
 const FLUSH_TIMEOUT: Duration = Duration::from_millis(100);
 
 pub(crate) struct DiskCopies {
@@ -53,6 +56,14 @@ impl DiskCopies {
         let mut due = Vec::from_iter((0..COPY_COUNT).map(draw));
         due.sort_unstable_by_key(|(at_ns, _)| std::cmp::Reverse(*at_ns));
         DiskCopies { due, copies: Vec::new() }
+    }
+}
+
+/// Call when a node has reached a probe for the `count`th time in the run.
+pub(crate) fn on_probe(world: &World, probe: Probe, count: u64, node: NodeIndex) {
+    let is_rare = probe.name().starts_with("storage/") && count <= RARE_COUNT;
+    if is_rare && let Ok(mut copies) = world.disk_copies.try_borrow_mut() {
+        copies.due.push((0, node));
     }
 }
 

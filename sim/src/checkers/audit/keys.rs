@@ -62,6 +62,10 @@ impl Keyspace {
         for probe in &mut probes[..listers] {
             keys.extend(scan(probe).await?);
         }
+        // A replica with a slow clock keeps a key that has expired on its primary, until it is written.
+        let is_cache = self.mode == Mode::PrimaryReplica;
+        let deletion: &[&str] =
+            if is_cache { &["DEL _", "SET _ audit", "DEL _"] } else { &["DEL _"] };
         let mut keys = Vec::from_iter(keys);
         Random::new(world.plan.seed, ORACLE).shuffle(&mut keys);
         for (turn, keys) in keys.chunks(PIPELINE_LENGTH).enumerate() {
@@ -75,7 +79,9 @@ impl Keyspace {
             }
             for node in 0..probes.len() {
                 if self.mode == Mode::Local || node == turn % probes.len() {
-                    ask(&mut probes[node], &on_each("DEL _")).await?;
+                    for template in deletion {
+                        ask(&mut probes[node], &on_each(template)).await?;
+                    }
                 }
             }
         }
@@ -107,6 +113,7 @@ impl Keyspace {
                 ask(&mut probe, &[command("SET _ audit", key)]).await?;
                 continue;
             }
+            expire(&mut probe, key).await?;
             let (pop, push) = ([command("BLPOP _ 2", key)], [command("RPUSH _ audit", key)]);
             let mut popper = self.probe(world, next);
             let pushed = async {
@@ -120,10 +127,6 @@ impl Keyspace {
                 let claim = format!("a blocking pop of {name} returns {reply} despite a push");
                 return Err((claim, key.clone()));
             }
-        }
-        // The replicas of a multi-master key decide by their own clocks.
-        if self.mode != Mode::MultiMaster {
-            expire(&mut probe, &keys[0]).await?;
         }
         let has_transactions = self.mode != Mode::MultiMaster && !world.plan.knobs.redirect;
         if let ([one, other], true) = (keys, has_transactions) {

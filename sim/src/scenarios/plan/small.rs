@@ -200,7 +200,7 @@ impl Repeated<'_> {
     fn schedule(&self, plan: &mut Plan, random: &mut Random) {
         // About as long as one of the timeouts: those of an election, a lock, a silent peer or a lost member.
         let heartbeat = Duration::from_micros(plan.knobs.heartbeat_us);
-        let length = match random.below(8) {
+        let length = match random.below(9) {
             _ if self.on.is_empty() && plan.knobs.has_workload(NamedWorkload::Rebalancer) => {
                 Duration::from_secs(3)
             }
@@ -208,7 +208,8 @@ impl Repeated<'_> {
             1 | 2 => 5 * heartbeat,
             3..6 => 12 * heartbeat,
             6 => Duration::from_millis(1_100),
-            _ => Duration::from_millis(2_200),
+            7 => Duration::from_millis(2_200),
+            _ => Duration::from_millis(3_100),
         };
         let span = plan.duration - START - END;
         let period = (length + 20 * heartbeat).max(span / REPETITION_COUNT_MAX);

@@ -124,7 +124,7 @@ const NEEDS: &[(&str, &[Need])] = &[
     ("consensus/voter-change- consensus/elected-in- consensus/removed- storage/replica-", MOVES),
     (
         "storage/snapshot- raft/snapshot- storage/checkpoint- transaction/intent-restored",
-        &[ShortLog],
+        &[ShortLog, Sometimes(2, &SmallSteps)],
     ),
     ("storage/write- storage/segments-", &[SmallLog]),
     ("storage/write-", &[Cause(Family::FullDisks)]),
