@@ -204,6 +204,8 @@ impl Repeated<'_> {
             _ if self.on.is_empty() && plan.knobs.has_workload(NamedWorkload::Rebalancer) => {
                 Duration::from_secs(3)
             }
+            // A fault that has to lead to a probe often needs to outlast every timeout.
+            0..3 if self.on.is_empty() => Duration::from_millis(3_100),
             0 => heartbeat,
             1 | 2 => 5 * heartbeat,
             3..6 => 12 * heartbeat,
@@ -218,8 +220,9 @@ impl Repeated<'_> {
             let lasts = length + Duration::from_micros(random.below(length.as_micros() as u64 / 2));
             let fault = self.draw(plan, lasts, random);
             if !self.on.is_empty() && plan.knobs.trigger_of(&fault).is_none() {
-                // At once, or while the messages and the flush that follow the probe are under way.
-                let share = if random.coin() { 0.0 } else { random.below(100) as f64 / 100.0 };
+                // At once, while the next messages and flush are under way, or a few steps later.
+                let percent_max = *random.pick(&[1, 1, 100, 100, 600]);
+                let share = random.below(percent_max) as f64 / 100.0;
                 let delay_us = plan.knobs.round_trip().mul_f64(share).as_micros() as u64;
                 let on = *random.pick(self.on);
                 let trigger = Trigger::new(on, Duration::from_micros(delay_us));
