@@ -10,7 +10,7 @@ faults:
   - at: 2000ms
     times: 2
     every: 4800ms
-    fault: { slow-link: { from: node-1, to: node-3, latency: 600ms..800ms, lasts: 150ms } }
+    fault: { slow-link: { from: node-1, to: node-3, latency: 800ms..1100ms, lasts: 150ms } }
   - at: 2100ms
     times: 2
     every: 4800ms
@@ -19,7 +19,7 @@ faults:
   - at: 3600ms
     times: 2
     every: 4800ms
-    fault: { slow-link: { from: node-2, to: node-1, latency: 600ms..800ms, lasts: 150ms } }
+    fault: { slow-link: { from: node-2, to: node-1, latency: 800ms..1100ms, lasts: 150ms } }
   - at: 3700ms
     times: 2
     every: 4800ms
@@ -28,7 +28,7 @@ faults:
   - at: 5200ms
     times: 2
     every: 4800ms
-    fault: { slow-link: { from: node-3, to: node-2, latency: 600ms..800ms, lasts: 150ms } }
+    fault: { slow-link: { from: node-3, to: node-2, latency: 800ms..1100ms, lasts: 150ms } }
   - at: 5300ms
     times: 2
     every: 4800ms
