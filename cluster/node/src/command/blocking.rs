@@ -136,9 +136,11 @@ impl BlockingPop {
         self.targets.windows(2).any(|it| slots::slot(&it[0]) != slots::slot(&it[1]))
     }
 
-    /// Returns whether an `XREADGROUP` asks for pending entries, so that it does not block.
+    /// Returns whether it is an `XREAD`, or an `XREADGROUP` that asks for pending entries. Its first read is
+    /// then awaited whatever the timeout, because it may have entries or an error to report.
     pub(crate) fn reads_history(&self) -> bool {
-        self.command.arguments().iter().rev().take(self.keys.len()).any(|id| id != ">")
+        let mut ids = self.command.arguments().iter().rev().take(self.keys.len());
+        self.wanted == Wanted::Entry || ids.any(|id| id != ">")
     }
 
     /// Returns a query without keys.
