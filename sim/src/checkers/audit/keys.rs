@@ -62,10 +62,6 @@ impl Keyspace {
         for probe in &mut probes[..listers] {
             keys.extend(scan(probe).await?);
         }
-        // A replica with a slow clock keeps a key that has expired on its primary, until it is written.
-        let is_cache = self.mode == Mode::PrimaryReplica;
-        let deletion: &[&str] =
-            if is_cache { &["DEL _", "SET _ audit", "DEL _"] } else { &["DEL _"] };
         let mut keys = Vec::from_iter(keys);
         Random::new(world.plan.seed, ORACLE).shuffle(&mut keys);
         for (turn, keys) in keys.chunks(PIPELINE_LENGTH).enumerate() {
@@ -79,9 +75,7 @@ impl Keyspace {
             }
             for node in 0..probes.len() {
                 if self.mode == Mode::Local || node == turn % probes.len() {
-                    for template in deletion {
-                        ask(&mut probes[node], &on_each(template)).await?;
-                    }
+                    ask(&mut probes[node], &on_each("DEL _")).await?;
                 }
             }
         }

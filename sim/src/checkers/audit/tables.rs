@@ -11,6 +11,7 @@ use evenkeel_runtime::simulated;
 use self::Allowance::{Limited, PerMember, PerShard};
 use crate::environment::fault::NodeIndex;
 use crate::simulation::{World, host_name};
+use crate::workloads::commands::clock_error_ms;
 
 /// An abandoned backup snapshot is held for 30 seconds of the node's clock.
 const RELEASE_TIMEOUT: Duration = Duration::from_secs(70);
@@ -41,6 +42,8 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     (PerShard(1), "ChangeFeed.generations ChangeFeed.swept_ms LeaderReports.reported"),
     (PerShard(1), "PeerHealth.commits GroupClient.client_sessions SplitProgress.moved"),
     (PerShard(8), "Report.led SendQueue.last"),
+    // A follower of an idle shard keeps a deposed leader's entries until they are overwritten.
+    (PerShard(2), "Unapplied.locations"),
     // Arrays of a fixed length.
     (Limited, "Replica.leaves Replica.locks Locks.committed_us Uncommitted.written"),
     (Limited, "MemoryQueues.checked_us Table.counts StateMachine.delete_watermarks"),
@@ -104,12 +107,15 @@ fn excess(world: &World, node: NodeIndex) -> BTreeMap<&'static str, String> {
     let shard_count: usize = running.keyspaces().iter().map(|it| it.shards.len().max(1)).sum();
     let member_count: usize = world.hosts.iter().map(|host| host.disk_count.get()).sum();
     let initial = world.initial_sizes.borrow();
+    let has_far_clock = RELEASE_TIMEOUT / 4 < Duration::from_millis(clock_error_ms(&world.plan));
     let describe = |(name, size): (&'static str, usize)| {
         let is_listed = |names: &str| names.split(' ').any(|end| name.ends_with(end));
         let growth = match ALLOWANCES.iter().find(|(_, names)| is_listed(names)) {
             Some((PerMember(count), _)) => count * member_count,
             Some((PerShard(count), _)) => count * shard_count,
             Some((Limited, _)) => return None,
+            // Each replica of a cached key lets it expire by its own clock.
+            None if name.ends_with("LocalCache.store") && has_far_clock => return None,
             None => 0,
         };
         let limit = initial.get(name).unwrap_or(&0) + growth;

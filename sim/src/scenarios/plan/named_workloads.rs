@@ -152,27 +152,28 @@ impl NamedWorkload {
 
     /// Returns the name of its checker.
     pub(crate) fn oracle(self) -> &'static str {
+        use NamedWorkload::*;
         match self {
-            NamedWorkload::Commands
-            | NamedWorkload::ManyKeys
-            | NamedWorkload::PaxosCommands
-            | NamedWorkload::PrimaryReplicaCommands
-            | NamedWorkload::MultiMasterCommands
-            | NamedWorkload::Scripts
-            | NamedWorkload::Appends
-            | NamedWorkload::CachedCollections
-            | NamedWorkload::FieldTtls
-            | NamedWorkload::Pipelines
-            | NamedWorkload::Counters
-            | NamedWorkload::Renewals
-            | NamedWorkload::Expiries
-            | NamedWorkload::Listings
-            | NamedWorkload::UntouchedKeys => "commands",
-            NamedWorkload::CachedBank => "bank",
-            NamedWorkload::PrimaryReplica => "stale-reads",
-            NamedWorkload::PaxosKeyspaces => "keyspaces",
-            NamedWorkload::MultiMaster => "multi-master",
-            NamedWorkload::TypedClients => "versions",
+            Commands
+            | ManyKeys
+            | PaxosCommands
+            | PrimaryReplicaCommands
+            | MultiMasterCommands
+            | Scripts
+            | Appends
+            | CachedCollections
+            | FieldTtls
+            | Pipelines
+            | Counters
+            | Renewals
+            | Expiries
+            | Listings
+            | UntouchedKeys => "commands",
+            CachedBank => "bank",
+            PrimaryReplica => "stale-reads",
+            PaxosKeyspaces => "keyspaces",
+            MultiMaster => "multi-master",
+            TypedClients => "versions",
             _ => self.name(),
         }
     }

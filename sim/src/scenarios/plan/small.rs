@@ -177,6 +177,7 @@ fn draw_settings(plan: &mut Plan, subject: &Subject, needs: &[Need], random: &mu
     }
     if random.below(5) == 0 {
         let version = *random.pick(&[1, 2, 3, 3, 3, 4]);
+        let version = version.max(3 * u64::from(knobs.has_workload(NamedWorkload::TypedClients)));
         knobs.set(Setting::ClusterVersion, version.max(subject.version_min));
     }
     if random.coin() {
