@@ -21,7 +21,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_runtime::simulated;
 
 use self::client::Client;
-pub(crate) use self::client::clock_error_ms;
+pub(crate) use self::client::{clock_error_ms, convert};
 use self::groups::Groups;
 use self::keyspace::Keyspace;
 use self::mix::Mix;
@@ -139,15 +139,13 @@ async fn run_random(world: &World, client: &mut Client) {
 /// Reads every key of every group, including those that no client has touched since before a fault. Call
 /// after the cluster has converged.
 pub(crate) async fn read_back(simulation: &World) {
-    let prefixes = Vec::from_iter(simulation.commands.borrow().histories.keys().cloned());
-    let work = move || {
-        let prefixes = prefixes.clone();
-        async move {
-            for prefix in prefixes {
-                read_group(&world(), &prefix).await;
-            }
-            true
+    let work = async || {
+        let world = &*world();
+        let prefixes = Vec::from_iter(world.commands.borrow().histories.keys().cloned());
+        for prefix in prefixes {
+            read_group(world, &prefix).await;
         }
+        true
     };
     if !probe::run_within(simulation, 4 * SERVE_TIMEOUT, work).await {
         let claim = format!("the healed cluster does not serve the keys of {PREFIX}");

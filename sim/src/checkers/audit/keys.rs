@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use evenkeel_model::history;
 use evenkeel_node::api::Mode;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
@@ -12,6 +13,7 @@ use crate::environment::fault::NodeIndex;
 use crate::random::Random;
 use crate::reports::text::{describe, word};
 use crate::simulation::{World, host_name, world};
+use crate::workloads::commands::convert;
 use crate::workloads::keyspaces::probe::{self, Probe};
 use crate::workloads::requests::{Command, KEY_COUNT, KeyNames};
 
@@ -180,15 +182,7 @@ async fn ask(probe: &mut Probe<'_>, commands: &[Command]) -> Checked<Vec<Reply>>
 }
 
 fn read_all(key: &[u8], kind: &Reply) -> Command {
-    let reads = [
-        ("hash", "HGETALL _"),
-        ("list", "LRANGE _ 0 -1"),
-        ("set", "SMEMBERS _"),
-        ("zset", "ZRANGE _ 0 -1"),
-        ("stream", "XRANGE _ - +"),
-    ];
-    let found = reads.into_iter().find(|(name, _)| *kind == Reply::simple(name));
-    command(found.map_or("GET _", |(_, read)| read), key)
+    history::read_all(key, &convert(kind)).unwrap_or_else(|| command("TYPE _", key))
 }
 
 /// Replaces the word `_` by the key.

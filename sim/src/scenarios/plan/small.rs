@@ -1,8 +1,6 @@
 //! Small seeds: one workload on a few shards for a few seconds, with two kinds of fault. The first is
 //! repeated at one probe. The second leads to that probe, or hits other probes of the workload.
-//!
-//! A bug usually needs a rare branch together with a fault, a load or a later read. Many cheap runs
-//! combine these more often than a few runs that have everything.
+//! See docs/internals/simulator.md for the reasons.
 //!
 //! **Invariant.** Consecutive seeds go through all pairs of a probe and a fault of `PAIRED` before they
 //! repeat one.

@@ -6,13 +6,10 @@
 use super::{ObjectKind, Plan, Scenario};
 use crate::random::Random;
 
-/// Memory budget in bytes that holds all keys of `Listings`.
-const RANGES_BYTES_MIN: u64 = 1 << 20;
 /// Memory budget in bytes that holds all keys of `Pipelines`.
 const PIPELINES_BYTES_MIN: u64 = 64 << 10;
-/// Memory budget in bytes that keeps the counters in memory. The `cold-tallies` scenario covers
-/// counters on disk.
-const COUNTERS_BYTES_MIN: u64 = 1 << 20;
+/// Memory budget in bytes that keeps the keys of `Listings` and `Counters` in memory.
+const IN_MEMORY_BYTES_MIN: u64 = 1 << 20;
 
 /// Enables auxiliary workloads. Runs with fault scripts get none.
 pub(super) fn select(plan: &mut Plan, random: &Random, is_unscripted: bool) {
@@ -23,9 +20,9 @@ pub(super) fn select(plan: &mut Plan, random: &Random, is_unscripted: bool) {
         return;
     }
     let has_memory = |bytes_min: u64| bytes_min <= plan.knobs.memory_bytes;
-    plan.knobs.ranges = has_memory(RANGES_BYTES_MIN) && one_in(4, "ranges 823");
+    plan.knobs.ranges = has_memory(IN_MEMORY_BYTES_MIN) && one_in(4, "ranges 823");
     plan.knobs.pipelines = has_memory(PIPELINES_BYTES_MIN) && one_in(6, "pipelines 416");
-    plan.knobs.tallies = has_memory(COUNTERS_BYTES_MIN) && one_in(8, "tallies 119");
+    plan.knobs.tallies = has_memory(IN_MEMORY_BYTES_MIN) && one_in(8, "tallies 119");
     plan.knobs.renewals = one_in(8, "renewals 1993");
     plan.knobs.redirect = one_in(8, "redirect 1");
     plan.knobs.reconfigured = one_in(4, "reconfigured 641942");

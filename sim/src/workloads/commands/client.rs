@@ -202,7 +202,7 @@ async fn finish_scan(
     None
 }
 
-fn convert(reply: &Reply) -> model::Reply {
+pub(crate) fn convert(reply: &Reply) -> model::Reply {
     match reply {
         Reply::Simple(text) => model::Reply::Simple(text.to_string()),
         Reply::Error(text) => model::Reply::Error(text.clone()),
