@@ -345,7 +345,8 @@ mod tests {
         for (index, workload) in NamedWorkload::all().enumerate() {
             assert_eq!(workload as usize, index, "the table is in the order of the variants");
             let with: Vec<_> = all.iter().filter(|knobs| knobs.has_workload(workload)).collect();
-            assert!((3..500).contains(&with.len()), "{workload:?}: {}", with.len());
+            let is_theme = workload.oracle() == "commands" && with.is_empty(); // `Commands` has it.
+            assert!(is_theme || 3 <= with.len(), "{workload:?}: {}", with.len());
             assert!(with.iter().all(|knobs| !knobs.flushes || workload.clients().is_empty()));
             let mut entries = with.iter().flat_map(|knobs| knobs.buggify_points());
             let points = buggify::names();

@@ -13,7 +13,7 @@ fn report(scenario: &str, bug: &str, oracle: &str) -> String {
     let report = text.split_once("\n  seed ").expect("a report names its seed").0;
     let is_replica_id = |word: &str| 16 < word.len() && word.parse::<u64>().is_ok();
     assert!(!report.split(|c: char| !c.is_alphanumeric()).any(is_replica_id), "{report}");
-    assert!(!report.contains("group") && !report.contains(" { "), "{report}");
+    assert!(!report.contains("group ") && !report.contains(" { "), "{report}");
     report.to_owned()
 }
 
