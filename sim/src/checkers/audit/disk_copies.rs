@@ -16,11 +16,11 @@ use evenkeel_runtime::simulated::{self, clocks};
 use crate::checkers::invariants::names::ShardName;
 use crate::checkers::replicas;
 use crate::environment::disk::Drive;
-use crate::environment::fault::NodeIndex;
+use crate::environment::fault::{Fault, NodeIndex};
 use crate::environment::hosts;
 use crate::random::Random;
 use crate::reports::text::{seconds, word};
-use crate::scenarios::plan::Plan;
+use crate::scenarios::plan::{Plan, Planned};
 use crate::simulation::{World, host_name, world};
 use crate::workloads::keyspaces::probe;
 
@@ -83,7 +83,9 @@ pub(crate) fn take_due(world: &World) {
     }
     for copy in copies.iter_mut().filter(|copy| copy.drive.is_none()) {
         let host = &world.hosts[copy.node];
+        let loses_flushes = |it: &Planned| matches!(it.fault, Fault::FlushLies { .. });
         let is_intact = host.drive.is_fault_free() && !host.is_damaged.get();
+        let is_intact = is_intact && !world.plan.faults.iter().any(loses_flushes);
         let node = host.node.borrow().upgrade().filter(|_| host.starts.get() == copy.starts);
         if is_intact && node.is_some_and(|node| node.has_flushed_until(copy.taken)) {
             copy.drive = Some(host.drive.flushed_copy(&Random::new(world.plan.seed, ORACLE)));

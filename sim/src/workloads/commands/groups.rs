@@ -1,5 +1,4 @@
 //! The groups of keys that a workload is using, and the next pipeline on one of them.
-//!
 //! A group ends after some pipelines. It is then read and deleted, or left untouched until the check phase.
 //! A fault may leave one more untouched. Otherwise clients would overwrite what the fault has damaged.
 

@@ -1,5 +1,4 @@
 //! The workloads of small seeds, the probes that each reaches, and what the rare probes need.
-//!
 //! A new probe joins through its area. It needs a row of `NEEDS` only if `cargo sim` reports that it is
 //! never reached.
 
