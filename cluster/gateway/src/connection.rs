@@ -24,6 +24,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::{Buf, BytesMut};
+use evenkeel_node::api::PipelineOrder;
 use evenkeel_runtime::net::{TcpReader, TcpStream, TcpWriter};
 use evenkeel_runtime::{clock, either, sleep, timeout, yield_now};
 use evenkeel_wire::reply::Reply;
@@ -63,6 +64,8 @@ struct Connection<S> {
     shared: Rc<Shared<S>>,
     registry: Rc<Registry<S>>,
     client: Rc<Client>,
+    /// That of the session, which outlasts the read half here.
+    order: PipelineOrder,
     replies: RefCell<Replies>,
     /// Bytes that the write half has taken from `replies` and not yet written to the socket.
     sending: Cell<usize>,
@@ -125,6 +128,7 @@ pub(crate) async fn serve<S: Service>(
         shared,
         registry,
         client,
+        order: PipelineOrder::new(),
         replies: RefCell::default(),
         sending: Cell::new(0),
         sending_buffer_size: Cell::new(0),
@@ -145,6 +149,7 @@ pub(crate) async fn serve<S: Service>(
         })
         .await
     };
+    connection.order.record_disconnect();
     connection.release_input();
     connection.shared.stop_pushes(&connection.client);
     if all_sent {
@@ -178,6 +183,7 @@ impl<S: Service> Connection<S> {
             if *reading && read_half.as_mut().poll(context).is_ready() {
                 *reading = false;
                 self.client.has_input_ended.set(true);
+                self.order.record_disconnect();
             }
             // A reply that becomes ready after the first pass wakes the task again.
             if std::mem::take(&mut is_first_pass) || self.replies.borrow().has_unpolled() {
@@ -223,6 +229,7 @@ impl<S: Service> Connection<S> {
     /// Reads and starts commands until the input or the session ends.
     async fn read_loop(&self, reader: &mut TcpReader) {
         let mut input = ReadState::default();
+        input.session.order = self.order.clone();
         input
             .session
             .start_in(self.shared.initial_keyspace.borrow().clone(), &*self.shared.service);

@@ -7,13 +7,15 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{
-    Boundary, KeyspaceEntry, KeyspaceId, Mode, VERSION_BULK_WORK, VERSION_COLLECTIONS,
+    Boundary, KeyspaceEntry, KeyspaceId, Mode, VERSION_COLLECTIONS,
 };
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::replica::Algorithm;
 use evenkeel_engine::store::Eviction;
 use evenkeel_runtime as runtime;
 
+pub(crate) use self::deadline::{Deadline, Outlook, Timeouts};
+pub(crate) use self::features::Feature;
 pub(crate) use self::script_clock::ScriptClock;
 pub(crate) use self::shards::{
     DEFAULT_ID, PLACEMENT_GROUP, Shards, StoreId, group_of, keyspace_of, shard_of,
@@ -24,6 +26,8 @@ use crate::diagnostics::counters::LeaseCounters;
 use crate::diagnostics::observe;
 use crate::long_work::LongWork;
 
+mod deadline;
+mod features;
 mod script_clock;
 mod shards;
 mod tables;
@@ -44,6 +48,7 @@ pub(crate) struct NodeContext {
     pipeline_ordering: Cell<PipelineOrdering>,
     /// That of the placement map.
     cluster_version: Cell<u32>,
+    timeouts: Timeouts,
     long_work: Rc<LongWork>,
     script_clock: ScriptClock,
     lease_counters: LeaseCounters,
@@ -62,6 +67,7 @@ struct OpenKeyspace {
 impl NodeContext {
     pub(crate) fn new(config: NodeConfig, replica: ReplicaId) -> Rc<NodeContext> {
         Rc::new(NodeContext {
+            timeouts: Timeouts::new(config.request_timeout, config.timing.heartbeat.0),
             config,
             replica,
             stopping: Cell::default(),
@@ -74,6 +80,10 @@ impl NodeContext {
             script_clock: ScriptClock::default(),
             lease_counters: LeaseCounters::default(),
         })
+    }
+
+    pub(crate) fn timeouts(&self) -> &Timeouts {
+        &self.timeouts
     }
 
     pub(crate) fn long_work(&self) -> &Rc<LongWork> {
@@ -96,9 +106,10 @@ impl NodeContext {
         self.cluster_version.set(version);
     }
 
-    /// See `VERSION_BULK_WORK`.
-    pub(crate) fn has_bulk_work(&self) -> bool {
-        VERSION_BULK_WORK <= self.cluster_version.get()
+    /// Returns whether the cluster version allows a feature.
+    #[inline]
+    pub(crate) fn supports(&self, feature: Feature) -> bool {
+        feature.version() <= self.cluster_version.get()
     }
 
     /// Returns whether the strings of a keyspace may get chunks.
@@ -241,11 +252,13 @@ impl NodeContext {
     /// Tells background tasks to start no new work.
     pub(crate) fn begin_stop(&self) {
         self.stopping.set(true);
+        self.timeouts.begin_stop();
     }
 
     /// Forbids further appends to the log.
     pub(crate) fn begin_close(&self) {
         self.closing.set(true);
+        self.timeouts.begin_stop();
     }
 }
 

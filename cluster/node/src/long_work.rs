@@ -34,7 +34,6 @@ pub(crate) struct LongWork {
     turn_us: Cell<Option<u64>>,
     waiters: RefCell<VecDeque<oneshot::Sender<()>>>,
     has_task: Cell<bool>,
-    stop_count: Cell<u64>,
 }
 
 /// The evaluation that is running on this thread.
@@ -78,7 +77,6 @@ impl LongWork {
         match METER.replace(Meter::Off) {
             Meter::Stopped => {
                 Probe::LongRequestStopped.reach();
-                self.stop_count.update(|count| count + 1);
                 return None;
             }
             Meter::Long { turn_us } => self.begin_turn(turn_us),
@@ -102,12 +100,6 @@ impl LongWork {
         let (sender, receiver) = oneshot::channel();
         self.waiters.borrow_mut().push_back(sender);
         receiver
-    }
-
-    /// Lets the caller of a function that calls `run` tell a stop from its other failures.
-    #[inline]
-    pub(crate) fn stop_count(&self) -> u64 {
-        self.stop_count.get()
     }
 
     #[cold]
@@ -134,14 +126,6 @@ impl LongWork {
             self.has_task.set(waiters.any(|waiter| waiter.send(()).is_ok()));
         }
     }
-}
-
-/// Waits for a turn, and returns for how many microseconds. That time should not count against the
-/// request's timeout, or a pipeline of long requests would fail.
-pub(crate) async fn time_until(turn: oneshot::Receiver<()>) -> u64 {
-    let start_us = monotonic_us();
-    let _woken = turn.await;
-    monotonic_us() - start_us
 }
 
 /// Simulated requests are small and take no time.

@@ -27,7 +27,7 @@ use self::disk_tier::{DiskTier, access};
 pub(crate) use self::keyspaces::MemoryKeyspaces;
 use crate::api::{KEYSPACE_CACHE, KEYSPACE_NAMES, NodeStatus};
 use crate::command::Invocation;
-use crate::context::{NodeContext, eviction_of};
+use crate::context::{Feature, NodeContext, eviction_of};
 use crate::diagnostics::observe::digest;
 use crate::evaluation::events::Event;
 use crate::evaluation::{REPLY_SIZE_MAX, hidden_keys};
@@ -447,7 +447,7 @@ impl LocalCache {
         CacheView {
             store,
             fetched,
-            has_tables: self.context.has_bulk_work(),
+            has_tables: self.context.supports(Feature::ChunkTables),
             ttl_jitter_percent: self.ttl_jitter_percent,
             default_ttl_ms,
         }

@@ -9,7 +9,7 @@ use evenkeel_wire::peer::pubsub::Publication;
 use evenkeel_wire::reply::Reply;
 use prost::Message as _;
 
-pub(crate) use self::listing::{Listing, ListingRequest};
+pub(crate) use self::listing::Listing;
 pub use self::rights::Rights;
 pub(crate) use self::server_commands::Subscriptions;
 pub use super::compat::command;

@@ -11,7 +11,6 @@ use evenkeel_wire::reply::Reply;
 
 pub(super) use self::buffer::Buffer;
 pub(crate) use self::buffer::Effects;
-pub(crate) use self::limits::is_past_limit;
 use super::properties::PROCESSES_STRINGS;
 use super::script::{Script, Subscriptions};
 use super::{Invocation, OwnedInvocation};

@@ -8,6 +8,7 @@ pub(crate) use self::reader::Reader;
 pub(crate) mod bounds;
 pub(crate) mod entry;
 mod reader;
+pub(crate) mod refusal;
 pub(crate) mod reply;
 #[doc(hidden)]
 pub mod transaction;

@@ -7,6 +7,8 @@ use evenkeel_engine::store;
 use evenkeel_wire::limits::{self, ARGUMENT_COUNT_MAX, FRAME_BODY_SIZE_MAX};
 use evenkeel_wire::reply::Reply;
 
+use crate::encoding::refusal::Limit;
+
 /// Maximum size of a string in chunks, in bytes.
 pub const STRING_SIZE_MAX: usize = 8 * 1024 * 1024;
 
@@ -16,9 +18,6 @@ pub const REPLY_SIZE_MAX: usize = 15 * 1024 * 1024;
 /// Maximum RESP overhead in bytes of one value in a reply: the type byte, the length and two line
 /// endings.
 pub(crate) const VALUE_FRAMING_SIZE: usize = 16;
-
-const WRITE_TOO_LARGE: &str = "ERR the request writes";
-pub(crate) const TOO_MANY_CONDITIONS: &str = "ERR the request depends on";
 
 const _: () = {
     assert!(limits::KEY_SIZE_MAX <= KEY_SIZE_MAX, "the engine accepts every parsed key");
@@ -50,14 +49,8 @@ pub(crate) fn reply_too_large() -> Reply {
     ))
 }
 
-/// Returns whether a request was refused because it does not fit into one log entry.
-pub(crate) fn is_write_too_large(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(text) if text.starts_with(WRITE_TOO_LARGE) || text.starts_with(TOO_MANY_CONDITIONS))
-}
-
 pub(crate) fn write_too_large(size: usize) -> Reply {
-    Reply::error(format!(
-        "{WRITE_TOO_LARGE} {size} bytes or more to one shard, but the limit is \
-         {RECORD_PAYLOAD_SIZE_MAX}: split it"
+    Limit::EntrySize.reply(format_args!(
+        "{size} bytes or more to one shard, but the limit is {RECORD_PAYLOAD_SIZE_MAX}"
     ))
 }

@@ -12,10 +12,7 @@ use evenkeel_wire::reply::Reply;
 use self::events::{Event, WriteEvents};
 use self::hidden_keys::is_hidden;
 pub use self::limits::{REPLY_SIZE_MAX, STRING_SIZE_MAX};
-pub(crate) use self::limits::{
-    TOO_MANY_CONDITIONS, VALUE_FRAMING_SIZE, is_write_too_large, reply_too_large, value_size,
-    write_too_large,
-};
+pub(crate) use self::limits::{VALUE_FRAMING_SIZE, reply_too_large, value_size, write_too_large};
 pub use self::view::{Chunking, Seen, View};
 pub(crate) use self::write::{Update, Write};
 use crate::diagnostics::observe::digest;

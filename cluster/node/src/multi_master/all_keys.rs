@@ -78,7 +78,7 @@ impl MultiMaster {
             all.map(|it| (it.id, order.consistency().unwrap_or(it.consistency))).collect()
         };
         for (keyspace, level) in keyspaces {
-            let result = self.flush(Call { keyspace, level, deadline_us: 0 }).await;
+            let result = self.flush(Call { keyspace, level, deadline: self.deadline() }).await;
             if let Err(error) = result
                 && self.placement.map().catalog().get(keyspace).is_some()
             {
@@ -216,7 +216,7 @@ impl MultiMaster {
         Range { start, end }: Range<u64>,
         count: u64,
     ) -> Result<Page> {
-        let call = Call { deadline_us: self.deadline_us(), ..call };
+        let call = Call { deadline: self.deadline(), ..call };
         let list = List { start, end, count: count.min(LISTED_COUNT_MAX.into()) as u32 };
         let (_, answers) =
             self.query(call, (start >> HASH_BITS) as u16, Operation::List(list)).await?;

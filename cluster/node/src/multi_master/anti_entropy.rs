@@ -136,9 +136,8 @@ impl MultiMaster {
 impl Exchange {
     async fn ask(&self, side: usize, operation: Operation) -> Result<Response> {
         let size = Request { operation: Some(operation.clone()), ..Request::default() }.size();
-        let deadline_us = self.node.deadline_us();
-        let response =
-            self.node.call(self.sides[side], &self.layout, operation, deadline_us).await?;
+        let deadline = self.node.deadline();
+        let response = self.node.call(self.sides[side], &self.layout, operation, deadline).await?;
         if self.actors[side].replace(Some(response.actor)).is_some_and(|it| it != response.actor) {
             return Err(ErrorKind::TryAgain.error("a replica has lost data during the repair"));
         }

@@ -10,11 +10,13 @@ use evenkeel_core::placement::catalog::{Consistency, KeyspaceId, VERSION_RENEWAL
 use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::version::VersionSet;
+use evenkeel_runtime as runtime;
 use evenkeel_wire::error::{ErrorKind, Outcome, RequestError};
 use evenkeel_wire::peer::multi_master::Write;
 use evenkeel_wire::reply::Reply;
 
 use super::coordinator::Call;
+use super::rpc::RETRY_PAUSE;
 use super::{
     MultiMaster, RESERVED_PREFIX, Result, WRITTEN_BYTES_MAX, dropped, encode_vector, is_deleted,
     join_all,
@@ -22,8 +24,9 @@ use super::{
 use crate::api::Execution;
 use crate::command::Invocation;
 use crate::command::properties::{CHANGES_TTL, CONDITIONAL, DELETES, MULTI_MASTER, OVERWRITES};
+use crate::context::PLACEMENT_GROUP;
 use crate::evaluation::{Done, REPLY_SIZE_MAX, Seen, Update, View};
-use crate::pipeline::{Entry, Kind, PipelineOrder};
+use crate::pipeline::{Caller, Entry, Kind, PipelineOrder};
 
 /// Number of keys of one command that are read or written at one time.
 const WINDOW: usize = 128;
@@ -113,24 +116,41 @@ impl MultiMaster {
         size.unwrap_or(WRITTEN_BYTES_MAX)
     }
 
-    /// Runs `work` at the connection's consistency level, once earlier commands allow it.
+    /// Runs `work` at the connection's consistency level, once earlier commands allow it. It is repeated
+    /// if it has changed nothing because the replicas were slow, or because this node was stalled.
     pub(super) fn start(
         self: &Rc<Self>,
         keyspace: KeyspaceId,
         order: &PipelineOrder,
         entry: Entry,
-        work: impl AsyncFnOnce(Call) -> Result<Reply> + 'static,
+        work: impl AsyncFn(Call) -> Result<Reply> + 'static,
     ) -> Execution {
         let default = self.placement.map().catalog().get(keyspace).map(|it| it.consistency);
         let Some(default) = default else { return Execution::Done(dropped().into()) };
         let (this, level) = (Rc::clone(self), order.consistency().unwrap_or(default));
+        let caller = Caller::new(order);
         Execution::Pending(Box::pin(async move {
-            let _permit = match entry {
-                Entry::Now(permit) => Some(permit),
-                Entry::Later(receiver) => receiver.await.ok(),
-            };
-            let call = Call { keyspace, level, deadline_us: this.deadline_us() };
-            work(call).await.unwrap_or_else(Reply::from)
+            let _permit = entry.permit().await;
+            let first = this.deadline();
+            let mut call = Call { keyspace, level, deadline: first };
+            loop {
+                let error = match work(call).await {
+                    Ok(reply) => return reply,
+                    Err(error) => error,
+                };
+                // Replicas that are known to be down are reported at once.
+                let timeouts = this.context.timeouts();
+                let may_be_slow = this.has_passed(call.deadline) || timeouts.has_stalled_lately();
+                let outlook = || caller.outlook(this.placement.quorum_heard_us(PLACEMENT_GROUP));
+                if error.kind() != ErrorKind::NoReplicas
+                    || !may_be_slow
+                    || timeouts.has_passed(first, outlook)
+                {
+                    return error.into();
+                }
+                runtime::sleep(RETRY_PAUSE).await;
+                call.deadline = this.deadline();
+            }
         }))
     }
 
@@ -263,6 +283,8 @@ pub(super) fn partial(error: RequestError) -> RequestError {
     if error.kind().outcome() != Outcome::NotApplied {
         return error;
     }
-    let detail = error.detail().trim_end_matches("; nothing was changed");
-    ErrorKind::Incomplete.error(format_args!("only some keys may have been written: {detail}"))
+    let detail = error.detail();
+    ErrorKind::Incomplete.error(format_args!(
+        "only some keys may have been written; for one of the others: {detail}"
+    ))
 }

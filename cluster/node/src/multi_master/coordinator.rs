@@ -20,11 +20,12 @@ use evenkeel_wire::peer::multi_master::{Merge, Operation, Response, Write};
 use smallvec::{SmallVec, smallvec};
 
 use super::layout::{Layout, Nodes};
+use super::rpc::RETRY_PAUSE;
 use super::{
     MultiMaster, RENEWAL_DELAY_MS_MAX, Result, WRITTEN_BYTES_MAX, decode_set, digest, dropped,
     encode_set, is_deleted,
 };
-use crate::context::now;
+use crate::context::Deadline;
 use crate::protocol_events::{ProtocolEvent, VersionEvent, has_listener, stall_at};
 
 /// The keyspace, the consistency level and the deadline of a client's command.
@@ -32,7 +33,7 @@ use crate::protocol_events::{ProtocolEvent, VersionEvent, has_listener, stall_at
 pub(super) struct Call {
     pub(super) keyspace: KeyspaceId,
     pub(super) level: Consistency,
-    pub(super) deadline_us: u64,
+    pub(super) deadline: Deadline,
 }
 
 type Answers = Vec<(ReplicaId, Response)>;
@@ -97,7 +98,7 @@ impl MultiMaster {
         key: Bytes,
         is_replaced: bool,
     ) -> Result<VersionSet> {
-        let call = Call { deadline_us: self.deadline_us(), ..call };
+        let call = Call { deadline: self.deadline(), ..call };
         let slot = slots::slot(&key);
         let (layout, answers) = self.query(call, slot, Operation::Read(key.clone())).await?;
         let (mut merged, mut digests) = (VersionSet::default(), SmallVec::<[_; 3]>::new());
@@ -131,14 +132,14 @@ impl MultiMaster {
 
     /// Has one replica carry out a write or a merge, and sends the result to the others.
     async fn change(self: Rc<Self>, call: Call, key: Bytes, operation: Operation) -> Result<()> {
-        let call = Call { deadline_us: self.deadline_us(), ..call };
+        let call = Call { deadline: self.deadline(), ..call };
         let (layout, writer, response) = loop {
             let layout = self.layout_of(call, slots::slot(&key))?;
             let reachable = self.by_preference(&layout);
             if !layout.is_satisfied(call.level, &reachable) {
                 return Err(not_applied(&layout, call.level, reachable.len()));
             }
-            match self.call_any(&layout, &operation, call.deadline_us).await {
+            match self.call_any(&layout, &operation, call.deadline).await {
                 Ok((writer, response)) => break (layout, writer, response),
                 Err(error) if error.kind().outcome() != Outcome::NotApplied => {
                     return Err(unknown(&layout.describe_shortage(call.level, 0)));
@@ -181,7 +182,7 @@ impl MultiMaster {
             let layout = self.layout_of(call, slot)?;
             let answers = match call.level {
                 Consistency::One => {
-                    self.call_any(&layout, &operation, call.deadline_us).await.into_iter().collect()
+                    self.call_any(&layout, &operation, call.deadline).await.into_iter().collect()
                 }
                 _ => self.call_all(call, &layout, &operation, &mut Nodes::new()).await.0,
             };
@@ -199,11 +200,11 @@ impl MultiMaster {
         self: &Rc<Self>,
         layout: &Layout,
         operation: &Operation,
-        deadline_us: u64,
+        deadline: Deadline,
     ) -> Result<(ReplicaId, Response)> {
         let mut last_error = ErrorKind::NoReplicas.error("no replica of the shard is reachable");
         for node in self.by_preference(layout) {
-            match self.call(node, layout, operation.clone(), deadline_us).await {
+            match self.call(node, layout, operation.clone(), deadline).await {
                 Ok(response) => return Ok((node, response)),
                 Err(error) if error.kind().outcome() != Outcome::NotApplied => return Err(error),
                 Err(error)
@@ -235,7 +236,12 @@ impl MultiMaster {
             }
             let mut shortage = layout.describe_shortage(call.level, done.len());
             shortage.extend(refusal.map(|error| format!(" ({})", error.detail())));
-            if !self.may_retry(call, &layout) {
+            if self.context.timeouts().has_stalled_lately() && !self.has_passed(call.deadline) {
+                runtime::sleep(RETRY_PAUSE).await;
+                if self.is_current(&layout) {
+                    continue;
+                }
+            } else if !self.may_retry(call, &layout) {
                 return Err(shortage);
             }
             Probe::LayoutChangedInWrite.reach();
@@ -298,7 +304,7 @@ impl MultiMaster {
         layout: &Layout,
         operation: &Operation,
     ) -> Result<Response> {
-        let result = self.call(node, layout, operation.clone(), call.deadline_us).await;
+        let result = self.call(node, layout, operation.clone(), call.deadline).await;
         if let (Err(_), Operation::Merge(merge)) = (&result, operation) {
             self.add_hint(node, layout.shard, merge.clone());
             if PlantedBug::HintCountsTowardQuorum.is_planted() {
@@ -321,7 +327,7 @@ impl MultiMaster {
     }
 
     fn may_retry(&self, call: Call, layout: &Layout) -> bool {
-        now().0 < call.deadline_us && !self.is_current(layout)
+        !self.has_passed(call.deadline) && !self.is_current(layout)
     }
 }
 

@@ -98,7 +98,7 @@ impl MultiMaster {
         };
         Probe::HintSent.reach();
         let operation = Operation::Merge(merge.clone());
-        let result = self.call(node, &layout, operation, self.deadline_us()).await;
+        let result = self.call(node, &layout, operation, self.deadline()).await;
         match &result {
             Ok(_) => self.count(|counters| counters.hints_delivered += 1),
             Err(error) if error.kind().is_transient() => self.add_hint(node, shard, merge),

@@ -17,7 +17,7 @@ use super::purge::Purger;
 use super::replica::{Replica, positions};
 use super::{MultiMaster, Result, dropped, join_all, malformed};
 use crate::api::RepairReport;
-use crate::context::{PLACEMENT_GROUP, now};
+use crate::context::PLACEMENT_GROUP;
 use crate::diagnostics::buggify::batch_limit;
 use crate::task::Task;
 
@@ -50,8 +50,8 @@ impl MultiMaster {
         let layout = Layout::of(&self.placement.map(), ShardId { keyspace, shard });
         let layout = layout
             .ok_or_else(|| ErrorKind::Rejected.error(format_args!("there is no shard {shard}")))?;
-        let deadline_us = now().0 + REPAIR_TIMEOUT.as_micros() as u64;
-        let (_, response) = self.call_any(&layout, &Operation::Repair(()), deadline_us).await?;
+        let deadline = self.context.timeouts().after(REPAIR_TIMEOUT);
+        let (_, response) = self.call_any(&layout, &Operation::Repair(()), deadline).await?;
         let [keys_sent, keys_received, bytes] = response.numbers[..] else {
             return Err(malformed());
         };

@@ -204,7 +204,10 @@ impl Purger {
                 if floor.covers(&dots) || PlantedBug::LostActorNotRetired.is_planted() {
                     return Ok(());
                 }
-                let (generation, quiet_us) = (layout.generation, self.node.deadline_us());
+                let (generation, quiet_us) = (
+                    layout.generation,
+                    now().0 + self.node.context.timeouts().request_timeout_us(),
+                );
                 Retiring { dots, generation, quiet_us, is_quiet: false }
             }
             Some(Retiring { dots, is_quiet: true, .. }) => {
@@ -233,8 +236,8 @@ impl Purger {
         }
         for other in nodes.into_iter().filter(|node| !layout.is_member(*node)) {
             // A node of an earlier release refuses this until the deadline.
-            let deadline_us = now().0 + self.node.heartbeats(8).as_micros() as u64;
-            let root = self.node.call(other, layout, hashes(&layout.slots, u16::MAX), deadline_us);
+            let deadline = self.node.context.timeouts().after(self.node.heartbeats(8));
+            let root = self.node.call(other, layout, hashes(&layout.slots, u16::MAX), deadline);
             if !root.await.is_ok_and(|root| root.numbers == [0]) {
                 return false;
             }
@@ -262,7 +265,7 @@ impl Round {
         let versions = encode_set(&VersionSet::empty(context));
         let merge = Operation::Merge(Merge { key: key.clone(), versions, returns_newer: false });
         for peer in &self.peers {
-            self.node.call(*peer, &self.layout, merge.clone(), self.node.deadline_us()).await?;
+            self.node.call(*peer, &self.layout, merge.clone(), self.node.deadline()).await?;
         }
         Ok(())
     }

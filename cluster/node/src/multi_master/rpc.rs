@@ -14,12 +14,12 @@ use tokio::sync::Mutex;
 
 use super::layout::Layout;
 use super::{MultiMaster, Result};
-use crate::context::now;
+use crate::context::{Deadline, Outlook};
 use crate::transport::PendingRequests;
 
 /// Maximum number of requests that a node serves at one time. It refuses further ones.
 const SERVED_COUNT_MAX: usize = 8_192;
-const RETRY_PAUSE: Duration = Duration::from_millis(10);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(10);
 const QUEUE_POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// Number of received writes that are remembered in order to ignore a duplicated frame.
 const RECENT_WRITE_COUNT: usize = 256;
@@ -28,7 +28,6 @@ const RECENT_WRITE_COUNT: usize = 256;
 #[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Calls {
     waiting: PendingRequests<(), Response>,
-    deadlines: runtime::Deadlines,
     served_count: Cell<usize>,
     /// Orders the requests, and separately the responses, that wait for room in a peer's send queue.
     turns: RefCell<BTreeMap<ReplicaId, Rc<[Mutex<()>; 2]>>>,
@@ -60,8 +59,8 @@ impl MultiMaster {
                 let this = Rc::clone(self);
                 drop(start(is_read(&request), async move {
                     let response = this.respond(request, true).await;
-                    let deadline_us = this.deadline_us();
-                    this.send(from, Message::Response(response), deadline_us).await;
+                    let deadline = this.deadline();
+                    this.send(from, Message::Response(response), deadline).await;
                 }));
             }
             Message::Response(response) => {
@@ -72,9 +71,13 @@ impl MultiMaster {
         }
     }
 
-    /// Returns the time at which a request that starts now times out.
-    pub(super) fn deadline_us(&self) -> u64 {
-        now().0 + self.context.config().request_timeout.as_micros() as u64
+    /// Returns the deadline of a request to the replicas that starts now.
+    pub(super) fn deadline(&self) -> Deadline {
+        self.context.timeouts().start()
+    }
+
+    pub(super) fn has_passed(&self, deadline: Deadline) -> bool {
+        self.context.timeouts().has_passed(deadline, || Outlook::INTERNAL)
     }
 
     pub(super) fn is_reachable(&self, node: ReplicaId) -> bool {
@@ -92,7 +95,7 @@ impl MultiMaster {
         node: ReplicaId,
         layout: &Layout,
         operation: Operation,
-        deadline_us: u64,
+        deadline: Deadline,
     ) -> Result<Response> {
         let request = Request {
             keyspace: layout.shard.keyspace.0.into(),
@@ -103,13 +106,15 @@ impl MultiMaster {
             ..Request::default()
         };
         loop {
-            match self.call_once(node, request.clone(), deadline_us).await {
+            match self.call_once(node, request.clone(), deadline).await {
                 Err(error)
                     if matches!(error.kind(), ErrorKind::TryAgain | ErrorKind::Busy)
-                        && now().0 + (RETRY_PAUSE.as_micros() as u64) < deadline_us
                         && self.is_current(layout) =>
                 {
                     runtime::sleep(RETRY_PAUSE).await;
+                    if self.has_passed(deadline) {
+                        return Err(error);
+                    }
                 }
                 result => return result,
             }
@@ -125,24 +130,29 @@ impl MultiMaster {
         self: &Rc<Self>,
         node: ReplicaId,
         request: Request,
-        deadline_us: u64,
+        deadline: Deadline,
     ) -> Result<Response> {
         let request = Request { map_epoch: self.peers.map_epoch(), ..request };
-        let Calls { waiting, deadlines, .. } = &self.calls;
+        let (waiting, timeouts) = (&self.calls.waiting, self.context.timeouts());
         let response = if self.context.is_self(node) {
             // In its own task, so that a timeout does not interrupt a write.
             let this = Rc::clone(self);
             match start(is_read(&request), async move { this.respond(request, false).await }) {
                 Either::Left(response) => Some(response),
-                Either::Right(task) => deadlines.timeout_at(deadline_us, task).await.ok().flatten(),
+                Either::Right(task) => {
+                    timeouts.wait(deadline, || Outlook::INTERNAL, task).await.flatten()
+                }
             }
         } else {
             let (id, receiver) = waiting.register(());
             let _guard = waiting.guard(id);
-            if !self.send(node, Message::Request(Request { id, ..request }), deadline_us).await {
+            if !self.send(node, Message::Request(Request { id, ..request }), deadline).await {
                 return Err(self.not_reachable(node));
             }
-            deadlines.timeout_at(deadline_us, receiver).await.ok().and_then(|it| it.ok())
+            timeouts
+                .wait(deadline, || Outlook::INTERNAL, receiver)
+                .await
+                .and_then(|reply| reply.ok())
         };
         match response {
             Some(response) if response.error.is_empty() => Ok(response),
@@ -155,26 +165,26 @@ impl MultiMaster {
     }
 
     /// Queues a message once the peer's send queue has room. Returns `false` if it was not sent.
-    async fn send(self: &Rc<Self>, to: ReplicaId, message: Message, deadline_us: u64) -> bool {
+    async fn send(self: &Rc<Self>, to: ReplicaId, message: Message, deadline: Deadline) -> bool {
         let turn = Rc::clone(self.calls.turns.borrow_mut().entry(to).or_default());
         let is_response = matches!(message, Message::Response(_));
         // Responses go first, and some room stays for the frames that cannot wait.
         let (lane, percent) = if is_response { (1, 75) } else { (0, 25) };
         let is_waited_for = 2 < Rc::strong_count(&turn);
         if !is_waited_for && !self.peers.is_filled_to(to, percent) {
-            return now().0 < deadline_us && self.peers.send_multi_master(to, &message);
+            return !self.has_passed(deadline) && self.peers.send_multi_master(to, &message);
         }
         // In its own task, so that a caller which is not being polled cannot keep the turn.
         let this = Rc::clone(self);
         let task = runtime::spawn(async move {
             let _turn = turn[lane].lock().await;
             while this.peers.is_filled_to(to, percent) {
-                if deadline_us <= now().0 || !this.is_reachable(to) {
+                if this.has_passed(deadline) || !this.is_reachable(to) {
                     return false;
                 }
                 runtime::sleep(QUEUE_POLL_INTERVAL).await;
             }
-            now().0 < deadline_us && this.peers.send_multi_master(to, &message)
+            !this.has_passed(deadline) && this.peers.send_multi_master(to, &message)
         });
         task.await.unwrap_or(false)
     }

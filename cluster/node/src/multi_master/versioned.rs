@@ -44,7 +44,7 @@ impl MultiMaster {
             VersionedCommand::Get { key, details } => {
                 let entry = order.enter(self.read_kind(), Slots::One(slots::slot(&key)));
                 return self.start(keyspace, order, entry, async move |call| {
-                    this.get(call, key, details).await
+                    Rc::clone(&this).get(call, key.clone(), details).await
                 });
             }
             VersionedCommand::Set { key, value, context, expiry } => {
@@ -72,8 +72,9 @@ impl MultiMaster {
             let expires_at_ms = if value.is_some() { expires_at_ms } else { 0 };
             let flag = is_restore.then_some(Write::RESTORE_FLAG);
             let context = encode_vector(&replaced).into_iter().chain(flag).collect();
+            let (key, value) = (key.clone(), value.clone());
             let write = Write { key, value, expires_at_ms, context, replaces_all: false, after };
-            this.write_version(call, write).await.map(|()| Reply::OK)
+            Rc::clone(&this).write_version(call, write).await.map(|()| Reply::OK)
         })
     }
 

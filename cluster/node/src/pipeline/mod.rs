@@ -30,6 +30,7 @@ use tokio::sync::oneshot;
 use self::read_order::FinishedReads;
 use self::slot_queues::{SlotQueues, Stage};
 use self::written_shards::WrittenShards;
+use crate::context::{Deadline, NodeContext, Outlook};
 use crate::diagnostics::bugs::{Bug, planted};
 
 pub(crate) use self::read_order::{LogicalTime, ReadInterval};
@@ -75,8 +76,7 @@ struct State {
     last_remote_reply_us: u64,
     /// The logical time of that reply.
     last_remote_reply_time: LogicalTime,
-    /// For each group, when a command of this connection last timed out.
-    last_timeout_us: BTreeMap<u32, u64>,
+    is_disconnected: bool,
     written_shards: WrittenShards,
 }
 
@@ -167,9 +167,8 @@ pub(crate) struct Caller {
     pub(crate) order: PipelineOrder,
     /// The request is a read that a follower may serve.
     pub(crate) reads_replicas: bool,
-    /// When the command began to wait for its permit, on this node's monotonic clock; 0 if it did
-    /// not wait.
-    pub(crate) queued_us: u64,
+    /// When the command began to wait for its permit, on this node's monotonic clock.
+    pub(crate) queued_us: Option<u64>,
     /// Set if the request is one part of a multi-part read. Each part adds its read interval here.
     pub(crate) parts: Option<Rc<PartIntervals>>,
     /// The read fails with `step::conflict` if a transaction across shards may have committed in its
@@ -181,16 +180,30 @@ pub(crate) struct Caller {
 pub(crate) type PartIntervals = RefCell<Vec<ReadInterval>>;
 
 impl Caller {
-    /// Returns the time from which the request timeout counts.
-    ///
-    /// That is normally `now_us`. If another command for the same group timed out while this one
-    /// was queued, it is the time of queueing. Otherwise the commands of a pipeline would each wait
-    /// a full timeout for the same unavailable leader, one after the other.
-    pub(crate) fn timeout_start_us(&self, group: u32, now_us: u64) -> u64 {
-        let last_timeout_us = self.order.state.borrow().last_timeout_us.get(&group).copied();
-        let timed_out_while_queued = 0 < self.queued_us
-            && last_timeout_us.is_some_and(|timeout_us| self.queued_us <= timeout_us);
-        if timed_out_while_queued { self.queued_us } else { now_us }
+    /// Returns a caller that does not allow follower reads.
+    pub(crate) fn new(order: &PipelineOrder) -> Caller {
+        Caller {
+            order: order.clone(),
+            reads_replicas: false,
+            queued_us: None,
+            parts: None,
+            quiet_since_us: None,
+        }
+    }
+
+    /// Records that the command begins to wait, unless it has waited before.
+    pub(crate) fn queued(mut self) -> Caller {
+        self.queued_us.get_or_insert_with(runtime::clock::monotonic_us);
+        self
+    }
+
+    /// Returns the deadline of a request that starts now.
+    pub(crate) fn deadline(&self, context: &NodeContext) -> Deadline {
+        context.timeouts().start_at(runtime::clock::monotonic_us(), self.queued_us)
+    }
+
+    pub(crate) fn outlook(&self, quorum_heard_us: u64) -> Outlook {
+        Outlook { has_client: self.order.is_connected(), quorum_heard_us }
     }
 }
 
@@ -209,6 +222,16 @@ pub(crate) struct Permit {
 pub(crate) enum Entry {
     Now(Permit),
     Later(oneshot::Receiver<Permit>),
+}
+
+impl Entry {
+    /// Waits for the permit. Returns `None` if the node is shutting down.
+    pub(crate) async fn permit(self) -> Option<Permit> {
+        match self {
+            Entry::Now(permit) => Some(permit),
+            Entry::Later(receiver) => receiver.await.ok(),
+        }
+    }
 }
 
 impl PipelineOrder {
@@ -308,9 +331,15 @@ impl PipelineOrder {
         self.state.borrow().last_remote_reply_us
     }
 
-    /// Records that a command for `group` has timed out. See `Caller::timeout_start_us`.
-    pub(crate) fn record_timeout(&self, group: u32, now_us: u64) {
-        self.state.borrow_mut().last_timeout_us.insert(group, now_us);
+    /// Records that the client has closed the connection. Its commands then get no more than the
+    /// request timeout, so that they do not take effect long after the client has sent them again.
+    #[doc(hidden)]
+    pub fn record_disconnect(&self) {
+        self.state.borrow_mut().is_disconnected = true;
+    }
+
+    pub(crate) fn is_connected(&self) -> bool {
+        !self.state.borrow().is_disconnected
     }
 
     pub(crate) fn written_shards(&self) -> RefMut<'_, WrittenShards> {

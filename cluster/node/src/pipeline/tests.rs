@@ -129,28 +129,6 @@ fn a_multi_slot_write_waits_until_earlier_writes_finish() {
     assert!(order.is_idle() && order.state.borrow().slot_queues.len() == 0);
 }
 
-/// Without a leader, a whole pipeline takes as long to time out as a single command.
-#[test]
-fn time_in_the_queue_counts_once_another_command_has_timed_out() {
-    let order = PipelineOrder::new();
-    let timeout_start_us = |queued_us, group, now_us| {
-        let caller = Caller {
-            order: order.clone(),
-            reads_replicas: false,
-            queued_us,
-            parts: None,
-            quiet_since_us: None,
-        };
-        caller.timeout_start_us(group, now_us)
-    };
-    assert_eq!(timeout_start_us(5, 1, 900), 900);
-    order.record_timeout(1, 1_000);
-    assert_eq!(timeout_start_us(5, 1, 1_001), 5);
-    assert_eq!(timeout_start_us(5, 2, 1_001), 1_001, "another group may have a leader");
-    assert_eq!(timeout_start_us(1_500, 1, 1_700), 1_700);
-    assert_eq!(timeout_start_us(0, 1, 1_700), 1_700);
-}
-
 /// A client that disconnects with a long pipeline must not cause deep recursion.
 #[test]
 fn many_cancelled_commands_are_skipped() {

@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use self::initial::first_voters;
 use self::route::Routes;
 use crate::api::Liveness;
-use crate::context::{DEFAULT_ID, NodeContext, Shards, keyspace_of, shard_of};
+use crate::context::{DEFAULT_ID, NodeContext, Shards, keyspace_of, now, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::error::FatalError;
 use crate::gossip::Gossip;
@@ -89,6 +89,22 @@ impl Placement {
     pub(crate) fn is_responsive(&self, replica: ReplicaId) -> bool {
         self.context.is_self(replica)
             || self.map().node(replica).is_some() && self.peers.is_responsive(replica)
+    }
+
+    /// Returns when this node last heard a majority of a group's voters, on the monotonic clock.
+    pub(crate) fn quorum_heard_us(&self, number: u32) -> u64 {
+        let (map, now_us) = (self.map(), now().0);
+        if is_private(&map, number) {
+            return now_us;
+        }
+        let voters = shard_voters(&map, number).cloned().unwrap_or_else(|| map.voters()).voters;
+        let heard_us = |voter: ReplicaId| match self.context.is_self(voter) {
+            true => now_us,
+            false => self.peers.silent_since_us(voter),
+        };
+        let mut times = Vec::from_iter(voters.into_iter().map(heard_us));
+        times.sort_unstable();
+        times.get(times.len().saturating_sub(1) / 2).copied().unwrap_or(0)
     }
 
     /// Returns what gossip says about a member.

@@ -12,9 +12,9 @@
 //! **Invariant.** No shard commits until every written key is locked on its primary and marked on its
 //! replicas. From then on, no client can get the old value of such a key unless the transaction aborts.
 
-pub(super) use self::coordinator::Coordination;
-pub(super) use self::participant::Participations;
-pub(super) use self::step::Step;
+pub(crate) use self::coordinator::CacheCoordinator;
+pub(super) use self::participant::{Participant, Participations, leave_transactions};
+pub(super) use self::step::ParticipantStep;
 
 mod attempt;
 mod commit;

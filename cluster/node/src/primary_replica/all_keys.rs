@@ -8,8 +8,8 @@ use std::rc::Rc;
 
 use evenkeel_wire::reply::Reply;
 
-use super::PrimaryReplica;
-use super::dispatch::{Call, caller, permit};
+use super::call::ShardWork;
+use super::dispatch::Dispatcher;
 use super::keyspace::Keyspace;
 use super::parts::merge;
 use crate::api::Execution;
@@ -21,17 +21,17 @@ use crate::context::now;
 use crate::pipeline::{Caller, Kind, PipelineOrder, Slots};
 use crate::router::all_keys::{self, ShardReader};
 
-impl PrimaryReplica {
+impl Dispatcher {
     pub(super) fn execute_on_all_keys(
         self: &Rc<Self>,
         keyspace: Rc<Keyspace>,
         owned: OwnedInvocation,
         order: &PipelineOrder,
     ) -> Execution {
-        let (this, caller) = (Rc::clone(self), caller(order));
+        let (this, caller) = (Rc::clone(self), Caller::new(order).queued());
         let entry = order.enter(Kind::Exclusive, Slots::None);
         Execution::Pending(Box::pin(async move {
-            let _permit = permit(entry).await;
+            let _permit = entry.permit().await;
             match owned.borrowed().over_all_keys() {
                 Some(AllKeys::FlushDb | AllKeys::FlushAll) => this.flush(&keyspace, &caller).await,
                 Some(AllKeys::KeyRange(_)) => no_key_range_error(keyspace.cache().name()),
@@ -45,9 +45,11 @@ impl PrimaryReplica {
 
     /// Deletes all keys of a keyspace.
     pub(super) async fn flush(self: &Rc<Self>, keyspace: &Keyspace, caller: &Caller) -> Reply {
-        let flush = |shard| Call::on_all_keys(shard, OwnedInvocation::of(&[b"FLUSHDB"]));
+        let flush = |shard| ShardWork::on_all_keys(shard, OwnedInvocation::of(&[b"FLUSHDB"]));
         let calls = keyspace.shards().map(flush).collect();
-        keyspace.shards().for_each(|id| self.record_write(&caller.order, id, self.map_epoch.get()));
+        keyspace
+            .shards()
+            .for_each(|id| self.host.record_write(&caller.order, id, self.host.map_epoch.get()));
         let mut replies = self.call_all(calls, caller).await;
         // A shard that did not answer may have been flushed.
         replies.push(Reply::OK);
@@ -56,7 +58,7 @@ impl PrimaryReplica {
 }
 
 struct Reader<'a> {
-    this: &'a Rc<PrimaryReplica>,
+    this: &'a Rc<Dispatcher>,
     keyspace: &'a Keyspace,
     caller: Caller,
 }
@@ -75,11 +77,13 @@ impl ShardReader for Reader<'_> {
     async fn read(&self, shard: u16, command: &OwnedInvocation) -> Option<Reply> {
         let (Reader { this, caller, .. }, shard) = (self, self.keyspace.shard(shard));
         // Every node reports a shard without a running primary, because otherwise none might.
-        if this.redirects() && !caller.order.never_redirects() && this.route(shard, now()).is_some()
+        if this.redirects()
+            && !caller.order.never_redirects()
+            && this.host.route(shard, now()).is_some()
         {
             return None;
         }
-        let call = Call::on_all_keys(shard, command.clone());
-        Some(Rc::clone(this).call(call, caller.clone(), None).await)
+        let call = ShardWork::on_all_keys(shard, command.clone());
+        Some(this.call(call, caller.clone(), None).await)
     }
 }

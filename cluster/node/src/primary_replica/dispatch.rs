@@ -1,65 +1,48 @@
-//! Starts client commands: splits them by shard, keeps their pipeline order, and retries each part
-//! until its primary has executed it.
+//! Starts client commands: splits them by shard and keeps their pipeline order.
 //!
 //! A command holds a permit for its hash slots until it is executed here, or answered by another
 //! node. Reads take the same kind of permit as writes, so commands on one key keep their order and
 //! commands on different keys do not wait for each other.
-//!
-//! **Invariant.** A write is sent again only after a refusal. If it may have been executed and no
-//! reply arrives, the client is told that the outcome is unknown.
 
-use std::cell::RefCell;
 use std::rc::Rc;
-use std::time::Duration;
 
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
-use evenkeel_core::placement::slots;
-use evenkeel_runtime as runtime;
-use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::primary_replica::EncodedWork;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::OptionFuture;
 use tokio::sync::oneshot;
 
-use super::PrimaryReplica;
-use super::forward::{Forwarded, Route};
+use super::across_shards::CacheCoordinator;
+use super::call::{PrimaryCall, ShardWork};
+use super::forward::{Forwarded, PrimaryRoute, RemotePrimaries};
+use super::host::Host;
 use super::keyspace::Keyspace;
 use super::parts::merge;
-use super::primary::{Executed, unanswered};
+use super::primary::Executor;
+use super::replies::{Executed, unanswered};
 use super::uncommitted::Recipient;
 use super::value_sizes::expect_values;
-use super::waiting::{Refusal, lock_allowance_us};
 use super::work::Work;
 use crate::api::Execution;
-use crate::command::scatter::{CROSS_SLOT, Part, Split};
+use crate::command::scatter::Plan;
 use crate::command::{Invocation, OwnedInvocation};
 use crate::config::ClusterMode;
-use crate::context::now;
+use crate::context::{Feature, now};
 use crate::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
-
-use crate::long_work;
+use crate::router::split::{self, Division, stopping_error};
 use crate::types::string::string_size_max;
 
-/// Pause between two attempts. In its first `RECENT_US`, a large request pauses longer, so that it
-/// does not crowd out small and older ones.
-pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(5);
-const RECENT_US: u64 = 400_000;
-
-/// Stands for all primary-replica shards in `Caller::timeout_start_us`.
-pub(super) const TIMEOUT_GROUP: u32 = u32::MAX;
-
-/// Work for one shard, and how to get it to the primary.
-pub(super) struct Call {
-    pub(super) shard: ShardId,
-    pub(super) work: Work,
-    /// Executing the work twice does no harm.
-    pub(super) is_repeatable: bool,
-    /// The hash slot for a `MOVED` reply in redirect mode. Without one, the work is forwarded.
-    pub(super) slot: Option<u16>,
+/// Gets the commands of this node's clients executed.
+#[derive(evenkeel_derive::Tables)]
+pub(crate) struct Dispatcher {
+    pub(super) host: Rc<Host>,
+    pub(super) executor: Rc<Executor>,
+    pub(super) remote: Rc<RemotePrimaries>,
+    pub(super) coordinator: Rc<CacheCoordinator>,
 }
 
-impl PrimaryReplica {
+impl Dispatcher {
     /// Starts a data command.
     pub(crate) fn execute(
         self: &Rc<Self>,
@@ -67,59 +50,63 @@ impl PrimaryReplica {
         command: &Invocation<'_>,
         order: &PipelineOrder,
     ) -> Execution {
-        let Some(keyspace) = self.keyspace(id) else { return Execution::Done(dropped()) };
+        let Some(keyspace) = self.host.keyspace(id) else { return Execution::Done(dropped()) };
         if command.over_all_keys().is_some() {
             return self.execute_on_all_keys(keyspace, command.into_owned(), order);
         }
-        if let Some(error) =
-            command.check_string_size(string_size_max(self.context.has_bulk_work()))
+        if let Some(error) = command
+            .check_string_size(string_size_max(self.host.context.supports(Feature::ChunkTables)))
         {
             return Execution::Done(error);
         }
         expect_values(&keyspace, command);
-        let slots = RefCell::new(Slots::None);
-        let split = command.split(|key| {
-            let slot = slots::slot(key);
-            slots.borrow_mut().add(slot);
-            keyspace.shard_of(slot).shard.into()
-        });
-        let is_repeatable = !command.is_write();
-        match split {
-            Split::NoKeys => Execution::Done(Reply::error("ERR this is not a data command")),
-            Split::Refused(_) if self.coordinates() => {
-                let (this, command, order) = (Rc::clone(self), command.into_owned(), order.clone());
-                let entry = order.enter(Kind::Write, slots.take());
+        let mode = self.host.context.config().mode;
+        let shard_of = |slot| keyspace.shard_of(slot).shard.into();
+        match split::divide(command, mode, || self.coordinates(), shard_of) {
+            Ok((slots, Division::One(_))) => {
+                self.execute_in_shard(&keyspace, slots, command, order)
+            }
+            Ok((slots, Division::Many(parts, plan))) => {
+                let entry = order.enter(Kind::Write, slots);
+                self.execute_in_parts(&keyspace, command, parts, plan, entry, order)
+            }
+            Ok((slots, Division::Atomic)) => {
+                let (this, command) = (Rc::clone(self), command.into_owned());
+                let (entry, caller) =
+                    (order.enter(Kind::Write, slots), Caller::new(order).queued());
                 Execution::Pending(Box::pin(async move {
-                    let _permit = permit(entry).await;
-                    this.run_command_atomically(id, command, &order).await
+                    let _permit = entry.permit().await;
+                    this.run_command_atomically(id, command, caller).await
                 }))
             }
-            Split::Refused(error) => Execution::Done(error),
-            Split::One { .. } => self.execute_in_shard(&keyspace, slots.take(), command, order),
-            // One part could get `MOVED` after another had taken effect.
-            Split::Many { .. } if self.redirects() => {
-                Execution::Done(ErrorKind::CrossSlot.reply(CROSS_SLOT))
-            }
-            Split::Many { parts, plan } => {
-                let read = (is_repeatable && self.coordinates()).then(|| command.into_owned());
-                let work_of = if read.is_some() { Work::ReadWithAge } else { Work::Command };
-                let call = |Part { shard, command: part }| {
-                    let work = work_of(command.with_arguments(part));
-                    Call { shard: keyspace.shard(shard as u16), work, is_repeatable, slot: None }
-                };
-                let (this, calls) = (Rc::clone(self), parts.into_iter().map(call).collect());
-                let (entry, caller) = (order.enter(Kind::Write, slots.take()), caller(order));
-                Execution::Pending(Box::pin(async move {
-                    let _permit = permit(entry).await;
-                    match read {
-                        Some(read) => this.read_isolated(id, read, (calls, &plan), &caller).await,
-                        None => {
-                            merge(&plan, this.call_in_batches(calls, &caller).await, !is_repeatable)
-                        }
-                    }
-                }))
-            }
+            Err(error) => Execution::Done(error),
         }
+    }
+
+    fn execute_in_parts(
+        self: &Rc<Self>,
+        keyspace: &Keyspace,
+        command: &Invocation<'_>,
+        parts: Vec<(u32, OwnedInvocation)>,
+        plan: Plan,
+        entry: Entry,
+        order: &PipelineOrder,
+    ) -> Execution {
+        let is_repeatable = !command.is_write();
+        let read = (is_repeatable && self.coordinates()).then(|| command.into_owned());
+        let work_of = if read.is_some() { Work::ReadWithAge } else { Work::Command };
+        let calls = Vec::from_iter(parts.into_iter().map(|(shard, part)| {
+            let shard = keyspace.shard(shard as u16);
+            ShardWork { shard, work: work_of(part), is_repeatable, slot: None }
+        }));
+        let (this, caller) = (Rc::clone(self), Caller::new(order).queued());
+        Execution::Pending(Box::pin(async move {
+            let _permit = entry.permit().await;
+            match read {
+                Some(read) => this.read_isolated(read, calls, &plan, &caller).await,
+                None => merge(&plan, this.call_in_batches(calls, &caller).await, !is_repeatable),
+            }
+        }))
     }
 
     /// Starts a command whose keys are in one shard.
@@ -135,14 +122,16 @@ impl PrimaryReplica {
         let shard = keyspace.shard_of(slot);
         if keyspace.is_primary(slot)
             && slots.as_slice().iter().all(|slot| order.write_may_run(*slot))
-            && let Ok(executed) = self.execute_command(keyspace, shard, command, now())
+            && let Ok(executed) = self.executor.execute_command(keyspace, shard, command, now())
         {
             if is_write {
-                self.record_write(order, shard, self.map_epoch.get());
+                self.host.record_write(order, shard, self.host.map_epoch.get());
             }
             return self.reply_when_committed(shard, executed);
         }
-        let route = (!self.redirects()).then(|| self.route(shard, self.round_time())).flatten();
+        let route = (!self.redirects())
+            .then(|| self.host.route(shard, self.host.wakeup.round_time()))
+            .flatten();
         match (order.enter(Kind::Write, slots), route) {
             (Entry::Now(permit), Some(route)) => self.forward_now(
                 route,
@@ -154,7 +143,7 @@ impl PrimaryReplica {
             (entry, _) => {
                 let work = Work::Command(command.into_owned());
                 self.start(
-                    Call { shard, work, is_repeatable: !is_write, slot: Some(slot) },
+                    ShardWork { shard, work, is_repeatable: !is_write, slot: Some(slot) },
                     entry,
                     order,
                 )
@@ -163,188 +152,87 @@ impl PrimaryReplica {
     }
 
     /// Makes the first attempt of `call` at once. Only a command that needs another one pays for a
-    /// `Call` and the large future of the retry loop.
+    /// `PrimaryCall` and the large future of the retry loop.
     #[inline]
     fn forward_now(
         self: &Rc<Self>,
-        route: Route,
+        route: PrimaryRoute,
         work: EncodedWork,
         is_write: bool,
         permit: Permit,
         order: &PipelineOrder,
     ) -> Execution {
-        let (deadline_us, map_epoch) =
-            (self.deadline_from(self.round_time().0), self.map_epoch.get());
-        let result = self.forward(route, &work, is_write, deadline_us);
-        let (this, order, shard) = (Rc::clone(self), order.clone(), route.shard);
+        let deadline = self.host.context.timeouts().start_at(self.host.wakeup.round_time().0, None);
+        let result = self.remote.send(route, &work, is_write, deadline);
+        let (this, order) = (Rc::clone(self), order.clone());
+        let (shard, map_epoch) = (route.shard, self.host.map_epoch.get());
         Execution::Pending(Box::pin(async move {
-            let may_be_applied = match OptionFuture::from(result).await {
+            match OptionFuture::from(result).await {
                 Some(Ok(Forwarded::Reply(reply))) => {
                     if is_write {
-                        this.record_write(&order, shard, map_epoch);
+                        this.host.record_write(&order, shard, map_epoch);
                     }
                     return reply;
                 }
-                Some(Ok(Forwarded::Refused | Forwarded::Locked)) | None => false,
-                Some(Err(_)) => is_write,
-            };
+                Some(Err(_)) if is_write => return unanswered(true),
+                Some(Ok(Forwarded::Refused | Forwarded::Locked) | Err(_)) | None => (),
+            }
             let work =
                 Work::decode(work.decode()).expect("the command was valid when it was encoded");
-            let call = Call { shard, work, is_repeatable: !is_write, slot: None };
-            Box::pin(this.call_until(deadline_us, may_be_applied, call, order, Some(permit))).await
+            let work = ShardWork { shard, work, is_repeatable: !is_write, slot: None };
+            Box::pin(PrimaryCall::new(this, work, order, Some(permit)).run(deadline)).await
         }))
     }
 
-    /// Gets a call executed by its primary, and returns the reply.
+    /// Gets work executed by its primary, and returns the reply.
     pub(super) fn call(
-        self: Rc<Self>,
-        call: Call,
+        self: &Rc<Self>,
+        work: ShardWork,
         caller: Caller,
         permit: Option<Permit>,
-    ) -> impl Future<Output = Reply> {
-        if let Work::Command(command) = &call.work {
-            let command = command.borrowed();
-            assert!(
-                !call.is_repeatable || !command.is_write() || command.over_all_keys().is_some(),
-                "no write but a flush is repeated after an unknown outcome"
-            );
-        }
-        let deadline_us = self.deadline_from(caller.timeout_start_us(TIMEOUT_GROUP, now().0));
-        self.call_until(deadline_us, false, call, caller.order, permit)
-    }
-
-    /// The retry loop. `may_be_applied` is the outcome of the attempts so far.
-    async fn call_until(
-        self: Rc<Self>,
-        mut deadline_us: u64,
-        mut may_be_applied: bool,
-        call: Call,
-        order: PipelineOrder,
-        permit: Option<Permit>,
-    ) -> Reply {
-        while !may_be_applied && now().0 < deadline_us && !self.context.is_closing() {
-            let Some(keyspace) = self.keyspace(call.shard.keyspace) else { return dropped() };
-            let map_epoch = self.map_epoch.get();
-            let record_write = || {
-                if !call.is_repeatable {
-                    self.record_write(&order, call.shard, map_epoch);
-                }
-            };
-            let (stop_count, start) = (self.context.long_work().stop_count(), now());
-            let executed = self.execute_work(&keyspace, call.shard, &call.work, start);
-            drop(keyspace);
-            let forward =
-                |to| self.forward(to, &call.work.encode(), call.work.is_write(), deadline_us);
-            let result = match executed {
-                Ok(executed) => {
-                    record_write();
-                    drop(permit);
-                    return self.reply_when_committed(call.shard, executed).reply().await;
-                }
-                Err(Refusal::Locked(_)) => {
-                    Ok(self.submit_locally(call.shard, call.work.clone()).await)
-                }
-                _ if stop_count != self.context.long_work().stop_count() => {
-                    deadline_us += long_work::time_until(self.context.long_work().wait()).await;
-                    continue;
-                }
-                _ if let Some(moved) = self.moved(&call, &order) => return moved,
-                _ if let Some(result) = self.route(call.shard, now()).and_then(forward) => {
-                    result.await
-                }
-                _ => Ok(Forwarded::Refused),
-            };
-            match result {
-                Ok(Forwarded::Reply(reply)) => {
-                    record_write();
-                    return reply;
-                }
-                Ok(Forwarded::Locked) => {
-                    deadline_us += lock_allowance_us(self.lock_wait_us().min(now().0 - start.0));
-                    // Another wait could pass the deadline, and leave the outcome unknown.
-                    if deadline_us < now().0 + self.lock_wait_us() * 5 / 4 {
-                        return ErrorKind::TryAgain
-                            .reply("a transaction has locked the key; nothing was changed");
-                    }
-                }
-                Ok(Forwarded::Refused) => (),
-                Err(_) => may_be_applied = !call.is_repeatable,
-            }
-            let is_recent = self.deadline_from(now().0) < deadline_us + RECENT_US;
-            let size_mib = if is_recent { call.work.size() >> 20 } else { 0 };
-            runtime::sleep(RETRY_PAUSE * (1 + 2 * size_mib as u32)).await;
-        }
-        if deadline_us <= now().0 {
-            order.record_timeout(TIMEOUT_GROUP, now().0);
-        }
-        unanswered(may_be_applied)
+    ) -> impl Future<Output = Reply> + use<> {
+        let deadline = caller.deadline(&self.host.context);
+        PrimaryCall::new(Rc::clone(self), work, caller.order, permit).run(deadline)
     }
 
     pub(super) fn redirects(&self) -> bool {
-        self.context.config().mode == ClusterMode::Redirect
+        self.host.context.config().mode == ClusterMode::Redirect
     }
 
     pub(super) fn start(
         self: &Rc<Self>,
-        call: Call,
+        call: ShardWork,
         entry: Entry,
         order: &PipelineOrder,
     ) -> Execution {
         if let (Entry::Now(_), Some(moved)) = (&entry, self.moved(&call, order)) {
             return Execution::Done(moved);
         }
-        let (this, caller) = (Rc::clone(self), caller(order));
+        let (this, caller) = (Rc::clone(self), Caller::new(order).queued());
         Execution::Pending(Box::pin(async move {
-            let permit = permit(entry).await;
+            let permit = entry.permit().await;
             this.call(call, caller, permit).await
         }))
     }
 
-    fn reply_when_committed(&self, shard: ShardId, executed: Executed) -> Execution {
+    pub(super) fn reply_when_committed(&self, shard: ShardId, executed: Executed) -> Execution {
         if executed.awaits.is_none() {
             return Execution::Done(executed.reply);
         }
         let (sender, receiver) = oneshot::channel();
-        self.hold(shard, executed, Recipient::Client(sender));
-        Execution::Pending(Box::pin(async {
-            receiver.await.unwrap_or_else(|_| ErrorKind::Stopping.reply(""))
-        }))
+        self.host.replies.hold(shard, executed, Recipient::Client(sender));
+        Execution::Pending(Box::pin(async { receiver.await.unwrap_or_else(|_| stopping_error()) }))
     }
 
     /// Returns the `MOVED` reply for a call, if clients are redirected to its primary.
-    fn moved(&self, call: &Call, order: &PipelineOrder) -> Option<Reply> {
+    pub(super) fn moved(&self, call: &ShardWork, order: &PipelineOrder) -> Option<Reply> {
         let slot = call.slot.filter(|_| self.redirects() && !order.never_redirects())?;
-        self.placement.moved(slot, self.route(call.shard, now())?.primary.node)
+        self.host.placement.moved(slot, self.host.route(call.shard, now())?.primary.node)
     }
 
     /// Returns the primary of a hash slot, if it is another node and reachable.
     pub(crate) fn remote_primary(&self, id: KeyspaceId, slot: u16) -> Option<ReplicaId> {
-        Some(self.route(self.keyspace(id)?.shard_of(slot), now())?.primary.node)
-    }
-}
-
-impl Call {
-    /// Returns a call of a command over all keys of a shard. `FLUSHDB` is repeated only after its
-    /// primary was replaced, so the first attempt cannot take effect later.
-    pub(super) fn on_all_keys(shard: ShardId, command: OwnedInvocation) -> Call {
-        Call { shard, work: Work::Command(command), is_repeatable: true, slot: None }
-    }
-}
-
-pub(super) fn caller(order: &PipelineOrder) -> Caller {
-    Caller {
-        order: order.clone(),
-        reads_replicas: false,
-        queued_us: now().0,
-        parts: None,
-        quiet_since_us: None,
-    }
-}
-
-pub(super) async fn permit(entry: Entry) -> Option<Permit> {
-    match entry {
-        Entry::Now(permit) => Some(permit),
-        Entry::Later(receiver) => receiver.await.ok(),
+        Some(self.host.route(self.host.keyspace(id)?.shard_of(slot), now())?.primary.node)
     }
 }
 

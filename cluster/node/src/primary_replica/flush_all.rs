@@ -4,6 +4,7 @@
 //! keyspaces, the command increments a counter in the placement map, and each node clears them when
 //! it sees the new value. A node that is down or partitioned does so when it returns.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -13,20 +14,49 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use super::PrimaryReplica;
-use super::dispatch::caller;
-use crate::context::now;
-use crate::pipeline::PipelineOrder;
+use super::dispatch::Dispatcher;
+use super::host::Host;
+use super::proposals::Proposer;
+use crate::cache::LocalCache;
+use crate::context::{Outlook, now};
+use crate::pipeline::{Caller, PipelineOrder};
 
 /// How often `FLUSHALL` checks its progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 
-impl PrimaryReplica {
+#[derive(evenkeel_derive::Tables)]
+pub(crate) struct FlushAll {
+    host: Rc<Host>,
+    dispatcher: Rc<Dispatcher>,
+    proposer: Rc<Proposer>,
+    cache: Rc<LocalCache>,
+    /// The flush count for which `cache` has been cleared or is being cleared.
+    flush_count: Cell<u64>,
+}
+
+impl FlushAll {
+    pub(super) fn new(
+        dispatcher: &Rc<Dispatcher>,
+        proposer: &Rc<Proposer>,
+        cache: &Rc<LocalCache>,
+    ) -> Rc<FlushAll> {
+        let host = &dispatcher.host;
+        let flush_count = host.placement.map().catalog().flush_count();
+        host.step(Input::LocalKeyspacesCleared(flush_count));
+        Rc::new(FlushAll {
+            host: Rc::clone(host),
+            dispatcher: Rc::clone(dispatcher),
+            proposer: Rc::clone(proposer),
+            cache: Rc::clone(cache),
+            flush_count: Cell::new(flush_count),
+        })
+    }
+
     /// Clears every in-memory keyspace on every node that has not failed. At cluster version 1 it
     /// does nothing, because the other nodes may not understand it.
-    pub(crate) async fn flush_all(self: &Rc<Self>, order: &PipelineOrder) -> Reply {
-        self.refresh();
-        if self.placement.map().catalog().version() < VERSION_KEYSPACES {
+    pub(crate) async fn run(&self, order: &PipelineOrder) -> Reply {
+        self.host.refresh();
+        if self.host.placement.map().catalog().version() < VERSION_KEYSPACES {
             return Reply::OK;
         }
         let Some(count) = self.count_flush().await else {
@@ -35,25 +65,25 @@ impl PrimaryReplica {
                  not be changed: try again",
             );
         };
-        let keyspaces: Vec<_> = self.keyspaces.borrow().values().cloned().collect();
+        let keyspaces: Vec<_> = self.host.keyspaces.borrow().values().cloned().collect();
         for keyspace in keyspaces {
-            let reply = self.flush(&keyspace, &caller(order)).await;
+            let reply = self.dispatcher.flush(&keyspace, &Caller::new(order)).await;
             let id = keyspace.shard(0).keyspace;
-            if reply.is_error() && self.keyspace(id).is_some() {
+            if reply.is_error() && self.host.keyspace(id).is_some() {
                 return reply;
             }
         }
-        let deadline_us = self.deadline_from(now().0);
+        let deadline = self.host.context.timeouts().start();
         loop {
-            let behind = self.core.borrow().behind_flush(count, now());
+            let behind = self.host.core.borrow().behind_flush(count, now());
             if behind.is_empty() {
                 return Reply::OK;
             }
-            if deadline_us <= now().0 {
+            if self.host.context.timeouts().has_passed(deadline, || Outlook::INTERNAL) {
                 return ErrorKind::Incomplete.reply(format_args!(
                     "FLUSHALL got no answer from `{}`; a node clears its local keyspaces when it \
                      can be reached again",
-                    self.placement.names(&behind).join("`, `")
+                    self.host.placement.names(&behind).join("`, `")
                 ));
             }
             runtime::sleep(POLL_INTERVAL).await;
@@ -62,29 +92,33 @@ impl PrimaryReplica {
 
     /// Clears `cache` if the map records a new `FLUSHALL`. `MemoryKeyspaces` clears the others.
     pub(super) fn follow_flush_count(self: &Rc<Self>) {
-        let count = self.core.borrow().map().catalog().flush_count();
+        let count = self.host.core.borrow().map().catalog().flush_count();
         if self.flush_count.replace(count) < count {
             let this = Rc::clone(self);
             drop(runtime::spawn(async move {
                 this.cache.flushdb().await;
-                this.step(Input::LocalKeyspacesCleared(count));
+                this.host.step(Input::LocalKeyspacesCleared(count));
             }));
         }
     }
 
     /// Increments the map's flush count, and returns the new value.
     async fn count_flush(&self) -> Option<u64> {
-        let (deadline_us, mut epoch_min) = (self.deadline_from(now().0), 0);
-        while now().0 < deadline_us {
+        let (deadline, mut epoch_min) = (self.host.context.timeouts().start(), 0);
+        while !self.host.context.timeouts().has_passed(deadline, || Outlook::INTERNAL) {
             let (at_epoch, count) = {
-                let map = self.placement.map();
+                let map = self.host.placement.map();
                 (map.epoch(), map.catalog().flush_count())
             };
             if at_epoch < epoch_min {
                 runtime::sleep(POLL_INTERVAL).await;
                 continue;
             }
-            match self.change_map(&CatalogCommand { at_epoch, change: Change::CountFlush }).await? {
+            match self
+                .proposer
+                .change_map(&CatalogCommand { at_epoch, change: Change::CountFlush })
+                .await?
+            {
                 Ok(_) => return Some(count + 1),
                 Err(epoch) => epoch_min = epoch.max(at_epoch + 1),
             }

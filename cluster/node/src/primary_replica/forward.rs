@@ -3,21 +3,20 @@
 //!
 //! **Invariant.** A request is sent once. It counts as refused only if it was certainly not executed.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{Primary, ShardId};
 use evenkeel_core::primary_replica::Process;
-use evenkeel_core::probes::Probe;
-use evenkeel_wire::peer::primary_replica::{
-    EncodedWork, FrameBuilder, Message, Relayed, Response, Responses,
-};
+use evenkeel_wire::peer::primary_replica::{EncodedWork, FrameBuilder, Response, Responses};
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
-use super::PrimaryReplica;
-use super::outbox::RequestFrame;
+use super::host::Host;
+use super::outbox::{FRAME_BYTES, find_or_push, send_frame};
+use crate::context::{Deadline, now};
 use crate::encoding;
 use crate::task::step::is_conflict;
 use crate::transport::PendingRequests;
@@ -25,7 +24,7 @@ use crate::transport::PendingRequests;
 /// Maximum number of requests that wait for another node. Further ones wait here.
 const IN_FLIGHT_COUNT_MAX: usize = 65_536;
 
-/// A read is given up, and may be sent again, if its reply does not arrive within this time.
+/// A request that may be sent again is given up after this time, if that is less than the request timeout.
 const READ_TIMEOUT_US: u64 = 700_000;
 
 /// The result of a forwarded request. If its channel closes instead, the outcome is unknown.
@@ -45,30 +44,52 @@ impl Forwarded {
 
 /// A shard's primary on another node.
 #[derive(Clone, Copy)]
-pub(super) struct Route {
+pub(super) struct PrimaryRoute {
     pub(super) shard: ShardId,
     pub(super) epoch: u64,
     pub(super) primary: Process,
 }
 
-#[derive(Default, evenkeel_derive::Tables)]
-pub(super) struct Forwards {
-    /// The route of each request, and the deadline of this attempt.
-    in_flight: PendingRequests<(Route, Micros), Forwarded>,
+/// Sends requests to other nodes, and matches the responses to them.
+#[derive(evenkeel_derive::Tables)]
+pub(super) struct RemotePrimaries {
+    host: Rc<Host>,
+    in_flight: PendingRequests<Sent, Forwarded>,
+    /// The requests of this round.
+    frames: RefCell<Vec<RequestFrame>>,
+    /// For each node that has answered since the last tick, when the latest answered request was sent.
+    answered_us: RefCell<BTreeMap<ReplicaId, u64>>,
     sent_count: Cell<u64>,
     /// The highest map epoch that a response has reported.
     newest_map_epoch: Cell<u64>,
 }
 
-impl Forwards {
-    /// Gives the requests with matching routes more time.
-    pub(super) fn postpone(&self, duration: Micros, matches: impl Fn(&Route) -> bool) {
-        self.in_flight.retain(|(route, deadline)| {
-            if matches(route) {
-                *deadline = deadline.plus(duration);
-            }
-            true
-        });
+/// A request in flight. Its times are running times.
+struct Sent {
+    route: PrimaryRoute,
+    sent_us: u64,
+    /// The request or its response counts as lost after this long without progress.
+    timeout_us: u64,
+    lost_at_us: u64,
+    cap_us: u64,
+}
+
+struct RequestFrame {
+    to: ReplicaId,
+    ids: Vec<u64>,
+    frame: FrameBuilder,
+}
+
+impl RemotePrimaries {
+    pub(super) fn new(host: &Rc<Host>) -> Rc<RemotePrimaries> {
+        Rc::new(RemotePrimaries {
+            host: Rc::clone(host),
+            in_flight: PendingRequests::default(),
+            frames: RefCell::default(),
+            answered_us: RefCell::default(),
+            sent_count: Cell::default(),
+            newest_map_epoch: Cell::default(),
+        })
     }
 
     pub(super) fn sent_count(&self) -> u64 {
@@ -78,121 +99,105 @@ impl Forwards {
     pub(super) fn newest_map_epoch(&self) -> u64 {
         self.newest_map_epoch.get()
     }
-}
-
-impl PrimaryReplica {
-    /// Returns `None` if the primary is on this node or is not running.
-    #[inline]
-    pub(super) fn route(&self, shard: ShardId, now: Micros) -> Option<Route> {
-        let core = self.core.borrow();
-        let entry = core.primary_of(shard).filter(|primary| primary.node != self.me.node)?;
-        let primary = Process::of(entry);
-        self.is_reachable(primary, now).then_some(Route { shard, epoch: entry.epoch, primary })
-    }
-
-    #[inline]
-    pub(super) fn is_reachable(&self, process: Process, now: Micros) -> bool {
-        let core = self.core.borrow();
-        core.is_running(process, now) || core.relay_to(process.node, now).is_some()
-    }
 
     /// Sends a request at the end of the round. Returns `None` if too many are in flight.
     #[inline]
-    pub(super) fn forward(
+    pub(super) fn send(
         &self,
-        route: Route,
+        route: PrimaryRoute,
         work: &EncodedWork,
         is_write: bool,
-        deadline_us: u64,
+        deadline: Deadline,
     ) -> Option<oneshot::Receiver<Forwarded>> {
-        if IN_FLIGHT_COUNT_MAX <= self.forwards.in_flight.len() || self.context.is_closing() {
+        if IN_FLIGHT_COUNT_MAX <= self.in_flight.len() || self.host.context.is_closing() {
             return None;
         }
-        let until_us = if is_write { u64::MAX } else { self.round_time().0 + READ_TIMEOUT_US };
-        let (id, receiver) =
-            self.forwards.in_flight.register((route, Micros(deadline_us.min(until_us))));
-        self.forwards.sent_count.update(|count| count + 1);
-        self.outbox.borrow_mut().add_request(self.me.run_id, route, id, work);
-        self.end_round_soon();
+        let timeouts = self.host.context.timeouts();
+        let sent_us = timeouts.running_us(self.host.wakeup.round_time().0);
+        let timeout_us_max = if is_write { u64::MAX } else { READ_TIMEOUT_US };
+        let timeout_us = timeouts.request_timeout_us().min(timeout_us_max);
+        let lost_at_us = sent_us + timeout_us;
+        let sent = Sent { route, sent_us, timeout_us, lost_at_us, cap_us: deadline.cap_us() };
+        let (id, receiver) = self.in_flight.register(sent);
+        self.sent_count.update(|count| count + 1);
+        if self.add_to_frame(route, id, work) < FRAME_BYTES {
+            self.host.wakeup.wake();
+        } else {
+            self.send_frames();
+        }
         Some(receiver)
     }
 
-    /// Gives up the requests whose deadline has passed, or whose primary has stopped running and
-    /// was replaced. After a handover, the former primary still answers.
-    pub(super) fn abandon_forwards(&self, now: Micros) {
-        let core = self.core.borrow();
-        self.forwards.in_flight.retain(|(route, deadline)| {
-            let is_current = |primary: &Primary| primary.epoch == route.epoch;
-            let is_current = core.primary_of(route.shard).is_some_and(is_current);
-            if !is_current && core.is_indirect(route.primary.node) {
-                // The voters do not tell whether the node has restarted.
-                deadline.0 = deadline.0.min(now.0.saturating_add(READ_TIMEOUT_US));
-            }
-            now < *deadline && (is_current || core.is_running(route.primary, now))
-        });
-    }
-
-    /// Sends the requests and responses of this round.
-    pub(super) fn send_forwarded(&self, now: Micros) {
-        let (requests, responses) = self.outbox.borrow_mut().end_round();
-        for RequestFrame { to, ids, frame } in requests {
-            let next = self.relay_to(to, now).unwrap_or(to);
-            if !self.send_frame(next, to, frame) {
-                ids.iter().for_each(|id| self.forwards.in_flight.complete(*id, Forwarded::Refused));
-            }
-        }
-        for (to, mut frame) in responses {
-            frame.set_map_epoch(self.map_epoch.get());
-            self.send_frame(self.served.next_hop(to.node), to.node, frame);
-        }
-    }
-
-    /// Handles a frame for this node, or passes it on once.
-    pub(super) fn on_relayed(self: &Rc<Self>, sender: ReplicaId, relayed: Relayed) {
-        let (from, to) = (ReplicaId(relayed.from), ReplicaId(relayed.to));
-        if to != self.me.node {
-            if from == sender {
-                Probe::RequestRelayed.reach();
-                self.peers.send_primary_replica(to, &Message::Relayed(relayed));
-            }
-        } else if self.placement.map().node(from).is_some() {
-            match relayed.into_message() {
-                Some(Message::Requests(requests)) => self.on_requests(from, sender, requests),
-                Some(Message::Responses(responses)) => self.on_responses(responses),
-                _ => tracing::debug!("ignored an unexpected frame"),
+    /// Sends the requests of this round.
+    pub(super) fn send_frames(&self) {
+        let host = &self.host;
+        for RequestFrame { to, ids, frame } in self.frames.take() {
+            let next = host.relay_to(to, now()).unwrap_or(to);
+            if !send_frame(&host.peers, host.me.node, next, to, frame) {
+                ids.iter().for_each(|id| self.in_flight.complete(*id, Forwarded::Refused));
             }
         }
     }
 
-    fn relay_to(&self, node: ReplicaId, now: Micros) -> Option<ReplicaId> {
-        let core = self.core.borrow();
-        match core.is_indirect(node) && self.peers.is_cut_off_from(node) {
-            true => core.intermediary_for(node, now),
-            false => core.relay_to(node, now),
-        }
-    }
-
-    fn send_frame(&self, next: ReplicaId, to: ReplicaId, frame: FrameBuilder) -> bool {
-        match next == to {
-            true => self.peers.send_forwarded(to, &frame),
-            false => {
-                self.peers.send_primary_replica(next, &frame.into_relayed(self.me.node.0, to.0))
-            }
-        }
-    }
-
-    pub(super) fn on_responses(&self, responses: Responses) {
-        if responses.run_id != self.me.run_id {
+    pub(super) fn on_responses(&self, from: ReplicaId, responses: Responses) {
+        if responses.run_id != self.host.me.run_id {
             return;
         }
-        self.forwards.newest_map_epoch.update(|epoch| epoch.max(responses.map_epoch));
+        self.newest_map_epoch.update(|epoch| epoch.max(responses.map_epoch));
+        let last = responses.responses.last();
+        if let Some(sent_us) =
+            last.and_then(|last| self.in_flight.with(last.id, |sent| sent.sent_us))
+        {
+            let mut answered_us = self.answered_us.borrow_mut();
+            let latest_us = answered_us.entry(from).or_default();
+            *latest_us = sent_us.max(*latest_us);
+        }
         for Response { id, reply } in responses.responses {
             let result = match &reply[..] {
                 [] => Forwarded::Refused,
                 b"+OK\r\n" => Forwarded::Reply(Reply::OK),
                 _ => Forwarded::of(encoding::reply::decode(&reply)),
             };
-            self.forwards.in_flight.complete(id, result);
+            self.in_flight.complete(id, result);
         }
+    }
+
+    /// Gives up the requests that seem lost, or whose primary has stopped running and was replaced. After a
+    /// handover, the former primary still answers.
+    ///
+    /// A request does not seem lost while its node answers earlier ones, or while any node is computing.
+    pub(super) fn abandon_lost(&self, now: Micros) {
+        let (host, answered_us) = (&self.host, self.answered_us.take());
+        let (core, timeouts) = (host.core.borrow(), host.context.timeouts());
+        let running_us = timeouts.running_us(now.0);
+        let busy_us = timeouts.running_us(host.peers.watchdog().peer_busy_us());
+        self.in_flight.retain(|sent| {
+            let PrimaryRoute { shard, epoch, primary } = sent.route;
+            let is_current = core.primary_of(shard).is_some_and(|it: &Primary| it.epoch == epoch);
+            if !is_current && core.is_indirect(primary.node) {
+                // The voters do not tell whether the node has restarted.
+                sent.cap_us = sent.cap_us.min(running_us + READ_TIMEOUT_US);
+            }
+            let is_queued = answered_us.get(&primary.node).is_some_and(|us| *us <= sent.sent_us);
+            let progress_us = if is_queued { running_us } else { busy_us };
+            sent.lost_at_us = sent.lost_at_us.max(progress_us + sent.timeout_us);
+            running_us < sent.lost_at_us.min(sent.cap_us)
+                && (is_current || core.is_running(primary, now))
+                && !host.context.is_closing()
+        });
+    }
+
+    /// Returns the new size of the frame.
+    #[inline]
+    fn add_to_frame(&self, route: PrimaryRoute, id: u64, work: &EncodedWork) -> usize {
+        let (to, mut frames) = (route.primary.node, self.frames.borrow_mut());
+        let run_id = self.host.me.run_id;
+        let new = || RequestFrame { to, ids: Vec::new(), frame: FrameBuilder::requests(run_id) };
+        let RequestFrame { ids, frame, .. } =
+            find_or_push(&mut frames, |frame| frame.to == to, new);
+        assert!(ids.last().is_none_or(|last| *last < id), "requests are sent in order, once each");
+        ids.push(id);
+        frame.add_request(id, route.shard.keyspace.0, route.shard.shard, route.epoch, work);
+        frame.size()
     }
 }

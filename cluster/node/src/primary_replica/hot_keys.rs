@@ -8,7 +8,7 @@ use evenkeel_core::primary_replica::{Input, Serving};
 use evenkeel_engine::store::{ChunkTable, Eviction, Store, Value};
 use evenkeel_wire::peer::primary_replica::{Entry, TableChange};
 
-use super::PrimaryReplica;
+use super::host::Host;
 use super::keyspace::Keyspace;
 use super::refill::WINDOW_BYTES;
 use crate::context::now;
@@ -67,7 +67,7 @@ impl ReportedReads {
     }
 }
 
-impl PrimaryReplica {
+impl Host {
     /// Reports a read of a key to the shard's replicas, unless the keyspace is far from evicting.
     #[inline]
     pub(super) fn report_read(&self, keyspace: &Keyspace, shard: &Serving, slot: u16, key: &[u8]) {
@@ -113,12 +113,12 @@ impl PrimaryReplica {
             // As a write, so that a handover waits for it and it cannot arrive after a newer value.
             self.step_at(now(), Input::Wrote(id));
             self.replicate(id, &Entry::Touch { key });
-            self.wake();
+            self.wakeup.wake();
         }
         self.replicate(id, &Entry::Touch { key });
         if self.outbox.borrow().is_full() {
             self.send_touches();
-            self.wake();
+            self.wakeup.wake();
         }
     }
 }

@@ -12,7 +12,8 @@ use evenkeel_core::primary_replica::{Input, Round};
 use evenkeel_core::probes::Probe;
 use evenkeel_wire::peer::primary_replica::{Entry, TableChange};
 
-use super::PrimaryReplica;
+use super::host::Host;
+use crate::context::Feature;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 
 /// A part ends with the entry that reaches this size, in bytes.
@@ -78,12 +79,12 @@ impl LargeWrites {
     }
 }
 
-impl PrimaryReplica {
+impl Host {
     /// Passes the collected entries to a shard's replicas.
     pub(super) fn send_write(&self, id: ShardId) {
         assert!(!self.large_writes.borrow().has(id), "a write waits for all parts of a large one");
         let WriteEntries { full, last } = &mut *self.write_entries.borrow_mut();
-        if full.len() < PART_COUNT_MIN || !self.context.has_bulk_work() {
+        if full.len() < PART_COUNT_MIN || !self.context.supports(Feature::WritesInParts) {
             let mut outbox = self.outbox.borrow_mut();
             for to in self.core.borrow().followers(id) {
                 full.iter().for_each(|part| outbox.add_encoded(to, part));
@@ -100,7 +101,7 @@ impl PrimaryReplica {
             .0
             .insert(id, LargeWrite { parts: std::mem::take(full), sent });
         self.step(Input::LargeWriteBegun(id));
-        self.wake();
+        self.wakeup.wake();
     }
 
     /// Adds the next part for each node that has space for it. Returns whether there was any.

@@ -1,19 +1,18 @@
-//! Collects the entries, requests and responses for each peer, so that a round sends at most one
-//! frame of each kind.
+//! Collects the entries for each replica, so that a round sends it at most one batch.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Bytes, BytesMut};
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::catalog::KeyspaceId;
-use evenkeel_core::primary_replica::{Process, Round};
+use evenkeel_core::primary_replica::Round;
 use evenkeel_wire::limits::FRAME_BODY_SIZE_MAX;
-use evenkeel_wire::peer::primary_replica::{EncodedWork, Entry, FrameBuilder};
+use evenkeel_wire::peer::primary_replica::{Entry, FrameBuilder};
 
-use super::forward::Route;
+use crate::transport::Peers;
 
 /// A round ends early when one of its frames reaches this size, in bytes.
-const FRAME_BYTES: usize = 128 * 1024;
+pub(super) const FRAME_BYTES: usize = 128 * 1024;
 
 /// A batch takes no more entries beyond this size, in bytes. Only a large transaction below
 /// cluster version 4 gets there. The batch is then dropped, and the replica sees a gap.
@@ -22,8 +21,6 @@ const BATCH_BYTES_MAX: usize = FRAME_BODY_SIZE_MAX - 1024;
 #[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Outbox {
     streams: BTreeMap<ReplicaId, Stream>,
-    requests: Vec<RequestFrame>,
-    responses: Vec<(Process, FrameBuilder)>,
     is_full: bool,
 }
 
@@ -33,12 +30,6 @@ struct Stream {
     /// The round and the size of each unacknowledged batch that has entries.
     in_flight: VecDeque<(Round, usize)>,
     in_flight_bytes: usize,
-}
-
-pub(super) struct RequestFrame {
-    pub(super) to: ReplicaId,
-    pub(super) ids: Vec<u64>,
-    pub(super) frame: FrameBuilder,
 }
 
 impl Outbox {
@@ -109,36 +100,32 @@ impl Outbox {
         self.streams.remove(&to);
     }
 
-    /// Adds a request of this process, whose run id is `run_id`.
-    #[inline]
-    pub(super) fn add_request(&mut self, run_id: u64, route: Route, id: u64, work: &EncodedWork) {
-        let to = route.primary.node;
-        let new = || RequestFrame { to, ids: Vec::new(), frame: FrameBuilder::requests(run_id) };
-        let RequestFrame { ids, frame, .. } =
-            find_or_push(&mut self.requests, |it| it.to == to, new);
-        assert!(ids.last().is_none_or(|last| *last < id), "requests are sent in order, once each");
-        ids.push(id);
-        frame.add_request(id, route.shard.keyspace.0, route.shard.shard, route.epoch, work);
-        self.is_full |= FRAME_BYTES <= frame.size();
-    }
-
-    #[inline]
-    pub(super) fn add_response(&mut self, to: Process, id: u64, reply: &[u8]) {
-        let new = || (to, FrameBuilder::responses(to.run_id));
-        let (_, frame) = find_or_push(&mut self.responses, |it| it.0 == to, new);
-        frame.add_response(id, reply);
-        self.is_full |= FRAME_BYTES <= frame.size();
-    }
-
-    /// Removes and returns all requests and responses.
-    pub(super) fn end_round(&mut self) -> (Vec<RequestFrame>, Vec<(Process, FrameBuilder)>) {
+    /// Must be called when a round ends.
+    pub(super) fn end_round(&mut self) {
         self.is_full = false;
-        (std::mem::take(&mut self.requests), std::mem::take(&mut self.responses))
+    }
+}
+
+/// Sends a frame of requests or responses for `to` to the node `next`, which may be a relay.
+pub(super) fn send_frame(
+    peers: &Peers,
+    from: ReplicaId,
+    next: ReplicaId,
+    to: ReplicaId,
+    frame: FrameBuilder,
+) -> bool {
+    match next == to {
+        true => peers.send_forwarded(to, &frame),
+        false => peers.send_primary_replica(next, &frame.into_relayed(from.0, to.0)),
     }
 }
 
 #[inline]
-fn find_or_push<T>(all: &mut Vec<T>, is_it: impl Fn(&T) -> bool, new: impl Fn() -> T) -> &mut T {
+pub(super) fn find_or_push<T>(
+    all: &mut Vec<T>,
+    is_it: impl Fn(&T) -> bool,
+    new: impl Fn() -> T,
+) -> &mut T {
     let index = all.iter().position(is_it).unwrap_or(all.len());
     if index == all.len() {
         all.push(new());

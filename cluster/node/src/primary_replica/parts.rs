@@ -2,46 +2,42 @@
 
 use std::rc::Rc;
 
-use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::planted::PlantedBug;
-use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use super::PrimaryReplica;
-use super::dispatch::Call;
-use super::primary::unanswered;
+use super::call::ShardWork;
+use super::dispatch::Dispatcher;
+use super::replies::unanswered;
 use super::work::Work;
 use crate::command::OwnedInvocation;
 use crate::command::scatter::{self, Plan};
 use crate::context::now;
 use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
 use crate::pipeline::Caller;
-use crate::router::values_size;
+use crate::router::{split, values_size};
 
-impl PrimaryReplica {
+impl Dispatcher {
     /// Runs calls concurrently and returns their replies in the same order.
-    pub(super) async fn call_all(self: &Rc<Self>, calls: Vec<Call>, caller: &Caller) -> Vec<Reply> {
-        let spawn = |call| runtime::spawn(Rc::clone(self).call(call, caller.clone(), None));
-        let tasks: Vec<_> = calls.into_iter().map(spawn).collect();
-        let mut replies = Vec::with_capacity(tasks.len());
-        for task in tasks {
-            replies.push(task.await.unwrap_or_else(|| ErrorKind::Stopping.reply("")));
-        }
-        replies
+    pub(super) async fn call_all(
+        self: &Rc<Self>,
+        calls: Vec<ShardWork>,
+        caller: &Caller,
+    ) -> Vec<Reply> {
+        split::run_parts(calls.into_iter().map(|call| self.call(call, caller.clone(), None))).await
     }
 
     /// Like `call_all`, but runs only as many parts at once as one reply has room for. Stops after an
     /// error, and adds one if the replies are too large together.
     pub(super) async fn call_in_batches(
         self: &Rc<Self>,
-        mut calls: Vec<Call>,
+        mut calls: Vec<ShardWork>,
         caller: &Caller,
     ) -> Vec<Reply> {
         let mut replies = Vec::with_capacity(calls.len());
         while !calls.is_empty() && !replies.iter().any(Reply::is_error) {
             let mut estimate = 0;
-            let fits = |call: &&Call| {
+            let fits = |call: &&ShardWork| {
                 estimate += self.estimate_reply_size(call);
                 estimate <= REPLY_SIZE_MAX
             };
@@ -60,11 +56,12 @@ impl PrimaryReplica {
     /// command repeated with locks.
     pub(super) async fn read_isolated(
         self: &Rc<Self>,
-        id: KeyspaceId,
         command: OwnedInvocation,
-        (calls, plan): (Vec<Call>, &Plan),
+        calls: Vec<ShardWork>,
+        plan: &Plan,
         caller: &Caller,
     ) -> Reply {
+        let id = calls[0].shard.keyspace;
         let (start_us, mut age_us) = (now().0, u64::MAX);
         let mut replies = self.call_in_batches(calls, caller).await;
         for reply in &mut replies {
@@ -84,11 +81,11 @@ impl PrimaryReplica {
             return merge(plan, replies, false);
         }
         drop(replies);
-        Box::pin(self.run_command_atomically(id, command, &caller.order)).await
+        Box::pin(self.run_command_atomically(id, command, caller.clone())).await
     }
 
-    fn estimate_reply_size(&self, call: &Call) -> usize {
-        let size_of = |key: &[u8]| self.value_size(call.shard.keyspace, key, None);
+    fn estimate_reply_size(&self, call: &ShardWork) -> usize {
+        let size_of = |key: &[u8]| self.host.value_size(call.shard.keyspace, key, None);
         match &call.work {
             Work::Command(command) | Work::ReadWithAge(command)
                 if command.borrowed().returns_values() =>
@@ -104,14 +101,9 @@ impl PrimaryReplica {
     }
 }
 
-/// Merges the replies of a command's parts. An error says that nothing was changed only if that
-/// holds for every part.
 pub(super) fn merge(plan: &Plan, replies: Vec<Reply>, is_write: bool) -> Reply {
-    let may_have_changed = is_write && !replies.iter().all(scatter::is_unapplied);
-    let reply = scatter::merge(plan, replies);
-    match reply.error_kind() {
-        _ if !may_have_changed => reply,
+    split::merge_parts(plan, replies, is_write, |reply| match reply.error_kind() {
         Some(ErrorKind::NoLeader) => unanswered(true),
         _ => scatter::after_partial_write(reply),
-    }
+    })
 }

@@ -13,7 +13,7 @@ use evenkeel_core::probes::Probe;
 use evenkeel_engine::store::{ChunkTable, Rank, Store, Value};
 use evenkeel_wire::peer::primary_replica::Entry;
 
-use super::PrimaryReplica;
+use super::host::Host;
 use super::hot_keys::TOUCH_COUNT;
 use super::keyspace::Keyspace;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
@@ -27,7 +27,7 @@ const TABLE_COUNT_MAX: usize = 64;
 /// The unfinished refills, each with the position of its next key.
 pub(super) type Refills = BTreeMap<(ReplicaId, ShardId), Option<(u16, Rank)>>;
 
-impl PrimaryReplica {
+impl Host {
     pub(super) fn start_refill(&self, id: ShardId, to: ReplicaId, epoch: u64) {
         let entry = Entry::Refill { shard: id.shard, epoch };
         self.outbox.borrow_mut().add_entry(to, id.keyspace, &entry);
@@ -39,7 +39,7 @@ impl PrimaryReplica {
         self.refills.borrow_mut().insert((to, id), None);
         self.large_writes.borrow_mut().skip(id, to);
         self.table_copies.borrow_mut().abandon(|node, shard| (node, shard) == (to, id));
-        self.wake();
+        self.wakeup.wake();
     }
 
     /// Copies keys until a frame is full. Returns whether more can be copied right away.
@@ -85,7 +85,8 @@ impl PrimaryReplica {
     pub(super) fn copy_key(
         &self,
         store: &Store,
-        (to, id): (ReplicaId, ShardId),
+        to: ReplicaId,
+        id: ShardId,
         slot: u16,
         key: &[u8],
     ) {
@@ -134,7 +135,7 @@ impl PrimaryReplica {
                     self.table_copies.borrow_mut().add(to, id, table);
                     table_count += 1;
                 } else {
-                    self.copy_key(&store, (to, id), slot, key);
+                    self.copy_key(&store, to, id, slot, key);
                 }
                 last_rank = Some(rank);
                 is_step_over = TABLE_COUNT_MAX <= table_count || buggify(BuggifyPoint::KeyByKey);

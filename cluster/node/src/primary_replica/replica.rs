@@ -11,100 +11,95 @@ use evenkeel_engine::ValueType;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_wire::peer::primary_replica::{self as wire, Entries, Entry, Message};
 
+use super::host::Host;
 use super::keyspace::Keyspace;
-use super::{PrimaryReplica, messages};
+use super::messages;
 
-impl PrimaryReplica {
-    /// `map_epoch` is that of the sender's map.
-    pub(super) fn on_batch(&self, from: ReplicaId, batch: wire::Batch, map_epoch: u64) {
-        let (batch, entries) = messages::decode_batch(batch);
-        if !are_valid(&entries, false) {
-            return tracing::warn!("a peer sent a malformed replication batch");
-        }
-        if !self.step(Input::Batch(from, batch)) {
-            return;
-        }
-        let from = Process { node: from, run_id: batch.sender };
-        self.prefetch(Entries::new(&entries).flatten().filter_map(|(id, entry)| match entry {
-            Entry::Put { key, .. } | Entry::Delete { key } | Entry::Touch { key } => {
-                Some((id, key))
+/// `map_epoch` is that of the sender's map.
+pub(super) fn on_batch(host: &Host, from: ReplicaId, batch: wire::Batch, map_epoch: u64) {
+    let (batch, entries) = messages::decode_batch(batch);
+    if !are_valid(&entries, false) {
+        return tracing::warn!("a peer sent a malformed replication batch");
+    }
+    if !host.step(Input::Batch(from, batch)) {
+        return;
+    }
+    let from = Process { node: from, run_id: batch.sender };
+    host.prefetch(Entries::new(&entries).flatten().filter_map(|(id, entry)| match entry {
+        Entry::Put { key, .. } | Entry::Delete { key } | Entry::Touch { key } => Some((id, key)),
+        _ => None,
+    }));
+    let (keyspaces, mut with_tables) = (host.keyspaces.borrow(), BTreeMap::new());
+    for (id, entry) in Entries::new(&entries).flatten() {
+        if let Some(keyspace) = keyspaces.get(&KeyspaceId(id)) {
+            if matches!(entry, Entry::Table { .. } | Entry::Part { .. }) {
+                with_tables.insert(id, keyspace);
             }
-            _ => None,
-        }));
-        let (keyspaces, mut with_tables) = (self.keyspaces.borrow(), BTreeMap::new());
-        for (id, entry) in Entries::new(&entries).flatten() {
-            if let Some(keyspace) = keyspaces.get(&KeyspaceId(id)) {
-                if matches!(entry, Entry::Table { .. } | Entry::Part { .. }) {
-                    with_tables.insert(id, keyspace);
-                }
-                self.apply(keyspace, (from, map_epoch), entry);
-            }
-        }
-        for missing in with_tables.values().map(|keyspace| keyspace.end_batch()) {
-            if !missing.ids.is_empty() {
-                self.peers.send_primary_replica(from.node, &Message::MissingTables(missing));
-            }
+            apply(host, keyspace, from, map_epoch, entry);
         }
     }
-
-    fn apply(&self, keyspace: &Keyspace, (from, map_epoch): (Process, u64), entry: Entry<'_>) {
-        let follows = |id: ShardId| {
-            let follows = self.core.borrow().follows(id, from);
-            if !follows {
-                self.step(Input::Unexpected(from, id));
-            }
-            // The sender may have been replaced since it wrote the entry, and have got the shard back.
-            let is_late = follows && map_epoch < keyspace.epoch_of(id.shard);
-            follows && (!is_late || PlantedBug::LateBatchApplied.is_planted())
-        };
-        let slot_of = |key| Some(slots::slot(key)).filter(|it| follows(keyspace.shard_of(*it)));
-        match entry {
-            Entry::Put { key, value, expires_at_ms }
-            | Entry::PutTyped { key, value, expires_at_ms, .. } => {
-                let byte =
-                    if let Entry::PutTyped { value_type, .. } = entry { value_type } else { 0 };
-                if let Some(slot) = slot_of(key)
-                    && !keyspace.put(slot, key, (value, ValueType::from_byte(byte)), expires_at_ms)
-                {
-                    // This copy is incomplete, so it must leave the in-sync set.
-                    self.step(Input::Unexpected(from, keyspace.shard_of(slot)));
-                }
-            }
-            Entry::Delete { key } => {
-                if let Some(slot) = slot_of(key) {
-                    keyspace.cache().store_mut().remove(slot, key);
-                }
-            }
-            Entry::Touch { key } => _ = keyspace.cache().store_mut().touch(slots::slot(key), key),
-            Entry::Clear { shard } if follows(keyspace.shard(shard)) => {
-                self.discard(keyspace.shard(shard));
-            }
-            Entry::Table { shard, id, change } if follows(keyspace.shard(shard)) => {
-                keyspace.change_table(shard, id, change);
-            }
-            Entry::Part { shard, index, is_last, entries } if follows(keyspace.shard(shard)) => {
-                let Some(parts) = keyspace.incoming().add_part(shard, index, is_last, entries)
-                else {
-                    self.step(Input::Unexpected(from, keyspace.shard(shard)));
-                    return;
-                };
-                for part in parts {
-                    for (_, entry) in Entries::new(&part).flatten() {
-                        self.apply(keyspace, (from, map_epoch), entry);
-                    }
-                }
-            }
-            Entry::Mark { key, transaction } if let Some(slot) = slot_of(key) => {
-                keyspace.incoming().mark(keyspace.shard_of(slot).shard, transaction, key);
-            }
-            Entry::Unmark { shard, transaction } if follows(keyspace.shard(shard)) => {
-                keyspace.incoming().unmark(shard, transaction);
-            }
-            Entry::Refill { shard, epoch } => {
-                self.step(Input::Refill(from, keyspace.shard(shard), epoch));
-            }
-            _ => (),
+    for missing in with_tables.values().map(|keyspace| keyspace.end_batch()) {
+        if !missing.ids.is_empty() {
+            host.peers.send_primary_replica(from.node, &Message::MissingTables(missing));
         }
+    }
+}
+
+fn apply(host: &Host, keyspace: &Keyspace, from: Process, map_epoch: u64, entry: Entry<'_>) {
+    let follows = |id: ShardId| {
+        let follows = host.core.borrow().follows(id, from);
+        if !follows {
+            host.step(Input::Unexpected(from, id));
+        }
+        // The sender may have been replaced since it wrote the entry, and have got the shard back.
+        let is_late = follows && map_epoch < keyspace.epoch_of(id.shard);
+        follows && (!is_late || PlantedBug::LateBatchApplied.is_planted())
+    };
+    let slot_of = |key| Some(slots::slot(key)).filter(|it| follows(keyspace.shard_of(*it)));
+    match entry {
+        Entry::Put { key, value, expires_at_ms }
+        | Entry::PutTyped { key, value, expires_at_ms, .. } => {
+            let byte = if let Entry::PutTyped { value_type, .. } = entry { value_type } else { 0 };
+            if let Some(slot) = slot_of(key)
+                && !keyspace.put(slot, key, (value, ValueType::from_byte(byte)), expires_at_ms)
+            {
+                // This copy is incomplete, so it must leave the in-sync set.
+                host.step(Input::Unexpected(from, keyspace.shard_of(slot)));
+            }
+        }
+        Entry::Delete { key } => {
+            if let Some(slot) = slot_of(key) {
+                keyspace.cache().store_mut().remove(slot, key);
+            }
+        }
+        Entry::Touch { key } => _ = keyspace.cache().store_mut().touch(slots::slot(key), key),
+        Entry::Clear { shard } if follows(keyspace.shard(shard)) => {
+            host.discard(keyspace.shard(shard));
+        }
+        Entry::Table { shard, id, change } if follows(keyspace.shard(shard)) => {
+            keyspace.change_table(shard, id, change);
+        }
+        Entry::Part { shard, index, is_last, entries } if follows(keyspace.shard(shard)) => {
+            let Some(parts) = keyspace.incoming().add_part(shard, index, is_last, entries) else {
+                host.step(Input::Unexpected(from, keyspace.shard(shard)));
+                return;
+            };
+            for part in parts {
+                for (_, entry) in Entries::new(&part).flatten() {
+                    apply(host, keyspace, from, map_epoch, entry);
+                }
+            }
+        }
+        Entry::Mark { key, transaction } if let Some(slot) = slot_of(key) => {
+            keyspace.incoming().mark(keyspace.shard_of(slot).shard, transaction, key);
+        }
+        Entry::Unmark { shard, transaction } if follows(keyspace.shard(shard)) => {
+            keyspace.incoming().unmark(shard, transaction);
+        }
+        Entry::Refill { shard, epoch } => {
+            host.step(Input::Refill(from, keyspace.shard(shard), epoch));
+        }
+        _ => (),
     }
 }
 

@@ -15,7 +15,7 @@ use evenkeel_core::probes::Probe;
 use evenkeel_engine::store::{ChunkTable, Store};
 use evenkeel_wire::peer::primary_replica::{Entry, MissingTables, TableChange};
 
-use super::PrimaryReplica;
+use super::host::Host;
 use super::keyspace::Keyspace;
 use crate::context::now;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
@@ -62,7 +62,7 @@ impl TableCopies {
     }
 }
 
-impl PrimaryReplica {
+impl Host {
     pub(super) fn on_missing_tables(&self, from: ReplicaId, missing: &MissingTables) {
         let Some(keyspace) = self.keyspace(KeyspaceId(missing.keyspace as u16)) else { return };
         let (store, mut copies) = (keyspace.cache().store(), self.table_copies.borrow_mut());
@@ -77,7 +77,7 @@ impl PrimaryReplica {
             {
                 Probe::TableRepaired.reach();
 
-                self.wake();
+                self.wakeup.wake();
             }
         }
     }
@@ -112,7 +112,7 @@ impl PrimaryReplica {
         };
         assert!(!queue.is_empty(), "a queue is removed with its last copy");
         let backlog = self.outbox.borrow().backlog(to);
-        while queue.front_mut().is_some_and(|copy| self.copy_chunks(&keyspace, (to, shard), copy)) {
+        while queue.front_mut().is_some_and(|copy| self.copy_chunks(&keyspace, to, shard, copy)) {
             queue.pop_front();
         }
         if queue.is_empty() {
@@ -131,7 +131,8 @@ impl PrimaryReplica {
     fn copy_chunks(
         &self,
         keyspace: &Keyspace,
-        (to, shard): (ReplicaId, ShardId),
+        to: ReplicaId,
+        shard: ShardId,
         TableCopy { id, numbers }: &mut TableCopy,
     ) -> bool {
         assert!(
@@ -159,7 +160,7 @@ impl PrimaryReplica {
             }
         }
         send(TableChange::EndCopy { version: table.version() });
-        self.copy_key(&store, (to, shard), slots::slot(key), key);
+        self.copy_key(&store, to, shard, slots::slot(key), key);
         true
     }
 }

@@ -11,22 +11,24 @@ use evenkeel_core::placement::slots;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use super::PrimaryReplica;
-use super::dispatch::{Call, caller, dropped, permit};
+use super::call::ShardWork;
+use super::dispatch::{Dispatcher, dropped};
 use super::keyspace::Keyspace;
 use super::parts::merge;
 use super::value_sizes::expect_values;
 use super::work::Work;
 use crate::api::Execution;
 use crate::command::scatter::{CROSS_SLOT, Plan};
-use crate::command::transaction::{Transaction, is_past_limit};
+use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation, Statement};
+use crate::context::Feature;
+use crate::encoding::refusal::{Limit, Refusal};
 use crate::pipeline::{Caller, Kind, PipelineOrder, Slots};
 use crate::router::coordination::{self, single_reply};
 use crate::router::transaction;
 use crate::types::string::string_size_max;
 
-impl PrimaryReplica {
+impl Dispatcher {
     /// Starts a transaction. `Err` is the reply if nothing is executed.
     pub(crate) fn transaction(
         self: &Rc<Self>,
@@ -34,12 +36,14 @@ impl PrimaryReplica {
         transaction: Transaction,
         order: &PipelineOrder,
     ) -> Result<Execution, Reply> {
-        let keyspace = self.keyspace(id).ok_or_else(dropped)?;
-        let slots =
-            transaction::slots_of(&transaction, string_size_max(self.context.has_bulk_work()))?;
+        let keyspace = self.host.keyspace(id).ok_or_else(dropped)?;
+        let slots = transaction::slots_of(
+            &transaction,
+            string_size_max(self.host.context.supports(Feature::ChunkTables)),
+        )?;
         let first = *slots.first().ok_or(Reply::Array(Vec::new()))?;
         let refuse = |hint| Err(ErrorKind::CrossSlot.reply(format_args!("{CROSS_SLOT}{hint}")));
-        if 1 < slots.len() && !self.is_upgraded() {
+        if 1 < slots.len() && !self.host.is_upgraded() {
             return refuse(": run `evenkeel cluster upgrade` to allow that");
         }
         transaction.commands().for_each(|command| expect_values(&keyspace, &command));
@@ -47,17 +51,20 @@ impl PrimaryReplica {
         if slots.iter().all(|slot| keyspace.shard_of(*slot) == shard) {
             let is_repeatable = transaction.only_reads();
             let work = Work::Transaction(transaction);
-            let call = Call { shard, work, is_repeatable, slot: Some(first) };
+            let call = ShardWork { shard, work, is_repeatable, slot: Some(first) };
             return Ok(self.start(call, order.enter(Kind::Write, Slots::from_iter(slots)), order));
         } else if self.redirects() {
             return refuse("");
         } else if !transaction.watches.is_empty() && !self.coordinates() {
             return refuse(": run `evenkeel cluster upgrade` to allow that with WATCH");
         }
-        let (this, entry, caller) =
-            (Rc::clone(self), order.enter(Kind::Write, Slots::from_iter(slots)), caller(order));
+        let (this, entry, caller) = (
+            Rc::clone(self),
+            order.enter(Kind::Write, Slots::from_iter(slots)),
+            Caller::new(order).queued(),
+        );
         Ok(Execution::Pending(Box::pin(async move {
-            let _permit = permit(entry).await;
+            let _permit = entry.permit().await;
             if !this.coordinates() {
                 return this
                     .run_by_shard(&keyspace, transaction, &caller)
@@ -66,8 +73,10 @@ impl PrimaryReplica {
             }
             let plain = (transaction.watches.is_empty() && !transaction.has_scripts())
                 .then(|| transaction.clone());
-            let reply = this.run_atomically(id, transaction, &caller.order).await;
-            match plain.filter(|_| is_past_limit(&reply)) {
+            let reply = this.run_atomically(id, transaction, caller.clone()).await;
+            let is_too_large =
+                Refusal::decode(&reply) == Some(Refusal::PastLimit(Limit::Transaction));
+            match plain.filter(|_| is_too_large) {
                 Some(plain) => this.run_by_shard(&keyspace, plain, &caller).await.unwrap_or(reply),
                 None => reply,
             }
@@ -76,7 +85,7 @@ impl PrimaryReplica {
 
     /// Returns whether this node coordinates the commands of RESP clients.
     pub(crate) fn coordinates(&self) -> bool {
-        !self.redirects() && self.context.has_bulk_work()
+        !self.redirects() && self.host.context.supports(Feature::CacheTransactions)
     }
 
     /// Runs a transaction with a coordinator. The caller keeps the pipeline order.
@@ -84,26 +93,28 @@ impl PrimaryReplica {
         self: &Rc<Self>,
         id: KeyspaceId,
         transaction: Transaction,
-        order: &PipelineOrder,
+        caller: Caller,
     ) -> Reply {
-        let Some(keyspace) = self.keyspace(id) else { return dropped() };
-        let record = |shard: ShardId| self.record_write(order, shard, self.map_epoch.get());
+        let Some(keyspace) = self.host.keyspace(id) else { return dropped() };
+        let record = |shard: ShardId| {
+            self.host.record_write(&caller.order, shard, self.host.map_epoch.get())
+        };
         if transaction.has_scripts() && !transaction.only_reads() {
             keyspace.shards().for_each(record);
         }
         let written = transaction.commands().filter(Invocation::is_write).flat_map(|it| it.keys());
         written.for_each(|key| record(keyspace.shard_of(slots::slot(key))));
-        coordination::execute(self, id, transaction, caller(order)).await
+        coordination::execute(&self.coordinator, id, transaction, caller).await
     }
 
     pub(super) async fn run_command_atomically(
         self: &Rc<Self>,
         id: KeyspaceId,
         command: OwnedInvocation,
-        order: &PipelineOrder,
+        caller: Caller,
     ) -> Reply {
         single_reply(
-            self.run_atomically(id, Transaction::of(vec![Statement::Command(command)]), order)
+            self.run_atomically(id, Transaction::of(vec![Statement::Command(command)]), caller)
                 .await,
         )
     }
@@ -121,7 +132,12 @@ impl PrimaryReplica {
         let shards: Vec<u32> = parts.keys().copied().collect();
         let call = |(shard, statements)| {
             let work = Work::Transaction(Transaction::of(statements));
-            Call { shard: keyspace.shard(shard as u16), work, is_repeatable: false, slot: None }
+            ShardWork {
+                shard: keyspace.shard(shard as u16),
+                work,
+                is_repeatable: false,
+                slot: None,
+            }
         };
         let replies = self.call_in_batches(parts.into_iter().map(call).collect(), caller).await;
         if replies.iter().any(Reply::is_error) {
@@ -140,12 +156,12 @@ impl PrimaryReplica {
         let mut tokens = Vec::with_capacity(keys.len());
         for key in keys {
             let slot = slots::slot(key);
-            let shard = self.keyspace(id).ok_or_else(dropped)?.shard_of(slot);
+            let shard = self.host.keyspace(id).ok_or_else(dropped)?.shard_of(slot);
             let work = Work::Watch(key.clone());
-            let call = Call { shard, work, is_repeatable: true, slot: Some(slot) };
-            let caller = caller(order);
-            let permit = permit(order.enter(Kind::Write, Slots::One(slot))).await;
-            match Rc::clone(self).call(call, caller, permit).await {
+            let call = ShardWork { shard, work, is_repeatable: true, slot: Some(slot) };
+            let caller = Caller::new(order).queued();
+            let permit = order.enter(Kind::Write, Slots::One(slot)).permit().await;
+            match self.call(call, caller, permit).await {
                 Reply::Array(reply) => match reply[..] {
                     [Reply::Integer(token)] => tokens.push(token as u64),
                     _ => return Err(ErrorKind::InvalidPeerReply.reply("an invalid key version")),

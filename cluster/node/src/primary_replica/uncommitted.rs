@@ -9,6 +9,7 @@ use evenkeel_core::primary_replica::{Process, Round, Serving};
 use evenkeel_wire::reply::Reply;
 use tokio::sync::oneshot;
 
+use crate::context::Deadline;
 use crate::evaluation::value_size;
 
 /// The primary takes no more requests while the held replies have this many bytes.
@@ -34,8 +35,7 @@ pub(super) struct Held {
     /// The reply may be sent when this round is committed.
     pub(super) round: Round,
     pub(super) is_write: bool,
-    /// On the monotonic clock.
-    pub(super) deadline_us: u64,
+    pub(super) deadline: Deadline,
 }
 
 #[derive(Default, evenkeel_derive::Tables)]
@@ -76,12 +76,6 @@ impl Uncommitted {
             "the replies to writes are held in commit order"
         );
         queue.push_back(held);
-    }
-
-    /// Gives the replies of matching shards more time.
-    pub(super) fn postpone(&mut self, duration_us: u64, matches: impl Fn(ShardId) -> bool) {
-        let queues = self.held.iter_mut().filter(|(id, _)| matches(**id));
-        queues.flat_map(|(_, queue)| queue).for_each(|held| held.deadline_us += duration_us);
     }
 
     /// Removes and returns a shard's oldest reply if `is_due` is true for it.

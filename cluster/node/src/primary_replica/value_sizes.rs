@@ -13,7 +13,7 @@ use evenkeel_core::placement::slots;
 use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use evenkeel_wire::peer::primary_replica::Message;
 
-use super::PrimaryReplica;
+use super::host::Host;
 use super::keyspace::Keyspace;
 use crate::command::Invocation;
 use crate::context::now;
@@ -34,7 +34,7 @@ pub(super) struct ValueSizes {
     sent: Cell<([usize; 2], Micros)>,
 }
 
-impl PrimaryReplica {
+impl Host {
     /// Returns a bound on the size of a key's value, or `None` if there is none but the limit.
     /// See `LocalCache::value_size`.
     #[inline]
@@ -53,43 +53,45 @@ impl PrimaryReplica {
             false => bound,
         }
     }
+}
 
+impl ValueSizes {
     /// Sends this node's report if it has changed or is due.
-    pub(super) fn report_value_size(&self, now: Micros) {
-        let keyspaces = self.keyspaces.borrow();
+    pub(super) fn report(&self, host: &Host, now: Micros) {
+        let keyspaces = host.keyspaces.borrow();
         let sizes = keyspaces.values().map(|keyspace| keyspace.cache().value_size_max());
         let size = sizes.fold(REPORTED_SIZE_MIN, usize::max).next_power_of_two();
-        let map = self.placement.map();
-        let of_all = match map.is_sparse() && map.contacts_all(self.me.node) {
-            true => self.value_sizes.of_peers.get().unwrap_or(VALUE_SIZE_MAX).max(size),
+        let map = host.placement.map();
+        let of_all = match map.is_sparse() && map.contacts_all(host.me.node) {
+            true => self.of_peers.get().unwrap_or(VALUE_SIZE_MAX).max(size),
             false => size,
         };
-        let (sent, due) = self.value_sizes.sent.get();
-        if ([size, of_all] != sent || due <= now) && !keyspaces.is_empty() && self.is_upgraded() {
-            self.value_sizes.sent.set(([size, of_all], now.plus(REPORT_INTERVAL)));
-            for peer in self.heard_peers() {
+        let (sent, due) = self.sent.get();
+        if ([size, of_all] != sent || due <= now) && !keyspaces.is_empty() && host.is_upgraded() {
+            self.sent.set(([size, of_all], now.plus(REPORT_INTERVAL)));
+            for peer in host.heard_peers() {
                 let size = if map.contacts_all(peer) { size } else { of_all };
-                self.peers.send_primary_replica(peer, &Message::ValueSize(size as u32));
+                host.peers.send_primary_replica(peer, &Message::ValueSize(size as u32));
             }
         }
     }
 
-    pub(super) fn on_value_size(&self, from: ReplicaId, size: u32) {
-        self.value_sizes.by_node.borrow_mut().insert(from, VALUE_SIZE_MAX.min(size as usize));
-        self.update_value_sizes(now());
+    pub(super) fn on_report(&self, host: &Host, from: ReplicaId, size: u32) {
+        self.by_node.borrow_mut().insert(from, VALUE_SIZE_MAX.min(size as usize));
+        self.update(host, now());
     }
 
-    pub(super) fn update_value_sizes(&self, now: Micros) {
-        let (core, mut by_node) = (self.core.borrow(), self.value_sizes.by_node.borrow_mut());
+    pub(super) fn update(&self, host: &Host, now: Micros) {
+        let (core, mut by_node) = (host.core.borrow(), self.by_node.borrow_mut());
         by_node.retain(|node, _| core.is_heard(*node, now));
         let mut peers = core
             .map()
             .nodes()
             .iter()
-            .filter(|node| node.replica != self.me.node && !core.is_indirect(node.replica));
+            .filter(|node| node.replica != host.me.node && !core.is_indirect(node.replica));
         let of_peers =
             peers.try_fold(0, |size: usize, it| Some(size.max(*by_node.get(&it.replica)?)));
-        self.value_sizes.of_peers.set(of_peers);
+        self.of_peers.set(of_peers);
     }
 }
 

@@ -4,17 +4,17 @@
 
 use std::rc::Rc;
 
-use evenkeel_core::placement::catalog::{KeyspaceId, Shard, ShardId};
+use evenkeel_core::placement::catalog::{KeyspaceId, Shard};
 use evenkeel_core::primary_replica::Process;
 use evenkeel_wire::reply::Reply;
 
-use super::PrimaryReplica;
-use super::dispatch::{Call, caller};
+use super::call::ShardWork;
+use super::dispatch::Dispatcher;
 use super::work::Work;
 use crate::context::now;
-use crate::pipeline::PipelineOrder;
+use crate::pipeline::{Caller, PipelineOrder};
 
-impl PrimaryReplica {
+impl Dispatcher {
     /// See `Node::count_replicas`.
     pub(crate) async fn count_replicas(
         self: &Rc<Self>,
@@ -22,15 +22,16 @@ impl PrimaryReplica {
         wanted: usize,
         order: &PipelineOrder,
     ) -> Option<usize> {
-        let (keyspace, written) = (self.keyspace(id)?, order.written_shards().of(id));
-        let ask = |shard| Call { shard, work: Work::AwaitCommit, is_repeatable: true, slot: None };
+        let (keyspace, written) = (self.host.keyspace(id)?, order.written_shards().of(id));
+        let ask =
+            |shard| ShardWork { shard, work: Work::AwaitCommit, is_repeatable: true, slot: None };
         let asynchronous = written.iter().filter(|(_, epoch)| keyspace.may_be_async_at(*epoch));
-        let calls: Vec<Call> = asynchronous.map(|(shard, _)| ask(*shard)).collect();
+        let calls: Vec<ShardWork> = asynchronous.map(|(shard, _)| ask(*shard)).collect();
         // The primaries of an older release cannot report their progress.
-        let can_ask = calls.is_empty() || self.is_upgraded();
+        let can_ask = calls.is_empty() || self.host.is_upgraded();
         let is_committed =
-            can_ask && !self.call_all(calls, &caller(order)).await.iter().any(Reply::is_error);
-        self.refresh();
+            can_ask && !self.call_all(calls, &Caller::new(order)).await.iter().any(Reply::is_error);
+        self.host.refresh();
         if !can_ask || written.iter().any(|(it, epoch)| keyspace.may_have_lost(it.shard, *epoch)) {
             order.written_shards().mark_lost(id);
             return None;
@@ -44,23 +45,15 @@ impl PrimaryReplica {
 
     /// Returns how many replicas of every shard have each acknowledged write.
     pub(crate) fn replicas_in_sync(&self, id: KeyspaceId) -> usize {
-        let is_sync = self.keyspace(id).is_some_and(|keyspace| keyspace.is_sync());
+        let is_sync = self.host.keyspace(id).is_some_and(|keyspace| keyspace.is_sync());
         if is_sync { self.replicas_with_committed_writes(id) } else { 0 }
     }
 
-    /// Records a connection's write, which went to the primary in the map with this epoch.
-    #[inline]
-    pub(super) fn record_write(&self, order: &PipelineOrder, shard: ShardId, map_epoch: u64) {
-        // A later epoch would hide a failover from `may_have_lost`.
-        assert!(map_epoch <= self.map_epoch.get(), "a write is routed by a map that was applied");
-        order.written_shards().add(shard, map_epoch);
-    }
-
     fn replicas_with_committed_writes(&self, id: KeyspaceId) -> usize {
-        let (core, now) = (self.core.borrow(), now());
+        let (core, now) = (self.host.core.borrow(), now());
         // A primary with a newer map may have committed a write without a replica.
         let is_current =
-            core.has_lease(now) && self.forwards.newest_map_epoch() <= core.map().epoch();
+            core.has_lease(now) && self.remote.newest_map_epoch() <= core.map().epoch();
         let entry = core.map().catalog().get(id).filter(|_| is_current);
         let count = |shard: &Shard| {
             let primary = shard.primary.as_ref().filter(|it| core.is_running(Process::of(it), now));

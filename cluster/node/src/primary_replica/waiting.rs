@@ -8,42 +8,47 @@ use evenkeel_core::placement::catalog::ShardId;
 use evenkeel_core::probes::Probe;
 use tokio::sync::oneshot;
 
-use super::PrimaryReplica;
 use super::forward::Forwarded;
 use super::keyspace::Keyspace;
 use super::locks::{KeyId, Waiting};
+use super::primary::Executor;
 use super::uncommitted::Recipient;
 use super::work::Work;
 use crate::context::now;
-use crate::task::step::conflict;
 
 /// Below the timeout of a forwarded read.
 const WAIT_US_MAX: u64 = 500_000;
 
 /// Why a request was not executed.
-pub(super) enum Refusal {
+pub(super) enum NotExecuted {
     /// This node cannot serve it now.
     Unavailable,
+    /// It is long, and must wait for its turn; see `long_work`.
+    MustWait,
     Locked(KeyId),
 }
 
-impl PrimaryReplica {
-    /// Returns `None` to refuse the request. If it waits for too long, its reply is `conflict`.
+/// A request that was neither executed nor queued.
+struct Refused {
+    reason: NotExecuted,
+    recipient: Recipient,
+}
+
+impl Executor {
+    /// Fails if the request is refused. If it waits for a lock for too long, its reply is `conflict`.
     #[inline]
     pub(super) fn submit(
         &self,
         keyspace: &Keyspace,
-        (shard, work): (ShardId, Work),
+        shard: ShardId,
+        work: Work,
         recipient: Recipient,
         now: Micros,
-    ) -> Option<()> {
-        let until_us = now.0 + self.lock_wait_us();
-        self.run_or_enqueue(
-            keyspace,
-            Waiting { shard, work, recipient, keys: Vec::new(), until_us },
-            now,
-        )
-        .ok()
+    ) -> Result<(), NotExecuted> {
+        let until_us =
+            now.0 + WAIT_US_MAX.min(self.host.context.timeouts().request_timeout_us() / 6);
+        let request = Waiting { shard, work, recipient, keys: Vec::new(), until_us };
+        self.run_or_enqueue(keyspace, request, now).map_err(|refused| refused.reason)
     }
 
     /// Like `submit`, for a client or a coordinator on this node.
@@ -53,41 +58,30 @@ impl PrimaryReplica {
         work: Work,
     ) -> impl Future<Output = Forwarded> + use<> {
         let (sender, receiver) = oneshot::channel();
-        if let Some(keyspace) = self.keyspace(shard.keyspace) {
-            self.submit(&keyspace, (shard, work), Recipient::Client(sender), now());
+        if let Some(keyspace) = self.host.keyspace(shard.keyspace) {
+            // A refusal drops the sender.
+            let _refused = self.submit(&keyspace, shard, work, Recipient::Client(sender), now());
         }
         async { receiver.await.map_or(Forwarded::Refused, Forwarded::of) }
     }
 
-    /// Returns for how long a request stays in the queue.
-    pub(super) fn lock_wait_us(&self) -> u64 {
-        WAIT_US_MAX.min(self.deadline_from(0) / 6)
-    }
-
     /// Executes the requests whose keys have become free.
     pub(super) fn resume_waiting(&self, keyspace: &Keyspace) {
-        let queue = keyspace.locks().take_queue();
+        let (queue, replies) = (keyspace.locks().take_queue(), &self.host.replies);
         for waiting in queue {
             if waiting.keys.iter().any(|key| keyspace.locks().blocks_id(*key)) {
                 keyspace.locks().enqueue(waiting);
-            } else if let Recipient::Peer(to, id) = waiting.recipient
-                && !self.has_space_for_replies(to.node)
-            {
-                self.respond(to, id, None);
-            } else if let Err(Recipient::Peer(to, id)) =
-                self.run_or_enqueue(keyspace, waiting, now())
-            {
-                self.respond(to, id, None);
+                continue;
             }
-        }
-    }
-
-    /// Removes requests from the queue without executing them.
-    pub(super) fn end_waiting(&self, keyspace: &Keyspace, is_ended: impl Fn(&Waiting) -> bool) {
-        let ended = keyspace.locks().remove_if(is_ended);
-        for Waiting { recipient, .. } in ended {
-            self.deliver(recipient, conflict());
-            self.wake();
+            let refused = match waiting.recipient {
+                Recipient::Peer(to, _) if !replies.has_space(replies.next_hop(to.node)) => {
+                    Some(waiting.recipient)
+                }
+                _ => self.run_or_enqueue(keyspace, waiting, now()).err().map(|it| it.recipient),
+            };
+            if let Some(Recipient::Peer(to, id)) = refused {
+                replies.refuse(to, id);
+            }
         }
     }
 
@@ -98,13 +92,13 @@ impl PrimaryReplica {
         keyspace: &Keyspace,
         mut request: Waiting,
         now: Micros,
-    ) -> Result<(), Recipient> {
+    ) -> Result<(), Refused> {
         let version_before = keyspace.cache().last_version();
         let refusal = if let Work::Step(step) = &request.work {
             let shared = Rc::new(Cell::new(Some(request.recipient)));
-            match self.execute_step(keyspace, step, &shared) {
+            match self.participant.execute_step(keyspace, step, &shared) {
                 Ok(reply) => {
-                    self.deliver(Recipient::Shared(shared), reply);
+                    self.host.replies.deliver(Recipient::Shared(shared), reply);
                     return Ok(());
                 }
                 Err(refusal) => {
@@ -115,7 +109,7 @@ impl PrimaryReplica {
         } else {
             match self.execute_work(keyspace, request.shard, &request.work, now) {
                 Ok(executed) => {
-                    self.hold(request.shard, executed, request.recipient);
+                    self.host.replies.hold(request.shard, executed, request.recipient);
                     return Ok(());
                 }
                 Err(refusal) => refusal,
@@ -125,7 +119,9 @@ impl PrimaryReplica {
             keyspace.cache().last_version() == version_before,
             "a request that is refused or queued has written nothing"
         );
-        let Refusal::Locked(key) = refusal else { return Err(request.recipient) };
+        let NotExecuted::Locked(key) = refusal else {
+            return Err(Refused { reason: refusal, recipient: request.recipient });
+        };
         Probe::LockedKeyAwaited.reach();
         if request.keys.is_empty() {
             request.work.for_each_key(|key| request.keys.push(KeyId::of(key)));
@@ -140,17 +136,11 @@ impl PrimaryReplica {
 pub(super) fn check_unlocked<'k>(
     keyspace: &Keyspace,
     keys: impl IntoIterator<Item = &'k [u8]>,
-) -> Result<(), Refusal> {
+) -> Result<(), NotExecuted> {
     let locks = keyspace.locks();
     if locks.is_empty() {
         return Ok(());
     }
     let locked = keys.into_iter().map(KeyId::of).find(|key| locks.blocks_id(*key));
-    locked.map_or(Ok(()), |key| Err(Refusal::Locked(key)))
-}
-
-/// Returns the part of a wait for a lock that does not count against the request timeout. The holder may be a
-/// large transaction.
-pub(super) fn lock_allowance_us(waited_us: u64) -> u64 {
-    waited_us * 4 / 5
+    locked.map_or(Ok(()), |key| Err(NotExecuted::Locked(key)))
 }

@@ -9,7 +9,7 @@ use evenkeel_wire::peer::messages::Watch;
 use evenkeel_wire::peer::primary_replica::{EncodedWork, QueuedCommand, Request};
 use prost::Message as _;
 
-use super::across_shards::Step;
+use super::across_shards::ParticipantStep;
 use crate::command::transaction::Transaction;
 use crate::command::{OwnedInvocation, Statement};
 
@@ -33,7 +33,7 @@ pub(super) enum Work {
     /// one of the keys, and the command's reply.
     ReadWithAge(OwnedInvocation),
     /// It covers all shards of its node.
-    Step(Rc<Step>),
+    Step(Rc<ParticipantStep>),
 }
 
 impl Work {
@@ -52,7 +52,7 @@ impl Work {
         } else if let [name, step] = &arguments[..]
             && name == STEP
         {
-            let step = Step::decode(step.clone()).ok().filter(Step::is_valid);
+            let step = ParticipantStep::decode(step.clone()).ok().filter(ParticipantStep::is_valid);
             return step
                 .map(|it| Work::Step(it.into()))
                 .ok_or_else(|| ErrorKind::Rejected.error("an invalid step of a transaction"));

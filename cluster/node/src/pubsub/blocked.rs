@@ -16,7 +16,7 @@ use tokio::sync::Notify;
 use super::Broker;
 use super::wait_queues::{LengthRead, WaitQueues, first};
 use crate::command::BlockingPop;
-use crate::context::now;
+use crate::context::{Feature, now};
 use crate::diagnostics::counters::count;
 
 /// Maximum size of the keys that one command and all clients of a node wait for, and what a key takes beyond
@@ -94,7 +94,8 @@ impl Broker {
                 "ERR a client can wait for {COMMAND_SIZE_MAX} bytes of keys, and those of a node for {TOTAL_SIZE_MAX}"
             ));
         }
-        let subscribed = pop.keys.iter().take_while(|_| !self.context.has_bulk_work());
+        let subscribed =
+            pop.keys.iter().take_while(|_| !self.context.supports(Feature::WaitQueues));
         let subscriptions = BTreeSet::from_iter(subscribed.map(|key| name_of(keyspace, key)));
         self.subscribe(Kind::Elements, &Vec::from_iter(subscriptions.iter().map(Vec::as_slice)))?;
         let mut queries = BTreeMap::new();

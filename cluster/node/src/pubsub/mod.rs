@@ -28,7 +28,7 @@ use self::table::{NAME_OVERHEAD, Table};
 pub(crate) use self::wait_queues::LengthRead;
 use crate::command::script::Subscriptions;
 use crate::config::ClusterMode;
-use crate::context::{NodeContext, now};
+use crate::context::{Feature, NodeContext, now};
 use crate::diagnostics::buggify::batch_limit;
 use crate::diagnostics::counters::count;
 use crate::placement::Placement;
@@ -167,7 +167,7 @@ impl Broker {
         let new = names.iter().filter(|name| table.count(kind, name) == 0);
         let size: usize = new.clone().map(|name| NAME_OVERHEAD + name.len()).sum();
         // Blocked clients have space of their own.
-        let size_max = if self.context.has_bulk_work() {
+        let size_max = if self.context.supports(Feature::WaitQueues) {
             TABLE_SIZE_MAX
         } else {
             SHORT_TABLE_SIZE_MAX << u8::from(kind == Kind::Elements)
@@ -392,8 +392,11 @@ impl Broker {
     }
 
     fn add_table_part(&self, stream: &mut Stream, frame: &mut Frame, is_first: bool) {
-        let size =
-            if self.context.has_bulk_work() { batch_limit(TABLE_PART_SIZE) } else { usize::MAX };
+        let size = if self.context.supports(Feature::SubscriptionsInParts) {
+            batch_limit(TABLE_PART_SIZE)
+        } else {
+            usize::MAX
+        };
         stream.add_table_part(frame, &self.table.borrow(), is_first, size);
     }
 

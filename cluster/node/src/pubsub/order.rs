@@ -18,7 +18,7 @@ use tokio::sync::oneshot;
 
 use super::{Broker, WAIT_MAX, ping};
 use crate::command::Statement;
-use crate::context::now;
+use crate::context::{Feature, now};
 use crate::diagnostics::observe::digest;
 use crate::placement::Route;
 
@@ -73,7 +73,7 @@ impl Broker {
     #[doc(hidden)]
     pub fn take_ticket(self: &Rc<Self>, keyspace: u8, statements: &[Statement]) -> Option<Ticket> {
         if statements.is_empty()
-            || !self.context.has_bulk_work()
+            || !self.context.supports(Feature::OrderedMessages)
             || !self.placement.route(keyspace).is_some_and(Route::has_leaders)
         {
             return None;

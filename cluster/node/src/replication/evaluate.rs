@@ -14,7 +14,7 @@ use evenkeel_wire::reply::Reply;
 
 pub(super) use self::entries::{Entries, encode};
 use crate::command::OwnedInvocation;
-use crate::context::{DEFAULT_ID, NodeContext, ScriptClock, keyspace_of, shard_of};
+use crate::context::{DEFAULT_ID, Feature, NodeContext, ScriptClock, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::bounds::Bounds;
@@ -213,7 +213,7 @@ impl Evaluator {
         Chunking {
             collections: !is_range, // A split could separate a collection from its chunks.
             strings: self.context.chunks_strings(keyspace_of(group.number)),
-            garbage: self.context.has_bulk_work(),
+            garbage: self.context.supports(Feature::GarbageCollection),
             ..Chunking::default()
         }
     }

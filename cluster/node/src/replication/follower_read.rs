@@ -125,14 +125,11 @@ impl FollowerReads {
         self: &Rc<Self>,
         request: &Request,
         last_remote_reply_us: u64,
-        deadline_us: u64,
     ) -> Option<Reply> {
-        // Leave at least half of the remaining time for the fallback to the leader.
-        let left_us = deadline_us.saturating_sub(runtime::clock::monotonic_us()) / 2;
+        // Leave at least half of the request timeout for the fallback to the leader.
+        let timeout = FOLLOWER_READ_TIMEOUT.min(self.context.config().request_timeout / 2);
         let reading = pin!(self.read_when_fresh(request, last_remote_reply_us));
-        runtime::timeout(FOLLOWER_READ_TIMEOUT.min(Duration::from_micros(left_us)), reading)
-            .await
-            .ok()?
+        runtime::timeout(timeout, reading).await.ok()?
     }
 
     /// Returns the time at which to evaluate a read if this follower may serve it without a query:

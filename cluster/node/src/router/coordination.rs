@@ -9,12 +9,13 @@ use bytes::Bytes;
 use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 
-pub(crate) use self::queue::{Coordinator, Queues, coordinate};
+pub(crate) use self::queue::{Coordinator, Queues, Submission, coordinate};
 pub(crate) use self::read_set::ReadSet;
 use crate::api::{ItemCondition, TransactionStatus};
 use crate::command::script;
 use crate::command::transaction::{Destination, Effects, Environment, Transaction};
-use crate::context::{NodeContext, now};
+use crate::context::NodeContext;
+use crate::encoding::refusal::Limit;
 use crate::pipeline::Caller;
 use crate::pubsub::ChangeFeed;
 
@@ -46,7 +47,13 @@ pub(crate) struct Counters {
     pub(crate) commits: Cell<u64>,
     pub(crate) conflicts: Cell<u64>,
     /// The size of the values that the running attempts have loaded or are writing.
-    pub(crate) value_bytes: Cell<usize>,
+    value_bytes: Cell<usize>,
+}
+
+/// One attempt's share of `Counters::value_bytes`, until it is dropped.
+pub(crate) struct ValueBytes<'a> {
+    total: &'a Cell<usize>,
+    own: Cell<usize>,
 }
 
 pub(crate) enum Failure {
@@ -60,9 +67,6 @@ pub(crate) trait Reader {
     fn read_set(&self) -> &ReadSet;
     /// Reads the keys and values that an evaluation lacked. Returns whether there were any.
     async fn read_missing(&mut self, effects: &Effects) -> Result<bool, Failure>;
-    /// Keeps the time of large work from counting against the request timeout.
-    fn exclude_time(&mut self, duration_us: u64);
-    async fn wait_for_turn(&mut self);
 }
 
 impl From<RequestError> for Failure {
@@ -76,6 +80,37 @@ impl Counters {
         status.commits += self.commits.get();
         status.conflicts += self.conflicts.get();
     }
+
+    pub(crate) fn new_share(&self) -> ValueBytes<'_> {
+        ValueBytes { total: &self.value_bytes, own: Cell::new(0) }
+    }
+}
+
+impl ValueBytes<'_> {
+    pub(crate) fn own(&self) -> usize {
+        self.own.get()
+    }
+
+    pub(crate) fn of_others(&self) -> usize {
+        self.total.get() - self.own.get()
+    }
+
+    pub(crate) fn add(&self, size: usize) {
+        self.total.update(|total| total + size);
+        self.own.update(|own| own + size);
+    }
+
+    pub(crate) fn remove(&self, size: usize) {
+        assert!(size <= self.own.get(), "an attempt returns only what it has taken");
+        self.total.update(|total| total - size);
+        self.own.update(|own| own - size);
+    }
+}
+
+impl Drop for ValueBytes<'_> {
+    fn drop(&mut self) {
+        self.remove(self.own());
+    }
 }
 
 impl Conditional {
@@ -88,7 +123,8 @@ impl Conditional {
     pub(crate) async fn evaluate(
         &self,
         reader: &mut impl Reader,
-        (context, feed): (&NodeContext, &ChangeFeed),
+        context: &NodeContext,
+        feed: &ChangeFeed,
         destination: Destination,
     ) -> Result<Option<(Reply, Effects)>, Failure> {
         for _ in 0..ROUND_COUNT_MAX {
@@ -97,17 +133,8 @@ impl Conditional {
             } else if self.transaction.has_scripts() {
                 script::wait_for_turn().await;
             }
-            let (mut reply, mut effects) = loop {
-                let start_us = now().0;
-                let evaluated = context
-                    .long_work()
-                    .run(|| self.evaluate_once(reader.read_set(), feed, destination));
-                reader.exclude_time(now().0 - start_us);
-                match evaluated {
-                    Some(evaluated) => break evaluated,
-                    None => reader.wait_for_turn().await,
-                }
-            };
+            let evaluate = || self.evaluate_once(reader.read_set(), feed, destination);
+            let (mut reply, mut effects) = context.long_work().run_in_turn(evaluate).await;
             if reader.read_missing(&effects).await? {
                 continue;
             }
@@ -164,12 +191,10 @@ pub(crate) fn single_reply(reply: Reply) -> Reply {
 }
 
 pub(crate) fn out_of_time() -> Reply {
-    ErrorKind::TryAgain
-        .reply("the transaction did not finish within the request timeout; nothing was changed")
+    ErrorKind::TryAgain.reply("the transaction did not finish in time; nothing was changed")
 }
 
 pub(crate) fn reads_too_much(size_max: usize) -> Failure {
-    Failure::Error(Reply::error(format!(
-        "ERR the transaction reads more than {size_max} bytes from several shards: split it"
-    )))
+    let detail = format!("reads more than {size_max} bytes from several shards");
+    Failure::Error(Limit::Transaction.reply(detail))
 }

@@ -1,34 +1,29 @@
 //! Dispatches the client commands of a Paxos or Raft keyspace: splits a command by shard, acquires its
 //! pipeline permit and merges the replies.
-//!
-//! **Invariant.** An error says that nothing was changed only if that holds for every part of the
-//! command.
 
-use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
-use evenkeel_runtime as runtime;
 use evenkeel_wire::command::options::Scan;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::{Execution, KEYSPACE_DEFAULT};
 use crate::cache::LocalCache;
-use crate::command::scatter::{self, CROSS_SLOT, Plan, Split};
+use crate::command::scatter::{self, CROSS_SLOT, Plan};
 use crate::command::transaction::Transaction;
 use crate::command::{AllKeys, Invocation, OwnedInvocation, scan};
-use crate::config::ClusterMode;
 use crate::context::{DEFAULT_ID, NodeContext, Shards};
 use crate::pipeline::{Caller, Entry, Kind, PartIntervals, Permit, PipelineOrder, Slots};
 use crate::placement::Placement;
 use crate::replication::{FollowerReads, Groups, Leader};
 use crate::router::coordination::{Counters, Queues};
 use crate::router::group_client::GroupClient;
-use crate::router::group_client::retry::{RetryLoop, timed_out};
+use crate::router::group_client::call::{GroupCall, timed_out};
 use crate::router::reply_size::ReplySizes;
+use crate::router::split::{self, Division};
 use crate::router::transaction;
 use crate::state_machine::{key_scan, no_ordered_index_error};
 use crate::storage::Storage;
@@ -145,29 +140,31 @@ impl Router {
         };
         let is_read = kind == Kind::Read && command.row.spec().has_keys();
         let reads_replicas = is_read && order.reads_replicas();
-        let slots = RefCell::default();
-        match self.job(shards, command, &slots) {
-            Ok(Job::One(Request { group, task: Task::Command(owned), .. }))
-                if kind == Kind::Write
-                    && let Some(id) = self.client.batch_for(group, command) =>
-            {
-                Execution::Pending(self.client.write_in_batch(
-                    id,
-                    (owned, slots.take()),
-                    leader_only_caller(order),
-                ))
+        let mut slots = Slots::None;
+        let job = match self.job(shards, command, &mut slots) {
+            Ok(job) => job,
+            Err(rejection) => return Execution::Done(rejection),
+        };
+        let batch = match &job {
+            Job::One(request) if kind == Kind::Write => {
+                self.client.batch_for(request.group, command)
             }
-            Ok(job) => {
+            _ => None,
+        };
+        match (job, batch) {
+            (Job::One(Request { task: Task::Command(owned), .. }), Some(id)) => {
+                Execution::Pending(self.client.write_in_batch(id, owned, slots, Caller::new(order)))
+            }
+            (job, _) => {
                 let is_by_slot = kind == Kind::Write || self.context.orders_reads_by_key();
-                let slots = if is_by_slot { slots.take() } else { Slots::None };
-                let caller = Caller { reads_replicas, ..leader_only_caller(order) };
+                let slots = if is_by_slot { slots } else { Slots::None };
+                let caller = Caller { reads_replicas, ..Caller::new(order) };
                 let is_scattered = matches!(job, Job::Many(..) | Job::InRanges(..));
                 match is_read && is_scattered && command.keys().nth(1).is_some() {
                     true => self.begin(Job::Isolated(shards, Box::new(job)), kind, slots, caller),
                     false => self.begin(job, kind, slots, caller),
                 }
             }
-            Err(rejection) => Execution::Done(rejection),
         }
     }
 
@@ -202,7 +199,7 @@ impl Router {
         };
         let job =
             if spans_shards { Job::Atomic(shards, request.task) } else { Job::of(shards, request) };
-        self.begin(job, kind, slots, leader_only_caller(order))
+        self.begin(job, kind, slots, Caller::new(order))
     }
 
     /// Reads the versions of keys for `WATCH`. Returns one for each key, or the error reply.
@@ -216,7 +213,7 @@ impl Router {
         for key in keys {
             let request =
                 Request::new(shards.group_of(slots::slot(key)), Task::Versions(vec![key.clone()]));
-            let (job, caller) = (Job::of(shards, request), leader_only_caller(order));
+            let (job, caller) = (Job::of(shards, request), Caller::new(order));
             let reply = match self.begin(job, Kind::Read, Slots::None, caller) {
                 Execution::Done(reply) => reply,
                 Execution::Pending(reply) => reply.await,
@@ -240,7 +237,7 @@ impl Router {
         &self,
         shards: Shards,
         command: &Invocation<'_>,
-        slots: &RefCell<Slots>,
+        slots: &mut Slots,
     ) -> Result<Job, Reply> {
         check_limits(command.arguments.iter().map(<[u8]>::len), self.string_size_max(shards))?;
         let owned = || command.into_owned();
@@ -271,42 +268,32 @@ impl Router {
             Some(AllKeys::FlushDb) => Ok(Job::FlushDb(shards)),
             Some(AllKeys::FlushAll) => Ok(Job::FlushAll),
             _ if shards.are_ranges() => {
-                slots.replace(command.keys().map(slots::slot).collect());
+                *slots = command.keys().map(slots::slot).collect();
                 Ok(Job::InRanges(shards, Task::Command(owned())))
             }
-            _ => match command.split(|key| {
-                let slot = slots::slot(key);
-                slots.borrow_mut().add(slot);
-                shards.group_of(slot)
-            }) {
-                Split::NoKeys => Err(Reply::error("ERR this is not a data command")),
-                Split::One { .. }
-                    if self.may_copy_in_steps(command)
-                        || command.merge().is_some()
-                            && self.may_exceed_entry([*command].into_iter()) =>
-                {
-                    Ok(Job::Atomic(shards, Task::Command(owned())))
-                }
-                Split::One { shard } => Ok(one(shard)),
-                Split::Refused(_) if self.coordinates() => {
-                    Ok(Job::Atomic(shards, Task::Command(owned())))
-                }
-                Split::Refused(rejection) => Err(rejection),
-                // One part could get `MOVED` after another had taken effect.
-                Split::Many { .. } if self.context.config().mode == ClusterMode::Redirect => {
-                    Err(ErrorKind::CrossSlot.reply(CROSS_SLOT))
-                }
-                Split::Many { parts, plan } => {
-                    let requests = parts.into_iter().map(|part| {
-                        Request::new(
-                            part.shard,
-                            Task::Command(command.with_arguments(part.command)),
-                        )
-                    });
-                    Ok(Job::Many(requests.collect(), plan))
-                }
-            },
+            _ => {
+                let (mode, shard_of) = (self.context.config().mode, |slot| shards.group_of(slot));
+                let division;
+                (*slots, division) = split::divide(command, mode, || self.coordinates(), shard_of)?;
+                Ok(match division {
+                    Division::One(group) if !self.needs_coordinator(command) => one(group),
+                    Division::One(_) | Division::Atomic => {
+                        Job::Atomic(shards, Task::Command(owned()))
+                    }
+                    Division::Many(parts, plan) => {
+                        let request = |(group, part)| Request::new(group, Task::Command(part));
+                        Job::Many(parts.into_iter().map(request).collect(), plan)
+                    }
+                })
+            }
         }
+    }
+
+    /// Returns whether a command of one shard may be too large for its leader alone.
+    #[inline]
+    fn needs_coordinator(&self, command: &Invocation<'_>) -> bool {
+        self.may_copy_in_steps(command)
+            || command.merge().is_some() && self.may_exceed_entry([*command].into_iter())
     }
 
     /// Requests a pipeline permit and runs the job once it is granted.
@@ -323,7 +310,7 @@ impl Router {
             }
             (Entry::Later(receiver), job) => {
                 let this = Rc::clone(self);
-                let caller = Caller { queued_us: runtime::clock::monotonic_us(), ..caller };
+                let caller = caller.queued();
                 Execution::Pending(Box::pin(async move {
                     let permit = receiver.await.ok();
                     Box::pin(this.run_job(job, caller, permit)).await
@@ -334,19 +321,19 @@ impl Router {
 
     /// Runs a single-group request that has its permit.
     fn start_one(&self, request: Request, kind: Kind, caller: Caller, permit: Permit) -> Execution {
-        let mut retry_loop =
-            RetryLoop::new(&self.client, request, kind == Kind::Write).with_caller(caller);
-        retry_loop.position.permit = Some(permit);
-        retry_loop.start()
+        let mut call =
+            GroupCall::new(&self.client, request, kind == Kind::Write).with_caller(caller);
+        call.position.permit = Some(permit);
+        call.start()
     }
 
     /// Runs a job to completion, including the pipeline order check of a multi-part read.
     async fn run_job(self: Rc<Self>, job: Job, caller: Caller, permit: Option<Permit>) -> Reply {
         if let Job::One(request) = job {
             let writes = request.needs_session();
-            let mut retry_loop = RetryLoop::new(&self.client, request, writes).with_caller(caller);
-            retry_loop.position.permit = permit;
-            return retry_loop.run().await;
+            let mut call = GroupCall::new(&self.client, request, writes).with_caller(caller);
+            call.position.permit = permit;
+            return call.run().await;
         }
         let Some(permit) = permit else { return self.run_parts(job, caller).await };
         if !permit.is_read() {
@@ -390,19 +377,10 @@ impl Router {
             Job::Atomic(shards, task) => self.run_atomically(shards, task, caller).await,
             Job::Many(requests, plan) => {
                 let writes = requests.first().is_some_and(Request::needs_session);
-                let parts: Vec<_> = requests
-                    .into_iter()
-                    .map(|request| {
-                        let retry_loop = RetryLoop::new(&self.client, request, writes)
-                            .with_caller(caller.clone());
-                        runtime::spawn(retry_loop.run())
-                    })
-                    .collect();
-                let mut replies = Vec::with_capacity(parts.len());
-                for part in parts {
-                    replies.push(part.await.unwrap_or_else(stopping_error));
-                }
-                merge_parts(&plan, replies, writes)
+                let calls = requests.into_iter().map(|request| {
+                    GroupCall::new(&self.client, request, writes).with_caller(caller.clone()).run()
+                });
+                merge_parts(&plan, split::run_parts(calls).await, writes)
             }
             Job::InRanges(shards, task) => {
                 let reply = self.run_in_ranges(shards.keyspace, &task, &caller).await;
@@ -419,28 +397,14 @@ impl Router {
     }
 }
 
-/// Returns a `Caller` that does not allow follower reads. `WATCH` and transactions need the current
-/// state.
-pub(crate) fn leader_only_caller(order: &PipelineOrder) -> Caller {
-    Caller {
-        order: order.clone(),
-        reads_replicas: false,
-        queued_us: 0,
-        parts: None,
-        quiet_since_us: None,
-    }
-}
-
 fn merge_parts(plan: &Plan, replies: Vec<Reply>, writes: bool) -> Reply {
-    let may_have_changed = writes && !replies.iter().all(scatter::is_unapplied);
-    combine_outcome(scatter::merge(plan, replies), may_have_changed)
+    split::merge_parts(plan, replies, writes, after_partial_write)
 }
 
-/// Returns the reply for a whole multi-part write, given the reply of one part. If another part may
-/// have taken effect, an error that says "nothing was changed" is replaced by "outcome unknown".
-fn combine_outcome(reply: Reply, may_have_changed: bool) -> Reply {
+/// Replaces an error that says "nothing was changed", because another part of the write may have
+/// taken effect.
+fn after_partial_write(reply: Reply) -> Reply {
     match reply.error_kind() {
-        _ if !may_have_changed => reply,
         Some(kind) if kind.is_out_of_capacity() || kind == ErrorKind::NoLeader => timed_out(true),
         _ => scatter::after_partial_write(reply),
     }
@@ -455,11 +419,6 @@ pub(super) fn check_limits(
     sizes.find(|size| max < *size).map_or(Ok(()), |size| {
         Err(Reply::error(format!("ERR value is {size} bytes, this keyspace allows {max}")))
     })
-}
-
-/// Returns the reply for a request whose task was cancelled by shutdown.
-fn stopping_error() -> Reply {
-    ErrorKind::Stopping.reply("")
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use crate::context::{DEFAULT_ID, NodeContext, PLACEMENT_GROUP, keyspace_of};
 use crate::encoding::reply;
 use crate::replication::{Attempt, Groups, ProposalResult, Recipient, to_response};
 use crate::router::local::LocalExecutor;
-use crate::router::local::read_validation::ReadSet;
+use crate::router::local::read_validation::ReadVersions;
 use crate::router::reply_size::ReplySizes;
 use crate::state_machine::{Outcome, SessionLookup};
 use crate::task::{Request, Task, Unserved, value_lost};
@@ -136,10 +136,10 @@ impl ForwardServer {
     async fn serve_slow_path(
         self: Rc<Self>,
         mut admitted: AdmittedRequest,
-        first: Option<(Attempt, ReadSet)>,
+        first: Option<(Attempt, ReadVersions)>,
     ) {
         let (first, read_set) =
-            first.unwrap_or_else(|| (self.local.attempt(&admitted.request), ReadSet::Unknown));
+            first.unwrap_or_else(|| (self.local.attempt(&admitted.request), ReadVersions::Unknown));
         let response = self.local.lead(&admitted.request, first);
         let response = runtime::timeout(self.context.config().request_timeout, response).await;
         admitted.is_late = admitted.request.request_id.is_none()

@@ -1,19 +1,18 @@
 //! The client side of a consensus group: gets a request served by the group's leader, on this node
 //! or another.
 //!
-//! `retry` holds the retry loop of one request. `client_session` assigns the request ids that make
+//! `call` makes the attempts of one request. `client_session` assigns the request ids that make
 //! retried writes idempotent. `batches` joins simple writes into one request.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_runtime::Deadlines;
 use evenkeel_wire::error::RequestError;
 use evenkeel_wire::reply::Reply;
 
+use self::call::GroupCall;
 use self::client_session::ClientSession;
-use self::retry::RetryLoop;
 use crate::api::{NodeStatus, PendingReply};
 use crate::context::{NodeContext, PerGroup, now};
 use crate::placement::Placement;
@@ -24,8 +23,8 @@ use crate::task::{Request, Task, WriteClass};
 use crate::transport::Forwarder;
 
 mod batches;
+pub(super) mod call;
 mod client_session;
-pub(super) mod retry;
 
 /// Sends requests to the leader of a group, wherever it is, and retries them.
 #[derive(evenkeel_derive::Tables)]
@@ -40,7 +39,6 @@ pub(crate) struct GroupClient {
     /// This node's session with each group.
     client_sessions: RefCell<PerGroup<ClientSession>>,
     forwarded: Cell<u64>,
-    deadlines: Deadlines,
     batches: batches::Batches,
 }
 
@@ -64,14 +62,13 @@ impl GroupClient {
             local: Rc::clone(local),
             client_sessions: RefCell::default(),
             forwarded: Cell::default(),
-            deadlines: Deadlines::default(),
             batches: Default::default(),
         })
     }
 
     /// Sends a task that needs no session and returns the reply, which may be an error.
     pub(crate) async fn call(self: &Rc<Self>, number: u32, task: Task) -> Reply {
-        RetryLoop::new(self, Request::new(number, task), false).run().await
+        GroupCall::new(self, Request::new(number, task), false).run().await
     }
 
     /// Like `call`, for a write, which is applied at most once.
@@ -81,7 +78,7 @@ impl GroupClient {
         task: Task,
         put_class: WriteClass,
     ) -> PendingReply {
-        RetryLoop::new(self, Request { put_class, ..Request::new(number, task) }, true)
+        GroupCall::new(self, Request { put_class, ..Request::new(number, task) }, true)
             .start_pending()
     }
 

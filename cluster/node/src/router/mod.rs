@@ -4,14 +4,15 @@
 //! | --- | --- |
 //! | `dispatch` | turns a client command into one request for each group, merges the replies, and coordinates transactions across shards |
 //! | `coordination` | queues and evaluates transactions across shards, in every replication mode |
-//! | `group_client` | finds a group's leader, assigns request ids, retries until the timeout |
+//! | `split`, `retry` | divide a command by shard, and get each part served, also in primary-replica keyspaces |
+//! | `group_client` | finds a group's leader, and assigns request ids |
 //! | `all_keys` | runs the reads that cover a whole keyspace, in every replication mode |
 //! | `transaction` | finds the shards of a transaction, and splits it |
 //! | `local` | runs a request on this node |
 //! | `forward_server` | serves the requests that other nodes forward to this one |
 //! | `reply_size` | estimates the size of a reply before the command runs |
 
-pub(crate) use self::dispatch::{Router, leader_only_caller};
+pub(crate) use self::dispatch::Router;
 pub(crate) use self::forward_server::{ForwardServer, SERVED_COUNT_MAX};
 pub(crate) use self::group_client::GroupClient;
 pub(crate) use self::local::LocalExecutor;
@@ -24,4 +25,6 @@ mod forward_server;
 mod group_client;
 mod local;
 mod reply_size;
+pub(crate) mod retry;
+pub(crate) mod split;
 pub(crate) mod transaction;

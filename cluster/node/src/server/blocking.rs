@@ -19,7 +19,7 @@ use futures_util::FutureExt;
 
 use crate::command::{BlockingPop, OwnedInvocation, Wanted};
 use crate::config::ClusterMode;
-use crate::context::now;
+use crate::context::{Feature, now};
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
 use crate::pubsub::{Place, Waiter};
@@ -122,7 +122,7 @@ impl Blocked<'_> {
     fn starts_without_grant(&self) -> bool {
         let (context, pop) = (&self.node.context, self.pop);
         pop.wanted.kind() == Kind::Stream && pop.reads_history()
-            || !context.has_bulk_work()
+            || !context.supports(Feature::WaitQueues)
             || context.config().mode == ClusterMode::Redirect && pop.spans_slots()
             || matches!(self.node.placement.route(self.keyspace), Some(Route::MultiMaster(_)))
     }

@@ -17,6 +17,7 @@ use crate::command::registry::DataCommand;
 use crate::command::transaction::Transaction;
 use crate::command::{AllKeys, Invocation, OwnedInvocation, Statement, unknown_keyspace};
 use crate::config::ClusterMode;
+use crate::context::Feature;
 use crate::multi_master::needs_consensus;
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
@@ -55,7 +56,9 @@ impl Node {
                 .unwrap_or_else(|| self.router.execute(shards, command, order)),
             Some(Route::Cache) => self.cache.execute_command(command, order),
             Some(Route::Local(id)) => self.memory_keyspace(id).execute_command(command, order),
-            Some(Route::PrimaryReplica(id)) => self.primary_replica.execute(id, command, order),
+            Some(Route::PrimaryReplica(id)) => {
+                self.primary_replica.dispatcher.execute(id, command, order)
+            }
             Some(Route::MultiMaster(id)) => self.multi_master.execute(id, command, order),
             None => Execution::Done(unknown_keyspace(keyspace.into())),
         }
@@ -100,7 +103,7 @@ impl Node {
         match self.placement.route(keyspace) {
             Some(Route::Consensus(shards)) => self.router.string_size_max(shards),
             Some(Route::MultiMaster(_)) => MULTI_MASTER_VALUE_SIZE_MAX,
-            _ => string_size_max(self.context.has_bulk_work()),
+            _ => string_size_max(self.context.supports(Feature::ChunkTables)),
         }
     }
 
@@ -177,6 +180,7 @@ impl Node {
             }
             Some(Route::PrimaryReplica(id)) => self
                 .primary_replica
+                .dispatcher
                 .transaction(id, transaction, order)
                 .unwrap_or_else(Execution::Done),
             Some(Route::MultiMaster(_)) => Execution::Done(needs_consensus("a transaction")),
@@ -193,7 +197,7 @@ impl Node {
             Route::Consensus(shards) if !shards.are_ranges() => {
                 self.leader_reports.leader_of(shards.group_of(slot))
             }
-            Route::PrimaryReplica(id) => self.primary_replica.remote_primary(id, slot),
+            Route::PrimaryReplica(id) => self.primary_replica.dispatcher.remote_primary(id, slot),
             _ => None,
         };
         self.placement.moved(slot, leader.filter(|leader| !self.context.is_self(*leader))?)
@@ -215,7 +219,7 @@ impl Node {
                 tokens.into_iter().map(|token| salt_token(token, id.0.into())).collect()
             }
             Some(Route::PrimaryReplica(id)) => {
-                self.primary_replica.watch(id, &keys, &order).await?
+                self.primary_replica.dispatcher.watch(id, &keys, &order).await?
             }
             Some(Route::MultiMaster(_)) => return Err(needs_consensus("WATCH")),
             None => return Err(unknown_keyspace(keyspace.into())),
@@ -234,7 +238,7 @@ impl Node {
         order: &PipelineOrder,
     ) -> Option<usize> {
         let Route::PrimaryReplica(id) = self.placement.route(keyspace)? else { return None };
-        self.primary_replica.count_replicas(id, wanted, order).await
+        self.primary_replica.dispatcher.count_replicas(id, wanted, order).await
     }
 
     /// Estimates an upper bound on the size of a command's reply, in bytes; see `ReplySizes`.
@@ -249,7 +253,7 @@ impl Node {
             }),
             Route::PrimaryReplica(id) if command.returns_values() => {
                 values_size(command.keys(), |key| {
-                    self.primary_replica.value_size(id, key, command.returned_count())
+                    self.primary_replica.host.value_size(id, key, command.returned_count())
                 })
             }
             Route::MultiMaster(id) if command.returns_values() => {
@@ -273,7 +277,9 @@ impl Node {
             Route::Consensus(shards) => self.router.get_now(shards, key, order, take),
             Route::Cache => self.cache.cache_get(key, order, take),
             Route::Local(id) => self.memory_keyspace(id).cache_get(key, order, take),
-            Route::PrimaryReplica(id) => self.primary_replica.fast_get(id, key, order, take),
+            Route::PrimaryReplica(id) => {
+                self.primary_replica.executor.fast_get(id, key, order, take)
+            }
             Route::MultiMaster(_) => None,
         }
     }
@@ -292,7 +298,9 @@ impl Node {
             _ if options != SetOptions::default() => false,
             Some(Route::Cache) => self.cache.cache_set(key, value, order),
             Some(Route::Local(id)) => self.memory_keyspace(id).cache_set(key, value, order),
-            Some(Route::PrimaryReplica(id)) => self.primary_replica.fast_set(id, key, value, order),
+            Some(Route::PrimaryReplica(id)) => {
+                self.primary_replica.executor.fast_set(id, key, value, order)
+            }
             Some(Route::Consensus(_) | Route::MultiMaster(_)) | None => false,
         }
     }
@@ -304,7 +312,7 @@ impl Node {
             Route::MultiMaster(_) => None,
             Route::Consensus(_) | Route::Cache => self.router.hint(keyspace, key),
             Route::PrimaryReplica(id) => {
-                Some(Hint { keyspace, hint: self.primary_replica.hint(id, key)? })
+                Some(Hint { keyspace, hint: self.primary_replica.host.hint(id, key)? })
             }
             Route::Local(_) => {
                 Some(Hint { keyspace, hint: store::Hint::new(slots::slot(key), key) })
@@ -342,7 +350,7 @@ impl Node {
             };
             let reply =
                 if reply.is_error() { reply } else { this.multi_master.flush_all(&order).await };
-            if reply.is_error() { reply } else { this.primary_replica.flush_all(&order).await }
+            if reply.is_error() { reply } else { this.primary_replica.flush_all.run(&order).await }
         }))
     }
 }

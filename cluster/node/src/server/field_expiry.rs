@@ -46,7 +46,7 @@ impl Node {
         let (now_ms, start_us, mut due) = (wall_ms(), runtime::clock::monotonic_us(), Vec::new());
         let leads = |slot: u16| match route {
             Route::Consensus(shards) => self.client.has_lease(shards.group_of(slot)),
-            Route::PrimaryReplica(id) => self.primary_replica.is_primary(id, slot),
+            Route::PrimaryReplica(id) => self.primary_replica.host.is_primary(id, slot),
             _ => true,
         };
         // Half, so that the other stores get a share.

@@ -55,7 +55,9 @@ impl Node {
         let map = self.placement.map();
         let shards = map.catalog().shards().filter(|(_, entry, _)| entry.number == keyspace);
         shards
-            .filter_map(|(id, _, it)| Some((it.primary.clone()?, self.primary_replica.holder(id))))
+            .filter_map(|(id, _, it)| {
+                Some((it.primary.clone()?, self.primary_replica.host.holder(id)))
+            })
             .collect()
     }
 
@@ -63,7 +65,7 @@ impl Node {
     /// value and its expiry time.
     #[doc(hidden)]
     pub fn cached_items(&self, shard: ShardId) -> Option<BTreeMap<Vec<u8>, (u64, u64)>> {
-        self.primary_replica.items(shard)
+        self.primary_replica.host.items(shard)
     }
 
     /// Returns whether a shard that this node leads has chunks of a deleted collection, and space to delete them.

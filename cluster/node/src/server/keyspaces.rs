@@ -249,7 +249,7 @@ impl Node {
 
     fn primary_replica_shard(&self, shard: &Shard) -> KeyspaceShard {
         let primary = shard.primary.as_ref();
-        let leader = self.primary_replica.running_primary(shard);
+        let leader = self.primary_replica.host.running_primary(shard);
         KeyspaceShard {
             leader: leader.map(|node| self.placement.name_of(node)),
             replicas: self.placement.names(&shard.replicas.voters),

@@ -75,7 +75,9 @@ impl Node {
         match self.placement.route(keyspace) {
             Some(Route::Cache) => self.cache.execute_command(command, order),
             Some(Route::Local(id)) => self.memory_keyspace(id).execute_command(command, order),
-            Some(Route::PrimaryReplica(id)) => self.primary_replica.execute(id, command, order),
+            Some(Route::PrimaryReplica(id)) => {
+                self.primary_replica.dispatcher.execute(id, command, order)
+            }
             Some(Route::Consensus(_) | Route::MultiMaster(_)) => Execution::Done(refusal().into()),
             None => Execution::Done(unknown_keyspace(keyspace.into())),
         }

@@ -131,11 +131,11 @@ impl Node {
         if self.placement.map().nodes().len() == 1 {
             return;
         }
-        self.primary_replica.begin_stop();
+        self.primary_replica.host.begin_stop();
         let after = |time: Duration| runtime::clock::monotonic_us() + time.as_micros() as u64;
         let (mut deadline, deadline_max) = (after(limit), after(4 * limit));
         while runtime::clock::monotonic_us() < deadline {
-            if self.primary_replica.is_refilling() {
+            if self.primary_replica.host.is_refilling() {
                 deadline = deadline_max.min(after(limit));
             }
             let led: Vec<u32> = self
@@ -144,7 +144,7 @@ impl Node {
                 .filter(|group| group.is_leader())
                 .map(|group| group.number())
                 .collect();
-            if led.is_empty() && !self.primary_replica.is_needed() {
+            if led.is_empty() && !self.primary_replica.host.is_needed() {
                 return;
             }
             for group in led {
@@ -152,7 +152,7 @@ impl Node {
             }
             runtime::sleep(Duration::from_millis(20)).await;
         }
-        if self.primary_replica.is_needed() {
+        if self.primary_replica.host.is_needed() {
             tracing::warn!("stopping before all cache shards were handed over; keys may be lost");
         }
     }
@@ -163,7 +163,7 @@ impl Node {
     /// forever.
     pub async fn stop(self: &Rc<Node>) -> bool {
         self.context.begin_stop();
-        self.primary_replica.stop_transactions().await;
+        self.primary_replica.coordinator.stop().await;
         self.peers.stop();
         let closed = self.storage.close();
         let in_time = runtime::timeout(Duration::from_secs(5), closed).await.is_ok();

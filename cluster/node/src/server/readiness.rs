@@ -109,7 +109,7 @@ impl Node {
             for (number, shard) in (0..).zip(&entry.shards) {
                 let id = ShardId { keyspace: entry.id, shard: number };
                 let is_held = || match entry.mode {
-                    Mode::PrimaryReplica => self.primary_replica.is_in_sync(id),
+                    Mode::PrimaryReplica => self.primary_replica.host.is_in_sync(id),
                     Mode::MultiMaster => self.multi_master.is_complete(id),
                     _ => self.context.is_open(entry.id),
                 };

@@ -10,14 +10,14 @@ use evenkeel_wire::reply::Reply;
 use crate::cache::Scope;
 use crate::command::OwnedInvocation;
 use crate::command::scatter::is_unapplied;
-use crate::command::script::{self, ListingRequest};
+use crate::command::script;
 use crate::command::transaction::{Effects, Transaction};
 use crate::config::ClusterMode;
-use crate::evaluation::is_write_too_large;
+use crate::context::Feature;
+use crate::encoding::refusal::{Limit, Refusal};
 use crate::multi_master::needs_consensus;
-use crate::pipeline::PipelineOrder;
+use crate::pipeline::{Caller, PipelineOrder};
 use crate::placement::Route;
-use crate::router::leader_only_caller;
 use crate::server::Node;
 use crate::task::Task;
 
@@ -47,12 +47,14 @@ impl Node {
             self.context.config().mode == ClusterMode::Redirect && !order.never_redirects();
         for script in transaction.scripts_mut() {
             (script.collections_refusal, script.is_redirected) = (refusal.clone(), is_redirected);
-            script.may_omit_text = self.context.has_bulk_work();
+            script.may_omit_text = self.context.supports(Feature::SharedScriptTexts);
         }
         let mut listed = Listed::default();
         loop {
             let reply = self.try_scripts(keyspace, &mut transaction, &order).await;
-            let Some(request) = ListingRequest::decode(&reply) else { return reply };
+            let Some(Refusal::NeedsListing(request)) = Refusal::decode(&reply) else {
+                return reply;
+            };
             if !is_unapplied(&reply) {
                 return ErrorKind::Incomplete.reply("a script cannot list keys in a transaction on several shards of this keyspace; other shards may have changed");
             }
@@ -126,20 +128,28 @@ impl Node {
         let shards = match self.placement.route(keyspace) {
             Some(Route::PrimaryReplica(id))
                 if reply.error_kind() == Some(ErrorKind::CrossSlot)
-                    && self.primary_replica.coordinates() =>
+                    && self.primary_replica.dispatcher.coordinates() =>
             {
-                return self.primary_replica.run_atomically(id, transaction.clone(), order).await;
+                return self
+                    .primary_replica
+                    .dispatcher
+                    .run_atomically(id, transaction.clone(), Caller::new(order))
+                    .await;
             }
             Some(Route::Consensus(shards)) if self.router.coordinates() => shards,
             _ => return reply,
         };
-        let needs_entries = is_write_too_large(&reply) && self.context.has_bulk_work();
+        let exceeds_entry = matches!(
+            Refusal::decode(&reply),
+            Some(Refusal::PastLimit(Limit::EntrySize | Limit::EntryConditions))
+        );
+        let needs_entries = exceeds_entry && self.context.supports(Feature::LargeTransactions);
         if reply.error_kind() != Some(ErrorKind::CrossSlot) && !needs_entries {
             return reply;
         }
         // A script has stopped at an undeclared key of another shard, or its writes exceed one
         // entry. Nothing was written.
-        let (task, caller) = (Task::Transaction(transaction.clone()), leader_only_caller(order));
+        let (task, caller) = (Task::Transaction(transaction.clone()), Caller::new(order));
         self.router.run_atomically(shards, task, caller).await
     }
 }

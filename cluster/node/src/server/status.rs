@@ -91,7 +91,7 @@ impl Node {
     /// `None` for any other keyspace.
     pub fn in_sync_replicas(&self, keyspace: u8) -> Option<usize> {
         match self.placement.route(keyspace)? {
-            Route::PrimaryReplica(id) => Some(self.primary_replica.replicas_in_sync(id)),
+            Route::PrimaryReplica(id) => Some(self.primary_replica.dispatcher.replicas_in_sync(id)),
             _ => None,
         }
     }

@@ -12,12 +12,21 @@ use super::items::{interpret, key_and_condition, statements_of};
 use crate::api::{ItemCommand, ItemCondition, ItemReply, TransactionStatus};
 use crate::command::transaction::Transaction;
 use crate::command::{Statement, unknown_keyspace_error};
-use crate::pipeline::PipelineOrder;
+use crate::pipeline::{Caller, PipelineOrder};
 use crate::placement::Route;
 use crate::router::coordination::{Conditional, coordinate};
-use crate::router::{leader_only_caller, transaction};
+use crate::router::transaction;
 use crate::server::Node;
 use crate::state_machine::ABSENT;
+
+/// The order of a request that has no connection. Its client has gone when the request is dropped.
+struct OwnOrder(PipelineOrder);
+
+impl Drop for OwnOrder {
+    fn drop(&mut self) {
+        self.0.record_disconnect();
+    }
+}
 
 impl Node {
     /// Runs operations in order and atomically, in a Paxos, Raft or primary-replica keyspace. Returns `None`,
@@ -54,10 +63,13 @@ impl Node {
         let transaction = Transaction::of(statements.concat());
         transaction::slots_of(&transaction, self.string_size_max(keyspace)).map_err(to_error)?;
         let all = Conditional { transaction, conditions, fails_as_a_whole: true };
-        let caller = leader_only_caller(&PipelineOrder::new());
+        let request = OwnOrder(PipelineOrder::new());
+        let caller = Caller::new(&request.0);
         let result = match route {
             Route::Consensus(shards) => coordinate(&self.router, shards, all, caller).await,
-            Route::PrimaryReplica(id) => coordinate(&self.primary_replica, id, all, caller).await,
+            Route::PrimaryReplica(id) => {
+                coordinate(&self.primary_replica.coordinator, id, all, caller).await
+            }
             _ => unreachable!("the route has transactions"),
         };
         let (reply, before) = result.map_err(to_error)?;
@@ -81,7 +93,7 @@ impl Node {
         let mut status = TransactionStatus::default();
         self.router.report(&mut status);
         self.resolver.report(&mut status);
-        self.primary_replica.report_transactions(&mut status);
+        self.primary_replica.coordinator.report(&mut status);
         status
     }
 

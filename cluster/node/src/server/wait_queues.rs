@@ -10,6 +10,7 @@ use futures_util::FutureExt;
 
 use crate::command::Wanted;
 use crate::config::ClusterMode;
+use crate::context::Feature;
 use crate::diagnostics::observe::digest;
 use crate::pipeline::PipelineOrder;
 use crate::placement::Route;
@@ -22,14 +23,16 @@ impl Node {
         let slot = slots::slot(key);
         let leader = match self.placement.route(keyspace) {
             _ if self.context.config().mode == ClusterMode::Redirect
-                || !self.context.has_bulk_work() =>
+                || !self.context.supports(Feature::WaitQueues) =>
             {
                 None
             }
             Some(Route::Consensus(shards)) => {
                 self.leader_reports.leader_of(self.router.group_of_key(shards, slot, key))
             }
-            Some(Route::PrimaryReplica(id)) => self.primary_replica.remote_primary(id, slot),
+            Some(Route::PrimaryReplica(id)) => {
+                self.primary_replica.dispatcher.remote_primary(id, slot)
+            }
             _ => None,
         };
         leader.filter(|it| self.broker.reaches(*it)).unwrap_or(self.context.replica())
@@ -90,7 +93,8 @@ impl Node {
             // Each client gets a lasting error from its own pop.
             other => return other.error_kind().filter(|it| !it.is_transient()).map(|_| u64::MAX),
         }
-        let is_supported = matches!(wanted, Wanted::Element(_)) || self.context.has_bulk_work();
+        let is_supported =
+            matches!(wanted, Wanted::Element(_)) || self.context.supports(Feature::WaitQueues);
         if !read.needs_count || !is_supported {
             return Some(1);
         }

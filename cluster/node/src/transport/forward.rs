@@ -23,8 +23,6 @@ pub(super) mod wire;
 /// Time to wait for a reply before sending the request again. The reply may be lost, or the peer
 /// may have failed. See also `admission::QUEUED_US_MAX`.
 pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_millis(1000);
-/// A busy leader gets about this much more time.
-const EXTENSION_US_MAX: u64 = 4_000_000;
 
 /// Sends requests to other nodes and matches replies to them.
 #[derive(evenkeel_derive::Tables)]
@@ -81,7 +79,7 @@ impl Forwarder {
         &self,
         leader: ReplicaId,
         request: &Request,
-        mut deadline: u64,
+        deadline: u64,
     ) -> (ForwardResult, IsLate) {
         let (group, needs_leader) = (request.group, request.task.needs_leader());
         let pending = PendingForward { group, to: leader, needs_leader, was_retried: false };
@@ -90,7 +88,6 @@ impl Forwarder {
         if !self.send_forward(id, leader, request, request.is_retry) {
             return (ForwardResult::Unserved(Unserved::Busy), false);
         }
-        let deadline_max = deadline.saturating_add(EXTENSION_US_MAX);
         let next_resend_us = || runtime::clock::monotonic_us() + REPLY_TIMEOUT.as_micros() as u64;
         let (mut was_retried, mut resend_us) = (false, next_resend_us());
         loop {
@@ -104,11 +101,8 @@ impl Forwarder {
                 }
                 Ok(Err(_)) => return (ForwardResult::Lost, false),
                 // The leader may be evaluating this request.
-                Err(_)
-                    if let more_us @ 1.. = self.peers.busy_us(leader).saturating_sub(busy_us)
-                        && deadline < deadline_max =>
-                {
-                    (deadline, resend_us) = (deadline.saturating_add(more_us), resend_us + more_us);
+                Err(_) if resend_us < deadline && busy_us < self.peers.busy_us(leader) => {
+                    resend_us += self.peers.busy_us(leader) - busy_us;
                 }
                 // The reply may only be delayed, and may hold data that cannot be produced again,
                 // such as the result of `GETDEL`. Resend under the same id and accept the first
@@ -125,11 +119,6 @@ impl Forwarder {
                 Err(_) => return (ForwardResult::Lost, false),
             }
         }
-    }
-
-    /// See `Watchdog::was_busy_lately`.
-    pub(crate) fn was_busy_lately(&self) -> bool {
-        self.peers.watchdog().was_busy_lately()
     }
 
     /// Passes a reply to the task that waits for it. Returns the reply if there is no such task.

@@ -476,6 +476,11 @@ impl Peers {
         bits.fold(0, |hash, bit| hash.wrapping_add(bit).wrapping_mul(0x9e37_79b1))
     }
 
+    /// Returns since when a replica should have sent something and has not. 0 means always.
+    pub(crate) fn silent_since_us(&self, replica: ReplicaId) -> u64 {
+        self.by_replica.borrow().get(&replica).map_or(0, |link| link.silent_since_us())
+    }
+
     /// Returns whether this replica has sent anything recently, or had no reason to.
     pub(crate) fn is_responsive(&self, replica: ReplicaId) -> bool {
         self.by_replica.borrow().get(&replica).is_some_and(|link| link.is_responsive())

@@ -33,12 +33,12 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     // Links, and what a node knows about each peer.
     (PerMember(1), "Peers.bootstrap_tokens SendQueue.batches Calls.turns"),
     (PerMember(1), "Detector.members Detector.timers Claims.0 Summaries.received Outbox.streams"),
-    (PerMember(1), "Served.last_hops Served.latest ValueSizes.by_node Reports.readiness"),
+    (PerMember(1), "Replies.last_hops Server.latest ValueSizes.by_node Reports.readiness"),
     (PerMember(2), "KnownMembers.recorded Addresses.configured ReportTable.entries"),
     // What a node has for each keyspace and shard.
     (PerShard(1), "multi_master/mod.rs MultiMaster.replicas Replica.shards MemoryKeyspaces.stores"),
     (PerShard(1), "NodeContext.keyspaces OpenKeyspace.intervals Stores.others Groups.others"),
-    (PerShard(1), "PrimaryReplica.keyspaces Keyspace.terms Expiry.cursors server/background.rs"),
+    (PerShard(1), "Host.keyspaces Keyspace.terms Expiry.cursors server/background.rs"),
     (PerShard(1), "ChangeFeed.generations ChangeFeed.swept_ms LeaderReports.reported"),
     (PerShard(1), "PeerHealth.commits GroupClient.client_sessions SplitProgress.moved"),
     (PerShard(8), "Report.led SendQueue.last"),

@@ -9,18 +9,17 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use evenkeel_wire::command::options::Scan;
-use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::glob;
 use evenkeel_wire::reply::Reply;
 
 use super::Script;
 use crate::command::transaction::Buffer;
 use crate::command::{OwnedInvocation, scan};
+use crate::encoding::refusal::ListingRequest;
 use crate::evaluation::hidden_keys::is_hidden;
 
 /// Each request lists the keys anew, so pages are large. `unpack` takes 8,000 values.
 const PAGE_COUNT_MIN: usize = 1000;
-const NEEDS_LISTING: &str = "the script needs a list of keys:";
 
 /// The keys that matched a pattern, in the order of `scan::hash`.
 #[derive(Clone, PartialEq, prost::Message)]
@@ -31,28 +30,7 @@ pub(crate) struct Listing {
     keys: Vec<Bytes>,
 }
 
-/// The error with which a script stops. No client gets it.
-pub(crate) struct ListingRequest {
-    /// Identifies the script in its transaction.
-    seed: u32,
-    pub(crate) pattern: Bytes,
-}
-
 impl ListingRequest {
-    fn encode(seed: u32, pattern: &[u8]) -> Reply {
-        let bytes = String::from_iter(pattern.iter().map(|byte| format!(" {byte}")));
-        ErrorKind::FailedPrecondition.reply(format_args!("{NEEDS_LISTING} {seed}{bytes}"))
-    }
-
-    pub(crate) fn decode(reply: &Reply) -> Option<ListingRequest> {
-        let error = reply.is_error().then(|| reply.clone())?.into_result().err()?;
-        let mut numbers =
-            error.detail().strip_prefix(NEEDS_LISTING)?.split(';').next()?.split_ascii_whitespace();
-        let seed = numbers.next()?.parse().ok()?;
-        let pattern = numbers.map(|it| it.parse::<u8>().ok()).collect::<Option<Bytes>>()?;
-        Some(ListingRequest { seed, pattern })
-    }
-
     /// Gives the script that has asked the matching keys that it may see. Returns their size in bytes.
     pub(crate) fn answer<'a>(
         &self,
@@ -83,7 +61,9 @@ impl Script {
     ) -> Result<(u64, Vec<Bytes>), Reply> {
         let pattern = scan.pattern.unwrap_or(b"*");
         let listing = self.listings.iter().find(|it| it.pattern == pattern);
-        let listed = &listing.ok_or_else(|| ListingRequest::encode(self.seed, pattern))?.keys;
+        let request =
+            || ListingRequest { seed: self.seed, pattern: Bytes::copy_from_slice(pattern) };
+        let listed = &listing.ok_or_else(|| request().encode())?.keys;
         let count = PAGE_COUNT_MIN.max(scan.count as usize);
         let listed = &listed[listed.partition_point(|key| scan::hash(key) < scan.cursor)..];
         let written = buffer.effects.keys.iter().filter(|(key, it)| {

@@ -7,6 +7,7 @@ use evenkeel_wire::reply::Reply;
 use super::Destination;
 use crate::command::Invocation;
 use crate::command::properties::CONSUMES;
+use crate::encoding::refusal::Limit;
 use crate::evaluation::hidden_keys::is_chunk;
 use crate::evaluation::{
     Done, REPLY_SIZE_MAX, VALUE_FRAMING_SIZE, reply_too_large, value_size, write_too_large,
@@ -117,12 +118,6 @@ impl Usage {
     }
 }
 
-/// Returns whether a transaction was refused for its work or its memory.
-pub(crate) fn is_past_limit(reply: &Reply) -> bool {
-    matches!(reply, Reply::Error(text) if text.starts_with("ERR the transaction ") && text.ends_with(": split it"))
-}
-
 fn check(size: usize, max: usize, describe: fn(usize, usize) -> String) -> Result<(), Reply> {
-    let error = || Reply::error(format!("ERR the transaction {}: split it", describe(size, max)));
-    if size <= max { Ok(()) } else { Err(error()) }
+    if size <= max { Ok(()) } else { Err(Limit::Transaction.reply(describe(size, max))) }
 }

@@ -17,20 +17,21 @@ use evenkeel_wire::reply::Reply;
 use futures_util::future::try_join_all;
 use prost::Message as _;
 
-use super::coordinator::Running;
+use super::coordinator::{CacheCoordinator, Running};
 use super::pieces::{Pieces, Place};
-use super::step::{Action, PIECE_SIZE, Read, Step, Values, Writes};
+use super::step::{Action, PIECE_SIZE, ParticipantStep, Read, Values, Writes};
 use crate::command::transaction::Effects;
-use crate::context::now;
+use crate::context::Deadline;
 use crate::evaluation::hidden_keys::{decode_table_chunk, is_hidden, table_chunk};
 use crate::evaluation::{Seen, View};
-use crate::long_work;
-use crate::primary_replica::PrimaryReplica;
-use crate::primary_replica::dispatch::RETRY_PAUSE;
-use crate::primary_replica::forward::{Forwarded, Route};
+use crate::pipeline::Caller;
+use crate::primary_replica::call::RETRY_PAUSE;
+use crate::primary_replica::forward::{Forwarded, PrimaryRoute};
+use crate::primary_replica::host::Host;
 use crate::primary_replica::keyspace::Keyspace;
-use crate::primary_replica::waiting::lock_allowance_us;
-use crate::router::coordination::{Failure, ReadSet, Reader, VALUE_BYTES_MAX, reads_too_much};
+use crate::router::coordination::{
+    Failure, ReadSet, Reader, VALUE_BYTES_MAX, ValueBytes, reads_too_much,
+};
 use crate::task::step::decode_reply;
 
 /// Maximum size of all that is read, in bytes. One command in one shard can read half as much.
@@ -40,45 +41,40 @@ const LOCKED_COUNT_MAX: usize = 256 * 1024;
 const WANTED_COUNT_MAX: usize = 1024;
 /// Only the first step for a participant can wait for locks, so it should have all keys.
 const KEYS_SIZE_MAX: usize = 4 * PIECE_SIZE;
-/// The time of a step or a reply of this size does not count against the request timeout.
+/// A step of this size gets as long as a write to be answered, and an attempt that holds as much gives way.
 const LARGE_SIZE: usize = PIECE_SIZE / 8;
 /// One lookup takes fewer rounds.
 const READ_AHEAD_MISS_COUNT_MIN: u32 = 4;
-const EXCLUDED_US_MAX: u64 = 20_000_000;
 
 /// What the attempts at one transaction share.
-#[derive(Default)]
-pub(super) struct Progress {
+pub(super) struct Progress<'c> {
     /// The keys that are known so far.
     pub(super) keys: BTreeSet<Bytes>,
-    pub(super) timeout_us: u64,
-    /// `Coordination::busy_us` at the start.
-    pub(super) busy_us: u64,
-    pub(super) excluded_us: Cell<u64>,
+    pub(super) caller: &'c Caller,
+    pub(super) deadline: Deadline,
     /// The latest failure was for lack of a primary, not for a lock.
     pub(super) lacks_primary: Cell<bool>,
 }
 
-pub(super) struct Attempt<'a> {
-    this: &'a PrimaryReplica,
+pub(super) struct LockingAttempt<'a, 'c> {
+    coordinator: &'a CacheCoordinator,
     keyspace: &'a Keyspace,
     running: &'a Rc<Running>,
-    progress: &'a mut Progress,
+    progress: &'a mut Progress<'c>,
     /// By shard.
-    routes: BTreeMap<u16, Route>,
+    routes: BTreeMap<u16, PrimaryRoute>,
     /// The participant of each table whose root was read.
     tables: BTreeMap<u64, ReplicaId>,
     /// For each table, the number of evaluations that have lacked its chunks.
     miss_counts: BTreeMap<u64, u32>,
     read_set: ReadSet,
-    /// This attempt's share of `Counters::value_bytes`.
-    value_bytes: Cell<usize>,
+    value_bytes: ValueBytes<'a>,
 }
 
-impl Progress {
-    pub(super) fn deadline_us(&self, this: &PrimaryReplica) -> u64 {
-        let busy_us = this.coordination.busy_us.get() - self.busy_us;
-        self.timeout_us + (self.excluded_us.get() + busy_us).min(EXCLUDED_US_MAX)
+impl Progress<'_> {
+    pub(super) fn has_timed_out(&self, host: &Host) -> bool {
+        let outlook = || self.caller.outlook(host.quorum_heard_us());
+        host.context.timeouts().has_passed(self.deadline, outlook)
     }
 
     fn fail(&self, lacks_primary: bool) -> Failure {
@@ -87,31 +83,30 @@ impl Progress {
     }
 }
 
-impl<'a> Attempt<'a> {
+impl<'a, 'c> LockingAttempt<'a, 'c> {
     pub(super) fn new(
-        this: &'a PrimaryReplica,
+        coordinator: &'a CacheCoordinator,
         keyspace: &'a Keyspace,
         running: &'a Rc<Running>,
-        progress: &'a mut Progress,
+        progress: &'a mut Progress<'c>,
     ) -> Self {
         let read_set =
             ReadSet::in_memory(keyspace.cache().default_ttl_ms(), keyspace.shard_count());
-        let (routes, tables, miss_counts, value_bytes) = Default::default();
-        Attempt {
-            this,
+        LockingAttempt {
+            coordinator,
             keyspace,
             running,
             progress,
-            routes,
-            tables,
-            miss_counts,
+            routes: BTreeMap::new(),
+            tables: BTreeMap::new(),
+            miss_counts: BTreeMap::new(),
             read_set,
-            value_bytes,
+            value_bytes: coordinator.counters.new_share(),
         }
     }
 
-    pub(super) fn into_read_set(mut self) -> ReadSet {
-        std::mem::take(&mut self.read_set)
+    pub(super) fn into_read_set(self) -> ReadSet {
+        self.read_set
     }
 
     /// Locks and reads the known keys: on all participants at once, or with `waits` on one after the other.
@@ -179,12 +174,12 @@ impl<'a> Attempt<'a> {
     }
 
     /// After a long evaluation, all peers seem silent until the next tick.
-    async fn find_route(&self, shard: ShardId) -> Result<Route, Failure> {
-        if let Some(route) = self.this.participant_of(shard) {
+    async fn find_route(&self, shard: ShardId) -> Result<PrimaryRoute, Failure> {
+        if let Some(route) = self.coordinator.participant_of(shard) {
             return Ok(route);
         }
-        runtime::sleep(self.this.tick_interval()).await;
-        self.this.participant_of(shard).ok_or_else(|| self.progress.fail(true))
+        runtime::sleep(self.coordinator.host.tick_interval()).await;
+        self.coordinator.participant_of(shard).ok_or_else(|| self.progress.fail(true))
     }
 
     async fn read_all(&mut self, reads: BTreeMap<ReplicaId, Read>) -> Result<(), Failure> {
@@ -221,8 +216,8 @@ impl<'a> Attempt<'a> {
         while !keys.is_empty() || !wanted.is_empty() {
             let (is_first, locked) = (self.running.add(route), piece_of(keys, LOCKED_COUNT_MAX));
             let read = Read {
-                coordinator: is_first.then_some(self.this.me.node.0),
-                run_id: self.this.me.run_id,
+                coordinator: is_first.then_some(self.coordinator.host.me.node.0),
+                run_id: self.coordinator.host.me.run_id,
                 keys: locked.clone(),
                 waits: all.waits && is_first,
                 has_priority: all.has_priority || !is_first,
@@ -237,7 +232,7 @@ impl<'a> Attempt<'a> {
                 return Err(ErrorKind::InvalidPeerReply.error("the wrong number of keys").into());
             }
             self.charge(values.encoded_len())?;
-            if READ_SIZE_MAX < self.value_bytes.get() {
+            if READ_SIZE_MAX < self.value_bytes.own() {
                 return Err(reads_too_much(READ_SIZE_MAX));
             }
             (keys, wanted) = (&keys[locked.len()..], &wanted[values.wanted.len()..]);
@@ -254,7 +249,7 @@ impl<'a> Attempt<'a> {
             BTreeMap::from_iter(missing.iter().filter_map(|key| decode_table_chunk(key)))
         {
             let count = *self.miss_counts.entry(id).and_modify(|it| *it += 1).or_default();
-            if READ_AHEAD_MISS_COUNT_MIN <= count && self.value_bytes.get() < READ_SIZE_MAX / 8 {
+            if READ_AHEAD_MISS_COUNT_MIN <= count && self.value_bytes.own() < READ_SIZE_MAX / 8 {
                 let distance = 1 << count.min(13);
                 let near = (number.saturating_sub(distance)..number + distance)
                     .map(|it| table_chunk(id, it));
@@ -266,50 +261,39 @@ impl<'a> Attempt<'a> {
 
     /// Only large attempts give way to each other.
     fn charge(&self, size: usize) -> Result<(), Failure> {
-        let (total, own) = (&self.this.coordination.counters.value_bytes, &self.value_bytes);
-        [total, own].iter().for_each(|it| it.update(|it| it + size));
-        let must_wait =
-            LARGE_SIZE < own.get() && VALUE_BYTES_MAX.max(own.get()) < total.get() - own.get();
+        self.value_bytes.add(size);
+        let own = self.value_bytes.own();
+        let must_wait = LARGE_SIZE < own && VALUE_BYTES_MAX.max(own) < self.value_bytes.of_others();
         if must_wait { Err(self.progress.fail(false)) } else { Ok(()) }
     }
 
-    async fn call(&self, route: Route, action: Action) -> Result<Reply, Failure> {
-        let (step, start_us) =
-            (Rc::new(Step { id: self.running.id(), action: Some(action) }), now().0);
-        let (progress, is_large) = (&*self.progress, LARGE_SIZE < step.encoded_len());
-        while now().0 < progress.deadline_us(self.this) {
-            self.this.coordination.check_not_stopping()?;
-            let reply = match self
-                .this
-                .send_step(route, &step, is_large, progress.deadline_us(self.this))
-                .await
-            {
-                Some(Forwarded::Reply(reply)) => reply,
-                Some(Forwarded::Locked) => {
-                    progress.excluded_us.update(|it| it + lock_allowance_us(now().0 - start_us));
-                    return Err(progress.fail(false));
-                }
-                Some(Forwarded::Refused)
-                    if self.find_route(route.shard).await?.primary == route.primary =>
+    async fn call(&self, route: PrimaryRoute, action: Action) -> Result<Reply, Failure> {
+        let step = Rc::new(ParticipantStep { id: self.running.id(), action: Some(action) });
+        let is_large = LARGE_SIZE < step.encoded_len();
+        let LockingAttempt { coordinator, progress, .. } = self;
+        while !progress.has_timed_out(&coordinator.host) {
+            coordinator.check_not_stopping()?;
+            match coordinator.send_step(route, &step, is_large, progress.deadline).await {
+                Some(Forwarded::Reply(reply))
+                    if reply.error_kind() == Some(ErrorKind::NoLeader) =>
                 {
-                    runtime::sleep(RETRY_PAUSE).await;
-                    continue;
+                    return Err(progress.fail(true));
                 }
-                None if progress.deadline_us(self.this) <= now().0 => break,
-                Some(Forwarded::Refused) | None => return Err(progress.fail(true)),
-            };
-            if reply.error_kind() == Some(ErrorKind::NoLeader) {
-                return Err(progress.fail(true));
-            } else if is_large || matches!(&reply, Reply::Bulk(it) if LARGE_SIZE < it.len()) {
-                progress.excluded_us.update(|it| it + now().0 - start_us);
+                Some(Forwarded::Reply(reply)) => return Ok(reply.into_result()?),
+                Some(Forwarded::Locked) => return Err(progress.fail(false)),
+                Some(Forwarded::Refused) => (),
+                None => return Err(progress.fail(true)),
             }
-            return Ok(reply.into_result()?);
+            if self.find_route(route.shard).await?.primary != route.primary {
+                return Err(progress.fail(true));
+            }
+            runtime::sleep(RETRY_PAUSE).await;
         }
         Err(Failure::Conflict)
     }
 }
 
-impl Reader for Attempt<'_> {
+impl Reader for LockingAttempt<'_, '_> {
     fn read_set(&self) -> &ReadSet {
         &self.read_set
     }
@@ -340,23 +324,6 @@ impl Reader for Attempt<'_> {
         reads.values_mut().for_each(|read| read.has_priority = true);
         self.read_set.count_round();
         self.read_all(reads).await.map(|()| true)
-    }
-
-    fn exclude_time(&mut self, duration_us: u64) {
-        self.progress.excluded_us.update(|it| it + duration_us);
-    }
-
-    async fn wait_for_turn(&mut self) {
-        self.progress.timeout_us +=
-            long_work::time_until(self.this.context.long_work().wait()).await;
-    }
-}
-
-impl Drop for Attempt<'_> {
-    fn drop(&mut self) {
-        let (total, own) = (&self.this.coordination.counters.value_bytes, self.value_bytes.get());
-        assert!(own <= total.get(), "the total includes the bytes of each attempt");
-        total.update(|total| total - own);
     }
 }
 

@@ -13,18 +13,18 @@ use evenkeel_engine::store::ChunkTable;
 use evenkeel_wire::peer::primary_replica::Entry;
 use evenkeel_wire::reply::Reply;
 
-use super::participant::{Participation, State};
-use super::step::{Part, Writes};
+use super::participant::{Participant, Participation, State};
+use super::step::{ShardWrites, Writes};
 use crate::context::now;
-use crate::encoding::transaction::{KeyWrite, TransactionId};
+use crate::encoding::transaction::KeyWrite;
 use crate::evaluation::Update;
 use crate::evaluation::events::Event;
 use crate::evaluation::hidden_keys::is_hidden;
-use crate::primary_replica::PrimaryReplica;
 use crate::primary_replica::keyspace::Keyspace;
-use crate::primary_replica::primary::{BACKLOG_BYTES_MAX, Executed, unanswered};
+use crate::primary_replica::replies::{Executed, unanswered};
+use crate::primary_replica::stream::BACKLOG_BYTES_MAX;
 use crate::primary_replica::uncommitted::{Recipient, SharedRecipient};
-use crate::primary_replica::waiting::Refusal;
+use crate::primary_replica::waiting::NotExecuted;
 use crate::protocol_events::ProtocolEvent;
 use crate::task::step::conflict;
 
@@ -39,24 +39,24 @@ impl Participation {
     }
 }
 
-impl PrimaryReplica {
+impl Participant {
     pub(super) fn prepare(
         &self,
         keyspace: &Keyspace,
-        (id, own): (TransactionId, &mut Participation),
+        own: &mut Participation,
         writes: &Writes,
         recipient: &SharedRecipient,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, NotExecuted> {
         let (cache, now) = (keyspace.cache(), now());
         for &shard in &own.shards {
             let is_written =
                 own.parts.contains_key(&shard) || writes.parts.contains_key(&shard.into());
-            match self.core.borrow().serving(keyspace.shard(shard), now) {
+            match self.host.core.borrow().serving(keyspace.shard(shard), now) {
                 Some(it) if it.accepts_writes || !is_written => (),
 
                 // Waiting for a handover could deadlock, because handovers wait for prepared transactions.
                 Some(it) if !it.has_large_write => return Ok(unanswered(false)),
-                _ => return Err(Refusal::Unavailable),
+                _ => return Err(NotExecuted::Unavailable),
             }
         }
         own.stage(writes);
@@ -68,32 +68,33 @@ impl PrimaryReplica {
         if let Err(refusal) = cache.check_prepared(&updates, writes.may_add) {
             return Ok(refusal);
         }
-        self.context.script_clock().observe(writes.time_us);
+        self.host.context.script_clock().observe(writes.time_us);
         own.parts.retain(|shard, part| {
             let shard = keyspace.shard(*shard);
             cache.end_leases(part.keys().chain(part.absent.iter().map(|key| &key[..])));
             if !part.writes.is_empty() {
-                self.step_at(now, Input::TransactionPrepared(shard));
+                self.host.step_at(now, Input::TransactionPrepared(shard));
             }
             if writes.needs_marks || !part.absent.is_empty() {
                 for key in part.keys().filter(|_| writes.needs_marks) {
-                    self.write_entries
+                    self.host
+                        .write_entries
                         .borrow_mut()
-                        .add(shard, &Entry::Mark { key, transaction: id });
+                        .add(shard, &Entry::Mark { key, transaction: own.id });
                 }
-                self.replicate_keys(
+                self.host.replicate_keys(
                     keyspace,
                     shard,
                     part.absent.iter().map(|key| &key[..]),
                     cache.last_version(),
                 );
-                self.end_write(shard, now);
+                self.host.end_write(shard, now);
             }
             !part.writes.is_empty()
         });
         own.has_marks = writes.needs_marks;
         assert!(
-            !own.has_marks || own.parts.is_empty() || self.write_entries.borrow().is_empty(),
+            !own.has_marks || own.parts.is_empty() || self.host.write_entries.borrow().is_empty(),
             "the marks are sent before the reply to a prepare"
         );
         own.state = if own.parts.is_empty() { State::Aborted } else { State::Prepared };
@@ -104,18 +105,14 @@ impl PrimaryReplica {
     }
 
     /// Applies the outcome in each shard that can take a write now.
-    pub(super) fn finish_parts(
-        &self,
-        keyspace: &Keyspace,
-        (id, own): (TransactionId, &mut Participation),
-    ) {
+    pub(super) fn finish_parts(&self, keyspace: &Keyspace, own: &mut Participation) {
         let (cache, now) = (keyspace.cache(), now());
         own.parts.retain(|shard, part| {
             let shard = keyspace.shard(*shard);
             let is_ready = |it: &Serving| {
-                !it.has_large_write && !self.has_backlog(shard, COMMIT_BACKLOG_BYTES_MAX)
+                !it.has_large_write && !self.host.has_backlog(shard, COMMIT_BACKLOG_BYTES_MAX)
             };
-            let Some(serving) = self.core.borrow().serving(shard, now).filter(is_ready) else {
+            let Some(serving) = self.host.core.borrow().serving(shard, now).filter(is_ready) else {
                 return true;
             };
             let version_before = cache.last_version();
@@ -127,23 +124,22 @@ impl PrimaryReplica {
             );
             match own.state {
                 State::Aborted => part.writes.clear(),
-                _ => {
-                    self.apply_part(keyspace, (shard, &serving), part, own.state == State::InDoubt)
-                }
+                _ => self.apply_part(keyspace, shard, &serving, part, own.state == State::InDoubt),
             }
             part.keys().for_each(|key| keyspace.locks().record_commit(key, now.0));
             if own.has_marks {
-                self.write_entries
+                self.host
+                    .write_entries
                     .borrow_mut()
-                    .add(shard, &Entry::Unmark { shard: shard.shard, transaction: id });
+                    .add(shard, &Entry::Unmark { shard: shard.shard, transaction: own.id });
             }
-            self.replicate_keys(keyspace, shard, part.keys(), version_before);
-            self.end_write(shard, now);
+            self.host.replicate_keys(keyspace, shard, part.keys(), version_before);
+            self.host.end_write(shard, now);
             assert!(
-                self.write_entries.borrow().is_empty(),
+                self.host.write_entries.borrow().is_empty(),
                 "the marks end in the same write as the outcome"
             );
-            self.step_at(now, Input::TransactionEnded(shard));
+            self.host.step_at(now, Input::TransactionEnded(shard));
             if let Some(recipient) = own.recipient.as_ref().filter(|_| keyspace.is_sync()) {
                 self.await_commit(shard, recipient, now);
             }
@@ -154,15 +150,16 @@ impl PrimaryReplica {
     fn apply_part(
         &self,
         keyspace: &Keyspace,
-        (shard, serving): (ShardId, &Serving),
-        part: &mut Part,
+        shard: ShardId,
+        serving: &Serving,
+        part: &mut ShardWrites,
         is_in_doubt: bool,
     ) {
         let (cache, mut changes) = (keyspace.cache(), std::mem::take(&mut part.changes));
         if is_in_doubt {
             changes.clear();
             part.keys().for_each(|key| ProtocolEvent::KeyInDoubt(key).emit());
-        } else if changes.is_empty() && self.groups.feed().is_wanted() {
+        } else if changes.is_empty() && self.host.groups.feed().is_wanted() {
             // The coordinator did not know of a subscriber yet.
             changes.extend(part.keys().map(|key| Event::Silent.of(key)));
         }
@@ -178,13 +175,21 @@ impl PrimaryReplica {
                 changes.push(Event::Evicted.of(&update.key));
             }
         }
-        cache.apply_prepared(updates, &changes, &mut self.table_listener(keyspace, shard, serving));
+        cache.apply_prepared(
+            updates,
+            &changes,
+            &mut self.host.table_listener(keyspace, shard, serving),
+        );
     }
 
     /// Holds a reply until the writes so far are committed in a shard that this node serves at `now`.
     fn await_commit(&self, shard: ShardId, recipient: &SharedRecipient, now: Micros) {
-        let serving = self.core.borrow().serving(shard, now).expect("it was served at `now`");
-        self.hold(shard, Executed::once_committed(&serving), Recipient::Shared(recipient.clone()));
+        let serving = self.host.core.borrow().serving(shard, now).expect("it was served at `now`");
+        self.host.replies.hold(
+            shard,
+            Executed::once_committed(&serving),
+            Recipient::Shared(recipient.clone()),
+        );
     }
 }
 

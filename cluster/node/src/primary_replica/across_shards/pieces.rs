@@ -8,7 +8,7 @@ use evenkeel_engine::ValueType;
 use evenkeel_engine::store::ChunkTable;
 use prost::Message as _;
 
-use super::step::{PIECE_SIZE, Part, Writes};
+use super::step::{PIECE_SIZE, ShardWrites, Writes};
 use crate::command::transaction::Effects;
 use crate::diagnostics::buggify::batch_limit;
 use crate::evaluation::{View, Write, hidden_keys};
@@ -97,7 +97,7 @@ impl Pieces {
     }
 
     /// Returns where to add an item of this size.
-    fn part(&mut self, (shard, node): Place, added: usize) -> &mut Part {
+    fn part(&mut self, (shard, node): Place, added: usize) -> &mut ShardWrites {
         let (pieces, size) = self.by_node.entry(node).or_default();
         if pieces.is_empty() || batch_limit(PIECE_SIZE).max(256) <= *size {
             pieces.push(Writes::default());

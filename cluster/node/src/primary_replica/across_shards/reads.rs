@@ -7,18 +7,17 @@ use evenkeel_engine::store::{ChunkTable, Store, Value};
 use evenkeel_runtime::clock::wall_ms;
 use evenkeel_wire::reply::Reply;
 
-use super::participant::Participation;
+use super::participant::{Participant, Participation};
 use super::step::{PIECE_SIZE, Read, Values};
 use crate::cache::salt_token;
 use crate::context::now;
 use crate::diagnostics::buggify::batch_limit;
-use crate::encoding::transaction::{KeyWrite, TransactionId};
+use crate::encoding::transaction::KeyWrite;
 use crate::evaluation::hidden_keys;
-use crate::primary_replica::PrimaryReplica;
 use crate::primary_replica::keyspace::Keyspace;
 use crate::primary_replica::locks::KeyId;
-use crate::primary_replica::primary::unanswered;
-use crate::primary_replica::waiting::Refusal;
+use crate::primary_replica::replies::unanswered;
+use crate::primary_replica::waiting::NotExecuted;
 use crate::router::coordination::{EARLY_BYTES_MAX, EARLY_VALUE_SIZE};
 use crate::task::step::{KeyState, KeyStates, conflict, encode_reply};
 use crate::types::collection::links;
@@ -29,20 +28,20 @@ struct Early {
     chunks: Vec<KeyWrite>,
 }
 
-impl PrimaryReplica {
+impl Participant {
     pub(super) fn lock_and_read(
         &self,
         keyspace: &Keyspace,
-        (id, own): (TransactionId, &mut Participation),
+        own: &mut Participation,
         read: &Read,
-    ) -> Result<Reply, Refusal> {
+    ) -> Result<Reply, NotExecuted> {
         let (ids, now) = (Vec::from_iter(read.keys.iter().map(|key| KeyId::of(key))), now());
         let is_taken = |key: &&KeyId| match read.has_priority {
-            true => keyspace.locks().holder(**key).is_some_and(|holder| holder != id),
+            true => keyspace.locks().holder(**key).is_some_and(|holder| holder != own.id),
             false => keyspace.locks().blocks_id(**key),
         };
         if let Some(key) = ids.iter().find(is_taken) {
-            return if read.waits { Err(Refusal::Locked(*key)) } else { Ok(conflict()) };
+            return if read.waits { Err(NotExecuted::Locked(*key)) } else { Ok(conflict()) };
         }
         let (cache, wall_ms) = (keyspace.cache(), wall_ms());
         let mut early = Early { budget: batch_limit(EARLY_BYTES_MAX), chunks: Vec::new() };
@@ -50,21 +49,25 @@ impl PrimaryReplica {
         for key in &read.keys {
             let slot = slots::slot(key);
             let shard = keyspace.shard_of(slot);
-            let Some(serving) = self.serving(shard, false, now) else {
+            let Some(serving) = self.host.serving(shard, false, now) else {
                 // A long evaluation lets the lease of its node expire, so a new attempt would not help.
                 let is_brief = read.has_priority && keyspace.is_primary(slot);
-                return if is_brief { Err(Refusal::Unavailable) } else { Ok(unanswered(false)) };
+                return if is_brief {
+                    Err(NotExecuted::Unavailable)
+                } else {
+                    Ok(unanswered(false))
+                };
             };
             own.shards.insert(shard.shard);
             cache.store_mut().touch(slot, key);
             let token = salt_token(cache.watch(key), serving.epoch);
             keys.push(KeyState { token, ..early.state_of(&cache.store(), slot, key) });
-            self.report_read(keyspace, &serving, slot, key);
+            self.host.report_read(keyspace, &serving, slot, key);
         }
-        keyspace.locks().lock(&ids, id);
+        keyspace.locks().lock(&ids, own.id);
         own.keys.extend(ids);
         let Some(wanted) = values_of(&cache.store(), &read.wanted) else { return Ok(conflict()) };
-        let time_us = self.context.script_clock().next_us(wall_ms);
+        let time_us = self.host.context.script_clock().next_us(wall_ms);
         let states = KeyStates { keys, wall_ms, time_us, ..KeyStates::default() };
         Ok(encode_reply(&Values { states, wanted, early: early.chunks }))
     }

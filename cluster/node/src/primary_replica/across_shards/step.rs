@@ -16,7 +16,7 @@ use crate::task::step::KeyStates;
 pub(super) const PIECE_SIZE: usize = 1024 * 1024;
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(crate) struct Step {
+pub(crate) struct ParticipantStep {
     #[prost(fixed64, tag = "1")]
     pub(super) id: TransactionId,
     #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6")]
@@ -81,7 +81,7 @@ pub(super) struct Values {
 pub(super) struct Writes {
     /// By shard.
     #[prost(btree_map = "uint32, message", tag = "1")]
-    pub(super) parts: BTreeMap<u32, Part>,
+    pub(super) parts: BTreeMap<u32, ShardWrites>,
     /// The transaction writes more than one shard.
     #[prost(bool, tag = "2")]
     pub(super) needs_marks: bool,
@@ -94,7 +94,7 @@ pub(super) struct Writes {
 
 /// What a transaction changes in one shard.
 #[derive(Clone, PartialEq, Eq, prost::Message)]
-pub(super) struct Part {
+pub(super) struct ShardWrites {
     /// Of keys and of the chunks of their tables. Those of one key are adjacent.
     #[prost(message, repeated, tag = "1")]
     pub(super) writes: Vec<KeyWrite>,
@@ -108,7 +108,7 @@ pub(super) struct Part {
     pub(super) absent: Vec<Bytes>,
 }
 
-impl Step {
+impl ParticipantStep {
     /// Returns the keys that it locks.
     pub(crate) fn keys(&self) -> &[Bytes] {
         if let Some(Action::Read(read)) = &self.action { &read.keys } else { &[] }
@@ -134,14 +134,14 @@ impl Step {
     }
 }
 
-impl Part {
+impl ShardWrites {
     /// Returns each written key once.
     pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         let keys = self.writes.chunk_by(|one, other| one.key == other.key).map(|it| &it[0].key[..]);
         keys.filter(|key| !is_hidden(key))
     }
 
-    pub(super) fn extend(&mut self, other: &Part) {
+    pub(super) fn extend(&mut self, other: &ShardWrites) {
         self.writes.extend_from_slice(&other.writes);
         self.changes.extend_from_slice(&other.changes);
         self.tables.extend_from_slice(&other.tables);

@@ -24,9 +24,10 @@ use crate::diagnostics::buggify::batch_limit;
 use crate::encoding::entry::{
     Attachment, CONDITION_COUNT_MAX, Conditions, RequestId, WriteContext,
 };
+use crate::encoding::refusal::Limit;
 use crate::encoding::reply;
 use crate::evaluation::hidden_keys::{decode_owner, is_hidden};
-use crate::evaluation::{STRING_SIZE_MAX, TOO_MANY_CONDITIONS, Write, write_too_large};
+use crate::evaluation::{STRING_SIZE_MAX, Write, write_too_large};
 use crate::replication::group::Group;
 use crate::replication::leader::Proposal;
 use crate::state_machine::{ABSENT, SAVED_REPLY_SIZE_MAX};
@@ -276,8 +277,8 @@ fn too_many_chunks(size_max: usize) -> Reply {
 pub(crate) fn encode(context: &WriteContext<'_>, writes: &[Write]) -> Result<Bytes, Reply> {
     let count = context.conditions.clone().count();
     if CONDITION_COUNT_MAX < count {
-        return Err(Reply::error(format!(
-            "{TOO_MANY_CONDITIONS} {count} keys of one shard, but the limit is {CONDITION_COUNT_MAX}: split it"
+        return Err(Limit::EntryConditions.reply(format_args!(
+            "{count} keys of one shard, but the limit is {CONDITION_COUNT_MAX}"
         )));
     }
     let (context, size) = (context.encode(), writes.iter().map(operation_size).sum::<usize>());

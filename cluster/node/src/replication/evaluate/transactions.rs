@@ -13,6 +13,7 @@ use crate::command::Statement;
 use crate::command::transaction::{Destination, Environment, Transaction};
 use crate::diagnostics::observe::digest;
 use crate::encoding::bounds::has_key;
+use crate::encoding::refusal::Limit;
 use crate::evaluation::REPLY_SIZE_MAX;
 use crate::replication::group::Group;
 use crate::state_machine::{GroupView, Missing};
@@ -95,9 +96,9 @@ impl Draft<'_> {
         let size = self.fetched.bytes()
             + missing.iter().filter_map(size_of).map(|size| size as usize).sum::<usize>();
         if FETCHED_BYTES_MAX < size {
-            return Ok(self.refuse(Reply::error(format!(
-                "ERR the transaction needs {size} bytes of values that are not in memory, but the \
-                 limit is {FETCHED_BYTES_MAX}: split it"
+            return Ok(self.refuse(Limit::Transaction.reply(format_args!(
+                "needs {size} bytes of values that are not in memory, but the \
+                 limit is {FETCHED_BYTES_MAX}"
             ))));
         }
         Err(Missing::Values(missing.into_iter().collect()))

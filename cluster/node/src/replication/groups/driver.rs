@@ -19,7 +19,7 @@ use evenkeel_engine::limits::RECORD_OVERHEAD_MAX;
 use evenkeel_engine::{Record, RecordKind, Sequence};
 use evenkeel_runtime as runtime;
 
-use crate::context::now;
+use crate::context::{Feature, now};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
@@ -85,7 +85,8 @@ impl Groups {
             // Repeating the last token tells a core that the disk is busy and not hung.
             let is_disk_busy = before != last_flush && !self.unflushed.borrow().is_empty();
             let now = now();
-            if self.context.has_bulk_work() {
+            self.context.timeouts().tick(now.0);
+            if self.context.supports(Feature::BusyReports) {
                 watchdog.feed(now, self.context.config().timing.heartbeat);
             }
             if let Some(duration) = watchdog.busy_since(&mut busy_us) {
@@ -101,6 +102,7 @@ impl Groups {
                 }
             }
         }
+        self.context.timeouts().end_ticks();
     }
 
     /// See `Replica::excuse`.

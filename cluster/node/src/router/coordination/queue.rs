@@ -8,7 +8,6 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
-use std::time::Duration;
 
 use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_core::probes::Probe;
@@ -18,18 +17,16 @@ use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
-use super::{Conditional, ReadSet, out_of_time};
+use super::{Conditional, ReadSet};
 use crate::command::Statement;
 use crate::command::transaction::Transaction;
-use crate::context::now;
+use crate::context::{Deadline, NodeContext};
 use crate::diagnostics::observe::digest;
 use crate::pipeline::Caller;
 
 const BATCH_COUNT_MAX: usize = 128;
 /// Maximum size of a batch's arguments and scripts, in bytes.
 const BATCH_SIZE_MAX: usize = 512 * 1024;
-/// Maximum time in a queue, in request timeouts.
-const QUEUED_TIMEOUTS_MAX: u64 = 2;
 /// Only this many keys of a transaction are compared.
 const KEY_COUNT_MAX: usize = 64;
 
@@ -45,9 +42,18 @@ struct Member {
     request: Conditional,
     caller: Caller,
     keys: Vec<KeyId>,
-    /// It fails if it is still queued at this time.
-    deadline_us: u64,
+    deadline: Deadline,
     result: oneshot::Sender<Result<(Reply, ReadSet), Reply>>,
+}
+
+/// What a coordinator is asked to commit.
+#[derive(Clone, Copy)]
+pub(crate) struct Submission<'a> {
+    pub(crate) request: &'a Conditional,
+    pub(crate) caller: &'a Caller,
+    pub(crate) deadline: Deadline,
+    /// The number of clients' transactions in it that may write.
+    pub(crate) commit_count: u64,
 }
 
 /// The commit protocol of a replication mode.
@@ -56,14 +62,12 @@ pub(crate) trait Coordinator: 'static {
 
     fn id_of(keyspace: Self::Keyspace) -> KeyspaceId;
     fn queues(&self) -> &Queues;
-    fn request_timeout(&self) -> Duration;
-    /// Runs a request that counts as `member_count` commits.
-    async fn run_members(
+    fn context(&self) -> &NodeContext;
+    /// Makes attempts until one has no conflict or the deadline has passed.
+    async fn commit(
         self: &Rc<Self>,
         keyspace: Self::Keyspace,
-        request: &Conditional,
-        caller: &Caller,
-        member_count: usize,
+        submission: Submission<'_>,
     ) -> Result<(Reply, ReadSet), Reply>;
 }
 
@@ -85,14 +89,13 @@ pub(crate) async fn coordinate<C: Coordinator>(
         drop(runtime::spawn(drain(Rc::clone(coordinator), keyspace, Rc::clone(&queue))));
         queue
     });
-    let deadline_us =
-        now().0 + QUEUED_TIMEOUTS_MAX * coordinator.request_timeout().as_micros() as u64;
-    queue.borrow_mut().push_back(Member { request, caller, keys, deadline_us, result });
+    let deadline = caller.deadline(coordinator.context());
+    queue.borrow_mut().push_back(Member { request, caller, keys, deadline, result });
     receiver.await.unwrap_or_else(|_| Err(ErrorKind::Stopping.reply("")))
 }
 
 async fn drain<C: Coordinator>(coordinator: Rc<C>, keyspace: C::Keyspace, queue: Queue) {
-    let wait_max = coordinator.request_timeout() / 4;
+    let wait_max = coordinator.context().config().request_timeout / 4;
     let start =
         |batch: Vec<Member>| runtime::spawn(run_batch(Rc::clone(&coordinator), keyspace, batch));
     while let Some(batch) = take_batch(&queue) {
@@ -115,7 +118,13 @@ async fn run_batch<C: Coordinator>(coordinator: Rc<C>, keyspace: C::Keyspace, ba
         let may_write =
             |it: &&Transaction| it.has_scripts() || it.commands().any(|it| it.is_write());
         let writers = batch.iter().map(|it| &it.request.transaction).filter(may_write);
-        match coordinator.run_members(keyspace, &all, &first.caller, writers.count()).await {
+        let submission = Submission {
+            request: &all,
+            caller: &first.caller,
+            deadline: first.deadline,
+            commit_count: writers.count() as u64,
+        };
+        match coordinator.commit(keyspace, submission).await {
             Ok((Reply::Array(replies), _)) => {
                 let mut replies = replies.into_iter();
                 for Member { request, result, .. } in batch {
@@ -131,9 +140,12 @@ async fn run_batch<C: Coordinator>(coordinator: Rc<C>, keyspace: C::Keyspace, ba
             _ => (),
         }
     }
-    let alone = batch.into_iter().map(async |Member { request, caller, result, .. }| {
-        let _closed = result.send(coordinator.run_members(keyspace, &request, &caller, 1).await);
-    });
+    let alone =
+        batch.into_iter().map(async |Member { request, caller, deadline, result, .. }| {
+            let submission =
+                Submission { request: &request, caller: &caller, deadline, commit_count: 1 };
+            let _closed = result.send(coordinator.commit(keyspace, submission).await);
+        });
     join_all(alone).await;
 }
 
@@ -157,9 +169,6 @@ impl Queues {
 /// A transaction with conditions runs alone.
 fn take_batch(queue: &Queue) -> Option<Vec<Member>> {
     let (mut queue, mut size) = (queue.borrow_mut(), 0);
-    while let Some(late) = queue.pop_front_if(|it| it.deadline_us <= now().0) {
-        let _closed = late.result.send(Err(out_of_time()));
-    }
     let fitting = queue.iter().take(BATCH_COUNT_MAX).take_while(|Member { request, .. }| {
         size += Statement::size_of_all(&request.transaction.statements, true);
         size <= BATCH_SIZE_MAX && request.conditions.is_empty() && !request.fails_as_a_whole

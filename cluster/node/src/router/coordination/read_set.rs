@@ -7,7 +7,7 @@ use bytes::Bytes;
 use evenkeel_engine::ValueType;
 
 use crate::api::ItemCondition;
-use crate::context::{DEFAULT_ID, NodeContext, Shards};
+use crate::context::{DEFAULT_ID, Feature, NodeContext, Shards};
 use crate::evaluation::hidden_keys::is_hidden;
 use crate::evaluation::{Chunking, Seen, View};
 use crate::task::step::{KeyState, KeyStates};
@@ -45,8 +45,8 @@ impl ReadSet {
             chunking: Chunking {
                 collections: !shards.are_ranges(),
                 strings: context.chunks_strings(keyspace),
-                garbage: context.has_bulk_work(),
-                copies: context.has_bulk_work(),
+                garbage: context.supports(Feature::GarbageCollection),
+                copies: context.supports(Feature::CopiesInSteps),
                 ..Chunking::default()
             },
             ..ReadSet::default()

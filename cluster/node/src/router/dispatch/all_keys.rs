@@ -21,8 +21,8 @@ use crate::pipeline::Caller;
 use crate::replication::ReadIndex;
 use crate::router::all_keys::{self, ShardReader};
 use crate::router::dispatch::range_walk::RangeWalk;
-use crate::router::dispatch::{Router, combine_outcome};
-use crate::router::group_client::retry::RetryLoop;
+use crate::router::dispatch::{Router, after_partial_write};
+use crate::router::group_client::call::GroupCall;
 use crate::task::{Request, Task};
 
 struct Reader<'a> {
@@ -77,7 +77,7 @@ impl Router {
     pub(super) async fn flush(&self, shards: Shards, caller: &Caller) -> Reply {
         let mut has_deleted = false;
         let reply = self.flush_keyspace(shards, caller, &mut has_deleted).await;
-        combine_outcome(reply, has_deleted)
+        if has_deleted { after_partial_write(reply) } else { reply }
     }
 
     /// With hash slots, it begins at a random shard, so that retries get past one that is unavailable.
@@ -111,7 +111,7 @@ impl Router {
             let reply = self.flush_keyspace(shards, caller, &mut has_deleted).await;
             if matches!(reply, Reply::Error(_)) && !self.placement.is_dropped(shards.groups().start)
             {
-                return combine_outcome(reply, has_deleted);
+                return if has_deleted { after_partial_write(reply) } else { reply };
             }
         }
         self.cache.flushdb().await;
@@ -174,7 +174,7 @@ impl Router {
     pub(super) async fn call_shard(&self, group: u32, task: Task, caller: &Caller) -> Reply {
         let request = Request::new(group, task);
         let writes = request.needs_session();
-        RetryLoop::new(&self.client, request, writes).with_caller(caller.clone()).run().await
+        GroupCall::new(&self.client, request, writes).with_caller(caller.clone()).run().await
     }
 }
 

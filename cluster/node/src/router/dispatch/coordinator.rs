@@ -26,7 +26,7 @@ use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use self::attempt::{Attempt, Changes};
+use self::attempt::{Changes, OptimisticAttempt};
 use super::Router;
 use crate::api::TransactionStatus;
 use crate::command::properties::COPIES;
@@ -34,13 +34,14 @@ use crate::command::scatter::CROSS_SLOT;
 use crate::command::transaction::{Destination, Transaction};
 use crate::command::{Invocation, Statement};
 use crate::config::ClusterMode;
-use crate::context::{Shards, now};
+use crate::context::{Feature, NodeContext, Shards, now};
 use crate::diagnostics::counters::count;
 use crate::evaluation::hidden_keys::is_hidden;
 use crate::pipeline::Caller;
 use crate::protocol_events::stall_at;
 use crate::router::coordination::{
-    self, Conditional, Coordinator, EARLY_VALUE_SIZE, Failure, Queues, ReadSet, single_reply,
+    self, Conditional, Coordinator, EARLY_VALUE_SIZE, Failure, Queues, ReadSet, Submission,
+    single_reply,
 };
 use crate::task::Task;
 use crate::task::step::is_conflict;
@@ -70,7 +71,7 @@ impl Router {
         let slot = |index: usize| command.keys().nth(index).map(slots::slot);
         command.has(COPIES)
             && slot(0) != slot(1)
-            && self.context.has_bulk_work()
+            && self.context.supports(Feature::CopiesInSteps)
             && self.coordinates()
     }
 
@@ -106,7 +107,7 @@ impl Router {
         let in_entry = sizes.values().sum();
         VALUE_SIZE_MAX < in_entry
             && total - in_entry < 2 * VALUE_SIZE_MAX
-            && self.context.has_bulk_work()
+            && self.context.supports(Feature::LargeTransactions)
             && self.coordinates()
     }
 
@@ -159,33 +160,23 @@ impl Router {
             return reply;
         }
         let (keys, caller) = (keys(), Caller { reads_replicas: false, ..caller });
-        let run = async |attempt: &mut Attempt<'_>| {
+        let run = async |attempt: &mut OptimisticAttempt<'_>| {
             attempt.begin(0).await?;
             let reply = read(caller.clone()).await.into_result()?;
-            // A large read may take longer than one request timeout.
-            attempt
-                .set_deadline(now().0 + self.context.config().request_timeout.as_micros() as u64);
             attempt.validate(keys.iter(), Changes::OfTransactions).await.map(|()| reply)
         };
-        let (Ok((reply, _)) | Err(reply)) =
-            Box::pin(self.retry(shards, keys.clone(), &caller, run)).await;
+        let deadline = caller.deadline(&self.context);
+        let first = OptimisticAttempt::first(self, shards, &caller, keys.clone(), deadline);
+        let (Ok((reply, _)) | Err(reply)) = Box::pin(self.retry(first, run)).await;
         reply
     }
 
-    /// Makes attempts until one has no conflict or the request timeout has passed.
+    /// Makes attempts until one has no conflict or the deadline has passed.
     async fn retry(
         &self,
-        shards: Shards,
-        keys: BTreeSet<Bytes>,
-        caller: &Caller,
-        run: impl AsyncFn(&mut Attempt<'_>) -> Result<Reply, Failure>,
+        mut attempt: OptimisticAttempt<'_>,
+        run: impl AsyncFn(&mut OptimisticAttempt<'_>) -> Result<Reply, Failure>,
     ) -> Result<(Reply, ReadSet), Reply> {
-        let now_us = now().0;
-        let groups = keys.iter().map(|key| self.group_of_key(shards, slots::slot(key), key));
-        let start_us =
-            groups.map(|group| caller.timeout_start_us(group, now_us)).min().unwrap_or(now_us);
-        let deadline_us = start_us + self.context.config().request_timeout.as_micros() as u64;
-        let mut attempt = Attempt::first(self, shards, caller, keys, deadline_us);
         loop {
             let result = run(&mut attempt).await;
             attempt.release();
@@ -198,19 +189,18 @@ impl Router {
                 runtime::sleep(Duration::from_micros(runtime::random_u64() % BACKOFF_US_MAX)).await;
             }
             attempt.restart();
-            attempt.set_deadline(deadline_us);
         }
     }
 
     async fn try_transaction(
         &self,
         request: &Conditional,
-        member_count: usize,
-        attempt: &mut Attempt<'_>,
+        commit_count: u64,
+        attempt: &mut OptimisticAttempt<'_>,
     ) -> Result<Reply, Failure> {
         attempt.begin(EARLY_VALUE_SIZE).await?;
         let evaluated = request
-            .evaluate(attempt, (&self.context, self.groups.feed()), Destination::Shards)
+            .evaluate(attempt, &self.context, self.groups.feed(), Destination::Shards)
             .await?;
         let Some((reply, effects)) = evaluated else { return Ok(Reply::NullArray) };
         // Its time must follow that of all earlier writes, also to a key that it only overwrites.
@@ -227,7 +217,7 @@ impl Router {
         } else {
             attempt.observe_reads(reads.iter().copied());
             attempt.commit(reads.into_iter(), &effects).await?;
-            self.counters.commits.update(|it| it + member_count as u64);
+            self.counters.commits.update(|total| total + commit_count);
         }
         Ok(reply)
     }
@@ -244,20 +234,20 @@ impl Coordinator for Router {
         &self.queues
     }
 
-    fn request_timeout(&self) -> Duration {
-        self.context.config().request_timeout
+    fn context(&self) -> &NodeContext {
+        &self.context
     }
 
-    async fn run_members(
+    async fn commit(
         self: &Rc<Self>,
         shards: Shards,
-        request: &Conditional,
-        caller: &Caller,
-        member_count: usize,
+        submission: Submission<'_>,
     ) -> Result<(Reply, ReadSet), Reply> {
-        let run = async |attempt: &mut Attempt<'_>| {
-            self.try_transaction(request, member_count, attempt).await
+        let Submission { request, caller, deadline, commit_count } = submission;
+        let first = OptimisticAttempt::first(self, shards, caller, request.keys(), deadline);
+        let run = async |attempt: &mut OptimisticAttempt<'_>| {
+            self.try_transaction(request, commit_count, attempt).await
         };
-        Box::pin(self.retry(shards, request.keys(), caller, run)).await
+        Box::pin(self.retry(first, run)).await
     }
 }

@@ -17,9 +17,9 @@ use futures_util::future::join_all;
 
 use super::{Router, merge_parts};
 use crate::command::scatter::Split;
-use crate::context::{group_of, now, shard_of};
+use crate::context::{Deadline, PLACEMENT_GROUP, group_of, shard_of};
 use crate::pipeline::Caller;
-use crate::router::group_client::retry::timed_out;
+use crate::router::group_client::call::timed_out;
 use crate::task::Task;
 use crate::task::range::decode_moved_on;
 
@@ -77,7 +77,7 @@ impl Router {
         task: &Task,
         caller: &Caller,
     ) -> Reply {
-        let began_us = now().0;
+        let deadline = caller.deadline(&self.context);
         loop {
             let group = match (self.divide(keyspace, task), task) {
                 (Split::One { shard }, _) => shard,
@@ -94,7 +94,7 @@ impl Router {
                 }
                 _ => return Reply::error("ERR this is not a data command"),
             };
-            if let Some(reply) = self.try_range(group, task.clone(), caller, began_us).await {
+            if let Some(reply) = self.try_range(group, task.clone(), caller, deadline).await {
                 return reply;
             }
         }
@@ -106,15 +106,16 @@ impl Router {
         group: u32,
         task: Task,
         caller: &Caller,
-        began_us: u64,
+        deadline: Deadline,
     ) -> Option<Reply> {
         let reply = self.call_shard(group, task, caller).await;
         let Some(end) = decode_moved_on(&reply) else { return Some(reply) };
         if !self.record_move(group, &end) {
             runtime::sleep(MAP_PAUSE).await;
         }
-        let limit_us = self.context.config().request_timeout.as_micros() as u64;
-        (began_us + limit_us <= now().0).then(|| timed_out(false))
+        // The new range serves its keys once the placement map says so.
+        let outlook = || caller.outlook(self.placement.quorum_heard_us(PLACEMENT_GROUP));
+        self.context.timeouts().has_passed(deadline, outlook).then(|| timed_out(false))
     }
 
     /// Divides a task by group.

@@ -14,9 +14,9 @@ use crate::command::{Invocation, OwnedInvocation};
 use crate::config::ClusterMode;
 use crate::context::Shards;
 use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
-use crate::pipeline::{Caller, Entry, Kind, PipelineOrder, Slots};
+use crate::pipeline::{Caller, Kind, PipelineOrder, Slots};
 use crate::placement::Route;
-use crate::router::dispatch::{Router, leader_only_caller};
+use crate::router::dispatch::Router;
 
 /// A batch takes no further shard once its values have this estimated size, in bytes.
 const BATCH_SIZE_MAX: usize = REPLY_SIZE_MAX / 4;
@@ -58,12 +58,9 @@ impl Router {
         let (this, entry) = (Rc::clone(self), order.enter(Kind::Exclusive, Slots::None));
         let order = order.clone();
         Some(Execution::Pending(Box::pin(async move {
-            let _permit = match entry {
-                Entry::Now(permit) => Some(permit),
-                Entry::Later(receiver) => receiver.await.ok(),
-            };
+            let _permit = entry.permit().await;
             // The whole command already holds the connection's permit.
-            let caller = leader_only_caller(&PipelineOrder::new());
+            let caller = Caller::new(&PipelineOrder::new());
             let all = || keys.iter().map(|(key, _)| key.clone()).collect();
             let read = async |caller| this.read_in_batches(shards, &keys, &caller).await;
             let reply = this.read_isolated(shards, caller, all, read).await;
@@ -116,7 +113,7 @@ impl Router {
     ) -> Reply {
         let arguments = Vec::from_iter([&b"MGET"[..]].into_iter().chain(keys.map(|key| &key[..])));
         let command = OwnedInvocation::of(&arguments);
-        match self.job(shards, &command.borrowed(), &Default::default()) {
+        match self.job(shards, &command.borrowed(), &mut Slots::None) {
             Ok(job) => Rc::clone(self).run_parts(job, caller.clone()).await,
             Err(rejection) => rejection,
         }

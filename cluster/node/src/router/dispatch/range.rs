@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_runtime as runtime;
 use evenkeel_wire::command::KeyRange;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
@@ -13,9 +12,10 @@ use evenkeel_wire::reply::Reply;
 use crate::command::{AllKeys, OwnedInvocation};
 use crate::context::Shards;
 use crate::pipeline::Caller;
+use crate::router::dispatch::Router;
 use crate::router::dispatch::range_walk::RangeWalk;
-use crate::router::dispatch::{Router, stopping_error};
-use crate::router::group_client::retry::RetryLoop;
+use crate::router::group_client::call::GroupCall;
+use crate::router::split;
 use crate::state_machine::{Part, range_from};
 use crate::task::{Request, Task};
 
@@ -72,12 +72,9 @@ impl Router {
                 let send = |groups: &Vec<u32>| {
                     let task = Task::Range { command: command.clone(), groups: groups.clone() };
                     let request = Request::new(groups[0], task);
-                    let retry_loop =
-                        RetryLoop::new(&self.client, request, false).with_caller(caller.clone());
-                    runtime::spawn(retry_loop.run())
+                    GroupCall::new(&self.client, request, false).with_caller(caller.clone()).run()
                 };
-                for task_handle in chunk.iter().map(send).collect::<Vec<_>>() {
-                    let reply = task_handle.await.unwrap_or_else(stopping_error);
+                for reply in split::run_parts(chunk.iter().map(send)).await {
                     if reply.is_error() {
                         return Err(reply);
                     }

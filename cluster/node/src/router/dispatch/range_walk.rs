@@ -20,7 +20,7 @@ use futures_util::future::join_all;
 use super::Router;
 use crate::command::scan::{self, Place};
 use crate::command::{AllKeys, OwnedInvocation};
-use crate::context::{now, shard_of};
+use crate::context::shard_of;
 use crate::encoding::bounds::{Interval, has_key};
 use crate::pipeline::Caller;
 use crate::router::all_keys::ShardReader;
@@ -203,13 +203,14 @@ impl RangeWalk<'_> {
         is_reverse: bool,
         task: RangeTask,
     ) -> Result<Reply, Reply> {
-        let (RangeWalk { router, keyspace, caller }, began_us) = (self, now().0);
+        let RangeWalk { router, keyspace, caller } = self;
+        let deadline = caller.deadline(&router.context);
         loop {
             let group = router.locate(*keyspace, |key| match is_reverse {
                 true => rest.end.is_after(key),
                 false => Some(key) <= rest.start.key(),
             });
-            let Some(reply) = router.try_range(group, task.clone().into(), caller, began_us).await
+            let Some(reply) = router.try_range(group, task.clone().into(), caller, deadline).await
             else {
                 continue;
             };

@@ -23,16 +23,17 @@ use futures_util::future::join_all;
 use tokio::sync::oneshot;
 
 use super::GroupClient;
-use super::retry::{Member, RetryLoop};
+use super::call::{GroupCall, Member};
 use crate::api::PendingReply;
 use crate::command::properties::{CONSUMES, WRITES_ARGUMENTS};
 use crate::command::transaction::Transaction;
 use crate::command::{Invocation, OwnedInvocation, Statement};
 use crate::config::ClusterMode;
-use crate::context::now;
+use crate::context::Feature;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::observe::digest;
 use crate::pipeline::{Caller, Entry, Kind, Permit, Slots};
+use crate::router::split::stopping_error;
 use crate::task::{Request, Task, WriteClass};
 
 /// A read from disk fetches a whole entry, so a batch is small.
@@ -70,7 +71,20 @@ struct Batch {
     size: usize,
 }
 
-type Write = (Statement, (Member, oneshot::Sender<Reply>));
+/// A client's write that leaves its batch.
+struct Write {
+    statement: Statement,
+    member: Member,
+    sender: oneshot::Sender<Reply>,
+}
+
+impl Batch {
+    fn into_writes(self) -> impl Iterator<Item = Write> {
+        assert!(self.members.len() == self.senders.len(), "only the writes of clients run alone");
+        let parts = self.statements.into_iter().zip(self.members).zip(self.senders);
+        parts.map(|((statement, member), sender)| Write { statement, member, sender })
+    }
+}
 
 impl GroupClient {
     /// Returns the batch that a write may join. Writes of small strings share one. Others are joined only with
@@ -85,11 +99,15 @@ impl GroupClient {
         if command.has(CONSUMES) {
             return None;
         }
-        let (size, mut keys) = (command.arguments.iter().map(<[u8]>::len).sum(), command.keys());
-        let (Some(key), None, ..SIZE_MAX) = (keys.next(), keys.next(), size) else { return None };
+        let size: usize = command.arguments.iter().map(<[u8]>::len).sum();
+        let mut keys = command.keys();
+        let key = keys.next()?;
+        if keys.next().is_some() || SIZE_MAX <= size {
+            return None;
+        }
         let is_redirected = self.context.config().mode == ClusterMode::Redirect
             && !self.groups.get(group).is_leader();
-        if command.returns_values() || is_redirected || !self.context.has_bulk_work() {
+        if command.returns_values() || is_redirected || !self.context.supports(Feature::Batches) {
             return None;
         } else if size <= SMALL_SIZE_MAX && command.has(WRITES_ARGUMENTS) {
             return Some(u64::from(group) << 32);
@@ -104,36 +122,28 @@ impl GroupClient {
     pub(crate) fn write_in_batch(
         self: &Rc<Self>,
         id: BatchId,
-        (command, slots): (OwnedInvocation, Slots),
+        command: OwnedInvocation,
+        slots: Slots,
         caller: Caller,
     ) -> PendingReply {
-        let stopping = || ErrorKind::Stopping.reply("");
-        let mut entry = match caller.order.enter(Kind::Batched(id), slots) {
+        let or_stopping = |reply: Result<Reply, _>| reply.unwrap_or_else(|_| stopping_error());
+        let mut receiver = match caller.order.enter(Kind::Batched(id), slots) {
             Entry::Now(permit) => {
-                return Box::pin(
-                    self.join(id, command, Some((permit, caller)))
-                        .map(move |it| it.unwrap_or_else(|_| stopping())),
-                );
+                return Box::pin(self.join(id, command, Some((permit, caller))).map(or_stopping));
             }
-            entry => entry,
+            Entry::Later(receiver) => receiver,
         };
-        let (this, caller) = (Rc::clone(self), Caller { queued_us: now().0, ..caller });
+        let (this, caller) = (Rc::clone(self), caller.queued());
         Box::pin(async move {
-            loop {
-                entry = match entry {
-                    Entry::Now(permit) => {
-                        return this
-                            .join(id, command, Some((permit, caller)))
-                            .await
-                            .unwrap_or_else(|_| stopping());
-                    }
-                    // The batch of the earlier write may have closed since the permit was granted.
-                    Entry::Later(receiver) => match receiver.await {
-                        Ok(permit) => permit.enter_again(Kind::Batched(id)),
-                        Err(_) => return stopping(),
-                    },
-                };
-            }
+            let permit = loop {
+                let Ok(permit) = receiver.await else { return stopping_error() };
+                // The batch of the earlier write may have closed since the permit was granted.
+                match permit.enter_again(Kind::Batched(id)) {
+                    Entry::Now(permit) => break permit,
+                    Entry::Later(later) => receiver = later,
+                }
+            };
+            or_stopping(this.join(id, command, Some((permit, caller))).await)
         })
     }
 
@@ -194,32 +204,26 @@ impl GroupClient {
         }
     }
 
-    fn close(
-        self: &Rc<Self>,
-        id: BatchId,
-        Batch { mut statements, mut members, mut senders, .. }: Batch,
-    ) {
-        let (group, shared_count, now_us) = ((id >> 32) as u32, senders.len() - 1, now().0);
+    fn close(self: &Rc<Self>, id: BatchId, batch: Batch) {
+        let group = (id >> 32) as u32;
+        let shared_count = batch.senders.len() - 1;
         let gain = SHARED_WRITE_GAIN * shared_count as i32 - BATCH_COST;
         self.batches.credit.update(|credit| (credit + gain).clamp(-CREDIT_MAX, CREDIT_MAX));
-        if shared_count == 0 && !members.is_empty() {
-            let write =
-                (statements.swap_remove(0), (members.swap_remove(0), senders.swap_remove(0)));
+        if shared_count == 0 && !batch.members.is_empty() {
+            let write = batch.into_writes().next().expect("the batch has one write");
             return drop(runtime::spawn(self.start_alone(group, write)));
         }
-        // The writes of a batch share one deadline.
-        if members.iter().any(|it| it.caller.timeout_start_us(group, now_us) != now_us) {
-            return self
-                .run_each(group, statements.into_iter().zip(members.into_iter().zip(senders)));
+        // The writes of a batch share the deadline of the newest.
+        if batch.members.iter().any(|member| self.is_overdue(group, &member.caller)) {
+            return self.run_each(group, batch);
         }
         Probe::WritesBatched.reach();
         self.batches.shared_count.update(|count| count + shared_count);
-        let request = Request {
-            is_batch: true,
-            ..Request::new(group, Task::Transaction(Transaction::of(statements)))
-        };
-        let (this, result) =
-            (Rc::clone(self), RetryLoop::new(self, request, true).start_batch(members));
+        let Batch { statements, members, mut senders, size } = batch;
+        let task = Task::Transaction(Transaction::of(statements));
+        let request = Request { is_batch: true, ..Request::new(group, task) };
+        let result = GroupCall::new(self, request, true).start_batch(members);
+        let this = Rc::clone(self);
         drop(runtime::spawn(async move {
             let all_disconnected = async {
                 for sender in &mut senders {
@@ -229,7 +233,6 @@ impl GroupClient {
             let result = runtime::either(result, all_disconnected).await;
             this.batches.shared_count.update(|count| count - shared_count);
             let runtime::Either::Left((reply, statements, members)) = result else { return };
-
             match reply {
                 Reply::Array(replies) => {
                     senders.into_iter().zip(replies).for_each(|(to, reply)| drop(to.send(reply)))
@@ -239,25 +242,28 @@ impl GroupClient {
                 }
                 _ => {
                     Probe::BatchDeclined.reach();
-                    this.run_each(
-                        group,
-                        statements.into_iter().zip(members.into_iter().zip(senders)),
-                    );
+                    this.run_each(group, Batch { statements, members, senders, size });
                 }
             }
         }));
     }
 
+    /// Returns whether a write has waited in its pipeline for a whole timeout without a quorum.
+    fn is_overdue(&self, group: u32, caller: &Caller) -> bool {
+        let outlook = || caller.outlook(self.placement.quorum_heard_us(group));
+        caller.queued_us.is_some()
+            && self.context.timeouts().has_passed(caller.deadline(&self.context), outlook)
+    }
+
     /// Gives each write a request of its own, in the order of its connection and hash slot.
-    fn run_each(self: &Rc<Self>, group: u32, writes: impl Iterator<Item = Write>) {
+    fn run_each(self: &Rc<Self>, group: u32, batch: Batch) {
         let mut chains = Vec::<Vec<Write>>::new();
-        for mut write in writes {
-            let Member { permit, caller, .. } = &mut write.1.0;
+        for mut write in batch.into_writes() {
+            write.member.caller = write.member.caller.queued();
+            let permit = &write.member.permit;
             permit.set_logged(false);
-            if caller.queued_us == 0 {
-                caller.queued_us = now().0;
-            }
-            match chains.iter_mut().find(|chain| chain[0].1.0.permit.shares_queue_with(permit)) {
+            let is_own = |chain: &&mut Vec<Write>| chain[0].member.permit.shares_queue_with(permit);
+            match chains.iter_mut().find(is_own) {
                 Some(chain) if PlantedBug::DeclinedBatchReordered.is_planted() => {
                     chain.insert(0, write)
                 }
@@ -270,11 +276,10 @@ impl GroupClient {
             drop(runtime::spawn(async move {
                 let mut started = Vec::new();
                 for write in chain {
-                    let (member, sender) = &write.1;
-                    if !member.permit.may_run(Kind::Write) {
+                    if !write.member.permit.may_run(Kind::Write) {
                         join_all(started.drain(..)).await;
                     }
-                    if sender.is_closed() {
+                    if write.sender.is_closed() {
                         return;
                     }
                     started.push(runtime::spawn(this.start_alone(group, write)));
@@ -284,20 +289,14 @@ impl GroupClient {
     }
 
     /// The write is given up if its client disconnects.
-    fn start_alone(
-        self: &Rc<Self>,
-        group: u32,
-        (statement, (member, mut sender)): Write,
-    ) -> impl Future<Output = ()> + use<> {
-        let Statement::Command(command) = statement else {
+    fn start_alone(self: &Rc<Self>, group: u32, write: Write) -> impl Future<Output = ()> + use<> {
+        let Write { statement: Statement::Command(command), member, mut sender } = write else {
             unreachable!("a batch has only commands")
         };
-
-        let mut retry_loop =
-            RetryLoop::new(self, Request::new(group, Task::Command(command)), true)
-                .with_caller(member.caller);
-        retry_loop.position.permit = Some(member.permit);
-        let execution = retry_loop.start();
+        let request = Request::new(group, Task::Command(command));
+        let mut call = GroupCall::new(self, request, true).with_caller(member.caller);
+        call.position.permit = Some(member.permit);
+        let execution = call.start();
         async move {
             let reply = execution.reply();
             if let runtime::Either::Left(reply) = runtime::either(reply, sender.closed()).await {

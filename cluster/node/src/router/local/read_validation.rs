@@ -15,7 +15,7 @@ use crate::task::{Request, Task};
 
 /// The state that a read saw at its first attempt.
 #[derive(Debug)]
-pub(crate) enum ReadSet {
+pub(crate) enum ReadVersions {
     /// No validation is needed, for example because the first attempt produced the reply.
     NotNeeded,
     /// Another node may have been the leader, or the keys are unknown. The read always counts as
@@ -35,23 +35,23 @@ pub(crate) enum Version {
 
 impl LocalExecutor {
     /// Returns the read set of a request whose first attempt has just returned `attempt`.
-    pub(crate) fn read_set(&self, request: &Request, attempt: &Attempt) -> ReadSet {
+    pub(crate) fn read_set(&self, request: &Request, attempt: &Attempt) -> ReadVersions {
         match attempt {
-            Attempt::Confirming(_) | Attempt::AwaitingBarrier(_) => ReadSet::Unknown,
+            Attempt::Confirming(_) | Attempt::AwaitingBarrier(_) => ReadVersions::Unknown,
             Attempt::Fetch(_) | Attempt::Proposed { .. } if request.request_id.is_none() => {
                 match self.groups.get(request.group).lease_holds(now()) {
                     true => self.current_read_set(request),
-                    false => ReadSet::Unknown,
+                    false => ReadVersions::Unknown,
                 }
             }
-            _ => ReadSet::NotNeeded,
+            _ => ReadVersions::NotNeeded,
         }
     }
 
     /// Returns the current versions of a command's keys. An expired key counts as absent once the
     /// shard's logged time has reached its expiry, even if it is not deleted yet.
-    pub(crate) fn current_read_set(&self, request: &Request) -> ReadSet {
-        let Task::Command(owned) = &request.task else { return ReadSet::Unknown };
+    pub(crate) fn current_read_set(&self, request: &Request) -> ReadVersions {
+        let Task::Command(owned) = &request.task else { return ReadVersions::Unknown };
         let (group, store) = (self.groups.get(request.group), self.storage.store_of(request.group));
         let machine = group.machine();
         let is_unknown = |slot, key| {
@@ -68,19 +68,19 @@ impl LocalExecutor {
         };
         let versions: Box<[Version]> = owned.borrowed().keys().map(version).collect();
         // A command over all keys names none.
-        if versions.is_empty() { ReadSet::Unknown } else { ReadSet::Versions(versions) }
+        if versions.is_empty() { ReadVersions::Unknown } else { ReadVersions::Versions(versions) }
     }
 
     /// Returns whether a reply computed now may differ from one computed when `read_set` was taken.
-    pub(crate) fn has_changed_since(&self, request: &Request, read_set: &ReadSet) -> bool {
+    pub(crate) fn has_changed_since(&self, request: &Request, read_set: &ReadVersions) -> bool {
         match read_set {
-            ReadSet::NotNeeded => false,
-            ReadSet::Unknown => true,
-            ReadSet::Versions(before) => match self.current_read_set(request) {
-                ReadSet::Versions(now) => {
+            ReadVersions::NotNeeded => false,
+            ReadVersions::Unknown => true,
+            ReadVersions::Versions(before) => match self.current_read_set(request) {
+                ReadVersions::Versions(now) => {
                     now.iter().zip(before).any(|(now, before)| now.may_differ_from(*before))
                 }
-                ReadSet::NotNeeded | ReadSet::Unknown => false,
+                ReadVersions::NotNeeded | ReadVersions::Unknown => false,
             },
         }
     }

@@ -45,7 +45,7 @@ struct State {
     periods: VecDeque<Range<u64>>,
     total_us: u64,
     /// When a peer last reported such a period.
-    peer_busy_us: Option<u64>,
+    peer_busy_us: u64,
     connections: Vec<Weak<Mutex<Outbound>>>,
 }
 
@@ -94,15 +94,13 @@ impl Watchdog {
         overdue_us != 0 && lock(&self.0).periods.iter().map(overlap).sum::<u64>() < overdue_us
     }
 
-    /// Returns whether this node or a peer has been busy within the last second.
-    pub(crate) fn was_busy_lately(&self) -> bool {
-        let state = lock(&self.0);
-        let latest_us = state.peer_busy_us.max(state.periods.front().map(|period| period.end));
-        latest_us.is_some_and(|it| runtime::clock::monotonic_us() < it + 1_000_000)
+    /// Returns when a peer last reported that it was busy, or 0.
+    pub(crate) fn peer_busy_us(&self) -> u64 {
+        lock(&self.0).peer_busy_us
     }
 
     pub(super) fn record_busy_peer(&self) {
-        lock(&self.0).peer_busy_us = Some(runtime::clock::monotonic_us());
+        lock(&self.0).peer_busy_us = runtime::clock::monotonic_us();
     }
 
     pub(super) fn share(&self, writer: TcpWriter) -> SharedWriter {

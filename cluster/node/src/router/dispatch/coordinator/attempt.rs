@@ -16,20 +16,19 @@ use futures_util::future::{join_all, try_join_all};
 use prost::Message as _;
 
 use crate::command::transaction::Effects;
-use crate::context::{Shards, now};
-use crate::encoding::transaction::{TransactionId, grace_ms};
+use crate::context::{Deadline, Feature, Shards, now};
+use crate::encoding::transaction::TransactionId;
 use crate::evaluation::hidden_keys::{CopyRequest, is_hidden};
 use crate::evaluation::{REPLY_SIZE_MAX, STRING_SIZE_MAX, View};
-use crate::long_work;
 use crate::pipeline::Caller;
 use crate::protocol_events::{ProtocolEvent, has_listener, stall_at};
 use crate::router::GroupClient;
 use crate::router::coordination::{
-    EARLY_BYTES_MAX, EARLY_VALUE_SIZE, Failure, ReadSet, Reader, VALUE_BYTES_MAX, out_of_time,
-    reads_too_much,
+    EARLY_BYTES_MAX, EARLY_VALUE_SIZE, Failure, ReadSet, Reader, VALUE_BYTES_MAX, ValueBytes,
+    out_of_time, reads_too_much,
 };
 use crate::router::dispatch::Router;
-use crate::router::group_client::retry::{RetryLoop, timed_out};
+use crate::router::group_client::call::{GroupCall, timed_out};
 use crate::task::range::decode_moved_on;
 use crate::task::step::{
     Action, KeyState, KeyStates, KeyToken, Part, Read, decode_reply, is_conflict, to_key_write,
@@ -39,7 +38,8 @@ use crate::task::{Request, Task};
 mod copy;
 mod large_part;
 
-const EXCLUDED_US_MAX: u64 = 8_000_000;
+/// The time of this many copies does not count against later attempts.
+const EXCUSED_COPY_COUNT_MAX: u32 = 3;
 
 /// The changes of keys that a validation must notice.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -49,11 +49,13 @@ pub(super) enum Changes {
     OfTransactions,
 }
 
-pub(super) struct Attempt<'a> {
+pub(super) struct OptimisticAttempt<'a> {
     router: &'a Router,
     shards: Shards,
     caller: &'a Caller,
-    deadline_us: u64,
+    /// Each step of a copy starts it anew.
+    deadline: Deadline,
+    first_deadline: Deadline,
     id: TransactionId,
     /// The keys that this attempt or an earlier one has found.
     keys: BTreeSet<Bytes>,
@@ -63,13 +65,9 @@ pub(super) struct Attempt<'a> {
     read_set: ReadSet,
     /// See `copy`.
     sentinels: Vec<KeyToken>,
-    /// The copies that all attempts have begun, and the deadline that those allow.
+    /// The copies that all attempts have begun.
     copy_count: u32,
-    extended_us: u64,
-    /// See `exclude_time`.
-    excluded_us: u64,
-    /// This attempt's share of `Counters::value_bytes`.
-    value_bytes: usize,
+    value_bytes: ValueBytes<'a>,
 }
 
 impl Failure {
@@ -78,29 +76,28 @@ impl Failure {
     }
 }
 
-impl<'a> Attempt<'a> {
+impl<'a> OptimisticAttempt<'a> {
     pub(super) fn first(
         router: &'a Router,
         shards: Shards,
         caller: &'a Caller,
         keys: BTreeSet<Bytes>,
-        deadline_us: u64,
-    ) -> Attempt<'a> {
+        deadline: Deadline,
+    ) -> OptimisticAttempt<'a> {
         let (id, read_set) = (runtime::random_u64(), ReadSet::new(&router.context, shards));
-        Attempt {
+        OptimisticAttempt {
             router,
             shards,
             caller,
-            deadline_us,
+            deadline,
+            first_deadline: deadline,
             id,
             keys,
             reserves: false,
-            value_bytes: 0,
+            value_bytes: router.counters.new_share(),
             reserved: BTreeSet::new(),
             sentinels: Vec::new(),
             copy_count: 0,
-            extended_us: 0,
-            excluded_us: 0,
             read_set,
         }
     }
@@ -109,11 +106,10 @@ impl<'a> Attempt<'a> {
     pub(super) fn restart(&mut self) {
         self.read_set = ReadSet::new(&self.router.context, self.shards);
         self.sentinels.clear();
+        if EXCUSED_COPY_COUNT_MAX < self.copy_count {
+            self.deadline = self.first_deadline;
+        }
         (self.id, self.reserves) = (runtime::random_u64(), true);
-    }
-
-    pub(super) fn set_deadline(&mut self, deadline_us: u64) {
-        self.deadline_us = (deadline_us + self.excluded_us).max(self.extended_us);
     }
 
     pub(super) fn reserves(&self) -> bool {
@@ -178,9 +174,11 @@ impl<'a> Attempt<'a> {
         self.charge(size)?;
         let is_large =
             STRING_SIZE_MAX + VALUE_SIZE_MAX < size || parts.values().any(|it| self.is_large(it));
-        let total_bytes =
-            if is_large && self.router.context.has_bulk_work() { size as u64 } else { 0 };
-        self.exclude_time(1000 * grace_ms(total_bytes));
+        let total_bytes = if is_large && self.router.context.supports(Feature::LargeTransactions) {
+            size as u64
+        } else {
+            0
+        };
         // An export relies on reading the decision before any intent with writes.
         let (primary, mut own) =
             parts.extract_if(.., |_, it| !it.writes.is_empty()).next().expect("there is a write");
@@ -191,7 +189,6 @@ impl<'a> Attempt<'a> {
             (self.read_set.shard(primary).applied_index, Vec::from_iter(parts.keys().copied()));
         let prepare =
             |(group, part)| self.prepare(group, Part { primary, read_index, total_bytes, ..part });
-        let start_us = now().0;
         let failure =
             join_all(parts.into_iter().map(prepare)).await.into_iter().find_map(Result::err);
         if failure.is_none() && !others.is_empty() {
@@ -204,8 +201,7 @@ impl<'a> Attempt<'a> {
         });
         let result = match failure {
             Some(failure) if failure.may_be_applied() => {
-                let is_load = others.iter().all(|group| self.is_available(*group, start_us));
-                Err(Failure::Error(if is_load { out_of_time() } else { timed_out(false) }))
+                Err(self.timeout_error(others.iter().copied()))
             }
             Some(failure) => Err(failure),
             None => self.call(primary, decide).await.map(drop),
@@ -221,25 +217,18 @@ impl<'a> Attempt<'a> {
     }
 
     pub(super) fn release(&mut self) {
-        self.refund(self.value_bytes);
+        self.value_bytes.remove(self.value_bytes.own());
         for group in std::mem::take(&mut self.reserved) {
             self.send(group, Action::Release(()));
         }
     }
 
-    fn charge(&mut self, size: usize) -> Result<(), Failure> {
-        let total = &self.router.counters.value_bytes;
-        if VALUE_BYTES_MAX < total.get() - self.value_bytes {
+    fn charge(&self, size: usize) -> Result<(), Failure> {
+        if VALUE_BYTES_MAX < self.value_bytes.of_others() {
             return Err(Failure::Conflict);
         }
-        total.update(|it| it + size);
-        self.value_bytes += size;
+        self.value_bytes.add(size);
         Ok(())
-    }
-
-    fn refund(&mut self, size: usize) {
-        self.router.counters.value_bytes.update(|total| total - size);
-        self.value_bytes -= size;
     }
 
     fn parts<'k>(
@@ -310,40 +299,32 @@ impl<'a> Attempt<'a> {
         Ok(states)
     }
 
-    fn check_deadline(&self) -> Result<(), Failure> {
-        if self.deadline_us <= now().0 {
-            return Err(Failure::Error(out_of_time()));
-        }
-        Ok(())
-    }
-
     async fn call(&self, group: u32, action: Action) -> Result<Reply, Failure> {
-        self.check_deadline()?;
         if REPLY_SIZE_MAX < action.encoded_len() {
             return Err(reads_too_much(REPLY_SIZE_MAX));
         }
         let call = request(&self.router.client, group, action.of(self.id))
             .with_caller(self.caller.clone());
-        let start_us = now().0;
-        let reply = Box::pin(call.run_until(self.deadline_us)).await;
+        let reply = Box::pin(call.run_until(self.deadline)).await;
         if let Some(end) = decode_moved_on(&reply) {
             Probe::TransactionRedirected.reach();
             self.router.record_move(group, &end);
             return Err(Failure::Conflict);
         }
-        if reply.error_kind() == Some(ErrorKind::NoLeader) && self.is_available(group, start_us) {
-            return Err(Failure::Error(out_of_time()));
+        if reply.error_kind() == Some(ErrorKind::NoLeader) {
+            return Err(self.timeout_error([group].into_iter()));
         }
         if is_conflict(&reply) { Err(Failure::Conflict) } else { Ok(reply.into_result()?) }
     }
 
-    /// Returns whether a step that began at `start_us` has timed out because of load and not of an outage.
-    fn is_available(&self, group: u32, start_us: u64) -> bool {
-        let Router { context, groups, placement, .. } = self.router;
-        let group = groups.get(group);
-        now().0 - start_us < context.config().request_timeout.as_micros() as u64 / 2
-            || group.is_leader()
-            || group.leader().is_some_and(|it| placement.is_alive(it))
+    /// Returns the error for a step that has run out of time, and has decided nothing.
+    fn timeout_error(&self, mut groups: impl Iterator<Item = u32>) -> Failure {
+        let timeouts = self.router.context.timeouts();
+        let has_quorum = |group: u32| {
+            let heard_us = timeouts.running_us(self.router.placement.quorum_heard_us(group));
+            timeouts.running_us(now().0) < heard_us + timeouts.request_timeout_us() / 2
+        };
+        Failure::Error(if groups.all(has_quorum) { out_of_time() } else { timed_out(false) })
     }
 
     /// Sends a step whose loss only delays other requests.
@@ -359,7 +340,7 @@ impl<'a> Attempt<'a> {
     }
 }
 
-impl Reader for Attempt<'_> {
+impl Reader for OptimisticAttempt<'_> {
     fn read_set(&self) -> &ReadSet {
         &self.read_set
     }
@@ -401,20 +382,10 @@ impl Reader for Attempt<'_> {
         self.read_set.count_round();
         self.read_all(reads).await.map(|_| true)
     }
-
-    async fn wait_for_turn(&mut self) {
-        self.deadline_us += long_work::time_until(self.router.context.long_work().wait()).await;
-    }
-
-    fn exclude_time(&mut self, duration_us: u64) {
-        let duration_us = duration_us.min(EXCLUDED_US_MAX - self.excluded_us);
-        self.excluded_us += duration_us;
-        self.deadline_us += duration_us;
-    }
 }
 
-fn request(client: &Rc<GroupClient>, group: u32, task: Task) -> RetryLoop {
+fn request(client: &Rc<GroupClient>, group: u32, task: Task) -> GroupCall {
     let request = Request::new(group, task);
     let is_write = request.needs_session();
-    RetryLoop::new(client, request, is_write)
+    GroupCall::new(client, request, is_write)
 }

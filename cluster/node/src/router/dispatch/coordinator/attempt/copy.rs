@@ -14,14 +14,13 @@ use evenkeel_engine::ValueType;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::reply::Reply;
 
-use super::{Attempt, Failure};
-use crate::context::now;
+use super::{Failure, OptimisticAttempt};
 use crate::diagnostics::buggify::batch_limit;
 use crate::encoding::transaction::KeyWrite;
 use crate::evaluation::hidden_keys::{self, CopyRequest};
 use crate::evaluation::{Seen, View};
 use crate::protocol_events::stall_at;
-use crate::router::group_client::retry::timed_out;
+use crate::router::group_client::call::timed_out;
 use crate::task::step::{Action, KeyToken, Part, Read};
 use crate::types::collection::links::{self, Link};
 use crate::types::collection::{DAMAGED, ELEMENT_SIZE_MAX, id_of};
@@ -30,10 +29,7 @@ use crate::types::collection::{DAMAGED, ELEMENT_SIZE_MAX, id_of};
 const STEP_COUNT_MAX: usize = 1024;
 const STEP_SIZE_MAX: usize = 2 * ELEMENT_SIZE_MAX;
 
-/// The time of this many copies does not count against later attempts.
-const EXTENDED_COUNT_MAX: u32 = 3;
-
-impl Attempt<'_> {
+impl OptimisticAttempt<'_> {
     /// Returns the id of the copy.
     pub(super) async fn copy(&mut self, request: CopyRequest<'_>) -> Result<u64, Failure> {
         let CopyRequest { from, to, root } = request;
@@ -64,7 +60,7 @@ impl Attempt<'_> {
             self.renew_reservations(from).await?;
         }
         self.sentinels.extend(required);
-        self.refund(STEP_SIZE_MAX);
+        self.value_bytes.remove(STEP_SIZE_MAX);
         Ok(id)
     }
 
@@ -97,13 +93,9 @@ impl Attempt<'_> {
         Ok(chunks)
     }
 
-    /// Reserves all known keys, restarts the timeout, and checks that the source is unchanged.
+    /// Reserves all known keys, restarts the deadline, and checks that the source is unchanged.
     async fn renew_reservations(&mut self, source: &[u8]) -> Result<(), Failure> {
-        let timeout = self.router.context.config().request_timeout;
-        self.deadline_us = now().0 + timeout.as_micros() as u64;
-        if self.copy_count <= EXTENDED_COUNT_MAX {
-            self.extended_us = self.deadline_us;
-        }
+        self.deadline = self.router.context.timeouts().start();
         for (group, read) in self.by_group(self.keys.iter(), |_| 0) {
             self.reserved.insert(group);
             let read = Read { reserves: true, ..read };

@@ -13,7 +13,8 @@ use evenkeel_engine::limits::VALUE_SIZE_MAX;
 use futures_util::future::join_all;
 use prost::Message as _;
 
-use super::{Attempt, Failure};
+use super::{Failure, OptimisticAttempt};
+use crate::context::Feature;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::encoding::transaction::KeyWrite;
 use crate::evaluation::View;
@@ -25,11 +26,11 @@ const EXTENSION_SIZE: usize = 384 * 1024;
 /// The number of extensions that are sent at once.
 const WINDOW_COUNT: usize = 8;
 
-impl Attempt<'_> {
+impl OptimisticAttempt<'_> {
     pub(super) fn is_large(&self, part: &Part) -> bool {
         let in_entry =
             part.writes.iter().filter(|it| it.value_type != u32::from(ValueType::CHUNK.to_byte()));
-        self.router.context.has_bulk_work()
+        self.router.context.supports(Feature::LargeTransactions)
             && (VALUE_SIZE_MAX < in_entry.map(size_of).sum() || self.splits_every_key())
     }
 

@@ -3,8 +3,10 @@
 use evenkeel_core::consensus::ReplicaId;
 use tokio::sync::oneshot;
 
+use crate::context::Outlook;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::pipeline::{Caller, LogicalTime, Permit, ReadInterval};
+use crate::placement::Placement;
 use crate::task::Task;
 
 /// A request's place among the others of its connection.
@@ -54,9 +56,17 @@ impl Position {
         self.caller.iter().chain(self.members.iter().map(|it| &it.caller))
     }
 
-    pub(super) fn record_timeout(&self, now_us: u64) {
-        for caller in self.callers() {
-            caller.order.record_timeout(self.interval.group, now_us);
+    /// Returns since when all callers have been queued.
+    pub(super) fn queued_us(&self) -> Option<u64> {
+        let mut times = self.callers().map(|caller| caller.queued_us);
+        let first = times.next()??;
+        times.try_fold(first, |latest, time| Some(latest.max(time?)))
+    }
+
+    pub(super) fn outlook(&self, placement: &Placement) -> Outlook {
+        Outlook {
+            has_client: self.callers().any(|caller| caller.order.is_connected()),
+            quorum_heard_us: placement.quorum_heard_us(self.interval.group),
         }
     }
 

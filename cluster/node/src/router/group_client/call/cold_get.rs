@@ -3,21 +3,24 @@
 //! **Invariant.** The read takes effect at its first attempt, under the lease. The log keeps that version's value
 //! while it is read, even if the key is written meanwhile.
 
+use std::time::Duration;
+
 use evenkeel_core::placement::slots;
 use evenkeel_engine::ValueType;
 use evenkeel_engine::store::Value;
-use evenkeel_runtime::clock::monotonic_us;
 use evenkeel_wire::reply::Reply;
 
-use super::RetryLoop;
+use super::GroupCall;
+use crate::context::Outlook;
 use crate::replication::Attempt;
-use crate::router::local::read_validation::ReadSet;
+use crate::router::local::read_validation::ReadVersions;
+use crate::router::retry::ShardCall;
 use crate::state_machine::Missing;
 use crate::storage::{PendingRead, value_in};
 use crate::task::Task;
 
 /// A slower read is left to the retry loop, which follows a change of leader.
-const WAIT_US_MAX: u64 = 200_000;
+const WAIT_MAX: Duration = Duration::from_millis(200);
 
 pub(super) struct ColdGet {
     read: PendingRead,
@@ -25,10 +28,10 @@ pub(super) struct ColdGet {
     version: u64,
 }
 
-impl RetryLoop {
+impl GroupCall {
     /// Starts the disk read at once, so that those of a pipeline are submitted together.
     pub(super) fn begin_cold_get(&self) -> Option<ColdGet> {
-        let (Attempt::Fetch(Missing::Values(_)), ReadSet::Versions(_)) =
+        let (Attempt::Fetch(Missing::Values(_)), ReadVersions::Versions(_)) =
             self.pending_attempt.as_ref()?
         else {
             return None;
@@ -44,9 +47,10 @@ impl RetryLoop {
 
     /// Also serves a read that has its reply and waits for earlier ones.
     pub(super) async fn finish_read(&mut self, cold: Option<ColdGet>) -> Reply {
+        let timeouts = self.client.context.timeouts();
+        let limit = timeouts.after(WAIT_MAX);
         if let Some(ColdGet { read, operation, version }) = cold
-            && let Ok(Ok(Ok(payload))) =
-                self.client.deadlines.timeout_at(monotonic_us() + WAIT_US_MAX, read).await
+            && let Some(Ok(Ok(payload))) = timeouts.wait(limit, || Outlook::INTERNAL, read).await
             && let Some((key, value)) = self.key_of_get().zip(value_in(&payload, operation))
         {
             self.client.storage.store_of_mut(self.request.group).fill(
@@ -56,7 +60,7 @@ impl RetryLoop {
                 &value,
             );
             self.pending_attempt =
-                Some((Attempt::Answered(Reply::Bulk(value)), ReadSet::NotNeeded));
+                Some((Attempt::Answered(Reply::Bulk(value)), ReadVersions::NotNeeded));
         }
         if self.has_reply() {
             if let Some(earlier) = self.position.wait_for_earlier_reads() {

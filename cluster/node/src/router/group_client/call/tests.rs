@@ -9,7 +9,7 @@ use crate::pipeline::PipelineOrder;
 use crate::replication::ReadOutcome;
 use crate::server::Node;
 
-fn future_size<F>(_: impl FnOnce(RetryLoop) -> F) -> usize {
+fn future_size<F>(_: impl FnOnce(GroupCall) -> F) -> usize {
     size_of::<F>()
 }
 
@@ -49,27 +49,19 @@ fn a_confirmed_read_is_not_newer_than_a_remote_reply() {
         common::run(&node, &["SET", "key", "value"]).await;
         for has_remote_reply in [false, true] {
             let order = PipelineOrder::new();
-            let caller = Caller {
-                order: order.clone(),
-                reads_replicas: false,
-                queued_us: 0,
-                parts: None,
-                quiet_since_us: None,
-            };
+            let caller = Caller::new(&order);
             let read = Request::new(1, Task::Command(OwnedInvocation::of(&[b"GET", b"key"])));
-            let mut retry_loop = RetryLoop::new(&node.client, read, false).with_caller(caller);
+            let mut call = GroupCall::new(&node.client, read, false).with_caller(caller);
             let (confirm, confirmed) = oneshot::channel();
-            retry_loop.position.restart_interval();
-            retry_loop.pending_attempt = Some((Attempt::Confirming(confirmed), ReadSet::Unknown));
+            call.position.restart_interval();
+            call.pending_attempt = Some((Attempt::Confirming(confirmed), ReadVersions::Unknown));
             let meanwhile = order.tick();
             if has_remote_reply {
                 order.record_remote_reply();
             }
             assert!(confirm.send(ReadOutcome::Ready).is_ok());
-            let answer =
-                retry_loop.try_once(&mut (runtime::clock::monotonic_us() + 1_000_000)).await;
-            assert!(matches!(answer, ForwardResult::Reply(reply) if reply == Reply::bulk("value")));
-            assert_eq!(retry_loop.position.interval.start < meanwhile, has_remote_reply);
+            assert_eq!(call.lead(call.deadline()).await, Ok(Reply::bulk("value")));
+            assert_eq!(call.position.interval.start < meanwhile, has_remote_reply);
         }
     });
 }
@@ -77,7 +69,7 @@ fn a_confirmed_read_is_not_newer_than_a_remote_reply() {
 /// The future of a waiting request fits in 1 KiB, a size that the allocator serves quickly.
 #[test]
 fn a_pending_request_is_small() {
-    let size = future_size(RetryLoop::run);
+    let size = future_size(GroupCall::run);
     assert!(size <= 1024, "{size} bytes");
 }
 

@@ -1,5 +1,4 @@
-//! The retry loop of one request: tries this node, forwards to the presumed leader, and repeats
-//! until there is a reply or the request times out.
+//! The attempts of one request for a consensus group; see `router::retry`.
 //!
 //! **Invariant.** Once a write may be in a log, every retry uses the same request id, so the write
 //! is applied at most once. From then on the client gets the write's reply or "outcome unknown",
@@ -21,17 +20,17 @@ use self::position::Position;
 use crate::api::{Execution, PendingReply};
 use crate::command::Statement;
 use crate::config::ClusterMode;
-use crate::context::PLACEMENT_GROUP;
+use crate::context::{Deadline, Outlook, PLACEMENT_GROUP, Timeouts};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify_sometimes};
 use crate::diagnostics::bugs::{Bug, planted};
 
 use crate::encoding::reply;
-use crate::long_work;
 use crate::pipeline::Caller;
 use crate::replication::{Attempt, ProposalResult};
 use crate::router::group_client::GroupClient;
 use crate::router::group_client::client_session::OpeningGuard;
-use crate::router::local::read_validation::ReadSet;
+use crate::router::local::read_validation::ReadVersions;
+use crate::router::retry::{self, Next, ShardCall};
 use crate::state_machine::Outcome;
 use crate::task::step::conflict;
 use crate::task::{Request, Task, Unserved, is_capacity_error, value_lost};
@@ -55,27 +54,24 @@ const SESSION_PAUSE: Duration = Duration::from_millis(2);
 /// The request id of a write is released however the loop ends: with a reply, by timeout, or by
 /// being dropped when the client disconnects. Otherwise every replica would keep the reply to this
 /// write, and to all later writes of the session, for a retry that never comes.
-pub(crate) struct RetryLoop {
+pub(crate) struct GroupCall {
     client: Rc<GroupClient>,
     request: Request,
     /// The request is a write, which needs a request id.
     is_write: bool,
     /// An attempt for the next iteration to continue from: the one made by `try_now`, or a reply
     /// that waits for earlier reads.
-    pending_attempt: Option<(Attempt, ReadSet)>,
+    pending_attempt: Option<(Attempt, ReadVersions)>,
     /// An earlier attempt may have reached a log under the current request id, so the outcome may
     /// be unknown.
     may_be_logged: bool,
     /// The most recently reported leader.
     leader_hint: Option<ReplicaId>,
     attempt_count: u32,
-    /// The last local attempt was stopped by `long_work`.
-    awaits_turn: bool,
-    is_extended: bool,
     pub(crate) position: Position,
 }
 
-impl Drop for RetryLoop {
+impl Drop for GroupCall {
     fn drop(&mut self) {
         if !planted(Bug::AbandonedWriteStaysInFlight) {
             self.release_request_id();
@@ -83,9 +79,9 @@ impl Drop for RetryLoop {
     }
 }
 
-impl RetryLoop {
+impl GroupCall {
     /// Creates the loop. A write gets its request id here if a session is open.
-    pub(crate) fn new(client: &Rc<GroupClient>, mut request: Request, is_write: bool) -> RetryLoop {
+    pub(crate) fn new(client: &Rc<GroupClient>, mut request: Request, is_write: bool) -> GroupCall {
         let mut client_sessions = client.client_sessions.borrow_mut();
         let client_session = client_sessions.get_mut(request.group);
         if is_write {
@@ -93,7 +89,7 @@ impl RetryLoop {
         }
         let leader_hint = client_session.leader.filter(|it| client.placement.is_alive(*it));
         let (client, position) = (Rc::clone(client), Position::new(request.group));
-        RetryLoop {
+        GroupCall {
             client,
             request,
             is_write,
@@ -101,14 +97,12 @@ impl RetryLoop {
             may_be_logged: false,
             leader_hint,
             attempt_count: 0,
-            awaits_turn: false,
-            is_extended: false,
             position,
         }
     }
 
     /// Associates the request with a client connection.
-    pub(crate) fn with_caller(mut self, caller: Caller) -> RetryLoop {
+    pub(crate) fn with_caller(mut self, caller: Caller) -> GroupCall {
         self.position.caller = Some(caller);
         if let Some(needed) = self.quiet_needed() {
             let quiet = 2 * (needed + self.client.context.config().request_timeout);
@@ -135,16 +129,14 @@ impl RetryLoop {
         if let Some(reply) = self.try_now() {
             return Execution::Done(reply);
         }
-        Execution::Pending(match self.is_write && self.has_proposal() {
-            true => Box::pin(async move { self.await_proposal().await }),
-            false
-                if let cold = self.begin_cold_get()
-                    && (cold.is_some() || self.has_reply() && self.key_of_get().is_some()) =>
-            {
-                Box::pin(async move { self.finish_read(cold).await })
-            }
-            false => Box::pin(self.run()),
-        })
+        if self.is_write && self.has_proposal() {
+            return Execution::Pending(Box::pin(async move { self.await_proposal().await }));
+        }
+        let cold = self.begin_cold_get();
+        if cold.is_some() || self.has_reply() && self.key_of_get().is_some() {
+            return Execution::Pending(Box::pin(async move { self.finish_read(cold).await }));
+        }
+        Execution::Pending(Box::pin(self.run()))
     }
 
     /// Like `start`, for a batch. It is returned with the reply, in case it was declined.
@@ -200,22 +192,20 @@ impl RetryLoop {
     /// the large future of `run`.
     async fn await_proposal(&mut self) -> Reply {
         let deadline = self.deadline();
-        if let Some((Attempt::Proposed { result, .. }, _)) = &mut self.pending_attempt
-            && let Ok(received) = self.client.deadlines.timeout_at(deadline, &mut *result).await
-        {
-            if let Ok(ProposalResult::Applied(Outcome::Applied(bytes))) = &received {
-                self.release_request_id();
-                return reply::decode(bytes);
+        if let Some((Attempt::Proposed { result, .. }, _)) = &mut self.pending_attempt {
+            let outlook = || self.position.outlook(&self.client.placement);
+            let timeouts = self.client.context.timeouts();
+            if let Some(received) = timeouts.wait(deadline, outlook, &mut *result).await {
+                if let Ok(ProposalResult::Applied(Outcome::Applied(bytes))) = &received {
+                    self.release_request_id();
+                    return reply::decode(bytes);
+                }
+                let sender;
+                (sender, *result) = oneshot::channel();
+                let _is_open = sender.send(received.unwrap_or(ProposalResult::Unknown));
             }
-            let sender;
-            (sender, *result) = oneshot::channel();
-            let _is_open = sender.send(received.unwrap_or(ProposalResult::Unknown));
         }
         Box::pin(self.retry_until(deadline)).await
-    }
-
-    fn has_reply(&self) -> bool {
-        matches!(self.pending_attempt, Some((Attempt::Answered(_), _)))
     }
 
     fn has_proposal(&self) -> bool {
@@ -226,23 +216,11 @@ impl RetryLoop {
         self.is_write && (self.may_be_logged || self.has_proposal())
     }
 
-    fn deadline(&self) -> u64 {
-        let (now, group) = (runtime::clock::monotonic_us(), self.request.group);
-        let start = self.position.caller.as_ref().map_or(now, |it| it.timeout_start_us(group, now));
-        start + self.client.context.config().request_timeout.as_micros() as u64
+    fn deadline(&self) -> Deadline {
+        self.timeouts().start_at(runtime::clock::monotonic_us(), self.position.queued_us())
     }
 
-    /// Gives a request one more timeout if long work, perhaps its own, has used up the first.
-    fn extend(&mut self, deadline: &mut u64, now: u64) -> bool {
-        let is_due = !self.is_extended && self.client.forwarder.was_busy_lately();
-        if is_due {
-            (*deadline, self.is_extended) =
-                (now + self.client.context.config().request_timeout.as_micros() as u64, true);
-        }
-        is_due
-    }
-
-    /// Retries until the request has a reply or `request_timeout` has passed.
+    /// Retries until the request has a reply or its deadline has passed.
     pub(crate) fn run(self) -> impl Future<Output = Reply> {
         let deadline = self.deadline();
         self.run_until(deadline)
@@ -252,185 +230,95 @@ impl RetryLoop {
         clippy::manual_async_fn,
         reason = "an async fn would store `self` twice in its future, as argument and as local"
     )]
-    pub(crate) fn run_until(mut self, deadline: u64) -> impl Future<Output = Reply> {
+    pub(crate) fn run_until(mut self, deadline: Deadline) -> impl Future<Output = Reply> {
         async move { self.retry_until(deadline).await }
     }
 
-    async fn retry_until(&mut self, mut deadline: u64) -> Reply {
-        let group = self.request.group;
-        let reply = loop {
-            let has_reply = self.has_reply();
-            if has_reply && let Some(earlier) = self.position.wait_for_earlier_reads() {
-                let _woken = earlier.await;
-            }
-            let now = runtime::clock::monotonic_us();
-            if deadline <= now && !has_reply && !self.extend(&mut deadline, now) {
-                self.position.record_timeout(now);
-                break self.timeout_error();
-            }
-            if !has_reply && self.client.placement.is_dropped(group) {
-                break keyspace_dropped(self.may_be_applied());
-            }
-            if 0 < self.attempt_count && self.position.has_earlier_write() {
-                runtime::sleep(RETRY_PAUSE).await;
-                continue;
-            }
-            if self.is_write
-                && self.request.request_id.is_none()
-                && !Box::pin(self.assign_request_id(deadline)).await
-            {
-                continue;
-            }
-            let may_be_logged = self.may_be_logged;
-            match self.try_once(&mut deadline).await {
-                // This attempt was rejected, but an earlier one may have taken effect.
-                ForwardResult::Reply(reply) if may_be_logged && is_capacity_error(&reply) => {
-                    break timed_out(true);
-                }
-                ForwardResult::Reply(reply) if self.position.has_earlier_reads() => {
-                    self.buffer_reply(reply);
-                    continue;
-                }
-                ForwardResult::Reply(reply)
-                    if self.position.finish_read(&self.request.task, self.is_write) =>
-                {
-                    break reply;
-                }
-                ForwardResult::Reply(_) => continue,
-                ForwardResult::Unserved(Unserved::NotLeader(leader)) => self.leader_hint = leader,
-                ForwardResult::Unserved(Unserved::ValueLost) => break value_lost().into(),
-                ForwardResult::Unserved(
-                    Unserved::Busy | Unserved::Damaged | Unserved::OutcomeUnknown,
-                )
-                | ForwardResult::Lost => {
-                    self.leader_hint = None;
-                }
-                ForwardResult::Unserved(Unserved::NoSession) => {
-                    if let Some(reply) = self.handle_unknown_session() {
-                        break reply;
-                    }
-                }
-            }
-            if planted(Bug::RepeatedUnderNewNumber) {
-                self.release_request_id();
-            }
-            self.position.set_logged(false);
-            match self.client.storage.loading().count() {
-                0 => runtime::sleep(RETRY_PAUSE).await,
-                _ => Box::pin(self.client.groups.wait_for_election(RETRY_PAUSE)).await,
-            }
-        };
+    async fn retry_until(&mut self, deadline: Deadline) -> Reply {
+        let reply = retry::run(self, deadline).await;
         self.release_request_id();
         if self.has_outlasted_quiet() && !reply.is_error() { conflict() } else { reply }
     }
 
-    /// Makes one full attempt: as the leader, as a follower if the client allows it, or by
-    /// redirecting or forwarding to the presumed leader.
-    async fn try_once(&mut self, deadline: &mut u64) -> ForwardResult {
-        self.attempt_count += 1;
-        self.request.is_retry = self.is_write && self.may_be_logged;
-        let (attempt, read_set) = self.attempt_in_turn(deadline).await;
-        let deadline = *deadline;
-        // A proposal may be committed under this request id even if the attempt fails.
-        let proposed = matches!(attempt, Attempt::Proposed { .. });
-        if matches!(attempt, Attempt::Proposed { is_final: true, .. }) {
-            self.position.set_logged(true);
-        }
-        let leader = match self.complete_local_attempt(attempt, deadline).await {
-            Ok(reply) => {
-                if !self.is_write && self.client.local.has_changed_since(&self.request, &read_set) {
-                    // The keys may have changed while the read waited. If it did not go through the
-                    // log, it was looked up just now. However, a quorum confirms leadership only as
-                    // of the time of asking, so if a remote leader has replied to this connection
-                    // since, this reply may be the older one.
-                    if proposed || self.position.has_remote_reply() {
-                        self.position.extend_interval()
-                    } else {
-                        self.position.restart_interval()
-                    }
-                }
-                return ForwardResult::Reply(reply);
+    /// Decides what follows the result of an attempt.
+    fn settle(&mut self, result: ForwardResult) -> Next {
+        let unserved = match result {
+            // This attempt was rejected, but an earlier one may have taken effect.
+            ForwardResult::Reply(reply) if self.request.is_retry && is_capacity_error(&reply) => {
+                return Next::Reply(timed_out(true));
             }
-            Err(Unserved::NotLeader(leader)) => leader.or(self.leader_hint),
-            // No attempt has reached a log.
-            Err(unserved @ (Unserved::NoSession | Unserved::Busy))
-                if !self.may_be_logged && !proposed =>
-            {
-                return ForwardResult::Unserved(unserved);
+            ForwardResult::Reply(reply) if self.position.has_earlier_reads() => {
+                self.buffer_reply(reply);
+                return Next::RetryAtOnce;
             }
-            Err(other) => {
-                self.may_be_logged = true;
-                return ForwardResult::Unserved(other);
+            ForwardResult::Reply(reply) => {
+                let is_in_order = self.position.finish_read(&self.request.task, self.is_write);
+                return if is_in_order { Next::Reply(reply) } else { Next::RetryAtOnce };
             }
+            ForwardResult::Unserved(unserved) => unserved,
+            ForwardResult::Lost => Unserved::OutcomeUnknown,
         };
-        self.may_be_logged |= proposed;
-        if self.position.has_earlier_write() {
-            return ForwardResult::Unserved(Unserved::NotLeader(leader));
+        match unserved {
+            Unserved::NotLeader(leader) => self.leader_hint = leader,
+            Unserved::Busy | Unserved::Damaged | Unserved::OutcomeUnknown => {
+                self.leader_hint = None
+            }
+            Unserved::ValueLost => return Next::Reply(value_lost().into()),
+            Unserved::NoSession => {
+                return self.handle_unknown_session().map_or(Next::RetryAfterPause, Next::Reply);
+            }
         }
-        if let Some(reply) = self.follower_read(deadline).await {
-            return ForwardResult::Reply(reply);
-        }
-        let is_guess = leader.is_none();
-        let Some(leader) = self.forward_target(leader) else {
-            return ForwardResult::Unserved(Unserved::NotLeader(None));
-        };
-        // `MOVED` tells the client that nothing was done, so a write that may be in a log is
-        // forwarded under its request id instead. Nor is the client redirected if the target is a
-        // guess or this node has become the leader: the target would redirect it back.
-        let may_be_applied = self.is_write && self.may_be_logged;
-        let may_bounce_back = is_guess || self.client.groups.get(self.request.group).is_leader();
-        if self.client.context.config().mode == ClusterMode::Redirect
-            && !self.position.caller.as_ref().is_some_and(|caller| caller.order.never_redirects())
-            && !may_be_applied
-            && !may_bounce_back
-            && let Some(moved) = self.moved(leader)
-        {
-            return ForwardResult::Reply(moved);
-        }
-        self.forward(leader, deadline).await
+        Next::RetryAfterPause
     }
 
     /// Makes one attempt on this node, without waiting.
     fn attempt(&mut self) -> Attempt {
         self.position.restart_interval();
         self.request.has_earlier_write = self.is_write && self.position.has_earlier_write();
-        let stop_count = self.client.context.long_work().stop_count();
-        let attempt = self.client.local.attempt(&self.request);
-        self.awaits_turn = stop_count != self.client.context.long_work().stop_count();
-        attempt
+        self.client.local.attempt(&self.request)
     }
 
-    /// Returns the pending attempt or a new one. A long request first waits for its turn.
-    async fn attempt_in_turn(&mut self, deadline: &mut u64) -> (Attempt, ReadSet) {
-        loop {
-            let turn = match self.pending_attempt.take().unwrap_or_else(|| {
-                let attempt = self.attempt();
-                let read_set = self.client.local.read_set(&self.request, &attempt);
-                (attempt, read_set)
-            }) {
-                (Attempt::AwaitingBarrier(turn), _) if self.awaits_turn => turn,
-                other => return other,
-            };
-            *deadline += long_work::time_until(turn).await;
+    /// Completes the pending attempt, or a new one, as the leader.
+    async fn lead(&mut self, deadline: Deadline) -> Result<Reply, Unserved> {
+        self.attempt_count += 1;
+        self.request.is_retry = self.is_write && self.may_be_logged;
+        let (attempt, read_versions) = self.pending_attempt.take().unwrap_or_else(|| {
+            let attempt = self.attempt();
+            let read_versions = self.client.local.read_set(&self.request, &attempt);
+            (attempt, read_versions)
+        });
+        // A proposal may be committed under this request id even if the attempt fails.
+        let is_proposed = matches!(attempt, Attempt::Proposed { .. });
+        if matches!(attempt, Attempt::Proposed { is_final: true, .. }) {
+            self.position.set_logged(true);
         }
-    }
-
-    /// Completes a local attempt. If the deadline passes first, the outcome is unknown.
-    async fn complete_local_attempt(
-        &self,
-        attempt: Attempt,
-        deadline: u64,
-    ) -> Result<Reply, Unserved> {
-        let attempt_result = pin!(self.client.local.lead(&self.request, attempt));
-        match self.client.deadlines.timeout_at(deadline, attempt_result).await {
-            Ok(result) => result,
-            Err(_) => Err(Unserved::OutcomeUnknown),
+        let result = {
+            let leading = pin!(self.client.local.lead(&self.request, attempt));
+            let result = self.timeouts().wait(deadline, || self.outlook(), leading).await;
+            result.unwrap_or(Err(Unserved::OutcomeUnknown))
+        };
+        match result {
+            Ok(_) if self.is_write => (),
+            Ok(_) if !self.client.local.has_changed_since(&self.request, &read_versions) => (),
+            // The keys may have changed while the read waited. If it did not go through the log, it
+            // was looked up just now. However, a quorum confirms leadership only as of the time of
+            // asking, so if a remote leader has replied to this connection since, this reply may be
+            // the older one.
+            Ok(_) if is_proposed || self.position.has_remote_reply() => {
+                self.position.extend_interval();
+            }
+            Ok(_) => self.position.restart_interval(),
+            Err(Unserved::NotLeader(_) | Unserved::NoSession | Unserved::Busy) => {
+                self.may_be_logged |= is_proposed;
+            }
+            Err(_) => self.may_be_logged = true,
         }
+        result
     }
 
     /// Serves a read from the local replica, if the client allows follower reads. Returns `None` if
     /// the leader must serve it.
-    async fn follower_read(&mut self, deadline: u64) -> Option<Reply> {
+    async fn follower_read(&mut self) -> Option<Reply> {
         let caller = self.position.caller.as_mut()?;
         // A follower read is tried only once; later attempts go to the leader. It is skipped after
         // a remote leader has served earlier reads of the group, because the pipeline order check
@@ -443,11 +331,8 @@ impl RetryLoop {
         let last_remote_reply_us = caller.order.last_remote_reply_us();
         self.position.restart_interval(); // The attempt as leader may have taken a while to fail.
         let read_set = self.client.local.current_read_set(&self.request);
-        let reading = self.client.follower_reads.try_follower_read(
-            &self.request,
-            last_remote_reply_us,
-            deadline,
-        );
+        let reading =
+            self.client.follower_reads.try_follower_read(&self.request, last_remote_reply_us);
         let reply = Box::pin(reading).await?; // Boxed to keep the future of `run` small.
         if self.client.local.has_changed_since(&self.request, &read_set) {
             // The reply is at least as new as all earlier replies of this replica, but may be older
@@ -496,45 +381,9 @@ impl RetryLoop {
         self.client.placement.moved(slot, leader)
     }
 
-    /// Forwards the request to the presumed leader.
-    async fn forward(&mut self, leader: ReplicaId, deadline: u64) -> ForwardResult {
-        // The node itself changes the placement map after a failover, which is no client's command.
-        if self.request.group != PLACEMENT_GROUP {
-            self.client.forwarded.update(|count| count + self.request.command_count());
-        }
-        self.position.restart_interval(); // The local attempt may have taken a while to fail.
-        let forwarded = self.client.forwarder.forward_in_order(leader, &self.request, deadline);
-        let answer = match forwarded.await {
-            (ForwardResult::Reply(_), _) if buggify_sometimes(BuggifyPoint::AnswerLost) => {
-                ForwardResult::Lost
-            }
-            (answer, is_late) => {
-                let is_delayed = !self.is_write && buggify_sometimes(BuggifyPoint::AnswerLate);
-                if is_delayed {
-                    runtime::sleep(2 * RETRY_PAUSE).await;
-                }
-                if is_late || is_delayed {
-                    self.position.extend_interval();
-                }
-                self.position.record_reply_of(leader);
-                answer
-            }
-        };
-        let served_by = matches!(answer, ForwardResult::Reply(_)).then_some(leader);
-        for caller in self.position.callers().filter(|_| served_by.is_some()) {
-            caller.order.record_remote_reply();
-        }
-        self.client.client_sessions.borrow_mut().get_mut(self.request.group).leader = served_by;
-        // Only these two replies guarantee that the other node did not log the request.
-        let had_no_effect =
-            matches!(answer, ForwardResult::Unserved(Unserved::NotLeader(_) | Unserved::NoSession));
-        self.may_be_logged |= !had_no_effect;
-        answer
-    }
-
     /// Assigns a request id to the write, opening a session if necessary. Returns whether it
     /// succeeded.
-    async fn assign_request_id(&mut self, deadline: u64) -> bool {
+    async fn assign_request_id(&mut self, deadline: Deadline) -> bool {
         let group = self.request.group;
         self.request.request_id =
             self.client.client_sessions.borrow_mut().get_mut(group).next_request_id();
@@ -548,11 +397,10 @@ impl RetryLoop {
         let opening = OpeningGuard::begin(&self.client, group);
         let task = Task::OpenSession { nonce: runtime::random_u64() };
         let request = Request::new(group, task);
-        let remaining_us = deadline.saturating_sub(runtime::clock::monotonic_us());
-        let opened = Box::pin(RetryLoop::new(&self.client, request, false).run());
-        let opened = runtime::timeout(Duration::from_micros(remaining_us), opened).await;
+        let opened = Box::pin(GroupCall::new(&self.client, request, false).run());
+        let opened = self.timeouts().wait(deadline, || self.outlook(), opened).await;
         opening.finish();
-        if let Ok(Reply::Integer(id)) = opened {
+        if let Some(Reply::Integer(id)) = opened {
             let mut client_sessions = self.client.client_sessions.borrow_mut();
             let client_session = client_sessions.get_mut(group);
             client_session.session = Some(id as u64);
@@ -581,18 +429,130 @@ impl RetryLoop {
         self.may_be_logged.then(|| timed_out(true))
     }
 
+    /// Buffers a reply until the earlier reads have finished, unless the read is retried at once.
+    fn buffer_reply(&mut self, reply: Reply) {
+        if !self.position.retries_early() {
+            self.pending_attempt = Some((Attempt::Answered(reply), ReadVersions::NotNeeded));
+        }
+    }
+}
+
+impl ShardCall for GroupCall {
+    type Target = ReplicaId;
+
+    fn timeouts(&self) -> &Timeouts {
+        self.client.context.timeouts()
+    }
+
+    fn outlook(&self) -> Outlook {
+        self.position.outlook(&self.client.placement)
+    }
+
+    fn has_reply(&self) -> bool {
+        matches!(self.pending_attempt, Some((Attempt::Answered(_), _)))
+    }
+
+    /// Tries as the leader, and then as a follower if the client allows that.
+    async fn try_local(&mut self, deadline: Deadline) -> Option<Next> {
+        if self.has_reply() {
+            if let Some(earlier) = self.position.wait_for_earlier_reads() {
+                let _woken = earlier.await;
+            }
+        } else if self.client.placement.is_dropped(self.request.group) {
+            return Some(Next::Reply(keyspace_dropped(self.may_be_applied())));
+        }
+        if 0 < self.attempt_count && self.position.has_earlier_write() {
+            return Some(Next::RetryAfterPause);
+        }
+        let needs_id = self.is_write && self.request.request_id.is_none();
+        if needs_id && !Box::pin(self.assign_request_id(deadline)).await {
+            return Some(Next::RetryAtOnce);
+        }
+        match self.lead(deadline).await {
+            Ok(reply) => return Some(self.settle(ForwardResult::Reply(reply))),
+            Err(Unserved::NotLeader(leader)) => self.leader_hint = leader.or(self.leader_hint),
+            Err(other) => return Some(self.settle(ForwardResult::Unserved(other))),
+        }
+        if self.position.has_earlier_write() {
+            return Some(Next::RetryAfterPause);
+        }
+        let reply = self.follower_read().await?;
+        Some(self.settle(ForwardResult::Reply(reply)))
+    }
+
+    fn route(&mut self) -> Result<ReplicaId, Next> {
+        let known = self.leader_hint.take();
+        let leader = self.forward_target(known).ok_or(Next::RetryAfterPause)?;
+        // `MOVED` tells the client that nothing was done, so a write that may be in a log is
+        // forwarded under its request id instead. Nor is the client redirected if the target is a
+        // guess or this node has become the leader: the target would redirect it back.
+        let may_bounce_back =
+            known.is_none() || self.client.groups.get(self.request.group).is_leader();
+        if self.client.context.config().mode == ClusterMode::Redirect
+            && !self.position.caller.as_ref().is_some_and(|caller| caller.order.never_redirects())
+            && !self.may_be_applied()
+            && !may_bounce_back
+            && let Some(moved) = self.moved(leader)
+        {
+            return Err(self.settle(ForwardResult::Reply(moved)));
+        }
+        Ok(leader)
+    }
+
+    async fn forward(&mut self, leader: ReplicaId, deadline: Deadline) -> Next {
+        // The node itself changes the placement map after a failover, which is no client's command.
+        if self.request.group != PLACEMENT_GROUP {
+            self.client.forwarded.update(|count| count + self.request.command_count());
+        }
+        self.position.restart_interval(); // The local attempt may have taken a while to fail.
+        let forwarded = {
+            let sending = self.client.forwarder.forward_in_order(leader, &self.request, u64::MAX);
+            self.timeouts().wait(deadline, || self.outlook(), pin!(sending)).await
+        };
+        let answer = match forwarded.unwrap_or((ForwardResult::Lost, false)) {
+            (ForwardResult::Reply(_), _) if buggify_sometimes(BuggifyPoint::AnswerLost) => {
+                ForwardResult::Lost
+            }
+            (answer, is_late) => {
+                let is_delayed = !self.is_write && buggify_sometimes(BuggifyPoint::AnswerLate);
+                if is_delayed {
+                    runtime::sleep(2 * RETRY_PAUSE).await;
+                }
+                if is_late || is_delayed {
+                    self.position.extend_interval();
+                }
+                self.position.record_reply_of(leader);
+                answer
+            }
+        };
+        let served_by = matches!(answer, ForwardResult::Reply(_)).then_some(leader);
+        for caller in self.position.callers().filter(|_| served_by.is_some()) {
+            caller.order.record_remote_reply();
+        }
+        self.client.client_sessions.borrow_mut().get_mut(self.request.group).leader = served_by;
+        // Only these two replies guarantee that the other node did not log the request.
+        let had_no_effect =
+            matches!(answer, ForwardResult::Unserved(Unserved::NotLeader(_) | Unserved::NoSession));
+        self.may_be_logged |= !had_no_effect;
+        self.settle(answer)
+    }
+
+    async fn pause(&mut self) {
+        if planted(Bug::RepeatedUnderNewNumber) {
+            self.release_request_id();
+        }
+        self.position.set_logged(false);
+        match self.client.storage.loading().count() {
+            0 => runtime::sleep(RETRY_PAUSE).await,
+            _ => Box::pin(self.client.groups.wait_for_election(RETRY_PAUSE)).await,
+        }
+    }
+
     fn timeout_error(&self) -> Reply {
         let (placement, context) = (&self.client.placement, &self.client.context);
         let is_up = |node: ReplicaId| context.is_self(node) || placement.is_alive(node);
         let are_all_up = placement.map().nodes().iter().all(|it| is_up(it.replica));
         explain_timeout(self.may_be_applied(), are_all_up)
-    }
-
-    /// Buffers a reply until the earlier reads have finished, unless the read is retried at once.
-    fn buffer_reply(&mut self, reply: Reply) {
-        if !self.position.retries_early() {
-            self.pending_attempt = Some((Attempt::Answered(reply), ReadSet::NotNeeded));
-        }
     }
 }
 

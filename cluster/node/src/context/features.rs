@@ -1,0 +1,52 @@
+//! What a node may do only once all members understand it.
+
+use evenkeel_core::placement::catalog::VERSION_BULK_WORK;
+
+/// A feature that needs a cluster version.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Feature {
+    /// The small writes of a round share a request and a log entry.
+    Batches,
+    /// A node tells its peers that it is computing.
+    BusyReports,
+    /// Transactions across the shards of a primary-replica keyspace are atomic.
+    CacheTransactions,
+    /// In memory, large collections and strings have chunks.
+    ChunkTables,
+    /// A coordinator copies a large collection in steps.
+    CopiesInSteps,
+    /// The sweeper collects the chunks that a collection no longer uses.
+    GarbageCollection,
+    /// A shard's part of a transaction may take several log entries.
+    LargeTransactions,
+    /// Transactions publish in the order of their commits.
+    OrderedMessages,
+    /// A request has the text of a script once, however often it calls the script.
+    SharedScriptTexts,
+    /// A table of subscriptions is sent in parts.
+    SubscriptionsInParts,
+    /// A key's leader queues the blocked clients of all nodes.
+    WaitQueues,
+    /// A primary sends a large write to its replicas in parts.
+    WritesInParts,
+}
+
+impl Feature {
+    /// Returns the first cluster version that has the feature.
+    pub(super) const fn version(self) -> u32 {
+        match self {
+            Feature::Batches
+            | Feature::BusyReports
+            | Feature::CacheTransactions
+            | Feature::ChunkTables
+            | Feature::CopiesInSteps
+            | Feature::GarbageCollection
+            | Feature::LargeTransactions
+            | Feature::OrderedMessages
+            | Feature::SharedScriptTexts
+            | Feature::SubscriptionsInParts
+            | Feature::WaitQueues
+            | Feature::WritesInParts => VERSION_BULK_WORK,
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Adds a primary's writes to the streams to its replicas.
+//!
+//! **Invariant.** After a write command, each of its keys that is absent here is deleted on the
+//! replicas, even if the command changed nothing. The primary may have evicted a key that a replica
+//! still has, and a failover must not bring it back after `DEL` was acknowledged.
+
+use evenkeel_core::consensus::Micros;
+use evenkeel_core::placement::catalog::ShardId;
+use evenkeel_core::placement::slots;
+use evenkeel_core::primary_replica::{Input, Serving};
+use evenkeel_engine::store::{ChunkTable, Value};
+use evenkeel_runtime as runtime;
+use evenkeel_wire::peer::primary_replica::{Entry, TableChange};
+use evenkeel_wire::reply::Reply;
+
+use super::host::Host;
+use super::keyspace::Keyspace;
+use super::replies::Executed;
+use crate::state_machine::is_expired;
+
+/// Writes wait while a replica has not acknowledged this many bytes.
+pub(super) const BACKLOG_BYTES_MAX: usize = 4 * 1024 * 1024;
+
+impl Host {
+    /// Returns a shard's state if this node may execute a read or a write in it now.
+    #[inline]
+    pub(super) fn serving(&self, id: ShardId, is_write: bool, now: Micros) -> Option<Serving> {
+        let serving = self.core.borrow().serving(id, now)?;
+        let must_wait = self.replies.uncommitted().is_full()
+            || is_write && !serving.accepts_writes
+            || is_write && serving.has_followers && self.has_backlog(id, BACKLOG_BYTES_MAX);
+        (!must_wait).then_some(serving)
+    }
+
+    /// Returns whether a replica of a shard has not acknowledged this many bytes.
+    #[inline]
+    pub(super) fn has_backlog(&self, id: ShardId, bytes: usize) -> bool {
+        self.core.borrow().followers(id).any(|node| bytes <= self.outbox.borrow().backlog(node))
+    }
+
+    /// Collects the changes to tables for `replicate_keys`.
+    pub(super) fn table_listener(
+        &self,
+        keyspace: &Keyspace,
+        id: ShardId,
+        serving: &Serving,
+    ) -> impl FnMut(u64, TableChange<'_>) {
+        move |table, change| {
+            if serving.has_followers {
+                keyspace.reported_reads().record_change(change);
+                self.write_entries.borrow_mut().add_change(id, table, change);
+            }
+        }
+    }
+
+    /// Sends the replicas each key of a write command that is absent, or was written after
+    /// `version_before`. The keys must be distinct: copies of a large value could overflow the batch.
+    pub(super) fn replicate_keys<'a>(
+        &self,
+        keyspace: &Keyspace,
+        id: ShardId,
+        keys: impl IntoIterator<Item = &'a [u8]>,
+        version_before: u64,
+    ) {
+        let (store, round) = (keyspace.cache().store(), self.core.borrow().round());
+        let write_count = keyspace.cache().last_version() - version_before;
+        // The store keeps 32 bits of a version. Taking an old key for a new one does no harm.
+        let is_new = |version: u64| {
+            u64::from((version as u32).wrapping_sub(version_before as u32).wrapping_sub(1))
+                < write_count
+        };
+        let is_live = |at_ms: u64| at_ms == 0 || !is_expired(at_ms, runtime::clock::wall_ms());
+        for key in keys {
+            let slot = slots::slot(key);
+            let entry =
+                match store.peek_typed(slot, key).filter(|(found, _)| is_live(found.expires_at_ms))
+                {
+                    Some((found, _)) if !is_new(found.version) => continue,
+                    Some((found, value_type)) => match found.value {
+                        Value::Memory(value) => {
+                            if let Some(table) = ChunkTable::id_in(value, value_type) {
+                                self.refill_if_renamed(id, &store, table);
+                            }
+                            keyspace.reported_reads().record_write(key, value);
+                            Entry::put(key, value, value_type.to_byte(), found.expires_at_ms)
+                        }
+                        Value::Log(..) => unreachable!("an in-memory keyspace has no log"),
+                    },
+                    None => Entry::Delete { key },
+                };
+            self.write_entries.borrow_mut().add(id, &entry);
+            self.replies.uncommitted_mut().record_write(slot, round);
+        }
+        self.send_write(id);
+    }
+
+    #[inline]
+    pub(super) fn replicate_put(&self, keyspace: &Keyspace, slot: u16, key: &[u8], value: &[u8]) {
+        keyspace.reported_reads().record_write(key, value);
+        self.replicate(keyspace.shard_of(slot), &Entry::Put { key, value, expires_at_ms: 0 });
+        self.replies.uncommitted_mut().record_write(slot, self.core.borrow().round());
+    }
+
+    #[inline]
+    pub(super) fn replicate(&self, id: ShardId, entry: &Entry<'_>) {
+        assert!(!self.large_writes.borrow().has(id), "no entry is sent between a write's parts");
+        let mut outbox = self.outbox.borrow_mut();
+        self.core.borrow().followers(id).for_each(|to| outbox.add_entry(to, id.keyspace, entry));
+    }
+
+    pub(super) fn finish_write(
+        &self,
+        keyspace: &Keyspace,
+        id: ShardId,
+        reply: Reply,
+        now: Micros,
+    ) -> Executed {
+        let round = self.core.borrow().round();
+        self.end_write(id, now);
+        let serving = self.core.borrow().serving(id, now).expect("it served this write at `now`");
+        assert!(round <= serving.written, "a reply waits for the round that has its write");
+        assert!(
+            serving.committed < serving.written || !self.large_writes.borrow().has(id),
+            "a write is not committed before its last part is sent"
+        );
+        let must_wait = keyspace.is_sync() && serving.committed < serving.written;
+        Executed { reply, awaits: must_wait.then_some(serving.written), is_write: true }
+    }
+
+    /// Tells the core of a write. A round ends only here, so a replica applies all of a write or
+    /// nothing.
+    #[inline]
+    pub(super) fn end_write(&self, id: ShardId, now: Micros) {
+        self.step_at(now, Input::Wrote(id));
+        self.end_round_soon();
+    }
+}
