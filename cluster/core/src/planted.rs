@@ -73,6 +73,10 @@ planted_bugs! {
     DeclinedBatchReordered => "node/declined-batch-reordered",
     /// A retried batch is declined without a log entry, so its first copy can still be applied.
     RetriedBatchDeclined => "node/retried-batch-declined",
+    /// A pipelined command joins a run although another command has come between.
+    RunOvertakes => "node/run-overtakes",
+    /// The commands of a run are repeated after an unknown outcome.
+    RunRepeated => "node/run-repeated",
     /// `HGETALL` and `HSCAN` return an expired field until it is purged.
     ExpiredFieldListed => "node/expired-field-listed",
     /// A write that changes nothing, such as `DEL` of an absent key, does not end the key's lease.

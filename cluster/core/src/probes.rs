@@ -67,6 +67,10 @@ probes! {
     WritesBatched => "consensus/writes-batched",
     /// The writes of such a request run alone after all.
     BatchDeclined => "consensus/batch-declined",
+    /// Pipelined commands that would wait for each other become one transaction.
+    RunJoined => "consensus/run-joined",
+    /// That transaction fails without an effect, so its commands run alone.
+    RunSeparated => "consensus/run-separated",
     /// The log has a second copy of an applied write.
     RetryLoggedTwice => "consensus/retry-logged-twice",
 

@@ -250,7 +250,8 @@ impl<S: Service> Connection<S> {
                     continue;
                 }
                 Stop::NeedsDrain => {
-                    self.wait_until(|| self.replies.borrow().pending_count() == 0).await;
+                    let drained = self.wait_until(|| self.replies.borrow().pending_count() == 0);
+                    either(drained, self.watch_for_disconnect(reader, &mut input.query)).await;
                     if let Some(digests) = &input.session.missing_scripts {
                         Box::pin(scripts::fetch(&self.shared, &self.client, digests)).await;
                     }
@@ -294,6 +295,17 @@ impl<S: Service> Connection<S> {
             }
             self.join_prefetch_batch(&input).await;
         }
+    }
+
+    /// Reads ahead up to a limit, so that the commands in flight learn of a disconnect. Never returns.
+    async fn watch_for_disconnect(&self, reader: &mut TcpReader, query: &mut BytesMut) {
+        while self.order.is_connected() && query.len() < query.capacity() {
+            match reader.read(query).await {
+                Ok(count @ 1..) => self.count_input(count),
+                _ => self.order.record_disconnect(),
+            }
+        }
+        std::future::pending().await
     }
 
     /// Waits for a blocking command. Keeps reading up to a limit meanwhile,

@@ -9,6 +9,7 @@ use evenkeel_node::api::{KEYSPACE_DEFAULT, PipelineOrder, Watched};
 use evenkeel_node::command::OwnedInvocation;
 use evenkeel_wire::command::OwnedCommand;
 use evenkeel_wire::reply::{Protocol, Reply};
+use tokio::sync::oneshot;
 
 pub(crate) use self::initial_keyspace::InitialKeyspace;
 use self::initial_keyspace::KeyspaceChoice;
@@ -43,6 +44,12 @@ pub(crate) struct Session {
     /// Later commands must wait for the one in flight: one with `Order::Alone`, or `FLUSHALL`, which
     /// empties the keyspaces one after another.
     pub(crate) is_barrier_pending: bool,
+    /// A command with `Order::Script` may be in flight.
+    pub(crate) may_have_script: bool,
+    /// A command may be in flight that is neither a script nor a data command.
+    pub(crate) may_have_other: bool,
+    /// Closes when the latest script has published its messages.
+    pub(crate) last_script: RefCell<Option<oneshot::Receiver<()>>>,
     /// The digests of the scripts that are fetched from the cluster before the next command starts.
     pub(crate) missing_scripts: Option<BTreeSet<Bytes>>,
     /// The client has subscriptions or tracks keys.
@@ -140,6 +147,9 @@ pub(crate) enum Order {
     Free,
     /// It starts when all earlier commands have completed.
     AfterEarlier,
+    /// A script. It overlaps only scripts and data commands, and only where the node orders those. Otherwise
+    /// it runs `Alone`.
+    Script,
     /// Later commands also wait for it.
     Alone,
 }

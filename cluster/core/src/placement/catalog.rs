@@ -87,6 +87,9 @@ pub const VERSION_LEARNERS: u32 = 3;
 /// The first cluster version that copies collections in steps, collects their garbage, has chunk
 /// tables in memory, and reports long work to the peers.
 pub const VERSION_BULK_WORK: u32 = 4;
+/// The first cluster version whose leaders save the whole reply to a run of pipelined commands.
+#[doc(hidden)]
+pub const VERSION_RUNS: u32 = 5;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 5;
 

@@ -2,7 +2,7 @@
 
 use std::rc::Rc;
 
-use evenkeel_node::api::{PendingReply, VERSION_BULK_WORK, Watched};
+use evenkeel_node::api::{PendingReply, PipelineOrder, VERSION_BULK_WORK, Watched};
 use evenkeel_node::command::registry::DataCommand;
 use evenkeel_node::command::script::{Script, ScriptReply};
 use evenkeel_node::command::{OwnedInvocation, REPLY_SIZE_MAX, Statement};
@@ -12,11 +12,13 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::pubsub::Publication;
 use evenkeel_wire::reply::{Protocol, Reply};
 use futures_util::FutureExt;
+use tokio::sync::oneshot;
 
 use super::access::record_script_denial;
 use super::{CommandContext, NEEDS_NODE, Outcome, data, scripts, tracking};
 use crate::clients::Client;
 use crate::service::Service;
+use crate::session::Session;
 use crate::shared::Shared;
 
 /// A transaction that is about to start.
@@ -159,7 +161,7 @@ impl Exec {
         reply_size: usize,
     ) -> Outcome {
         let (ticket, is_tracked) = self.add_internal_statements(ctx);
-        let Exec { statements, mut parts, before_writes } = self;
+        let Exec { statements, parts, before_writes } = self;
         let max = ctx.shared.limits().transaction_size_max;
         if statements.iter().any(Statement::is_script) && ctx.shared.service.node().is_none() {
             return Outcome::error(NEEDS_NODE);
@@ -176,40 +178,18 @@ impl Exec {
         let continues = parts.iter().any(|part| {
             !matches!(part, Part::Data(_) | Part::Local(_) | Part::Read(_) | Part::Internal)
         });
-        let (shared, client) = (Rc::clone(ctx.shared), Rc::clone(ctx.client));
-        let (keyspace, order) = (ctx.session.keyspace, ctx.session.order.clone());
-        let mut reply: PendingReply = Box::pin(async move {
-            if is_tracked {
-                shared.push.tracking.borrow_mut().begin_script(client.id, keyspace);
-            }
-            let size = run_reads(parts.iter_mut().take(before_writes), 0).await;
-            let reply = match statements.is_empty() && watched.is_empty() {
-                true => Reply::Array(Vec::new()),
-                false => {
-                    shared
-                        .service
-                        .start_statements(keyspace, statements, &watched, &order)
-                        .reply()
-                        .await
-                }
-            };
-            let time_us = match reply {
-                Reply::Array(replies) => Ok(add_replies(&mut parts, replies)),
-                failure => Err(failure),
-            };
-            if is_tracked {
-                shared.track_script_reads(
-                    &client,
-                    parts.iter().filter_map(Part::result).flat_map(|it| &it.reads),
-                );
-            }
-            match time_us {
-                Ok(time_us) => publish(&shared, &mut parts, ticket, time_us).await,
-                Err(failure) => return failure,
-            }
-            run_reads(parts.iter_mut(), size).await;
-            assemble(&shared, &client, parts).await
-        });
+        let turn = statements.iter().any(Statement::is_script).then(|| Turn::next_of(ctx.session));
+        let running = Running {
+            shared: Rc::clone(ctx.shared),
+            client: Rc::clone(ctx.client),
+            keyspace: ctx.session.keyspace,
+            order: ctx.session.order.clone(),
+            ticket,
+            turn,
+            is_tracked,
+        };
+        let exec = Exec { statements, parts, before_writes };
+        let mut reply: PendingReply = Box::pin(running.run(exec, watched));
         // This starts the transaction before any later command of the pipeline.
         if let Some(reply) = (&mut reply).now_or_never() {
             Outcome::Reply(reply)
@@ -220,6 +200,73 @@ impl Exec {
         } else {
             Outcome::Pending { reply, reply_size }
         }
+    }
+}
+
+/// A transaction that has started.
+struct Running<S> {
+    shared: Rc<Shared<S>>,
+    client: Rc<Client>,
+    keyspace: u8,
+    order: PipelineOrder,
+    ticket: Option<Ticket>,
+    turn: Option<Turn>,
+    is_tracked: bool,
+}
+
+/// Makes the scripts of a pipeline publish in their order. The next one may publish once this is dropped.
+struct Turn {
+    previous: Option<oneshot::Receiver<()>>,
+    _next: oneshot::Sender<()>,
+}
+
+impl Turn {
+    fn next_of(session: &Session) -> Turn {
+        let (sender, receiver) = oneshot::channel();
+        Turn { previous: session.last_script.replace(Some(receiver)), _next: sender }
+    }
+
+    async fn wait(turn: &mut Option<Turn>) {
+        if let Some(previous) = turn.as_mut().and_then(|turn| turn.previous.take()) {
+            let _closed = previous.await;
+        }
+    }
+}
+
+impl<S: Service> Running<S> {
+    async fn run(self, exec: Exec, watched: Vec<Watched>) -> Reply {
+        let Running { shared, client, keyspace, order, ticket, mut turn, is_tracked } = self;
+        let Exec { statements, mut parts, before_writes } = exec;
+        if is_tracked {
+            shared.push.tracking.borrow_mut().begin_script(client.id, keyspace);
+        }
+        let size = run_reads(parts.iter_mut().take(before_writes), 0).await;
+        let reply = match statements.is_empty() && watched.is_empty() {
+            true => Reply::Array(Vec::new()),
+            false => {
+                let service = &shared.service;
+                service.start_statements(keyspace, statements, &watched, &order).reply().await
+            }
+        };
+        let time_us = match reply {
+            Reply::Array(replies) => Ok(add_replies(&mut parts, replies)),
+            failure => Err(failure),
+        };
+        if is_tracked {
+            let reads = parts.iter().filter_map(Part::result).flat_map(|result| &result.reads);
+            shared.track_script_reads(&client, reads);
+        }
+        match time_us {
+            Ok(time_us) => publish(&shared, &mut parts, ticket, &mut turn, time_us).await,
+            Err(_) => drop(ticket),
+        }
+        Turn::wait(&mut turn).await;
+        drop(turn);
+        if let Err(failure) = time_us {
+            return failure;
+        }
+        run_reads(parts.iter_mut(), size).await;
+        assemble(&shared, &client, parts).await
     }
 }
 
@@ -262,6 +309,7 @@ async fn publish<S: Service>(
     shared: &Shared<S>,
     parts: &mut [Part],
     ticket: Option<Ticket>,
+    turn: &mut Option<Turn>,
     time_us: u64,
 ) {
     let Some(broker) = shared.broker() else { return };
@@ -273,6 +321,7 @@ async fn publish<S: Service>(
     for part in parts {
         let mut count = 0;
         for publication in part.publications() {
+            Turn::wait(turn).await;
             count = broker.publish_paced(publication).await;
         }
         if let Part::Publication(_) = part {

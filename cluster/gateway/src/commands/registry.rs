@@ -171,6 +171,10 @@ impl<S> Row<S> {
         Row::with_handler(spec, access, Handler::Typed(run))
     }
 
+    pub(crate) fn is_data(&self) -> bool {
+        matches!(self.handler, Handler::Data(_))
+    }
+
     fn with_handler(spec: Spec, access: AccessRule<S>, handler: Handler<S>) -> Row<S> {
         let order = match spec.name {
             "sort" | "sort_ro" => Order::Alone, // Their patterns may name any key.

@@ -37,7 +37,7 @@ pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
     let eval = |name, flags, summary, run: Run<S>| {
         let since = if flags == FLAG_READONLY { "7.0.0" } else { "2.6.0" };
         let spec = Spec::new(name, -3, flags, summary).in_group("scripting", since);
-        Row::new(spec.with_key_count(2), some_data, run).ordered(Order::Alone)
+        Row::new(spec.with_key_count(2), some_data, run).ordered(Order::Script)
     };
     let mut rows = vec![
         eval("eval", 0, "Runs a Lua script.", |ctx| start(ctx, by_text(ctx), false)),

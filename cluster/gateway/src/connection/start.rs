@@ -108,12 +108,27 @@ impl<S: Service> Connection<S> {
 
     #[inline]
     fn may_start(&self, session: &mut Session, row: &Row<S>, arguments: &Arguments<'_>) -> bool {
-        let order = session.transaction.as_ref().map_or(row.order, |it| it.order);
-        if order != Order::Free || transaction::must_wait(session) || session.is_barrier_pending {
+        let order = match session.transaction.as_ref().map_or(row.order, |it| it.order) {
+            Order::Script if !self.may_pipeline_scripts(session) => Order::Alone,
+            order => order,
+        };
+        let is_data = row.is_data() && session.transaction.is_none();
+        let must_drain = match order {
+            Order::Free => session.may_have_script && !is_data,
+            Order::Script => session.may_have_other,
+            Order::AfterEarlier | Order::Alone => true,
+        };
+        if must_drain || transaction::must_wait(session) || session.is_barrier_pending {
             if self.replies.borrow().pending_count() > 0 {
                 return false;
             }
             session.is_barrier_pending = order == Order::Alone;
+            (session.may_have_script, session.may_have_other) = (false, false);
+        }
+        match order {
+            Order::Free if is_data => (),
+            Order::Script => session.may_have_script = true,
+            _ => session.may_have_other = true,
         }
         // A command waits for its scripts only once.
         if row.order == Order::Free || session.missing_scripts.take().is_some() {
@@ -122,6 +137,13 @@ impl<S: Service> Connection<S> {
         session.missing_scripts =
             scripts::missing(&self.shared, &self.client, &row.spec, arguments);
         session.missing_scripts.is_none()
+    }
+
+    /// Client tracking follows one script of a connection at a time.
+    fn may_pipeline_scripts(&self, session: &Session) -> bool {
+        session.transaction.is_none()
+            && self.client.tracking.get().is_none()
+            && self.shared.service.node().is_some_and(|node| node.orders_scripts(session.keyspace))
     }
 
     /// Records the batch of fast commands. They share one keyspace, because `SELECT` ends a batch.

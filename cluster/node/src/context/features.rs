@@ -1,6 +1,6 @@
 //! What a node may do only once all members understand it.
 
-use evenkeel_core::placement::catalog::VERSION_BULK_WORK;
+use evenkeel_core::placement::catalog::{VERSION_BULK_WORK, VERSION_RUNS};
 
 /// A feature that needs a cluster version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -21,6 +21,8 @@ pub(crate) enum Feature {
     LargeTransactions,
     /// Transactions publish in the order of their commits.
     OrderedMessages,
+    /// Pipelined commands that would wait for each other share a transaction.
+    Runs,
     /// A request has the text of a script once, however often it calls the script.
     SharedScriptTexts,
     /// A table of subscriptions is sent in parts.
@@ -47,6 +49,7 @@ impl Feature {
             | Feature::SubscriptionsInParts
             | Feature::WaitQueues
             | Feature::WritesInParts => VERSION_BULK_WORK,
+            Feature::Runs => VERSION_RUNS,
         }
     }
 }

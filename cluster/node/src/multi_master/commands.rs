@@ -32,9 +32,9 @@ use crate::pipeline::{Caller, Entry, Kind, PipelineOrder};
 const WINDOW: usize = 128;
 
 /// The versions of a command's keys.
-struct Versions {
-    by_key: BTreeMap<Bytes, VersionSet>,
-    default_ttl_ms: u64,
+pub(super) struct Versions {
+    pub(super) by_key: BTreeMap<Bytes, VersionSet>,
+    pub(super) default_ttl_ms: u64,
 }
 
 impl View for Versions {

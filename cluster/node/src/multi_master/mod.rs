@@ -54,6 +54,7 @@ mod maintenance;
 mod purge;
 mod replica;
 mod rpc;
+mod runs;
 mod serve;
 mod shard;
 mod versioned;

@@ -13,7 +13,8 @@
 //!   value is being read from disk, another node is the leader, too many proposals are in flight)
 //!   the later write waits, and writes to other slots pass it. Logged writes that lose their
 //!   positions are retried in their original order.
-//! - The `cache` keyspace has no replication log, so its writes run exclusively.
+//! - The `cache` keyspace has no replication log, so its writes run exclusively. So do scripts.
+//! - Commands that would wait for each other share one permit; see `runs`.
 //! - Concurrent reads usually observe states in the order of sending, but a retry or a multi-part
 //!   read can observe a newer state than a later read did. A read therefore finishes only after all
 //!   earlier reads, and is retried if one of them may have seen a newer state of the same shard
@@ -28,14 +29,17 @@ use evenkeel_runtime as runtime;
 use tokio::sync::oneshot;
 
 use self::read_order::FinishedReads;
+use self::runs::{Backoff, OpenRuns};
 use self::slot_queues::{SlotQueues, Stage};
 use self::written_shards::WrittenShards;
 use crate::context::{Deadline, NodeContext, Outlook};
-use crate::diagnostics::bugs::{Bug, planted};
 
 pub(crate) use self::read_order::{LogicalTime, ReadInterval};
+pub(crate) use self::runs::{Nesting, RunId, RunScope};
 
+mod permit;
 mod read_order;
+mod runs;
 mod slot_queues;
 mod written_shards;
 
@@ -47,6 +51,25 @@ mod written_shards;
 #[derive(Debug, Clone, Default)]
 pub struct PipelineOrder {
     state: Rc<RefCell<State>>,
+    connection: Rc<RefCell<Connection>>,
+}
+
+/// What a pipeline shares with those that are nested in it.
+#[derive(Debug, Default)]
+struct Connection {
+    is_disconnected: bool,
+    /// When a remote leader last replied, on this node's monotonic clock.
+    last_remote_reply_us: u64,
+    written_shards: WrittenShards,
+    backoff: Backoff,
+}
+
+/// What a client has chosen for its later commands.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Options {
+    reads_replicas: bool,
+    never_redirects: bool,
+    consistency: Option<Consistency>,
 }
 
 #[derive(Debug, Default)]
@@ -69,15 +92,13 @@ struct State {
     finished_reads: FinishedReads,
     /// The latest id of a command or a read.
     last_id: u64,
-    reads_replicas: bool,
-    never_redirects: bool,
-    consistency: Option<Consistency>,
-    /// When a remote leader last replied to this connection, on this node's monotonic clock.
-    last_remote_reply_us: u64,
-    /// The logical time of that reply.
+    /// The logical time of the latest reply of a remote leader.
     last_remote_reply_time: LogicalTime,
-    is_disconnected: bool,
-    written_shards: WrittenShards,
+    options: Options,
+    open_runs: OpenRuns,
+    nesting: Nesting,
+    /// In a nested pipeline, when its commands began to wait in the outer one.
+    queued_us: Option<u64>,
 }
 
 /// A command that waits for its permit.
@@ -90,7 +111,7 @@ struct Waiter {
 
 /// Consecutive commands that may overlap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
+pub(crate) enum Phase {
     /// Reads that are ordered against all writes.
     Reads,
     /// Commands that are ordered by their hash slots.
@@ -100,10 +121,15 @@ enum Phase {
 }
 
 impl Phase {
-    fn of(kind: Kind, slots: &Slots) -> Phase {
+    /// Returns whether two consecutive commands with these phases may overlap.
+    pub(crate) fn is_shared_with(self, next: Phase) -> bool {
+        self == next && self != Phase::Exclusive
+    }
+
+    pub(crate) fn of(kind: Kind, slots: &Slots) -> Phase {
         match (kind, slots) {
             (Kind::Read, Slots::None) | (Kind::SerialRead, _) => Phase::Reads,
-            (Kind::Read | Kind::Write | Kind::Batched(_), _) => Phase::BySlot,
+            (Kind::Read | Kind::Write | Kind::Batched(_) | Kind::Run, _) => Phase::BySlot,
             (Kind::Exclusive, _) => Phase::Exclusive,
         }
     }
@@ -157,6 +183,8 @@ pub(crate) enum Kind {
     Write,
     /// A write that joins the open batch with this id, which orders it after the writes in there.
     Batched(u64),
+    /// The reads and writes of a run, which wait until the earlier commands of their hash slot have finished.
+    Run,
     /// Runs only while no other command does.
     Exclusive,
 }
@@ -185,7 +213,7 @@ impl Caller {
         Caller {
             order: order.clone(),
             reads_replicas: false,
-            queued_us: None,
+            queued_us: order.state.borrow().queued_us,
             parts: None,
             quiet_since_us: None,
         }
@@ -242,32 +270,42 @@ impl PipelineOrder {
 
     /// Sets whether this node may serve the connection's reads as a follower (`READONLY`).
     pub fn set_reads_replicas(&self, enabled: bool) {
-        self.state.borrow_mut().reads_replicas = enabled;
+        self.change_options(|options| options.reads_replicas = enabled);
     }
 
     /// Returns the value last given to `set_reads_replicas`; initially `false`.
     pub fn reads_replicas(&self) -> bool {
-        self.state.borrow().reads_replicas
+        self.state.borrow().options.reads_replicas
     }
 
     /// Overrides the consistency level of multi-master keyspaces for the connection's later commands.
     pub fn set_consistency(&self, level: Option<Consistency>) {
-        self.state.borrow_mut().consistency = level;
+        self.change_options(|options| options.consistency = level);
     }
 
     /// Returns the value last given to `set_consistency`; initially `None`.
     pub fn consistency(&self) -> Option<Consistency> {
-        self.state.borrow().consistency
+        self.state.borrow().options.consistency
     }
 
     /// Makes the node forward the connection's single-key commands and scans even in redirect mode.
     /// Only RESP has `MOVED`.
     pub fn set_never_redirects(&self) {
-        self.state.borrow_mut().never_redirects = true;
+        self.change_options(|options| options.never_redirects = true);
     }
 
     pub(crate) fn never_redirects(&self) -> bool {
-        self.state.borrow().never_redirects
+        self.state.borrow().options.never_redirects
+    }
+
+    /// The commands of a run have the same options, so a change closes all runs.
+    fn change_options(&self, change: impl FnOnce(&mut Options)) {
+        let mut state = self.state.borrow_mut();
+        let before = state.options;
+        change(&mut state.options);
+        if state.options != before {
+            state.open_runs = OpenRuns::default();
+        }
     }
 
     /// Grants a permit if the command may run now. Otherwise queues the command.
@@ -278,6 +316,7 @@ impl PipelineOrder {
             all.dedup();
         }
         let mut state = self.state.borrow_mut();
+        state.open_runs.close_before(&slots);
         if state.queue.is_empty() && state.may_run(kind, &slots) {
             let id = state.join(Phase::of(kind, &slots));
             return Entry::Now(state.grant(id, kind, slots, &self.state));
@@ -316,9 +355,9 @@ impl PipelineOrder {
     /// Records that a remote leader has just replied to this connection. Later follower reads must
     /// not return an older state than that reply, even if they are allowed to be stale.
     pub(crate) fn record_remote_reply(&self) {
+        self.connection.borrow_mut().last_remote_reply_us = runtime::clock::monotonic_us();
         let mut state = self.state.borrow_mut();
-        (state.last_remote_reply_us, state.last_remote_reply_time) =
-            (runtime::clock::monotonic_us(), state.tick());
+        state.last_remote_reply_time = state.tick();
     }
 
     /// Returns whether a remote leader has replied after `time`.
@@ -328,22 +367,23 @@ impl PipelineOrder {
 
     /// Returns when a remote leader last replied, on this node's monotonic clock; 0 for never.
     pub(crate) fn last_remote_reply_us(&self) -> u64 {
-        self.state.borrow().last_remote_reply_us
+        self.connection.borrow().last_remote_reply_us
     }
 
     /// Records that the client has closed the connection. Its commands then get no more than the
     /// request timeout, so that they do not take effect long after the client has sent them again.
     #[doc(hidden)]
     pub fn record_disconnect(&self) {
-        self.state.borrow_mut().is_disconnected = true;
+        self.connection.borrow_mut().is_disconnected = true;
     }
 
-    pub(crate) fn is_connected(&self) -> bool {
-        !self.state.borrow().is_disconnected
+    #[doc(hidden)]
+    pub fn is_connected(&self) -> bool {
+        !self.connection.borrow().is_disconnected
     }
 
     pub(crate) fn written_shards(&self) -> RefMut<'_, WrittenShards> {
-        RefMut::map(self.state.borrow_mut(), |state| &mut state.written_shards)
+        RefMut::map(self.connection.borrow_mut(), |connection| &mut connection.written_shards)
     }
 
     /// Returns whether no command is running or queued.
@@ -458,122 +498,6 @@ impl State {
 
 fn deliver(permit: Permit, sender: oneshot::Sender<Permit>) {
     assert!(sender.send(permit).is_ok(), "the caller has checked that the receiver is open");
-}
-
-impl Permit {
-    /// Records that the write is in an open batch, until `set_logged`. Returns whether it is the first of its
-    /// hash slot there.
-    pub(crate) fn set_batched(&self, batch: u64) -> bool {
-        let mut state = self.state.borrow_mut();
-        let previous = state.slot_queues.set(self.id, &self.slots, Stage::Batched(batch));
-        state.unblock(&self.slots, &self.state);
-        previous != Some(Stage::Batched(batch))
-    }
-
-    pub(crate) fn may_run(&self, kind: Kind) -> bool {
-        self.state.borrow().slot_queues.allow(self.id, kind, &self.slots)
-    }
-
-    /// Makes a write that has not started wait again, unless it may still run.
-    pub(crate) fn enter_again(mut self, kind: Kind) -> Entry {
-        if self.may_run(kind) {
-            return Entry::Now(self);
-        }
-        let ((sender, receiver), slots) = (oneshot::channel(), std::mem::take(&mut self.slots));
-        let mut state = self.state.borrow_mut();
-        state.unfinished += 1; // This permit's drop subtracts one.
-        state.slot_queues.set(self.id, &slots, Stage::Waiting);
-        state.blocked.insert(self.id, Waiter { kind, slots, sender });
-        Entry::Later(receiver)
-    }
-
-    pub(crate) fn shares_queue_with(&self, other: &Permit) -> bool {
-        Rc::ptr_eq(&self.state, &other.state) && self.slots == other.slots
-    }
-
-    /// Records that the write has a position in this node's replication log, or has lost it.
-    pub(crate) fn set_logged(&self, is_logged: bool) {
-        if !self.is_read() {
-            let mut state = self.state.borrow_mut();
-            let stage = if is_logged { Stage::Logged } else { Stage::Writing };
-            state.slot_queues.set(self.id, &self.slots, stage);
-            state.unblock(&self.slots, &self.state);
-        }
-    }
-
-    /// Returns whether an earlier write to one of this write's hash slots is still running.
-    pub(crate) fn has_earlier_write(&self) -> bool {
-        !self.is_read() && self.state.borrow().slot_queues.has_earlier(self.id, &self.slots)
-    }
-
-    /// Returns whether this permit is of `Kind::Read`.
-    pub(crate) fn is_read(&self) -> bool {
-        self.read_id.is_some()
-    }
-
-    /// Returns whether this is a read, and reads that started earlier are still running.
-    pub(crate) fn has_earlier_reads(&self) -> bool {
-        self.read_id.is_some_and(|id| self.state.borrow().reads[0].0 < id)
-    }
-
-    /// Returns a receiver that completes when all earlier reads have finished, or when one of them
-    /// has to be retried. Returns `None` if no earlier read is running.
-    pub(crate) fn wait_for_earlier_reads(&self) -> Option<oneshot::Receiver<()>> {
-        let read_id = self.read_id.filter(|_| self.has_earlier_reads())?;
-        let (sender, receiver) = oneshot::channel();
-        let mut state = self.state.borrow_mut();
-        let own = state.position_of_read(read_id);
-        state.reads[own].1 = Some(sender);
-        Some(receiver)
-    }
-
-    /// Records this read's interval and returns whether its reply may be sent. Call it when the
-    /// read has its reply and all earlier reads have finished.
-    ///
-    /// Returns `false` if an earlier read may have seen a newer state, in which case the caller
-    /// must retry. The retry makes the buffered replies of later reads of the group stale too, so
-    /// the waiting reads are woken and can retry concurrently.
-    pub(crate) fn finish_read(&self, interval: ReadInterval) -> bool {
-        if self.finish_read_parts(&[interval]) {
-            return true;
-        }
-        let mut state = self.state.borrow_mut();
-        let retry = ReadInterval::at(interval.group, state.tick());
-        state.finished_reads.add(retry);
-        for waker in state.reads.iter_mut().filter_map(|(_, waker)| waker.take()) {
-            let _cancelled = waker.send(());
-        }
-        false
-    }
-
-    /// Like `finish_read` for a multi-part read, but does not wake the waiting reads.
-    pub(crate) fn finish_read_parts(&self, parts: &[ReadInterval]) -> bool {
-        let is_in_order = !parts.iter().any(|part| self.may_be_stale(*part));
-        let mut state = self.state.borrow_mut();
-        if 1 < state.reads.len() {
-            parts.iter().for_each(|part| state.finished_reads.add(*part));
-        }
-        is_in_order
-    }
-
-    /// Returns whether a finished read may have seen a newer state than a read with this interval.
-    /// If so, `finish_read` is certain to fail for it.
-    pub(crate) fn may_be_stale(&self, interval: ReadInterval) -> bool {
-        self.state.borrow().finished_reads.may_be_newer_than(interval)
-            && !planted(Bug::PipelinedReadRegresses)
-    }
-}
-
-impl Drop for Permit {
-    fn drop(&mut self) {
-        let mut state = self.state.borrow_mut();
-        state.leave(self.id, &self.slots);
-        if let Some(read_id) = self.read_id {
-            state.remove_read(read_id);
-        }
-        state.unblock(&self.slots, &self.state);
-        state.admit_waiters(&self.state);
-    }
 }
 
 #[cfg(test)]

@@ -18,7 +18,7 @@ const RETAINED_SLOT_COUNT: usize = 128;
 pub(super) enum Stage {
     Waiting,
     Reading,
-    /// A write or a `Kind::SerialRead`.
+    /// A write, a run or a `Kind::SerialRead`.
     Writing,
     /// A write that has a position in this node's replication log.
     Logged,
@@ -40,7 +40,7 @@ impl SlotQueues {
     /// Returns whether the commands before `id` allow it to run.
     pub(super) fn allow(&self, id: u64, kind: Kind, slots: &Slots) -> bool {
         let allows = |(_, stage): &(u64, Stage)| match (stage, kind) {
-            (Stage::Waiting, _) => false,
+            (Stage::Waiting, _) | (_, Kind::Run) => false,
             (Stage::Batched(batch), _) => kind == Kind::Batched(*batch),
             (Stage::Reading, _) => kind == Kind::Read,
             (Stage::Logged, Kind::Read) => PlantedBug::ReadOvertakesLoggedWrite.is_planted(),
@@ -53,6 +53,11 @@ impl SlotQueues {
 
     pub(super) fn has_earlier(&self, id: u64, slots: &Slots) -> bool {
         self.of(slots).any(|queue| queue.commands[0].0 < id)
+    }
+
+    pub(super) fn has_waiting(&self, slot: u16) -> bool {
+        let is_waiting = |queue: &Queue| matches!(queue.commands.last(), Some((_, Stage::Waiting)));
+        self.of(&Slots::One(slot)).any(is_waiting)
     }
 
     /// Returns the oldest waiting command of each slot.

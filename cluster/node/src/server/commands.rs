@@ -43,6 +43,11 @@ impl Node {
         } else if command.is_write() {
             self.record_memory_growth(keyspace);
         }
+        if order.has_waiters()
+            && let Some(execution) = self.add_command_to_run(keyspace, command, order)
+        {
+            return execution;
+        }
         let route = self.placement.route(keyspace);
         match route {
             _ if command.is_on_leases() => self.invoke_on_lease(keyspace, command, order),
@@ -131,7 +136,8 @@ impl Node {
     /// Starts a transaction, which applies all of its commands or none. The reply is an array, or
     /// the null array if a watched key has changed.
     ///
-    /// A script may access any key, so its connection must have no other command in flight.
+    /// A script may access any key. Unless `orders_scripts`, its connection must have no other command
+    /// in flight.
     #[doc(hidden)]
     pub fn start_transaction(
         self: &Rc<Node>,
@@ -147,20 +153,30 @@ impl Node {
             ));
         }
         let watches = watches.iter().map(|watch| (watch.key.clone(), watch.version)).collect();
-        let transaction = Transaction { statements, watches };
+        let mut transaction = Transaction { statements, watches };
         let refusal = transaction.commands().find_map(|command| match command.over_all_keys() {
             Some(_) => {
                 Some(Reply::error("ERR a command over all keys cannot be part of a transaction"))
             }
             None => self.version_refusal(keyspace, command.row),
         });
-        match refusal {
-            Some(refusal) => Execution::Done(refusal),
-            None if transaction.has_scripts() => Execution::Pending(Box::pin(
-                Rc::clone(self).route_scripts(keyspace, transaction, order.clone()),
-            )),
-            None => self.route_transaction(keyspace, transaction, order),
+        if let Some(refusal) = refusal {
+            Execution::Done(refusal)
+        } else if let Some(execution) =
+            self.add_transaction_to_run(keyspace, &mut transaction, order)
+        {
+            execution
+        } else if transaction.has_scripts() {
+            self.start_scripts(keyspace, transaction, order)
+        } else {
+            self.route_transaction(keyspace, transaction, order)
         }
+    }
+
+    /// Returns whether the node keeps the scripts of a pipeline in order with its data commands.
+    #[doc(hidden)]
+    pub fn orders_scripts(&self, keyspace: u8) -> bool {
+        self.is_forwarded(keyspace)
     }
 
     pub(super) fn route_transaction(

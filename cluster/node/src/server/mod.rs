@@ -48,6 +48,7 @@ mod multi_master;
 mod pubsub;
 mod readiness;
 mod redis_port;
+mod runs;
 mod scripts;
 mod startup;
 mod status;
@@ -95,6 +96,7 @@ pub struct Node {
     pub(crate) client: Rc<GroupClient>,
     pub(crate) router: Rc<Router>,
     pub(crate) primary_replica: Rc<PrimaryReplica>,
+    runs: runs::Runs,
     pub(crate) multi_master: Rc<MultiMaster>,
     pub(crate) loader: Rc<Loader>,
     pub(crate) log_repair: Rc<LogRepair>,

@@ -7,6 +7,7 @@ use evenkeel_core::placement::catalog::VERSION_SCRIPTS;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
+use crate::api::Execution;
 use crate::cache::Scope;
 use crate::command::OwnedInvocation;
 use crate::command::scatter::is_unapplied;
@@ -16,7 +17,7 @@ use crate::config::ClusterMode;
 use crate::context::Feature;
 use crate::encoding::refusal::{Limit, Refusal};
 use crate::multi_master::needs_consensus;
-use crate::pipeline::{Caller, PipelineOrder};
+use crate::pipeline::{Caller, Entry, Kind, Nesting, PipelineOrder, Slots};
 use crate::placement::Route;
 use crate::server::Node;
 use crate::task::Task;
@@ -36,7 +37,28 @@ struct Listed {
 }
 
 impl Node {
-    pub(super) async fn route_scripts(
+    /// Starts a transaction that has scripts, once no other command of its connection is running.
+    pub(super) fn start_scripts(
+        self: &Rc<Node>,
+        keyspace: u8,
+        transaction: Transaction,
+        order: &PipelineOrder,
+    ) -> Execution {
+        let this = Rc::clone(self);
+        if !self.orders_scripts(keyspace) {
+            let reply = this.route_scripts(keyspace, transaction, order.clone());
+            return Execution::Pending(Box::pin(reply));
+        }
+        let entry = order.enter(Kind::Exclusive, Slots::None);
+        let nested = order.nested(Nesting::Innermost);
+        let nested = if matches!(entry, Entry::Later(_)) { nested.queued() } else { nested };
+        Execution::Pending(Box::pin(async move {
+            let _permit = entry.permit().await;
+            this.route_scripts(keyspace, transaction, nested).await
+        }))
+    }
+
+    async fn route_scripts(
         self: Rc<Node>,
         keyspace: u8,
         mut transaction: Transaction,

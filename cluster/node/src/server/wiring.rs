@@ -237,6 +237,7 @@ pub(super) fn assemble(
         client,
         router,
         primary_replica,
+        runs: Default::default(),
         multi_master,
         loader,
         log_repair,

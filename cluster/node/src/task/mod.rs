@@ -37,6 +37,9 @@ pub(crate) struct Request {
     pub(crate) quiet_ms: u32,
     /// The transaction is a batch of independent writes. The leader may decline it with `step::conflict`.
     pub(crate) is_batch: bool,
+    /// The transaction is a run of pipelined commands. The leader saves its reply for a retry however long
+    /// that is, or else refuses it.
+    pub(crate) is_run: bool,
 }
 
 /// Decides when a write is refused. As the log fills up, the classes are refused in this order.
@@ -131,13 +134,16 @@ impl Request {
             put_class: WriteClass::Put,
             quiet_ms: 0,
             is_batch: false,
+            is_run: false,
         }
     }
 
-    /// Returns the size of a batch, or else 1.
+    /// Returns the size of a batch or a run, or else 1.
     pub(crate) fn command_count(&self) -> u64 {
         match &self.task {
-            Task::Transaction(batch) if self.is_batch => batch.statements.len().max(1) as u64,
+            Task::Transaction(all) if self.is_batch || self.is_run => {
+                all.statements.len().max(1) as u64
+            }
             _ => 1,
         }
     }

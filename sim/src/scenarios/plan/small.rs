@@ -268,7 +268,7 @@ mod tests {
 
     #[test]
     fn seeds_vary_the_voters_the_version_the_clients_and_the_buggify_places() {
-        let all = Vec::from_iter((0..400).map(|seed| plan(seed, None).knobs));
+        let all = Vec::from_iter((0..1000).map(|seed| plan(seed, None).knobs));
         let values = |setting| BTreeSet::from_iter(all.iter().filter_map(|it| it.setting(setting)));
         assert_eq!(values(Setting::Voters), [4, 5].into());
         assert_eq!(values(Setting::ClusterVersion), [1, 2, 3, 4].into());

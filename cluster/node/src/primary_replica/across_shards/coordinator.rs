@@ -37,6 +37,7 @@ use crate::protocol_events::stall_at;
 use crate::router::coordination::{
     Conditional, Coordinator, Counters, Failure, Queues, ReadSet, Submission, out_of_time,
 };
+use crate::task::step::conflict;
 
 const RENEWAL_TICKS: u32 = 4;
 /// A shutdown waits this long for the running attempts.
@@ -140,7 +141,9 @@ impl Coordinator for CacheCoordinator {
                 Failure::Conflict if progress.lacks_primary.get() => (),
                 Failure::Conflict => count(&self.counters.conflicts),
             }
-            if std::mem::replace(&mut waits, true) {
+            if caller.order.is_tentative() {
+                return Err(conflict());
+            } else if std::mem::replace(&mut waits, true) {
                 runtime::sleep(RETRY_PAUSE).await;
             }
         }

@@ -227,9 +227,11 @@ impl Evaluated {
         let is_long = SAVED_REPLY_SIZE_MAX < encoded.len();
         let may_pop =
             self.may_pop && !self.writes.is_empty() && !PlantedBug::LongPopNotSaved.is_planted();
-        let (payload, reply) = match (!is_long || may_pop).then(|| with_reply(&encoded)) {
+        let (payload, reply) = match (!is_long || may_pop || request.is_run)
+            .then(|| with_reply(&encoded))
+        {
             Some(Ok(payload)) => (payload, None),
-            Some(Err(refusal)) if request.task.has_pop() => return Err(refusal),
+            Some(Err(refusal)) if request.is_run || request.task.has_pop() => return Err(refusal),
             // The leader keeps the reply for the client, and a retry learns only that the write was applied.
             _ => (with_reply(&[])?, Some(encoded.clone())),
         };

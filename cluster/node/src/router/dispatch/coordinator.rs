@@ -44,7 +44,7 @@ use crate::router::coordination::{
     single_reply,
 };
 use crate::task::Task;
-use crate::task::step::is_conflict;
+use crate::task::step::{conflict, is_conflict};
 
 mod attempt;
 
@@ -185,7 +185,9 @@ impl Router {
                 Err(Failure::Error(error)) => return Err(error),
                 Err(Failure::Conflict) => count(&self.counters.conflicts),
             }
-            if attempt.reserves() {
+            if attempt.is_tentative() {
+                return Err(conflict());
+            } else if attempt.reserves() {
                 runtime::sleep(Duration::from_micros(runtime::random_u64() % BACKOFF_US_MAX)).await;
             }
             attempt.restart();

@@ -14,7 +14,7 @@ use crate::command::{Invocation, OwnedInvocation};
 use crate::config::ClusterMode;
 use crate::context::Shards;
 use crate::evaluation::{REPLY_SIZE_MAX, reply_too_large, value_size};
-use crate::pipeline::{Caller, Kind, PipelineOrder, Slots};
+use crate::pipeline::{Caller, Kind, Nesting, PipelineOrder, Slots};
 use crate::placement::Route;
 use crate::router::dispatch::Router;
 
@@ -56,16 +56,13 @@ impl Router {
         // The batches record no read intervals, so the command cannot be ordered against concurrent
         // reads and must run exclusively.
         let (this, entry) = (Rc::clone(self), order.enter(Kind::Exclusive, Slots::None));
-        let order = order.clone();
+        // The whole command holds the connection's permit.
+        let caller = Caller::new(&order.nested(Nesting::Innermost));
         Some(Execution::Pending(Box::pin(async move {
             let _permit = entry.permit().await;
-            // The whole command already holds the connection's permit.
-            let caller = Caller::new(&PipelineOrder::new());
             let all = || keys.iter().map(|(key, _)| key.clone()).collect();
             let read = async |caller| this.read_in_batches(shards, &keys, &caller).await;
-            let reply = this.read_isolated(shards, caller, all, read).await;
-            order.record_remote_reply(); // Remote leaders may have served the batches.
-            reply
+            this.read_isolated(shards, caller, all, read).await
         })))
     }
 

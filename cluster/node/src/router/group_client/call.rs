@@ -103,6 +103,8 @@ impl GroupCall {
 
     /// Associates the request with a client connection.
     pub(crate) fn with_caller(mut self, caller: Caller) -> GroupCall {
+        self.request.is_run =
+            matches!(self.request.task, Task::Transaction(_)) && caller.order.is_tentative();
         self.position.caller = Some(caller);
         if let Some(needed) = self.quiet_needed() {
             let quiet = 2 * (needed + self.client.context.config().request_timeout);

@@ -27,6 +27,8 @@ const STEP: [u32; 2] = [0, 1];
 const QUIET: [u32; 2] = [0, 2];
 /// Likewise, marks `Request::is_batch`.
 const BATCH: [u32; 2] = [0, 3];
+/// Likewise, marks `Request::is_run`.
+const RUN: [u32; 2] = [0, 4];
 
 /// A message for a node, and not for one of its groups. Released nodes expect it as a command for
 /// the placement group, and release 0.1.0 rejects it.
@@ -102,6 +104,7 @@ pub(super) fn encode_request(id: u64, request: &Request, map_epoch: u64) -> Forw
         Task::Transaction(Transaction { statements, watches }) => {
             forward.transaction = true;
             forward.range_of.extend(BATCH.iter().filter(|_| request.is_batch));
+            forward.range_of.extend(RUN.iter().filter(|_| request.is_run));
             forward.commands = Statement::encode_all(statements)
                 .map(|arguments| ForwardedCommand { arguments })
                 .collect();
@@ -152,6 +155,7 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
     let quiet_ms =
         forward.range_of.strip_prefix(&QUIET).and_then(<[u32]>::first).map_or(0, |it| *it);
     let is_batch = forward.range_of == BATCH;
+    let is_run = forward.range_of == RUN;
     let task = if let Some(nonce) = forward.open_session {
         Task::OpenSession { nonce }
     } else if let Some(command) = forward.placement {
@@ -194,6 +198,7 @@ pub(crate) fn decode_request(forward: Forward) -> Option<Request> {
         is_retry: forward.is_copy,
         quiet_ms,
         is_batch,
+        is_run,
         ..Request::new(forward.shard, task)
     })
 }

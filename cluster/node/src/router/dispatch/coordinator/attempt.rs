@@ -112,6 +112,11 @@ impl<'a> OptimisticAttempt<'a> {
         (self.id, self.reserves) = (runtime::random_u64(), true);
     }
 
+    /// See `Nesting::Tentative`.
+    pub(super) fn is_tentative(&self) -> bool {
+        self.caller.order.is_tentative()
+    }
+
     pub(super) fn reserves(&self) -> bool {
         self.reserves
     }

@@ -1,0 +1,142 @@
+//! Executes pipelined commands on one key with one read and at most one write.
+//!
+//! **Invariant.** The write replaces all versions, as the last `SET` or `DEL` of the run would.
+
+use std::rc::Rc;
+
+use bytes::Bytes;
+use evenkeel_core::placement::catalog::KeyspaceId;
+use evenkeel_core::placement::slots;
+use evenkeel_wire::error::ErrorKind;
+use evenkeel_wire::peer::multi_master::Write;
+use evenkeel_wire::reply::Reply;
+
+use super::commands::{Versions, check};
+use super::coordinator::Call;
+use super::{MultiMaster, Result, encode_vector, is_deleted};
+use crate::api::Execution;
+use crate::command::properties::{CONDITIONAL, DELETES, MULTI_MASTER, OVERWRITES};
+use crate::command::{Invocation, Statement};
+use crate::evaluation::{Done, REPLY_SIZE_MAX, Seen, View, reply_too_large, value_size};
+use crate::pipeline::{Kind, PipelineOrder, Slots};
+use crate::state_machine::is_expired;
+use crate::task::step::conflict;
+
+/// The key as the commands so far have left it.
+struct Progress {
+    stored: Versions,
+    written: Option<Written>,
+}
+
+struct Written {
+    /// `None` for a delete.
+    value: Option<Bytes>,
+    expires_at_ms: u64,
+}
+
+impl View for Progress {
+    fn get(&self, key: &[u8]) -> Seen<'_> {
+        match self.written {
+            Some(Written { value: Some(ref value), expires_at_ms }) => {
+                Seen::Present { version: 1, expires_at_ms, value }
+            }
+            Some(_) => Seen::Absent,
+            None => self.stored.get(key),
+        }
+    }
+
+    fn default_ttl_ms(&self) -> u64 {
+        self.stored.default_ttl_ms
+    }
+}
+
+impl MultiMaster {
+    /// The reply is an array, or an error. After `conflict`, the commands must run alone.
+    pub(crate) fn execute_run(
+        self: &Rc<Self>,
+        keyspace: KeyspaceId,
+        statements: Vec<Statement>,
+        order: &PipelineOrder,
+    ) -> Execution {
+        let key = statements.iter().flat_map(Statement::keys).next().unwrap_or_default();
+        let is_suited = |command: Invocation<'_>| {
+            command.has(MULTI_MASTER) && !command.has(CONDITIONAL) && command.keys().eq([key])
+        };
+        if !statements.iter().all(|it| it.command().is_some_and(is_suited)) {
+            return Execution::Done(conflict());
+        }
+        let (this, key) = (Rc::clone(self), Bytes::copy_from_slice(key));
+        let entry = order.enter(Kind::Write, Slots::One(slots::slot(&key)));
+        self.start(keyspace, order, entry, async move |call| {
+            this.run_on_key(call, &key, &statements).await
+        })
+    }
+
+    async fn run_on_key(
+        self: &Rc<Self>,
+        call: Call,
+        key: &Bytes,
+        statements: &[Statement],
+    ) -> Result<Reply> {
+        check(key, 0)?;
+        let versions = Rc::clone(self).read(call, key.clone(), false).await?;
+        let (default_ttl_ms, now_ms) = (self.default_ttl_ms(call.keyspace), self.now_ms());
+        let stored = Versions { by_key: [(key.clone(), versions.clone())].into(), default_ttl_ms };
+        let mut progress = Progress { stored, written: None };
+        let (mut replies, mut size, mut hits) = (Vec::new(), 0, Vec::new());
+        for command in statements.iter().filter_map(Statement::command) {
+            if !command.is_write() {
+                hits.push(progress.is_live(key, now_ms));
+            }
+            let reply = progress.evaluate(&command, now_ms)?;
+            size += value_size(&reply);
+            if REPLY_SIZE_MAX < size {
+                return Ok(reply_too_large());
+            }
+            replies.push(reply);
+        }
+        let is_needed = |written: &Written| written.value.is_some() || !is_deleted(&versions);
+        if let Some(Written { value, expires_at_ms }) = progress.written.filter(is_needed) {
+            let write = Write {
+                key: key.clone(),
+                value,
+                expires_at_ms,
+                context: encode_vector(versions.context()),
+                replaces_all: true,
+                after: versions.latest().map_or(0, |sibling| sibling.timestamp.0),
+            };
+            Rc::clone(self).write_version(call, write).await?;
+        }
+        if let Some(replica) = self.replica(call.keyspace) {
+            hits.into_iter().for_each(|is_hit| replica.count_read(is_hit));
+        }
+        Ok(Reply::Array(replies))
+    }
+}
+
+impl Progress {
+    fn is_live(&self, key: &[u8], now_ms: u64) -> bool {
+        let is_live = |expires_at_ms| !is_expired(expires_at_ms, now_ms);
+        matches!(self.get(key), Seen::Present { expires_at_ms, .. } if is_live(expires_at_ms))
+    }
+
+    /// Fails if the command changes the TTL of stored versions, which takes a renewal.
+    fn evaluate(&mut self, command: &Invocation<'_>, now_ms: u64) -> Result<Reply> {
+        let Ok(Done { reply, writes, .. }) = command.evaluate(self, now_ms) else {
+            unreachable!("the view has all values");
+        };
+        let is_replaced = command.has(OVERWRITES | DELETES) && !reply.is_error();
+        if let Some(update) = writes.last() {
+            if !is_replaced && self.written.is_none() {
+                return Err(ErrorKind::Conflict.error(""));
+            }
+            let value = update.value.as_deref().map(Bytes::copy_from_slice);
+            check(&update.key, value.as_ref().map_or(0, Bytes::len))?;
+            let expires_at_ms = if value.is_some() { update.expires_at_ms } else { 0 };
+            self.written = Some(Written { value, expires_at_ms });
+        } else if is_replaced {
+            self.written = Some(Written { value: None, expires_at_ms: 0 });
+        }
+        Ok(reply)
+    }
+}
