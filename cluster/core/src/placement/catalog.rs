@@ -90,6 +90,9 @@ pub const VERSION_BULK_WORK: u32 = 4;
 /// The first cluster version whose leaders save the whole reply to a run of pipelined commands.
 #[doc(hidden)]
 pub const VERSION_RUNS: u32 = 5;
+/// The first cluster version whose nodes combine HyperLogLogs and bitmaps for a coordinator.
+#[doc(hidden)]
+pub const VERSION_FOLDS: u32 = 5;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 5;
 

@@ -9,6 +9,7 @@
 //! | A stream's last id | `\0xlastid`, the key |
 //! | Whether a consumer group has an entry to deliver | `\0xprobe`, the key, the group |
 //! | The number of such entries, from cluster version 4 | `\0xbacklog`, the key, the group |
+//! | The combination of strings, from cluster version 5 | `\0fold`, the operator, the keys |
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,6 +21,7 @@ use evenkeel_wire::table::FLAG_READONLY;
 use prost::Message as _;
 
 use super::handlers::collections::row;
+use super::handlers::fold::FOLD;
 use super::handlers::streams;
 use super::registry::{self, DataCommand};
 use super::script::{Listing, Rights, Script, Source};
@@ -75,6 +77,11 @@ pub(super) fn backlog_query(key: &[u8], group: &[u8]) -> OwnedInvocation {
     query(&BACKLOG, &[key, group])
 }
 
+/// See `Invocation::folding`.
+pub(crate) fn fold_query(operator: &str, keys: &[&[u8]]) -> OwnedInvocation {
+    query(&FOLD, &[&[operator.as_bytes()], keys].concat())
+}
+
 fn query(row: &'static DataCommand, inputs: &[&[u8]]) -> OwnedInvocation {
     let command = OwnedCommand::of(&[&[row.spec().name.as_bytes()], inputs].concat());
     OwnedInvocation::new(Some(row), command.arguments).expect("the key is that of a valid command")
@@ -85,7 +92,7 @@ pub(crate) fn decode_command(arguments: Vec<Bytes>) -> Result<OwnedInvocation, R
         |row: &&DataCommand| arguments.first().is_some_and(|name| name == row.spec().name);
     let row = registry::find_for(List::of(&arguments));
     OwnedInvocation::new(
-        row.or_else(|| [&LAST_ID, &DELIVERY, &BACKLOG].into_iter().find(is_named)),
+        row.or_else(|| [&LAST_ID, &DELIVERY, &BACKLOG, &FOLD].into_iter().find(is_named)),
         arguments,
     )
 }

@@ -70,7 +70,10 @@ pub fn hash(key: &[u8]) -> u64 {
 
 /// Builds a `SCAN` reply: the cursor as a string, and the keys.
 pub fn reply(cursor: u64, keys: Vec<Bytes>) -> Reply {
-    let keys = keys.into_iter().map(Reply::Bulk).collect();
+    reply_with(cursor, keys.into_iter().map(Reply::Bulk).collect())
+}
+
+pub(crate) fn reply_with(cursor: u64, keys: Vec<Reply>) -> Reply {
     Reply::Array(vec![Reply::bulk(cursor.to_string()), Reply::Array(keys)])
 }
 

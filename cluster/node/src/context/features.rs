@@ -1,6 +1,6 @@
 //! What a node may do only once all members understand it.
 
-use evenkeel_core::placement::catalog::{VERSION_BULK_WORK, VERSION_RUNS};
+use evenkeel_core::placement::catalog::{VERSION_BULK_WORK, VERSION_FOLDS, VERSION_RUNS};
 
 /// A feature that needs a cluster version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -15,6 +15,8 @@ pub(crate) enum Feature {
     ChunkTables,
     /// A coordinator copies a large collection in steps.
     CopiesInSteps,
+    /// A shard combines its own HyperLogLogs or bitmaps for a coordinator.
+    Folds,
     /// The sweeper collects the chunks that a collection no longer uses.
     GarbageCollection,
     /// A shard's part of a transaction may take several log entries.
@@ -49,6 +51,7 @@ impl Feature {
             | Feature::SubscriptionsInParts
             | Feature::WaitQueues
             | Feature::WritesInParts => VERSION_BULK_WORK,
+            Feature::Folds => VERSION_FOLDS,
             Feature::Runs => VERSION_RUNS,
         }
     }

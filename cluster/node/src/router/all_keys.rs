@@ -3,12 +3,18 @@
 
 use evenkeel_runtime as runtime;
 use evenkeel_wire::command::options::Scan;
+use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
 
 use crate::command::scatter::{self, Plan};
 use crate::command::{AllKeys, OwnedInvocation, scan};
+use crate::evaluation::value_size;
+use crate::state_machine::key_scan::{RETURNED_BYTES_MAX, SCANNED_COUNT_MAX};
 use crate::state_machine::{invalid_cursor, list_keys};
+
+/// One `SCAN` call reads at most this many shards.
+const SCANNED_SHARDS_MAX: usize = 256;
 
 /// The shards of one keyspace, as one client reads them.
 pub(crate) trait ShardReader {
@@ -29,9 +35,9 @@ pub(crate) async fn read(shards: &impl ShardReader, command: &OwnedInvocation) -
     match command.borrowed().over_all_keys() {
         Some(AllKeys::DbSize) => count(shards, command).await,
         Some(AllKeys::RandomKey) => random_key(shards, command).await,
-        Some(AllKeys::Scan(Scan { cursor, .. })) => scan_page(shards, command, cursor).await,
+        Some(AllKeys::Scan(_)) => scan_page(shards, command).await,
         Some(AllKeys::Keys { pattern }) => {
-            list_keys(pattern, async |scan, cursor| scan_page(shards, scan, cursor).await).await
+            list_keys(pattern, async |scan| scan_page(shards, scan).await).await
         }
         _ => Reply::error("ERR this command does not read a whole keyspace"),
     }
@@ -60,13 +66,46 @@ async fn random_key(shards: &impl ShardReader, command: &OwnedInvocation) -> Rep
     Reply::Null
 }
 
-/// Runs one `SCAN` call in the first shard, from that of the cursor on, that this node reports.
-async fn scan_page(shards: &impl ShardReader, command: &OwnedInvocation, cursor: u64) -> Reply {
+/// Runs one `SCAN` call. It goes on to the next shard that this node reports until it has `COUNT` keys, or a
+/// shard has ended it for the work that it has done.
+async fn scan_page(shards: &impl ShardReader, command: &OwnedInvocation) -> Reply {
+    let Some(AllKeys::Scan(Scan { mut cursor, count, .. })) = command.borrowed().over_all_keys()
+    else {
+        unreachable!("the command is `SCAN`")
+    };
     let Some(first) = shards.shard_at(cursor) else { return invalid_cursor() };
+    let (mut keys, mut size, mut read_count) = (Vec::new(), 0, 0);
+    let mut continuation = None;
     for shard in first..shards.shard_count() {
-        if let Some(reply) = shards.read(shard, command).await {
-            return reply;
+        let command_here = continuation.as_ref().unwrap_or(command);
+        let Some(reply) = shards.read(shard, command_here).await else { continue };
+        let page = match reply {
+            Reply::Error(_) if read_count == 0 => return reply,
+            // The next call reports the error, if it lasts.
+            Reply::Error(_) => return scan::reply_with(cursor, keys),
+            reply => scan::parts(reply),
+        };
+        let Some((next, page)) = page else {
+            return ErrorKind::InvalidPeerReply.reply("an invalid reply to SCAN");
+        };
+        size += page.iter().map(value_size).sum::<usize>();
+        keys.extend(page);
+        (cursor, read_count) = (next, read_count + 1);
+        let wanted = count.min(SCANNED_COUNT_MAX as u64).saturating_sub(keys.len() as u64);
+        let is_full = wanted == 0 || RETURNED_BYTES_MAX <= size || SCANNED_SHARDS_MAX <= read_count;
+        if cursor == 0 || is_full || shards.shard_at(cursor) != Some(shard + 1) {
+            return scan::reply_with(cursor, keys);
         }
+        continuation = Some(continued(command, cursor, wanted));
+        runtime::yield_now().await; // Nothing else here yields if every shard is local.
     }
-    scan::reply(0, Vec::new())
+    scan::reply_with(0, keys)
+}
+
+/// Returns a `SCAN` command with another cursor and count. The last `COUNT` is the one that applies.
+fn continued(command: &OwnedInvocation, cursor: u64, count: u64) -> OwnedInvocation {
+    let mut arguments = command.arguments().to_vec();
+    arguments[1] = cursor.to_string().into();
+    arguments.extend(["COUNT".into(), count.to_string().into()]);
+    OwnedInvocation::parse(arguments).expect("a valid command stays valid")
 }

@@ -12,13 +12,14 @@ use evenkeel_wire::reply::Reply;
 pub(crate) use self::queue::{Coordinator, Queues, Submission, coordinate};
 pub(crate) use self::read_set::ReadSet;
 use crate::api::{ItemCondition, TransactionStatus};
-use crate::command::script;
 use crate::command::transaction::{Destination, Effects, Environment, Transaction};
+use crate::command::{OwnedInvocation, script};
 use crate::context::NodeContext;
 use crate::encoding::refusal::Limit;
 use crate::pipeline::Caller;
 use crate::pubsub::ChangeFeed;
 
+mod folds;
 mod queue;
 mod read_set;
 
@@ -65,6 +66,11 @@ pub(crate) enum Failure {
 /// An attempt that has read the keys which its request names.
 pub(crate) trait Reader {
     fn read_set(&self) -> &ReadSet;
+    fn read_set_mut(&mut self) -> &mut ReadSet;
+    /// Returns the shard of a key that was read.
+    fn shard_of(&self, key: &[u8]) -> u32;
+    /// Runs a read of keys that were read before, in their shard.
+    async fn query(&self, shard: u32, command: OwnedInvocation) -> Result<Reply, Failure>;
     /// Reads the keys and values that an evaluation lacked. Returns whether there were any.
     async fn read_missing(&mut self, effects: &Effects) -> Result<bool, Failure>;
 }

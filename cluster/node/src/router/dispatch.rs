@@ -6,7 +6,6 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use evenkeel_core::placement::slots;
-use evenkeel_wire::command::options::Scan;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
@@ -14,7 +13,7 @@ use crate::api::{Execution, KEYSPACE_DEFAULT};
 use crate::cache::LocalCache;
 use crate::command::scatter::{self, CROSS_SLOT, Plan};
 use crate::command::transaction::Transaction;
-use crate::command::{AllKeys, Invocation, OwnedInvocation, scan};
+use crate::command::{AllKeys, Invocation, OwnedInvocation};
 use crate::context::{DEFAULT_ID, NodeContext, Shards};
 use crate::pipeline::{Caller, Entry, Kind, PartIntervals, Permit, PipelineOrder, Slots};
 use crate::placement::Placement;
@@ -25,7 +24,7 @@ use crate::router::group_client::call::{GroupCall, timed_out};
 use crate::router::reply_size::ReplySizes;
 use crate::router::split::{self, Division};
 use crate::router::transaction;
-use crate::state_machine::{key_scan, no_ordered_index_error};
+use crate::state_machine::no_ordered_index_error;
 use crate::storage::Storage;
 use crate::task::{Request, Task};
 use crate::types::string::string_size_max;
@@ -69,7 +68,7 @@ enum Job {
     Range(Shards, OwnedInvocation),
     /// A task whose keys are in key ranges. Which ones is decided when it runs, and may change.
     InRanges(Shards, Task),
-    /// `DBSIZE`, `RANDOMKEY`, `KEYS`, or a `SCAN` whose shard this node may have to skip.
+    /// `DBSIZE`, `RANDOMKEY`, `KEYS` or `SCAN`.
     ReadAll(Shards, OwnedInvocation),
     FlushDb(Shards),
     /// `FLUSHALL`, across all keyspaces.
@@ -243,14 +242,7 @@ impl Router {
         let owned = || command.into_owned();
         let one = |group| Job::One(Request::new(group, Task::Command(owned())));
         match command.over_all_keys() {
-            Some(AllKeys::Scan(_)) if shards.are_ranges() => Ok(Job::ReadAll(shards, owned())),
             Some(AllKeys::KeyRange(_)) if shards.are_ranges() => Ok(Job::Range(shards, owned())),
-            Some(AllKeys::Scan(Scan { cursor, .. })) => {
-                let place = scan::Place::of(cursor);
-                let place = place.ok_or_else(key_scan::invalid_cursor)?;
-                let group = shards.group_of(place.slot);
-                Ok(if self.is_covered(group) { one(group) } else { Job::ReadAll(shards, owned()) })
-            }
             Some(AllKeys::KeyRange(_)) if shards.keyspace != DEFAULT_ID => Err(ErrorKind::Rejected
                 .reply(
                     "KEYRANGE needs an ordered index, which only `default` and `cache` can have, \
@@ -262,9 +254,9 @@ impl Router {
             Some(AllKeys::KeyRange(_)) => {
                 Err(no_ordered_index_error(KEYSPACE_DEFAULT, &self.context.config().name))
             }
-            Some(AllKeys::DbSize | AllKeys::Keys { .. } | AllKeys::RandomKey) => {
-                Ok(Job::ReadAll(shards, owned()))
-            }
+            Some(
+                AllKeys::DbSize | AllKeys::Scan(_) | AllKeys::Keys { .. } | AllKeys::RandomKey,
+            ) => Ok(Job::ReadAll(shards, owned())),
             Some(AllKeys::FlushDb) => Ok(Job::FlushDb(shards)),
             Some(AllKeys::FlushAll) => Ok(Job::FlushAll),
             _ if shards.are_ranges() => {

@@ -29,10 +29,6 @@ use crate::state_machine::flushdb;
 use crate::state_machine::overlay::Overlay;
 use crate::state_machine::view::{Missing, is_expired};
 
-/// Maximum number of hash slots that one `SCAN` call visits, which bounds its time on a sparse
-/// keyspace.
-const SCANNED_SLOTS_MAX: u16 = 1024;
-
 /// Upper limit on the `COUNT` of one `SCAN` call, which blocks the node while it runs.
 pub(crate) const SCANNED_COUNT_MAX: usize = 16 * 1024;
 
@@ -41,7 +37,7 @@ pub(crate) const SCANNED_COUNT_MAX: usize = 16 * 1024;
 const SLOT_BATCH_COUNT: usize = 4_096;
 
 /// A call ends once the keys that it returns reach this size, in bytes.
-const RETURNED_BYTES_MAX: usize = 1024 * 1024;
+pub(crate) const RETURNED_BYTES_MAX: usize = 1024 * 1024;
 
 /// A call ends once pattern matching may have taken this many steps, which is a matter of
 /// milliseconds.
@@ -123,7 +119,7 @@ fn scan_page(
     let Some(start) = Place::of(cursor) else { return Ok(invalid_cursor()) };
     // The cursor may be in a shard that was skipped.
     let start = start.max(Place::start(slots.start));
-    let end = slots.end.min(start.slot.saturating_add(SCANNED_SLOTS_MAX)).max(start.slot);
+    let end = slots.end.max(start.slot);
     let count = usize::try_from(count).unwrap_or(usize::MAX).min(SCANNED_COUNT_MAX);
     // A cursor from an earlier release uses another order within the slot. Restart the slot in that
     // case, which may return some keys twice.
@@ -137,13 +133,17 @@ fn scan_page(
             // Return the keys so far, so that a call reloads at most one bucket.
             Err(_) => return Ok(scan::reply(Place::start(slot).cursor(), keys)),
         }
+        let first = std::mem::take(&mut first);
+        if store.len_in(slot) == 0 {
+            continue;
+        }
         let examined_max = if buggify(BuggifyPoint::KeyByKey) {
             1
         } else {
             count.max(examined + SLOT_BATCH_COUNT)
         };
         let mut last = None;
-        for (rank, key, found) in store.keys_from(slot, std::mem::take(&mut first)) {
+        for (rank, key, found) in store.keys_from(slot, first) {
             let is_full = examined_max <= examined
                 || RETURNED_BYTES_MAX <= size
                 || MATCHING_STEPS_MAX <= steps;
@@ -162,9 +162,7 @@ fn scan_page(
                 keys.push(Bytes::copy_from_slice(key));
             }
         }
-        if store.len_in(slot) != 0 {
-            examined += store.flushed_len_in(slot);
-        }
+        examined += store.flushed_len_in(slot);
         if count <= examined {
             return Ok(scan::reply(Place::start(slot + 1).cursor(), keys));
         }

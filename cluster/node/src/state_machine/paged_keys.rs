@@ -8,16 +8,16 @@ use super::key_scan::{SCANNED_COUNT_MAX, too_many_keys};
 use crate::command::{OwnedInvocation, scan};
 use crate::evaluation::{REPLY_SIZE_MAX, value_size};
 
-/// Returns the reply to `KEYS`. `read_page` gets each `SCAN` command and its cursor.
+/// Returns the reply to `KEYS`. `read_page` gets each `SCAN` command.
 pub(crate) async fn list_keys(
     pattern: &[u8],
-    read_page: impl AsyncFn(&OwnedInvocation, u64) -> Reply,
+    read_page: impl AsyncFn(&OwnedInvocation) -> Reply,
 ) -> Reply {
     let (mut keys, mut size, mut cursor) = (Vec::new(), 0, 0);
     loop {
         let (from, count) = (cursor.to_string(), SCANNED_COUNT_MAX.to_string());
         let arguments = [b"SCAN", from.as_bytes(), b"MATCH", pattern, b"COUNT", count.as_bytes()];
-        let reply = read_page(&OwnedInvocation::of(&arguments), cursor).await;
+        let reply = read_page(&OwnedInvocation::of(&arguments)).await;
         if reply.is_error() {
             return reply;
         }

@@ -185,9 +185,8 @@ impl LocalCache {
                 Entry::Now(permit) => Some(permit),
                 Entry::Later(receiver) => receiver.await.ok(),
             };
-            let read_page = async |scan: &OwnedInvocation, _| {
-                this.execute_now(&scan.borrowed(), &mut |_, _| ())
-            };
+            let read_page =
+                async |scan: &OwnedInvocation| this.execute_now(&scan.borrowed(), &mut |_, _| ());
             list_keys(&pattern, read_page).await
         }))
     }

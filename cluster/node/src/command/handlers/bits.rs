@@ -181,8 +181,24 @@ fn bit_op<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalR
     if operator == "not" && arguments.count() != 3 {
         return Err(rejected("ERR BITOP NOT must be called with a single source key."));
     }
+    let result = combine(evaluation, operator, arguments.skip(2))?;
+    let size = result.len();
+    if size != 0 {
+        evaluation.put(target, result, evaluation.default_expiry(target))?;
+    } else if evaluation.lookup(target).is_some() {
+        evaluation.delete(target);
+    }
+    Ok(Reply::Integer(size as i64))
+}
+
+/// Applies an operator of `BITOP` to the values of at least one key.
+pub(super) fn combine<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    operator: &str,
+    keys: List<'a>,
+) -> Result<Vec<u8>, EvalError<'a>> {
     let sources = evaluation.read_strings(
-        arguments.iter().skip(2),
+        keys.iter(),
         |it, key| it.lookup_as(key, ValueType::STRING),
         Option::unwrap_or_default,
     )?;
@@ -206,12 +222,7 @@ fn bit_op<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalR
     if operator == "and" {
         result[sources.iter().map(|source| source.len()).min().unwrap_or(0)..].fill(0);
     }
-    if size != 0 {
-        evaluation.put(target, result, evaluation.default_expiry(target))?;
-    } else if evaluation.lookup(target).is_some() {
-        evaluation.delete(target);
-    }
-    Ok(Reply::Integer(size as i64))
+    Ok(result)
 }
 
 impl Span {

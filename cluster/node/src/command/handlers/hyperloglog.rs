@@ -85,6 +85,13 @@ fn merge<'a>(evaluation: &mut Evaluation<'_, 'a>, arguments: List<'a>) -> EvalRe
     evaluation.put(key, registers.encode(), expires_at_ms).map(|()| Reply::OK)
 }
 
+pub(super) fn encoded_union<'a>(
+    evaluation: &mut Evaluation<'_, 'a>,
+    keys: List<'a>,
+) -> std::result::Result<Vec<u8>, EvalError<'a>> {
+    union(evaluation, keys).map(Registers::encode)
+}
+
 fn union<'a>(
     evaluation: &mut Evaluation<'_, 'a>,
     keys: List<'a>,
@@ -95,7 +102,10 @@ fn union<'a>(
         if matches!((&sum, &other), (Registers::Sparse(_), Registers::Dense(_))) {
             std::mem::swap(&mut sum, &mut other);
         }
-        other.for_each(|register| _ = sum.raise(register));
+        match (&mut sum, &other) {
+            (Registers::Dense(sum), Registers::Dense(other)) => raise_all(sum, other),
+            _ => other.for_each(|register| _ = sum.raise(register)),
+        }
         Ok(())
     })?;
     Ok(sum)
@@ -199,6 +209,26 @@ impl Registers {
             .iter()
             .rfold(size * tau / 3.0, |sum, count| (sum + f64::from(*count)) / 2.0);
         0.5 / std::f64::consts::LN_2 * size * size / (sum + size * sigma)
+    }
+}
+
+/// Raises each dense register to that of `other`, eight at a time.
+fn raise_all(registers: &mut [u8], other: &[u8]) {
+    /// Every second register of a word, and the bit above each of those.
+    const EVEN: u64 = 0x03f_03f_03f_03f;
+    const ABOVE: u64 = 0x040_040_040_040;
+    let word_of = |&[a, b, c, d, e, f]: &[u8; 6]| u64::from_le_bytes([a, b, c, d, e, f, 0, 0]);
+    let maxima = |one: u64, other: u64| {
+        // The subtraction leaves the bit above a register set if that of `one` is not lower.
+        let is_kept = ((one & EVEN | ABOVE) - (other & EVEN)) & ABOVE;
+        let kept = is_kept - (is_kept >> 6);
+        one & kept | other & (EVEN ^ kept)
+    };
+    for (own, other) in registers.as_chunks_mut().0.iter_mut().zip(other.as_chunks().0) {
+        let (one, other) = (word_of(own), word_of(other));
+        let word = maxima(one, other) | maxima(one >> 6, other >> 6) << 6;
+        let [bytes @ .., _, _] = word.to_le_bytes();
+        *own = bytes;
     }
 }
 

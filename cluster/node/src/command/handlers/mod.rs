@@ -11,6 +11,7 @@ mod bits;
 pub(super) mod collections;
 mod dump;
 mod field_ttls;
+pub(super) mod fold;
 mod geo;
 mod hashes;
 mod hyperloglog;

@@ -19,7 +19,8 @@ use prost::Message as _;
 
 use super::coordinator::{CacheCoordinator, Running};
 use super::pieces::{Pieces, Place};
-use super::step::{Action, PIECE_SIZE, ParticipantStep, Read, Values, Writes};
+use super::step::{Action, PIECE_SIZE, ParticipantStep, Query, Read, Values, Writes};
+use crate::command::OwnedInvocation;
 use crate::command::transaction::Effects;
 use crate::context::Deadline;
 use crate::evaluation::hidden_keys::{decode_table_chunk, is_hidden, table_chunk};
@@ -296,6 +297,19 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
 impl Reader for LockingAttempt<'_, '_> {
     fn read_set(&self) -> &ReadSet {
         &self.read_set
+    }
+
+    fn read_set_mut(&mut self) -> &mut ReadSet {
+        &mut self.read_set
+    }
+
+    fn shard_of(&self, key: &[u8]) -> u32 {
+        self.place_of(key).0.into()
+    }
+
+    async fn query(&self, shard: u32, command: OwnedInvocation) -> Result<Reply, Failure> {
+        let query = Query { arguments: command.arguments().to_vec() };
+        self.call(self.routes[&(shard as u16)], Action::Query(query)).await
     }
 
     async fn read_missing(&mut self, effects: &Effects) -> Result<bool, Failure> {

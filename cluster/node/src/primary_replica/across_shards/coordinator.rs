@@ -248,6 +248,8 @@ impl CacheCoordinator {
         waits: bool,
     ) -> Result<(Reply, bool), Failure> {
         attempt.begin(waits).await?;
+        let folded = request.with_folds(attempt, &self.host.context).await?;
+        let request = folded.as_ref().unwrap_or(request);
         let destination =
             Destination::Memory { budget: keyspace.cache().store().memory_bytes_max() };
         let evaluated = request

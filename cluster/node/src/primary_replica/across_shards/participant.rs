@@ -167,6 +167,7 @@ impl Participant {
             (Some(Action::Read(read)), State::Locked) => {
                 self.lock_and_read(keyspace, &mut own, read)
             }
+            (Some(Action::Query(query)), State::Locked) => self.query(keyspace, &own, query),
             (Some(Action::Stage(writes)), State::Locked) => {
                 own.stage(writes);
                 Ok(Reply::OK)

@@ -8,8 +8,9 @@ use evenkeel_runtime::clock::wall_ms;
 use evenkeel_wire::reply::Reply;
 
 use super::participant::{Participant, Participation};
-use super::step::{PIECE_SIZE, Read, Values};
+use super::step::{PIECE_SIZE, Query, Read, Values};
 use crate::cache::salt_token;
+use crate::command::codec::decode_command;
 use crate::context::now;
 use crate::diagnostics::buggify::batch_limit;
 use crate::encoding::transaction::KeyWrite;
@@ -70,6 +71,26 @@ impl Participant {
         let time_us = self.host.context.script_clock().next_us(wall_ms);
         let states = KeyStates { keys, wall_ms, time_us, ..KeyStates::default() };
         Ok(encode_reply(&Values { states, wanted, early: early.chunks }))
+    }
+
+    pub(super) fn query(
+        &self,
+        keyspace: &Keyspace,
+        own: &Participation,
+        query: &Query,
+    ) -> Result<Reply, NotExecuted> {
+        let owned = match decode_command(query.arguments.clone()) {
+            Ok(owned) => owned,
+            Err(error) => return Ok(error.into()),
+        };
+        let command = owned.borrowed();
+        let is_locked = |key: &[u8]| keyspace.locks().holder(KeyId::of(key)) == Some(own.id);
+        if command.is_write() || command.over_all_keys().is_some() || !command.keys().all(is_locked)
+        {
+            return Ok(conflict());
+        }
+        let execute = || keyspace.cache().execute_now(&command, &mut |_, _| ());
+        self.host.context.long_work().run(execute).ok_or(NotExecuted::MustWait)
     }
 }
 

@@ -19,7 +19,7 @@ pub(super) const PIECE_SIZE: usize = 1024 * 1024;
 pub(crate) struct ParticipantStep {
     #[prost(fixed64, tag = "1")]
     pub(super) id: TransactionId,
-    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6")]
+    #[prost(oneof = "Action", tags = "2, 3, 4, 5, 6, 7")]
     pub(super) action: Option<Action>,
 }
 
@@ -41,6 +41,16 @@ pub(super) enum Action {
     /// The coordinator is still working.
     #[prost(message, tag = "6")]
     Renew(()),
+    /// The reply is that of the command. Needs cluster version 5.
+    #[prost(message, tag = "7")]
+    Query(Query),
+}
+
+/// A command that reads only keys which the transaction has locked.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct Query {
+    #[prost(bytes = "bytes", repeated, tag = "1")]
+    pub(super) arguments: Vec<Bytes>,
 }
 
 #[derive(Clone, PartialEq, Eq, prost::Message)]

@@ -91,6 +91,19 @@ impl ReadSet {
         (state.size, state.value) = (value.as_ref().map(|it| it.len() as u32), value);
     }
 
+    /// Makes a key that was read appear as a string without a TTL. It keeps its token.
+    pub(super) fn replace_by_string(&mut self, key: &[u8], value: Bytes) {
+        self.size += value.len();
+        let (_, state) = self.keys.get_mut(key).expect("the key was read");
+        *state = KeyState {
+            token: state.token,
+            size: Some(value.len() as u32),
+            value: Some(value),
+            expires_at_ms: 0,
+            value_type: ValueType::STRING.to_byte().into(),
+        };
+    }
+
     pub(crate) fn count_round(&mut self) {
         self.round_count += 1;
     }

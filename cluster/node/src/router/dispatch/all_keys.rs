@@ -119,7 +119,7 @@ impl Router {
     }
 
     /// Returns whether this node is currently the one that reads a group's keys.
-    pub(super) fn is_covered(&self, group: u32) -> bool {
+    fn is_covered(&self, group: u32) -> bool {
         self.context.config().mode == ClusterMode::Proxy || self.groups.get(group).is_leader()
     }
 

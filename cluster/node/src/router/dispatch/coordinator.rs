@@ -201,6 +201,8 @@ impl Router {
         attempt: &mut OptimisticAttempt<'_>,
     ) -> Result<Reply, Failure> {
         attempt.begin(EARLY_VALUE_SIZE).await?;
+        let folded = request.with_folds(attempt, &self.context).await?;
+        let request = folded.as_ref().unwrap_or(request);
         let evaluated = request
             .evaluate(attempt, &self.context, self.groups.feed(), Destination::Shards)
             .await?;

@@ -15,6 +15,7 @@ use evenkeel_wire::reply::Reply;
 use futures_util::future::{join_all, try_join_all};
 use prost::Message as _;
 
+use crate::command::OwnedInvocation;
 use crate::command::transaction::Effects;
 use crate::context::{Deadline, Feature, Shards, now};
 use crate::encoding::transaction::TransactionId;
@@ -308,8 +309,12 @@ impl<'a> OptimisticAttempt<'a> {
         if REPLY_SIZE_MAX < action.encoded_len() {
             return Err(reads_too_much(REPLY_SIZE_MAX));
         }
-        let call = request(&self.router.client, group, action.of(self.id))
-            .with_caller(self.caller.clone());
+        self.call_leader(group, action.of(self.id)).await
+    }
+
+    async fn call_leader(&self, group: u32, task: Task) -> Result<Reply, Failure> {
+        let caller = Caller { reads_replicas: false, ..self.caller.clone() };
+        let call = request(&self.router.client, group, task).with_caller(caller);
         let reply = Box::pin(call.run_until(self.deadline)).await;
         if let Some(end) = decode_moved_on(&reply) {
             Probe::TransactionRedirected.reach();
@@ -348,6 +353,18 @@ impl<'a> OptimisticAttempt<'a> {
 impl Reader for OptimisticAttempt<'_> {
     fn read_set(&self) -> &ReadSet {
         &self.read_set
+    }
+
+    fn read_set_mut(&mut self) -> &mut ReadSet {
+        &mut self.read_set
+    }
+
+    fn shard_of(&self, key: &[u8]) -> u32 {
+        self.read_set.group(key)
+    }
+
+    async fn query(&self, group: u32, command: OwnedInvocation) -> Result<Reply, Failure> {
+        self.call_leader(group, Task::Command(command)).await
     }
 
     async fn read_missing(&mut self, effects: &Effects) -> Result<bool, Failure> {
