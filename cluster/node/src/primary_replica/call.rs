@@ -77,7 +77,7 @@ impl PrimaryCall {
         reason = "an async fn would store `self` twice in its future, as argument and as local"
     )]
     pub(super) fn run(mut self, deadline: Deadline) -> impl Future<Output = Reply> {
-        async move { retry::run(&mut self, deadline).await }
+        async move { retry::run(&mut self, &deadline).await }
     }
 
     /// Decides what follows the result of an attempt that was routed by the map with this epoch.
@@ -107,7 +107,7 @@ impl ShardCall for PrimaryCall {
         Outlook { has_client: self.order.is_connected(), quorum_heard_us }
     }
 
-    async fn try_local(&mut self, deadline: Deadline) -> Option<Next> {
+    async fn try_local(&mut self, deadline: &Deadline) -> Option<Next> {
         let Dispatcher { host, executor, .. } = &*self.dispatcher;
         let ShardWork { shard, ref work, .. } = self.request;
         if host.context.is_closing() {
@@ -132,7 +132,7 @@ impl ShardCall for PrimaryCall {
             }
             Err(NotExecuted::MustWait) => {
                 let turn = host.context.long_work().wait();
-                self.timeouts().wait(deadline, || self.outlook(), turn).await;
+                self.timeouts().wait(*deadline, || self.outlook(), turn).await;
                 Some(Next::RetryAtOnce)
             }
             Err(NotExecuted::Unavailable) => None,
@@ -147,10 +147,10 @@ impl ShardCall for PrimaryCall {
         self.dispatcher.host.route(self.request.shard, now()).ok_or(Next::RetryAfterPause)
     }
 
-    async fn forward(&mut self, to: PrimaryRoute, deadline: Deadline) -> Next {
+    async fn forward(&mut self, to: PrimaryRoute, deadline: &Deadline) -> Next {
         let Dispatcher { host, remote, .. } = &*self.dispatcher;
         let (work, map_epoch) = (&self.request.work, host.map_epoch.get());
-        let Some(response) = remote.send(to, &work.encode(), work.is_write(), deadline) else {
+        let Some(response) = remote.send(to, &work.encode(), work.is_write(), *deadline) else {
             return Next::RetryAfterPause;
         };
         match response.await {

@@ -22,12 +22,12 @@ pub(crate) trait ShardCall {
     }
 
     /// Makes an attempt on this node. Returns `None` if another node must serve the request.
-    async fn try_local(&mut self, deadline: Deadline) -> Option<Next>;
+    async fn try_local(&mut self, deadline: &Deadline) -> Option<Next>;
 
     /// Returns where to forward the request, or else what to do instead.
     fn route(&mut self) -> Result<Self::Target, Next>;
 
-    async fn forward(&mut self, to: Self::Target, deadline: Deadline) -> Next;
+    async fn forward(&mut self, to: Self::Target, deadline: &Deadline) -> Next;
 
     async fn pause(&mut self);
 
@@ -43,9 +43,9 @@ pub(crate) enum Next {
 }
 
 /// Repeats a request until it has a reply or its deadline has passed.
-pub(crate) async fn run(call: &mut impl ShardCall, deadline: Deadline) -> Reply {
+pub(crate) async fn run(call: &mut impl ShardCall, deadline: &Deadline) -> Reply {
     loop {
-        if !call.has_reply() && call.timeouts().has_passed(deadline, || call.outlook()) {
+        if !call.has_reply() && call.timeouts().has_passed(*deadline, || call.outlook()) {
             return call.timeout_error();
         }
         let next = match call.try_local(deadline).await {

@@ -233,11 +233,18 @@ impl GroupCall {
         reason = "an async fn would store `self` twice in its future, as argument and as local"
     )]
     pub(crate) fn run_until(mut self, deadline: Deadline) -> impl Future<Output = Reply> {
-        async move { self.retry_until(deadline).await }
+        async move {
+            let reply = retry::run(&mut self, &deadline).await;
+            self.finish(reply)
+        }
     }
 
     async fn retry_until(&mut self, deadline: Deadline) -> Reply {
-        let reply = retry::run(self, deadline).await;
+        let reply = retry::run(self, &deadline).await;
+        self.finish(reply)
+    }
+
+    fn finish(&mut self, reply: Reply) -> Reply {
         self.release_request_id();
         if self.has_outlasted_quiet() && !reply.is_error() { conflict() } else { reply }
     }
@@ -281,7 +288,7 @@ impl GroupCall {
     }
 
     /// Completes the pending attempt, or a new one, as the leader.
-    async fn lead(&mut self, deadline: Deadline) -> Result<Reply, Unserved> {
+    async fn lead(&mut self, deadline: &Deadline) -> Result<Reply, Unserved> {
         self.attempt_count += 1;
         self.request.is_retry = self.is_write && self.may_be_logged;
         let (attempt, read_versions) = self.pending_attempt.take().unwrap_or_else(|| {
@@ -296,7 +303,7 @@ impl GroupCall {
         }
         let result = {
             let leading = pin!(self.client.local.lead(&self.request, attempt));
-            let result = self.timeouts().wait(deadline, || self.outlook(), leading).await;
+            let result = self.timeouts().wait(*deadline, || self.outlook(), leading).await;
             result.unwrap_or(Err(Unserved::OutcomeUnknown))
         };
         match result {
@@ -385,7 +392,7 @@ impl GroupCall {
 
     /// Assigns a request id to the write, opening a session if necessary. Returns whether it
     /// succeeded.
-    async fn assign_request_id(&mut self, deadline: Deadline) -> bool {
+    async fn assign_request_id(&mut self, deadline: &Deadline) -> bool {
         let group = self.request.group;
         self.request.request_id =
             self.client.client_sessions.borrow_mut().get_mut(group).next_request_id();
@@ -400,7 +407,7 @@ impl GroupCall {
         let task = Task::OpenSession { nonce: runtime::random_u64() };
         let request = Request::new(group, task);
         let opened = Box::pin(GroupCall::new(&self.client, request, false).run());
-        let opened = self.timeouts().wait(deadline, || self.outlook(), opened).await;
+        let opened = self.timeouts().wait(*deadline, || self.outlook(), opened).await;
         opening.finish();
         if let Some(Reply::Integer(id)) = opened {
             let mut client_sessions = self.client.client_sessions.borrow_mut();
@@ -455,7 +462,7 @@ impl ShardCall for GroupCall {
     }
 
     /// Tries as the leader, and then as a follower if the client allows that.
-    async fn try_local(&mut self, deadline: Deadline) -> Option<Next> {
+    async fn try_local(&mut self, deadline: &Deadline) -> Option<Next> {
         if self.has_reply() {
             if let Some(earlier) = self.position.wait_for_earlier_reads() {
                 let _woken = earlier.await;
@@ -501,7 +508,7 @@ impl ShardCall for GroupCall {
         Ok(leader)
     }
 
-    async fn forward(&mut self, leader: ReplicaId, deadline: Deadline) -> Next {
+    async fn forward(&mut self, leader: ReplicaId, deadline: &Deadline) -> Next {
         // The node itself changes the placement map after a failover, which is no client's command.
         if self.request.group != PLACEMENT_GROUP {
             self.client.forwarded.update(|count| count + self.request.command_count());
@@ -509,7 +516,7 @@ impl ShardCall for GroupCall {
         self.position.restart_interval(); // The local attempt may have taken a while to fail.
         let forwarded = {
             let sending = self.client.forwarder.forward_in_order(leader, &self.request, u64::MAX);
-            self.timeouts().wait(deadline, || self.outlook(), pin!(sending)).await
+            self.timeouts().wait(*deadline, || self.outlook(), pin!(sending)).await
         };
         let answer = match forwarded.unwrap_or((ForwardResult::Lost, false)) {
             (ForwardResult::Reply(_), _) if buggify_sometimes(BuggifyPoint::AnswerLost) => {

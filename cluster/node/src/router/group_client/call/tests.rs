@@ -60,7 +60,7 @@ fn a_confirmed_read_is_not_newer_than_a_remote_reply() {
                 order.record_remote_reply();
             }
             assert!(confirm.send(ReadOutcome::Ready).is_ok());
-            assert_eq!(call.lead(call.deadline()).await, Ok(Reply::bulk("value")));
+            assert_eq!(call.lead(&call.deadline()).await, Ok(Reply::bulk("value")));
             assert_eq!(call.position.interval.start < meanwhile, has_remote_reply);
         }
     });
