@@ -86,10 +86,10 @@ cluster:
   # Admit every new node that asks, without `evenkeel cluster join`. Use it with `tls.peer: require`,
   # so that only nodes with a certificate can ask.
   auto_join: false
-  # Request timeout. When it expires, the client gets an error and the outcome is unknown. Keep it
-  # below the clients' own timeout: common clients resend a command after 2 s, which can apply a
-  # write twice, so the node's error must arrive first. A request that waits for a lock or its turn
-  # can take longer; see docs/reference/errors.md#timeouts.
+  # A request fails after this time without a quorum. Keep it below the clients' own timeout: common
+  # clients resend a command after 2 s, which can apply a write twice, so the node's error must
+  # arrive first. With a quorum, a request waits up to 30 s more while its client stays connected;
+  # see docs/reference/errors.md#timeouts.
   request_timeout_ms: 1800
   # Maximum staleness of reads that a follower serves to clients that sent READONLY. With 0, these
   # reads are linearizable and each one waits for a round trip to the leader.
