@@ -1,4 +1,4 @@
-about: Leaders are killed; clients soon hear that nobody knows, and write the same keys anew.
+about: Leaders are killed again and again, while clients write the same keys in pipelines.
 nodes: 5
 lasts: 30s
 clients: 1
