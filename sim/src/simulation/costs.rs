@@ -76,7 +76,8 @@ const CASES: &[Case] = &[
     ("the same shortly after, with stale reads allowed", At::Other, 1, |_| of_replica(), 0, 0),
     ("INCR, sent to the leader", At::Leader, 1, |_| vec![words(&["INCR", "n"])], 1, 3),
     ("MULTI, SET, GET, EXEC, sent to the leader", At::Leader, 1, |_| transaction(), 1, 3),
-    ("100 SETs in one pipeline, sent to the leader", At::Leader, 1, |_| pipeline(100), 1, 3),
+    // A task closes the last batch. The simulator may run it after the leader has begun its flush.
+    ("100 SETs in one pipeline, sent to the leader", At::Leader, 1, |_| pipeline(100), 1, 4),
     ("30 concurrent SETs, sent to the leader", At::Leader, 30, one_each, 1, 6),
     // Each write has a task. The simulator runs tasks in random order, which can split either half in two.
     ("50 pairs of SET and EXPIRE, sent to another node", At::Other, 1, |_| with_ttls(50), 4, 12),
