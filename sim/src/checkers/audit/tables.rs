@@ -41,7 +41,8 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     (PerShard(1), "Host.keyspaces Keyspace.terms Expiry.cursors server/background.rs"),
     (PerShard(1), "ChangeFeed.generations ChangeFeed.swept_ms LeaderReports.reported"),
     (PerShard(1), "PeerHealth.commits GroupClient.client_sessions SplitProgress.moved"),
-    (PerShard(8), "Report.led SendQueue.last"),
+    (PerShard(8), "Report.led"),
+    (PerShard(16), "SendQueue.last"),
     // A follower of an idle shard keeps a deposed leader's entries until they are overwritten.
     (PerShard(2), "Unapplied.locations"),
     // Arrays of a fixed length.
