@@ -42,7 +42,7 @@ pub(super) struct PrimaryCall {
     order: PipelineOrder,
     permit: Option<Permit>,
     started_us: u64,
-    /// The latest attempt has waited for a lock in vain.
+    /// The latest attempt ended while a lock still blocked it.
     was_locked: bool,
 }
 
