@@ -29,8 +29,7 @@ fn every_node_answers_reads_and_none_is_stale() {
         readers.iter_mut().for_each(|reader| assert_eq!(reader.ask("READONLY"), ok()));
         for index in 0..300 {
             let set = format!("SET key:{} {index}", index % 30);
-            // In redirect mode, only the leader accepts the write; the others reply with `MOVED`.
-            assert!(writers.iter_mut().any(|writer| writer.ask(&set) == ok()), "{set}");
+            write_on_leader(&mut writers, &set);
             for reader in &mut readers {
                 let found = reader.ask(&format!("GET key:{}", index % 30));
                 // A slow follower leaves the read to the leader. The count below limits how often.
@@ -53,6 +52,20 @@ fn every_node_answers_reads_and_none_is_stale() {
         assert_eq!(sum, answered, "after READWRITE");
         assert_eq!(cluster.stop().code(), Some(0));
     }
+}
+
+/// In redirect mode only the leader accepts a write, and it may move while the nodes are asked in turn.
+fn write_on_leader(writers: &mut [Resp], command: &str) {
+    for attempt in 0..100 * writers.len() {
+        match writers[attempt % writers.len()].ask(command) {
+            Reply::Error(text) if text.starts_with("MOVED ") => (),
+            reply => return assert_eq!(reply, ok(), "{command}"),
+        }
+        if writers.len() <= attempt {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+        }
+    }
+    panic!("all nodes keep redirecting `{command}`");
 }
 
 /// With bounded staleness, a follower must not send a ReadIndex request for every read.
