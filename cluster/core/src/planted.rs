@@ -157,6 +157,10 @@ planted_bugs! {
     // Primary-replica keyspaces
     /// A primary executes a forwarded request again if the network duplicates it.
     ForwardedRequestRepeated => "node/forwarded-request-repeated",
+    /// A replica keeps no receipts, so it executes a repeated write again after its promotion.
+    ReceiptNotReplicated => "node/receipt-not-replicated",
+    /// A node lets the primaries drop the receipt of a write that it is still repeating.
+    DoubtReportedAsSettled => "node/doubt-reported-as-settled",
     /// A replica applies a delayed entry from an earlier term of its present primary.
     LateBatchApplied => "node/late-batch-applied",
 

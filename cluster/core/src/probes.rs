@@ -214,6 +214,8 @@ probes! {
     HeldReplyFailed => "primary-replica/held-reply-failed",
     /// A primary gets a forwarded request again, or after a later one.
     RequestDuplicated => "primary-replica/request-duplicated",
+    /// A primary answers a repeated write from its receipt.
+    ReceiptFound => "primary-replica/receipt-found",
     /// A third node passes a request on.
     RequestRelayed => "primary-replica/request-relayed",
     /// A replica reports a gap in its stream.

@@ -93,6 +93,10 @@ pub const VERSION_RUNS: u32 = 5;
 /// The first cluster version whose nodes combine HyperLogLogs and bitmaps for a coordinator.
 #[doc(hidden)]
 pub const VERSION_FOLDS: u32 = 5;
+/// The first cluster version in which the writes and the copies of a primary-replica keyspace survive the
+/// failure of one node.
+#[doc(hidden)]
+pub const VERSION_ONE_FAILURE: u32 = 5;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 5;
 

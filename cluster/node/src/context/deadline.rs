@@ -89,6 +89,11 @@ impl Timeouts {
         self.request_timeout_us
     }
 
+    /// Returns for how long a request waits at most.
+    pub(crate) fn wait_us_max(&self) -> u64 {
+        self.request_timeout_us + EXTRA_WAIT_US
+    }
+
     /// Returns the deadline of a request that arrives and starts now.
     pub(crate) fn start(&self) -> Deadline {
         self.start_at(monotonic_us(), None)

@@ -1,6 +1,8 @@
 //! What a node may do only once all members understand it.
 
-use evenkeel_core::placement::catalog::{VERSION_BULK_WORK, VERSION_FOLDS, VERSION_RUNS};
+use evenkeel_core::placement::catalog::{
+    VERSION_BULK_WORK, VERSION_FOLDS, VERSION_ONE_FAILURE, VERSION_RUNS,
+};
 
 /// A feature that needs a cluster version.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -23,6 +25,8 @@ pub(crate) enum Feature {
     LargeTransactions,
     /// Transactions publish in the order of their commits.
     OrderedMessages,
+    /// A forwarded write to a primary-replica keyspace leaves a receipt, so it can be repeated.
+    Receipts,
     /// Pipelined commands that would wait for each other share a transaction.
     Runs,
     /// A request has the text of a script once, however often it calls the script.
@@ -52,6 +56,7 @@ impl Feature {
             | Feature::WaitQueues
             | Feature::WritesInParts => VERSION_BULK_WORK,
             Feature::Folds => VERSION_FOLDS,
+            Feature::Receipts => VERSION_ONE_FAILURE,
             Feature::Runs => VERSION_RUNS,
         }
     }

@@ -77,7 +77,7 @@ impl ShardReader for Reader<'_> {
     async fn read(&self, shard: u16, command: &OwnedInvocation) -> Option<Reply> {
         let (Reader { this, caller, .. }, shard) = (self, self.keyspace.shard(shard));
         // Every node reports a shard without a running primary, because otherwise none might.
-        if this.redirects()
+        if this.calls.redirects()
             && !caller.order.never_redirects()
             && this.host.route(shard, now()).is_some()
         {

@@ -1,7 +1,7 @@
 //! The attempts of one request for a primary; see `router::retry`.
 //!
-//! **Invariant.** A write is sent again only after a refusal. If it may have been executed and no
-//! reply arrives, the client is told that the outcome is unknown.
+//! **Invariant.** Once an attempt at a write may have been executed, each later one names it. If none of them is
+//! answered, the client is told that the outcome is unknown.
 
 use std::rc::Rc;
 use std::time::Duration;
@@ -10,16 +10,23 @@ use evenkeel_core::placement::catalog::ShardId;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
+use tokio::sync::oneshot;
 
-use super::dispatch::{Dispatcher, dropped};
-use super::forward::{Forwarded, PrimaryRoute};
-use super::replies::unanswered;
+use super::forward::{Doubt, Forwarded, PrimaryRoute, RemotePrimaries, RequestKind};
+use super::host::Host;
+use super::primary::Executor;
+use super::receipts::Origin;
+use super::replies::{Executed, unanswered};
+use super::uncommitted::Recipient;
 use super::waiting::NotExecuted;
 use super::work::Work;
+use crate::api::Execution;
 use crate::command::OwnedInvocation;
+use crate::config::ClusterMode;
 use crate::context::{Deadline, Outlook, Timeouts, now};
 use crate::pipeline::{Permit, PipelineOrder};
 use crate::router::retry::{self, Next, ShardCall};
+use crate::router::split::stopping_error;
 
 /// Pause between two attempts. In its first `RECENT_US`, a large request pauses longer, so that it
 /// does not crowd out small and older ones.
@@ -36,11 +43,21 @@ pub(super) struct ShardWork {
     pub(super) slot: Option<u16>,
 }
 
+/// Gets work executed by its shard's primary, on this node or another.
+#[derive(evenkeel_derive::Tables)]
+pub(super) struct ShardCalls {
+    host: Rc<Host>,
+    executor: Rc<Executor>,
+    remote: Rc<RemotePrimaries>,
+}
+
 pub(super) struct PrimaryCall {
-    dispatcher: Rc<Dispatcher>,
+    calls: Rc<ShardCalls>,
     request: ShardWork,
-    order: PipelineOrder,
+    /// `None` for a request that this node makes for itself.
+    order: Option<PipelineOrder>,
     permit: Option<Permit>,
+    doubt: Option<Doubt>,
     started_us: u64,
     /// The latest attempt ended while a lock still blocked it.
     was_locked: bool,
@@ -54,11 +71,37 @@ impl ShardWork {
     }
 }
 
+impl ShardCalls {
+    pub(super) fn new(executor: &Rc<Executor>, remote: &Rc<RemotePrimaries>) -> Rc<ShardCalls> {
+        let host = Rc::clone(&executor.host);
+        Rc::new(ShardCalls { host, executor: Rc::clone(executor), remote: Rc::clone(remote) })
+    }
+
+    pub(super) fn redirects(&self) -> bool {
+        self.host.context.config().mode == ClusterMode::Redirect
+    }
+
+    pub(super) fn reply_when_committed(&self, shard: ShardId, executed: Executed) -> Execution {
+        if executed.awaits.is_none() {
+            return Execution::Done(executed.reply);
+        }
+        let (sender, receiver) = oneshot::channel();
+        self.host.replies.hold(shard, executed, Recipient::Client(sender));
+        Execution::Pending(Box::pin(async { receiver.await.unwrap_or_else(|_| stopping_error()) }))
+    }
+
+    /// Returns the `MOVED` reply for a call, if clients are redirected to its primary.
+    pub(super) fn moved(&self, call: &ShardWork, order: &PipelineOrder) -> Option<Reply> {
+        let slot = call.slot.filter(|_| self.redirects() && !order.never_redirects())?;
+        self.host.placement.moved(slot, self.host.route(call.shard, now())?.primary.node)
+    }
+}
+
 impl PrimaryCall {
     pub(super) fn new(
-        dispatcher: Rc<Dispatcher>,
+        calls: &Rc<ShardCalls>,
         request: ShardWork,
-        order: PipelineOrder,
+        order: Option<PipelineOrder>,
         permit: Option<Permit>,
     ) -> PrimaryCall {
         if let Work::Command(command) = &request.work {
@@ -68,8 +111,13 @@ impl PrimaryCall {
                 "no write but a flush is repeated after an unknown outcome"
             );
         }
-        let started_us = now().0;
-        PrimaryCall { dispatcher, request, order, permit, started_us, was_locked: false }
+        let (calls, started_us) = (Rc::clone(calls), now().0);
+        PrimaryCall { calls, request, order, permit, doubt: None, started_us, was_locked: false }
+    }
+
+    /// Continues after a first attempt, which may have left a doubt.
+    pub(super) fn after(self, doubt: Option<Doubt>) -> PrimaryCall {
+        PrimaryCall { doubt, ..self }
     }
 
     #[expect(
@@ -83,15 +131,34 @@ impl PrimaryCall {
     /// Decides what follows the result of an attempt that was routed by the map with this epoch.
     fn settle(&mut self, result: Forwarded, map_epoch: u64) -> Next {
         self.was_locked = matches!(result, Forwarded::Locked);
-        let Forwarded::Reply(reply) = result else { return Next::RetryAfterPause };
-        self.record_write(map_epoch);
-        Next::Reply(reply)
+        match result {
+            Forwarded::Reply(reply) => {
+                self.record_write(map_epoch);
+                return Next::Reply(reply);
+            }
+            // A flush is safe to repeat even on a primary that starts empty.
+            Forwarded::InDoubt(doubt) if !self.request.is_repeatable => {
+                self.doubt.get_or_insert(doubt);
+            }
+            Forwarded::InDoubt(_) | Forwarded::Refused | Forwarded::Locked => (),
+        }
+        Next::RetryAfterPause
     }
 
     fn record_write(&self, map_epoch: u64) {
-        if !self.request.is_repeatable {
-            self.dispatcher.host.record_write(&self.order, self.request.shard, map_epoch);
+        if let Some(order) = self.order.as_ref().filter(|_| !self.request.is_repeatable) {
+            self.calls.host.record_write(order, self.request.shard, map_epoch);
         }
+    }
+
+    /// Returns the origin of a write that was forwarded before this node became the primary.
+    fn local_origin(&self) -> Option<Origin> {
+        self.doubt.as_ref().map(|doubt| Origin {
+            sender: self.calls.host.me,
+            id: doubt.id,
+            first_epoch: Some(doubt.epoch),
+            settled_below: self.calls.remote.settled_below(),
+        })
     }
 }
 
@@ -99,35 +166,37 @@ impl ShardCall for PrimaryCall {
     type Target = PrimaryRoute;
 
     fn timeouts(&self) -> &Timeouts {
-        self.dispatcher.host.context.timeouts()
+        self.calls.host.context.timeouts()
     }
 
     fn outlook(&self) -> Outlook {
-        let quorum_heard_us = self.dispatcher.host.quorum_heard_us();
-        Outlook { has_client: self.order.is_connected(), quorum_heard_us }
+        let has_client = self.order.as_ref().is_some_and(PipelineOrder::is_connected);
+        Outlook { has_client, quorum_heard_us: self.calls.host.quorum_heard_us() }
     }
 
     async fn try_local(&mut self, deadline: &Deadline) -> Option<Next> {
-        let Dispatcher { host, executor, .. } = &*self.dispatcher;
+        let ShardCalls { host, executor, .. } = &*self.calls;
         let ShardWork { shard, ref work, .. } = self.request;
         if host.context.is_closing() {
-            return Some(Next::Reply(unanswered(false)));
+            return Some(Next::Reply(unanswered(self.doubt.is_some())));
         }
         let Some(keyspace) = host.keyspace(shard.keyspace) else {
             return Some(Next::Reply(dropped()));
         };
         let map_epoch = host.map_epoch.get();
-        let result = executor.execute_work(&keyspace, shard, work, now());
+        let result =
+            executor.execute_work(&keyspace, shard, work, self.local_origin().as_ref(), now());
         drop(keyspace);
         match result {
             Ok(executed) => {
                 self.record_write(map_epoch);
                 self.permit = None;
-                let execution = self.dispatcher.reply_when_committed(shard, executed);
+                let execution = self.calls.reply_when_committed(shard, executed);
                 Some(Next::Reply(execution.reply().await))
             }
             Err(NotExecuted::Locked(_)) => {
-                let result = executor.submit_locally(shard, work.clone()).await;
+                let result = executor.submit_locally(shard, work.clone(), self.local_origin());
+                let result = result.await;
                 Some(self.settle(result, map_epoch))
             }
             Err(NotExecuted::MustWait) => {
@@ -141,18 +210,23 @@ impl ShardCall for PrimaryCall {
 
     fn route(&mut self) -> Result<PrimaryRoute, Next> {
         self.was_locked = false;
-        if let Some(moved) = self.dispatcher.moved(&self.request, &self.order) {
+        if let Some(moved) = self.order.as_ref().and_then(|it| self.calls.moved(&self.request, it))
+        {
             return Err(Next::Reply(moved));
         }
-        self.dispatcher.host.route(self.request.shard, now()).ok_or(Next::RetryAfterPause)
+        self.calls.host.route(self.request.shard, now()).ok_or(Next::RetryAfterPause)
     }
 
     async fn forward(&mut self, to: PrimaryRoute, deadline: &Deadline) -> Next {
-        let Dispatcher { host, remote, .. } = &*self.dispatcher;
+        let ShardCalls { host, remote, .. } = &*self.calls;
         let (work, map_epoch) = (&self.request.work, host.map_epoch.get());
-        let Some(response) = remote.send(to, &work.encode(), work.is_write(), *deadline) else {
-            return Next::RetryAfterPause;
+        let encoded = match &self.doubt {
+            Some(doubt) => work.encode_repeat(doubt.id, doubt.epoch),
+            None => work.encode(),
         };
+        let sent = remote.send(to, &encoded, RequestKind::of(work.is_write()), *deadline);
+        drop(encoded);
+        let Some(response) = sent else { return Next::RetryAfterPause };
         match response.await {
             Ok(result) => self.settle(result, map_epoch),
             Err(_) if self.request.is_repeatable => Next::RetryAfterPause,
@@ -167,11 +241,14 @@ impl ShardCall for PrimaryCall {
     }
 
     fn timeout_error(&self) -> Reply {
-        match self.was_locked {
-            true => {
-                ErrorKind::TryAgain.reply("a transaction has locked the key; nothing was changed")
-            }
-            false => unanswered(false),
+        if self.was_locked && self.doubt.is_none() {
+            ErrorKind::TryAgain.reply("a transaction has locked the key; nothing was changed")
+        } else {
+            unanswered(self.doubt.is_some())
         }
     }
+}
+
+pub(super) fn dropped() -> Reply {
+    Reply::error("ERR the keyspace has been dropped")
 }

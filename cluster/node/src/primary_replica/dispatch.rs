@@ -7,30 +7,27 @@
 use std::rc::Rc;
 
 use evenkeel_core::consensus::ReplicaId;
-use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
+use evenkeel_core::placement::catalog::KeyspaceId;
 use evenkeel_wire::peer::primary_replica::EncodedWork;
 use evenkeel_wire::reply::Reply;
 use futures_util::future::OptionFuture;
-use tokio::sync::oneshot;
 
 use super::across_shards::CacheCoordinator;
-use super::call::{PrimaryCall, ShardWork};
-use super::forward::{Forwarded, PrimaryRoute, RemotePrimaries};
+use super::call::{PrimaryCall, ShardCalls, ShardWork, dropped};
+use super::forward::{Forwarded, PrimaryRoute, RemotePrimaries, RequestKind};
 use super::host::Host;
 use super::keyspace::Keyspace;
 use super::parts::merge;
 use super::primary::Executor;
-use super::replies::{Executed, unanswered};
-use super::uncommitted::Recipient;
+use super::replies::unanswered;
 use super::value_sizes::expect_values;
 use super::work::Work;
 use crate::api::Execution;
 use crate::command::scatter::Plan;
 use crate::command::{Invocation, OwnedInvocation};
-use crate::config::ClusterMode;
 use crate::context::{Feature, now};
 use crate::pipeline::{Caller, Entry, Kind, Permit, PipelineOrder, Slots};
-use crate::router::split::{self, Division, stopping_error};
+use crate::router::split::{self, Division};
 use crate::types::string::string_size_max;
 
 /// Gets the commands of this node's clients executed.
@@ -39,6 +36,7 @@ pub(crate) struct Dispatcher {
     pub(super) host: Rc<Host>,
     pub(super) executor: Rc<Executor>,
     pub(super) remote: Rc<RemotePrimaries>,
+    pub(super) calls: Rc<ShardCalls>,
     pub(super) coordinator: Rc<CacheCoordinator>,
 }
 
@@ -122,14 +120,15 @@ impl Dispatcher {
         let shard = keyspace.shard_of(slot);
         if keyspace.is_primary(slot)
             && slots.as_slice().iter().all(|slot| order.write_may_run(*slot))
-            && let Ok(executed) = self.executor.execute_command(keyspace, shard, command, now())
+            && let Ok(executed) =
+                self.executor.execute_command(keyspace, shard, command, None, now())
         {
             if is_write {
                 self.host.record_write(order, shard, self.host.map_epoch.get());
             }
-            return self.reply_when_committed(shard, executed);
+            return self.calls.reply_when_committed(shard, executed);
         }
-        let route = (!self.redirects())
+        let route = (!self.calls.redirects())
             .then(|| self.host.route(shard, self.host.wakeup.round_time()))
             .flatten();
         match (order.enter(Kind::Write, slots), route) {
@@ -163,11 +162,11 @@ impl Dispatcher {
         order: &PipelineOrder,
     ) -> Execution {
         let deadline = self.host.context.timeouts().start_at(self.host.wakeup.round_time().0, None);
-        let result = self.remote.send(route, &work, is_write, deadline);
+        let result = self.remote.send(route, &work, RequestKind::of(is_write), deadline);
         let (this, order) = (Rc::clone(self), order.clone());
         let (shard, map_epoch) = (route.shard, self.host.map_epoch.get());
         Execution::Pending(Box::pin(async move {
-            match OptionFuture::from(result).await {
+            let doubt = match OptionFuture::from(result).await {
                 Some(Ok(Forwarded::Reply(reply))) => {
                     if is_write {
                         this.host.record_write(&order, shard, map_epoch);
@@ -175,12 +174,14 @@ impl Dispatcher {
                     return reply;
                 }
                 Some(Err(_)) if is_write => return unanswered(true),
-                Some(Ok(Forwarded::Refused | Forwarded::Locked) | Err(_)) | None => (),
-            }
+                Some(Ok(Forwarded::InDoubt(doubt))) => Some(doubt),
+                Some(Ok(Forwarded::Refused | Forwarded::Locked) | Err(_)) | None => None,
+            };
             let work =
                 Work::decode(work.decode()).expect("the command was valid when it was encoded");
             let work = ShardWork { shard, work, is_repeatable: !is_write, slot: None };
-            Box::pin(PrimaryCall::new(this, work, order, Some(permit)).run(deadline)).await
+            let call = PrimaryCall::new(&this.calls, work, Some(order), Some(permit)).after(doubt);
+            Box::pin(call.run(deadline)).await
         }))
     }
 
@@ -192,11 +193,7 @@ impl Dispatcher {
         permit: Option<Permit>,
     ) -> impl Future<Output = Reply> + use<> {
         let deadline = caller.deadline(&self.host.context);
-        PrimaryCall::new(Rc::clone(self), work, caller.order, permit).run(deadline)
-    }
-
-    pub(super) fn redirects(&self) -> bool {
-        self.host.context.config().mode == ClusterMode::Redirect
+        PrimaryCall::new(&self.calls, work, Some(caller.order), permit).run(deadline)
     }
 
     pub(super) fn start(
@@ -205,7 +202,7 @@ impl Dispatcher {
         entry: Entry,
         order: &PipelineOrder,
     ) -> Execution {
-        if let (Entry::Now(_), Some(moved)) = (&entry, self.moved(&call, order)) {
+        if let (Entry::Now(_), Some(moved)) = (&entry, self.calls.moved(&call, order)) {
             return Execution::Done(moved);
         }
         let (this, caller) = (Rc::clone(self), Caller::new(order).queued());
@@ -215,27 +212,8 @@ impl Dispatcher {
         }))
     }
 
-    pub(super) fn reply_when_committed(&self, shard: ShardId, executed: Executed) -> Execution {
-        if executed.awaits.is_none() {
-            return Execution::Done(executed.reply);
-        }
-        let (sender, receiver) = oneshot::channel();
-        self.host.replies.hold(shard, executed, Recipient::Client(sender));
-        Execution::Pending(Box::pin(async { receiver.await.unwrap_or_else(|_| stopping_error()) }))
-    }
-
-    /// Returns the `MOVED` reply for a call, if clients are redirected to its primary.
-    pub(super) fn moved(&self, call: &ShardWork, order: &PipelineOrder) -> Option<Reply> {
-        let slot = call.slot.filter(|_| self.redirects() && !order.never_redirects())?;
-        self.host.placement.moved(slot, self.host.route(call.shard, now())?.primary.node)
-    }
-
     /// Returns the primary of a hash slot, if it is another node and reachable.
     pub(crate) fn remote_primary(&self, id: KeyspaceId, slot: u16) -> Option<ReplicaId> {
         Some(self.host.route(self.host.keyspace(id)?.shard_of(slot), now())?.primary.node)
     }
-}
-
-pub(super) fn dropped() -> Reply {
-    Reply::error("ERR the keyspace has been dropped")
 }

@@ -33,12 +33,22 @@ impl PrimaryReplica {
             Message::Batch(batch) => replica::on_batch(host, from, batch, u64::MAX),
             Message::BatchAtEpoch(batch, epoch) => replica::on_batch(host, from, batch, epoch),
             Message::Ack(ack) => self.on_ack(from, name, ack),
-            Message::Requests(requests) => self.server.on_requests(from, from, requests),
-            Message::Responses(responses) => self.remote.on_responses(from, responses),
             Message::MissingTables(missing) => host.on_missing_tables(from, &missing),
             Message::ValueSize(size) => host.value_sizes.on_report(host, from, size),
             Message::Relayed(relayed) => self.on_relayed(from, relayed),
             Message::Proposal(command) => self.proposer.on_proposal(from, &command),
+            other => self.on_relayable(from, from, other),
+        }
+    }
+
+    /// Handles a frame of a kind that another node, `last_hop`, may have passed on.
+    fn on_relayable(&self, from: ReplicaId, last_hop: ReplicaId, message: Message) {
+        match message {
+            Message::Requests(requests) => self.server.on_requests(from, last_hop, requests, None),
+            Message::RepeatableRequests(requests, settled_below) => {
+                self.server.on_requests(from, last_hop, requests, Some(settled_below));
+            }
+            Message::Responses(responses) => self.remote.on_responses(from, responses),
             _ => tracing::debug!("ignored an unexpected frame"),
         }
     }
@@ -75,14 +85,10 @@ impl PrimaryReplica {
                 Probe::RequestRelayed.reach();
                 self.host.peers.send_primary_replica(to, &Message::Relayed(relayed));
             }
-        } else if self.host.placement.map().node(from).is_some() {
-            match relayed.into_message() {
-                Some(Message::Requests(requests)) => {
-                    self.server.on_requests(from, sender, requests)
-                }
-                Some(Message::Responses(responses)) => self.remote.on_responses(from, responses),
-                _ => tracing::debug!("ignored an unexpected frame"),
-            }
+        } else if self.host.placement.map().node(from).is_some()
+            && let Some(message) = relayed.into_message()
+        {
+            self.on_relayable(from, sender, message);
         }
     }
 
@@ -102,6 +108,7 @@ impl PrimaryReplica {
             for keyspace in host.keyspaces.borrow().values() {
                 self.executor.participant.expire_participations(keyspace);
                 host.end_waiting(keyspace, |waiting| waiting.until_us <= now.0);
+                host.expire_receipts(keyspace, now);
             }
             host.wake_for_transfers();
             if has_listener() {

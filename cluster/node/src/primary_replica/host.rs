@@ -156,13 +156,6 @@ impl Host {
         VERSION_CACHE <= self.placement.map().catalog().version()
     }
 
-    /// Deletes this node's keys of a shard.
-    pub(super) fn discard(&self, id: ShardId) {
-        if let Some(keyspace) = self.keyspaces.borrow().get(&id.keyspace) {
-            keyspace.discard(id.shard);
-        }
-    }
-
     /// Prefetches the keys of a frame, each given with its keyspace id. Only one keyspace is
     /// covered, and a single key gains nothing.
     pub(super) fn prefetch<'a>(&self, keys: impl Iterator<Item = (u16, &'a [u8])> + Clone) {
@@ -298,6 +291,7 @@ impl Host {
         }
         drop(keyspaces);
         self.step(Input::Map(&map));
+        self.adopt_histories();
         for (_, keyspace) in dropped {
             self.end_waiting(&keyspace, |_| true);
             *keyspace.participations() = Default::default();
@@ -330,7 +324,10 @@ impl Host {
             Effect::Refill(id, to, epoch) => self.start_refill(id, to, epoch),
             Effect::Discard(id) => {
                 ProtocolEvent::CopyDiscarded(id, self.core.borrow().map()).emit();
-                self.discard(id);
+                if let Some(keyspace) = self.keyspaces.borrow().get(&id.keyspace) {
+                    keyspace.discard(id.shard);
+                    keyspace.clear_history(id.shard);
+                }
             }
             Effect::Committed(id, round) => for_replies.push((id, Some(round))),
             Effect::Deposed(id) => {

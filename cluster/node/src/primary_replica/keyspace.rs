@@ -17,6 +17,7 @@ use super::across_shards::Participations;
 use super::hot_keys::ReportedReads;
 use super::incoming::Incoming;
 use super::locks::Locks;
+use super::receipts::Receipts;
 use crate::cache::LocalCache;
 use crate::context::now;
 use crate::diagnostics::observe::digest;
@@ -37,6 +38,7 @@ pub(super) struct Keyspace {
     incoming: RefCell<Incoming>,
     locks: RefCell<Locks>,
     participations: RefCell<Participations>,
+    receipts: RefCell<Receipts>,
     /// By shard.
     terms: Box<[Cell<Term>]>,
 }
@@ -49,6 +51,8 @@ struct Term {
     last_loss: u64,
     /// The primary is on this node.
     is_local: bool,
+    /// The epoch at which the history of this node's copy begins, if it has one.
+    history_start: Option<u64>,
 }
 
 impl Keyspace {
@@ -65,6 +69,7 @@ impl Keyspace {
             incoming: RefCell::default(),
             locks: RefCell::default(),
             participations: RefCell::default(),
+            receipts: RefCell::new(Receipts::new(shard_count)),
             cache,
             terms,
         })
@@ -74,7 +79,7 @@ impl Keyspace {
         self.is_replicated.set(1 < entry.replicas);
         let primaries = entry.shards.iter().flat_map(|it| &it.primary);
         for ((shard, term), new) in (0..).zip(&self.terms).zip(primaries) {
-            let Term { epoch, last_loss, .. } = term.get();
+            let Term { epoch, last_loss, history_start, .. } = term.get();
             if new.epoch != epoch {
                 if !PlantedBug::LeaseOutlivesPrimary.is_planted() {
                     self.cache.end_leases_in(self.slots_of(shard));
@@ -89,6 +94,7 @@ impl Keyspace {
                 epoch: new.epoch,
                 is_local: new.node == me,
                 last_loss: if is_kept { last_loss } else { new.epoch },
+                history_start,
             });
         }
         if !self.is_sync.replace(entry.acks == Acks::Sync) {
@@ -111,6 +117,32 @@ impl Keyspace {
     #[inline]
     pub(super) fn epoch_of(&self, shard: u16) -> u64 {
         self.terms[usize::from(shard)].get().epoch
+    }
+
+    pub(super) fn history_start(&self, shard: u16) -> Option<u64> {
+        self.terms[usize::from(shard)].get().history_start
+    }
+
+    /// Returns whether this node's copy of a shard has all that was committed from this epoch on.
+    pub(super) fn has_history_since(&self, shard: u16, epoch: u64) -> bool {
+        self.history_start(shard).is_some_and(|start| start <= epoch)
+    }
+
+    /// Records that this node's copy of a shard has all that was committed from this epoch on.
+    pub(super) fn extend_history(&self, shard: u16, epoch: u64) {
+        let history_start = Some(self.history_start(shard).map_or(epoch, |it| it.min(epoch)));
+        self.terms[usize::from(shard)].update(|term| Term { history_start, ..term });
+    }
+
+    /// Must be called when this node gives up its copy of a shard. A flush keeps the history.
+    pub(super) fn clear_history(&self, shard: u16) {
+        self.terms[usize::from(shard)].update(|term| Term { history_start: None, ..term });
+        self.receipts().clear(shard);
+    }
+
+    #[inline]
+    pub(super) fn receipts(&self) -> RefMut<'_, Receipts> {
+        self.receipts.borrow_mut()
     }
 
     pub(super) fn is_sync(&self) -> bool {

@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_core::placement::catalog::ShardId;
 
+use super::receipts::Origin;
 use super::uncommitted::Recipient;
 use super::work::Work;
 use crate::diagnostics::observe::digest;
@@ -36,6 +37,7 @@ pub(super) struct Locks {
 pub(super) struct Waiting {
     pub(super) shard: ShardId,
     pub(super) work: Work,
+    pub(super) origin: Option<Origin>,
     pub(super) recipient: Recipient,
     pub(super) keys: Vec<KeyId>,
     pub(super) until_us: u64,

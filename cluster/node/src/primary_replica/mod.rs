@@ -8,15 +8,16 @@
 //! | `PrimaryReplica` | `driver`, `replica`, `messages` | background tasks and peer frames; applying batches |
 //! | `FlushAll` | `flush_all` | `FLUSHALL` of the in-memory keyspaces of all nodes |
 //! | `Proposer` | `proposals` | changes of the placement map |
-//! | `Dispatcher` | `dispatch`, `call`, `parts`, `all_keys`, `transaction`, `wait` | the commands of this node's clients |
+//! | `Dispatcher` | `dispatch`, `parts`, `all_keys`, `transaction`, `wait` | the commands of this node's clients |
 //! | `CacheCoordinator` | `across_shards` | their transactions across shards |
+//! | `ShardCalls` | `call` | the attempts of one request |
 //! | `RemotePrimaries` | `forward` | requests to other nodes |
 //! | `Server` | `serve` | requests from other nodes |
 //! | `Executor` | `primary`, `waiting`, `work` | executing a request, or queuing it behind a lock |
 //! | `Participant` | `across_shards` | the steps of transactions across shards |
-//! | `Host` | `host`, `stream`, `large_writes`, `refill`, `table_copies`, `hot_keys`, `outbox`, `value_sizes` | the core, and the streams to the replicas |
+//! | `Host` | `host`, `stream`, `history`, `large_writes`, `refill`, `table_copies`, `hot_keys`, `outbox`, `value_sizes` | the core, and the streams to the replicas |
 //! | `Replies` | `replies`, `uncommitted` | replies that wait for the replicas, and responses to other nodes |
-//! | `Keyspace` | `keyspace`, `incoming`, `locks` | this node's part of one keyspace |
+//! | `Keyspace` | `keyspace`, `incoming`, `locks`, `receipts` | this node's part of one keyspace |
 //!
 //! **Invariant.** With `acks sync`, no reply shows a write, or acknowledges one, before every
 //! in-sync replica has applied it.
@@ -24,6 +25,7 @@
 use std::rc::Rc;
 
 use self::across_shards::CacheCoordinator;
+use self::call::ShardCalls;
 use self::dispatch::Dispatcher;
 use self::flush_all::FlushAll;
 use self::forward::RemotePrimaries;
@@ -46,6 +48,7 @@ mod dispatch;
 mod driver;
 mod flush_all;
 mod forward;
+mod history;
 mod host;
 mod hot_keys;
 mod incoming;
@@ -57,6 +60,7 @@ mod outbox;
 mod parts;
 mod primary;
 mod proposals;
+mod receipts;
 mod refill;
 mod replica;
 mod replies;
@@ -98,11 +102,13 @@ impl PrimaryReplica {
         let executor = Executor::new(&host);
         let server = Server::new(&host, &executor);
         let remote = RemotePrimaries::new(&host);
+        let calls = ShardCalls::new(&executor, &remote);
         let coordinator = CacheCoordinator::new(&executor, &remote);
         let dispatcher = Rc::new(Dispatcher {
             host: Rc::clone(&host),
             executor: Rc::clone(&executor),
             remote: Rc::clone(&remote),
+            calls,
             coordinator: Rc::clone(&coordinator),
         });
         let proposer = Proposer::new(&host, client);

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use evenkeel_core::consensus::Micros;
 use evenkeel_core::placement::catalog::{KeyspaceId, ShardId};
 use evenkeel_core::placement::slots;
+use evenkeel_core::primary_replica::Serving;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::peer::primary_replica::Entry;
 use evenkeel_wire::reply::Reply;
@@ -14,6 +15,7 @@ use super::across_shards::{Participant, leave_transactions};
 use super::host::Host;
 use super::keyspace::Keyspace;
 use super::locks::KeyId;
+use super::receipts::Origin;
 use super::replies::Executed;
 use super::waiting::NotExecuted::{self, MustWait, Unavailable};
 use super::waiting::check_unlocked;
@@ -103,17 +105,25 @@ impl Executor {
         true
     }
 
-    /// Executes a request that arrived before `now`.
+    /// Executes a request that arrived before `now`. A write with an origin leaves a receipt.
     pub(super) fn execute_work(
         &self,
         keyspace: &Keyspace,
         id: ShardId,
         work: &Work,
+        origin: Option<&Origin>,
         now: Micros,
     ) -> Result<Executed, NotExecuted> {
+        if let Some(executed) = self.host.earlier_result(keyspace, id, origin, now)? {
+            return Ok(executed);
+        }
         match work {
-            Work::Command(command) => self.execute_command(keyspace, id, &command.borrowed(), now),
-            Work::Transaction(transaction) => self.execute_transaction(keyspace, id, transaction),
+            Work::Command(command) => {
+                self.execute_command(keyspace, id, &command.borrowed(), origin, now)
+            }
+            Work::Transaction(transaction) => {
+                self.execute_transaction(keyspace, id, transaction, origin)
+            }
             Work::Watch(key) => {
                 let epoch = self.host.serving(id, false, now).ok_or(Unavailable)?.epoch;
                 check_unlocked(keyspace, [&key[..]])?;
@@ -124,7 +134,8 @@ impl Executor {
                 Ok(Executed::once_committed(&self.host.serving(id, false, now).ok_or(Unavailable)?))
             }
             Work::ReadWithAge(command) => {
-                let mut executed = self.execute_command(keyspace, id, &command.borrowed(), now)?;
+                let mut executed =
+                    self.execute_command(keyspace, id, &command.borrowed(), None, now)?;
                 let times =
                     command.borrowed().keys().map(|key| keyspace.locks().last_commit_us(key));
                 let age = Reply::Integer(now.0.saturating_sub(times.max().unwrap_or(0)) as i64);
@@ -143,6 +154,7 @@ impl Executor {
         keyspace: &Keyspace,
         id: ShardId,
         command: &Invocation<'_>,
+        origin: Option<&Origin>,
         now: Micros,
     ) -> Result<Executed, NotExecuted> {
         let (is_write, cache) = (command.is_write(), keyspace.cache());
@@ -155,6 +167,8 @@ impl Executor {
             let slot = slots::slot(key);
             if cache.set(slot, key, value) {
                 self.host.replicate_put(keyspace, slot, key, value);
+                let replicate = |entry: &Entry<'_>| self.host.replicate(id, entry);
+                Host::keep_receipt(keyspace, id, origin, &Reply::OK, replicate);
                 return Ok(self.host.finish_write(keyspace, id, Reply::OK, now));
             }
         }
@@ -162,7 +176,7 @@ impl Executor {
         let reply = match command.over_all_keys() {
             Some(AllKeys::FlushDb | AllKeys::FlushAll) => {
                 leave_transactions(&self.host, id, true);
-                self.host.discard(id);
+                keyspace.discard(id.shard);
                 cache.record_clear();
                 self.host.replicate(id, &Entry::Clear { shard: id.shard });
                 Reply::OK
@@ -184,29 +198,38 @@ impl Executor {
                 .ok_or(MustWait)?,
         };
         if !serving.has_followers {
+            Host::keep_receipt(keyspace, id, origin.filter(|_| is_write), &reply, |_| ());
             return Ok(Executed::at_once(reply));
+        } else if !is_write {
+            return Ok(self.finish_read(keyspace, &serving, command, reply));
         }
-        if is_write {
-            match command.keys().nth(1) {
-                None => self.host.replicate_keys(keyspace, id, command.keys(), version_before),
-                Some(_) => self.host.replicate_keys(
-                    keyspace,
-                    id,
-                    BTreeSet::from_iter(command.keys()),
-                    version_before,
-                ),
-            }
-            return Ok(self.host.finish_write(keyspace, id, reply, now));
+        self.host.add_receipt(keyspace, id, origin, &reply);
+        if command.keys().nth(1).is_none() {
+            self.host.replicate_keys(keyspace, id, command.keys(), version_before);
+        } else {
+            let distinct = BTreeSet::from_iter(command.keys());
+            self.host.replicate_keys(keyspace, id, distinct, version_before);
         }
+        Ok(self.host.finish_write(keyspace, id, reply, now))
+    }
+
+    /// Reports a command's reads to the replicas, and finds the write that its reply must wait for.
+    fn finish_read(
+        &self,
+        keyspace: &Keyspace,
+        serving: &Serving,
+        command: &Invocation<'_>,
+        reply: Reply,
+    ) -> Executed {
         let uncommitted = self.host.replies.uncommitted();
         let rounds = command.keys().map(|key| {
             let slot = slots::slot(key);
-            self.host.report_read(keyspace, &serving, slot, key);
-            uncommitted.last_write(slot, &serving)
+            self.host.report_read(keyspace, serving, slot, key);
+            uncommitted.last_write(slot, serving)
         });
         let round = rounds.max().unwrap_or(serving.written);
         let awaits = (keyspace.is_sync() && serving.committed < round).then_some(round);
-        Ok(Executed { reply, awaits, is_write })
+        Executed { reply, awaits, is_write: false }
     }
 
     fn execute_transaction(
@@ -214,6 +237,7 @@ impl Executor {
         keyspace: &Keyspace,
         id: ShardId,
         transaction: &Transaction,
+        origin: Option<&Origin>,
     ) -> Result<Executed, NotExecuted> {
         let (now, cache, is_write) = (now(), keyspace.cache(), !transaction.only_reads());
         let serving = self
@@ -241,10 +265,12 @@ impl Executor {
             .ok_or(MustWait)?;
         if let Some(key) = effects.foreign_key.as_ref().filter(|key| is_in_shard(key)) {
             return Err(NotExecuted::Locked(KeyId::of(key)));
-        } else if !serving.has_followers
-            || effects.foreign_key.is_some()
-                && self.host.context.supports(Feature::CacheTransactions)
+        } else if effects.foreign_key.is_some()
+            && self.host.context.supports(Feature::CacheTransactions)
         {
+            return Ok(Executed::at_once(reply));
+        } else if !serving.has_followers {
+            Host::keep_receipt(keyspace, id, origin.filter(|_| is_write), &reply, |_| ());
             return Ok(Executed::at_once(reply));
         }
         for (key, _) in effects.keys.iter().filter(|(_, it)| !it.is_target) {
@@ -254,6 +280,7 @@ impl Executor {
             let must_wait = keyspace.is_sync() && serving.committed < serving.written;
             return Ok(Executed { reply, awaits: must_wait.then_some(serving.written), is_write });
         }
+        self.host.add_receipt(keyspace, id, origin, &reply);
         self.host.replicate_keys(keyspace, id, effects.targets(), version_before);
         Ok(self.host.finish_write(keyspace, id, reply, now))
     }

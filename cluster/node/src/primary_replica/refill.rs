@@ -32,9 +32,7 @@ impl Host {
         let entry = Entry::Refill { shard: id.shard, epoch };
         self.outbox.borrow_mut().add_entry(to, id.keyspace, &entry);
         if let Some(keyspace) = self.keyspaces.borrow().get(&id.keyspace) {
-            for mark in keyspace.participations().marks(id.shard) {
-                self.outbox.borrow_mut().add_entry(to, id.keyspace, &mark);
-            }
+            self.copy_history(keyspace, id, to);
         }
         self.refills.borrow_mut().insert((to, id), None);
         self.large_writes.borrow_mut().skip(id, to);

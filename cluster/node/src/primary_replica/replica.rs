@@ -14,6 +14,7 @@ use evenkeel_wire::peer::primary_replica::{self as wire, Entries, Entry, Message
 use super::host::Host;
 use super::keyspace::Keyspace;
 use super::messages;
+use super::receipts::Origin;
 
 /// `map_epoch` is that of the sender's map.
 pub(super) fn on_batch(host: &Host, from: ReplicaId, batch: wire::Batch, map_epoch: u64) {
@@ -73,9 +74,7 @@ fn apply(host: &Host, keyspace: &Keyspace, from: Process, map_epoch: u64, entry:
             }
         }
         Entry::Touch { key } => _ = keyspace.cache().store_mut().touch(slots::slot(key), key),
-        Entry::Clear { shard } if follows(keyspace.shard(shard)) => {
-            host.discard(keyspace.shard(shard));
-        }
+        Entry::Clear { shard } if follows(keyspace.shard(shard)) => keyspace.discard(shard),
         Entry::Table { shard, id, change } if follows(keyspace.shard(shard)) => {
             keyspace.change_table(shard, id, change);
         }
@@ -90,14 +89,37 @@ fn apply(host: &Host, keyspace: &Keyspace, from: Process, map_epoch: u64, entry:
                 }
             }
         }
-        Entry::Mark { key, transaction } if let Some(slot) = slot_of(key) => {
-            keyspace.incoming().mark(keyspace.shard_of(slot).shard, transaction, key);
-        }
-        Entry::Unmark { shard, transaction } if follows(keyspace.shard(shard)) => {
-            keyspace.incoming().unmark(shard, transaction);
-        }
         Entry::Refill { shard, epoch } => {
             host.step(Input::Refill(from, keyspace.shard(shard), epoch));
+            // A primary below cluster version 5 sends no `History`.
+            if host.core.borrow().follows(keyspace.shard(shard), from) {
+                keyspace.extend_history(shard, keyspace.epoch_of(shard));
+            }
+        }
+        other => apply_to_history(keyspace, other, follows),
+    }
+}
+
+/// Applies an entry that changes no key.
+#[inline]
+fn apply_to_history(keyspace: &Keyspace, entry: Entry<'_>, follows: impl Fn(ShardId) -> bool) {
+    let follows = |shard| follows(keyspace.shard(shard));
+    match entry {
+        Entry::Receipt { .. } if PlantedBug::ReceiptNotReplicated.is_planted() => (),
+        Entry::Receipt { shard, node, run_id, id, floor, reply } if follows(shard) => {
+            keyspace.receipts().add(shard, &Origin::of_entry(node, run_id, id, floor), reply);
+        }
+        Entry::History { shard, since_epoch } if follows(shard) => {
+            keyspace.extend_history(shard, since_epoch);
+        }
+        Entry::Mark { key, transaction } => {
+            let shard = keyspace.shard_of(slots::slot(key)).shard;
+            if follows(shard) {
+                keyspace.incoming().mark(shard, transaction, key);
+            }
+        }
+        Entry::Unmark { shard, transaction } if follows(shard) => {
+            keyspace.incoming().unmark(shard, transaction);
         }
         _ => (),
     }

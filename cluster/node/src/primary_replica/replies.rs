@@ -16,7 +16,7 @@ use evenkeel_wire::reply::Reply;
 use super::outbox::{FRAME_BYTES, find_or_push, send_frame};
 use super::uncommitted::{Held, Recipient, Uncommitted};
 use super::wakeup::Wakeup;
-use crate::context::{NodeContext, Outlook, PLACEMENT_GROUP};
+use crate::context::{Feature, NodeContext, Outlook, PLACEMENT_GROUP};
 use crate::encoding;
 use crate::evaluation::REPLY_SIZE_MAX;
 use crate::placement::Placement;
@@ -30,6 +30,9 @@ const RESPONSE_BYTES_MAX: usize = REPLY_SIZE_MAX + 512 * 1024;
 
 /// A larger `Replies::buffer` is freed after use.
 const RETAINED_BYTES_MAX: usize = 16 * 1024;
+
+/// The response to a write that was executed but not committed.
+pub(super) const IN_DOUBT: &[u8] = b"?";
 
 /// A request that the primary has executed.
 pub(super) struct Executed {
@@ -101,12 +104,12 @@ impl Replies {
         }
     }
 
-    /// Replaces a shard's held replies by errors.
+    /// Gives up a shard's held replies.
     pub(super) fn fail_all(&self, id: ShardId) {
         self.fail_while(id, |_| true);
     }
 
-    /// Replaces the held replies whose deadline has passed by errors. With a quorum, a primary can remove a
+    /// Gives up the held replies whose deadline has passed. With a quorum, a primary can remove a
     /// replica that does not answer.
     pub(super) fn fail_overdue(&self) {
         let outlook = || Outlook {
@@ -207,7 +210,14 @@ impl Replies {
         let next = || self.uncommitted_mut().pop_if(id, &has_failed);
         while let Some(held) = next() {
             Probe::HeldReplyFailed.reach_if(|| held.is_write);
-            self.deliver(held.recipient, unanswered(held.is_write));
+            // Another node can ask the shard's next primary.
+            match held.recipient {
+                Recipient::Peer(to, id) if !held.is_write => self.refuse(to, id),
+                Recipient::Peer(to, id) if self.context.supports(Feature::Receipts) => {
+                    self.add_response(to, id, IN_DOUBT);
+                }
+                recipient => self.deliver(recipient, unanswered(held.is_write)),
+            }
         }
     }
 }

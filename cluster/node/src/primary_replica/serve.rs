@@ -1,7 +1,8 @@
 //! Serves the requests of other nodes.
 //!
 //! **Invariant.** A request is executed at most once, only in the epoch that it names, and never after
-//! a later request of its sender that names one of its keys.
+//! a later request of its sender that names one of its keys. A write that is sent again is a new request, and its
+//! receipt keeps it from taking effect twice.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -22,6 +23,7 @@ use evenkeel_wire::reply::{Protocol, write_bulk, write_null};
 use super::host::Host;
 use super::keyspace::Keyspace;
 use super::primary::Executor;
+use super::receipts::Origin;
 use super::uncommitted::Recipient;
 use super::waiting::NotExecuted::{self, Unavailable};
 use super::work::Work;
@@ -46,7 +48,14 @@ impl Server {
         Server { host: Rc::clone(host), executor: Rc::clone(executor), latest: RefCell::default() }
     }
 
-    pub(super) fn on_requests(&self, from: ReplicaId, last_hop: ReplicaId, requests: Requests) {
+    /// With `settled_below`, the writes leave receipts.
+    pub(super) fn on_requests(
+        &self,
+        from: ReplicaId,
+        last_hop: ReplicaId,
+        requests: Requests,
+        settled_below: Option<u64>,
+    ) {
         let replies = &self.host.replies;
         replies.record_hop(from, last_hop);
         let Requests { run_id, requests } = requests;
@@ -65,7 +74,7 @@ impl Server {
                 continue;
             }
             *latest = RequestId { from, id: request.id };
-            match self.serve(from, request, replies.has_space(last_hop), now) {
+            match self.serve(from, request, settled_below, replies.has_space(last_hop), now) {
                 Ok(()) => (),
                 Err(NotExecuted::MustWait) => self.refuse_in_turn(*latest),
                 Err(_) => replies.refuse(from, latest.id),
@@ -85,7 +94,8 @@ impl Server {
     fn serve(
         &self,
         from: Process,
-        request: Request,
+        mut request: Request,
+        settled_below: Option<u64>,
         has_space: bool,
         now: Micros,
     ) -> Result<(), NotExecuted> {
@@ -104,14 +114,28 @@ impl Server {
             return Ok(());
         }
         let recipient = Recipient::Peer(from, id);
+        let first = Work::take_repeat(&mut request);
+        let origin = settled_below.map(|settled_below| Origin {
+            sender: from,
+            id: first.map_or(id, |(first_id, _)| first_id),
+            first_epoch: first.map(|(_, epoch)| epoch),
+            settled_below,
+        });
         let is_in_shard = |key: &[u8]| keyspace.shard_of(slots::slot(key)) == shard;
         let error = match Work::decode(request) {
             Ok(Work::Step(step)) if has_space || step.is_urgent() => {
-                return self.executor.submit(&keyspace, shard, Work::Step(step), recipient, now);
+                return self.executor.submit(
+                    &keyspace,
+                    shard,
+                    Work::Step(step),
+                    None,
+                    recipient,
+                    now,
+                );
             }
             _ if !is_admitted => return Err(Unavailable),
             Ok(work) if work.is_within(is_in_shard) => {
-                return self.executor.submit(&keyspace, shard, work, recipient, now);
+                return self.executor.submit(&keyspace, shard, work, origin, recipient, now);
             }
             Ok(_) => ErrorKind::CrossSlot.error("a forwarded request has keys of another shard"),
             Err(error) => error,

@@ -11,8 +11,8 @@ use evenkeel_core::placement::slots;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
-use super::call::ShardWork;
-use super::dispatch::{Dispatcher, dropped};
+use super::call::{ShardWork, dropped};
+use super::dispatch::Dispatcher;
 use super::keyspace::Keyspace;
 use super::parts::merge;
 use super::value_sizes::expect_values;
@@ -53,7 +53,7 @@ impl Dispatcher {
             let work = Work::Transaction(transaction);
             let call = ShardWork { shard, work, is_repeatable, slot: Some(first) };
             return Ok(self.start(call, order.enter(Kind::Write, Slots::from_iter(slots)), order));
-        } else if self.redirects() {
+        } else if self.calls.redirects() {
             return refuse("");
         } else if !transaction.watches.is_empty() && !self.coordinates() {
             return refuse(": run `evenkeel cluster upgrade` to allow that with WATCH");
@@ -85,7 +85,7 @@ impl Dispatcher {
 
     /// Returns whether this node coordinates the commands of RESP clients.
     pub(crate) fn coordinates(&self) -> bool {
-        !self.redirects() && self.host.context.supports(Feature::CacheTransactions)
+        !self.calls.redirects() && self.host.context.supports(Feature::CacheTransactions)
     }
 
     /// Runs a transaction with a coordinator. The caller keeps the pipeline order.

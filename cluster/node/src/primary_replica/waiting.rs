@@ -12,6 +12,7 @@ use super::forward::Forwarded;
 use super::keyspace::Keyspace;
 use super::locks::{KeyId, Waiting};
 use super::primary::Executor;
+use super::receipts::Origin;
 use super::uncommitted::Recipient;
 use super::work::Work;
 use crate::context::now;
@@ -42,12 +43,13 @@ impl Executor {
         keyspace: &Keyspace,
         shard: ShardId,
         work: Work,
+        origin: Option<Origin>,
         recipient: Recipient,
         now: Micros,
     ) -> Result<(), NotExecuted> {
         let until_us =
             now.0 + WAIT_US_MAX.min(self.host.context.timeouts().request_timeout_us() / 6);
-        let request = Waiting { shard, work, recipient, keys: Vec::new(), until_us };
+        let request = Waiting { shard, work, origin, recipient, keys: Vec::new(), until_us };
         self.run_or_enqueue(keyspace, request, now).map_err(|refused| refused.reason)
     }
 
@@ -56,11 +58,13 @@ impl Executor {
         &self,
         shard: ShardId,
         work: Work,
+        origin: Option<Origin>,
     ) -> impl Future<Output = Forwarded> + use<> {
         let (sender, receiver) = oneshot::channel();
         if let Some(keyspace) = self.host.keyspace(shard.keyspace) {
             // A refusal drops the sender.
-            let _refused = self.submit(&keyspace, shard, work, Recipient::Client(sender), now());
+            let _refused =
+                self.submit(&keyspace, shard, work, origin, Recipient::Client(sender), now());
         }
         async { receiver.await.map_or(Forwarded::Refused, Forwarded::of) }
     }
@@ -107,7 +111,8 @@ impl Executor {
                 }
             }
         } else {
-            match self.execute_work(keyspace, request.shard, &request.work, now) {
+            let origin = request.origin.as_ref();
+            match self.execute_work(keyspace, request.shard, &request.work, origin, now) {
                 Ok(executed) => {
                     self.host.replies.hold(request.shard, executed, request.recipient);
                     return Ok(());

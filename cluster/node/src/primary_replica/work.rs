@@ -20,6 +20,9 @@ const WAIT: [&str; 3] = ["WAIT", "0", "0"];
 const READ_WITH_AGE: &str = "AGE";
 const STEP: &str = "STEP";
 
+/// Precedes a write that is sent again, with the id and the epoch of its first attempt. Needs cluster version 5.
+const REPEAT: &str = "REPEAT";
+
 #[derive(Debug, Clone)]
 pub(super) enum Work {
     /// A command over all keys covers this shard only.
@@ -80,6 +83,24 @@ impl Work {
             Work::Step(step) => single(&[STEP.into(), step.encode_to_vec().into()]),
             Work::AwaitCommit => single(&WAIT.map(Bytes::from)),
         }
+    }
+
+    /// Like `encode`, for a write whose attempt with this id and epoch may have been executed.
+    pub(super) fn encode_repeat(&self, id: u64, epoch: u64) -> EncodedWork {
+        let first = [id, epoch].map(u64::to_le_bytes).concat();
+        self.encode().after(List::of(&[REPEAT.into(), first.into()]))
+    }
+
+    /// Removes the arguments that `encode_repeat` has added, and returns the id and the epoch.
+    #[inline]
+    pub(super) fn take_repeat(request: &mut Request) -> Option<(u64, u64)> {
+        let [name, first, ..] = &request.arguments[..] else { return None };
+        if name != REPEAT {
+            return None;
+        }
+        let (&[id, epoch], []) = first.as_chunks::<8>() else { return None };
+        request.arguments.drain(..2);
+        Some((u64::from_le_bytes(id), u64::from_le_bytes(epoch)))
     }
 
     /// Returns the bytes of all arguments.

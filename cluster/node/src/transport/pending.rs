@@ -12,6 +12,8 @@ use tokio::sync::oneshot;
 pub(crate) struct PendingRequests<M, R> {
     /// Starts at a random number, so that a reply to an earlier process matches no request.
     last_id: Cell<u64>,
+    /// No pending request has a lower id.
+    lowest_id: Cell<u64>,
     entries: RefCell<HashTable<Entry<M, R>>>,
 }
 
@@ -30,7 +32,7 @@ pub(crate) struct PendingGuard<'a, M, R> {
 impl<M, R> Default for PendingRequests<M, R> {
     fn default() -> Self {
         let last_id = Cell::new(runtime::random_u64() >> 1);
-        PendingRequests { last_id, entries: RefCell::default() }
+        PendingRequests { lowest_id: last_id.clone(), last_id, entries: RefCell::default() }
     }
 }
 
@@ -69,11 +71,34 @@ impl<M, R> PendingRequests<M, R> {
         entries.find_mut(hash(id), |entry| entry.id == id).map(|entry| action(&mut entry.request))
     }
 
-    /// Removes the other requests, oldest first, which does not depend on the table's layout.
+    /// Removes the other requests without a reply.
     pub(crate) fn retain(&self, is_kept: impl Fn(&mut M) -> bool) {
+        self.complete_unless(is_kept, |_, _| None);
+    }
+
+    /// Removes the other requests, oldest first, which does not depend on the table's layout. Each gets the
+    /// reply for its id, if there is one.
+    pub(crate) fn complete_unless(
+        &self,
+        is_kept: impl Fn(&mut M) -> bool,
+        reply_for: impl Fn(u64, &M) -> Option<R>,
+    ) {
         let mut removed: Vec<Entry<M, R>> =
             self.entries.borrow_mut().extract_if(|entry| !is_kept(&mut entry.request)).collect();
         removed.sort_unstable_by_key(|entry| entry.id);
+        for Entry { id, request, sender } in removed {
+            if let Some(reply) = reply_for(id, &request) {
+                let _cancelled = sender.send(reply);
+            }
+        }
+    }
+
+    /// Returns the id of the oldest pending request, or else that of the next one.
+    pub(crate) fn lowest_id(&self) -> u64 {
+        let (entries, next_id) = (self.entries.borrow(), self.last_id.get() + 1);
+        let is_pending = |id: &u64| entries.find(hash(*id), |entry| entry.id == *id).is_some();
+        self.lowest_id.set((self.lowest_id.get()..next_id).find(is_pending).unwrap_or(next_id));
+        self.lowest_id.get()
     }
 
     pub(crate) fn len(&self) -> usize {

@@ -58,6 +58,10 @@ pub enum Message {
     /// Needs cluster version 4.
     #[doc(hidden)]
     MissingTables(MissingTables),
+    /// `Requests` whose writes the sender may repeat, unless their ids are below this number. Needs cluster
+    /// version 5.
+    #[doc(hidden)]
+    RepeatableRequests(Requests, u64),
 }
 
 /// A replica asks for copies of the chunk tables that a batch has changed and that it lacks.
@@ -209,6 +213,28 @@ pub struct Requests {
     pub requests: Vec<Request>,
 }
 
+/// The fields of `Requests`, which cannot get another without breaking its users, and that of
+/// `Message::RepeatableRequests`.
+#[derive(PartialEq, prost::Message)]
+struct RequestsBody {
+    #[prost(fixed64, tag = "1")]
+    run_id: u64,
+    #[prost(message, repeated, tag = "2")]
+    requests: Vec<Request>,
+    #[prost(uint64, optional, tag = "3")]
+    settled_below: Option<u64>,
+}
+
+impl RequestsBody {
+    fn into_message(self) -> Message {
+        let requests = Requests { run_id: self.run_id, requests: self.requests };
+        match self.settled_below {
+            Some(id) => Message::RepeatableRequests(requests, id),
+            None => Message::Requests(requests),
+        }
+    }
+}
+
 /// A command, a transaction or a `WATCH` for one shard.
 #[derive(Clone, PartialEq, prost::Message)]
 pub struct Request {
@@ -263,7 +289,8 @@ pub struct Response {
     /// `Request::id`.
     #[prost(uint64, tag = "1")]
     pub id: u64,
-    /// The reply in RESP3. Empty if the request was refused, and may be sent again.
+    /// The reply in RESP3. Empty if the request was refused, and may be sent again. From cluster version 5
+    /// on, `?` if a write was executed but not committed.
     #[prost(bytes = "bytes", tag = "2")]
     pub reply: Bytes,
 }
@@ -283,6 +310,11 @@ impl Message {
             }
             Message::Ack(body) => encode_body(self.kind(), body, target),
             Message::Requests(body) => encode_body(self.kind(), body, target),
+            Message::RepeatableRequests(requests, id) => {
+                let Requests { run_id, requests } = requests.clone();
+                let body = RequestsBody { run_id, requests, settled_below: Some(*id) };
+                encode_body(self.kind(), &body, target)
+            }
             Message::Responses(body) => encode_body(self.kind(), body, target),
             Message::Proposal(body) => encode_body(self.kind(), body, target),
             Message::Relayed(body) => encode_body(self.kind(), body, target),
@@ -296,7 +328,7 @@ impl Message {
             Message::Heartbeat(_) => HEARTBEAT,
             Message::Batch(_) | Message::BatchAtEpoch(..) => BATCH,
             Message::Ack(_) => ACK,
-            Message::Requests(_) => REQUESTS,
+            Message::Requests(_) | Message::RepeatableRequests(..) => REQUESTS,
             Message::Responses(_) => RESPONSES,
             Message::Proposal(_) => PROPOSAL,
             Message::ValueSize(_) => VALUE_SIZE,
@@ -311,8 +343,8 @@ impl Message {
             BATCH => BatchBody::decode(body).map(BatchBody::into_message),
             ACK => Ack::decode(body).map(Message::Ack),
             REQUESTS => reader::requests(&body)
-                .map_or_else(|| Requests::decode(body), Ok)
-                .map(Message::Requests),
+                .map_or_else(|| RequestsBody::decode(body), Ok)
+                .map(RequestsBody::into_message),
             RESPONSES => reader::responses(&body)
                 .map_or_else(|| Responses::decode(body), Ok)
                 .map(Message::Responses),

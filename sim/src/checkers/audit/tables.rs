@@ -56,6 +56,8 @@ const ALLOWANCES: &[(Allowance, &str)] = &[
     (Limited, "Pool.places Pool.shares Share.sources Firewall.addresses Scrubber.harmless"),
     (Limited, "Calls.recent_writes Locks.released Session.applied Sessions.sessions Group.views"),
     (Limited, "Keepalives.0 Repeats.0 Chains.0 ranges::Chain Placement.colocations"),
+    // The last receipts of each sender stay for as long as a request may take.
+    (Limited, "Receipts.by_shard SenderReceipts.receipts Receipt.reply"),
     // The scrubber tries a segment that it could not repair again only after ten minutes.
     (Limited, "Damage.unrepaired"),
     // Half-open connections stay, because the simulated network has no TCP keepalive.

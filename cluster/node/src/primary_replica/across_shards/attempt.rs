@@ -283,7 +283,7 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
                 Some(Forwarded::Reply(reply)) => return Ok(reply.into_result()?),
                 Some(Forwarded::Locked) => return Err(progress.fail(false)),
                 Some(Forwarded::Refused) => (),
-                None => return Err(progress.fail(true)),
+                Some(Forwarded::InDoubt(_)) | None => return Err(progress.fail(true)),
             }
             if self.find_route(route.shard).await?.primary != route.primary {
                 return Err(progress.fail(true));

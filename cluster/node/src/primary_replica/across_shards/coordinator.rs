@@ -25,9 +25,8 @@ use crate::command::transaction::{Destination, Effects};
 use crate::context::{Deadline, NodeContext, Outlook, now};
 use crate::diagnostics::counters::count;
 use crate::encoding::transaction::TransactionId;
-use crate::primary_replica::call::RETRY_PAUSE;
-use crate::primary_replica::dispatch::dropped;
-use crate::primary_replica::forward::{Forwarded, PrimaryRoute, RemotePrimaries};
+use crate::primary_replica::call::{RETRY_PAUSE, dropped};
+use crate::primary_replica::forward::{Forwarded, PrimaryRoute, RemotePrimaries, RequestKind};
 use crate::primary_replica::host::Host;
 use crate::primary_replica::keyspace::Keyspace;
 use crate::primary_replica::primary::Executor;
@@ -232,10 +231,11 @@ impl CacheCoordinator {
     ) -> impl Future<Output = Option<Forwarded>> + use<> {
         let work = Work::Step(Rc::clone(step));
         if route.primary == self.host.me {
-            let result = self.executor.submit_locally(route.shard, work);
+            let result = self.executor.submit_locally(route.shard, work, None);
             return Either::Left(async { Some(result.await) });
         }
-        let result = OptionFuture::from(self.remote.send(route, &work.encode(), is_long, deadline));
+        let kind = if is_long { RequestKind::LongStep } else { RequestKind::Read };
+        let result = OptionFuture::from(self.remote.send(route, &work.encode(), kind, deadline));
         Either::Right(async { result.await.map_or(Some(Forwarded::Refused), Result::ok) })
     }
 

@@ -51,6 +51,22 @@ impl EncodedWork {
         EncodedWork(Request { arguments, commands, watches, ..Request::default() }.encode_to_vec())
     }
 
+    /// Puts further arguments in front.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn after(&self, arguments: List<'_>) -> EncodedWork {
+        let mut work = EncodedWork::of_list(arguments);
+        work.0.extend_from_slice(&self.0);
+        work
+    }
+
+    /// Returns the size of the encoding, in bytes.
+    #[doc(hidden)]
+    #[inline]
+    pub fn size(&self) -> usize {
+        self.0.len()
+    }
+
     /// Returns a request with this work and no other field.
     pub fn decode(self) -> Request {
         Request::decode(bytes::Bytes::from(self.0)).expect("this type holds a valid encoding")
@@ -98,6 +114,12 @@ impl FrameBuilder {
     /// Sets `Responses::map_epoch`.
     pub fn set_map_epoch(&mut self, map_epoch: u64) {
         put_field(2, VARINT, map_epoch, &mut self.body);
+    }
+
+    /// Turns a complete `Requests` frame into `Message::RepeatableRequests`.
+    #[doc(hidden)]
+    pub fn set_settled_below(&mut self, id: u64) {
+        put_field(3, VARINT, id, &mut self.body);
     }
 
     /// Returns whether this is a `Responses` frame.

@@ -14,6 +14,8 @@
 //! | `Part` | 9 | shard 2, index 4, whether it is the last 1, size 4, entries |
 //! | `Mark` | 10 | key size 2, key, transaction 8 |
 //! | `Unmark` | 11 | shard 2, transaction 8 |
+//! | `Receipt` | 12 | shard 2, node 8, run id 8, id 8, floor 8, size 4, reply |
+//! | `History` | 13 | shard 2, epoch 8 |
 //!
 //! Integers are little-endian.
 
@@ -32,6 +34,8 @@ const TABLE: u8 = 8;
 const PART: u8 = 9;
 const MARK: u8 = 10;
 const UNMARK: u8 = 11;
+const RECEIPT: u8 = 12;
+const HISTORY: u8 = 13;
 
 /// A change to a replica's copy of a keyspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -91,6 +95,13 @@ pub enum Entry<'a> {
     Mark { key: &'a [u8], transaction: u64 },
     #[doc(hidden)]
     Unmark { shard: u16, transaction: u64 },
+    /// A process's request with this id was executed, and its receipts below `floor` may be dropped. The reply
+    /// is empty for `OK`; a long one continues in further entries. Needs cluster version 5.
+    #[doc(hidden)]
+    Receipt { shard: u16, node: u64, run_id: u64, id: u64, floor: u64, reply: &'a [u8] },
+    /// The copy that is being refilled descends from that of this epoch. Needs cluster version 5.
+    #[doc(hidden)]
+    History { shard: u16, since_epoch: u64 },
 }
 
 /// Iterates over encoded entries, each with its keyspace id. Ends after the first error.
@@ -153,6 +164,16 @@ impl<'a> Entry<'a> {
                 start(UNMARK, shard.into());
                 target.put_u64_le(transaction);
             }
+            Entry::Receipt { shard, node, run_id, id, floor, reply } => {
+                start(RECEIPT, shard.into());
+                let numbers = [node, run_id, id, floor].map(u64::to_le_bytes);
+                target.extend_from_slice(numbers.as_flattened());
+                put_sized(reply, target);
+            }
+            Entry::History { shard, since_epoch } => {
+                start(HISTORY, shard.into());
+                target.put_u64_le(since_epoch);
+            }
             Entry::Clear { shard } => start(CLEAR, shard.into()),
             Entry::Refill { shard, epoch } => {
                 start(REFILL, shard.into());
@@ -209,9 +230,23 @@ impl<'a> Entries<'a> {
             UNMARK => {
                 Entry::Unmark { shard: first, transaction: u64::from_le_bytes(self.array()?) }
             }
+            RECEIPT => Entry::Receipt {
+                shard: first,
+                node: self.number()?,
+                run_id: self.number()?,
+                id: self.number()?,
+                floor: self.number()?,
+                reply: take_sized(&mut self.0)?,
+            },
+            HISTORY => Entry::History { shard: first, since_epoch: self.number()? },
             _ => return None,
         };
         Some((keyspace, entry))
+    }
+
+    #[inline]
+    fn number(&mut self) -> Option<u64> {
+        self.array().map(u64::from_le_bytes)
     }
 
     fn array<const N: usize>(&mut self) -> Option<[u8; N]> {

@@ -6,7 +6,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 
 use super::builder::{LENGTH_DELIMITED, VARINT};
-use super::{Request, Requests, Response, Responses};
+use super::{Request, RequestsBody, Response, Responses};
 
 const FIXED_64: u8 = 1;
 
@@ -14,11 +14,12 @@ const FIXED_64: u8 = 1;
 #[derive(Clone)]
 struct Fields<'a>(&'a [u8]);
 
-pub(super) fn requests(body: &Bytes) -> Option<Requests> {
+pub(super) fn requests(body: &Bytes) -> Option<RequestsBody> {
     let mut frame = Fields(body);
     let run_id = frame.run_id()?;
-    let mut requests = Vec::with_capacity(frame.count(2));
-    while !frame.0.is_empty() {
+    let count = frame.count(2);
+    let mut requests = Vec::with_capacity(count);
+    for _ in 0..count {
         let mut fields = Fields(frame.bytes(2)?);
         let (id, keyspace) = (fields.number(1)?, fields.number(2)?.try_into().ok()?);
         let (shard, epoch) = (fields.number(3)?.try_into().ok()?, fields.number(4)?);
@@ -29,7 +30,8 @@ pub(super) fn requests(body: &Bytes) -> Option<Requests> {
         let (commands, watches) = (Vec::new(), Vec::new());
         requests.push(Request { id, keyspace, shard, epoch, arguments, commands, watches });
     }
-    Some(Requests { run_id, requests })
+    let settled_below = if frame.0.is_empty() { None } else { Some(frame.number(3)?) };
+    frame.0.is_empty().then_some(RequestsBody { run_id, requests, settled_below })
 }
 
 pub(super) fn responses(body: &Bytes) -> Option<Responses> {
@@ -118,6 +120,7 @@ mod tests {
             answered.add_response(id, value);
         }
         answered.set_map_epoch(9);
+        asked.set_settled_below(200);
         check(asked, requests);
         check(answered, responses);
     }

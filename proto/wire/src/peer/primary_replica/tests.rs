@@ -49,14 +49,18 @@ fn entries_of_large_values_and_transactions_decode_only_when_whole() {
         TableChange::EndCopy { version: 7 },
         TableChange::CancelCopy,
     ];
-    let marks =
-        [Entry::Mark { key: b"k", transaction: 8 }, Entry::Unmark { shard: 1, transaction: 8 }];
+    let others = [
+        Entry::Mark { key: b"k", transaction: 8 },
+        Entry::Unmark { shard: 1, transaction: 8 },
+        Entry::Receipt { shard: 1, node: 2, run_id: 3, id: 5, floor: 4, reply: b":1\r\n" },
+        Entry::History { shard: 1, since_epoch: 6 },
+    ];
     let part = Entry::Part { shard: 1, index: 2, is_last: true, entries: ENCODED[0] };
     for entry in changes
         .map(|change| Entry::Table { shard: 1, id: 2, change })
         .into_iter()
         .chain([part])
-        .chain(marks)
+        .chain(others)
     {
         let mut bytes = BytesMut::new();
         entry.encode(7, &mut bytes);
@@ -121,4 +125,22 @@ fn earlier_releases_read_a_batch_with_an_epoch() {
     let body = Bytes::from(BatchBody::new(&batch, 9).encode_to_vec());
     assert_eq!(Batch::decode(body.clone()).unwrap(), batch);
     assert_eq!(Message::decode(BATCH, body).unwrap(), Message::BatchAtEpoch(batch, 9));
+}
+
+#[test]
+fn a_frame_with_settled_requests_decodes_to_its_own_message() {
+    let transaction = Request { commands: vec![QueuedCommand::default()], ..Request::default() };
+    let arguments = vec![Bytes::from("REPEAT")];
+    let work = EncodedWork::of(transaction.clone()).after(crate::arguments::List::of(&arguments));
+    let mut frame = FrameBuilder::requests(5);
+    frame.add_request(9, 0, 0, 0, &work);
+    frame.set_settled_below(8);
+    let requests = vec![Request { id: 9, arguments, ..transaction }];
+    let message = Message::RepeatableRequests(Requests { run_id: 5, requests }, 8);
+    let mut bytes = BytesMut::new();
+    frame.encode(&mut bytes).unwrap();
+    message.encode(&mut bytes).unwrap();
+    for _ in 0..2 {
+        assert_eq!(decode_any(&mut bytes), Ok(Some(AnyMessage::PrimaryReplica(message.clone()))));
+    }
 }
