@@ -61,6 +61,10 @@ planted_bugs! {
     DoubtfulKeysKept => "node/doubtful-keys-kept",
     /// A promoted replica keeps the old values of a prepared transaction.
     MarkedKeysKept => "node/marked-keys-kept",
+    /// A replica keeps no decisions, so it reports a committed transaction as aborted after its promotion.
+    DecisionNotReplicated => "node/decision-not-replicated",
+    /// A shard that has reported a transaction as aborted still commits it.
+    CommitAfterAbort => "node/commit-after-abort",
     /// A handover does not wait for prepared transactions.
     PreparedShardHandedOver => "node/prepared-shard-handed-over",
     /// Blocked clients are served in the order of their nodes, not of their arrival.

@@ -240,10 +240,12 @@ probes! {
     KeysMarked => "primary-replica/keys-marked",
     /// A coordinator tells one participant to commit.
     CommitSent => "primary-replica/commit-sent",
-    /// A participant gives up a prepared transaction.
+    /// A participant stops waiting for the coordinator of a prepared transaction.
     CoordinatorLost => "primary-replica/coordinator-lost",
-    /// A replica deletes a key of a prepared transaction.
+    /// A new primary recovers an intent, or deletes a marked key.
     MarkedKeyDeleted => "primary-replica/marked-key-deleted",
+    /// A coordinator has learned of a commit, and has not told the other shards.
+    CommitDecided => "primary-replica/commit-decided",
     /// A primary proposes another in-sync set.
     InSyncSetChanged => "primary-replica/in-sync-set-changed",
     /// A node sends a change of the map to the placement group.

@@ -15,6 +15,6 @@ pub struct TransactionStatus {
     /// Current number of decisions in those shards.
     pub decisions: u64,
     /// Transactions in primary-replica keyspaces whose keys this node has deleted, because their
-    /// coordinators failed.
+    /// outcome was lost.
     pub in_doubt: u64,
 }

@@ -11,6 +11,8 @@ pub(crate) enum Feature {
     Batches,
     /// A node tells its peers that it is computing.
     BusyReports,
+    /// A transaction across the shards of a primary-replica keyspace stores its outcome.
+    CacheDecisions,
     /// Transactions across the shards of a primary-replica keyspace are atomic.
     CacheTransactions,
     /// In memory, large collections and strings have chunks.
@@ -56,7 +58,7 @@ impl Feature {
             | Feature::WaitQueues
             | Feature::WritesInParts => VERSION_BULK_WORK,
             Feature::Folds => VERSION_FOLDS,
-            Feature::Receipts => VERSION_ONE_FAILURE,
+            Feature::CacheDecisions | Feature::Receipts => VERSION_ONE_FAILURE,
             Feature::Runs => VERSION_RUNS,
         }
     }

@@ -58,6 +58,7 @@ impl PrimaryReplica {
         self.host.step(Input::Busy(node, duration));
         for keyspace in self.host.keyspaces.borrow().values() {
             keyspace.participations().excuse(node);
+            keyspace.intents().excuse(node);
         }
     }
 
@@ -107,6 +108,7 @@ impl PrimaryReplica {
             self.coordinator.renew_attempts();
             for keyspace in host.keyspaces.borrow().values() {
                 self.executor.participant.expire_participations(keyspace);
+                self.coordinator.resolve_overdue(keyspace);
                 host.end_waiting(keyspace, |waiting| waiting.until_us <= now.0);
                 host.expire_receipts(keyspace, now);
             }

@@ -1,4 +1,5 @@
-//! Keeps and replicates what a shard knows of earlier requests, and answers a repeated write from it.
+//! Keeps and replicates what a shard has besides its keys: receipts, intents and decisions. Answers a repeated
+//! write from its receipt.
 //!
 //! The *history* of a copy begins with the epoch at which the shard last started empty. Of a request for an earlier
 //! epoch, the copy cannot tell whether it was executed.
@@ -10,6 +11,7 @@ use evenkeel_core::probes::Probe;
 use evenkeel_wire::peer::primary_replica::Entry;
 use evenkeel_wire::reply::Reply;
 
+use super::across_shards::recover_intents;
 use super::host::Host;
 use super::keyspace::Keyspace;
 use super::receipts::{Lookup, Origin, for_each_entry};
@@ -84,6 +86,8 @@ impl Host {
             send(&Entry::History { shard: id.shard, since_epoch });
         }
         keyspace.receipts().copy(id.shard, &mut send);
+        keyspace.intents().copy(id.shard, &mut send);
+        keyspace.decisions().entries(id.shard).for_each(|decision| send(&decision));
         keyspace.participations().marks(id.shard).for_each(|mark| send(&mark));
     }
 
@@ -94,6 +98,7 @@ impl Host {
         for id in shards {
             let keyspace = &keyspaces[&id.keyspace];
             keyspace.extend_history(id.shard, keyspace.epoch_of(id.shard));
+            recover_intents(self, keyspace, id);
         }
     }
 

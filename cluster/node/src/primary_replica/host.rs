@@ -295,6 +295,7 @@ impl Host {
         for (_, keyspace) in dropped {
             self.end_waiting(&keyspace, |_| true);
             *keyspace.participations() = Default::default();
+            *keyspace.intents() = Default::default();
         }
         for node in map.nodes() {
             let round = self.core.borrow().acknowledged(node.replica);
@@ -339,8 +340,8 @@ impl Host {
             Effect::Propose(command) => {
                 self.observe_proposal(&command);
                 assert!(
-                    !self.hands_over_marks(&command),
-                    "a shard with marked keys is not handed over"
+                    !self.hands_over_prepared_keys(&command),
+                    "a shard with prepared keys is not handed over"
                 );
                 let earlier = self.proposal.replace(Some(command));
                 assert!(earlier.is_none(), "a node has one proposal in flight");
@@ -349,13 +350,13 @@ impl Host {
         }
     }
 
-    /// Returns whether a proposal moves a shard in which this node has marked keys to another node.
-    fn hands_over_marks(&self, command: &CatalogCommand) -> bool {
+    /// Returns whether a proposal moves a shard in which this node has prepared keys to another node.
+    fn hands_over_prepared_keys(&self, command: &CatalogCommand) -> bool {
         let Change::SetPrimaries(changes) = &command.change else { return false };
         let keyspaces = self.keyspaces.borrow();
         changes.iter().filter(|(_, new)| new.node != self.me.node).any(|(id, _)| {
             let keyspace = keyspaces.get(&id.keyspace);
-            keyspace.is_some_and(|it| it.participations().marks(id.shard).next().is_some())
+            keyspace.is_some_and(|it| it.prepared_key_count(id.shard) != 0)
         })
     }
 
@@ -365,8 +366,7 @@ impl Host {
             return;
         };
         for (id, _) in changes.iter().filter(|(_, new)| new.node != self.me.node) {
-            let count =
-                self.keyspaces.borrow()[&id.keyspace].participations().marks(id.shard).count();
+            let count = self.keyspaces.borrow()[&id.keyspace].prepared_key_count(id.shard);
             ProtocolEvent::SuccessorProposed(*id, count).emit();
         }
     }
@@ -385,7 +385,7 @@ impl Host {
         if self.is_refilling()
             || !self.table_copies.borrow().is_empty()
             || !self.large_writes.borrow().is_empty()
-            || self.keyspaces.borrow().values().any(|it| it.participations().has_unfinished())
+            || self.keyspaces.borrow().values().any(|it| it.has_unfinished_transactions())
         {
             self.wakeup.wake();
         }

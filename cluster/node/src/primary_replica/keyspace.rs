@@ -13,7 +13,7 @@ use evenkeel_engine::ValueType;
 use evenkeel_engine::store::{ChunkTable, Eviction, Rank, Value};
 use evenkeel_wire::peer::primary_replica::{MissingTables, TableChange};
 
-use super::across_shards::Participations;
+use super::across_shards::{Decisions, Intents, Participations};
 use super::hot_keys::ReportedReads;
 use super::incoming::Incoming;
 use super::locks::Locks;
@@ -38,6 +38,8 @@ pub(super) struct Keyspace {
     incoming: RefCell<Incoming>,
     locks: RefCell<Locks>,
     participations: RefCell<Participations>,
+    intents: RefCell<Intents>,
+    decisions: RefCell<Decisions>,
     receipts: RefCell<Receipts>,
     /// By shard.
     terms: Box<[Cell<Term>]>,
@@ -69,6 +71,8 @@ impl Keyspace {
             incoming: RefCell::default(),
             locks: RefCell::default(),
             participations: RefCell::default(),
+            intents: RefCell::default(),
+            decisions: RefCell::default(),
             receipts: RefCell::new(Receipts::new(shard_count)),
             cache,
             terms,
@@ -138,6 +142,7 @@ impl Keyspace {
     pub(super) fn clear_history(&self, shard: u16) {
         self.terms[usize::from(shard)].update(|term| Term { history_start: None, ..term });
         self.receipts().clear(shard);
+        self.decisions().clear(shard);
     }
 
     #[inline]
@@ -158,7 +163,12 @@ impl Keyspace {
     /// Returns whether the map has a hash slot's primary on this node.
     #[inline]
     pub(super) fn is_primary(&self, slot: u16) -> bool {
-        self.terms[usize::from(self.shard_of(slot).shard)].get().is_local
+        self.is_primary_of(self.shard_of(slot).shard)
+    }
+
+    #[inline]
+    pub(super) fn is_primary_of(&self, shard: u16) -> bool {
+        self.terms[usize::from(shard)].get().is_local
     }
 
     pub(super) fn cache(&self) -> &LocalCache {
@@ -181,6 +191,24 @@ impl Keyspace {
 
     pub(super) fn participations(&self) -> RefMut<'_, Participations> {
         self.participations.borrow_mut()
+    }
+
+    pub(super) fn intents(&self) -> RefMut<'_, Intents> {
+        self.intents.borrow_mut()
+    }
+
+    pub(super) fn decisions(&self) -> RefMut<'_, Decisions> {
+        self.decisions.borrow_mut()
+    }
+
+    /// Returns the number of a shard's keys that prepared transactions have in intents or have marked.
+    pub(super) fn prepared_key_count(&self, shard: u16) -> usize {
+        self.participations().marks(shard).count() + self.intents().key_count(shard)
+    }
+
+    /// Returns whether the outcome of a transaction waits for its shard to take a write.
+    pub(super) fn has_unfinished_transactions(&self) -> bool {
+        self.participations().has_unfinished() || self.intents().has_unfinished()
     }
 
     pub(super) fn shard(&self, shard: u16) -> ShardId {
@@ -230,6 +258,7 @@ impl Keyspace {
     pub(super) fn discard(&self, shard: u16) {
         let mut store = self.cache.store_mut();
         self.incoming().abandon(&mut store, shard);
+        self.intents().clear_copies(shard);
         if !store.is_empty() {
             store.flush_slots(self.slots_of(shard));
         }

@@ -17,7 +17,7 @@ use crate::context::Feature;
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 
 /// A part ends with the entry that reaches this size, in bytes.
-const PART_BYTES: usize = 256 * 1024;
+pub(super) const PART_BYTES: usize = 256 * 1024;
 /// A write with fewer full parts is sent in one batch.
 const PART_COUNT_MIN: usize = 6;
 /// Above this backlog, in bytes, only one part is in flight.

@@ -2,6 +2,7 @@
 //!
 //! **Invariant.** A request also waits for each earlier one that names one of its keys.
 
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 
 use evenkeel_core::placement::catalog::ShardId;
@@ -76,10 +77,19 @@ impl Locks {
         }
     }
 
+    /// Like `lock`, on a new primary. A transaction that it has aborted in an earlier epoch may not have ended yet.
+    pub(super) fn take_over(&mut self, keys: &[KeyId], holder: TransactionId) {
+        self.holders.extend(keys.iter().map(|key| (*key, holder)));
+    }
+
     /// Returns whether a request waits for one of the keys.
-    pub(super) fn unlock(&mut self, keys: &[KeyId]) -> bool {
+    pub(super) fn unlock(&mut self, keys: &[KeyId], holder: TransactionId) -> bool {
         for key in keys {
-            self.holders.remove(key);
+            if let Entry::Occupied(entry) = self.holders.entry(*key)
+                && *entry.get() == holder
+            {
+                entry.remove();
+            }
             self.has_changed |= self.awaited.contains(key);
         }
         self.has_changed

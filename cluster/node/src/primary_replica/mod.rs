@@ -103,7 +103,7 @@ impl PrimaryReplica {
         let server = Server::new(&host, &executor);
         let remote = RemotePrimaries::new(&host);
         let calls = ShardCalls::new(&executor, &remote);
-        let coordinator = CacheCoordinator::new(&executor, &remote);
+        let coordinator = CacheCoordinator::new(&executor, &remote, &calls);
         let dispatcher = Rc::new(Dispatcher {
             host: Rc::clone(&host),
             executor: Rc::clone(&executor),

@@ -144,6 +144,9 @@ impl Executor {
                 }
                 Ok(executed)
             }
+            Work::ShardStep(step) => {
+                self.participant.execute_shard_step(keyspace, id, step, origin, now)
+            }
             Work::Step(_) => unreachable!("a step is not for one shard"),
         }
     }

@@ -12,12 +12,13 @@ use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::primary_replica::Process;
 use evenkeel_wire::peer::primary_replica::Entry;
 
+use super::large_writes::PART_BYTES;
+use super::outbox::find_or_push;
+
 /// Above this size of all receipts of a keyspace, in bytes, each new one replaces older ones of its shard.
 const BYTES_MAX: usize = 64 * 1024 * 1024;
 /// A refill copies this many bytes of a shard's newest receipts, because all refills begin in one batch.
 const COPIED_BYTES_MAX: usize = 64 * 1024;
-/// A longer reply takes several entries, so that a large write can be sent in parts.
-const PIECE_BYTES: usize = 256 * 1024;
 const SWEEP_INTERVAL_US: u64 = 1_000_000;
 
 /// Identifies a write through all of its attempts.
@@ -76,7 +77,7 @@ impl Receipts {
         let new =
             || SenderReceipts { sender, floor: 0, receipts: VecDeque::new(), idle_sweep_count: 0 };
         let all = &mut self.by_shard[usize::from(shard)];
-        let own = super::outbox::find_or_push(all, |it| it.sender == sender, new);
+        let own = find_or_push(all, |it| it.sender == sender, new);
         own.idle_sweep_count = 0;
         self.bytes -= own.raise_floor(settled_below);
         if own.floor <= id {
@@ -209,7 +210,7 @@ impl Origin {
     }
 }
 
-/// Passes on the entries that replicate a receipt.
+/// Passes on the entries that replicate a receipt. A long reply takes several, so that it can be sent in parts.
 #[inline]
 pub(super) fn for_each_entry(
     shard: u16,
@@ -220,7 +221,7 @@ pub(super) fn for_each_entry(
     let Origin { sender: Process { node, run_id }, id, settled_below: floor, .. } = *origin;
     loop {
         let piece;
-        (piece, reply) = reply.split_at(reply.len().min(PIECE_BYTES));
+        (piece, reply) = reply.split_at(reply.len().min(PART_BYTES));
         send(&Entry::Receipt { shard, node: node.0, run_id, id, floor, reply: piece });
         if reply.is_empty() {
             return;

@@ -120,6 +120,14 @@ fn apply_to_history(keyspace: &Keyspace, entry: Entry<'_>, follows: impl Fn(Shar
         }
         Entry::Unmark { shard, transaction } if follows(shard) => {
             keyspace.incoming().unmark(shard, transaction);
+            keyspace.intents().remove_copy(shard, transaction);
+        }
+        Entry::Intent { shard, transaction, piece } if follows(shard) => {
+            keyspace.intents().add_piece(shard, transaction, piece);
+        }
+        Entry::Decision { .. } if PlantedBug::DecisionNotReplicated.is_planted() => (),
+        Entry::Decision { shard, transaction, shards } if follows(shard) => {
+            keyspace.decisions().set(shard, transaction, shards);
         }
         _ => (),
     }

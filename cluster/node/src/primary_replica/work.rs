@@ -9,7 +9,7 @@ use evenkeel_wire::peer::messages::Watch;
 use evenkeel_wire::peer::primary_replica::{EncodedWork, QueuedCommand, Request};
 use prost::Message as _;
 
-use super::across_shards::ParticipantStep;
+use super::across_shards::{ParticipantStep, ShardStep};
 use crate::command::transaction::Transaction;
 use crate::command::{OwnedInvocation, Statement};
 
@@ -20,6 +20,8 @@ const WAIT: [&str; 3] = ["WAIT", "0", "0"];
 const READ_WITH_AGE: &str = "AGE";
 const STEP: &str = "STEP";
 
+/// The first argument of `Work::ShardStep`. Needs cluster version 5.
+const SHARD_STEP: &str = "SHARDSTEP";
 /// Precedes a write that is sent again, with the id and the epoch of its first attempt. Needs cluster version 5.
 const REPEAT: &str = "REPEAT";
 
@@ -37,6 +39,7 @@ pub(super) enum Work {
     ReadWithAge(OwnedInvocation),
     /// It covers all shards of its node.
     Step(Rc<ParticipantStep>),
+    ShardStep(ShardStep),
 }
 
 impl Work {
@@ -56,9 +59,13 @@ impl Work {
             && name == STEP
         {
             let step = ParticipantStep::decode(step.clone()).ok().filter(ParticipantStep::is_valid);
-            return step
-                .map(|it| Work::Step(it.into()))
-                .ok_or_else(|| ErrorKind::Rejected.error("an invalid step of a transaction"));
+            return step.map(|it| Work::Step(it.into())).ok_or_else(invalid_step);
+        } else if let [name, step] = &arguments[..]
+            && name == SHARD_STEP
+        {
+            return ShardStep::decode(step.clone())
+                .map(Work::ShardStep)
+                .map_err(|_| invalid_step());
         }
         Ok(match Statement::decode(arguments)? {
             Statement::Command(command) => Work::Command(command),
@@ -81,6 +88,7 @@ impl Work {
             Work::Watch(key) => single(&Statement::Token(key.clone()).encode()),
             Work::ReadWithAge(it) => single(&[&[READ_WITH_AGE.into()], it.arguments()].concat()),
             Work::Step(step) => single(&[STEP.into(), step.encode_to_vec().into()]),
+            Work::ShardStep(step) => single(&[SHARD_STEP.into(), step.encode_to_vec().into()]),
             Work::AwaitCommit => single(&WAIT.map(Bytes::from)),
         }
     }
@@ -111,7 +119,7 @@ impl Work {
             }
             Work::Transaction(it) => Statement::size_of_all(&it.statements, true),
             Work::Step(step) => step.encoded_len(),
-            Work::Watch(_) | Work::AwaitCommit => 0,
+            Work::Watch(_) | Work::AwaitCommit | Work::ShardStep(_) => 0,
         }
     }
 
@@ -119,6 +127,7 @@ impl Work {
         match self {
             Work::Command(command) => command.borrowed().is_write(),
             Work::Transaction(_) | Work::Step(_) => true,
+            Work::ShardStep(step) => step.is_commit(),
             Work::ReadWithAge(_) | Work::Watch(_) | Work::AwaitCommit => false,
         }
     }
@@ -135,7 +144,11 @@ impl Work {
             Work::Transaction(transaction) => transaction.keys().for_each(visit),
             Work::Watch(key) => visit(key),
             Work::Step(step) => step.keys().iter().for_each(|key| visit(key)),
-            Work::AwaitCommit => (),
+            Work::AwaitCommit | Work::ShardStep(_) => (),
         }
     }
+}
+
+fn invalid_step() -> RequestError {
+    ErrorKind::Rejected.error("an invalid step of a transaction")
 }

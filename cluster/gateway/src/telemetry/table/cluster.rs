@@ -62,7 +62,7 @@ pub(super) const CLUSTER: &[Figure] = &[
     field("transaction_resolved", Number(|it| it.transactions.resolved))
         .counter("evenkeel_transaction_resolved_total", "Intents that this node has finished in place of their coordinators."),
     field("transaction_in_doubt", Number(|it| it.transactions.in_doubt))
-        .counter("evenkeel_transaction_in_doubt_total", "Transactions in primary-replica keyspaces whose keys this node has deleted because their coordinators failed."),
+        .counter("evenkeel_transaction_in_doubt_total", "Transactions in primary-replica keyspaces whose keys this node has deleted because their outcome was lost."),
     field("transaction_intents", Number(|it| it.transactions.intents))
         .gauge("evenkeel_transaction_intents", "Prepared transactions that lock keys in the shards that this node leads."),
     field("transaction_decisions", Number(|it| it.transactions.decisions))

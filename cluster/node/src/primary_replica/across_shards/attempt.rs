@@ -19,10 +19,11 @@ use prost::Message as _;
 
 use super::coordinator::{CacheCoordinator, Running};
 use super::pieces::{Pieces, Place};
-use super::step::{Action, PIECE_SIZE, ParticipantStep, Query, Read, Values, Writes};
+use super::resolution::Written;
+use super::step::{Action, Decider, PIECE_SIZE, ParticipantStep, Query, Read, Values, Writes};
 use crate::command::OwnedInvocation;
 use crate::command::transaction::Effects;
-use crate::context::Deadline;
+use crate::context::{Deadline, Feature};
 use crate::evaluation::hidden_keys::{decode_table_chunk, is_hidden, table_chunk};
 use crate::evaluation::{Seen, View};
 use crate::pipeline::Caller;
@@ -57,6 +58,14 @@ pub(super) struct Progress<'c> {
     pub(super) lacks_primary: Cell<bool>,
 }
 
+/// How a prepared attempt commits.
+pub(super) enum Prepared {
+    NoWrites,
+    WithDecider(Written),
+    /// Below cluster version 5.
+    WithoutDecider,
+}
+
 pub(super) struct LockingAttempt<'a, 'c> {
     coordinator: &'a CacheCoordinator,
     keyspace: &'a Keyspace,
@@ -78,7 +87,7 @@ impl Progress<'_> {
         host.context.timeouts().has_passed(self.deadline, outlook)
     }
 
-    fn fail(&self, lacks_primary: bool) -> Failure {
+    pub(super) fn fail(&self, lacks_primary: bool) -> Failure {
         self.lacks_primary.set(lacks_primary);
         Failure::Conflict
     }
@@ -122,8 +131,8 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
         Ok(())
     }
 
-    /// Returns whether there are writes. The participants that have none are finished.
-    pub(super) async fn prepare(&self, mut effects: Effects) -> Result<bool, Failure> {
+    /// The participants that have no writes are finished afterwards.
+    pub(super) async fn prepare(&self, mut effects: Effects) -> Result<Prepared, Failure> {
         let mut pieces = Pieces::of(
             &mut effects,
             &self.read_set,
@@ -131,27 +140,40 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
             |id| self.tables.contains_key(&id),
         );
         self.charge(pieces.size())?;
-        let (needs_marks, may_add, time_us) =
-            (1 < pieces.written().len(), effects.may_add, effects.time_us);
+        // The decider's writes are the only ones that are not replicated twice.
+        let has_decisions = self.coordinator.host.context.supports(Feature::CacheDecisions);
+        let deciding = pieces.most_written().filter(|_| has_decisions);
+        let decider =
+            deciding.map(|it| Decider { shard: it.into(), epoch: self.routes[&it].epoch });
+        let needs_marks = decider.is_none() && 1 < pieces.written().len();
+        let Effects { may_add, time_us, .. } = effects;
         let mut steps = Vec::from_iter(
             self.running.routes().into_iter().map(|route| (route, pieces.take(route.primary.node))),
         );
         assert!(pieces.is_empty(), "each write goes to a participant that holds locks");
-        // Keys are marked only once all writes have arrived, because a failure then deletes them.
+        // Nothing is prepared until all writes have arrived, so that a failure leaves little to resolve.
         let stage = steps.iter_mut().map(async |(route, own)| {
             let last = own.pop().unwrap_or_default();
             for writes in own.drain(..) {
                 self.call(*route, Action::Stage(writes)).await?;
             }
-            Ok::<_, Failure>((*route, Writes { needs_marks, may_add, time_us, ..last }))
+            Ok::<_, Failure>((*route, Writes { needs_marks, may_add, time_us, decider, ..last }))
         });
         let prepare = try_join_all(stage)
             .await?
             .into_iter()
             .map(|(route, writes)| self.call(route, Action::Prepare(writes)));
         try_join_all(prepare).await?;
-        self.running.retain(|node| pieces.written().iter().any(|place| place.1 == node));
-        Ok(!pieces.written().is_empty())
+        self.running.retain(|node| pieces.written().any(|place| place.1 == node));
+        let shards = pieces.written().map(|(shard, _)| shard);
+        Ok(match deciding {
+            Some(decider) => Prepared::WithDecider(Written {
+                decider: self.keyspace.shard(decider),
+                others: shards.filter(|shard| *shard != decider).collect(),
+            }),
+            None if shards.len() == 0 => Prepared::NoWrites,
+            None => Prepared::WithoutDecider,
+        })
     }
 
     /// Panics unless the key is locked.

@@ -1,11 +1,11 @@
 //! Prepares a participant's writes, and applies their outcome.
 //!
-//! **Invariant.** A shard's marks end in the same write as the outcome. It is not handed over in between.
+//! **Invariant.** A shard's intent or marks end in the same write as the outcome. It is not handed over in between.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 
-use evenkeel_core::consensus::Micros;
+use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::ShardId;
 use evenkeel_core::primary_replica::{Input, Serving};
 use evenkeel_engine::ValueType;
@@ -13,8 +13,9 @@ use evenkeel_engine::store::ChunkTable;
 use evenkeel_wire::peer::primary_replica::Entry;
 use evenkeel_wire::reply::Reply;
 
+use super::intents::Intent;
 use super::participant::{Participant, Participation, State};
-use super::step::{ShardWrites, Writes};
+use super::step::{Decider, PreparedWrites, ShardWrites, Verdict, Writes};
 use crate::context::now;
 use crate::encoding::transaction::KeyWrite;
 use crate::evaluation::Update;
@@ -69,82 +70,129 @@ impl Participant {
             return Ok(refusal);
         }
         self.host.context.script_clock().observe(writes.time_us);
-        own.parts.retain(|shard, part| {
-            let shard = keyspace.shard(*shard);
-            cache.end_leases(part.keys().chain(part.absent.iter().map(|key| &key[..])));
+        let mut is_replicated = writes.needs_marks;
+        for (number, mut part) in std::mem::take(&mut own.parts) {
+            let (shard, absent) = (keyspace.shard(number), std::mem::take(&mut part.absent));
+            cache.end_leases(part.keys().chain(absent.iter().map(|key| &key[..])));
+            for key in part.keys().filter(|_| writes.needs_marks) {
+                let mark = Entry::Mark { key, transaction: own.id };
+                self.host.write_entries.borrow_mut().add(shard, &mark);
+            }
             if !part.writes.is_empty() {
                 self.host.step_at(now, Input::TransactionPrepared(shard));
-            }
-            if writes.needs_marks || !part.absent.is_empty() {
-                for key in part.keys().filter(|_| writes.needs_marks) {
-                    self.host
-                        .write_entries
-                        .borrow_mut()
-                        .add(shard, &Entry::Mark { key, transaction: own.id });
+                match writes.decider.filter(|it| it.shard != u32::from(number)) {
+                    Some(decider) => {
+                        self.add_intent(keyspace, own, shard, decider, part);
+                        is_replicated = true;
+                    }
+                    None => _ = own.parts.insert(number, part),
                 }
-                self.host.replicate_keys(
-                    keyspace,
-                    shard,
-                    part.absent.iter().map(|key| &key[..]),
-                    cache.last_version(),
-                );
+            }
+            if !absent.is_empty() || !self.host.write_entries.borrow().is_empty() {
+                let absent = absent.iter().map(|key| &key[..]);
+                self.host.replicate_keys(keyspace, shard, absent, cache.last_version());
                 self.host.end_write(shard, now);
             }
-            !part.writes.is_empty()
-        });
-        own.has_marks = writes.needs_marks;
+        }
         assert!(
-            !own.has_marks || own.parts.is_empty() || self.host.write_entries.borrow().is_empty(),
-            "the marks are sent before the reply to a prepare"
+            self.host.write_entries.borrow().is_empty(),
+            "the intents and marks are sent before the reply to a prepare"
         );
+        (own.has_marks, own.decides) = (writes.needs_marks, writes.decider.is_some());
         own.state = if own.parts.is_empty() { State::Aborted } else { State::Prepared };
-        for shard in own.shards.iter().filter(|_| keyspace.is_sync() || own.has_marks) {
+        for shard in own.shards.iter().filter(|_| keyspace.is_sync() || is_replicated) {
             self.await_commit(keyspace.shard(*shard), recipient, now);
         }
         Ok(Reply::OK)
     }
 
+    /// Moves a shard's writes, with the locks of their keys, into an intent. Collects its entries.
+    fn add_intent(
+        &self,
+        keyspace: &Keyspace,
+        own: &mut Participation,
+        shard: ShardId,
+        decider: Decider,
+        part: ShardWrites,
+    ) {
+        let coordinator = Some(ReplicaId(own.coordinator));
+        let intent = Intent::new(PreparedWrites { decider, part }, coordinator, own.locked_ms);
+        let moved = BTreeSet::from_iter(&intent.keys);
+        own.keys.retain(|key| !moved.contains(key));
+        let mut entries = self.host.write_entries.borrow_mut();
+        intent.for_each_entry(shard.shard, own.id, |entry| entries.add(shard, entry));
+        keyspace.intents().insert(own.id, shard.shard, intent);
+    }
+
     /// Applies the outcome in each shard that can take a write now.
     pub(super) fn finish_parts(&self, keyspace: &Keyspace, own: &mut Participation) {
-        let (cache, now) = (keyspace.cache(), now());
+        let now = now();
+        let verdict = match own.state {
+            State::Committed => Verdict::Committed,
+            State::Aborted => Verdict::Aborted,
+            State::InDoubt => Verdict::Lost,
+            State::Locked | State::Prepared => unreachable!("the transaction has an outcome"),
+        };
         own.parts.retain(|shard, part| {
             let shard = keyspace.shard(*shard);
-            let is_ready = |it: &Serving| {
-                !it.has_large_write && !self.host.has_backlog(shard, COMMIT_BACKLOG_BYTES_MAX)
-            };
-            let Some(serving) = self.host.core.borrow().serving(shard, now).filter(is_ready) else {
+            if self.ready_for_outcome(shard, now).is_none() {
                 return true;
-            };
-            let version_before = cache.last_version();
-            // `prepare` counts only the parts with writes for `Input::TransactionEnded`.
-            assert!(!part.writes.is_empty(), "only a prepared part gets an outcome");
+            }
             assert!(
                 own.shards.contains(&shard.shard),
                 "a transaction writes only where it has locks"
             );
-            match own.state {
-                State::Aborted => part.writes.clear(),
-                _ => self.apply_part(keyspace, shard, &serving, part, own.state == State::InDoubt),
-            }
-            part.keys().for_each(|key| keyspace.locks().record_commit(key, now.0));
             if own.has_marks {
-                self.host
-                    .write_entries
-                    .borrow_mut()
-                    .add(shard, &Entry::Unmark { shard: shard.shard, transaction: own.id });
+                let unmark = Entry::Unmark { shard: shard.shard, transaction: own.id };
+                self.host.write_entries.borrow_mut().add(shard, &unmark);
             }
-            self.host.replicate_keys(keyspace, shard, part.keys(), version_before);
-            self.host.end_write(shard, now);
-            assert!(
-                self.host.write_entries.borrow().is_empty(),
-                "the marks end in the same write as the outcome"
-            );
-            self.host.step_at(now, Input::TransactionEnded(shard));
+            self.finish_part(keyspace, shard, part, verdict, now);
             if let Some(recipient) = own.recipient.as_ref().filter(|_| keyspace.is_sync()) {
                 self.await_commit(shard, recipient, now);
             }
             false
         });
+    }
+
+    /// Returns a shard's state if it can take the outcome of a transaction at `now`.
+    pub(super) fn ready_for_outcome(&self, shard: ShardId, now: Micros) -> Option<Serving> {
+        let serving = self.host.core.borrow().serving(shard, now)?;
+        let must_wait =
+            serving.has_large_write || self.host.has_backlog(shard, COMMIT_BACKLOG_BYTES_MAX);
+        (!must_wait).then_some(serving)
+    }
+
+    /// Returns the state of a shard that this node has just served.
+    pub(super) fn served_at(&self, shard: ShardId, now: Micros) -> Serving {
+        self.host.core.borrow().serving(shard, now).expect("it was served at `now`")
+    }
+
+    /// Applies an outcome in a shard that is ready for it, in one write with the entries that were collected.
+    pub(super) fn finish_part(
+        &self,
+        keyspace: &Keyspace,
+        shard: ShardId,
+        part: &mut ShardWrites,
+        verdict: Verdict,
+        now: Micros,
+    ) {
+        // `prepare` counts only the parts with writes for `Input::TransactionEnded`.
+        assert!(!part.writes.is_empty(), "only a prepared part gets an outcome");
+        let version_before = keyspace.cache().last_version();
+        if verdict == Verdict::Aborted {
+            part.writes.clear();
+        } else {
+            let serving = self.served_at(shard, now);
+            self.apply_part(keyspace, shard, &serving, part, verdict == Verdict::Lost);
+        }
+        part.keys().for_each(|key| keyspace.locks().record_commit(key, now.0));
+        self.host.replicate_keys(keyspace, shard, part.keys(), version_before);
+        self.host.end_write(shard, now);
+        assert!(
+            self.host.write_entries.borrow().is_empty(),
+            "an intent or the marks end in the same write as the outcome"
+        );
+        self.host.step_at(now, Input::TransactionEnded(shard));
     }
 
     fn apply_part(
@@ -184,12 +232,8 @@ impl Participant {
 
     /// Holds a reply until the writes so far are committed in a shard that this node serves at `now`.
     fn await_commit(&self, shard: ShardId, recipient: &SharedRecipient, now: Micros) {
-        let serving = self.host.core.borrow().serving(shard, now).expect("it was served at `now`");
-        self.host.replies.hold(
-            shard,
-            Executed::once_committed(&serving),
-            Recipient::Shared(recipient.clone()),
-        );
+        let executed = Executed::once_committed(&self.served_at(shard, now));
+        self.host.replies.hold(shard, executed, Recipient::Shared(recipient.clone()));
     }
 }
 

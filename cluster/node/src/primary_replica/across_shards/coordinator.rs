@@ -1,7 +1,7 @@
 //! Runs the attempts at a transaction, and tells their participants the outcome.
 //!
-//! **Invariant.** A participant hears from the coordinator every few ticks until it has answered `Finish`, so
-//! a slow transaction or a lost message deletes no keys.
+//! **Invariant.** A participant hears from the coordinator every few ticks until it has the outcome, so it does
+//! not give up a slow transaction.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use evenkeel_wire::error::{ErrorKind, RequestError};
 use evenkeel_wire::reply::Reply;
 use futures_util::future::{Either, OptionFuture, join_all};
 
-use super::attempt::{LockingAttempt, Progress};
+use super::attempt::{LockingAttempt, Prepared, Progress};
 use super::participant::MARKED_TICKS_MAX;
 use super::step::{Action, ParticipantStep};
 use crate::api::TransactionStatus;
@@ -25,7 +25,8 @@ use crate::command::transaction::{Destination, Effects};
 use crate::context::{Deadline, NodeContext, Outlook, now};
 use crate::diagnostics::counters::count;
 use crate::encoding::transaction::TransactionId;
-use crate::primary_replica::call::{RETRY_PAUSE, dropped};
+use crate::pipeline::PipelineOrder;
+use crate::primary_replica::call::{RETRY_PAUSE, ShardCalls, dropped};
 use crate::primary_replica::forward::{Forwarded, PrimaryRoute, RemotePrimaries, RequestKind};
 use crate::primary_replica::host::Host;
 use crate::primary_replica::keyspace::Keyspace;
@@ -46,8 +47,9 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(evenkeel_derive::Tables)]
 pub(crate) struct CacheCoordinator {
     pub(super) host: Rc<Host>,
-    executor: Rc<Executor>,
+    pub(super) executor: Rc<Executor>,
     remote: Rc<RemotePrimaries>,
+    pub(super) calls: Rc<ShardCalls>,
     queues: Queues,
     running: RefCell<BTreeMap<TransactionId, Rc<Running>>>,
     is_stopping: Cell<bool>,
@@ -123,17 +125,21 @@ impl Coordinator for CacheCoordinator {
             let result =
                 Box::pin(self.try_transaction(&keyspace, request, &mut attempt, waits)).await;
             let failure = match result {
-                Ok((reply, has_writes)) => {
-                    if !Rc::clone(self).finish(Rc::clone(&running), true).await {
-                        return Err(unanswered(true));
+                Ok((reply, prepared)) => {
+                    if Box::pin(self.try_commit(&running, &prepared, &caller.order)).await? {
+                        let count =
+                            if matches!(prepared, Prepared::NoWrites) { 0 } else { commit_count };
+                        self.counters.commits.update(|total| total + count);
+                        return Ok((reply, attempt.into_read_set()));
                     }
-                    let count = if has_writes { commit_count } else { 0 };
-                    self.counters.commits.update(|total| total + count);
-                    return Ok((reply, attempt.into_read_set()));
+                    drop(attempt);
+                    progress.fail(true)
                 }
-                Err(failure) => failure,
+                Err(failure) => {
+                    drop(attempt);
+                    failure
+                }
             };
-            drop(attempt);
             drop(runtime::spawn(Rc::clone(self).finish(running, false)));
             match failure {
                 Failure::Error(error) => return Err(error),
@@ -154,11 +160,13 @@ impl CacheCoordinator {
     pub(in crate::primary_replica) fn new(
         executor: &Rc<Executor>,
         remote: &Rc<RemotePrimaries>,
+        calls: &Rc<ShardCalls>,
     ) -> Rc<CacheCoordinator> {
         Rc::new(CacheCoordinator {
             host: Rc::clone(&executor.host),
             executor: Rc::clone(executor),
             remote: Rc::clone(remote),
+            calls: Rc::clone(calls),
             queues: Queues::default(),
             running: RefCell::default(),
             is_stopping: Cell::default(),
@@ -239,14 +247,14 @@ impl CacheCoordinator {
         Either::Right(async { result.await.map_or(Some(Forwarded::Refused), Result::ok) })
     }
 
-    /// Returns the reply, and whether there are writes to commit.
+    /// Returns the reply that the transaction has if it commits.
     async fn try_transaction(
         &self,
         keyspace: &Keyspace,
         request: &Conditional,
         attempt: &mut LockingAttempt<'_, '_>,
         waits: bool,
-    ) -> Result<(Reply, bool), Failure> {
+    ) -> Result<(Reply, Prepared), Failure> {
         attempt.begin(waits).await?;
         let folded = request.with_folds(attempt, &self.host.context).await?;
         let request = folded.as_ref().unwrap_or(request);
@@ -257,11 +265,29 @@ impl CacheCoordinator {
             .await?;
         let (reply, effects) = evaluated.unwrap_or((Reply::NullArray, Effects::default()));
         stall_at(Probe::KeysLocked).await;
-        let has_writes = attempt.prepare(effects).await?;
-        if has_writes {
+        let prepared = attempt.prepare(effects).await?;
+        if !matches!(prepared, Prepared::NoWrites) {
             stall_at(Probe::KeysMarked).await;
         }
-        Ok((reply, has_writes))
+        Ok((reply, prepared))
+    }
+
+    /// Returns `false` if the attempt must be aborted instead. `Err` is the reply if the outcome is unknown.
+    async fn try_commit(
+        self: &Rc<Self>,
+        running: &Rc<Running>,
+        prepared: &Prepared,
+        order: &PipelineOrder,
+    ) -> Result<bool, Reply> {
+        let Prepared::WithDecider(written) = prepared else {
+            let is_confirmed = Rc::clone(self).finish(Rc::clone(running), true).await;
+            return if is_confirmed { Ok(true) } else { Err(unanswered(true)) };
+        };
+        let result = self.commit_prepared(running.id, written, order).await;
+        if result != Ok(false) {
+            self.running.borrow_mut().remove(&running.id);
+        }
+        result
     }
 
     /// Returns whether every participant has confirmed the outcome.

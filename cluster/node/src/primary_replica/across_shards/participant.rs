@@ -15,7 +15,7 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::peer::primary_replica::Entry;
 use evenkeel_wire::reply::Reply;
 
-use super::step::{Action, ParticipantStep, ShardWrites};
+use super::step::{Action, ParticipantStep, ShardWrites, Verdict};
 use crate::api::TransactionStatus;
 use crate::context::now;
 use crate::diagnostics::counters::count;
@@ -30,7 +30,7 @@ use crate::primary_replica::work::Work;
 use crate::task::step::conflict;
 
 /// A coordinator counts as lost after this many ticks without a step. A relay begins sooner.
-const IDLE_TICKS_MAX: u32 = 30;
+pub(super) const IDLE_TICKS_MAX: u32 = 30;
 /// The same if keys are marked and the coordinator is running. It repeats an outcome for as long.
 pub(super) const MARKED_TICKS_MAX: u32 = 300;
 
@@ -40,6 +40,8 @@ pub(crate) struct Participant {
     pub(super) host: Rc<Host>,
     /// The transactions whose keys this node has deleted.
     in_doubt_count: Cell<u64>,
+    /// The transactions whose outcome this node has learned from their deciders.
+    resolved_count: Cell<u64>,
 }
 
 /// The state for one keyspace.
@@ -53,10 +55,10 @@ pub(crate) struct Participations {
 #[derive(Default)]
 pub(super) struct Participation {
     pub(super) id: TransactionId,
-    coordinator: u64,
+    pub(super) coordinator: u64,
     run_id: u64,
     /// The wall time of its first lock. No later expiry removes a key.
-    locked_ms: u64,
+    pub(super) locked_ms: u64,
     idle_ticks: u32,
     pub(super) keys: Vec<KeyId>,
     /// The shards of those keys.
@@ -65,6 +67,8 @@ pub(super) struct Participation {
     pub(super) parts: BTreeMap<u16, ShardWrites>,
     pub(super) state: State,
     pub(super) has_marks: bool,
+    /// It is prepared, and its only part is that of the decider.
+    pub(super) decides: bool,
     /// A prepared shard has got another primary.
     has_lost_part: bool,
     /// Waits for the commit.
@@ -103,6 +107,14 @@ impl Participations {
         })
     }
 
+    /// Removes and returns a transaction that this shard may commit.
+    pub(super) fn take_decider(&mut self, id: TransactionId, shard: u16) -> Option<Participation> {
+        let own = self.all.get(&id)?;
+        let may_commit =
+            own.decides && own.state == State::Prepared && own.parts.contains_key(&shard);
+        may_commit.then(|| self.all.remove(&id))?
+    }
+
     fn take_if(&mut self, is_taken: impl Fn(&Participation) -> bool) -> Vec<Participation> {
         self.all.extract_if(.., |_, own| is_taken(own)).map(|(_, own)| own).collect()
     }
@@ -123,15 +135,46 @@ impl Participation {
 
 impl Participant {
     pub(in crate::primary_replica) fn new(host: &Rc<Host>) -> Participant {
-        Participant { host: Rc::clone(host), in_doubt_count: Cell::default() }
+        Participant {
+            host: Rc::clone(host),
+            in_doubt_count: Cell::default(),
+            resolved_count: Cell::default(),
+        }
     }
 
     pub(in crate::primary_replica) fn report(&self, status: &mut TransactionStatus) {
         status.in_doubt = self.in_doubt_count.get();
+        status.resolved += self.resolved_count.get();
         for keyspace in self.host.keyspaces.borrow().values() {
             let participations = keyspace.participations();
             let prepared = participations.all.values().filter(|own| own.state != State::Locked);
-            status.intents += prepared.count() as u64;
+            status.intents += (prepared.count() + keyspace.intents().held_count()) as u64;
+            status.decisions += keyspace.decisions().count(|it| keyspace.is_primary_of(it)) as u64;
+        }
+    }
+
+    /// Applies the outcome that a transaction's decider has reported.
+    pub(super) fn resolve(&self, keyspace: &Keyspace, id: TransactionId, verdict: Verdict) {
+        if !keyspace.intents().set_verdict(id, verdict) {
+            return;
+        } else if verdict == Verdict::Lost {
+            tracing::warn!(
+                keyspace = keyspace.cache().name(),
+                "deleting the keys of a transaction whose deciding shard has lost all copies"
+            );
+            count(&self.in_doubt_count);
+        } else {
+            count(&self.resolved_count);
+        }
+        self.host.wakeup.wake();
+    }
+
+    /// Ends a transaction that has not committed, and releases the locks outside its intents.
+    pub(super) fn abort(&self, keyspace: &Keyspace, id: TransactionId) {
+        let open = keyspace.participations().take_if(|it| it.id == id && it.is_open());
+        for mut own in open {
+            own.abort();
+            self.advance(keyspace, own);
         }
     }
 
@@ -142,6 +185,14 @@ impl Participant {
         &ParticipantStep { id, ref action }: &ParticipantStep,
         recipient: &SharedRecipient,
     ) -> Result<Reply, NotExecuted> {
+        match action {
+            Some(Action::Renew(())) => keyspace.intents().renew(id),
+            Some(Action::Finish(false)) => {
+                keyspace.intents().set_verdict(id, Verdict::Aborted);
+                self.continue_intents(keyspace);
+            }
+            _ => (),
+        }
         let known = keyspace.participations().all.remove(&id);
         let mut own = match (known, action) {
             (Some(known), _) => Participation { idle_ticks: 0, ..known },
@@ -175,7 +226,7 @@ impl Participant {
             (Some(Action::Prepare(writes)), State::Locked) => {
                 self.prepare(keyspace, &mut own, writes, recipient)
             }
-            (Some(Action::Finish(true)), State::Prepared) => {
+            (Some(Action::Finish(true)), State::Prepared) if !own.decides => {
                 (own.state, own.recipient) = (State::Committed, Some(recipient.clone()));
                 Ok(if own.has_lost_part { unanswered(true) } else { Reply::OK })
             }
@@ -198,6 +249,7 @@ impl Participant {
             let ended = keyspace.participations().take_if(|it| !it.is_open());
             ended.into_iter().for_each(|own| self.advance(keyspace, own));
         }
+        self.continue_intents(keyspace);
     }
 
     /// Ends the transactions of lost coordinators. Must be called at each tick.
@@ -227,13 +279,11 @@ impl Participant {
             }
             self.advance(keyspace, own);
         }
-        keyspace
-            .cache()
-            .limit_expiry(keyspace.participations().all.values().map(|it| it.locked_ms).min());
+        limit_expiry(keyspace);
     }
 
     /// Applies as much of an outcome as possible. Then releases the locks, or stores the transaction.
-    fn advance(&self, keyspace: &Keyspace, mut own: Participation) {
+    pub(super) fn advance(&self, keyspace: &Keyspace, mut own: Participation) {
         let id = own.id;
         assert!(!own.has_marks || own.state != State::Locked, "keys are marked only by a prepare");
         assert!(
@@ -246,18 +296,20 @@ impl Participant {
         if own.is_open() && !own.keys.is_empty() || !own.parts.is_empty() {
             let mut participations = keyspace.participations();
             participations.has_unfinished |= !own.is_open();
-            if participations.all.is_empty() {
-                keyspace.cache().limit_expiry(Some(own.locked_ms));
-            }
             let other = participations.all.insert(id, own);
             assert!(other.is_none(), "a transaction has one state on a participant");
+            if participations.all.len() == 1 {
+                drop(participations);
+                limit_expiry(keyspace);
+            }
             return;
         }
         assert!(
-            own.keys.iter().all(|key| keyspace.locks().holder(*key) == Some(id)),
-            "a transaction holds its locks until it ends"
+            own.state == State::Aborted
+                || own.keys.iter().all(|key| keyspace.locks().holder(*key) == Some(id)),
+            "a transaction holds its locks until it commits"
         );
-        if keyspace.locks().unlock(&own.keys) {
+        if keyspace.locks().unlock(&own.keys, id) {
             self.host.wakeup.wake();
         }
         if let Some(recipient) = own.recipient {
@@ -269,17 +321,36 @@ impl Participant {
     }
 }
 
+/// Keeps the keys that a transaction may be renewing from expiring.
+fn limit_expiry(keyspace: &Keyspace) {
+    let locked_ms = keyspace.participations().all.values().map(|it| it.locked_ms).min();
+    keyspace
+        .cache()
+        .limit_expiry(locked_ms.into_iter().chain(keyspace.intents().locked_ms()).min());
+}
+
 /// Removes a shard from all transactions, because it was flushed or has another primary. A prepared
-/// transaction counts as having come first.
+/// transaction counts as having come first, unless this shard was to decide it.
 pub(in crate::primary_replica) fn leave_transactions(host: &Host, shard: ShardId, is_flush: bool) {
     let Some(keyspace) = host.keyspaces.borrow().get(&shard.keyspace).cloned() else { return };
     host.end_waiting(&keyspace, |it| it.shard == shard);
+    let intents = keyspace.intents().remove_all(shard.shard);
+    for (id, intent) in intents {
+        keyspace.locks().unlock(&intent.keys, id);
+        if is_flush {
+            host.step(Input::TransactionEnded(shard));
+        }
+        host.wakeup.wake();
+    }
     let affected = keyspace.participations().take_if(|it| it.shards.contains(&shard.shard));
     for mut own in affected {
         if own.state == State::Locked {
             own.abort();
         } else if own.parts.remove(&shard.shard).is_some() {
             own.has_lost_part |= !is_flush;
+            if own.decides {
+                own.abort();
+            }
             if is_flush {
                 host.step(Input::TransactionEnded(shard));
             }

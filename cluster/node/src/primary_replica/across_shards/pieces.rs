@@ -1,6 +1,6 @@
 //! Sorts the effects of a transaction into messages of bounded size for each participant.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
@@ -22,7 +22,8 @@ pub(super) type Place = (u16, ReplicaId);
 pub(super) struct Pieces {
     /// With the size of the last.
     by_node: BTreeMap<ReplicaId, (Vec<Writes>, usize)>,
-    written: BTreeSet<Place>,
+    /// With the size of the writes.
+    written: BTreeMap<Place, usize>,
     size: usize,
 }
 
@@ -64,9 +65,8 @@ impl Pieces {
             }
         }
         for change in effects.changes.drain(..) {
-            if let Some(place) =
-                change.key.as_deref().map(&place_of).or(pieces.written.first().copied())
-            {
+            let place = change.key.as_deref().map(&place_of).or(pieces.written().next());
+            if let Some(place) = place {
                 pieces.part(place, change.encoded_len()).changes.push(change);
             }
         }
@@ -77,8 +77,13 @@ impl Pieces {
         self.size
     }
 
-    pub(super) fn written(&self) -> &BTreeSet<Place> {
-        &self.written
+    pub(super) fn written(&self) -> impl ExactSizeIterator<Item = Place> {
+        self.written.keys().copied()
+    }
+
+    /// Returns the shard with the largest writes.
+    pub(super) fn most_written(&self) -> Option<u16> {
+        self.written.iter().max_by_key(|(_, size)| **size).map(|((shard, _), _)| *shard)
     }
 
     pub(super) fn take(&mut self, node: ReplicaId) -> Vec<Writes> {
@@ -92,8 +97,9 @@ impl Pieces {
 
     fn add_write(&mut self, place: Place, write: Write) {
         let write = to_key_write(write);
-        self.written.insert(place);
-        self.part(place, write.encoded_len()).writes.push(write);
+        let size = write.encoded_len();
+        *self.written.entry(place).or_default() += size;
+        self.part(place, size).writes.push(write);
     }
 
     /// Returns where to add an item of this size.

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use evenkeel_engine::limits::{KEY_SIZE_MAX, VALUE_SIZE_MAX};
 use evenkeel_wire::peer::pubsub::Change;
+use evenkeel_wire::reply::Reply;
 
 use crate::encoding::transaction::{KeyWrite, TransactionId};
 use crate::evaluation::hidden_keys::is_hidden;
@@ -31,11 +32,12 @@ pub(super) enum Action {
     /// Writes that do not fit into `Prepare`.
     #[prost(message, tag = "3")]
     Stage(Writes),
-    /// The reply is `OK` once the marks, and the values that were read, are on the replicas. A participant
-    /// without writes releases its locks.
+    /// The reply is `OK` once the intents or marks, and the values that were read, are on the replicas. A
+    /// participant without writes releases its locks.
     #[prost(message, tag = "4")]
     Prepare(Writes),
-    /// Release the locks. With `true`, apply the writes first.
+    /// Release the locks. With `true`, apply the writes first; a transaction with a decider uses `ShardStep`
+    /// for that.
     #[prost(bool, tag = "5")]
     Finish(bool),
     /// The coordinator is still working.
@@ -92,7 +94,7 @@ pub(super) struct Writes {
     /// By shard.
     #[prost(btree_map = "uint32, message", tag = "1")]
     pub(super) parts: BTreeMap<u32, ShardWrites>,
-    /// The transaction writes more than one shard.
+    /// The transaction writes more than one shard, and has no decider.
     #[prost(bool, tag = "2")]
     pub(super) needs_marks: bool,
     /// See `Effects`.
@@ -100,6 +102,69 @@ pub(super) struct Writes {
     pub(super) may_add: bool,
     #[prost(uint64, tag = "4")]
     pub(super) time_us: u64,
+    /// Needs cluster version 5.
+    #[prost(message, optional, tag = "5")]
+    pub(super) decider: Option<Decider>,
+}
+
+/// The shard whose writes decide a transaction.
+#[derive(Clone, Copy, PartialEq, Eq, prost::Message)]
+pub(super) struct Decider {
+    #[prost(uint32, tag = "1")]
+    pub(super) shard: u32,
+    /// The decision is made at this epoch of the shard, or at a later one.
+    #[prost(uint64, tag = "2")]
+    pub(super) epoch: u64,
+}
+
+/// The content of an intent.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct PreparedWrites {
+    #[prost(message, required, tag = "1")]
+    pub(super) decider: Decider,
+    #[prost(message, required, tag = "2")]
+    pub(super) part: ShardWrites,
+}
+
+/// A request for whichever node is a shard's primary. Needs cluster version 5.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(crate) struct ShardStep {
+    #[prost(fixed64, tag = "1")]
+    pub(super) id: TransactionId,
+    #[prost(oneof = "ShardAction", tags = "2, 3, 4, 5")]
+    pub(super) action: Option<ShardAction>,
+}
+
+#[derive(Clone, PartialEq, Eq, prost::Oneof)]
+pub(super) enum ShardAction {
+    /// For the decider: apply the writes and store the decision. The reply is a `Verdict`.
+    #[prost(message, tag = "2")]
+    Commit(Shards),
+    /// For the decider, with `Decider::epoch`: abort unless there is a decision. The reply is a `Verdict`.
+    #[prost(uint64, tag = "3")]
+    Ask(u64),
+    /// Apply the intent. The reply is `OK` once no in-sync copy has it any more.
+    #[prost(message, tag = "4")]
+    Apply(()),
+    /// For the decider: all intents are applied.
+    #[prost(message, tag = "5")]
+    Forget(()),
+}
+
+/// The shards that have intents.
+#[derive(Clone, PartialEq, Eq, prost::Message)]
+pub(super) struct Shards {
+    #[prost(uint32, repeated, tag = "1")]
+    pub(super) shards: Vec<u32>,
+}
+
+/// The outcome of a transaction.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Verdict {
+    Committed,
+    Aborted,
+    /// Nobody can know it, so the written keys are deleted.
+    Lost,
 }
 
 /// What a transaction changes in one shard.
@@ -134,17 +199,44 @@ impl ParticipantStep {
         let Some(Action::Stage(writes) | Action::Prepare(writes)) = &self.action else {
             return true;
         };
-        let fits = |it: &KeyWrite| {
-            is_hidden(&it.key) || it.value.as_ref().is_none_or(|it| it.len() <= VALUE_SIZE_MAX)
-        };
-        writes.parts.values().all(|part| {
-            let mut keys = part.writes.iter().map(|it| &it.key).chain(&part.absent);
-            part.writes.iter().all(fits) && keys.all(|key| key.len() <= KEY_SIZE_MAX)
-        })
+        writes.parts.values().all(ShardWrites::is_valid)
+    }
+}
+
+impl Verdict {
+    pub(super) fn encode(self) -> Reply {
+        match self {
+            Verdict::Committed => Reply::OK,
+            Verdict::Aborted => Reply::Integer(0),
+            Verdict::Lost => Reply::Null,
+        }
+    }
+
+    /// Returns `None` for an error.
+    pub(super) fn decode(reply: &Reply) -> Option<Verdict> {
+        [Verdict::Committed, Verdict::Aborted, Verdict::Lost]
+            .into_iter()
+            .find(|it| it.encode() == *reply)
+    }
+}
+
+impl ShardStep {
+    /// Returns whether executing it twice could give another reply.
+    pub(crate) fn is_commit(&self) -> bool {
+        matches!(self.action, Some(ShardAction::Commit(_)))
     }
 }
 
 impl ShardWrites {
+    /// Returns whether a store would accept the writes.
+    pub(super) fn is_valid(&self) -> bool {
+        let fits = |it: &KeyWrite| {
+            is_hidden(&it.key) || it.value.as_ref().is_none_or(|it| it.len() <= VALUE_SIZE_MAX)
+        };
+        let mut keys = self.writes.iter().map(|it| &it.key).chain(&self.absent);
+        self.writes.iter().all(fits) && keys.all(|key| key.len() <= KEY_SIZE_MAX)
+    }
+
     /// Returns each written key once.
     pub(super) fn keys(&self) -> impl Iterator<Item = &[u8]> {
         let keys = self.writes.chunk_by(|one, other| one.key == other.key).map(|it| &it[0].key[..]);

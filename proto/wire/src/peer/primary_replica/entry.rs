@@ -16,6 +16,8 @@
 //! | `Unmark` | 11 | shard 2, transaction 8 |
 //! | `Receipt` | 12 | shard 2, node 8, run id 8, id 8, floor 8, size 4, reply |
 //! | `History` | 13 | shard 2, epoch 8 |
+//! | `Intent` | 14 | shard 2, transaction 8, size 4, piece |
+//! | `Decision` | 15 | shard 2, transaction 8, size 4, shards of 2 each |
 //!
 //! Integers are little-endian.
 
@@ -36,6 +38,8 @@ const MARK: u8 = 10;
 const UNMARK: u8 = 11;
 const RECEIPT: u8 = 12;
 const HISTORY: u8 = 13;
+const INTENT: u8 = 14;
+const DECISION: u8 = 15;
 
 /// A change to a replica's copy of a keyspace.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -102,6 +106,13 @@ pub enum Entry<'a> {
     /// The copy that is being refilled descends from that of this epoch. Needs cluster version 5.
     #[doc(hidden)]
     History { shard: u16, since_epoch: u64 },
+    /// The next piece of a transaction's prepared writes, which `Unmark` ends. Needs cluster version 5.
+    #[doc(hidden)]
+    Intent { shard: u16, transaction: u64, piece: &'a [u8] },
+    /// A transaction is committed, and these shards may still have its intents. Without any, the decision is
+    /// dropped. Needs cluster version 5.
+    #[doc(hidden)]
+    Decision { shard: u16, transaction: u64, shards: &'a [[u8; 2]] },
 }
 
 /// Iterates over encoded entries, each with its keyspace id. Ends after the first error.
@@ -174,6 +185,16 @@ impl<'a> Entry<'a> {
                 start(HISTORY, shard.into());
                 target.put_u64_le(since_epoch);
             }
+            Entry::Intent { shard, transaction, piece } => {
+                start(INTENT, shard.into());
+                target.put_u64_le(transaction);
+                put_sized(piece, target);
+            }
+            Entry::Decision { shard, transaction, shards } => {
+                start(DECISION, shard.into());
+                target.put_u64_le(transaction);
+                put_sized(shards.as_flattened(), target);
+            }
             Entry::Clear { shard } => start(CLEAR, shard.into()),
             Entry::Refill { shard, epoch } => {
                 start(REFILL, shard.into());
@@ -239,6 +260,15 @@ impl<'a> Entries<'a> {
                 reply: take_sized(&mut self.0)?,
             },
             HISTORY => Entry::History { shard: first, since_epoch: self.number()? },
+            INTENT => {
+                let transaction = self.number()?;
+                Entry::Intent { shard: first, transaction, piece: take_sized(&mut self.0)? }
+            }
+            DECISION => {
+                let transaction = self.number()?;
+                let (shards, []) = take_sized(&mut self.0)?.as_chunks() else { return None };
+                Entry::Decision { shard: first, transaction, shards }
+            }
             _ => return None,
         };
         Some((keyspace, entry))

@@ -54,6 +54,8 @@ fn entries_of_large_values_and_transactions_decode_only_when_whole() {
         Entry::Unmark { shard: 1, transaction: 8 },
         Entry::Receipt { shard: 1, node: 2, run_id: 3, id: 5, floor: 4, reply: b":1\r\n" },
         Entry::History { shard: 1, since_epoch: 6 },
+        Entry::Intent { shard: 1, transaction: 8, piece: b"writes" },
+        Entry::Decision { shard: 1, transaction: 8, shards: &[[2, 0], [3, 0]] },
     ];
     let part = Entry::Part { shard: 1, index: 2, is_last: true, entries: ENCODED[0] };
     for entry in changes
