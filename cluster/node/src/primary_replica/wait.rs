@@ -36,7 +36,11 @@ impl Dispatcher {
             order.written_shards().mark_lost(id);
             return None;
         }
-        let count = if is_committed { self.replicas_with_committed_writes(id) } else { 0 };
+        // Without a write, a client asks about the keyspace.
+        let is_counted =
+            |shard| written.is_empty() || written.iter().any(|(it, _)| it.shard == shard);
+        let count =
+            if is_committed { self.replicas_with_committed_writes(id, is_counted) } else { 0 };
         if wanted.max(1) <= count {
             order.written_shards().clear(id);
         }
@@ -46,10 +50,15 @@ impl Dispatcher {
     /// Returns how many replicas of every shard have each acknowledged write.
     pub(crate) fn replicas_in_sync(&self, id: KeyspaceId) -> usize {
         let is_sync = self.host.keyspace(id).is_some_and(|keyspace| keyspace.is_sync());
-        if is_sync { self.replicas_with_committed_writes(id) } else { 0 }
+        if is_sync { self.replicas_with_committed_writes(id, |_| true) } else { 0 }
     }
 
-    fn replicas_with_committed_writes(&self, id: KeyspaceId) -> usize {
+    /// Returns the smallest number of running in-sync replicas among some shards.
+    fn replicas_with_committed_writes(
+        &self,
+        id: KeyspaceId,
+        is_counted: impl Fn(u16) -> bool,
+    ) -> usize {
         let (core, now) = (self.host.core.borrow(), now());
         // A primary with a newer map may have committed a write without a replica.
         let is_current =
@@ -62,6 +71,11 @@ impl Dispatcher {
                 |node| core.is_heard(node, now) || core.intermediary_for(node, now).is_some();
             in_sync.filter(|node| is_up(**node) && !core.lacks_copies(**node)).count()
         };
-        entry.and_then(|entry| entry.shards.iter().map(count).min()).unwrap_or(0)
+        let shards = (0..).zip(entry.iter().flat_map(|entry| &entry.shards));
+        shards
+            .filter(|(number, _)| is_counted(*number))
+            .map(|(_, shard)| count(shard))
+            .min()
+            .unwrap_or(0)
     }
 }
