@@ -161,6 +161,8 @@ planted_bugs! {
     // Primary-replica keyspaces
     /// A primary executes a forwarded request again if the network duplicates it.
     ForwardedRequestRepeated => "node/forwarded-request-repeated",
+    /// A primary removes a replica that only it suspects.
+    HealthyReplicaRemoved => "core/healthy-replica-removed",
     /// A replica keeps no receipts, so it executes a repeated write again after its promotion.
     ReceiptNotReplicated => "node/receipt-not-replicated",
     /// A node lets the primaries drop the receipt of a write that it is still repeating.

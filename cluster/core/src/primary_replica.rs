@@ -35,7 +35,10 @@ pub use self::streams::{Ack, Batch};
 use crate::consensus::{Micros, ReplicaId};
 use crate::paxos::timing::Timing;
 use crate::placement::PlacementMap;
-use crate::placement::catalog::{CatalogCommand, Primary, ShardId, VERSION_CACHE};
+use crate::placement::catalog::{
+    CatalogCommand, Primary, ShardId, VERSION_CACHE, VERSION_ONE_FAILURE,
+};
+use crate::planted::PlantedBug;
 
 pub mod bugs;
 mod contacts;
@@ -176,7 +179,7 @@ impl Replicator {
         let mut replicator = Replicator {
             me,
             map: map.clone(),
-            streams: Streams::new(me, leases.failure_timeout()),
+            streams: Streams::new(me),
             leases,
             primaries: BTreeMap::new(),
             copies: BTreeMap::new(),
@@ -209,7 +212,7 @@ impl Replicator {
                 self.resume_followers(now);
             }
             Input::Batch(from, batch) => {
-                self.streams.on_batch(from, batch, self.map.epoch(), effects);
+                self.streams.on_batch(from, batch, self.map.epoch(), self.is_patient(), effects);
             }
             Input::Refill(from, id, epoch) => {
                 if self.primary_of(id).is_some_and(|it| from.is(it) && it.epoch == epoch) {
@@ -377,11 +380,29 @@ impl Replicator {
         VERSION_CACHE <= self.map.catalog().version()
     }
 
+    /// Returns whether drivers resend and relay batches, so that a stream outlasts a bad network.
+    fn is_patient(&self) -> bool {
+        VERSION_ONE_FAILURE <= self.map.catalog().version()
+            && !PlantedBug::HealthyReplicaRemoved.is_planted()
+    }
+
+    fn close_failed_streams(&mut self, now: Micros, effects: &mut Vec<Effect>) {
+        let leases = &self.leases;
+        let failed = if self.is_patient() {
+            if !leases.holds(now) {
+                // This node is the one that is paused or cut off.
+                self.streams.progress_times().for_each(|(_, since)| *since = now);
+            }
+            self.streams.failed(now, leases.patience(), |node| leases.has_failed(node, now))
+        } else {
+            self.streams.failed(now, leases.failure_timeout(), |node| leases.is_suspect(node, now))
+        };
+        failed.into_iter().for_each(|node| self.close_stream(node, effects));
+    }
+
     fn on_tick(&mut self, now: Micros, effects: &mut Vec<Effect>) {
         self.leases.on_tick(now, effects);
-        for node in self.streams.failed(now, |node| self.leases.is_suspect(node, now)) {
-            self.close_stream(node, effects);
-        }
+        self.close_failed_streams(now, effects);
         self.resume_followers(now);
         self.streams.probe(|node| self.leases.lacks_copies(node));
         self.review(now, effects);

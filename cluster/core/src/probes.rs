@@ -216,10 +216,12 @@ probes! {
     RequestDuplicated => "primary-replica/request-duplicated",
     /// A primary answers a repeated write from its receipt.
     ReceiptFound => "primary-replica/receipt-found",
-    /// A third node passes a request on.
+    /// A third node passes a request or a batch on.
     RequestRelayed => "primary-replica/request-relayed",
-    /// A replica reports a gap in its stream.
+    /// A replica finds a gap in its stream.
     BatchMissed => "primary-replica/batch-missed",
+    /// A primary sends its unacknowledged batches again.
+    BatchesResent => "primary-replica/batches-resent",
     /// A replica acknowledges under a map that the primary lacks.
     AckFromNewerMap => "primary-replica/ack-from-newer-map",
     /// A primary begins to copy a shard.

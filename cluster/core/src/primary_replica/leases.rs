@@ -21,6 +21,9 @@ use crate::placement::PlacementMap;
 /// A heartbeat is sent at least once in this many ticks. A lease is as many times `Timing::lease`.
 const TICKS_PER_HEARTBEAT: u64 = 2;
 
+/// A process that may still hold a copy is given up after this many failure timeouts.
+const PATIENCE_TIMEOUTS: u64 = 8;
+
 /// Requests a lease, grants one, and reports the sender's state.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Heartbeat {
@@ -63,6 +66,8 @@ pub(super) struct Status {
     pub(super) map_epoch: u64,
     /// A quorum suspects it, or it is not a member.
     pub(super) has_failed: bool,
+    /// It has failed so recently that its process may only be paused or cut off.
+    pub(super) may_return: bool,
     pub(super) is_stopping: bool,
     /// See `Leases::lacks_copies`.
     pub(super) lacks_copies: bool,
@@ -127,6 +132,11 @@ impl Leases {
     pub(super) fn failure_timeout(&self) -> Micros {
         let lease = duration(&self.timing).0;
         Micros(lease + lease / 10)
+    }
+
+    /// Returns for how long a copy is worth a delay of the shard's requests.
+    pub(super) fn patience(&self) -> Micros {
+        Micros(PATIENCE_TIMEOUTS * self.failure_timeout().0)
     }
 
     #[inline]
@@ -287,8 +297,21 @@ impl Leases {
 
     /// Returns whether a node has not reported a lease for `failure_timeout`.
     pub(super) fn is_suspect(&self, node: ReplicaId, now: Micros) -> bool {
-        let is_silent = |peer: &Peer| self.failure_timeout() < now.since(peer.healthy_at);
+        self.is_silent_for(node, self.failure_timeout(), now)
+    }
+
+    /// Returns whether a node has not reported a lease for this long.
+    pub(super) fn is_silent_for(&self, node: ReplicaId, time: Micros, now: Micros) -> bool {
+        let is_silent = |peer: &Peer| time < now.since(peer.healthy_at);
         node != self.me.node && self.peers.get(&node).is_none_or(is_silent)
+    }
+
+    /// Returns whether a quorum suspects a node. One node's suspicion is not enough, because its own network may
+    /// be at fault.
+    pub(super) fn has_failed(&self, node: ReplicaId, now: Micros) -> bool {
+        let suspects =
+            |peer: &Peer| u64::from(now < peer.heard_until && peer.latest.suspects.contains(&node));
+        self.is_suspect(node, now) && self.of_quorum(1, suspects) == 1
     }
 
     /// Returns whether a node lacks a copy for which its map lists it as in sync.
@@ -320,15 +343,15 @@ impl Leases {
         if self.is_indirect(node) {
             return Status::default();
         }
-        // One node's suspicion is not enough. Two nodes that cannot reach each other would take
-        // each other's shards again and again.
-        let suspects =
-            |peer: &Peer| u64::from(now < peer.heard_until && peer.latest.suspects.contains(&node));
+        let has_failed = self.has_failed(node, now);
         let is_reachable = self.peers.get(&node).is_none_or(|peer| now < peer.lease_until);
         Status {
             run_id: latest.run_id,
             map_epoch: latest.map_epoch,
-            has_failed: self.is_suspect(node, now) && self.of_quorum(1, suspects) == 1,
+            has_failed,
+            may_return: has_failed
+                && !latest.is_stopping
+                && !self.is_silent_for(node, self.patience(), now),
             is_stopping: latest.is_stopping,
             lacks_copies: self.lacks_copies(node),
             is_available: is_reachable && latest.has_lease && !latest.is_stopping,

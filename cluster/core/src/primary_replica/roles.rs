@@ -49,13 +49,20 @@ impl Replicator {
 
     /// Continues replication to each replica of a handover that has learned of its new primary.
     pub(super) fn resume_followers(&mut self, now: Micros) {
+        let is_patient = self.is_patient();
         self.inherited.retain(|id| {
             let Some(shard) = self.primaries.get_mut(id) else { return false };
             let (epoch, followers) = (shard.serving().epoch, shard.followers_mut().iter_mut());
             for follower in followers.filter(|it| it.progress == Progress::Inherited) {
                 let (node, status) = (follower.node, self.leases.status(follower.node, now));
                 let knows = epoch <= status.map_epoch;
-                if self.leases.is_suspect(node, now) || knows && status.lacks_copies {
+                let is_given_up = if is_patient {
+                    status.has_failed
+                        || self.leases.is_silent_for(node, self.leases.patience(), now)
+                } else {
+                    self.leases.is_suspect(node, now)
+                };
+                if is_given_up || knows && status.lacks_copies {
                     follower.progress = Progress::Idle;
                 } else if knows {
                     self.streams.open(Process { node, run_id: status.run_id });

@@ -1,7 +1,8 @@
 //! Replication streams. One stream carries the entries of all shards from one process to another.
 //!
-//! Each batch names the round of the batch before it. Nothing is retransmitted: after a gap the
-//! sender opens a new stream and refills the receiver's shards.
+//! Each batch names the round of the batch before it. At a gap, the receiver repeats its last
+//! acknowledgement, and the sender's driver sends the later batches again. Below cluster version 5 the
+//! receiver reports the gap instead, and the sender opens a new stream and refills the receiver's shards.
 //!
 //! **Invariant.** If a round is acknowledged, the receiver has applied every batch of the stream up
 //! to that round, under a map that is not newer than the sender's.
@@ -32,7 +33,7 @@ pub struct Batch {
 pub struct Ack {
     /// `Batch::sender`.
     pub sender: u64,
-    /// `Batch::round`.
+    /// `Batch::round`. From cluster version 5 on, an earlier round asks for the batches after it.
     pub round: Round,
     /// The epoch of the receiver's map.
     pub map_epoch: u64,
@@ -46,8 +47,6 @@ pub(super) struct Gap;
 #[derive(Debug)]
 pub(super) struct Streams {
     me: Process,
-    /// A stream fails if no acknowledgement arrives for this long.
-    timeout: Micros,
     round: Round,
     outbound: BTreeMap<ReplicaId, Outbound>,
     inbound: BTreeMap<ReplicaId, Inbound>,
@@ -76,8 +75,8 @@ struct Inbound {
 }
 
 impl Streams {
-    pub(super) fn new(me: Process, timeout: Micros) -> Streams {
-        Streams { me, timeout, round: 1, outbound: BTreeMap::new(), inbound: BTreeMap::new() }
+    pub(super) fn new(me: Process) -> Streams {
+        Streams { me, round: 1, outbound: BTreeMap::new(), inbound: BTreeMap::new() }
     }
 
     #[inline]
@@ -109,15 +108,15 @@ impl Streams {
         self.outbound.iter_mut().map(|(node, stream)| (*node, &mut stream.progress_at))
     }
 
-    /// Returns the nodes that have a stream and are suspect or have stopped acknowledging.
+    /// Returns the nodes that have a stream and have failed, or have acknowledged nothing for `timeout`.
     pub(super) fn failed(
         &self,
         now: Micros,
-        is_suspect: impl Fn(ReplicaId) -> bool,
+        timeout: Micros,
+        has_failed: impl Fn(ReplicaId) -> bool,
     ) -> Vec<ReplicaId> {
-        let is_stalled =
-            |it: &Outbound| it.is_waiting() && self.timeout < now.since(it.progress_at);
-        let failed = self.outbound.iter().filter(|(node, it)| is_stalled(it) || is_suspect(**node));
+        let is_stalled = |it: &Outbound| it.is_waiting() && timeout < now.since(it.progress_at);
+        let failed = self.outbound.iter().filter(|(node, it)| is_stalled(it) || has_failed(**node));
         failed.map(|(node, _)| *node).collect()
     }
 
@@ -185,6 +184,7 @@ impl Streams {
         from: ReplicaId,
         batch: Batch,
         map_epoch: u64,
+        expects_resend: bool,
         effects: &mut Vec<Effect>,
     ) {
         let Batch { sender, receiver, previous, round } = batch;
@@ -201,7 +201,10 @@ impl Streams {
         let is_next = previous == stream.applied && !stream.is_broken;
         let is_gap = previous != 0 && !is_next && !planted(Bug::GapUnnoticed);
         Probe::BatchMissed.reach_if(|| is_gap);
-        if !is_gap {
+        if is_gap && expects_resend && !stream.is_broken {
+            let last = Ack { sender, round: stream.applied, map_epoch, is_gap: false };
+            return effects.push(Effect::Ack(from, last));
+        } else if !is_gap {
             (stream.applied, stream.is_broken) = (round, false);
             effects.push(Effect::Apply);
         }

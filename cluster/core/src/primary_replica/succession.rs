@@ -7,7 +7,7 @@ use super::bugs::{Bug, planted};
 use super::leases::Status;
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::PlacementMap;
-use crate::placement::catalog::{Primary, Shard, ShardId, VERSION_CACHE};
+use crate::placement::catalog::{Primary, Shard, ShardId, VERSION_CACHE, VERSION_ONE_FAILURE};
 use crate::probes::Probe;
 
 /// The members of the cluster, as one node sees them.
@@ -34,7 +34,7 @@ impl Members {
     }
 
     /// Returns the successor of a primary whose process no longer runs. Returns `None` if it runs,
-    /// or if the state of the best candidates is not known yet.
+    /// if the state of the best candidates is not known yet, or if the only copies may return.
     pub(super) fn failover(
         &self,
         id: ShardId,
@@ -45,6 +45,9 @@ impl Members {
         // A report from an older map may be that of the process before the primary.
         let has_restarted = old.epoch <= status.map_epoch && status.run_id != old.run_id;
         if !status.has_failed && !has_restarted {
+            return None;
+        }
+        if VERSION_ONE_FAILURE <= self.version && self.awaits_copy(old, has_restarted) {
             return None;
         }
         // A stopping node with the last copy takes the shard, and hands it over before it exits.
@@ -74,6 +77,15 @@ impl Members {
             }
         }
         None
+    }
+
+    /// Returns whether a successor would start empty, although a process with a copy may still be running.
+    fn awaits_copy(&self, old: &Primary, has_restarted: bool) -> bool {
+        let mut replicas = old.in_sync.voters.iter().map(|node| self.status(*node));
+        let primary_may_return =
+            old.run_id != 0 && !has_restarted && self.status(old.node).may_return;
+        replicas.clone().all(|status| status.has_failed)
+            && (primary_may_return || replicas.any(|status| status.may_return))
     }
 
     /// Returns the entry of an available primary without its failed replicas, if it has any.

@@ -29,6 +29,8 @@ pub(crate) enum Feature {
     OrderedMessages,
     /// A forwarded write to a primary-replica keyspace leaves a receipt, so it can be repeated.
     Receipts,
+    /// A primary sends lost batches again, through a third node if necessary.
+    ResentBatches,
     /// Pipelined commands that would wait for each other share a transaction.
     Runs,
     /// A request has the text of a script once, however often it calls the script.
@@ -58,7 +60,9 @@ impl Feature {
             | Feature::WaitQueues
             | Feature::WritesInParts => VERSION_BULK_WORK,
             Feature::Folds => VERSION_FOLDS,
-            Feature::CacheDecisions | Feature::Receipts => VERSION_ONE_FAILURE,
+            Feature::CacheDecisions | Feature::Receipts | Feature::ResentBatches => {
+                VERSION_ONE_FAILURE
+            }
             Feature::Runs => VERSION_RUNS,
         }
     }

@@ -6,11 +6,11 @@ use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::primary_replica::Input;
 use evenkeel_core::probes::Probe;
 use evenkeel_runtime as runtime;
-use evenkeel_wire::peer::primary_replica::{Ack, Message, Relayed};
+use evenkeel_wire::peer::primary_replica::{Message, Relayed};
 
 use super::{PrimaryReplica, messages, replica};
 use crate::context::now;
-use crate::protocol_events::{ProtocolEvent, has_listener};
+use crate::protocol_events::has_listener;
 
 impl PrimaryReplica {
     /// Spawns the background tasks, which run until the log is closed.
@@ -31,9 +31,6 @@ impl PrimaryReplica {
             }
             // From an earlier release.
             Message::Batch(batch) => replica::on_batch(host, from, batch, u64::MAX),
-            Message::BatchAtEpoch(batch, epoch) => replica::on_batch(host, from, batch, epoch),
-            Message::Ack(ack) => self.on_ack(from, name, ack),
-            Message::MissingTables(missing) => host.on_missing_tables(from, &missing),
             Message::ValueSize(size) => host.value_sizes.on_report(host, from, size),
             Message::Relayed(relayed) => self.on_relayed(from, relayed),
             Message::Proposal(command) => self.proposer.on_proposal(from, &command),
@@ -43,7 +40,16 @@ impl PrimaryReplica {
 
     /// Handles a frame of a kind that another node, `last_hop`, may have passed on.
     fn on_relayable(&self, from: ReplicaId, last_hop: ReplicaId, message: Message) {
+        let host = &*self.host;
         match message {
+            Message::BatchAtEpoch(batch, epoch) => replica::on_batch(host, from, batch, epoch),
+            Message::Ack(ack) => {
+                if host.map_epoch.get() < ack.map_epoch {
+                    host.placement.compare_maps(from, &host.placement.name_of(from), ack.map_epoch);
+                }
+                host.on_ack(from, messages::decode_ack(ack));
+            }
+            Message::MissingTables(missing) => host.on_missing_tables(from, &missing),
             Message::Requests(requests) => self.server.on_requests(from, last_hop, requests, None),
             Message::RepeatableRequests(requests, settled_below) => {
                 self.server.on_requests(from, last_hop, requests, Some(settled_below));
@@ -60,22 +66,6 @@ impl PrimaryReplica {
             keyspace.participations().excuse(node);
             keyspace.intents().excuse(node);
         }
-    }
-
-    fn on_ack(&self, from: ReplicaId, name: &str, ack: Ack) {
-        let host = &self.host;
-        if host.map_epoch.get() < ack.map_epoch {
-            host.placement.compare_maps(from, name, ack.map_epoch);
-        }
-        let ack = messages::decode_ack(ack);
-        let is_new = has_listener() && host.core.borrow().acknowledged(from) < ack.round;
-        host.step(Input::Ack(from, ack));
-        let round = host.core.borrow().acknowledged(from);
-        if is_new && ack.round == round {
-            ProtocolEvent::AckCounted(ack.map_epoch, host.map_epoch.get()).emit();
-        }
-        host.outbox.borrow_mut().acknowledge(from, round);
-        host.wake_for_transfers();
     }
 
     /// Handles a frame for this node, or passes it on once.

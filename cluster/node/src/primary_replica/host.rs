@@ -244,7 +244,7 @@ impl Host {
         // Ending a transaction may end a round, whose batches must not overtake those among `effects`.
         let mut for_replies = Vec::new();
         for effect in effects {
-            self.execute_effect(effect, &mut for_replies);
+            self.execute_effect(effect, now, &mut for_replies);
         }
         for (id, committed) in for_replies {
             self.observe_serving(id, now);
@@ -305,15 +305,22 @@ impl Host {
     }
 
     /// Executes an effect. For `Committed` and `Deposed`, only adds the shard to `for_replies`.
-    fn execute_effect(&self, effect: Effect, for_replies: &mut Vec<(ShardId, Option<Round>)>) {
-        let send = |to, message| self.peers.send_primary_replica(to, &message);
+    fn execute_effect(
+        &self,
+        effect: Effect,
+        now: Micros,
+        for_replies: &mut Vec<(ShardId, Option<Round>)>,
+    ) {
         match effect {
-            Effect::Heartbeat(to, heartbeat) => _ = send(to, messages::encode_heartbeat(heartbeat)),
-            Effect::Ack(to, ack) => _ = send(to, messages::encode_ack(ack)),
-            Effect::Batch(to, batch) => {
-                // If the batch is not sent, the replica reports a gap at the next one.
-                if let Some(entries) = self.outbox.borrow_mut().take_batch(to, batch.round) {
-                    send(to, messages::encode_batch(batch, entries, self.map_epoch.get()));
+            Effect::Heartbeat(to, heartbeat) => {
+                self.peers.send_primary_replica(to, &messages::encode_heartbeat(heartbeat));
+            }
+            Effect::Ack(to, ack) => self.send_in_stream(to, &messages::encode_ack(ack), now),
+            Effect::Batch(to, header) => {
+                // If the batch is not sent, the replica finds a gap at the next one.
+                let batch = self.outbox.borrow_mut().take_batch(to, header, self.map_epoch.get());
+                if let Some(batch) = batch {
+                    self.send_in_stream(to, &batch, now);
                 }
             }
             Effect::Apply => (),

@@ -1,14 +1,16 @@
-//! Collects the entries for each replica, so that a round sends it at most one batch.
+//! Collects the entries for each replica, so that a round sends it at most one batch. Keeps each batch until it is
+//! acknowledged.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use bytes::{Bytes, BytesMut};
-use evenkeel_core::consensus::ReplicaId;
+use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::KeyspaceId;
-use evenkeel_core::primary_replica::Round;
+use evenkeel_core::primary_replica::{Batch, Round};
 use evenkeel_wire::limits::FRAME_BODY_SIZE_MAX;
-use evenkeel_wire::peer::primary_replica::{Entry, FrameBuilder};
+use evenkeel_wire::peer::primary_replica::{Entry, FrameBuilder, Message};
 
+use super::messages;
 use crate::transport::Peers;
 
 /// A round ends early when one of its frames reaches this size, in bytes.
@@ -17,6 +19,9 @@ pub(super) const FRAME_BYTES: usize = 128 * 1024;
 /// A batch takes no more entries beyond this size, in bytes. Only a large transaction below
 /// cluster version 4 gets there. The batch is then dropped, and the replica sees a gap.
 const BATCH_BYTES_MAX: usize = FRAME_BODY_SIZE_MAX - 1024;
+
+/// The batches that follow a gap each report it. They cause one resend in this time, which lets that one arrive.
+const RESEND_INTERVAL: Micros = Micros(400_000);
 
 #[derive(Default, evenkeel_derive::Tables)]
 pub(super) struct Outbox {
@@ -27,9 +32,32 @@ pub(super) struct Outbox {
 #[derive(Default, evenkeel_derive::Tables)]
 struct Stream {
     entries: BytesMut,
-    /// The round and the size of each unacknowledged batch that has entries.
-    in_flight: VecDeque<(Round, usize)>,
+    in_flight: VecDeque<SentBatch>,
     in_flight_bytes: usize,
+    /// The first round of the latest resend, and its time.
+    resent: Option<(Round, Micros)>,
+}
+
+/// A batch that is not acknowledged.
+struct SentBatch {
+    header: Batch,
+    map_epoch: u64,
+    entries: Bytes,
+}
+
+/// What to do about the batches that a replica lacks.
+pub(super) enum Repair {
+    Resend(Vec<Message>),
+    /// The batch of this round does not fit into a frame.
+    Impossible(Round),
+}
+
+impl SentBatch {
+    /// Returns `None` if the entries do not fit into a frame.
+    fn message(&self) -> Option<Message> {
+        let fits = self.entries.len() <= BATCH_BYTES_MAX;
+        fits.then(|| messages::encode_batch(self.header, self.entries.clone(), self.map_epoch))
+    }
 }
 
 impl Outbox {
@@ -67,28 +95,54 @@ impl Outbox {
         self.streams.iter().filter(|(_, it)| !it.entries.is_empty()).map(|(to, _)| *to).collect()
     }
 
-    /// Removes and returns a node's unsent entries. Returns `None` if they do not fit into a frame.
-    pub(super) fn take_batch(&mut self, to: ReplicaId, round: Round) -> Option<Bytes> {
+    /// Turns a node's unsent entries into a batch. Returns `None` if they do not fit into a frame.
+    pub(super) fn take_batch(
+        &mut self,
+        to: ReplicaId,
+        header: Batch,
+        map_epoch: u64,
+    ) -> Option<Message> {
         let stream = self.streams.entry(to).or_default();
         let entries = match stream.entries.len() {
-            0 => return Some(Bytes::new()),
-            size if size < 2 * FRAME_BYTES => stream.entries.split(),
-            _ => std::mem::take(&mut stream.entries), // Do not keep a large buffer.
+            0 => Bytes::new(),
+            size if size < 2 * FRAME_BYTES => stream.entries.split().freeze(),
+            _ => std::mem::take(&mut stream.entries).freeze(), // Do not keep a large buffer.
         };
         assert!(
-            stream.in_flight.back().is_none_or(|(sent, _)| *sent < round),
-            "a stream sends its rounds in order, once each"
+            stream.in_flight.back().is_none_or(|sent| sent.header.round < header.round),
+            "a stream numbers its batches in order"
         );
-        stream.in_flight.push_back((round, entries.len()));
         stream.in_flight_bytes += entries.len();
-        (entries.len() <= BATCH_BYTES_MAX).then(|| entries.freeze())
+        let batch = SentBatch { header, map_epoch, entries };
+        let message = batch.message();
+        stream.in_flight.push_back(batch);
+        message
+    }
+
+    /// Must be called before `acknowledge`. An acknowledgement of none of the batches in flight reports a gap.
+    pub(super) fn repair(
+        &mut self,
+        from: ReplicaId,
+        acknowledged: Round,
+        now: Micros,
+    ) -> Option<Repair> {
+        let stream = self.streams.get_mut(&from)?;
+        let first = stream.in_flight.front()?.header.round;
+        let is_under_way =
+            |(round, at): (Round, Micros)| round == first && now < at.plus(RESEND_INTERVAL);
+        if first <= acknowledged || stream.resent.is_some_and(is_under_way) {
+            return None;
+        }
+        stream.resent = Some((first, now));
+        let messages = stream.in_flight.iter().map(|sent| sent.message().ok_or(sent.header.round));
+        Some(messages.collect::<Result<_, _>>().map_or_else(Repair::Impossible, Repair::Resend))
     }
 
     pub(super) fn acknowledge(&mut self, from: ReplicaId, round: Round) {
         let Some(stream) = self.streams.get_mut(&from) else { return };
-        while let Some(&(_, size)) = stream.in_flight.front().filter(|(sent, _)| *sent <= round) {
+        while let Some(sent) = stream.in_flight.front().filter(|sent| sent.header.round <= round) {
+            stream.in_flight_bytes -= sent.entries.len();
             stream.in_flight.pop_front();
-            stream.in_flight_bytes -= size;
         }
         assert!(
             !stream.in_flight.is_empty() || stream.in_flight_bytes == 0,

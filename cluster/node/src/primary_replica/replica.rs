@@ -15,6 +15,7 @@ use super::host::Host;
 use super::keyspace::Keyspace;
 use super::messages;
 use super::receipts::Origin;
+use crate::context::now;
 
 /// `map_epoch` is that of the sender's map.
 pub(super) fn on_batch(host: &Host, from: ReplicaId, batch: wire::Batch, map_epoch: u64) {
@@ -41,7 +42,7 @@ pub(super) fn on_batch(host: &Host, from: ReplicaId, batch: wire::Batch, map_epo
     }
     for missing in with_tables.values().map(|keyspace| keyspace.end_batch()) {
         if !missing.ids.is_empty() {
-            host.peers.send_primary_replica(from.node, &Message::MissingTables(missing));
+            host.send_in_stream(from.node, &Message::MissingTables(missing), now());
         }
     }
 }

@@ -4,18 +4,22 @@
 //! replicas, even if the command changed nothing. The primary may have evicted a key that a replica
 //! still has, and a failover must not bring it back after `DEL` was acknowledged.
 
-use evenkeel_core::consensus::Micros;
+use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::ShardId;
 use evenkeel_core::placement::slots;
-use evenkeel_core::primary_replica::{Input, Serving};
+use evenkeel_core::primary_replica::{Ack, Input, Serving};
+use evenkeel_core::probes::Probe;
 use evenkeel_engine::store::{ChunkTable, Value};
 use evenkeel_runtime as runtime;
-use evenkeel_wire::peer::primary_replica::{Entry, TableChange};
+use evenkeel_wire::peer::primary_replica::{Entry, Message, TableChange};
 use evenkeel_wire::reply::Reply;
 
 use super::host::Host;
 use super::keyspace::Keyspace;
+use super::outbox::Repair;
 use super::replies::Executed;
+use crate::context::{Feature, now};
+use crate::protocol_events::{ProtocolEvent, has_listener};
 use crate::state_machine::is_expired;
 
 /// Writes wait while a replica has not acknowledged this many bytes.
@@ -36,6 +40,42 @@ impl Host {
     #[inline]
     pub(super) fn has_backlog(&self, id: ShardId, bytes: usize) -> bool {
         self.core.borrow().followers(id).any(|node| bytes <= self.outbox.borrow().backlog(node))
+    }
+
+    /// Sends a batch or a reply to one, through a third node if the link is broken.
+    pub(super) fn send_in_stream(&self, to: ReplicaId, message: &Message, now: Micros) {
+        let relay =
+            self.relay_to(to, now).filter(|_| self.context.supports(Feature::ResentBatches));
+        match relay {
+            Some(relay) => {
+                self.peers.send_primary_replica(relay, &message.to_relayed(self.me.node.0, to.0))
+            }
+            None => self.peers.send_primary_replica(to, message),
+        };
+    }
+
+    /// Handles a replica's acknowledgement, which may ask for batches that were lost.
+    pub(super) fn on_ack(&self, from: ReplicaId, mut ack: Ack) {
+        let now = now();
+        let is_own = ack.sender == self.me.run_id && !ack.is_gap;
+        let repair =
+            is_own.then(|| self.outbox.borrow_mut().repair(from, ack.round, now)).flatten();
+        match repair.filter(|_| self.context.supports(Feature::ResentBatches)) {
+            Some(Repair::Resend(batches)) => {
+                Probe::BatchesResent.reach();
+                batches.iter().for_each(|batch| self.send_in_stream(from, batch, now));
+            }
+            Some(Repair::Impossible(round)) => ack = Ack { round, is_gap: true, ..ack },
+            None => (),
+        }
+        let is_new = has_listener() && self.core.borrow().acknowledged(from) < ack.round;
+        self.step_at(now, Input::Ack(from, ack));
+        let round = self.core.borrow().acknowledged(from);
+        if is_new && ack.round == round {
+            ProtocolEvent::AckCounted(ack.map_epoch, self.map_epoch.get()).emit();
+        }
+        self.outbox.borrow_mut().acknowledge(from, round);
+        self.wake_for_transfers();
     }
 
     /// Collects the changes to tables for `replicate_keys`.

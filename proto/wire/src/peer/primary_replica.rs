@@ -77,7 +77,8 @@ pub struct MissingTables {
     pub bytes_max: u64,
 }
 
-/// A `Requests` or `Responses` frame that a third node passes on unchanged.
+/// A frame that a third node passes on unchanged: `Requests` or `Responses`, and from cluster version 5 on those
+/// of a replication stream.
 #[derive(Clone, PartialEq, prost::Message)]
 #[non_exhaustive]
 pub struct Relayed {
@@ -321,6 +322,23 @@ impl Message {
             Message::ValueSize(body) => encode_body(self.kind(), body, target),
             Message::MissingTables(body) => encode_body(self.kind(), body, target),
         }
+    }
+
+    /// Wraps a frame of a replication stream, so that a third node can pass it on.
+    ///
+    /// # Panics
+    ///
+    /// For any other frame.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn to_relayed(&self, from: u64, to: u64) -> Message {
+        let body = match self {
+            Message::BatchAtEpoch(batch, epoch) => BatchBody::new(batch, *epoch).encode_to_vec(),
+            Message::Ack(ack) => ack.encode_to_vec(),
+            Message::MissingTables(missing) => missing.encode_to_vec(),
+            _ => panic!("only the frames of a stream are relayed in this way"),
+        };
+        Message::Relayed(Relayed { from, to, kind: self.kind().into(), body: body.into() })
     }
 
     pub(super) fn kind(&self) -> u8 {

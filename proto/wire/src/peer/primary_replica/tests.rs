@@ -146,3 +146,19 @@ fn a_frame_with_settled_requests_decodes_to_its_own_message() {
         assert_eq!(decode_any(&mut bytes), Ok(Some(AnyMessage::PrimaryReplica(message.clone()))));
     }
 }
+
+#[test]
+fn the_frames_of_a_stream_arrive_unchanged_through_a_relay() {
+    for message in [
+        Message::BatchAtEpoch(
+            Batch { round: 2, entries: ENCODED[0].into(), ..Batch::default() },
+            9,
+        ),
+        Message::Ack(Ack { round: 2, ..Ack::default() }),
+        Message::MissingTables(MissingTables { keyspace: 2, ids: vec![9], bytes_max: 1 }),
+    ] {
+        let Message::Relayed(relayed) = message.to_relayed(1, 2) else { panic!() };
+        assert_eq!((relayed.from, relayed.to), (1, 2));
+        assert_eq!(relayed.into_message(), Some(message));
+    }
+}
