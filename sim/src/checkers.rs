@@ -28,6 +28,8 @@ pub mod model;
 pub(crate) mod monitor;
 #[cfg(madsim)]
 pub(crate) mod nonces;
+#[cfg(madsim)]
+pub(crate) mod one_failure;
 pub mod pipeline;
 pub mod range_scan;
 #[cfg(madsim)]

@@ -34,6 +34,7 @@ use crate::checkers::history::{History, OPERATION_COUNT_USUAL};
 use crate::checkers::invariants::Invariants;
 use crate::checkers::monitor::{self, Monitor};
 use crate::checkers::nonces;
+use crate::checkers::one_failure::OneFailure;
 use crate::checkers::rules::Rules;
 use crate::checkers::versions::VersionChecker;
 use crate::environment::active_faults::LinkFaultWindows;
@@ -165,6 +166,7 @@ pub(crate) struct World {
     pub(crate) tracked_values: RefCell<Observations>,
     pub(crate) source: RefCell<leases::Source>,
     pub(crate) ledger: RefCell<bank::Ledger>,
+    pub(crate) one_failure: RefCell<OneFailure>,
     pub(crate) deliveries: RefCell<Deliveries>,
     pub(crate) versions: RefCell<VersionChecker>,
     /// The decision log of this run.
@@ -345,6 +347,7 @@ fn begin(plan: Plan, run_options: RunOptions) -> Rc<World> {
         source: RefCell::default(),
         tracked_values: RefCell::default(),
         ledger: RefCell::default(),
+        one_failure: RefCell::default(),
         deliveries: RefCell::default(),
         versions: RefCell::default(),
         decision_log: RefCell::new(Vec::with_capacity(OPERATION_COUNT_USUAL)),

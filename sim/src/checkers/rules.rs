@@ -10,6 +10,7 @@ use evenkeel_node::protocol_events::{ProtocolEvent, VersionEvent};
 
 use super::invariants::InvariantViolation;
 use super::invariants::names::ShardName;
+use super::one_failure;
 use crate::environment::fault::{NodeIndex, node_name};
 use crate::simulation::{World, world};
 
@@ -53,7 +54,10 @@ pub(crate) fn on_event(event: &ProtocolEvent<'_>) {
     let world = &*world();
     let Some(node) = world.this_node() else { return };
     if let ProtocolEvent::KeyInDoubt(key) = event {
+        one_failure::check_key_in_doubt(world, key);
         return crate::workloads::keyspaces::losses::excuse(world, key);
+    } else if let ProtocolEvent::MapChanged(map) = event {
+        one_failure::check_map(world, map);
     }
     let result = world.rules.borrow_mut().check(world, node, event);
     let Err(InvariantViolation { invariant, claim }) = result else { return };
@@ -179,6 +183,6 @@ fn group_of(id: ShardId) -> u32 {
 }
 
 /// Returns the host of a member.
-fn host_of(map: &PlacementMap, member: ReplicaId) -> Option<NodeIndex> {
+pub(super) fn host_of(map: &PlacementMap, member: ReplicaId) -> Option<NodeIndex> {
     map.node(member)?.name.strip_prefix("node-")?.parse::<NodeIndex>().ok()?.checked_sub(1)
 }

@@ -12,6 +12,7 @@ use super::disk::image::{self, Tearing};
 use super::fault::{Fault, KillMode, LinkFaults, NodeIndex, PartitionKind};
 use super::hosts::{keep_down, link, replace_disk};
 use super::{lost_flush, machine_faults, operator, probes, readmission, scripts};
+use crate::checkers::one_failure;
 use crate::reports::coverage::Kind;
 use crate::reports::fault_effects;
 use crate::scenarios::plan::NamedWorkload;
@@ -21,6 +22,8 @@ use crate::workloads::backup;
 
 /// Upper limit of the combined slowdown factor of overlapping disk faults.
 const SLOWNESS_MAX: u32 = 1_000;
+/// A fault that would harm a second node tries again after this time.
+const ADMISSION_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Spawns the scheduler, which spawns one task per fault when it is due. A fault therefore has no
 /// influence on the run before its time.
@@ -34,10 +37,7 @@ pub(crate) fn start(world: &Rc<World>) {
                 .await;
             let world = Rc::clone(&world);
             drop(runtime::spawn(async move {
-                let fault = match world.plan.knobs.trigger_of(&fault) {
-                    Some(trigger) => wait_for_trigger(&world, trigger, fault).await,
-                    None => fault,
-                };
+                let fault = wait_until_due(&world, &fault).await;
                 if !world.is_healed.get() {
                     world.active.set(world.active.get() + 1);
                     inject(&world, fault).await;
@@ -48,8 +48,22 @@ pub(crate) fn start(world: &Rc<World>) {
     }));
 }
 
+/// Waits for a fault's trigger, until the fault is admitted.
+async fn wait_until_due(world: &World, planned: &Fault) -> Fault {
+    loop {
+        let fault = match world.plan.knobs.trigger_of(planned) {
+            Some(trigger) => wait_for_trigger(world, trigger, planned).await,
+            None => planned.clone(),
+        };
+        if let Some(admitted) = one_failure::admit(world, &fault) {
+            return admitted;
+        }
+        simulated::sleep_true(ADMISSION_INTERVAL).await;
+    }
+}
+
 /// Returns the fault as it applies to the node that has reached the probe.
-async fn wait_for_trigger(world: &World, trigger: Trigger, fault: Fault) -> Fault {
+async fn wait_for_trigger(world: &World, trigger: Trigger, fault: &Fault) -> Fault {
     let (probe, node) = world.probe_waiters.next(world, trigger).await;
     if !world.is_healed.get() {
         world.note(&format!("{} reaches {}", host_name(node), probe.name()));
@@ -352,12 +366,21 @@ async fn swizzle(world: &Rc<World>, mut order: Vec<NodeIndex>, lasts: Duration) 
     world.record_effect(Kind::Swizzle, fault_effects::blocked_count(&all) - before);
 }
 
-/// Applies a fault profile to every link. The runtime counts the per-write effects.
+/// Applies a fault profile to every link, or with `one-failure` to those of the harmed node. The runtime counts the
+/// per-write effects.
 async fn bad_network(world: &Rc<World>, faults: &LinkFaults, lasts: Duration) {
     let (before, bad) = (network::stats(), link(faults));
-    let guard = LinkFaultGuard::begin(world, None, move |link| *link = bad);
+    let harmed = world.one_failure.borrow().harmed();
+    let links = match harmed {
+        Some(node) => {
+            blocked(world, &PartitionKind::Halves(vec![node])).into_iter().map(Some).collect()
+        }
+        None => vec![None],
+    };
+    let begin = |id| LinkFaultGuard::begin(world, id, move |link| *link = bad);
+    let guards = Vec::from_iter(links.into_iter().map(begin));
     wait(world, lasts).await;
-    drop(guard);
+    drop(guards);
     let after = network::stats();
     if faults.latency_us > world.plan.knobs.link.latency_us {
         world.record_effect(Kind::Latency, after.sent - before.sent);

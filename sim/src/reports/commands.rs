@@ -8,6 +8,7 @@ use evenkeel_wire::reply::Reply;
 
 use super::failure::marked;
 use super::text::{describe, push_word, seconds};
+use crate::checkers::one_failure::{self, Request};
 use crate::environment::fault::{NodeIndex, node_name};
 use crate::simulation::world;
 
@@ -94,7 +95,8 @@ impl Recorder {
     /// Logs the replies, and follows the settings that begin the pipeline.
     pub(crate) fn end(&mut self, sent: usize, replies: &[Reply]) {
         let world = world();
-        let exchange = &mut world.command_log.borrow_mut().exchanges[sent];
+        let mut log = world.command_log.borrow_mut();
+        let exchange = &mut log.exchanges[sent];
         for (command, _) in
             exchange.commands.split("; ").zip(replies).filter(|it| *it.1 == Reply::OK)
         {
@@ -108,6 +110,12 @@ impl Recorder {
         let text = Vec::from_iter(replies.iter().map(describe)).join("; ");
         record("answer", exchange.host, || &text);
         exchange.replies = Some((simulated::now_ns(), text));
+        drop(log);
+        one_failure::check_replies(
+            &world,
+            world.command_log.borrow().exchanges[sent].request(),
+            replies,
+        );
     }
 }
 
@@ -116,6 +124,12 @@ impl CommandLog {
     pub(crate) fn set_step(&mut self, step: Option<(u32, u64)>) {
         self.steps.remove(&simulated::this_node());
         self.steps.extend(step.map(|step| (simulated::this_node(), step)));
+    }
+
+    /// Returns this host's latest pipeline, if it has no reply.
+    pub(crate) fn unanswered(&self) -> Option<Request<'_>> {
+        let own = self.exchanges.iter().rfind(|it| it.host == simulated::this_node())?;
+        own.replies.is_none().then(|| own.request())
     }
 
     /// Returns the number of pipelines that were answered.
@@ -179,6 +193,11 @@ impl CommandLog {
 }
 
 impl Exchange {
+    fn request(&self) -> Request<'_> {
+        let Recorder { node, keyspace, .. } = self.origin;
+        Request { node, keyspace, sent_ns: self.sent_ns, commands: &self.commands }
+    }
+
     fn uses(&self, keys: &BTreeSet<&str>) -> bool {
         keys_in(&self.commands).any(|key| keys.contains(key))
     }

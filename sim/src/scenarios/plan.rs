@@ -23,6 +23,7 @@ mod dns;
 mod families;
 mod knobs;
 mod named_workloads;
+pub(crate) mod one_failure;
 mod replication;
 mod settings;
 #[doc(hidden)]

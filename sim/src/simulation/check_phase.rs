@@ -11,7 +11,9 @@ use evenkeel_runtime::simulated;
 
 use super::{World, world};
 use crate::checkers::invariants::names::ShardName;
-use crate::checkers::{audit, full_device, gossip, log_reader, replicas, scrub, topology};
+use crate::checkers::{
+    audit, full_device, gossip, log_reader, one_failure, replicas, scrub, topology,
+};
 use crate::environment::{injector, lost_flush, machine_faults, operator, readmission};
 use crate::random::Random;
 use crate::scenarios::plan::small;
@@ -57,6 +59,7 @@ pub(super) async fn finish(world: &Rc<World>) {
     }
     world.note("the cluster serves");
     world.asks.set(false);
+    one_failure::finish(world);
     if !is_done_within(SERVE_TIMEOUT, operator::wait_until_idle(world)).await {
         let claim = format!("an operator's command does not succeed within {SERVE_TIMEOUT:?}");
         return world.fail("operator", claim, Vec::new());

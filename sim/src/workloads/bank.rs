@@ -19,6 +19,7 @@ use super::named::{NamedClient, PREFIX, keyspaces};
 use super::push_session::{PushSession, number_of};
 use super::requests;
 use crate::checkers::history::Outcome;
+use crate::checkers::one_failure;
 use crate::checkers::serializability::{Access, Transaction, Transactions};
 use crate::random::Random;
 use crate::scenarios::plan::NamedWorkload;
@@ -305,7 +306,12 @@ impl Step<'_> {
     /// Returns the numbers in the last reply to commands that write these accounts.
     async fn ask(&mut self, lines: &str, writes: &[u64]) -> Option<Vec<i64>> {
         self.count_writes(writes, 1);
-        let text = match self.session.ask(lines, lines.lines().count()).await? {
+        let Some(reply) = self.session.ask(lines, lines.lines().count()).await else {
+            let log = self.world.command_log.borrow();
+            one_failure::check_failed(self.world, log.unanswered()?, "got no reply");
+            return None;
+        };
+        let text = match reply {
             Reply::Error(text) => text,
             Reply::Array(replies) => return Some(replies.iter().map(value_of).collect()),
             reply => return Some(vec![value_of(&reply)]),
@@ -393,6 +399,9 @@ fn fail(world: &World, claim: String) {
 /// If an account of the cache was deleted, also ends the use of the others.
 fn is_deleted(world: &World, first: u64, value: i64) -> bool {
     let is_deleted = first != 0 && version_of(value) < OPENING_VERSION;
+    if is_deleted && world.one_failure.borrow().protects(keyspaces::CACHE) {
+        one_failure::fail(world, format!("one of {} was deleted", names(first).join(", ")));
+    }
     world.ledger.borrow_mut().cached.take_if(|it| is_deleted && *it == first);
     is_deleted
 }

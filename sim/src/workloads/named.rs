@@ -14,7 +14,7 @@ use crate::reports::repro::DecisionRecord;
 use crate::scenarios::plan::NamedWorkload;
 use crate::simulation::{World, world};
 
-pub(super) mod keyspaces;
+pub(crate) mod keyspaces;
 
 /// The prefix of all keys of these clients.
 pub(crate) const PREFIX: &str = "named:";

@@ -79,7 +79,7 @@ pub enum NamedWorkload {
     LongWork,
     /// `Commands` with large sorted sets in a primary-replica keyspace.
     CachedCollections,
-    /// `Bank` in a primary-replica keyspace, where a failure may also delete accounts.
+    /// `Bank` in a primary-replica keyspace, which loses the accounts of a shard with its last copy.
     CachedBank,
     /// `Commands` with hashes whose fields expire during the run.
     FieldTtls,
@@ -97,11 +97,13 @@ pub enum NamedWorkload {
     Expiries,
     /// `Commands` with keys that are listed while others write them. The knob `ranges` enables it too.
     Listings,
+    /// The faults harm one node at a time. No key is lost, and clients of the other nodes get no errors.
+    OneFailure,
 }
 
 /// Each workload in the order of the variants, with its name and the numbers of its clients in a decision
 /// log. No main client has such a number.
-const TABLE: [(NamedWorkload, &str, Range<u32>); 36] = [
+const TABLE: [(NamedWorkload, &str, Range<u32>); 37] = [
     (NamedWorkload::Commands, "commands", 1_000..1_004),
     (NamedWorkload::ManyKeys, "many-keys", 1_010..1_011),
     (NamedWorkload::PrimaryReplica, "primary-replica", 1_020..1_025),
@@ -138,6 +140,7 @@ const TABLE: [(NamedWorkload, &str, Range<u32>); 36] = [
     (NamedWorkload::UntouchedKeys, "untouched-keys", 1_230..1_231),
     (NamedWorkload::Expiries, "expiries", 1_240..1_246),
     (NamedWorkload::Listings, "listings", 1_250..1_256),
+    (NamedWorkload::OneFailure, "one-failure", 0..0),
 ];
 
 impl NamedWorkload {

@@ -102,6 +102,7 @@ pub fn plan(seed: u64, mode: Option<Replication>) -> Plan {
     if plan.faults.iter().any(|planned| matches!(planned.fault, Fault::DiskLies { .. })) {
         Need::ColdValues.apply(&mut plan, &mut random);
     }
+    super::one_failure::select(&mut plan);
     plan.faults.sort_by_key(|planned| planned.at);
     plan
 }

@@ -78,7 +78,6 @@ impl Plan {
 
 impl Fault {
     /// Returns the fault as it applies to the node that has reached its probe.
-    #[cfg(any(madsim, test))]
     pub(crate) fn on_node(&self, node: usize) -> Fault {
         use crate::environment::fault::PartitionKind::Halves;
         match *self {

@@ -95,13 +95,13 @@ const SUBJECTS: &[Subject] = &[
     cached(3, "primary-replica/ rebalancer/", &[Workload(PrimaryReplica), TYPED, REDIRECT]),
     cached(
         3,
-        "primary-replica/ primary-replica/table- primary-replica/write-",
+        "primary-replica/ primary-replica/table- primary-replica/write- primary-replica/receipt-",
         &[Workload(PrimaryReplicaCommands), Sometimes(4, &Workload(Capacity))],
     ),
     cached(
         4,
         "primary-replica/ primary-replica/table- primary-replica/keys- primary-replica/co \
-         primary-replica/marked- primary-replica/locked-",
+         primary-replica/marked- primary-replica/locked- primary-replica/receipt-",
         &[Workload(CachedBank)],
     ),
     cached(4, "leases/", &[Workload(Leases)]),
@@ -136,6 +136,7 @@ const NEEDS: &[(&str, &[Need])] = &[
         &[SmallSteps],
     ),
     ("primary-replica/handover-", &[Cause(Family::Terminations)]),
+    ("primary-replica/batch", &[Cause(Family::Resets)]),
     ("primary-replica/request-relayed tracking/peer- tracking/subs", &[Cause(Family::Pairs)]),
     ("multi-master/move- multi-master/keys-handed- multi-master/layout-", DRAINS),
     ("multi-master/actor-", &[Cause(Family::Wipes)]),
