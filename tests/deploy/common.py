@@ -11,6 +11,8 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parents[2]
 BINARY = str(Path(os.environ.get("EVENKEEL_TEST_BINARY", ROOT / "target/debug/evenkeel")).resolve())
 ENVIRONMENT = {name: value for name, value in os.environ.items() if not name.startswith("EVENKEEL_")}
+# Without cached bytecode, Ansible compiles its modules again for each task and host.
+ENVIRONMENT.pop("PYTHONDONTWRITEBYTECODE", None)
 NETWORKS = itertools.count(1)
 
 
@@ -60,5 +62,7 @@ def selects_database(host, secrets, port=6379):
 
 
 def build_packages(directory):
-    run("cargo", "xtask", "dist", "--binary", BINARY, "--out", directory, cwd=ROOT)
+    # The default levels take several times as long for a debug binary.
+    fastest = {"GZIP": "-1", "DPKG_DEB_COMPRESSOR_LEVEL": "1"}
+    run("cargo", "xtask", "dist", "--binary", BINARY, "--out", directory, cwd=ROOT, env=fastest)
     return next(directory.glob("*.tar.gz")), next(directory.glob("*.deb"))
