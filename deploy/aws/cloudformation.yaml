@@ -254,7 +254,8 @@ Resources:
           ResourceRecords:
             - Fn::GetAtt: [!Sub "Node${N}", PrivateIp]
 
-  # It passes TCP through, so TLS ends at the nodes.
+  # It passes TCP through, so TLS ends at the nodes. `node.shutdown_delay_ms` in setup-node must exceed
+  # HealthCheckIntervalSeconds x UnhealthyThresholdCount of each target group.
   Balancer:
     Type: AWS::ElasticLoadBalancingV2::LoadBalancer
     Properties:

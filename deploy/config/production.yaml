@@ -6,6 +6,8 @@ node:
   # EDIT: this node's name in cluster.nodes. Its certificate must have the same name.
   name: node-1
   dir: /var/lib/evenkeel
+  # Behind a load balancer, set this above the time that its health check needs to remove a node.
+  # shutdown_delay_ms: 5000
 
 listen:
   resp: 0.0.0.0:7001

@@ -9,6 +9,7 @@ x-node: &node
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   mem_limit: 1g
+  # A node stops within 45 seconds. If you set node.shutdown_delay_ms, add it here.
   stop_grace_period: 60s
   depends_on:
     secrets: { condition: service_completed_successfully }

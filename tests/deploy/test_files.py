@@ -25,6 +25,17 @@ def test_the_health_checks_ignore_shards_without_a_leader():
     assert '"health", "--node"' in read("deploy/docker/Dockerfile")
 
 
+def test_an_aws_node_serves_until_the_balancer_has_removed_it_and_stops_within_the_timeout():
+    delay_s = int(re.search(r"shutdown_delay_ms: (\d+)", read("deploy/aws/setup-node"))[1]) / 1000
+    for path, pattern in (
+        ("cloudformation.yaml", r"IntervalSeconds: (\d+).*?UnhealthyThresholdCount: (\d+)"),
+        ("terraform/network.tf", r"interval += (\d+).*?unhealthy_threshold += (\d+)"),
+    ):
+        checks = re.findall(pattern, read(f"deploy/aws/{path}"), re.DOTALL)
+        assert max(int(interval) * int(threshold) for interval, threshold in checks) + 5 <= delay_s, path
+    assert delay_s + 45 < int(unit_values("TimeoutStopSec")[0])
+
+
 def test_read_only_containers_have_a_temporary_directory():
     services = yaml.safe_load(read("deploy/docker/compose.yaml"))["services"]
     assert all("/tmp" in it["volumes"] for it in services.values() if it.get("read_only"))

@@ -129,6 +129,7 @@ resource "aws_lb_target_group" "cluster" {
   port                 = each.value
   deregistration_delay = 30
 
+  # `node.shutdown_delay_ms` in ../setup-node must exceed interval x unhealthy_threshold.
   health_check {
     protocol            = "HTTPS"
     port                = local.client_ports.http

@@ -19,6 +19,7 @@ evenkeel_redis_enabled: auto
 evenkeel_memory_max: 50%
 evenkeel_disk_max: 50 GiB
 # Further keys of the node configuration. They take precedence over those that the role sets.
+# Behind a load balancer, set node.shutdown_delay_ms here.
 evenkeel_config: {}
 
 evenkeel_user: evenkeel

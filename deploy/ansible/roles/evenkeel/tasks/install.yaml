@@ -103,6 +103,7 @@
           {{ evenkeel_release_unit.content | b64decode
              | replace("/usr/local/bin/evenkeel", evenkeel_binary)
              | replace("/etc/evenkeel/", evenkeel_config_dir ~ "/")
+             | regex_replace("(?m)^TimeoutStopSec=.*", "TimeoutStopSec=" ~ evenkeel_stop_timeout_s)
              | replace("User=evenkeel", "User=" ~ evenkeel_user) | replace("Group=evenkeel", "")
              | replace("StateDirectory=evenkeel", "ReadWritePaths=" ~ evenkeel_data_dir) }}
       register: evenkeel_unit_result

@@ -4,6 +4,8 @@ evenkeel_binary: "{{ evenkeel_install_dir }}/current/evenkeel"
 evenkeel_config_file: "{{ evenkeel_config_dir }}/evenkeel.yaml"
 evenkeel_own_host: "{{ evenkeel_host | default(ansible_host) | default(inventory_hostname) }}"
 evenkeel_pid_file: "{{ evenkeel_install_dir }}/evenkeel.pid"
+# After its delay, a node stops within 45 seconds.
+evenkeel_stop_timeout_s: "{{ [90, 55 + (evenkeel_config.node.shutdown_delay_ms | default(0) | int) // 1000] | max }}"
 evenkeel_client_options:
   - --address={{ evenkeel_own_host }}:{{ evenkeel_resp_port }}
   - --ca-file={{ evenkeel_config_dir }}/ca.pem
