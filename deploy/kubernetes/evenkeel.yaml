@@ -198,7 +198,7 @@ spec:
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile:
           type: RuntimeDefault
-      # On SIGTERM a node transfers its leaderships and completes its requests.
+      # After the delay, a node transfers its leaderships and completes its requests within 45 seconds.
       terminationGracePeriodSeconds: 60
       topologySpreadConstraints:
         - maxSkew: 1
@@ -237,6 +237,9 @@ spec:
             - name: EVENKEEL_NODE_MACHINE
               valueFrom:
                 fieldRef: { fieldPath: spec.nodeName }
+            # Lets the Service stop sending new connections first.
+            - name: EVENKEEL_NODE_SHUTDOWN_DELAY_MS
+              value: "5000"
             - name: EVENKEEL_TLS_CERT_FILE
               value: /etc/evenkeel/tls/$(EVENKEEL_NODE_NAME).pem
             - name: EVENKEEL_TLS_KEY_FILE
@@ -271,10 +274,6 @@ spec:
             # A restarted node gets ten seconds to catch up before the next one stops.
             successThreshold: 5
             failureThreshold: 3
-          lifecycle:
-            # Lets the Service stop sending new connections first.
-            preStop:
-              sleep: { seconds: 5 }
           resources:
             limits:
               memory: 2Gi

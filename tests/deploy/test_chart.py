@@ -15,6 +15,7 @@ from common import BINARY, ENVIRONMENT, ROOT, create_secrets, loopback_addresses
 
 CHART = ROOT / "deploy/helm/evenkeel"
 DOMAIN = "evenkeel-nodes.test.svc.cluster.local"
+DELAY = "EVENKEEL_NODE_SHUTDOWN_DELAY_MS"
 
 
 def render(*settings, namespace="test", chart=CHART):
@@ -102,6 +103,8 @@ class Kubelet:
             variables[variable["name"]] = re.sub(r"\$\((\w+)\)", lambda found: variables[found[1]], value)
         arguments = [self.adapt(argument, pod, mounts) for argument in container["args"]]
         variables = {name: self.adapt(value, pod, mounts) for name, value in variables.items()}
+        # No Service sends connections here, so a stopping node need not wait.
+        variables.pop(DELAY, None)
         # The root file system is read-only: this directory exists only if it is a volume.
         variables["TMPDIR"] = str(self.directory / pod / "tmp")
         return arguments, variables, f"{self.directory / pod}{container.get('workingDir', '')}"
@@ -285,6 +288,35 @@ def test_the_readiness_probe_has_the_node_scope_with_every_transport():
     assert probe()["httpGet"] == {**request, "scheme": "HTTPS"}
     assert probe(MUTUAL_TLS, "config.tls.listeners={resp}")["httpGet"] == {**request, "scheme": "HTTP"}
     assert "--node" in probe(MUTUAL_TLS)["exec"]["command"]
+
+
+@pytest.mark.parametrize(
+    ("settings", "expected"),
+    [
+        # The variable, the key in the file, the seconds of the hook, and the grace period.
+        ("image.tag=", ("5000", None, None, 60)),
+        ("image.tag=v0.10.1", ("5000", None, None, 60)),
+        ("image.tag=0.3.0", (None, None, 5, 60)),
+        ("image.tag=latest", (None, None, 5, 60)),
+        ("config.node.shutdown_delay_ms=0", (None, 0, None, 55)),
+        ("image.tag=latest,config.node.shutdown_delay_ms=30500", (None, 30500, None, 86)),
+    ],
+)
+def test_a_stopping_pod_waits_once_and_within_its_grace_period(settings, expected):
+    resources = render(settings)
+    pod = pod_of(resources, "StatefulSet")
+    (container,) = pod["containers"]
+    assert expected == (
+        {it["name"]: it.get("value") for it in container["env"]}.get(DELAY),
+        yaml.safe_load(resources["ConfigMap", "evenkeel"]["data"]["evenkeel.yaml"])["node"].get("shutdown_delay_ms"),
+        container["lifecycle"]["preStop"]["sleep"]["seconds"] if "lifecycle" in container else None,
+        pod["terminationGracePeriodSeconds"],
+    )
+
+
+def test_the_node_knows_the_variable_for_the_delay(tmp_path):
+    file = ROOT / "deploy/config/development.yaml"
+    assert DELAY not in run(BINARY, "config", "check", file, env={DELAY: "5000"}, cwd=tmp_path).stderr
 
 
 def test_every_listener_can_use_ipv6():

@@ -4,6 +4,15 @@
 {{- end }}
 {{- $certificate := ternary "tls.crt" "$(EVENKEEL_NODE_NAME).pem" .Values.tls.certManager.enabled }}
 {{- $key := ternary "tls.key" "$(EVENKEEL_NODE_NAME).key" .Values.tls.certManager.enabled }}
+{{- /*
+The Service needs a moment to stop sending new connections to a pod that is being deleted. The node
+waits by itself if its release is known to have `node.shutdown_delay_ms`, and otherwise a hook waits.
+The default is a variable, because pods with an older image read the same ConfigMap during an update.
+*/}}
+{{- $ownDelay := ((.Values.config).node).shutdown_delay_ms }}
+{{- $hasOwnDelay := not (kindIs "invalid" $ownDelay) }}
+{{- $delayMs := ternary $ownDelay 5000 $hasOwnDelay | int }}
+{{- $imageHasDelay := regexMatch `^v?(0\.([4-9]|[1-9]\d+)|[1-9]\d?\.\d+)\.\d+` (default .Chart.AppVersion .Values.image.tag) }}
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
@@ -32,8 +41,8 @@ spec:
         {{- end }}
     spec:
       {{- include "evenkeel.pod" . | nindent 6 }}
-      # On SIGTERM a node transfers its leaderships and completes its requests.
-      terminationGracePeriodSeconds: 60
+      # After the delay, a node transfers its leaderships and completes its requests within 45 seconds.
+      terminationGracePeriodSeconds: {{ add 55 (div (add $delayMs 999) 1000) }}
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
@@ -67,6 +76,11 @@ spec:
             - name: EVENKEEL_NODE_ZONE
               valueFrom:
                 fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" }
+            {{- end }}
+            {{- if and $imageHasDelay (not $hasOwnDelay) }}
+            # Lets the Service stop sending new connections first.
+            - name: EVENKEEL_NODE_SHUTDOWN_DELAY_MS
+              value: {{ quote $delayMs }}
             {{- end }}
             - name: EVENKEEL_TLS_CERT_FILE
               value: /etc/evenkeel/tls/{{ $certificate }}
@@ -111,10 +125,12 @@ spec:
             # A restarted node gets ten seconds to catch up before the next one stops.
             successThreshold: 5
             failureThreshold: 3
+          {{- if not (or $imageHasDelay $hasOwnDelay) }}
           lifecycle:
             # Lets the Service stop sending new connections first.
             preStop:
-              sleep: { seconds: 5 }
+              sleep: { seconds: {{ div $delayMs 1000 }} }
+          {{- end }}
           resources:
             {{- toYaml .Values.resources | nindent 12 }}
           volumeMounts:
