@@ -21,6 +21,7 @@ install_debian_packages() {
     for pair in curl:curl openssl:openssl chromium:chromium promtool:prometheus thrift:thrift-compiler etcd:etcd-server; do
         command -v "${pair%:*}" >/dev/null || packages+=("${pair#*:}")
     done
+    [ -x /usr/sbin/haproxy ] || packages+=(haproxy)
     [ -x /usr/sbin/rsyslogd ] || packages+=(rsyslog)
     python3 -c 'import ensurepip' 2>/dev/null || packages+=(python3-venv)
     if [ "${#packages[@]}" -gt 0 ]; then
@@ -67,7 +68,7 @@ install_tools() {
 
 # Tells the tests where the installed programs are.
 use_tools() {
-    export PATH="$TOOLS/conda/bin:$PATH:$TOOLS/deploy/bin"
+    export PATH="$TOOLS/conda/bin:$PATH:$TOOLS/deploy/bin:/usr/sbin"
     if [ -d "$TOOLS/clients" ]; then export EVENKEEL_TEST_VENV="$TOOLS/clients"; fi
     if [ -d "$TOOLS/node" ]; then export EVENKEEL_TEST_NODE_MODULES="$TOOLS/node/node_modules"; fi
     if [ -d "$TOOLS/conda/plugins" ]; then export TERRAFORM_PLUGIN_DIR="$TOOLS/conda/plugins"; fi

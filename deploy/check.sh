@@ -61,6 +61,7 @@ lint() {
     check docker-compose docker-compose --file deploy/docker/compose.yaml config --quiet
     check docker-compose docker-compose --file deploy/docker/compose.yaml --file deploy/docker/compose.redis.yaml config --quiet
     check promtool promtool check config --syntax-only deploy/docker/prometheus.yaml
+    check haproxy haproxy -c -f deploy/haproxy/haproxy.cfg
     check helm check_chart
     check terraform check_terraform
     check cfn-lint cfn-lint deploy/aws/cloudformation.yaml
