@@ -4,8 +4,9 @@ lasts: 12s
 clients: 1
 think: 200ms
 objects: [register]
-workloads: [one-failure, cached-bank, primary-replica]
+workloads: [one-failure, primary-replica, bursts]
 knobs: { client_timeout: 10s, request_timeout: 1800ms }
+settings: { clients_times: 4 }
 faults:
   - at: 1500ms
     fault: { reset: { left: node-1, right: node-2 } }

@@ -126,7 +126,11 @@ fn apply_to_history(keyspace: &Keyspace, entry: Entry<'_>, follows: impl Fn(Shar
         Entry::Intent { shard, transaction, piece } if follows(shard) => {
             keyspace.intents().add_piece(shard, transaction, piece);
         }
-        Entry::Decision { .. } if PlantedBug::DecisionNotReplicated.is_planted() => (),
+        Entry::Decision { shards: [_, ..], .. }
+            if PlantedBug::DecisionNotReplicated.is_planted() =>
+        {
+            ()
+        }
         Entry::Decision { shard, transaction, shards } if follows(shard) => {
             keyspace.decisions().set(shard, transaction, shards);
         }
