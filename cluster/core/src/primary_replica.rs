@@ -329,6 +329,12 @@ impl Replicator {
         self.leases.is_heard(node, now)
     }
 
+    /// Returns whether a majority of the voters suspects a node. It is `false` for one that is not a contact.
+    #[doc(hidden)]
+    pub fn has_failed(&self, node: ReplicaId, now: Micros) -> bool {
+        self.leases.status(node, now).has_failed
+    }
+
     /// Returns whether this node exchanges no heartbeats with a member.
     pub fn is_indirect(&self, node: ReplicaId) -> bool {
         self.leases.is_indirect(node)

@@ -49,6 +49,7 @@ mod rebalancer;
 pub(crate) mod redis_port;
 pub(crate) mod registry;
 pub(crate) mod scripts;
+mod sentinel;
 mod server;
 pub(crate) mod tracking;
 pub(crate) mod transaction;
@@ -137,6 +138,7 @@ pub(crate) fn rows<S: Service>() -> impl Iterator<Item = Row<S>> {
         rebalancer::rows(),
         scripts::rows(),
         pubsub::rows(),
+        sentinel::rows(),
         tracking::rows(),
         blocking::rows(),
         stream_rows(),

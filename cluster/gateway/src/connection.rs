@@ -34,8 +34,8 @@ use crate::clients::{Client, CloseReason};
 use crate::commands::registry::Registry;
 use crate::commands::scripts;
 use crate::limits::{
-    LINGER_MAX, PREFETCH_COUNT_MAX, READ_SIZE_MAX, READ_SIZE_MIN, RETAINED_BUFFER_SIZE,
-    TIME_SLICE_US, WRITE_SIZE_MAX,
+    PREFETCH_COUNT_MAX, READ_SIZE_MAX, READ_SIZE_MIN, RETAINED_BUFFER_SIZE, TIME_SLICE_US,
+    WRITE_SIZE_MAX,
 };
 use crate::metrics::gauges::{Blocked, Contribution};
 use crate::prefetch::prefetch_pipeline;
@@ -46,6 +46,7 @@ use crate::shared::Shared;
 use crate::stopwatch::Stopwatch;
 
 mod admission;
+mod linger;
 mod push;
 mod start;
 
@@ -79,6 +80,8 @@ struct Connection<S> {
     busy_since_us: Cell<Option<u64>>,
     /// The connection is closing with an error, and the client may still be sending.
     has_fatal_error: Cell<bool>,
+    /// Replies were due when the node began to stop.
+    was_busy_at_stop: Cell<bool>,
     /// This connection's contributions to the gateway's total buffer sizes.
     counted_output: Contribution,
     counted_query: Contribution,
@@ -136,6 +139,7 @@ pub(crate) async fn serve<S: Service>(
         progress: Cell::new(false),
         busy_since_us: Cell::new(None),
         has_fatal_error: Cell::new(false),
+        was_busy_at_stop: Cell::new(false),
         counted_output: Contribution::default(),
         counted_query: Contribution::default(),
         counted_queued: Contribution::default(),
@@ -157,6 +161,9 @@ pub(crate) async fn serve<S: Service>(
         if connection.has_fatal_error.get() {
             connection.linger(&mut reader).await;
         }
+        if connection.client.close_reason() == Some(CloseReason::Stopping) {
+            connection.linger_for_stop(&mut reader).await;
+        }
     }
 }
 
@@ -177,8 +184,13 @@ impl<S: Service> Connection<S> {
             self.progress.set(false);
             match self.client.close_reason() {
                 Some(CloseReason::Killed) => return Poll::Ready(false),
-                Some(CloseReason::Stopping) => *reading = false,
-                None => (),
+                Some(CloseReason::Stopping) if *reading => {
+                    *reading = false;
+                    let is_busy =
+                        self.count_output() != 0 || self.replies.borrow().pending_count() != 0;
+                    self.was_busy_at_stop.set(is_busy);
+                }
+                Some(CloseReason::Stopping) | None => (),
             }
             if *reading && read_half.as_mut().poll(context).is_ready() {
                 *reading = false;
@@ -460,26 +472,6 @@ impl<S: Service> Connection<S> {
             id = self.client.id, address = %self.client.address,
             "disconnected a client that sent HTTP: a web page may have tried to run commands"
         );
-    }
-
-    /// Reads and discards input after a fatal error reply, until the client closes the connection
-    /// or `LINGER_MAX` elapses.
-    async fn linger(&self, reader: &mut TcpReader) {
-        let mut dropped = BytesMut::with_capacity(READ_SIZE_MAX);
-        let discard = async {
-            while let Ok(1..) = reader.read(&mut dropped).await {
-                dropped.clear();
-            }
-        };
-        let mut discard = pin!(timeout(LINGER_MAX, discard));
-        poll_fn(|context| {
-            self.client.register(context);
-            match self.client.close_reason() {
-                Some(_) => Poll::Ready(()),
-                None => discard.as_mut().poll(context).map(drop),
-            }
-        })
-        .await;
     }
 
     /// Sends replies as they become ready. Returns only if a write fails.

@@ -22,10 +22,12 @@ use crate::process::Usage;
 use crate::protocol::Listener;
 pub use crate::push::notifications::Notifications;
 use crate::security::{FirewallOptions, SecurityOptions};
+#[doc(hidden)]
+pub use crate::sentinel::is_service_name;
 use crate::service::Service;
 use crate::session::InitialKeyspace;
 use crate::shared::Shared;
-use crate::{connection, listener, thrift};
+use crate::{connection, listener, sentinel, thrift};
 
 pub(crate) mod credentials;
 
@@ -208,6 +210,8 @@ impl Gateway<Node> {
         let listener = TcpListener::bind(address).await?;
         let (address, shared) = (listener.local_addr()?, Rc::clone(&self.shared));
         shared.redis_listen.set(Some(address));
+        shared.service.announce_redis_port(address.port());
+        self.tasks.borrow_mut().push(sentinel::spawn_watcher(Rc::clone(&shared)));
         let registry = Rc::clone(&self.registry);
         let serve = move |client: Rc<Client>, stream| {
             let first = shared.initial_keyspace.borrow().clone().unwrap_or_default();
@@ -217,6 +221,12 @@ impl Gateway<Node> {
         let task = listener::listen(Rc::clone(&self.shared), (Listener::Resp, listener), serve);
         self.tasks.borrow_mut().push(task);
         Ok(address)
+    }
+
+    /// Sets the service names that `SENTINEL MASTERS` lists.
+    #[doc(hidden)]
+    pub fn set_sentinel_names(&self, names: Vec<String>) {
+        self.shared.sentinel.set_listed_names(names);
     }
 
     /// Adds the listener for Thrift. Returns its address.

@@ -39,6 +39,7 @@ mod replies;
 mod rest;
 mod script_cache;
 pub mod security;
+mod sentinel;
 pub mod service;
 mod session;
 mod settings;

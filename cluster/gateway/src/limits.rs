@@ -55,6 +55,11 @@ pub(crate) const SLOWLOG_COUNT_MAX: usize = 4096;
 /// Closing at once would reset the connection, and a client that is still sending would lose the
 /// error.
 pub(crate) const LINGER_MAX: Duration = Duration::from_secs(5);
+
+/// A stopping node closes a connection once its client has sent nothing for this long. The first applies
+/// if the client had no command in flight, so that a pool of idle connections does not delay the stop.
+pub(crate) const STOP_SILENCE_IDLE: Duration = Duration::from_millis(50);
+pub(crate) const STOP_SILENCE_BUSY: Duration = Duration::from_secs(2);
 /// The smallest `output_size_max` that never disconnects a client that reads its replies, in bytes.
 /// See `Limits::set_output_max`.
 pub const OUTPUT_SIZE_MIN: usize = 32 * 1024 * 1024;

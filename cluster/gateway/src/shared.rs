@@ -25,6 +25,7 @@ use crate::protocol::FrontEnd;
 use crate::replies::CommandRecord;
 use crate::script_cache::ScriptCache;
 use crate::security::{Security, SecurityOptions};
+use crate::sentinel::Sentinel;
 use crate::service::Service;
 use crate::session::InitialKeyspace;
 use crate::settings::{self, Environment, Settings};
@@ -56,6 +57,7 @@ pub(crate) struct Shared<S> {
     pub(crate) listen: SocketAddr,
     /// The address of `listen.redis`, if it is open.
     pub(crate) redis_listen: Cell<Option<SocketAddr>>,
+    pub(crate) sentinel: Sentinel,
     /// The keyspace in which RESP connections start, unless it is `default`.
     pub(crate) initial_keyspace: RefCell<Option<Rc<InitialKeyspace>>>,
     pub(crate) started_us: u64,
@@ -95,6 +97,7 @@ impl<S: Service> Shared<S> {
             logs: Logs::default(),
             listen,
             redis_listen: Cell::default(),
+            sentinel: Sentinel::default(),
             initial_keyspace: RefCell::default(),
             started_us: clock::monotonic_us(),
             started_ms: clock::wall_ms(),

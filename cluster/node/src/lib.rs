@@ -87,6 +87,8 @@ pub mod export {
 /// The running node.
 pub mod node {
     pub use crate::server::Node;
+    #[doc(hidden)]
+    pub use crate::server::RedisNode;
 }
 
 /// Replies that the gateway gives on the node's behalf.

@@ -56,6 +56,7 @@ mod metrics;
 mod multi;
 mod multi_master;
 mod node_budget;
+mod one_failure;
 mod partition;
 mod pipelines;
 mod primary_replica;

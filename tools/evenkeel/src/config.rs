@@ -55,6 +55,8 @@ const CACHE_DISK_SIZE_MAX: u64 = 1 << 40;
 const TTL_JITTER_MAX: u8 = 50;
 /// One hour.
 const STALENESS_MS_MAX: u64 = 3_600_000;
+/// Ten minutes.
+const SHUTDOWN_DELAY_MS_MAX: u64 = 600_000;
 /// One year.
 const SCRUB_HOURS_MAX: u64 = 24 * 366;
 
@@ -101,6 +103,8 @@ pub(crate) struct Node {
     zone: Option<String>,
     machine: Option<String>,
     weight: u32,
+    #[serde(deserialize_with = "value::milliseconds")]
+    pub shutdown_delay_ms: u64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize, Serialize)]
@@ -436,6 +440,10 @@ impl Config {
     fn check_numbers(&self) -> Result<(), ConfigError> {
         let Cluster { id, shards, request_timeout_ms, replica_staleness_ms_max, .. } =
             &self.cluster;
+        let delay_ms = self.node.shutdown_delay_ms;
+        ensure(delay_ms <= SHUTDOWN_DELAY_MS_MAX, || {
+            format!("`node.shutdown_delay_ms` is {delay_ms}, must be 0 to {SHUTDOWN_DELAY_MS_MAX}")
+        })?;
         ensure(1 <= *id, || "`cluster.id` is 0, must be at least 1".to_owned())?;
         ensure((1..=SHARD_COUNT_MAX).contains(shards), || {
             format!("`cluster.shards` is {shards}, must be 1 to {SHARD_COUNT_MAX}")

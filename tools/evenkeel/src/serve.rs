@@ -22,7 +22,7 @@ use evenkeel_node::config::{
 };
 use evenkeel_node::error::NodeError;
 use evenkeel_node::node::Node;
-use evenkeel_runtime::{Either, block_on, either, process, random_u64};
+use evenkeel_runtime::{Either, block_on, either, process, random_u64, sleep};
 use futures_util::future::{FutureExt, join, select_all};
 use tracing::{info, warn};
 
@@ -122,8 +122,15 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
         auto_join::run(config, node, was_empty).boxed_local(),
     ])
     .map(|(never, ..)| never);
-    let Either::Left(stop) = either(stop_requested, background).await;
-    notify("STOPPING=1");
+    let serve_until_stop = async {
+        let stop = stop_requested.await;
+        notify("STOPPING=1");
+        if stop == Stop::TransferLeadership {
+            wait_for_balancers(node, config.node.shutdown_delay_ms).await;
+        }
+        stop
+    };
+    let Either::Left(stop) = either(serve_until_stop, background).await;
     let ended = either(process::terminated(), running.shut_down(stop)).await;
     match ended {
         Either::Left(()) => warn!("received a second stop signal; exiting immediately"),
@@ -150,6 +157,15 @@ async fn wait_for_stop_request(until_stdin_ends: bool) -> Stop {
     match either(process::terminated(), wait_for_stdin_eof(until_stdin_ends)).await {
         Either::Left(()) => Stop::TransferLeadership,
         Either::Right(()) => Stop::WithCluster,
+    }
+}
+
+/// Makes the node unready, and lets it serve for the delay or until the next stop signal.
+async fn wait_for_balancers(node: &Node, delay_ms: u64) {
+    if delay_ms != 0 {
+        info!(delay_ms, "not ready any more; serving until `node.shutdown_delay_ms` has passed");
+        node.announce_stop();
+        either(process::terminated(), sleep(Duration::from_millis(delay_ms))).await;
     }
 }
 

@@ -1,6 +1,7 @@
 //! The commands that differ on `listen.redis`, where all nodes act as one standalone Redis.
 //!
-//! **Invariant.** A client of this port sees neither a keyspace's number nor another node's address.
+//! **Invariant.** A client of this port sees neither a keyspace's number nor, unless it asks `SENTINEL`,
+//! another node's address.
 
 use std::rc::Rc;
 use std::time::Duration;

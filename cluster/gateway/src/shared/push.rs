@@ -15,6 +15,7 @@ use crate::push::channels::Channels;
 use crate::push::notifications::Notifications;
 use crate::push::tracking::{Invalidation, Tracking};
 use crate::security::{Access, Permission};
+use crate::sentinel::SWITCH_CHANNEL;
 use crate::service::Service;
 use crate::shared::Shared;
 
@@ -49,7 +50,11 @@ struct Audience {
 
 impl<S: Service> Listener for Shared<S> {
     fn on_publication(&self, publication: &Publication) {
-        self.deliver(publication.kind(), &publication.channel, &publication.message, |_| true);
+        // Otherwise a publisher could send the clients of Sentinel to any address.
+        let is_reserved =
+            self.sentinel.is_used() && publication.channel == SWITCH_CHANNEL.as_bytes();
+        let receives = |client: &Client| !is_reserved || !client.is_on_redis_port();
+        self.deliver(publication.kind(), &publication.channel, &publication.message, receives);
     }
 
     /// A closed connection is the only sign of a loss that clients understand.
@@ -222,6 +227,16 @@ impl<S: Service> Shared<S> {
 
     pub(crate) fn allows(&self, client: &Client, access: Access<'_>) -> bool {
         self.security.allows(&*self.service, client.identity.login().as_deref(), access)
+    }
+
+    /// Sends a message of this node to its own subscribers on `listen.redis`.
+    pub(crate) fn deliver_on_redis_port(&self, channel: &str, message: &str) {
+        self.deliver(
+            Kind::Channel,
+            channel.as_bytes(),
+            message.as_bytes(),
+            Client::is_on_redis_port,
+        );
     }
 
     /// Sends a message to those of its subscribers that `receives` accepts.

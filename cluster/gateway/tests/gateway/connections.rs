@@ -226,6 +226,30 @@ fn stop_completes_commands_in_flight_and_refuses_connections() {
     });
 }
 
+/// Closing a socket with unread input would reset the connection, and drop the part of the reply that is unsent.
+#[test]
+fn stop_loses_no_reply_of_a_client_that_keeps_sending() {
+    with_gateway(Limits::default(), async |server| {
+        let mut client = server.connect().await;
+        let value = "x".repeat(1 << 20);
+        server.fake.gate_open.set(true);
+        client.check(&format!("SET slow:gate {value}"), "+OK|").await;
+        server.fake.gate_open.set(false);
+        client.send_command("GET slow:gate").await;
+        server.wait_until("the command runs", |server| server.fake.running.get() == 1).await;
+        let gateway = std::rc::Rc::clone(&server.gateway);
+        let stopping = spawn(async move { gateway.stop().await });
+        server.fake.gate_open.set(true);
+        for _ in 0..5 {
+            evenkeel_runtime::sleep(std::time::Duration::from_millis(20)).await;
+            client.try_send(&encode("PING")).await;
+        }
+        assert!(value.len() < client.read_to_end().await);
+        drop(client);
+        assert_eq!(stopping.await, Some(()));
+    });
+}
+
 #[test]
 fn stop_times_out() {
     let limits =

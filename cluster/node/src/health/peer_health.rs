@@ -1,12 +1,12 @@
-//! What members tell each other about their state: their conditions, their host names, and the
-//! voters that lag in the groups that they lead. It travels in the reports of `settings`.
+//! What members tell each other about their state: their conditions, their host names, their Redis ports, and
+//! the voters that lag in the groups that they lead. It travels in the reports of `settings`.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use evenkeel_core::consensus::{LogIndex, ReplicaId};
-use evenkeel_runtime::clock::monotonic_us;
+use evenkeel_runtime::clock::{monotonic_us, wall_ms};
 use prost::Message;
 
 use crate::config::{Endpoint, NodeConfig};
@@ -28,6 +28,18 @@ pub(super) struct Report {
     /// The host name for clients. The map has only the address that it resolves to.
     #[prost(string, optional, tag = "3")]
     client_host: Option<String>,
+    #[prost(message, optional, tag = "4")]
+    redis_offer: Option<RedisOffer>,
+}
+
+/// A member is ready for clients on its `listen.redis`.
+#[derive(Clone, Copy, PartialEq, Eq, Message, evenkeel_derive::Tables)]
+pub(crate) struct RedisOffer {
+    #[prost(uint32, tag = "1")]
+    pub(crate) port: u32,
+    /// Since when it has been ready without interruption, on its own wall clock.
+    #[prost(uint64, tag = "2")]
+    pub(crate) since_ms: u64,
 }
 
 impl Report {
@@ -44,12 +56,49 @@ pub(crate) struct PeerHealth {
     /// The commit index of each group that this node led at its previous report.
     commits: RefCell<BTreeMap<u32, LogIndex>>,
     received: RecentEvents<Report>,
+    /// The port of this node's `listen.redis`, if it is open.
+    redis_port: Cell<Option<u16>>,
+    redis_offer: Cell<Option<RedisOffer>>,
 }
 
 impl PeerHealth {
     pub(crate) fn new(groups: &Rc<Groups>) -> Rc<PeerHealth> {
         let (groups, received) = (Rc::clone(groups), RecentEvents::new(REPORT_AGE_US_MAX));
-        Rc::new(PeerHealth { groups, commits: RefCell::default(), received })
+        let (redis_port, redis_offer) = Default::default();
+        Rc::new(PeerHealth {
+            groups,
+            commits: RefCell::default(),
+            received,
+            redis_port,
+            redis_offer,
+        })
+    }
+
+    pub(crate) fn redis_port(&self) -> Option<u16> {
+        self.redis_port.get()
+    }
+
+    pub(crate) fn set_redis_port(&self, port: u16) {
+        self.redis_port.set(Some(port));
+    }
+
+    pub(crate) fn own_redis_offer(&self) -> Option<RedisOffer> {
+        self.redis_offer.get()
+    }
+
+    /// Makes or withdraws this node's offer. Returns whether that is a change.
+    pub(crate) fn offer_redis_port(&self, is_ready: bool) -> bool {
+        let before = self.redis_offer.get();
+        let new = |port: u16| RedisOffer { port: port.into(), since_ms: wall_ms() };
+        let port = self.redis_port.get().filter(|_| is_ready);
+        self.redis_offer.set(port.map(|port| before.unwrap_or_else(|| new(port))));
+        self.redis_offer.get() != before
+    }
+
+    /// Returns the peers' offers, each with the peer's name.
+    pub(crate) fn redis_offers(&self) -> impl Iterator<Item = (String, RedisOffer)> {
+        let reports = self.received.current(monotonic_us()).into_iter();
+        reports.filter_map(|(name, report)| Some((name, report.redis_offer?)))
     }
 
     /// Returns the peers' conditions, each with the name of the peer that reports it.
@@ -89,7 +138,8 @@ impl PeerHealth {
         let kinds = conditions.chunk_by(|one, other| one.kind == other.kind);
         let listed = kinds.flat_map(|kind| kind.iter().take(SAME_KIND_COUNT_MAX));
         let conditions = listed.cloned().map(ReportedCondition::from).collect();
-        Report { conditions, lagging: lagging.into_iter().collect(), client_host }
+        let redis_offer = self.redis_offer.get();
+        Report { conditions, lagging: lagging.into_iter().collect(), client_host, redis_offer }
     }
 
     pub(super) fn record(&self, peer: &str, report: &[u8], age_us: u64) {

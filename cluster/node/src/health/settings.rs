@@ -100,6 +100,11 @@ impl SettingsReports {
         self.security.replace(settings);
     }
 
+    /// Makes the next report due at once.
+    pub(crate) fn report_soon(&self) {
+        self.next_report_us.set(0);
+    }
+
     /// Sends this node's report if it is due.
     pub(super) fn tick(&self, conditions: impl FnOnce() -> Vec<Condition>) {
         let (now_us, config) = (runtime::clock::monotonic_us(), self.context.config());

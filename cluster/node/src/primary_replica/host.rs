@@ -103,6 +103,12 @@ impl Host {
         self.core.borrow().is_needed(now())
     }
 
+    /// Returns whether a majority of the voters suspects a member. For this node, returns whether it lacks a lease.
+    pub(crate) fn has_failed(&self, node: ReplicaId) -> bool {
+        let core = self.core.borrow();
+        if node == self.me.node { !core.has_lease(now()) } else { core.has_failed(node, now()) }
+    }
+
     /// Returns whether this node is copying a shard to another.
     pub(crate) fn is_refilling(&self) -> bool {
         !self.refills.borrow().is_empty()

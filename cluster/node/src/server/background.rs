@@ -80,6 +80,7 @@ impl Node {
                 self.log_repair.query_leaders();
                 self.spill.spill_if_needed();
                 self.groups.limit_entry_locations(RETAINED_LOCATIONS_MAX);
+                self.update_redis_offer();
                 self.health.tick();
                 self.track_catch_up();
             }

@@ -31,6 +31,8 @@ use crate::storage::{KeySpill, Quota, Storage};
 use crate::transport::{Forwarder, Peers};
 
 pub use self::durable_state::{GroupState, NodeState};
+#[doc(hidden)]
+pub use self::redis_nodes::RedisNode;
 
 mod admin;
 mod background;
@@ -47,6 +49,7 @@ mod leases;
 mod multi_master;
 mod pubsub;
 mod readiness;
+mod redis_nodes;
 mod redis_port;
 mod runs;
 mod scripts;
@@ -60,7 +63,7 @@ mod wiring;
 /// A running member of a cluster.
 ///
 /// It holds one handle to each module and no state of its own, apart from its start time, its
-/// peak memory usage and whether it has caught up.
+/// peak memory usage and what its readiness depends on.
 #[derive(evenkeel_derive::Tables)]
 pub struct Node {
     pub(crate) context: Rc<NodeContext>,
@@ -119,16 +122,26 @@ pub struct Node {
     recorded_memory_bytes: Box<[Cell<u64>]>,
     started_us: u64,
     has_caught_up: Cell<bool>,
+    is_leaving: Cell<bool>,
     quorum_since_us: Cell<Option<u64>>,
     /// Masks the versions of local keyspaces. It is drawn at its first use.
     version_salt: std::cell::OnceCell<u64>,
 }
 
 impl Node {
+    /// Makes the node unready ahead of a shutdown, so that clients move to other nodes. It keeps serving.
+    pub fn announce_stop(&self) {
+        self.is_leaving.set(true);
+        if self.update_redis_offer() {
+            self.health.tick();
+        }
+    }
+
     /// Begins shutdown and hands this node's leaderships and primaries to other nodes. Returns when
     /// that is done, or after `limit`. The limit restarts while cache shards are being copied to other
     /// nodes, up to four times `limit` in all.
     pub async fn drain(self: &Rc<Node>, limit: Duration) {
+        self.announce_stop();
         self.context.begin_stop();
         if self.placement.map().nodes().len() == 1 {
             return;

@@ -28,7 +28,7 @@ impl Node {
     /// # Errors
     /// The node is stopping, loading or catching up, or it has no quorum. The text says which.
     pub fn own_readiness(&self) -> Result<(), String> {
-        if self.context.is_stopping() {
+        if self.context.is_stopping() || self.is_leaving.get() {
             return Err("the node is stopping".to_owned());
         }
         if let count @ 1.. = self.storage.loading().count() {

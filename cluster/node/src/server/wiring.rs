@@ -250,6 +250,7 @@ pub(super) fn assemble(
         summaries,
         peer_health,
         has_caught_up: Cell::default(),
+        is_leaving: Cell::default(),
         quorum_since_us: Cell::default(),
         health,
         rebalancer_reports,

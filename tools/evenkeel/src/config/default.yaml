@@ -25,6 +25,9 @@ node:
   machine: null
   # This node's share of the replicas is in proportion to its weight, 1 to 1000.
   weight: 1
+  # After a stop signal, report that the node is not ready and keep serving for this long, up to 10
+  # minutes. Set it to the time that your load balancer needs to notice.
+  shutdown_delay_ms: 0
 
 listen:
   # Address to listen on for the `evenkeel` command, Redis Cluster clients, and other Redis clients
@@ -33,6 +36,9 @@ listen:
   # Address to listen on for Redis applications, which see one standalone Redis with databases 0 to
   # 15. It has the TLS and firewall settings of `resp`, and needs proxy mode. null turns it off.
   redis: null
+  # The service names that SENTINEL MASTERS lists on `redis`. Some Sentinel clients, such as redis-py,
+  # need theirs in this list.
+  sentinel_names: [mymaster]
   # Name of the keyspace in which a connection to `resp` starts, and of database 0 of `redis`. A
   # user's keyspace overrides it. Use the same value on every node.
   resp_keyspace: default

@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use evenkeel_gateway::gateway::Notifications;
+use evenkeel_gateway::gateway::{Notifications, is_service_name};
 use evenkeel_node::api::{self, KEYSPACE_CACHE, KEYSPACE_NAMES, check_name, printable};
 use serde::{Deserialize, Serialize};
 
@@ -17,6 +17,8 @@ pub(crate) struct Listen {
     pub resp: SocketAddr,
     #[serde(deserialize_with = "value::optional_address")]
     pub redis: Option<SocketAddr>,
+    #[serde(deserialize_with = "value::texts")]
+    pub sentinel_names: Vec<String>,
     pub resp_keyspace: String,
     pub notify_keyspace_events: String,
     #[serde(deserialize_with = "value::optional_address")]
@@ -80,6 +82,14 @@ impl Listen {
             )
         })?;
         self.notifications()?;
+        for name in &self.sentinel_names {
+            ensure(is_service_name(name.as_bytes()), || {
+                format!(
+                    "`{}` in `listen.sentinel_names` must be 1 to 128 visible ASCII characters",
+                    printable(name)
+                )
+            })?;
+        }
         for host in &self.http_hosts {
             let name = host.strip_prefix("*.").unwrap_or(host);
             let is_name_byte = |byte: u8| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte);

@@ -55,6 +55,7 @@ pub(super) async fn start(
         bound => bound.map(drop).map_err(|error| failure(clients, address, &error)),
     };
     if let Some(address) = listen.redis {
+        gateway.set_sentinel_names(listen.sentinel_names.clone());
         let bound = gateway.listen_redis(address).await;
         check_bound("Redis applications (`listen.redis`)", address, bound)?;
     }
