@@ -33,6 +33,8 @@ const ANSWERS_MIN: u64 = 10;
 const RUNS_PER_LOG_CHECK: u64 = 8;
 /// One small run in this many isolates a node of the healed cluster, which takes longer than its faults.
 const SMALL_RUNS_PER_REJOIN: u64 = 8;
+/// No node of a larger healed cluster is isolated. That takes minutes, and the protocols are those of 32 nodes.
+const ISOLATED_NODE_COUNT_MAX: usize = 50;
 
 /// Runs the check phase, from healing to the verdict.
 pub(super) async fn finish(world: &Rc<World>) {
@@ -96,6 +98,9 @@ pub(super) async fn finish(world: &Rc<World>) {
     audit::run(world).await;
     // The remaining checks change leaders, which would clear what the audit looks for. In a two-node
     // cluster, neither node can lead without the other.
+    if ISOLATED_NODE_COUNT_MAX < world.plan.node_count {
+        return topology::check(world).await;
+    }
     let is_due = !small::is_small(&world.plan)
         || Random::new(world.plan.seed, "rejoin").below(SMALL_RUNS_PER_REJOIN) == 0;
     if world.plan.node_count > 2 && is_due {

@@ -65,6 +65,11 @@ fn rows() -> Vec<Row> {
     text.lines().filter(|line| !line.is_empty() && !line.starts_with('#')).map(parse).collect()
 }
 
+/// Returns the seed of a bug's row, if that is for this scenario.
+pub(super) fn recorded_seed(bug: &str, scenario: &str) -> Option<u32> {
+    rows().into_iter().find(|row| row.bug == bug && row.scenario == scenario)?.seed.parse().ok()
+}
+
 /// Replaces the bug's row if `REWRITE` is set, and otherwise reports that it is outdated.
 fn record(row: &Row) {
     static FILE: Mutex<()> = Mutex::new(());

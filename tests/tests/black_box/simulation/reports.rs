@@ -8,7 +8,8 @@ fn report(scenario: &str, bug: &str, oracle: &str) -> String {
         let line = format!("{seed} --scenario {scenario} --planted {bug}");
         run(&Vec::from_iter(line.split(' '))).1
     };
-    let text = (1..=20).map(output).find(|text| checker(text) == Some(oracle));
+    let seeds = super::planted_bugs::recorded_seed(bug, scenario).into_iter().chain(1..=20);
+    let text = seeds.map(output).find(|text| checker(text) == Some(oracle));
     let text = text.unwrap_or_else(|| panic!("20 seeds do not find {bug} with {oracle}"));
     let report = text.split_once("\n  seed ").expect("a report names its seed").0;
     let is_replica_id = |word: &str| 16 < word.len() && word.parse::<u64>().is_ok();
