@@ -60,6 +60,8 @@ pub(super) fn select(plan: &mut Plan) {
     }
     plan.knobs = knobs.clone().with_workloads(&[NamedWorkload::OneFailure]);
     (plan.knobs.client_timeout, plan.knobs.request_timeout) = (CLIENT_TIMEOUT, REQUEST_TIMEOUT);
+    // Spikes of latency on all links can cost a second node its lease.
+    plan.knobs.link.tail_ppm = 0;
     if random.coin() {
         let (loss_ppm, reset_ppm) = *random.pick(&[(200_000, 0), (50_000, 0), (20_000, 5_000)]);
         let weather = LinkFaults { loss_ppm, reset_ppm, ..plan.knobs.link };
