@@ -26,8 +26,8 @@ use crate::security::{FirewallOptions, SecurityOptions};
 pub use crate::sentinel::is_service_name;
 use crate::service::Service;
 use crate::session::InitialKeyspace;
-use crate::shared::Shared;
-use crate::{connection, listener, sentinel, thrift};
+use crate::shared::{Shared, master_watcher};
+use crate::{connection, listener, thrift};
 
 pub(crate) mod credentials;
 
@@ -211,7 +211,7 @@ impl Gateway<Node> {
         let (address, shared) = (listener.local_addr()?, Rc::clone(&self.shared));
         shared.redis_listen.set(Some(address));
         shared.service.announce_redis_port(address.port());
-        self.tasks.borrow_mut().push(sentinel::spawn_watcher(Rc::clone(&shared)));
+        self.tasks.borrow_mut().push(master_watcher::start(Rc::clone(&shared)));
         let registry = Rc::clone(&self.registry);
         let serve = move |client: Rc<Client>, stream| {
             let first = shared.initial_keyspace.borrow().clone().unwrap_or_default();

@@ -3,14 +3,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::rc::Rc;
-use std::time::Duration;
-
-use evenkeel_node::node::RedisNode;
-use evenkeel_runtime::{Task, next_tick, spawn};
-
-use crate::service::Service;
-use crate::shared::Shared;
 
 /// The channel on which clients learn of another master.
 pub(crate) const SWITCH_CHANNEL: &str = "+switch-master";
@@ -18,7 +10,6 @@ pub(crate) const SWITCH_CHANNEL: &str = "+switch-master";
 const NAME_SIZE_MAX: usize = 128;
 /// Further names get answers, but no message on `SWITCH_CHANNEL`.
 const ASKED_NAME_COUNT_MAX: usize = 64;
-const WATCH_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Default, evenkeel_derive::Tables)]
 pub(crate) struct Sentinel {
@@ -49,7 +40,7 @@ impl Sentinel {
         !self.asked_names.borrow().is_empty()
     }
 
-    fn all_names(&self) -> BTreeSet<String> {
+    pub(crate) fn all_names(&self) -> BTreeSet<String> {
         self.asked_names.borrow().iter().cloned().chain(self.listed_names()).collect()
     }
 }
@@ -58,31 +49,4 @@ impl Sentinel {
 #[doc(hidden)]
 pub fn is_service_name(name: &[u8]) -> bool {
     (1..=NAME_SIZE_MAX).contains(&name.len()) && name.iter().all(u8::is_ascii_graphic)
-}
-
-/// Tells this node's subscribers of each change of the master.
-pub(crate) fn spawn_watcher<S: Service>(shared: Rc<Shared<S>>) -> Task<()> {
-    spawn(async move {
-        let mut known: Option<RedisNode> = None;
-        loop {
-            next_tick(WATCH_INTERVAL).await;
-            if !shared.push.channels.borrow().has_prefix(SWITCH_CHANNEL.as_bytes()) {
-                known = None;
-            } else if let Some(new) =
-                shared.service.node().and_then(|it| it.redis_nodes().into_iter().next())
-                && let Some(old) = known.replace(new.clone()).filter(|old| *old != new)
-            {
-                announce_switch(&shared, &old, &new);
-            }
-        }
-    })
-}
-
-fn announce_switch<S: Service>(shared: &Shared<S>, old: &RedisNode, new: &RedisNode) {
-    tracing::info!(from = old.name, to = new.name, "Sentinel clients are sent to another node");
-    let (Some(old_host), Some(new_host)) = (&old.host, &new.host) else { return };
-    for name in shared.sentinel.all_names() {
-        let message = format!("{name} {old_host} {} {new_host} {}", old.port, new.port);
-        shared.deliver_on_redis_port(SWITCH_CHANNEL, &message);
-    }
 }

@@ -32,6 +32,7 @@ use crate::settings::{self, Environment, Settings};
 use crate::slowlog::{SlowCommand, SlowLog};
 use crate::topology::{Cache, View};
 
+pub(crate) mod master_watcher;
 pub(crate) mod push;
 
 /// The service, settings, metrics and client registry of a gateway.

@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
+use crate::backup_keyspaces::ok;
 use crate::binary::{TempDir, signal};
 use crate::cluster::{Cluster, wait_until};
 use crate::primary_replica::{select, wait_until_settled};
@@ -64,7 +65,7 @@ fn clients_of_a_healthy_node_do_not_notice_a_stall_or_a_crash() {
 
     let is_confirmed = |key: &u64| {
         let mut client = select(&cluster, 1, "shared");
-        assert_eq!(words(client.ask(&format!("SET lock:{key} owner"))), "OK");
+        ok(&mut client, &format!("SET lock:{key} owner"));
         client.ask("WAIT 1 1") == Reply::Integer(1)
     };
     let count = (0..60).filter(is_confirmed).count();
@@ -123,7 +124,7 @@ fn sentinel_clients_are_sent_away_from_a_node_that_stops_after_its_delay() {
         "{message}"
     );
     agreed_master(&cluster, &others);
-    assert_eq!(words(on_redis_port(first).ask("SET key value")), "OK", "it still serves");
+    ok(&mut on_redis_port(first), "SET key value");
 
     signal(process_id, "TERM");
     wait_until("a second signal ends the delay", || {

@@ -126,7 +126,7 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
         let stop = stop_requested.await;
         notify("STOPPING=1");
         if stop == Stop::TransferLeadership {
-            wait_for_balancers(node, config.node.shutdown_delay_ms).await;
+            wait_for_balancers(node, config.node.shutdown_delay_ms, until_stdin_ends).await;
         }
         stop
     };
@@ -160,12 +160,13 @@ async fn wait_for_stop_request(until_stdin_ends: bool) -> Stop {
     }
 }
 
-/// Makes the node unready, and lets it serve for the delay or until the next stop signal.
-async fn wait_for_balancers(node: &Node, delay_ms: u64) {
+/// Makes the node unready, and lets it serve for the delay or until the next stop request.
+async fn wait_for_balancers(node: &Node, delay_ms: u64, until_stdin_ends: bool) {
     if delay_ms != 0 {
         info!(delay_ms, "not ready any more; serving until `node.shutdown_delay_ms` has passed");
         node.announce_stop();
-        either(process::terminated(), sleep(Duration::from_millis(delay_ms))).await;
+        either(wait_for_stop_request(until_stdin_ends), sleep(Duration::from_millis(delay_ms)))
+            .await;
     }
 }
 

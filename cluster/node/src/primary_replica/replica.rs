@@ -127,10 +127,7 @@ fn apply_to_history(keyspace: &Keyspace, entry: Entry<'_>, follows: impl Fn(Shar
             keyspace.intents().add_piece(shard, transaction, piece);
         }
         Entry::Decision { shards: [_, ..], .. }
-            if PlantedBug::DecisionNotReplicated.is_planted() =>
-        {
-            ()
-        }
+            if PlantedBug::DecisionNotReplicated.is_planted() => {}
         Entry::Decision { shard, transaction, shards } if follows(shard) => {
             keyspace.decisions().set(shard, transaction, shards);
         }

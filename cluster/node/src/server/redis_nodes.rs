@@ -31,9 +31,10 @@ impl Node {
     pub fn redis_nodes(&self) -> Vec<RedisNode> {
         let (map, hosts) = (self.placement.map(), self.client_hosts());
         let own_name = &self.context.config().name;
-        // After a stall of all nodes, none has an offer for a moment.
+        // After a start or a stall of all nodes, none has an offer yet.
         let late_offer = || {
-            let port = self.peer_health.redis_port().filter(|_| self.own_readiness().is_ok())?;
+            let serves = !self.is_leaving.get() && self.health.cluster().check_quorum().is_ok();
+            let port = self.peer_health.redis_port().filter(|_| serves)?;
             Some(RedisOffer { port: port.into(), since_ms: u64::MAX })
         };
         let own = self.peer_health.own_redis_offer().or_else(late_offer);

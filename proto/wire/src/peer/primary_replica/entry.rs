@@ -139,11 +139,7 @@ impl<'a> Entry<'a> {
     /// If the key has 64 KiB or more, or the value 4 GiB.
     #[inline]
     pub fn encode(&self, keyspace: u16, target: &mut BytesMut) {
-        let mut start = |tag: u8, first: usize| {
-            let first = u16::try_from(first).expect("the parser limits the size of a key");
-            let ([a, b], [c, d]) = (keyspace.to_le_bytes(), first.to_le_bytes());
-            target.extend_from_slice(&[tag, a, b, c, d]);
-        };
+        let mut start = |tag: u8, first: usize| put_start(tag, keyspace, first, target);
         match *self {
             Entry::Put { key, value, expires_at_ms } => {
                 start(if expires_at_ms == 0 { PUT } else { PUT_EXPIRING }, key.len());
@@ -298,6 +294,14 @@ impl<'a> Iterator for Entries<'a> {
         }
         Some(entry.ok_or(MalformedEntry))
     }
+}
+
+/// Appends the tag, the keyspace id, and the shard or the size of the key.
+#[inline]
+fn put_start(tag: u8, keyspace: u16, first: usize, target: &mut BytesMut) {
+    let first = u16::try_from(first).expect("the parser limits the size of a key");
+    let ([a, b], [c, d]) = (keyspace.to_le_bytes(), first.to_le_bytes());
+    target.extend_from_slice(&[tag, a, b, c, d]);
 }
 
 #[inline]
