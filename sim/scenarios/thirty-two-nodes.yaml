@@ -4,7 +4,7 @@ lasts: 8s
 clients: 12
 think: 40ms
 objects: [register, counter, counter, text]
-workloads: [zones]
+workloads: [zones, primary-replica]
 faults:
   - at: 3s..4s
     fault: { kill-leader: { death: process, down: 1s } }
