@@ -96,13 +96,17 @@ pub(super) async fn finish(world: &Rc<World>) {
     check_log_format(world);
     verify(world);
     audit::run(world).await;
-    // The remaining checks change leaders, which would clear what the audit looks for. In a two-node
-    // cluster, neither node can lead without the other.
+    check_further_faults(world).await;
+}
+
+/// Runs the checks that change leaders, which would clear what the audit looks for.
+async fn check_further_faults(world: &Rc<World>) {
     if ISOLATED_NODE_COUNT_MAX < world.plan.node_count {
         return topology::check(world).await;
     }
     let is_due = !small::is_small(&world.plan)
         || Random::new(world.plan.seed, "rejoin").below(SMALL_RUNS_PER_REJOIN) == 0;
+    // In a two-node cluster, neither node can lead without the other.
     if world.plan.node_count > 2 && is_due {
         check_rejoin_deposes_nobody(world).await;
     }
