@@ -64,8 +64,8 @@ pub(super) struct PrimaryCall {
 }
 
 impl ShardWork {
-    /// Returns a call of a command over all keys of a shard. `FLUSHDB` is repeated only after its
-    /// primary was replaced, so the first attempt cannot take effect later.
+    /// Returns a call of a command over all keys of a shard. `FLUSHDB` is repeated even if no
+    /// receipt tells whether it was executed.
     pub(super) fn on_all_keys(shard: ShardId, command: OwnedInvocation) -> ShardWork {
         ShardWork { shard, work: Work::Command(command), is_repeatable: true, slot: None }
     }
@@ -132,17 +132,27 @@ impl PrimaryCall {
     fn settle(&mut self, result: Forwarded, map_epoch: u64) -> Next {
         self.was_locked = matches!(result, Forwarded::Locked);
         match result {
+            Forwarded::Reply(reply) if self.must_flush_again(&reply) => self.doubt = None,
             Forwarded::Reply(reply) => {
                 self.record_write(map_epoch);
                 return Next::Reply(reply);
             }
-            // A flush is safe to repeat even on a primary that starts empty.
-            Forwarded::InDoubt(doubt) if !self.request.is_repeatable => {
+            Forwarded::InDoubt(doubt) if !self.request.is_repeatable || self.is_flush() => {
                 self.doubt.get_or_insert(doubt);
             }
             Forwarded::InDoubt(_) | Forwarded::Refused | Forwarded::Locked => (),
         }
         Next::RetryAfterPause
+    }
+
+    fn is_flush(&self) -> bool {
+        let ShardWork { work, is_repeatable, .. } = &self.request;
+        *is_repeatable && matches!(work, Work::Command(_)) && work.is_write()
+    }
+
+    /// Unlike other writes, a flush is safe to repeat on a primary that has started empty.
+    fn must_flush_again(&self, reply: &Reply) -> bool {
+        self.doubt.is_some() && self.is_flush() && reply.error_kind() == Some(ErrorKind::Timeout)
     }
 
     fn record_write(&self, map_epoch: u64) {
@@ -188,6 +198,10 @@ impl ShardCall for PrimaryCall {
             executor.execute_work(&keyspace, shard, work, self.local_origin().as_ref(), now());
         drop(keyspace);
         match result {
+            Ok(executed) if self.must_flush_again(&executed.reply) => {
+                self.doubt = None;
+                Some(Next::RetryAtOnce)
+            }
             Ok(executed) => {
                 self.record_write(map_epoch);
                 self.permit = None;
