@@ -83,8 +83,21 @@ impl Receipts {
         if own.floor <= id {
             self.bytes += own.insert(id, reply);
         }
+        if BYTES_MAX < self.bytes {
+            self.make_room(shard, origin);
+        }
+    }
+
+    /// Drops a sender's settled receipts in all shards, and then its oldest ones in this shard.
+    #[cold]
+    fn make_room(&mut self, shard: u16, origin: &Origin) {
+        for own in self.by_shard.iter_mut().flatten().filter(|it| it.sender == origin.sender) {
+            self.bytes -= own.raise_floor(origin.settled_below);
+        }
+        let all = &mut self.by_shard[usize::from(shard)];
+        let Some(own) = all.iter_mut().find(|it| it.sender == origin.sender) else { return };
         while BYTES_MAX < self.bytes
-            && let Some(oldest) = own.receipts.front().map(|it| it.id).filter(|it| *it < id)
+            && let Some(oldest) = own.receipts.front().map(|it| it.id).filter(|it| *it < origin.id)
         {
             self.bytes -= own.raise_floor(oldest + 1);
         }
@@ -263,6 +276,14 @@ mod tests {
         assert!(receipts.bytes <= BYTES_MAX);
         assert_eq!(receipts.find(0, &origin(2, 0)), Lookup::Forgotten);
         assert!(receipts.find(0, &origin(3, 0)) == Lookup::Executed(&reply));
+    }
+
+    #[test]
+    fn settled_receipts_of_other_shards_make_room_first() {
+        let (mut receipts, reply) = (Receipts::new(6), vec![7; BYTES_MAX / 4]);
+        (1..=5).for_each(|id| receipts.add(id as u16, &origin(id, id), &reply));
+        (6..=7).for_each(|id| receipts.add(0, &origin(id, 6), &[]));
+        assert_eq!(receipts.find(0, &origin(6, 0)), Lookup::Executed(&[]));
     }
 
     #[test]
