@@ -344,7 +344,8 @@ pub(in crate::primary_replica) fn leave_transactions(host: &Host, shard: ShardId
     }
     let affected = keyspace.participations().take_if(|it| it.shards.contains(&shard.shard));
     for mut own in affected {
-        if own.state == State::Locked {
+        // The next primary may give the locks in this shard to another transaction.
+        if own.state == State::Locked || own.decides && !own.parts.contains_key(&shard.shard) {
             own.abort();
         } else if own.parts.remove(&shard.shard).is_some() {
             own.has_lost_part |= !is_flush;
