@@ -35,7 +35,8 @@ pub(super) enum RequestKind {
     /// Also a short step of a transaction.
     Read,
     Write,
-    LongStep,
+    /// It gets this many request timeouts.
+    LongStep(u64),
 }
 
 /// The result of a forwarded request. If its channel closes instead, the outcome is unknown and stays so.
@@ -157,7 +158,8 @@ impl RemotePrimaries {
         let is_cheap_to_repeat =
             kind == RequestKind::Read || leaves_receipt && work.size() < FRAME_BYTES;
         let timeout_us_max = if is_cheap_to_repeat { READ_TIMEOUT_US } else { u64::MAX };
-        let timeout_us = timeouts.request_timeout_us().min(timeout_us_max);
+        let count = if let RequestKind::LongStep(count) = kind { count } else { 1 };
+        let timeout_us = (count * timeouts.request_timeout_us()).min(timeout_us_max);
         let (lost_at_us, cap_us) = (sent_us + timeout_us, deadline.cap_us());
         let sent = Sent { route, leaves_receipt, sent_us, timeout_us, lost_at_us, cap_us };
         let (id, receiver) = self.in_flight.register(sent);

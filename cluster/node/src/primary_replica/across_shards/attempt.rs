@@ -28,7 +28,7 @@ use crate::evaluation::hidden_keys::{decode_table_chunk, is_hidden, table_chunk}
 use crate::evaluation::{Seen, View};
 use crate::pipeline::Caller;
 use crate::primary_replica::call::RETRY_PAUSE;
-use crate::primary_replica::forward::{Forwarded, PrimaryRoute};
+use crate::primary_replica::forward::{Forwarded, PrimaryRoute, RequestKind};
 use crate::primary_replica::host::Host;
 use crate::primary_replica::keyspace::Keyspace;
 use crate::router::coordination::{
@@ -45,6 +45,8 @@ const WANTED_COUNT_MAX: usize = 1024;
 const KEYS_SIZE_MAX: usize = 4 * PIECE_SIZE;
 /// A step of this size gets as long as a write to be answered, and an attempt that holds as much gives way.
 const LARGE_SIZE: usize = PIECE_SIZE / 8;
+/// A prepare gets a further request timeout to replicate this many staged pieces.
+const PIECES_PER_TIMEOUT: u64 = 8;
 /// One lookup takes fewer rounds.
 const READ_AHEAD_MISS_COUNT_MIN: u32 = 4;
 
@@ -154,15 +156,20 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
         // Nothing is prepared until all writes have arrived, so that a failure leaves little to resolve.
         let stage = steps.iter_mut().map(async |(route, own)| {
             let last = own.pop().unwrap_or_default();
+            let staged_count = own.len();
             for writes in own.drain(..) {
                 self.call(*route, Action::Stage(writes)).await?;
             }
-            Ok::<_, Failure>((*route, Writes { needs_marks, may_add, time_us, decider, ..last }))
+            Ok::<_, Failure>((
+                *route,
+                Writes { needs_marks, may_add, time_us, decider, ..last },
+                staged_count,
+            ))
         });
-        let prepare = try_join_all(stage)
-            .await?
-            .into_iter()
-            .map(|(route, writes)| self.call(route, Action::Prepare(writes)));
+        let prepare =
+            try_join_all(stage).await?.into_iter().map(|(route, writes, staged_count)| {
+                self.call_after(route, Action::Prepare(writes), staged_count)
+            });
         try_join_all(prepare).await?;
         self.running.retain(|node| pieces.written().any(|place| place.1 == node));
         let shards = pieces.written().map(|(shard, _)| shard);
@@ -290,13 +297,31 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
         if must_wait { Err(self.progress.fail(false)) } else { Ok(()) }
     }
 
-    async fn call(&self, route: PrimaryRoute, action: Action) -> Result<Reply, Failure> {
+    fn call(
+        &self,
+        route: PrimaryRoute,
+        action: Action,
+    ) -> impl Future<Output = Result<Reply, Failure>> {
+        self.call_after(route, action, 0)
+    }
+
+    /// The reply to a prepare waits until the pieces that were staged before it are replicated.
+    async fn call_after(
+        &self,
+        route: PrimaryRoute,
+        action: Action,
+        staged_count: usize,
+    ) -> Result<Reply, Failure> {
         let step = Rc::new(ParticipantStep { id: self.running.id(), action: Some(action) });
-        let is_large = LARGE_SIZE < step.encoded_len();
+        let kind = if staged_count != 0 || LARGE_SIZE < step.encoded_len() {
+            RequestKind::LongStep(1 + staged_count as u64 / PIECES_PER_TIMEOUT)
+        } else {
+            RequestKind::Read
+        };
         let LockingAttempt { coordinator, progress, .. } = self;
         while !progress.has_timed_out(&coordinator.host) {
             coordinator.check_not_stopping()?;
-            match coordinator.send_step(route, &step, is_large, progress.deadline).await {
+            match coordinator.send_step(route, &step, kind, progress.deadline).await {
                 Some(Forwarded::Reply(reply))
                     if reply.error_kind() == Some(ErrorKind::NoLeader) =>
                 {

@@ -207,10 +207,9 @@ impl CacheCoordinator {
             } else if running.tick_count.get().is_multiple_of(RENEWAL_TICKS) {
                 let (step, deadline) =
                     (running.latest_step(), self.host.context.timeouts().start());
-                running
-                    .routes()
-                    .into_iter()
-                    .for_each(|route| drop(self.send_step(route, &step, false, deadline)));
+                running.routes().into_iter().for_each(|route| {
+                    drop(self.send_step(route, &step, RequestKind::Read, deadline))
+                });
             }
         }
     }
@@ -228,13 +227,12 @@ impl CacheCoordinator {
             .or_else(|| self.host.route(shard, self.host.wakeup.round_time()))
     }
 
-    /// Sends a step at once. Its result is `None` if it may have been executed. Unless it `is_long`, it is given
-    /// up as early as a read.
+    /// Sends a step at once. Its result is `None` if it may have been executed.
     pub(super) fn send_step(
         &self,
         route: PrimaryRoute,
         step: &Rc<ParticipantStep>,
-        is_long: bool,
+        kind: RequestKind,
         deadline: Deadline,
     ) -> impl Future<Output = Option<Forwarded>> + use<> {
         let work = Work::Step(Rc::clone(step));
@@ -242,7 +240,6 @@ impl CacheCoordinator {
             let result = self.executor.submit_locally(route.shard, work, None);
             return Either::Left(async { Some(result.await) });
         }
-        let kind = if is_long { RequestKind::LongStep } else { RequestKind::Read };
         let result = OptionFuture::from(self.remote.send(route, &work.encode(), kind, deadline));
         Either::Right(async { result.await.map_or(Some(Forwarded::Refused), Result::ok) })
     }
@@ -333,7 +330,7 @@ impl CacheCoordinator {
             // The reply to a copy from `renew_attempts` is not read.
             running.tick_count.set(0);
             // On this node, the step waits for as long as the node lacks a lease.
-            let result = pin!(self.send_step(route, step, true, deadline));
+            let result = pin!(self.send_step(route, step, RequestKind::LongStep(1), deadline));
             match timeouts.wait(deadline, outlook, result).await?? {
                 Forwarded::Refused => runtime::sleep(RETRY_PAUSE).await,
                 answer => return Some(answer),
