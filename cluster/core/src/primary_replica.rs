@@ -329,9 +329,13 @@ impl Replicator {
         self.leases.is_heard(node, now)
     }
 
-    /// Returns whether a majority of the voters suspects a node. It is `false` for one that is not a contact.
+    /// Returns whether a majority of the voters suspects a node. For one that is not a contact, returns whether
+    /// no voter hears from it.
     #[doc(hidden)]
     pub fn has_failed(&self, node: ReplicaId, now: Micros) -> bool {
+        if self.is_indirect(node) {
+            return self.intermediary_for(node, now).is_none();
+        }
         self.leases.status(node, now).has_failed
     }
 
@@ -399,7 +403,7 @@ impl Replicator {
                 // This node is the one that is paused or cut off.
                 self.streams.progress_times().for_each(|(_, since)| *since = now);
             }
-            self.streams.failed(now, leases.patience(), |node| leases.has_failed(node, now))
+            self.streams.failed(now, leases.patience(), |node| leases.status(node, now).has_failed)
         } else {
             self.streams.failed(now, leases.failure_timeout(), |node| leases.is_suspect(node, now))
         };
@@ -410,7 +414,10 @@ impl Replicator {
         self.leases.on_tick(now, effects);
         self.close_failed_streams(now, effects);
         self.resume_followers(now);
-        self.streams.probe(|node| self.leases.lacks_copies(node));
+        // Without a lease a stream has no timeout, so its unacknowledged batches must not grow.
+        if !self.is_patient() || self.leases.holds(now) {
+            self.streams.probe(|node| self.leases.lacks_copies(node));
+        }
         self.review(now, effects);
         self.streams.flush(now, effects);
     }

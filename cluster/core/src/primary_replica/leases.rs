@@ -308,7 +308,7 @@ impl Leases {
 
     /// Returns whether a quorum suspects a node. One node's suspicion is not enough, because its own network may
     /// be at fault.
-    pub(super) fn has_failed(&self, node: ReplicaId, now: Micros) -> bool {
+    fn has_failed(&self, node: ReplicaId, now: Micros) -> bool {
         let suspects =
             |peer: &Peer| u64::from(now < peer.heard_until && peer.latest.suspects.contains(&node));
         self.is_suspect(node, now) && self.of_quorum(1, suspects) == 1

@@ -18,7 +18,10 @@ pub(crate) fn start<S: Service>(shared: Rc<Shared<S>>) -> Task<()> {
         let mut known: Option<RedisNode> = None;
         loop {
             next_tick(WATCH_INTERVAL).await;
-            if !shared.push.channels.borrow().has_prefix(SWITCH_CHANNEL.as_bytes()) {
+            let has_subscriber =
+                shared.push.channels.borrow().has_prefix(SWITCH_CHANNEL.as_bytes());
+            // A client that has asked for a service may have subscribed to a pattern.
+            if !has_subscriber && !shared.sentinel.is_used() {
                 known = None;
             } else if let Some(new) =
                 shared.service.node().and_then(|it| it.redis_nodes().into_iter().next())

@@ -37,7 +37,7 @@ impl Node {
             let port = self.peer_health.redis_port().filter(|_| serves)?;
             Some(RedisOffer { port: port.into(), since_ms: u64::MAX })
         };
-        let own = self.peer_health.own_redis_offer().or_else(late_offer);
+        let own = self.peer_health.own_redis_offer();
         let mut offers = Vec::from_iter(self.peer_health.redis_offers());
         offers.extend(own.map(|offer| (own_name.clone(), offer)));
         offers.sort_by(|one, other| (one.1.since_ms, &one.0).cmp(&(other.1.since_ms, &other.0)));
@@ -50,7 +50,11 @@ impl Node {
             let port = offer.port.try_into().ok().filter(|_| is_usable)?;
             Some(RedisNode { name, host, port, replica_id: member.replica.0, is_this_node })
         };
-        offers.into_iter().filter_map(describe).collect()
+        let mut nodes = Vec::from_iter(offers.into_iter().filter_map(describe));
+        if nodes.is_empty() {
+            nodes.extend(late_offer().and_then(|offer| describe((own_name.clone(), offer))));
+        }
+        nodes
     }
 
     /// Returns whether the offer has changed, which the next report then tells at once.
