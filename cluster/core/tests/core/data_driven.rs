@@ -44,7 +44,12 @@ use crate::common::harness::World;
 fn scripts_produce_expected_output() {
     datadriven::walk("tests/testdata", |file| {
         let mut world = World::default();
-        file.run(|case| world.run(&format!("{} {}", case.directive, case.input.trim())));
+        let mut case_count = 0;
+        file.run(|case| {
+            case_count += 1;
+            world.run(&format!("{} {}", case.directive, case.input.trim()))
+        });
+        assert!(case_count > 0, "{} has no script", file.filename);
     });
 }
 
@@ -63,6 +68,10 @@ const PAXOS_ONLY: [&str; 8] = [
 
 #[test]
 fn raft_has_the_same_outcome() {
+    // Two tests that rewrite a file at once can leave it empty.
+    if std::env::var_os("REWRITE").is_some() {
+        return;
+    }
     datadriven::walk("tests/testdata", |file| {
         let is_shared = !PAXOS_ONLY.iter().any(|name| file.filename.contains(name));
         let (name, mut paxos, mut raft) =
