@@ -218,6 +218,8 @@ pub struct Store {
     ordered_index: Option<OrderedIndex>,
     /// See `Store::ordered_data_bytes`.
     ordered_data_bytes: u64,
+    /// See `Store::allow_ordered_spill`.
+    may_spill_ordered: bool,
     hidden: HiddenKeys,
     reserved_bytes: u64,
     timers: timers::Timers,
@@ -257,6 +259,7 @@ impl Store {
             segment_usage: SegmentUsage::default(),
             ordered_index: None,
             ordered_data_bytes: 0,
+            may_spill_ordered: false,
             hidden: HiddenKeys::default(),
             reserved_bytes: 0,
             timers: timers::Timers::default(),

@@ -160,6 +160,12 @@ impl NodeContext {
         self.keyspaces.borrow().values().map(|keyspace| keyspace.shards).collect()
     }
 
+    /// Returns the shards of each store that is kept in the log.
+    pub(crate) fn shards_by_store(&self) -> impl Iterator<Item = Shards> + use<> {
+        let all = std::iter::once(self.default_shards()).chain(self.keyspaces());
+        all.flat_map(Shards::by_store)
+    }
+
     pub(crate) fn is_open(&self, keyspace: KeyspaceId) -> bool {
         self.shards(keyspace).count != 0
     }

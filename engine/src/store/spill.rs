@@ -50,8 +50,8 @@ pub struct Spilled {
 
 impl Store {
     /// Returns whether keys should be spilled: the budget is nearly full, and keys without values
-    /// use more than half of the memory left after the index and expiring keys. Always `false` with
-    /// an ordered index or without change tracking.
+    /// use more than half of the memory left after the index and expiring keys. Always `false`
+    /// without change tracking, and by default with an ordered index.
     pub fn wants_spill(&self) -> bool {
         let key_bytes = self.arena.bytes(Queue::Keys);
         KEY_BYTES_MIN.max(self.spare_bytes() / 2) < key_bytes
@@ -66,17 +66,41 @@ impl Store {
 
     fn spare_bytes(&self) -> u64 {
         let volatile = self.deadlines.bytes() + self.arena.bytes(Queue::Volatile);
-        self.memory_bytes_max.saturating_sub(self.index_bytes() + volatile)
+        self.memory_bytes_max
+            .saturating_sub(self.index_bytes() + self.ordered_index_bytes() + volatile)
     }
 
     fn may_spill(&self) -> bool {
-        self.segment_usage.is_tracking() && !self.is_ordered()
+        self.segment_usage.is_tracking() && (!self.is_ordered() || self.may_spill_ordered)
+    }
+
+    /// Lets a store with an ordered index spill keys, which `walk_range` then still visits. A caller that begins
+    /// to clear slots must clear all of them, because a spilled key cannot be removed from that index by itself.
+    #[doc(hidden)]
+    pub fn allow_ordered_spill(&mut self) {
+        self.may_spill_ordered = true;
+    }
+
+    /// Returns the size of a key's value, or an upper bound if the key may be spilled.
+    #[doc(hidden)]
+    pub fn value_size_bound(&self, slot: u16, key: &[u8]) -> Option<u32> {
+        match self.peek_unspilled(slot, key) {
+            Some(found) => Some(found.size),
+            None if self.spill_table.len() == 0 => None,
+            None => self.spilled_at(slot, self.rank(key)).map(|key| key.value_size_max).max(),
+        }
     }
 
     /// Examines up to `count_max` keys without values, oldest first, and spills them. Skips keys
     /// that have an expiry time or a type, have changed since the last checkpoint, or are in a slot that
     /// `is_held`. Returns the number spilled.
     pub fn spill(&mut self, count_max: usize, is_held: impl Fn(u16) -> bool) -> usize {
+        self.spill_except(count_max, |slot, _| is_held(slot))
+    }
+
+    /// Like `spill`, but `is_held` also gets the key's rank.
+    #[doc(hidden)]
+    pub fn spill_except(&mut self, count_max: usize, is_held: impl Fn(u16, Rank) -> bool) -> usize {
         let before = self.spill_table.len();
         let count = if self.may_spill() { count_max.min(self.key_only_len()) } else { 0 };
         for _ in 0..count {
@@ -84,7 +108,8 @@ impl Store {
                 self.arena.oldest(Queue::Keys).expect("the queue has at least `count` keys");
             let (key, header) = (self.key(address), self.header(address));
             let (slot, tag) = ((self.slot_of)(key), Tag::of(self.hash(key)));
-            let spilled = if is_held(slot) { None } else { self.try_spill(slot, &header) };
+            let spilled =
+                if is_held(slot, Rank::of(tag)) { None } else { self.try_spill(slot, &header) };
             let new = match spilled {
                 Some(spilled) => {
                     self.arena.kill(address);

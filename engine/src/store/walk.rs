@@ -34,6 +34,10 @@ pub struct UnspilledKey<'a> {
 }
 
 impl Rank {
+    pub(super) fn of(tag: Tag) -> Rank {
+        Rank(tag.number())
+    }
+
     pub(super) fn tag(self) -> Tag {
         Tag::from_number(self.0)
     }
@@ -229,7 +233,9 @@ impl Store {
         }
         let ordered_index = self.ordered_index.take_if(|_| is_all);
         self.drop_keys(&slots, usize::MAX);
-        if ordered_index.is_some() {
+        // The ordered index still lists the spilled keys that were removed.
+        if ordered_index.is_some() || self.may_spill_ordered && self.is_ordered() && self.is_empty()
+        {
             self.enable_ordered_index();
         }
         self.segment_usage.cleared(&slots);

@@ -315,7 +315,7 @@ impl Checkpointer {
             // A bucket that is selected for a new base is not spilled again, so this loop ends.
             let spilled_slot = self.storage.store_of(number).base_needing_reload(&step_slots);
             if let Some(slot) = spilled_slot {
-                self.spill.reload_bucket(slot, &mut Hold::default()).await;
+                self.spill.reload_bucket(number, slot, &mut Hold::default()).await;
                 continue;
             }
             let mut is_slice = false;

@@ -210,7 +210,7 @@ impl Compactor {
         let is_needed = {
             let store = self.storage.all_stores();
             compaction::is_replay_long(&self.storage.engine(), store)
-                || self.storage.store().wants_pages()
+                || self.storage.stores().wants_pages()
                 || store.change_count() != 0 && buggify_sometimes(BuggifyPoint::SpillAll)
         };
         if is_needed && self.checkpointer.is_quiet() && !self.quota.is_low_on_space() {

@@ -326,7 +326,7 @@ impl Scrubber {
                 Ok(found) => found,
                 Err(Spilled { slot, .. }) => {
                     drop(std::mem::take(&mut hold));
-                    self.spill.reload_bucket(slot, &mut hold).await?;
+                    self.spill.reload_bucket(shards.group_of(slot), slot, &mut hold).await?;
                     continue;
                 }
             };

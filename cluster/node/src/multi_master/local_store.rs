@@ -17,7 +17,7 @@ use super::{RESERVED_PREFIX, Result};
 use crate::command::OwnedInvocation;
 use crate::context::{NodeContext, Shards};
 use crate::router::GroupClient;
-use crate::storage::Storage;
+use crate::storage::{Hold, KeySpill, Storage};
 use crate::task::{Task, WriteClass};
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
@@ -28,6 +28,7 @@ const READ_ATTEMPT_COUNT: u32 = 8;
 pub(super) struct LocalStore {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
+    spill: Rc<KeySpill>,
     client: Rc<GroupClient>,
     group: u32,
 }
@@ -36,12 +37,14 @@ impl LocalStore {
     pub(super) fn new(
         context: &Rc<NodeContext>,
         storage: &Rc<Storage>,
+        spill: &Rc<KeySpill>,
         client: &Rc<GroupClient>,
         keyspace: KeyspaceId,
     ) -> LocalStore {
         LocalStore {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
+            spill: Rc::clone(spill),
             client: Rc::clone(client),
             group: Shards::by_hash(keyspace, 1).groups().start,
         }
@@ -119,16 +122,26 @@ impl LocalStore {
     }
 
     /// Returns the clients' keys in a hash slot. A `get` must have succeeded before, which shows that
-    /// the store is loaded.
-    pub(super) fn keys_in(&self, slot: u16) -> Vec<Bytes> {
+    /// the store is loaded. `hold` keeps reloaded keys in memory for the calls with the next slots.
+    pub(super) async fn keys_in(&self, slot: u16, hold: &mut Hold) -> Result<Vec<Bytes>> {
+        if self.storage.store_of(self.group).spilled_in_bucket(slot) != 0 {
+            *hold = Hold::default();
+            let reloaded = Box::pin(self.spill.reload_bucket(self.group, slot, hold)).await;
+            reloaded.ok_or_else(|| ErrorKind::Stopping.error(""))?;
+        }
         let store = self.storage.store_of(self.group);
         let keys = store.keys_in(slot).filter(|(key, _)| !key.starts_with(RESERVED_PREFIX));
-        keys.map(|(key, _)| Bytes::copy_from_slice(key)).collect()
+        Ok(keys.map(|(key, _)| Bytes::copy_from_slice(key)).collect())
     }
 
-    /// Returns the size of a key's versions, if this node has them.
+    /// Returns the number of keys in a hash slot, including the reserved ones.
+    pub(super) fn len_in(&self, slot: u16) -> usize {
+        self.storage.store_of(self.group).len_in(slot)
+    }
+
+    /// Returns the size of a key's versions, if this node has them. For a spilled key it is an upper bound.
     pub(super) fn size_of(&self, slot: u16, key: &[u8]) -> Option<usize> {
-        Some(self.storage.store_of(self.group).peek(slot, key)?.size as usize)
+        Some(self.storage.store_of(self.group).value_size_bound(slot, key)? as usize)
     }
 }
 

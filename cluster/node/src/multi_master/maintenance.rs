@@ -186,7 +186,7 @@ impl MultiMaster {
         let (shard, all) =
             (&replica.shards[usize::from(layout.shard.shard)], positions(&layout.slots));
         shard.fence(&replica.store, 0).await?;
-        if replica.keys(all.clone(), 1).0.is_empty() {
+        if replica.keys(all.clone(), 1).await?.0.is_empty() {
             return Ok(());
         }
         if let Some(error) = self.run_pass(replica, layout).await.error {
@@ -199,7 +199,7 @@ impl MultiMaster {
         let mut start = all.start;
         while start < all.end && self.is_current(layout) {
             let keys;
-            (keys, start) = replica.keys(start..all.end, batch_limit(WINDOW));
+            (keys, start) = replica.keys(start..all.end, batch_limit(WINDOW)).await?;
             let remove = |key: Bytes| {
                 let (this, replica, layout) = (Rc::clone(self), Rc::clone(replica), layout.clone());
                 async move {

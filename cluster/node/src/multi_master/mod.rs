@@ -36,7 +36,7 @@ use crate::placement::Placement;
 use crate::replication::Groups;
 use crate::router::GroupClient;
 use crate::state_machine::Moment;
-use crate::storage::{Quota, Storage};
+use crate::storage::{KeySpill, Quota, Storage};
 use crate::transport::Peers;
 
 pub(crate) use self::commands::needs_consensus;
@@ -76,6 +76,7 @@ pub(crate) struct MultiMaster {
     context: Rc<NodeContext>,
     storage: Rc<Storage>,
     quota: Rc<Quota>,
+    spill: Rc<KeySpill>,
     peers: Rc<Peers>,
     placement: Rc<Placement>,
     client: Rc<GroupClient>,
@@ -90,10 +91,12 @@ pub(crate) struct MultiMaster {
 }
 
 impl MultiMaster {
+    #[expect(clippy::too_many_arguments, reason = "one for each dependency")]
     pub(crate) fn new(
         context: &Rc<NodeContext>,
         storage: &Rc<Storage>,
         quota: &Rc<Quota>,
+        spill: &Rc<KeySpill>,
         peers: &Rc<Peers>,
         placement: &Rc<Placement>,
         groups: &Groups,
@@ -103,6 +106,7 @@ impl MultiMaster {
             context: Rc::clone(context),
             storage: Rc::clone(storage),
             quota: Rc::clone(quota),
+            spill: Rc::clone(spill),
             peers: Rc::clone(peers),
             placement: Rc::clone(placement),
             client: Rc::clone(client),
@@ -122,7 +126,13 @@ impl MultiMaster {
         replicas.retain(|id, _| self.context.is_open(*id));
         for entry in map.catalog().keyspaces().iter().filter(|it| it.mode == Mode::MultiMaster) {
             if self.context.is_open(entry.id) && !replicas.contains_key(&entry.id) {
-                let store = LocalStore::new(&self.context, &self.storage, &self.client, entry.id);
+                let store = LocalStore::new(
+                    &self.context,
+                    &self.storage,
+                    &self.spill,
+                    &self.client,
+                    entry.id,
+                );
                 let replica = Rc::new(Replica::new(entry, store, self.was_damaged));
                 replicas.insert(entry.id, Rc::clone(&replica));
                 drop(runtime::spawn(purge::discard_expired(Rc::clone(self), Rc::clone(&replica))));
@@ -152,8 +162,13 @@ impl MultiMaster {
     }
 
     /// Returns this node's keys in a hash slot.
-    pub(crate) fn keys_in_slot(&self, keyspace: KeyspaceId, slot: u16) -> Vec<Bytes> {
-        self.replica(keyspace).map_or(Vec::new(), |it| it.live_keys_in(slot, self.now_ms()))
+    pub(crate) async fn keys_in_slot(&self, keyspace: KeyspaceId, slot: u16) -> Result<Vec<Bytes>> {
+        let Some(replica) = self.replica(keyspace) else { return Ok(Vec::new()) };
+        replica.live_keys_in(slot, self.now_ms()).await
+    }
+
+    pub(crate) fn count_keys_in_slot(&self, keyspace: KeyspaceId, slot: u16) -> usize {
+        self.replica(keyspace).map_or(0, |replica| replica.live_count_in(slot, self.now_ms()))
     }
 
     fn replica(&self, keyspace: KeyspaceId) -> Option<Rc<Replica>> {

@@ -24,6 +24,7 @@ use super::shard::Shard;
 use super::{Result, digest, stable_hash};
 use crate::api::KeyspaceStatus;
 use crate::protocol_events::{ProtocolEvent, VersionEvent};
+use crate::storage::Hold;
 use crate::task::WriteClass;
 
 /// Hash slots share this many locks.
@@ -115,12 +116,13 @@ impl Replica {
         }
         self.is_loaded.set(true);
         let is_used = |slot: &u16| {
-            self.leaves.borrow()[usize::from(*slot)] != 0 || !self.store.keys_in(*slot).is_empty()
+            self.leaves.borrow()[usize::from(*slot)] != 0 || self.store.len_in(*slot) != 0
         };
+        let mut hold = Hold::default();
         for slot in (0..SLOT_COUNT).filter(is_used) {
             let _guard = self.guard(slot).await;
             let mut leaf = 0;
-            for (index, key) in self.store.keys_in(slot).into_iter().enumerate() {
+            for (index, key) in self.store.keys_in(slot, &mut hold).await?.into_iter().enumerate() {
                 let versions = self.read(slot, &key).await?;
                 leaf ^= digest(&key, &versions);
                 self.track_death(slot, &key, &VersionSet::default(), &versions);
@@ -151,21 +153,26 @@ impl Replica {
     }
 
     /// Returns about `count` keys at the start of a range of positions, and where they end.
-    pub(super) fn keys(&self, range: Range<u64>, count: usize) -> (Vec<Bytes>, u64) {
+    pub(super) async fn keys(&self, range: Range<u64>, count: usize) -> Result<(Vec<Bytes>, u64)> {
+        let mut hold = Hold::default();
         let (mut keys, mut last) = (Vec::new(), None);
         for slot in range.start >> HASH_BITS..range.end.div_ceil(1 << HASH_BITS) {
-            let in_slot = self.store.keys_in(slot as u16).into_iter().map(|it| (position(&it), it));
+            if self.store.len_in(slot as u16) == 0 {
+                continue;
+            }
+            let in_slot = self.store.keys_in(slot as u16, &mut hold).await?;
+            let in_slot = in_slot.into_iter().map(|it| (position(&it), it));
             let mut in_slot: Vec<_> = in_slot.filter(|(at, _)| range.contains(at)).collect();
             in_slot.sort_unstable();
             for (at, key) in in_slot {
                 if count <= keys.len() && last != Some(at) {
-                    return (keys, at);
+                    return Ok((keys, at));
                 }
                 last = Some(at);
                 keys.push(key);
             }
         }
-        (keys, range.end)
+        Ok((keys, range.end))
     }
 
     pub(super) fn dead_count(&self, now_ms: u64) -> u64 {
@@ -180,11 +187,21 @@ impl Replica {
     }
 
     /// Returns the keys of a hash slot that have a value.
-    pub(super) fn live_keys_in(&self, slot: u16, now_ms: u64) -> Vec<Bytes> {
-        let mut keys: BTreeSet<Bytes> = self.store.keys_in(slot).into_iter().collect();
+    pub(super) async fn live_keys_in(&self, slot: u16, now_ms: u64) -> Result<Vec<Bytes>> {
+        let mut keys = BTreeSet::from_iter(self.store.keys_in(slot, &mut Hold::default()).await?);
         let dead = self.shard_of(slot).dead.borrow();
         dead.range(..(now_ms + 1, Bytes::new())).for_each(|((_, key), _)| _ = keys.remove(key));
-        keys.into_iter().collect()
+        Ok(keys.into_iter().collect())
+    }
+
+    /// Returns the number of `live_keys_in`, without a read.
+    pub(super) fn live_count_in(&self, slot: u16, now_ms: u64) -> usize {
+        let states =
+            self.shards.iter().filter(|it| it.state_slot() == slot && it.is_in(&self.store));
+        let dead = self.shard_of(slot).dead.borrow();
+        let dead = dead.range(..(now_ms + 1, Bytes::new()));
+        let dead_count = dead.filter(|((_, key), _)| slots::slot(key) == slot).count();
+        self.store.len_in(slot).saturating_sub(states.count() + dead_count)
     }
 
     pub(super) fn count_read(&self, is_hit: bool) {

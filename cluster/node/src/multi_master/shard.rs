@@ -122,7 +122,12 @@ impl Shard {
 
     /// Returns whether the state takes a key in the store.
     pub(super) fn is_in(&self, store: &LocalStore) -> bool {
-        store.size_of(slots::slot(&self.key), &self.key).is_some()
+        store.size_of(self.state_slot(), &self.key).is_some()
+    }
+
+    /// Returns the hash slot of the key that has the state.
+    pub(super) fn state_slot(&self) -> u16 {
+        slots::slot(&self.key)
     }
 
     pub(super) fn stored(&self) -> std::cell::Ref<'_, Stored> {

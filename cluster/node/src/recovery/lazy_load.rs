@@ -123,9 +123,12 @@ impl Loader {
                         .context
                         .slots_of(number)
                         .map(|slot| self.storage.store_of(number).len_in(slot));
-                    self.spill.spill_up_to(2 * key_counts.sum::<usize>()).await;
+                    self.spill.spill_up_to(number, 2 * key_counts.sum::<usize>()).await;
                 }
-                None => runtime::yield_now().await,
+                None => {
+                    self.spill_loaded_buckets(number);
+                    runtime::yield_now().await;
+                }
             }
             if self.context.is_closing() {
                 return;
@@ -141,6 +144,18 @@ impl Loader {
             tracing::info!(keys, ms, "all shards are loaded");
         }
         self.quota.grant_checkpoint_space();
+    }
+
+    /// Spills keys of a partly loaded group, which may have far more of them than fit in memory.
+    fn spill_loaded_buckets(&self, number: u32) {
+        let mut groups = self.pending_shards.groups.borrow_mut();
+        let Some(group) = groups.get_mut(&number) else { return };
+        let slots = self.context.slots_of(number);
+        let count = group.take_completed_count(&self.storage.store_of(number), slots);
+        if count != 0 && self.spill.wants_spill(number) {
+            let is_final = group.final_keys(&self.storage.store_of(number));
+            self.spill.spill_now(number, 2 * count, is_final);
+        }
     }
 
     /// Reads a group's next pages that replay did not keep in memory. They were intact during

@@ -115,7 +115,7 @@ impl LogRepair {
             let count = self.count_groups_as_voter(Group::awaits_fence);
             let needs_resources = self.quota.is_low_on_space()
                 || self.snapshot_receiver.needs_space()
-                || self.storage.store().wants_pages();
+                || self.storage.stores().wants_pages();
             if self.repair_count() == 0 {
                 return tracing::info!("the log is repaired: this node votes again");
             } else if count == 0 && needs_resources {

@@ -112,12 +112,12 @@ impl ValueFetcher {
         };
         let reloaded = match missing {
             Missing::Values(keys) => return self.fetch_values(number, keys, fetched).await,
-            Missing::Keys(keys) => self.spill.reload_keys(&keys, hold, &mut take).await,
-            Missing::Bucket(slot) => Box::pin(self.spill.reload_bucket(slot, hold)).await,
+            Missing::Keys(keys) => self.spill.reload_keys(number, &keys, hold, &mut take).await,
+            Missing::Bucket(slot) => Box::pin(self.spill.reload_bucket(number, slot, hold)).await,
             Missing::RandomKey { random, slot, rank } => {
                 *saved_random = Some(random);
                 self.spill
-                    .reload_ranks(BTreeSet::from([(slot, rank)]), hold, &mut |_, _, _| ())
+                    .reload_ranks(number, BTreeSet::from([(slot, rank)]), hold, &mut |_, _, _| ())
                     .await
             }
         };
@@ -136,7 +136,7 @@ impl ValueFetcher {
         if let Some(slot) = spilled_slot {
             view.set_hold(Hold::default());
             let mut hold = Hold::default();
-            self.spill.reload_bucket(slot, &mut hold).await?;
+            self.spill.reload_bucket(number, slot, &mut hold).await?;
             view.set_hold(hold);
         }
         view.next(&self.storage.store_of(number), bytes_max)

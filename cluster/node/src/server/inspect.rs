@@ -111,12 +111,15 @@ impl Node {
     /// Returns this node's copy of a key, if it has one. The value is `None` unless it is in memory.
     pub fn stored_value(&self, keyspace: u8, key: &[u8]) -> Option<Option<Vec<u8>>> {
         let slot = slots::slot(key);
-        self.with_stores(keyspace, |store| match store.peek(slot, key)?.value {
-            Value::Memory(root) if let Some(table) = store.table_of(slot, key) => {
-                Some(pack(root, store.value_type(slot, key), table))
+        self.with_stores(keyspace, |store| {
+            match store.peek_unspilled(slot, key).map(|it| it.value) {
+                Some(Value::Memory(root)) if let Some(table) = store.table_of(slot, key) => {
+                    Some(pack(root, store.value_type(slot, key), table))
+                }
+                Some(Value::Memory(value)) => Some(Some(value.to_vec())),
+                Some(Value::Log(..)) => Some(None),
+                None => store.may_be_spilled(slot, key).then_some(None),
             }
-            Value::Memory(value) => Some(Some(value.to_vec())),
-            _ => Some(None),
         })
         .flatten()
         .next()

@@ -286,9 +286,17 @@ impl Node {
 
     /// Replies with an array of up to `limit` keys that this node has in a hash slot.
     pub fn keys_in_slot(self: &Rc<Node>, keyspace: u8, slot: u16, limit: usize) -> Execution {
-        if let Some(Route::MultiMaster(id)) = self.placement.route(keyspace) {
-            let keys = self.multi_master.keys_in_slot(id, slot).into_iter().take(limit);
-            return Execution::Done(Reply::Array(keys.map(Reply::Bulk).collect()));
+        let node = Rc::clone(self);
+        let route = self.placement.route(keyspace);
+        if let Some(Route::MultiMaster(id)) = route {
+            return Execution::Pending(Box::pin(async move {
+                match node.multi_master.keys_in_slot(id, slot).await {
+                    Ok(keys) => {
+                        Reply::Array(keys.into_iter().take(limit).map(Reply::Bulk).collect())
+                    }
+                    Err(error) => error.into(),
+                }
+            }));
         }
         let list = move |store: &Store| {
             Vec::from_iter(
@@ -299,24 +307,30 @@ impl Node {
                     .map(|(key, _)| Reply::bulk(key)),
             )
         };
-        if self.with_stores(keyspace, |store| store.spilled_in_bucket(slot)).all(|it| it == 0) {
-            return Execution::Done(Reply::Array(
-                self.with_stores(keyspace, list).flatten().take(limit).collect(),
-            ));
-        }
-        let node = Rc::clone(self);
+        let has_spilled =
+            self.with_stores(keyspace, |it| it.spilled_in_bucket(slot)).any(|count| count != 0);
+        let Some(Route::Consensus(shards)) = route.filter(|_| has_spilled) else {
+            let keys = self.with_stores(keyspace, list).flatten().take(limit);
+            return Execution::Done(Reply::Array(keys.collect()));
+        };
         Execution::Pending(Box::pin(async move {
-            match node.spill.reload_bucket(slot, &mut Hold::default()).await {
-                Some(()) => Reply::Array(list(&node.storage.store())),
-                None => ErrorKind::TryAgain.reply("this node is shutting down: try another node"),
+            let mut keys = Vec::new();
+            for group in shards.by_store().map(|shards| shards.group_of(slot)) {
+                if node.spill.reload_bucket(group, slot, &mut Hold::default()).await.is_none() {
+                    return ErrorKind::TryAgain
+                        .reply("this node is shutting down: try another node");
+                }
+                keys.extend(list(&node.storage.store_of(group)));
+                keys.truncate(limit);
             }
+            Reply::Array(keys)
         }))
     }
 
     /// Returns the number of keys that this node has in a hash slot.
     pub fn count_keys_in_slot(&self, keyspace: u8, slot: u16) -> usize {
         match self.placement.route(keyspace) {
-            Some(Route::MultiMaster(id)) => self.multi_master.keys_in_slot(id, slot).len(),
+            Some(Route::MultiMaster(id)) => self.multi_master.count_keys_in_slot(id, slot),
             _ => self
                 .with_stores(keyspace, |store| {
                     store.len_in(slot) - store.hidden_len(slot..slot + 1)

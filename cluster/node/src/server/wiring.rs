@@ -143,7 +143,7 @@ pub(super) fn assemble(
         &client,
     );
     let multi_master =
-        MultiMaster::new(&context, &storage, &quota, &peers, &placement, &groups, &client);
+        MultiMaster::new(&context, &storage, &quota, &spill, &peers, &placement, &groups, &client);
     let pending_shards = PendingShards::new(recovered, page_segments);
     let loader =
         Loader::new(&context, &storage, &quota, &spill, &placement, &groups, pending_shards);

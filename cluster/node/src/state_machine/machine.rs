@@ -357,5 +357,22 @@ fn apply_operation(
     }
 }
 
+/// Returns all keys that applying the entry may look up: those of its conditions and its
+/// operations.
+pub(crate) fn keys_of(payload: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let batch = Batch::decode(payload).expect("entries are validated before they are appended");
+    let conditions = match context(batch.context()) {
+        Some(Context::Write(write)) => Some(write.conditions),
+        _ => None,
+    };
+    let conditions =
+        conditions.into_iter().flatten().filter(|(_, version)| *version != VERSION_IMPOSSIBLE);
+    let changed = batch.operations().map(|operation| {
+        let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
+        key
+    });
+    conditions.map(|(key, _)| key).chain(changed)
+}
+
 #[cfg(test)]
 mod tests;

@@ -20,7 +20,9 @@ pub(crate) use self::clock::{Clock, Moment};
 pub(crate) use self::ingest::SnapshotItems;
 pub(crate) use self::key_scan::{SCANNED_COUNT_MAX, invalid_cursor};
 pub(crate) use self::keyspaces_record::{KeyspacesRecord, OpenedKeyspace, Start};
-pub(crate) use self::machine::{ABSENT, Outcome, StateMachine, VERSION_IMPOSSIBLE, watch_token};
+pub(crate) use self::machine::{
+    ABSENT, Outcome, StateMachine, VERSION_IMPOSSIBLE, keys_of, watch_token,
+};
 pub(crate) use self::meta_record::{CheckpointState, MetaRecord, Parts};
 pub(crate) use self::overlay::{Overlay, PendingWrite};
 pub(crate) use self::paged_keys::list_keys;

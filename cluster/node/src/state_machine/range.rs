@@ -30,7 +30,7 @@ use evenkeel_wire::reply::Reply;
 
 use crate::api::KEYSPACE_NAMES;
 use crate::evaluation::{REPLY_SIZE_MAX, STRING_SIZE_MAX};
-use crate::state_machine::view::{Fetched, GroupView, is_expired};
+use crate::state_machine::view::{Fetched, GroupView, Missing, is_expired};
 use crate::types::collection::{large_string, pack};
 use crate::types::string::read_string;
 
@@ -130,15 +130,16 @@ impl Part {
 /// Reads a prefix of a range from the store, examining at most `examined_max` keys.
 ///
 /// `time_of` returns the current time of a hash slot's shard, or `None` to skip that slot. Fails
-/// with the keys whose values must be fetched from the log first.
+/// with the keys or values that must be fetched from the log first.
 pub(crate) fn read_range(
     store: &Store,
     range: &KeyRange<'_>,
     examined_max: usize,
     fetched: &Fetched,
     time_of: impl Fn(u16) -> Option<u64>,
-) -> Result<Part, Vec<Bytes>> {
+) -> Result<Part, Missing> {
     let (mut part, mut missing) = (Part::default(), Vec::new());
+    let mut spilled = Vec::new();
     let (mut examined, mut bytes) = (0, 0);
     store.walk_range((range.min, range.max), range.reverse, |slot, key| {
         if part.items.len() == range.count || examined == examined_max {
@@ -147,18 +148,32 @@ pub(crate) fn read_range(
         }
         examined += 1;
         let Some(now_ms) = time_of(slot) else { return ControlFlow::Continue(()) };
-        let (found, value_type) =
-            store.peek_typed(slot, key).expect("a key in the ordered index is in the store");
-        if is_expired(found.expires_at_ms, now_ms) {
+        // A spilled key is a string without a TTL.
+        let found = match store.may_be_spilled(slot, key) {
+            true => store.peek_unspilled(slot, key).map(|it| (it, store.value_type(slot, key))),
+            false => Some(store.peek_typed(slot, key).expect("an ordered key is in the store")),
+        };
+        if found.is_some_and(|(found, _)| is_expired(found.expires_at_ms, now_ms)) {
             return ControlFlow::Continue(());
         }
         let key = Bytes::copy_from_slice(key);
+        let value_type = found.map_or(ValueType::STRING, |(_, value_type)| value_type);
         let has_value = range.with_values && value_type.with_chunks(false) == ValueType::STRING;
-        bytes += key.len() + if has_value { string_size(&found, value_type) } else { 0 };
+        bytes += key.len()
+            + match found {
+                _ if !has_value => 0,
+                Some((found, _)) => string_size(&found, value_type),
+                None => store.value_size_bound(slot, &key).unwrap_or(0) as usize,
+            };
         if PAGE_SIZE_MAX < bytes && !part.items.is_empty() {
             part.resume_key = Some(key);
             return ControlFlow::Break(());
         }
+        let Some((found, _)) = found else {
+            spilled.extend(has_value.then(|| key.clone()));
+            part.items.insert(key, None);
+            return ControlFlow::Continue(());
+        };
         let value = match value_type.has_chunks() {
             _ if !has_value => Ok(None),
             true if let (Some(table), Value::Memory(root)) =
@@ -178,7 +193,10 @@ pub(crate) fn read_range(
         part.items.insert(key, value);
         ControlFlow::Continue(())
     });
-    if missing.is_empty() { Ok(part) } else { Err(missing) }
+    if !spilled.is_empty() {
+        return Err(Missing::Keys(spilled));
+    }
+    if missing.is_empty() { Ok(part) } else { Err(Missing::Values(missing)) }
 }
 
 /// Returns the size of a value. For a string in chunks, that is a bound if its root is on disk.

@@ -10,7 +10,7 @@
 //! The log has each spilled key in both places, so each is the fallback for the other.
 //!
 //! Invariant: a task that waits for a reload keeps a `Hold` on the hash slots of its keys, and no
-//! key is spilled from a held slot. All requested keys are therefore in memory when the task
+//! key is spilled from a held slot, in any keyspace. All requested keys are therefore in memory when the task
 //! resumes.
 
 use crate::error::FatalError;
@@ -22,12 +22,12 @@ use std::time::Duration;
 use evenkeel_core::placement::slots;
 use evenkeel_engine::Located;
 use evenkeel_engine::batch::{Batch, Operation};
-use evenkeel_engine::store::{Rank, Spilled};
+use evenkeel_engine::store::{Rank, Spilled, Store};
 use evenkeel_runtime as runtime;
 use tokio::sync::Semaphore;
 
 use crate::api::NodeStatus;
-use crate::context::NodeContext;
+use crate::context::{NodeContext, keyspace_of, shard_of};
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::counters::count;
 use crate::storage::Storage;
@@ -58,7 +58,7 @@ pub(crate) const RETRY_PAUSE: Duration = Duration::from_millis(250);
 /// Maximum number of attempts to read unreadable data.
 pub(crate) const RETRY_COUNT_MAX: u32 = 40;
 
-/// Spills keys from memory and reloads them.
+/// Spills keys from memory and reloads them. A parameter `group` selects the store that has this group.
 #[derive(evenkeel_derive::Tables)]
 pub(crate) struct KeySpill {
     context: Rc<NodeContext>,
@@ -107,24 +107,30 @@ impl KeySpill {
 
     /// Starts a background spill pass if keys use too much memory. Called periodically.
     pub(crate) fn spill_if_needed(self: &Rc<Self>) {
-        let state = |this: &Self| {
-            (this.storage.engine().status().checkpoints, this.storage.store().key_only_len())
-        };
-        let is_due = self.wants_spill() && self.futile_at.get() != Some(state(self));
-        if !is_due || self.is_running.replace(true) {
+        if self.is_running.get() {
             return;
         }
+        let due = self.due_stores();
+        let checkpoints = self.storage.engine().status().checkpoints;
+        let key_count: usize = due.values().sum();
+        if due.is_empty() || self.futile_at.get() == Some((checkpoints, key_count)) {
+            return;
+        }
+        self.is_running.set(true);
         let this = Rc::clone(self);
         drop(runtime::spawn(async move {
-            let (checkpoints, count) = state(&this);
             this.skipped_held.set(false);
-            let remaining = count - this.spill_up_to(count).await;
-            if this.wants_spill() {
+            let mut remaining = None;
+            for (group, count) in due {
+                let spilled = this.spill_up_to(group, count).await;
+                if this.wants_spill(group) {
+                    *remaining.get_or_insert(0) += count - spilled;
+                }
+            }
+            if let Some(remaining) = remaining {
                 this.futile_at.set((!this.skipped_held.get()).then_some((checkpoints, remaining)));
-                runtime::sleep(
-                    Duration::from_micros(PAUSE_PER_KEY_US * remaining as u64).min(PAUSE_MAX),
-                )
-                .await;
+                let pause = Duration::from_micros(PAUSE_PER_KEY_US * remaining as u64);
+                runtime::sleep(pause.min(PAUSE_MAX)).await;
             }
             this.is_running.set(false);
         }));
@@ -132,11 +138,12 @@ impl KeySpill {
 
     /// Examines up to `count` keys and spills them until keys no longer use too much memory.
     /// Returns the number spilled.
-    pub(crate) async fn spill_up_to(&self, mut count: usize) -> usize {
+    pub(crate) async fn spill_up_to(&self, group: u32, mut count: usize) -> usize {
         let mut spilled = 0;
-        while count != 0 && self.wants_spill() && !self.context.is_closing() {
+        while count != 0 && self.wants_spill(group) && !self.context.is_closing() {
             let step = count.min(KEYS_PER_YIELD);
-            (spilled, count) = (spilled + self.spill_now(step), count - step);
+            spilled += self.spill_now(group, step, |_, _| false);
+            count -= step;
             runtime::yield_now().await;
         }
         spilled
@@ -144,10 +151,39 @@ impl KeySpill {
 
     /// Evicts every value and spills every eligible key. Returns the number spilled.
     pub(crate) fn spill_all(&self) -> usize {
-        let budget = self.storage.store().memory_bytes_max();
-        self.storage.store_mut().set_memory_bytes_max(0);
-        self.storage.store_mut().set_memory_bytes_max(budget);
-        self.spill_now(usize::MAX)
+        let spill = |group: u32| {
+            let budget = self.storage.store_of(group).memory_bytes_max();
+            self.storage.store_of_mut(group).set_memory_bytes_max(0);
+            self.storage.store_of_mut(group).set_memory_bytes_max(budget);
+            self.spill_now(group, usize::MAX, |_, _| false)
+        };
+        self.context.shards_by_store().map(|shards| shards.groups().start).map(spill).sum()
+    }
+
+    /// Examines up to `count` keys without yielding. Returns the number spilled. Of the shards that
+    /// are loading, it spills only the keys for which `is_final` says that loading will not look them up.
+    pub(crate) fn spill_now(
+        &self,
+        group: u32,
+        count: usize,
+        is_final: impl Fn(u16, Rank) -> bool,
+    ) -> usize {
+        let held = self.held.borrow();
+        let shards = self.context.shards(keyspace_of(group));
+        let is_held = |slot, rank| {
+            let owner = if shards.are_ranges() { group } else { shards.group_of(slot) };
+            let is_held = held.contains_key(&slot)
+                || self.storage.loading().contains(owner)
+                    && !(owner == group && is_final(slot, rank));
+            self.skipped_held.update(|skipped| skipped || is_held);
+            is_held
+        };
+        self.storage.store_of_mut(group).spill_except(count, is_held)
+    }
+
+    /// Returns whether the keys of a store use too much memory.
+    pub(crate) fn wants_spill(&self, group: u32) -> bool {
+        self.storage.store_of(group).wants_spill() || buggify(BuggifyPoint::SpillAll)
     }
 
     /// Adds hash slots to `hold`.
@@ -163,36 +199,39 @@ impl KeySpill {
     /// whose value was read in the process. Returns `None` if the node is shutting down.
     pub(crate) async fn reload_keys(
         &self,
+        group: u32,
         keys: &[impl AsRef<[u8]>],
         hold: &mut Hold,
         on_value: &mut OnValue<'_>,
     ) -> Option<()> {
         let keys: BTreeSet<&[u8]> = keys.iter().map(AsRef::as_ref).collect();
-        let ranks = keys.iter().map(|key| (slots::slot(key), self.storage.store().rank(key)));
+        let ranks =
+            keys.iter().map(|key| (slots::slot(key), self.storage.store_of(group).rank(key)));
         let mut on_value = |key: &[u8], version, value: &[u8]| match keys.contains(key) {
             true => on_value(key, version, value),
             false => count(&self.false_positives),
         };
-        self.reload_ranks(ranks.collect(), hold, &mut on_value).await
+        self.reload_ranks(group, ranks.collect(), hold, &mut on_value).await
     }
 
     /// Like `reload_keys`, for all keys at the given index positions.
     pub(crate) async fn reload_ranks(
         &self,
+        group: u32,
         ranks: BTreeSet<(u16, Rank)>,
         hold: &mut Hold,
         on_value: &mut OnValue<'_>,
     ) -> Option<()> {
         self.hold(hold, ranks.iter().map(|(slot, _)| *slot));
         let remaining = || -> Vec<Spilled> {
-            let store = self.storage.store();
+            let store = self.storage.store_of(group);
             ranks.iter().flat_map(|(slot, rank)| store.spilled_at(*slot, *rank)).collect()
         };
-        self.read_records(remaining(), on_value).await;
+        self.read_records(group, remaining(), on_value).await;
         while let Some(&Spilled { slot, .. }) = remaining().first() {
             // Boxed because this path is rare and would enlarge the future of every waiting
             // request.
-            Box::pin(self.reload_bucket(slot, hold)).await?;
+            Box::pin(self.reload_bucket(group, slot, hold)).await?;
         }
         Some(())
     }
@@ -203,31 +242,29 @@ impl KeySpill {
     /// Terminates the process if a key is unreadable in both its record and its page, because an
     /// unknown key cannot be requested from another replica. After the restart, recovery finds the
     /// corrupt page and log repair fetches the whole shard from the other replicas.
-    pub(crate) async fn reload_bucket(&self, slot: u16, hold: &mut Hold) -> Option<()> {
-        self.hold(hold, self.storage.store().bucket_slots(slot));
-        let remaining = || self.storage.store().spilled_in_bucket(slot);
+    pub(crate) async fn reload_bucket(&self, group: u32, slot: u16, hold: &mut Hold) -> Option<()> {
+        self.hold(hold, self.storage.store_of(group).bucket_slots(slot));
+        let remaining = || self.storage.store_of(group).spilled_in_bucket(slot);
         for attempt in 0..RETRY_COUNT_MAX {
             let permit =
                 self.bucket_permits.acquire().await.expect("the semaphore is never closed");
-            self.spill_up_to(2 * remaining()).await; // Free memory for the reloaded keys.
+            self.spill_up_to(group, 2 * remaining()).await; // Free memory for the reloaded keys.
             // With few spilled keys, reading their records is cheaper than reading the pages.
-            if attempt != 0 || self.storage.store().bucket_pages(slot).len() < remaining() {
-                self.read_pages(slot).await;
+            if attempt != 0 || self.storage.store_of(group).bucket_pages(slot).len() < remaining() {
+                self.read_pages(group, slot).await;
             }
-            self.read_records(self.spilled_in_bucket(slot), &mut |_, _, _| ()).await;
+            self.read_records(group, self.spilled_in_bucket(group, slot), &mut |_, _, _| ()).await;
             drop(permit);
             if self.context.is_closing() || remaining() == 0 {
                 return (remaining() == 0).then_some(());
             }
             if attempt != 0 {
-                self.on_unreadable
-                    .get()
-                    .inspect(|notify| notify(self.context.default_shards().group_of(slot)));
+                self.on_unreadable.get().inspect(|notify| notify(group));
                 runtime::sleep(RETRY_PAUSE).await;
             }
         }
-        let (count, shard) = (remaining(), self.context.default_shards().group_of(slot) - 1);
-        runtime::process::fail_with(FatalError::UnreadableKeys { shard, count })
+        let shard = shard_of(group).map_or(0, |id| id.shard.into());
+        runtime::process::fail_with(FatalError::UnreadableKeys { shard, count: remaining() })
     }
 
     /// Registers a callback that receives the number of a group whose spilled keys are unreadable.
@@ -237,51 +274,46 @@ impl KeySpill {
 
     /// Fills in this module's fields of the node's status.
     pub(crate) fn report(&self, status: &mut NodeStatus) {
-        let (store, spill) = (self.storage.store(), &mut status.shelving);
-        spill.keys = store.spilled_len() as u64;
-        spill.index_bytes = store.index_bytes();
-        spill.shelves_left = store.spill_groups_left() as u64;
+        let stores = self.storage.stores();
+        let spill = &mut status.shelving;
+        spill.keys = self.storage.all_stores().sum(|store| store.spilled_len() as u64);
+        spill.index_bytes = self.storage.all_stores().sum(Store::index_bytes);
+        let free_entries = stores.ids().map(|id| stores.get(id).spill_groups_left() as u64);
+        spill.shelves_left = free_entries.min().unwrap_or_default();
         spill.record_reads = self.record_reads.get();
         spill.strangers = self.false_positives.get();
         spill.bucket_reads = self.bucket_reads.get();
     }
 
-    /// Examines up to `count` keys without yielding. Returns the number spilled.
-    fn spill_now(&self, count: usize) -> usize {
-        let held = self.held.borrow();
-        // While a shard loads, its pages and replayed entries are matched by key.
-        let is_held = |slot| {
-            let is_held = held.contains_key(&slot)
-                || self.storage.loading().contains(self.context.default_shards().group_of(slot));
-            self.skipped_held.update(|skipped| skipped || is_held);
-            is_held
-        };
-        self.storage.store_mut().spill(count, is_held)
+    /// Returns a group of each store that should spill, with the number of its keys without values.
+    fn due_stores(&self) -> BTreeMap<u32, usize> {
+        let groups = self.context.shards_by_store().map(|shards| shards.groups().start);
+        let due = groups.filter(|group| self.wants_spill(*group));
+        due.map(|group| (group, self.storage.store_of(group).key_only_len())).collect()
     }
 
-    fn wants_spill(&self) -> bool {
-        self.storage.store().wants_spill() || buggify(BuggifyPoint::SpillAll)
-    }
-
-    fn spilled_in_bucket(&self, slot: u16) -> Vec<Spilled> {
-        let store = self.storage.store();
+    fn spilled_in_bucket(&self, group: u32, slot: u16) -> Vec<Spilled> {
+        let store = self.storage.store_of(group);
         let all = store.bucket_slots(slot).flat_map(|slot| store.all_from(slot, Rank::default()));
         all.filter_map(|(_, entry)| entry.err()).take(store.spilled_in_bucket(slot)).collect()
     }
 
-    async fn read_pages(&self, slot: u16) {
+    async fn read_pages(&self, group: u32, slot: u16) {
         count(&self.bucket_reads);
-        let pages = self.storage.store().bucket_pages(slot);
+        let pages = self.storage.store_of(group).bucket_pages(slot);
         // Read the newest pages first: they are few and may contain all remaining keys.
         for chunk in pages.rchunks(READ_COUNT_MAX / 4) {
-            if self.storage.store().spilled_in_bucket(slot) == 0 {
+            if self.storage.store_of(group).spilled_in_bucket(slot) == 0 {
                 return;
             }
             let reads: Vec<_> =
                 chunk.iter().map(|page| (page, self.storage.begin_read(*page))).collect();
             for (page, read) in reads {
                 let bytes = payload(read).await;
-                if bytes.and_then(|bytes| self.storage.store_mut().reload_page(&bytes)).is_none() {
+                if bytes
+                    .and_then(|bytes| self.storage.store_of_mut(group).reload_page(&bytes))
+                    .is_none()
+                {
                     self.storage.damage().suspect(page.segment);
                 }
                 runtime::yield_now().await;
@@ -290,12 +322,13 @@ impl KeySpill {
     }
 
     /// Reloads `keys` from their records. Reads each record once, and several concurrently.
-    async fn read_records(&self, mut keys: Vec<Spilled>, on_value: &mut OnValue<'_>) {
+    async fn read_records(&self, group: u32, mut keys: Vec<Spilled>, on_value: &mut OnValue<'_>) {
         keys.sort_unstable();
         let location = |key: &Spilled| (key.vicinity.segment, key.vicinity.offset);
         // Another task may have reloaded the key, and its segment may have been freed since.
-        let is_spilled =
-            |key: &Spilled| self.storage.store().spilled_at(key.slot, key.rank).next().is_some();
+        let is_spilled = |key: &Spilled| {
+            self.storage.store_of(group).spilled_at(key.slot, key.rank).next().is_some()
+        };
         let records = keys.chunk_by(|one, other| location(one) == location(other));
         let mut records = records.filter(|same_record| same_record.iter().any(is_spilled));
         loop {
@@ -313,7 +346,7 @@ impl KeySpill {
             }
             for (same_record, read) in reads {
                 match payload(read).await {
-                    Some(record) => self.reload_from_record(same_record, &record, on_value),
+                    Some(record) => self.reload_from_record(group, same_record, &record, on_value),
                     None => self.storage.damage().suspect(same_record[0].vicinity.segment),
                 }
             }
@@ -321,14 +354,26 @@ impl KeySpill {
     }
 
     /// Reloads `keys`, which all belong to `record`.
-    fn reload_from_record(&self, keys: &[Spilled], record: &Located, on_value: &mut OnValue<'_>) {
+    fn reload_from_record(
+        &self,
+        group: u32,
+        keys: &[Spilled],
+        record: &Located,
+        on_value: &mut OnValue<'_>,
+    ) {
         let batch = Batch::decode(&record.payload).ok();
         let operations: Vec<Operation<'_>> = batch.iter().flat_map(Batch::operations).collect();
         for &Spilled { slot, operation, .. } in keys {
             if let Some(&Operation::Put { key, value, .. }) = operations.get(operation as usize) {
                 let pointer = (record.location, operation);
-                self.storage.store_mut().reload(slot, key, value.len(), record.position, pointer);
-                if self.storage.store().refers_to(slot, key, pointer) {
+                self.storage.store_of_mut(group).reload(
+                    slot,
+                    key,
+                    value.len(),
+                    record.position,
+                    pointer,
+                );
+                if self.storage.store_of(group).refers_to(slot, key, pointer) {
                     on_value(key, record.position, value);
                 }
             }

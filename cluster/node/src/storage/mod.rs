@@ -6,7 +6,7 @@
 //! | `stores` | the store of each keyspace |
 //! | `read` | reads of records and values from the log |
 //! | `quota` | admission of writes by free disk space and memory |
-//! | `key_spill` | spilling keys of `default` from memory and reloading them |
+//! | `key_spill` | spilling keys from memory and reloading them |
 //! | `checkpoint` | checkpoint requests |
 //! | `damage` | segments that may be corrupt |
 //! | `loading` | shards that are not loaded yet after a restart |

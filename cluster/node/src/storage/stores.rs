@@ -72,6 +72,11 @@ impl Stores {
         self.ids().any(|id| self.get_mut(id).shrink_step())
     }
 
+    /// Returns whether many keys of some store need a checkpoint before they can be spilled.
+    pub(crate) fn wants_pages(&self) -> bool {
+        self.ids().any(|id| self.get(id).wants_pages())
+    }
+
     /// Divides a checkpoint's allowance among these stores. Those with a corrupt page go first.
     pub(crate) fn choose_bases(&self, mut ids: Vec<StoreId>, mut allowance: Allowance) {
         ids.sort_by_key(|id| !self.get(*id).has_corrupt_pages());
@@ -103,6 +108,7 @@ pub(crate) fn new_store(shards: Shards, memory_bytes_max: u64, eviction: Evictio
         Store::new(StoreOptions { tier, memory_bytes_max, eviction, slot_of: slots::slot });
     if shards.are_ranges() {
         store.enable_ordered_index();
+        store.allow_ordered_spill();
     }
     store.track_changes(&shards.groups().map(|group| shards.slots_of(group)).collect::<Vec<_>>());
     store

@@ -1,21 +1,23 @@
 //! The replayed state of one group, and its loading into the store.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::Range;
 
 use bytes::Bytes;
 use evenkeel_core::consensus::{
-    Ballot, Configuration, Entry, HardState, LogIndex, Recovered, SnapshotMark,
+    Ballot, Configuration, Entry, HardState, LogIndex, Payload, Recovered, SnapshotMark,
 };
+use evenkeel_core::placement::slots;
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::raft;
-use evenkeel_engine::store::Store;
+use evenkeel_engine::store::{Rank, Store};
 use evenkeel_engine::{DamagedRange, Location, StoredPayload};
 
 use crate::diagnostics::buggify::{BuggifyPoint, buggify};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::encoding::entry;
 use crate::replication::{EntryLocations, RETAINED_BYTES_MAX};
-use crate::state_machine::{Outcome, Parts, SnapshotItems, StateMachine};
+use crate::state_machine::{Outcome, Parts, SnapshotItems, StateMachine, keys_of};
 
 /// The state of one group, as far as the log has been replayed.
 #[derive(Default)]
@@ -50,6 +52,10 @@ pub(crate) struct RecoveredGroup {
     pub(super) snapshot_id: u64,
     /// See `skip_corrupt_ranges`.
     pub(super) skips_gaps: bool,
+    /// The pages of all hash slots below this one are in the index.
+    pub(super) complete_below: u16,
+    /// See `final_keys`. It is sorted, and computed on first use.
+    pub(super) keys_of_entries: Option<Vec<(u16, Rank)>>,
 }
 
 impl RecoveredGroup {
@@ -83,6 +89,40 @@ impl RecoveredGroup {
         let mut applied =
             (0..ENTRIES_PER_STEP).map(|_| self.apply_next(store, cached_locations_max));
         Ok(applied.all(|outcome| outcome.is_some()))
+    }
+
+    /// Returns the number of keys in the buckets whose last page was loaded since the previous call.
+    /// The pages are in the order of their buckets.
+    pub(crate) fn take_completed_count(&mut self, store: &Store, slots: Range<u16>) -> usize {
+        let first = self.complete_below.max(slots.start);
+        let has_next_page = |slot: u16| {
+            self.pages.front().is_some_and(|(page, _)| store.bucket_pages(slot).contains(page))
+        };
+        let mut end = first;
+        while end < slots.end && !has_next_page(end) {
+            end = store.bucket_slots(end).end;
+        }
+        assert!(end < slots.end || self.pages.is_empty(), "each page belongs to a later bucket");
+        self.complete_below = end;
+        (first..end).map(|slot| store.len_in(slot)).sum()
+    }
+
+    /// Returns a test for the keys that no further page or entry has, and that may thus be spilled.
+    pub(crate) fn final_keys(&mut self, store: &Store) -> impl Fn(u16, Rank) -> bool + use<'_> {
+        self.sort_entries();
+        let in_entries = &*self.keys_of_entries.get_or_insert_with(|| {
+            let mut places = Vec::new();
+            for (_, payload, _) in self.entries.values() {
+                if let Some(Payload::Application(batch)) = entry::decode(payload.clone()) {
+                    places.extend(keys_of(&batch).map(|key| (slots::slot(key), store.rank(key))));
+                }
+            }
+            places.sort_unstable();
+            places.dedup();
+            places
+        });
+        let complete_below = self.complete_below;
+        move |slot, rank| slot < complete_below && in_entries.binary_search(&(slot, rank)).is_err()
     }
 
     /// Returns whether the last configuration entry has more than one voter.

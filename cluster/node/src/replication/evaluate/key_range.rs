@@ -162,14 +162,16 @@ impl Draft<'_> {
             let part = read_range(self.store, &range, KEY_RANGE_COUNT_MAX, self.fetched, |_| {
                 Some(time_ms)
             });
-            return Ok(part.map_err(Missing::Values)?.encode(std::iter::empty(), &range));
+            return Ok(part?.encode(std::iter::empty(), &range));
         }
         Ok(match self.run(command, view)? {
             // `DBSIZE` counts the keys outside the interval in another range.
             Reply::Integer(count) => {
                 let mut outside = self.keys_in(&(Boundary::START..interval.start.clone()));
                 outside.extend(self.keys_in(&(interval.end.clone()..Boundary::End)));
-                outside.retain(|key| !is_expired(self.found(key).expires_at_ms, time_ms));
+                outside.retain(|key| {
+                    self.unspilled(key).is_none_or(|it| !is_expired(it.expires_at_ms, time_ms))
+                });
                 Reply::Integer(count - outside.len() as i64)
             }
             reply => reply,
@@ -200,11 +202,15 @@ impl Draft<'_> {
 
     /// Returns the last keys of an interval as a batch, and the position from which it has them all.
     fn last_chunk(&self, interval: &Interval) -> Result<(Boundary, Bytes), Missing> {
-        let (keys, next) = self.chunk(interval, true, |key| self.found(key).size as usize);
+        let size = |key: &[u8]| self.store.value_size_bound(slots::slot(key), key).unwrap_or(0);
+        let (keys, next) = self.chunk(interval, true, |key| size(key) as usize);
+        if keys.iter().any(|key| self.unspilled(key).is_none()) {
+            return Err(Missing::Keys(keys));
+        }
         let start = next.and(keys.last().cloned()).map_or(interval.start.clone(), Boundary::Before);
         let (mut puts, mut missing) = (BatchBuilder::new(&[]), Vec::new());
         for key in keys.into_iter().rev() {
-            let found = self.found(&key);
+            let found = self.unspilled(&key).expect("checked above");
             match value_of(&found, self.fetched.values.get(&key)) {
                 Some(value) => puts.put_typed(
                     &key,
@@ -247,7 +253,8 @@ impl Draft<'_> {
         keys
     }
 
-    fn found(&self, key: &[u8]) -> Found<'_> {
-        self.store.peek(slots::slot(key), key).expect("a key in the ordered index is in the store")
+    /// Looks up a key of the ordered index. A spilled one has no TTL.
+    fn unspilled(&self, key: &[u8]) -> Option<Found<'_>> {
+        self.store.peek_unspilled(slots::slot(key), key)
     }
 }

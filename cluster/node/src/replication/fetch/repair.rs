@@ -290,7 +290,7 @@ impl ValueFetcher {
         version: u64,
         sender: oneshot::Sender<Reply>,
     ) -> Option<()> {
-        self.spill.reload_keys(&[&key], &mut Hold::default(), &mut |_, _, _| ()).await?;
+        self.spill.reload_keys(number, &[&key], &mut Hold::default(), &mut |_, _, _| ()).await?;
         let reply = match self.attempt_value(number, &Task::Value { key, version })? {
             Attempt::Answered(reply) => reply,
             Attempt::AwaitingDisk(receiver) => receiver.await.ok()?,

@@ -29,7 +29,7 @@ use crate::protocol_events::{AppliedEntry, ProtocolEvent, has_listener};
 use crate::replication::group::Group;
 use crate::replication::groups::Groups;
 use crate::replication::proposals::{ProposalResult, Waiter};
-use crate::state_machine::{MetaRecord, Outcome, VERSION_IMPOSSIBLE, is_expired};
+use crate::state_machine::{MetaRecord, Outcome, is_expired, keys_of};
 use crate::storage::{Hold, to_log_record};
 use crate::types::collection::Kind;
 
@@ -298,10 +298,10 @@ impl Groups {
         if missing.is_empty() && !self.get(number).is_stalled() {
             return None;
         }
-        for slot in self.buckets_to_reload(&missing) {
-            self.spill.reload_bucket(slot, &mut hold).await?;
+        for slot in self.buckets_to_reload(number, &missing) {
+            self.spill.reload_bucket(number, slot, &mut hold).await?;
         }
-        self.spill.reload_keys(&missing, &mut hold, &mut |_, _, _| ()).await?;
+        self.spill.reload_keys(number, &missing, &mut hold, &mut |_, _, _| ()).await?;
         let mut group = self.get_mut(number);
         if group.is_stalled() && !group.installing && !self.context.is_closing() {
             self.apply(&mut group);
@@ -316,7 +316,7 @@ impl Groups {
     ///
     /// Returns `None` if the group's keys are being replaced or the node is shutting down.
     fn next_spilled_keys(&self, number: u32, hold: &mut Hold) -> Option<Vec<Bytes>> {
-        let (group, store) = (self.get(number), self.storage.store());
+        let (group, store) = (self.get(number), self.storage.store_of(number));
         let mut missing = Vec::new();
         let indexes =
             (1..=RELOAD_ENTRY_COUNT_MAX).map(|ahead| LogIndex(group.machine.applied.0 + ahead));
@@ -338,8 +338,8 @@ impl Groups {
     /// Returns the first hash slot of each bucket that has so many of `keys` that reading its index
     /// pages is cheaper than reading their records. `FLUSHDB` causes this, because it deletes one
     /// bucket after another.
-    fn buckets_to_reload(&self, keys: &[Bytes]) -> Vec<u16> {
-        let (store, mut counts) = (self.storage.store(), BTreeMap::<u16, usize>::new());
+    fn buckets_to_reload(&self, number: u32, keys: &[Bytes]) -> Vec<u16> {
+        let (store, mut counts) = (self.storage.store_of(number), BTreeMap::<u16, usize>::new());
         for key in keys {
             *counts.entry(store.bucket_slots(slots::slot(key)).start).or_default() += 1;
         }
@@ -367,21 +367,4 @@ fn complete_waiter(group: &mut Group, waiter: Waiter, payload: &Bytes, outcome: 
     } else {
         ProposalResult::Displaced
     });
-}
-
-/// Returns all keys that applying the entry may look up: those of its conditions and its
-/// operations.
-fn keys_of(payload: &[u8]) -> impl Iterator<Item = &[u8]> {
-    let batch = Batch::decode(payload).expect("entries are validated before they are appended");
-    let conditions = match context(batch.context()) {
-        Some(Context::Write(write)) => Some(write.conditions),
-        _ => None,
-    };
-    let conditions =
-        conditions.into_iter().flatten().filter(|(_, version)| *version != VERSION_IMPOSSIBLE);
-    let changed = batch.operations().map(|operation| {
-        let (Operation::Put { key, .. } | Operation::Delete { key }) = operation;
-        key
-    });
-    conditions.map(|(key, _)| key).chain(changed)
 }

@@ -34,7 +34,7 @@ impl Leader {
             group.proposals.overlay().newest(key).is_none()
                 && self.context.slots_of(group.number).contains(&slot)
                 && store
-                    .peek(slot, key)
+                    .peek_unspilled(slot, key)
                     .is_some_and(|found| is_expired(found.expires_at_ms, time_ms))
         };
         let Some(key) = keys.iter().find(has_expired) else { return false };

@@ -17,7 +17,7 @@ use crate::context::now;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::Group;
 use crate::replication::leader::{Attempt, AttemptState, Leader};
-use crate::state_machine::{EXPIRY_SLACK_MS, Missing, no_ordered_index_error, read_range};
+use crate::state_machine::{EXPIRY_SLACK_MS, no_ordered_index_error, read_range};
 use crate::task::Task;
 
 /// Maximum number of keys examined for one reply. Most may belong to shards that other nodes lead.
@@ -77,7 +77,7 @@ impl Leader {
         }
         let time_of = |slot| times.get(&self.context.default_shards().group_of(slot)).copied();
         match read_range(&store, &range, SCAN_KEY_COUNT_MAX, fetched, time_of) {
-            Err(keys) => Attempt::Fetch(Missing::Values(keys)),
+            Err(missing) => Attempt::Fetch(missing),
             Ok(part) if planted(Bug::RangeSkipsAShard) => {
                 Attempt::Answered(part.encode(groups.iter().copied(), &range))
             }

@@ -7,8 +7,10 @@ use evenkeel_wire::command::{OwnedCommand, parse};
 use evenkeel_wire::reply::Reply;
 
 use super::*;
-use crate::api::{KEYSPACE_DEFAULT, PipelineOrder};
-use crate::common::{self, run};
+use crate::api::{
+    KEYSPACE_DEFAULT, KeyspaceChange, KeyspaceOptions, Mode, Partitioner, PipelineOrder,
+};
+use crate::common::{self, run, run_in};
 use crate::config::{ClusterConfig, NodeConfig};
 use crate::server::Node;
 
@@ -187,5 +189,102 @@ fn the_memory_budget_holds_with_more_keys_than_fit() {
             store.peek(slots::slot(&stored_key), &stored_key).unwrap().value,
             Value::Memory(b"v")
         );
+    });
+}
+
+async fn create(node: &Rc<Node>, mode: Mode, options: KeyspaceOptions) -> u8 {
+    let change = KeyspaceChange::Create { name: "other".to_owned(), mode, options };
+    Rc::clone(node).change_keyspace(change).await.unwrap();
+    node.keyspace_number("other").unwrap()
+}
+
+async fn set_keys(node: &Rc<Node>, keyspace: u8, keys: impl Iterator<Item = String>, value: &str) {
+    let keys = Vec::from_iter(keys);
+    let pairs = keys.iter().flat_map(|key| [key, value]);
+    let words = Vec::from_iter(["MSET"].into_iter().chain(pairs));
+    assert_eq!(run_in(node, keyspace, &words).await, Reply::OK);
+}
+
+#[test]
+fn every_durable_keyspace_spills_its_keys_and_finds_them() {
+    let bulks = |words: &[&str]| Reply::Array(words.iter().map(Reply::bulk).collect());
+    for (mode, partitioner) in [
+        (Mode::Paxos, Partitioner::Slots),
+        (Mode::Raft, Partitioner::Range),
+        (Mode::MultiMaster, Partitioner::Slots),
+    ] {
+        runtime::block_on(async {
+            let node = start(&common::cluster(1, 1), &MemoryDisk::new(), 64 << 20).await;
+            let mut options = KeyspaceOptions::default();
+            options.partitioner = Some(partitioner);
+            let keyspace = create(&node, mode, options).await;
+            set_keys(&node, keyspace, (10..60).map(|key| format!("k{key}")), "old").await;
+            let spill = async || {
+                checkpoint(&node).await;
+                node.spill.spill_all();
+                assert!(45 <= node.status().shelving.keys, "{mode}");
+            };
+            let mut cases = vec![
+                ("SET k10 new", Reply::OK),
+                ("DEL k11", Reply::Integer(1)),
+                ("MGET k10 k50", bulks(&["new", "old"])),
+                ("KEYS k59", bulks(&["k59"])),
+                ("DBSIZE", Reply::Integer(49)),
+            ];
+            if partitioner == Partitioner::Range {
+                spill().await;
+                let split = KeyspaceChange::Split { name: "other".to_owned(), key: "k30".into() };
+                Rc::clone(&node).change_keyspace(split).await.unwrap();
+                while Rc::clone(&node).keyspace_ranges(keyspace).await.unwrap()[1].is_filling {
+                    runtime::sleep(Duration::from_millis(5)).await;
+                }
+                cases.push(("KEYRANGE [k29 [k30", bulks(&["k29", "k30"])));
+                cases.push(("KEYRANGE - [k12 WITHVALUES", bulks(&["k10", "new", "k12", "old"])));
+            }
+            spill().await;
+            let slot = slots::slot(b"k40");
+            assert_eq!(node.count_keys_in_slot(keyspace, slot), 1, "{mode}");
+            assert_eq!(common::reply(node.keys_in_slot(keyspace, slot, 9)).await, bulks(&["k40"]));
+            for (line, reply) in cases.into_iter().chain([("FLUSHDB", Reply::OK)]) {
+                spill().await;
+                let words = Vec::from_iter(line.split(' '));
+                assert_eq!(run_in(&node, keyspace, &words).await, reply, "{line} with {mode}");
+            }
+            assert_eq!(run_in(&node, keyspace, &["DBSIZE"]).await, Reply::Integer(0));
+        });
+    }
+}
+
+/// A database of the Redis port has one shard, whose keys need not fit in memory together.
+#[test]
+fn a_shard_spills_keys_while_it_loads() {
+    const BUDGET: u64 = 2 << 20;
+    let key = |number: u32| format!("{number:01000}");
+    let (cluster, disk) = (common::cluster(1, 1), MemoryDisk::new());
+    let keyspace = runtime::block_on(async {
+        let node = start(&cluster, &disk, BUDGET).await;
+        let mut options = KeyspaceOptions::default();
+        (options.shards, options.memory_bytes_max) = (Some(1), Some(BUDGET));
+        let keyspace = create(&node, Mode::Paxos, options).await;
+        for first in (0..8_000).step_by(100) {
+            set_keys(&node, keyspace, (first..first + 100).map(key), "old").await;
+        }
+        checkpoint(&node).await;
+        set_keys(&node, keyspace, (0..100).map(key), "new").await;
+        assert_eq!(run_in(&node, keyspace, &["DEL", &key(100)]).await, Reply::Integer(1));
+        keyspace
+    });
+    let disk = disk.process_killed();
+    runtime::block_on(async {
+        let node = Node::start(common::config(&cluster, 0), Box::new(disk)).await.unwrap();
+        let mut peak = 0;
+        while node.storage.loading().count() != 0 {
+            peak = node.storage.all_stores().sum(Store::bytes_used).max(peak);
+            runtime::yield_now().await;
+        }
+        assert!((BUDGET / 2..BUDGET * 3 / 2).contains(&peak), "{peak} bytes");
+        let values = run_in(&node, keyspace, &["MGET", &key(99), &key(100), &key(101)]).await;
+        assert_eq!(values, Reply::Array(vec![Reply::bulk("new"), Reply::Null, Reply::bulk("old")]));
+        assert_eq!(run_in(&node, keyspace, &["DBSIZE"]).await, Reply::Integer(7_999));
     });
 }

@@ -47,7 +47,7 @@ pub(super) enum Need {
     ShortLog,
     /// Large values fill a log of limited size.
     SmallLog,
-    /// Values and keys of `default` are read from disk.
+    /// Values and keys are read from disk.
     ColdValues,
     /// Small data is handled like large data.
     SmallSteps,
