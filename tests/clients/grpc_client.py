@@ -138,6 +138,7 @@ def keys(node, resp_port):
     scans(node)
     siblings(node)
     topology(node)
+    named_settings(node)
 
 
 def single_keys(node, at):
@@ -184,6 +185,19 @@ def topology(node):
     stub.SplitRange(admin.SplitRangeRequest(keyspace="ranged", key=b"\xff"))
     ranges = stub.GetPartitioning(admin.GetKeyspaceRequest(name="ranged")).ranges
     check([it.start for it in ranges], [b"", b"m", b"\xff"])
+
+
+def named_settings(node):
+    stub = admin_grpc.SettingsStub(node.channel)
+
+    def request(**settings):
+        return admin.NamedSettings(name="named", settings=settings)
+
+    stub.CreateKeyspaceWithSettings(request(replication="local", ordered="true"))
+    stub.AlterKeyspaceSettings(request(ttl_jitter_percent="10", eviction="lru"))
+    found = stub.GetKeyspaceSettings(admin.GetKeyspaceRequest(name="named")).settings
+    check([found["ordered"], found["ttl_jitter_percent"], found["eviction"]], ["true", "10", "lru"])
+    invalid(lambda: stub.AlterKeyspaceSettings(request(jitter="10")), "`jitter: 10`")
 
 
 def leases(node):

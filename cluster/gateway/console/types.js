@@ -108,6 +108,8 @@
  * @property {number} memory_max_bytes
  * @property {string} eviction
  * @property {number} default_ttl_ms
+ * @property {number} ttl_jitter_percent
+ * @property {boolean} ordered
  * @property {"slots" | "ring" | "range" | null} [partitioner]
  * @property {number | null} [split_size_bytes]
  * @property {string | null} [acks]

@@ -77,7 +77,7 @@ pub async fn read_header<E>(source: &mut impl Source<E>) -> Step<Header, E> {
     Ok(Header { id: 1, cluster, epoch, started_ms, shard_count, software })
 }
 
-/// Writes the whole file. `keyspaces` are those that are not built in.
+/// Writes the whole file. `keyspaces` are those of its manifest.
 pub async fn write<E>(
     source: &mut impl Source<E>,
     sink: &mut impl Sink<E>,

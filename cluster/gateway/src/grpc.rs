@@ -10,6 +10,7 @@ use bytes::Bytes;
 use evenkeel_grpc::v1::admin_server::AdminServer;
 use evenkeel_grpc::v1::kv_server::KvServer;
 use evenkeel_grpc::v1::leases_server::{self, LeasesServer};
+use evenkeel_grpc::v1::settings_server::{self, SettingsServer};
 use evenkeel_grpc::v1::topology_server::{self, TopologyServer};
 use evenkeel_grpc::v1::transactions_server::{self, TransactionsServer};
 use http::request::Parts;
@@ -26,6 +27,7 @@ mod health;
 mod kv;
 mod leases;
 pub(crate) mod reflection;
+mod settings;
 mod status;
 mod topology;
 
@@ -56,9 +58,9 @@ pub(crate) async fn dispatch(head: Parts, body: Bytes) -> Response<Body> {
         evenkeel_grpc::v1::kv_server::SERVICE_NAME
         | leases_server::SERVICE_NAME
         | transactions_server::SERVICE_NAME => call_kv(head, body).await,
-        evenkeel_grpc::v1::admin_server::SERVICE_NAME | topology_server::SERVICE_NAME => {
-            call_admin(head, body).await
-        }
+        evenkeel_grpc::v1::admin_server::SERVICE_NAME
+        | settings_server::SERVICE_NAME
+        | topology_server::SERVICE_NAME => call_admin(head, body).await,
         tonic_health::pb::health_server::SERVICE_NAME => call_health(head, body).await,
 
         _ => return status::unknown_method(path).into_http(),
@@ -87,6 +89,8 @@ async fn call_admin(mut head: Parts, body: Bytes) -> Result<Response<Body>> {
     admit(&mut head, &body, SMALL_MESSAGE_SIZE_MAX)?;
     if head.uri.path()[1..].starts_with(topology_server::SERVICE_NAME) {
         return Ok(call(TopologyServer::new(topology::TopologyService), head, body).await);
+    } else if head.uri.path()[1..].starts_with(settings_server::SERVICE_NAME) {
+        return Ok(call(SettingsServer::new(settings::SettingsService), head, body).await);
     }
     Ok(call(AdminServer::new(admin::AdminService), head, body).await)
 }

@@ -7,16 +7,16 @@ use std::rc::Rc;
 
 use evenkeel_core::consensus::{Micros, ReplicaId};
 use evenkeel_core::placement::catalog::{
-    Boundary, KeyspaceEntry, KeyspaceId, Mode, VERSION_COLLECTIONS,
+    Boundary, Catalog, KeyspaceEntry, KeyspaceId, Mode, VERSION_COLLECTIONS,
 };
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_core::replica::Algorithm;
-use evenkeel_engine::store::Eviction;
 use evenkeel_runtime as runtime;
 
 pub(crate) use self::deadline::{Deadline, Outlook, Timeouts};
 pub(crate) use self::features::Feature;
 pub(crate) use self::script_clock::ScriptClock;
+pub(crate) use self::settings::{KeyspaceSettings, SettingsTable, TtlSettings};
 pub(crate) use self::shards::{
     DEFAULT_ID, PLACEMENT_GROUP, Shards, StoreId, group_of, keyspace_of, shard_of,
 };
@@ -29,6 +29,7 @@ use crate::long_work::LongWork;
 mod deadline;
 mod features;
 mod script_clock;
+mod settings;
 mod shards;
 mod tables;
 
@@ -48,6 +49,7 @@ pub(crate) struct NodeContext {
     pipeline_ordering: Cell<PipelineOrdering>,
     /// That of the placement map.
     cluster_version: Cell<u32>,
+    settings: SettingsTable,
     timeouts: Timeouts,
     long_work: Rc<LongWork>,
     script_clock: ScriptClock,
@@ -59,8 +61,6 @@ struct OpenKeyspace {
     shards: Shards,
     name: String,
     mode: Mode,
-    default_ttl_ms: u64,
-    memory_bytes_max: u64,
     intervals: Vec<Range<Boundary>>,
 }
 
@@ -68,6 +68,7 @@ impl NodeContext {
     pub(crate) fn new(config: NodeConfig, replica: ReplicaId) -> Rc<NodeContext> {
         Rc::new(NodeContext {
             timeouts: Timeouts::new(config.request_timeout, config.timing.heartbeat.0),
+            settings: SettingsTable::new(&config),
             config,
             replica,
             stopping: Cell::default(),
@@ -102,8 +103,15 @@ impl NodeContext {
         self.pipeline_ordering.set(ordering);
     }
 
-    pub(crate) fn set_cluster_version(&self, version: u32) {
-        self.cluster_version.set(version);
+    /// Takes the cluster version and the keyspaces' settings from a new placement map.
+    pub(crate) fn follow_catalog(&self, catalog: &Catalog) {
+        self.cluster_version.set(catalog.version());
+        self.settings.follow(catalog);
+    }
+
+    #[inline]
+    pub(crate) fn settings(&self) -> &SettingsTable {
+        &self.settings
     }
 
     /// Returns whether the cluster version allows a feature.
@@ -183,9 +191,12 @@ impl NodeContext {
         self.keyspaces.borrow().get(&keyspace).map_or("default", |it| &it.name).to_owned()
     }
 
-    /// Returns the TTL of a key that is written without one, in milliseconds, or 0 for none.
-    pub(crate) fn default_ttl_ms(&self, keyspace: KeyspaceId) -> u64 {
-        self.keyspaces.borrow().get(&keyspace).map_or(0, |it| it.default_ttl_ms)
+    /// Returns how an operator changes the memory budget of an open keyspace.
+    pub(crate) fn budget_setting(&self, keyspace: KeyspaceId) -> String {
+        if keyspace == DEFAULT_ID && self.settings.altered(0).memory_bytes_max.is_none() {
+            return "`keyspaces.default.memory_max`".to_owned();
+        }
+        format!("`evenkeel keyspace alter {} --memory-max`", self.keyspace_name(keyspace))
     }
 
     /// Returns the keys that a range held when it was created, or `None` for any other group.
@@ -194,27 +205,19 @@ impl NodeContext {
         self.keyspaces.borrow().get(&id.keyspace)?.intervals.get(usize::from(id.shard)).cloned()
     }
 
-    /// Returns the memory budget of an open keyspace of the catalog.
-    pub(crate) fn memory_bytes_max(&self, keyspace: KeyspaceId) -> u64 {
-        self.keyspaces.borrow().get(&keyspace).map_or(0, |it| it.memory_bytes_max)
-    }
-
-    /// Records that the shards of a keyspace are open up to the end of `open`, and updates its settings.
+    /// Records that the shards of a keyspace are open up to the end of `open`.
     pub(crate) fn set_keyspace(&self, entry: &KeyspaceEntry, open: Shards) {
         self.remove_keyspace(entry.id);
         let all = Shards::of(entry);
         let shards = Shards { count: open.groups().end - all.groups().start, ..all };
-        let mut default_ttl_ms = entry.default_ttl_ms;
         if entry.mode == Mode::MultiMaster {
-            default_ttl_ms = 0; // Each sibling has its own expiry time.
             observe::ignore_group(shards.groups().start);
         }
         let keyspace = OpenKeyspace {
             shards,
             name: entry.name.clone(),
             mode: entry.mode,
-            default_ttl_ms,
-            memory_bytes_max: entry.memory_bytes_max,
+
             intervals: entry.initial_intervals(),
         };
         self.catalog_group_count.update(|count| count + shards.count as usize);
@@ -271,9 +274,4 @@ impl NodeContext {
 /// Returns the monotonic time in the type that the consensus core uses.
 pub(crate) fn now() -> Micros {
     Micros(runtime::clock::monotonic_us())
-}
-
-/// Returns a keyspace's eviction policy. Its name was checked when the keyspace was created.
-pub(crate) fn eviction_of(entry: &KeyspaceEntry) -> Eviction {
-    Eviction::ALL.iter().copied().find(|it| it.name() == entry.eviction).unwrap_or_default()
 }

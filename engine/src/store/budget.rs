@@ -1,11 +1,11 @@
-//! Changes of the memory budget.
+//! Changes of the memory budget and of the eviction policy.
 //!
 //! Evicting down to a much lower budget takes seconds. A store can therefore shrink in steps, and
 //! between two steps a request evicts only as much as it adds.
 //!
 //! Invariant: `enforced_bytes_max` is at least the budget, and equals it unless steps remain.
 
-use super::{CHANCES_MAX, DEAD_PARTS_MIN, Store, USUAL};
+use super::{CHANCES_MAX, DEAD_PARTS_MIN, Eviction, Policy, Store, USUAL};
 
 /// The work of one `shrink_step`, a few milliseconds. The unit is one small item examined.
 const STEP_WORK_MAX: usize = 4_096;
@@ -36,7 +36,7 @@ impl Store {
     /// Counts memory of the caller against the budget, if the next write can evict for it.
     #[doc(hidden)]
     pub fn set_reserved(&mut self, bytes: u64) {
-        self.reserved_bytes = if self.eviction() == super::Eviction::None { 0 } else { bytes };
+        self.reserved_bytes = if self.eviction() == Eviction::None { 0 } else { bytes };
     }
 
     /// Sets the memory budget in bytes and evicts nothing. The caller then calls `shrink_step`
@@ -45,6 +45,18 @@ impl Store {
         self.memory_bytes_max = memory_bytes_max;
         self.enforced_bytes_max =
             self.enforced_bytes_max.min(self.bytes_used()).max(memory_bytes_max);
+    }
+
+    /// Changes the policy. The items stay in their queues, with their usage. If `Eviction::None` has left
+    /// the store above its budget, `shrink_step` evicts the excess.
+    #[doc(hidden)]
+    pub fn set_eviction(&mut self, eviction: Eviction) {
+        if eviction != self.eviction {
+            self.eviction = eviction;
+            self.policy = Policy::of(eviction);
+            self.set_reserved(self.reserved_bytes);
+            self.enforced_bytes_max = self.enforced_bytes_max.max(self.bytes_used());
+        }
     }
 
     /// Frees some flushed keys, or evicts at most a few thousand items if `resize` left the store

@@ -203,6 +203,22 @@ impl Store {
         self.ordered_data_bytes
     }
 
+    /// Like `enable_ordered_index`, for a store that may have keys, none of which is spilled or flushed.
+    #[doc(hidden)]
+    pub fn build_ordered_index(&mut self) {
+        assert!(self.spilled_len() == 0 && self.flushed.len() == 0, "all keys have their items");
+        let mut ordered_index = OrderedIndex::default();
+        self.ordered_data_bytes = 0;
+        for (_, address) in (0..SLOT_COUNT).flat_map(|slot| self.index.words(slot)) {
+            let header = self.header(address);
+            self.ordered_data_bytes += header.data_size();
+            if !header.value_type.is_hidden() {
+                ordered_index.insert(self.key(address));
+            }
+        }
+        self.ordered_index = Some(ordered_index);
+    }
+
     /// Returns whether the ordered index is enabled; see `enable_ordered_index`.
     pub fn is_ordered(&self) -> bool {
         self.ordered_index.is_some()

@@ -218,13 +218,34 @@ impl SnapshotClient {
     /// # Errors
     /// The same as for `begin`.
     pub async fn keyspaces(&mut self) -> Result<Option<Vec<Keyspace>>, ClientError> {
+        let Some(all) = self.list().await? else { return Ok(None) };
+        let created = all.iter().filter(|it| field(it, "built_in") != Some(&Reply::Integer(1)));
+        let parsed: Option<Vec<Keyspace>> = created.map(parse_keyspace).collect();
+        parsed.map(Some).ok_or_else(unexpected_reply)
+    }
+
+    /// Returns a backup's entries for the built-in keyspaces.
+    ///
+    /// # Errors
+    /// The same as for `begin`.
+    #[doc(hidden)]
+    pub async fn altered_built_in(&mut self) -> Result<Vec<Keyspace>, ClientError> {
+        Ok(self.list().await?.iter().flatten().filter_map(parse_altered).collect())
+    }
+
+    /// Returns whether the keyspace `default` has a default TTL.
+    ///
+    /// # Errors
+    /// The same as for `begin`.
+    #[doc(hidden)]
+    pub async fn default_has_ttl(&mut self) -> Result<bool, ClientError> {
+        let all = self.list().await?.unwrap_or_default();
+        Ok(all.iter().filter_map(parse_keyspace).any(|it| it.number == 0 && it.default_ttl_ms != 0))
+    }
+
+    async fn list(&mut self) -> Result<Option<Vec<Reply>>, ClientError> {
         match self.keyspace_command(&["LIST"]).await {
-            Ok(Reply::Array(all)) => {
-                let created =
-                    all.iter().filter(|it| field(it, "built_in") != Some(&Reply::Integer(1)));
-                let parsed: Option<Vec<Keyspace>> = created.map(parse_keyspace).collect();
-                parsed.map(Some).ok_or_else(unexpected_reply)
-            }
+            Ok(Reply::Array(all)) => Ok(Some(all)),
             Ok(_) => Err(unexpected_reply()),
             Err(ClientError::Server(text)) if text.starts_with("ERR unknown subcommand") => {
                 Ok(None)
@@ -383,8 +404,25 @@ fn parse_keyspace(reply: &Reply) -> Option<Keyspace> {
     };
     let keyspace = keyspace
         .with_partitioner(&text("partitioner").unwrap_or_default())
-        .with_split_size(number("split_size"));
-    (keyspace.replication.len() <= 255).then_some(keyspace)
+        .with_split_size(number("split_size"))
+        .with_options(
+            number("ttl_jitter_percent").unwrap_or(0).try_into().ok()?,
+            number("ordered") == Some(1),
+        );
+    (keyspace.replication.len().max(keyspace.eviction.len()) <= 255).then_some(keyspace)
+}
+
+/// Returns a backup's entry for a built-in keyspace of the list, if it needs one.
+fn parse_altered(reply: &Reply) -> Option<Keyspace> {
+    let Reply::Array(words) = field(reply, "altered")? else { return None };
+    let text = |word: &Reply| match word {
+        Reply::Bulk(text) => String::from_utf8(text.to_vec()).ok(),
+        _ => None,
+    };
+    let options = words.chunks_exact(2).filter_map(|pair| Some((text(&pair[0])?, text(&pair[1])?)));
+    let Keyspace { name, number, .. } = parse_keyspace(reply)?;
+    Keyspace::built_in(&name, number, &Vec::from_iter(options))
+        .filter(|it| it.eviction.len() <= 255)
 }
 
 /// Looks up a field of a map reply. RESP2 encodes a map as an array of alternating names and

@@ -20,7 +20,7 @@ use crate::checkers::stale_reads::{Key, StaleReadChecker};
 use crate::environment::fault::NodeIndex;
 use crate::random::Random;
 use crate::reports::repro::DecisionRecord;
-use crate::scenarios::plan::{NamedWorkload, Replication};
+use crate::scenarios::plan::{NamedWorkload, Replication, Setting};
 use crate::simulation::{World, world};
 
 pub(crate) mod capacity;
@@ -231,6 +231,17 @@ pub(crate) fn draw_settings(world: &World, mode: Replication, random: &mut Rando
         true => settings.with("REPLICATION", "raft"),
         false => settings,
     }
+}
+
+/// Like `draw_settings`, with all that the plan's first cluster version has.
+fn draw_all_settings(world: &World, mode: Replication, random: &mut Random) -> Settings {
+    let settings = draw_settings(world, mode, random);
+    if world.plan.knobs.setting(Setting::ClusterVersion).is_some() {
+        return settings;
+    }
+    // A stream of its own, so that the other choices of a seed do not depend on the version.
+    let mut own = Random::new(world.plan.seed, &settings.create("newest", 0));
+    settings.with_newest(mode, &mut own)
 }
 
 /// Records a violation, with the operations on its key.

@@ -56,6 +56,24 @@ impl Settings {
         Settings(settings)
     }
 
+    /// Adds the settings that need cluster version 5, and lets `alter` change the eviction policy.
+    pub(crate) fn with_newest(mut self, mode: Replication, random: &mut Random) -> Settings {
+        // Only in a cache do the checkers accept that a key expires early.
+        let is_cache = mode == Replication::PrimaryReplica;
+        let jitter = if is_cache { *random.pick(&[0, 50]) } else { 0 };
+        self.0.insert(1, ("TTL-JITTER-PERCENT", jitter.to_string()));
+        if mode == Replication::Paxos && random.below(3) == 0 {
+            self.0.insert(1, ("ORDERED", "yes".to_owned()));
+        }
+        self
+    }
+
+    /// Returns the arguments that give `default` the eviction policy, if the cluster version allows that.
+    pub(crate) fn alter_default(&self) -> Option<String> {
+        let policy = self.words(|option| option == "EVICTION");
+        self.has_newest().then(|| format!("ALTER default RESET yes {policy}"))
+    }
+
     /// Replaces the partitioner by key ranges.
     pub(crate) fn with_ranges(mut self, split_size: u64, split_at: &str) -> Settings {
         self.0.retain(|(option, _)| *option != "SHARDS");
@@ -77,9 +95,14 @@ impl Settings {
     /// Returns the arguments that give a keyspace those of the settings that can change.
     pub(crate) fn alter(&self, name: &str) -> String {
         let is_mutable = |option: &str| {
-            !["SHARDS", "PARTITIONER", "EVICTION", "CONFLICTS", "SPLIT-AT"].contains(&option)
+            !["SHARDS", "PARTITIONER", "ORDERED", "CONFLICTS", "SPLIT-AT"].contains(&option)
+                && (option != "EVICTION" || self.has_newest())
         };
         format!("ALTER {name} {}", self.words(is_mutable))
+    }
+
+    fn has_newest(&self) -> bool {
+        self.0.iter().any(|(option, _)| *option == "TTL-JITTER-PERCENT")
     }
 
     fn words(&self, is_given: impl Fn(&str) -> bool) -> String {
@@ -101,13 +124,19 @@ mod tests {
     #[test]
     fn every_keyspace_option_is_drawn() {
         let drawn: String = Replication::ALL.iter().map(|it| draw(it.1).create("a", 3)).collect();
-        let drawn = drawn + &draw(Replication::Paxos).with_ranges(0, "k").create("a", 3);
+        let mut drawn = drawn + &draw(Replication::Paxos).with_ranges(0, "k").create("a", 3);
+        for seed in 0..20 {
+            let settings = draw(Replication::Paxos)
+                .with_newest(Replication::Paxos, &mut Random::new(seed, "newest"));
+            drawn += &(settings.create("a", 3) + &settings.alter_default().unwrap());
+        }
         let fields = format!("{:#?}", KeyspaceOptions::default());
         let fields =
             Vec::from_iter(fields.lines().filter_map(|it| Some(it.trim().split_once(':')?.0)));
         assert!(fields.contains(&"replicas"));
         for field in fields {
-            let option = field.replace("_bytes", "").replace('_', "-").to_uppercase();
+            let option = field.trim_start_matches("is_").replace("resets", "reset");
+            let option = option.replace("_bytes", "").replace('_', "-").to_uppercase();
             assert!(drawn.contains(&format!(" {option} ")), "no workload draws `{field}`");
         }
     }

@@ -9,12 +9,15 @@ use crate::resp::{Reply, Resp};
 
 const KEY_COUNT: i64 = 100;
 const PAXOS_KEYSPACES: [&str; 3] = ["default", "orders", "sessions"];
-const DEFINITIONS: [&str; 5] = [
-    "CREATE orders REPLICATION paxos NUMBER 9 SHARDS 3 MEMORY-MAX 8000000 EVICTION lru",
+const DEFINITIONS: [&str; 8] = [
+    "CREATE orders REPLICATION paxos NUMBER 9 SHARDS 3 MEMORY-MAX 8000000 EVICTION lru ORDERED yes",
     "CREATE sessions REPLICATION paxos SHARDS 2 DEFAULT-TTL-MS 5000000",
-    "CREATE pages REPLICATION primary-replica REPLICAS 3 SHARDS 4 ACKS async",
+    "CREATE pages REPLICATION primary-replica REPLICAS 3 SHARDS 4 ACKS async TTL-JITTER-PERCENT 20",
     "CREATE scratch REPLICATION local DEFAULT-TTL-MS 1000",
-    "ALTER shared MEMORY-MAX 9000000",
+    "ALTER shared MEMORY-MAX 9000000 EVICTION lfu",
+    "ALTER default DEFAULT-TTL-MS 5000000 TTL-JITTER-PERCENT 10",
+    "ALTER cache EVICTION none",
+    "ALTER cache MEMORY-MAX 7000000",
 ];
 
 pub(crate) fn ok(resp: &mut Resp, words: &str) {
@@ -33,14 +36,14 @@ fn snapshot(cluster: &Cluster, words: &[&str], file: &Path) -> CommandResult {
     run(&[&["snapshot"], words, &[file.to_str().unwrap(), "--address", &address]].concat())
 }
 
-/// Returns the settings of all keyspaces that are not built in, as `name=value` words.
+/// Returns the settings of all keyspaces, as `name=value` words.
 fn definitions(resp: &mut Resp) -> String {
     let text = |reply: &Reply| match reply {
         Reply::Bulk(text) => String::from_utf8(text.clone()).unwrap(),
         other => format!("{other:?}"),
     };
     let Reply::Array(all) = resp.ask("EVENKEEL KEYSPACE LIST") else { panic!("not a list") };
-    let fields = all[2..].iter().flat_map(|keyspace| match keyspace {
+    let fields = all.iter().flat_map(|keyspace| match keyspace {
         Reply::Array(fields) => fields.chunks(2),
         other => panic!("{other:?}"),
     });

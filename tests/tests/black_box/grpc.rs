@@ -89,7 +89,7 @@ fn grpcurl_finds_and_calls_the_services_by_reflection() {
     let services = ask(&[&address, "list"]);
     assert!(
         services.starts_with(
-            "evenkeel.v1.Admin\nevenkeel.v1.Kv\nevenkeel.v1.Leases\nevenkeel.v1.Topology\nevenkeel.v1.Transactions\ngrpc.health."
+            "evenkeel.v1.Admin\nevenkeel.v1.Kv\nevenkeel.v1.Leases\nevenkeel.v1.Settings\nevenkeel.v1.Topology\nevenkeel.v1.Transactions\ngrpc.health."
         ),
         "{services}"
     );

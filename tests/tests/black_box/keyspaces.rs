@@ -78,7 +78,7 @@ fn log(cluster: &Cluster, node: u16) -> String {
 #[test]
 fn a_keyspace_of_each_mode_is_created_used_altered_and_dropped() {
     let temp = TempDir::new();
-    let cluster = Cluster::start(&temp.path, 3);
+    let cluster = Cluster::start_small(&temp.path, 3);
     assert!(cluster.ready.contains("2 shared (primary-replica)"), "{}", cluster.ready);
     let (first, last) = (cluster.port_of(1), cluster.port_of(3));
     succeed(first, "keyspace create orders --replication paxos --number 9 --default-ttl 1h");
@@ -116,6 +116,60 @@ fn a_keyspace_of_each_mode_is_created_used_altered_and_dropped() {
     fail(last, "get key --keyspace orders", 1, "no such key");
 }
 
+/// Writes keys without a TTL to a keyspace whose default TTL is 1,000 seconds, with 50% jitter.
+#[track_caller]
+fn check_spread_ttls(port: u16, keyspace: &str) {
+    let mut resp = select(port, keyspace);
+    resp.ask_all((0..40).map(|key| format!("SET k{key} value")));
+    let seconds = |reply| if let Reply::Integer(seconds) = reply { seconds } else { -1 };
+    let ttls = BTreeSet::from_iter(
+        resp.ask_all((0..40).map(|key| format!("TTL k{key}"))).into_iter().map(seconds),
+    );
+    let (least, most) = (ttls.first().unwrap(), ttls.last().unwrap());
+    assert!((400..750).contains(least) && (750..=1000).contains(most), "{keyspace}: {ttls:?}");
+}
+
+#[test]
+fn all_keyspaces_take_the_same_settings_and_keep_them_through_a_restart() {
+    let temp = TempDir::new();
+    let mut settings =
+        vec!["cluster.shards=2".to_owned(), "listen.resp_keyspace=shared".to_owned()];
+    for name in ["shared", "cache"] {
+        let own = ["memory_max=48MiB", "default_ttl=1000", "ttl_jitter_percent=50"];
+        settings.extend(own.map(|setting| format!("keyspaces.{name}.{setting}")));
+    }
+    let arguments = Vec::from_iter(settings.iter().flat_map(|setting| ["--set", setting]));
+    let cluster = Cluster::start_with(&temp.path, 1, &arguments);
+    let (port, ttls) = (cluster.port, "--default-ttl 1000 --ttl-jitter-percent 50");
+    assert_eq!(json(port, "keyspace show shared-3")["memory_bytes_max"], 48 << 20);
+    succeed(port, &format!("keyspace alter default {ttls}"));
+    succeed(port, &format!("keyspace create carts --replication multi-master {ttls}"));
+    succeed(port, &format!("keyspace create orders --replication raft --ordered {ttls}"));
+    succeed(port, &format!("keyspace create near --replication local --ordered {ttls}"));
+    let names = ["default", "cache", "shared", "shared-3", "carts", "orders", "near"];
+    for name in names {
+        check_spread_ttls(port, name);
+        succeed(port, &format!("keyspace alter {name} --eviction lfu --memory-max 8MiB"));
+        assert_eq!(select(port, name).ask("DBSIZE"), Reply::Integer(40), "{name}");
+    }
+    let last_keys = Reply::Array(vec![bulk("k8"), bulk("k9")]);
+    assert_eq!(select(port, "near").ask("KEYRANGE [k8 +"), last_keys);
+    wait_until("the stores have the policy", || {
+        info(port).matches("eviction_now=lfu").count() == names.len()
+    });
+    let altered = definitions(port);
+    assert!(cluster.stop().success());
+
+    let cluster = Cluster::start_with(&temp.path, 1, &arguments);
+    let port = cluster.port;
+    assert_eq!(definitions(port), altered);
+    assert!(log(&cluster, 1).contains("`evenkeel keyspace alter cache --reset`"));
+    check_spread_ttls(port, "default");
+    assert_eq!(select(port, "orders").ask("KEYRANGE [k8 +"), last_keys);
+    let cache = json(port, "keyspace alter cache --reset");
+    assert!(cache["memory_bytes_max"] == 48 << 20 && cache["eviction"] == "s3-fifo", "{cache}");
+}
+
 #[test]
 #[ignore = "ci"]
 fn mistakes_get_an_error_or_a_warning() {
@@ -141,7 +195,11 @@ fn bad_input_gets_a_clear_error_and_changes_nothing(cluster: &Cluster) {
         ("create a --replication primary-replica --replicas 2", 1, "the cluster has 1"),
         ("create a --replication paxos --acks async", 1, "applies only to a primary-replica"),
         ("alter shared", 2, "no setting to change"),
-        ("alter cache --memory-max 1GiB", 1, "is built in"),
+        ("alter default --replicas 1", 1, "is built in"),
+        ("alter cache --acks async", 1, "applies only to a primary-replica"),
+        ("alter cache --ttl-jitter-percent 51", 2, "from 0 to 50"),
+        ("alter shared --reset", 1, "only `default` and `cache`"),
+        ("create a --replication multi-master --ordered", 1, "applies only to a paxos"),
         ("drop default", 1, "is built in"),
         ("show absent", 2, "there is no keyspace `absent`"),
     ] {
@@ -156,6 +214,9 @@ fn bad_input_gets_a_clear_error_and_changes_nothing(cluster: &Cluster) {
         ("EVENKEEL KEYSPACE CREATE a REPLICATION local MEMORY-MAX -1", "must not be negative"),
         ("EVENKEEL KEYSPACE CREATE a REPLICATION local EVICTION random", "unknown eviction"),
         ("EVENKEEL KEYSPACE ALTER shared SHARDS 4", "cannot be changed"),
+        ("EVENKEEL KEYSPACE ALTER default ORDERED yes", "`keyspaces.default.ordered`"),
+        ("EVENKEEL KEYSPACE ALTER default TTL-JITTER-PERCENT 51", "must be 0 to 50"),
+        ("EVENKEEL KEYSPACE ALTER cache MEMORY-MAX 9", "too small"),
         ("EVENKEEL KEYSPACE", "EVENKEEL KEYSPACE HELP"),
     ] {
         refuse(&mut resp, command, words);
@@ -214,12 +275,20 @@ fn declared_keyspaces_are_created_once_and_never_altered() {
             "keyspaces.user-sessions.replication=primary-replica",
             "keyspaces.user-sessions.number=3",
             &budget,
+            "keyspaces.shared.shards=4",
+            "keyspaces.shared.eviction=lru",
+            "cluster.shards=4",
         ];
         Cluster::start_with(&temp.path, 3, &settings.map(|it| ["--set", it]).concat())
     };
     let cluster = start("16MiB");
     wait_until("both keyspaces and the databases exist", || definitions(cluster.port).len() == 20);
     let created = definitions(cluster.port);
+    assert!(
+        created[2]["name"] == "shared"
+            && created[2]["shards"] == 4
+            && created[2]["eviction"] == "lru"
+    );
     assert!(created[3]["name"] == "user-sessions" && created[3]["memory_bytes_max"] == 16 << 20);
     assert!(created[4]["name"] == "accounts" && created[4]["replication"] == "paxos");
     succeed(cluster.port, "set key value --keyspace accounts");

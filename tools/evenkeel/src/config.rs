@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use evenkeel_engine::disk::Backend;
 use evenkeel_engine::store;
 use evenkeel_gateway::limits::{Limits, OUTPUT_SIZE_MIN, TOTAL_SIZE_MIN};
+use evenkeel_node::api::keyspace_limits::TTL_JITTER_PERCENT_MAX;
 use evenkeel_node::command::REPLY_SIZE_MAX;
 use evenkeel_node::config::{Endpoint, NODE_COUNT_MAX, NodeProfile, SHARD_COUNT_MAX};
 use serde::{Deserialize, Serialize};
@@ -51,8 +52,6 @@ const MEMORY_SIZE_MIN: u64 = 1 << 20;
 const DISK_SIZE_MIN: u64 = 64 << 20;
 /// Largest size that the disk tier's index can address.
 const CACHE_DISK_SIZE_MAX: u64 = 1 << 40;
-/// Larger jitter would change a TTL too much.
-const TTL_JITTER_MAX: u8 = 50;
 /// One hour.
 const STALENESS_MS_MAX: u64 = 3_600_000;
 /// Ten minutes.
@@ -166,6 +165,7 @@ pub(crate) struct Keyspace {
     #[serde(deserialize_with = "value::memory_size")]
     pub memory_max: ByteSize,
     pub eviction: Eviction,
+    pub default_ttl: keyspace_settings::Ttl,
     #[serde(deserialize_with = "value::percent")]
     pub ttl_jitter_percent: u8,
     pub ordered: bool,
@@ -178,6 +178,7 @@ pub(crate) struct CacheKeyspace {
     #[serde(deserialize_with = "value::memory_size")]
     pub memory_max: ByteSize,
     pub eviction: Eviction,
+    pub default_ttl: keyspace_settings::Ttl,
     #[serde(deserialize_with = "value::percent")]
     pub ttl_jitter_percent: u8,
     pub ordered: bool,
@@ -466,9 +467,9 @@ impl Config {
             ensure(MEMORY_SIZE_MIN <= bytes, || {
                 format!("`keyspaces.{name}.memory_max` is {bytes} bytes, must be at least 1 MiB")
             })?;
-            ensure(percent <= TTL_JITTER_MAX, || {
+            ensure(percent <= TTL_JITTER_PERCENT_MAX, || {
                 format!(
-                    "`keyspaces.{name}.ttl_jitter_percent` is {percent}, must be 0 to {TTL_JITTER_MAX}"
+                    "`keyspaces.{name}.ttl_jitter_percent` is {percent}, must be 0 to {TTL_JITTER_PERCENT_MAX}"
                 )
             })?;
         }

@@ -9,6 +9,7 @@ use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
 use evenkeel_engine::EngineError;
 use evenkeel_engine::inspect::open_read_only;
 use evenkeel_gateway::backup::{ACCOUNTS_KEY, encode_manifest};
+use evenkeel_node::api::KEYSPACE_NAMES;
 use evenkeel_node::export::{Export, ShardReport};
 use evenkeel_runtime::{block_on, clock};
 use evenkeel_wire::backup::{Header, Keyspace, Writer};
@@ -109,7 +110,15 @@ async fn write_backup(
 ) -> Result<Report, Failure> {
     let log = export.report().clone();
     let entries = export.keyspaces();
-    let manifest = keyspaces::manifest(entries.iter().map(definition).collect());
+    let mut definitions = Vec::from_iter(entries.iter().map(definition));
+    for (number, altered) in (0..).zip(export.built_in()) {
+        definitions.extend(Keyspace::built_in(
+            KEYSPACE_NAMES[usize::from(number)],
+            number,
+            &altered.options(),
+        ));
+    }
+    let manifest = keyspaces::manifest(definitions);
     let (accounts, system) = read_accounts(&mut export).await;
     target.write(&encode_manifest(&manifest, &accounts))?;
     let mut streams = vec![(DEFAULT_NAME, KeyspaceId(0), log.shard_count)];
@@ -221,6 +230,7 @@ fn definition(entry: &KeyspaceEntry) -> Keyspace {
     }
     .with_partitioner(entry.partitioner.name())
     .with_split_size(entry.ranges().next().map(|_| entry.split_size))
+    .with_options(entry.ttl_jitter_percent, entry.is_ordered)
 }
 
 fn format_text(report: &Report) -> String {

@@ -57,13 +57,16 @@ pub(crate) enum KeyspaceCommand {
         #[command(flatten)]
         target: KeyspaceAdminTarget,
     },
-    /// Change the settings that are given. The mode, number, shards, eviction policy and conflict
-    /// handling are fixed.
+    /// Change the settings that are given. The mode, number, shards, partitioner, ordered index and
+    /// conflict handling are fixed.
     Alter {
         /// Name or number of the keyspace.
         keyspace: String,
         #[command(flatten)]
         settings: Alterable,
+        /// For `default` and `cache`: return the other settings to each node's configuration.
+        #[arg(long)]
+        reset: bool,
         #[command(flatten)]
         target: KeyspaceAdminTarget,
     },
@@ -134,27 +137,32 @@ async fn execute(command: &KeyspaceCommand) -> Result<(), Failure> {
         }
         KeyspaceCommand::Create { name, settings, target } => {
             let (mut connection, _) = open(target).await?;
-            change(&mut connection, "CREATE", name, settings).await?;
+            change(&mut connection, "CREATE", name, &settings.arguments()).await?;
             report_change(&mut connection, name, target).await
         }
         KeyspaceCommand::CreateDatabases { keyspace, target } => {
             let (mut connection, keyspaces) = open(target).await?;
             let name = &listing::find(&keyspaces, keyspace)?.name;
-            change(&mut connection, "CREATE-DATABASES", name, &Settings::default()).await?;
+            change(&mut connection, "CREATE-DATABASES", name, &[]).await?;
             let mut databases = listing::fetch(&mut connection).await?;
             databases.retain(|keyspace| database_number(name, &keyspace.name).is_some());
             show(target.output, &databases, &format_list(&databases))
         }
-        KeyspaceCommand::Alter { keyspace, settings, target } => {
-            if *settings == Alterable::default() {
+        KeyspaceCommand::Alter { keyspace, settings, reset, target } => {
+            if *settings == Alterable::default() && !reset {
                 return Err(Failure::new(Exit::Usage, "no setting to change was given").hint(
-                    "Use --replicas, --memory-max, --default-ttl, --acks, --consistency or --split-size.",
+                    "Use --replicas, --memory-max, --eviction, --default-ttl, --ttl-jitter-percent, --acks, \
+                     --consistency or --split-size.",
                 ));
             }
             let (mut connection, keyspaces) = open(target).await?;
             let name = &listing::find(&keyspaces, keyspace)?.name;
             let settings = Settings { alterable: settings.clone(), ..Settings::default() };
-            change(&mut connection, "ALTER", name, &settings).await?;
+            let mut options = settings.arguments();
+            if *reset {
+                options.extend(["RESET".to_owned(), "yes".to_owned()]);
+            }
+            change(&mut connection, "ALTER", name, &options).await?;
             report_change(&mut connection, name, target).await
         }
         KeyspaceCommand::Drop { keyspace, force, target } => {
@@ -164,7 +172,7 @@ async fn execute(command: &KeyspaceCommand) -> Result<(), Failure> {
             if !force && keyspace.id.is_some() {
                 confirm_drop(&keyspace.name)?;
             }
-            change(&mut connection, "DROP", &keyspace.name, &Settings::default()).await?;
+            change(&mut connection, "DROP", &keyspace.name, &[]).await?;
             show(target.output, keyspace, &format!("dropped the keyspace `{}`\n", keyspace.name))
         }
     }
@@ -210,9 +218,8 @@ async fn change(
     connection: &mut Connection,
     verb: &str,
     name: &str,
-    settings: &Settings,
+    options: &[String],
 ) -> Result<(), Failure> {
-    let options = settings.arguments();
     let words = ["EVENKEEL", "KEYSPACE", verb, name].into_iter();
     let words = words.chain(options.iter().map(String::as_str));
     connection.call(&words.map(str::as_bytes).collect::<Vec<_>>()).await.map(drop)
@@ -297,6 +304,18 @@ fn format_details(Details { keyspace, placement, ranges }: &Details<'_>) -> Stri
         Some(id) => format!("\nid {id}\n"),
         None => format!("\nbuilt in; configured under `keyspaces.{}`\n", keyspace.name),
     });
+    if !keyspace.altered.is_empty() {
+        text.push_str(&format!(
+            "altered for all nodes, until `keyspace alter --reset`: {}\n",
+            keyspace.altered.join(", ")
+        ));
+    }
+    if keyspace.ttl_jitter_percent != 0 {
+        text.push_str(&format!("TTLs are shortened by up to {}%\n", keyspace.ttl_jitter_percent));
+    }
+    if keyspace.ordered && keyspace.split_size_bytes.is_none() {
+        text.push_str("keys have an ordered index\n");
+    }
     if placement.is_empty() {
         return text;
     }

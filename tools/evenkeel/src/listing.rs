@@ -38,6 +38,10 @@ pub(crate) struct Keyspace {
     pub partitioner: Option<String>,
     /// Set only with the range partitioner.
     pub split_size_bytes: Option<u64>,
+    pub ttl_jitter_percent: u8,
+    pub ordered: bool,
+    /// For a built-in keyspace, the options of `keyspace alter` that override the configuration.
+    pub altered: Vec<String>,
 }
 
 /// The nodes of one shard.
@@ -89,7 +93,7 @@ impl Keyspace {
             replication: self.replication.parse().ok(),
             number: Some(self.number),
             shards: has_shards.then_some(self.shards),
-            eviction: Some(self.eviction.clone()),
+            ordered: Some(self.ordered),
             conflicts: self.conflicts.as_ref().and_then(|name| name.parse().ok()),
             partitioner: self.partitioner.as_ref().and_then(|name| name.parse().ok()),
             split_at: Vec::new(),
@@ -98,6 +102,8 @@ impl Keyspace {
                 replicas: has_shards.then_some(self.replicas),
                 memory_max: Some(ByteSize(self.memory_bytes_max)),
                 default_ttl: Some(Ttl(self.default_ttl_ms)),
+                eviction: Some(self.eviction.clone()),
+                ttl_jitter_percent: Some(self.ttl_jitter_percent),
                 acks: self.acks.as_ref().and_then(|acks| acks.parse().ok()),
                 consistency: self.consistency.as_ref().and_then(|name| name.parse().ok()),
             },
@@ -188,7 +194,15 @@ pub(crate) fn parse(reply: &Reply) -> Vec<Keyspace> {
         consistency: optional(reply, "consistency"),
         partitioner: optional(reply, "partitioner"),
         split_size_bytes: optional_number(reply, "split_size"),
+        ttl_jitter_percent: number(reply, "ttl_jitter_percent"),
+        ordered: number::<u8>(reply, "ordered") == 1,
+        altered: altered(reply),
     })
+}
+
+fn altered(reply: &Reply) -> Vec<String> {
+    let words = field(reply, "altered").map_or_else(Vec::new, |words| list(words, string));
+    words.iter().step_by(2).map(|option| option.trim_end_matches("-MS").to_lowercase()).collect()
 }
 
 fn number<T: TryFrom<i64> + Default>(reply: &Reply, name: &str) -> T {

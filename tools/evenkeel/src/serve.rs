@@ -108,6 +108,9 @@ async fn serve(config: &Config, reloader: Reloader, until_stdin_ends: bool) -> R
 
     let Running { node, gateway } = &running;
     let create_keyspaces = async {
+        keyspaces::warn_of_altered(node, config);
+        // First, because the databases copy its settings, and another keyspace could take its number.
+        keyspaces::declare_shared(node, &config.keyspaces.declared).await;
         let declared = keyspaces::create_declared(node, &config.keyspaces.declared);
         join(declared, databases::create(node, config)).await;
         std::future::pending::<Infallible>().await
@@ -189,6 +192,8 @@ async fn start(
         .map_err(|error| disk_failure(config, &error))?;
     let mut options = StartOptions::default();
     options.cache_disk = cache_disk(config, encryption.as_ref())?;
+    options.default_ttls_ms =
+        [config.keyspaces.default.default_ttl.0, config.keyspaces.cache.default_ttl.0];
     options.profile = config.node.profile();
     options.join.clone_from(&config.cluster.join);
     options.added_nodes.clone_from(&config.cluster.added_nodes);

@@ -1,8 +1,8 @@
 //! The keyspace catalog: the part of the placement map that holds the cluster version, the nodes'
 //! profiles, the rebalancer's settings and the keyspaces that were created at run time.
 //!
-//! The built-in keyspaces `default` and `cache` are not in the catalog. Their settings are in each
-//! node's configuration.
+//! The built-in keyspaces `default` and `cache` have no entry. Their settings are in each node's
+//! configuration, until they are altered (`built_in`).
 //!
 //! **Invariant.** A keyspace id is never reused, so a message or a log record of a dropped keyspace
 //! cannot be mistaken for one of a later keyspace with the same name or number.
@@ -14,6 +14,7 @@ use alloc::string::String;
 use alloc::vec::Vec;
 use core::ops::Range;
 
+use self::built_in::AlteredSettings;
 pub use self::command::{CatalogCommand, Change};
 pub use self::error::CatalogError;
 pub use self::mode::{Acks, Mode};
@@ -31,6 +32,8 @@ use super::slots::SLOT_COUNT;
 use super::{MapError, NAME_SIZE_MAX, NodeInfo, PlacementMap, VOTER_COUNT_MAX};
 use crate::consensus::{Configuration, ReplicaId};
 
+#[doc(hidden)]
+pub mod built_in;
 mod codec;
 mod command;
 mod error;
@@ -97,6 +100,10 @@ pub const VERSION_FOLDS: u32 = 5;
 /// failure of one node.
 #[doc(hidden)]
 pub const VERSION_ONE_FAILURE: u32 = 5;
+/// The first cluster version in which the built-in keyspaces and the eviction policy can be altered, and
+/// in which other keyspaces can have TTL jitter and an ordered index.
+#[doc(hidden)]
+pub const VERSION_SETTINGS: u32 = 5;
 /// The highest cluster version that this release supports.
 pub const VERSION_SUPPORTED: u32 = 5;
 
@@ -110,6 +117,9 @@ pub const SHARD_TOTAL_MAX: usize = 8_192;
 pub const MEMORY_BYTES_MIN: u64 = 64 * 1024;
 /// The longest default TTL, in milliseconds: 100 years.
 pub const DEFAULT_TTL_MS_MAX: u64 = 100 * 365 * 24 * 3_600_000;
+/// More jitter would change a TTL too much.
+#[doc(hidden)]
+pub const TTL_JITTER_PERCENT_MAX: u8 = 50;
 /// The name of the primary-replica keyspace that a new cluster starts with.
 pub const SHARED_NAME: &str = "shared";
 /// The name of the system keyspace, which holds the cluster's own data. `check_name` rejects it, so
@@ -159,6 +169,7 @@ pub struct Catalog {
     profiles: BTreeMap<String, NodeProfile>,
     rebalancing: Rebalancing,
     redis_state: RedisState,
+    built_in: [AlteredSettings; 2],
     /// The members that should vote on the map, sorted. Empty if all should.
     pub(super) voters: Vec<ReplicaId>,
     /// During a change of `voters`, those before it, sorted. Empty otherwise.
@@ -185,6 +196,10 @@ pub struct KeyspaceEntry {
     pub eviction: String,
     /// The TTL of a key that is written without one, in milliseconds, or 0 for none.
     pub default_ttl_ms: u64,
+    /// The percentage by which a relative TTL is shortened at most.
+    pub ttl_jitter_percent: u8,
+    /// Whether the keyspace has an ordered index without having the range partitioner.
+    pub is_ordered: bool,
     /// When a write is acknowledged, in a primary-replica keyspace.
     pub acks: Acks,
     /// What a client sees of concurrent writes, in a multi-master keyspace.
@@ -248,6 +263,7 @@ impl Default for Catalog {
             profiles: BTreeMap::new(),
             rebalancing: Rebalancing::default(),
             redis_state: RedisState::default(),
+            built_in: Default::default(),
             voters: Vec::new(),
             previous_voters: Vec::new(),
         }
@@ -394,6 +410,7 @@ impl Catalog {
             profile.validate()?;
         }
         self.rebalancing.validate(map)?;
+        self.built_in.iter().try_for_each(|altered| altered.validate(self.version))?;
         if self.version < VERSION_REDIS_PORT && self.redis_state != RedisState::default() {
             return Err(CatalogError::VersionTooLow { needed: VERSION_REDIS_PORT }.into());
         }
@@ -457,11 +474,11 @@ impl KeyspaceEntry {
     }
 
     fn validate(&self, map: &PlacementMap) -> Result<(), MapError> {
-        if self.memory_bytes_max < MEMORY_BYTES_MIN {
-            return Err(invalid(format!(
-                "a memory budget of {} bytes is too small: the minimum is 64 KiB",
-                self.memory_bytes_max
-            )));
+        options::check_memory(self.memory_bytes_max)?;
+        if (self.ttl_jitter_percent != 0 || self.is_ordered)
+            && map.catalog.version < VERSION_SETTINGS
+        {
+            return Err(CatalogError::VersionTooLow { needed: VERSION_SETTINGS }.into());
         }
         if self.partitioner == Partitioner::Ring && map.catalog.version < VERSION_RING {
             return Err(CatalogError::VersionTooLow { needed: VERSION_RING }.into());
@@ -470,12 +487,8 @@ impl KeyspaceEntry {
             return Err(CatalogError::VersionTooLow { needed: VERSION_RAFT }.into());
         }
         self.validate_ranges(&map.catalog)?;
-        if DEFAULT_TTL_MS_MAX < self.default_ttl_ms {
-            return Err(invalid("the default TTL must not exceed 100 years"));
-        }
-        if self.eviction.is_empty() || NAME_SIZE_MAX < self.eviction.len() {
-            return Err(invalid("invalid name of an eviction policy"));
-        }
+        options::check_ttls(self.default_ttl_ms, self.ttl_jitter_percent.into())?;
+        options::check_eviction(&self.eviction)?;
         if self.shards.is_empty() != (self.mode == Mode::Local)
             || usize::from(SHARD_COUNT_MAX) < self.shards.len()
         {

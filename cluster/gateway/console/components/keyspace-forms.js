@@ -23,7 +23,7 @@ const HASH_PARTITIONERS = ["slots", "ring"];
  * @typedef {object} Setting
  * @property {keyof Keyspace | "split_at"} name
  * @property {HTMLElement} element
- * @property {() => string | string[] | number | null} read Null leaves the choice to the node.
+ * @property {() => string | string[] | number | boolean | null} read Null leaves it to the node.
  * @property {string[]} [modes] The modes that have the setting, if not all do.
  * @property {string[]} [partitioners] The partitioners that have it, if not all do.
  * @property {boolean} [isFixed] Whether it can be set only at creation.
@@ -82,16 +82,16 @@ export async function createKeyspace() {
 /** @param {Keyspace} keyspace */
 export async function alterKeyspace(keyspace) {
   const { name, replication, partitioner } = keyspace;
-  const shown = settings(select([]), keyspace).filter(
-    (it) => !it.isFixed && applies(it, replication, partitioner ?? ""),
-  );
+  const shown = settings(select([]), keyspace)
+    .filter((it) => !it.isFixed && applies(it, replication, partitioner ?? ""))
+    .filter((it) => !(keyspace.built_in && it.name === "replicas"));
   const content = [
     h(
       "p",
       { class: "muted" },
-      partitioner === "range"
-        ? "The replication mode, the partitioner and the eviction policy are fixed."
-        : "The replication mode, the partitioner, the shards and the eviction policy are fixed.",
+      keyspace.built_in
+        ? "A setting that you change here overrides the configuration of every node."
+        : "The replication mode and the partitioning are fixed.",
     ),
     h(
       "div",
@@ -194,10 +194,9 @@ function settings(partitioner, keyspace) {
       element: field("Default TTL", ttl.element, "For keys that are written without one."),
       read: () => ttl.read() ?? 0,
     },
-    {
-      ...choice("eviction", "Eviction policy", EVICTION_POLICIES, "Fixed at creation."),
-      isFixed: true,
-    },
+    jitterSetting(keyspace),
+    choice("eviction", "Eviction policy", EVICTION_POLICIES, "What leaves memory when it is full."),
+    orderSetting(),
     {
       ...choice(
         "acks",
@@ -253,6 +252,33 @@ function rangeSettings(keyspace) {
       partitioners: ["range"],
     },
   ];
+}
+
+/**
+ * @param {Keyspace} [keyspace] Supplies the initial value.
+ * @returns {Setting}
+ */
+function jitterSetting(keyspace) {
+  const value = keyspace?.ttl_jitter_percent ?? 0;
+  const percent = input({ type: "number", min: 0, max: 50, value });
+  return {
+    name: "ttl_jitter_percent",
+    element: field("TTL jitter", percent, "Shortens each TTL by up to this percentage."),
+    read: () => percent.valueAsNumber || 0,
+  };
+}
+
+/** @returns {Setting} */
+function orderSetting() {
+  const control = select(["no", "yes"]);
+  return {
+    name: "ordered",
+    element: field("Ordered index", control, "Fixed at creation. Lists the keys in order."),
+    read: () => control.value === "yes",
+    modes: ["paxos", "raft", "local"],
+    partitioners: HASH_PARTITIONERS,
+    isFixed: true,
+  };
 }
 
 /** @param {Keyspace} [keyspace] Supplies the initial values. */

@@ -63,20 +63,14 @@ function keyspaceTable(keyspaces, refresh) {
   if (keyspaces.length === 0)
     return empty("No keyspaces", "Your roles have no grant on an existing keyspace.");
   const actions = (/** @type {Keyspace} */ it) =>
-    it.built_in
-      ? h(
-          "span",
-          { class: "muted", title: "Its settings are in each node's configuration." },
-          "Built in",
-        )
-      : allows("admin", it.name) && [
-          it.partitioner === "range" &&
-            rowButton("Ranges", `of ${it.name}`, () => {
-              location.hash = link("keyspaces", { ranges: it.name });
-            }),
-          rowButton("Alter", it.name, () => alterKeyspace(it).then(refresh)),
-          rowButton("Drop", it.name, () => dropKeyspace(it).then(refresh)),
-        ];
+    allows("admin", it.name) && [
+      it.partitioner === "range" &&
+        rowButton("Ranges", `of ${it.name}`, () => {
+          location.hash = link("keyspaces", { ranges: it.name });
+        }),
+      rowButton("Alter", it.name, () => alterKeyspace(it).then(refresh)),
+      !it.built_in && rowButton("Drop", it.name, () => dropKeyspace(it).then(refresh)),
+    ];
   const memory = (/** @type {Keyspace} */ { node_memory_bytes: used, memory_max_bytes: max }) =>
     usage(used, max, `${size(used)} of ${size(max)}`);
   return table(

@@ -93,8 +93,7 @@ impl Caller {
             } else {
                 store.read(&source.node).await.map_err(ApiError::for_read)?.encode()
             };
-            let created =
-                source.keyspaces.iter().filter(|it| it.id.is_some()).map(define).collect();
+            let created = source.keyspaces.iter().filter_map(define).collect();
             let (sender, receiver) = mpsc::channel(1);
             source.client = Some(sender.clone());
             let mut response =
@@ -289,8 +288,11 @@ fn is_durable(keyspace: &KeyspaceInfo) -> bool {
     matches!(keyspace.mode, Mode::Paxos | Mode::Raft | Mode::MultiMaster)
 }
 
-fn define(info: &KeyspaceInfo) -> Keyspace {
-    Keyspace {
+fn define(info: &KeyspaceInfo) -> Option<Keyspace> {
+    if info.id.is_none() {
+        return Keyspace::built_in(&info.name, info.number, &info.altered.options());
+    }
+    let keyspace = Keyspace {
         name: info.name.clone(),
         number: info.number,
         has_keys: is_durable(info),
@@ -305,7 +307,8 @@ fn define(info: &KeyspaceInfo) -> Keyspace {
         consistency: info.consistency.map_or("", |level| level.name()).to_owned(),
     }
     .with_partitioner(info.partitioner.unwrap_or_default().name())
-    .with_split_size(info.split_size)
+    .with_split_size(info.split_size);
+    Some(keyspace.with_options(info.ttl_jitter_percent, info.is_ordered))
 }
 
 /// Returns the siblings of a key as a backup holds them.

@@ -22,7 +22,7 @@ pub(crate) struct Keyspace {
     pub(crate) name: String,
     /// The number that `SELECT` takes.
     pub(crate) number: u8,
-    /// True for `default` and `cache`, which cannot be altered or dropped.
+    /// True for `default` and `cache`, which cannot be dropped.
     pub(crate) built_in: bool,
     /// True for a keyspace that the nodes have created as one of databases 1 to 15 of the Redis port.
     pub(crate) redis_database: bool,
@@ -38,6 +38,10 @@ pub(crate) struct Keyspace {
     pub(crate) eviction: &'static str,
     /// The TTL of a key that is written without one, or 0 for none.
     pub(crate) default_ttl_ms: u64,
+    /// The percentage by which a relative TTL is shortened at most.
+    pub(crate) ttl_jitter_percent: u8,
+    /// Whether the keyspace has an ordered index.
+    pub(crate) ordered: bool,
     /// `sync` or `async`, in a primary-replica keyspace.
     pub(crate) acks: Option<&'static str>,
     /// `siblings` or `lww`, in a multi-master keyspace.
@@ -73,12 +77,21 @@ pub(crate) struct KeyspaceSettings {
     /// The memory budget on each node.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) memory_max_bytes: Option<u64>,
-    /// `fifo`, `lru`, `lfu`, `s3-fifo`, `auto` or `none`. Fixed at creation.
+    /// `fifo`, `lru`, `lfu`, `s3-fifo`, `auto` or `none`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) eviction: Option<String>,
     /// The TTL of a key that is written without one, or 0 for none.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) default_ttl_ms: Option<u64>,
+    /// The percentage by which a relative TTL is shortened at most, from 0 to 50.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ttl_jitter_percent: Option<u8>,
+    /// Whether a Paxos, Raft or local keyspace has an ordered index. Fixed at creation.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) ordered: Option<bool>,
+    /// In an update of `default` or `cache`, returns the omitted settings to each node's configuration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) reset: Option<bool>,
     /// `sync` or `async`, in a primary-replica keyspace.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) acks: Option<String>,
@@ -226,6 +239,9 @@ impl KeyspaceSettings {
             (self.memory_max_bytes, self.default_ttl_ms);
         options.eviction =
             self.eviction.as_ref().map(|name| audit::quote(name.as_bytes()).to_lowercase());
+        options.ttl_jitter_percent = self.ttl_jitter_percent;
+        options.is_ordered = self.ordered;
+        options.resets = self.reset == Some(true);
         options.acks = choice(self.acks.as_deref())?;
         options.conflicts = choice(self.conflicts.as_deref())?;
         options.partitioner = choice(self.partitioner.as_deref())?;
@@ -264,6 +280,8 @@ fn describe(info: &KeyspaceInfo) -> Keyspace {
         memory_max_bytes: info.status.bytes_max,
         eviction: info.status.eviction,
         default_ttl_ms: info.default_ttl_ms,
+        ttl_jitter_percent: info.ttl_jitter_percent,
+        ordered: info.is_ordered,
         acks: info.acks.map(|acks| acks.name()),
         conflicts: info.conflicts.map(|conflicts| conflicts.name()),
         consistency: info.consistency.map(|consistency| consistency.name()),

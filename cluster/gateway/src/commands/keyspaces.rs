@@ -31,7 +31,8 @@ const USAGE: &[&str] = &[
     "CREATE-DATABASES <name>",
     "    Creates <name>-1 to <name>-15, the other databases of clients that start in <name>.",
     "ALTER <name> <option> <value> [<option> <value> ...]",
-    "    Changes REPLICAS, MEMORY-MAX, DEFAULT-TTL-MS, ACKS, CONSISTENCY or SPLIT-SIZE.",
+    "    Changes REPLICAS, MEMORY-MAX, EVICTION, DEFAULT-TTL-MS, TTL-JITTER-PERCENT, ACKS, CONSISTENCY",
+    "    or SPLIT-SIZE. With RESET yes, default or cache returns to the configuration.",
     "DROP <name>",
     "    Deletes a keyspace with all of its keys.",
     "RANGES <name>",
@@ -49,11 +50,12 @@ const USAGE: &[&str] = &[
     "RENEW-VERSIONS",
     "    Gives every key a new version and ETag, as a restore does.",
     "The options are NUMBER, REPLICAS, SHARDS, MEMORY-MAX (bytes), EVICTION, DEFAULT-TTL-MS, ACKS,",
-    "CONFLICTS, CONSISTENCY, PARTITIONER, SPLIT-SIZE (bytes) and, last, SPLIT-AT <key> [<key> ...].",
+    "TTL-JITTER-PERCENT, ORDERED yes|no, CONFLICTS, CONSISTENCY, PARTITIONER, SPLIT-SIZE (bytes) and,",
+    "last, SPLIT-AT <key> [<key> ...].",
 ];
 
 /// More arguments than any valid command has.
-const ARGUMENT_COUNT_MAX: usize = 32;
+const ARGUMENT_COUNT_MAX: usize = 40;
 
 pub(super) fn rows<S: Service>() -> Vec<Row<S>> {
     let summary = "Lists, creates, alters and drops keyspaces; see EVENKEEL KEYSPACE HELP.";
@@ -265,6 +267,11 @@ fn options(
             }
             "EVICTION" => options.eviction.replace(value.to_ascii_lowercase()).is_some(),
             "DEFAULT-TTL-MS" => options.default_ttl_ms.replace(size(&option, value)?).is_some(),
+            "TTL-JITTER-PERCENT" => {
+                options.ttl_jitter_percent.replace(number(&option, value)?).is_some()
+            }
+            "ORDERED" => options.is_ordered.replace(yes_or_no(&option, value)?).is_some(),
+            "RESET" => std::mem::replace(&mut options.resets, yes_or_no(&option, value)?),
             "ACKS" => options.acks.replace(choice(value)?).is_some(),
             "CONFLICTS" => options.conflicts.replace(choice(value)?).is_some(),
             "CONSISTENCY" => options.consistency.replace(choice(value)?).is_some(),
@@ -288,6 +295,14 @@ fn options(
 /// Parses the name of a mode or of another setting with a fixed set of values.
 fn choice<T: FromStr<Err: ToString>>(text: &str) -> Result<T, String> {
     text.parse().map_err(|error: T::Err| error.to_string())
+}
+
+fn yes_or_no(what: &str, text: &str) -> Result<bool, String> {
+    match text.to_ascii_lowercase().as_str() {
+        "yes" | "true" | "1" => Ok(true),
+        "no" | "false" | "0" => Ok(false),
+        _ => Err(format!("{what}: `{text}` is neither yes nor no")),
+    }
 }
 
 pub(super) fn number<T: FromStr>(what: &str, text: &str) -> Result<T, String> {
@@ -333,12 +348,20 @@ fn fields(keyspace: &KeyspaceInfo, placement: Option<Reply>) -> Vec<(Reply, Repl
         ("keys_here", number(keyspace.status.keys)),
         ("memory_used_here", number(keyspace.status.bytes_used)),
     ];
+    let altered = keyspace
+        .altered
+        .options()
+        .into_iter()
+        .flat_map(|(name, value)| [Reply::bulk(name), Reply::bulk(value)]);
     let partitioner = keyspace.partitioner.map_or(Reply::Null, |it| Reply::bulk(it.name()));
     let fields = fields.into_iter().chain(placement.map(|it| ("placement", it)));
     fields
         .chain([
             ("partitioner", partitioner),
             ("split_size", keyspace.split_size.map_or(Reply::Null, number)),
+            ("ttl_jitter_percent", number(keyspace.ttl_jitter_percent.into())),
+            ("ordered", number(keyspace.is_ordered.into())),
+            ("altered", Reply::Array(altered.collect())),
         ])
         .map(|(name, value)| (Reply::text(name), value))
         .collect()

@@ -1,7 +1,7 @@
 //! The service `grpc.health.v1.Health`, which needs no login. It reports what `/readyz` does.
 
 use evenkeel_grpc::v1::{
-    admin_server, kv_server, leases_server, topology_server, transactions_server,
+    admin_server, kv_server, leases_server, settings_server, topology_server, transactions_server,
 };
 use futures_util::StreamExt;
 use futures_util::stream::{BoxStream, unfold};
@@ -16,9 +16,10 @@ use crate::security::audit::quote;
 use crate::telemetry::probes::readiness;
 
 /// The services that have a status. The empty name stands for the whole node.
-const SERVICES: [&str; 6] = [
+const SERVICES: [&str; 7] = [
     "",
     leases_server::SERVICE_NAME,
+    settings_server::SERVICE_NAME,
     topology_server::SERVICE_NAME,
     transactions_server::SERVICE_NAME,
     kv_server::SERVICE_NAME,

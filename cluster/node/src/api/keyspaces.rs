@@ -1,12 +1,12 @@
 //! The types with which an operator lists, creates, alters and drops keyspaces.
 
 use bytes::Bytes;
-#[doc(hidden)]
-pub use evenkeel_core::placement::catalog::redis_port;
 pub use evenkeel_core::placement::catalog::{
     Acks, CatalogError, KeyspaceOptions, Mode, Partitioner, SHARED_NAME, VERSION_SUPPORTED,
     check_name, printable,
 };
+#[doc(hidden)]
+pub use evenkeel_core::placement::catalog::{built_in::AlteredSettings, redis_port};
 
 use crate::api::{Conflicts, Consistency, KeyspaceStatus};
 
@@ -20,6 +20,8 @@ pub mod keyspace_limits {
         DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, RANGE_COUNT_MAX, SHARD_COUNT_MAX,
         SPLIT_KEY_SIZE_MAX, SPLIT_SIZE_MIN, VERSION_KEYSPACES,
     };
+    #[doc(hidden)]
+    pub use evenkeel_core::placement::catalog::{TTL_JITTER_PERCENT_MAX, VERSION_SETTINGS};
     pub use evenkeel_core::placement::{VOTER_COUNT_MAX, VOTER_COUNT_WANTED};
 
     /// Maximum size of a value in a multi-master keyspace, in bytes.
@@ -88,7 +90,7 @@ pub struct KeyspaceInfo {
     /// The name.
     pub name: String,
     /// Identifies the keyspace even if its name and number are reused. `None` for the built-in
-    /// keyspaces, whose settings are in the configuration.
+    /// keyspaces.
     pub id: Option<u16>,
     /// How the keyspace is replicated.
     pub mode: Mode,
@@ -96,6 +98,13 @@ pub struct KeyspaceInfo {
     pub replicas: u8,
     /// The TTL of a key that is written without one, in milliseconds, or 0 for none.
     pub default_ttl_ms: u64,
+    /// The percentage by which a relative TTL is shortened at most.
+    pub ttl_jitter_percent: u8,
+    /// Whether the keyspace has an ordered index.
+    pub is_ordered: bool,
+    /// For a built-in keyspace, the settings on which the configuration has no effect.
+    #[doc(hidden)]
+    pub altered: AlteredSettings,
     /// When a write is acknowledged, if the mode has that setting.
     pub acks: Option<Acks>,
     /// What a client sees of concurrent writes, if the mode has that setting.
@@ -148,6 +157,9 @@ impl KeyspaceInfo {
             mode,
             replicas: 1,
             default_ttl_ms: 0,
+            ttl_jitter_percent: 0,
+            is_ordered: false,
+            altered: AlteredSettings::default(),
             acks: None,
             conflicts: None,
             consistency: None,

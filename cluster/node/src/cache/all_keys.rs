@@ -52,7 +52,7 @@ impl LocalCache {
         if !store.is_ordered() {
             return match &self.origin {
                 Origin::Configuration { node } => no_ordered_index_error(KEYSPACE_CACHE, node),
-                Origin::Catalog { name } => no_key_range_error(name),
+                Origin::Catalog { name, .. } => no_key_range_error(name),
             };
         }
         match read_range(store, range, usize::MAX, &Fetched::default(), |_| Some(now_ms)) {

@@ -23,6 +23,7 @@ pub(crate) struct MemoryKeyspaces {
     context: Rc<NodeContext>,
     placement: Rc<Placement>,
     feed: Rc<ChangeFeed>,
+    built_in: Rc<LocalCache>,
     /// The epoch and the flush count of the map that `stores` reflects.
     map_epoch: Cell<u64>,
     flush_count: Cell<u64>,
@@ -36,11 +37,13 @@ impl MemoryKeyspaces {
         context: &Rc<NodeContext>,
         placement: &Rc<Placement>,
         feed: &Rc<ChangeFeed>,
+        built_in: &Rc<LocalCache>,
     ) -> Rc<MemoryKeyspaces> {
         Rc::new(MemoryKeyspaces {
             context: Rc::clone(context),
             placement: Rc::clone(placement),
             feed: Rc::clone(feed),
+            built_in: Rc::clone(built_in),
             map_epoch: Cell::default(),
             flush_count: Cell::default(),
             stores: RefCell::default(),
@@ -86,6 +89,7 @@ impl MemoryKeyspaces {
     }
 
     fn apply(&self, map: &PlacementMap) {
+        self.built_in.apply_settings();
         let (catalog, mut stores) = (map.catalog(), self.stores.borrow_mut());
         let is_flushed = self.flush_count.replace(catalog.flush_count()) < catalog.flush_count();
         for (_, cache) in stores.extract_if(.., |id, _| catalog.get(*id).is_none()) {
@@ -96,7 +100,7 @@ impl MemoryKeyspaces {
             let cache = stores
                 .entry(entry.id)
                 .or_insert_with(|| LocalCache::of_catalog(&self.context, entry, &self.feed));
-            cache.alter(entry);
+            cache.apply_settings();
             if is_flushed && entry.mode == Mode::Local {
                 cache.clear_memory();
             }

@@ -8,7 +8,7 @@ use std::cell::{Cell, Ref, RefCell, RefMut};
 use std::rc::Rc;
 
 use bytes::Bytes;
-use evenkeel_core::placement::catalog::KeyspaceEntry;
+use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId};
 use evenkeel_core::placement::slots::{self, SLOT_COUNT};
 use evenkeel_core::planted::PlantedBug;
 use evenkeel_engine::ValueType;
@@ -27,7 +27,7 @@ use self::disk_tier::{DiskTier, access};
 pub(crate) use self::keyspaces::MemoryKeyspaces;
 use crate::api::{KEYSPACE_CACHE, KEYSPACE_NAMES, NodeStatus};
 use crate::command::Invocation;
-use crate::context::{Feature, NodeContext, eviction_of};
+use crate::context::{Feature, KeyspaceSettings, NodeContext, TtlSettings};
 use crate::diagnostics::observe::digest;
 use crate::evaluation::events::Event;
 use crate::evaluation::{REPLY_SIZE_MAX, hidden_keys};
@@ -61,8 +61,6 @@ pub(crate) struct LocalCache {
     origin: Origin,
     number: u8,
     feed: Rc<ChangeFeed>,
-    ttl_jitter_percent: u8,
-    default_ttl_ms: Cell<u64>,
     /// See `limit_expiry`.
     expiry_limit_ms: Cell<Option<u64>>,
     store: RefCell<Store>,
@@ -78,33 +76,24 @@ pub(crate) struct LocalCache {
 #[derive(evenkeel_derive::Tables)]
 enum Origin {
     /// The configuration of the node with this name. This is the keyspace `cache`.
-    Configuration {
-        node: String,
-    },
+    Configuration { node: String },
     Catalog {
+        id: KeyspaceId,
         name: String,
+        /// A copy, which saves each write a lookup.
+        ttls: Cell<TtlSettings>,
     },
 }
 
 impl LocalCache {
     /// Creates the keyspace `cache`.
     pub(crate) fn new(context: &Rc<NodeContext>, feed: &Rc<ChangeFeed>) -> Rc<LocalCache> {
-        let config = context.config();
-        let mut store = Store::new(StoreOptions {
-            tier: Tier::MemoryOnly,
-            memory_bytes_max: config.cache_memory_bytes,
-            eviction: config.cache_eviction,
-            slot_of: slots::slot,
-        });
-        if config.cache_ordered {
-            store.enable_ordered_index();
-        }
-        let origin = Origin::Configuration { node: config.name.clone() };
-        LocalCache::with_store(
+        let origin = Origin::Configuration { node: context.config().name.clone() };
+        LocalCache::with_settings(
             context,
-            store,
-            (KEYSPACE_CACHE, origin),
-            config.cache_ttl_jitter_percent,
+            KEYSPACE_CACHE,
+            origin,
+            context.settings().built_in(KEYSPACE_CACHE),
             feed,
         )
     }
@@ -115,23 +104,31 @@ impl LocalCache {
         entry: &KeyspaceEntry,
         feed: &Rc<ChangeFeed>,
     ) -> Rc<LocalCache> {
-        let store = Store::new(StoreOptions {
-            tier: Tier::MemoryOnly,
-            memory_bytes_max: entry.memory_bytes_max,
-            eviction: eviction_of(entry),
-            slot_of: slots::slot,
-        });
-        let origin = Origin::Catalog { name: entry.name.clone() };
-        LocalCache::with_store(context, store, (entry.number, origin), 0, feed)
+        let settings = KeyspaceSettings::of(entry);
+        let origin = Origin::Catalog {
+            id: entry.id,
+            name: entry.name.clone(),
+            ttls: Cell::new(settings.ttls),
+        };
+        LocalCache::with_settings(context, entry.number, origin, settings, feed)
     }
 
-    fn with_store(
+    fn with_settings(
         context: &Rc<NodeContext>,
-        mut store: Store,
-        (number, origin): (u8, Origin),
-        ttl_jitter_percent: u8,
+        number: u8,
+        origin: Origin,
+        settings: KeyspaceSettings,
         feed: &Rc<ChangeFeed>,
     ) -> Rc<LocalCache> {
+        let mut store = Store::new(StoreOptions {
+            tier: Tier::MemoryOnly,
+            memory_bytes_max: settings.memory_bytes_max,
+            eviction: settings.eviction,
+            slot_of: slots::slot,
+        });
+        if settings.is_ordered {
+            store.enable_ordered_index();
+        }
         let disk_tier = Rc::default();
         store.set_removal_listener(removal_listener(
             number,
@@ -143,8 +140,7 @@ impl LocalCache {
             origin,
             number,
             feed: Rc::clone(feed),
-            ttl_jitter_percent,
-            default_ttl_ms: Cell::default(),
+
             expiry_limit_ms: Cell::default(),
             store: RefCell::new(store),
             leases: RefCell::default(),
@@ -154,18 +150,23 @@ impl LocalCache {
         })
     }
 
-    /// Applies the settings of a keyspace of the catalog.
-    fn alter(&self, entry: &KeyspaceEntry) {
-        self.default_ttl_ms.set(entry.default_ttl_ms);
-        if self.store().memory_bytes_max() != entry.memory_bytes_max {
-            self.store_mut().resize(entry.memory_bytes_max);
-        }
+    /// Adopts the current settings of the keyspace.
+    pub(crate) fn apply_settings(&self) {
+        let settings = match &self.origin {
+            Origin::Configuration { .. } => self.context.settings().built_in(KEYSPACE_CACHE),
+            Origin::Catalog { id, ttls, .. } => {
+                let settings = self.context.settings().of(*id);
+                ttls.set(settings.ttls);
+                settings
+            }
+        };
+        settings.apply_to(&mut self.store_mut());
     }
 
     pub(crate) fn name(&self) -> &str {
         match &self.origin {
             Origin::Configuration { .. } => KEYSPACE_NAMES[usize::from(KEYSPACE_CACHE)],
-            Origin::Catalog { name } => name,
+            Origin::Catalog { name, .. } => name,
         }
     }
 
@@ -275,7 +276,7 @@ impl LocalCache {
     #[inline]
     fn accepts(&self, key: &[u8], value: &[u8]) -> bool {
         !self.feed.is_wanted()
-            && self.default_ttl_ms.get() == 0
+            && self.ttls().default_ms == 0
             && key.len() <= KEY_SIZE_MAX
             && !hidden_keys::is_hidden(key)
             && value.len() <= VALUE_SIZE_MAX
@@ -342,8 +343,12 @@ impl LocalCache {
         self.expiry_limit_ms.set(limit_ms);
     }
 
-    pub(crate) fn default_ttl_ms(&self) -> u64 {
-        self.default_ttl_ms.get()
+    #[inline]
+    pub(crate) fn ttls(&self) -> TtlSettings {
+        match &self.origin {
+            Origin::Configuration { .. } => self.context.settings().built_in(KEYSPACE_CACHE).ttls,
+            Origin::Catalog { ttls, .. } => ttls.get(),
+        }
     }
 
     pub(crate) fn store(&self) -> Ref<'_, Store> {
@@ -443,13 +448,11 @@ impl LocalCache {
     }
 
     fn view<'a>(&self, store: &'a Store, fetched: &'a FetchedValues) -> CacheView<'a> {
-        let default_ttl_ms = self.default_ttl_ms.get();
         CacheView {
             store,
             fetched,
             has_tables: self.context.supports(Feature::ChunkTables),
-            ttl_jitter_percent: self.ttl_jitter_percent,
-            default_ttl_ms,
+            ttls: self.ttls(),
         }
     }
 

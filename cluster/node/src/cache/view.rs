@@ -5,6 +5,7 @@ use evenkeel_engine::ValueType;
 use evenkeel_engine::store::{Found, Store, Value};
 
 use super::disk_tier::fetched::FetchedValues;
+use crate::context::TtlSettings;
 use crate::evaluation::{Chunking, Seen, View};
 
 pub(super) struct CacheView<'a> {
@@ -12,8 +13,7 @@ pub(super) struct CacheView<'a> {
     /// Values fetched from the disk tier for keys that are not in memory.
     pub(super) fetched: &'a FetchedValues,
     pub(super) has_tables: bool,
-    pub(super) ttl_jitter_percent: u8,
-    pub(super) default_ttl_ms: u64,
+    pub(super) ttls: TtlSettings,
 }
 
 impl View for CacheView<'_> {
@@ -45,10 +45,10 @@ impl View for CacheView<'_> {
     }
 
     fn ttl_jitter_percent(&self) -> u8 {
-        self.ttl_jitter_percent
+        self.ttls.jitter_percent
     }
 
     fn default_ttl_ms(&self) -> u64 {
-        self.default_ttl_ms
+        self.ttls.default_ms
     }
 }

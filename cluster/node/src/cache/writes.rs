@@ -112,11 +112,11 @@ impl LocalCache {
 
     fn out_of_memory(&self, store: &Store, size: usize) -> Reply {
         let (name, memory_bytes_max) = (self.name(), store.memory_bytes_max());
-        let (budget, eviction) = match self.origin {
-            Origin::Configuration { .. } => {
-                ("keyspaces.cache.memory_max", "keyspaces.cache.eviction")
-            }
-            Origin::Catalog { .. } => ("--memory-max", "--eviction"),
+        let is_configured = matches!(self.origin, Origin::Configuration { .. })
+            && self.context.settings().altered(self.number) == Default::default();
+        let (budget, eviction) = match is_configured {
+            true => ("keyspaces.cache.memory_max".to_owned(), "keyspaces.cache.eviction"),
+            false => (format!("evenkeel keyspace alter {name} --memory-max"), "--eviction"),
         };
         match store.eviction() {
             // The message starts with the Redis text, which clients match on.

@@ -99,6 +99,8 @@ pub struct StartOptions {
     pub without_rebalancer: bool,
     /// The order that this node keeps between the pipelined reads and writes of a connection.
     pub pipeline_ordering: PipelineOrdering,
+    /// The default TTLs of `default` and `cache` in milliseconds, or 0 for none.
+    pub default_ttls_ms: [u64; 2],
 }
 
 /// Which pipelined reads and writes of a connection wait for each other.

@@ -102,19 +102,14 @@ impl<'v, 'a> Evaluation<'v, 'a> {
         }
     }
 
-    /// Converts `deadline` to Unix milliseconds. A relative TTL is shortened by the keyspace's
-    /// jitter. The amount is derived from the key and the current time, so that keys written
-    /// together do not expire together.
+    /// Converts `deadline` to Unix milliseconds. A relative TTL is shortened by the keyspace's jitter.
     pub(crate) fn at_ms(&self, key: &[u8], deadline: Deadline) -> u64 {
         let at_ms = deadline.at_ms(self.now_ms);
-        let percent = u64::from(self.view.ttl_jitter_percent());
-        let ttl_ms = at_ms.saturating_sub(self.now_ms);
-        if percent == 0 || ttl_ms == 0 || matches!(deadline, Deadline::AtMs(_)) {
+        if at_ms <= self.now_ms || matches!(deadline, Deadline::AtMs(_)) {
             return at_ms;
         }
-        let jitter_max_ms = u128::from(ttl_ms) * u128::from(percent) / 100;
-        let jitter_ms = (u128::from(digest(self.now_ms, key)) * (jitter_max_ms + 1)) >> 64;
-        at_ms - jitter_ms as u64
+        self.now_ms
+            + with_jitter(at_ms - self.now_ms, self.view.ttl_jitter_percent(), key, self.now_ms)
     }
 
     /// Returns the expiry time of a key that is written without a TTL, or 0 for no expiry.
@@ -235,4 +230,14 @@ pub(crate) fn basic_type(value_type: ValueType) -> ValueType {
 
 pub(crate) fn rejected<'a>(text: impl Into<Cow<'static, str>>) -> EvalError<'a> {
     EvalError::Rejected(text.into())
+}
+
+/// Shortens a TTL by up to `percent`. The amount is derived from the key and the time, so that keys written
+/// together do not expire together.
+pub(crate) fn with_jitter(ttl_ms: u64, percent: u8, key: &[u8], now_ms: u64) -> u64 {
+    if percent == 0 {
+        return ttl_ms;
+    }
+    let jitter_max_ms = u128::from(ttl_ms) * u128::from(percent) / 100;
+    ttl_ms - ((u128::from(digest(now_ms, key)) * (jitter_max_ms + 1)) >> 64) as u64
 }

@@ -16,7 +16,7 @@ use evenkeel_wire::peer::messages::Forward;
 use prost::Message as _;
 
 use crate::config::ClusterMode;
-use crate::context::NodeContext;
+use crate::context::{DEFAULT_ID, NodeContext};
 use crate::diagnostics::conditions::{Condition, ConditionKind, Finding};
 use crate::diagnostics::recent::RecentEvents;
 use crate::health::peer_health::Report;
@@ -24,7 +24,6 @@ use crate::health::{
     LeaderReports, PeerHealth, REPORT_AGE_US_MAX, Summaries, configured_hosts, next_report_us,
 };
 use crate::placement::Placement;
-use crate::storage::Storage;
 use crate::transport::{NodeMessage, Peers};
 
 /// The names of the pairs that are not settings. Part of the wire format.
@@ -44,7 +43,6 @@ type Setting = (&'static str, String);
 #[derive(evenkeel_derive::Tables)]
 pub(crate) struct SettingsReports {
     context: Rc<NodeContext>,
-    storage: Rc<Storage>,
     peers: Rc<Peers>,
     placement: Rc<Placement>,
     leaders: Rc<LeaderReports>,
@@ -63,7 +61,6 @@ pub(crate) struct SettingsReports {
 impl SettingsReports {
     pub(crate) fn new(
         context: &Rc<NodeContext>,
-        storage: &Rc<Storage>,
         peers: &Rc<Peers>,
         placement: &Rc<Placement>,
         leaders: &Rc<LeaderReports>,
@@ -72,7 +69,6 @@ impl SettingsReports {
     ) -> Rc<SettingsReports> {
         Rc::new(SettingsReports {
             context: Rc::clone(context),
-            storage: Rc::clone(storage),
             peers: Rc::clone(peers),
             placement: Rc::clone(placement),
             leaders: Rc::clone(leaders),
@@ -156,14 +152,15 @@ impl SettingsReports {
             ClusterMode::Redirect => "redirect",
         };
         let staleness_ms = config.replica_staleness_max.as_millis();
-        let jitter_percent = config.default_ttl_jitter_percent;
+        let default = self.context.settings().of(DEFAULT_ID);
         let own = [
             ("cluster.mode", mode.to_owned()),
             ("cluster.request_timeout_ms", config.request_timeout.as_millis().to_string()),
             ("cluster.replica_staleness_ms_max", staleness_ms.to_string()),
-            ("keyspaces.default.memory_max", self.storage.store().memory_bytes_max().to_string()),
+            ("keyspaces.default.memory_max", default.memory_bytes_max.to_string()),
             ("keyspaces.default.ordered", config.default_ordered.to_string()),
-            ("keyspaces.default.ttl_jitter_percent", jitter_percent.to_string()),
+            ("keyspaces.default.ttl_jitter_percent", default.ttls.jitter_percent.to_string()),
+            ("keyspaces.default.default_ttl", format!("{}ms", default.ttls.default_ms)),
         ];
         own.into_iter().chain(self.security.borrow().iter().cloned()).collect()
     }

@@ -10,7 +10,7 @@ use crate::diagnostics::conditions::{ConditionKind, Finding};
 use crate::maintenance::Scrubber;
 use crate::recovery::LogRepair;
 use crate::replication::Groups;
-use crate::storage::{Quota, Storage, budget_setting};
+use crate::storage::{Quota, Storage};
 
 /// A condition lasts at least this long after a refused write. Near a limit, the node alternates
 /// between accepting and refusing writes, and that is one condition.
@@ -108,7 +108,7 @@ impl StorageChecks {
                  bytes of {max} ({}); delete keys, or raise the limit",
                 self.context.config().name,
                 self.context.keyspace_name(keyspace),
-                budget_setting(keyspace),
+                self.context.budget_setting(keyspace),
             );
             Finding::new(ConditionKind::MemoryFull, message).immediate()
         })

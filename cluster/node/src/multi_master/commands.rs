@@ -24,7 +24,7 @@ use super::{
 use crate::api::Execution;
 use crate::command::Invocation;
 use crate::command::properties::{CHANGES_TTL, CONDITIONAL, DELETES, MULTI_MASTER, OVERWRITES};
-use crate::context::PLACEMENT_GROUP;
+use crate::context::{PLACEMENT_GROUP, TtlSettings};
 use crate::evaluation::{Done, REPLY_SIZE_MAX, Seen, Update, View};
 use crate::pipeline::{Caller, Entry, Kind, PipelineOrder};
 
@@ -34,7 +34,7 @@ const WINDOW: usize = 128;
 /// The versions of a command's keys.
 pub(super) struct Versions {
     pub(super) by_key: BTreeMap<Bytes, VersionSet>,
-    pub(super) default_ttl_ms: u64,
+    pub(super) ttls: TtlSettings,
 }
 
 impl View for Versions {
@@ -51,8 +51,12 @@ impl View for Versions {
         }
     }
 
+    fn ttl_jitter_percent(&self) -> u8 {
+        self.ttls.jitter_percent
+    }
+
     fn default_ttl_ms(&self) -> u64 {
-        self.default_ttl_ms
+        self.ttls.default_ms
     }
 }
 
@@ -154,8 +158,8 @@ impl MultiMaster {
         }))
     }
 
-    pub(super) fn default_ttl_ms(&self, keyspace: KeyspaceId) -> u64 {
-        self.placement.map().catalog().get(keyspace).map_or(0, |it| it.default_ttl_ms)
+    pub(super) fn ttls(&self, keyspace: KeyspaceId) -> TtlSettings {
+        self.context.settings().of(keyspace).ttls
     }
 
     pub(super) async fn run(
@@ -165,8 +169,8 @@ impl MultiMaster {
     ) -> Result<Reply> {
         command.keys().try_for_each(|key| check(key, 0))?;
         let (is_blind, is_replaced) = (command.has(OVERWRITES), command.has(OVERWRITES | DELETES));
-        let default_ttl_ms = self.default_ttl_ms(call.keyspace);
-        let mut view = Versions { by_key: BTreeMap::new(), default_ttl_ms };
+        let ttls = self.ttls(call.keyspace);
+        let mut view = Versions { by_key: BTreeMap::new(), ttls };
         if !(is_blind && call.level == Consistency::One) {
             let keeps_values = command.returns_values() || command.keys().count() == 1;
             view.by_key = self.read_all(call, command, is_replaced, keeps_values).await?;

@@ -45,8 +45,12 @@ impl View for Progress {
         }
     }
 
+    fn ttl_jitter_percent(&self) -> u8 {
+        self.stored.ttls.jitter_percent
+    }
+
     fn default_ttl_ms(&self) -> u64 {
-        self.stored.default_ttl_ms
+        self.stored.ttls.default_ms
     }
 }
 
@@ -80,8 +84,8 @@ impl MultiMaster {
     ) -> Result<Reply> {
         check(key, 0)?;
         let versions = Rc::clone(self).read(call, key.clone(), false).await?;
-        let (default_ttl_ms, now_ms) = (self.default_ttl_ms(call.keyspace), self.now_ms());
-        let stored = Versions { by_key: [(key.clone(), versions.clone())].into(), default_ttl_ms };
+        let (ttls, now_ms) = (self.ttls(call.keyspace), self.now_ms());
+        let stored = Versions { by_key: [(key.clone(), versions.clone())].into(), ttls };
         let mut progress = Progress { stored, written: None };
         let (mut replies, mut size, mut hits) = (Vec::new(), 0, Vec::new());
         for command in statements.iter().filter_map(Statement::command) {

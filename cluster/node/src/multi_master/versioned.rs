@@ -17,6 +17,7 @@ use super::commands::check;
 use super::coordinator::Call;
 use super::{MultiMaster, Result, encode_vector, stable_hash};
 use crate::api::{Execution, VersionedCommand, VersionedExpiry};
+use crate::evaluation::with_jitter;
 use crate::pipeline::{Kind, PipelineOrder, Slots};
 
 /// The context of a client that has read nothing.
@@ -62,11 +63,13 @@ impl MultiMaster {
                 ErrorKind::Rejected
                     .error("invalid context: use one that VGET returned for this key, or `-`")
             })?;
-            let expires_at_ms = match (expiry, this.default_ttl_ms(keyspace)) {
+            let ttls = this.ttls(keyspace);
+            let expires_at_ms = match (expiry, ttls.default_ms) {
                 (Some(VersionedExpiry::AtMs(ms)), _) => ms.max(1),
                 (None, ms) if ms == 0 || is_restore => 0,
                 (Some(VersionedExpiry::InMs(ms)), _) | (None, ms) => {
-                    this.now_ms().saturating_add(ms)
+                    let now_ms = this.now_ms();
+                    now_ms.saturating_add(with_jitter(ms, ttls.jitter_percent, &key, now_ms))
                 }
             };
             let expires_at_ms = if value.is_some() { expires_at_ms } else { 0 };

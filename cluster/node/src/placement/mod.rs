@@ -70,7 +70,7 @@ impl Placement {
         bootstrap_map: PlacementMap,
         is_initial_member: bool,
     ) -> Rc<Placement> {
-        context.set_cluster_version(map.catalog().version());
+        context.follow_catalog(map.catalog());
         Rc::new(Placement {
             context: Rc::clone(context),
             peers: Rc::clone(peers),
@@ -175,7 +175,7 @@ impl Placement {
 
     fn announce(&self, map: &PlacementMap) {
         ProtocolEvent::MapChanged(map).emit();
-        self.context.set_cluster_version(map.catalog().version());
+        self.context.follow_catalog(map.catalog());
         self.peers.update(map);
         self.routes.update(map);
         self.changed.notify_one();

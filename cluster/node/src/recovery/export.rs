@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use evenkeel_core::consensus::ReplicaId;
 use evenkeel_core::placement::PlacementMap;
+use evenkeel_core::placement::catalog::built_in::AlteredSettings;
 use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, Mode};
 use evenkeel_engine::batch::{Batch, Operation};
 use evenkeel_engine::disk::Disk;
@@ -155,6 +156,12 @@ impl Export {
     /// durable keyspace has keys in the log.
     pub fn keyspaces(&self) -> Vec<KeyspaceEntry> {
         self.map.iter().flat_map(|map| map.catalog().client_keyspaces()).cloned().collect()
+    }
+
+    /// Returns the altered settings of the built-in keyspaces, by number.
+    #[doc(hidden)]
+    pub fn built_in(&self) -> [AlteredSettings; 2] {
+        self.map.as_ref().map(|map| map.catalog().built_in().clone()).unwrap_or_default()
     }
 
     /// Returns the id of the system keyspace, if the cluster has one. It has one shard.

@@ -14,7 +14,7 @@ use evenkeel_wire::reply::Reply;
 
 pub(super) use self::entries::{Entries, encode};
 use crate::command::OwnedInvocation;
-use crate::context::{DEFAULT_ID, Feature, NodeContext, ScriptClock, keyspace_of, shard_of};
+use crate::context::{Feature, NodeContext, ScriptClock, keyspace_of, shard_of};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::observe::{Fact, observe};
 use crate::encoding::bounds::Bounds;
@@ -147,10 +147,8 @@ impl Evaluator {
         let store = self.storage.store_of(group.number);
         let overlay = request.request_id.is_some().then_some(group.proposals.overlay());
         let view = GroupView::new(&store, overlay, fetched);
-        let view = match keyspace_of(group.number) {
-            DEFAULT_ID => view.with_ttl_jitter(self.context.config().default_ttl_jitter_percent),
-            keyspace => view.with_default_ttl(self.context.default_ttl_ms(keyspace)),
-        };
+        let view =
+            view.with_ttls(self.context.settings().ttls_in_groups(keyspace_of(group.number)));
 
         let bounds = group.bounds(&self.context);
         let view = view

@@ -74,10 +74,8 @@ impl PaxosKeyspaces {
         for open in self.context.keyspaces() {
             let Some(entry) = map.catalog().get(open.keyspace) else { continue };
             self.context.set_keyspace(entry, open);
-            if !open.are_ranges() {
-                self.storage.stores().get_mut(entry.id).resize(entry.memory_bytes_max);
-            }
         }
+        self.storage.apply_settings();
     }
 
     /// Opens the keyspaces that log corruption may have erased. A checkpoint must not record that
@@ -132,7 +130,7 @@ impl PaxosKeyspaces {
             }
             record.append(&self.storage, PLACEMENT_GROUP);
             self.context.set_keyspace(entry, opened.shards);
-            self.storage.stores().insert(opened.shards.store(), opened.new_store());
+            self.storage.add_store(entry, opened.shards.store(), opened.new_store());
             opened
                 .shards
                 .groups()

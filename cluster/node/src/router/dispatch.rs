@@ -242,15 +242,10 @@ impl Router {
         let owned = || command.into_owned();
         let one = |group| Job::One(Request::new(group, Task::Command(owned())));
         match command.over_all_keys() {
-            Some(AllKeys::KeyRange(_)) if shards.are_ranges() => Ok(Job::Range(shards, owned())),
-            Some(AllKeys::KeyRange(_)) if shards.keyspace != DEFAULT_ID => Err(ErrorKind::Rejected
-                .reply(
-                    "KEYRANGE needs an ordered index, which only `default` and `cache` can have, \
-                     or a keyspace with the range partitioner",
-                )),
-            Some(AllKeys::KeyRange(_)) if self.context.config().default_ordered => {
-                Ok(Job::Range(shards, owned()))
-            }
+            Some(AllKeys::KeyRange(_)) if self.context.settings().of(shards.keyspace).is_ordered => Ok(Job::Range(shards, owned())),
+ Some(AllKeys::KeyRange(_)) if shards.keyspace != DEFAULT_ID => Err(ErrorKind::Rejected.reply(
+                    "KEYRANGE needs an ordered index: create the keyspace with `--ordered`, or with \
+                     the range partitioner")),
             Some(AllKeys::KeyRange(_)) => {
                 Err(no_ordered_index_error(KEYSPACE_DEFAULT, &self.context.config().name))
             }

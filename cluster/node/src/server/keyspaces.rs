@@ -6,14 +6,16 @@ use evenkeel_core::placement::VOTER_COUNT_WANTED;
 use evenkeel_core::placement::catalog::{KeyspaceEntry, Partitioner, Shard, ShardId};
 use evenkeel_engine::store::Store;
 use evenkeel_wire::error::{ErrorKind, RequestError};
+use evenkeel_wire::reply::Reply;
 use futures_util::future::join_all;
 
 use crate::api::{
-    KEYSPACE_CACHE, KEYSPACE_DEFAULT, KEYSPACE_NAMES, KeyspaceChange, KeyspaceInfo, KeyspaceShard,
-    KeyspaceStatus, Mode, RangeInfo, ShardState, SnapshotBegun,
+    KEYSPACE_CACHE, KEYSPACE_DEFAULT, KEYSPACE_NAMES, KeyspaceChange, KeyspaceInfo,
+    KeyspaceOptions, KeyspaceShard, KeyspaceStatus, Mode, PipelineOrder, RangeInfo, ShardState,
+    SnapshotBegun,
 };
 use crate::command::unknown_keyspace_error;
-use crate::context::{Shards, eviction_of};
+use crate::context::{KeyspaceSettings, Shards};
 use crate::diagnostics::counters::quantiles;
 use crate::placement::Route;
 use crate::server::Node;
@@ -46,10 +48,14 @@ impl Node {
 
     /// Returns whether a keyspace has an ordered index on this node, which `KEYRANGE` needs.
     pub fn is_ordered(&self, number: u8) -> bool {
-        let config = self.context.config();
-        (number == KEYSPACE_DEFAULT && config.default_ordered)
-            || (number == KEYSPACE_CACHE && config.cache_ordered)
-            || matches!(self.placement.route(number), Some(Route::Consensus(it)) if it.are_ranges())
+        let settings = self.context.settings();
+        match self.placement.route(number) {
+            Some(Route::Consensus(Shards { keyspace, .. }) | Route::Local(keyspace)) => {
+                settings.of(keyspace).is_ordered
+            }
+            Some(Route::Cache) => settings.built_in(number).is_ordered,
+            Some(Route::PrimaryReplica(_) | Route::MultiMaster(_)) | None => false,
+        }
     }
 
     /// Returns the number of the keyspace with this name.
@@ -63,12 +69,17 @@ impl Node {
     /// number of shards.
     pub fn keyspaces(&self) -> Vec<KeyspaceInfo> {
         let [default, cache] = self.built_in_statuses();
+        let settings = self.context.settings();
+        let built_in = |number, mode, status| KeyspaceInfo {
+            altered: settings.altered(number),
+            ..describe(number, mode, status, settings.built_in(number))
+        };
         let default = KeyspaceInfo {
             replicas: VOTER_COUNT_WANTED as u8,
             shards: self.consensus_shards(self.context.default_shards()),
-            ..KeyspaceInfo::new(KEYSPACE_DEFAULT, Mode::Paxos, default)
+            ..built_in(KEYSPACE_DEFAULT, Mode::Paxos, default)
         };
-        let mut keyspaces = vec![default, KeyspaceInfo::new(KEYSPACE_CACHE, Mode::Local, cache)];
+        let mut keyspaces = vec![default, built_in(KEYSPACE_CACHE, Mode::Local, cache)];
         let map = self.placement.map();
         keyspaces
             .extend(map.catalog().client_keyspaces().map(|entry| self.describe_keyspace(entry)));
@@ -85,6 +96,24 @@ impl Node {
         change: KeyspaceChange,
     ) -> Result<(), RequestError> {
         self.admin.change_keyspace(&change).await
+    }
+
+    /// Gives `shared` its declared settings if it still has those with which a cluster starts. If a fixed
+    /// setting differs and it has no keys, drops it, so that the caller can create it.
+    ///
+    /// # Errors
+    /// The same as for `change_keyspace`.
+    #[doc(hidden)]
+    pub async fn declare_shared(
+        self: &Rc<Node>,
+        mode: Mode,
+        options: &KeyspaceOptions,
+    ) -> Result<(), RequestError> {
+        let is_empty = async |number: u8| {
+            let count = self.parse_and_invoke(number, &[b"DBSIZE"], &PipelineOrder::default());
+            Ok(count.reply().await.into_result()? == Reply::Integer(0))
+        };
+        self.admin.declare_shared(mode, options, is_empty).await
     }
 
     /// Returns the state of every shard of a Paxos keyspace, as reported by its leader.
@@ -193,23 +222,18 @@ impl Node {
                 keyspace_status(&entry.name, &self.memory_keyspace(entry.id).store()),
             ),
         };
-        // The store may not be open yet, or may not have the latest settings.
-        let (bytes_max, eviction) = (entry.memory_bytes_max, eviction_of(entry).name());
+
         KeyspaceInfo {
             id: Some(entry.id.0),
             replicas: entry.replicas,
-            default_ttl_ms: entry.default_ttl_ms,
+
             acks: (entry.mode == Mode::PrimaryReplica).then_some(entry.acks),
             conflicts: (entry.mode == Mode::MultiMaster).then_some(entry.conflicts),
             consistency: (entry.mode == Mode::MultiMaster).then_some(entry.consistency),
             partitioner: (entry.mode != Mode::Local).then_some(entry.partitioner),
             split_size: (entry.partitioner == Partitioner::Range).then_some(entry.split_size),
             shards,
-            ..KeyspaceInfo::new(
-                entry.number,
-                entry.mode,
-                KeyspaceStatus { bytes_max, eviction, ..status },
-            )
+            ..describe(entry.number, entry.mode, status, KeyspaceSettings::of(entry))
         }
     }
 
@@ -255,6 +279,23 @@ impl Node {
             replicas: self.placement.names(&shard.replicas.voters),
             in_sync: primary.map_or(Vec::new(), |it| self.placement.names(&it.in_sync.voters)),
         }
+    }
+}
+
+fn describe(
+    number: u8,
+    mode: Mode,
+    mut status: KeyspaceStatus,
+    settings: KeyspaceSettings,
+) -> KeyspaceInfo {
+    // The store may not be open yet, or may not have the latest settings.
+    status.bytes_max = settings.memory_bytes_max;
+    status.eviction = settings.eviction.name();
+    KeyspaceInfo {
+        default_ttl_ms: settings.ttls.default_ms,
+        ttl_jitter_percent: settings.ttls.jitter_percent,
+        is_ordered: settings.is_ordered,
+        ..KeyspaceInfo::new(number, mode, status)
     }
 }
 

@@ -112,6 +112,9 @@ impl Node {
         let damaged = std::mem::take(&mut startup_state.damaged);
         let node = assemble(config, startup_state, store, &security, options.profile);
         node.context.set_pipeline_ordering(options.pipeline_ordering);
+        for (number, ms) in (0..).zip(options.default_ttls_ms) {
+            node.context.settings().configure(number, |settings| settings.ttls.default_ms = ms);
+        }
         if node.storage.engine().free_space() != u64::MAX {
             // The usable free space is unknown until all shards are loaded.
             node.loader.load_all_before_start().await;

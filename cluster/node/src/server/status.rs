@@ -8,6 +8,7 @@ use evenkeel_engine::store::Store;
 use evenkeel_runtime as runtime;
 use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
+use futures_util::FutureExt;
 use smallvec::{SmallVec, smallvec};
 
 use crate::api::{
@@ -289,14 +290,19 @@ impl Node {
         let node = Rc::clone(self);
         let route = self.placement.route(keyspace);
         if let Some(Route::MultiMaster(id)) = route {
-            return Execution::Pending(Box::pin(async move {
+            let mut reply = Box::pin(async move {
                 match node.multi_master.keys_in_slot(id, slot).await {
                     Ok(keys) => {
                         Reply::Array(keys.into_iter().take(limit).map(Reply::Bulk).collect())
                     }
                     Err(error) => error.into(),
                 }
-            }));
+            });
+            // `MULTI` accepts the command only if it needs no disk.
+            return reply
+                .as_mut()
+                .now_or_never()
+                .map_or(Execution::Pending(reply), Execution::Done);
         }
         let list = move |store: &Store| {
             Vec::from_iter(
@@ -340,12 +346,14 @@ impl Node {
     }
 
     /// Sets the memory budget of a built-in keyspace, in bytes. A periodic task evicts the excess.
-    /// The budgets of other keyspaces are in the placement map.
+    /// A budget in the placement map takes precedence, and all other keyspaces have one.
     pub fn set_memory_budget(&self, keyspace: u8, bytes: u64) {
-        match keyspace {
-            KEYSPACE_DEFAULT => self.storage.store_mut().resize(bytes),
-            KEYSPACE_CACHE => self.cache.store_mut().resize(bytes),
-            _ => (),
+        if matches!(keyspace, KEYSPACE_DEFAULT | KEYSPACE_CACHE) {
+            self.context
+                .settings()
+                .configure(keyspace, |settings| settings.memory_bytes_max = bytes);
+            self.storage.apply_settings();
+            self.cache.apply_settings();
         }
     }
 

@@ -60,11 +60,9 @@ pub(super) fn assemble(
     let loading = Loading::new(shards.collect());
     let storage = Storage::new(&context, engine, store, loading);
     for (id, (shards, store)) in keyspace_stores {
-        context.set_keyspace(
-            map.catalog().get(id.keyspace).expect("replay discards dropped keyspaces"),
-            shards,
-        );
-        storage.stores().insert(id, store);
+        let entry = map.catalog().get(id.keyspace).expect("replay discards dropped keyspaces");
+        context.set_keyspace(entry, shards);
+        storage.add_store(entry, id, store);
     }
     let quota = Quota::new(&context, &storage);
     let spill = KeySpill::new(&context, &storage);
@@ -73,11 +71,12 @@ pub(super) fn assemble(
     let gossip = Gossip::new(&peers);
     let placement =
         Placement::new(&context, &peers, &gossip, map, bootstrap_map, is_initial_member);
+    storage.apply_settings();
     let members = KnownMembers::new(&context, &storage, &peers, known_members);
     let broker = Broker::new(&context, &peers, &placement);
     let feed = ChangeFeed::new(&broker);
     let cache = LocalCache::new(&context, &feed);
-    let memory_keyspaces = MemoryKeyspaces::new(&context, &placement, &feed);
+    let memory_keyspaces = MemoryKeyspaces::new(&context, &placement, &feed, &cache);
     let groups = restore_groups(&context, &storage, &placement, &mut recovered);
     let forwarder = Forwarder::new(&peers);
     let groups = Groups::new(
@@ -168,7 +167,6 @@ pub(super) fn assemble(
     let peer_health = PeerHealth::new(&groups);
     let settings_reports = SettingsReports::new(
         &context,
-        &storage,
         &peers,
         &placement,
         &leader_reports,

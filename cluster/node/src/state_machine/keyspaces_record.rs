@@ -12,7 +12,7 @@
 use evenkeel_core::placement::catalog::{KeyspaceEntry, KeyspaceId, SHARD_COUNT_MAX};
 use evenkeel_engine::store::{Eviction, Store};
 
-use crate::context::{DEFAULT_ID, Shards, eviction_of};
+use crate::context::{DEFAULT_ID, KeyspaceSettings, Shards};
 use crate::encoding::Reader;
 use crate::encoding::entry::put_bytes;
 use crate::storage::new_store;
@@ -54,7 +54,7 @@ impl OpenedKeyspace {
         entry: &KeyspaceEntry,
         start: Start,
     ) -> impl Iterator<Item = OpenedKeyspace> + use<> {
-        let (all, eviction) = (Shards::of(entry), eviction_of(entry));
+        let (all, eviction) = (Shards::of(entry), KeyspaceSettings::of(entry).eviction);
         let memory_bytes_max = entry.memory_bytes_max / all.by_store().count() as u64;
         all.by_store().map(move |shards| OpenedKeyspace {
             shards,

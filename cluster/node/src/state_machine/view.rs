@@ -14,6 +14,7 @@ use evenkeel_engine::ValueType;
 use evenkeel_engine::store::{Found, Rank, Store, Value};
 
 use crate::command::Invocation;
+use crate::context::TtlSettings;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::evaluation::{Chunking, Seen, View};
 use crate::state_machine::machine::{ABSENT, DeleteWatermarks, watch_token};
@@ -64,8 +65,7 @@ pub(crate) struct GroupView<'a> {
     saw_collection: Cell<bool>,
     chunking: Chunking,
     seed_count: Cell<u64>,
-    ttl_jitter_percent: u8,
-    default_ttl_ms: u64,
+    ttls: TtlSettings,
     /// The group's current time.
     now_ms: u64,
     /// The highest time in the applied entries.
@@ -98,8 +98,8 @@ impl<'a> GroupView<'a> {
             saw_collection: Cell::new(false),
             chunking: Chunking::default(),
             seed_count: Cell::new(0),
-            ttl_jitter_percent: 0,
-            default_ttl_ms: 0,
+
+            ttls: TtlSettings::default(),
             now_ms: 0,
             logged_ms: 0,
             unlogged_expiry: Cell::new(false),
@@ -107,14 +107,8 @@ impl<'a> GroupView<'a> {
         }
     }
 
-    /// Shortens TTLs by up to this percentage.
-    pub(crate) fn with_ttl_jitter(self, ttl_jitter_percent: u8) -> GroupView<'a> {
-        GroupView { ttl_jitter_percent, ..self }
-    }
-
-    /// Sets the TTL of keys that are written without one.
-    pub(crate) fn with_default_ttl(self, default_ttl_ms: u64) -> GroupView<'a> {
-        GroupView { default_ttl_ms, ..self }
+    pub(crate) fn with_ttls(self, ttls: TtlSettings) -> GroupView<'a> {
+        GroupView { ttls, ..self }
     }
 
     pub(crate) fn with_chunking(self, chunking: Chunking) -> GroupView<'a> {
@@ -235,11 +229,11 @@ impl<'a> GroupView<'a> {
 
 impl View for GroupView<'_> {
     fn ttl_jitter_percent(&self) -> u8 {
-        self.ttl_jitter_percent
+        self.ttls.jitter_percent
     }
 
     fn default_ttl_ms(&self) -> u64 {
-        self.default_ttl_ms
+        self.ttls.default_ms
     }
 
     fn get(&self, key: &[u8]) -> Seen<'_> {

@@ -22,6 +22,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use evenkeel_core::consensus::{LogIndex, Micros};
+use evenkeel_core::placement::catalog::KeyspaceEntry;
 use evenkeel_engine::limits::PENDING_SIZE_MAX;
 use evenkeel_engine::store::{Store, StoreSet};
 use evenkeel_engine::{
@@ -35,12 +36,12 @@ use self::damage::Damage;
 use self::read::ReadSender;
 use self::uncommitted::Uncommitted;
 use crate::api::{LatencyHistogram, NodeStatus};
-use crate::context::{DEFAULT_ID, NodeContext, now};
+use crate::context::{DEFAULT_ID, NodeContext, StoreId, now};
 use crate::diagnostics::counters::{Throttle, quantiles};
 
 pub(crate) use self::key_spill::{Hold, KeySpill, RETRY_COUNT_MAX, RETRY_PAUSE};
 pub(crate) use self::loading::Loading;
-pub(crate) use self::quota::{Quota, WriteRefusal, budget_setting};
+pub(crate) use self::quota::{Quota, WriteRefusal};
 pub(crate) use self::read::{PendingRead, payload, value_in};
 pub(crate) use self::stores::{Stores, new_store};
 
@@ -165,6 +166,7 @@ impl Storage {
         self.stores.get(DEFAULT_ID)
     }
 
+    #[cfg(test)]
     pub(crate) fn store_mut(&self) -> RefMut<'_, Store> {
         self.stores.get_mut(DEFAULT_ID)
     }
@@ -176,6 +178,26 @@ impl Storage {
 
     pub(crate) fn store_of_mut(&self, group: u32) -> RefMut<'_, Store> {
         self.stores.get_mut(self.stores.id_of(group))
+    }
+
+    /// Adds the store of a keyspace or of one of its ranges.
+    pub(crate) fn add_store(&self, entry: &KeyspaceEntry, id: StoreId, mut store: Store) {
+        if entry.is_ordered {
+            store.build_ordered_index();
+        }
+        self.stores.insert(id, store);
+    }
+
+    /// Gives each store the current settings of its keyspace.
+    pub(crate) fn apply_settings(&self) {
+        for id in self.stores.ids() {
+            let settings = self.context.settings().of(id.keyspace);
+            match id.range {
+                None => settings.apply_to(&mut self.stores.get_mut(id)),
+                // `share_range_budgets` divides the budget.
+                Some(_) => self.stores.get_mut(id).set_eviction(settings.eviction),
+            }
+        }
     }
 
     pub(crate) fn stores(&self) -> &Stores {

@@ -16,7 +16,7 @@ use evenkeel_wire::error::ErrorKind;
 use evenkeel_wire::reply::Reply;
 
 use crate::api::NodeStatus;
-use crate::context::{DEFAULT_ID, NodeContext};
+use crate::context::NodeContext;
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::diagnostics::counters::count;
 use crate::storage::Storage;
@@ -338,15 +338,7 @@ impl Quota {
              the limit, or delete keys",
             self.context.keyspace_name(keyspace),
             self.context.config().name,
-            budget_setting(keyspace),
+            self.context.budget_setting(keyspace),
         )))
-    }
-}
-
-/// Returns where an operator sets the memory budget of a keyspace.
-pub(crate) fn budget_setting(keyspace: KeyspaceId) -> &'static str {
-    match keyspace {
-        DEFAULT_ID => "`keyspaces.default.memory_max`",
-        _ => "`evenkeel keyspace alter --memory-max`",
     }
 }

@@ -15,8 +15,12 @@ impl Storage {
         for ranges in self.context.keyspaces().into_iter().filter(|it| it.are_ranges()) {
             let stores = || ranges.by_store().map(|it| self.stores.get_mut(it.store()));
             let excess = stores().map(|it| it.bytes_used().saturating_sub(it.enforced_bytes_max()));
-            let budget =
-                self.context.memory_bytes_max(ranges.keyspace).saturating_sub(excess.sum());
+            let budget = self
+                .context
+                .settings()
+                .of(ranges.keyspace)
+                .memory_bytes_max
+                .saturating_sub(excess.sum());
             let even = budget / EVEN_DIVISOR;
             let weight = |store: &Store| u128::from(store.ordered_data_bytes()) + 1;
             let total: u128 = stores().map(|it| weight(&it)).sum();
@@ -38,6 +42,9 @@ impl Storage {
         }
         let stores = shards.by_store().map(|it| self.stores.get(it.store()));
         let full = stores.filter(|it| it.enforced_bytes_max() < it.bytes_used());
-        (full.map(|it| it.bytes_used()).sum(), self.context.memory_bytes_max(keyspace))
+        (
+            full.map(|it| it.bytes_used()).sum(),
+            self.context.settings().of(keyspace).memory_bytes_max,
+        )
     }
 }

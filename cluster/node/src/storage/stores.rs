@@ -57,7 +57,7 @@ impl Stores {
         self.others.room() != 0
     }
 
-    pub(crate) fn insert(&self, id: StoreId, store: Store) {
+    pub(super) fn insert(&self, id: StoreId, store: Store) {
         self.others.insert(id, store);
     }
 

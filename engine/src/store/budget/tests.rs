@@ -119,3 +119,31 @@ fn a_put_beyond_the_addresses_removes_the_old_value() {
     assert!(!store.put_beyond_budget(0, &[0; 4], (b"new", crate::ValueType::STRING), 2, 0));
     assert_eq!((store.peek(0, &[0; 4]), store.len()), (None, 20));
 }
+
+#[test]
+fn a_change_of_the_policy_keeps_the_keys() {
+    for old in Eviction::ALL {
+        for new in EVICTING {
+            let mut store = filled(Tier::MemoryOnly, *old, 1_000, &[0; 20]);
+            store.resize(4 * LOW_BYTES);
+            store.set_eviction(new);
+            while store.shrink_step() {}
+            assert_eq!((store.len(), store.eviction()), (1_000, new));
+            (1_000..10_000).for_each(|number| put(&mut store, number, &[0; 20]));
+            assert!(
+                store.bytes_used() <= 4 * LOW_BYTES && 3_000 < store.len(),
+                "{old:?} to {new:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_store_that_begins_to_evict_above_its_budget_shrinks_in_steps() {
+    let mut store = filled(Tier::MemoryOnly, Eviction::None, KEY_COUNT, &[0; 20]);
+    store.set_memory_bytes_max(LOW_BYTES);
+    store.set_eviction(Eviction::Lru);
+    assert!(evictions(&mut store, |store| put(store, KEY_COUNT, &[0; 20])) < 300);
+    while store.shrink_step() {}
+    assert!(store.bytes_used() <= LOW_BYTES);
+}

@@ -51,7 +51,7 @@ pub struct Keyspace {
     pub shards: u16,
     /// The memory budget on each node, in bytes.
     pub memory_bytes_max: u64,
-    /// The eviction policy.
+    /// The eviction policy, followed by `+NAME=VALUE` for each further option.
     pub eviction: String,
     /// The TTL of a key that is written without one, in milliseconds, or 0 for none.
     pub default_ttl_ms: u64,
@@ -63,7 +63,7 @@ pub struct Keyspace {
     pub consistency: String,
 }
 
-/// The list of a backup's keyspaces, without the built-in ones.
+/// The list of a backup's keyspaces. A built-in one is listed only for its altered settings, without `has_keys`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Manifest {
     /// Unique id of the backup. Never 0.
@@ -100,6 +100,52 @@ impl Keyspace {
             self.shards = 1;
         }
         self
+    }
+
+    /// Returns the entry for the altered settings of a built-in keyspace, if it has any.
+    #[doc(hidden)]
+    pub fn built_in(
+        name: &str,
+        number: u8,
+        options: &[(impl AsRef<str>, String)],
+    ) -> Option<Keyspace> {
+        let mut keyspace = Keyspace { name: name.into(), number, ..Keyspace::default() };
+        for (option, value) in options {
+            keyspace.eviction.extend(["+", option.as_ref(), "=", value]);
+        }
+        (!options.is_empty()).then_some(keyspace)
+    }
+
+    /// Returns whether this is an entry from `built_in`.
+    #[doc(hidden)]
+    pub fn is_built_in(&self) -> bool {
+        self.replication.is_empty()
+    }
+
+    /// Adds these options unless they have their defaults, so that earlier releases can restore the
+    /// keyspace. Call it after `with_split_size`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_options(mut self, ttl_jitter_percent: u8, is_ordered: bool) -> Keyspace {
+        if ttl_jitter_percent != 0 {
+            self.eviction += &alloc::format!("+TTL-JITTER-PERCENT={ttl_jitter_percent}");
+        }
+        if is_ordered && self.split_size().is_none() {
+            self.eviction += "+ORDERED=yes";
+        }
+        self
+    }
+
+    /// Returns the eviction policy alone.
+    #[doc(hidden)]
+    pub fn policy(&self) -> &str {
+        self.eviction.split_once('+').map_or(&self.eviction, |(policy, _)| policy)
+    }
+
+    /// Returns the names and values of the further options.
+    #[doc(hidden)]
+    pub fn options(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.eviction.split('+').skip(1).filter_map(|option| option.split_once('='))
     }
 
     /// Returns the split size, which only the range partitioner has.

@@ -14,7 +14,7 @@
 
 use std::ops::Range;
 
-use super::draw_settings;
+use super::draw_all_settings;
 use crate::checkers::causality::CausalityChecker;
 use crate::checkers::last_writer::LastWriterChecker;
 use crate::environment::fault::Fault;
@@ -64,7 +64,7 @@ pub(super) fn missing_keyspace(world: &World) -> Option<(u8, &'static str)> {
 
 /// Returns the arguments of an `EVENKEEL KEYSPACE` command.
 pub(super) fn draw_change(world: &World, random: &mut Random) -> String {
-    let settings = draw_settings(world, Replication::MultiMaster, random);
+    let settings = draw_all_settings(world, Replication::MultiMaster, random);
     if let Some((number, name)) = missing_keyspace(world) {
         let replicas = world.hosts.len().min(3);
         return settings.with("CONFLICTS", name).with("REPLICAS", replicas).create(name, number);

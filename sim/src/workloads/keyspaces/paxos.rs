@@ -7,7 +7,7 @@ use std::ops::Range;
 
 use super::client::Client;
 use super::probe::{self, Probe};
-use super::{draw_settings, splits};
+use super::{draw_all_settings, splits};
 use crate::random::Random;
 use crate::scenarios::plan::{NamedWorkload, Replication};
 use crate::simulation::check_phase::SERVE_TIMEOUT;
@@ -41,7 +41,7 @@ impl Keyspaces {
     /// Returns the arguments of an `EVENKEEL KEYSPACE` command.
     pub(super) fn draw_change(&mut self, world: &World, random: &mut Random) -> String {
         let next = NUMBERS.start + self.created_count;
-        let mut settings = draw_settings(world, Replication::Paxos, random);
+        let mut settings = draw_all_settings(world, Replication::Paxos, random);
         if splits::is_enabled(world) {
             settings = settings.with_ranges(*random.pick(&[0, 1_024]), &splits::draw_key(random));
         }
@@ -56,6 +56,12 @@ impl Keyspaces {
         }
         match random.below(3) != 0 && is_paxos(next) {
             true => format!("DROP durable-{}", self.live.remove(index)),
+            false
+                if index == 1
+                    && let Some(change) = settings.alter_default() =>
+            {
+                change
+            }
             false => settings.alter(&format!("durable-{}", self.live[index])),
         }
     }

@@ -1,7 +1,7 @@
 //! The keyspaces of the `primary-replica` workload: `shared`, and at most one small keyspace in which
 //! keys are evicted.
 
-use super::{KEY_COUNT_MAX, draw_settings};
+use super::{KEY_COUNT_MAX, draw_all_settings};
 use crate::random::Random;
 use crate::scenarios::plan::Replication;
 use crate::simulation::World;
@@ -37,8 +37,8 @@ impl Keyspaces {
 
     /// Returns the arguments of an `EVENKEEL KEYSPACE` command.
     pub(super) fn draw_change(&mut self, world: &World, random: &mut Random) -> String {
-        let settings =
-            draw_settings(world, Replication::PrimaryReplica, random).with("MEMORY-MAX", 64 << 10);
+        let settings = draw_all_settings(world, Replication::PrimaryReplica, random)
+            .with("MEMORY-MAX", 64 << 10);
         let settings_of =
             |number| settings.with("ACKS", if is_async(world, number) { "async" } else { "sync" });
         if !self.has_small && self.created_count < u8::MAX - FIRST_SMALL {

@@ -76,7 +76,7 @@ fn record(row: &Row) {
     let _guard = FILE.lock().unwrap();
     if std::env::var_os("REWRITE").is_none() {
         // Bypasses the test runner's output capture.
-        let line = format!("outdated seed: {}\n", row.bug);
+        let line = format!("outdated seed; the new row is: {}\n", row.line());
         return std::io::stderr().write_all(line.as_bytes()).unwrap();
     }
     let update = |line: &str| match line.split(' ').next() == Some(&row.bug) {

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use evenkeel_node::api::keyspace_limits::{MEMORY_BYTES_DEFAULT, VOTER_COUNT_WANTED};
-use evenkeel_node::api::{KEYSPACE_NAMES, Mode, check_name};
+use evenkeel_node::api::{KEYSPACE_NAMES, Mode, SHARED_NAME, check_name};
 use serde::Serialize;
 use yaml_serde::{Mapping, Value};
 
@@ -28,6 +28,9 @@ impl Declared {
         }
         check_name(name).map_err(|error| ConfigError::Invalid(error.to_string()))?;
         let settings = self.0.entry(name.to_owned()).or_default();
+        if name == SHARED_NAME {
+            settings.replication.get_or_insert(Mode::PrimaryReplica);
+        }
         let text = Some(setting.value()).filter(|value| !value.is_null()).map(one_line);
         match key {
             "" if text.is_none() => (), // `check` asks for the mode.
@@ -61,9 +64,11 @@ impl Declared {
                     format!("`keyspaces.{name}.{key}` does not apply to a {mode} keyspace")
                 })?;
             }
-            let checked = settings
-                .options()
-                .check_partitioner(mode, settings.partitioner.unwrap_or_default());
+            let (options, partitioner) =
+                (settings.options(), settings.partitioner.unwrap_or_default());
+            let checked = options
+                .check_partitioner(mode, partitioner)
+                .and(options.check_order(mode, partitioner));
             checked
                 .map_err(|error| ConfigError::Invalid(format!("`keyspaces.{name}`: {error}")))?;
             if let Some(other) = settings.number.and_then(|number| numbers.insert(number, name)) {

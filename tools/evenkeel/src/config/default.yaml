@@ -6,7 +6,7 @@
 #   in the environment                   EVENKEEL_LOG_LEVEL=debug
 #   on the command line                  evenkeel serve --set log.level=debug
 # A size can have a unit (512 MiB, 1.5Gi, 512mb), and so can a duration (500ms, 5s, 24h).
-# The memory budgets of `default`, `cache` and the clients can also be a share, such as 40%, of the
+# The memory budgets of the keyspaces and the clients can also be a share, such as 40%, of the
 # machine's memory or the cgroup's limit.
 
 node:
@@ -102,6 +102,7 @@ cluster:
   replica_staleness_ms_max: 0
 
 keyspaces:
+  # A setting that `evenkeel keyspace alter` has changed takes precedence over this section.
   # SELECT 0: replicated and strongly consistent. A write is acknowledged once it is on the disks
   # of a majority of its replicas.
   default:
@@ -110,6 +111,8 @@ keyspaces:
     # Policy for evicting values from memory: fifo, lru, lfu, s3-fifo, auto (use the policy with the
     # best hit ratio) or none (when memory is full, new values are kept only on disk).
     eviction: s3-fifo
+    # TTL of keys that are written without one: seconds, a duration such as 12h, or none.
+    default_ttl: none
     # Shorten each TTL by up to this percentage (0 to 50), by a different amount for each key, so
     # that keys written together do not expire together. 0 disables jitter.
     ttl_jitter_percent: 0
@@ -124,6 +127,8 @@ keyspaces:
     # Eviction policy: fifo, lru, lfu, s3-fifo, auto (use the policy with the best hit ratio) or
     # none (reject writes when memory is full).
     eviction: s3-fifo
+    # See keyspaces.default.default_ttl.
+    default_ttl: none
     # See keyspaces.default.ttl_jitter_percent.
     ttl_jitter_percent: 0
     # See keyspaces.default.ordered.
@@ -136,6 +141,9 @@ keyspaces:
   # Any other name declares a keyspace. At startup the node creates it if the cluster lacks it, and
   # logs a warning if it exists with other settings. The keys are the options of `evenkeel keyspace
   # create`. Only `replication` is required, and no environment variable sets them.
+  # The distributed cache `shared` takes its settings from here until it has been altered:
+  # shared:
+  #   memory_max: 2 GiB
   # sessions:
   #   replication: primary-replica
   #   number: 3
@@ -145,6 +153,7 @@ keyspaces:
   #   memory_max: 256 MiB
   #   eviction: s3-fifo
   #   default_ttl: 12h
+  #   ttl_jitter_percent: 10
   #   acks: sync
   # carts:
   #   replication: multi-master

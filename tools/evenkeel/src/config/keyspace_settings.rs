@@ -7,17 +7,19 @@ use std::time::Duration;
 use clap::Args;
 use evenkeel_node::api::keyspace_limits::{
     DEFAULT_TTL_MS_MAX, MEMORY_BYTES_MIN, NUMBER_MIN, SHARD_COUNT_MAX, SPLIT_KEY_SIZE_MAX,
-    SPLIT_SIZE_MIN, VOTER_COUNT_MAX,
+    SPLIT_SIZE_MIN, TTL_JITTER_PERCENT_MAX, VOTER_COUNT_MAX,
 };
 use evenkeel_node::api::{
     Acks, CatalogError, Conflicts, Consistency, KeyspaceInfo, KeyspaceOptions, Mode, Partitioner,
 };
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use crate::config::eviction_policy;
+use crate::config::value::{self, Lenient};
 use crate::input::{self, ByteSize, MILLISECONDS};
 
 /// The names of the settings in the configuration file.
-pub(crate) const KEYS: [&str; 13] = [
+pub(crate) const KEYS: [&str; 15] = [
     "replication",
     "number",
     "replicas",
@@ -31,6 +33,8 @@ pub(crate) const KEYS: [&str; 13] = [
     "partitioner",
     "split_size",
     "split_at",
+    "ttl_jitter_percent",
+    "ordered",
 ];
 
 /// The settings that are given. The others have their default, or keep their value.
@@ -55,9 +59,9 @@ pub(crate) struct Settings {
     /// With the range partitioner, the keys at which further ranges begin. At most 63.
     #[arg(long, value_name = "KEY,…", value_delimiter = ',', value_parser = split_key)]
     pub split_at: Vec<String>,
-    /// Eviction policy: fifo, lru, lfu, s3-fifo, auto or none. Defaults to s3-fifo.
-    #[arg(long, value_name = "POLICY", value_parser = eviction_policy)]
-    pub eviction: Option<String>,
+    /// Keep an ordered index of the keys for KEYRANGE, in a paxos, raft or local keyspace.
+    #[arg(long, num_args = 0, default_missing_value = "true")]
+    pub ordered: Option<bool>,
     /// What a multi-master keyspace returns after concurrent writes: siblings (all of them, with
     /// VGET) or lww (the one with the latest timestamp). Defaults to siblings.
     #[arg(long, value_name = "siblings|lww", value_parser = choice::<Conflicts>)]
@@ -76,10 +80,16 @@ pub(crate) struct Alterable {
     /// Memory budget on each node, such as 1GiB. A new keyspace has 256 MiB.
     #[arg(long, value_name = "SIZE", value_parser = memory_max)]
     pub memory_max: Option<ByteSize>,
+    /// Eviction policy: fifo, lru, lfu, s3-fifo, auto or none. A new keyspace has s3-fifo.
+    #[arg(long, value_name = "POLICY", value_parser = eviction_policy)]
+    pub eviction: Option<String>,
     /// TTL of keys that are written without one: seconds, or a duration such as 12h. A new keyspace
     /// has 0, which means no TTL.
     #[arg(long, value_name = "DURATION", value_parser = default_ttl)]
     pub default_ttl: Option<Ttl>,
+    /// Shorten each relative TTL by up to this percentage, 0 to 50. A new keyspace has 0.
+    #[arg(long, value_name = "PERCENT", value_parser = ttl_jitter_percent)]
+    pub ttl_jitter_percent: Option<u8>,
     /// When a primary acknowledges a write: sync (once the in-sync replicas have it) or async (at
     /// once, so a failover can bring back an older value). A new keyspace has sync.
     #[arg(long, value_name = "sync|async", value_parser = choice::<Acks>)]
@@ -107,6 +117,18 @@ impl fmt::Display for Ttl {
     }
 }
 
+impl<'de> Deserialize<'de> for Ttl {
+    fn deserialize<D: Deserializer<'de>>(value: D) -> Result<Ttl, D::Error> {
+        default_ttl(&value::scalar(value)?).map_err(serde::de::Error::custom)
+    }
+}
+
+impl Serialize for Ttl {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.collect_str(self)
+    }
+}
+
 impl Settings {
     /// Returns the settings of an existing keyspace.
     pub(crate) fn of(keyspace: &KeyspaceInfo) -> Settings {
@@ -115,7 +137,7 @@ impl Settings {
             replication: Some(keyspace.mode),
             number: Some(keyspace.number),
             shards: has_shards.then_some(keyspace.shards.len() as u16),
-            eviction: Some(keyspace.status.eviction.to_owned()),
+            ordered: Some(keyspace.is_ordered),
             conflicts: keyspace.conflicts,
             partitioner: keyspace.partitioner,
             split_at: Vec::new(),
@@ -124,6 +146,8 @@ impl Settings {
                 replicas: has_shards.then_some(keyspace.replicas),
                 memory_max: Some(ByteSize(keyspace.status.bytes_max)),
                 default_ttl: Some(Ttl(keyspace.default_ttl_ms)),
+                eviction: Some(keyspace.status.eviction.to_owned()),
+                ttl_jitter_percent: Some(keyspace.ttl_jitter_percent),
                 acks: keyspace.acks,
                 consistency: keyspace.consistency,
             },
@@ -137,9 +161,13 @@ impl Settings {
             "replication" => self.replication = text.map(mode).transpose()?,
             "number" => self.number = text.map(number).transpose()?,
             "shards" => self.shards = text.map(shards).transpose()?,
-            "eviction" => self.eviction = text.map(eviction_policy).transpose()?,
+            "ordered" => self.ordered = text.map(boolean).transpose()?,
+            "ttl_jitter_percent" => {
+                alterable.ttl_jitter_percent = text.map(ttl_jitter_percent).transpose()?
+            }
+            "eviction" => alterable.eviction = text.map(eviction_policy).transpose()?,
             "replicas" => alterable.replicas = text.map(replicas).transpose()?,
-            "memory_max" => alterable.memory_max = text.map(memory_max).transpose()?,
+            "memory_max" => alterable.memory_max = text.map(memory_max_or_share).transpose()?,
             "default_ttl" => alterable.default_ttl = text.map(default_ttl).transpose()?,
             "acks" => alterable.acks = text.map(choice).transpose()?,
             "partitioner" => self.partitioner = text.map(choice).transpose()?,
@@ -154,7 +182,7 @@ impl Settings {
 
     /// Returns the settings that are given, in the form that `set` reads.
     pub(crate) fn entries(&self) -> Vec<(&'static str, String)> {
-        let Alterable { replicas, memory_max, default_ttl, acks, consistency, split_size } =
+        let Alterable { replicas, memory_max, default_ttl, acks, consistency, split_size, .. } =
             self.alterable;
         let values = [
             text(self.replication),
@@ -162,7 +190,7 @@ impl Settings {
             text(replicas),
             text(self.shards),
             text(memory_max),
-            self.eviction.clone(),
+            self.alterable.eviction.clone(),
             text(default_ttl),
             text(acks.map(Acks::name)),
             text(self.conflicts.map(Conflicts::name)),
@@ -170,6 +198,8 @@ impl Settings {
             text(self.partitioner.map(Partitioner::name)),
             text(split_size),
             serde_json::to_string(&self.split_at).ok().filter(|_| !self.split_at.is_empty()),
+            text(self.alterable.ttl_jitter_percent),
+            text(self.ordered),
         ];
         KEYS.into_iter().zip(values).filter_map(|(key, value)| Some((key, value?))).collect()
     }
@@ -186,7 +216,7 @@ impl Settings {
 
     /// Returns the options of `EVENKEEL KEYSPACE CREATE` or `ALTER`.
     pub(crate) fn arguments(&self) -> Vec<String> {
-        let Alterable { replicas, memory_max, default_ttl, acks, consistency, split_size } =
+        let Alterable { replicas, memory_max, default_ttl, acks, consistency, split_size, .. } =
             self.alterable;
         let options = [
             ("REPLICATION", text(self.replication)),
@@ -194,13 +224,15 @@ impl Settings {
             ("REPLICAS", text(replicas)),
             ("SHARDS", text(self.shards)),
             ("MEMORY-MAX", text(memory_max.map(|size| size.0))),
-            ("EVICTION", self.eviction.clone()),
+            ("EVICTION", self.alterable.eviction.clone()),
             ("DEFAULT-TTL-MS", text(default_ttl.map(|ttl| ttl.0))),
             ("ACKS", text(acks.map(Acks::name))),
             ("PARTITIONER", text(self.partitioner.map(Partitioner::name))),
             ("CONFLICTS", text(self.conflicts.map(Conflicts::name))),
             ("CONSISTENCY", text(consistency.map(Consistency::name))),
             ("SPLIT-SIZE", text(split_size.map(|size| size.0))),
+            ("TTL-JITTER-PERCENT", text(self.alterable.ttl_jitter_percent)),
+            ("ORDERED", text(self.ordered)),
             ("SPLIT-AT", self.split_at.first().cloned()),
         ];
         let given = options.into_iter().filter_map(|(name, value)| Some([name.to_owned(), value?]));
@@ -214,8 +246,10 @@ impl Settings {
         options.replicas = self.alterable.replicas;
         options.shards = self.shards;
         options.memory_bytes_max = self.alterable.memory_max.map(|size| size.0);
-        options.eviction.clone_from(&self.eviction);
+        options.eviction.clone_from(&self.alterable.eviction);
         options.default_ttl_ms = self.alterable.default_ttl.map(|ttl| ttl.0);
+        options.ttl_jitter_percent = self.alterable.ttl_jitter_percent;
+        options.is_ordered = self.ordered;
         options.acks = self.alterable.acks;
         options.conflicts = self.conflicts;
         options.partitioner = self.partitioner;
@@ -284,6 +318,22 @@ fn split_size(text: &str) -> Result<ByteSize, String> {
 
 fn memory_max(text: &str) -> Result<ByteSize, String> {
     size_from(text, MEMORY_BYTES_MIN)
+}
+
+/// Only the configuration takes a share, because a command may run on another machine than the nodes.
+fn memory_max_or_share(text: &str) -> Result<ByteSize, String> {
+    if !text.trim_end().ends_with('%') {
+        return memory_max(text);
+    }
+    value::memory_size(Lenient(text.into())).map_err(|error| error.to_string())
+}
+
+fn ttl_jitter_percent(text: &str) -> Result<u8, String> {
+    in_range(text.trim().trim_end_matches('%').trim_end(), 0, TTL_JITTER_PERCENT_MAX)
+}
+
+fn boolean(text: &str) -> Result<bool, String> {
+    bool::deserialize(Lenient(text.into())).map_err(|error| error.to_string())
 }
 
 fn size_from(text: &str, min: u64) -> Result<ByteSize, String> {

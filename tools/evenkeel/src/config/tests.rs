@@ -370,7 +370,7 @@ fn an_invalid_declared_keyspace_is_refused_with_its_cause() {
         ("cahce: { memory_max: 1gb }", "did you mean `keyspaces.cache`?"),
         ("1st: { replication: local }", "invalid keyspace name `1st`"),
         ("a: paxos", "a declared keyspace has the keys replication"),
-        ("a: { replication: paxos, ordered: true }", "unknown key `keyspaces.a.ordered`"),
+        ("a: { replication: paxos, disk_max: 1GiB }", "unknown key `keyspaces.a.disk_max`"),
         ("a: { replication: paxos, number: 1 }", "from 2 to 255"),
         ("a: { replication: paxos, shards: 0 }", "from 1 to 256"),
         ("a: { replication: paxos, memory_max: 512 }", "minimum of 64 KiB"),

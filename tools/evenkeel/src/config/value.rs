@@ -268,6 +268,6 @@ fn duration<'de, D: Deserializer<'de>>(value: D, unit: TimeUnit) -> Result<u64, 
     input::duration(&scalar(value)?, unit).map_err(D::Error::custom)
 }
 
-fn scalar<'de, D: Deserializer<'de>>(value: D) -> Result<String, D::Error> {
+pub(super) fn scalar<'de, D: Deserializer<'de>>(value: D) -> Result<String, D::Error> {
     Value::deserialize(value).map(|value| one_line(&value))
 }

@@ -187,10 +187,10 @@ impl Batcher {
             let entry = Entry { key: &name, value: &string, expires_at_ms };
 
             self.batch_size += string.len();
-            return self
-                .batch
-                .strings
-                .push(Item::of(&entry, keyspace.is_some_and(|it| it.default_ttl_ms != 0)));
+            return self.batch.strings.push(Item::of(
+                &entry,
+                keyspace.map_or(self.targets.default_has_ttl, |it| it.default_ttl_ms != 0),
+            ));
         };
         let mut parts = builder.take(true);
         if has_sent_parts || 1 < parts.len() {

@@ -24,6 +24,8 @@ pub(super) struct Targets {
     pub(super) is_explicit: bool,
     /// The cluster version does not allow large collections in memory.
     is_old: bool,
+    /// Whether `default` has a default TTL.
+    pub(super) default_has_ttl: bool,
 }
 
 pub(super) fn parse(text: &str) -> Result<(u64, String), &'static str> {
@@ -87,7 +89,8 @@ impl Targets {
                 .await?
                 .is_some_and(|version| version < VERSION_BULK_WORK.into());
         }
-        Ok(Targets { by_database, is_explicit, is_old })
+        let default_has_ttl = client.read_default_ttl().await?;
+        Ok(Targets { by_database, is_explicit, is_old, default_has_ttl })
     }
 
     /// Returns a size at which a keyspace is sure to refuse a collection, and the reason.

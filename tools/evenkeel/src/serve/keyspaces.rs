@@ -1,21 +1,23 @@
 //! Background work of a running node: creates the declared keyspaces, and warns when the budgets of
 //! all keyspaces exceed the memory.
 //!
-//! **Invariant.** An existing keyspace is never altered or dropped, so nodes with different files
-//! cannot undo each other's changes.
+//! **Invariant.** No existing keyspace but an unaltered `shared` is altered or dropped, so nodes with
+//! different files cannot undo each other's changes.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::rc::Rc;
 use std::time::Duration;
 
+use evenkeel_engine::store::Eviction;
 use evenkeel_node::api::keyspace_limits::NUMBER_MIN;
-use evenkeel_node::api::{KeyspaceChange, KeyspaceInfo};
+use evenkeel_node::api::{KeyspaceChange, KeyspaceInfo, SHARED_NAME};
 use evenkeel_node::node::Node;
 use evenkeel_runtime::sleep;
+use evenkeel_wire::error::ErrorKind;
 use tracing::{info, warn};
 
-use crate::config::keyspace_settings::Settings;
+use crate::config::keyspace_settings::{Alterable, Settings};
 use crate::config::{Config, Declared};
 use crate::memory;
 
@@ -24,9 +26,50 @@ const RETRY_DELAY_MIN: Duration = Duration::from_millis(100);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(3);
 const BUDGET_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
+/// Warns of the settings of `default` and `cache` that have no effect, because they have been altered.
+pub(super) fn warn_of_altered(node: &Node, config: &Config) {
+    let (default, cache) = (&config.keyspaces.default, &config.keyspaces.cache);
+    let configured = [
+        (default.memory_max, default.eviction, default.default_ttl, default.ttl_jitter_percent),
+        (cache.memory_max, cache.eviction, cache.default_ttl, cache.ttl_jitter_percent),
+    ];
+    for (keyspace, (memory_max, eviction, default_ttl, jitter)) in
+        node.keyspaces().iter().zip(configured)
+    {
+        let alterable = Alterable {
+            memory_max: Some(memory_max),
+            eviction: Some(Eviction::from(eviction).name().to_owned()),
+            default_ttl: Some(default_ttl),
+            ttl_jitter_percent: Some(jitter),
+            ..Alterable::default()
+        };
+        let settings = Settings { alterable, ..Settings::default() };
+        if let Some(differences) = settings.differences(&Settings::of(keyspace)) {
+            let name = &keyspace.name;
+            warn!(
+                "the keyspace `{name}` has been altered, and differs from `keyspaces.{name}`: \
+                 {differences}; `evenkeel keyspace alter {name} --reset` returns it to the configuration"
+            );
+        }
+    }
+}
+
+/// Gives the `shared` of a new cluster its declared settings, or drops it so that it is created with them.
+pub(super) async fn declare_shared(node: &Rc<Node>, declared: &Declared) {
+    let Some(settings) = declared.0.get(SHARED_NAME) else { return };
+    let mode = settings.replication.expect("a valid configuration has the mode");
+    while let Err(error) = node.declare_shared(mode, &settings.options()).await {
+        if error.kind() == ErrorKind::Rejected {
+            return warn!("cannot apply `keyspaces.{SHARED_NAME}`: {error}");
+        }
+        sleep(RETRY_DELAY_MIN).await;
+    }
+}
+
 /// Creates the declared keyspaces that are missing. Returns once each has been seen to exist.
 pub(super) async fn create_declared(node: &Rc<Node>, declared: &Declared) {
     let mut pending: Vec<_> = declared.0.iter().collect();
+    pending.sort_by_key(|(name, _)| *name != SHARED_NAME); // It has the lowest number in a new cluster.
     let mut reported = BTreeMap::new();
     let mut delay = RETRY_DELAY_MIN;
     while !pending.is_empty() {
@@ -72,7 +115,8 @@ async fn ensure_exists(
 pub(crate) fn difference_warning(name: &str, differences: &str) -> String {
     format!(
         "the keyspace `{name}` exists and keeps its settings, which differ from `keyspaces.{name}`: \
-         {differences}; use `evenkeel keyspace alter`, or update the configuration"
+         {differences}; use `evenkeel keyspace alter`, or update the configuration. To change a fixed \
+         setting, drop the keyspace and restart a node"
     )
 }
 

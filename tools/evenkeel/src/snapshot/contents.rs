@@ -109,7 +109,8 @@ impl Contents {
     }
 
     fn define(&mut self, keyspaces: &[Keyspace]) {
-        self.keyspaces.extend(keyspaces.iter().map(|keyspace| Definition {
+        let created = keyspaces.iter().filter(|keyspace| !keyspace.is_built_in());
+        self.keyspaces.extend(created.map(|keyspace| Definition {
             name: keyspace.name.clone(),
             number: keyspace.number,
             replication: keyspace.mode().to_owned(),

@@ -106,7 +106,8 @@ async fn write(arguments: &CreateArguments, output: &mut Output) -> Step<(), Fai
     if arguments.backup_key_file.is_none() && is_node_encrypted(client).await {
         warn_of_plaintext();
     }
-    let keyspaces = client.keyspaces().await.map_err(failure)?.unwrap_or_default();
+    let mut keyspaces = client.keyspaces().await.map_err(failure)?.unwrap_or_default();
+    keyspaces.extend(client.altered_built_in().await.map_err(failure)?);
     let accounts = if arguments.no_accounts { Vec::new() } else { accounts::read(client).await? };
     backup::write(&mut source, output, header, keyspaces, &accounts).await
 }

@@ -11,6 +11,9 @@ use evenkeel_wire::backup::Keyspace;
 use crate::connection::failure;
 use crate::failure::{Exit, Failure};
 
+const NO_JITTER: (&str, &str) = ("TTL-JITTER-PERCENT", "0");
+const UNORDERED: (&str, &str) = ("ORDERED", "no");
+
 pub(super) fn named<'a>(keyspaces: &'a [Keyspace], name: &str) -> Option<&'a Keyspace> {
     keyspaces.iter().find(|keyspace| keyspace.name == name)
 }
@@ -54,8 +57,8 @@ pub(super) async fn check_target(
     Ok(existing)
 }
 
-/// Returns whether the nodes have created a database that differs from the backup's. A larger budget
-/// does no harm, and the replicas depend on the size of the cluster.
+/// Returns whether the nodes have created a database that differs from the backup's, or a `shared` that cannot
+/// be altered to match it. A larger budget does no harm, and the replicas depend on the size of the cluster.
 pub(super) fn is_unsuitable_database(found: &Keyspace, wanted: &[Keyspace]) -> bool {
     let differs = |wanted: &Keyspace| {
         let Keyspace { number, replicas, .. } = *found;
@@ -63,6 +66,11 @@ pub(super) fn is_unsuitable_database(found: &Keyspace, wanted: &[Keyspace]) -> b
         settings(found)
             != settings(&Keyspace { number, replicas, memory_bytes_max, ..wanted.clone() })
     };
+    if *found == initial_shared() {
+        return named(wanted, &found.name).is_some_and(|wanted| {
+            wanted.shards != found.shards || wanted.replication != found.replication
+        });
+    }
     is_database(&found.name, found.number) && named(wanted, &found.name).is_some_and(differs)
 }
 
@@ -109,17 +117,49 @@ pub(super) async fn create_missing(
                 }
             }
             Some(found) if may_alter && *found == initial_shared() => {
-                let Keyspace { number, shards, eviction, replication, .. } = found.clone();
-                let altered =
-                    Keyspace { number, shards, eviction, replication, ..keyspace.clone() };
+                let Keyspace { number, shards, replication, .. } = found.clone();
+                let altered = Keyspace { number, shards, replication, ..keyspace.clone() };
                 if keyspace.mode() == found.mode() && altered != *found {
-                    define(cluster, "ALTER", &altered).await.map_err(failure)?;
+                    // Below cluster version 5, the policy is fixed.
+                    if define(cluster, "ALTER", &altered).await.is_err() {
+                        let altered = Keyspace { eviction: found.eviction.clone(), ..altered };
+                        define(cluster, "ALTER", &altered).await.map_err(failure)?;
+                    }
                 }
             }
             Some(_) => (),
         }
     }
     list(cluster).await
+}
+
+/// If `may_alter`, gives the built-in keyspaces the altered settings that a backup lists, unless the cluster has
+/// its own. Returns one sentence for each keyspace that does not have them afterwards.
+pub(super) async fn alter_built_in(
+    cluster: &mut SnapshotClient,
+    listed: &[Keyspace],
+    may_alter: bool,
+) -> Result<Vec<String>, Failure> {
+    let mut sentences = Vec::new();
+    for wanted in listed.iter().filter(|keyspace| keyspace.is_built_in()) {
+        let name = wanted.name.as_str();
+        let options = Vec::from_iter(wanted.options().flat_map(<[&str; 2]>::from));
+        match named(&cluster.altered_built_in().await.map_err(failure)?, name) {
+            Some(found) if found == wanted => (),
+            None if may_alter => {
+                let words = [&["ALTER", name], &options[..]].concat();
+                cluster.keyspace_command(&words).await.map_err(|error| {
+                    failure(error)
+                        .hint(format!("`{name}` could not be altered, so no key was written."))
+                })?;
+            }
+            _ => sentences.push(format!(
+                "keyspace `{name}`: the cluster keeps its settings, but the backup has {}",
+                options.join(" ").to_lowercase()
+            )),
+        }
+    }
+    Ok(sentences)
 }
 
 /// Returns one sentence for each setting that the cluster does not have as `wanted`.
@@ -155,8 +195,9 @@ async fn define(
     keyspace: &Keyspace,
 ) -> Result<(), ClientError> {
     let mut settings = Vec::from(settings(keyspace));
-    // Earlier releases reject the option.
-    settings.retain(|(name, value)| *name != "PARTITIONER" || value != Partitioner::Slots.name());
+    // Earlier releases reject these options.
+    let defaults = [("PARTITIONER", Partitioner::Slots.name()), NO_JITTER, UNORDERED];
+    settings.retain(|(name, value)| !defaults.contains(&(name, value)));
     let words = |omitted: &str| {
         let given = settings.iter().filter(|(name, value)| *name != omitted && !value.is_empty());
         let pairs = given.flat_map(|(name, value)| [*name, value.as_str()]);
@@ -170,7 +211,11 @@ async fn define(
 }
 
 /// Returns the options of `EVENKEEL KEYSPACE CREATE`. A value is empty if the mode lacks the option.
-fn settings(keyspace: &Keyspace) -> [(&'static str, String); 12] {
+fn settings(keyspace: &Keyspace) -> [(&'static str, String); 14] {
+    let option = |(name, default): (&'static str, &str)| {
+        let given = keyspace.options().find(|(other, _)| *other == name);
+        (name, given.map_or(default, |(_, value)| value).to_owned())
+    };
     let if_sharded = |value: String| if keyspace.shards == 0 { String::new() } else { value };
     [
         ("REPLICATION", keyspace.mode().to_owned()),
@@ -185,7 +230,9 @@ fn settings(keyspace: &Keyspace) -> [(&'static str, String); 12] {
         ),
         ("SPLIT-SIZE", keyspace.split_size().unwrap_or_default().to_owned()),
         ("MEMORY-MAX", keyspace.memory_bytes_max.to_string()),
-        ("EVICTION", keyspace.eviction.clone()),
+        ("EVICTION", keyspace.policy().to_owned()),
+        option(NO_JITTER),
+        option(UNORDERED),
         ("DEFAULT-TTL-MS", keyspace.default_ttl_ms.to_string()),
         ("ACKS", keyspace.acks.clone()),
         ("CONFLICTS", keyspace.conflicts.clone()),

@@ -30,6 +30,8 @@ use crate::progress::Progress;
 const BATCH_BYTES: usize = 512 * 1024;
 /// Approximate limit on the number of keys in a batch.
 const BATCH_COUNT: usize = 8_192;
+/// More rounds than the nodes can disturb by creating fifteen databases.
+const CREATION_ROUND_COUNT_MAX: usize = 32;
 
 /// Schema of `--output json`. Fields may be added but never renamed or removed.
 #[derive(Debug, Default, Serialize)]
@@ -76,21 +78,15 @@ async fn restore(
     arguments: &RestoreArguments,
     source: &mut Source,
     contents: &Contents,
-    wanted: &[Keyspace],
+    listed: &[Keyspace],
 ) -> Result<Report, Failure> {
+    let wanted = &Vec::from_iter(listed.iter().filter(|it| !it.is_built_in()).cloned());
     let (target, if_absent) = (&arguments.target, arguments.merge);
     let mut client = RestoreClient::connect(&target.client, target.timeout()).await?;
-    let before = prepare_target(&mut client, arguments, wanted).await?;
-    let existed = |name: &&str| keyspaces::named(&before, name).is_some();
-    let after = keyspaces::create_missing(client.cluster(), wanted, &before, !if_absent).await?;
-    let created = wanted.iter().map(|it| &*it.name).filter(|name| !existed(name));
-
-    let mut report = Report {
-        file: contents.file.clone(),
-        keyspaces_created: created.map(str::to_owned).collect(),
-        warnings: keyspaces::differences(wanted, &after),
-        ..Report::default()
-    };
+    let mut report = Report { file: contents.file.clone(), ..Report::default() };
+    let after = create_keyspaces(&mut client, arguments, wanted, &mut report).await?;
+    report.warnings.extend(keyspaces::alter_built_in(client.cluster(), listed, !if_absent).await?);
+    client.read_default_ttl().await?;
     report.warnings.extend(renew_versions(&mut client).await?);
     let (mut remaining, mut current, mut deferred) = (with_keys(wanted), None, Deferred::default());
     let mut progress = Progress::new();
@@ -144,6 +140,45 @@ async fn restore(
     Ok(report)
 }
 
+/// Creates the `wanted` keyspaces. Returns the cluster's keyspaces afterwards.
+async fn create_keyspaces(
+    client: &mut RestoreClient,
+    arguments: &RestoreArguments,
+    wanted: &[Keyspace],
+    report: &mut Report,
+) -> Result<Vec<Keyspace>, Failure> {
+    let mut existing = prepare_target(client, arguments, wanted).await?;
+    let missing = Vec::from_iter(
+        wanted.iter().filter(|it| keyspaces::named(&existing, &it.name).is_none()).cloned(),
+    );
+    report.keyspaces_created = missing.iter().map(|keyspace| keyspace.name.clone()).collect();
+    // The nodes of a new cluster create the missing databases meanwhile, with other settings and numbers.
+    let mut rounds_left = CREATION_ROUND_COUNT_MAX;
+    loop {
+        let created =
+            keyspaces::create_missing(client.cluster(), wanted, &existing, !arguments.merge).await;
+        let replaced = databases_to_replace(client, &arguments.target, &missing).await?;
+        rounds_left -= 1;
+        if created.is_ok() && replaced.is_empty() || rounds_left == 0 {
+            return created
+                .inspect(|after| report.warnings.extend(keyspaces::differences(wanted, after)));
+        }
+        drop_keyspaces(client, &replaced).await?;
+        let current = keyspaces::list(client.cluster()).await?;
+        if created.is_err() && replaced.is_empty() && current == existing {
+            return created;
+        }
+        existing = current;
+    }
+}
+
+async fn drop_keyspaces(client: &mut RestoreClient, names: &[String]) -> Result<(), Failure> {
+    for name in names {
+        client.cluster().keyspace_command(&["DROP", name]).await.map_err(failure)?;
+    }
+    Ok(())
+}
+
 /// Checks that the cluster can take `wanted`, and drops the empty databases that those replace.
 /// Returns the keyspaces that remain.
 async fn prepare_target(
@@ -161,9 +196,7 @@ async fn prepare_target(
             refuse_unless_empty(client, name, &before, target.client.address()).await?;
         }
     }
-    for name in &replaced {
-        client.cluster().keyspace_command(&["DROP", name]).await.map_err(failure)?;
-    }
+    drop_keyspaces(client, &replaced).await?;
     Ok(before)
 }
 

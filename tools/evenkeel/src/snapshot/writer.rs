@@ -186,6 +186,8 @@ pub(crate) struct RestoreClient {
     default_node: usize,
     /// The keyspace that is written to, or `None` for `default`.
     keyspace: Option<Keyspace>,
+    /// Whether `default` has a default TTL.
+    default_has_ttl: bool,
 }
 
 impl RestoreClient {
@@ -200,12 +202,30 @@ impl RestoreClient {
             .with_security(node.security()?);
         cluster.discover_nodes().await.map_err(failure)?;
         let (clients, routes) = Default::default();
-        Ok(RestoreClient { cluster, timeout, clients, routes, default_node: 0, keyspace: None })
+        Ok(RestoreClient {
+            cluster,
+            timeout,
+            clients,
+            routes,
+            default_node: 0,
+            keyspace: None,
+            default_has_ttl: false,
+        })
     }
 
     pub(crate) fn cluster(&mut self) -> &mut SnapshotClient {
         self.clients.clear(); // The firewall may allow only one connection.
         &mut self.cluster
+    }
+
+    /// Finds out whether `default` has a default TTL, which the written keys must not get.
+    pub(crate) async fn read_default_ttl(&mut self) -> Result<bool, Failure> {
+        self.default_has_ttl = match self.cluster().default_has_ttl().await {
+            // A firewall may have disabled the command.
+            Err(error) if !is_retryable(&error) => false,
+            result => result.map_err(failure)?,
+        };
+        Ok(self.default_has_ttl)
     }
 
     /// Directs later writes to a keyspace of the cluster, or to `default`.
@@ -216,7 +236,7 @@ impl RestoreClient {
     }
 
     pub(super) fn has_default_ttl(&self) -> bool {
-        self.keyspace.as_ref().is_some_and(|it| it.default_ttl_ms != 0)
+        self.keyspace.as_ref().map_or(self.default_has_ttl, |it| it.default_ttl_ms != 0)
     }
 
     /// Returns any key in a multi-master keyspace.

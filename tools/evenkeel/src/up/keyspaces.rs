@@ -23,6 +23,7 @@ const NAMED_COUNT_MAX: usize = 8;
 /// Returns the keyspaces other than those databases, even if that takes too long.
 pub(super) async fn until_usable(plans: &[NodePlan]) -> Vec<Keyspace> {
     let deadline = clock::monotonic_us() + WAIT_US_MAX;
+    let alter_deadline = clock::monotonic_us() + CATCH_UP_US_MAX;
     let (mut keyspaces, databases) = (Vec::new(), expected_databases(&plans[0]).await);
     for plan in plans {
         loop {
@@ -30,7 +31,9 @@ pub(super) async fn until_usable(plans: &[NodePlan]) -> Vec<Keyspace> {
             let mut declared = plan.config.keyspaces.declared.0.keys().chain(&databases);
             let is_usable = !keyspaces.is_empty()
                 && declared.all(|name| keyspaces.iter().any(|it| it.name == *name))
-                && keyspaces.iter().all(|it| it.shards_without_leader() == 0);
+                && keyspaces.iter().all(|it| it.shards_without_leader() == 0)
+                && (is_shared_as_declared(plan, &keyspaces)
+                    || alter_deadline <= clock::monotonic_us());
             if is_usable || deadline <= clock::monotonic_us() {
                 break;
             }
@@ -40,6 +43,15 @@ pub(super) async fn until_usable(plans: &[NodePlan]) -> Vec<Keyspace> {
     let declared = &plans[0].config.keyspaces.declared.0;
     keyspaces.retain(|keyspace| !keyspace.is_database() || declared.contains_key(&keyspace.name));
     keyspaces
+}
+
+/// The nodes of a new cluster alter `shared` just after their start.
+fn is_shared_as_declared(plan: &NodePlan, keyspaces: &[Keyspace]) -> bool {
+    let declared = plan.config.keyspaces.declared.0.get(SHARED_NAME);
+    let found = keyspaces.iter().find(|keyspace| keyspace.name == SHARED_NAME);
+    declared
+        .zip(found)
+        .is_none_or(|(declared, found)| declared.differences(&found.settings()).is_none())
 }
 
 /// Returns the keyspaces that the nodes create for `listen.redis`, or says why they cannot.

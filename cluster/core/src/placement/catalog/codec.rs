@@ -13,6 +13,7 @@ use alloc::vec::Vec;
 use bytes::Bytes;
 use prost::Message;
 
+use super::built_in::AlteredSettings;
 use super::redis_port::RedisState;
 use super::{
     Catalog, CatalogCommand, Change, KeyRange, KeyspaceEntry, KeyspaceId, NodeProfile, Partitioner,
@@ -46,6 +47,14 @@ struct CatalogProto {
     previous_voters: Vec<u64>,
     #[prost(message, optional, tag = "10")]
     redis_state: Option<RedisState>,
+    #[prost(message, optional, tag = "11")]
+    built_in: Option<BuiltInProto>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct BuiltInProto {
+    #[prost(message, repeated, tag = "1")]
+    by_number: Vec<AlteredSettings>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -115,6 +124,10 @@ struct KeyspaceProto {
     partitioner: Option<String>,
     #[prost(uint64, tag = "14")]
     split_size: u64,
+    #[prost(uint32, tag = "15")]
+    ttl_jitter_percent: u32,
+    #[prost(bool, tag = "16")]
+    is_ordered: bool,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -167,7 +180,7 @@ struct CommandProto {
     at_epoch: u64,
     #[prost(
         oneof = "ChangeProto",
-        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
+        tags = "2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18, 19"
     )]
     change: Option<ChangeProto>,
 }
@@ -208,6 +221,8 @@ enum ChangeProto {
     FinishVoterChange(()),
     #[prost(message, tag = "18")]
     SetRedisState(RedisState),
+    #[prost(message, tag = "19")]
+    AlterBuiltIn(BuiltInProto),
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -246,6 +261,8 @@ impl Catalog {
             version_salt,
             redis_state: Some(self.redis_state.clone())
                 .filter(|state| *state != RedisState::default()),
+            built_in: (self.built_in != <[AlteredSettings; 2]>::default())
+                .then(|| BuiltInProto { by_number: self.built_in.to_vec() }),
             voters: self.voters.iter().map(|it| it.0).collect(),
             previous_voters: self.previous_voters.iter().map(|it| it.0).collect(),
         }
@@ -265,6 +282,7 @@ impl Catalog {
             voters,
             previous_voters,
             redis_state,
+            built_in,
         } = CatalogProto::decode(bytes).ok()?;
         let keyspaces = keyspaces.into_iter().map(KeyspaceProto::parse).collect::<Option<_>>()?;
         let profiles = profiles.into_iter().map(ProfileProto::parse).collect();
@@ -279,6 +297,8 @@ impl Catalog {
             rebalancing,
             version_salt,
             redis_state: redis_state.unwrap_or_default(),
+            built_in: built_in
+                .map_or(Some(Default::default()), |it| it.by_number.try_into().ok())?,
             voters: nodes(voters).voters,
             previous_voters: nodes(previous_voters).voters,
         };
@@ -311,6 +331,9 @@ impl CatalogCommand {
             Change::SetVoters(it) => ChangeProto::SetVoters(VotersProto { voters: ids(it) }),
             Change::FinishVoterChange => ChangeProto::FinishVoterChange(()),
             Change::SetRedisState(state) => ChangeProto::SetRedisState(state.clone()),
+            Change::AlterBuiltIn(all) => {
+                ChangeProto::AlterBuiltIn(BuiltInProto { by_number: all.to_vec() })
+            }
             Change::CountFlush => ChangeProto::CountFlush(()),
             Change::Drop(id) => ChangeProto::Drop(id.0.into()),
             Change::SetReplicas(shards) => {
@@ -357,6 +380,7 @@ impl CommandProto {
             ChangeProto::SetVoters(it) => Change::SetVoters(nodes(it.voters)),
             ChangeProto::FinishVoterChange(()) => Change::FinishVoterChange,
             ChangeProto::SetRedisState(state) => Change::SetRedisState(state),
+            ChangeProto::AlterBuiltIn(all) => Change::AlterBuiltIn(all.by_number.try_into().ok()?),
             ChangeProto::CountFlush(()) => Change::CountFlush,
             ChangeProto::Drop(id) => Change::Drop(keyspace_id(id)?),
             ChangeProto::SetReplicas(updates) => {
@@ -467,6 +491,8 @@ impl KeyspaceProto {
             partitioner: (keyspace.partitioner != Partitioner::Slots)
                 .then(|| keyspace.partitioner.name().into()),
             split_size: keyspace.split_size,
+            ttl_jitter_percent: keyspace.ttl_jitter_percent.into(),
+            is_ordered: keyspace.is_ordered,
             shards: keyspace.shards.iter().map(shard).collect(),
         }
     }
@@ -499,6 +525,8 @@ impl KeyspaceProto {
             consistency: self.consistency.parse().ok()?,
             partitioner: self.partitioner.map_or(Ok(Partitioner::Slots), |it| it.parse()).ok()?,
             split_size: self.split_size,
+            ttl_jitter_percent: self.ttl_jitter_percent.try_into().ok()?,
+            is_ordered: self.is_ordered,
             shards: self.shards.into_iter().map(shard).collect(),
         })
     }

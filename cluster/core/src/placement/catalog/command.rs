@@ -3,11 +3,13 @@
 //! A command carries the result of planning, so applying it does not depend on the planner of the
 //! release that applies it.
 
+use alloc::boxed::Box;
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use bytes::Bytes;
 
+use super::built_in::AlteredSettings;
 use super::redis_port::RedisState;
 use super::{
     Catalog, CatalogError, KeyspaceEntry, KeyspaceId, NodeProfile, Primary, Rebalancing, Shard,
@@ -63,6 +65,8 @@ pub enum Change {
     FinishVoterChange,
     #[doc(hidden)]
     SetRedisState(RedisState),
+    #[doc(hidden)]
+    AlterBuiltIn(Box<[AlteredSettings; 2]>),
 }
 
 impl PlacementMap {
@@ -127,6 +131,7 @@ impl Catalog {
             Change::SetVoters(new) => self.voters.clone_from(&new.voters),
             Change::FinishVoterChange => self.previous_voters.clear(),
             Change::SetRedisState(new) => self.redis_state = new.clone(),
+            Change::AlterBuiltIn(new) => self.built_in.clone_from(new),
             Change::CountFlush => self.flush_count = self.flush_count.saturating_add(1),
             Change::Drop(id) => {
                 let index = self.index_of(*id).ok_or(CatalogError::UnknownKeyspace(*id))?;

@@ -8,7 +8,8 @@ use alloc::vec::Vec;
 use super::{
     CatalogError, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, Mode, NUMBER_MIN,
     Partitioner, Primary, SHARD_COUNT_MAX, SHARED_NAME, SPLIT_SIZE_DEFAULT, SYSTEM_NAME, Shard,
-    ShardId, VERSION_KEYSPACES, VERSION_REBALANCER, check_name, check_unused, invalid,
+    ShardId, VERSION_KEYSPACES, VERSION_REBALANCER, VERSION_SETTINGS, check_name, check_unused,
+    invalid,
 };
 use crate::consensus::{Configuration, ReplicaId};
 use crate::placement::plan::{ShardLeader, spread_leaders_by_weight};
@@ -79,6 +80,8 @@ fn client_entry(
     check_name(name)?;
     check_options(map, mode, options)?;
     options.check_partitioner(mode, options.partitioner.unwrap_or_default())?;
+    options.check_order(mode, options.partitioner.unwrap_or_default())?;
+    refuse_reset(options)?;
     let catalog = map.catalog();
     let free = (NUMBER_MIN..=u8::MAX).find(|number| catalog.numbered(*number).is_none());
     let number = options.number.or(free);
@@ -133,6 +136,9 @@ fn new_entry(
         memory_bytes_max: options.memory_bytes_max.unwrap_or(MEMORY_BYTES_DEFAULT),
         eviction: options.eviction.as_deref().unwrap_or(EVICTION_DEFAULT).to_owned(),
         default_ttl_ms: options.default_ttl_ms.unwrap_or(0),
+        ttl_jitter_percent: options.ttl_jitter_percent.unwrap_or(0),
+        is_ordered: options.is_ordered == Some(true)
+            && options.partitioner != Some(Partitioner::Range),
         acks: options.acks.unwrap_or_default(),
         conflicts: options.conflicts.unwrap_or_default(),
         consistency: options.consistency.unwrap_or_default(),
@@ -179,10 +185,12 @@ pub fn alter_among(
     is_eligible: impl Fn(ReplicaId) -> bool,
 ) -> Result<KeyspaceEntry, MapError> {
     check_options(map, old.mode, options)?;
+    refuse_reset(options)?;
+    let is_ordered = old.is_ordered || old.partitioner == Partitioner::Range;
     let fixed = [
         ("number", options.number.is_some_and(|number| number != old.number)),
         ("shard count", options.shards.is_some_and(|count| usize::from(count) != old.shards.len())),
-        ("eviction policy", options.eviction.as_ref().is_some_and(|name| *name != old.eviction)),
+        ("ordered index", options.is_ordered.is_some_and(|wanted| wanted != is_ordered)),
         ("partitioner", options.partitioner.is_some_and(|it| it != old.partitioner)),
         ("conflicts setting", options.conflicts.is_some_and(|it| it != old.conflicts)),
     ];
@@ -202,6 +210,11 @@ pub fn alter_among(
     new.replicas = options.replicas.unwrap_or(old.replicas);
     new.memory_bytes_max = options.memory_bytes_max.unwrap_or(old.memory_bytes_max);
     new.default_ttl_ms = options.default_ttl_ms.unwrap_or(old.default_ttl_ms);
+    new.ttl_jitter_percent = options.ttl_jitter_percent.unwrap_or(old.ttl_jitter_percent);
+    new.eviction = options.eviction.clone().unwrap_or(new.eviction);
+    if new.eviction != old.eviction && map.catalog().version() < VERSION_SETTINGS {
+        return Err(CatalogError::VersionTooLow { needed: VERSION_SETTINGS }.into());
+    }
     new.acks = options.acks.unwrap_or(old.acks);
     new.consistency = options.consistency.unwrap_or(old.consistency);
     if new.replicas != old.replicas {
@@ -256,6 +269,18 @@ impl Moves {
 }
 
 impl PlacementMap {
+    /// Returns `shared` if it has the settings with which a cluster starts.
+    #[doc(hidden)]
+    pub fn unaltered_shared(&self) -> Option<&KeyspaceEntry> {
+        let found = self.catalog.named(SHARED_NAME).filter(|it| it.id == KeyspaceId(1))?;
+        let name = (SHARED_NAME, NUMBER_MIN);
+        let initial =
+            new_entry(self, name, Mode::PrimaryReplica, &KeyspaceOptions::default()).ok()?;
+        let is_same = initial.shards.len() == found.shards.len()
+            && *found == KeyspaceEntry { id: found.id, shards: found.shards.clone(), ..initial };
+        is_same.then_some(found)
+    }
+
     /// Turns a bootstrap map into that of a cluster that starts at `VERSION_KEYSPACES`, with
     /// the primary-replica keyspace `shared`. The epoch stays the same.
     ///
@@ -284,7 +309,14 @@ impl PlacementMap {
     }
 }
 
-fn check_options(
+fn refuse_reset(options: &KeyspaceOptions) -> Result<(), MapError> {
+    if options.resets {
+        return Err(invalid("only `default` and `cache` can be reset to the configuration"));
+    }
+    Ok(())
+}
+
+pub(super) fn check_options(
     map: &PlacementMap,
     mode: Mode,
     options: &KeyspaceOptions,

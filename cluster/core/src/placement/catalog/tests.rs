@@ -214,3 +214,32 @@ fn the_system_keyspace_has_no_name_or_number_for_clients_and_is_permanent() {
     let moves = plan::drain(&map, system.shards[0].replicas.voters[0], |_| true);
     assert!(moves.shards.iter().any(|(shard, _)| shard.keyspace == system.id));
 }
+
+#[test]
+fn settings_that_older_nodes_lack_need_the_cluster_version() {
+    let jitter = KeyspaceOptions { ttl_jitter_percent: Some(10), ..KeyspaceOptions::default() };
+    let ordered = KeyspaceOptions { is_ordered: Some(true), ..KeyspaceOptions::default() };
+    let policy = KeyspaceOptions { eviction: Some("lru".into()), ..KeyspaceOptions::default() };
+    for version in [VERSION_SETTINGS - 1, VERSION_SETTINGS] {
+        let map = cluster(3).starting_at(version).expect("valid");
+        let shared = map.unaltered_shared().expect("the cluster is new");
+        let both = |new: AlteredSettings| Change::AlterBuiltIn([new.clone(), new].into());
+        for planned in [
+            plan::alter(&map, shared, &jitter).map(Change::Alter),
+            plan::alter(&map, shared, &policy).map(Change::Alter),
+            plan::create(&map, "a", Mode::Raft, &ordered).map(Change::Create),
+            built_in::alter(&map, 0, false, &jitter).map(both),
+        ] {
+            if version < VERSION_SETTINGS {
+                assert_eq!(
+                    planned,
+                    Err(CatalogError::VersionTooLow { needed: VERSION_SETTINGS }.into())
+                );
+                continue;
+            }
+            let (mut changed, change) = (map.clone(), planned.expect("valid"));
+            apply(&mut changed, change.clone()).expect("valid");
+            assert_eq!(changed.unaltered_shared().is_none(), matches!(change, Change::Alter(_)));
+        }
+    }
+}

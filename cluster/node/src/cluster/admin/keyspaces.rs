@@ -6,8 +6,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use evenkeel_core::placement::catalog::plan::{self, Moves};
 use evenkeel_core::placement::catalog::{
-    CatalogCommand, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, Mode, Partitioner, ShardId,
-    VERSION_SALT, printable,
+    CatalogCommand, Change, KeyspaceEntry, KeyspaceId, KeyspaceOptions, Mode, Partitioner,
+    SHARED_NAME, ShardId, VERSION_SALT, VERSION_SETTINGS, built_in, printable,
 };
 use evenkeel_core::placement::{MapError, PlacementMap};
 use evenkeel_engine::store::Eviction;
@@ -36,14 +36,7 @@ impl Admin {
             }
             KeyspaceChange::Alter { name, options } => {
                 check_eviction(options)?;
-                self.change_catalog(|map| {
-                    let old = find(map, name, "altered")?;
-                    let is_eligible = |node| !self.placement.is_abandoned(node);
-                    let new =
-                        plan::alter_among(map, old, options, is_eligible).map_err(rejected)?;
-                    Ok((new != *old).then_some(Change::Alter(new)))
-                })
-                .await?;
+                self.change_catalog(|map| self.plan_alter(map, name, options)).await?;
             }
             KeyspaceChange::Split { name, key } => {
                 self.change_catalog(|map| {
@@ -74,6 +67,38 @@ impl Admin {
         }
         self.wait_for_spread().await;
         Ok(())
+    }
+
+    /// See `Node::declare_shared`. Several nodes may do this at once, and only the first has an effect.
+    pub(crate) async fn declare_shared(
+        &self,
+        mode: Mode,
+        options: &KeyspaceOptions,
+        is_empty: impl AsyncFn(u8) -> Result<bool, RequestError>,
+    ) -> Result<(), RequestError> {
+        self.confirm_map().await?;
+        let mut map = self.placement.map().clone();
+        let has_version = VERSION_SETTINGS <= map.catalog().version();
+        let Some(old) = map.unaltered_shared().filter(|_| has_version).cloned() else {
+            return Ok(());
+        };
+        let must_replace = mode != old.mode || plan::alter(&map, &old, options).is_err();
+        if must_replace {
+            // Settings that this cluster refuses must not leave it without the keyspace.
+            let command = CatalogCommand { at_epoch: map.epoch(), change: Change::Drop(old.id) };
+            map.apply_to_catalog(&command).map_err(rejected)?;
+            plan::create(&map, SHARED_NAME, mode, options).map_err(rejected)?;
+            self.check_routing(options)?;
+            if !is_empty(old.number).await? {
+                return Ok(());
+            }
+        }
+        self.change_catalog(|map| match map.unaltered_shared() {
+            Some(old) if must_replace => Ok(Some(Change::Drop(old.id))),
+            Some(_) => self.plan_alter(map, SHARED_NAME, options),
+            None => Ok(None),
+        })
+        .await
     }
 
     /// Begins a split, unless another has begun since the keyspace had `count` ranges.
@@ -123,6 +148,38 @@ impl Admin {
         .await
     }
 
+    fn plan_alter(
+        &self,
+        map: &PlacementMap,
+        name: &str,
+        options: &KeyspaceOptions,
+    ) -> Result<Option<Change>, RequestError> {
+        if let Some(keyspace) = map.keyspaces().iter().find(|built_in| built_in.name == name) {
+            let is_ordered = self.context.settings().built_in(keyspace.number).is_ordered;
+            let mut all = map.catalog().built_in().clone();
+            all[usize::from(keyspace.number)] =
+                built_in::alter(map, keyspace.number, is_ordered, options).map_err(rejected)?;
+            return Ok(
+                (all != *map.catalog().built_in()).then(|| Change::AlterBuiltIn(Box::new(all)))
+            );
+        }
+        let old = find(map, name, "altered")?;
+        let is_eligible = |node| !self.placement.is_abandoned(node);
+        let new = plan::alter_among(map, old, options, is_eligible).map_err(rejected)?;
+        Ok((new != *old).then_some(Change::Alter(new)))
+    }
+
+    fn check_routing(&self, options: &KeyspaceOptions) -> Result<(), RequestError> {
+        if options.partitioner == Some(Partitioner::Range)
+            && self.context.config().mode == ClusterMode::Redirect
+        {
+            return Err(ErrorKind::Rejected.error(
+                "the range partitioner needs `cluster.mode: proxy`, because clients route by hash slot",
+            ));
+        }
+        Ok(())
+    }
+
     async fn create_keyspace(
         self: &Rc<Self>,
         name: &str,
@@ -130,11 +187,7 @@ impl Admin {
         options: &KeyspaceOptions,
     ) -> Result<(), RequestError> {
         check_eviction(options)?;
-        if options.partitioner == Some(Partitioner::Range)
-            && self.context.config().mode == ClusterMode::Redirect
-        {
-            return Err(ErrorKind::Rejected.error("the range partitioner needs `cluster.mode: proxy`, because clients route by hash slot"));
-        }
+        self.check_routing(options)?;
         // Validate first, so that an invalid request does not raise the version.
         plan::create(&self.placement.map(), name, mode, options).map_err(rejected)?;
         self.wait_for_profiles().await;
@@ -178,17 +231,15 @@ impl Admin {
     }
 }
 
-/// Returns the keyspace with this name, or the reason why it cannot be altered or dropped.
+/// Returns the keyspace with this name, or the reason why it has no entry.
 fn find<'a>(
     map: &'a PlacementMap,
     name: &str,
     action: &str,
 ) -> Result<&'a KeyspaceEntry, RequestError> {
     if map.keyspaces().iter().any(|built_in| built_in.name == name) {
-        return Err(ErrorKind::Rejected.error(format_args!(
-            "the keyspace `{name}` is built in and cannot be {action}: its settings are under \
-             `keyspaces.{name}` in the configuration"
-        )));
+        return Err(ErrorKind::Rejected
+            .error(format_args!("the keyspace `{name}` is built in and cannot be {action}")));
     }
     map.catalog().named(name).ok_or_else(|| {
         ErrorKind::Rejected.error(format_args!(

@@ -2,13 +2,14 @@
 
 use std::rc::Rc;
 
-use evenkeel_core::placement::VOTER_COUNT_WANTED;
 use evenkeel_core::placement::catalog::redis_port::{
     DATABASE_COUNT, RedisState, VERSION_REDIS_PORT, database_name,
 };
 use evenkeel_core::placement::catalog::{
-    Change, KeyspaceOptions, MEMORY_BYTES_MIN, Mode, NUMBER_MIN, plan,
+    Change, KeyspaceOptions, MEMORY_BYTES_MIN, Mode, NUMBER_MIN, Partitioner, VERSION_SETTINGS,
+    plan,
 };
+use evenkeel_core::placement::{PlacementMap, VOTER_COUNT_WANTED};
 use evenkeel_wire::error::{ErrorKind, RequestError};
 
 use super::Admin;
@@ -24,7 +25,7 @@ impl Admin {
     ) -> Result<(), RequestError> {
         self.confirm_version("creating databases 1 to 15").await?;
         self.wait_for_profiles().await;
-        let (mode, mut options) = database_settings(first, self.placement.map().nodes().len());
+        let (mode, mut options) = database_settings(first, &self.placement.map());
         // The numbers count down, so they are in the order of the databases.
         for name in (1..DATABASE_COUNT).rev().map(|database| database_name(&first.name, database)) {
             self.change_catalog(|map| {
@@ -75,11 +76,11 @@ impl Admin {
 
 /// With one shard, a database costs little while it is idle, and its transactions need no
 /// coordinator. It is never local, because all nodes must agree on its keys.
-fn database_settings(first: &KeyspaceInfo, node_count: usize) -> (Mode, KeyspaceOptions) {
+fn database_settings(first: &KeyspaceInfo, map: &PlacementMap) -> (Mode, KeyspaceOptions) {
     let mode = if first.mode == Mode::Local { Mode::PrimaryReplica } else { first.mode };
     let least = if mode.uses_consensus() { VOTER_COUNT_WANTED } else { 1 };
     let keeps_replicas =
-        mode == first.mode && (least..=node_count).contains(&first.replicas.into());
+        mode == first.mode && (least..=map.nodes().len()).contains(&first.replicas.into());
     let mut options = KeyspaceOptions::default();
     options.shards = Some(1);
     options.replicas = keeps_replicas.then_some(first.replicas);
@@ -88,5 +89,10 @@ fn database_settings(first: &KeyspaceInfo, node_count: usize) -> (Mode, Keyspace
     options.default_ttl_ms = Some(first.default_ttl_ms);
     (options.acks, options.conflicts, options.consistency) =
         (first.acks, first.conflicts, first.consistency);
+    if VERSION_SETTINGS <= map.catalog().version() {
+        options.ttl_jitter_percent = Some(first.ttl_jitter_percent);
+        let has_ranges = first.partitioner == Some(Partitioner::Range);
+        options.is_ordered = Some(first.is_ordered && mode.uses_consensus() && !has_ranges);
+    }
     (mode, options)
 }

@@ -102,8 +102,7 @@ impl<'a, 'c> LockingAttempt<'a, 'c> {
         running: &'a Rc<Running>,
         progress: &'a mut Progress<'c>,
     ) -> Self {
-        let read_set =
-            ReadSet::in_memory(keyspace.cache().default_ttl_ms(), keyspace.shard_count());
+        let read_set = ReadSet::in_memory(keyspace.cache().ttls(), keyspace.shard_count());
         LockingAttempt {
             coordinator,
             keyspace,

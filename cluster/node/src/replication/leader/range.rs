@@ -13,7 +13,7 @@ use evenkeel_wire::reply::Reply;
 
 use crate::api::KEYSPACE_DEFAULT;
 use crate::command::AllKeys;
-use crate::context::now;
+use crate::context::{keyspace_of, now};
 use crate::diagnostics::bugs::{Bug, planted};
 use crate::replication::group::Group;
 use crate::replication::leader::{Attempt, AttemptState, Leader};
@@ -51,14 +51,10 @@ impl Leader {
         let Some(time_ms) = self.time_for_range(group, since_ms) else {
             return self.propose_time_advance(group, group.time_ms());
         };
+        let shards = self.context.shards(keyspace_of(group.number));
         let mut times = BTreeMap::from([(group.number, time_ms)]);
         for number in groups.iter().filter(|number| **number != group.number) {
-            let other = self
-                .context
-                .default_shards()
-                .groups()
-                .contains(number)
-                .then(|| self.groups.get(*number));
+            let other = shards.groups().contains(number).then(|| self.groups.get(*number));
             // Skip a group that has intents or needs a time-advance entry. It is requested separately.
             if let Some(other) = other.filter(|other| other.lease_holds(now()))
                 && other.machine.transactions.intents().is_empty()
@@ -68,14 +64,14 @@ impl Leader {
                 times.insert(*number, time_ms);
             }
         }
-        let store = self.storage.store();
+        let store = self.storage.store_of(group.number);
         if !store.is_ordered() {
             return Attempt::Answered(no_ordered_index_error(
                 KEYSPACE_DEFAULT,
                 &self.context.config().name,
             ));
         }
-        let time_of = |slot| times.get(&self.context.default_shards().group_of(slot)).copied();
+        let time_of = |slot| times.get(&shards.group_of(slot)).copied();
         match read_range(&store, &range, SCAN_KEY_COUNT_MAX, fetched, time_of) {
             Err(missing) => Attempt::Fetch(missing),
             Ok(part) if planted(Bug::RangeSkipsAShard) => {
@@ -94,7 +90,11 @@ impl Leader {
     fn time_for_range(&self, group: &Group, since_ms: u64) -> Option<u64> {
         let (slots, applied_ms) = (self.context.slots_of(group.number), group.machine.time_ms);
         let cutoff_ms = group.time_of_read(since_ms).saturating_sub(EXPIRY_SLACK_MS);
-        match self.storage.store().has_expiries_between(&slots, applied_ms, cutoff_ms) {
+        match self
+            .storage
+            .store_of(group.number)
+            .has_expiries_between(&slots, applied_ms, cutoff_ms)
+        {
             false => Some(applied_ms),
             true => self.quota.is_out_of_space().then(|| group.time_ms()),
         }

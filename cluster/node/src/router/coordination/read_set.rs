@@ -7,7 +7,7 @@ use bytes::Bytes;
 use evenkeel_engine::ValueType;
 
 use crate::api::ItemCondition;
-use crate::context::{DEFAULT_ID, Feature, NodeContext, Shards};
+use crate::context::{Feature, NodeContext, Shards, TtlSettings};
 use crate::evaluation::hidden_keys::is_hidden;
 use crate::evaluation::{Chunking, Seen, View};
 use crate::task::step::{KeyState, KeyStates};
@@ -28,8 +28,7 @@ pub(crate) struct ReadSet {
     /// The time for scripts. It is later than that of any script whose value was read.
     time_us: u64,
     size: usize,
-    ttl_jitter_percent: u8,
-    default_ttl_ms: u64,
+    ttls: TtlSettings,
     chunking: Chunking,
     seed: OnceCell<u64>,
     round_count: u32,
@@ -38,10 +37,9 @@ pub(crate) struct ReadSet {
 impl ReadSet {
     pub(crate) fn new(context: &NodeContext, shards: Shards) -> ReadSet {
         let keyspace = shards.keyspace;
-        let jitter = context.config().default_ttl_jitter_percent;
+
         ReadSet {
-            ttl_jitter_percent: if keyspace == DEFAULT_ID { jitter } else { 0 },
-            default_ttl_ms: context.default_ttl_ms(keyspace),
+            ttls: context.settings().ttls_in_groups(keyspace),
             chunking: Chunking {
                 collections: !shards.are_ranges(),
                 strings: context.chunks_strings(keyspace),
@@ -54,7 +52,7 @@ impl ReadSet {
     }
 
     /// For a primary-replica keyspace.
-    pub(crate) fn in_memory(default_ttl_ms: u64, shard_count: u16) -> ReadSet {
+    pub(crate) fn in_memory(ttls: TtlSettings, shard_count: u16) -> ReadSet {
         let chunking = Chunking {
             collections: true,
             strings: true,
@@ -62,7 +60,7 @@ impl ReadSet {
             shard_count,
             ..Chunking::default()
         };
-        ReadSet { default_ttl_ms, chunking, ..ReadSet::default() }
+        ReadSet { ttls, chunking, ..ReadSet::default() }
     }
 
     pub(crate) fn add(&mut self, group: u32, keys: Vec<Bytes>, states: KeyStates) {
@@ -193,10 +191,10 @@ impl View for ReadSet {
     }
 
     fn ttl_jitter_percent(&self) -> u8 {
-        self.ttl_jitter_percent
+        self.ttls.jitter_percent
     }
 
     fn default_ttl_ms(&self) -> u64 {
-        self.default_ttl_ms
+        self.ttls.default_ms
     }
 }

@@ -38,7 +38,7 @@ impl Router {
                 let walk = RangeWalk { router: &self, keyspace: shards.keyspace, caller: &caller };
                 let part = match shards.are_ranges() {
                     true => walk.page(&command, &range).await,
-                    false => self.query_all_shards(&command, &range, &caller).await,
+                    false => self.query_all_shards(shards, &command, &range, &caller).await,
                 };
                 let part = match part {
                     Ok(part) => part,
@@ -59,13 +59,13 @@ impl Router {
     /// Collects and merges one partial result for every shard.
     async fn query_all_shards(
         &self,
+        shards: Shards,
         command: &OwnedInvocation,
         range: &KeyRange<'_>,
         caller: &Caller,
     ) -> Result<Part, Reply> {
         let mut merged = Part::default();
-        let mut remaining: BTreeSet<u32> =
-            (1..=self.context.config().cluster.shard_count).collect();
+        let mut remaining: BTreeSet<u32> = shards.groups().collect();
         let mut group_sets = self.by_leader(&remaining);
         while !remaining.is_empty() {
             for chunk in group_sets.chunks(CONCURRENT_REQUESTS_MAX) {

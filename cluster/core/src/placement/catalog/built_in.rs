@@ -1,0 +1,108 @@
+//! The settings of `default` and `cache` that an operator has altered. They hold on all nodes, and
+//! take precedence over each node's configuration.
+
+use alloc::format;
+use alloc::string::{String, ToString};
+use alloc::vec::Vec;
+
+use super::{
+    Catalog, CatalogError, KeyspaceOptions, Mode, Partitioner, VERSION_SETTINGS, invalid, plan,
+};
+use crate::placement::{MapError, PlacementMap, VOTER_COUNT_WANTED};
+
+/// The modes of the built-in keyspaces, by number.
+pub const BUILT_IN_MODES: [Mode; 2] = [Mode::Paxos, Mode::Local];
+
+/// See `KeyspaceOptions`. `None` leaves a setting to the configuration.
+#[derive(Clone, PartialEq, Eq, Hash, prost::Message)]
+pub struct AlteredSettings {
+    #[prost(uint64, optional, tag = "1")]
+    pub memory_bytes_max: Option<u64>,
+    #[prost(string, optional, tag = "2")]
+    pub eviction: Option<String>,
+    #[prost(uint64, optional, tag = "3")]
+    pub default_ttl_ms: Option<u64>,
+    #[prost(uint32, optional, tag = "4")]
+    pub ttl_jitter_percent: Option<u32>,
+}
+
+impl Catalog {
+    /// Returns the altered settings of the built-in keyspaces, by number.
+    #[doc(hidden)]
+    pub fn built_in(&self) -> &[AlteredSettings; 2] {
+        &self.built_in
+    }
+}
+
+impl AlteredSettings {
+    /// Returns the options of `EVENKEEL KEYSPACE ALTER` that set them.
+    pub fn options(&self) -> Vec<(&'static str, String)> {
+        let all = [
+            ("MEMORY-MAX", self.memory_bytes_max.map(|bytes| bytes.to_string())),
+            ("EVICTION", self.eviction.clone()),
+            ("DEFAULT-TTL-MS", self.default_ttl_ms.map(|ms| ms.to_string())),
+            ("TTL-JITTER-PERCENT", self.ttl_jitter_percent.map(|percent| percent.to_string())),
+        ];
+        all.into_iter().filter_map(|(name, value)| Some((name, value?))).collect()
+    }
+
+    pub(super) fn validate(&self, version: u32) -> Result<(), MapError> {
+        if version < VERSION_SETTINGS && *self != AlteredSettings::default() {
+            return Err(CatalogError::VersionTooLow { needed: VERSION_SETTINGS }.into());
+        }
+        self.memory_bytes_max.map_or(Ok(()), super::options::check_memory)?;
+        self.eviction.as_deref().map_or(Ok(()), super::options::check_eviction)?;
+        super::options::check_ttls(self.default_ttl_ms(), self.ttl_jitter_percent())
+    }
+}
+
+/// Plans a change of the built-in keyspace with this number, which `is_ordered` on this node or not.
+///
+/// # Errors
+/// An option is out of range, does not apply to the mode, or cannot change.
+pub fn alter(
+    map: &PlacementMap,
+    number: u8,
+    is_ordered: bool,
+    options: &KeyspaceOptions,
+) -> Result<AlteredSettings, MapError> {
+    let index = usize::from(number);
+    let name = &map.keyspaces()[index].name;
+    plan::check_options(map, BUILT_IN_MODES[index], options)?;
+    let fixed = [
+        ("number", options.number.is_some_and(|other| other != number)),
+        (
+            "replica count",
+            options.replicas.is_some_and(|count| usize::from(count) != VOTER_COUNT_WANTED),
+        ),
+        (
+            "shard count",
+            options.shards.is_some_and(|count| usize::from(count) != map.shards().len()),
+        ),
+        ("partitioner", options.partitioner.is_some_and(|other| other != Partitioner::Slots)),
+    ];
+    if let Some((what, _)) = fixed.into_iter().find(|(_, differs)| *differs) {
+        return Err(invalid(format!(
+            "`{name}` is built in, and its {what} cannot be changed: create another keyspace"
+        )));
+    }
+    if options.is_ordered.is_some_and(|wanted| wanted != is_ordered) {
+        return Err(invalid(format!(
+            "the ordered index cannot be changed while the nodes run: set `keyspaces.{name}.ordered` \
+             on every node and restart it"
+        )));
+    }
+    options.check_partitioner(BUILT_IN_MODES[index], Partitioner::Slots)?;
+    let old = match options.resets {
+        true => AlteredSettings::default(),
+        false => map.catalog().built_in[index].clone(),
+    };
+    let new = AlteredSettings {
+        memory_bytes_max: options.memory_bytes_max.or(old.memory_bytes_max),
+        eviction: options.eviction.clone().or(old.eviction),
+        default_ttl_ms: options.default_ttl_ms.or(old.default_ttl_ms),
+        ttl_jitter_percent: options.ttl_jitter_percent.map(u32::from).or(old.ttl_jitter_percent),
+    };
+    new.validate(map.catalog().version())?;
+    Ok(new)
+}

@@ -1,0 +1,154 @@
+//! The settings of each keyspace on this node, whether they come from the catalog or the configuration.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+use evenkeel_core::placement::catalog::built_in::AlteredSettings;
+use evenkeel_core::placement::catalog::{Catalog, KeyspaceEntry, KeyspaceId, Mode, Partitioner};
+use evenkeel_engine::store::{Eviction, Store};
+
+use super::DEFAULT_ID;
+use crate::config::NodeConfig;
+
+/// The settings that keyspaces of all modes have.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct KeyspaceSettings {
+    pub(crate) memory_bytes_max: u64,
+    pub(crate) eviction: Eviction,
+    pub(crate) ttls: TtlSettings,
+    pub(crate) is_ordered: bool,
+    is_multi_master: bool,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct TtlSettings {
+    /// The TTL of a key that is written without one, or 0 for none.
+    pub(crate) default_ms: u64,
+    /// The percentage by which a relative TTL is shortened at most.
+    pub(crate) jitter_percent: u8,
+}
+
+/// The settings of all keyspaces, as of this node's placement map. The arrays are by the number of a
+/// built-in keyspace.
+pub(crate) struct SettingsTable {
+    configured: [Cell<KeyspaceSettings>; 2],
+    altered: RefCell<[AlteredSettings; 2]>,
+    /// The result of those two.
+    built_in: [Cell<KeyspaceSettings>; 2],
+    created: RefCell<BTreeMap<KeyspaceId, KeyspaceSettings>>,
+}
+
+impl KeyspaceSettings {
+    pub(crate) fn of(entry: &KeyspaceEntry) -> KeyspaceSettings {
+        KeyspaceSettings {
+            memory_bytes_max: entry.memory_bytes_max,
+            eviction: eviction_named(&entry.eviction),
+            ttls: TtlSettings {
+                default_ms: entry.default_ttl_ms,
+                jitter_percent: entry.ttl_jitter_percent,
+            },
+            is_ordered: entry.is_ordered || entry.partitioner == Partitioner::Range,
+            is_multi_master: entry.mode == Mode::MultiMaster,
+        }
+    }
+
+    /// Gives a store the policy and the budget. A periodic task evicts any excess.
+    pub(crate) fn apply_to(&self, store: &mut Store) {
+        store.set_eviction(self.eviction);
+        if store.memory_bytes_max() != self.memory_bytes_max {
+            store.resize(self.memory_bytes_max);
+        }
+    }
+
+    fn with(self, altered: &AlteredSettings) -> KeyspaceSettings {
+        let jitter_percent = altered.ttl_jitter_percent.map(|percent| percent as u8);
+        KeyspaceSettings {
+            memory_bytes_max: altered.memory_bytes_max.unwrap_or(self.memory_bytes_max),
+            eviction: altered.eviction.as_deref().map_or(self.eviction, eviction_named),
+            ttls: TtlSettings {
+                default_ms: altered.default_ttl_ms.unwrap_or(self.ttls.default_ms),
+                jitter_percent: jitter_percent.unwrap_or(self.ttls.jitter_percent),
+            },
+            ..self
+        }
+    }
+}
+
+impl SettingsTable {
+    pub(super) fn new(config: &NodeConfig) -> SettingsTable {
+        let default = KeyspaceSettings {
+            memory_bytes_max: config.default_memory_bytes,
+            eviction: config.default_eviction,
+            ttls: TtlSettings { default_ms: 0, jitter_percent: config.default_ttl_jitter_percent },
+            is_ordered: config.default_ordered,
+            is_multi_master: false,
+        };
+        let cache = KeyspaceSettings {
+            memory_bytes_max: config.cache_memory_bytes,
+            eviction: config.cache_eviction,
+            ttls: TtlSettings { default_ms: 0, jitter_percent: config.cache_ttl_jitter_percent },
+            is_ordered: config.cache_ordered,
+            is_multi_master: false,
+        };
+        SettingsTable {
+            configured: [default, cache].map(Cell::new),
+            altered: RefCell::default(),
+            built_in: [default, cache].map(Cell::new),
+            created: RefCell::default(),
+        }
+    }
+
+    /// Returns the settings of `default` or of a keyspace of the catalog. A dropped one has no memory.
+    #[inline]
+    pub(crate) fn of(&self, keyspace: KeyspaceId) -> KeyspaceSettings {
+        match keyspace {
+            DEFAULT_ID => self.built_in(0),
+            _ => self.created.borrow().get(&keyspace).copied().unwrap_or_default(),
+        }
+    }
+
+    #[inline]
+    pub(crate) fn built_in(&self, number: u8) -> KeyspaceSettings {
+        self.built_in[usize::from(number)].get()
+    }
+
+    /// Returns the settings of a built-in keyspace on which the configuration has no effect.
+    pub(crate) fn altered(&self, number: u8) -> AlteredSettings {
+        self.altered.borrow()[usize::from(number)].clone()
+    }
+
+    /// Returns what applies to the writes of a keyspace's consensus groups. The keys of a private group have no
+    /// TTLs, because each sibling has its own.
+    pub(crate) fn ttls_in_groups(&self, keyspace: KeyspaceId) -> TtlSettings {
+        let settings = self.of(keyspace);
+        if settings.is_multi_master { TtlSettings::default() } else { settings.ttls }
+    }
+
+    /// Changes this node's configuration of a built-in keyspace.
+    pub(crate) fn configure(&self, number: u8, change: impl FnOnce(&mut KeyspaceSettings)) {
+        let configured = &self.configured[usize::from(number)];
+        let mut settings = configured.get();
+        change(&mut settings);
+        configured.set(settings);
+        self.update_built_in();
+    }
+
+    pub(super) fn follow(&self, catalog: &Catalog) {
+        let created =
+            catalog.keyspaces().iter().map(|entry| (entry.id, KeyspaceSettings::of(entry)));
+        self.created.replace(created.collect());
+        self.altered.replace(catalog.built_in().clone());
+        self.update_built_in();
+    }
+
+    fn update_built_in(&self) {
+        for (number, altered) in self.altered.borrow().iter().enumerate() {
+            self.built_in[number].set(self.configured[number].get().with(altered));
+        }
+    }
+}
+
+/// The name was checked before it entered the catalog.
+fn eviction_named(name: &str) -> Eviction {
+    Eviction::ALL.iter().copied().find(|policy| policy.name() == name).unwrap_or_default()
+}
